@@ -1,6 +1,7 @@
 //! Converts the engine's results to protocol messages.
 
 use daybook_session::{Answer, RowsTag, SqlError};
+use daybook_text::sqlstate;
 use daybook_value::Zone;
 use pgwire::messages::PgWireBackendMessage;
 use pgwire::messages::response::{CommandComplete, EmptyQueryResponse};
@@ -51,7 +52,7 @@ where
             }
             Answer::Done { tag, notice: said } => {
                 if let Some(said) = said {
-                    self.output.push(&notice(&SqlError::new("00000", said)))?;
+                    self.output.push(&notice(&SqlError::new(sqlstate::SUCCESSFUL_COMPLETION, said)))?;
                 }
                 if DEALLOCATING_TAGS.contains(&tag.as_str()) {
                     self.statements.clear();

@@ -7,6 +7,7 @@ use std::time::Duration;
 use daybook_auth::Identity;
 use daybook_listen::Remote;
 use daybook_session::{Session, Sql, SqlError, TransactionState};
+use daybook_text::sqlstate;
 use pgwire::messages::response::{ReadyForQuery, TransactionStatus};
 use pgwire::messages::startup::{Authentication, BackendKeyData, ParameterStatus, SecretKey};
 use pgwire::messages::{PgWireBackendMessage, PgWireFrontendMessage};
@@ -159,7 +160,7 @@ where
 
     /// Applies a startup setting. An unknown name is ignored; an invalid value refuses the connection.
     async fn set(&mut self, name: &str, value: &str) -> Result<(), Failure> {
-        const UNKNOWN_SETTING: &str = "42704";
+        const UNKNOWN_SETTING: &str = sqlstate::UNDEFINED_OBJECT;
         let name =
             name.split('.').map(|part| format!("\"{}\"", part.replace('"', "\"\""))).collect::<Vec<_>>().join(".");
         let text = format!("SET {name} = '{}'", value.replace('\'', "''"));

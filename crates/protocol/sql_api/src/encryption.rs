@@ -5,6 +5,7 @@
 use bytes::BytesMut;
 use daybook_listen::{Connection, Remote, Stream};
 use daybook_session::SqlError;
+use daybook_text::sqlstate;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout_at;
 
@@ -34,7 +35,10 @@ pub async fn negotiate(mut connection: Connection) -> Option<((Stream, Remote), 
             // psql and JDBC send this without TLS even for an encrypted session. The connection ends after it.
             (_, CANCEL_REQUEST) => return Some((connection.plain(), read)),
             _ => {
-                let error = SqlError::new("28000", "this server requires TLS; connect with sslmode=verify-full");
+                let error = SqlError::new(
+                    sqlstate::INVALID_AUTHORIZATION_SPECIFICATION,
+                    "this server requires TLS; connect with sslmode=verify-full",
+                );
                 let mut refusal = BytesMut::new();
                 error_response::fatal(&error).encode(&mut refusal).ok()?;
                 return Some((connection.plain_or_refuse(&refusal).await?, read));

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use daybook_session::{Answer, Described, RowsTag, SqlError};
+use daybook_text::sqlstate;
 use daybook_value::{Zone, data_type_of, type_of_field};
 use pgwire::messages::PgWireBackendMessage;
 use pgwire::messages::data::{NoData, ParameterDescription};
@@ -71,7 +72,7 @@ where
             let text = format!(
                 "bind message supplies {has} parameters, but prepared statement \"{statement_name}\" requires {needs}"
             );
-            return Err(SqlError::new("08P01", text).into());
+            return Err(SqlError::new(sqlstate::PROTOCOL_VIOLATION, text).into());
         }
         let parameter_formats = formats(&message.parameter_format_codes, needs, "parameter")?;
         let columns = prepared.schema.as_ref().map_or(0, |schema| schema.fields().len());
@@ -129,7 +130,11 @@ where
                 return self.complete(tag);
             }
             PortalState::Done => {
-                return Err(SqlError::new("55000", format!("portal \"{name}\" cannot be run")).into());
+                return Err(SqlError::new(
+                    sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                    format!("portal \"{name}\" cannot be run"),
+                )
+                .into());
             }
             PortalState::Ready => {
                 self.meter.statements.increment(1);
@@ -201,7 +206,7 @@ fn formats(codes: &[i16], count: usize, what: &str) -> Result<Vec<Format>, SqlEr
     let format = |code: &i16| match code {
         0 => Ok(Format::Text),
         1 => Ok(Format::Binary),
-        code => Err(SqlError::new("22023", format!("unsupported format code: {code}"))),
+        code => Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, format!("unsupported format code: {code}"))),
     };
     match codes {
         [] => Ok(vec![Format::Text; count]),
@@ -209,7 +214,10 @@ fn formats(codes: &[i16], count: usize, what: &str) -> Result<Vec<Format>, SqlEr
         each if each.len() == count => each.iter().map(format).collect(),
         _ => {
             let has = codes.len();
-            Err(SqlError::new("08P01", format!("bind message has {has} {what} formats but there are {count} of them")))
+            Err(SqlError::new(
+                sqlstate::PROTOCOL_VIOLATION,
+                format!("bind message has {has} {what} formats but there are {count} of them"),
+            ))
         }
     }
 }

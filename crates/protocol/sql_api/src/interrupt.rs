@@ -6,6 +6,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use daybook_session::{Notices, SqlError};
+use daybook_text::sqlstate;
 use futures::FutureExt;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
@@ -107,5 +108,5 @@ impl<R: AsyncRead + Unpin> Guard<R> {
 }
 
 fn canceled() -> SqlError {
-    SqlError::new("57014", "canceling statement due to user request")
+    SqlError::new(sqlstate::QUERY_CANCELED, "canceling statement due to user request")
 }

@@ -10,17 +10,18 @@ mod text;
 use datafusion::arrow::datatypes::DataType;
 use datafusion::scalar::ScalarValue;
 use daybook_session::SqlError;
+use daybook_text::sqlstate;
 use postgres_types::Type;
 
 use crate::data_row::Format;
 use decimal::fit_decimal;
 
 /// SQLSTATE for an invalid text representation.
-const INVALID_TEXT: &str = "22P02";
+const INVALID_TEXT: &str = sqlstate::INVALID_TEXT_REPRESENTATION;
 /// SQLSTATE for an invalid binary representation.
-const INVALID_BINARY: &str = "22P03";
+const INVALID_BINARY: &str = sqlstate::INVALID_BINARY_REPRESENTATION;
 /// SQLSTATE for a value that is out of range for its type.
-const OUT_OF_RANGE: &str = "22003";
+const OUT_OF_RANGE: &str = sqlstate::NUMERIC_VALUE_OUT_OF_RANGE;
 
 /// One parameter as sent by the client.
 #[derive(Clone, Copy, Debug)]
@@ -58,10 +59,12 @@ fn keeps_scale(pg_type: &Type, wanted: &DataType) -> bool {
 }
 
 fn utf8(bytes: &[u8]) -> Result<&str, SqlError> {
-    std::str::from_utf8(bytes)
-        .ok()
-        .filter(|text| !text.contains('\0'))
-        .ok_or_else(|| SqlError::new("22021", "invalid byte sequence for encoding \"UTF8\" in a parameter"))
+    std::str::from_utf8(bytes).ok().filter(|text| !text.contains('\0')).ok_or_else(|| {
+        SqlError::new(
+            sqlstate::CHARACTER_NOT_IN_REPERTOIRE,
+            "invalid byte sequence for encoding \"UTF8\" in a parameter",
+        )
+    })
 }
 
 fn invalid_text(pg_type: &Type, text: &str) -> SqlError {

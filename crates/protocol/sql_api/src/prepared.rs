@@ -6,6 +6,7 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::{DataType, SchemaRef};
 use datafusion::scalar::ScalarValue;
 use daybook_session::{SqlError, Statement};
+use daybook_text::sqlstate;
 use postgres_types::Type;
 
 use crate::data_row::Format;
@@ -66,14 +67,22 @@ struct ErrorTerms {
 
 impl Named<Arc<Prepared>> {
     pub fn statements(max: usize) -> Self {
-        let words = ErrorTerms { noun: "prepared statement", missing: "26000", duplicate: "42P05" };
+        let words = ErrorTerms {
+            noun: "prepared statement",
+            missing: sqlstate::INVALID_SQL_STATEMENT_NAME,
+            duplicate: sqlstate::DUPLICATE_PREPARED_STATEMENT,
+        };
         Self { entries: HashMap::new(), max, words }
     }
 }
 
 impl Named<Portal> {
     pub fn portals(max: usize) -> Self {
-        let words = ErrorTerms { noun: "portal", missing: "34000", duplicate: "42P03" };
+        let words = ErrorTerms {
+            noun: "portal",
+            missing: sqlstate::INVALID_CURSOR_NAME,
+            duplicate: sqlstate::DUPLICATE_CURSOR,
+        };
         Self { entries: HashMap::new(), max, words }
     }
 }
@@ -87,8 +96,11 @@ impl<T> Named<T> {
         }
         if self.entries.len() >= self.max {
             let max = self.max;
-            return Err(SqlError::new("53400", format!("this connection has reached its {noun} limit of {max}"))
-                .with_hint("Close the ones that are no longer used."));
+            return Err(SqlError::new(
+                sqlstate::CONFIGURATION_LIMIT_EXCEEDED,
+                format!("this connection has reached its {noun} limit of {max}"),
+            )
+            .with_hint("Close the ones that are no longer used."));
         }
         Ok(())
     }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use daybook_listen::{Connection, Limits, Listener, Protocol, Task};
 use daybook_session::{Sql, SqlError};
+use daybook_text::sqlstate;
 use tokio::io::AsyncReadExt;
 use tokio::sync::watch;
 use tracing::{debug, error};
@@ -74,7 +75,11 @@ impl Protocol for Shared {
         debug!(%peer, "refused a connection: too many connections");
         Some(Box::pin(async move {
             let (_reading, writing) = stream.into_split();
-            connection::refuse(writing, SqlError::new("53300", "sorry, too many clients already")).await;
+            connection::refuse(
+                writing,
+                SqlError::new(sqlstate::TOO_MANY_CONNECTIONS, "sorry, too many clients already"),
+            )
+            .await;
         }))
     }
 }

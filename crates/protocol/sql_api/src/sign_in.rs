@@ -4,6 +4,7 @@ use bytes::BytesMut;
 use daybook_auth::{Access, ChannelBinding, Identity, Origin, ScramMechanism, SignInError};
 use daybook_listen::Remote;
 use daybook_session::SqlError;
+use daybook_text::sqlstate;
 use pgwire::messages::PgWireBackendMessage;
 use pgwire::messages::startup::Authentication;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -80,8 +81,10 @@ fn initial_response(body: &[u8]) -> Option<(&str, &[u8])> {
 
 fn refusal(user: &str, error: &SignInError) -> SqlError {
     match error {
-        SignInError::Invalid => SqlError::new("28P01", format!("password authentication failed for user {user:?}")),
-        SignInError::Malformed { .. } => SqlError::new("08P01", error.to_string()),
-        _ => SqlError::new("28000", error.to_string()),
+        SignInError::Invalid => {
+            SqlError::new(sqlstate::INVALID_PASSWORD, format!("password authentication failed for user {user:?}"))
+        }
+        SignInError::Malformed { .. } => SqlError::new(sqlstate::PROTOCOL_VIOLATION, error.to_string()),
+        _ => SqlError::new(sqlstate::INVALID_AUTHORIZATION_SPECIFICATION, error.to_string()),
     }
 }

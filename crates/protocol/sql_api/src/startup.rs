@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut, BytesMut};
 use daybook_session::SqlError;
+use daybook_text::sqlstate;
 use pgwire::messages::PgWireBackendMessage;
 use pgwire::messages::startup::NegotiateProtocolVersion;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -116,14 +117,17 @@ fn negotiate<W: AsyncWrite + Unpin>(
 fn client(mut parameters: BTreeMap<String, String>) -> Result<Client, Failure> {
     let refuse = |sqlstate, message: String| Failure::End(End::Refused { error: SqlError::new(sqlstate, message) });
     let Some(user) = parameters.remove("user").filter(|user| !user.is_empty()) else {
-        return Err(refuse("28000", "no PostgreSQL user name specified in startup packet".to_owned()));
+        return Err(refuse(
+            sqlstate::INVALID_AUTHORIZATION_SPECIFICATION,
+            "no PostgreSQL user name specified in startup packet".to_owned(),
+        ));
     };
     let database = parameters.remove("database").filter(|name| !name.is_empty()).unwrap_or_else(|| user.clone());
     if parameters
         .remove("replication")
         .is_some_and(|value| !matches!(value.as_str(), "" | "false" | "off" | "0" | "no"))
     {
-        return Err(refuse("0A000", "replication connections are not supported".to_owned()));
+        return Err(refuse(sqlstate::FEATURE_NOT_SUPPORTED, "replication connections are not supported".to_owned()));
     }
     let application = parameters.get("application_name").cloned().unwrap_or_default();
     let options = parameters.remove("options").unwrap_or_default();

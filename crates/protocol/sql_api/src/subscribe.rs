@@ -20,6 +20,7 @@ use datafusion::arrow::datatypes::Int64Type;
 use datafusion::execution::SendableRecordBatchStream;
 use daybook_auth::Identity;
 use daybook_session::{Answer, Notices, Session, Sql, SqlError, to_sql_error};
+use daybook_text::sqlstate;
 use daybook_value::{JsonRows, JsonStyle, Zone};
 use futures::{StreamExt, stream};
 use serde_json::json;
@@ -70,7 +71,10 @@ async fn open(
 ) -> Result<Subscriber, SqlError> {
     let Ok(permit) = Arc::clone(&api.subscribers).try_acquire_owned() else {
         let max = api.options.subscribers_max;
-        return Err(SqlError::new("53300", format!("the limit of {max} open subscriptions has been reached")));
+        return Err(SqlError::new(
+            sqlstate::TOO_MANY_CONNECTIONS,
+            format!("the limit of {max} open subscriptions has been reached"),
+        ));
     };
     let statement = statement(parameters, headers)?;
     let mut session = api.sql.session(identity.clone(), identity.name(), DATABASE, APPLICATION);
@@ -149,11 +153,11 @@ fn respond(subscriber: Subscriber) -> Response {
 
 fn refusal(error: &SqlError) -> Response {
     let status = match error.sqlstate {
-        "53300" => StatusCode::SERVICE_UNAVAILABLE,
-        "57014" => StatusCode::REQUEST_TIMEOUT,
-        "28000" => StatusCode::UNAUTHORIZED,
-        "42501" => StatusCode::FORBIDDEN,
-        "42P01" => StatusCode::NOT_FOUND,
+        sqlstate::TOO_MANY_CONNECTIONS => StatusCode::SERVICE_UNAVAILABLE,
+        sqlstate::QUERY_CANCELED => StatusCode::REQUEST_TIMEOUT,
+        sqlstate::INVALID_AUTHORIZATION_SPECIFICATION => StatusCode::UNAUTHORIZED,
+        sqlstate::INSUFFICIENT_PRIVILEGE => StatusCode::FORBIDDEN,
+        sqlstate::UNDEFINED_TABLE => StatusCode::NOT_FOUND,
         state if state.starts_with("XX") => StatusCode::INTERNAL_SERVER_ERROR,
         _ => StatusCode::BAD_REQUEST,
     };

@@ -3,6 +3,7 @@
 use std::io;
 
 use daybook_session::SqlError;
+use daybook_text::sqlstate;
 use daybook_value::EncodeError;
 use thiserror::Error;
 
@@ -36,10 +37,14 @@ impl End {
     pub fn final_error(&self) -> Option<SqlError> {
         Some(match self {
             Self::Terminated | Self::Left | Self::Io(_) => return None,
-            Self::Protocol { what } => SqlError::new("08P01", what.clone()),
+            Self::Protocol { what } => SqlError::new(sqlstate::PROTOCOL_VIOLATION, what.clone()),
             Self::Refused { error } => error.clone(),
-            Self::Idle => SqlError::new("57P05", "terminating connection due to idle-session timeout"),
-            Self::Stopping => SqlError::new("57P01", "terminating connection due to administrator command"),
+            Self::Idle => {
+                SqlError::new(sqlstate::IDLE_SESSION_TIMEOUT, "terminating connection due to idle-session timeout")
+            }
+            Self::Stopping => {
+                SqlError::new(sqlstate::ADMIN_SHUTDOWN, "terminating connection due to administrator command")
+            }
             Self::Panicked => {
                 SqlError::internal("the statement failed with an internal error; see the server log for details")
             }
@@ -83,12 +88,12 @@ impl From<EncodeError> for Failure {
 pub fn sql_error(error: &EncodeError) -> SqlError {
     let sqlstate = match error {
         EncodeError::Numeric(error) => error.sqlstate(),
-        EncodeError::OutOfRange { .. } => "22003",
-        EncodeError::Uuid { .. } => "22P02",
-        EncodeError::Ragged => "2202E",
-        EncodeError::Columns { .. } => "54011",
-        EncodeError::RowTooLarge => "54000",
-        EncodeError::Arrow(_) => "22000",
+        EncodeError::OutOfRange { .. } => sqlstate::NUMERIC_VALUE_OUT_OF_RANGE,
+        EncodeError::Uuid { .. } => sqlstate::INVALID_TEXT_REPRESENTATION,
+        EncodeError::Ragged => sqlstate::ARRAY_SUBSCRIPT_ERROR,
+        EncodeError::Columns { .. } => sqlstate::TOO_MANY_COLUMNS,
+        EncodeError::RowTooLarge => sqlstate::PROGRAM_LIMIT_EXCEEDED,
+        EncodeError::Arrow(_) => sqlstate::DATA_EXCEPTION,
     };
     SqlError::new(sqlstate, error.to_string())
 }

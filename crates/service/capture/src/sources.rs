@@ -11,6 +11,7 @@ use daybook_event_store::EventStore;
 use daybook_postgres::CaptureError;
 use daybook_shards::{Definition, DefinitionKind, Service, ShardHandle, StopSignal};
 use daybook_source::{SourceControl, SourceDefinition, SourceState, SourceStatus, SqlError, TableName, UpstreamTable};
+use daybook_text::sqlstate;
 use daybook_types::Lsn;
 use tokio::runtime::{Handle, Runtime};
 use tokio::sync::watch;
@@ -220,7 +221,7 @@ impl Inner {
         work: impl FnOnce() -> Result<T, CaptureError> + Send + 'static,
     ) -> Result<T, SqlError> {
         if !self.is_enabled {
-            return Err(SqlError::new("55000", DISABLED).with_hint(DISABLED_REMEDY));
+            return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, DISABLED).with_hint(DISABLED_REMEDY));
         }
         let done = self.handle.spawn(async move { work() }).await;
         let done = done.map_err(|error| error_of(error.to_string(), None))?;

@@ -1,6 +1,7 @@
 //! Reads a table's rows: the next ones after a key, or all of a table without one.
 
 use daybook_source::quote_identifier;
+use daybook_text::sqlstate;
 use pg_walstream::{PgResult, parse_lsn};
 
 use crate::CaptureError;
@@ -172,7 +173,19 @@ pub(crate) fn omitted_values(
     match connection.rows(&format!("SELECT {absent} FROM {from} WHERE {new} LIMIT 1")) {
         Ok(mut rows) => Ok(rows.pop().unwrap_or_default()),
         // The table or a column was renamed or dropped, or the key has another type.
-        Err(error) if ["42P01", "42703", "22P02", "22003", "22007"].iter().any(|code| error.is(code)) => Ok(Vec::new()),
+        Err(error)
+            if [
+                sqlstate::UNDEFINED_TABLE,
+                sqlstate::UNDEFINED_COLUMN,
+                sqlstate::INVALID_TEXT_REPRESENTATION,
+                sqlstate::NUMERIC_VALUE_OUT_OF_RANGE,
+                sqlstate::INVALID_DATETIME_FORMAT,
+            ]
+            .iter()
+            .any(|code| error.is(code)) =>
+        {
+            Ok(Vec::new())
+        }
         Err(error) => Err(error),
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use daybook_source::SourceDefinition;
+use daybook_text::sqlstate;
 use tokio::time::Instant;
 
 use crate::CaptureError;
@@ -122,7 +123,7 @@ impl Copier {
                     self.not_before = Instant::now() + WAIT_MAX;
                 }
                 // It was dropped meanwhile.
-                Err(error) if error.is("42P01") => {
+                Err(error) if error.is(sqlstate::UNDEFINED_TABLE) => {
                     assembly.progress.tables.remove(&table.oid);
                 }
                 Err(error) => return Err(error),
@@ -167,7 +168,7 @@ impl Copier {
                 self.not_before = Instant::now() + if self.held.is_none() { WAIT_MAX } else { Duration::ZERO };
             }
             // The table or its partition was dropped meanwhile.
-            Err(error) if error.is("42P01") => assembly.recopied_upto(oid, None, 0),
+            Err(error) if error.is(sqlstate::UNDEFINED_TABLE) => assembly.recopied_upto(oid, None, 0),
             Err(error) => return Err(error),
         }
         Ok(())

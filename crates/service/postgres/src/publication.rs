@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use daybook_source::{SourceDefinition, TableSelection, quote_identifier};
+use daybook_text::sqlstate;
 
 use crate::CaptureError;
 use crate::catalog::CatalogTable;
@@ -255,7 +256,7 @@ impl Own<'_> {
     fn change(&mut self, sql: &str) -> Result<(), CaptureError> {
         match self.connection.query(sql) {
             Ok(_) => Ok(()),
-            Err(error) if error.is("42501") => Err(error.remedy(format!(
+            Err(error) if error.is(sqlstate::INSUFFICIENT_PRIVILEGE) => Err(error.remedy(format!(
                 "Only the owner of a table can publish it. Ask the owner to run: {sql}; or name an existing publication with the option publication."
             ))),
             Err(error) => Err(error),

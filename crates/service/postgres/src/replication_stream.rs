@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use daybook_text::sqlstate;
 use pg_walstream::{
     CancellationToken, LogicalReplicationMessage, LogicalReplicationParser, ReplicationError, parse_keepalive_message,
 };
@@ -70,7 +71,7 @@ impl Feed {
 
 /// The database can neither decode nor skip changes made while the publication did not exist.
 fn classify_error(error: CaptureError) -> CaptureError {
-    match error.is("42704") && error.what.contains("publication") {
+    match error.is(sqlstate::UNDEFINED_OBJECT) && error.what.contains("publication") {
         true => CaptureError::lost(format!("{}: the publication was dropped", error.what), RECREATE_HINT),
         false => error,
     }

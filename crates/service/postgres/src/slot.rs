@@ -4,6 +4,7 @@
 //! how to proceed.
 
 use daybook_source::SourceDefinition;
+use daybook_text::sqlstate;
 use pg_walstream::{format_lsn, parse_lsn};
 
 use crate::CaptureError;
@@ -76,7 +77,7 @@ pub(crate) fn once_free(mut attempt: impl FnMut() -> Result<(), CaptureError>) -
     const PAUSE: std::time::Duration = std::time::Duration::from_millis(50);
     for _ in 1..TRIES {
         match attempt() {
-            Err(error) if error.is("55006") => std::thread::sleep(PAUSE),
+            Err(error) if error.is(sqlstate::OBJECT_IN_USE) => std::thread::sleep(PAUSE),
             other => return other,
         }
     }

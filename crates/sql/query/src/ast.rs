@@ -4,7 +4,7 @@ use datafusion::sql::sqlparser::ast::{Query, Statement};
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
-use daybook_text::byte_of;
+use daybook_text::{byte_of, sqlstate};
 
 use crate::dialect::Postgres;
 use crate::{SqlError, operator_chains};
@@ -78,7 +78,10 @@ fn syntax(text: &str, error: &ParserError) -> SqlError {
     let message = match error {
         ParserError::TokenizerError(message) | ParserError::ParserError(message) => message.as_str(),
         ParserError::RecursionLimitExceeded => {
-            return SqlError::new("54001", format!("the statement is nested more than {NESTING_MAX} levels deep"));
+            return SqlError::new(
+                sqlstate::STATEMENT_TOO_COMPLEX,
+                format!("the statement is nested more than {NESTING_MAX} levels deep"),
+            );
         }
     };
     // sqlparser ends its messages with the position: "… at Line: 1, Column: 8".

@@ -3,6 +3,7 @@
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::{Expr, ExprSchemable, Operator, cast, lit};
+use daybook_text::sqlstate;
 
 use crate::functions::{bytea_of_text, failure};
 use crate::typing::is_untyped;
@@ -21,7 +22,12 @@ pub(crate) fn read_strings(operands: &mut [(&mut Expr, &DFSchema)]) -> Result<()
     let kind = other.get_type(*schema);
     for (value, _) in operands {
         let Expr::Literal(ScalarValue::Utf8(Some(text)), None) = &**value else { continue };
-        let invalid = |name: &str| failure("22P02", format!("invalid input syntax for type {name}: \"{text:.80}\""));
+        let invalid = |name: &str| {
+            failure(
+                sqlstate::INVALID_TEXT_REPRESENTATION,
+                format!("invalid input syntax for type {name}: \"{text:.80}\""),
+            )
+        };
         **value = match kind {
             Ok(DataType::Boolean) => cast(lit(text), DataType::Boolean),
             Ok(DataType::Binary) => lit(bytea_of_text(text).ok_or_else(|| invalid("bytea"))?),

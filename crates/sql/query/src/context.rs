@@ -17,6 +17,7 @@ use datafusion::physical_planner::{DefaultPhysicalPlanner, PhysicalPlanner};
 use datafusion::prelude::SessionConfig;
 use datafusion::sql::planner::{NullOrdering, ParserOptions, PlannerContext, SqlToRel};
 use datafusion::sql::sqlparser::ast::{DataType as SqlType, Query, Statement};
+use daybook_text::sqlstate;
 
 use crate::provider::Provider;
 use crate::shared_rows::SharedPlanner;
@@ -113,7 +114,17 @@ impl QueryContext {
         let plan = self.plan_for(Destination::Client, &query, parameters)?;
         match rewrite::with_unread_queries(query).map(|all| self.plan_for(Destination::Client, &all, parameters)) {
             // Only errors of grouping and types count. An unread query may use what Daybook cannot run.
-            Some(Err(error)) if matches!(error.sqlstate, "42803" | "42804" | "42846" | "42883") => Err(error),
+            Some(Err(error))
+                if matches!(
+                    error.sqlstate,
+                    sqlstate::GROUPING_ERROR
+                        | sqlstate::DATATYPE_MISMATCH
+                        | sqlstate::CANNOT_COERCE
+                        | sqlstate::UNDEFINED_FUNCTION
+                ) =>
+            {
+                Err(error)
+            }
             _ => Ok(plan),
         }
     }
@@ -127,7 +138,7 @@ impl QueryContext {
         let plan = |naming| self.plan_named(query, parameters, naming, destination);
         match plan(Naming::Plain) {
             // A duplicate column name may be harmless, so retry.
-            Err(error) if matches!(error.sqlstate, "42701" | "42702") => {
+            Err(error) if matches!(error.sqlstate, sqlstate::DUPLICATE_COLUMN | sqlstate::AMBIGUOUS_COLUMN) => {
                 plan(Naming::Repeated).or_else(|_| plan(Naming::Labeled)).map_err(|_| error)
             }
             planned => planned,

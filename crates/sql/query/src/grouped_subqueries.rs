@@ -8,6 +8,7 @@ use datafusion::common::{Column, ExprSchema, Result};
 use datafusion::logical_expr::expr_rewriter::{NamePreserver, strip_outer_reference};
 use datafusion::logical_expr::utils::grouping_set_to_exprlist;
 use datafusion::logical_expr::{Aggregate, Expr, LogicalPlan};
+use daybook_text::sqlstate;
 
 use crate::correlated_subqueries::{in_subqueries, subquery_mut};
 use crate::functions::failure;
@@ -69,7 +70,7 @@ pub(crate) fn check(plan: &LogicalPlan) -> Result<()> {
         let message = format!(
             "subquery uses ungrouped column \"{name}\"; add it to GROUP BY, or use it in an aggregate function"
         );
-        Err(failure("42803", message))
+        Err(failure(sqlstate::GROUPING_ERROR, message))
     });
     checked.map(drop)
 }

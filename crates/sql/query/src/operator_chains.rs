@@ -6,6 +6,7 @@ use std::ops::ControlFlow;
 use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, Value};
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
+use daybook_text::sqlstate;
 
 use crate::SqlError;
 use crate::walk_ast::Pass;
@@ -58,7 +59,9 @@ pub(crate) fn refuse_long(tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
             token if is_operator(token) => level.operators += 1,
             _ => {}
         }
-        let too_many = |what: &str, max: usize| SqlError::new("54001", format!("more than {max} consecutive {what}"));
+        let too_many = |what: &str, max: usize| {
+            SqlError::new(sqlstate::STATEMENT_TOO_COMPLEX, format!("more than {max} consecutive {what}"))
+        };
         if level.operators > OPERATORS_MAX {
             return Err(
                 too_many("operators", OPERATORS_MAX).with_hint("put some of them in parentheses, or use concat(…)")

@@ -18,6 +18,7 @@ use datafusion::logical_expr::{
 };
 use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use datafusion::scalar::ScalarValue;
+use daybook_text::sqlstate;
 
 use crate::sqlstate::{nearest, to_sql_error};
 use crate::subquery_order::Destination;
@@ -83,7 +84,7 @@ impl<'a> Provider<'a> {
         let depth = VIEW_DEPTH.get();
         if depth >= VIEW_DEPTH_MAX {
             return Err(SqlError::new(
-                "54001",
+                sqlstate::STATEMENT_TOO_COMPLEX,
                 format!("view \"{name}\" is nested in more than {VIEW_DEPTH_MAX} other views"),
             ));
         }
@@ -153,7 +154,9 @@ fn on_own_stack<T: Send>(plan: impl FnOnce() -> Result<T, SqlError> + Send) -> R
         let thread = std::thread::Builder::new().name("plan".to_owned()).stack_size(STACK_BYTES);
         match thread.spawn_scoped(scope, plan) {
             Ok(thread) => thread.join().unwrap_or_else(|_| Err(SqlError::internal("planning a view failed"))),
-            Err(error) => Err(SqlError::new("53000", format!("cannot start a thread: {error}"))),
+            Err(error) => {
+                Err(SqlError::new(sqlstate::INSUFFICIENT_RESOURCES, format!("cannot start a thread: {error}")))
+            }
         }
     })
 }
@@ -207,7 +210,7 @@ impl ContextProvider for Provider<'_> {
         }
         let Some(function) = state.scalar_functions().get(name) else {
             return Err(external(
-                SqlError::new("42883", format!("function {name} is not a table function")).with_hint(
+                SqlError::new(sqlstate::UNDEFINED_FUNCTION, format!("function {name} is not a table function")).with_hint(
                     "the table functions are events('topic'), generate_series(from, to[, step]) and range(from, to[, \
                  step])",
                 ),

@@ -30,6 +30,7 @@ use datafusion::sql::sqlparser::ast::{
     AccessExpr, BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList, FunctionArguments,
     Ident, ObjectName, Query, Select, SetExpr, TableFactor, Value, ValueWithSpan,
 };
+use daybook_text::sqlstate;
 
 use crate::subquery_order::Destination;
 use crate::walk_ast::{EachRelation, Pass, visit_expressions, visit_own_expressions, walk};
@@ -108,7 +109,7 @@ impl Pass for Rewriter {
         if relations(query) > RELATIONS_MAX {
             let message = format!("the statement is too complex: it reads more than {RELATIONS_MAX} relations");
             let hint = "a query in WITH counts each time it is referred to; make it a materialized view";
-            return ControlFlow::Break(SqlError::new("54001", message).with_hint(hint));
+            return ControlFlow::Break(SqlError::new(sqlstate::STATEMENT_TOO_COMPLEX, message).with_hint(hint));
         }
         synonyms::fetch_first(query);
         synonyms::merge_parenthesized(query);
@@ -147,7 +148,7 @@ impl Pass for Rewriter {
         self.typed += usize::from(is_typed(expr));
         if self.typed > TYPED_MAX {
             let message = format!("casts and arrays are nested more than {TYPED_MAX} levels deep");
-            return ControlFlow::Break(SqlError::new("54001", message));
+            return ControlFlow::Break(SqlError::new(sqlstate::STATEMENT_TOO_COMPLEX, message));
         }
         ControlFlow::Continue(())
     }
@@ -155,7 +156,7 @@ impl Pass for Rewriter {
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
         self.typed -= usize::from(is_typed(expr));
         if self.typed == 0 && matches!(expr, Expr::Array(array) if array.elem.is_empty()) {
-            let error = SqlError::new("42P18", "cannot determine the type of an empty array");
+            let error = SqlError::new(sqlstate::INDETERMINATE_DATATYPE, "cannot determine the type of an empty array");
             return ControlFlow::Break(error.with_hint("add a cast, as in ARRAY[]::integer[]"));
         }
         if let Err(error) =
@@ -327,7 +328,7 @@ pub(crate) fn refuse_equal_names(plan: &LogicalPlan) -> Result<(), SqlError> {
     match plan.schema().fields().iter().find(|field| !seen.insert(output_name(field.name()).to_owned())) {
         Some(field) => {
             let name = output_name(field.name());
-            Err(SqlError::new("42701", format!("column \"{name}\" specified more than once"))
+            Err(SqlError::new(sqlstate::DUPLICATE_COLUMN, format!("column \"{name}\" specified more than once"))
                 .with_hint("give one of them another name with AS"))
         }
         None => Ok(()),

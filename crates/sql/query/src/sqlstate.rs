@@ -2,6 +2,7 @@
 
 use datafusion::arrow::error::ArrowError;
 use datafusion::common::{DataFusionError, SchemaError};
+use daybook_text::sqlstate;
 
 use crate::SqlError;
 use crate::rewrite::without_marks;
@@ -42,9 +43,13 @@ fn from_datafusion(error: &DataFusionError) -> SqlError {
             )
         }
         DataFusionError::NotImplemented(message) => SqlError::unsupported(strip(message)),
-        DataFusionError::ResourcesExhausted(message) => SqlError::new("53200", "the query exceeds its memory limit")
-            .with_detail(strip(message))
-            .with_hint("make it smaller (a filter, a LIMIT, fewer groups), or keep the result as a materialized view"),
+        DataFusionError::ResourcesExhausted(message) => {
+            SqlError::new(sqlstate::OUT_OF_MEMORY, "the query exceeds its memory limit")
+                .with_detail(strip(message))
+                .with_hint(
+                    "make it smaller (a filter, a LIMIT, fewer groups), or keep the result as a materialized view",
+                )
+        }
         DataFusionError::Plan(message) => from_plan(&strip(message)),
         DataFusionError::Execution(message) => from_execution(&strip(message)),
         // The rest of the message explains how to report a DataFusion bug.
@@ -53,7 +58,9 @@ fn from_datafusion(error: &DataFusionError) -> SqlError {
             SqlError::internal(strip(what).trim().trim_end_matches('.'))
         }
         other => match strip(&other.to_string()) {
-            message if message.contains("function") && message.contains("coerce") => SqlError::new("42883", message),
+            message if message.contains("function") && message.contains("coerce") => {
+                SqlError::new(sqlstate::UNDEFINED_FUNCTION, message)
+            }
             message => SqlError::internal(message),
         },
     }
@@ -62,7 +69,8 @@ fn from_datafusion(error: &DataFusionError) -> SqlError {
 fn from_schema(error: &SchemaError) -> SqlError {
     match error {
         SchemaError::FieldNotFound { field, valid_fields } => {
-            let mut error = SqlError::new("42703", format!("column \"{}\" does not exist", field.flat_name()));
+            let mut error =
+                SqlError::new(sqlstate::UNDEFINED_COLUMN, format!("column \"{}\" does not exist", field.flat_name()));
             let names: Vec<_> = valid_fields.iter().map(|column| column.name.as_str()).collect();
             if let Some(near) = nearest(&field.name, &names) {
                 error = error.with_hint(format!("perhaps you meant the column \"{near}\""));
@@ -72,11 +80,12 @@ fn from_schema(error: &SchemaError) -> SqlError {
             }
             error
         }
-        SchemaError::AmbiguousReference { field } => {
-            SqlError::new("42702", format!("column reference \"{}\" is ambiguous", field.flat_name()))
-        }
+        SchemaError::AmbiguousReference { field } => SqlError::new(
+            sqlstate::AMBIGUOUS_COLUMN,
+            format!("column reference \"{}\" is ambiguous", field.flat_name()),
+        ),
         SchemaError::DuplicateQualifiedField { name, .. } | SchemaError::DuplicateUnqualifiedField { name } => {
-            SqlError::new("42701", format!("column \"{name}\" specified more than once"))
+            SqlError::new(sqlstate::DUPLICATE_COLUMN, format!("column \"{name}\" specified more than once"))
                 .with_hint("give one of them another name with AS")
         }
     }
@@ -108,10 +117,12 @@ fn distance(a: &str, b: &str) -> usize {
 
 fn from_arrow(error: &ArrowError) -> SqlError {
     match error {
-        ArrowError::DivideByZero => SqlError::new("22012", "division by zero"),
-        ArrowError::ArithmeticOverflow(message) => SqlError::new("22003", format!("value out of range: {message}")),
+        ArrowError::DivideByZero => SqlError::new(sqlstate::DIVISION_BY_ZERO, "division by zero"),
+        ArrowError::ArithmeticOverflow(message) => {
+            SqlError::new(sqlstate::NUMERIC_VALUE_OUT_OF_RANGE, format!("value out of range: {message}"))
+        }
         ArrowError::ComputeError(message) if message.contains("overflow on abs") => {
-            SqlError::new("22003", "integer out of range")
+            SqlError::new(sqlstate::NUMERIC_VALUE_OUT_OF_RANGE, "integer out of range")
         }
         ArrowError::CastError(message) | ArrowError::ParseError(message) => cast(&strip(message)),
         ArrowError::ExternalError(inner) => match inner.downcast_ref::<DataFusionError>() {
@@ -122,9 +133,9 @@ fn from_arrow(error: &ArrowError) -> SqlError {
             },
         },
         ArrowError::InvalidArgumentError(message) if message.contains("too large to store in a Decimal") => {
-            SqlError::new("22003", strip(message))
+            SqlError::new(sqlstate::NUMERIC_VALUE_OUT_OF_RANGE, strip(message))
         }
-        ArrowError::MemoryError(message) => SqlError::new("53200", strip(message)),
+        ArrowError::MemoryError(message) => SqlError::new(sqlstate::OUT_OF_MEMORY, strip(message)),
         ArrowError::NotYetImplemented(message) => SqlError::unsupported(strip(message)),
         other => SqlError::internal(strip(&other.to_string())),
     }
@@ -133,21 +144,21 @@ fn from_arrow(error: &ArrowError) -> SqlError {
 fn cast(message: &str) -> SqlError {
     let lower = message.to_lowercase();
     if lower.contains("overflow") || lower.contains("out of range") || lower.contains("too large") {
-        return SqlError::new("22003", message);
+        return SqlError::new(sqlstate::NUMERIC_VALUE_OUT_OF_RANGE, message);
     }
     if lower.contains("timestamp")
         || lower.contains("date")
         || lower.contains("timezone")
         || lower.contains("time zone")
     {
-        return SqlError::new("22007", message);
+        return SqlError::new(sqlstate::INVALID_DATETIME_FORMAT, message);
     }
-    SqlError::new("22P02", message)
+    SqlError::new(sqlstate::INVALID_TEXT_REPRESENTATION, message)
 }
 
 fn from_plan(message: &str) -> SqlError {
     if let Some(name) = message.strip_prefix("Invalid function '").and_then(|rest| rest.split('\'').next()) {
-        let error = SqlError::new("42883", format!("function \"{name}\" does not exist"));
+        let error = SqlError::new(sqlstate::UNDEFINED_FUNCTION, format!("function \"{name}\" does not exist"));
         return match message.split("Did you mean '").nth(1).and_then(|rest| rest.split('\'').next()) {
             Some(near) => error.with_hint(format!("perhaps you meant \"{near}\"")),
             None => error,
@@ -155,49 +166,52 @@ fn from_plan(message: &str) -> SqlError {
     }
     let lower = message.to_lowercase();
     if lower.contains("require unique expression names") {
-        return SqlError::new("42701", message);
+        return SqlError::new(sqlstate::DUPLICATE_COLUMN, message);
     }
     if lower.contains("table") && lower.contains("not found") {
-        return SqlError::new("42P01", message);
+        return SqlError::new(sqlstate::UNDEFINED_TABLE, message);
     }
     let no_function =
         ["no function matches", "does not support", "for comparison operation", "cannot coerce arithmetic"];
     if no_function.iter().any(|words| lower.contains(words)) {
-        return SqlError::new("42883", message);
+        return SqlError::new(sqlstate::UNDEFINED_FUNCTION, message);
     }
     if lower.contains("group by") || lower.contains("must be part of") || lower.contains("aggregate") {
-        return SqlError::new("42803", message);
+        return SqlError::new(sqlstate::GROUPING_ERROR, message);
     }
     if lower.contains("cannot coerce") || lower.contains("cannot infer common") || lower.contains("incompatible") {
-        return SqlError::new("42804", message);
+        return SqlError::new(sqlstate::DATATYPE_MISMATCH, message);
     }
     if lower.contains("placeholder") {
-        return SqlError::new("42P02", message);
+        return SqlError::new(sqlstate::UNDEFINED_PARAMETER, message);
     }
     if lower.contains("unsupported") || lower.contains("not supported") {
         return SqlError::unsupported(message);
     }
-    SqlError::new("42601", message)
+    SqlError::new(sqlstate::SYNTAX_ERROR, message)
 }
 
 fn from_execution(message: &str) -> SqlError {
     let lower = message.to_lowercase();
     if lower.contains("overflow") {
-        return SqlError::new("22003", message);
+        return SqlError::new(sqlstate::NUMERIC_VALUE_OUT_OF_RANGE, message);
     }
     if lower.contains("divide by zero") || lower.contains("division by zero") {
-        return SqlError::new("22012", "division by zero");
+        return SqlError::new(sqlstate::DIVISION_BY_ZERO, "division by zero");
     }
     if lower.starts_with("invalid input syntax") {
-        return SqlError::new("22P02", message);
+        return SqlError::new(sqlstate::INVALID_TEXT_REPRESENTATION, message);
     }
     if lower.contains("regular expression") || lower.contains("regex") {
-        return SqlError::new("2201B", message);
+        return SqlError::new(sqlstate::INVALID_REGULAR_EXPRESSION, message);
     }
     if lower.contains("subquery") && lower.contains("more than one") {
-        return SqlError::new("21000", "more than one row returned by a subquery used as an expression");
+        return SqlError::new(
+            sqlstate::CARDINALITY_VIOLATION,
+            "more than one row returned by a subquery used as an expression",
+        );
     }
-    SqlError::new("22000", message)
+    SqlError::new(sqlstate::DATA_EXCEPTION, message)
 }
 
 /// Removes DataFusion's error kind prefixes and any backtrace.

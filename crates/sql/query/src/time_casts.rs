@@ -6,6 +6,7 @@ use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::Transformed;
 use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan};
 use datafusion::optimizer::AnalyzerRule;
+use daybook_text::sqlstate;
 
 use crate::functions::{Type, failure, overloaded};
 use crate::walk_plan::rewrite;
@@ -26,7 +27,7 @@ impl AnalyzerRule for TimeCasts {
             let (from, to) = (Type::of_expr(&cast.expr, schema), Type::of(cast.field.data_type()));
             if from.is_temporal() && cast.field.data_type().is_numeric() {
                 return Err(failure(
-                    "42846",
+                    sqlstate::CANNOT_COERCE,
                     format!("cannot cast type {from} to a number; use extract(epoch FROM …)"),
                 ));
             }

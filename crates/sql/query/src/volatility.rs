@@ -2,6 +2,7 @@
 
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::logical_expr::{Expr, LogicalPlan, Volatility};
+use daybook_text::sqlstate;
 
 use crate::walk_plan::visit_plan_expressions;
 use crate::{SqlError, to_sql_error};
@@ -15,11 +16,12 @@ pub(crate) fn refuse(plan: &LogicalPlan) -> Result<(), SqlError> {
     })
     .map_err(to_sql_error)?;
     match found {
-        Some(name) => Err(SqlError::new("42P17", format!("\"{name}\" is not allowed in a materialized view"))
-            .with_detail("its value can change while the view's inputs stay the same")
-            .with_hint(
-                "use a column of the input (a time, an id), or call the function in the query that reads the view",
-            )),
+        Some(name) => Err(SqlError::new(
+            sqlstate::INVALID_OBJECT_DEFINITION,
+            format!("\"{name}\" is not allowed in a materialized view"),
+        )
+        .with_detail("its value can change while the view's inputs stay the same")
+        .with_hint("use a column of the input (a time, an id), or call the function in the query that reads the view")),
         None => Ok(()),
     }
 }

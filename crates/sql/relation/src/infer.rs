@@ -5,7 +5,7 @@
 use datafusion::arrow::datatypes::{DataType, TimeUnit};
 use daybook_record::Record;
 use daybook_shards::{PartitionCut, ShardHandle, VisibleError};
-use daybook_text::{SqlError, quoted};
+use daybook_text::{SqlError, quoted, sqlstate};
 use daybook_types::{Offset, TopicId};
 
 use crate::columns::{Builder, Cell};
@@ -66,8 +66,11 @@ impl TableWithoutColumns {
             SqlError::new(sqlstate, format!("cannot infer columns from topic \"{topic}\": {cause}"))
                 .with_hint(format!("list the columns: CREATE TABLE {} (id BIGINT, …) FROM TOPIC …", quoted(name)))
         };
-        let id =
-            shard.catalog().topic(topic).map(|topic| topic.id).ok_or_else(|| fail("42P01", "it does not exist"))?;
+        let id = shard
+            .catalog()
+            .topic(topic)
+            .map(|topic| topic.id)
+            .ok_or_else(|| fail(sqlstate::UNDEFINED_TABLE, "it does not exist"))?;
         let payload = Payload::new(format)?;
         let mut fields = Fields::default();
         let read = for_each_sampled(shard, id, |record| {
@@ -77,11 +80,17 @@ impl TableWithoutColumns {
                 fields.add(&text, row);
             }
         });
-        match (read.map_err(|error| fail("58030", &error.to_string()))?, fields.types.len()) {
-            (0, _) => Err(fail("55000", "it has no records")),
-            (read, 0) => Err(fail("55000", &format!("none of {read} records has fields in this FORMAT and ENVELOPE"))),
+        match (read.map_err(|error| fail(sqlstate::IO_ERROR, &error.to_string()))?, fields.types.len()) {
+            (0, _) => Err(fail(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, "it has no records")),
+            (read, 0) => Err(fail(
+                sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                &format!("none of {read} records has fields in this FORMAT and ENVELOPE"),
+            )),
             (_, ..=COLUMNS_MAX) => Ok(fields),
-            _ => Err(fail("54011", &format!("its records have more than {COLUMNS_MAX} different fields"))),
+            _ => Err(fail(
+                sqlstate::TOO_MANY_COLUMNS,
+                &format!("its records have more than {COLUMNS_MAX} different fields"),
+            )),
         }
     }
 }

@@ -9,6 +9,7 @@ use datafusion::execution::SendableRecordBatchStream;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::scalar::ScalarValue;
 use daybook_query::{SqlError, to_sql_error};
+use daybook_text::sqlstate;
 use futures::{FutureExt, StreamExt};
 use tokio::time::Instant;
 
@@ -131,15 +132,21 @@ impl Session {
     ) -> Result<Answer, SqlError> {
         let is_endless = matches!(&*statement.kind, Kind::Subscribe(_));
         if !hold && !is_endless && self.transaction.state != TransactionState::Open {
-            return Err(SqlError::new("25P01", "DECLARE CURSOR can only be used in transaction blocks")
-                .with_hint("BEGIN first, or DECLARE … CURSOR WITH HOLD"));
+            return Err(SqlError::new(
+                sqlstate::NO_ACTIVE_SQL_TRANSACTION,
+                "DECLARE CURSOR can only be used in transaction blocks",
+            )
+            .with_hint("BEGIN first, or DECLARE … CURSOR WITH HOLD"));
         }
         if self.cursors.contains_key(name) {
-            return Err(SqlError::new("42P03", format!("cursor \"{name}\" already exists")));
+            return Err(SqlError::new(sqlstate::DUPLICATE_CURSOR, format!("cursor \"{name}\" already exists")));
         }
         if self.cursors.len() >= CURSORS_MAX {
-            return Err(SqlError::new("54000", format!("the limit of {CURSORS_MAX} cursors has been reached"))
-                .with_hint("CLOSE unused cursors"));
+            return Err(SqlError::new(
+                sqlstate::PROGRAM_LIMIT_EXCEEDED,
+                format!("the limit of {CURSORS_MAX} cursors has been reached"),
+            )
+            .with_hint("CLOSE unused cursors"));
         }
         let answer = Box::pin(self.execute_kind(statement, parameters)).await?;
         let (Answer::Rows { schema, rows, .. } | Answer::Changes { schema, rows }) = answer else {
@@ -182,5 +189,5 @@ impl Session {
 }
 
 fn unknown(name: &str) -> SqlError {
-    SqlError::new("34000", format!("cursor \"{name}\" does not exist"))
+    SqlError::new(sqlstate::INVALID_CURSOR_NAME, format!("cursor \"{name}\" does not exist"))
 }

@@ -2,32 +2,31 @@
 
 use daybook_command::{DefinitionRefusal, ProposeError};
 use daybook_query::SqlError;
+use daybook_text::sqlstate;
 
 pub(crate) fn refusal(refusal: &DefinitionRefusal) -> SqlError {
     let message = refusal.to_string();
     match refusal {
         DefinitionRefusal::Exists { .. } => {
-            SqlError::new("42P07", message).with_hint("DROP it first, or choose another name")
+            SqlError::new(sqlstate::DUPLICATE_TABLE, message).with_hint("DROP it first, or choose another name")
         }
-        DefinitionRefusal::Unknown { .. } => SqlError::new("42P01", message),
-        DefinitionRefusal::OtherKind { kind, name } => {
-            SqlError::new("42809", message).with_hint(format!("DROP {} {name}", kind.to_string().to_uppercase()))
-        }
-        DefinitionRefusal::Used { .. } => SqlError::new("2BP01", message),
-        DefinitionRefusal::Circular { .. } => SqlError::new("42P17", message),
-        DefinitionRefusal::Changed { .. } => {
-            SqlError::new("40001", message).with_hint("the transaction was rolled back; run it again")
-        }
-        DefinitionRefusal::TooMany { .. } => SqlError::new("54000", message),
+        DefinitionRefusal::Unknown { .. } => SqlError::new(sqlstate::UNDEFINED_TABLE, message),
+        DefinitionRefusal::OtherKind { kind, name } => SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message)
+            .with_hint(format!("DROP {} {name}", kind.to_string().to_uppercase())),
+        DefinitionRefusal::Used { .. } => SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message),
+        DefinitionRefusal::Circular { .. } => SqlError::new(sqlstate::INVALID_OBJECT_DEFINITION, message),
+        DefinitionRefusal::Changed { .. } => SqlError::new(sqlstate::SERIALIZATION_FAILURE, message)
+            .with_hint("the transaction was rolled back; run it again"),
+        DefinitionRefusal::TooMany { .. } => SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message),
     }
 }
 
 pub(crate) fn propose(error: &ProposeError) -> SqlError {
     match error {
-        ProposeError::Closed => SqlError::new("57P01", error.to_string()),
-        ProposeError::DiskFull => SqlError::new("53100", error.to_string()),
-        ProposeError::Poisoned { .. } => SqlError::new("25006", error.to_string()),
-        ProposeError::NotLeader => SqlError::new("25006", error.to_string()),
-        ProposeError::Unknown => SqlError::new("08007", error.to_string()),
+        ProposeError::Closed => SqlError::new(sqlstate::ADMIN_SHUTDOWN, error.to_string()),
+        ProposeError::DiskFull => SqlError::new(sqlstate::DISK_FULL, error.to_string()),
+        ProposeError::Poisoned { .. } => SqlError::new(sqlstate::READ_ONLY_SQL_TRANSACTION, error.to_string()),
+        ProposeError::NotLeader => SqlError::new(sqlstate::READ_ONLY_SQL_TRANSACTION, error.to_string()),
+        ProposeError::Unknown => SqlError::new(sqlstate::TRANSACTION_RESOLUTION_UNKNOWN, error.to_string()),
     }
 }

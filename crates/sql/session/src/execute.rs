@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use datafusion::scalar::ScalarValue;
+use daybook_text::sqlstate;
 
 use crate::session::Session;
 use crate::statement::{CursorStatement, Kind, SettingStatement};
@@ -91,11 +92,14 @@ impl Session {
 
     fn prepare(&mut self, name: &str, statement: &Statement) -> Result<Answer, SqlError> {
         if self.prepared.contains_key(name) {
-            return Err(SqlError::new("42P05", format!("prepared statement \"{name}\" already exists")));
+            return Err(SqlError::new(
+                sqlstate::DUPLICATE_PREPARED_STATEMENT,
+                format!("prepared statement \"{name}\" already exists"),
+            ));
         }
         if self.prepared.len() >= PREPARED_MAX {
             return Err(SqlError::new(
-                "54000",
+                sqlstate::PROGRAM_LIMIT_EXCEEDED,
                 format!("the limit of {PREPARED_MAX} prepared statements has been reached"),
             )
             .with_hint("DEALLOCATE unused statements"));
@@ -106,7 +110,9 @@ impl Session {
 
     fn prepared_statement(&self, name: &str) -> Result<Statement, SqlError> {
         let found = self.prepared.get(name).cloned();
-        found.ok_or_else(|| SqlError::new("26000", format!("prepared statement \"{name}\" does not exist")))
+        found.ok_or_else(|| {
+            SqlError::new(sqlstate::INVALID_SQL_STATEMENT_NAME, format!("prepared statement \"{name}\" does not exist"))
+        })
     }
 
     async fn execute_prepared(

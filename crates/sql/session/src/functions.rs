@@ -16,6 +16,7 @@ use datafusion::logical_expr::{
 };
 use datafusion::scalar::ScalarValue;
 use daybook_query::SqlError;
+use daybook_text::sqlstate;
 
 use crate::catalog::pg::{Oids, pg_type, type_name, type_oid};
 use crate::catalog::{RelationInfo, relations};
@@ -234,8 +235,12 @@ impl ScalarUDFImpl for SessionFunction {
                     if may_be_missing {
                         return Ok(name.and_then(type_oid));
                     }
-                    let missing =
-                        || external(SqlError::new("42704", format!("type \"{}\" does not exist", name.unwrap_or(""))));
+                    let missing = || {
+                        external(SqlError::new(
+                            sqlstate::UNDEFINED_OBJECT,
+                            format!("type \"{}\" does not exist", name.unwrap_or("")),
+                        ))
+                    };
                     name.map(|name| type_oid(name).ok_or_else(missing)).transpose()
                 };
                 let numbers = names.as_string::<i32>().iter().map(number).collect::<Result<Vec<_>>>()?;

@@ -7,6 +7,7 @@ use daybook_auth::Operation;
 use daybook_query::{CreateView, Extras, Named, Names, QueryContext, SqlError};
 use daybook_relation::Relation;
 use daybook_shards::{Definition, DefinitionKind, Definitions};
+use daybook_text::sqlstate;
 use daybook_view::ViewHandle;
 use parking_lot::Mutex;
 
@@ -149,9 +150,10 @@ impl SessionNames {
         match definition.kind {
             DefinitionKind::Source => {
                 let name = &definition.name;
-                Err(SqlError::new("42809", format!("\"{name}\" is a source, not a table")).with_hint(format!(
-                    "define a table for it, as in CREATE TABLE orders FROM SOURCE {name} TABLE public.orders"
-                )))
+                Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is a source, not a table"))
+                    .with_hint(format!(
+                        "define a table for it, as in CREATE TABLE orders FROM SOURCE {name} TABLE public.orders"
+                    )))
             }
             DefinitionKind::Table => {
                 uses.topics = true;
@@ -164,8 +166,11 @@ impl SessionNames {
             }
             DefinitionKind::MaterializedView => {
                 let Some(view) = self.shared.views.view(&definition.name) else {
-                    return Err(SqlError::new("55000", format!("view \"{}\" is being started", definition.name))
-                        .with_hint("try again in a moment; daybook.views shows its state"));
+                    return Err(SqlError::new(
+                        sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                        format!("view \"{}\" is being started", definition.name),
+                    )
+                    .with_hint("try again in a moment; daybook.views shows its state"));
                 };
                 if !uses.views.iter().any(|(name, _)| *name == definition.name) {
                     uses.views.push((definition.name.clone(), view.clone()));
@@ -210,7 +215,9 @@ impl Names for SessionNames {
         let readable = topic.map_or(Readable::AllEvents, |topic| Readable::Topic(topic.to_owned()));
         self.read(readable.clone())?;
         let relation = Relation::events(topic);
-        relation.topics(&self.shared.shard.catalog()).map_err(|error| SqlError::new("42P01", error.to_string()))?;
+        relation
+            .topics(&self.shared.shard.catalog())
+            .map_err(|error| SqlError::new(sqlstate::UNDEFINED_TABLE, error.to_string()))?;
         self.uses.lock().topics = true;
         Ok(self.topic_scan(Arc::new(relation), &readable))
     }

@@ -8,6 +8,7 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use daybook_query::SqlError;
 use daybook_relation::{RecordCounts, Rejected, ScanReport};
 use daybook_shards::Definitions;
+use daybook_text::sqlstate;
 use daybook_view::{RejectedRecord, RejectedSummary};
 use futures::StreamExt;
 
@@ -15,7 +16,7 @@ use crate::notices::{Notices, counted};
 use crate::privileges::Privileges;
 
 /// The SQLSTATE of a warning.
-const WARNING: &str = "01000";
+const WARNING: &str = sqlstate::WARNING;
 
 /// The reports of a statement's scans, by the name of the relation in messages.
 pub(crate) type Reports = BTreeMap<String, Arc<ScanReport>>;
@@ -101,7 +102,7 @@ impl Drop for ReportOnDrop {
                 );
                 let hint =
                     "if the producers' clocks can differ, set the topic config message.timestamp.type=LogAppendTime";
-                self.notices.push(SqlError::new("00000", message).with_hint(hint));
+                self.notices.push(SqlError::new(sqlstate::SUCCESSFUL_COMPLETION, message).with_hint(hint));
             }
         }
     }

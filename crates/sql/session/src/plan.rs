@@ -14,6 +14,7 @@ use daybook_query::{
     AsOf, QueryContext, SqlError, cast_parameters, to_sql_error, transform_plan, visit_plan_expressions,
 };
 use daybook_shards::Definitions;
+use daybook_text::sqlstate;
 
 use crate::catalog::pg::{fill, nothing};
 use crate::key_lookup::KeyLookup;
@@ -120,7 +121,10 @@ pub(crate) fn plan(
     given: &[Option<DataType>],
 ) -> Result<Planned, SqlError> {
     if given.len() > PARAMETERS_MAX {
-        return Err(SqlError::new("54023", format!("there are more than {PARAMETERS_MAX} parameters")));
+        return Err(SqlError::new(
+            sqlstate::TOO_MANY_ARGUMENTS,
+            format!("there are more than {PARAMETERS_MAX} parameters"),
+        ));
     }
     let locate = |error: SqlError| names.record_denial(error).located_in(&query.text);
     let context = context.with_names(Arc::clone(names) as _);
@@ -209,7 +213,7 @@ fn types(plan: &LogicalPlan, known: Vec<Option<FieldRef>>) -> Result<(Vec<FieldR
     for (name, field) in &found {
         let number = name.strip_prefix('$').and_then(|number| number.parse::<usize>().ok());
         let Some(number) = number.filter(|number| (1..=PARAMETERS_MAX).contains(number)) else {
-            return Err(SqlError::new("42P02", format!("there is no parameter {name}"))
+            return Err(SqlError::new(sqlstate::UNDEFINED_PARAMETER, format!("there is no parameter {name}"))
                 .with_hint("parameters are called $1, $2, …"));
         };
         types.resize(types.len().max(number), None);
@@ -277,7 +281,7 @@ pub(crate) fn bind(planned: &Planned, parameters: &[ScalarValue]) -> Result<Logi
     if parameters.len() < planned.parameters.len() {
         let (wanted, got) = (planned.parameters.len(), parameters.len());
         return Err(SqlError::new(
-            "08P01",
+            sqlstate::PROTOCOL_VIOLATION,
             format!("the statement requires {wanted} parameters, but {got} were supplied"),
         ));
     }

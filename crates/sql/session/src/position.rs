@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use daybook_query::SqlError;
 use daybook_shards::{Cut, ShardHandle, Token};
+use daybook_text::sqlstate;
 use daybook_types::{Lsn, TimestampMs};
 use daybook_view::SnapshotError;
 use tokio::time::Instant;
@@ -109,7 +110,7 @@ fn at(shard: &ShardHandle, uses: &Uses, lsn: Lsn) -> Result<Cut, SqlError> {
 
 fn gone(what: &str, shard: &ShardHandle) -> SqlError {
     let (oldest, latest) = shard.cut_range();
-    SqlError::new("22023", format!("topics can't be read as of {what}"))
+    SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, format!("topics can't be read as of {what}"))
         .with_detail(format!("history is available from LSN {oldest} to LSN {latest}"))
         .with_hint("use an LSN in this range")
 }
@@ -155,7 +156,7 @@ pub(crate) async fn reach(
 }
 
 fn late(message: String) -> SqlError {
-    SqlError::new("57014", message)
+    SqlError::new(sqlstate::QUERY_CANCELED, message)
 }
 
 fn seconds(wait: Duration) -> String {

@@ -12,14 +12,15 @@ use daybook_auth::{Denied, Identity, Operation, Resource};
 use daybook_query::{SqlError, to_sql_error};
 use daybook_relation::Relation;
 use daybook_shards::{Definition, DefinitionKind, Definitions};
+use daybook_text::sqlstate;
 use daybook_types::PartitionId;
 use futures::{StreamExt, TryStreamExt};
 
 use crate::engine::Shared;
 
-pub(crate) const INSUFFICIENT_PRIVILEGE: &str = "42501";
+pub(crate) const INSUFFICIENT_PRIVILEGE: &str = sqlstate::INSUFFICIENT_PRIVILEGE;
 /// The message contains the error that stopped a view.
-const STALLED: &str = "58000";
+const STALLED: &str = sqlstate::SYSTEM_ERROR;
 
 /// A user of this engine. Clones are cheap.
 #[derive(Clone, Debug)]
@@ -168,8 +169,10 @@ impl Privileges {
             if names.iter().all(is_same) {
                 return Ok(change);
             }
-            let error =
-                SqlError::new("55000", "a table or view of this subscription was dropped, replaced or not committed");
+            let error = SqlError::new(
+                sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                "a table or view of this subscription was dropped, replaced or not committed",
+            );
             Err(DataFusionError::External(Box::new(error.with_hint("subscribe again"))))
         };
         Box::pin(RecordBatchStreamAdapter::new(schema, changes.map(move |change| change.and_then(&check))))
@@ -177,7 +180,9 @@ impl Privileges {
 
     /// Fails if the user is no longer signed in.
     pub fn admit(&self) -> Result<(), SqlError> {
-        self.identity.admit().map_err(|error| SqlError::new("28000", error.to_string()))
+        self.identity
+            .admit()
+            .map_err(|error| SqlError::new(sqlstate::INVALID_AUTHORIZATION_SPECIFICATION, error.to_string()))
     }
 
     /// Rules for a category also apply to the event topic with its name. `alias` is another name for the same records.

@@ -18,6 +18,7 @@ use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
 use daybook_query::SqlError;
 use daybook_relation::{ColumnOrigin, Relation, RelationTable};
 use daybook_shards::ShardHandle;
+use daybook_text::sqlstate;
 use daybook_types::Lsn;
 use daybook_view::{Snapshot, SnapshotError, ViewHandle};
 use parking_lot::Mutex;
@@ -73,7 +74,7 @@ impl TopicScan {
             }
             Relation::Events { .. } => "WHERE stream = '…' uses the stream index, once that is built",
         };
-        self.at.notices.push(SqlError::new("00000", message).with_hint(hint));
+        self.at.notices.push(SqlError::new(sqlstate::SUCCESSFUL_COMPLETION, message).with_hint(hint));
     }
 }
 
@@ -240,9 +241,9 @@ pub(crate) fn snapshot_error(error: &SnapshotError) -> SqlError {
             .with_hint("SET daybook.rebuild = on computes it from the log; WITH (retain = '…') keeps more"),
         SnapshotError::Skipped { .. } => SqlError::new(PASSED, message)
             .with_hint("read it as of one of these LSNs, or SET daybook.rebuild = on to compute it from the log"),
-        SnapshotError::Stalled { .. } => SqlError::new("58000", message)
+        SnapshotError::Stalled { .. } => SqlError::new(sqlstate::SYSTEM_ERROR, message)
             .with_hint("daybook.views shows its state; DROP and CREATE it again to rebuild it from the log"),
-        SnapshotError::Dropped { .. } => SqlError::new("42P01", message),
-        SnapshotError::Unreadable { .. } => SqlError::new("58030", message),
+        SnapshotError::Dropped { .. } => SqlError::new(sqlstate::UNDEFINED_TABLE, message),
+        SnapshotError::Unreadable { .. } => SqlError::new(sqlstate::IO_ERROR, message),
     }
 }

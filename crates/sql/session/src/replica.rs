@@ -1,6 +1,7 @@
 //! A session on a member of a cluster: statements see all acknowledged writes, and clients can tell whether it leads.
 
 use daybook_query::SqlError;
+use daybook_text::sqlstate;
 
 use crate::session::Session;
 use crate::statement::Kind;
@@ -18,7 +19,7 @@ impl Session {
             return Ok(());
         }
         self.shared.shard.catch_up().await.map_err(|error| {
-            SqlError::new("57P03", "this member cannot confirm that it is up to date")
+            SqlError::new(sqlstate::CANNOT_CONNECT_NOW, "this member cannot confirm that it is up to date")
                 .with_detail(error.to_string())
                 .with_hint("try another member, or SET daybook.stale_reads = on to read what this member has")
         })

@@ -8,6 +8,7 @@ use datafusion::scalar::ScalarValue;
 use daybook_auth::Identity;
 use daybook_query::{Extras, QueryContext};
 use daybook_shards::{Cut, Definitions};
+use daybook_text::sqlstate;
 use daybook_types::Lsn;
 
 use crate::cursor::Cursor;
@@ -99,8 +100,10 @@ impl Session {
     pub fn parse(&self, text: &str) -> Result<Vec<Statement>, SqlError> {
         let max = self.shared.options.statement_bytes_max;
         if text.len() > max {
-            let error =
-                SqlError::new("54000", format!("the query text has {} bytes, but the limit is {max}", text.len()));
+            let error = SqlError::new(
+                sqlstate::PROGRAM_LIMIT_EXCEEDED,
+                format!("the query text has {} bytes, but the limit is {max}", text.len()),
+            );
             return Err(error.with_hint("pass large values as parameters; load data by writing to the topic"));
         }
         Statement::split(text)
@@ -119,7 +122,7 @@ impl Session {
         let ends = matches!(&*statement.kind, Kind::Transaction(end) if end.ends()) || statement.is_empty();
         if self.transaction.state == TransactionState::Failed && !ends {
             return Err(SqlError::new(
-                "25P02",
+                sqlstate::IN_FAILED_SQL_TRANSACTION,
                 "current transaction is aborted, commands ignored until end of transaction block",
             )
             .with_hint("end the transaction with ROLLBACK"));

@@ -6,6 +6,7 @@ use std::time::Duration;
 use datafusion::arrow::array::timezone::Tz;
 use daybook_command::Stage;
 use daybook_query::{QuerySettings, SqlError};
+use daybook_text::sqlstate;
 
 /// A setting's name, default, description and allowed values.
 struct Row {
@@ -165,7 +166,10 @@ impl Settings {
     pub fn set(&mut self, name: &str, value: Option<&str>) -> Result<(), SqlError> {
         let row = find(name)?;
         if row.kind == Kind::Fixed {
-            return Err(SqlError::new("55P02", format!("parameter \"{}\" cannot be changed", row.name)));
+            return Err(SqlError::new(
+                sqlstate::CANT_CHANGE_RUNTIME_PARAM,
+                format!("parameter \"{}\" cannot be changed", row.name),
+            ));
         }
         let value = match value {
             Some(value) => checked(row, value)?,
@@ -275,7 +279,8 @@ impl Settings {
 
 fn find(name: &str) -> Result<&'static Row, SqlError> {
     ROWS.iter().find(|row| row.name.eq_ignore_ascii_case(name)).ok_or_else(|| {
-        let error = SqlError::new("42704", format!("unrecognized configuration parameter \"{name}\""));
+        let error =
+            SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("unrecognized configuration parameter \"{name}\""));
         error.with_hint("SHOW ALL lists what can be set")
     })
 }

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use daybook_query::{CreateView, SqlError};
 use daybook_source::SourceStatement;
-use daybook_text::{SpannedToken, Token, TokenCursor, is_keyword, tokenize};
+use daybook_text::{SpannedToken, Token, TokenCursor, is_keyword, sqlstate, tokenize};
 
 pub(crate) use copy::CopyOut;
 pub(crate) use cursor::{Count, CursorStatement};
@@ -92,7 +92,7 @@ impl Statement {
         for part in words.split(|word| word.token == Token::SemiColon).filter(|part| !part.is_empty()) {
             if statements.len() == STATEMENTS_MAX {
                 return Err(SqlError::new(
-                    "54000",
+                    sqlstate::PROGRAM_LIMIT_EXCEEDED,
                     format!("the query text has more than {STATEMENTS_MAX} statements"),
                 ));
             }
@@ -175,7 +175,7 @@ fn refused(verb: &str, words: &TokenCursor<'_>) -> SqlError {
     let unsupported = |what: &str, hint: &str| SqlError::unsupported(what).with_hint(hint).at_byte(words.text, 0);
     match verb {
         "INSERT" | "UPDATE" | "DELETE" | "MERGE" | "TRUNCATE" => {
-            SqlError::new("25006", format!("{verb}: tables are read-only"))
+            SqlError::new(sqlstate::READ_ONLY_SQL_TRANSACTION, format!("{verb}: tables are read-only"))
                 .with_detail("a table shows the records of its topic, and a view is computed from its tables")
                 .with_hint(
                     "write to the topic with a Kafka client or the event API; use the returned token to make the next \

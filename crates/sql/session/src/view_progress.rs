@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use daybook_query::SqlError;
+use daybook_text::sqlstate;
 use daybook_view::{ViewHandle, ViewState};
 
 use crate::notices::{Notices, counted};
@@ -20,7 +21,7 @@ pub(crate) async fn report_until<T>(view: &ViewHandle, notices: &Notices, ready:
             return result;
         }
         if let Some(progress) = describe(view) {
-            notices.push(SqlError::new("00000", progress));
+            notices.push(SqlError::new(sqlstate::SUCCESSFUL_COMPLETION, progress));
         }
         interval = (interval * 2).min(INTERVAL_MAX);
     }

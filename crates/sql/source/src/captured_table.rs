@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use daybook_text::{Token, quote_identifier, tokenize};
+use daybook_text::{Token, quote_identifier, sqlstate, tokenize};
 use serde::{Deserialize, Serialize};
 
 use crate::{SourceColumn, SqlError, TableName, UpstreamTable};
@@ -71,7 +71,7 @@ impl CapturedTable {
         for (name, sql_type) in types {
             let column = columns.iter_mut().find(|column| column.upstream.name == *name).ok_or_else(|| {
                 let known: Vec<_> = table.columns.iter().map(|column| column.name.as_str()).collect();
-                SqlError::new("42703", format!("{} has no captured column \"{name}\"", table.name))
+                SqlError::new(sqlstate::UNDEFINED_COLUMN, format!("{} has no captured column \"{name}\"", table.name))
                     .with_hint(format!("Its columns are {}.", known.join(", ")))
             })?;
             column.declared = Some(sql_type.clone());

@@ -10,7 +10,7 @@
 //! DROP SOURCE [IF EXISTS] name;
 //! ```
 
-use daybook_text::{Token, TokenCursor, quoted, tokenize};
+use daybook_text::{Token, TokenCursor, quoted, sqlstate, tokenize};
 
 use crate::options::Options;
 use crate::{SourceDefinition, SqlError, TableName, TableSelection};
@@ -39,7 +39,8 @@ impl SourceStatement {
     pub fn parse(text: &str) -> Result<Self, SqlError> {
         let tokens = tokenize(text)?;
         // Inside a statement, an invalid option is reported as a syntax error.
-        Self::read(&mut TokenCursor::new(text, &tokens)).map_err(|error| SqlError { sqlstate: "42601", ..error })
+        Self::read(&mut TokenCursor::new(text, &tokens))
+            .map_err(|error| SqlError { sqlstate: sqlstate::SYNTAX_ERROR, ..error })
     }
 
     fn read(cursor: &mut TokenCursor<'_>) -> Result<Self, SqlError> {

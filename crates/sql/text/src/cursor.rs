@@ -7,7 +7,7 @@ use sqlparser::dialect::PostgreSqlDialect;
 use sqlparser::parser::Parser;
 use sqlparser::tokenizer::Token;
 
-use crate::{SpannedToken, SqlError, is_keyword};
+use crate::{SpannedToken, SqlError, is_keyword, sqlstate};
 
 /// A cursor over the tokens of one statement.
 #[derive(Clone, Debug)]
@@ -124,9 +124,12 @@ impl<'a> TokenCursor<'a> {
             [name] => Ok(name.clone()),
             [schema, name] if schema == "public" => Ok(name.clone()),
             [database, schema, name] if database == "daybook" && schema == "public" => Ok(name.clone()),
-            [.., schema, _] => Err(SqlError::new("3F000", format!("cannot create objects in schema \"{schema}\""))
-                .with_hint("tables and views belong to the schema public")
-                .at_byte(self.text, start)),
+            [.., schema, _] => Err(SqlError::new(
+                sqlstate::INVALID_SCHEMA_NAME,
+                format!("cannot create objects in schema \"{schema}\""),
+            )
+            .with_hint("tables and views belong to the schema public")
+            .at_byte(self.text, start)),
             [] => Err(self.unexpected("a name")),
         }
     }

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use crate::sqlstate;
+
 /// The error of a SQL statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SqlError {
@@ -34,29 +36,29 @@ impl SqlError {
     }
 
     pub fn syntax(message: impl Into<String>) -> Self {
-        Self::new("42601", message)
+        Self::new(sqlstate::SYNTAX_ERROR, message)
     }
 
     pub fn unsupported(message: impl Into<String>) -> Self {
-        Self::new("0A000", message)
+        Self::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
     }
 
     pub fn invalid_parameter(message: impl Into<String>) -> Self {
-        Self::new("22023", message)
+        Self::new(sqlstate::INVALID_PARAMETER_VALUE, message)
     }
 
     pub fn unknown_relation(name: &str) -> Self {
-        Self::new("42P01", format!("relation \"{name}\" does not exist"))
+        Self::new(sqlstate::UNDEFINED_TABLE, format!("relation \"{name}\" does not exist"))
     }
 
     /// The error of a query that has exceeded `statement_timeout`.
     pub fn statement_timeout() -> Self {
-        Self::new("57014", "canceling statement due to statement timeout")
+        Self::new(sqlstate::QUERY_CANCELED, "canceling statement due to statement timeout")
             .with_hint("SET statement_timeout to a higher value, or keep the result up to date as a materialized view")
     }
 
     pub fn internal(message: impl Into<String>) -> Self {
-        Self::new("XX000", message)
+        Self::new(sqlstate::INTERNAL_ERROR, message)
     }
 
     #[must_use]

@@ -5,6 +5,7 @@
 mod cursor;
 mod error;
 mod identifier;
+pub mod sqlstate;
 mod token;
 
 pub use cursor::TokenCursor;

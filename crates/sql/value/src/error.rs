@@ -1,6 +1,7 @@
 //! Errors of reading and writing a value.
 
 use arrow::error::ArrowError;
+use daybook_text::sqlstate;
 use thiserror::Error;
 
 /// Why a value can't be written.
@@ -44,12 +45,12 @@ pub enum TimeError {
 impl TimeError {
     pub fn sqlstate(self) -> &'static str {
         match self {
-            Self::Syntax => "22007",
-            Self::Field | Self::Range => "22008",
-            Self::Interval => "22015",
-            Self::Offset => "22009",
-            Self::Zone => "22023",
-            Self::Relative => "0A000",
+            Self::Syntax => sqlstate::INVALID_DATETIME_FORMAT,
+            Self::Field | Self::Range => sqlstate::DATETIME_FIELD_OVERFLOW,
+            Self::Interval => sqlstate::INTERVAL_FIELD_OVERFLOW,
+            Self::Offset => sqlstate::INVALID_TIME_ZONE_DISPLACEMENT_VALUE,
+            Self::Zone => sqlstate::INVALID_PARAMETER_VALUE,
+            Self::Relative => sqlstate::FEATURE_NOT_SUPPORTED,
         }
     }
 }

@@ -9,6 +9,7 @@ mod sum;
 use std::cmp::Ordering;
 
 use arrow::datatypes::DataType;
+use daybook_text::sqlstate;
 use num_bigint::{BigInt, Sign};
 use thiserror::Error;
 
@@ -56,12 +57,12 @@ pub enum NumericError {
 impl NumericError {
     pub fn sqlstate(&self) -> &'static str {
         match self {
-            Self::Syntax(_) => "22P02",
-            Self::Overflow => "22003",
-            Self::DivisionByZero => "22012",
-            Self::Logarithm => "2201E",
-            Self::Power(_) => "2201F",
-            Self::Malformed => "XX001",
+            Self::Syntax(_) => sqlstate::INVALID_TEXT_REPRESENTATION,
+            Self::Overflow => sqlstate::NUMERIC_VALUE_OUT_OF_RANGE,
+            Self::DivisionByZero => sqlstate::DIVISION_BY_ZERO,
+            Self::Logarithm => sqlstate::INVALID_ARGUMENT_FOR_LOGARITHM,
+            Self::Power(_) => sqlstate::INVALID_ARGUMENT_FOR_POWER_FUNCTION,
+            Self::Malformed => sqlstate::DATA_CORRUPTED,
         }
     }
 }

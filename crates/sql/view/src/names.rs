@@ -15,6 +15,7 @@ use datafusion::physical_plan::ExecutionPlan;
 use daybook_query::{CreateView, Named, Names, SqlError};
 use daybook_relation::{Relation, RelationId, TableDefinition};
 use daybook_shards::{DefinitionKind, Definitions};
+use daybook_text::sqlstate;
 use parking_lot::Mutex;
 
 /// Resolves names against a snapshot of the definitions and records which ones were used.
@@ -76,8 +77,10 @@ impl Names for DefinedNames {
                 })?;
                 Ok(Some(Named::Table(self.input(Relation::table(table)))))
             }
-            DefinitionKind::Source => Err(SqlError::new("42809", format!("\"{name}\" is a source, not a table"))
-                .with_hint(format!("define a table with CREATE TABLE … FROM SOURCE {name} TABLE …"))),
+            DefinitionKind::Source => {
+                Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is a source, not a table"))
+                    .with_hint(format!("define a table with CREATE TABLE … FROM SOURCE {name} TABLE …")))
+            }
             DefinitionKind::View | DefinitionKind::MaterializedView => {
                 Ok(Some(Named::View { select: CreateView::parse(&definition.text)?.select }))
             }

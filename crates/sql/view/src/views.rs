@@ -11,6 +11,7 @@ use daybook_catalog::Catalog;
 use daybook_dataflow::OperatorStatus;
 use daybook_query::{CreateView, STACK_BYTES, SqlError};
 use daybook_shards::{Definition, DefinitionKind, Definitions, ShardHandle, ViewReport};
+use daybook_text::sqlstate;
 use daybook_types::{Lsn, TopicId, TopicName};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -113,7 +114,11 @@ impl Views {
         let catalog = self.inner.shard.catalog();
         let mut topics = Vec::new();
         for input in &compiled.inputs {
-            topics.extend(input.topics(&catalog).map_err(|error| SqlError::new("55000", error.to_string()))?);
+            topics.extend(
+                input
+                    .topics(&catalog)
+                    .map_err(|error| SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, error.to_string()))?,
+            );
         }
         if let Some((topic, _)) = &view.topic {
             check_topic(topic, &topics, &catalog)?;

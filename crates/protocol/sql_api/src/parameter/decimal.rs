@@ -3,6 +3,7 @@
 use datafusion::arrow::datatypes::DataType;
 use datafusion::scalar::ScalarValue;
 use daybook_session::SqlError;
+use daybook_text::sqlstate;
 
 use super::OUT_OF_RANGE;
 
@@ -12,7 +13,12 @@ const PRECISION_MAX: u8 = 38;
 /// Parses a decimal with the scale given by its text. An exponent is allowed.
 pub(super) fn parse_decimal(text: &str) -> Result<ScalarValue, SqlError> {
     let trimmed = text.trim();
-    let invalid = || SqlError::new("22P02", format!("invalid input syntax for type numeric: \"{text}\""));
+    let invalid = || {
+        SqlError::new(
+            sqlstate::INVALID_TEXT_REPRESENTATION,
+            format!("invalid input syntax for type numeric: \"{text}\""),
+        )
+    };
     if matches!(trimmed.to_ascii_lowercase().as_str(), "nan" | "infinity" | "-infinity") {
         return Err(SqlError::new(OUT_OF_RANGE, format!("numeric value {trimmed} is not supported")));
     }

@@ -7,6 +7,7 @@ use datafusion::arrow::datatypes::DataType::Float64;
 use datafusion::arrow::datatypes::Float64Type;
 use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::{Accumulator, AggregateUDF, Volatility, create_udaf};
+use daybook_text::sqlstate;
 
 use crate::functions::failure;
 
@@ -68,7 +69,7 @@ impl Accumulator for Moments {
 
     fn evaluate(&mut self) -> Result<ScalarValue> {
         if self.squares.is_infinite() {
-            return Err(failure("22003", "value out of range: overflow"));
+            return Err(failure(sqlstate::NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: overflow"));
         }
         let divisor = self.count - f64::from(u8::from(self.is_sample));
         let variance = (divisor > 0.0).then(|| (self.squares / divisor).abs());

@@ -3,6 +3,7 @@
 use datafusion::common::Result;
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::logical_expr::LogicalPlan;
+use daybook_text::sqlstate;
 
 use crate::SqlError;
 use crate::provider::external;
@@ -20,7 +21,7 @@ pub(super) fn check(plan: &LogicalPlan) -> Result<()> {
         let message =
             format!("the statement is too complex: its correlated subqueries need more than {NODES_MAX} steps");
         let hint = "write an inner subquery as a join, or make it a materialized view";
-        Err(external(SqlError::new("54001", message).with_hint(hint)))
+        Err(external(SqlError::new(sqlstate::STATEMENT_TOO_COMPLEX, message).with_hint(hint)))
     });
     counted.map(drop)
 }

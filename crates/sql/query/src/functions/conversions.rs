@@ -13,6 +13,7 @@ use datafusion::logical_expr::{
     ColumnarValue, Expr, ExprSchemable, LogicalPlan, ScalarUDF, Signature, Volatility, lit,
 };
 use datafusion::optimizer::AnalyzerRule;
+use daybook_text::sqlstate;
 
 use super::json::time_zone;
 use super::text::outputs;
@@ -125,7 +126,10 @@ fn refuse_float_overflow(value: &Expr, to: &DataType) -> Result<()> {
     };
     let has_digits = text.chars().take_while(|c| !matches!(c, 'e' | 'E')).any(|c| matches!(c, '1'..='9'));
     if has_digits && number.is_ok_and(|number| number == 0.0 || number.is_infinite()) {
-        return Err(failure("22003", format!("\"{text:.80}\" is out of range for a floating-point number")));
+        return Err(failure(
+            sqlstate::NUMERIC_VALUE_OUT_OF_RANGE,
+            format!("\"{text:.80}\" is out of range for a floating-point number"),
+        ));
     }
     Ok(())
 }
@@ -134,7 +138,10 @@ pub(super) fn convert(values: &ArrayRef, to: &DataType, zone: &str) -> Result<Ar
     let values: ArrayRef = match (values.data_type(), to) {
         (DataType::List(from), DataType::List(item)) => {
             if from.data_type().is_nested() != item.data_type().is_nested() {
-                return Err(failure("0A000", "the type in a cast of an array must have one [] for each dimension"));
+                return Err(failure(
+                    sqlstate::FEATURE_NOT_SUPPORTED,
+                    "the type in a cast of an array must have one [] for each dimension",
+                ));
             }
             super::number_casts::map_elements(values, item, &|values| convert(values, item.data_type(), zone))?
         }

@@ -15,6 +15,7 @@ use datafusion::logical_expr::type_coercion::functions::fields_with_udf;
 use datafusion::logical_expr::{
     ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
+use daybook_text::sqlstate;
 
 use super::failure;
 use super::text::texts_of;
@@ -201,7 +202,7 @@ fn not_negative(inner: &ScalarUDF, mut args: ScalarFunctionArgs) -> Result<Array
             value.to_array(args.number_rows)?.as_primitive::<Int64Type>().unary::<_, Int64Type>(|number| number.max(0));
         if inner.name().ends_with("pad") && numbers.iter().flatten().fold(0, i64::saturating_add) > PADDED_BYTES_MAX {
             return Err(failure(
-                "54000",
+                sqlstate::PROGRAM_LIMIT_EXCEEDED,
                 format!("requested length too large: {} returns at most {PADDED_BYTES_MAX} bytes", inner.name()),
             ));
         }
@@ -278,9 +279,10 @@ fn decode(inner: &ScalarUDF, mut args: ScalarFunctionArgs) -> Result<ArrayRef> {
 /// There is no character 0.
 fn positive(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
     match doubles(&args.args[0].to_array(args.number_rows)?)?.into_iter().flatten().find(|number| *number <= 0.0) {
-        Some(number) => {
-            Err(failure("22023", format!("the first argument of {} must be positive, not {number}", inner.name())))
-        }
+        Some(number) => Err(failure(
+            sqlstate::INVALID_PARAMETER_VALUE,
+            format!("the first argument of {} must be positive, not {number}", inner.name()),
+        )),
         None => original(inner, args),
     }
 }
@@ -294,20 +296,27 @@ fn in_domain(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
         let Some(result) = result else { continue };
         let inputs = || inputs.iter().filter_map(|input| input[row]);
         let (sqlstate, problem) = if matches!(name, "ln" | "log" | "log10") && inputs().any(|input| input <= 0.0) {
-            ("2201E", "undefined")
+            (sqlstate::INVALID_ARGUMENT_FOR_LOGARITHM, "undefined")
         } else if result.is_nan() && !inputs().any(f64::is_nan) {
-            (if name == "power" { "2201F" } else { "22003" }, "undefined")
+            (
+                if name == "power" {
+                    sqlstate::INVALID_ARGUMENT_FOR_POWER_FUNCTION
+                } else {
+                    sqlstate::NUMERIC_VALUE_OUT_OF_RANGE
+                },
+                "undefined",
+            )
         } else if name == "power"
             && inputs().next() == Some(f64::NEG_INFINITY)
             && inputs().any(|input| input.fract().abs() > 0.0)
         {
-            ("2201F", "undefined")
+            (sqlstate::INVALID_ARGUMENT_FOR_POWER_FUNCTION, "undefined")
         } else if result == 0.0
             && matches!(name, "exp" | "power")
             && inputs().all(|input| input.is_finite() && input != 0.0)
             || result.is_infinite() && name != "atanh" && inputs().all(f64::is_finite)
         {
-            ("22003", "out of range")
+            (sqlstate::NUMERIC_VALUE_OUT_OF_RANGE, "out of range")
         } else {
             continue;
         };

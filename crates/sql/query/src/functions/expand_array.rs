@@ -11,6 +11,7 @@ use datafusion::arrow::compute::{cast, is_null, nullif};
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Fields};
 use datafusion::common::Result;
 use datafusion::logical_expr::{ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, Signature, Volatility, lit};
+use daybook_text::sqlstate;
 
 use super::Function;
 
@@ -56,7 +57,7 @@ pub(crate) fn rectangular(arrays: Expr) -> Expr {
             lengths.dedup();
             if lengths.len() > 1 || lengths.contains(&0) {
                 return Err(super::failure(
-                    "2202E",
+                    sqlstate::ARRAY_SUBSCRIPT_ERROR,
                     "the arrays inside an array must have one length, and must not be NULL or empty; use jsonb",
                 ));
             }

@@ -8,6 +8,7 @@ mod path;
 use std::borrow::Cow;
 
 use datafusion::arrow::datatypes::DataType;
+use daybook_text::sqlstate;
 use daybook_value::Json;
 
 use super::overloads::{Answer, Datum, Row, Table};
@@ -97,13 +98,16 @@ impl From<Json<'_>> for Datum {
 }
 
 pub(super) fn parse(text: &str) -> Answer<Json<'_>> {
-    Json::parse(text).ok_or_else(|| SqlError::new("22P02", format!("invalid input syntax for type json: {text:.80}")))
+    Json::parse(text).ok_or_else(|| {
+        SqlError::new(sqlstate::INVALID_TEXT_REPRESENTATION, format!("invalid input syntax for type json: {text:.80}"))
+    })
 }
 
 fn stored(value: &Json<'_>) -> Answer {
     let text = value.to_string();
     if text.contains("\\u0000") && text.replace("\\\\", "").contains("\\u0000") {
-        return Err(SqlError::new("22P05", "jsonb cannot contain \\u0000").with_hint("use the type json"));
+        return Err(SqlError::new(sqlstate::UNTRANSLATABLE_CHARACTER, "jsonb cannot contain \\u0000")
+            .with_hint("use the type json"));
     }
     Ok(text.into())
 }

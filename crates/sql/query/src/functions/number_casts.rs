@@ -9,6 +9,7 @@ use datafusion::arrow::compute::{CastOptions, cast, cast_with_options, take};
 use datafusion::arrow::datatypes::{DataType, Decimal128Type, Field, FieldRef, Float64Type};
 use datafusion::common::{DataFusionError, Result, ScalarValue};
 use datafusion::logical_expr::{ColumnarValue, Expr, ReturnFieldArgs, Signature, Volatility, lit};
+use daybook_text::sqlstate;
 use daybook_value::{NUMERIC, Numeric, NumericError, Rounding};
 
 use super::{Function, failure};
@@ -57,7 +58,7 @@ pub(crate) fn numerics_of(values: &ArrayRef) -> Result<Vec<Option<Numeric>>> {
             .iter()
             .map(|text| text.map(str::parse).transpose())
             .collect(),
-        kind => return Err(failure("42846", format!("cannot cast type {kind} to numeric"))),
+        kind => return Err(failure(sqlstate::CANNOT_COERCE, format!("cannot cast type {kind} to numeric"))),
     };
     numbers.map_err(numeric_failure)
 }
@@ -140,7 +141,7 @@ fn convert(values: &ArrayRef, to: &DataType) -> Result<ArrayRef> {
             strictly(&digits.collect::<Result<Decimal128Array>>()?.with_precision_and_scale(precision, scale)?)
         }
         _ if to.is_string() => strictly(&super::text::outputs(values)?),
-        _ => Err(failure("42846", format!("cannot cast type numeric to {to}"))),
+        _ => Err(failure(sqlstate::CANNOT_COERCE, format!("cannot cast type numeric to {to}"))),
     }
 }
 
@@ -168,5 +169,8 @@ fn out_of_range(to: &DataType) -> DataFusionError {
         }
         _ => daybook_value::type_of_field(&Field::new("", to.clone(), true)).name().to_owned(),
     };
-    failure("22003", format!("a value is out of range for type {name}; use numeric without a precision"))
+    failure(
+        sqlstate::NUMERIC_VALUE_OUT_OF_RANGE,
+        format!("a value is out of range for type {name}; use numeric without a precision"),
+    )
 }

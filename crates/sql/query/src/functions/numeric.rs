@@ -6,6 +6,7 @@ use datafusion::arrow::array::{ArrayRef, AsArray};
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::common::{Result, internal_err};
 use datafusion::logical_expr::{ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, Signature, Volatility};
+use daybook_text::sqlstate;
 use daybook_value::Rounding::{Down, Nearest, TowardZero, Up};
 use daybook_value::{NUMERIC, Numeric, NumericError};
 
@@ -47,7 +48,7 @@ fn field(kind: DataType) -> FieldRef {
 /// Calls one of the functions in [`evaluate`]. Its name in the plan begins with `numeric_`.
 pub(crate) fn numeric_call(name: &str, arguments: Vec<Expr>) -> Result<Expr> {
     if arguments.is_empty() {
-        return Err(failure("42883", format!("function {name} requires arguments")));
+        return Err(failure(sqlstate::UNDEFINED_FUNCTION, format!("function {name} requires arguments")));
     }
     let signature = Signature::variadic_any(Volatility::Immutable);
     let mut function = Function::new("", signature, |_, _| Ok(field(NUMERIC)), each_row).with_setting(name);
@@ -122,7 +123,12 @@ fn evaluate(name: &str, arguments: &[&Numeric]) -> Result<Option<Numeric>> {
             (Some(last @ 0..=FACTORIAL_MAX), Some(0)) => {
                 Ok((2..=last as i32).fold(whole(1), |product, next| product.times(&whole(next))))
             }
-            _ => return Err(failure("22003", format!("factorial requires an integer from 0 to {FACTORIAL_MAX}"))),
+            _ => {
+                return Err(failure(
+                    sqlstate::NUMERIC_VALUE_OUT_OF_RANGE,
+                    format!("factorial requires an integer from 0 to {FACTORIAL_MAX}"),
+                ));
+            }
         },
         ("trim_scale", [a]) => Ok(a.trimmed()),
         ("scale", [a]) => return Ok(a.scale().map(whole)),
@@ -142,7 +148,12 @@ fn evaluate(name: &str, arguments: &[&Numeric]) -> Result<Option<Numeric>> {
                 }
             }
         }
-        _ => return Err(failure("42883", format!("function {name} does not take {} numbers", arguments.len()))),
+        _ => {
+            return Err(failure(
+                sqlstate::UNDEFINED_FUNCTION,
+                format!("function {name} does not take {} numbers", arguments.len()),
+            ));
+        }
     };
     result.map(Some).map_err(numeric_failure)
 }
@@ -151,7 +162,7 @@ fn width_bucket(value: &Numeric, low: &Numeric, high: &Numeric, count: &Numeric)
     let width = high.minus(low);
     if count.sign() <= 0 || width.sign() == 0 || width.scale().is_none() || *value == Numeric::NaN {
         return Err(failure(
-            "2201G",
+            sqlstate::INVALID_ARGUMENT_FOR_WIDTH_BUCKET_FUNCTION,
             "width_bucket requires a number, two different finite bounds and a positive count",
         ));
     }

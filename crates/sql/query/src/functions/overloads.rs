@@ -18,6 +18,7 @@ use datafusion::logical_expr::{
     ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature,
     Volatility,
 };
+use daybook_text::sqlstate;
 use daybook_value::Zone;
 
 use super::{json, strings, time, to_char, to_char_number, to_timestamp};
@@ -92,7 +93,7 @@ pub(crate) fn check_texts(call: &ScalarFunction, given: &[Type]) -> Result<()> {
     for (given, Parameter { kind, .. }) in given.iter().zip(overload.each_parameter()) {
         if *given == Type::Text && (kind.is_temporal() || (Type::Bool..=Type::Numeric).contains(kind)) {
             return Err(super::failure(
-                "42883",
+                sqlstate::UNDEFINED_FUNCTION,
                 format!("{} does not accept text here; cast it to a type such as {kind}", call.name()),
             ));
         }
@@ -149,8 +150,8 @@ fn choose(name: &str, given: &[Type]) -> Result<&'static Overload> {
     let is_open = given.iter().any(|kind| matches!(kind, Type::Text | Type::Null));
     let (sqlstate, problem) = match fitting().min_by_key(|(cost, _)| *cost) {
         Some((least, best)) if is_open || fitting().filter(|(cost, _)| *cost == least).count() == 1 => return Ok(best),
-        Some(_) => ("42725", "is not unique"),
-        None => ("42883", "does not exist"),
+        Some(_) => (sqlstate::AMBIGUOUS_FUNCTION, "is not unique"),
+        None => (sqlstate::UNDEFINED_FUNCTION, "does not exist"),
     };
     let types: Vec<_> = given.iter().map(Type::to_string).collect();
     let message = match name.strip_prefix("operator") {
@@ -178,7 +179,10 @@ fn evaluate(name: &str, given: &[Type], arguments: &[ArrayRef], rows: usize, zon
         let result = if is_null { Datum::Null } else { (overload.body)(&row).map_err(external)? };
         bytes += result.bytes();
         if bytes > RESULT_BYTES_MAX {
-            return Err(super::failure("54000", format!("the results of {name} exceed {RESULT_BYTES_MAX} bytes")));
+            return Err(super::failure(
+                sqlstate::PROGRAM_LIMIT_EXCEEDED,
+                format!("the results of {name} exceed {RESULT_BYTES_MAX} bytes"),
+            ));
         }
         results.push(result);
     }

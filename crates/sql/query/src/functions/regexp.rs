@@ -12,6 +12,7 @@ use datafusion::arrow::array::{
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::common::Result;
 use datafusion::logical_expr::{ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, Signature, Volatility};
+use daybook_text::sqlstate;
 
 use super::text::text_field;
 use super::text::texts_of;
@@ -71,7 +72,7 @@ fn result(args: &ReturnFieldArgs<'_>, name: &str) -> Result<FieldRef> {
         || args.arg_fields[..2].iter().any(|own| !own.data_type().is_string() && !own.data_type().is_null())
     {
         return Err(failure(
-            "42883",
+            sqlstate::UNDEFINED_FUNCTION,
             format!("{name} takes {} to {} arguments, of which the first two are texts", counts.start(), counts.end()),
         ));
     }
@@ -165,7 +166,10 @@ impl Searches<'_> {
 
     fn compiled(&self, (pattern, flags): (&str, &str)) -> Result<Arc<Pattern>> {
         if flags.contains('g') && !matches!(self.name, "regexp_matches" | "regexp_replace") {
-            return Err(failure("22023", format!("{}() does not support the \"global\" option", self.name)));
+            return Err(failure(
+                sqlstate::INVALID_PARAMETER_VALUE,
+                format!("{}() does not support the \"global\" option", self.name),
+            ));
         }
         COMPILED.with_borrow_mut(|compiled| {
             let key = (pattern.to_owned(), flags.replace('g', ""));
@@ -194,7 +198,9 @@ impl Search<'_, '_> {
     fn number(&self, name: &str, allowed: std::ops::RangeInclusive<usize>) -> Result<usize> {
         let Some(text) = (self.argument)(name) else { return Ok(*allowed.start()) };
         let number = text.parse().ok().filter(|number| allowed.contains(number));
-        number.ok_or_else(|| failure("22023", format!("invalid value for parameter \"{name}\": {text}")))
+        number.ok_or_else(|| {
+            failure(sqlstate::INVALID_PARAMETER_VALUE, format!("invalid value for parameter \"{name}\": {text}"))
+        })
     }
 
     fn matches(&self, count: usize) -> Result<Vec<Groups>> {
@@ -254,7 +260,10 @@ impl Search<'_, '_> {
                     }
                 }
                 if out.len() > *bytes_left {
-                    return Err(failure("54000", format!("regexp_replace returns at most {REPLACED_BYTES_MAX} bytes")));
+                    return Err(failure(
+                        sqlstate::PROGRAM_LIMIT_EXCEEDED,
+                        format!("regexp_replace returns at most {REPLACED_BYTES_MAX} bytes"),
+                    ));
                 }
             }
         }

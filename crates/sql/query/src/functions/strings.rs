@@ -1,5 +1,6 @@
 //! `format`, `unistr`, and the functions of `bytea`.
 
+use daybook_text::sqlstate;
 use daybook_value::take;
 
 use super::bytea_of_text;
@@ -48,7 +49,11 @@ pub(super) const TABLE: Table = &[
     ("convert_from(bytea, text) text", |row| {
         only_utf8(row)?;
         let text = str::from_utf8(row.bytes(0)).ok().filter(|text| !text.contains('\0'));
-        Ok(text.ok_or_else(|| SqlError::new("22021", "invalid byte sequence for encoding \"UTF8\""))?.into())
+        Ok(text
+            .ok_or_else(|| {
+                SqlError::new(sqlstate::CHARACTER_NOT_IN_REPERTOIRE, "invalid byte sequence for encoding \"UTF8\"")
+            })?
+            .into())
     }),
     ("bit_count(bytea) bigint", |row| {
         Ok(row.bytes(0).iter().map(|byte| i64::from(byte.count_ones())).sum::<i64>().into())
@@ -94,13 +99,19 @@ fn formatted(row: &Row<'_>) -> Answer {
             (Some('L'), value) => value.map_or_else(|| "NULL".to_owned(), quote_literal),
             (Some('I'), Some(value)) => quote_ident(value),
             (Some('I'), None) => {
-                return Err(SqlError::new("22004", "null values cannot be formatted as an SQL identifier"));
+                return Err(SqlError::new(
+                    sqlstate::NULL_VALUE_NOT_ALLOWED,
+                    "null values cannot be formatted as an SQL identifier",
+                ));
             }
             _ => return Err(invalid("unrecognized type specifier")),
         };
         let spaces = (width.unsigned_abs() as usize).saturating_sub(part.chars().count());
         if text.len() + spaces > FORMATTED_BYTES_MAX {
-            return Err(SqlError::new("54000", format!("format returns at most {FORMATTED_BYTES_MAX} bytes")));
+            return Err(SqlError::new(
+                sqlstate::PROGRAM_LIMIT_EXCEEDED,
+                format!("format returns at most {FORMATTED_BYTES_MAX} bytes"),
+            ));
         }
         text.extend(if is_left || width < 0 { [part, " ".repeat(spaces)] } else { [" ".repeat(spaces), part] });
         rest = &rest[1..];
@@ -137,7 +148,12 @@ fn unescaped(mut rest: &str) -> Option<String> {
 }
 
 fn bytes(text: Option<&str>, row: &Row<'_>) -> Answer {
-    let invalid = || SqlError::new("22P02", format!("invalid input syntax for type bytea: {:.80}", row.text(0)));
+    let invalid = || {
+        SqlError::new(
+            sqlstate::INVALID_TEXT_REPRESENTATION,
+            format!("invalid input syntax for type bytea: {:.80}", row.text(0)),
+        )
+    };
     Ok(text.and_then(bytea_of_text).ok_or_else(invalid)?.into())
 }
 
@@ -151,8 +167,12 @@ fn only_utf8(row: &Row<'_>) -> Answer<()> {
 fn index(row: &Row<'_>, per_byte: usize) -> Answer<usize> {
     let count = row.bytes(0).len() * per_byte;
     let index = usize::try_from(row.int(1)).ok().filter(|at| *at < count);
-    index
-        .ok_or_else(|| SqlError::new("2202E", format!("index {} must be at least 0 and less than {count}", row.int(1))))
+    index.ok_or_else(|| {
+        SqlError::new(
+            sqlstate::ARRAY_SUBSCRIPT_ERROR,
+            format!("index {} must be at least 0 and less than {count}", row.int(1)),
+        )
+    })
 }
 
 fn with_byte(row: &Row<'_>, at: usize, change: impl Fn(u8) -> u8) -> Answer {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::{DataType, Field, IntervalMonthDayNano, TimeUnit};
 use datafusion::common::{ScalarValue, exec_err};
 use datafusion::logical_expr::{Expr, ScalarUDF, Signature, Volatility};
+use daybook_text::sqlstate;
 use daybook_value::calendar::{
     DATES, DAY_MICROS, HOUR_MICROS, MINUTE_MICROS, SECOND_MICROS, TIMESTAMPS, clock_micros, days_of_date,
 };
@@ -157,7 +158,7 @@ fn interval(months: i64, days: i64, micros: i64) -> Answer {
 }
 
 fn out_of_range(what: &str) -> SqlError {
-    SqlError::new("22008", format!("{what} out of range"))
+    SqlError::new(sqlstate::DATETIME_FIELD_OVERFLOW, format!("{what} out of range"))
 }
 
 fn zone(name: &str) -> Answer<Zone> {

@@ -1,5 +1,6 @@
 //! `to_char` of times and intervals. The patterns for numbers are in `to_char_number`.
 
+use daybook_text::sqlstate;
 use daybook_value::Zone;
 use daybook_value::calendar::{
     DAY_MICROS, HOUR_MICROS, JULIAN_1970, MINUTE_MICROS, MONTHS, SECOND_MICROS, WEEKDAYS, civil, days_since_1970,
@@ -70,7 +71,12 @@ fn write(pattern: &str, part: &dyn Fn(&str) -> Option<Part>) -> Answer {
             Some(Piece::Keyword("TH", case)) => format!("{digits}{}", case.apply(ordinal_suffix(&digits))),
             _ => digits,
         };
-        let invalid = || SqlError::new("22007", format!("the pattern {keyword} cannot be used for an interval"));
+        let invalid = || {
+            SqlError::new(
+                sqlstate::INVALID_DATETIME_FORMAT,
+                format!("the pattern {keyword} cannot be used for an interval"),
+            )
+        };
         text += &match part(keyword).ok_or_else(invalid)? {
             Part::Number(number, width) => counted(format!("{number:00$}", padded(width))),
             Part::Digits(digits) => counted(digits),

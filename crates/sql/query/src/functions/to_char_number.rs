@@ -1,5 +1,6 @@
 //! `to_char` of numbers, and `to_number`, with PostgreSQL's patterns in the locale C.
 
+use daybook_text::sqlstate;
 use daybook_value::{Json, Numeric, Rounding, take};
 
 use super::overloads::{Answer, Datum, Row, Table};
@@ -260,10 +261,14 @@ impl Numerals {
         }
         match number.trim_end_matches('.') {
             _ if self.pieces.is_empty() => Ok(Datum::Null),
-            "" => Err(SqlError::new("22P02", format!("\"{text:.80}\" has no digits where the pattern has them"))),
-            digits if take(&mut digits.trim_start_matches('0'), |c| c != '.').len() > self.whole => {
-                Err(SqlError::new("22003", format!("\"{text:.80}\" has more digits than the pattern")))
-            }
+            "" => Err(SqlError::new(
+                sqlstate::INVALID_TEXT_REPRESENTATION,
+                format!("\"{text:.80}\" has no digits where the pattern has them"),
+            )),
+            digits if take(&mut digits.trim_start_matches('0'), |c| c != '.').len() > self.whole => Err(SqlError::new(
+                sqlstate::NUMERIC_VALUE_OUT_OF_RANGE,
+                format!("\"{text:.80}\" has more digits than the pattern"),
+            )),
             digits => Ok(format!("{}0{digits}", if matches!(sign, Some('-' | '<')) { "-" } else { "" }).into()),
         }
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use daybook_text::sqlstate;
 use daybook_value::calendar::{
     JULIAN_1970, MONTHS, SECOND_MICROS, WEEKDAYS, civil, clock_micros, days_of_date, days_since_1970, iso_weekday,
     ordinal_period,
@@ -32,10 +33,16 @@ type Parsed = (i64, i64, Option<Zone>);
 
 fn parsed(row: &Row<'_>) -> Answer<Parsed> {
     let (text, pattern) = (row.text(0), row.text(1));
-    let mismatch = || SqlError::new("22007", format!("\"{text:.80}\" does not match the pattern \"{pattern:.80}\""));
+    let mismatch = || {
+        SqlError::new(
+            sqlstate::INVALID_DATETIME_FORMAT,
+            format!("\"{text:.80}\" does not match the pattern \"{pattern:.80}\""),
+        )
+    };
     let parts = read(text, &cached(&PATTERN, pattern, items)?).ok_or_else(mismatch)?;
-    assemble(&parts)
-        .ok_or_else(|| SqlError::new("22008", format!("date/time field value out of range: \"{text:.80}\"")))
+    assemble(&parts).ok_or_else(|| {
+        SqlError::new(sqlstate::DATETIME_FIELD_OVERFLOW, format!("date/time field value out of range: \"{text:.80}\""))
+    })
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

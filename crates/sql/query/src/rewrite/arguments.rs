@@ -3,6 +3,7 @@
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArguments, Ident,
 };
+use daybook_text::sqlstate;
 
 use super::literals::text;
 use super::result_names::{folded, last};
@@ -42,7 +43,7 @@ pub(super) fn positional(function: &mut Function) -> Result<(), SqlError> {
     let (Some(parameters), FunctionArguments::List(list)) = (labeled, &mut function.args) else { return Ok(()) };
     let invalid = || {
         let labels: Vec<_> = parameters.iter().map(|each| each.label).collect();
-        SqlError::new("42883", format!("the arguments do not match {name}({})", labels.join(", ")))
+        SqlError::new(sqlstate::UNDEFINED_FUNCTION, format!("the arguments do not match {name}({})", labels.join(", ")))
     };
     let place = |label: &Ident| parameters.iter().position(|each| each.label == folded(label));
     let mut given = vec![None; parameters.len()];

@@ -4,6 +4,7 @@ use std::ops::ControlFlow;
 
 use datafusion::execution::session_state::SessionState;
 use datafusion::sql::sqlparser::ast::{Expr, Function, FunctionArguments, Query, Select, SelectItem};
+use daybook_text::sqlstate;
 
 use super::quantified::elements;
 use super::result_names::last;
@@ -43,7 +44,10 @@ impl Pass for Ignored<'_> {
             let hint = format!("check the name, or move {clause} to the call of the aggregate");
             // `mod` is rewritten as an operator.
             let exists = name == "mod" || self.0.scalar_functions().contains_key(planned_name(&name));
-            return ControlFlow::Break(SqlError::new(if exists { "42809" } else { "42883" }, message).with_hint(hint));
+            return ControlFlow::Break(
+                SqlError::new(if exists { sqlstate::WRONG_OBJECT_TYPE } else { sqlstate::UNDEFINED_FUNCTION }, message)
+                    .with_hint(hint),
+            );
         }
         // These would be compared column by column, but in an array of rows, NULL is an ordinary value.
         if let Expr::AnyOp { left, right, .. } | Expr::AllOp { left, right, .. } = expr

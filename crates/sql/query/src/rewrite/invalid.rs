@@ -7,6 +7,7 @@ use datafusion::sql::sqlparser::ast::{
     GroupByExpr, JoinConstraint, JoinOperator, OrderByKind, Query, Select, SelectItem, SetExpr, TableFactor,
     TableWithJoins, Value, VisitMut,
 };
+use daybook_text::sqlstate;
 
 use super::random_values::{self, is_random_call};
 use super::result_names::{folded, last};
@@ -52,7 +53,7 @@ impl Pass for Invalid {
             Expr::Like { pattern, escape_char: None, .. } | Expr::ILike { pattern, escape_char: None, .. }
                 if super::literals::string(pattern).is_some_and(|text| text.replace("\\\\", "").ends_with('\\')) =>
             {
-                Err(SqlError::new("22025", "LIKE pattern must not end with escape character"))
+                Err(SqlError::new(sqlstate::INVALID_ESCAPE_SEQUENCE, "LIKE pattern must not end with escape character"))
             }
             Expr::Value(value) if matches!(value.value, Value::HexStringLiteral(_)) => {
                 Err(SqlError::unsupported("hexadecimal constants are not supported")
@@ -154,8 +155,11 @@ fn check_names(tables: &[TableWithJoins]) -> Result<(), SqlError> {
     tables.iter().for_each(|table| relation_names(table, &mut names));
     names.sort();
     if let Some(pair) = names.windows(2).find(|pair| pair[0] == pair[1]) {
-        return Err(SqlError::new("42712", format!("table name \"{}\" specified more than once", pair[0]))
-            .with_hint("give one of them another name with AS"));
+        return Err(SqlError::new(
+            sqlstate::DUPLICATE_ALIAS,
+            format!("table name \"{}\" specified more than once", pair[0]),
+        )
+        .with_hint("give one of them another name with AS"));
     }
     Ok(())
 }
@@ -185,7 +189,10 @@ fn check_call(function: &mut Function) -> Result<(), SqlError> {
     }
     let FunctionArguments::List(list) = &function.args else { return Ok(()) };
     if name == "count" && list.args.is_empty() {
-        return Err(SqlError::new("42809", "count(*) must be used to call a parameterless aggregate function"));
+        return Err(SqlError::new(
+            sqlstate::WRONG_OBJECT_TYPE,
+            "count(*) must be used to call a parameterless aggregate function",
+        ));
     }
     if name == "row" && list.args.is_empty() {
         return Err(SqlError::unsupported("a row must have at least one column"));
@@ -200,7 +207,7 @@ fn check_call(function: &mut Function) -> Result<(), SqlError> {
         && keys.iter().any(|key| matches!(key.expr, Expr::Cast { .. }) != matches!(value, Expr::Cast { .. }))
     {
         return Err(SqlError::new(
-            "42P10",
+            sqlstate::INVALID_COLUMN_REFERENCE,
             "in an aggregate with DISTINCT, ORDER BY expressions must appear in argument list",
         ));
     }
@@ -239,7 +246,7 @@ fn check_recursion(named: &mut Cte) -> Result<(), SqlError> {
             };
             if is_optional {
                 return Err(SqlError::new(
-                    "42P19",
+                    sqlstate::INVALID_RECURSION,
                     format!("recursive reference to query \"{name}\" must not appear within an outer join"),
                 ));
             }

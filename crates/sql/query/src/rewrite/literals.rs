@@ -1,6 +1,7 @@
 //! String constants and array literals.
 
 use datafusion::sql::sqlparser::ast::{Expr, Value, ValueWithSpan};
+use daybook_text::sqlstate;
 
 use crate::SqlError;
 
@@ -29,7 +30,8 @@ pub(super) fn array(text: &str) -> Result<Vec<Expr>, SqlError> {
 
 /// The elements in the text of a one-dimensional array.
 pub(crate) fn array_elements(text: &str) -> Result<Vec<Option<String>>, SqlError> {
-    let malformed = || SqlError::new("22P02", format!("malformed array literal: \"{text}\""));
+    let malformed =
+        || SqlError::new(sqlstate::INVALID_TEXT_REPRESENTATION, format!("malformed array literal: \"{text}\""));
     let inner = text.trim().strip_prefix('{').and_then(|text| text.strip_suffix('}')).ok_or_else(malformed)?;
     let mut items = Vec::new();
     let mut characters = inner.chars();
@@ -47,7 +49,8 @@ pub(crate) fn array_elements(text: &str) -> Result<Vec<Option<String>>, SqlError
                 }
                 '{' | '}' if !is_quoted => {
                     let message = "multidimensional array literals are not supported";
-                    return Err(SqlError::new("0A000", message).with_hint("write ARRAY[ARRAY[1, 2], ARRAY[3, 4]]"));
+                    return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
+                        .with_hint("write ARRAY[ARRAY[1, 2], ARRAY[3, 4]]"));
                 }
                 space if space.is_whitespace() && !is_quoted && (was_quoted || item.is_empty()) => {}
                 other => item.push(other),

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use datafusion::sql::sqlparser::ast::{
     Expr, Ident, NamedWindowDefinition, NamedWindowExpr, OrderByExpr, Select, WindowSpec, WindowType,
 };
+use daybook_text::sqlstate;
 
 use super::result_names::folded;
 use crate::SqlError;
@@ -21,7 +22,10 @@ pub(super) fn inline(select: &mut Select, order: &mut [OrderByExpr]) -> Result<(
         };
         inherit(&mut window, &windows)?;
         if windows.insert(folded(&name), window).is_some() {
-            return Err(SqlError::new("42P20", format!("window \"{}\" is already defined", name.value)));
+            return Err(SqlError::new(
+                sqlstate::WINDOWING_ERROR,
+                format!("window \"{}\" is already defined", name.value),
+            ));
         }
     }
     let mut replace = |expr: &mut Expr| {
@@ -46,9 +50,8 @@ fn inherit(window: &mut WindowSpec, windows: &Windows) -> Result<(), SqlError> {
     let has_two_orders = !window.order_by.is_empty() && !base.order_by.is_empty();
     if has_two_orders || !window.partition_by.is_empty() || base.window_frame.is_some() {
         let message = format!("cannot override the PARTITION BY, ORDER BY or frame of window \"{}\"", name.value);
-        return Err(
-            SqlError::new("42P20", message).with_hint("write OVER without parentheses, or define another window")
-        );
+        return Err(SqlError::new(sqlstate::WINDOWING_ERROR, message)
+            .with_hint("write OVER without parentheses, or define another window"));
     }
     window.partition_by.clone_from(&base.partition_by);
     window.order_by.extend_from_slice(&base.order_by);
@@ -58,5 +61,5 @@ fn inherit(window: &mut WindowSpec, windows: &Windows) -> Result<(), SqlError> {
 fn find<'w>(windows: &'w Windows, name: &Ident) -> Result<&'w WindowSpec, SqlError> {
     windows
         .get(&folded(name))
-        .ok_or_else(|| SqlError::new("42704", format!("window \"{}\" does not exist", name.value)))
+        .ok_or_else(|| SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("window \"{}\" does not exist", name.value)))
 }

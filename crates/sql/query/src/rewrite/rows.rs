@@ -2,6 +2,7 @@
 
 use datafusion::sql::sqlparser::ast::BinaryOperator::{self, And, Eq, Gt, GtEq, Lt, LtEq, NotEq, Or};
 use datafusion::sql::sqlparser::ast::{Expr, FunctionArg, FunctionArgExpr, FunctionArguments, UnaryOperator, Value};
+use daybook_text::sqlstate;
 
 use super::random_values::check_copied;
 use super::result_names::last;
@@ -33,7 +34,10 @@ pub(super) fn check_repeatable(mut values: Vec<Expr>) -> Result<(), SqlError> {
     let mut parts = 0;
     let _ = walk(&mut values, &mut EachExpr(&mut |_| parts += 1));
     if parts > REPEATED_PARTS_MAX {
-        return Err(SqlError::new("54001", format!("a comparison has more than {REPEATED_PARTS_MAX} subexpressions")));
+        return Err(SqlError::new(
+            sqlstate::STATEMENT_TOO_COMPLEX,
+            format!("a comparison has more than {REPEATED_PARTS_MAX} subexpressions"),
+        ));
     }
     Ok(())
 }

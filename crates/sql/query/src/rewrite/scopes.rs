@@ -16,6 +16,7 @@ use datafusion::sql::sqlparser::ast::{
     Distinct, Expr, GroupByExpr, Ident, OrderByExpr, OrderByKind, Query, Select, SelectItem,
     SelectItemQualifiedWildcardKind, SetExpr, TableAlias, TableAliasColumnDef,
 };
+use daybook_text::sqlstate;
 
 use super::result_names::{folded, last};
 use super::{named_windows, output_name};
@@ -181,7 +182,10 @@ impl Resolver<'_> {
             if matches!(*query.body, SetExpr::SetOperation { .. })
                 && let Some(key) = order.iter().filter_map(|key| bare_name(&key.expr)).find(is_outer)
             {
-                return Err(SqlError::new("0A000", format!("\"{key}\" is not a result column of the set operation")));
+                return Err(SqlError::new(
+                    sqlstate::FEATURE_NOT_SUPPORTED,
+                    format!("\"{key}\" is not a result column of the set operation"),
+                ));
             }
             names
         };

@@ -13,6 +13,7 @@ use datafusion::functions_aggregate::regr::{regr_slope_udaf, regr_sxx_udaf, regr
 use datafusion::functions_aggregate::sum::sum_udaf;
 use datafusion::logical_expr::expr::{WindowFunction, WindowFunctionDefinition};
 use datafusion::logical_expr::{AggregateUDF, Expr, WindowFrameBound, WindowFrameUnits, cast, lit, when};
+use daybook_text::sqlstate;
 use daybook_value::NUMERIC;
 
 use super::expressions::{key, operands, order_keys};
@@ -50,7 +51,7 @@ impl<'a> Calls<'a> {
         let (name, args, is_distinct) = match &mut call {
             Expr::AggregateFunction(_) if is_outer => {
                 return Err(failure(
-                    "0A000",
+                    sqlstate::FEATURE_NOT_SUPPORTED,
                     "an aggregate in a subquery must read a column of that subquery; compute it in the outer query",
                 ));
             }
@@ -112,7 +113,7 @@ impl<'a> Calls<'a> {
             }
             ("var" | "var_pop" | "stddev" | "stddev_pop", Some(_)) if is_distinct => {
                 return Err(failure(
-                    "0A000",
+                    sqlstate::FEATURE_NOT_SUPPORTED,
                     "DISTINCT is not supported in a variance; remove duplicates in a subquery",
                 ));
             }
@@ -241,14 +242,20 @@ fn window_call(call: &mut WindowFunction, schema: &DFSchema) -> Result<()> {
     let params = &mut call.params;
     match (call.fun.name(), params.args.get(1)) {
         ("nth_value", Some(Expr::Literal(ScalarValue::Int64(Some(..=0)), _))) => {
-            return Err(failure("22016", "argument of nth_value must be greater than zero"));
+            return Err(failure(
+                sqlstate::INVALID_ARGUMENT_FOR_NTH_VALUE_FUNCTION,
+                "argument of nth_value must be greater than zero",
+            ));
         }
         (name @ ("lag" | "lead" | "nth_value"), Some(offset))
             if offset.any_column_refs()
                 || matches!(offset, Expr::Cast(own) if type_of(&own.expr, schema).is_null())
                 || type_of(offset, schema).is_null() =>
         {
-            return Err(failure("0A000", format!("the second argument of {name} must be a constant integer")));
+            return Err(failure(
+                sqlstate::FEATURE_NOT_SUPPORTED,
+                format!("the second argument of {name} must be a constant integer"),
+            ));
         }
         _ => {}
     }
@@ -261,7 +268,7 @@ fn window_call(call: &mut WindowFunction, schema: &DFSchema) -> Result<()> {
         && !bounds.iter().all(|bound| bound.is_unbounded())
     {
         return Err(failure(
-            "0A000",
+            sqlstate::FEATURE_NOT_SUPPORTED,
             "a ROWS frame requires ORDER BY in its window, because rows have no order of their own",
         ));
     }
@@ -276,7 +283,7 @@ fn window_call(call: &mut WindowFunction, schema: &DFSchema) -> Result<()> {
     {
         if has_distance {
             return Err(failure(
-                "0A000",
+                sqlstate::FEATURE_NOT_SUPPORTED,
                 "RANGE with an offset is not supported for this type; cast the sort key to numeric(p,s)",
             ));
         }

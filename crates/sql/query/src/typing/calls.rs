@@ -8,6 +8,7 @@ use datafusion::functions::math::log10;
 use datafusion::functions_nested::expr_fn::cardinality;
 use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::{Expr, cast, lit, when};
+use daybook_text::sqlstate;
 use daybook_value::NUMERIC;
 
 use super::expressions::{self, keyed_type, operands};
@@ -69,7 +70,10 @@ pub(super) fn typed(call: &mut ScalarFunction, schema: &DFSchema) -> Result<Opti
             let array = if element(array).is_decimal() { with_element(array, &NUMERIC) } else { array.clone() };
             for (value, _) in args.iter_mut().zip(&kinds).filter(|(_, kind)| kind.is_string()) {
                 if !is_untyped(value) {
-                    return Err(failure("42804", "coalesce cannot choose between text and an array; add a cast"));
+                    return Err(failure(
+                        sqlstate::DATATYPE_MISMATCH,
+                        "coalesce cannot choose between text and an array; add a cast",
+                    ));
                 }
                 *value = expressions::typed(cast(take(value), array.clone()), schema)?;
             }
@@ -111,7 +115,7 @@ pub(super) fn typed(call: &mut ScalarFunction, schema: &DFSchema) -> Result<Opti
             unify(&mut operands(&mut *args, schema))?;
             if args.iter().any(|value| *element(&type_of(value, schema)) == NUMERIC) {
                 return Err(failure(
-                    "0A000",
+                    sqlstate::FEATURE_NOT_SUPPORTED,
                     "replacing array elements requires numbers of one scale; cast them to numeric(p,s)",
                 ));
             }
@@ -134,17 +138,22 @@ pub(super) fn typed(call: &mut ScalarFunction, schema: &DFSchema) -> Result<Opti
             return Ok(Some(cast(call.func.call(take(args)), DataType::new_list(Int32, true))));
         }
         "generate_series" if widest == Some(Class::Exact) => {
-            return Err(failure("0A000", "generate_series does not accept fractions; multiply a series of integers"));
+            return Err(failure(
+                sqlstate::FEATURE_NOT_SUPPORTED,
+                "generate_series does not accept fractions; multiply a series of integers",
+            ));
         }
         "generate_series" if kinds.iter().any(DataType::is_temporal) => {
             let zone = kinds.iter().find_map(|kind| {
                 if let DataType::Timestamp(_, zone) = kind { Some(zone.as_deref().unwrap_or("UTC")) } else { None }
             });
-            let zone = zone.ok_or_else(|| failure("0A000", "this series needs timestamps as bounds; add a cast"))?;
+            let zone = zone.ok_or_else(|| {
+                failure(sqlstate::FEATURE_NOT_SUPPORTED, "this series needs timestamps as bounds; add a cast")
+            })?;
             return Ok(Some(crate::functions::overloaded("time_series", zone).call(take(args))));
         }
         "length" if widest.is_some() => {
-            return Err(failure("42883", "length does not accept a number; cast it to text"));
+            return Err(failure(sqlstate::UNDEFINED_FUNCTION, "length does not accept a number; cast it to text"));
         }
         // The cast around this call rounds exact numbers itself.
         "daybook_round" if widest.is_none_or(|class| class < Class::Real) => return Ok(args.pop()),
@@ -226,7 +235,7 @@ fn exact_only(name: &str, mut args: Vec<Expr>, schema: &DFSchema) -> Result<Expr
     let result = match name {
         _ if kind.is_floating() => {
             return Err(failure(
-                "42883",
+                sqlstate::UNDEFINED_FUNCTION,
                 format!("{name} does not accept floating-point numbers; cast them to numeric"),
             ));
         }

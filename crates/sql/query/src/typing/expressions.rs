@@ -11,6 +11,7 @@ use datafusion::logical_expr::type_coercion::binary::comparison_coercion;
 use datafusion::logical_expr::{
     BinaryExpr, Expr, LogicalPlanBuilder, Operator, SortExpr, Subquery, binary_expr, cast, lit,
 };
+use daybook_text::sqlstate;
 use daybook_value::NUMERIC;
 
 use super::numbers::{
@@ -46,7 +47,10 @@ pub(super) fn typed(mut expr: Expr, schema: &DFSchema) -> Result<Expr> {
         Expr::TryCast(own)
             if *element(&type_of(&own.expr, schema)) == NUMERIC || *element(own.field.data_type()) == STAND_IN =>
         {
-            return Err(failure("0A000", "TRY_CAST does not support numeric without a precision; use numeric(p,s)"));
+            return Err(failure(
+                sqlstate::FEATURE_NOT_SUPPORTED,
+                "TRY_CAST does not support numeric without a precision; use numeric(p,s)",
+            ));
         }
         Expr::Negative(value) => match type_of(value, schema) {
             kind if kind == NUMERIC => return numeric_call("negate", vec![take(&mut **value)]),
@@ -78,7 +82,7 @@ pub(super) fn typed(mut expr: Expr, schema: &DFSchema) -> Result<Expr> {
             _ => {}
         },
         Expr::Like(like) if type_of(&like.expr, schema) == NUMERIC => {
-            return Err(failure("42883", "LIKE does not accept a number; cast it to text"));
+            return Err(failure(sqlstate::UNDEFINED_FUNCTION, "LIKE does not accept a number; cast it to text"));
         }
         // A row is NULL if all its columns are, and NOT NULL if none is.
         Expr::IsNull(row) | Expr::IsNotNull(row) => {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator, lit, when};
+use daybook_text::sqlstate;
 use daybook_value::NUMERIC;
 
 use super::numbers::{Operand, convert};
@@ -41,7 +42,7 @@ pub(super) fn operators(mut expr: Expr, schema: &DFSchema) -> Result<Expr> {
                 if !is_open(value) && kind(value) != Type::Jsonb =>
             {
                 return Err(failure(
-                    "42883",
+                    sqlstate::UNDEFINED_FUNCTION,
                     format!("-, @@ and subscripts do not accept {}; add a cast", kind(value)),
                 ));
             }
@@ -51,10 +52,13 @@ pub(super) fn operators(mut expr: Expr, schema: &DFSchema) -> Result<Expr> {
                 return when(is_equal.is_not_true(), value.clone()).end();
             }
             ("array_has" | "array_position" | "array_positions", [_, value, ..]) if kind(value).is_json() => {
-                return Err(failure("0A000", "an array cannot be searched for JSON; use IN"));
+                return Err(failure(sqlstate::FEATURE_NOT_SUPPORTED, "an array cannot be searched for JSON; use IN"));
             }
             ("greatest" | "least", values) if values.iter().any(|value| kind(value).is_json()) => {
-                return Err(failure("0A000", "greatest and least do not accept JSON; use CASE"));
+                return Err(failure(
+                    sqlstate::FEATURE_NOT_SUPPORTED,
+                    "greatest and least do not accept JSON; use CASE",
+                ));
             }
             _ => {}
         },
@@ -62,7 +66,10 @@ pub(super) fn operators(mut expr: Expr, schema: &DFSchema) -> Result<Expr> {
             if matches!(own.func.name(), "min" | "max")
                 && own.params.args.iter().any(|value| kind(value).is_json()) =>
         {
-            return Err(failure("42883", "min and max do not accept JSON; cast the result of ->>"));
+            return Err(failure(
+                sqlstate::UNDEFINED_FUNCTION,
+                "min and max do not accept JSON; cast the result of ->>",
+            ));
         }
         _ => {}
     }
@@ -151,7 +158,9 @@ pub(super) fn is_jsonb(value: &Expr, schema: &DFSchema) -> bool {
 /// Replaces the operands of a comparison with `jsonb` by their keys.
 pub(super) fn comparable(operands: &mut [Operand<'_>]) -> Result<()> {
     match operands.iter().map(|(value, schema)| Type::of_expr(value, schema)).filter(Type::is_json).min() {
-        Some(Type::Json) => return Err(failure("42883", "json values cannot be compared; cast them to jsonb")),
+        Some(Type::Json) => {
+            return Err(failure(sqlstate::UNDEFINED_FUNCTION, "json values cannot be compared; cast them to jsonb"));
+        }
         Some(_) => operands.iter_mut().for_each(|(value, _)| **value = key(take(*value))),
         None => {}
     }

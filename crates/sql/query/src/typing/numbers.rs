@@ -6,6 +6,7 @@ use datafusion::arrow::datatypes::DECIMAL128_MAX_PRECISION;
 use datafusion::arrow::datatypes::DataType::{self, *};
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::{Expr, ExprSchemable, cast, lit};
+use daybook_text::sqlstate;
 use daybook_value::NUMERIC;
 
 use crate::functions::{Type, failure, number_cast};
@@ -111,7 +112,10 @@ pub(super) fn number_types(operands: &mut [Operand<'_>]) -> Result<Option<Vec<Da
             _ if kind.is_string() && widest == Class::Exact => numbers.push(NUMERIC),
             _ if is_untyped(expr) => {}
             _ if kinds.contains(&NUMERIC) => {
-                return Err(failure("42804", format!("types numeric and {kind} cannot be matched; add a cast")));
+                return Err(failure(
+                    sqlstate::DATATYPE_MISMATCH,
+                    format!("types numeric and {kind} cannot be matched; add a cast"),
+                ));
             }
             _ => return Ok(None),
         }

@@ -4,6 +4,7 @@ use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchema, Result};
 use datafusion::functions::string::rtrim;
 use datafusion::logical_expr::{Expr, ExprSchemable};
+use daybook_text::sqlstate;
 
 use super::numbers::{is_untyped, type_of};
 use crate::constants::is_comparison;
@@ -71,7 +72,7 @@ pub(super) fn check_alike<'a>(values: impl IntoIterator<Item = (&'a Expr, &'a DF
 }
 
 fn refuse<T>() -> Result<T> {
-    Err(failure("0A000", "char(n) is not supported in this expression; cast the value to text"))
+    Err(failure(sqlstate::FEATURE_NOT_SUPPORTED, "char(n) is not supported in this expression; cast the value to text"))
 }
 
 fn is_any_padded(schema: &DFSchema) -> bool {

@@ -10,6 +10,7 @@ use datafusion::logical_expr::expr::{InSubquery, ScalarFunction, SetComparison, 
 use datafusion::logical_expr::{
     BinaryExpr, Distinct, Expr, LogicalPlan, Operator, SortExpr, Unnest, WindowFrameBound, WindowFrameUnits,
 };
+use daybook_text::sqlstate;
 use daybook_value::calendar::DAY_MICROS;
 use daybook_value::{NUMERIC, interval_of_text};
 
@@ -128,9 +129,10 @@ pub(super) fn expression(expr: &Expr, schema: &DFSchema) -> Result<()> {
             keys(sorted(&params.order_by).chain(params.args.iter().filter(|_| params.distinct)), schema)?;
             arguments(call.func.name(), &params.args, schema)
         }
-        Expr::WindowFunction(call) if call.params.distinct => {
-            Err(failure("0A000", "DISTINCT is not supported in a window function; group in a subquery"))
-        }
+        Expr::WindowFunction(call) if call.params.distinct => Err(failure(
+            sqlstate::FEATURE_NOT_SUPPORTED,
+            "DISTINCT is not supported in a window function; group in a subquery",
+        )),
         Expr::WindowFunction(call) => {
             keys(sorted(&call.params.order_by).chain(&call.params.partition_by), schema)?;
             frame(&call.params, schema)?;
@@ -151,10 +153,12 @@ pub(super) fn compared(kinds: impl IntoIterator<Item = Type>) -> Result<()> {
     let kinds = Vec::from_iter(kinds);
     for kind in &kinds {
         match element(kind) {
-            Type::Json => return Err(failure("42883", "json values cannot be compared; cast them to jsonb")),
+            Type::Json => {
+                return Err(failure(sqlstate::UNDEFINED_FUNCTION, "json values cannot be compared; cast them to jsonb"));
+            }
             Type::Jsonb if *kind != Type::Jsonb => {
                 return Err(failure(
-                    "0A000",
+                    sqlstate::FEATURE_NOT_SUPPORTED,
                     "the elements of a jsonb[] cannot be compared; convert the array with to_jsonb",
                 ));
             }
@@ -171,7 +175,10 @@ fn same_numbers(kinds: &[Type]) -> Result<()> {
         [one @ Type::Array(_), other @ Type::Array(_)]
             if is_number(one) && is_number(other) && element(one) != element(other) =>
         {
-            Err(failure("42883", format!("types {one} and {other} cannot be compared; add a cast")))
+            Err(failure(
+                sqlstate::UNDEFINED_FUNCTION,
+                format!("types {one} and {other} cannot be compared; add a cast"),
+            ))
         }
         _ => Ok(()),
     }
@@ -189,9 +196,9 @@ pub(super) fn needs_operator(expr: &Expr) -> bool {
 /// Gives a mismatch of types the SQLSTATE of an operator that does not exist.
 pub(super) fn missing_operator(mut error: DataFusionError) -> DataFusionError {
     if let DataFusionError::External(own) = &mut error
-        && let Some(own) = own.downcast_mut::<SqlError>().filter(|own| own.sqlstate == "42804")
+        && let Some(own) = own.downcast_mut::<SqlError>().filter(|own| own.sqlstate == sqlstate::DATATYPE_MISMATCH)
     {
-        own.sqlstate = "42883";
+        own.sqlstate = sqlstate::UNDEFINED_FUNCTION;
     }
     error
 }
@@ -202,7 +209,10 @@ pub(super) fn alike(kinds: impl IntoIterator<Item = Type>) -> Result<()> {
     let Some(first) = kinds.next() else { return Ok(()) };
     let is_string = |kind: &Type| matches!(element(kind), Type::Text | Type::Json | Type::Jsonb);
     match kinds.find(|other| element(other) != element(&first) && (is_string(other) || is_string(&first))) {
-        Some(other) => Err(failure("42804", format!("types {first} and {other} cannot be matched; add a cast"))),
+        Some(other) => Err(failure(
+            sqlstate::DATATYPE_MISMATCH,
+            format!("types {first} and {other} cannot be matched; add a cast"),
+        )),
         None => Ok(()),
     }
 }
@@ -216,20 +226,26 @@ fn function(call: &ScalarFunction, schema: &DFSchema) -> Result<()> {
         ("greatest" | "least" | "nullif" | "mode_of", _) => compared(kinds),
         (QUANTIFIED, _) => compared(kinds.into_iter().skip(2)),
         ("struct", _) if kinds.iter().any(|kind| element(kind).is_json()) => {
-            Err(failure("0A000", "a row value cannot contain JSON; use jsonb_build_array"))
+            Err(failure(sqlstate::FEATURE_NOT_SUPPORTED, "a row value cannot contain JSON; use jsonb_build_array"))
         }
-        ("round" | "trunc", [value, _]) if is_float(value) => {
-            Err(failure("42883", format!("{name} with a number of places does not accept {value}; cast it to numeric")))
-        }
+        ("round" | "trunc", [value, _]) if is_float(value) => Err(failure(
+            sqlstate::UNDEFINED_FUNCTION,
+            format!("{name} with a number of places does not accept {value}; cast it to numeric"),
+        )),
         ("repeat", [_, count]) if !matches!(count, Type::Int | Type::Null) => accept(name, count.clone(), |_| false),
-        ("array_dims", _) => Err(failure("0A000", "array_dims is not supported; use array_length")),
+        ("array_dims", _) => {
+            Err(failure(sqlstate::FEATURE_NOT_SUPPORTED, "array_dims is not supported; use array_length"))
+        }
         ("array_to_string", [array, ..]) => accept(name, array.clone(), |kind| *element(kind) != Type::Bytea),
         ("array_slice", _) if is_nested && is_call(&call.args[0], name) => one_dimension("a second slice"),
         ("array_upper" | "array_lower" | "generate_subscripts", [array, ..]) => {
             accept(name, array.clone(), |kind| matches!(kind, Type::Array(_)) && !has_dimensions(kind))
         }
         ("array_min" | "array_max" | "array_remove_all" | "array_replace_all", [array, ..]) if has_intervals(array) => {
-            Err(failure("0A000", "this comparison of the elements of an interval[] is not supported; use unnest"))
+            Err(failure(
+                sqlstate::FEATURE_NOT_SUPPORTED,
+                "this comparison of the elements of an interval[] is not supported; use unnest",
+            ))
         }
         _ if SEARCHING.contains(&name) && is_nested => one_dimension("searching"),
         _ if SEARCHING.contains(&name) => same_numbers(&kinds).and_then(|()| compared(kinds.into_iter().take(2))),
@@ -242,7 +258,7 @@ fn distinct(name: &str, first: Option<Type>) -> Result<()> {
     let is_of_pairs = ["corr", "covar", "regr_"].iter().any(|start| name.starts_with(start));
     if is_of_pairs || matches!(name, "sum" | "avg") && first == Some(Type::Interval) {
         return Err(failure(
-            "0A000",
+            sqlstate::FEATURE_NOT_SUPPORTED,
             format!("DISTINCT is not supported in this call of {name}; remove duplicates in a subquery"),
         ));
     }
@@ -252,7 +268,10 @@ fn distinct(name: &str, first: Option<Type>) -> Result<()> {
 fn arguments(name: &str, values: &[Expr], schema: &DFSchema) -> Result<()> {
     let fits: fn(&Type) -> bool = match name {
         "count" if values.len() > 1 => {
-            return Err(failure("42883", "count takes one argument; write count((a, b)) for a row"));
+            return Err(failure(
+                sqlstate::UNDEFINED_FUNCTION,
+                "count takes one argument; write count((a, b)) for a row",
+            ));
         }
         "min" | "max" => |kind| {
             !matches!(kind, Type::Bool | Type::Bytea | Type::Record) && !element(kind).is_json() && !has_intervals(kind)
@@ -276,7 +295,7 @@ fn frame(window: &WindowFunctionParams, schema: &DFSchema) -> Result<()> {
             .is_some_and(|((_, scale), (_, places))| places.len() > scale as usize)
         {
             return Err(failure(
-                "0A000",
+                sqlstate::FEATURE_NOT_SUPPORTED,
                 format!("the offset {offset} has more decimal places than the sort key; cast the key"),
             ));
         }
@@ -288,7 +307,7 @@ fn frame(window: &WindowFunctionParams, schema: &DFSchema) -> Result<()> {
             let kind = Type::of(&key);
             if !kind.is_temporal() {
                 return Err(failure(
-                    "0A000",
+                    sqlstate::FEATURE_NOT_SUPPORTED,
                     format!("RANGE with an offset does not accept {kind}; use ROWS or GROUPS"),
                 ));
             }
@@ -299,7 +318,7 @@ fn frame(window: &WindowFunctionParams, schema: &DFSchema) -> Result<()> {
             && interval_of_text(&offset, "second").is_ok_and(|length| length.months != 0 || length.days != 0)
         {
             return Err(failure(
-                "0A000",
+                sqlstate::FEATURE_NOT_SUPPORTED,
                 "RANGE with an offset in days or months is not supported for timestamptz in this time zone; \
                  write the offset in hours, cast the sort key to timestamp, or SET TIME ZONE 'UTC'",
             ));
@@ -310,12 +329,18 @@ fn frame(window: &WindowFunctionParams, schema: &DFSchema) -> Result<()> {
 
 fn time_offset(offset: &str) -> Result<()> {
     let Some(length) = interval_of_text(offset, "second").ok().filter(|_| offset.parse::<f64>().is_err()) else {
-        return Err(failure("0A000", format!("the offset {offset} of a time needs a unit; write '{offset} days'")));
+        return Err(failure(
+            sqlstate::FEATURE_NOT_SUPPORTED,
+            format!("the offset {offset} of a time needs a unit; write '{offset} days'"),
+        ));
     };
     let days =
         i64::from(length.months) * 30 + i64::from(length.days) + length.nanoseconds.div_euclid(DAY_MICROS * 1000);
     if !(0..=OFFSET_DAYS_MAX).contains(&days) {
-        return Err(failure("22013", format!("the offset {offset} of a frame must be between 0 and 100,000 years")));
+        return Err(failure(
+            sqlstate::INVALID_PRECEDING_OR_FOLLOWING_SIZE,
+            format!("the offset {offset} of a frame must be between 0 and 100,000 years"),
+        ));
     }
     Ok(())
 }
@@ -331,7 +356,7 @@ fn cast(from: &Type, to: &Type) -> Result<()> {
         (Type::Bool, other) | (other, Type::Bool) => !is_float(other),
         _ => true,
     };
-    if exists { Ok(()) } else { Err(failure("42846", format!("cannot cast type {from} to {to}"))) }
+    if exists { Ok(()) } else { Err(failure(sqlstate::CANNOT_COERCE, format!("cannot cast type {from} to {to}"))) }
 }
 
 /// `regexp_matches` returns a set of arrays, not an array with two dimensions.
@@ -350,14 +375,17 @@ fn unnest(unnest: &Unnest) -> Result<()> {
 /// With fewer subscripts than dimensions, PostgreSQL returns NULL.
 fn whole_subscript(value: &Expr, schema: &DFSchema) -> Result<TreeNodeRecursion> {
     if is_call(value, "array_element") && matches!(kind(value, schema), Type::Array(_)) {
-        return Err(failure("0A000", "an array needs one subscript for each of its dimensions"));
+        return Err(failure(
+            sqlstate::FEATURE_NOT_SUPPORTED,
+            "an array needs one subscript for each of its dimensions",
+        ));
     }
     Ok(TreeNodeRecursion::Continue)
 }
 
 fn one_dimension(operation: &str) -> Result<()> {
     Err(failure(
-        "0A000",
+        sqlstate::FEATURE_NOT_SUPPORTED,
         format!("{operation} is not supported for an array with several dimensions; convert it with to_jsonb"),
     ))
 }
@@ -366,7 +394,7 @@ fn accept(operation: &str, kind: Type, fits: fn(&Type) -> bool) -> Result<()> {
     if kind == Type::Null || fits(&kind) {
         Ok(())
     } else {
-        Err(failure("42883", format!("{operation} does not accept {kind}; add a cast")))
+        Err(failure(sqlstate::UNDEFINED_FUNCTION, format!("{operation} does not accept {kind}; add a cast")))
     }
 }
 

@@ -3,6 +3,7 @@
 use datafusion::common::Result;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::logical_expr::Expr;
+use daybook_text::sqlstate;
 
 use crate::functions::failure;
 use crate::provider::external;
@@ -27,7 +28,10 @@ pub(super) fn check_repeatable(value: &Expr, copies: usize) -> Result<()> {
     })?;
     // Any number of copies of a column is no larger than the query.
     if (parts - 1) * copies > COPIED_PARTS_MAX {
-        return Err(failure("54001", "an operand has too many subexpressions; compute it in a subquery in FROM"));
+        return Err(failure(
+            sqlstate::STATEMENT_TOO_COMPLEX,
+            "an operand has too many subexpressions; compute it in a subquery in FROM",
+        ));
     }
     Ok(())
 }

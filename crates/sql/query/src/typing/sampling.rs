@@ -7,6 +7,7 @@ use std::sync::Arc;
 use datafusion::common::Result;
 use datafusion::logical_expr::utils::{conjunction, split_conjunction, split_conjunction_owned};
 use datafusion::logical_expr::{Expr, Filter, LogicalPlan};
+use daybook_text::sqlstate;
 
 use super::grouping::precompute_random;
 use super::{columns, project};
@@ -29,7 +30,10 @@ pub(super) fn filter(mut node: Filter) -> Result<LogicalPlan> {
 
 pub(super) fn check_join(condition: &Expr) -> Result<()> {
     if split_conjunction(condition).into_iter().any(is_sample) {
-        return Err(failure("0A000", "a random condition in ON must read a column; move it to WHERE"));
+        return Err(failure(
+            sqlstate::FEATURE_NOT_SUPPORTED,
+            "a random condition in ON must read a column; move it to WHERE",
+        ));
     }
     Ok(())
 }

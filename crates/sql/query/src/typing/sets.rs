@@ -6,6 +6,7 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::{DataType, Field, Schema};
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, RecursiveQuery, Values, cast, lit};
+use daybook_text::sqlstate;
 use daybook_value::NUMERIC;
 
 use super::expressions::operands;
@@ -121,11 +122,11 @@ impl Typing {
                     at + 1,
                     query.name
                 );
-                return Err(failure("42804", message));
+                return Err(failure(sqlstate::DATATYPE_MISMATCH, message));
             }
             if query.is_distinct && class(start) == Some(Class::Exact) && (start != next || *next == NUMERIC) {
                 return Err(failure(
-                    "0A000",
+                    sqlstate::FEATURE_NOT_SUPPORTED,
                     "a recursive UNION requires numbers of one scale; cast both terms to numeric(p,s), or use UNION ALL",
                 ));
             }
@@ -139,7 +140,7 @@ impl Typing {
                 .find(|kind| matches!(refusals::element(kind), Type::Interval | Type::Json | Type::Jsonb))
         {
             return Err(failure(
-                "0A000",
+                sqlstate::FEATURE_NOT_SUPPORTED,
                 format!("a recursive UNION cannot compare {kind}; cast it to text, or use UNION ALL"),
             ));
         }

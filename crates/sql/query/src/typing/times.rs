@@ -6,6 +6,7 @@ use std::mem::take;
 
 use datafusion::common::Result;
 use datafusion::logical_expr::cast;
+use daybook_text::sqlstate;
 
 use super::numbers::{Operand, element, type_of, with_element};
 use crate::functions::{Type, failure};
@@ -22,7 +23,10 @@ pub(super) fn unify(operands: &mut [Operand<'_>]) -> Result<()> {
             continue;
         }
         if from.cost(&to).is_none() {
-            return Err(failure("42804", format!("types {from} and {to} cannot be matched; add a cast")));
+            return Err(failure(
+                sqlstate::DATATYPE_MISMATCH,
+                format!("types {from} and {to} cannot be matched; add a cast"),
+            ));
         }
         **value = cast(take(*value), with_element(kind, common));
     }

@@ -7,6 +7,7 @@ use std::mem::take;
 use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::{Expr, ExprSchemable, cast, lit};
+use daybook_text::sqlstate;
 use daybook_types::uuid_of_text;
 
 use super::json;
@@ -42,7 +43,12 @@ pub(super) fn read_constants(operands: &mut [Operand<'_>]) -> Result<()> {
                 uuid_input().call(vec![cast(take(*value), DataType::new_list(DataType::Utf8, true))])
             }
             Expr::Literal(ScalarValue::Utf8(Some(text)), _) => {
-                let invalid = || failure("22P02", format!("invalid input syntax for type uuid: \"{text:.80}\""));
+                let invalid = || {
+                    failure(
+                        sqlstate::INVALID_TEXT_REPRESENTATION,
+                        format!("invalid input syntax for type uuid: \"{text:.80}\""),
+                    )
+                };
                 lit(uuid_of_text(text).ok_or_else(invalid)?.to_string())
             }
             Expr::Literal(..) => continue,
@@ -58,7 +64,7 @@ pub(super) fn check_alike(column: &[Operand<'_>]) -> Result<()> {
         type_of(value, schema).is_string() && !json::is_open(value) && !holds_uuids(value, schema)
     };
     if column.iter().any(|(value, schema)| holds_uuids(value, schema)) && column.iter().any(is_text) {
-        return Err(failure("42804", "types text and uuid cannot be matched; add a cast"));
+        return Err(failure(sqlstate::DATATYPE_MISMATCH, "types text and uuid cannot be matched; add a cast"));
     }
     Ok(())
 }

@@ -18,6 +18,7 @@ use datafusion::scalar::ScalarValue;
 use daybook_auth::Operation;
 use daybook_query::SqlError;
 use daybook_shards::Stream;
+use daybook_text::sqlstate;
 use daybook_types::TopicId;
 
 use super::system_table::{batch, bigint, boolean, number, text, texts};
@@ -146,7 +147,7 @@ impl Pages {
         while let Some((topic, name)) = self.topics.front().cloned() {
             let streams = self.shared.shard.streams().streams(topic, &after, PAGE).map_err(|error| {
                 DataFusionError::External(Box::new(SqlError::new(
-                    "58030",
+                    sqlstate::IO_ERROR,
                     format!("cannot read the stream index: {error}"),
                 )))
             })?;

@@ -5,6 +5,7 @@ use daybook_command::DropDefinition;
 use daybook_query::{CreateView, SqlError};
 use daybook_relation::{TableDefinition, TableWithoutColumns};
 use daybook_shards::Definitions;
+use daybook_text::sqlstate;
 
 use crate::privileges::{INSUFFICIENT_PRIVILEGE, Readable, permission_denied};
 use crate::session::Session;
@@ -110,7 +111,7 @@ impl Session {
             }
             if !cascade && !identity.allows(Operation::Describe, view) {
                 return Err(SqlError::new(
-                    "2BP01",
+                    sqlstate::DEPENDENT_OBJECTS_STILL_EXIST,
                     format!("\"{name}\" is used by a view of another user; ask an administrator"),
                 ));
             }

@@ -9,7 +9,7 @@ use daybook_command::{
 };
 use daybook_query::{CreateView, SqlError};
 use daybook_relation::{Inferred, Relation, TableDefinition, TableWithoutColumns};
-use daybook_text::quoted;
+use daybook_text::{quoted, sqlstate};
 use daybook_types::Lsn;
 
 use crate::define_error::{propose, refusal};
@@ -42,7 +42,9 @@ impl Session {
         let (name, if_not_exists) = (table.name.clone(), table.if_not_exists);
         refuse_system_name(&name)?;
         let relation = Relation::table(table);
-        relation.decoder(&self.shared.shard).map_err(|error| SqlError::new("42601", error.to_string()))?;
+        relation
+            .decoder(&self.shared.shard)
+            .map_err(|error| SqlError::new(sqlstate::SYNTAX_ERROR, error.to_string()))?;
         let notice = match relation.topics(&self.shared.shard.catalog()) {
             Ok(_) => notice,
             Err(error) => Some(format!("{error}; it cannot be read until the topic exists")),
@@ -88,7 +90,7 @@ impl Session {
         let query = QueryStatement::from_text(select)?;
         let planned = plan(&context, &names, &query, &[])?;
         if !planned.parameters.is_empty() {
-            return Err(SqlError::new("42P02", "a view cannot have parameters")
+            return Err(SqlError::new(sqlstate::UNDEFINED_PARAMETER, "a view cannot have parameters")
                 .with_hint("put the condition in the query that reads the view"));
         }
         if planned.uses.system {
@@ -264,7 +266,7 @@ impl Session {
         if self.transaction.state == TransactionState::Idle {
             return Ok(());
         }
-        Err(SqlError::new("25001", format!("{what} cannot run inside a transaction block"))
+        Err(SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, format!("{what} cannot run inside a transaction block"))
             .with_detail("it uses another database, where ROLLBACK would have no effect")
             .with_hint("COMMIT first"))
     }
@@ -297,7 +299,7 @@ fn skipped(tag: &str, name: &str) -> Answer {
 
 pub(super) fn refuse_system_name(name: &str) -> Result<(), SqlError> {
     if name.starts_with("pg_") {
-        return Err(SqlError::new("42939", format!("unacceptable name \"{name}\""))
+        return Err(SqlError::new(sqlstate::RESERVED_NAME, format!("unacceptable name \"{name}\""))
             .with_detail("the prefix pg_ is reserved for system objects"));
     }
     Ok(())

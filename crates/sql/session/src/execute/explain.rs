@@ -6,6 +6,7 @@ use datafusion::physical_plan::display::DisplayableExecutionPlan;
 use datafusion::physical_plan::execute_stream;
 use datafusion::scalar::ScalarValue;
 use daybook_query::{SqlError, to_sql_error};
+use daybook_text::sqlstate;
 use futures::TryStreamExt;
 
 use super::query::Positioned;
@@ -81,7 +82,7 @@ impl Session {
     pub(super) fn explain_view(&mut self, name: &str) -> Result<Answer, SqlError> {
         let Some(view) = self.shared.views.view(name) else {
             let error = match self.shared.shard.definitions().get(name) {
-                Some(found) => SqlError::new("42809", format!("\"{name}\" is a {}", found.kind))
+                Some(found) => SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is a {}", found.kind))
                     .with_hint("only a materialized view has a dataflow; EXPLAIN SELECT shows how a query is run"),
                 None => SqlError::unknown_relation(name),
             };

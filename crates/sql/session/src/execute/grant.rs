@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use daybook_auth::{AccessRefusal, Acl, ChangeError, Operation, Permission, Resource};
 use daybook_query::SqlError;
 use daybook_shards::DefinitionKind;
+use daybook_text::sqlstate;
 
 use crate::define_error::propose;
 use crate::execute::done;
@@ -19,7 +20,8 @@ impl Session {
     pub(super) async fn grant(&mut self, grant: &Grant) -> Result<Answer, SqlError> {
         let tag = if grant.revokes { "REVOKE" } else { "GRANT" };
         if self.transaction.state != TransactionState::Idle {
-            let error = SqlError::new("25001", format!("{tag} cannot run inside a transaction block"));
+            let error =
+                SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, format!("{tag} cannot run inside a transaction block"));
             return Err(error.with_hint("COMMIT first, or use autocommit"));
         }
         // Also with stale reads: REVOKE must find the rules that another member has just created.
@@ -29,9 +31,11 @@ impl Session {
         let names: BTreeSet<&String> =
             grant.names.as_ref().map_or_else(|| relations.collect(), |names| names.iter().collect());
         if (names.len() * grant.users.len()).saturating_mul(grant.operations.len()) > RULES_MAX {
-            return Err(
-                SqlError::new("54000", format!("{tag} names more than {RULES_MAX} rules")).with_hint("use PREFIX")
-            );
+            return Err(SqlError::new(
+                sqlstate::PROGRAM_LIMIT_EXCEEDED,
+                format!("{tag} names more than {RULES_MAX} rules"),
+            )
+            .with_hint("use PREFIX"));
         }
         let notice =
             if grant.revokes { self.remove_rules(grant, &names).await } else { self.add_rules(grant, &names).await };
@@ -106,8 +110,12 @@ fn change_error(error: &ChangeError) -> SqlError {
     match error {
         ChangeError::Denied(denied) => permission_denied(denied),
         ChangeError::Propose(error) => propose(error),
-        ChangeError::Refused(AccessRefusal::TooMany { .. }) => SqlError::new("54000", error.to_string()),
-        ChangeError::Refused(_) => SqlError::new("0LP01", error.to_string()),
-        ChangeError::FirstUser | ChangeError::NeedsUpgrade => SqlError::new("55000", error.to_string()),
+        ChangeError::Refused(AccessRefusal::TooMany { .. }) => {
+            SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, error.to_string())
+        }
+        ChangeError::Refused(_) => SqlError::new(sqlstate::INVALID_GRANT_OPERATION, error.to_string()),
+        ChangeError::FirstUser | ChangeError::NeedsUpgrade => {
+            SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, error.to_string())
+        }
     }
 }

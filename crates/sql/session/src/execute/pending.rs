@@ -12,6 +12,7 @@ use daybook_command::{
 };
 use daybook_query::SqlError;
 use daybook_shards::{Definition, Definitions};
+use daybook_text::sqlstate;
 use daybook_types::{Lsn, RulesVersion, TimestampMs};
 
 use crate::TransactionState;
@@ -81,7 +82,7 @@ impl Session {
     pub(super) fn defer(&mut self, change: Change) -> Result<Outcome, SqlError> {
         if self.transaction.pending.len() >= CHANGES_MAX {
             let message = format!("a transaction can change at most {CHANGES_MAX} definitions");
-            return Err(SqlError::new("54000", message).with_hint("COMMIT more often"));
+            return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message).with_hint("COMMIT more often"));
         }
         let before = self.definitions();
         let mut after = Definitions::clone(&before);
@@ -128,11 +129,14 @@ impl Session {
             let message = format!(
                 "the definitions of the transaction have {text_bytes} bytes, but the limit is {TEXT_BYTES_MAX}"
             );
-            return Err(SqlError::new("54000", message).with_hint("COMMIT more often"));
+            return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message).with_hint("COMMIT more often"));
         }
         if !self.can_commit_definitions() {
-            return Err(SqlError::new("55000", "the cluster does not support transactions with definitions yet")
-                .with_hint("run `daybook cluster upgrade`, or send each statement outside a transaction"));
+            return Err(SqlError::new(
+                sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                "the cluster does not support transactions with definitions yet",
+            )
+            .with_hint("run `daybook cluster upgrade`, or send each statement outside a transaction"));
         }
         let changes = commands(pending);
         for change in &changes {

@@ -10,6 +10,7 @@ use datafusion::physical_plan::{ExecutionPlan, execute_stream};
 use datafusion::scalar::ScalarValue;
 use daybook_query::{AsOf, QueryContext, SqlError, to_sql_error};
 use daybook_shards::Cut;
+use daybook_text::sqlstate;
 use daybook_types::{Lsn, TimestampMs};
 use futures::TryStreamExt;
 
@@ -26,7 +27,7 @@ use crate::{Answer, RowsTag, TransactionState, omitted_records, output};
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// SQLSTATE for a position that is no longer available.
-const GONE: &str = "22023";
+const GONE: &str = sqlstate::INVALID_PARAMETER_VALUE;
 
 /// A schema and a stream of rows.
 pub(crate) type Rows = (SchemaRef, SendableRecordBatchStream);
@@ -234,7 +235,9 @@ impl Session {
     ) -> Result<ScalarValue, SqlError> {
         if let Some(number) = text.strip_prefix('$').and_then(|number| number.parse::<usize>().ok()) {
             let value = parameters.get(number.wrapping_sub(1));
-            let value = value.ok_or_else(|| SqlError::new("42P02", format!("there is no parameter ${number}")))?;
+            let value = value.ok_or_else(|| {
+                SqlError::new(sqlstate::UNDEFINED_PARAMETER, format!("there is no parameter ${number}"))
+            })?;
             return value.cast_to(&kind).map_err(to_sql_error);
         }
         let sql_type = if kind == DataType::Int64 { "BIGINT" } else { "TIMESTAMPTZ" };
@@ -284,6 +287,6 @@ async fn positioned(
 
 /// Converts a position error to the one reported once retries have stopped.
 fn final_error(mut error: SqlError) -> SqlError {
-    error.sqlstate = if error.sqlstate == NOT_YET { "57014" } else { GONE };
+    error.sqlstate = if error.sqlstate == NOT_YET { sqlstate::QUERY_CANCELED } else { GONE };
     error
 }

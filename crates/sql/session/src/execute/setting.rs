@@ -1,5 +1,7 @@
 //! SET, SHOW, RESET, DISCARD and DEALLOCATE.
 
+use daybook_text::sqlstate;
+
 use crate::execute::done;
 use crate::position::token_lsn;
 use crate::session::Session;
@@ -58,7 +60,10 @@ impl Session {
             SettingStatement::Deallocate(name) => self.deallocate(name.as_deref()),
             SettingStatement::DiscardAll => {
                 if self.transaction.state != TransactionState::Idle {
-                    return Err(SqlError::new("25001", "DISCARD ALL cannot run inside a transaction block"));
+                    return Err(SqlError::new(
+                        sqlstate::ACTIVE_SQL_TRANSACTION,
+                        "DISCARD ALL cannot run inside a transaction block",
+                    ));
                 }
                 self.settings.reset_all();
                 self.settings_changed();
@@ -96,7 +101,10 @@ impl Session {
             }
             Some(name) => match self.prepared.remove(name) {
                 Some(_) => Ok(done("DEALLOCATE")),
-                None => Err(SqlError::new("26000", format!("prepared statement \"{name}\" does not exist"))),
+                None => Err(SqlError::new(
+                    sqlstate::INVALID_SQL_STATEMENT_NAME,
+                    format!("prepared statement \"{name}\" does not exist"),
+                )),
             },
         }
     }

@@ -7,6 +7,7 @@ use daybook_command::{AlterDefinition, CreateDefinition, DefinitionKind, Definit
 use daybook_query::SqlError;
 use daybook_relation::TableDefinition;
 use daybook_source::{Alteration, CapturedTable, SourceControl, SourceDefinition, SourceState, SourceStatement};
+use daybook_text::sqlstate;
 
 use super::define::refuse_system_name;
 use crate::Answer;
@@ -131,7 +132,10 @@ impl Session {
         refuse_system_name(name)?;
         let source = self.defined_source(source)?;
         if !source.takes(table) {
-            let error = SqlError::new("42P01", format!("the source {} does not capture {table}", source.name));
+            let error = SqlError::new(
+                sqlstate::UNDEFINED_TABLE,
+                format!("the source {} does not capture {table}", source.name),
+            );
             return Err(error.with_hint(format!("ALTER SOURCE {} ADD TABLE {table}", source.name)));
         }
         let upstream = self.source_control()?.table(&source, table).await?;
@@ -149,7 +153,7 @@ impl Session {
                 SourceDefinition::parse(&found.text).map_err(|error| SqlError::internal(error.to_string()))
             }
             Some(found) => Err(refusal(&DefinitionRefusal::OtherKind { kind: found.kind, name: name.to_owned() })),
-            None => Err(SqlError::new("42704", format!("source \"{name}\" does not exist"))),
+            None => Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("source \"{name}\" does not exist"))),
         }
     }
 

@@ -13,6 +13,7 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::scalar::ScalarValue;
 use daybook_dataflow::ZBatch;
 use daybook_query::{SqlError, to_sql_error};
+use daybook_text::sqlstate;
 use daybook_types::Lsn;
 use daybook_view::{Snapshot, Subscription, SubscriptionError, SubscriptionEvent, TemporaryView, ViewHandle};
 
@@ -67,7 +68,15 @@ impl Session {
             RequestedPosition::Exactly(lsn) => Some(lsn),
             RequestedPosition::Time(time) => {
                 let cut = self.shared.shard.cut_at_time(time);
-                Some(cut.ok_or_else(|| SqlError::new("22023", "the history for that time is no longer available"))?.lsn)
+                Some(
+                    cut.ok_or_else(|| {
+                        SqlError::new(
+                            sqlstate::INVALID_PARAMETER_VALUE,
+                            "the history for that time is no longer available",
+                        )
+                    })?
+                    .lsn,
+                )
             }
             wanted => {
                 let least = if let RequestedPosition::AtLeast(lsn) = wanted { lsn } else { Lsn(0) };
@@ -113,7 +122,11 @@ impl Session {
 }
 
 fn late(error: SqlError) -> SqlError {
-    if error.sqlstate == crate::relations::NOT_YET { SqlError { sqlstate: "57014", ..error } } else { error }
+    if error.sqlstate == crate::relations::NOT_YET {
+        SqlError { sqlstate: sqlstate::QUERY_CANCELED, ..error }
+    } else {
+        error
+    }
 }
 
 struct Changes {
@@ -208,7 +221,10 @@ impl Changes {
                 }
             }
             if position.changed().await.is_err() {
-                return Err(SqlError::new("58000", format!("view \"{}\" has stopped", self.view.name())));
+                return Err(SqlError::new(
+                    sqlstate::SYSTEM_ERROR,
+                    format!("view \"{}\" has stopped", self.view.name()),
+                ));
             }
         }
     }
@@ -255,7 +271,7 @@ fn as_bigint(lsn: Lsn) -> i64 {
 
 fn ended(error: &SubscriptionError) -> SqlError {
     match error {
-        SubscriptionError::FellBehind { .. } => SqlError::new("22023", error.to_string()),
+        SubscriptionError::FellBehind { .. } => SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, error.to_string()),
         SubscriptionError::View(error) => snapshot_error(error),
     }
 }

@@ -1,5 +1,7 @@
 //! Transaction control. Within a transaction, all statements read at the same LSN.
 
+use daybook_text::sqlstate;
+
 use crate::execute::done;
 use crate::session::{Session, Transaction};
 use crate::statement::TransactionStatement;
@@ -46,11 +48,12 @@ impl Session {
                 let notice = "there is no transaction in progress";
                 Ok(if is_idle { noticed("ROLLBACK", notice) } else { done("ROLLBACK") })
             }
-            _ if is_idle => Err(SqlError::new("25P01", "a savepoint needs a transaction").with_hint("BEGIN first")),
+            _ if is_idle => Err(SqlError::new(sqlstate::NO_ACTIVE_SQL_TRANSACTION, "a savepoint needs a transaction")
+                .with_hint("BEGIN first")),
             TransactionStatement::Savepoint(name) => {
                 if self.transaction.savepoints.len() >= SAVEPOINTS_MAX {
                     return Err(SqlError::new(
-                        "54000",
+                        sqlstate::PROGRAM_LIMIT_EXCEEDED,
                         format!("the limit of {SAVEPOINTS_MAX} savepoints has been reached"),
                     ));
                 }
@@ -79,7 +82,9 @@ impl Session {
 
     fn savepoint(&self, name: &str) -> Result<usize, SqlError> {
         let found = self.transaction.savepoints.iter().rposition(|(known, ..)| known == name);
-        found.ok_or_else(|| SqlError::new("3B001", format!("savepoint \"{name}\" does not exist")))
+        found.ok_or_else(|| {
+            SqlError::new(sqlstate::INVALID_SAVEPOINT_SPECIFICATION, format!("savepoint \"{name}\" does not exist"))
+        })
     }
 
     fn begin(&mut self) {

@@ -8,6 +8,7 @@ use daybook_dataflow::{
     Dataflow, DataflowError, Input, Source, SourceId, StateTables, ZBatch, compile, optimize_for_maintenance,
 };
 use daybook_query::{QueryContext, SqlError, to_sql_error, transform_plan};
+use daybook_text::sqlstate;
 use daybook_view::ViewHandle;
 use parking_lot::Mutex;
 
@@ -65,7 +66,7 @@ impl Selection {
         })?;
         if dataflow.state_bytes() > STATE_BYTES_MAX {
             return Err(SqlError::new(
-                "53200",
+                sqlstate::OUT_OF_MEMORY,
                 format!("the subscription needs more than {STATE_BYTES_MAX} bytes of memory"),
             )
             .with_hint("create a materialized view for the query, and subscribe to it"));

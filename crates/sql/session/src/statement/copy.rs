@@ -1,7 +1,7 @@
 //! `COPY (query) TO STDOUT` and `COPY name [(columns)] TO STDOUT`.
 
 use daybook_query::SqlError;
-use daybook_text::{Token, TokenCursor};
+use daybook_text::{Token, TokenCursor, sqlstate};
 
 use super::query::QueryStatement;
 use crate::CopyFormat;
@@ -32,7 +32,7 @@ impl CopyOut {
             QueryStatement::from_text(&format!("SELECT {columns} FROM {name}"))?
         };
         if words.sees(&["FROM"]) {
-            return Err(SqlError::new("25006", "COPY … FROM: tables are read-only")
+            return Err(SqlError::new(sqlstate::READ_ONLY_SQL_TRANSACTION, "COPY … FROM: tables are read-only")
                 .with_hint("write to the topic with a Kafka client"));
         }
         words.expect("TO")?;

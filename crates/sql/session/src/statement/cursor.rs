@@ -1,7 +1,7 @@
 //! DECLARE, FETCH, MOVE and CLOSE.
 
 use daybook_query::SqlError;
-use daybook_text::TokenCursor;
+use daybook_text::{TokenCursor, sqlstate};
 
 use super::{Kind, Statement};
 
@@ -48,16 +48,18 @@ fn count(words: &mut TokenCursor<'_>) -> Result<Count, SqlError> {
         return Ok(Count::Rows(1));
     }
     if words.accept_any(&["PRIOR", "BACKWARD", "FIRST", "LAST", "ABSOLUTE", "RELATIVE"]) {
-        return Err(SqlError::new("55000", "cursor can only scan forward").at_byte(words.text, start));
+        return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, "cursor can only scan forward")
+            .at_byte(words.text, start));
     }
     let forward = words.accept(&["FORWARD"]);
     if words.accept(&["ALL"]) {
         return Ok(Count::All);
     }
     match words.integer() {
-        Some(rows) => usize::try_from(rows)
-            .map(Count::Rows)
-            .map_err(|_| SqlError::new("55000", "cursor can only scan forward").at_byte(words.text, start)),
+        Some(rows) => usize::try_from(rows).map(Count::Rows).map_err(|_| {
+            SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, "cursor can only scan forward")
+                .at_byte(words.text, start)
+        }),
         None if forward || !words.is_end() => Ok(Count::Rows(1)),
         None => Err(words.unexpected("the name of a cursor")),
     }

@@ -2,7 +2,7 @@
 
 use daybook_auth::{Operation, PatternType, Resource, ResourceType};
 use daybook_query::SqlError;
-use daybook_text::{Token, TokenCursor};
+use daybook_text::{Token, TokenCursor, sqlstate};
 
 const TYPES: [(&[&str], ResourceType); 7] = [
     (&["TABLE"], ResourceType::View),
@@ -97,7 +97,10 @@ fn operation(privilege: &str, resource_type: ResourceType) -> Result<Operation, 
             true => "SELECT, CREATE, ALTER, DROP, DESCRIBE".to_owned(),
             false => valid.iter().map(|operation| operation.name()).collect::<Vec<_>>().join(", "),
         };
-        SqlError::new("0LP01", format!("invalid privilege type {} for {resource_type}", privilege.to_uppercase()))
-            .with_hint(format!("use {names} or ALL"))
+        SqlError::new(
+            sqlstate::INVALID_GRANT_OPERATION,
+            format!("invalid privilege type {} for {resource_type}", privilege.to_uppercase()),
+        )
+        .with_hint(format!("use {names} or ALL"))
     })
 }

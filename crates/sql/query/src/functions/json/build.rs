@@ -1,5 +1,6 @@
 //! Functions that build JSON. Each `json` function has its own spacing in PostgreSQL; the `jsonb` form normalizes it.
 
+use daybook_text::sqlstate;
 use daybook_value::{Json, write_json_string};
 
 use super::{members, parse};
@@ -18,7 +19,10 @@ pub(super) const TABLE: Table = &[
     ("json_object(text[], text[]) json; jsonb_object(text[], text[]) jsonb", |row| {
         let (keys, values) = (row.texts(0), row.texts(1));
         if keys.len() != values.len() {
-            return Err(SqlError::new("2202E", format!("there are {} keys but {} values", keys.len(), values.len())));
+            return Err(SqlError::new(
+                sqlstate::ARRAY_SUBSCRIPT_ERROR,
+                format!("there are {} keys but {} values", keys.len(), values.len()),
+            ));
         }
         of_strings(row, keys.into_iter().zip(values).flat_map(<[_; 2]>::from).collect())
     }),
@@ -101,7 +105,8 @@ fn entries(values: &[Option<&str>], colon: &str) -> Answer<Vec<String>> {
 fn in_lines(row: &Row<'_>, bracket: char) -> Answer {
     let Some(members) = members(row.text(0), bracket) else {
         let kind = Json::parse(row.text(0)).map_or("text", |value| value.kind());
-        return Err(SqlError::new("42883", format!("{} does not accept a {kind}", row.name)).with_hint("use to_json"));
+        return Err(SqlError::new(sqlstate::UNDEFINED_FUNCTION, format!("{} does not accept a {kind}", row.name))
+            .with_hint("use to_json"));
     };
     let members = members.into_iter().map(|(key, value)| (key, value.to_owned()));
     Ok(joined(bracket, members, if row.flag(1) { ",\n " } else { "," }).into())

@@ -1,5 +1,6 @@
 //! Functions that return a changed copy of a JSON value.
 
+use daybook_text::sqlstate;
 use daybook_value::Json;
 
 use super::build::joined;
@@ -38,7 +39,9 @@ pub(super) const TABLE: Table = &[
             Some("use_json_null") => set(row, "null"),
             Some("delete_key") => edited(row, Edit::Delete, "null"),
             Some("return_target") => Ok(parse(row.text(0))?.into()),
-            Some("raise_exception") => Err(SqlError::new("22004", "JSON value must not be null")),
+            Some("raise_exception") => {
+                Err(SqlError::new(sqlstate::NULL_VALUE_NOT_ALLOWED, "JSON value must not be null"))
+            }
             _ => Err(SqlError::invalid_parameter(
                 "null_value_treatment must be delete_key, return_target, use_json_null or raise_exception",
             )),
@@ -78,7 +81,7 @@ fn edited(row: &Row<'_>, how: Edit, new: &str) -> Answer {
 /// Changes nothing if a step before the last one does not exist.
 fn edit<'a>(value: &mut Json<'a>, path: &[Option<&str>], how: Edit, new: Json<'a>) -> Answer<()> {
     let Some((step, rest)) = path.split_first() else { return Ok(()) };
-    let step = step.ok_or_else(|| SqlError::new("22004", "a path element is null"))?;
+    let step = step.ok_or_else(|| SqlError::new(sqlstate::NULL_VALUE_NOT_ALLOWED, "a path element is null"))?;
     let adds = rest.is_empty() && matches!(how, Edit::ReplaceOrAdd | Edit::Insert { .. });
     match value {
         Json::Object(fields) => match (fields.iter().position(|(name, _)| name == step), how) {
@@ -96,7 +99,12 @@ fn edit<'a>(value: &mut Json<'a>, path: &[Option<&str>], how: Edit, new: Json<'a
             (None, _) => {}
         },
         Json::Array(items) => {
-            let invalid = |_| SqlError::new("22P02", format!("the path element \"{step:.80}\" is not an integer"));
+            let invalid = |_| {
+                SqlError::new(
+                    sqlstate::INVALID_TEXT_REPRESENTATION,
+                    format!("the path element \"{step:.80}\" is not an integer"),
+                )
+            };
             let index: i32 = step.parse().map_err(invalid)?;
             match (position(index.into(), items.len()), how) {
                 (Some(at), _) if !rest.is_empty() => edit(&mut items[at], rest, how, new)?,

@@ -8,6 +8,7 @@ mod syntax;
 use std::cell::Cell;
 use std::cmp::Ordering;
 
+use daybook_text::sqlstate;
 use daybook_value::{Json, Numeric, Rounding};
 
 use super::{is_scalar, order, parse};
@@ -29,7 +30,10 @@ pub(super) const TABLE: Table = &[
         match &query(row)?[..] {
             [only] if matches!(&**only, "true" | "false" | "null") => Ok(only.parse::<bool>().ok().into()),
             _ if row.flag(3) => Ok(Datum::Null),
-            _ => Err(SqlError::new("22038", "the JSON path must return a single boolean")),
+            _ => Err(SqlError::new(
+                sqlstate::SINGLETON_SQL_JSON_ITEM_REQUIRED,
+                "the JSON path must return a single boolean",
+            )),
         }
     }),
     ("jsonb_path_query(target jsonb, path text, vars jsonb = {}, silent bool = false) jsonb[]", |row| {
@@ -102,7 +106,7 @@ impl Scope<'_> {
     fn spend(self, bytes: usize) -> Flow {
         self.work.set(self.work.get() + STEP_WORK + bytes);
         if self.work.get() > WORK_MAX {
-            Err(error("54000", "the JSON path visits too many items; simplify it"))
+            Err(error(sqlstate::PROGRAM_LIMIT_EXCEEDED, "the JSON path visits too many items; simplify it"))
         } else {
             Ok(())
         }
@@ -114,11 +118,9 @@ impl Scope<'_> {
             Value::Current => emit(self.current),
             Value::Last => emit(&Json::Number(self.last.to_string().into())),
             Value::Literal(literal) => emit(literal),
-            Value::Variable(name) => emit(
-                self.variables
-                    .field(name)
-                    .ok_or_else(|| error("42704", &format!("the JSON path variable \"{name}\" does not exist")))?,
-            ),
+            Value::Variable(name) => emit(self.variables.field(name).ok_or_else(|| {
+                error(sqlstate::UNDEFINED_OBJECT, &format!("the JSON path variable \"{name}\" does not exist"))
+            })?),
             Value::Condition(condition) => emit(&self.holds(condition)?.map_or(Json::Null, Json::Bool)),
             Value::Step(input, step) => {
                 let scope = Self { skips_missing: self.skips_missing || descends(input), ..self };
@@ -128,7 +130,10 @@ impl Scope<'_> {
                 })
             }
             Value::Arithmetic(left, operator, right) => {
-                let (left, right) = (self.number(left, true, "22038")?, self.number(right, true, "22038")?);
+                let (left, right) = (
+                    self.number(left, true, sqlstate::SINGLETON_SQL_JSON_ITEM_REQUIRED)?,
+                    self.number(right, true, sqlstate::SINGLETON_SQL_JSON_ITEM_REQUIRED)?,
+                );
                 let result = match operator {
                     '+' => Ok(left.plus(&right)),
                     '-' => Ok(left.minus(&right)),
@@ -136,7 +141,12 @@ impl Scope<'_> {
                     '/' => left.divided(&right),
                     _ => left.remainder(&right),
                 };
-                emit(&Json::Number(result.map_err(|_| Stop::Mismatch("22012", "division by zero"))?.to_string().into()))
+                emit(&Json::Number(
+                    result
+                        .map_err(|_| Stop::Mismatch(sqlstate::DIVISION_BY_ZERO, "division by zero"))?
+                        .to_string()
+                        .into(),
+                ))
             }
         }
     }
@@ -160,10 +170,12 @@ impl Scope<'_> {
             self.is_lax.then_some(std::slice::from_ref(item))
         };
         match (step, array) {
-            (Step::Key(key), _) => item.field(key).map_or_else(|| self.missing("2203A", "a key does not exist"), emit),
+            (Step::Key(key), _) => item
+                .field(key)
+                .map_or_else(|| self.missing(sqlstate::SQL_JSON_MEMBER_NOT_FOUND, "a key does not exist"), emit),
             (Step::AllKeys, _) => match item {
                 Json::Object(fields) => fields.iter().try_for_each(|(_, value)| emit(value)),
-                _ => self.missing("2203C", ".* needs an object"),
+                _ => self.missing(sqlstate::SQL_JSON_OBJECT_NOT_FOUND, ".* needs an object"),
             },
             (Step::Levels(first, last), _) => self.descend(item, *first, *last, emit),
             (Step::Filter(condition), _) => {
@@ -175,7 +187,7 @@ impl Scope<'_> {
             }
             (Step::Type, _) => emit(&Json::String(item.kind().into())),
             (Step::Numeric(method), _) => emit(&Json::Number(numeric(method, item)?.to_string().into())),
-            (_, None) => self.missing("22039", "an array is expected"),
+            (_, None) => self.missing(sqlstate::SQL_JSON_ARRAY_NOT_FOUND, "an array is expected"),
             (Step::Size, Some(items)) => emit(&Json::Number(items.len().to_string().into())),
             (Step::AllElements, Some(items)) => items.iter().try_for_each(emit),
             (Step::Elements(ranges), Some(items)) => ranges.iter().try_for_each(|(from, to)| {
@@ -183,7 +195,7 @@ impl Scope<'_> {
                 let from = scope.index(from)?;
                 let to = to.as_ref().map_or(Ok(from), |to| scope.index(to))?;
                 if from < 0 || from > to || to > scope.last {
-                    self.missing("22033", "a subscript is out of bounds")?;
+                    self.missing(sqlstate::INVALID_SQL_JSON_SUBSCRIPT, "a subscript is out of bounds")?;
                 }
                 (from.max(0)..=to.min(scope.last)).try_for_each(|at| emit(&items[at as usize]))
             }),
@@ -230,8 +242,13 @@ impl Scope<'_> {
     }
 
     fn index(self, value: &Value) -> Flow<i64> {
-        let index = self.number(value, false, "22033")?.round(0, Rounding::TowardZero).to_string().parse::<i32>().ok();
-        index.map(i64::from).ok_or(Stop::Mismatch("22033", "a subscript is out of range"))
+        let index = self
+            .number(value, false, sqlstate::INVALID_SQL_JSON_SUBSCRIPT)?
+            .round(0, Rounding::TowardZero)
+            .to_string()
+            .parse::<i32>()
+            .ok();
+        index.map(i64::from).ok_or(Stop::Mismatch(sqlstate::INVALID_SQL_JSON_SUBSCRIPT, "a subscript is out of range"))
     }
 
     /// Strict mode evaluates all items, because a later one can fail.
@@ -321,7 +338,12 @@ fn compare(left: &Json<'_>, test: Test, right: &Json<'_>) -> Option<bool> {
 }
 
 fn numeric(method: &str, item: &Json<'_>) -> Flow<Numeric> {
-    let mismatch = || Stop::Mismatch(if method.len() == 1 { "2203B" } else { "22036" }, "a number is expected");
+    let mismatch = || {
+        Stop::Mismatch(
+            if method.len() == 1 { sqlstate::SQL_JSON_NUMBER_NOT_FOUND } else { sqlstate::NON_NUMERIC_SQL_JSON_ITEM },
+            "a number is expected",
+        )
+    };
     if method == "double" {
         let double =
             item.as_text().and_then(|text| text.trim().parse::<f64>().ok()).filter(|double| double.is_finite());
@@ -336,7 +358,7 @@ fn numeric(method: &str, item: &Json<'_>) -> Flow<Numeric> {
         Some(item.to_string()).filter(|digits| digits.len() <= NUMBER_DIGITS_MAX && !digits.contains(['e', 'E']));
     let number: Numeric = digits
         .and_then(|digits| digits.parse().ok())
-        .ok_or_else(|| error("22003", "a number has too many digits for a JSON path"))?;
+        .ok_or_else(|| error(sqlstate::NUMERIC_VALUE_OUT_OF_RANGE, "a number has too many digits for a JSON path"))?;
     Ok(match method {
         "-" => number.negated(),
         "abs" => number.abs(),

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
 use datafusion::common::Result;
+use daybook_text::sqlstate;
 use regex::Regex;
 
 use super::syntax::{Node, Syntax, invalid};
@@ -147,7 +148,7 @@ impl Matcher<'_> {
         self.steps += count + 1;
         if self.steps > STEPS_MAX {
             return Err(failure(
-                "54000",
+                sqlstate::PROGRAM_LIMIT_EXCEEDED,
                 "the regular expression takes too long on this text; use fewer alternatives and back references",
             ));
         }

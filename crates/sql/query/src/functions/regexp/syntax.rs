@@ -1,6 +1,7 @@
 //! Parses PostgreSQL's advanced regular expressions. Sets of characters are translated for the `regex` crate.
 
 use datafusion::common::{DataFusionError, Result};
+use daybook_text::sqlstate;
 
 use crate::functions::failure;
 
@@ -49,11 +50,11 @@ pub(super) struct Syntax<'a> {
 }
 
 pub(super) fn invalid(problem: &str) -> DataFusionError {
-    failure("2201B", format!("invalid regular expression: {problem}"))
+    failure(sqlstate::INVALID_REGULAR_EXPRESSION, format!("invalid regular expression: {problem}"))
 }
 
 fn unsupported(what: &str) -> DataFusionError {
-    failure("0A000", format!("regular expressions do not support {what}"))
+    failure(sqlstate::FEATURE_NOT_SUPPORTED, format!("regular expressions do not support {what}"))
 }
 
 fn escaped(character: char) -> String {
@@ -94,7 +95,10 @@ impl<'a> Syntax<'a> {
                     (self.stops_at_newline, self.anchors_lines) = ("mnp".contains(flag), "mnw".contains(flag))
                 }
                 _ => {
-                    return Err(failure("22023", format!("the regular expression option \"{flag}\" is not supported")));
+                    return Err(failure(
+                        sqlstate::INVALID_PARAMETER_VALUE,
+                        format!("the regular expression option \"{flag}\" is not supported"),
+                    ));
                 }
             }
         }
@@ -321,7 +325,10 @@ impl<'a> Syntax<'a> {
 /// Converts a `SIMILAR TO` pattern. The part between two escaped double quotes becomes the only group.
 pub(super) fn of_similar((pattern, escape): (&str, &str)) -> Result<String> {
     if escape.chars().count() > 1 {
-        return Err(failure("22025", "invalid escape string: it must be empty or one character"));
+        return Err(failure(
+            sqlstate::INVALID_ESCAPE_SEQUENCE,
+            "invalid escape string: it must be empty or one character",
+        ));
     }
     let (mut out, mut brackets, mut characters) = ("^(?:".to_owned(), 0, pattern.chars());
     let mut separators = ["){1,1}?(", "){1,1}(?:"].into_iter();
@@ -329,9 +336,12 @@ pub(super) fn of_similar((pattern, escape): (&str, &str)) -> Result<String> {
         match character {
             _ if escape.starts_with(character) => match characters.next() {
                 Some('"') if brackets == 0 => {
-                    out += separators
-                        .next()
-                        .ok_or_else(|| failure("2200C", "a pattern can have at most two escaped double quotes"))?
+                    out += separators.next().ok_or_else(|| {
+                        failure(
+                            sqlstate::INVALID_USE_OF_ESCAPE_CHARACTER,
+                            "a pattern can have at most two escaped double quotes",
+                        )
+                    })?
                 }
                 next => out.extend(next.into_iter().flat_map(|next| ['\\', next])),
             },

@@ -1,5 +1,6 @@
 //! Arithmetic on dates, times and intervals.
 
+use daybook_text::sqlstate;
 use daybook_value::Zone;
 use daybook_value::calendar::{DAY_MICROS, TIMESTAMPS, civil, days_of_month, days_since_1970};
 
@@ -42,7 +43,7 @@ pub(super) const TABLE: Table = &[
     ("operator*(interval, float8) interval", |row| scaled(Span::of(row, 0), &|part| part * row.float(1))),
     ("operator*(float8, interval) interval", |row| scaled(Span::of(row, 1), &|part| part * row.float(0))),
     ("operator/(interval, float8) interval", |row| match row.float(1) {
-        0.0 => Err(SqlError::new("22012", "division by zero")),
+        0.0 => Err(SqlError::new(sqlstate::DIVISION_BY_ZERO, "division by zero")),
         divisor => scaled(Span::of(row, 0), &|part| part / divisor),
     }),
     ("daybook_range_key(date) timestamp", |row| range_key(midnight(row.int(0)))),
@@ -100,8 +101,11 @@ fn totals(row: &Row<'_>) -> Answer<Span> {
 
 fn range_key(time: i64) -> Answer {
     if (time / DAY_MICROS).abs() > RANGE_KEY_DAYS_MAX {
-        return Err(SqlError::new("22008", "the sort key of a RANGE frame with an offset is infinite or too large")
-            .with_hint("exclude infinite values with isfinite"));
+        return Err(SqlError::new(
+            sqlstate::DATETIME_FIELD_OVERFLOW,
+            "the sort key of a RANGE frame with an offset is infinite or too large",
+        )
+        .with_hint("exclude infinite values with isfinite"));
     }
     Ok(time.into())
 }
@@ -148,7 +152,7 @@ fn later(time: i64, span: Span, zone: Zone) -> Option<i64> {
 
 fn distance(end: i64, start: i64) -> Answer<i64> {
     if finite(end).and(finite(start)).is_none() {
-        return Err(SqlError::new("22008", "cannot subtract infinite dates or timestamps")
+        return Err(SqlError::new(sqlstate::DATETIME_FIELD_OVERFLOW, "cannot subtract infinite dates or timestamps")
             .with_hint("exclude them with isfinite"));
     }
     end.checked_sub(start).ok_or_else(|| out_of_range("interval"))
@@ -187,7 +191,7 @@ fn bin(row: &Row<'_>, origin: i64) -> Answer {
             .with_hint("use date_trunc"));
     }
     match i64::try_from(stride.length()).map_err(|_| out_of_range("interval"))? {
-        ..=0 => Err(SqlError::new("22008", "stride must be greater than zero")),
+        ..=0 => Err(SqlError::new(sqlstate::DATETIME_FIELD_OVERFLOW, "stride must be greater than zero")),
         stride => timestamp(time.saturating_sub(distance(time, origin)?.rem_euclid(stride))),
     }
 }
@@ -201,7 +205,7 @@ fn series(row: &Row<'_>) -> Answer {
     while time.cmp(&end) != step.length().cmp(&0) {
         if times.len() == SERIES_ROWS_MAX || finite(end).is_none() {
             let message = format!("a series of times must have a finite end and at most {SERIES_ROWS_MAX} rows");
-            return Err(SqlError::new("54000", message));
+            return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message));
         }
         times.push(time);
         time = later(time, step, row.zone_of(0)).ok_or_else(|| out_of_range("timestamp"))?;

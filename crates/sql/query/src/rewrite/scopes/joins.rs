@@ -8,6 +8,7 @@ use datafusion::sql::sqlparser::ast::{
     JoinOperator, ObjectName, OrderByExpr, Select, SelectItem, SelectItemQualifiedWildcardKind as Wildcard, TableAlias,
     TableFactor, TableWithJoins,
 };
+use daybook_text::sqlstate;
 
 use super::{
     ColumnNames, InputColumn, Origin, Relation, Resolver, Scope, column_name, folded, last, quoted, renamed,
@@ -203,11 +204,12 @@ fn merge(
 fn take(scope: &mut Scope, name: &str, side: &str) -> Result<InputColumn, SqlError> {
     match scope.position(name) {
         Some(at) => Ok(scope.columns.remove(at)),
-        None if scope.has(name) => {
-            Err(SqlError::new("42702", format!("the {side} side of the join has more than one column \"{name}\"")))
-        }
+        None if scope.has(name) => Err(SqlError::new(
+            sqlstate::AMBIGUOUS_COLUMN,
+            format!("the {side} side of the join has more than one column \"{name}\""),
+        )),
         None => Err(SqlError::new(
-            "42703",
+            sqlstate::UNDEFINED_COLUMN,
             format!("column \"{name}\" of USING does not exist on the {side} side of the join"),
         )),
     }

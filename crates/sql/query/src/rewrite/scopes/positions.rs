@@ -1,6 +1,7 @@
 //! Numbers that refer to result columns. The planner recognizes them only as plain keys of ORDER BY and GROUP BY.
 
 use datafusion::sql::sqlparser::ast::{Distinct, Expr, GroupByExpr, Select, SelectItem, Value};
+use daybook_text::sqlstate;
 
 use super::{Scope, bare_name, item_name, quoted};
 use crate::SqlError;
@@ -47,7 +48,9 @@ pub(super) fn resolve(select: &mut Select, scope: &Scope) -> Result<(), SqlError
         scope.expand(&mut items)?;
         let known = items.into_iter().take_while(|item| item_name(item).is_some());
         let item = known.zip(1..).find(|(_, own)| *own == position).map(|(item, _)| Some(item));
-        item.ok_or_else(|| SqlError::new("42P10", format!("position {position} is not in the select list")))
+        item.ok_or_else(|| {
+            SqlError::new(sqlstate::INVALID_COLUMN_REFERENCE, format!("position {position} is not in the select list"))
+        })
     };
     if let Some(Distinct::On(keys)) = &mut select.distinct {
         for key in keys {

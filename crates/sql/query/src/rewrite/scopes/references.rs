@@ -6,6 +6,7 @@ use datafusion::common::{Column, SchemaError, TableReference, schema_datafusion_
 use datafusion::sql::sqlparser::ast::{
     Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, ObjectName, Query, VisitMut,
 };
+use daybook_text::sqlstate;
 
 use super::joins::PRESENT;
 use super::{Origin, Relation, Resolver, column_name, folded, last, quoted};
@@ -99,7 +100,7 @@ impl Resolver<'_> {
 }
 
 pub(super) fn ambiguous(name: &str) -> SqlError {
-    SqlError::new("42702", format!("column reference \"{name}\" is ambiguous"))
+    SqlError::new(sqlstate::AMBIGUOUS_COLUMN, format!("column reference \"{name}\" is ambiguous"))
 }
 
 struct References<'r, 'a> {
