@@ -18,6 +18,7 @@ pub fn verify(batch: &[u8]) -> Result<BatchHeader, BatchError> {
     if batch.len() > header.batch_bytes {
         return Err(BatchError::Trailing { bytes: batch.len() - header.batch_bytes });
     }
+
     let computed = crc_of(batch);
     if computed != header.crc {
         return Err(BatchError::Crc { stored: header.crc, computed });
@@ -59,6 +60,7 @@ impl CrcCheck {
 pub fn check(batch: &[u8]) -> Result<BatchHeader, BatchError> {
     let header = verify(batch)?;
     let BatchHeader { record_count: count, last_offset_delta, base_sequence, .. } = header;
+
     if count < 1 || count - 1 != last_offset_delta {
         return Err(BatchError::RecordCount { count, last_offset_delta });
     }
@@ -68,6 +70,7 @@ pub fn check(batch: &[u8]) -> Result<BatchHeader, BatchError> {
     if header.has_producer_id() && base_sequence < 0 {
         return Err(BatchError::Sequence { base_sequence });
     }
+
     match [header.base_timestamp, header.max_timestamp].into_iter().find(|&timestamp| timestamp < TimestampMs::NONE) {
         Some(timestamp) => Err(BatchError::Timestamp { timestamp }),
         None => Ok(header),
@@ -110,11 +113,13 @@ fn walk_all(mut source: impl Source, header: &BatchHeader) -> Result<CheckedReco
     let mut largest_record_bytes = 0;
     let mut has_headers = false;
     let mut timestamps: Option<(TimestampMs, TimestampMs)> = None;
+
     for index in 0..header.record_count {
         let record = record_reader::record(&mut source, index)?;
         if record.offset_delta != index {
             return Err(BatchError::Record { index, fault: RecordFault::OffsetDelta { delta: record.offset_delta } });
         }
+
         if record.key.is_none() && without_key.len() < WITHOUT_KEY_MAX {
             without_key.push(index);
         }
@@ -124,6 +129,7 @@ fn walk_all(mut source: impl Source, header: &BatchHeader) -> Result<CheckedReco
         timestamps = Some(timestamps.map_or((at, at), |(min, max)| (min.min(at), max.max(at))));
     }
     record_reader::end(&mut source, header.record_count)?;
+
     let (min_timestamp, max_timestamp) = timestamps.unwrap_or((TimestampMs::NONE, TimestampMs::NONE));
     Ok(CheckedRecords {
         records_bytes: source.consumed(),
@@ -154,6 +160,7 @@ impl Iterator for Batches {
         if self.left.is_empty() {
             return None;
         }
+
         let have = self.left.len();
         let next = match BatchHeader::read(&self.left) {
             Ok(header) if header.batch_bytes > have => Err(BatchError::Truncated { have, need: header.batch_bytes }),

@@ -166,10 +166,12 @@ impl ProposalSender {
         let Terms { term, replicas, reports_written, syncs } = terms;
         commands.extend(syncs.then(|| SyncLog.into()));
         let written = reports_written.then(Arc::default);
+
         let bytes: usize = commands.iter().map(Command::bytes).sum();
         // A proposal larger than the limit takes all permits.
         let permits = u32::try_from(bytes.min(self.room_bytes)).unwrap_or(u32::MAX);
         let room = Arc::clone(&self.room).acquire_many_owned(permits).await.map_err(|_| ProposeError::Closed)?;
+
         let (sender, receiver) = oneshot::channel();
         let proposal =
             Proposal { commands, bytes, term, replicas, is_barrier, written: written.clone(), answer: sender, room };

@@ -140,6 +140,7 @@ impl LogStore {
         if let Some(entries) = self.state.lock().cache.read(from, to, bytes_max) {
             return Ok(entries);
         }
+
         self.on_disk(move |wal| match wal.read(Lsn(from), Lsn(to), bytes_max) {
             Ok(records) => records.into_iter().map(decode_record).collect(),
             // A replication task that is closing may still ask. An error would stop the whole engine.
@@ -200,6 +201,7 @@ pub(crate) fn decode_record(record: Record) -> io::Result<RaftEntry> {
             return Err(io::Error::new(io::ErrorKind::Unsupported, text));
         }
     };
+
     Ok(RaftEntry { log_id: log_id(record.term, record.lsn), payload })
 }
 
@@ -249,6 +251,7 @@ impl RaftLogReader<Types> for LogStore {
         let (from, to) = self.kept(&range);
         let store = self.clone();
         let chunk = std::iter::empty().collect::<VecDeque<RaftEntry>>();
+
         Box::pin(stream::unfold((store, chunk, from), move |(store, mut chunk, next)| async move {
             if chunk.is_empty() {
                 match store.read(next, to, READ_BYTES_MAX).await {
@@ -256,6 +259,7 @@ impl RaftLogReader<Types> for LogStore {
                     Err(error) => return Some((Err(error), (store, chunk, to))),
                 }
             }
+
             let entry = chunk.pop_front()?;
             let next = entry.log_id.index() + 1;
             Some((Ok(entry), (store, chunk, next)))
@@ -319,6 +323,7 @@ impl RaftLogStorage<Types> for LogStore {
                 parts,
             })
             .collect();
+
         let unsynced = Arc::clone(&self.unsynced);
         unsynced.began.lock().push_back(Instant::now());
         let on_durable = move |result: Result<(), Failure>| {
@@ -326,16 +331,19 @@ impl RaftLogStorage<Types> for LogStore {
             unsynced.began.lock().pop_front();
             unsynced.synced.notify_one();
         };
+
         // With other members, the entry is sent to them while the fsync runs.
         if !self.state.lock().is_replicated && is_alone(&entries) {
             self.wal.append_alone(&records, on_durable).map_err(io::Error::other)?;
         } else {
             self.wal.append(&records, on_durable).map_err(io::Error::other)?;
         }
+
         // The engine neither sends nor acknowledges the entry before this method returns.
         if entries.iter().any(|entry| needs_sync(entry, &self.wal)) {
             self.on_disk(|wal| wal.sync().map_err(io::Error::other)).await?;
         }
+
         let mut state = self.state.lock();
         for (mut entry, (_, parts)) in entries.into_iter().zip(&encoded) {
             match &mut entry.payload {

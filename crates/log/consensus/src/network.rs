@@ -106,10 +106,12 @@ impl NetStreamAppend<Types> for Link {
                 self.ask(Body::Probe).await.ok_or_else(no_answer)?;
                 self.is_down = false;
             }
+
             let call = self.peers.call(&self.to);
             let (window, progress_at) = (VecDeque::new(), Instant::now());
             let pipeline =
                 Pipeline { link: self, input: input.fuse(), call, sent: 0, window, progress_at, commit_notice: None };
+
             let results = stream::unfold(Some(pipeline), |pipeline| async move {
                 let mut pipeline = pipeline?;
                 let result = pipeline.next_result().await?;
@@ -130,6 +132,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<'_, S> {
             let transfer_ms = self.window.front().map_or(0, |sent| sent.bytes / BYTES_PER_MS_MIN);
             let limit = self.link.peers.options.lease() + Duration::from_millis(transfer_ms as u64);
             let notice_at = self.commit_notice.as_ref().map(|(at, _)| *at);
+
             tokio::select! {
                 biased;
                 answer = self.call.answers.recv() => {
@@ -143,12 +146,14 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<'_, S> {
                         self.send_commit_notice();
                         continue;
                     };
+
                     // openraft postpones a purge for as long as a slow member reads the range. If the range is already
                     // purged, it repeats an empty append, and ignores newer ranges until this call ends.
                     let is_stream = self.link.purpose == Purpose::Replicate && self.sent > 0;
                     if (is_stream || !request.entries.is_empty()) && request.prev_log_id < self.link.log.purge_point() {
                         return Some(Err(RPCError::Unreachable(unreachable("the member is too far behind"))));
                     }
+
                     if self.may_delay(&request) {
                         self.commit_notice = Some((notice_at.unwrap_or(Instant::now() + COMMIT_NOTICE_DELAY), request));
                     } else {
@@ -247,6 +252,7 @@ impl NetSnapshot<Types> for Link {
             }
             Err(StreamingError::Unreachable(unreachable("the start of the log has moved")))
         };
+
         tokio::select! {
             biased;
             closed = cancel => Err(StreamingError::Closed(closed)),

@@ -20,10 +20,12 @@ pub(crate) fn begin(content: CheckpointContent, kv: Arc<Store>, flusher: Arc<Flu
     // includes it.
     let rewritten = flusher.files.adopt_rewritten();
     flusher.set_paused(true);
+
     Box::new(move |meta| {
         let began = Instant::now();
         let partitions = content.appends.len();
         let result = write(content, rewritten, &meta, &kv, &flusher);
+
         metrics::histogram!("daybook_checkpoint_seconds").record(began.elapsed().as_secs_f64());
         match &result {
             Ok(bytes) => {
@@ -50,6 +52,7 @@ fn write(
 
     let files = &flusher.files;
     flusher.append(appends).map_err(|error| fail(&error))?;
+
     let (mut touched, bytes) = flusher.take_touched();
     let trimmed = trims.iter().filter_map(|(id, _)| files.get(*id));
     touched.extend(rewritten.into_iter().chain(trimmed).map(|partition| (partition.id(), partition)));
@@ -57,6 +60,7 @@ fn write(
         touched.remove(partition);
         ops.push(Op::Remove { space: Space::Partitions, key: FileEnds::key(*partition) });
     }
+
     let starts: HashMap<PartitionId, Offset> = trims.into_iter().collect();
     let (mut unsynced, mut recorded) = (Vec::new(), Vec::new());
     for (id, partition) in &touched {
@@ -65,12 +69,14 @@ fn write(
         recorded.push(ends);
         unsynced.push(partition.take_unsynced());
     }
+
     // A flush would append to a last segment that is about to be removed, and so keep its deleted records.
     flusher.set_paused(recorded.iter().any(|ends| ends.segments.is_empty()));
 
     for (partition, unsynced) in touched.values().zip(unsynced) {
         partition.sync_taken(unsynced).map_err(|error| fail(&error))?;
     }
+
     ops.push(Op::Put { space: Space::Meta, key: Bytes::from_static(key::RAFT), value: meta.0.clone() });
     for deferred in deferred_ops {
         ops.extend(deferred(kv).map_err(|error| fail(&error))?);
@@ -81,6 +87,7 @@ fn write(
         partition.publish_checkpoint(ends);
     }
     on_published.into_iter().for_each(|notify| notify());
+
     for (id, start) in &starts {
         // The checkpoint no longer refers to these files. If removal fails, the next start removes them.
         if let Some(Err(error)) = files.get(*id).map(|partition| partition.trim(*start)) {
@@ -93,6 +100,7 @@ fn write(
             tracing::warn!(%partition, %error, "can't remove the files of a deleted partition yet");
         }
     }
+
     flusher.set_paused(false);
     Ok(bytes)
 }

@@ -74,9 +74,11 @@ impl Flusher {
             // A checkpoint can begin during a flush, and then has the same batches.
             let next = files.next_offset();
             let batches = &batches[batches.partition_point(|batch| Some(batch.header.base_offset) < next)..];
+
             files.append_syncing(batches, roll, (self.policy == SyncPolicy::Always).then_some(BYTES_PER_SYNC))?;
             files.publish_appends();
             on_written();
+
             let bytes: u64 = batches.iter().map(|batch| batch.bytes.len() as u64).sum();
             let touched = &mut self.state.lock().touched;
             touched.0.insert(partition, files);

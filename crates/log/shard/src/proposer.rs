@@ -72,21 +72,26 @@ impl Proposer {
     /// Runs until a stop is requested or storage fails. After a failure, refuses proposals until a stop is requested.
     pub async fn run(mut self) {
         let mut served = self.serve().await;
+
         // Callers that wait for an operation receive an error.
         self.requests.close();
         while self.requests.try_recv().is_ok() {}
+
         if served.is_ok() {
             served = self.finish().await;
         }
+
         if let Err(stopped) = &served {
             self.publisher.publish_failure(stopped);
         }
         if !self.status.is_alone {
             self.publisher.publish_no_leader();
         }
+
         self.work.flight.abandon();
         self.work.forwarding = None;
         self.consensus.stop().await;
+
         if let Err(stopped) = served {
             self.refuse_all(ProposeError::Poisoned { cause: stopped.cause }).await;
         }
@@ -98,6 +103,7 @@ impl Proposer {
         let mut operations = FuturesUnordered::new();
         let mut tick_at = Instant::now();
         let mut timer = std::pin::pin!(sleep_until(tick_at));
+
         loop {
             let now = Instant::now();
             self.refresh()?;
@@ -106,11 +112,13 @@ impl Proposer {
             {
                 self.admit(proposal, now);
             }
+
             if now >= tick_at {
                 tick_at = now + consensus.options().heartbeat_interval;
                 self.tick(now);
             }
             self.checkpoints.check(&consensus, &self.status, now).await?;
+
             let mut wake_at = tick_at;
             if !self.status.is_leader {
                 self.forward_next();
@@ -121,11 +129,13 @@ impl Proposer {
                 }
                 wake_at = now + ROOM_CHECK_INTERVAL;
             }
+
             let Accepted { queue, flight, forwarding, closed_at, .. } = &mut self.work;
             let (is_open, seen) = (closed_at.is_none(), self.status);
             if !is_open && queue.first().is_none() && flight.is_empty() && forwarding.is_none() {
                 return Ok(());
             }
+
             if timer.deadline() != wake_at {
                 timer.as_mut().reset(wake_at);
             }
@@ -133,6 +143,7 @@ impl Proposer {
                 flight.answer_replicated(|lsn| consensus.replicas_of(lsn));
                 *status != seen
             };
+
             tokio::select! {
                 biased;
                 () = self.stop.requested(), if is_open => self.close(),
@@ -164,11 +175,13 @@ impl Proposer {
             // Fenced callers rely on this: after one proposal was refused, no later one of that term succeeds.
             self.consensus.resign(self.status.term, "a majority of the voters does not answer");
         }
+
         let (before, led) = (self.status, self.leading_term());
         self.status = self.consensus.status()?;
         if self.status != (Status { applied: self.status.applied, ..before }) {
             self.publisher.publish(&self.consensus, &self.status);
         }
+
         if led != self.leading_term() {
             std::mem::take(&mut self.work.flight).abandon();
             let is_alone = self.status.is_alone;
@@ -200,9 +213,11 @@ impl Proposer {
         let wal_bytes = self.checkpoints.wal.bytes_after(self.status.checkpoint);
         self.checkpoints.measure_space(self.status.checkpoint);
         self.checkpoints.sync_old_entries(self.status.checkpoint, now);
+
         self.publisher.publish_storage(self.checkpoints.space.is_full(), self.checkpoints.wal.purged().is_some());
         metrics::gauge!("daybook_wal_bytes_since_checkpoint").set(wal_bytes as f64);
         metrics::gauge!("daybook_applied_lsn").set(self.status.applied.0 as f64);
+
         let options = self.consensus.options();
         // A member that stops does not wait long for other members.
         let is_overdue = self.work.closed_at.is_some_and(|at| now >= at + options.election_timeout);
@@ -214,6 +229,7 @@ impl Proposer {
         if is_overdue {
             self.work.forwarding = None;
         }
+
         if !self.status.is_alone {
             self.publisher.publish(&self.consensus, &self.status);
         }
@@ -234,11 +250,14 @@ impl Proposer {
             commands.append(&mut own);
             waiters.push(waiter);
         }
+
         self.work.meter.entries.increment(1);
         self.work.meter.commands.increment(commands.len() as u64);
         self.work.meter.bytes.increment(bytes as u64);
+
         let time = TimestampMs(self.clock.now_ms()).max(self.log_time.get());
         let time = *self.work.time.insert(self.work.time.map_or(time, |last| last.max(time)));
+
         let flight = Arc::clone(&self.work.flight);
         let number = flight.begin(bytes, self.status.quorum, waiters);
         let done = Box::new(move |result| flight.complete(number, result));
@@ -293,6 +312,7 @@ impl Proposer {
             }
             self.refresh()?;
         }
+
         checkpoint_now(&self.consensus).await?;
         self.refresh()?;
         self.checkpoints.purge(&self.consensus, &self.status).await?;
@@ -302,6 +322,7 @@ impl Proposer {
     async fn refuse_all(&mut self, error: ProposeError) {
         loop {
             self.work.queue.refuse(&error, |_| true);
+
             let proposal = tokio::select! {
                 biased;
                 () = self.stop.requested() => return,

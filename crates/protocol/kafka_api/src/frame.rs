@@ -78,6 +78,7 @@ pub fn open(request: Bytes) -> Result<Opened, FrameError> {
     let (correlation_id, rest) = rest.split_first_chunk().ok_or(FrameError::Header)?;
     let (key, version) = (i16::from_be_bytes(*key), i16::from_be_bytes(*version));
     let correlation_id = i32::from_be_bytes(*correlation_id);
+
     let row = find_api(key).ok_or(FrameError::UnknownApi { key })?;
     if !row.answers(version) {
         return match row.api == ApiKey::ApiVersions {
@@ -85,11 +86,13 @@ pub fn open(request: Bytes) -> Result<Opened, FrameError> {
             false => Err(FrameError::UnsupportedVersion { row, version }),
         };
     }
+
     let mut body = request.slice(request.len() - rest.len()..);
     let client_id = client_id(&mut body)?;
     if row.is_flexible(version) {
         skip_tagged_fields(&mut body)?;
     }
+
     Ok(Opened::Request { head: Head { row, version, correlation_id, client_id }, body })
 }
 

@@ -114,6 +114,7 @@ impl Walk<'_> {
             if size > self.left.len() {
                 return Err(LayoutError::Short { field: known.map_or(SECTION, |field| field.name) });
             }
+
             let after = self.left.len() - size;
             match known {
                 Some(field) => {

@@ -82,6 +82,7 @@ impl Session {
         let number = CONNECTIONS.fetch_add(1, Ordering::Relaxed);
         let (access, origin) = (&broker.access, Origin { protocol: "kafka", address: remote.address.ip() });
         let certified = remote.certificate_user.as_ref().and_then(|user| access.sign_in_certificate(origin, user).ok());
+
         Self {
             sasl: Sasl::new(certified.unwrap_or_else(|| access.anonymous(origin))),
             sign_in_limits: None,
@@ -116,6 +117,7 @@ impl Session {
         let mut stopping = self.broker.stopping.clone();
         let mut idle = std::pin::pin!(sleep_until(self.idle_deadline()));
         let mut stopped = std::pin::pin!(stopped(&mut stopping));
+
         loop {
             let sign_in_deadline = self.sign_in_limits.map(|limits| limits.deadline);
             tokio::select! {
@@ -168,6 +170,7 @@ impl Session {
         let bytes = request.len();
         let read_at = Instant::now();
         self.broker.meter.bytes_in.increment((bytes + crate::wire::LENGTH_BYTES) as u64);
+
         if self.sasl.expects_bare_message() {
             return self.handle_bare_message(&request).await;
         }
@@ -175,15 +178,18 @@ impl Session {
             self.drain().await?;
             return Err(End::NoLeader);
         }
+
         match open(request)? {
             Opened::Request { head, body } => {
                 self.broker.meter.request(head.row);
                 trace!(peer = %self.peer, api = head.row.name, version = head.version, correlation_id = head.correlation_id, bytes, "decode");
+
                 let is_public = head.row.rule == Rule::Public;
                 if !is_public && let Err(error) = self.sasl.admit() {
                     self.drain().await?;
                     return Err(End::SignIn(error));
                 }
+
                 if head.row.api == ApiKey::Produce {
                     self.hold(bytes);
                     self.produce(head, body, bytes, read_at).await
@@ -194,6 +200,7 @@ impl Session {
                         true => self.handle_public(&head, body).await?,
                         false => self.handle(&head, body).await?,
                     }
+
                     self.release(bytes);
                     self.broker.meter.answered(head.row, read_at.elapsed());
                     Ok(())
@@ -218,12 +225,14 @@ impl Session {
             .map_err(RequestError::from)?;
         let (commands, mut waiting) = produce::begin(&self.broker, &self.caller(&head), request);
         let busy = begun.elapsed();
+
         if !commands.is_empty() {
             trace!(peer = %self.peer, correlation_id = head.correlation_id, commands = commands.len(), "propose");
             let broker = Arc::clone(&self.broker);
             let shard = waiting.shard(&broker);
             self.while_answering(waiting.propose(&shard, commands)).await?;
         }
+
         self.in_flight.push_back(InFlight { head, busy, bytes, read_at, waiting });
         Ok(())
     }
@@ -275,13 +284,16 @@ impl Session {
                 {
                     pieces.extend(more);
                 }
+
                 self.release(bytes);
                 self.broker.meter.answered(head.row, read_at.elapsed());
             }
+
             if pieces.len() < ANSWERS_PER_WRITE_MAX {
                 next = self.in_flight.front_mut().and_then(|oldest| oldest.waiting.outcome().now_or_never());
             }
         }
+
         self.send(&pieces).await
     }
 

@@ -44,6 +44,7 @@ pub(crate) async fn transmit(stream: &mut Stream, pieces: &[AnswerPiece], stall_
             }
         }
     }
+
     unless_stalled(stall_max, stream.flush()).await
 }
 
@@ -64,6 +65,7 @@ async fn write_parts(stream: &mut Stream, mut left: &mut [IoSlice<'_>], stall_ma
             0 => return Err(io::ErrorKind::WriteZero.into()),
             written => IoSlice::advance_slices(&mut left, written),
         }
+
         if !left.is_empty() {
             // Encrypting a large response must not delay the other connections of this thread.
             yield_now().await;
@@ -80,6 +82,7 @@ async fn write_file(
 ) -> io::Result<()> {
     let end = range.at + range.bytes as u64;
     let mut at = range.at;
+
     while at < end {
         let bytes = usize::try_from(end - at).unwrap_or(usize::MAX).min(SENDFILE_BYTES_MAX);
         match stream.try_io(Interest::WRITABLE, || sendfile(stream, file, at, bytes)) {
@@ -112,6 +115,7 @@ fn sendfile(stream: &TcpStream, file: BorrowedFd<'_>, at: u64, bytes: usize) -> 
 async fn write_copy(stream: &mut Stream, range: &FileRange, stall_max: Duration) -> io::Result<()> {
     let mut memory = vec![0; READ_OFFSET_BYTES + range.bytes.min(READ_BYTES_MAX)];
     let mut done = 0;
+
     while done < range.bytes {
         memory.truncate(READ_OFFSET_BYTES + range.bytes - done);
         let buffer = &mut memory[READ_OFFSET_BYTES..];
@@ -119,6 +123,7 @@ async fn write_copy(stream: &mut Stream, range: &FileRange, stall_max: Duration)
         if read == 0 {
             return Err(file_ended());
         }
+
         done += read;
         write_parts(stream, &mut [IoSlice::new(&buffer[..read])], stall_max).await?;
         yield_now().await;

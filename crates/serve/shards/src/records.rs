@@ -117,6 +117,7 @@ impl ShardHandle {
                 if from < start || from > end {
                     return Err(ReadError::OffsetOutOfRange { asked: from, start, end });
                 }
+
                 let fetched = Fetched {
                     start_offset: start,
                     end_offset: end,
@@ -134,6 +135,7 @@ impl ShardHandle {
                 fetched.add_memory(&batches);
                 return Ok(fetched);
             }
+
             if let Some(slice) = self.read_files(id, from, until, bytes_max)? {
                 if slice.bytes <= bytes_max || at_least_one {
                     fetched.bytes = slice.bytes;
@@ -148,6 +150,7 @@ impl ShardHandle {
                 }
                 return Ok(fetched);
             }
+
             // `from` is after the files and not in memory, so it is in a gap before the tail. Read from the tail.
             let memory_start = log.look(|tail| tail.memory_start);
             if memory_start <= from {
@@ -188,12 +191,14 @@ impl ShardHandle {
             let candidates: Vec<_> = tail.batches.iter().filter(|batch| batch.max_timestamp >= at).cloned().collect();
             (tail.start, tail.memory_start, candidates)
         });
+
         if start < memory_start {
             let found = self.files.get(id).map(|files| files.offset_for_timestamp(at, start)).transpose()?.flatten();
             if found.is_some() {
                 return Ok(found);
             }
         }
+
         first_at(&candidates, start, at)
     }
 
@@ -206,12 +211,14 @@ impl ShardHandle {
         if found.is_some() {
             return Ok(found);
         }
+
         // That record was deleted. Search the remaining records, first in memory, because they can move to the files.
         let left = |batch: &&TailBatch| batch.next_offset > start;
         let batches = log.look(|tail| tail.batches.iter().filter(left).cloned().collect::<Vec<_>>());
         let in_files = self.files.get(id).map(|files| files.max_timestamp(start)).transpose()?.flatten();
         let latest = batches.iter().map(|batch| batch.max_timestamp).max();
         let in_memory = latest.map(|latest| first_at(&batches, start, latest)).transpose()?.flatten();
+
         // On a tie, prefer the earlier record.
         let is_later = |memory: &(Offset, TimestampMs)| in_files.is_none_or(|(_, timestamp)| memory.1 > timestamp);
         Ok(in_memory.filter(is_later).or(in_files))
@@ -241,6 +248,7 @@ impl Fetched {
         if let [Piece::File(slice)] = &self.pieces[..] {
             return Ok(slice.to_bytes()?);
         }
+
         let mut whole = BytesMut::with_capacity(self.bytes);
         for piece in &self.pieces {
             match piece {
@@ -259,6 +267,7 @@ impl Fetched {
             .map(|batch| if batch.bytes.len() < REFERENCED_BYTES_MIN { batch.bytes.len() } else { STAMP_BYTES })
             .sum();
         let mut arena = BytesMut::with_capacity(copied);
+
         for batch in batches {
             arena.extend_from_slice(&batch.head());
             let body = batch.bytes.slice(STAMP_BYTES..);
@@ -270,6 +279,7 @@ impl Fetched {
             }
             self.bytes += batch.bytes.len();
         }
+
         if !arena.is_empty() {
             self.pieces.push(Piece::Memory(arena.freeze()));
         }
@@ -285,6 +295,7 @@ fn pick(tail: &Tail, from: Offset, until: Offset, bytes_max: usize, at_least_one
         if batch.base_offset >= until || batch.bytes.len() > room && !is_due_anyway {
             break;
         }
+
         room = room.saturating_sub(batch.bytes.len());
         picked.push(batch.clone());
     }

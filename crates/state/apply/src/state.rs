@@ -80,6 +80,7 @@ impl StateMachine for ShardState {
             entry.commands.iter().map(|command| self.apply_command(at, entry.time, command)).collect();
         let outcomes = outcomes?;
         self.publish_offsets(at, entry.time, None);
+
         self.note_step(at.lsn, entry.time);
         self.applied = at.lsn;
         self.derived.set_applied(at.lsn);
@@ -303,6 +304,7 @@ impl ShardState {
         if topic.settings.internal {
             return Ok(Err(AppendRefusal::InternalTopic { name: topic.name.clone() }));
         }
+
         let circumstances = circumstances(at, time, &topic);
         if !topic.settings.streams {
             let appended = partition.append(&append.batch, circumstances).map(|(appended, count)| {
@@ -314,6 +316,7 @@ impl ShardState {
             });
             return Ok(appended);
         }
+
         match partition.repeated(&append.batch) {
             Ok(None) => {}
             Ok(Some(answer)) => return Ok(Ok(answer)),
@@ -323,9 +326,11 @@ impl ShardState {
         if let Err(refusal) = self.streams.check_expectations(id.topic, &facts)? {
             return Ok(Err(refusal));
         }
+
         match partition.append(&append.batch, circumstances) {
             Ok((appended, _)) => {
                 self.changed.append(id);
+
                 // While the index is being built, new records are indexed after the earlier ones.
                 if self.streams.pending(id.topic, id.index).is_none() {
                     let base = appended.base_offset;
@@ -353,6 +358,7 @@ impl ShardState {
         if !topic.settings.cleanup_delete {
             return Err(TrimRefusal::Policy { partition: id });
         }
+
         self.changed.partitions.insert(id);
         partition.trim(trim.to)
     }
@@ -367,6 +373,7 @@ impl ShardState {
         if !topic.settings.is_compacted() {
             return Err(CompactionRefusal::Policy { partition: id });
         }
+
         self.changed.partitions.insert(id);
         partition.compact(compacted, time, topic.settings.delete_retention_ms)
     }
@@ -415,6 +422,7 @@ impl ShardState {
             }
         }
         drop(logs);
+
         self.streams.drop_topic(topic.id);
         self.derived.groups.write().forget_topic(topic.id);
         self.derived.share_groups.write().forget_topic(topic.id);

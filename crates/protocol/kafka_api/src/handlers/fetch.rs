@@ -47,11 +47,13 @@ pub(super) async fn answer(
     let bytes_min = usize::try_from(request.min_bytes).unwrap_or(0).min(limits.bytes_max);
     let wait_max =
         Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(broker.options.fetch_wait_max);
+
     let rack = request.rack_id.clone();
     let fetching = match broker.fetch_sessions.begin(ask(caller, request), broker.monotonic_ms()) {
         Ok(fetching) => fetching,
         Err(error) => return Ok(encode_error(version, correlation_id, error)),
     };
+
     let mut targets = targets(caller, &broker.shards.catalog(), &limits, &fetching.partitions);
     let near = route(broker, &rack, &mut targets).await;
     let Handled { output: mut gathered, busy } = match near {
@@ -62,6 +64,7 @@ pub(super) async fn answer(
         None => busy(wait_for_records(broker, targets, limits, bytes_min, wait_max)).await,
     };
     withhold_revoked(caller, &broker.shards.catalog(), &fetching.partitions, &mut gathered);
+
     let throttle_ms = throttle(broker, caller, gathered.iter().map(|gathered| gathered.bytes).sum(), busy);
     if throttle_ms > 0 {
         // As in Kafka, a throttled response has no records. An existing session keeps its state, and no new one is
@@ -71,6 +74,7 @@ pub(super) async fn answer(
             Err(error) => encode_error(version, correlation_id, error),
         });
     }
+
     let found: Vec<Found> = gathered.iter().map(PartitionReadResult::found).collect();
     let new_id = || rand::random_range(1..=i32::MAX);
     Ok(match broker.fetch_sessions.finish(&fetching, &found, broker.monotonic_ms(), new_id) {
@@ -91,6 +95,7 @@ async fn route(broker: &Broker, rack: &str, targets: &mut [Target]) -> Option<Br
     if !shard.is_replicated() {
         return None;
     }
+
     let follows = shard.follows();
     let is_past_end = |target: &Target| {
         target.partition.ok().and_then(|id| shard.partition(id)).is_some_and(|ends| target.from > ends.end_offset)
@@ -100,11 +105,13 @@ async fn route(broker: &Broker, rack: &str, targets: &mut [Target]) -> Option<Br
         // OFFSET_OUT_OF_RANGE resets the consumer, so first confirm that no newer leader has those records.
         false => !targets.iter().any(is_past_end) || shard.catch_up().await.is_ok(),
     };
+
     for target in targets {
         if !serves || (follows && is_past_end(target)) {
             target.partition = Err(ErrorCode::NotLeaderOrFollower);
         }
     }
+
     if follows || rack.is_empty() { None } else { Cluster::of(broker).replica_in(rack) }
 }
 
@@ -124,6 +131,7 @@ fn throttle(broker: &Broker, caller: &Caller, bytes: usize, busy: Duration) -> u
 fn ask(caller: &Caller, request: FetchRequest) -> Ask {
     let by_id = caller.version >= BY_ID_FROM;
     let topic = |name: StrBytes, id| if by_id { TopicRef::Id(id) } else { TopicRef::Name(own_name(&name)) };
+
     let mut wanted = Vec::new();
     for asked in request.topics {
         let topic = topic(asked.topic.0, asked.topic_id);
@@ -137,12 +145,14 @@ fn ask(caller: &Caller, request: FetchRequest) -> Ask {
             wanted.push((at, wanted_of));
         }
     }
+
     let mut forgotten = Vec::new();
     for asked in request.forgotten_topics_data {
         let topic = topic(asked.topic.0, asked.topic_id);
         forgotten
             .extend(asked.partitions.into_iter().map(|partition| PartitionRef { topic: topic.clone(), partition }));
     }
+
     Ask {
         user: caller.identity.name().to_owned(),
         session_id: request.session_id,
@@ -173,6 +183,7 @@ async fn wait_for_records(
     if is_enough(&targets, &gathered, bytes_min) || wait_max.is_zero() || existing.is_empty() {
         return gathered;
     }
+
     let mut stopping = broker.stopping.clone();
     loop {
         // Register before reading, so that any later append ends the wait.
@@ -181,6 +192,7 @@ async fn wait_for_records(
         if is_enough(&targets, &gathered, bytes_min) {
             return gathered;
         }
+
         tokio::select! {
             changed = timeout_at(deadline, watch.changed()) => if changed.is_err() { return gathered },
             _ = stopping.wait_for(|stopping| *stopping) => return gathered,

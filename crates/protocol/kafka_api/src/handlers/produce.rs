@@ -93,6 +93,7 @@ pub(crate) struct Produced {
 pub(crate) fn begin(broker: &Broker, caller: &Caller, request: ProduceRequest) -> (Vec<Command>, Waiting) {
     let catalog = broker.shards.catalog();
     let shard = broker.shards.of_whole_request();
+
     // Some clients send an empty id with records that are not transactional.
     let transactional_id = request.transactional_id.filter(|id| !id.is_empty()).map(|id| TransactionalId::new(&id.0));
     let denied = transactional_id
@@ -102,6 +103,7 @@ pub(crate) fn begin(broker: &Broker, caller: &Caller, request: ProduceRequest) -
         -1..=1 => denied.or(check_leads(shard).err()),
         _ => Some(ErrorCode::InvalidRequiredAcks),
     };
+
     let mut replicas = None;
     // Only acks=1 allows an early answer. A mirror copies the headers of records, and must keep its own guarantee.
     let mut stage = if request.acks == 1 { Stage::Accepted } else { Stage::Applied };
@@ -122,6 +124,7 @@ pub(crate) fn begin(broker: &Broker, caller: &Caller, request: ProduceRequest) -
             }
             Ok(topic)
         });
+
         let mut partitions = Vec::with_capacity(asked.partition_data.len());
         for data in asked.partition_data {
             let checked = match (request_refusal, &topic) {
@@ -133,6 +136,7 @@ pub(crate) fn begin(broker: &Broker, caller: &Caller, request: ProduceRequest) -
                     )
                 }
             };
+
             let index_work = checked.as_ref().map_or(0, |(_, batch)| batch.index_work);
             let refusal = match checked.inspect(|(_, batch)| stage = stage.and(batch.stage)) {
                 Ok((partition, CheckedBatch { batch, is_transactional: false, .. })) => {
@@ -152,6 +156,7 @@ pub(crate) fn begin(broker: &Broker, caller: &Caller, request: ProduceRequest) -
                 },
                 Err(refusal) => Some(refusal),
             };
+
             if refusal.is_none() {
                 parts.add(index_work);
             }
@@ -159,6 +164,7 @@ pub(crate) fn begin(broker: &Broker, caller: &Caller, request: ProduceRequest) -
         }
         topics.push(TopicSlots { name: asked.name, id: asked.topic_id, partitions });
     }
+
     (
         commands,
         Waiting { acks: request.acks, topics, parts, earlier: Vec::new(), proposal: Proposal::None, replicas, stage },
@@ -205,6 +211,7 @@ impl Waiting {
                 }
             }
         }
+
         self.proposal = match shard.submit_all(commands).await {
             Ok(pending) => Proposal::Pending(pending),
             Err(error) => Proposal::Refused(error),
@@ -218,6 +225,7 @@ impl Waiting {
             Proposal::Pending(pending) => pending.reached(self.stage).await,
             Proposal::Refused(error) => Err(error.clone()),
         };
+
         Produced {
             acks: self.acks,
             topics: std::mem::take(&mut self.topics),
@@ -241,6 +249,7 @@ pub(crate) fn answer(
         Acknowledged::Early(_) => None,
         Acknowledged::Applied(applied) => Some(applied.answer.into_iter()),
     });
+
     let mut first_error = None;
     let mut responses = Vec::with_capacity(topics.len());
     for topic in topics {
@@ -258,9 +267,11 @@ pub(crate) fn answer(
             }
             partitions.push(partition_response(version, slot.index, result));
         }
+
         let response = TopicProduceResponse::default().with_name(topic.name).with_topic_id(topic.id);
         responses.push(response.with_partition_responses(partitions));
     }
+
     match (acks, first_error) {
         (0, Some(error)) => Err(End::Unacknowledged(error)),
         (0, None) => Ok(None),
@@ -280,6 +291,7 @@ fn name_leader(response: &mut ProduceResponse, cluster: Cluster) {
     if !cluster.has_leader() {
         return;
     }
+
     let Cluster { leader, leader_epoch, .. } = cluster;
     for partition in response.responses.iter_mut().flat_map(|topic| &mut topic.partition_responses) {
         if partition.error_code == ErrorCode::NotLeaderOrFollower.code() {
@@ -287,6 +299,7 @@ fn name_leader(response: &mut ProduceResponse, cluster: Cluster) {
                 LeaderIdAndEpoch::default().with_leader_id(leader.node).with_leader_epoch(leader_epoch);
         }
     }
+
     let endpoint = NodeEndpoint::default().with_node_id(leader.node).with_host(leader.host).with_port(leader.port);
     response.node_endpoints = vec![endpoint.with_rack(leader.rack)];
 }
@@ -316,6 +329,7 @@ fn partition_response(version: i16, index: i32, result: Result<Option<Appended>,
         .with_base_offset(-1)
         .with_log_append_time_ms(-1)
         .with_log_start_offset(-1);
+
     match result {
         Ok(None) => response,
         Ok(Some(appended)) => response
@@ -327,6 +341,7 @@ fn partition_response(version: i16, index: i32, result: Result<Option<Appended>,
             if version < RECORD_ERRORS_FROM {
                 return response;
             }
+
             let message = message.map(text);
             let record_errors = records.into_iter().map(|index| {
                 BatchIndexAndErrorMessage::default()
