@@ -1,5 +1,8 @@
 //! Plans that can be kept up to date.
 
+#[cfg(test)]
+mod tests;
+
 use datafusion::common::Result;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::execution::SessionState;

@@ -1,6 +1,5 @@
-//! Turns query text into a plan.
+//! Runs the planning stages in order, from query text to a plan.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -11,23 +10,21 @@ use datafusion::execution::session_state::{SessionState, SessionStateBuilder};
 use datafusion::execution::{FunctionRegistry, TaskContext};
 use datafusion::logical_expr::planner::TypePlanner;
 use datafusion::logical_expr::{LogicalPlan, ScalarUDF};
-use datafusion::optimizer::Analyzer;
 use datafusion::physical_plan::ExecutionPlan;
-use datafusion::physical_planner::{DefaultPhysicalPlanner, PhysicalPlanner};
 use datafusion::prelude::SessionConfig;
-use datafusion::sql::planner::{NullOrdering, ParserOptions, PlannerContext, SqlToRel};
-use datafusion::sql::sqlparser::ast::{DataType as SqlType, Query, Statement};
+use datafusion::sql::sqlparser::ast::{DataType as SqlType, Query};
+use daybook_function::FunctionSettings;
 use daybook_text::sqlstate;
 
-use crate::provider::Provider;
-use crate::shared_rows::SharedPlanner;
+use crate::bind::provider::Provider;
+use crate::bind::types::PostgresTypes;
+use crate::bind::{grouped_subqueries, operators};
+use crate::optimize::volatility;
 use crate::subquery_order::{self, Destination};
-use crate::time_casts::TimeCasts;
-use crate::types::PostgresTypes;
+use crate::workarounds::{except_intersect, failing_constants, function_scans, in_subqueries};
 use crate::{
-    Names, QuerySettings, SqlError, aggregates, ast, correlated_subqueries, except_intersect, function_scans,
-    functions, grouped_subqueries, in_subqueries, operators, optimizer, rewrite, shared_rows, to_sql_error, typing,
-    volatility,
+    Names, QuerySettings, SqlError, bind, correlated_subqueries, optimize, parse, physical, rewrite, shared_rows,
+    to_sql_error, typing,
 };
 
 /// Functions and types that a context has besides its own.
@@ -104,7 +101,7 @@ impl QueryContext {
     /// Returns the unoptimized plan of one SELECT, VALUES or WITH. Columns are named as in PostgreSQL; later duplicates
     /// of a name are marked (see `output_name`).
     pub fn plan(&self, select: &str) -> Result<LogicalPlan, SqlError> {
-        let query = ast::parse_query(select)?;
+        let query = parse::parse_query(select)?;
         self.plan_query(query, &[]).map_err(|error| error.located_in(select))
     }
 
@@ -156,17 +153,14 @@ impl QueryContext {
         // Names are resolved before types are known, so a column that `USING` converts needs a second attempt.
         let widened = typing::widened_by_using(&plan);
         if !widened.is_empty() {
-            match self.untyped(query.clone(), parameters, naming, destination, &widened) {
-                Ok(converted) => plan = converted,
-                // An earlier release can have accepted the view.
-                Err(_) if matches!(destination, Destination::MaterializedView) => {}
-                Err(error) => return Err(error),
-            }
+            plan = self.untyped(query.clone(), parameters, naming, destination, &widened)?;
         }
+
         // The other passes run once, on the query that reads the view.
         if matches!(destination, Destination::OuterQuery) {
             return Ok(plan);
         }
+
         // This sees the sorts that are removed next. Its error waits for those of typing, which explain aggregates of outer columns.
         let grouping =
             if matches!(destination, Destination::Client) { grouped_subqueries::check(&plan) } else { Ok(()) };
@@ -198,15 +192,8 @@ impl QueryContext {
         }
         rewrite::arrays_as_calls(&mut query);
         rewrite::cast_numeric_arrays(&mut query, parameters);
-        crate::dependencies::hide_from_planner(&mut query);
-        let with = correlated_subqueries::WithNames::of(&mut query);
-        let planner = SqlToRel::new_with_options(&provider, parser_options());
-        let mut context = PlannerContext::new().with_prepare_param_data_types(parameters.to_vec());
-        planner
-            .sql_statement_to_plan_with_context(Statement::Query(Box::new(query)), &mut context)
-            .and_then(grouped_subqueries::read_grouped_operands)
-            .and_then(|plan| correlated_subqueries::refuse_shared_random_values(plan, &with))
-            .map_err(to_sql_error)
+
+        bind::plan(query, &provider, parameters)
     }
 
     /// The field that results from a cast to `sql_type`.
@@ -222,37 +209,30 @@ impl QueryContext {
 
     pub fn optimize(&self, plan: &LogicalPlan) -> Result<LogicalPlan, SqlError> {
         if self.is_immutable(plan) {
-            return optimizer::optimize(&self.state, plan, self.deadline).map_err(to_sql_error);
+            return optimize::optimize(&self.state, plan, self.deadline).map_err(to_sql_error);
         }
         // Time functions return the start time of this statement.
         let mut state = (*self.state).clone();
         state.mark_start_execution();
-        optimizer::optimize(&state, plan, self.deadline).map_err(to_sql_error)
+        optimize::optimize(&state, plan, self.deadline).map_err(to_sql_error)
     }
 
     /// Returns the error of a constant in an optimized plan, such as `1 / 0.0`. PostgreSQL reports it even if no row reaches it.
     pub fn check_constants(&self, optimized: &LogicalPlan) -> Result<(), SqlError> {
-        crate::failing_constants::check(optimized, self.state.execution_props()).map_err(to_sql_error)
+        failing_constants::check(optimized, self.state.execution_props()).map_err(to_sql_error)
     }
 
     /// The physical plan of an optimized one.
     pub async fn physical(&self, optimized: &LogicalPlan) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
         self.check_constants(optimized)?;
-        let plan = crate::nested_keys::as_columns(optimized.clone()).map_err(to_sql_error)?.data;
-        let plan = crate::union_names::restore(plan).map_err(to_sql_error)?.data;
-        let planner = DefaultPhysicalPlanner::with_extension_planners(vec![Arc::new(SharedPlanner::default())]);
-        let mut state = Cow::Borrowed(&*self.state);
-        if subquery_order::has_implicit_order(&plan) {
-            state.to_mut().config_mut().options_mut().optimizer.enable_round_robin_repartition = false;
-        }
-        planner.create_physical_plan(&plan, &*state).await.map_err(to_sql_error)
+        physical::plan(&self.state, optimized).await.map_err(to_sql_error)
     }
 
     /// Returns the unoptimized plan of a SELECT whose result depends only on its inputs. Refuses, by name, functions
     /// that depend on time, randomness or the session. Also refuses duplicate column names. Pass the optimized plan to
     /// [`finish_view_plan`].
     pub fn maintainable(&self, select: &str) -> Result<LogicalPlan, SqlError> {
-        let plan = self.plan_for(Destination::MaterializedView, &ast::parse_query(select)?, &[]);
+        let plan = self.plan_for(Destination::MaterializedView, &parse::parse_query(select)?, &[]);
         let plan = plan.map_err(|error| error.located_in(select))?;
         volatility::refuse(&plan).map_err(|error| error.located_in(select))?;
         rewrite::refuse_equal_names(&plan)?;
@@ -280,18 +260,6 @@ enum Naming {
     Labeled,
 }
 
-fn parser_options() -> ParserOptions {
-    ParserOptions {
-        parse_float_as_decimal: true,
-        enable_ident_normalization: true,
-        support_varchar_with_length: true,
-        enable_options_value_normalization: false,
-        collect_spans: true,
-        map_string_types_to_utf8view: false,
-        default_null_ordering: NullOrdering::NullsMax,
-    }
-}
-
 fn session_state(settings: &QuerySettings, runtime: Arc<RuntimeEnv>) -> SessionState {
     let mut config = SessionConfig::new()
         .with_target_partitions(settings.partitions)
@@ -307,19 +275,17 @@ fn session_state(settings: &QuerySettings, runtime: Arc<RuntimeEnv>) -> SessionS
     // An interleaved union fails if a later rule changes how one branch is partitioned.
     options.optimizer.prefer_existing_union = true;
     options.execution.time_zone = Some(settings.time_zone.clone());
-    let mut rules = Analyzer::new().rules;
 
-    rules.push(Arc::new(functions::PostgresConversions));
-    rules.push(Arc::new(TimeCasts));
     let mut state = SessionStateBuilder::new().with_config(config).with_runtime_env(runtime).with_default_features();
     let operators = operators::Operators { session_zone: settings.time_zone.clone() };
     state.expr_planners().get_or_insert_default().insert(0, Arc::new(operators));
     let mut state = state
-        .with_analyzer_rules(rules)
-        .with_optimizer_rules(optimizer::optimizer_rules())
-        .with_physical_optimizer_rules(optimizer::physical_rules())
+        .with_analyzer_rules(optimize::analyzer_rules())
+        .with_optimizer_rules(optimize::optimizer_rules())
+        .with_physical_optimizer_rules(physical::rules())
         .build();
-    functions::register(&mut state, settings);
-    aggregates::register(&mut state);
+
+    let QuerySettings { time_zone, user, database, .. } = settings;
+    daybook_function::register(&mut state, FunctionSettings { time_zone, user, database });
     state
 }

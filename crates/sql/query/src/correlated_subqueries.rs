@@ -27,6 +27,7 @@ use datafusion::logical_expr::{
     Distinct, DistinctOn, Expr, ExprFunctionExt, Filter, Join, LogicalPlan, LogicalPlanBuilder, Projection, Sort,
     Subquery, ident, lit,
 };
+use daybook_function::single_row;
 
 use free_columns::free_columns;
 pub(crate) use free_columns::{in_subqueries, subquery_mut};
@@ -35,10 +36,9 @@ use pull_up::{is_for_datafusion, is_plain, is_simple};
 pub(crate) use random_values::{WithNames, refuse_shared_random_values};
 pub(crate) use uncorrelated::JoinUncorrelated;
 
-use crate::functions::single_row;
 use crate::shared_rows::is_volatile;
 use crate::typing::has_node;
-use crate::walk_plan::{transform_expr, transform_plan};
+use crate::walk::plan::{transform_expr, transform_plan};
 
 /// A condition with more terms is not split, because each term adds a level to the rebuilt expression.
 const SPLIT_TERMS_MAX: usize = 100;

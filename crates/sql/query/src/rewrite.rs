@@ -32,13 +32,13 @@ use datafusion::sql::sqlparser::ast::{
 };
 use daybook_text::sqlstate;
 
+use crate::SqlError;
+use crate::parse::operator_chains;
 use crate::subquery_order::Destination;
-use crate::walk_ast::{EachRelation, Pass, visit_expressions, visit_own_expressions, walk};
-use crate::{SqlError, operator_chains};
+use crate::walk::ast::{EachRelation, Pass, visit_expressions, visit_own_expressions, walk};
 pub(crate) use arrays::arrays_as_calls;
 pub(crate) use ignored::refuse_ignored;
 pub(crate) use labels::add_labels;
-pub(crate) use literals::array_elements;
 pub(crate) use parameters::cast_numeric_arrays;
 pub use parameters::cast_parameters;
 pub(crate) use random_values::repeated_random_value;
@@ -289,7 +289,7 @@ fn expand_set(expr: &mut Expr) -> Result<(), SqlError> {
         && let Some(set) = unnested(inner)
         && row_function(set).is_some_and(|set| result_names::last(&set.name).as_deref() != Some("regexp_matches"))
     {
-        // Stored views can have DataFusion's form, `unnest(generate_series(…))`.
+        // DataFusion's form, `unnest(generate_series(…))`, is accepted too.
         *expr = inner.clone();
     }
     Ok(())

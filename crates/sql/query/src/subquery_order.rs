@@ -17,6 +17,7 @@ use datafusion::logical_expr::{
     Aggregate, Distinct, DistinctOn, Expr, Join, JoinType, LogicalPlan, LogicalPlanBuilder, Projection, Sort, SortExpr,
     Subquery, Window, WindowFrameUnits,
 };
+use daybook_function::ORDERED_AGGREGATES;
 
 pub(crate) use append::AppendBranches;
 use branches::with_branch_keys;
@@ -26,9 +27,8 @@ pub(crate) use row_identity::{PastPlaceholders, is_placeholder, replace_placehol
 use crate::correlated_subqueries::is_correlated;
 use crate::shared_rows::depends_on_order;
 use crate::typing::has_node;
-use crate::walk_plan::{transform_expr, transform_plan};
+use crate::walk::plan::{transform_expr, transform_plan};
 
-pub(crate) const ORDERED_AGGREGATES: [&str; 2] = ["array_agg", "string_agg"];
 pub(crate) const POSITIONAL_FUNCTIONS: [&str; 7] =
     ["row_number", "ntile", "lag", "lead", "first_value", "last_value", "nth_value"];
 /// These would no longer treat all rows as peers if they had an order.

@@ -14,6 +14,7 @@ mod queries;
 mod scopes;
 mod subqueries;
 mod syntax;
+mod workarounds;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -88,7 +89,7 @@ fn rows_in(context: &QueryContext, query: &str) -> Result<Vec<String>, SqlError>
     let Some(first) = batches.first() else { return Ok(vec![]) };
     let all = concat_batches(&first.schema(), &batches).map_err(to_sql_error)?;
     let columns =
-        all.columns().iter().map(crate::functions::texts).collect::<Result<Vec<_>, _>>().map_err(to_sql_error)?;
+        all.columns().iter().map(daybook_function::texts).collect::<Result<Vec<_>, _>>().map_err(to_sql_error)?;
     let cell =
         |column: &StringArray, row| if column.is_null(row) { "NULL".to_owned() } else { column.value(row).to_owned() };
     let row = |row| columns.iter().map(|column| cell(column, row)).collect::<Vec<_>>().join("|");

@@ -6,6 +6,7 @@
 
 mod aggregates;
 mod calls;
+mod constants;
 mod expressions;
 mod grouping;
 mod json;
@@ -37,11 +38,11 @@ use datafusion::logical_expr::{
 
 use crate::correlated_subqueries::is_correlated;
 use crate::subquery_order::Destination;
-use crate::walk_plan::transform_expr;
+use crate::walk::plan::transform_expr;
 use expressions::{comparable, key, order_keys};
 use numbers::narrowed;
 pub(crate) use numbers::{element, is_untyped, with_element};
-pub(crate) use stand_in::{STAND_IN, for_planner, source};
+pub(crate) use stand_in::{for_planner, source};
 
 /// Must run once, on a plan into which all views have been expanded.
 pub(crate) fn assign(plan: LogicalPlan, destination: Destination) -> Result<LogicalPlan> {

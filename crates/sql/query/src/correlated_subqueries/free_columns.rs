@@ -9,7 +9,7 @@ use datafusion::logical_expr::expr::{Exists, InSubquery, SetComparison};
 use datafusion::logical_expr::utils::find_out_reference_exprs;
 use datafusion::logical_expr::{Expr, LogicalPlan, Subquery};
 
-use crate::walk_plan::subquery;
+use crate::walk::plan::subquery;
 
 /// `before` has the relations that precede `plan` in its FROM clause. A column can be listed more than once.
 pub(super) fn free_columns(plan: &LogicalPlan, before: &[&DFSchema]) -> Vec<Column> {

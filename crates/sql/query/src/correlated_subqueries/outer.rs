@@ -17,12 +17,12 @@ use datafusion::logical_expr::{
     Aggregate, Distinct, Expr, ExprFunctionExt, Join, Limit, LogicalPlan, LogicalPlanBuilder, Operator, SortExpr,
     Union, Unnest, binary_expr, ident, lit,
 };
+use daybook_function::{exact_key, single_outer_row, value_of_exact_key};
 
 use super::free_columns::free_columns;
 use super::{has_random_values, size};
-use crate::functions::{exact_key, single_outer_row, value_of_exact_key};
 use crate::shared_rows::check_repeatable;
-use crate::walk_plan::transform_expr;
+use crate::walk::plan::transform_expr;
 
 const KEY_PREFIX: &str = "daybook_key";
 

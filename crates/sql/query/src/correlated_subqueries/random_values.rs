@@ -9,13 +9,13 @@ use datafusion::common::Result;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::sql::sqlparser::ast::{Query, TableFactor};
+use daybook_function::external;
 
 use super::is_correlated;
 use crate::SqlError;
-use crate::provider::external;
 use crate::rewrite::folded;
 use crate::shared_rows::is_volatile;
-use crate::walk_ast::{Pass, walk};
+use crate::walk::ast::{Pass, walk};
 
 /// The names of the WITH queries of a statement. A plan shows them only as aliases.
 #[derive(Default)]

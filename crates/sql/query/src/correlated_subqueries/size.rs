@@ -3,10 +3,10 @@
 use datafusion::common::Result;
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::logical_expr::LogicalPlan;
+use daybook_function::external;
 use daybook_text::sqlstate;
 
 use crate::SqlError;
-use crate::provider::external;
 
 const NODES_MAX: usize = 4000;
 

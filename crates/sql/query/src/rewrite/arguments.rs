@@ -3,13 +3,13 @@
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArguments, Ident,
 };
+use daybook_function::parameters;
 use daybook_text::sqlstate;
 
 use super::literals::text;
 use super::result_names::{folded, last};
 use super::{call, rows};
 use crate::SqlError;
-use crate::functions::parameters;
 
 /// The functions that convert their arguments to JSON.
 const TO_JSON: [&str; 9] = [

@@ -6,7 +6,7 @@ use datafusion::sql::sqlparser::ast::{DataType, Expr, Query, UnaryOperator};
 use super::call;
 use super::result_names::last;
 use super::synonyms::cast;
-use crate::walk_ast::visit_expressions;
+use crate::walk::ast::visit_expressions;
 
 /// These return unsigned integers in DataFusion.
 const COUNTING: [&str; 4] = ["array_length", "array_ndims", "array_position", "cardinality"];

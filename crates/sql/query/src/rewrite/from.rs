@@ -9,7 +9,7 @@ use datafusion::sql::sqlparser::ast::{
 use super::result_names::last;
 use super::{call, synonyms};
 use crate::SqlError;
-use crate::ast::parse_query;
+use crate::parse::parse_query;
 
 /// Functions that return a list here but a set of rows in PostgreSQL.
 const ROW_FUNCTIONS: &[&str] = &[

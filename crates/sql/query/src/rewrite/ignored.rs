@@ -11,7 +11,7 @@ use super::result_names::last;
 use super::rows::columns;
 use super::synonyms::planned_name;
 use crate::SqlError;
-use crate::walk_ast::{Pass, walk};
+use crate::walk::ast::{Pass, walk};
 
 pub(crate) fn refuse_ignored(query: &mut Query, functions: &SessionState) -> Result<(), SqlError> {
     walk(query, &mut Ignored(functions)).break_value().map_or(Ok(()), Err)

@@ -13,7 +13,7 @@ use super::random_values::{self, is_random_call};
 use super::result_names::{folded, last};
 use super::row_function;
 use crate::SqlError;
-use crate::walk_ast::{EachRelation, Pass, visit_own_expressions, walk};
+use crate::walk::ast::{EachRelation, Pass, visit_own_expressions, walk};
 
 pub(super) fn refuse(query: &mut Query) -> Result<(), SqlError> {
     walk(query, &mut Invalid).break_value().map_or(Ok(()), Err)

@@ -8,7 +8,7 @@ use datafusion::sql::sqlparser::ast::{Expr, Query, Value};
 
 use super::{OPTIONAL, call};
 use crate::SqlError;
-use crate::walk_ast::{Pass, walk};
+use crate::walk::ast::{Pass, walk};
 
 pub(crate) fn add_labels(query: &mut Query) {
     let _ = walk(query, &mut Labels);

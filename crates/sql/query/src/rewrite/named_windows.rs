@@ -9,7 +9,7 @@ use daybook_text::sqlstate;
 
 use super::result_names::folded;
 use crate::SqlError;
-use crate::walk_ast::visit_own_expressions;
+use crate::walk::ast::visit_own_expressions;
 
 type Windows = HashMap<String, WindowSpec>;
 

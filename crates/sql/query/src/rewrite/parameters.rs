@@ -9,7 +9,7 @@ use daybook_value::NUMERIC;
 
 use super::synonyms;
 use crate::typing::element;
-use crate::walk_ast::{Pass, walk};
+use crate::walk::ast::{Pass, walk};
 use crate::{SqlError, visit_expressions};
 
 /// The types to which parameters are cast, by their numbers: `$1::uuid` says that the first is a uuid.

@@ -2,12 +2,12 @@
 
 use datafusion::sql::sqlparser::ast::BinaryOperator::{And, Eq, Gt, GtEq, Lt, LtEq, NotEq, Or};
 use datafusion::sql::sqlparser::ast::{Expr, Value};
+use daybook_function::QUANTIFIED;
 
 use super::call;
 use super::literals::{array, string, text};
 use super::rows::{binary, check_repeatable, columns, combined};
 use crate::SqlError;
-use crate::functions::QUANTIFIED;
 
 /// The parser wraps `BETWEEN SYMMETRIC` in a call.
 fn symmetric(expr: &mut Expr) -> Result<(), SqlError> {

@@ -5,7 +5,7 @@ use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, Select, SelectItem, 
 use super::result_names::last;
 use super::{row_function, unnested};
 use crate::SqlError;
-use crate::walk_ast::{EachExpr, visit_own_expressions, walk};
+use crate::walk::ast::{EachExpr, visit_own_expressions, walk};
 
 pub(super) fn is_random_call(expr: &Expr) -> bool {
     let Expr::Function(call) = expr else { return false };

@@ -7,7 +7,7 @@ use daybook_text::sqlstate;
 use super::random_values::check_copied;
 use super::result_names::last;
 use crate::SqlError;
-use crate::walk_ast::{EachExpr, walk};
+use crate::walk::ast::{EachExpr, walk};
 
 /// The maximum number of subexpressions in rows whose columns are repeated. Nested comparisons grow exponentially.
 const REPEATED_PARTS_MAX: usize = 256;

@@ -21,7 +21,7 @@ use daybook_text::sqlstate;
 use super::result_names::{folded, last};
 use super::{named_windows, output_name};
 use crate::SqlError;
-use crate::provider::Provider;
+use crate::bind::provider::Provider;
 use with_queries::WithQuery;
 
 /// Expects that every computed column has an alias. `is_retry` is set if the planner has reported an ambiguous name.

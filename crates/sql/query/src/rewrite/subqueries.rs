@@ -6,8 +6,8 @@ use datafusion::sql::sqlparser::ast::{
 };
 
 use super::{call, rows};
-use crate::ast::parse_query;
-use crate::walk_ast::visit_own_expressions;
+use crate::parse::parse_query;
+use crate::walk::ast::visit_own_expressions;
 
 /// The function that wraps each scalar subquery.
 pub(crate) const OPTIONAL: &str = "daybook_optional";

@@ -120,7 +120,7 @@ fn is_untyped(expr: &Expr) -> bool {
 
 fn with_two_arguments(name: &str, first: &Expr, second: &Expr) -> Option<Expr> {
     match name {
-        // Stored views can have the patterns of strftime, which DataFusion's functions read.
+        // A pattern with `%` is one of strftime, which DataFusion's functions read.
         "to_timestamp" | "to_date" if !string(second).is_some_and(|pattern| pattern.contains('%')) => {
             Some(call(&format!("{name}_by_pattern"), vec![first.clone(), second.clone()]))
         }

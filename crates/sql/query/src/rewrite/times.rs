@@ -1,13 +1,13 @@
 //! The syntax for dates, times and intervals.
 
 use datafusion::sql::sqlparser::ast::{BinaryOperator, DataType, Expr, Interval, Value};
+use daybook_function::time_input_error;
 use daybook_value::{Unit, interval_of_text};
 
 use super::literals::{string, text};
 use super::synonyms::cast;
 use super::{call, rows};
 use crate::SqlError;
-use crate::functions::time_input_error;
 
 /// Rewrites casts to these types, interval constants, `EXTRACT` and `OVERLAPS`.
 pub(super) fn rewrite(expr: &mut Expr) -> Result<(), SqlError> {

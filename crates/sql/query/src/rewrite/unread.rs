@@ -6,8 +6,8 @@ use std::ops::ControlFlow;
 use datafusion::sql::sqlparser::ast::{Query, VisitMut};
 
 use super::result_names::{folded, last};
-use crate::walk_ast::{EachRelation, Pass, walk};
-use crate::{SqlError, ast};
+use crate::walk::ast::{EachRelation, Pass, walk};
+use crate::{SqlError, parse};
 
 /// Changes `query` so that its plan contains the unread WITH queries, or returns `None` if there are none. It reads them in
 /// `LIMIT`, which any query can have. The result has another meaning and must not be run.
@@ -39,7 +39,7 @@ impl Pass for ReadAll {
         query.with = Some(with);
         if !unread.is_empty() {
             self.has_unread = true;
-            match ast::parse_query(&format!("SELECT 1 LIMIT (SELECT 1 FROM {})", unread.join(", "))) {
+            match parse::parse_query(&format!("SELECT 1 LIMIT (SELECT 1 FROM {})", unread.join(", "))) {
                 Ok(reader) => (query.limit_clause, query.fetch) = (reader.limit_clause, None),
                 Err(error) => return ControlFlow::Break(error),
             }

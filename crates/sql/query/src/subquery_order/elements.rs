@@ -8,10 +8,10 @@ use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::common::{Column, DFSchema, Result};
 use datafusion::functions_window::expr_fn::row_number;
 use datafusion::logical_expr::{Expr, LogicalPlan, Sort, SortExpr, Unnest, Values, Window, lit};
+use daybook_function::positions;
 
 use super::row_identity::with_placeholder;
 use super::{before_projection, by_last_columns, columns, has_subquery, project, unused_names, with_keys};
-use crate::functions::positions;
 
 /// Which elements get their positions as sort keys.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

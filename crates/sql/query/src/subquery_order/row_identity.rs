@@ -12,10 +12,10 @@ use datafusion::functions_window::expr_fn::{dense_rank, rank, row_number};
 use datafusion::logical_expr::expr::WindowFunction;
 use datafusion::logical_expr::{Expr, ExprFunctionExt, Filter, LogicalPlan, SortExpr, Window, lit};
 use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
+use daybook_function::row_hash;
 
 use super::{columns, project, unused_names};
-use crate::functions::row_hash;
-use crate::walk_plan::transform_plan;
+use crate::walk::plan::transform_plan;
 
 /// The partition key of a placeholder, in which `rank` stands for the hash and `dense_rank` for the number.
 const MARK: &str = "daybook_row_identity";

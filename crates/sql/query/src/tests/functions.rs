@@ -1,7 +1,6 @@
 //! Functions and casts, compared with the answers of PostgreSQL 15 in the text files beside this one.
 
 use super::{context, rows_in, value};
-use crate::revised_functions;
 
 #[test]
 fn functions_and_casts_give_the_answers_of_postgresql() {
@@ -61,23 +60,8 @@ fn an_existing_view_can_compare_text_with_a_number() {
 }
 
 #[test]
-fn strftime_patterns_of_stored_views_still_work() {
+fn a_pattern_with_a_percent_sign_is_read_as_strftime() {
     assert_eq!(super::value("to_date('09.02.2024', '%d.%m.%Y')"), "2024-02-09");
-}
-
-#[test]
-fn only_calls_with_changed_results_are_revised() {
-    let context = context("UTC");
-    let revised = |select: &str| revised_functions(&context.optimized(&format!("SELECT {select} FROM t")).unwrap());
-    for (changed, unchanged) in [
-        ("encode(b::bytea, 'base64')", "encode(b::bytea, 'hex')"),
-        ("b::date AT TIME ZONE 'UTC'", "a"),
-        ("array_remove(ARRAY[a], NULL)", "array_remove(ARRAY[a], 1)"),
-        ("'x' = ANY(string_to_array(b, ','))", "a = ANY(ARRAY[1, 2])"),
-        ("max(a::float8::text)", "a::text AS regexp_match"),
-    ] {
-        assert_eq!((revised(changed).len(), revised(unchanged).len()), (1, 0), "{changed}");
-    }
 }
 
 #[test]

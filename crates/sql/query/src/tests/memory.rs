@@ -13,7 +13,7 @@ const WIDE: &str = "SELECT g, repeat('x', 1000) || g AS w FROM generate_series(1
 /// Has several partitions.
 const DIGITS: &str = "SELECT g % 10 AS d FROM generate_series(1, 100000) g GROUP BY 1";
 
-fn answer(query: &str) -> Result<Vec<String>, &'static str> {
+pub(super) fn answer(query: &str) -> Result<Vec<String>, &'static str> {
     let runtime = RuntimeEnvBuilder::new().with_memory_pool(Arc::new(FairSpillPool::new(32 << 20))).build_arc();
     let settings = QuerySettings { partitions: 2, batch_rows: 500, ..QuerySettings::default() };
     let context =

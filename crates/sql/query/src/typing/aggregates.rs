@@ -13,6 +13,11 @@ use datafusion::functions_aggregate::regr::{regr_slope_udaf, regr_sxx_udaf, regr
 use datafusion::functions_aggregate::sum::sum_udaf;
 use datafusion::logical_expr::expr::{WindowFunction, WindowFunctionDefinition};
 use datafusion::logical_expr::{AggregateUDF, Expr, WindowFrameBound, WindowFrameUnits, cast, lit, when};
+use daybook_function::{
+    NUMERIC_SUM, Type, accurate, checked_operator, failure, float_of_sortable, has_sort_key, interval_of_sortable,
+    number_cast, numeric_call, overloaded, rectangular, sortable_float, sortable_interval, sorted_elements, spread,
+    sum_of_array, uuid_input,
+};
 use daybook_text::sqlstate;
 use daybook_value::NUMERIC;
 
@@ -20,11 +25,6 @@ use super::expressions::{key, operands, order_keys};
 use super::numbers::{Class, class, convert, decimal, digits, narrowed, type_of, unify};
 use super::uuids::holds_uuids;
 use super::{json, named, parameters};
-use crate::aggregates::{NUMERIC_SUM, accurate, spread};
-use crate::functions::{
-    Type, checked_operator, failure, float_of_sortable, has_sort_key, interval_of_sortable, number_cast, numeric_call,
-    overloaded, rectangular, sortable_float, sortable_interval, sorted_elements, sum_of_array, uuid_input,
-};
 
 /// A sum has this many more digits than its argument.
 const SUM_DIGITS: i32 = 10;

@@ -8,6 +8,9 @@ use datafusion::functions::math::log10;
 use datafusion::functions_nested::expr_fn::cardinality;
 use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::{Expr, cast, lit, when};
+use daybook_function::{
+    chosen_by_key, comparison_key, converted, failure, has_key, numeric_call, rectangular, round_to_even,
+};
 use daybook_text::sqlstate;
 use daybook_value::NUMERIC;
 
@@ -18,9 +21,6 @@ use super::numbers::{
 };
 use super::repeated::check_repeatable;
 use super::{element, with_element};
-use crate::functions::{
-    chosen_by_key, comparison_key, converted, failure, has_key, numeric_call, rectangular, round_to_even,
-};
 
 /// These return or write their arguments, whatever the type. So do the functions for JSON.
 const ANY_TYPE: &[&str] = &[
@@ -150,7 +150,7 @@ pub(super) fn typed(call: &mut ScalarFunction, schema: &DFSchema) -> Result<Opti
             let zone = zone.ok_or_else(|| {
                 failure(sqlstate::FEATURE_NOT_SUPPORTED, "this series needs timestamps as bounds; add a cast")
             })?;
-            return Ok(Some(crate::functions::overloaded("time_series", zone).call(take(args))));
+            return Ok(Some(daybook_function::overloaded("time_series", zone).call(take(args))));
         }
         "length" if widest.is_some() => {
             return Err(failure(sqlstate::UNDEFINED_FUNCTION, "length does not accept a number; cast it to text"));

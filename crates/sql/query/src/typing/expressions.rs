@@ -11,6 +11,9 @@ use datafusion::logical_expr::type_coercion::binary::comparison_coercion;
 use datafusion::logical_expr::{
     BinaryExpr, Expr, LogicalPlanBuilder, Operator, SortExpr, Subquery, binary_expr, cast, lit,
 };
+use daybook_function::{
+    STAND_IN, checked_operator, converted, failure, has_key, has_sort_key, numeric_call, overloaded, sort_key,
+};
 use daybook_text::sqlstate;
 use daybook_value::NUMERIC;
 
@@ -19,11 +22,8 @@ use super::numbers::{
     type_of, unify,
 };
 use super::repeated::check_repeatable;
-use super::{STAND_IN, calls, columns, element, json, parameters, times, uuids, with_element};
-use crate::constants::{is_comparison, read_strings};
-use crate::functions::{
-    checked_operator, converted, failure, has_key, has_sort_key, numeric_call, overloaded, sort_key,
-};
+use super::{calls, columns, element, json, parameters, times, uuids, with_element};
+use crate::typing::constants::{is_comparison, read_strings};
 
 /// The operands of `expr` already have their final types.
 pub(super) fn typed(mut expr: Expr, schema: &DFSchema) -> Result<Expr> {

@@ -13,20 +13,20 @@ use datafusion::functions_aggregate::count::count_all;
 use datafusion::functions_aggregate::min_max::{min, min_udaf};
 use datafusion::logical_expr::expr::WindowFunction;
 use datafusion::logical_expr::{Aggregate, Distinct, Expr, LogicalPlan, LogicalPlanBuilder, Window};
+use daybook_function::{comparison_key, representative, representative_in_set};
 
 use super::aggregates::Calls;
 use super::expressions::{key, needs_key};
 use super::numbers::narrowed;
 use super::{columns, json, named, project};
-use crate::functions::{comparison_key, representative, representative_in_set};
-use crate::walk_plan::transform_expr;
+use crate::walk::plan::transform_expr;
 
 pub(super) fn aggregate(mut node: Aggregate) -> Result<LogicalPlan> {
     let mut names = node.schema.columns();
     // A key can be written twice, but has only one column.
     let mut seen = HashSet::new();
     node.group_expr.retain(|key| seen.insert(key.clone()));
-    if node.group_expr.pop_if(|key| crate::dependencies::is_extra_key(key)).is_some() {
+    if node.group_expr.pop_if(|key| crate::workarounds::dependencies::is_extra_key(key)).is_some() {
         names.remove(node.group_expr.len());
     }
     let (group_names, call_names) = names.split_at(names.len() - node.aggr_expr.len());

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator, lit, when};
+use daybook_function::{Type, bind, failure, overloaded, uuid_input};
 use daybook_text::sqlstate;
 use daybook_value::NUMERIC;
 
 use super::numbers::{Operand, convert};
 use super::repeated::check_repeatable;
 use super::{columns, project, uuids};
-use crate::functions::{Type, bind, failure, overloaded, uuid_input};
 
 const GETTERS: [&str; 4] = ["json_get", "json_get_text", "json_get_path", "json_get_path_text"];
 

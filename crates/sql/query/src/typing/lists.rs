@@ -6,8 +6,8 @@
 use std::mem::take;
 
 use datafusion::logical_expr::{BinaryExpr, Expr, Operator};
+use daybook_function::optional;
 
-use crate::functions::optional;
 use crate::rewrite::OPTIONAL;
 
 pub(super) fn hidden(expr: Expr) -> Expr {

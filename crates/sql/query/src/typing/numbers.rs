@@ -6,10 +6,9 @@ use datafusion::arrow::datatypes::DECIMAL128_MAX_PRECISION;
 use datafusion::arrow::datatypes::DataType::{self, *};
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::{Expr, ExprSchemable, cast, lit};
+use daybook_function::{Type, failure, number_cast};
 use daybook_text::sqlstate;
 use daybook_value::NUMERIC;
-
-use crate::functions::{Type, failure, number_cast};
 
 /// Up to this scale, a decimal leaves so many digits before the point that it is used even if it could overflow.
 const SMALL_SCALE_MAX: i32 = 10;
@@ -147,7 +146,7 @@ pub(super) fn for_operator(kinds: &[DataType]) -> DataType {
 
 /// Gives the alternatives of one value, such as the results of a CASE, the same type if they are numbers.
 pub(super) fn unify(operands: &mut [Operand<'_>]) -> Result<()> {
-    crate::constants::read_strings(operands)?;
+    crate::typing::constants::read_strings(operands)?;
     super::parameters::read_texts(operands)?;
     super::uuids::read_constants(operands)?;
     super::times::unify(operands)?;

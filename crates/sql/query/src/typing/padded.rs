@@ -4,11 +4,11 @@ use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchema, Result};
 use datafusion::functions::string::rtrim;
 use datafusion::logical_expr::{Expr, ExprSchemable};
+use daybook_function::{PADDED_KEY, failure, overloaded};
 use daybook_text::sqlstate;
 
 use super::numbers::{is_untyped, type_of};
-use crate::constants::is_comparison;
-use crate::functions::{PADDED_KEY, failure, overloaded};
+use crate::typing::constants::is_comparison;
 
 /// These see the padding.
 const UNTRIMMED: [&str; 9] = [

@@ -7,12 +7,12 @@ use std::mem::take;
 use datafusion::arrow::datatypes::DataType::Float64;
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::{Between, Case, Expr, Operator, binary_expr, lit};
+use daybook_function::{QUANTIFIED, Type};
 
 use super::expressions::operands;
 use super::numbers::{convert_all, for_operator, number_types, unify};
 use super::refusals::kind;
 use super::repeated::check_repeatable;
-use crate::functions::{QUANTIFIED, Type};
 
 /// Separate comparisons, if their types differ. Otherwise `None`, because scans and the optimizer make use of the whole form.
 /// `typed` is called for each new comparison.

@@ -6,10 +6,10 @@ use std::mem::take;
 
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::Expr;
+use daybook_function::uuid_input;
 
 use super::numbers::{Operand, common, convert, element, number_types, type_of};
 use super::uuids::holds_uuids;
-use crate::functions::uuid_input;
 
 /// Converts the text parameters among `operands` if the others are UUIDs or numbers.
 pub(super) fn read_texts(operands: &mut [Operand<'_>]) -> Result<()> {

@@ -10,6 +10,7 @@ use datafusion::logical_expr::expr::{InSubquery, ScalarFunction, SetComparison, 
 use datafusion::logical_expr::{
     BinaryExpr, Distinct, Expr, LogicalPlan, Operator, SortExpr, Unnest, WindowFrameBound, WindowFrameUnits,
 };
+use daybook_function::{QUANTIFIED, Type, check_texts, external, failure};
 use daybook_text::sqlstate;
 use daybook_value::calendar::DAY_MICROS;
 use daybook_value::{NUMERIC, interval_of_text};
@@ -18,10 +19,8 @@ use super::columns;
 use super::json::is_open;
 use super::numbers::{digits, type_of};
 use crate::SqlError;
-use crate::constants::is_comparison;
-use crate::functions::{QUANTIFIED, Type, check_texts, failure};
-use crate::provider::external;
 use crate::rewrite::repeated_random_value;
+use crate::typing::constants::is_comparison;
 
 /// 100,000 years, as intervals are compared. With a longer offset, the bound of a frame could overflow.
 const OFFSET_DAYS_MAX: i64 = 36_000_000;
@@ -154,7 +153,10 @@ pub(super) fn compared(kinds: impl IntoIterator<Item = Type>) -> Result<()> {
     for kind in &kinds {
         match element(kind) {
             Type::Json => {
-                return Err(failure(sqlstate::UNDEFINED_FUNCTION, "json values cannot be compared; cast them to jsonb"));
+                return Err(failure(
+                    sqlstate::UNDEFINED_FUNCTION,
+                    "json values cannot be compared; cast them to jsonb",
+                ));
             }
             Type::Jsonb if *kind != Type::Jsonb => {
                 return Err(failure(

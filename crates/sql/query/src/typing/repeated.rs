@@ -3,12 +3,11 @@
 use datafusion::common::Result;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::logical_expr::Expr;
+use daybook_function::{external, failure};
 use daybook_text::sqlstate;
 
-use crate::functions::failure;
-use crate::provider::external;
 use crate::rewrite::repeated_random_value;
-use crate::walk_plan::{subquery, visit_plan_expressions};
+use crate::walk::plan::{subquery, visit_plan_expressions};
 
 /// The maximum number of subexpressions in all copies of an operand. Nested copies grow exponentially.
 const COPIED_PARTS_MAX: usize = 10_000;

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use datafusion::common::Result;
 use datafusion::logical_expr::utils::{conjunction, split_conjunction, split_conjunction_owned};
 use datafusion::logical_expr::{Expr, Filter, LogicalPlan};
+use daybook_function::failure;
 use daybook_text::sqlstate;
 
 use super::grouping::precompute_random;
 use super::{columns, project};
-use crate::functions::failure;
 
 /// The optimizer moves no condition below the projection that computes its random value.
 pub(super) fn filter(mut node: Filter) -> Result<LogicalPlan> {

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::{DataType, Field, Schema};
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, RecursiveQuery, Values, cast, lit};
+use daybook_function::{STAND_IN, Type, failure};
 use daybook_text::sqlstate;
 use daybook_value::NUMERIC;
 
 use super::expressions::operands;
 use super::numbers::{Class, Operand, class, convert, is_untyped, type_of, unify};
 use super::uuids::{self, holds_uuids};
-use super::{STAND_IN, Typing, columns, element, json, padded, project, refusals, with_element};
-use crate::functions::{Type, failure};
+use super::{Typing, columns, element, json, padded, project, refusals, with_element};
 use crate::rewrite::OPTIONAL;
 
 fn with_values(input: &Arc<LogicalPlan>, values: Vec<Expr>) -> Result<Arc<LogicalPlan>> {

@@ -3,16 +3,14 @@
 use std::any::Any;
 use std::sync::Arc;
 
-use datafusion::arrow::datatypes::{DataType, FieldRef, Schema, SchemaRef};
+use datafusion::arrow::datatypes::{FieldRef, Schema, SchemaRef};
 use datafusion::catalog::TableProvider;
 use datafusion::datasource::provider_as_source;
 use datafusion::logical_expr::TableSource;
+use daybook_function::STAND_IN;
 use daybook_value::NUMERIC;
 
 use super::{element, with_element};
-
-/// A cast to this type is a cast to `numeric`. A cast to `numeric(37,9)` has the 256-bit type instead.
-pub(crate) const STAND_IN: DataType = DataType::Decimal128(37, 9);
 
 struct Disguised(Arc<dyn TableSource>);
 

@@ -6,10 +6,10 @@ use std::mem::take;
 
 use datafusion::common::Result;
 use datafusion::logical_expr::cast;
+use daybook_function::{Type, failure};
 use daybook_text::sqlstate;
 
 use super::numbers::{Operand, element, type_of, with_element};
-use crate::functions::{Type, failure};
 
 pub(super) fn unify(operands: &mut [Operand<'_>]) -> Result<()> {
     let kinds: Vec<_> = operands.iter().map(|(value, schema)| type_of(value, schema)).collect();

@@ -7,13 +7,13 @@ use std::mem::take;
 use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::{Expr, ExprSchemable, cast, lit};
+use daybook_function::{failure, uuid_input};
 use daybook_text::sqlstate;
 use daybook_types::uuid_of_text;
+use daybook_value::PG_TYPE_KEY;
 
 use super::json;
 use super::numbers::{Operand, is_untyped, type_of};
-use crate::functions::{failure, uuid_input};
-use crate::types::PG_TYPE_KEY;
 
 /// The result of these consists of their arguments, or of the elements of their arguments.
 const COMBINING: &[&str] = &[

@@ -21,7 +21,7 @@ use crate::rewrite::literals::text;
 use crate::rewrite::result_names::marked;
 use crate::rewrite::rows::{binary, combined};
 use crate::rewrite::{call, output_name};
-use crate::walk_ast::visit_own_expressions;
+use crate::walk::ast::visit_own_expressions;
 
 /// A column that is NULL only where an outer join has no row of its relation.
 pub(super) const PRESENT: &str = "daybook_present";

@@ -11,7 +11,7 @@ use daybook_text::sqlstate;
 use super::joins::PRESENT;
 use super::{Origin, Relation, Resolver, column_name, folded, last, quoted};
 use crate::rewrite::output_name;
-use crate::walk_ast::{Pass, walk};
+use crate::walk::ast::{Pass, walk};
 use crate::{SqlError, to_sql_error};
 
 impl Resolver<'_> {

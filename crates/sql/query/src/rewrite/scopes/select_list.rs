@@ -11,7 +11,7 @@ use super::{ColumnNames, Scope, column_name, folded, item_name, last, quoted, un
 use crate::SqlError;
 use crate::rewrite::output_name;
 use crate::rewrite::result_names::marked;
-use crate::walk_ast::{EachExpr, walk};
+use crate::walk::ast::{EachExpr, walk};
 
 impl Scope {
     pub(super) fn output_names(&self, projection: &[SelectItem]) -> ColumnNames {

@@ -9,9 +9,9 @@ use datafusion::sql::sqlparser::ast::{
 
 use super::{Scope, bare_name, column_name, folded, item_name, keys, quoted};
 use crate::SqlError;
-use crate::ast::parse_query;
+use crate::parse::parse_query;
 use crate::rewrite::result_names::marked;
-use crate::walk_ast::{EachExpr, walk};
+use crate::walk::ast::{EachExpr, walk};
 
 /// Replaces a key that names the output column `t.a` by `t.a`. If another input column is named `a` too, the planner would
 /// prefer a column of an enclosing query.

@@ -1,0 +1,141 @@
+//! DataFusion's aggregates, corrected where they lose digits or the order of their values. Names are unchanged.
+
+mod moving;
+mod numeric_sum;
+mod spread;
+mod wide_sum;
+
+use std::sync::{Arc, LazyLock};
+
+use datafusion::arrow::datatypes::{DataType, FieldRef};
+use datafusion::common::{Result, ScalarValue};
+use datafusion::execution::FunctionRegistry;
+use datafusion::execution::session_state::SessionState;
+use datafusion::functions_aggregate::average::avg_udaf;
+use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
+use datafusion::logical_expr::utils::AggregateOrderSensitivity;
+use datafusion::logical_expr::{
+    Accumulator, AggregateUDF, AggregateUDFImpl, Coercion, GroupsAccumulator, ReversedUDAF, Signature, TypeSignature,
+    TypeSignatureClass, Volatility,
+};
+
+use moving::Recomputed;
+pub use numeric_sum::NUMERIC_SUM;
+pub use spread::spread;
+use wide_sum::WideSum;
+
+/// The aggregates whose result depends on the order of their values.
+pub const ORDERED_AGGREGATES: [&str; 2] = ["array_agg", "string_agg"];
+
+/// The aggregates that add up their arguments, besides `regr_…`.
+const SUMMING: [&str; 10] =
+    ["sum", "bit_xor", "avg", "var", "var_pop", "stddev", "stddev_pop", "covar_samp", "covar_pop", "corr"];
+
+pub(crate) fn register(state: &mut SessionState) {
+    let corrected = state.aggregate_functions().iter().filter(|(name, _)| {
+        SUMMING.iter().chain(&ORDERED_AGGREGATES).any(|own| own == name) || name.starts_with("regr_")
+    });
+    let functions: Vec<_> = corrected.map(|(_, function)| accurate(Arc::clone(function))).collect();
+    for function in functions {
+        state.register_udaf(function).expect("a state takes every aggregate function");
+    }
+}
+
+pub fn accurate(function: Arc<AggregateUDF>) -> Arc<AggregateUDF> {
+    Arc::new(AggregateUDF::new_from_impl(Accurate(function)))
+}
+
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct Accurate(Arc<AggregateUDF>);
+
+impl Accurate {
+    /// The field to accumulate in, if `result` could overflow.
+    fn wide(&self, result: &FieldRef) -> Option<FieldRef> {
+        wide_sum::field(result).filter(|_| self.0.name() == "sum")
+    }
+}
+
+impl AggregateUDFImpl for Accurate {
+    fn accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
+        let Some(return_field) = self.wide(&args.return_field) else { return self.0.accumulator(args) };
+        Ok(Box::new(WideSum(self.0.accumulator(AccumulatorArgs { return_field, ..args })?)))
+    }
+
+    fn create_groups_accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn GroupsAccumulator>> {
+        let Some(return_field) = self.wide(&args.return_field) else { return self.0.create_groups_accumulator(args) };
+        Ok(Box::new(WideSum(self.0.create_groups_accumulator(AccumulatorArgs { return_field, ..args })?)))
+    }
+
+    fn create_sliding_accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
+        // `bit_xor` would be 0 instead of NULL after its last value has left the frame.
+        if args.return_field.data_type().is_floating() || self.name() == "bit_xor" {
+            return Ok(Box::new(Recomputed::new(Arc::clone(&self.0), &args)));
+        }
+        let Some(return_field) = self.wide(&args.return_field) else { return self.0.create_sliding_accumulator(args) };
+        Ok(Box::new(WideSum(self.0.create_sliding_accumulator(AccumulatorArgs { return_field, ..args })?)))
+    }
+
+    fn state_fields(&self, mut args: StateFieldsArgs<'_>) -> Result<Vec<FieldRef>> {
+        args.return_field = self.wide(&args.return_field).unwrap_or(args.return_field);
+        self.0.state_fields(args)
+    }
+
+    fn name(&self) -> &str {
+        self.0.inner().name()
+    }
+
+    fn aliases(&self) -> &[String] {
+        self.0.inner().aliases()
+    }
+
+    fn signature(&self) -> &Signature {
+        // The typing pass replaces an average of intervals by sums.
+        static OF_AVG: LazyLock<Signature> = LazyLock::new(|| {
+            let interval = TypeSignature::Coercible(vec![Coercion::new_exact(TypeSignatureClass::Interval)]);
+            Signature::one_of(vec![avg_udaf().signature().type_signature.clone(), interval], Volatility::Immutable)
+        });
+        if self.name() == "avg" { &OF_AVG } else { self.0.inner().signature() }
+    }
+
+    fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
+        self.0.inner().coerce_types(types)
+    }
+
+    fn return_type(&self, types: &[DataType]) -> Result<DataType> {
+        match (self.name(), types) {
+            ("avg", [kind @ DataType::Interval(_)]) => Ok(kind.clone()),
+            _ => self.0.inner().return_type(types),
+        }
+    }
+
+    fn is_nullable(&self) -> bool {
+        self.0.inner().is_nullable()
+    }
+
+    fn default_value(&self, data_type: &DataType) -> Result<ScalarValue> {
+        self.0.inner().default_value(data_type)
+    }
+
+    fn groups_accumulator_supported(&self, args: AccumulatorArgs<'_>) -> bool {
+        // `bit_xor` would ignore DISTINCT.
+        !(self.name() == "bit_xor" && args.is_distinct) && self.0.inner().groups_accumulator_supported(args)
+    }
+
+    fn order_sensitivity(&self) -> AggregateOrderSensitivity {
+        self.0.inner().order_sensitivity()
+    }
+
+    /// The accumulators sort their values themselves.
+    fn with_beneficial_ordering(self: Arc<Self>, _: bool) -> Result<Option<Arc<dyn AggregateUDFImpl>>> {
+        Ok(Some(self))
+    }
+
+    /// In a window or with DISTINCT, DataFusion would read the rows backwards without reversing the result.
+    fn reverse_expr(&self) -> ReversedUDAF {
+        if ORDERED_AGGREGATES.contains(&self.name()) {
+            ReversedUDAF::NotSupported
+        } else {
+            self.0.inner().reverse_expr()
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! Arithmetic on integers, decimals and floats in which overflow and division by zero are errors.
+//!
+//! These are functions because the optimizer's rules for operators, such as `x * 1.0 = x`, change scales and NaNs.
+
+use std::sync::Arc;
+
+use datafusion::arrow::array::{ArrayRef, AsArray, Float64Array};
+use datafusion::arrow::compute::kernels::numeric::{add, div, mul, rem, sub};
+use datafusion::arrow::compute::{cast, try_binary};
+use datafusion::arrow::datatypes::{DataType, Decimal128Type, Float64Type};
+use datafusion::arrow::error::ArrowError;
+use datafusion::common::{Result, ScalarValue};
+use datafusion::logical_expr::{ColumnarValue, Expr, ScalarFunctionArgs, Signature, Volatility, lit};
+use datafusion::physical_expr_common::datum::apply;
+
+use crate::Function;
+use crate::number_casts::type_of_last;
+
+/// `name` is `plus`, `minus`, `times`, `divided` or `remainder`. The operands have the type `result`, or are decimals.
+pub fn checked_operator(name: &'static str, left: Expr, right: Expr, result: &DataType) -> Result<Expr> {
+    let function = Function::new(name, Signature::any(3, Volatility::Immutable), type_of_last, compute);
+    Ok(function.with_setting(name).build().call(vec![left, right, lit(ScalarValue::try_new_null(result)?)]))
+}
+
+fn compute(args: ScalarFunctionArgs, name: &str) -> Result<ColumnarValue> {
+    let kind = args.return_type();
+    if kind.is_floating() {
+        return floats(&args, name).map(ColumnarValue::Array);
+    }
+    let kernel = match name {
+        "plus" => add,
+        "minus" => sub,
+        "times" => mul,
+        "divided" => div,
+        _ => rem,
+    };
+    apply(&args.args[0], &args.args[1], |left, right| {
+        let result = kernel(left, right)?;
+        let Some(decimals) = result.as_primitive_opt::<Decimal128Type>() else { return Ok(result) };
+        Ok(Arc::new(decimals.clone().with_data_type(kind.clone())))
+    })
+}
+
+/// A double has enough digits that rounding its result to a `real` gives the result of `real` arithmetic.
+fn floats(args: &ScalarFunctionArgs, name: &str) -> Result<ArrayRef> {
+    let side = |at: usize| -> Result<Float64Array> {
+        Ok(cast(&args.args[at].to_array(args.number_rows)?, &DataType::Float64)?.as_primitive::<Float64Type>().clone())
+    };
+    let operator: fn(f64, f64) -> f64 = match name {
+        "plus" => |a, b| a + b,
+        "minus" => |a, b| a - b,
+        "times" => |a, b| a * b,
+        "divided" => |a, b| a / b,
+        _ => |a, b| a % b,
+    };
+    let (divides, scales) = (matches!(name, "divided" | "remainder"), matches!(name, "times" | "divided"));
+    let is_real = *args.return_type() == DataType::Float32;
+    let results: Float64Array = try_binary(&side(0)?, &side(1)?, |a, b| {
+        let result = if is_real { f64::from(operator(a, b) as f32) } else { operator(a, b) };
+        let problem = match result {
+            _ if result.is_normal() => return Ok(result),
+            _ if divides && b == 0.0 && !a.is_nan() => return Err(ArrowError::DivideByZero),
+            // Arrow sorts a NaN with a negative sign first.
+            _ if result.is_nan() => return Ok(f64::NAN),
+            _ if result.is_infinite() && a.is_finite() && b.is_finite() => "overflow",
+            0.0 if scales && a != 0.0 && b != 0.0 && b.is_finite() => "underflow",
+            _ => return Ok(result),
+        };
+        Err(ArrowError::ArithmeticOverflow(problem.to_owned()))
+    })?;
+    Ok(cast(&results, args.return_type())?)
+}

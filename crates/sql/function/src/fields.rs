@@ -1,0 +1,24 @@
+//! How the types that Arrow lacks are represented in its fields.
+
+use std::collections::HashMap;
+
+use datafusion::arrow::datatypes::{DataType, Field};
+use daybook_value::PG_TYPE_KEY;
+
+/// A cast to this type is a cast to `numeric`. A cast to `numeric(37,9)` has the 256-bit type instead.
+pub const STAND_IN: DataType = DataType::Decimal128(37, 9);
+
+/// A field of JSON text.
+pub fn jsonb_field(name: &str) -> Field {
+    marked(name, DataType::Utf8, "jsonb")
+}
+
+/// A field of the text of UUIDs.
+pub fn uuid_field(name: &str) -> Field {
+    marked(name, DataType::Utf8, "uuid")
+}
+
+pub(crate) fn marked(name: &str, data_type: DataType, pg_type: &str) -> Field {
+    let metadata = HashMap::from([(PG_TYPE_KEY.to_owned(), pg_type.to_owned())]);
+    Field::new(name, data_type, true).with_metadata(metadata)
+}

@@ -1,0 +1,104 @@
+//! PostgreSQL functions that DataFusion lacks or implements differently.
+//!
+//! [`register`] adds those that a query calls by name. The other exports are for the planner, which inserts calls for casts,
+//! operators and comparison keys. This crate reads no syntax trees or plans. Its functions are tested through SQL, in
+//! `crates/sql/query/src/tests`.
+
+mod aggregates;
+mod array_text;
+mod builder;
+mod checked;
+mod conversions;
+mod corrected;
+mod error;
+mod expand_array;
+mod fields;
+mod input;
+mod json;
+mod keys;
+mod labeled;
+mod lengths;
+mod number_casts;
+mod numbers;
+mod numeric;
+mod optional;
+mod ordered_sets;
+mod overloads;
+mod patterns;
+mod quantified;
+mod regexp;
+mod session;
+mod session_window;
+mod strings;
+mod text;
+mod time;
+mod to_char;
+mod to_char_number;
+mod to_timestamp;
+mod tumble_hop;
+
+use datafusion::execution::FunctionRegistry;
+use datafusion::execution::session_state::SessionState;
+
+pub use aggregates::{NUMERIC_SUM, ORDERED_AGGREGATES, accurate, spread};
+pub use array_text::array_elements;
+pub use builder::Function;
+use builder::{Call, Returns};
+pub use checked::checked_operator;
+pub use conversions::{converted, correct_conversion};
+pub use error::{external, failure};
+pub use expand_array::{positions, rectangular};
+pub use fields::{STAND_IN, jsonb_field, uuid_field};
+pub use input::{bytea_of_text, uuid_input};
+pub use keys::{
+    chosen_by_key, comparison_key, exact_key, float_of_sortable, has_key, has_sort_key, interval_of_sortable,
+    representative, representative_in_set, row_hash, sort_key, sortable_float, sortable_interval, sorted_elements,
+    value_of_exact_key,
+};
+pub use lengths::PADDED_KEY;
+pub use number_casts::number_cast;
+pub use numbers::round_to_even;
+pub use numeric::{numeric_call, sum_of_array};
+pub use optional::{optional, single_outer_row, single_row};
+pub use overloads::{Parameter, Type, bind, check_texts, function as overloaded, parameters};
+pub use quantified::QUANTIFIED;
+pub use session::VERSION;
+pub use text::texts;
+pub use time::time_input_error;
+
+/// The settings of a session on which the results of functions depend.
+#[derive(Clone, Copy, Debug)]
+pub struct FunctionSettings<'a> {
+    /// An IANA name or an offset.
+    pub time_zone: &'a str,
+    pub user: &'a str,
+    pub database: &'a str,
+}
+
+/// Adds the functions that a query can call by name. `state` must have DataFusion's functions, some of which are replaced.
+pub fn register(state: &mut SessionState, settings: FunctionSettings<'_>) {
+    let all = [
+        corrected::FUNCTIONS.clone(),
+        numeric::functions(),
+        regexp::functions(),
+        expand_array::functions(),
+        input::functions(),
+        labeled::functions(),
+        lengths::functions(),
+        numbers::functions(),
+        optional::functions(),
+        ordered_sets::functions(),
+        quantified::functions(),
+        session::functions(settings),
+        text::functions(),
+        time::functions(settings.time_zone),
+        overloads::functions(settings.time_zone),
+        tumble_hop::functions(),
+    ];
+    for function in all.into_iter().flatten() {
+        state.register_udf(function).expect("a state takes every scalar function");
+    }
+
+    state.register_udwf(session_window::session_start()).expect("a state takes every window function");
+    aggregates::register(state);
+}

@@ -1,0 +1,174 @@
+//! The operators and functions that return a `numeric` without a fixed scale. They accept numbers of any type.
+
+use std::sync::Arc;
+
+use datafusion::arrow::array::{ArrayRef, AsArray};
+use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
+use datafusion::common::{Result, internal_err};
+use datafusion::logical_expr::{ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, Signature, Volatility};
+use daybook_text::sqlstate;
+use daybook_value::Rounding::{Down, Nearest, TowardZero, Up};
+use daybook_value::{NUMERIC, Numeric, NumericError};
+
+use crate::number_casts::{numeric_array, numeric_failure, numerics_of};
+use crate::{Function, Returns, STAND_IN, failure};
+
+/// The factorial of the next number has too many digits.
+const FACTORIAL_MAX: i128 = 32_177;
+
+/// Declares to the planner the functions that DataFusion lacks for decimals. The typing pass replaces their calls.
+pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
+    let exact: Returns = |_, _| Ok(field(STAND_IN));
+    let whole: Returns = |_, _| Ok(field(DataType::Int32));
+    let first: Returns = |args, _| Ok(field(args.arg_fields[0].data_type().clone()));
+    let declare = |(name, count, returns)| {
+        Function::new(name, Signature::any(count, Volatility::Immutable), returns, |_, _| {
+            internal_err!("a call has no type")
+        })
+        .build()
+    };
+    [
+        ("div", 2, exact),
+        ("factorial", 1, exact),
+        ("gcd", 2, first),
+        ("lcm", 2, first),
+        ("min_scale", 1, whole),
+        ("scale", 1, whole),
+        ("trim_scale", 1, exact),
+    ]
+    .map(declare)
+    .into()
+}
+
+fn field(kind: DataType) -> FieldRef {
+    Arc::new(Field::new("value", kind, true))
+}
+
+/// Calls one of the functions in [`evaluate`]. Its name in the plan begins with `numeric_`.
+pub fn numeric_call(name: &str, arguments: Vec<Expr>) -> Result<Expr> {
+    if arguments.is_empty() {
+        return Err(failure(sqlstate::UNDEFINED_FUNCTION, format!("function {name} requires arguments")));
+    }
+    let signature = Signature::variadic_any(Volatility::Immutable);
+    let mut function = Function::new("", signature, |_, _| Ok(field(NUMERIC)), each_row).with_setting(name);
+    function.name = format!("numeric_{name}").into();
+    Ok(function.build().call(arguments))
+}
+
+/// The sum of the elements that are not NULL.
+pub fn sum_of_array(array: Expr) -> Expr {
+    let function = Function::new(
+        "sum_of_array",
+        Signature::any(1, Volatility::Immutable),
+        |_, _| Ok(field(NUMERIC)),
+        |args, _| {
+            let sum =
+                |list: ArrayRef| Ok(numerics_of(&list)?.into_iter().flatten().reduce(|sum, value| sum.plus(&value)));
+            let lists = args.args[0].to_array(args.number_rows)?;
+            let sums =
+                lists.as_list::<i32>().iter().map(|list| list.map_or(Ok(None), sum)).collect::<Result<Vec<_>>>()?;
+            numeric_array(&sums).map(ColumnarValue::Array)
+        },
+    );
+    function.build().call(vec![array])
+}
+
+fn each_row(args: ScalarFunctionArgs, name: &str) -> Result<ColumnarValue> {
+    // A constant is read once.
+    let columns = args.args.iter().map(|value| numerics_of(&value.to_array(1)?)).collect::<Result<Vec<_>>>()?;
+    let (mut results, mut values) = (Vec::with_capacity(args.number_rows), Vec::<&Numeric>::new());
+    for row in 0..args.number_rows {
+        values.clear();
+        values.extend(columns.iter().filter_map(|column| column[row.min(column.len() - 1)].as_ref()));
+        results.push(if values.len() < columns.len() { None } else { evaluate(name, &values)? });
+    }
+    numeric_array(&results).map(ColumnarValue::Array)
+}
+
+fn evaluate(name: &str, arguments: &[&Numeric]) -> Result<Option<Numeric>> {
+    let whole = |value: i32| Numeric::new(value, 0);
+    let places =
+        |value: &Numeric| value.unscaled(0).and_then(|places| i32::try_from(places).ok()).ok_or(NumericError::Overflow);
+    let result = match (name, arguments) {
+        ("plus", [a, b]) => Ok(a.plus(b)),
+        ("minus", [a, b]) => Ok(a.minus(b)),
+        ("times", [a, b]) => Ok(a.times(b).round(a.scale().unwrap_or(0) + b.scale().unwrap_or(0), Nearest)),
+        ("divided", [a, b]) => a.divided(b),
+        ("remainder", [a, b]) => a.remainder(b),
+        ("div", [a, b]) => a.quotient(b, 0, TowardZero),
+        ("square", [a]) => Ok(a.times(a)),
+        ("negate", [a]) => Ok(a.negated()),
+        ("abs", [a]) => Ok(a.abs()),
+        ("signum", [Numeric::NaN]) => Ok(Numeric::NaN),
+        ("signum", [a]) => Ok(whole(a.sign())),
+        ("round", [a]) => Ok(a.round(0, Nearest)),
+        ("round", [a, b]) => places(b).map(|places| a.round(places, Nearest)),
+        ("trunc", [a]) => Ok(a.round(0, TowardZero)),
+        ("trunc", [a, b]) => places(b).map(|places| a.round(places, TowardZero)),
+        ("ceil", [a]) => Ok(a.round(0, Up)),
+        ("floor", [a]) => Ok(a.round(0, Down)),
+        ("sqrt", [a]) => a.sqrt(),
+        ("exp", [a]) => a.exp(),
+        ("ln", [a]) => a.ln(),
+        ("log" | "log10", [a]) => a.log(&whole(10)),
+        ("log", [base, a]) => a.log(base),
+        ("power", [a, b]) => a.power(b),
+        ("gcd", [a, b]) => Ok(a.gcd(b)),
+        ("lcm", [a, b]) => match a.gcd(b) {
+            zero if zero.sign() == 0 => Ok(zero),
+            gcd => a.times(b).abs().quotient(&gcd, gcd.scale().unwrap_or(0), Nearest),
+        },
+        ("factorial", [a]) => match (a.unscaled(0), a.scale()) {
+            (Some(last @ 0..=FACTORIAL_MAX), Some(0)) => {
+                Ok((2..=last as i32).fold(whole(1), |product, next| product.times(&whole(next))))
+            }
+            _ => {
+                return Err(failure(
+                    sqlstate::NUMERIC_VALUE_OUT_OF_RANGE,
+                    format!("factorial requires an integer from 0 to {FACTORIAL_MAX}"),
+                ));
+            }
+        },
+        ("trim_scale", [a]) => Ok(a.trimmed()),
+        ("scale", [a]) => return Ok(a.scale().map(whole)),
+        ("min_scale", [a]) => return Ok(a.trimmed().scale().map(whole)),
+        ("width_bucket", [value, low, high, count]) => return width_bucket(value, low, high, count).map(Some),
+        ("var" | "stddev", [count, _, _]) if **count == whole(1) => return Ok(None),
+        ("var" | "var_pop" | "stddev" | "stddev_pop", [count, sum, squares]) => {
+            match count.times(squares).minus(&sum.times(sum)) {
+                spread if spread.sign() <= 0 => Ok(whole(0)),
+                spread => {
+                    let variance = spread.divided(&count.times(&count.minus(&whole((!name.ends_with("_pop")).into()))));
+                    if name.starts_with("var") {
+                        variance
+                    } else {
+                        variance.and_then(|own| own.sqrt_to(own.scale().unwrap_or(0)))
+                    }
+                }
+            }
+        }
+        _ => {
+            return Err(failure(
+                sqlstate::UNDEFINED_FUNCTION,
+                format!("function {name} does not take {} numbers", arguments.len()),
+            ));
+        }
+    };
+    result.map(Some).map_err(numeric_failure)
+}
+
+fn width_bucket(value: &Numeric, low: &Numeric, high: &Numeric, count: &Numeric) -> Result<Numeric> {
+    let width = high.minus(low);
+    if count.sign() <= 0 || width.sign() == 0 || width.scale().is_none() || *value == Numeric::NaN {
+        return Err(failure(
+            sqlstate::INVALID_ARGUMENT_FOR_WIDTH_BUCKET_FUNCTION,
+            "width_bucket requires a number, two different finite bounds and a positive count",
+        ));
+    }
+    let before = value.minus(low).times(count).quotient(&width, 0, Down).map_err(numeric_failure)?;
+    Ok(if before.sign() < 0 {
+        Numeric::new(0, 0)
+    } else {
+        std::cmp::min_by(&before, count, |a, b| a.compare(b)).plus(&Numeric::new(1, 0))
+    })
+}

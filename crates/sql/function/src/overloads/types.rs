@@ -1,0 +1,214 @@
+//! The types in signatures, and the conversions of arguments to them.
+
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use datafusion::arrow::array::{Array, ArrayRef, AsArray, ListArray, StringBuilder, new_null_array};
+use datafusion::arrow::compute::{CastOptions, cast_with_options};
+use datafusion::arrow::datatypes::{DataType, Field, FieldRef, IntervalUnit, TimeUnit};
+use datafusion::common::{DFSchema, Result, exec_datafusion_err};
+use datafusion::logical_expr::{Expr, ExprSchemable};
+use daybook_value::{PG_TYPE_KEY, Zone, write_json};
+
+use super::evaluate;
+use super::row::cells;
+use crate::conversions;
+use crate::fields::marked;
+use crate::text::outputs;
+
+/// A later type among `Date`, `Timestamp` and `Timestamptz` can represent an earlier one.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub enum Type {
+    Null,
+    Text,
+    Bool,
+    /// As an argument, an integer of any width.
+    Int,
+    BigInt,
+    Real,
+    Float,
+    /// A number, which the body reads as text.
+    Numeric,
+    /// A result with this scale.
+    Decimal(i8),
+    Bytea,
+    Json,
+    Jsonb,
+    Date,
+    Timestamp,
+    Timestamptz,
+    Time,
+    Interval,
+    Record,
+    /// Any value, which the body reads in its output format.
+    Any,
+    /// Any value, which the body reads as JSON.
+    AnyAsJson,
+    Array(Box<Type>),
+}
+
+const NAMES: [(&str, Type); 22] = [
+    ("unknown", Type::Null),
+    ("text", Type::Text),
+    ("bool", Type::Bool),
+    ("int", Type::Int),
+    ("bigint", Type::BigInt),
+    ("real", Type::Real),
+    ("float8", Type::Float),
+    ("numeric", Type::Numeric),
+    ("decimal0", Type::Decimal(0)),
+    ("decimal3", Type::Decimal(3)),
+    ("decimal6", Type::Decimal(6)),
+    ("bytea", Type::Bytea),
+    ("json", Type::Json),
+    ("jsonb", Type::Jsonb),
+    ("date", Type::Date),
+    ("timestamp", Type::Timestamp),
+    ("timestamptz", Type::Timestamptz),
+    ("time", Type::Time),
+    ("interval", Type::Interval),
+    ("record", Type::Record),
+    ("any", Type::Any),
+    ("asjson", Type::AnyAsJson),
+];
+/// The digits before the point in the seconds of the longest interval.
+const WHOLE_DIGITS: u8 = 16;
+
+impl Type {
+    pub(super) fn named(name: &str) -> Option<Self> {
+        match name.strip_suffix("[]") {
+            Some(item) => Some(Self::Array(Self::named(item)?.into())),
+            None => NAMES.into_iter().find(|(known, _)| *known == name).map(|(_, kind)| kind),
+        }
+    }
+
+    /// For a date or time type, this is also the name of the function that casts to it.
+    pub fn name(&self) -> &'static str {
+        NAMES.iter().find(|(_, kind)| kind == self).map_or("array", |(name, _)| name)
+    }
+
+    pub fn of_expr(expr: &Expr, schema: &DFSchema) -> Self {
+        expr.to_field(schema).map_or(Self::Null, |(_, field)| Self::of_field(&field))
+    }
+
+    pub fn of_field(field: &Field) -> Self {
+        match (Self::of(field.data_type()), field.metadata().get(PG_TYPE_KEY).map(String::as_str)) {
+            (Self::Text, Some("json")) => Self::Json,
+            (Self::Text, Some("jsonb")) => Self::Jsonb,
+            (kind, _) => kind,
+        }
+    }
+
+    pub fn of(data_type: &DataType) -> Self {
+        match data_type {
+            DataType::Null => Self::Null,
+            DataType::Boolean => Self::Bool,
+            DataType::Float32 => Self::Real,
+            DataType::Float64 => Self::Float,
+            DataType::Binary | DataType::BinaryView => Self::Bytea,
+            DataType::Date32 | DataType::Date64 => Self::Date,
+            DataType::Timestamp(_, None) => Self::Timestamp,
+            DataType::Timestamp(..) => Self::Timestamptz,
+            DataType::Time32(_) | DataType::Time64(_) => Self::Time,
+            DataType::Interval(_) | DataType::Duration(_) => Self::Interval,
+            DataType::List(item) => Self::Array(Self::of_field(item).into()),
+            DataType::Dictionary(_, value) => Self::of(value),
+            kind if kind.is_string() => Self::Text,
+            kind if kind.is_integer() => Self::Int,
+            kind if kind.is_decimal() || *kind == DataType::LargeBinary => Self::Numeric,
+            _ => Self::Record,
+        }
+    }
+
+    pub fn is_json(&self) -> bool {
+        matches!(self, Self::Json | Self::Jsonb)
+    }
+
+    pub fn is_temporal(&self) -> bool {
+        (Self::Date..=Self::Interval).contains(self)
+    }
+
+    pub fn data_type(&self, zone: &str) -> DataType {
+        match self {
+            Self::Bool => DataType::Boolean,
+            Self::Int => DataType::Int32,
+            Self::BigInt => DataType::Int64,
+            Self::Real | Self::Float => DataType::Float64,
+            Self::Decimal(scale) => DataType::Decimal128(WHOLE_DIGITS + scale.unsigned_abs(), *scale),
+            Self::Bytea => DataType::Binary,
+            Self::Date => DataType::Date32,
+            Self::Timestamp => DataType::Timestamp(TimeUnit::Microsecond, None),
+            Self::Timestamptz => DataType::Timestamp(TimeUnit::Microsecond, Some(zone.into())),
+            Self::Time => DataType::Time64(TimeUnit::Microsecond),
+            Self::Interval => DataType::Interval(IntervalUnit::MonthDayNano),
+            Self::Array(item) => DataType::List(item.field("item", zone)),
+            _ => DataType::Utf8,
+        }
+    }
+
+    pub(super) fn field(&self, name: &str, zone: &str) -> FieldRef {
+        let data_type = self.data_type(zone);
+        Arc::new(if self.is_json() { marked(name, data_type, self.name()) } else { Field::new(name, data_type, true) })
+    }
+
+    /// The rank of the implicit conversion to `wanted`, if there is one. Text converts like a string constant.
+    pub fn cost(&self, wanted: &Self) -> Option<u32> {
+        Some(match (self, wanted) {
+            _ if self == wanted => 0,
+            (Self::Array(given), _) if matches!(**given, Self::Array(_)) && matches!(wanted, Self::Array(_)) => {
+                return None;
+            }
+            (Self::Array(given), Self::Array(wanted)) => return given.cost(wanted),
+            (Self::Null | Self::Text, _) | (Self::Int, Self::Numeric) | (_, Self::Any | Self::AnyAsJson) => 1,
+            (Self::Int | Self::Real | Self::Numeric, Self::Float)
+            | (Self::Date | Self::Timestamp, Self::Timestamptz)
+            | (Self::Time, Self::Interval) => 2,
+            (Self::Date, Self::Timestamp) | (Self::Json, Self::Jsonb) | (Self::Jsonb, Self::Json) => 3,
+            (Self::Json | Self::Jsonb, Self::Text) => 4,
+            _ => return None,
+        })
+    }
+
+    /// Converts values of this type.
+    pub fn convert(&self, values: &ArrayRef, wanted: &Self, zone: &str) -> Result<ArrayRef> {
+        let (actual, target) = (Self::of(values.data_type()), wanted.data_type(zone));
+        match (self, wanted) {
+            _ if actual == Self::Null => Ok(new_null_array(&target, values.len())),
+            (Self::Array(given), Self::Array(wanted)) => {
+                with_items(values, |items| given.convert(items, wanted, zone), wanted)
+            }
+            (_, Self::Array(_)) => conversions::convert(values, &target, zone),
+            (_, Self::AnyAsJson) if !self.is_json() => json_texts(values, zone),
+            (_, Self::Any | Self::Numeric) => Ok(Arc::new(outputs(values)?)),
+            _ if actual != *wanted && (wanted.is_temporal() || *wanted == Self::Bytea) => {
+                evaluate(wanted.name(), &[actual], &[Arc::clone(values)], values.len(), zone)
+            }
+            _ => Ok(cast_with_options(values, &target, &CastOptions { safe: false, ..CastOptions::default() })?),
+        }
+    }
+}
+
+impl fmt::Display for Type {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Self::Array(item) = self { write!(f, "{item}[]") } else { f.write_str(self.name()) }
+    }
+}
+
+fn with_items(lists: &ArrayRef, change: impl Fn(&ArrayRef) -> Result<ArrayRef>, kind: &Type) -> Result<ArrayRef> {
+    let lists = lists.as_list_opt::<i32>().ok_or_else(|| exec_datafusion_err!("an array is expected"))?;
+    let items = change(lists.values())?;
+    let field = Arc::new(marked("item", items.data_type().clone(), kind.name()));
+    Ok(Arc::new(ListArray::try_new(field, lists.offsets().clone(), items, lists.nulls().cloned())?))
+}
+
+fn json_texts(values: &ArrayRef, zone: &str) -> Result<ArrayRef> {
+    let (cells, zone) = (cells(values)?, Zone::named(zone));
+    let (mut texts, mut text) = (StringBuilder::new(), BytesMut::new());
+    for row in 0..values.len() {
+        text.clear();
+        write_json(&mut text, &cells, row, zone).map_err(|error| exec_datafusion_err!("{error}"))?;
+        texts.append_option((!cells.is_null(row)).then(|| String::from_utf8_lossy(&text)));
+    }
+    Ok(Arc::new(texts.finish()))
+}

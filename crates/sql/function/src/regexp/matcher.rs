@@ -1,0 +1,334 @@
+//! Matches as PostgreSQL does: the earliest match, and of those the longest, or the shortest if the pattern is not greedy.
+//! The match is then divided among the parts of the pattern from left to right.
+//!
+//! The `regex` crate prefers the first alternative instead. It decides whether and where a match starts, and finds the
+//! whole match if the two rules agree. Otherwise, the matcher computes the set of positions at which each part can end.
+
+use std::collections::BTreeSet;
+use std::sync::OnceLock;
+
+use datafusion::common::Result;
+use daybook_text::sqlstate;
+use regex::Regex;
+
+use super::syntax::{Node, Syntax, invalid};
+use crate::failure;
+
+/// Limits the time for one text.
+const STEPS_MAX: usize = 20_000_000;
+
+/// The first byte and the end of the whole match, followed by those of each group that took part in it.
+pub(super) type Groups = Vec<Option<(usize, usize)>>;
+type Positions = BTreeSet<usize>;
+
+pub(crate) struct Pattern {
+    root: Node,
+    /// Each is compiled when it is first needed.
+    atoms: Vec<(String, OnceLock<Option<Regex>>)>,
+    groups: usize,
+    ignores_case: bool,
+    /// Matches at least wherever the pattern does.
+    filter: Regex,
+    /// The filter matches nowhere else.
+    is_regular: bool,
+    /// The filter also finds the same groups: there are no alternatives, and only single characters are repeated.
+    is_simple: bool,
+}
+
+impl Pattern {
+    pub fn new(pattern: &str, flags: &str) -> Result<Self> {
+        let (root, Syntax { atoms, groups, ignores_case, .. }) = Syntax::parse(pattern, flags)?;
+        let filter = Regex::new(&root.translated(&atoms))
+            .map_err(|_| invalid("it is too complex, or has an invalid character range"))?;
+        let is_regular = !root.has(&|node| matches!(node, Node::Look { .. } | Node::Reference(_)));
+        let has_choice = root.has(&|node| match node {
+            Node::Repeat { item, is_greedy, max, .. } => {
+                *is_greedy == Some(false) || *max == Some(0) || !matches!(**item, Node::Atom(_))
+            }
+            node => matches!(node, Node::Either(_)),
+        });
+        let atoms = atoms.into_iter().map(|atom| (atom, OnceLock::new())).collect();
+        Ok(Self { root, atoms, groups, ignores_case, filter, is_regular, is_simple: is_regular && !has_choice })
+    }
+
+    pub fn is_match(&self, text: &str) -> Result<bool> {
+        Ok(if self.is_regular { self.filter.is_match(text) } else { !self.find(text, 0, 1)?.is_empty() })
+    }
+
+    /// Up to `count` matches from the byte `from` on.
+    pub fn find(&self, text: &str, mut from: usize, count: usize) -> Result<Vec<Groups>> {
+        let mut matcher = Matcher { pattern: self, text, steps: 0, groups: vec![] };
+        let mut matches = Vec::new();
+        while matches.len() < count
+            && from <= text.len()
+            && let Some(candidate) = self.filter.captures_at(text, from)
+            && let Some(start) = candidate.get(0).map(|whole| whole.start())
+        {
+            let found = if self.is_simple {
+                Some(candidate.iter().map(|group| group.map(|group| (group.start(), group.end()))).collect())
+            } else {
+                matcher.step(candidate[0].len())?;
+                matcher.at(start)?
+            };
+            let end = found.as_ref().and_then(|groups: &Groups| groups[0]).map_or(start, |(_, end)| end);
+            from = if end > start { end } else { start + text[start..].chars().next().map_or(1, char::len_utf8) };
+            matches.extend(found);
+        }
+        Ok(matches)
+    }
+}
+
+impl Node {
+    fn children(&self) -> &[Self] {
+        match self {
+            Self::Sequence(items) | Self::Either(items) => items,
+            Self::Group(_, item) | Self::Repeat { item, .. } => std::slice::from_ref(item),
+            _ => &[],
+        }
+    }
+
+    fn has(&self, test: &dyn Fn(&Self) -> bool) -> bool {
+        test(self) || self.children().iter().any(|child| child.has(test))
+    }
+
+    /// Whether it matters how a match is divided within this part.
+    fn captures(&self) -> bool {
+        self.has(&|node| matches!(node, Self::Group(..) | Self::Reference(_)))
+    }
+
+    /// The first part that has a preference decides.
+    fn is_greedy(&self) -> Option<bool> {
+        match self {
+            Self::Either(_) => Some(true),
+            Self::Repeat { max: Some(0), .. } => None,
+            Self::Repeat { is_greedy: Some(is_greedy), .. } => Some(*is_greedy),
+            _ => self.children().iter().find_map(Self::is_greedy),
+        }
+    }
+
+    fn translated(&self, atoms: &[String]) -> String {
+        let parts: Vec<_> = self.children().iter().map(|child| child.translated(atoms)).collect();
+        match self {
+            Self::Atom(atom) => atoms[*atom].clone(),
+            Self::Sequence(_) | Self::Look { .. } => parts.concat(),
+            Self::Either(_) => format!("(?:{})", parts.join("|")),
+            Self::Group(..) => format!("({})", parts[0]),
+            Self::Repeat { min, max, is_greedy, .. } => {
+                let (max, lazy) = (
+                    max.map(|max| max.to_string()).unwrap_or_default(),
+                    if *is_greedy == Some(false) { "?" } else { "" },
+                );
+                format!("(?:{}){{{min},{max}}}{lazy}", parts[0])
+            }
+            Self::Reference(_) => "(?s:.*?)".to_owned(),
+        }
+    }
+}
+
+struct Matcher<'a> {
+    pattern: &'a Pattern,
+    text: &'a str,
+    steps: usize,
+    groups: Groups,
+}
+
+/// The direction in which a part is matched.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Toward {
+    End,
+    Start,
+}
+
+fn preferred(ends: impl DoubleEndedIterator<Item = usize>, is_greedy: Option<bool>) -> Vec<usize> {
+    if is_greedy == Some(false) { ends.collect() } else { ends.rev().collect() }
+}
+
+impl Matcher<'_> {
+    fn step(&mut self, count: usize) -> Result<()> {
+        self.steps += count + 1;
+        if self.steps > STEPS_MAX {
+            return Err(failure(
+                sqlstate::PROGRAM_LIMIT_EXCEEDED,
+                "the regular expression takes too long on this text; use fewer alternatives and back references",
+            ));
+        }
+        Ok(())
+    }
+
+    fn at(&mut self, start: usize) -> Result<Option<Groups>> {
+        let root = &self.pattern.root;
+        for end in preferred(self.reach(root, [start].into(), Toward::End)?.into_iter(), root.is_greedy()) {
+            self.groups = vec![None; self.pattern.groups + 1];
+            self.groups[0] = Some((start, end));
+            if self.divide(root, start, end)? {
+                return Ok(Some(std::mem::take(&mut self.groups)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The positions that matching `node` leads to. A back reference is assumed to match any text.
+    fn reach(&mut self, node: &Node, from: Positions, toward: Toward) -> Result<Positions> {
+        self.step(from.len())?;
+        let (Some(&first), Some(&last)) = (from.first(), from.last()) else { return Ok(from) };
+        let mut reached = Positions::new();
+        match node {
+            Node::Atom(atom) => reached.extend(from.into_iter().filter_map(|at| self.across(*atom, at, toward))),
+            Node::Sequence(_) | Node::Group(..) => return self.reach_all(node.children(), from, toward),
+            Node::Either(branches) => {
+                for branch in branches {
+                    reached.extend(self.reach(branch, from.clone(), toward)?);
+                }
+            }
+            Node::Repeat { item, min, max, .. } => return self.repeat(item, (*min, *max), from, toward),
+            Node::Look { item, is_ahead, is_negated } => {
+                for at in from {
+                    if self.reach(item, [at].into(), if *is_ahead { Toward::End } else { Toward::Start })?.is_empty()
+                        == *is_negated
+                    {
+                        reached.insert(at);
+                    }
+                }
+            }
+            Node::Reference(_) => {
+                self.step(self.text.len())?;
+                let all = if toward == Toward::End { first..=self.text.len() } else { 0..=last };
+                reached.extend(all.filter(|at| self.text.is_char_boundary(*at)));
+            }
+        }
+        Ok(reached)
+    }
+
+    fn reach_all(&mut self, items: &[Node], from: Positions, toward: Toward) -> Result<Positions> {
+        let next = |from, item| self.reach(item, from, toward);
+        if toward == Toward::End { items.iter().try_fold(from, next) } else { items.iter().try_rfold(from, next) }
+    }
+
+    fn repeat(
+        &mut self,
+        item: &Node,
+        (min, max): (u32, Option<u32>),
+        from: Positions,
+        toward: Toward,
+    ) -> Result<Positions> {
+        let mut latest = (0..min).try_fold(from, |from, _| self.reach(item, from, toward))?;
+        let mut reached = latest.clone();
+        for _ in min..max.unwrap_or(u32::MAX) {
+            latest = self.reach(item, latest, toward)?;
+            latest.retain(|at| reached.insert(*at));
+            if latest.is_empty() {
+                break;
+            }
+        }
+        Ok(reached)
+    }
+
+    /// The position on the other side of an atom that matches at `at`.
+    fn across(&self, atom: usize, at: usize, toward: Toward) -> Option<usize> {
+        let (source, compiled) = &self.pattern.atoms[atom];
+        let regex = compiled.get_or_init(|| Regex::new(source).ok()).as_ref()?;
+        let nearby = &self.text[..self.text.ceil_char_boundary(at + 1)];
+        let end_from =
+            |start| regex.find_at(nearby, start).filter(|found| found.start() == start).map(|found| found.end());
+        match toward {
+            Toward::End => end_from(at),
+            Toward::Start => [self.text.floor_char_boundary(at.saturating_sub(1)), at]
+                .into_iter()
+                .find(|start| end_from(*start) == Some(at)),
+        }
+    }
+
+    /// Sets the groups in `node`, which reaches from `start` to `end`. Returns false if a back reference does not match.
+    fn divide(&mut self, node: &Node, start: usize, end: usize) -> Result<bool> {
+        self.step(0)?;
+        self.clear(node);
+        match node {
+            Node::Group(number, item) => {
+                self.groups[*number] = Some((start, end));
+                self.divide(item, start, end)
+            }
+            Node::Reference(number) => Ok(self.groups[*number].is_some_and(|(from, to)| {
+                let (earlier, own) = (&self.text[from..to], &self.text[start..end]);
+                earlier == own || self.pattern.ignores_case && earlier.to_lowercase() == own.to_lowercase()
+            })),
+            Node::Sequence(items) => self.divide_all(items, start, end),
+            Node::Either(branches) if node.captures() => {
+                for branch in branches {
+                    if self.reach(branch, [start].into(), Toward::End)?.contains(&end)
+                        && self.divide(branch, start, end)?
+                    {
+                        return Ok(true);
+                    }
+                    self.clear(branch);
+                }
+                Ok(false)
+            }
+            Node::Repeat { item, min, max, .. } if item.captures() && *max != Some(0) => {
+                if *min == 0 || item.has(&|node| matches!(node, Node::Reference(_))) {
+                    return self.iterate(item, (*min, *max), start, end);
+                }
+                // The earlier repetitions take their part first, and the last one sets the groups.
+                let earlier = self.repeat(item, (min - 1, max.map(|max| max - 1)), [start].into(), Toward::End)?;
+                let last = self.reach(item, [end].into(), Toward::Start)?;
+                preferred((&earlier & &last).into_iter(), node.is_greedy())
+                    .first()
+                    .map_or(Ok(false), |at| self.divide(item, *at, end))
+            }
+            _ => Ok(true),
+        }
+    }
+
+    fn clear(&mut self, node: &Node) {
+        if let Node::Group(number, _) = node {
+            self.groups[*number] = None;
+        }
+        node.children().iter().for_each(|child| self.clear(child));
+    }
+
+    fn divide_all(&mut self, items: &[Node], start: usize, end: usize) -> Result<bool> {
+        let Some(plain) = items.iter().position(Node::captures) else { return Ok(true) };
+        // Consecutive parts without groups take their text together if they have the same preference.
+        let is_greedy = items[..plain.max(1)].iter().find_map(Node::is_greedy);
+        let agrees = |item: &&Node| !item.has(&|node| node.is_greedy().is_some_and(|own| Some(own) != is_greedy));
+        let (first, rest) = items.split_at(items[..plain].iter().take_while(agrees).count().max(1));
+        let middles = &self.reach_all(first, [start].into(), Toward::End)?
+            & &self.reach_all(rest, [end].into(), Toward::Start)?;
+        for middle in preferred(middles.into_iter(), is_greedy) {
+            if (plain > 0 || self.divide(&first[0], start, middle)?) && self.divide_all(rest, middle, end)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Divides the text into repetitions, each with the length that `item` prefers.
+    fn iterate(&mut self, item: &Node, (min, max): (u32, Option<u32>), start: usize, end: usize) -> Result<bool> {
+        if start == end {
+            let is_tried = (min > 0 || item.is_greedy() != Some(false))
+                && self.reach(item, [start].into(), Toward::End)?.contains(&end);
+            if is_tried && self.divide(item, start, end)? {
+                return Ok(true);
+            }
+            self.clear(item);
+            return Ok(min == 0 && !matches!(item, Node::Reference(group) if self.groups[*group].is_none()));
+        }
+        let viable = self.repeat(item, (0, None), [end].into(), Toward::Start)?;
+        let mut pending = vec![(0, start, start)];
+        while let Some((count, from, to)) = pending.pop() {
+            if count > 0 && !self.divide(item, from, to)? {
+                continue;
+            }
+            if to == end && count >= min {
+                return Ok(true);
+            }
+            if max.is_none_or(|max| count < max) {
+                let ends = self
+                    .reach(item, [to].into(), Toward::End)?
+                    .into_iter()
+                    .filter(|next| viable.contains(next) && (*next > to || count < min));
+                pending.extend(preferred(ends, item.is_greedy()).into_iter().rev().map(|next| (count + 1, to, next)));
+            }
+        }
+        Ok(false)
+    }
+}

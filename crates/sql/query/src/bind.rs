@@ -1,0 +1,44 @@
+//! Turns a rewritten syntax tree into a logical plan with DataFusion's planner. The types in this plan are approximate.
+
+pub(crate) mod grouped_subqueries;
+pub(crate) mod operators;
+pub(crate) mod provider;
+pub(crate) mod types;
+
+use datafusion::arrow::datatypes::FieldRef;
+use datafusion::logical_expr::LogicalPlan;
+use datafusion::sql::planner::{NullOrdering, ParserOptions, PlannerContext, SqlToRel};
+use datafusion::sql::sqlparser::ast::{Query, Statement};
+
+use crate::workarounds::dependencies;
+use crate::{SqlError, correlated_subqueries, to_sql_error};
+use provider::Provider;
+
+pub(crate) fn plan(
+    mut query: Query,
+    provider: &Provider<'_>,
+    parameters: &[Option<FieldRef>],
+) -> Result<LogicalPlan, SqlError> {
+    dependencies::hide_from_planner(&mut query);
+    let with = correlated_subqueries::WithNames::of(&mut query);
+
+    let planner = SqlToRel::new_with_options(provider, parser_options());
+    let mut context = PlannerContext::new().with_prepare_param_data_types(parameters.to_vec());
+    planner
+        .sql_statement_to_plan_with_context(Statement::Query(Box::new(query)), &mut context)
+        .and_then(grouped_subqueries::read_grouped_operands)
+        .and_then(|plan| correlated_subqueries::refuse_shared_random_values(plan, &with))
+        .map_err(to_sql_error)
+}
+
+fn parser_options() -> ParserOptions {
+    ParserOptions {
+        parse_float_as_decimal: true,
+        enable_ident_normalization: true,
+        support_varchar_with_length: true,
+        enable_options_value_normalization: false,
+        collect_spans: true,
+        map_string_types_to_utf8view: false,
+        default_null_ordering: NullOrdering::NullsMax,
+    }
+}

@@ -1,0 +1,276 @@
+//! How DataFusion's planner asks for relations and functions: relations come from the `Names`, functions from the state.
+
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::{DataType, SchemaRef, TimeUnit};
+use datafusion::catalog::{TableFunctionArgs, TableProvider};
+use datafusion::common::DFSchema;
+use datafusion::common::config::ConfigOptions;
+use datafusion::common::{Result, TableReference, plan_err};
+use datafusion::datasource::cte_worktable::CteWorkTable;
+use datafusion::datasource::{ViewTable, provider_as_source};
+use datafusion::logical_expr::planner::{ContextProvider, ExprPlanner, RelationPlanner, TypePlanner};
+use datafusion::logical_expr::simplify::SimplifyContext;
+use datafusion::logical_expr::{
+    AggregateUDF, Expr, HigherOrderUDF, LogicalPlanBuilder, ScalarUDF, TableSource, WindowUDF, cast, ident,
+};
+use datafusion::optimizer::simplify_expressions::ExprSimplifier;
+use datafusion::scalar::ScalarValue;
+use daybook_function::external;
+use daybook_text::sqlstate;
+
+use crate::error::{nearest, to_sql_error};
+use crate::subquery_order::Destination;
+use crate::{Named, QueryContext, STACK_BYTES, SqlError, parse};
+
+/// Maximum nesting of views. Deeper nesting indicates a cycle or a mistake.
+const VIEW_DEPTH_MAX: usize = 32;
+
+/// The number of nested views planned on one thread's stack.
+const VIEWS_PER_STACK: usize = 4;
+
+thread_local! {
+    /// The view nesting depth of the plan being built on this thread.
+    static VIEW_DEPTH: Cell<usize> = const { Cell::new(0) };
+}
+
+/// A schema, if the query names one, and a relation.
+type RelationName = (Option<String>, String);
+
+pub(crate) struct Provider<'a> {
+    context: &'a QueryContext,
+    /// Relations that were resolved for their column names. The planner takes them, so that a view is not planned twice.
+    resolved: RefCell<HashMap<RelationName, Vec<Arc<dyn TableProvider>>>>,
+}
+
+impl<'a> Provider<'a> {
+    pub(crate) fn new(context: &'a QueryContext) -> Self {
+        Self { context, resolved: RefCell::default() }
+    }
+
+    pub(crate) fn column_names(&self, schema: Option<&str>, name: &str) -> Result<Vec<String>, SqlError> {
+        let relation = self.relation(schema, name)?;
+        let names = field_names(&*relation);
+        self.resolved.borrow_mut().entry((schema.map(str::to_owned), name.to_owned())).or_default().push(relation);
+        Ok(names)
+    }
+
+    /// The columns of `events(…)`, if the query may read events.
+    pub(crate) fn event_column_names(&self, topic: Option<&str>) -> Option<Vec<String>> {
+        self.context.names().events(topic).ok().map(|events| field_names(&*events))
+    }
+
+    fn relation(&self, schema: Option<&str>, name: &str) -> Result<Arc<dyn TableProvider>, SqlError> {
+        match self.context.names().relation(schema, name)? {
+            Some(Named::Table(table)) => self.in_session_zone(name, table),
+            Some(Named::View { select }) => self.view(name, select),
+            None => {
+                let full = schema.map_or(name.to_owned(), |schema| format!("{schema}.{name}"));
+                let known = self.context.names().known();
+                let known: Vec<_> = known.iter().map(String::as_str).collect();
+                let error = SqlError::unknown_relation(&full);
+                Err(match nearest(name, &known) {
+                    Some(near) => error.with_hint(format!("perhaps you meant \"{near}\"")),
+                    None => error.with_hint(
+                        "define a table with CREATE TABLE … FROM TOPIC, or read an event topic with events('topic')",
+                    ),
+                })
+            }
+        }
+    }
+
+    fn view(&self, name: &str, select: String) -> Result<Arc<dyn TableProvider>, SqlError> {
+        let depth = VIEW_DEPTH.get();
+        if depth >= VIEW_DEPTH_MAX {
+            return Err(SqlError::new(
+                sqlstate::STATEMENT_TOO_COMPLEX,
+                format!("view \"{name}\" is nested in more than {VIEW_DEPTH_MAX} other views"),
+            ));
+        }
+        let inside = self.context.names().inside_view().map(|names| self.context.with_names(names));
+        let context = inside.as_ref().unwrap_or(self.context);
+        let plan = || {
+            let outer = VIEW_DEPTH.replace(depth + 1);
+            let plan =
+                parse::parse_query(&select).and_then(|query| context.plan_for(Destination::OuterQuery, &query, &[]));
+            VIEW_DEPTH.set(outer);
+            plan
+        };
+        let plan = if depth % VIEWS_PER_STACK == VIEWS_PER_STACK - 1 { on_own_stack(plan) } else { plan() };
+        let plan = plan.map_err(|mut error| {
+            error.position = None;
+            error.message = format!("in view \"{name}\": {}", error.message);
+            error
+        })?;
+        Ok(Arc::new(ViewTable::new(plan, Some(select))))
+    }
+
+    /// Timestamps with time zone are kept in UTC; a session in another zone sees them in its own, so that days, truncation and
+    /// texts are local. The instant stays the same: the cast changes the type only.
+    fn in_session_zone(&self, name: &str, table: Arc<dyn TableProvider>) -> Result<Arc<dyn TableProvider>, SqlError> {
+        let zone = &self.context.settings().time_zone;
+        let schema = table.schema();
+        let zoned = |data_type: &DataType| matches!(data_type, DataType::Timestamp(_, Some(zone)) if &**zone == "UTC");
+        if zone == "UTC" || !schema.fields().iter().any(|field| zoned(field.data_type())) {
+            return Ok(table);
+        }
+        let local = DataType::Timestamp(TimeUnit::Microsecond, Some(zone.as_str().into()));
+        let columns = schema.fields().iter().map(|field| {
+            let column = ident(field.name());
+            if zoned(field.data_type()) { cast(column, local.clone()).alias(field.name()) } else { column }
+        });
+        let plan = LogicalPlanBuilder::scan(TableReference::bare(name), crate::typing::source(table), None)
+            .and_then(|scan| scan.project(columns)?.build())
+            .map_err(to_sql_error)?;
+        Ok(Arc::new(ViewTable::new(plan, None)))
+    }
+
+    fn simplified(&self, args: Vec<Expr>) -> Result<Vec<Expr>> {
+        let state = self.context.state();
+        let context = SimplifyContext::builder()
+            .with_config_options(Arc::clone(state.config_options()))
+            .with_query_execution_start_time(state.execution_props().query_execution_start_time)
+            .build();
+        let simplifier = ExprSimplifier::new(context);
+        let schema = DFSchema::empty();
+        args.into_iter().map(|arg| simplifier.coerce(arg, &schema).and_then(|arg| simplifier.simplify(arg))).collect()
+    }
+
+    fn events(&self, args: &[Expr]) -> Result<Arc<dyn TableProvider>> {
+        let topic = match args {
+            [] => None,
+            [Expr::Literal(ScalarValue::Utf8(Some(topic)), _)] => Some(topic.as_str()),
+            _ => return plan_err!("events() takes the name of an event topic as a string, or no argument"),
+        };
+        let events = self.context.names().events(topic).map_err(external)?;
+        self.in_session_zone("events", events).map_err(external)
+    }
+}
+
+/// Plans on a new stack, because the planner recurses for each nested view.
+fn on_own_stack<T: Send>(plan: impl FnOnce() -> Result<T, SqlError> + Send) -> Result<T, SqlError> {
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().name("plan".to_owned()).stack_size(STACK_BYTES);
+        match thread.spawn_scoped(scope, plan) {
+            Ok(thread) => thread.join().unwrap_or_else(|_| Err(SqlError::internal("planning a view failed"))),
+            Err(error) => {
+                Err(SqlError::new(sqlstate::INSUFFICIENT_RESOURCES, format!("cannot start a thread: {error}")))
+            }
+        }
+    })
+}
+
+/// The inputs of a view are authorized when it is created, so a setting or the time must not be able to select them.
+fn is_fixed_text(expr: &Expr) -> bool {
+    match expr {
+        Expr::Literal(ScalarValue::Utf8(_), _) => true,
+        Expr::Cast(cast) => *cast.field.data_type() == DataType::Utf8 && is_fixed_text(&cast.expr),
+        Expr::BinaryExpr(both) => is_fixed_text(&both.left) && is_fixed_text(&both.right),
+        _ => false,
+    }
+}
+
+fn field_names(relation: &dyn TableProvider) -> Vec<String> {
+    relation.schema().fields().iter().map(|field| field.name().clone()).collect()
+}
+
+impl ContextProvider for Provider<'_> {
+    fn get_table_source(&self, name: TableReference) -> Result<Arc<dyn TableSource>> {
+        let key = (name.schema().map(str::to_owned), name.table().to_owned());
+        let resolved = self.resolved.borrow_mut().get_mut(&key).and_then(Vec::pop);
+        let relation = resolved.map_or_else(|| self.relation(name.schema(), name.table()), Ok).map_err(external)?;
+        Ok(crate::typing::source(relation))
+    }
+
+    fn get_table_function_source(&self, name: &str, args: Vec<Expr>) -> Result<Arc<dyn TableSource>> {
+        if name == "events" {
+            if !args.iter().all(is_fixed_text) {
+                return plan_err!("events() takes the name of an event topic as a string constant, or no argument");
+            }
+            return Ok(provider_as_source(self.events(&self.simplified(args)?)?));
+        }
+        let state = self.context.state();
+        if let Some(function) = state.table_functions().get(name) {
+            let args = self.simplified(args)?;
+            let series =
+                provider_as_source(function.create_table_provider_with_args(TableFunctionArgs::new(&args, state))?);
+            let is_integer = |bound: &Expr| matches!(bound, Expr::Literal(ScalarValue::Int64(Some(bound)), _) if i32::try_from(*bound).is_ok());
+            if name != "generate_series" || !args.iter().all(is_integer) {
+                return Ok(series);
+            }
+            let plan = LogicalPlanBuilder::scan(name, series, None)?
+                .project([cast(ident("value"), DataType::Int32).alias("value")])?
+                .build()?;
+            return Ok(provider_as_source(Arc::new(ViewTable::new(plan, None))));
+        }
+        let Some(function) = state.scalar_functions().get(name) else {
+            return Err(external(
+                SqlError::new(sqlstate::UNDEFINED_FUNCTION, format!("function {name} is not a table function")).with_hint(
+                    "the table functions are events('topic'), generate_series(from, to[, step]) and range(from, to[, \
+                 step])",
+                ),
+            ));
+        };
+        // A single row with the function's value.
+        let plan = LogicalPlanBuilder::empty(true).project([function.call(args).alias(name)])?.build()?;
+        Ok(provider_as_source(Arc::new(ViewTable::new(plan, None))))
+    }
+
+    fn create_cte_work_table(&self, name: &str, schema: SchemaRef) -> Result<Arc<dyn TableSource>> {
+        Ok(provider_as_source(Arc::new(CteWorkTable::new(name, schema))))
+    }
+
+    fn get_expr_planners(&self) -> &[Arc<dyn ExprPlanner>] {
+        self.context.state().expr_planners()
+    }
+
+    fn get_relation_planners(&self) -> &[Arc<dyn RelationPlanner>] {
+        self.context.state().relation_planners()
+    }
+
+    fn get_type_planner(&self) -> Option<Arc<dyn TypePlanner>> {
+        Some(Arc::clone(&self.context.types))
+    }
+
+    fn get_function_meta(&self, name: &str) -> Option<Arc<ScalarUDF>> {
+        self.context.state().scalar_functions().get(name).cloned()
+    }
+
+    fn get_higher_order_meta(&self, name: &str) -> Option<Arc<HigherOrderUDF>> {
+        self.context.state().higher_order_functions().get(name).cloned()
+    }
+
+    fn get_aggregate_meta(&self, name: &str) -> Option<Arc<AggregateUDF>> {
+        self.context.state().aggregate_functions().get(name).cloned()
+    }
+
+    fn get_window_meta(&self, name: &str) -> Option<Arc<WindowUDF>> {
+        self.context.state().window_functions().get(name).cloned()
+    }
+
+    fn get_variable_type(&self, _names: &[String]) -> Option<DataType> {
+        None
+    }
+
+    fn options(&self) -> &ConfigOptions {
+        self.context.state().config_options()
+    }
+
+    fn udf_names(&self) -> Vec<String> {
+        self.context.state().scalar_functions().keys().cloned().collect()
+    }
+
+    fn higher_order_function_names(&self) -> Vec<String> {
+        self.context.state().higher_order_functions().keys().cloned().collect()
+    }
+
+    fn udaf_names(&self) -> Vec<String> {
+        self.context.state().aggregate_functions().keys().cloned().collect()
+    }
+
+    fn udwf_names(&self) -> Vec<String> {
+        self.context.state().window_functions().keys().cloned().collect()
+    }
+}

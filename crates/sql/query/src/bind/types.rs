@@ -1,0 +1,85 @@
+//! Names of types as PostgreSQL has them.
+
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::{DataType, Field, FieldRef, TimeUnit};
+use datafusion::common::{Result, plan_err};
+use datafusion::logical_expr::planner::TypePlanner;
+use datafusion::sql::sqlparser::ast::{DataType as SqlType, ExactNumberInfo, TimezoneInfo};
+use daybook_function::STAND_IN;
+
+/// Types that DataFusion's planner lacks or interprets differently from PostgreSQL.
+#[derive(Debug)]
+pub(crate) struct PostgresTypes {
+    time_zone: Arc<str>,
+    others: Option<Arc<dyn TypePlanner>>,
+}
+
+impl PostgresTypes {
+    /// `others` is consulted first.
+    pub(crate) fn new(time_zone: &str, others: Option<Arc<dyn TypePlanner>>) -> Self {
+        Self { time_zone: time_zone.into(), others }
+    }
+
+    fn plain(&self, sql_type: &SqlType) -> Result<Option<DataType>> {
+        let timestamp = |zone: Option<Arc<str>>| DataType::Timestamp(TimeUnit::Microsecond, zone);
+        Ok(Some(match sql_type {
+            SqlType::Timestamp(_, TimezoneInfo::None | TimezoneInfo::WithoutTimeZone) | SqlType::TimestampNtz(_) => {
+                timestamp(None)
+            }
+            SqlType::Timestamp(_, TimezoneInfo::WithTimeZone | TimezoneInfo::Tz) => {
+                timestamp(Some(Arc::clone(&self.time_zone)))
+            }
+            SqlType::Time(_, TimezoneInfo::None | TimezoneInfo::WithoutTimeZone) => {
+                DataType::Time64(TimeUnit::Microsecond)
+            }
+            SqlType::Numeric(info) | SqlType::Decimal(info) | SqlType::Dec(info) => match info {
+                ExactNumberInfo::None => STAND_IN,
+                ExactNumberInfo::Precision(precision) => decimal(*precision, 0)?,
+                ExactNumberInfo::PrecisionAndScale(precision, scale) => decimal(*precision, *scale)?,
+            },
+            SqlType::Float(ExactNumberInfo::None | ExactNumberInfo::Precision(25..=53)) => DataType::Float64,
+            SqlType::Uuid => DataType::Utf8,
+            SqlType::JSON | SqlType::JSONB => DataType::Utf8,
+            SqlType::Bytea => DataType::Binary,
+            SqlType::Regclass => DataType::Utf8,
+            SqlType::Custom(name, arguments) if arguments.is_empty() => {
+                let Some(last) = name.0.last().and_then(|part| part.as_ident()) else { return Ok(None) };
+                match last.value.to_ascii_lowercase().as_str() {
+                    "name" | "bpchar" | "text" | "regclass" | "regtype" => DataType::Utf8,
+                    "int2" => DataType::Int16,
+                    "int4" => DataType::Int32,
+                    "int8" | "oid" | "xid" => DataType::Int64,
+                    "float4" => DataType::Float32,
+                    "float8" => DataType::Float64,
+                    "bool" => DataType::Boolean,
+                    "json" | "jsonb" | "jsonpath" | "uuid" => DataType::Utf8,
+                    "timestamptz" => timestamp(Some(Arc::clone(&self.time_zone))),
+                    "timestamp" => timestamp(None),
+                    _ => return Ok(None),
+                }
+            }
+            _ => return Ok(None),
+        }))
+    }
+}
+
+fn decimal(precision: u64, scale: i64) -> Result<DataType> {
+    match (u8::try_from(precision), i8::try_from(scale)) {
+        (Ok(p @ 1..=38), Ok(s)) if s >= 0 && s <= p as i8 && DataType::Decimal128(p, s) != STAND_IN => {
+            Ok(DataType::Decimal128(p, s))
+        }
+        (Ok(p @ 1..=76), Ok(s)) if s >= 0 && s <= p as i8 => Ok(DataType::Decimal256(p, s)),
+        _ => plan_err!("NUMERIC({precision}, {scale}): precision can be 1 to 76, scale 0 to the precision"),
+    }
+}
+
+impl TypePlanner for PostgresTypes {
+    fn plan_type_field(&self, sql_type: &SqlType) -> Result<Option<FieldRef>> {
+        if let Some(field) = self.others.as_ref().map(|others| others.plan_type_field(sql_type)).transpose()?.flatten()
+        {
+            return Ok(Some(field));
+        }
+        Ok(self.plain(sql_type)?.map(|data_type| Arc::new(Field::new("", data_type, true))))
+    }
+}

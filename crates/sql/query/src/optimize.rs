@@ -1,0 +1,99 @@
+//! Analyzes and optimizes a logical plan with DataFusion's rules, some of which are restricted or have a workaround.
+
+mod conversions;
+mod time_casts;
+pub(crate) mod volatility;
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use datafusion::common::Result;
+use datafusion::common::tree_node::Transformed;
+use datafusion::execution::session_state::SessionState;
+use datafusion::logical_expr::LogicalPlan;
+use datafusion::optimizer::{Analyzer, AnalyzerRule, Optimizer, OptimizerConfig, OptimizerRule};
+use daybook_function::external;
+
+use crate::SqlError;
+use crate::correlated_subqueries::JoinUncorrelated;
+use crate::subquery_order::PastPlaceholders;
+use crate::workarounds::computed_lists::COMPUTED_LISTS;
+use crate::workarounds::dependencies::{DISTINCT_AS_AGGREGATE, WholeKeysOnly};
+use crate::workarounds::filter_constants::NormalizedFirst;
+use crate::workarounds::guarded_calls::GUARDED_CALLS;
+use crate::workarounds::in_subqueries::{NOT_IN_WITHOUT_KEY, NULLABLE_OPERANDS};
+use crate::workarounds::repeated_sort_keys::UNIQUE_SORT_KEYS;
+use crate::workarounds::restricted_rules::{
+    has_dependent_window_calls, has_inner_join_of_nulls, has_narrow_sum, is_barrier, joins_nulls, must_stay_above,
+    repeats_a_key_name, unless,
+};
+use crate::workarounds::union_names::ByPosition;
+
+pub(crate) type Rule = Arc<dyn OptimizerRule + Send + Sync>;
+
+/// The name of one of DataFusion's rules, and a function from that rule to the rules that run in its place.
+pub(crate) type Replacement<R> = (&'static str, fn(R) -> Vec<R>);
+
+/// The logical rules of DataFusion that do not run unchanged. A test checks that each name exists.
+pub(crate) const REPLACEMENTS: &[Replacement<Rule>] = &[
+    ("common_sub_expression_eliminate", |rule| vec![unless(has_dependent_window_calls, rule)]),
+    ("decorrelate_predicate_subquery", |rule| vec![Arc::new(NULLABLE_OPERANDS), rule]),
+    ("eliminate_cross_join", |rule| vec![unless(has_inner_join_of_nulls, rule)]),
+    ("eliminate_duplicated_expr", |rule| vec![Arc::new(WholeKeysOnly), rule]),
+    ("eliminate_group_by_constant", |rule| vec![unless(repeats_a_key_name, rule)]),
+    ("eliminate_join", |rule| vec![Arc::new(WholeKeysOnly), rule]),
+    ("eliminate_limit", |rule| vec![unless(is_barrier, rule)]),
+    ("extract_equijoin_predicate", |rule| vec![unless(joins_nulls, rule), Arc::new(NOT_IN_WITHOUT_KEY)]),
+    ("optimize_projections", |rule| vec![Arc::new(WholeKeysOnly), rule]),
+    ("propagate_empty_relation", |rule| vec![Arc::new(ByPosition(rule))]),
+    ("push_down_filter", |rule| vec![unless(must_stay_above, Arc::new(PastPlaceholders(NormalizedFirst(rule))))]),
+    ("replace_distinct_aggregate", |rule| vec![Arc::new(DISTINCT_AS_AGGREGATE), Arc::new(WholeKeysOnly), rule]),
+    ("scalar_subquery_to_join", |rule| vec![Arc::new(JoinUncorrelated), rule]),
+    ("single_distinct_aggregation_to_group_by", |rule| vec![Arc::new(GUARDED_CALLS), unless(has_narrow_sum, rule)]),
+];
+
+/// Analyzes and optimizes `plan`. The deadline is checked before each rule.
+pub(crate) fn optimize(state: &SessionState, plan: &LogicalPlan, deadline: Option<Instant>) -> Result<LogicalPlan> {
+    let Some(deadline) = deadline else { return state.optimize(plan) };
+    let check: Rule = Arc::new(Deadline(deadline));
+    let rules = state.optimizers().iter().flat_map(|rule| [Arc::clone(&check), Arc::clone(rule)]);
+    let analyzed = state.analyzer().execute_and_check(plan.clone(), state.config_options(), |_, _| {})?;
+    Optimizer::with_rules(rules.collect()).optimize(analyzed, state, |_, _| {})
+}
+
+pub(crate) fn analyzer_rules() -> Vec<Arc<dyn AnalyzerRule + Send + Sync>> {
+    let mut rules = Analyzer::new().rules;
+    rules.push(Arc::new(conversions::PostgresConversions));
+    rules.push(Arc::new(time_casts::TimeCasts));
+    rules
+}
+
+pub(crate) fn optimizer_rules() -> Vec<Rule> {
+    let mut rules = replace(Optimizer::new().rules, |rule| rule.name(), REPLACEMENTS);
+    rules.push(Arc::new(UNIQUE_SORT_KEYS));
+    rules.push(Arc::new(COMPUTED_LISTS));
+    rules
+}
+
+/// Replaces each rule that `replacements` names, and keeps the order of `rules`.
+pub(crate) fn replace<R>(rules: Vec<R>, name_of: fn(&R) -> &str, replacements: &[Replacement<R>]) -> Vec<R> {
+    let replaced = |rule| match replacements.iter().find(|(name, _)| *name == name_of(&rule)) {
+        Some((_, replacement)) => replacement(rule),
+        None => vec![rule],
+    };
+    rules.into_iter().flat_map(replaced).collect()
+}
+
+/// Fails with SQLSTATE 57014 once this time has passed.
+#[derive(Debug)]
+struct Deadline(Instant);
+
+impl OptimizerRule for Deadline {
+    fn name(&self) -> &str {
+        "deadline"
+    }
+
+    fn rewrite(&self, plan: LogicalPlan, _: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
+        if Instant::now() < self.0 { Ok(Transformed::no(plan)) } else { Err(external(SqlError::statement_timeout())) }
+    }
+}

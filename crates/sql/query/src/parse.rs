@@ -1,0 +1,112 @@
+//! Parses SQL text into syntax trees and reports error positions.
+
+pub(crate) mod as_of;
+pub(crate) mod create_view;
+mod dialect;
+pub(crate) mod operator_chains;
+
+use datafusion::sql::sqlparser::ast::{Query, Statement};
+use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
+use datafusion::sql::sqlparser::parser::{Parser, ParserError};
+use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
+use daybook_text::{byte_of, sqlstate};
+
+use crate::SqlError;
+use crate::parse::dialect::Postgres;
+
+/// Maximum nesting of expressions and queries, to prevent stack overflow.
+const NESTING_MAX: usize = 64;
+
+/// The one statement in `text`.
+pub fn parse_statement(text: &str) -> Result<Statement, SqlError> {
+    let dialect = Postgres(PostgreSqlDialect {});
+    let tokens = Tokenizer::new(&dialect, text).tokenize_with_location();
+    let tokens = with_signs(tokens.map_err(|error| syntax(text, &error.into()))?);
+    operator_chains::refuse_long(&tokens)?;
+    refuse_misread(&tokens)?;
+    let mut parser = Parser::new(&dialect).with_recursion_limit(NESTING_MAX).with_tokens_with_locations(tokens);
+    let statement = parser.parse_statement().map_err(|error| syntax(text, &error))?;
+    let next = parser.next_token();
+    match next.token {
+        Token::EOF => Ok(statement),
+        token => {
+            let message = format!("syntax error at or near \"{token}\"");
+            let at = byte_of(text, next.span.start.line, next.span.start.column);
+            Err(SqlError::syntax(message).at_byte(text, at))
+        }
+    }
+}
+
+/// The query in `text`.
+pub fn parse_query(text: &str) -> Result<Query, SqlError> {
+    match parse_statement(text)? {
+        Statement::Query(query) => Ok(*query),
+        _ => Err(SqlError::syntax("a SELECT is expected here")),
+    }
+}
+
+/// Separates a sign from the operator before it. The tokenizer reads `>-` in `a>-1` as one operator.
+fn with_signs(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
+    use Token::{Arrow, Gt, GtEq, LongArrow, Minus, Neq, Plus, ShiftLeft, ShiftRight};
+    let mut all = Vec::with_capacity(tokens.len());
+    for own in tokens {
+        if let Token::CustomBinaryOperator(name) = &own.token
+            && let Some(start) = name.strip_suffix(['+', '-'])
+            && let Some(operator) = [Arrow, Gt, GtEq, LongArrow, Minus, Neq, ShiftLeft, ShiftRight]
+                .into_iter()
+                .find(|known| known.to_string() == start)
+        {
+            all.extend(
+                [operator, if name.ends_with('+') { Plus } else { Minus }]
+                    .map(|token| TokenWithSpan::new(token, own.span)),
+            );
+        } else {
+            all.push(own);
+        }
+    }
+    all
+}
+
+/// The parser would read `12abc` as `12 AS abc`.
+fn refuse_misread(tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
+    for pair in tokens.windows(2) {
+        if let (Token::Number(number, _), Token::Word(word)) = (&pair[0].token, &pair[1].token)
+            && word.quote_style.is_none()
+        {
+            return Err(SqlError::syntax(format!("trailing junk after numeric literal at or near \"{number}{word}\"")));
+        }
+    }
+    Ok(())
+}
+
+fn syntax(text: &str, error: &ParserError) -> SqlError {
+    let message = match error {
+        ParserError::TokenizerError(message) | ParserError::ParserError(message) => message.as_str(),
+        ParserError::RecursionLimitExceeded => {
+            return SqlError::new(
+                sqlstate::STATEMENT_TOO_COMPLEX,
+                format!("the statement is nested more than {NESTING_MAX} levels deep"),
+            );
+        }
+    };
+    // sqlparser ends its messages with the position: "… at Line: 1, Column: 8".
+    let (message, place) = match message.rsplit_once(" at Line: ") {
+        Some((message, place)) => (message, place.split_once(", Column: ")),
+        None => (message, None),
+    };
+    let place = place.and_then(|(line, column)| Some((line.parse().ok()?, column.trim().parse().ok()?)));
+    let found = message.rsplit_once("found: ").map(|(expected, found)| (expected.trim_end_matches(", "), found));
+    let error = match found {
+        Some((expected, "EOF")) => {
+            SqlError::syntax("syntax error at end of input").with_detail(expected).at_byte(text, text.len())
+        }
+        Some((expected, found)) => {
+            SqlError::syntax(format!("syntax error at or near \"{found}\"")).with_detail(expected)
+        }
+        None => SqlError::syntax(format!("syntax error: {message}")),
+    };
+    match place {
+        Some((line, column)) => error.at_byte(text, byte_of(text, line, column)),
+        None => error,
+    }
+}

@@ -1,0 +1,109 @@
+//! Parses `CREATE VIEW` and `CREATE MATERIALIZED VIEW`.
+
+use std::collections::BTreeMap;
+
+use daybook_text::{Token, TokenCursor, is_keyword, quote_identifier, tokenize};
+
+use crate::parse::as_of::cut_as_of;
+use crate::{SqlError, parse_query};
+
+/// `CREATE [OR REPLACE] [MATERIALIZED] VIEW [IF NOT EXISTS] name [(columns)] [WITH (…)] AS SELECT …`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CreateView {
+    pub name: String,
+    pub materialized: bool,
+    pub or_replace: bool,
+    pub if_not_exists: bool,
+    pub options: BTreeMap<String, String>,
+    /// The text of the SELECT, rewritten to include any column list and the option `security_barrier`.
+    pub select: String,
+    /// The character offset of the SELECT in the statement, unless it was rewritten.
+    pub select_offset: Option<usize>,
+}
+
+impl CreateView {
+    /// The view that the text of a whole statement creates.
+    pub fn parse(text: &str) -> Result<Self, SqlError> {
+        let tokens = tokenize(text)?;
+        let end = tokens.iter().position(|word| word.token == Token::SemiColon).unwrap_or(tokens.len());
+        Self::parse_words(TokenCursor::new(text, &tokens[..end]))
+    }
+
+    pub fn parse_words(mut words: TokenCursor<'_>) -> Result<Self, SqlError> {
+        words.expect("CREATE")?;
+        let or_replace = words.accept(&["OR", "REPLACE"]);
+        let materialized = words.accept(&["MATERIALIZED"]);
+        words.expect("VIEW")?;
+        let if_not_exists = words.accept(&["IF", "NOT", "EXISTS"]);
+        let name = words.relation_name()?;
+        let has_columns = words.peek().is_some_and(|word| word.token == Token::LParen);
+        let columns = if has_columns { Some(words.parenthesized()?.0.to_owned()) } else { None };
+        let mut options = if words.accept(&["WITH"]) { options(&mut words)? } else { BTreeMap::new() };
+        words.expect("AS")?;
+        let start = words.byte();
+        let before = words.text[..start].chars().count();
+        let select = select(&words);
+        refuse_as_of(select).map_err(|error| error.moved_by(before))?;
+        parse_query(select).map_err(|error| error.moved_by(before))?;
+        // A line comment would hide the rest of an enclosing query.
+        let select = &*if select.contains("--") { format!("{select}\n") } else { select.to_owned() };
+        let (select, select_offset) = match columns {
+            Some(columns) => (format!("SELECT * FROM ({select}) AS {} ({columns})", quote_identifier(&name)), None),
+            None => (select.to_owned(), Some(before)),
+        };
+        let (select, select_offset) = match options
+            .remove("security_barrier")
+            .map(|value| value.to_lowercase())
+            .as_deref()
+        {
+            Some("true" | "on") => (format!("SELECT * FROM ({select}) AS {} OFFSET 0", quote_identifier(&name)), None),
+            Some("false" | "off") | None => (select, select_offset),
+            Some(other) => {
+                return Err(SqlError::invalid_parameter(format!("security_barrier: {other:?} is not true or false")));
+            }
+        };
+        if !materialized && !options.is_empty() {
+            return Err(SqlError::unsupported("only a materialized view can have options other than security_barrier"));
+        }
+        Ok(Self { name, materialized, or_replace, if_not_exists, options, select, select_offset })
+    }
+}
+
+/// The remaining text without `WITH [NO] DATA`, which has no effect.
+fn select<'a>(words: &TokenCursor<'a>) -> &'a str {
+    let rest = words.remaining();
+    let ends_with = |keywords: &[&str]| {
+        let tail = &rest[rest.len().saturating_sub(keywords.len())..];
+        let same = tail.len() == keywords.len()
+            && tail.iter().zip(keywords).all(|(word, keyword)| is_keyword(&word.token, keyword));
+        same.then(|| tail[0].start)
+    };
+    let end = ends_with(&["WITH", "DATA"]).or_else(|| ends_with(&["WITH", "NO", "DATA"]));
+    let end = end.or_else(|| rest.last().map(|word| word.end)).unwrap_or(words.text.len());
+    words.text[words.byte()..end.max(words.byte())].trim_end()
+}
+
+fn refuse_as_of(select: &str) -> Result<(), SqlError> {
+    let mut text = select.to_owned();
+    if cut_as_of(&mut text, &tokenize(select)?)?.is_none() {
+        return Ok(());
+    }
+    let differs = select.bytes().zip(text.bytes()).position(|(before, after)| before != after);
+    let error = SqlError::syntax("AS OF is not allowed in a view definition; use it in the query that reads the view");
+    Err(error.at_byte(select, differs.unwrap_or(0)))
+}
+
+fn options(words: &mut TokenCursor<'_>) -> Result<BTreeMap<String, String>, SqlError> {
+    let mut options = BTreeMap::new();
+    words.expect_token(&Token::LParen)?;
+    loop {
+        let name = words.dotted()?;
+        let value = if words.accept_token(&Token::Eq) { words.value()? } else { "true".to_owned() };
+        options.insert(name, value);
+        if !words.accept_token(&Token::Comma) {
+            break;
+        }
+    }
+    words.expect_token(&Token::RParen)?;
+    Ok(options)
+}

@@ -1,0 +1,56 @@
+//! Turns an optimized plan into a physical one. A materialized view does not use this stage.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use datafusion::common::Result;
+use datafusion::execution::session_state::SessionState;
+use datafusion::logical_expr::LogicalPlan;
+use datafusion::physical_optimizer::PhysicalOptimizerRule;
+use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
+use datafusion::physical_plan::ExecutionPlan;
+use datafusion::physical_planner::{DefaultPhysicalPlanner, PhysicalPlanner};
+
+use crate::optimize::{Replacement, replace};
+use crate::shared_rows::SharedPlanner;
+use crate::subquery_order::{AppendBranches, has_implicit_order};
+use crate::workarounds::barriers::AddBarriers;
+use crate::workarounds::late_projections::LateProjections;
+use crate::workarounds::nested_loops::NestedLoopsInMemory;
+use crate::workarounds::range_frames::WaitForNullPeers;
+use crate::workarounds::sorted_limits::LimitsBelowProjections;
+use crate::workarounds::{nested_keys, removed_rules, union_names};
+
+pub(crate) type PhysicalRule = Arc<dyn PhysicalOptimizerRule + Send + Sync>;
+
+/// The physical rules of DataFusion that do not run unchanged. A test checks that each name exists.
+pub(crate) const REPLACEMENTS: &[Replacement<PhysicalRule>] = &[
+    (removed_rules::AGGREGATE_STATISTICS, |_| vec![]),
+    (removed_rules::FILTER_PUSHDOWN, |_| vec![]),
+    (removed_rules::LATE_FILTER_PUSHDOWN, |_| vec![]),
+    (removed_rules::LIMIT_PAST_WINDOWS, |_| vec![]),
+    ("join_selection", |rule| {
+        vec![rule, Arc::new(LimitsBelowProjections), Arc::new(AddBarriers), Arc::new(AppendBranches)]
+    }),
+    ("ProjectionPushdown", |rule| vec![Arc::new(LateProjections(rule))]),
+];
+
+pub(crate) async fn plan(state: &SessionState, optimized: &LogicalPlan) -> Result<Arc<dyn ExecutionPlan>> {
+    let plan = nested_keys::as_columns(optimized.clone())?.data;
+    let plan = union_names::restore(plan)?.data;
+
+    let mut state = Cow::Borrowed(state);
+    if has_implicit_order(&plan) {
+        state.to_mut().config_mut().options_mut().optimizer.enable_round_robin_repartition = false;
+    }
+
+    let planner = DefaultPhysicalPlanner::with_extension_planners(vec![Arc::new(SharedPlanner::default())]);
+    planner.create_physical_plan(&plan, &*state).await
+}
+
+pub(crate) fn rules() -> Vec<PhysicalRule> {
+    let mut rules = replace(PhysicalOptimizer::new().rules, |rule| rule.name(), REPLACEMENTS);
+    rules.push(Arc::new(WaitForNullPeers));
+    rules.push(Arc::new(NestedLoopsInMemory));
+    rules
+}
