@@ -5,21 +5,20 @@ mod tests;
 
 use std::collections::BTreeSet;
 
+use crate::features;
 use crate::finding::Finding;
 use crate::rust_text::Code;
 use crate::tree::{Crate, Dependency, Section, Tree};
 
 /// Dependencies that no source file needs to name, each with the dependency that requires it.
-const IMPLIED: [(&str, &str); 2] = [
+const IMPLIED: [(&str, &str); 1] = [
     // Used by generated code.
     ("tonic-prost", "tonic-prost-build"),
-    // Listed to pin its version to that of openraft.
-    ("openraft-rt-tokio", "openraft"),
 ];
 
 pub fn check(tree: &Tree) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for (dir, one) in &tree.crates {
+    for (dir, one) in tree.crates.iter().filter(|(dir, _)| *dir != features::CRATE) {
         let used = used_names(tree, dir);
         for dependency in one.dependencies.iter().filter(|dependency| !is_implied(one, dependency)) {
             let name = &dependency.name;
@@ -36,6 +35,7 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
             findings.push(Finding::new(&format!("{dir}/Cargo.toml"), dependency.line, message));
         }
     }
+
     for entry in &tree.workspace_dependencies {
         if !tree.crates.values().flat_map(|one| &one.dependencies).any(|dependency| dependency.name == entry.name) {
             let message = format!("no crate uses {}; remove it from [workspace.dependencies]", entry.name);

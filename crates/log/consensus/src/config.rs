@@ -28,7 +28,9 @@ impl RaftTypeConfig for Types {
     type Term = u64;
     type LeaderId = LeaderId<u64, u64>;
     type Vote = openraft::impls::Vote<Self::LeaderId>;
-    type Payload = EntryPayload<Commands, u64, BasicNode>;
+    type Membership = Membership;
+    type MembershipEdit = openraft::ChangeMembers<u64, BasicNode>;
+    type Payload = EntryPayload<Commands, Membership>;
     type Entry = openraft::Entry<<Self::LeaderId as RaftLeaderId>::Committed, Self::Payload>;
     type AsyncRuntime = crate::runtime::Runtime;
     type Responder<T>
@@ -58,6 +60,19 @@ pub struct Commands {
     pub entry: Arc<Entry>,
     /// Notified when the entry has been written to the WAL.
     pub written: Vec<Arc<Notify>>,
+    /// The commands were left out to save memory. Apply reads them from the log again.
+    pub is_deferred: bool,
+}
+
+impl Commands {
+    pub(crate) fn new(entry: Entry) -> Self {
+        Self { entry: Arc::new(entry), written: Vec::new(), is_deferred: false }
+    }
+
+    pub(crate) fn defer(&mut self) {
+        self.entry = Arc::new(Entry { time: self.entry.time, commands: Vec::new() });
+        self.is_deferred = true;
+    }
 }
 
 impl fmt::Display for Commands {

@@ -64,6 +64,9 @@ impl<M: ApplyTarget> Consensus<M> {
             }
             let abstains = self.local.lock().abstains;
             self.raft.runtime_config().elect(!abstains && self.may_vote_for(self.last_entry()));
+
+            // The status also depends on the time since the last contact, and an idle openraft reports nothing.
+            self.local_changed.notify_waiters();
             sleep(self.options().heartbeat_interval).await;
         }
     }

@@ -119,7 +119,7 @@ impl<M: ApplyTarget> Consensus<M> {
             });
         });
         self.raft
-            .write(Commands { entry: Arc::new(entry), written })
+            .write(Commands { written, ..Commands::new(entry) })
             .with_leader(CommittedLeaderIdOf::<Types>::new(term.0))
             .responder(answering)
             .await
@@ -198,7 +198,7 @@ impl<M: ApplyTarget> Consensus<M> {
         }
     }
 
-    /// Waits until `holds`, which is checked after every step of the engine.
+    /// Waits until `holds`, which is checked after every change in the engine, and once per heartbeat interval.
     pub async fn until(&self, holds: impl Fn(&Status) -> bool) -> Result<Status, Stopped> {
         let mut watched = self.watched.clone();
         drop(watched.borrow_and_update());

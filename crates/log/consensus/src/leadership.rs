@@ -101,9 +101,11 @@ impl<M: ApplyTarget> Consensus<M> {
         self.local.lock().resigned = term;
         self.local_changed.notify_waiters();
         self.announce_resignation();
+
         // openraft's leader steps down only when it sees a higher term.
         let last_log_id = Some(log_id(term, Lsn(POSITION_MAX)));
-        let request = VoteRequest { vote: Vote::new(term.0 + 1, NO_MEMBER), last_log_id, leadership_transfer: true };
+        let leadership_transfer_from = Some(Vote::new_committed(term.0, self.id().to_u64()));
+        let request = VoteRequest { vote: Vote::new(term.0 + 1, NO_MEMBER), last_log_id, leadership_transfer_from };
         let raft = self.raft.clone();
         runtime::spawn(async move { drop(raft.vote(request).await) });
     }

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use daybook_command::{Command, DecodeError, Entry};
 use daybook_types::{Lsn, Term};
 use daybook_wal::{Failure, ReadError, Record, RecordRef, Wal};
+use futures::stream::BoxStream;
 use futures::{Stream, TryStreamExt, stream};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, RaftLogReader};
@@ -25,8 +26,11 @@ use crate::entry_cache::EntryCache;
 use crate::membership::{decode_membership, decode_vote, encode_membership, encode_vote};
 use crate::{record_kind, runtime};
 
-/// Bytes of WAL that are read and decoded at once, so that recovery needs no more memory than this.
+/// Bytes of WAL that are read and decoded at once.
 const READ_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+/// Bytes of commands that are held in memory for one call of apply.
+const APPLY_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Bytes of entries in one message to a follower.
 const SEND_BYTES_MAX: usize = 1024 * 1024;
@@ -127,6 +131,25 @@ impl LogStore {
         state.cache.shrink(lsn.0, keep_bytes);
     }
 
+    /// The entries in `from..to`, which are read as they are needed.
+    pub fn stream(&self, (from, to): (u64, u64)) -> BoxStream<'static, io::Result<RaftEntry>> {
+        let store = self.clone();
+        let chunk = std::iter::empty().collect::<VecDeque<RaftEntry>>();
+
+        Box::pin(stream::unfold((store, chunk, from), move |(store, mut chunk, next)| async move {
+            if chunk.is_empty() {
+                match store.read(next, to, READ_BYTES_MAX).await {
+                    Ok(more) => chunk.extend(more),
+                    Err(error) => return Some((Err(error), (store, chunk, to))),
+                }
+            }
+
+            let entry = chunk.pop_front()?;
+            let next = entry.log_id.index() + 1;
+            Some((Ok(entry), (store, chunk, next)))
+        }))
+    }
+
     fn end(&self) -> u64 {
         self.wal.last().map_or(0, |(_, lsn)| lsn.next().0)
     }
@@ -143,7 +166,7 @@ impl LogStore {
 
         self.on_disk(move |wal| match wal.read(Lsn(from), Lsn(to), bytes_max) {
             Ok(records) => records.into_iter().map(decode_record).collect(),
-            // A replication task that is closing may still ask. An error would stop the whole engine.
+            // An error would stop the whole engine, although only one follower lacks these entries.
             Err(ReadError::Purged { .. }) => Ok(Vec::new()),
             Err(error) => Err(io::Error::other(error)),
         })
@@ -192,7 +215,7 @@ pub(crate) fn decode_record(record: Record) -> io::Result<RaftEntry> {
                 };
                 io::Error::new(kind, format!("entry {}: {source}", record.lsn))
             })?;
-            EntryPayload::Normal(Commands { entry: Arc::new(entry), written: Vec::new() })
+            EntryPayload::Normal(Commands::new(entry))
         }
         record_kind::BLANK => EntryPayload::Blank,
         record_kind::MEMBERSHIP => EntryPayload::Membership(decode_membership(record.payload)?),
@@ -244,33 +267,30 @@ fn to_log_id(at: (Term, Lsn)) -> LogId {
 }
 
 impl RaftLogReader<Types> for LogStore {
+    /// Only apply uses this. openraft collects the whole stream first, which in a recovery is all of the log after the
+    /// checkpoint, so commands beyond [`APPLY_BYTES_MAX`] are deferred.
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = Result<RaftEntry, io::Error>> + Send
     where
         RB: RangeBounds<u64> + Clone + Debug + Send,
     {
-        let (from, to) = self.kept(&range);
-        let store = self.clone();
-        let chunk = std::iter::empty().collect::<VecDeque<RaftEntry>>();
-
-        Box::pin(stream::unfold((store, chunk, from), move |(store, mut chunk, next)| async move {
-            if chunk.is_empty() {
-                match store.read(next, to, READ_BYTES_MAX).await {
-                    Ok(more) => chunk.extend(more),
-                    Err(error) => return Some((Err(error), (store, chunk, to))),
+        let mut bytes = 0;
+        self.stream(self.kept(&range)).map_ok(move |mut entry| {
+            if let EntryPayload::Normal(commands) = &mut entry.payload {
+                if bytes < APPLY_BYTES_MAX {
+                    bytes += commands.entry.commands.iter().map(Command::bytes).sum::<usize>();
+                } else {
+                    commands.defer();
                 }
             }
-
-            let entry = chunk.pop_front()?;
-            let next = entry.log_id.index() + 1;
-            Some((Ok(entry), (store, chunk, next)))
-        }))
+            entry
+        })
     }
 
     async fn try_get_log_entries<RB>(&mut self, range: RB) -> Result<Vec<RaftEntry>, io::Error>
     where
         RB: RangeBounds<u64> + Clone + Debug + Send,
     {
-        self.entries_stream(range).await.try_collect().await
+        self.stream(self.kept(&range)).try_collect().await
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<RaftEntry>, io::Error> {

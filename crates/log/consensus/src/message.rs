@@ -46,6 +46,8 @@ pub(crate) enum Body {
     },
     Vote {
         is_pre_vote: bool,
+        /// Sent instead of the request's `leadership_transfer_from`.
+        overrides_lease: bool,
         request: VoteRequest<Types>,
     },
     Transfer(TransferLeaderRequest<Types>),
@@ -147,12 +149,12 @@ fn write_body(out: &mut Writer, body: &Body) {
             }
         }
         Body::Unreadable { .. } => unreachable!("only decoding produces it"),
-        Body::Vote { is_pre_vote, request } => {
+        Body::Vote { is_pre_vote, overrides_lease, request } => {
             out.u8(3);
             out.bool(*is_pre_vote);
             out.u64(request.vote.leader_id.term);
             write_log_id(out, request.last_log_id);
-            out.bool(request.leadership_transfer);
+            out.bool(*overrides_lease);
         }
         Body::Transfer(request) => {
             out.u8(4);
@@ -180,11 +182,8 @@ fn read_body(from: &mut Reader, sender: u64) -> Result<Body, DecodeError> {
         2 => read_append(from, sender, Purpose::LogStart)?,
         3 => Body::Vote {
             is_pre_vote: from.bool()?,
-            request: VoteRequest {
-                vote: Vote::new(read_position(from)?, sender),
-                last_log_id: read_log_id(from)?,
-                leadership_transfer: from.bool()?,
-            },
+            request: VoteRequest::new(Vote::new(read_position(from)?, sender), read_log_id(from)?),
+            overrides_lease: from.bool()?,
         },
         4 => {
             let vote = Vote::new_committed(read_position(from)?, sender);

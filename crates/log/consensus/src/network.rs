@@ -14,8 +14,8 @@ use openraft::network::{
     Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption, RaftNetworkFactory,
 };
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendError, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -56,6 +56,7 @@ struct Pipeline<'a, S> {
     sent: u64,
     window: VecDeque<Sent>,
     progress_at: Instant,
+    answer_timeout: Duration,
     /// An append without entries, and when it is due.
     commit_notice: Option<(Instant, AppendEntriesRequest<Types>)>,
 }
@@ -67,7 +68,7 @@ struct Sent {
     bytes: usize,
 }
 
-type Appended = Result<StreamAppendResult<Types>, RPCError<Types>>;
+type Appended = Result<AppendResult<Types>, RPCError<Types>>;
 
 fn unreachable(cause: &'static str) -> Unreachable<Types> {
     Unreachable::new(&std::io::Error::other(cause))
@@ -94,7 +95,7 @@ impl NetStreamAppend<Types> for Link {
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
-        _option: RPCOption,
+        option: RPCOption,
     ) -> BoxFuture<'s, Result<BoxStream<'s, Appended>, RPCError<Types>>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
@@ -107,10 +108,21 @@ impl NetStreamAppend<Types> for Link {
                 self.is_down = false;
             }
 
+            // openraft sends no heartbeat while one is unanswered, so a lost one must fail well within the lease.
+            let answer_timeout =
+                if self.purpose == Purpose::Heartbeat { option.hard_ttl() } else { self.peers.options.lease() };
             let call = self.peers.call(&self.to);
             let (window, progress_at) = (VecDeque::new(), Instant::now());
-            let pipeline =
-                Pipeline { link: self, input: input.fuse(), call, sent: 0, window, progress_at, commit_notice: None };
+            let pipeline = Pipeline {
+                link: self,
+                input: input.fuse(),
+                call,
+                sent: 0,
+                window,
+                progress_at,
+                answer_timeout,
+                commit_notice: None,
+            };
 
             let results = stream::unfold(Some(pipeline), |pipeline| async move {
                 let mut pipeline = pipeline?;
@@ -130,7 +142,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<'_, S> {
             let bytes: usize = self.window.iter().map(|sent| sent.bytes).sum();
             let may_send = !self.input.is_done() && bytes < WINDOW_BYTES_MAX && self.window.len() < CALL_REQUESTS_MAX;
             let transfer_ms = self.window.front().map_or(0, |sent| sent.bytes / BYTES_PER_MS_MIN);
-            let limit = self.link.peers.options.lease() + Duration::from_millis(transfer_ms as u64);
+            let limit = self.answer_timeout + Duration::from_millis(transfer_ms as u64);
             let notice_at = self.commit_notice.as_ref().map(|(at, _)| *at);
 
             tokio::select! {
@@ -147,8 +159,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<'_, S> {
                         continue;
                     };
 
-                    // openraft postpones a purge for as long as a slow member reads the range. If the range is already
-                    // purged, it repeats an empty append, and ignores newer ranges until this call ends.
+                    // openraft postpones a purge for as long as a slow member reads the range.
                     let is_stream = self.link.purpose == Purpose::Replicate && self.sent > 0;
                     if (is_stream || !request.entries.is_empty()) && request.prev_log_id < self.link.log.purge_point() {
                         return Some(Err(RPCError::Unreachable(unreachable("the member is too far behind"))));
@@ -187,14 +198,14 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<'_, S> {
         }
         self.sent += 1;
         let (purpose, number, prev) = (self.link.purpose, self.sent, request.prev_log_id);
-        let last = request.entries.last().map(|entry| entry.log_id).or(prev);
+        let last = request.last_log_id();
         let lane = if purpose == Purpose::Replicate { Lane::Log } else { Lane::Control };
         let bytes = self.call.send(lane, Body::Append { purpose, number, request });
         self.window.push_back(Sent { number, prev, last, bytes });
     }
 
     /// Returns `None` for an answer that is out of date.
-    fn take_answer(&mut self, answer: &Answer) -> Option<StreamAppendResult<Types>> {
+    fn take_answer(&mut self, answer: &Answer) -> Option<AppendResult<Types>> {
         let find = |number| self.window.iter().find(|sent| sent.number == number);
         match *answer {
             Answer::Appended { number } => {
@@ -203,8 +214,8 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<'_, S> {
                 self.progress_at = Instant::now();
                 Some(Ok(last))
             }
-            Answer::Conflict { number } => Some(Err(StreamAppendError::Conflict(find(number)?.prev?))),
-            Answer::HigherVote(vote) => Some(Err(StreamAppendError::HigherVote(vote))),
+            Answer::Conflict { number } => Some(Err(AppendError::Conflict { log_id: find(number)?.prev?, hint: None })),
+            Answer::HigherVote(vote) => Some(Err(AppendError::HigherVote(vote))),
             _ => None,
         }
     }
@@ -288,7 +299,10 @@ impl Link {
     }
 
     async fn ask_for_vote(&self, is_pre_vote: bool, request: VoteRequest<Types>) -> Option<VoteResponse<Types>> {
-        let Answer::Voted(response) = self.ask(Body::Vote { is_pre_vote, request }).await? else { return None };
+        let overrides_lease = request.leadership_transfer_from.is_some();
+        let Answer::Voted(response) = self.ask(Body::Vote { is_pre_vote, overrides_lease, request }).await? else {
+            return None;
+        };
         Some(response)
     }
 }

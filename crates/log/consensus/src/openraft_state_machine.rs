@@ -130,8 +130,20 @@ impl<M: ApplyTarget> RaftStateMachine<Types> for Machine<M> {
     where
         Strm: Stream<Item = Result<EntryResponder<Types>, io::Error>> + Unpin + Send,
     {
+        let mut reread = None;
         while let Some(item) = entries.next().await {
-            let (entry, responder) = item?;
+            let (mut entry, responder) = item?;
+            let id = entry.log_id;
+
+            // From the first deferred entry on, all are taken from the log.
+            if reread.is_none() && matches!(&entry.payload, EntryPayload::Normal(commands) if commands.is_deferred) {
+                reread = Some(self.log.stream((id.index(), u64::MAX)));
+            }
+            if let Some(reread) = &mut reread {
+                let stored = reread.next().await.transpose()?.filter(|stored| stored.log_id == id);
+                entry = stored.ok_or_else(|| io::Error::other(format!("entry {} is not in the log", lsn_of(&id))))?;
+            }
+
             let at = EntryId { term: term_of(&entry.log_id), lsn: lsn_of(&entry.log_id) };
             let outcomes = match entry.payload {
                 EntryPayload::Normal(commands) => self.target.apply(at, &commands.entry)?,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use daybook_command::{Member, SnapshotNeeded};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError};
 use tokio::sync::mpsc;
 
 use crate::config::{LogId, Types, Vote, lsn_of, term_of};
@@ -41,8 +41,12 @@ impl<M: ApplyTarget> Consensus<M> {
                 None
             }
             Body::Vote { request, .. } if !self.may_vote_for(request.last_log_id) => None,
-            Body::Vote { is_pre_vote: true, request } => self.raft.pre_vote(request).await.ok().map(Answer::Voted),
-            Body::Vote { is_pre_vote: false, request } => self.raft.vote(request).await.ok().map(Answer::Voted),
+            Body::Vote { is_pre_vote: true, request, .. } => self.raft.pre_vote(request).await.ok().map(Answer::Voted),
+            Body::Vote { is_pre_vote: false, overrides_lease, mut request } => {
+                // No read depends on a lease, so it does not matter which leader holds it.
+                request.leadership_transfer_from = overrides_lease.then(|| self.metrics(|metrics| metrics.vote));
+                self.raft.vote(request).await.ok().map(Answer::Voted)
+            }
             Body::Transfer(request) => {
                 // The election starts only if this member has the leader's whole log, so lost writes do not matter.
                 if !self.local.lock().abstains && self.is_voter(self.id()) {
@@ -70,6 +74,7 @@ impl<M: ApplyTarget> Consensus<M> {
                 tokio::time::sleep(ROOM_CHECK_INTERVAL).await;
             }
         }
+
         if let Some(id) = self.contradicted_entry(&request) {
             let cause = format!(
                 "entry {} of the leader, member {}, differs from the one that this member has applied, so the other \
@@ -80,32 +85,35 @@ impl<M: ApplyTarget> Consensus<M> {
             self.fail(cause).await;
             return None;
         }
+
         let prev = request.prev_log_id;
         let vote = request.vote;
         let response = tokio::select! {
             biased;
             response = self.raft.append_entries(request) => response.ok()?,
-            true = self.follows_while_syncing(vote), if purpose == Purpose::Heartbeat => AppendEntriesResponse::Success,
+            true = self.follows_while_syncing(vote), if purpose == Purpose::Heartbeat => Ok(prev),
         };
+
         match response {
-            AppendEntriesResponse::Success => Some(Answer::Appended { number }),
-            AppendEntriesResponse::HigherVote(vote) => Some(Answer::HigherVote(vote)),
-            AppendEntriesResponse::Conflict => {
+            // A leader must resign if the disks of a majority hang.
+            Ok(_) if purpose == Purpose::Heartbeat && self.log.sync_wait() >= self.options().sync_wait_max() => None,
+            Ok(_) => Some(Answer::Appended { number }),
+            Err(AppendError::HigherVote(vote)) => Some(Answer::HigherVote(vote)),
+            Err(AppendError::Conflict { .. }) => {
                 if purpose == Purpose::LogStart {
                     self.local.lock().snapshot_needed =
                         Some(SnapshotNeeded { from: from.clone(), lsn: lsn_of(&prev?) });
                 }
                 Some(Answer::Conflict { number })
             }
-            AppendEntriesResponse::PartialSuccess(_) => None,
         }
     }
 
-    /// openraft confirms a heartbeat only after earlier fsyncs, so one slow fsync of a majority would end the term. The
-    /// answer acknowledges no entry, and can therefore be given earlier.
+    /// openraft handles no heartbeat while the log store waits for an fsync, as it does for a change of members. That
+    /// could end the term. The answer acknowledges no entry, and can therefore be given earlier.
     async fn follows_while_syncing(&self, leader: Vote) -> bool {
         tokio::time::sleep(self.options().heartbeat_interval / 2).await;
-        self.metrics(|metrics| metrics.vote == leader) && self.log.sync_wait() < self.options().sync_wait_max()
+        self.metrics(|metrics| metrics.vote == leader)
     }
 
     /// openraft assumes that committed entries match. That is false if a majority has lost acknowledged writes.

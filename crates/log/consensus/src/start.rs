@@ -137,8 +137,7 @@ fn engine_config(options: &ClusterOptions) -> Result<Config, String> {
         max_in_snapshot_log_to_keep: u64::MAX,
         // With `wal.sync=os`, a follower can lose entries that it has acknowledged.
         allow_log_reversion: Some(true),
-        // A leader that lost its unsynced tail must not continue in its old term, because other members may have
-        // that tail.
+        // A restarted leader would campaign at once, even if it may have lost writes.
         enable_leader_restore: Some(false),
         ..Config::default()
     };

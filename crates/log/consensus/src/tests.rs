@@ -69,5 +69,5 @@ suite! {
     log_reader_reads_new_entries, initial_logs, get_log_state, get_log_id, last_id_in_log, last_applied_state,
     purge_logs_upto_0, purge_logs_upto_5, purge_logs_upto_20, delete_logs_after_11, delete_logs_after_5,
     delete_logs_after_0, delete_logs_after_none, append_to_log, snapshot_meta, snapshot_meta_optional, apply_single,
-    apply_multiple,
+    apply_multiple, get_initial_state_last_log_lt_sm_past_snapshot, get_initial_state_sm_lt_purged,
 }

@@ -2,14 +2,17 @@
 
 use std::path::Path;
 
-use daybook_command::DeleteGroup;
-use daybook_types::{GroupId, TimestampMs};
+use daybook_command::{Outcome, PutSubscription, SubscriptionMustBe};
+use daybook_state_machine::EntryId;
+use daybook_types::TimestampMs;
 use daybook_wal::{Background, Options};
 use daybook_world::RealDisk;
 use futures::FutureExt;
+use openraft::storage::RaftStateMachine;
 use tempfile::TempDir;
 
 use super::*;
+use crate::openraft_state_machine::{ApplyTarget, Checkpoint, Machine};
 
 /// Ten entries of term 1 that are not synced yet.
 async fn log_of(entry_bytes: usize) -> (LogStore, Background, TempDir) {
@@ -18,11 +21,9 @@ async fn log_of(entry_bytes: usize) -> (LogStore, Background, TempDir) {
     let options = Options { spare_segments_max: 0, ..Options::default() };
     let (wal, background) = Wal::open_without_threads(disk, Path::new("wal"), options).unwrap();
     let mut log = LogStore::open(Arc::new(wal)).unwrap();
-    let commands = vec![DeleteGroup { group: GroupId("x".repeat(entry_bytes).into()) }.into()];
-    let payload = EntryPayload::Normal(Commands {
-        entry: Arc::new(Entry { time: TimestampMs(0), commands }),
-        written: Vec::new(),
-    });
+    let body = vec![0; entry_bytes].into();
+    let commands = vec![PutSubscription { name: "x".into(), only_if: SubscriptionMustBe::Known, body }.into()];
+    let payload = EntryPayload::Normal(Commands::new(Entry { time: TimestampMs(0), commands }));
     let entries = (0..10).map(|lsn| RaftEntry { log_id: log_id(Term(1), Lsn(lsn)), payload: payload.clone() });
     log.append(entries, IOFlushed::noop()).await.unwrap();
     (log, background, dir)
@@ -59,4 +60,36 @@ async fn the_log_after_a_checkpoint_is_kept_only_if_it_contains_the_checkpoints_
             assert_eq!((log.wal.last(), log.term()), (Some((Term(term), Lsn(last))), Term(term)));
         }
     }
+}
+
+/// Records the LSN and the number of commands of each applied entry.
+struct Recorder(std::sync::mpsc::Sender<(u64, usize)>);
+
+impl ApplyTarget for Recorder {
+    fn apply(&mut self, at: EntryId, entry: &Entry) -> io::Result<Vec<Outcome>> {
+        self.0.send((at.lsn.0, entry.commands.len())).unwrap();
+        Ok(Vec::new())
+    }
+
+    fn apply_empty(&mut self, _at: EntryId) {}
+
+    fn begin_checkpoint(&mut self) -> Checkpoint {
+        Box::new(|_| Ok(()))
+    }
+}
+
+#[tokio::test]
+async fn a_long_replay_is_not_held_in_memory_but_all_of_it_is_applied() {
+    let (mut log, _background, _dir) = log_of(APPLY_BYTES_MAX / 6).await;
+    log.forget_applied(Lsn(9));
+
+    let entries: Vec<_> = log.entries_stream(0..9).await.try_collect().await.unwrap();
+    let is_held =
+        |entry: &&RaftEntry| matches!(&entry.payload, EntryPayload::Normal(held) if !held.entry.commands.is_empty());
+    assert_eq!(entries.iter().filter(is_held).count(), 6);
+
+    let (sender, applied) = std::sync::mpsc::channel();
+    let mut machine = Machine::new(Recorder(sender), None, log).unwrap();
+    machine.apply(stream::iter(entries.into_iter().map(|entry| Ok((entry, None))))).await.unwrap();
+    assert!(applied.try_iter().eq((0..9).map(|lsn| (lsn, 1))));
 }

@@ -1,7 +1,5 @@
 //! Messages survive encoding, and damaged ones are refused without a panic.
 
-use std::sync::Arc;
-
 use daybook_command::AllocateProducerId;
 use daybook_types::TimestampMs;
 use proptest::prelude::*;
@@ -22,7 +20,7 @@ fn append(term: u64, ids: [(u64, u64); 4]) -> Body {
     let payloads = [
         EntryPayload::Blank,
         EntryPayload::Membership(Membership::new_with_defaults(vec![[1].into()], [2])),
-        EntryPayload::Normal(Commands { entry: Arc::new(entry()), written: Vec::new() }),
+        EntryPayload::Normal(Commands::new(entry())),
     ];
     let entries = ids.into_iter().zip(payloads).map(|(log_id, payload)| RaftEntry { log_id, payload }).collect();
     let request = AppendEntriesRequest {
@@ -38,7 +36,7 @@ fn every_kind(term: u64, lsn: u64, flag: bool) -> impl Iterator<Item = Message> 
     let (vote, last) = (Vote::new(term, 1), flag.then(|| log_id(Term(term), Lsn(lsn))));
     let requests = [
         append(term, [0, 1, 2, 3].map(|step| (term, lsn + step))),
-        Body::Vote { is_pre_vote: flag, request: VoteRequest { vote, last_log_id: last, leadership_transfer: !flag } },
+        Body::Vote { is_pre_vote: flag, overrides_lease: !flag, request: VoteRequest::new(vote, last) },
         Body::Transfer(TransferLeaderRequest::new(Vote::new_committed(term, 1), 2, last)),
         Body::Resigned,
         Body::Probe,
