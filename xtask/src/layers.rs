@@ -4,7 +4,8 @@ use crate::finding::Finding;
 use crate::tree::{Section, Tree};
 
 /// Earlier to later.
-pub const LAYERS: [&str; 9] = ["base", "log", "state", "serve", "sql", "service", "protocol", "app", "test"];
+pub const LAYERS: [&str; 10] =
+    ["base", "log", "state", "serve", "sql", "service", "connector", "protocol", "app", "test"];
 
 /// The only state crate that may depend on the others.
 const APPLY: &str = "crates/state/apply";

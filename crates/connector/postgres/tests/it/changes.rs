@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use daybook_source::{Alteration, SourceState, TableName, TableSelection};
 use daybook_test_postgres::Postgres;
+use daybook_test_requires::requires;
 use serde_json::{Value, json};
 
 use crate::harness::{CaptureConsumer, connect, version};
@@ -18,9 +19,10 @@ fn changes(consumer: &CaptureConsumer, topic: &str, from: usize) -> Vec<(String,
         .collect()
 }
 
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_value_that_was_not_sent_is_absent_and_never_null() {
-    let Some(postgres) = Postgres::start(&[]) else { return };
+    let postgres = Postgres::start(&[]);
     let client = connect(&postgres).await;
     let long = "(SELECT string_agg(md5(i::text), '') FROM generate_series(1, 400) i)";
     client
@@ -46,9 +48,10 @@ async fn a_value_that_was_not_sent_is_absent_and_never_null() {
     assert_eq!(consumer.rows("shop.public.long").len(), 1);
 }
 
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_that_changes_is_a_delete_and_an_insert() {
-    let Some(postgres) = Postgres::start(&[]) else { return };
+    let postgres = Postgres::start(&[]);
     let client = connect(&postgres).await;
     client.batch_execute("CREATE TABLE t (id int PRIMARY KEY, w text); INSERT INTO t VALUES (1, 'a')").await.unwrap();
     let mut consumer = CaptureConsumer::new(&postgres, &[]);
@@ -80,10 +83,11 @@ fn large() -> usize {
     std::env::var("DAYBOOK_CAPTURE_ROWS").map_or(60_000, |rows| rows.parse().expect("a number of rows"))
 }
 
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_large_transaction_stays_atomic_when_interrupted() {
     let rows = large();
-    let Some(postgres) = Postgres::start(&[]) else { return };
+    let postgres = Postgres::start(&[]);
     let client = connect(&postgres).await;
     client.batch_execute("CREATE TABLE t (id int PRIMARY KEY, w text)").await.unwrap();
     let mut consumer = CaptureConsumer::new(&postgres, &[]);
@@ -105,10 +109,11 @@ async fn a_large_transaction_stays_atomic_when_interrupted() {
 }
 
 /// Rows inserted by one COPY statement share a WAL position.
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn changes_at_one_wal_position_survive_an_interruption() {
     const ROWS: usize = 30_000;
-    let Some(postgres) = Postgres::start(&[]) else { return };
+    let postgres = Postgres::start(&[]);
     let client = connect(&postgres).await;
     client.batch_execute("CREATE TABLE t (id int PRIMARY KEY)").await.unwrap();
     let mut consumer = CaptureConsumer::new(&postgres, &[]);
@@ -126,9 +131,10 @@ async fn changes_at_one_wal_position_survive_an_interruption() {
     assert!(places.len() < ROWS / 10, "else this tests nothing: {}", places.len());
 }
 
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn unselected_data_is_not_captured() {
-    let Some(postgres) = Postgres::start(&[]) else { return };
+    let postgres = Postgres::start(&[]);
     let client = connect(&postgres).await;
     client.batch_execute("CREATE TABLE t (id int PRIMARY KEY, w text); INSERT INTO t VALUES (1, 'old')").await.unwrap();
     let mut consumer = CaptureConsumer::new(
@@ -148,9 +154,10 @@ async fn unselected_data_is_not_captured() {
     assert!(consumer.records.iter().all(|record| record.value.is_some()), "no tombstones");
 }
 
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn columns_may_change_within_a_transaction() {
-    let Some(postgres) = Postgres::start(&[]) else { return };
+    let postgres = Postgres::start(&[]);
     let client = connect(&postgres).await;
     client
         .batch_execute("CREATE TABLE t (id int PRIMARY KEY, a int, b text); INSERT INTO t VALUES (1, 1, 'x')")
@@ -182,9 +189,10 @@ async fn columns_may_change_within_a_transaction() {
     assert_eq!(consumer.records.iter().filter(|record| &*record.topic == "shop-tables").count(), descriptions);
 }
 
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn tables_are_created_dropped_and_recreated() {
-    let Some(postgres) = Postgres::start(&[]) else { return };
+    let postgres = Postgres::start(&[]);
     let client = connect(&postgres).await;
     client.batch_execute("CREATE TABLE t (id int PRIMARY KEY, w text); INSERT INTO t VALUES (1, 'old')").await.unwrap();
     let mut consumer = CaptureConsumer::new(&postgres, &[]);
@@ -217,9 +225,10 @@ async fn tables_are_created_dropped_and_recreated() {
     assert_eq!(parted.keys().collect::<Vec<_>>(), ["{\"id\":15}"], "a partitioned table is one table");
 }
 
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn an_idle_database_does_not_keep_its_log_for_us() {
-    let Some(postgres) = Postgres::start(&[]) else { return };
+    let postgres = Postgres::start(&[]);
     let client = connect(&postgres).await;
     client.batch_execute("CREATE TABLE t (id int PRIMARY KEY); CREATE UNLOGGED TABLE other (id int)").await.unwrap();
     let mut consumer = CaptureConsumer::new(&postgres, &[("tables", "t")]);
@@ -235,9 +244,10 @@ async fn an_idle_database_does_not_keep_its_log_for_us() {
     }
 }
 
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn tables_without_a_key_are_copied_whole_and_capture_inserts() {
-    let Some(postgres) = Postgres::start(&[]) else { return };
+    let postgres = Postgres::start(&[]);
     let client = connect(&postgres).await;
     client
         .batch_execute("CREATE TABLE log (line text); INSERT INTO log SELECT 'l' || i FROM generate_series(1, 25000) i")
@@ -261,9 +271,10 @@ async fn tables_without_a_key_are_copied_whole_and_capture_inserts() {
     assert!(warned.contains("public.log") && warned.contains("REPLICA IDENTITY FULL"), "{warned}");
 }
 
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_and_columns_are_chosen_and_masked() {
-    let Some(postgres) = Postgres::start(&[]) else { return };
+    let postgres = Postgres::start(&[]);
     let client = connect(&postgres).await;
     client
         .batch_execute(
@@ -304,9 +315,10 @@ fn name(table: &str) -> TableName {
     TableName { schema: "public".into(), table: table.into() }
 }
 
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn lost_changes_stop_the_source_and_are_said() {
-    let Some(postgres) = Postgres::start(&[]) else { return };
+    let postgres = Postgres::start(&[]);
     let client = connect(&postgres).await;
     client.batch_execute("CREATE TABLE t (id int PRIMARY KEY)").await.unwrap();
     let mut consumer = CaptureConsumer::new(&postgres, &[]);
@@ -326,9 +338,10 @@ async fn lost_changes_stop_the_source_and_are_said() {
     assert_eq!(client.query("SELECT 1 FROM pg_replication_slots", &[]).await.unwrap().len(), 0, "it is not made again");
 }
 
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn removed_upstream_wal_stops_the_source() {
-    let Some(postgres) = Postgres::start(&["max_slot_wal_keep_size=1MB", "max_wal_size=32MB"]) else { return };
+    let postgres = Postgres::start(&["max_slot_wal_keep_size=1MB", "max_wal_size=32MB"]);
     let client = connect(&postgres).await;
     client.batch_execute("CREATE TABLE t (id int PRIMARY KEY)").await.unwrap();
     let mut consumer = CaptureConsumer::new(&postgres, &[("wal_retained_warning_bytes", "1")]);

@@ -1,6 +1,7 @@
 //! Every type, copied and changed: the same bytes, and nothing lost.
 
 use daybook_test_postgres::Postgres;
+use daybook_test_requires::requires;
 use serde_json::{Value, json};
 
 use crate::harness::{CaptureConsumer, connect};
@@ -40,9 +41,10 @@ fn after(consumer: &CaptureConsumer, op: &str) -> Vec<Value> {
     changes.filter(|change| change["op"] == op).map(|change| change["after"].clone()).collect()
 }
 
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_value_is_the_same_copied_and_changed_and_is_all_there() {
-    let Some(postgres) = Postgres::start(&[]) else { return };
+    let postgres = Postgres::start(&[]);
     let client = connect(&postgres).await;
     client.batch_execute(TYPES).await.unwrap();
     client.batch_execute(&ROWS.join(";")).await.unwrap();

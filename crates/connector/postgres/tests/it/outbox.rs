@@ -1,15 +1,17 @@
 //! An outbox's rows, and messages without a table, as events.
 
 use daybook_test_postgres::Postgres;
+use daybook_test_requires::requires;
 
 use crate::harness::{CaptureConsumer, connect};
 
 const OUTBOX: &str = "CREATE TABLE outbox (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), aggregatetype text, aggregateid text, type text,
     payload jsonb, headers jsonb)";
 
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_of_an_outbox_are_events_though_they_are_deleted_at_once() {
-    let Some(postgres) = Postgres::start(&[]) else { return };
+    let postgres = Postgres::start(&[]);
     let client = connect(&postgres).await;
     client.batch_execute(OUTBOX).await.unwrap();
     let row = |number: u32| {

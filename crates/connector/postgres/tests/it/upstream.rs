@@ -3,6 +3,7 @@
 use daybook_postgres::{drop_upstream, examine};
 use daybook_source::SourceDefinition;
 use daybook_test_postgres::Postgres;
+use daybook_test_requires::requires;
 
 use crate::harness::{CaptureConsumer, connect, version};
 
@@ -11,9 +12,10 @@ fn source(postgres: &Postgres, options: &[(&str, &str)]) -> SourceDefinition {
     SourceDefinition::from_options("shop", [("connection", postgres.connection())].into_iter().chain(options)).unwrap()
 }
 
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn errors_are_reported_before_anything_is_created() {
-    let Some(postgres) = Postgres::start(&[]) else { return };
+    let postgres = Postgres::start(&[]);
     let client = connect(&postgres).await;
     client
         .batch_execute(
@@ -39,9 +41,10 @@ async fn errors_are_reported_before_anything_is_created() {
     assert_eq!(client.query("SELECT 1 FROM pg_publication", &[]).await.unwrap().len(), 0);
 }
 
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slot_follows_a_failover_if_it_is_asked_to() {
-    let Some(postgres) = Postgres::start(&[]) else { return };
+    let postgres = Postgres::start(&[]);
     let client = connect(&postgres).await;
     if version(&client).await < 17 {
         return;
@@ -53,10 +56,11 @@ async fn a_slot_follows_a_failover_if_it_is_asked_to() {
     assert!(matches!(&slots[..], [slot] if slot.get(0)));
 }
 
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn connections_are_as_safe_as_they_are_asked_to_be() {
-    let Some(postgres) = Postgres::start(&["ssl=on"]) else { return };
-    let Some(bare) = Postgres::start(&[]) else { return };
+    let postgres = Postgres::start(&["ssl=on"]);
+    let bare = Postgres::start(&[]);
     let look = |postgres: &Postgres, mode: &str| {
         examine(&source(postgres, &[("connection", &format!("{} {mode}", postgres.connection()))]), true)
     };
@@ -71,9 +75,10 @@ async fn connections_are_as_safe_as_they_are_asked_to_be() {
     assert!(refused.what.to_lowercase().contains("ssl") || refused.what.contains("TLS"), "{refused:?}");
 }
 
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_left_upstream() {
-    let Some(postgres) = Postgres::start(&[]) else { return };
+    let postgres = Postgres::start(&[]);
     let client = connect(&postgres).await;
     client.batch_execute("CREATE TABLE t (id int PRIMARY KEY)").await.unwrap();
     let mut consumer = CaptureConsumer::new(&postgres, &[]);

@@ -8,22 +8,11 @@ use serde::{Deserialize, Serialize};
 const DIGITS_MAX: usize = 76;
 
 /// The size of the values that were captured for a column.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Extent {
-    /// This and `scale` are unused, but members of the previous release require them in the stored progress.
-    #[serde(rename = "w")]
-    whole: usize,
-    #[serde(rename = "s")]
-    scale: usize,
     /// The dimensions of the first array that was not empty; 0 if there was none.
     #[serde(rename = "d")]
     pub dimensions: usize,
-}
-
-impl Default for Extent {
-    fn default() -> Self {
-        Self { whole: 28, scale: 10, dimensions: 0 }
-    }
 }
 
 impl Extent {

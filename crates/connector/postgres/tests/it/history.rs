@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use daybook_test_postgres::Postgres;
+use daybook_test_requires::requires;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio_postgres::Client;
@@ -68,9 +69,10 @@ async fn write(client: Client, seed: u64, ends: Arc<AtomicBool>) {
     }
 }
 
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn records_reproduce_the_tables_despite_interruptions() {
-    let Some(postgres) = Postgres::start(&[]) else { return };
+    let postgres = Postgres::start(&[]);
     let client = connect(&postgres).await;
     client.batch_execute(SCHEMA).await.unwrap();
     let ends = Arc::new(AtomicBool::new(false));

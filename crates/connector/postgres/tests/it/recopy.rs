@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use daybook_source::{Alteration, SourceDefinition, TableName};
 use daybook_test_postgres::Postgres;
+use daybook_test_requires::requires;
 use tokio::time::timeout;
 use tokio_postgres::Client;
 
@@ -24,10 +25,11 @@ fn reads(consumer: &CaptureConsumer, topic: &str) -> usize {
     of_topic.filter(|record| record.value.as_ref().is_some_and(|value| is_read(value))).count()
 }
 
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_are_copied_again_during_changes() {
     const ROWS: usize = 3000;
-    let Some(postgres) = Postgres::start(&[]) else { return };
+    let postgres = Postgres::start(&[]);
     let client = connect(&postgres).await;
     client
         .batch_execute(&format!(
@@ -63,9 +65,10 @@ async fn rows_are_copied_again_during_changes() {
     assert!(reads(&consumer, "shop.public.t") > ROWS + ROWS / 2, "{}", reads(&consumer, "shop.public.t"));
 }
 
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_partition_brings_its_rows() {
-    let Some(postgres) = Postgres::start(&[]) else { return };
+    let postgres = Postgres::start(&[]);
     let client = connect(&postgres).await;
     client
         .batch_execute(
@@ -93,9 +96,10 @@ async fn a_partition_brings_its_rows() {
     assert_eq!(reads(&consumer, "shop.public.parted"), 100, "the others are not copied again");
 }
 
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn external_changes_to_a_publication_lose_nothing() {
-    let Some(postgres) = Postgres::start(&[]) else { return };
+    let postgres = Postgres::start(&[]);
     let client = connect(&postgres).await;
     client
         .batch_execute(
@@ -131,9 +135,10 @@ async fn external_changes_to_a_publication_lose_nothing() {
 }
 
 /// Up to PostgreSQL 17 the changes become unavailable; from 18 on they are skipped, and the rows must be copied again.
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_publication_that_is_gone_is_noticed() {
-    let Some(postgres) = Postgres::start(&[]) else { return };
+    let postgres = Postgres::start(&[]);
     let client = connect(&postgres).await;
     let reports_its_end = version(&client).await < 18;
     let schema =
@@ -164,10 +169,11 @@ async fn a_publication_that_is_gone_is_noticed() {
 }
 
 /// A commit is streamed before it is visible to other sessions; much earlier if it waits for a standby.
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_are_copied_when_all_streamed_commits_are_visible() {
     const LATE: i32 = 1500;
-    let Some(postgres) = Postgres::start(&[]) else { return };
+    let postgres = Postgres::start(&[]);
     let client = connect(&postgres).await;
     let schema =
         "CREATE TABLE t (id int PRIMARY KEY, w text); INSERT INTO t SELECT i, 'old' FROM generate_series(1, 3000) i";
@@ -208,9 +214,10 @@ async fn rows_are_copied_when_all_streamed_commits_are_visible() {
     assert_same(&consumer, &client, "t").await;
 }
 
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_masked_column_is_hidden_under_each_of_its_names() {
-    let Some(postgres) = Postgres::start(&[]) else { return };
+    let postgres = Postgres::start(&[]);
     let client = connect(&postgres).await;
     let schema = "CREATE TABLE t (id int PRIMARY KEY, email text)";
     client.batch_execute(schema).await.unwrap();
@@ -226,9 +233,10 @@ async fn a_masked_column_is_hidden_under_each_of_its_names() {
     assert_eq!(consumer.rows("shop.public.u")[r#"{"id":2}"#]["mail"], "****");
 }
 
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_follow_changes_that_the_stream_omits() {
-    let Some(postgres) = Postgres::start(&[]) else { return };
+    let postgres = Postgres::start(&[]);
     let client = connect(&postgres).await;
     let schema = "CREATE TYPE mood AS ENUM ('sad'); CREATE TYPE pair AS (a int, b mood[]);
         CREATE TABLE t (id int PRIMARY KEY, p pair, g int GENERATED ALWAYS AS (id) STORED) PARTITION BY LIST (id);
@@ -256,9 +264,10 @@ async fn rows_follow_changes_that_the_stream_omits() {
     assert_eq!(consumer.rows("shop.public.t"), rows_of(&client, "(SELECT id, p::text, g FROM t)", &["id"]).await);
 }
 
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_change_that_is_not_yet_visible_keeps_its_large_value() {
-    let Some(postgres) = Postgres::start(&[]) else { return };
+    let postgres = Postgres::start(&[]);
     let client = connect(&postgres).await;
     let schema = "CREATE TABLE t (id int PRIMARY KEY, w text); ALTER TABLE t ALTER w SET STORAGE EXTERNAL;
         INSERT INTO t VALUES (1, repeat('a', 3000)), (2, repeat('b', 3000))";

@@ -7,6 +7,7 @@ use daybook_command::ProposeError;
 use daybook_event_store::EventStore;
 use daybook_postgres::{Capture, Keeper, Mark};
 use daybook_source::{SourceDefinition, SourceState, SourceStatus};
+use daybook_world::Backoff;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
@@ -38,7 +39,8 @@ impl Task {
             self.is(SourceState::Paused);
             return;
         }
-        let mut pause = PAUSE_MIN;
+
+        let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         loop {
             let started = Instant::now();
             let Err(ended) = self.capture().await else { return };
@@ -54,16 +56,16 @@ impl Task {
                 self.stopped().await;
                 return;
             }
+
             warn!(source = name, reason, remedy, "restarting the source");
             self.is(SourceState::Retrying { reason, remedy });
             if started.elapsed() > HEALTHY_AFTER {
-                pause = PAUSE_MIN;
+                backoff.reset();
             }
             tokio::select! {
-                () = sleep(pause) => {}
+                () = sleep(backoff.next_pause()) => {}
                 () = self.stopped() => return,
             }
-            pause = (pause * 2).min(PAUSE_MAX);
         }
     }
 
