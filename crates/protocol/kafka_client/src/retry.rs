@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use daybook_world::Backoff;
 use tokio::time::Instant;
 
 /// Pauses that double from 20 ms to a second, until the time is up.
 #[derive(Debug)]
 pub(crate) struct Retry {
     deadline: Instant,
-    pause: Duration,
+    backoff: Backoff,
 }
 
 const PAUSE_MIN: Duration = Duration::from_millis(20);
@@ -16,16 +17,20 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 impl Retry {
     pub fn new(timeout_ms: u64) -> Self {
-        Self { deadline: Instant::now() + Duration::from_millis(timeout_ms), pause: PAUSE_MIN }
+        Self {
+            deadline: Instant::now() + Duration::from_millis(timeout_ms),
+            backoff: Backoff::new(PAUSE_MIN, PAUSE_MAX),
+        }
     }
 
     /// Waits before another attempt; false when the time is up.
     pub async fn back_off(&mut self) -> bool {
-        if Instant::now() + self.pause > self.deadline {
+        let pause = self.backoff.next_pause();
+        if Instant::now() + pause > self.deadline {
             return false;
         }
-        tokio::time::sleep(self.pause).await;
-        self.pause = (self.pause * 2).min(PAUSE_MAX);
+
+        tokio::time::sleep(pause).await;
         true
     }
 }

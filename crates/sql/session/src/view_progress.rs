@@ -5,6 +5,7 @@ use std::time::Duration;
 use daybook_query::SqlError;
 use daybook_text::sqlstate;
 use daybook_view::{ViewHandle, ViewState};
+use daybook_world::Backoff;
 
 use crate::notices::{Notices, counted};
 
@@ -15,15 +16,14 @@ const INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// Waits for `ready`, and queues notices while the view is being built.
 pub(crate) async fn report_until<T>(view: &ViewHandle, notices: &Notices, ready: impl Future<Output = T>) -> T {
     let mut ready = std::pin::pin!(ready);
-    let mut interval = INTERVAL_MIN;
+    let mut backoff = Backoff::new(INTERVAL_MIN, INTERVAL_MAX);
     loop {
-        if let Ok(result) = tokio::time::timeout(interval, &mut ready).await {
+        if let Ok(result) = tokio::time::timeout(backoff.next_pause(), &mut ready).await {
             return result;
         }
         if let Some(progress) = describe(view) {
             notices.push(SqlError::new(sqlstate::SUCCESSFUL_COMPLETION, progress));
         }
-        interval = (interval * 2).min(INTERVAL_MAX);
     }
 }
 

@@ -12,6 +12,7 @@ use daybook_event_store::{
     Recorded, StreamAppend, StreamFrom, StreamName, StreamState,
 };
 use daybook_types::StreamVersion;
+use daybook_world::Backoff;
 use tracing::warn;
 use uuid::Uuid;
 
@@ -100,7 +101,7 @@ impl Parked {
 
     /// Retries after temporary refusals, because an event that must be parked cannot be handled in any other way.
     async fn append_with_retry(&self, stream: &StreamName, event: NewEvent) -> bool {
-        let mut pause = RETRY_MIN;
+        let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
         loop {
             let part = StreamAppend { stream: stream.clone(), expected: Expected::Any, events: vec![event.clone()] };
             match self.store.append(Append { streams: vec![part], ..Append::default() }).await {
@@ -108,8 +109,7 @@ impl Parked {
                 Err(Propose(ProposeError::Closed | ProposeError::NotLeader)) => return false,
                 Err(error) => self.complain(&error),
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(RETRY_MAX);
+            tokio::time::sleep(backoff.next_pause()).await;
         }
     }
 

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use daybook_event_store::{EventStore, Subscription};
+use daybook_world::Backoff;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -85,7 +86,7 @@ pub(super) struct Task {
     source: Option<Subscription>,
     /// When to read a source again that failed.
     source_due: Option<Instant>,
-    source_pause: Duration,
+    source_backoff: Backoff,
     items: HashMap<ItemId, Arc<Item>>,
     items_bytes: usize,
     last_known: Option<u64>,
@@ -134,7 +135,7 @@ impl Task {
             start: now,
             source: None,
             source_due: Some(now),
-            source_pause: SOURCE_PAUSE_MIN,
+            source_backoff: Backoff::new(SOURCE_PAUSE_MIN, SOURCE_PAUSE_MAX),
             items: HashMap::new(),
             items_bytes: 0,
             last_known: None,

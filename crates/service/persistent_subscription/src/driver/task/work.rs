@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use daybook_command::{PutSubscription, SubscriptionMustBe};
 use daybook_event_store::{EventStore, Followed, ProposeError, ReadError, Recorded};
+use daybook_world::Backoff;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
 use super::super::consumer::{Delivery, Item};
 use super::super::resolve_links::{affinity, follow, is_link};
-use super::{SOURCE_PAUSE_MAX, SOURCE_PAUSE_MIN, Task};
+use super::Task;
 use crate::core::{Effect, ItemId, Lane, ParkCause, Phase};
 use crate::definition::Definition;
 use crate::error::{Ended, ManageError};
@@ -52,7 +53,7 @@ impl Task {
 
     fn on_event(&mut self, event: Box<Recorded>) {
         let Some(number) = self.feed.number_of(&event) else { return };
-        self.source_pause = SOURCE_PAUSE_MIN;
+        self.source_backoff.reset();
         self.last_known = Some(number);
         if !self.feed.wants(&event) {
             self.pass(number);
@@ -92,8 +93,7 @@ impl Task {
         if daybook_shards::is_new_error(&format_args!("{}: {error}", self.name)) {
             warn!(subscription = %self.name, %error, "cannot read events for a subscription; trying again");
         }
-        self.source_due = Some(Instant::now() + self.source_pause);
-        self.source_pause = (self.source_pause * 2).min(SOURCE_PAUSE_MAX);
+        self.source_due = Some(Instant::now() + self.source_backoff.next_pause());
     }
 
     pub(super) fn do_one(&mut self, effect: Effect) {
@@ -267,7 +267,7 @@ impl Task {
 
 /// Returns once it is durable, however long that takes. `false`: the store is closed.
 async fn keep(store: &EventStore, name: &str, progress: Progress, definition: &Definition) -> bool {
-    let mut pause = RETRY_MIN;
+    let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
     loop {
         let body = stored_format::encode(progress, definition);
         let command = PutSubscription { name: name.to_owned(), only_if: SubscriptionMustBe::Known, body };
@@ -281,7 +281,6 @@ async fn keep(store: &EventStore, name: &str, progress: Progress, definition: &D
             Err(ProposeError::Closed | ProposeError::NotLeader) => return false,
             Err(error) => warn!(subscription = name, %error, "cannot store a checkpoint; trying again"),
         }
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(RETRY_MAX);
+        tokio::time::sleep(backoff.next_pause()).await;
     }
 }
