@@ -4,14 +4,17 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
 use axum::Router;
-use daybook::{DataDir, DataDirLock, Daybook, SHARD};
+use daybook::{DataDir, DataDirLock, Daybook, Identity, MEMBER_FILE, SHARD, TierConnection, incoming_snapshot_dir};
+use daybook_cluster_api::{Cluster, Joined, Local, MemberRole, SendRate, SnapshotTarget, ViewFetcher, join};
 use daybook_command::{Listeners, Member, MemberId, MemberInfo, MemberStatus, Role};
 use daybook_listen::Transport;
+use daybook_membership::{DigestService, MemberFile, MembershipService, Remembered, boot_id};
 use daybook_peer::{Credentials, Network, PeerPort, Secret};
 use daybook_settings::{Settings, WalSync};
 use daybook_shard::{ClusterOptions, Storage};
@@ -23,16 +26,9 @@ use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet, spawn_blocking};
 
-use crate::cluster::{Cluster, Local};
-use crate::compare_states::{DigestService, replace_different_state};
-use crate::join::join;
-use crate::leader::MembershipService;
-use crate::member_file::{MemberFile, Remembered, boot_id};
 use crate::ports::Port;
-use crate::send_rate::SendRate;
-use crate::status::MemberRole;
+use crate::tier::{tier_directory, tier_options};
 use crate::transports::Transports;
-use crate::view_copies::ViewFetcher;
 
 const HEARTBEATS_PER_ELECTION_TIMEOUT: u32 = 10;
 /// How long the start waits for the other members to learn this one's addresses. The registration continues afterwards.
@@ -80,8 +76,17 @@ impl LocalMember {
             secret: remembered.secret.map(Secret),
             tls: members.tls,
         };
-        let tier = Tier::open(&settings.tier, &data)?;
-        replace_different_state(&data, &file, &credentials, &tier).await?;
+
+        let tier = Tier::open(&tier_options(&settings.tier), &tier_directory(&data))?;
+        let (data_dir, incoming_dir) = (data.path.clone(), incoming_snapshot_dir(&data.path));
+        let snapshots = SnapshotTarget { shard: SHARD, data_dir, incoming_dir, tier: tier.clone() };
+        // Before the shard starts, so that it cannot lead with a wrong state, or send it to others.
+        if snapshots.pull_replacement(&file.get(), &credentials).await {
+            data.replace_state()?;
+            // The sender may not have finished its scavenge.
+            file.update(|file| (file.replace_state_from, file.scavenged) = (Vec::new(), 0))?;
+        }
+
         let network = Network::new(credentials, SHARD, Handle::current());
         let election_timeout = Duration::from_millis(settings.cluster.election_timeout_ms);
         let cluster_options = ClusterOptions {
@@ -93,14 +98,19 @@ impl LocalMember {
             may_have_lost_writes: remembered.may_have_lost_writes,
             ..ClusterOptions::default()
         };
-        let connection = tier.as_deref().map(Tier::connection);
+        let connection = tier.as_deref().map(|tier| TierConnection {
+            disk: tier.disk(),
+            archived: tier.archived(),
+            copies: tier.remaining_copies(),
+        });
         let engine = Daybook::open_member(Arc::clone(&data), options, cluster_options, connection).await?;
         network.deliver_to(engine.log().inbound());
+
         let local = Arc::new(Local {
             member,
             info: watch::Sender::new(own_info(settings, id)),
-            directory: data.path.clone(),
-            file,
+            snapshots,
+            file: Arc::new(file),
             network: network.clone(),
             shard: engine.store().shard().clone(),
             control: engine.log().control(),
@@ -109,16 +119,25 @@ impl LocalMember {
             store: engine.store().clone(),
             reports: Default::default(),
             views: Default::default(),
-            tier: tier.clone(),
         });
+
         let mut services = Services::new(local.shard.clone());
         if let Some(tier) = tier {
-            services.add_local(|_, stop| tier.run(&engine, stop));
+            services.add_local(|_, stop| {
+                tier.run(local.shard.clone(), engine.control(), engine.wal(), engine.pins(), stop)
+            });
         }
         services.add(DigestService { interval: Duration::from_millis(settings.cluster.compare_interval_ms) });
         let replace_after = Duration::from_millis(settings.cluster.replace_after_ms);
-        let leader = services.add(MembershipService { local: Arc::clone(&local), replace_after });
+        let leader = services.add(MembershipService {
+            member: local.member.clone(),
+            info: local.info.subscribe(),
+            file: Arc::clone(&local.file),
+            control: engine.control(),
+            replace_after,
+        });
         let cluster = Arc::new(Cluster { local, leader });
+
         // A separate advertised address means that a proxy may forward strangers to a loopback port.
         let requires_secret =
             settings.cluster.secret.is_some() || settings.cluster.advertised.is_some() || is_secured(settings);
@@ -161,7 +180,7 @@ impl LocalMember {
 
     /// Makes the running views available to backups, to restore points and to other members. Only the first call has an effect.
     pub fn share_views(&self, views: Views) {
-        if let Some(tier) = &self.cluster.local.tier {
+        if let Some(tier) = &self.cluster.local.snapshots.tier {
             tier.share_views(views.clone());
         }
         let _ = self.cluster.local.views.set(views);
@@ -174,7 +193,7 @@ impl LocalMember {
 
     /// The routes below `/cluster`.
     pub fn routes(&self) -> Router {
-        crate::routes::routes(Arc::clone(&self.cluster))
+        daybook_cluster_api::routes(Arc::clone(&self.cluster))
     }
 
     /// Calls `bind` with the addresses that the port rules allow, until one is free.
@@ -193,7 +212,7 @@ impl LocalMember {
         let status = status.context("the shard stopped while it was catching up")?.clone();
         match status.failure {
             Some(failure) if !status.caught_up => bail!("can't catch up with the leader: {failure}"),
-            _ => self.cluster.local.file.update(|file| file.may_have_lost_writes = false),
+            _ => Ok(self.cluster.local.file.update(|file| file.may_have_lost_writes = false)?),
         }
     }
 
@@ -255,6 +274,18 @@ impl LocalMember {
     }
 }
 
+/// The value for `--join`, `SECRET@HOST:PORT`, from the data directory of a running or stopped member.
+pub fn join_token(directory: &Path) -> anyhow::Result<String> {
+    let remembered = MemberFile::read(directory, MEMBER_FILE)?.get();
+    let secret = remembered.secret.with_context(|| {
+        format!(
+            "no server has run in {}; run this on a member, with the --data or --config of its server",
+            directory.display()
+        )
+    })?;
+    Ok(format!("{secret}@{}", remembered.address))
+}
+
 async fn run_background(cluster: Arc<Cluster>, ending: watch::Sender<Option<Ending>>) {
     ending.send_replace(tokio::select! {
         () = cluster.register_until_removed() => Some(Ending::Removed),
@@ -282,7 +313,7 @@ async fn open_directory(
 ) -> anyhow::Result<(DataDir, MemberFile, PeerPort)> {
     let (path, token) = (settings.data.clone(), settings.cluster.join.as_ref());
     let lock = spawn_blocking(move || DataDirLock::acquire(&path)).await??;
-    let file = MemberFile::read(&settings.data)?;
+    let file = MemberFile::read(&settings.data, MEMBER_FILE)?;
     let (before, shown) = (file.get(), settings.data.display());
     let secret = settings.cluster.secret.as_ref().map(|secret| secret.0.clone());
     if before.removed {
@@ -299,14 +330,18 @@ async fn open_directory(
             wal.display()
         );
     }
+
     let (data, port) = match token {
         Some(token) if lock.is_new() => {
             let secret = secret.or(token.secret.as_ref().map(|secret| secret.0.clone()));
             let port =
                 bind_member_port(settings, transport, &file, Remembered { in_cluster: true, secret, ..before }).await?;
-            lock.initialize(
-                &join(token, &file, own_info(settings, MemberId::default()), transport.tls.clone()).await?,
-            )?;
+
+            let addresses = token.addresses.iter().map(ToString::to_string).collect();
+            let info = own_info(settings, MemberId::default());
+            let Joined { node_id, incarnation, cluster_id } =
+                join(addresses, SHARD, &file, info, transport.tls.clone()).await?;
+            lock.initialize(&Identity { node_id, incarnation, cluster_id })?;
             (lock.open(settings.node.id)?, port)
         }
         Some(_) if !before.in_cluster => bail!(

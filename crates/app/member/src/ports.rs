@@ -8,9 +8,8 @@ use std::net::{SocketAddr, ToSocketAddrs};
 
 use anyhow::Context;
 use daybook_command::HostPort;
+use daybook_membership::Remembered;
 use daybook_settings::{Address, Settings, Source};
-
-use crate::member_file::Remembered;
 
 /// A listener of the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

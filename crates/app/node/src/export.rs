@@ -9,6 +9,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use daybook::{DataDir, SHARD};
+use daybook_member::{tier_directory, tier_options};
 use daybook_record::{BatchHeader, Marker, MarkerKind, Record, records, verify};
 use daybook_segment::PARTITIONS_DIR;
 use daybook_settings::TierSettings;
@@ -45,7 +46,7 @@ type Output<'a> = &'a mut dyn FnMut(Exported<'_>) -> anyhow::Result<()>;
 /// directory is in use.
 pub fn export(path: &Path, tier: &TierSettings, each: Output<'_>) -> anyhow::Result<()> {
     let data = DataDir::open_existing(path)?;
-    let disk = offline_disk(tier, &data, DamagedChunks::ReadAsZeros)?;
+    let disk = offline_disk(&tier_options(tier), &tier_directory(&data), DamagedChunks::ReadAsZeros)?;
     let shard = Storage::shard_dir(SHARD);
     let (partitions, wal) = (shard.join(PARTITIONS_DIR), Storage::wal_dir(&shard));
     if disk.exists(&partitions)? {

@@ -9,6 +9,7 @@ use daybook::{DataDir, SHARD};
 use daybook_apply::{DerivedState, ShardState};
 use daybook_command::{AppendEvents, Command, Entry};
 use daybook_kv::{Space, Store};
+use daybook_member::{tier_directory, tier_options};
 use daybook_segment::{PartitionStore, ReadError};
 use daybook_settings::TierSettings;
 use daybook_shard::{OpenStorageError, Storage, record_kind};
@@ -64,7 +65,7 @@ pub enum Said {
 /// that would stop a start or a read. `progress` receives byte counts.
 pub fn verify(path: &Path, tier: &TierSettings, mut progress: impl FnMut(u64)) -> anyhow::Result<Verified> {
     let data = DataDir::open_existing(path)?;
-    let disk = offline_disk(tier, &data, DamagedChunks::Fail)?;
+    let disk = offline_disk(&tier_options(tier), &tier_directory(&data), DamagedChunks::Fail)?;
     let mut verified = Verified::default();
     let shard = Storage::shard_dir(SHARD);
     let kv = Arc::new(Storage::open_index(&disk, &data.path, &shard, daybook_kv::Options::default())?);

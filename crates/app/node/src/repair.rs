@@ -14,6 +14,7 @@ use anyhow::Context;
 use daybook::{DAMAGED_PREFIX, DataDir, SHARD};
 use daybook_apply::{RestoreError, ShardState};
 use daybook_kv::{KvError, Op, Space, Store};
+use daybook_member::{tier_directory, tier_options};
 use daybook_segment::{FileEnds, PARTITIONS_DIR, PartitionStore};
 use daybook_settings::TierSettings;
 use daybook_shard::{OpenStorageError, Storage};
@@ -83,7 +84,7 @@ pub fn repair(
     mut progress: impl FnMut(u64),
 ) -> anyhow::Result<Report> {
     let data = DataDir::open_existing(path)?;
-    let disk = offline_disk(tier, &data, DamagedChunks::ReadAsZeros)?;
+    let disk = offline_disk(&tier_options(tier), &tier_directory(&data), DamagedChunks::ReadAsZeros)?;
     let shard = Storage::shard_dir(SHARD);
     let mut report = Report::default();
     let (kv, mut state) = examine_index(&disk, &data, &mut report)?;

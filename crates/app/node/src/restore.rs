@@ -13,6 +13,7 @@ use anyhow::{Context, ensure};
 use daybook::{DataDir, NODE_FILE, SHARD, create_private};
 use daybook_apply::MEMBERS_KEY;
 use daybook_kv::{Op, Space, Store};
+use daybook_member::tier_directory;
 use daybook_shard::{MemberId, Storage};
 use daybook_snapshot::{Backup, Origin};
 use daybook_tier::{BucketRestore, RestoreTarget};
@@ -46,7 +47,7 @@ pub fn restore_from_bucket(
     progress: &mut dyn FnMut(u64),
 ) -> anyhow::Result<Origin> {
     restore_with(path, node_id, |data, shard| {
-        bucket.restore(data, &shard.join(VIEWS_DIR), target, keep_in_bucket, progress)
+        Ok(bucket.restore(&tier_directory(data), &shard.join(VIEWS_DIR), target, keep_in_bucket, progress)?)
     })
 }
 

@@ -1,24 +1,8 @@
 //! The values of the section `[tier]`. They become parts of HTTP requests, so their characters are restricted.
 
-use std::fmt;
+pub use daybook_bucket::{BucketUrl, Endpoint, SigningText};
 
 use crate::value::{Address, SettingValue};
-
-/// `s3://BUCKET[/PREFIX]`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct BucketUrl {
-    pub bucket: String,
-    /// Without a slash at either end; may be empty.
-    pub prefix: String,
-}
-
-/// `http://HOST[:PORT][/PATH]` or the same with `https`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Endpoint(pub String);
-
-/// An input of a request's signature. `Debug` does not show it.
-#[derive(Clone, PartialEq, Eq)]
-pub struct SigningText(pub String);
 
 impl SettingValue for BucketUrl {
     fn read(text: &str) -> Option<Self> {
@@ -71,17 +55,4 @@ impl SettingValue for SigningText {
 
 fn is_name(text: &str) -> bool {
     !matches!(text, "" | "." | "..") && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte))
-}
-
-impl fmt::Display for BucketUrl {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let separator = if self.prefix.is_empty() { "" } else { "/" };
-        write!(f, "s3://{}{separator}{}", self.bucket, self.prefix)
-    }
-}
-
-impl fmt::Debug for SigningText {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("SigningText(..)")
-    }
 }

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
+use daybook_member::{SHARD, tier_options};
 use daybook_settings::{BucketUrl, SettingValue};
 use daybook_snapshot::{Backup, Origin};
 use daybook_tier::{BucketRestore, RestoreTarget};
@@ -70,7 +71,7 @@ pub fn run(session: &Session, arguments: &RestoreArguments) -> anyhow::Result<()
 
 fn from_bucket(session: &Session, arguments: &RestoreArguments, url: &BucketUrl) -> anyhow::Result<()> {
     let (flags, settings) = (&arguments.bucket, arguments.tier.resolve()?);
-    let mut clusters = BucketRestore::find(url, &settings)?;
+    let mut clusters = BucketRestore::find(url, &tier_options(&settings), SHARD)?;
     clusters.retain(|cluster| flags.cluster_id.as_ref().is_none_or(|id| *id == cluster.cluster_id));
     if let Some(lsn) = flags.from_lsn {
         clusters.iter_mut().for_each(|cluster| cluster.start_no_later_than(Lsn(lsn)));

@@ -1,0 +1,64 @@
+//! Sends a change of members to the leader, and decodes it there.
+
+use std::time::Duration;
+
+use daybook_codec::{Reader, Writer};
+use daybook_command::MemberInfo;
+use daybook_membership::{Change, ChangeError, Refusal};
+use daybook_peer::wire::{self, ChangeAnswer, Changed, Registration, Request, Retry, change, change_answer, request};
+use daybook_peer::{Credentials, PeerError};
+use daybook_types::{NodeId, ShardId};
+
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
+const ADDRESS_BYTES_MAX: usize = 300;
+
+/// Asks the member at `address`, and then the leader that it names.
+pub(crate) async fn send(
+    credentials: &Credentials,
+    address: &str,
+    shard: ShardId,
+    change: &change::Kind,
+) -> Result<Changed, ChangeError> {
+    let request =
+        Request { shard: shard.0, kind: Some(request::Kind::Change(wire::Change { kind: Some(change.clone()) })) };
+    let mut answer = ask(credentials, address, &request).await?;
+    if let change_answer::Kind::Retry(Retry { leader_address: Some(leader), .. }) = &answer {
+        answer = ask(credentials, leader, &request).await?;
+    }
+    match answer {
+        change_answer::Kind::Changed(changed) => Ok(changed),
+        change_answer::Kind::Refused(cause) => Err(ChangeError::Refused(Refusal::Reported(cause))),
+        change_answer::Kind::Retry(retry) => Err(ChangeError::Retry(retry.cause)),
+    }
+}
+
+async fn ask(credentials: &Credentials, address: &str, request: &Request) -> Result<change_answer::Kind, ChangeError> {
+    let answer = credentials.ask::<ChangeAnswer>(address, request, ANSWER_TIMEOUT).await;
+    answer.and_then(|answer| answer.kind.ok_or(PeerError::Protocol)).map_err(|error| match error {
+        PeerError::Removed => ChangeError::Removed,
+        error if error.is_retriable() => ChangeError::Retry(format!("{address}: {error}")),
+        error => ChangeError::Refused(Refusal::Reported(format!("{address}: {error}"))),
+    })
+}
+
+pub(crate) fn registration(info: &MemberInfo, address: &str) -> Registration {
+    let mut out = Writer::default();
+    info.write(&mut out);
+    Registration { info: out.into_bytes(), address: address.to_owned() }
+}
+
+pub(crate) fn decode(change: change::Kind) -> Result<Change, ChangeError> {
+    let info = |registration: &Registration| {
+        let info = MemberInfo::read(&mut Reader::new(registration.info.clone())).ok();
+        info.filter(|_| (1..=ADDRESS_BYTES_MAX).contains(&registration.address.len()))
+            .ok_or(ChangeError::Refused(Refusal::Malformed))
+    };
+
+    Ok(match change {
+        change::Kind::Join(member) => Change::Join { info: info(&member)?, address: member.address },
+        change::Kind::Update(member) => Change::Update { info: info(&member)?, address: member.address },
+        change::Kind::Remove(node) => Change::Remove(NodeId(node)),
+        change::Kind::Lead(node) => Change::Lead(NodeId(node)),
+        change::Kind::Upgrade(_) => Change::Upgrade,
+    })
+}

@@ -1,0 +1,77 @@
+//! The first start of a node that joins: it gets its identity from the leader. It never founds a cluster.
+
+use std::time::{Duration, Instant};
+
+use daybook_command::MemberInfo;
+use daybook_listen::ServerTls;
+use daybook_membership::{ChangeError, MemberFile, MemberFileError, RETRY_PAUSE};
+use daybook_peer::wire::change;
+use daybook_peer::{Credentials, Secret};
+use daybook_types::ShardId;
+use thiserror::Error;
+
+use crate::change::{registration, send};
+
+/// Long enough for machines that are started together, and for an election.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The identity of an admitted node.
+#[derive(Debug)]
+pub struct Joined {
+    pub node_id: u32,
+    pub incarnation: u32,
+    pub cluster_id: String,
+}
+
+/// Why a node was not admitted.
+#[derive(Debug, Error)]
+pub enum JoinError {
+    #[error(
+        "can't join the cluster: {cause}; check that this is the address after cluster= in the ready line of a \
+         running member, and that both nodes have the same tls.cluster_ca or none"
+    )]
+    Unreachable { cause: String },
+    #[error("can't join the cluster: {0}")]
+    Refused(ChangeError),
+    #[error("--join names only this node's own address, {address}; name a member that is running")]
+    OwnAddress { address: String },
+    #[error(transparent)]
+    File(#[from] MemberFileError),
+}
+
+/// Asks the members at `addresses` to admit this node. `info` has no node id or incarnation yet.
+pub async fn join(
+    mut addresses: Vec<String>,
+    shard: ShardId,
+    file: &MemberFile,
+    info: MemberInfo,
+    tls: Option<ServerTls>,
+) -> Result<Joined, JoinError> {
+    let remembered = file.get();
+    let incarnation = remembered.joining_as.unwrap_or_else(|| rand::random_range(1..=u32::MAX));
+    addresses.retain(|address| *address != remembered.address);
+    file.update(|file| (file.joining_as, file.joined_at) = (Some(incarnation), addresses.clone()))?;
+
+    let credentials = Credentials { secret: remembered.secret.map(Secret), tls, ..Credentials::default() };
+    let request = change::Kind::Join(registration(&MemberInfo { incarnation, ..info }, &remembered.address));
+    let deadline = Instant::now() + JOIN_TIMEOUT;
+    for (attempt, address) in addresses.iter().cycle().enumerate() {
+        match send(&credentials, address, shard, &request).await {
+            Ok(joined) => {
+                file.update(|file| file.secret = file.secret.take().or(joined.secret))?;
+                tracing::info!(node = joined.node, cluster_id = joined.cluster_id, "joined the cluster");
+                return Ok(Joined { node_id: joined.node, incarnation, cluster_id: joined.cluster_id });
+            }
+            Err(ChangeError::Retry(cause)) if Instant::now() >= deadline => {
+                return Err(JoinError::Unreachable { cause });
+            }
+            Err(ChangeError::Retry(cause)) if attempt < addresses.len() => {
+                tracing::warn!(cause, "cannot join the cluster yet; retrying")
+            }
+            Err(ChangeError::Retry(_)) => {}
+            Err(error) => return Err(JoinError::Refused(error)),
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+    Err(JoinError::OwnAddress { address: remembered.address })
+}

@@ -1,0 +1,23 @@
+//! The requests between members, on both sides: joining, changes, reports, digests, snapshots and copies of views. Also
+//! the operator's routes below `/cluster`.
+//!
+//! `daybook-peer` provides the connections, and `daybook-membership` decides about changes.
+
+mod change;
+mod cluster;
+mod digests;
+mod join;
+mod reports;
+mod routes;
+mod send_rate;
+mod snapshot;
+mod status;
+mod view_copies;
+
+pub use cluster::{Cluster, Local};
+pub use join::{JoinError, Joined, join};
+pub use routes::{routes, starting};
+pub use send_rate::SendRate;
+pub use snapshot::SnapshotTarget;
+pub use status::{ClusterStatus, MemberRole, MemberRow};
+pub use view_copies::ViewFetcher;

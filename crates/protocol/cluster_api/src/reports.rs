@@ -1,0 +1,169 @@
+//! Exchanges the facts that only a member itself knows (decision 0035). Each follower sends its report to the leader,
+//! and receives those of all members.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use daybook_command::{MemberStatus, Role, ShardStatus};
+use daybook_membership::RETRY_PAUSE;
+use daybook_peer::wire::{CompactedPartition, Empty, Report, ReportedView, Reports, Request, request};
+use daybook_peer::{PeerError, PeerStream};
+use daybook_shards::{MemberReport, MissedOffsets, Scavenged, ViewReport};
+use daybook_types::{Lsn, NodeId, Offset, PartitionId, PartitionIndex, Term, TopicId};
+use tokio::time::{sleep, timeout};
+
+use crate::cluster::Local;
+
+/// A full disk is reported at once.
+const REPORT_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The reports that this member has received as the leader of one term.
+#[derive(Default)]
+pub struct ReceivedReports {
+    term: Term,
+    by_node: BTreeMap<u32, Report>,
+}
+
+impl Local {
+    /// Runs until the shard stops.
+    pub async fn exchange_reports(&self) {
+        let mut status = self.shard.status();
+        let has_leader = |status: &ShardStatus| status.leader.is_some() && self.shard.is_replicated();
+        while let Ok(seen) = status.wait_for(has_leader).await.map(|status| (status.term, status.leader)) {
+            let changed = async { status.wait_for(|status| (status.term, status.leader) != seen).await.is_ok() };
+            tokio::select! {
+                is_running = changed => if !is_running { return },
+                result = self.report_to_leader() => {
+                    tracing::debug!(?result, "cannot report to the leader");
+                    sleep(RETRY_PAUSE).await;
+                }
+            }
+        }
+    }
+
+    async fn report_to_leader(&self) -> Result<(), PeerError> {
+        while self.shard.leader() == Some(self.member.id) {
+            self.receive_report(self.own_report());
+            sleep(REPORT_INTERVAL).await;
+        }
+
+        let Some(address) = self.leader_address() else {
+            self.publish_reports(&[]);
+            return Ok(());
+        };
+
+        let request = Request { shard: self.shard.id().0, kind: Some(request::Kind::Reports(Empty {})) };
+        let (mut stream, mut status) =
+            (self.network.credentials().open(&address, &request).await?, self.shard.status());
+        loop {
+            let report = self.own_report();
+            stream.send(&report).await?;
+            self.publish_reports(&stream.receive::<Reports>().await?.members);
+            let _ = timeout(REPORT_INTERVAL, status.wait_for(|now| now.is_disk_full != report.is_disk_full)).await;
+        }
+    }
+
+    pub(crate) async fn answer_reports(&self, mut stream: PeerStream) -> Result<(), PeerError> {
+        while let Some(mut members) = self.receive_report(stream.receive().await?) {
+            members.iter_mut().for_each(|report| report.compacted.clear());
+            stream.send(&Reports { members }).await?;
+        }
+        Ok(())
+    }
+
+    /// Call before sending a snapshot, whose files can be less compacted than those that its receiver has reported.
+    pub(crate) fn forget_compaction_reports(&self) {
+        self.reports.lock().by_node.values_mut().for_each(|report| report.compacted.clear());
+        self.receive_report(self.own_report());
+    }
+
+    /// Returns the reports of all members, or `None` if this member does not lead.
+    fn receive_report(&self, report: Report) -> Option<Vec<Report>> {
+        let mut received = self.reports.lock();
+        let term = self.shard.leads()?.term;
+        if std::mem::replace(&mut received.term, term) != term {
+            received.by_node.clear();
+        }
+        received.by_node.insert(report.node, report);
+        let members = self.shard.members();
+        received.by_node.retain(|node, _| members.iter().any(|member| member.id.node.0 == *node));
+        let complete = |member: &MemberStatus| Report {
+            node: member.id.node.0,
+            in_sync: member.in_sync,
+            silent_ms: member.silent_for.unwrap_or_default().as_millis() as u64,
+            ..received.by_node.get(&member.id.node.0).cloned().unwrap_or_default()
+        };
+        let reports: Vec<_> = members.iter().map(complete).collect();
+        self.publish_reports(&reports);
+        Some(reports)
+    }
+
+    fn publish_reports(&self, reports: &[Report]) {
+        let mut others = self.shard.members();
+        others.retain(|member| member.role == Role::Voter && member.id != self.member.id);
+        let is_other_voter = |node| others.iter().any(|member| member.id.node.0 == node);
+        let full = reports.iter().find(|report| report.is_disk_full && report.in_sync && is_other_voter(report.node));
+        if let (false, Some(full)) = (self.control.set_other_disk_full(full.is_some()), full) {
+            tracing::error!(node = full.node, "records are refused until this voter has free disk space or is stopped");
+        }
+        self.shard.set_member_reports(reports.iter().map(|report| (NodeId(report.node), decode(report))).collect());
+    }
+
+    fn own_report(&self) -> Report {
+        let (status, scavenged) = (self.shard.status().borrow().clone(), self.store.scavenges_done());
+        // A new member that replayed the whole log would forget aborted transactions before it had removed their records.
+        let is_final = status.is_log_purged && status.caught_up && status.snapshot_needed.is_none();
+        Report {
+            node: self.member.id.node.0,
+            is_disk_full: status.is_disk_full,
+            compacted: if is_final { self.compacted() } else { Vec::new() },
+            scavenge_ended: scavenged.ended.0,
+            scavenge_finished: scavenged.finished.0,
+            views: self.views.get().into_iter().flat_map(|views| views.reports()).map(encode_view).collect(),
+            sources: self.shard.own_source_reports().into_iter().collect(),
+            ..Report::default()
+        }
+    }
+
+    fn compacted(&self) -> Vec<CompactedPartition> {
+        let report = |id: PartitionId| {
+            let offset = self.shard.files().get(id)?.compacted_to().0;
+            self.shard.log(id)?.look(|tail| !tail.aborted.is_empty()).then(|| CompactedPartition {
+                topic_id: Bytes::copy_from_slice(id.topic.as_bytes()),
+                index: id.index.0,
+                offset,
+            })
+        };
+        let catalog = self.shard.catalog();
+        let topics = catalog.topics().filter(|topic| topic.settings.is_compacted());
+        topics.flat_map(|topic| topic.partition_ids()).filter_map(report).collect()
+    }
+}
+
+fn encode_view((name, view): (String, ViewReport)) -> ReportedView {
+    let ViewReport { fingerprint, missed, is_live, is_stalled, has_lost_input } = view;
+    let (missed_count, missed_checksum) = (missed.count, missed.checksum);
+    ReportedView { name, fingerprint, missed_count, missed_checksum, is_live, is_stalled, has_lost_input }
+}
+
+fn decode(report: &Report) -> MemberReport {
+    let compacted = |entry: &CompactedPartition| {
+        let topic = TopicId::from_bytes(entry.topic_id[..].try_into().ok()?);
+        Some((PartitionId { topic, index: PartitionIndex(entry.index) }, Offset(entry.offset)))
+    };
+    let view = |view: &ReportedView| {
+        let ReportedView { fingerprint, is_live, is_stalled, has_lost_input, .. } = *view;
+        let missed = MissedOffsets { count: view.missed_count, checksum: view.missed_checksum };
+        (view.name.clone(), ViewReport { fingerprint, missed, is_live, is_stalled, has_lost_input })
+    };
+    MemberReport {
+        sources: report.sources.clone().into_iter().collect(),
+        in_sync: report.in_sync,
+        silent_for: Duration::from_millis(report.silent_ms),
+        is_disk_full: report.is_disk_full,
+        compacted: report.compacted.iter().filter_map(compacted).collect(),
+        scavenged: Scavenged { ended: Lsn(report.scavenge_ended), finished: Lsn(report.scavenge_finished) },
+        views: report.views.iter().map(view).collect(),
+    }
+}

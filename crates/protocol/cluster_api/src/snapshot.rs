@@ -1,0 +1,210 @@
+//! Sends a checkpoint to a member whose next entry is no longer in the log, and pulls one from the leader.
+//!
+//! A pull only fills the incoming directory. The running shard is never switched to it: the next start installs it.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use daybook_command::{ProposeError, ShardStatus};
+use daybook_membership::Remembered;
+use daybook_peer::wire::snapshot_part::Kind;
+use daybook_peer::wire::{Empty, Request, SnapshotPart, request};
+use daybook_peer::{Credentials, PeerError, PeerStream};
+use daybook_shard::{ControlError, Storage};
+use daybook_snapshot::{HoldChunks, PinId, SnapshotError};
+use daybook_tier::Tier;
+use daybook_types::{Lsn, ShardId};
+use thiserror::Error;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+
+use crate::cluster::Local;
+
+const HOLD_AFTER_PULL_MAX: Duration = Duration::from_secs(600);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The sender may first have to write a checkpoint or hash a large file.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Where a pulled snapshot is stored.
+pub struct SnapshotTarget {
+    pub shard: ShardId,
+    pub data_dir: PathBuf,
+    pub incoming_dir: PathBuf,
+    pub tier: Option<Arc<Tier>>,
+}
+
+/// Why a snapshot or a view was not transferred. The receiver asks again.
+#[derive(Debug, Error)]
+pub(crate) enum TransferError {
+    #[error("the sender failed: {cause}")]
+    Sender { cause: String },
+    #[error("the snapshot contains no checkpoint")]
+    NoCheckpoint,
+    #[error("its views have not started")]
+    ViewsNotStarted,
+    #[error("it was removed")]
+    Removed,
+    #[error("the copy was cancelled")]
+    Cancelled,
+    #[error("{0}")]
+    View(String),
+    #[error(transparent)]
+    Peer(#[from] PeerError),
+    #[error(transparent)]
+    Snapshot(#[from] SnapshotError),
+    #[error(transparent)]
+    Index(#[from] daybook_kv::KvError),
+    #[error(transparent)]
+    Control(#[from] ControlError),
+    #[error(transparent)]
+    Propose(#[from] ProposeError),
+    #[error(transparent)]
+    Task(#[from] tokio::task::JoinError),
+}
+
+impl Local {
+    /// Keeps the log after the snapshot until the receiver has restarted and caught up. Otherwise it could need another.
+    pub(crate) async fn send_snapshot(&self, stream: PeerStream) -> Result<(), PeerError> {
+        let (hold, mut status) = (self.control.hold_log(), self.shard.status());
+        self.forget_compaction_reports();
+        let sent = self.answer_pull(stream).await;
+        tokio::spawn(async move {
+            let all_in_sync = status.wait_for(|status| status.members.iter().all(|member| member.in_sync));
+            let _ = timeout(HOLD_AFTER_PULL_MAX, all_in_sync).await;
+            drop(hold);
+        });
+        sent
+    }
+
+    async fn answer_pull(&self, mut stream: PeerStream) -> Result<(), PeerError> {
+        let mut answer = self.pin().await;
+        loop {
+            self.send_part(&mut stream, answer).await?;
+            let Some(Kind::Data(request)) = stream.receive::<SnapshotPart>().await?.kind else {
+                return Err(PeerError::Protocol);
+            };
+            let pins = self.pins.clone();
+            answer = async { Ok(Kind::Data(spawn_blocking(move || pins.answer(request)).await??)) }.await;
+        }
+    }
+
+    pub(crate) async fn send_part(
+        &self,
+        stream: &mut PeerStream,
+        part: Result<Kind, TransferError>,
+    ) -> Result<(), PeerError> {
+        let kind = part.unwrap_or_else(|error| Kind::Error(error.to_string()));
+        if let Kind::Data(data) = &kind {
+            self.send_rate.wait(data.len()).await;
+        }
+        stream.send(&SnapshotPart { kind: Some(kind) }).await
+    }
+
+    async fn pin(&self) -> Result<Kind, TransferError> {
+        let pins = self.pins.clone();
+        self.control.checkpoint().await?;
+        Ok(Kind::Pin(spawn_blocking(move || pins.pin(())).await??.0))
+    }
+
+    /// Waits until the shard needs a snapshot, and pulls it. Returns the snapshot's LSN once it is complete and durable.
+    pub async fn pull_when_needed(&self) -> Lsn {
+        let (mut status, mut may_have_files) = (self.shard.status(), true);
+        loop {
+            let is_due =
+                |status: &ShardStatus| status.snapshot_needed.is_some() || (status.caught_up && may_have_files);
+            let Ok(needed) = status.wait_for(is_due).await.map(|status| status.snapshot_needed.clone()) else { break };
+            may_have_files = needed.is_some();
+            let Some(needed) = needed else {
+                // The log was enough after all. Usually the directory does not exist.
+                let incoming = self.snapshots.incoming_dir.clone();
+                let _ = spawn_blocking(move || std::fs::remove_dir_all(incoming)).await;
+                continue;
+            };
+            let from = needed.from.id.node.0;
+            tracing::info!(from, applied_lsn = self.shard.applied().0, "pulling a snapshot");
+            match pull(self.network.credentials(), &self.network.address_of(&needed.from), &self.snapshots).await {
+                Ok(lsn) => return lsn,
+                Err(error) => tracing::warn!(from, %error, "cannot pull the snapshot; retrying"),
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+        std::future::pending().await
+    }
+}
+
+impl SnapshotTarget {
+    /// Pulls a snapshot if the last run found the state to be different, and retries until one of the majority sends it.
+    /// Returns whether it has pulled one.
+    pub async fn pull_replacement(&self, remembered: &Remembered, credentials: &Credentials) -> bool {
+        for from in remembered.replace_state_from.iter().cycle() {
+            tracing::info!(from, "pulling a snapshot to replace the state");
+            match pull(credentials, from, self).await {
+                // The WAL may no longer contain the entries after an older one.
+                Ok(lsn) if lsn < Lsn(remembered.replace_state_at) => {}
+                Ok(_) => return true,
+                Err(error) => tracing::warn!(
+                    from,
+                    %error,
+                    "cannot pull the snapshot; retrying. If the other members have moved, join again with an empty directory"
+                ),
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+        false
+    }
+}
+
+/// Fills the incoming directory from the member port at `address`.
+async fn pull(credentials: &Credentials, address: &str, target: &SnapshotTarget) -> Result<Lsn, TransferError> {
+    let request = Request { shard: target.shard.0, kind: Some(request::Kind::Snapshot(Empty {})) };
+    let mut stream = credentials.open(address, &request).await?;
+    let Kind::Pin(pin) = receive(&mut stream).await? else { return Err(PeerError::Protocol.into()) };
+
+    let (to, own) = (target.incoming_dir.clone(), target.data_dir.join(Storage::shard_dir(target.shard)));
+    // The connection stays in this task, so that cancelling the task also ends the blocking thread.
+    let (sender, mut requests) = mpsc::channel(1);
+    let hold = target.tier.clone().map(|tier| move || tier.hold_incoming().map_err(|error| error.to_string()));
+    let pulling = spawn_blocking(move || {
+        let mut exchange = |request: Bytes| {
+            let (answer_sender, answer) = oneshot::channel::<Result<Bytes, String>>();
+            let _ = sender.blocking_send((request, answer_sender));
+            answer.blocking_recv().map_err(|_| "the node is stopping".to_owned())?
+        };
+        let options = daybook_kv::Options::default;
+        let hold = hold.as_ref().map(|hold| hold as HoldChunks<'_>);
+        let pulled = daybook_snapshot::pull(PinId(pin), &mut exchange, &to, Some(&own), options(), hold)?;
+        let lsn = Storage::checkpoint_lsn(&daybook_kv::Store::open(&to.join("index"), options())?)?;
+        let lsn = lsn.ok_or(TransferError::NoCheckpoint)?;
+        tracing::info!(
+            lsn = lsn.0,
+            bytes_received = pulled.bytes_received,
+            bytes_reused = pulled.bytes_reused,
+            bytes_in_bucket = pulled.bytes_in_bucket,
+            "pulled a snapshot"
+        );
+        Ok(lsn)
+    });
+
+    while let Some((request, answer)) = requests.recv().await {
+        let _ = answer.send(exchange(&mut stream, request).await.map_err(|error| error.to_string()));
+    }
+    pulling.await?
+}
+
+async fn exchange(stream: &mut PeerStream, request: Bytes) -> Result<Bytes, TransferError> {
+    stream.send(&SnapshotPart { kind: Some(Kind::Data(request)) }).await?;
+    let Kind::Data(answer) = receive(stream).await? else { return Err(PeerError::Protocol.into()) };
+    metrics::counter!("daybook_cluster_snapshot_received_bytes_total").increment(answer.len() as u64);
+    Ok(answer)
+}
+
+pub(crate) async fn receive(stream: &mut PeerStream) -> Result<Kind, TransferError> {
+    let part: SnapshotPart = timeout(ANSWER_TIMEOUT, stream.receive()).await.map_err(PeerError::from)??;
+    match part.kind.ok_or(PeerError::Protocol)? {
+        Kind::Error(cause) => Err(TransferError::Sender { cause }),
+        kind => Ok(kind),
+    }
+}

@@ -1,0 +1,164 @@
+//! The state of all members, for `daybook cluster status` and for metrics. Neither needs a leader.
+
+use std::time::Duration;
+
+use daybook_command::{MemberStatus, Role};
+use daybook_peer::wire::{Description, Empty, Request, request};
+use daybook_world::{Disk, RealDisk};
+use futures::future::join_all;
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::Local;
+
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The document of `GET /cluster`.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct ClusterStatus {
+    pub cluster_id: String,
+    /// The member that answered. Roles are as this member knows them.
+    pub node: u32,
+    pub leader: Option<u32>,
+    pub term: u64,
+    /// The version of the apply rules that is in force.
+    pub rules: u32,
+    /// Whether a change of members has not been committed yet.
+    pub changing: bool,
+    /// Ordered by node id.
+    pub members: Vec<MemberRow>,
+}
+
+/// One member. What only the member itself knows is `None` if it does not answer.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct MemberRow {
+    pub node: u32,
+    pub role: MemberRole,
+    /// Why the member is not ready, if it is not.
+    pub problem: Option<String>,
+    /// The last applied entry.
+    pub lsn: Option<u64>,
+    /// Entries behind the most advanced member.
+    pub lag: Option<u64>,
+    pub disk_free_bytes: Option<u64>,
+    pub version: Option<String>,
+    /// The newest apply rules that its program supports.
+    pub rules_max: Option<u32>,
+    pub rack: Option<String>,
+    /// Advertised addresses, as `HOST:PORT`.
+    pub cluster: String,
+    pub kafka: Option<String>,
+    pub http: Option<String>,
+    pub sql: Option<String>,
+}
+
+/// Leaders and followers vote; learners only receive the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum MemberRole {
+    Leader,
+    Follower,
+    Learner,
+}
+
+impl Local {
+    pub async fn cluster_status(&self) -> ClusterStatus {
+        let status = self.shard.status().borrow().clone();
+        let rows = status.members.iter().map(|member| self.row(member, status.leader == Some(member.id)));
+        let mut members = join_all(rows).await;
+        members.sort_by_key(|member| member.node);
+        let last = members.iter().filter_map(|member| member.lsn).max().unwrap_or(0);
+        members.iter_mut().for_each(|member| member.lag = member.lsn.map(|lsn| last - lsn));
+        ClusterStatus {
+            cluster_id: self.network.credentials().cluster_id.clone(),
+            node: self.member.id.node.0,
+            leader: status.leader.map(|leader| leader.node.0),
+            term: status.term.0,
+            rules: self.shard.rules().0,
+            changing: status.changing_members,
+            members,
+        }
+    }
+
+    pub(crate) fn describe(&self) -> Description {
+        let status = self.shard.status().borrow().clone();
+        let is_starting = self.info().listeners.is_none();
+        let problem = status
+            .failure
+            .as_deref()
+            .or(status.waiting_for())
+            .or(status.is_disk_full.then_some("disk full"))
+            .or(is_starting.then_some("starting"));
+        Description {
+            member: self.member.id.to_u64(),
+            digest: self.last_digest(),
+            applied_lsn: self.shard.applied().0,
+            disk_free_bytes: RealDisk::open(&self.snapshots.data_dir).and_then(|disk| disk.bytes_free()).ok(),
+            problem: problem.map(str::to_owned),
+        }
+    }
+
+    /// The error is a few words for the status table.
+    pub(crate) async fn ask_description(&self, member: &MemberStatus) -> Result<Description, String> {
+        let request = Request { shard: self.shard.id().0, kind: Some(request::Kind::Describe(Empty {})) };
+        match self.network.credentials().ask::<Description>(&self.address_of(member), &request, DESCRIBE_TIMEOUT).await
+        {
+            Ok(described) if described.member == member.id.to_u64() => Ok(described),
+            Ok(_) => Err("another node has its address".to_owned()),
+            Err(error) if error.is_retriable() => Err("unreachable".to_owned()),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
+    async fn row(&self, member: &MemberStatus, leads: bool) -> MemberRow {
+        let cluster = self.address_of(member);
+        let (info, described) = if member.id == self.member.id {
+            (Some(self.info()), Ok(self.describe()))
+        } else {
+            let described = self.ask_description(member).await;
+            (self.shard.member_infos().get(member.id.node).cloned(), described)
+        };
+        let (info, answer) = (info.as_ref(), described.as_ref().ok());
+        let listeners = info.and_then(|info| info.listeners.as_ref());
+        MemberRow {
+            node: member.id.node.0,
+            role: match member.role {
+                _ if leads => MemberRole::Leader,
+                Role::Voter => MemberRole::Follower,
+                Role::Learner => MemberRole::Learner,
+            },
+            lsn: answer.map(|answer| answer.applied_lsn),
+            lag: None,
+            disk_free_bytes: answer.and_then(|answer| answer.disk_free_bytes),
+            problem: described.map_or_else(Some, |answer| answer.problem),
+            version: info.map(|info| info.version.clone()),
+            rules_max: info.map(|info| info.rules_max.0),
+            rack: info.and_then(|info| info.rack.clone()),
+            cluster,
+            kafka: listeners.map(|all| all.kafka.to_string()),
+            http: listeners.map(|all| all.http.to_string()),
+            sql: listeners.map(|all| all.sql.to_string()),
+        }
+    }
+
+    /// Updates the gauges until the shard stops.
+    pub async fn report_metrics(&self) {
+        let mut watch = self.shard.status();
+        loop {
+            let status = watch.borrow_and_update().clone();
+            let leads = status.leadership.is_some();
+            let voters = || status.members.iter().filter(|member| member.role == Role::Voter);
+            let slowest = voters().filter_map(|voter| voter.matched).min().unwrap_or(status.applied);
+            metrics::gauge!("daybook_cluster_is_leader").set(u8::from(leads));
+            metrics::gauge!("daybook_cluster_has_leader").set(u8::from(status.leader.is_some()));
+            metrics::gauge!("daybook_cluster_term").set(status.term.0 as f64);
+            metrics::gauge!("daybook_cluster_members").set(status.members.len() as f64);
+            metrics::gauge!("daybook_cluster_voters").set(voters().count() as f64);
+            metrics::gauge!("daybook_cluster_voters_behind")
+                .set(voters().filter(|voter| leads && !voter.in_sync).count() as f64);
+            metrics::gauge!("daybook_cluster_lag_entries").set(status.applied.0.saturating_sub(slowest.0) as f64);
+            if watch.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+}

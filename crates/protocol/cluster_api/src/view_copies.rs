@@ -1,0 +1,77 @@
+//! Carries the state of a materialized view from one member to another. The view decides when, and from which member.
+
+use std::sync::Weak;
+
+use bytes::Bytes;
+use daybook_peer::wire::snapshot_part::Kind;
+use daybook_peer::wire::{Request, request};
+use daybook_peer::{PeerError, PeerStream};
+use daybook_types::NodeId;
+use daybook_view::OtherMembers;
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
+
+use crate::cluster::Local;
+use crate::snapshot::{TransferError, receive};
+
+const PAGES_QUEUED_MAX: usize = 2;
+
+#[derive(Debug)]
+pub struct ViewFetcher {
+    /// Weak, because the member holds the views.
+    pub local: Weak<Local>,
+    pub runtime: Handle,
+}
+
+impl OtherMembers for ViewFetcher {
+    fn fetch(&self, node: NodeId, name: String) -> mpsc::Receiver<Result<Bytes, String>> {
+        let (pages, receiver) = mpsc::channel(PAGES_QUEUED_MAX);
+        let Some(local) = self.local.upgrade() else { return receiver };
+        self.runtime.spawn(async move {
+            let fetched = tokio::select! {
+                fetched = local.fetch_view(node, name, &pages) => fetched,
+                () = pages.closed() => return,
+            };
+            let _ = pages.send(fetched.map(|()| Bytes::new()).map_err(|error| error.to_string())).await;
+        });
+        receiver
+    }
+}
+
+impl Local {
+    /// Sends the pages, and then an empty one or an error.
+    pub(crate) async fn send_view(&self, mut stream: PeerStream, name: &str) -> Result<(), PeerError> {
+        let sent = self.send_pages(&mut stream, name).await;
+        self.send_part(&mut stream, sent.map(|()| Kind::Data(Bytes::new()))).await
+    }
+
+    async fn send_pages(&self, stream: &mut PeerStream, name: &str) -> Result<(), TransferError> {
+        let views = self.views.get().ok_or(TransferError::ViewsNotStarted)?;
+        let mut pages = views.dump(Some(name)).await.map_err(TransferError::View)?;
+        while let (Some(page), rest) = spawn_blocking(move || (pages.next(), pages)).await? {
+            self.send_part(stream, Ok(Kind::Data(page.map_err(TransferError::View)?))).await?;
+            pages = rest;
+        }
+        Ok(())
+    }
+
+    async fn fetch_view(
+        &self,
+        node: NodeId,
+        name: String,
+        pages: &mpsc::Sender<Result<Bytes, String>>,
+    ) -> Result<(), TransferError> {
+        let member =
+            self.shard.members().into_iter().find(|member| member.id.node == node).ok_or(TransferError::Removed)?;
+        let request = Request { shard: self.shard.id().0, kind: Some(request::Kind::View(name)) };
+        let mut stream = self.network.credentials().open(&self.address_of(&member), &request).await?;
+        loop {
+            match receive(&mut stream).await? {
+                Kind::Data(page) if page.is_empty() => return Ok(self.shard.catch_up().await?),
+                Kind::Data(page) => pages.send(Ok(page)).await.map_err(|_| TransferError::Cancelled)?,
+                _ => return Err(PeerError::Protocol.into()),
+            }
+        }
+    }
+}

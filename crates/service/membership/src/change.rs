@@ -1,0 +1,93 @@
+//! A request to change the cluster, and why it can fail.
+
+use std::time::Duration;
+
+use daybook_command::{MemberInfo, ProposeError};
+use daybook_shard::ControlError;
+use daybook_types::{NodeId, RulesVersion};
+use thiserror::Error;
+
+/// The pause before a change is repeated.
+pub const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// `address` is the advertised address of the member port.
+#[derive(Debug)]
+pub enum Change {
+    /// The leader assigns the node id.
+    Join {
+        info: MemberInfo,
+        address: String,
+    },
+    Update {
+        info: MemberInfo,
+        address: String,
+    },
+    Remove(NodeId),
+    Lead(NodeId),
+    /// Raises the apply rules to the version that all members support.
+    Upgrade,
+}
+
+#[derive(Debug, Error)]
+pub enum ChangeError {
+    /// A retry will not help.
+    #[error(transparent)]
+    Refused(Refusal),
+    /// The change may or may not have been made. It is safe to repeat. The cause is text, as between members.
+    #[error("{0}")]
+    Retry(String),
+    #[error("this node was removed from the cluster")]
+    Removed,
+}
+
+/// Why a change is not possible.
+#[derive(Debug, Error)]
+pub enum Refusal {
+    #[error(
+        "the cluster uses version {rules} of the apply rules, which Daybook {program} does not support; upgrade \
+         it"
+    )]
+    OldProgram { rules: RulesVersion, program: String },
+    #[error(
+        "other machines cannot reach {address}; set --cluster, --kafka, --http and --sql to an address of this \
+         machine"
+    )]
+    Loopback { address: String },
+    #[error("incarnation 0 is reserved for the first member")]
+    ReservedIncarnation,
+    #[error("the cluster has {members} members, which is the maximum; remove one first")]
+    Full { members: usize },
+    #[error("the next node id, {node}, is too large for a Kafka broker id")]
+    NodeIdTooLarge { node: NodeId },
+    #[error("node {node} is the only member")]
+    OnlyMember { node: NodeId },
+    #[error("node {node} is a learner; only a voter can lead")]
+    Learner { node: NodeId },
+    #[error(
+        "node {node} runs Daybook {program}, which does not support version {rules} of the apply rules; upgrade \
+         or remove it first"
+    )]
+    OldMember { node: NodeId, program: String, rules: RulesVersion },
+    #[error("node {node} is not a member; `daybook cluster status` lists the members")]
+    NotMember { node: NodeId },
+    #[error("the registration of the member is malformed")]
+    Malformed,
+    #[error("the leader does not support this operation; upgrade it")]
+    Unsupported,
+    /// The reason that apply or another member has given.
+    #[error("{0}")]
+    Reported(String),
+}
+
+impl From<ProposeError> for ChangeError {
+    fn from(error: ProposeError) -> Self {
+        Self::Retry(error.to_string())
+    }
+}
+
+/// Consensus also refuses while an earlier change is in progress. Permanent reasons are checked before it is called.
+impl From<ControlError> for ChangeError {
+    fn from(error: ControlError) -> Self {
+        Self::Retry(error.to_string())
+    }
+}

@@ -1,0 +1,244 @@
+//! The service that changes the members: admission, promotion, replacement, removal, leadership and the rules version.
+//!
+//! A member is added to the replicated list before consensus learns of it. It loses its vote before it is removed from
+//! that list, because it stops as soon as it sees the removal. Every step can be repeated by the next leader.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use daybook_command::{Member, MemberId, MemberInfo, PutMember, RemoveMember, Role, UpgradeRules};
+use daybook_shard::ShardControl;
+use daybook_shards::{Service, ShardHandle, StopSignal};
+use daybook_types::NodeId;
+use tokio::sync::{Mutex, watch};
+
+use crate::change::ChangeError::{self, Refused, Retry};
+use crate::change::{Change, RETRY_PAUSE, Refusal};
+use crate::member_file::MemberFile;
+use crate::plan::{self, Plan};
+
+/// Voters and learners together. The leader sends the whole log to each.
+const MEMBERS_MAX: usize = 16;
+
+#[derive(Clone)]
+pub struct MembershipService {
+    /// This member.
+    pub member: Member,
+    pub info: watch::Receiver<MemberInfo>,
+    pub file: Arc<MemberFile>,
+    pub control: ShardControl,
+    /// A voter that is silent for this long loses its vote to a learner.
+    pub replace_after: Duration,
+}
+
+/// The service in one term.
+pub struct Leader {
+    local: MembershipService,
+    /// Fenced to the term.
+    shard: ShardHandle,
+    /// Held during a change, because each is planned from the result of the previous one.
+    changing: Mutex<()>,
+}
+
+impl Service for MembershipService {
+    const NAME: &'static str = "membership";
+    type Api = Arc<Leader>;
+
+    fn start(&self, shard: ShardHandle, stop: StopSignal) -> (Self::Api, impl Future<Output = ()> + Send + 'static) {
+        let leader = Arc::new(Leader { local: self.clone(), shard, changing: Mutex::new(()) });
+        (Arc::clone(&leader), stop.cancel(leader.maintain(self.replace_after)))
+    }
+}
+
+impl Leader {
+    /// Returns the node that the change concerns; for an upgrade, this one.
+    pub async fn change(&self, change: Change) -> Result<NodeId, ChangeError> {
+        let _changing = self.changing.lock().await;
+        match change {
+            Change::Join { info, address } => self.admit(info, &address).await,
+            Change::Update { info, address } => self.register(info, &address).await,
+            Change::Remove(node) => self.remove(node).await.map(|()| node),
+            Change::Lead(node) => self.transfer(node).await.map(|()| node),
+            Change::Upgrade => self.upgrade().await.map(|()| self.local.member.id.node),
+        }
+    }
+
+    async fn maintain(self: Arc<Self>, replace_after: Duration) {
+        let mut status = self.shard.status();
+        loop {
+            if let Err(error) = self.maintain_once(replace_after).await {
+                tracing::warn!(%error, "cannot change the members yet");
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+            if status.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    async fn maintain_once(&self, replace_after: Duration) -> Result<(), ChangeError> {
+        let _changing = self.changing.lock().await;
+        let (status, infos) = (self.shard.status().borrow().clone(), self.shard.member_infos());
+        if status.changing_members {
+            return Ok(());
+        }
+        if let Some(removed) = status.members.iter().find(|member| infos.is_removed(member.id.node)) {
+            return Ok(self.local.control.remove(removed.id).await?);
+        }
+        // A member that has never served clients may still fail to start, for example on a port that is taken.
+        let mut members = status.members;
+        members.iter_mut().filter(|member| member.role == Role::Learner).for_each(|learner| {
+            learner.in_sync &= infos.get(learner.id.node).is_some_and(|info| info.listeners.is_some());
+        });
+        let (racks, leader) = (self.racks(), self.local.member.id);
+        match plan::automatic(&members, &racks, replace_after).or_else(|| plan::spread(&members, &racks, leader)) {
+            Some(plan) => self.carry_out(plan).await,
+            None => Ok(()),
+        }
+    }
+
+    fn racks(&self) -> plan::Racks {
+        let infos = self.shard.member_infos();
+        self.shard
+            .members()
+            .iter()
+            .filter_map(|member| Some((member.id, infos.get(member.id.node)?.rack.clone()?)))
+            .collect()
+    }
+
+    async fn carry_out(&self, Plan { voters, remove }: Plan) -> Result<(), ChangeError> {
+        if voters != plan::voters(&self.shard.members()) {
+            let nodes: Vec<_> = voters.iter().map(|voter| voter.node.0).collect();
+            self.local.control.set_voters(voters).await?;
+            tracing::info!(?nodes, "changed the voters");
+        }
+        if let Some(member) = remove {
+            self.shard.propose(RemoveMember { node: member.node }).await?;
+            self.local.control.remove(member).await?;
+            tracing::info!(node = member.node.0, "removed a member");
+        }
+        Ok(())
+    }
+
+    async fn admit(&self, mut info: MemberInfo, address: &str) -> Result<NodeId, ChangeError> {
+        if info.rules_max < self.shard.rules() {
+            return Err(Refused(Refusal::OldProgram { rules: self.shard.rules(), program: info.version }));
+        }
+        if is_loopback(address) && !is_loopback(&self.local.member.address) {
+            return Err(Refused(Refusal::Loopback { address: address.to_owned() }));
+        }
+        if info.incarnation == 0 {
+            return Err(Refused(Refusal::ReservedIncarnation));
+        }
+
+        self.local.file.update(|file| file.in_cluster = true).map_err(|error| Retry(error.to_string()))?;
+        if self.shard.member_infos().is_empty() {
+            let founder = self.local.info.borrow().clone();
+            self.put(founder).await?;
+        }
+
+        let infos = self.shard.member_infos();
+        info.node = match infos.iter().find(|known| known.incarnation == info.incarnation && known.listeners.is_none())
+        {
+            Some(retried) => retried.node,
+            None if infos.iter().count() >= MEMBERS_MAX => {
+                return Err(Refused(Refusal::Full { members: MEMBERS_MAX }));
+            }
+            None => infos.next_node(),
+        };
+        if i32::try_from(info.node.0).is_err() {
+            return Err(Refused(Refusal::NodeIdTooLarge { node: info.node }));
+        }
+        self.register(info, address).await
+    }
+
+    /// Writes only what has changed.
+    async fn register(&self, info: MemberInfo, address: &str) -> Result<NodeId, ChangeError> {
+        let id = MemberId { node: info.node, incarnation: info.incarnation };
+        self.put(info).await?;
+        if !self.shard.members().iter().any(|member| member.id == id && *member.address == *address) {
+            self.local.control.add_learner(Member { id, address: address.into() }).await?;
+            tracing::info!(node = id.node.0, address, "registered a member");
+        }
+        Ok(id.node)
+    }
+
+    async fn put(&self, mut info: MemberInfo) -> Result<(), ChangeError> {
+        let infos = self.shard.member_infos();
+        let known = infos.get(info.node);
+        // A member that is starting has not opened its listeners yet.
+        info.listeners = info.listeners.or_else(|| known?.listeners.clone());
+        if known != Some(&info) {
+            self.shard
+                .propose(PutMember(info))
+                .await?
+                .map_err(|refusal| Refused(Refusal::Reported(refusal.to_string())))?;
+        }
+        Ok(())
+    }
+
+    async fn remove(&self, node: NodeId) -> Result<(), ChangeError> {
+        let (members, infos) = (self.shard.members(), self.shard.member_infos());
+        let Some(member) = members.iter().find(|member| member.id.node == node) else {
+            // An earlier attempt has succeeded, or the node's admission was interrupted.
+            return match node < infos.next_node() {
+                true => Ok(self.shard.propose(RemoveMember { node }).await?),
+                false => Err(Refused(Refusal::NotMember { node })),
+            };
+        };
+        if members.len() == 1 {
+            return Err(Refused(Refusal::OnlyMember { node }));
+        }
+
+        // A new leader may not have heard from all voters yet.
+        let plan = plan::removal(&members, &self.racks(), member.id).ok_or_else(|| {
+            Retry(format!("without node {node}, no majority of the voters would be in sync; add a member, or remove the unreachable one first"))
+        })?;
+        if member.id != self.local.member.id {
+            return self.carry_out(plan).await;
+        }
+
+        if plan::voters(&members).len() == 1 {
+            self.local.control.set_voters(plan.voters.into_iter().chain([member.id]).collect()).await?;
+        }
+        self.local.control.transfer_leadership(None).await?;
+        Err(Retry(format!("node {node} was the leader and has handed over")))
+    }
+
+    async fn transfer(&self, node: NodeId) -> Result<(), ChangeError> {
+        let member = self
+            .shard
+            .members()
+            .into_iter()
+            .find(|member| member.id.node == node)
+            .ok_or(Refused(Refusal::NotMember { node }))?;
+        match member.role {
+            _ if member.id == self.local.member.id => Ok(()),
+            Role::Learner => Err(Refused(Refusal::Learner { node })),
+            Role::Voter if !member.in_sync => Err(Retry(format!("node {node} is unreachable or has not caught up"))),
+            Role::Voter => Ok(self.local.control.transfer_leadership(Some(member.id)).await?),
+        }
+    }
+
+    async fn upgrade(&self) -> Result<(), ChangeError> {
+        let (infos, current) = (self.shard.member_infos(), self.shard.rules());
+        let version = infos.iter().map(|info| info.rules_max).max().unwrap_or(current);
+        if let Some(MemberInfo { node, version: program, .. }) = infos.iter().find(|info| info.rules_max < version) {
+            return Err(Refused(Refusal::OldMember { node: *node, program: program.clone(), rules: version }));
+        }
+
+        if current < version {
+            self.shard
+                .propose(UpgradeRules { version })
+                .await?
+                .map_err(|refusal| Refused(Refusal::Reported(refusal.to_string())))?;
+            tracing::info!(from = %current, to = %version, "upgraded the apply rules");
+        }
+        Ok(())
+    }
+}
+
+fn is_loopback(address: &str) -> bool {
+    address.starts_with("localhost:")
+        || address.parse().is_ok_and(|address: std::net::SocketAddr| address.ip().is_loopback())
+}

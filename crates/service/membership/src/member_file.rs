@@ -1,0 +1,120 @@
+//! `member.toml`: what a member remembers outside the log (`docs/formats/data-dir.md`). Only its owner can read it.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use daybook_world::write_durably;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+pub struct Remembered {
+    pub secret: Option<String>,
+    /// The advertised address of the member port.
+    pub address: String,
+    /// Whether this node has joined another, or was joined.
+    pub in_cluster: bool,
+    pub removed: bool,
+    /// If the state was found to be different: the member ports of the majority, and the last applied LSN.
+    pub replace_state_from: Vec<String>,
+    pub replace_state_at: u64,
+    /// The incarnation of an unfinished join, so that a retry gets the same node id.
+    pub joining_as: Option<u32>,
+    /// The member ports at which this node joined. They are needed until it has received the list of members.
+    pub joined_at: Vec<String>,
+    /// The boot of the machine in which writes were acknowledged before their fsync. Cleared by an orderly stop.
+    pub unsynced_boot: Option<String>,
+    /// Acknowledged writes may be missing from the WAL. Cleared when the member has caught up.
+    pub may_have_lost_writes: bool,
+    /// The LSN of the last request for a scavenge that this member has completed.
+    pub scavenged: u64,
+    /// The ports of the last run, by the name of the listener.
+    pub ports: BTreeMap<String, u16>,
+}
+
+pub struct MemberFile {
+    directory: PathBuf,
+    path: PathBuf,
+    content: Mutex<Remembered>,
+}
+
+/// Why the file cannot be read or changed.
+#[derive(Debug, Error)]
+pub enum MemberFileError {
+    #[error("can't read {path}: {cause}")]
+    Read { path: PathBuf, cause: io::Error },
+    #[error(
+        "{path} is damaged: {cause}; on a single node delete the file, in a cluster join again with an empty \
+         directory"
+    )]
+    Damaged { path: PathBuf, cause: String },
+    #[error("can't write {path}: {cause}")]
+    Write { path: PathBuf, cause: io::Error },
+    #[error(transparent)]
+    Encode(#[from] toml::ser::Error),
+}
+
+impl Remembered {
+    /// Records a start in the boot `boot`, and detects a restart of the machine after an unclean stop.
+    pub fn note_start(&mut self, boot: String, syncs_always: bool) {
+        self.may_have_lost_writes |= self.unsynced_boot.as_ref().is_some_and(|last| *last != boot);
+        self.unsynced_boot = (!syncs_always).then_some(boot);
+    }
+}
+
+impl MemberFile {
+    /// A missing file is read as an empty one.
+    pub fn read(directory: &Path, name: &str) -> Result<Self, MemberFileError> {
+        let path = directory.join(name);
+        let text = match fs::read_to_string(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+            text => text.map_err(|cause| MemberFileError::Read { path: path.clone(), cause })?,
+        };
+
+        // The full error would quote a line, which can be the secret.
+        let content = toml::from_str(&text)
+            .map_err(|error| MemberFileError::Damaged { path: path.clone(), cause: error.message().to_owned() })?;
+        Ok(Self { directory: directory.to_owned(), path, content: Mutex::new(content) })
+    }
+
+    pub fn get(&self) -> Remembered {
+        self.content.lock().clone()
+    }
+
+    /// Makes a change durable. This blocks for two fsyncs, which happens a few times per run.
+    ///
+    /// A node outside a cluster does not depend on the file and must start on a full disk, so it only logs an error.
+    pub fn update(&self, change: impl FnOnce(&mut Remembered)) -> Result<(), MemberFileError> {
+        let mut content = self.content.lock();
+        let mut changed = content.clone();
+        change(&mut changed);
+
+        let path = &self.path;
+        if changed != *content
+            && let Err(error) = self.write(path, &toml::to_string(&changed)?)
+        {
+            if changed.in_cluster {
+                return Err(MemberFileError::Write { path: path.clone(), cause: error });
+            }
+            tracing::warn!(path = %path.display(), %error, "cannot write the member file");
+        }
+        *content = changed;
+        Ok(())
+    }
+
+    fn write(&self, path: &Path, text: &str) -> io::Result<()> {
+        write_durably(&self.directory, path, &format!("# Written by daybook. Don't edit.\n{text}"), 0o600)
+    }
+}
+
+/// Identifies this boot of the machine. Where the system has no such id, every start counts as a new boot.
+pub fn boot_id() -> String {
+    let id = fs::read_to_string("/proc/sys/kernel/random/boot_id");
+    id.map_or_else(|_| rand::random::<u64>().to_string(), |id| id.trim().to_owned())
+}
+
+#[cfg(test)]
+mod tests;

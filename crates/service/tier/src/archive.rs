@@ -1,0 +1,92 @@
+//! The leader copies committed entries from the WAL to the bucket.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+
+use daybook_shards::ShardHandle;
+use daybook_types::{Lsn, Term};
+use daybook_wal::Wal;
+
+use crate::error::TierError;
+use crate::history::LogPart;
+use crate::references::Listing;
+use crate::tier::Tier;
+use crate::transfer::{TRANSFERS_MAX, in_parallel};
+
+const PART_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+pub(crate) struct Archiver {
+    pub tier: Arc<Tier>,
+    pub shard: ShardHandle,
+    pub wal: Weak<Wal>,
+    /// The term of this member's leadership, and the last entry that the bucket has.
+    pub position: Option<(Term, (Term, Lsn))>,
+}
+
+impl Archiver {
+    /// Copies everything that is applied now.
+    pub fn round(&mut self) -> Result<(), TierError> {
+        let Some(leadership) = self.shard.leads() else {
+            // The log that a follower keeps for other members is enough to continue after a failover.
+            if self.shard.follows() {
+                self.tier.archived.set(Lsn(u64::MAX));
+            }
+            return Ok(());
+        };
+        let position = self.position.filter(|(term, _)| *term == leadership.term).map(|(_, last)| last);
+        // A new leader keeps its log until the bucket has answered.
+        self.tier.archived.set(position.map_or(Lsn(0), |(_, lsn)| lsn));
+        let may_write = self.tier.is_owner.load(Ordering::Acquire) && self.tier.claim_term(leadership.term)?.is_none();
+        let Some(wal) = self.wal.upgrade().filter(|_| may_write) else { return Ok(()) };
+        let mut last = match position {
+            Some(last) if self.entry(last.1).is_some() => last,
+            _ => self.find_start()?,
+        };
+        let end = self.shard.applied();
+        if last.1 < end {
+            // With `wal.sync=os`, an applied entry could otherwise be lost and its LSN be used again.
+            wal.sync()?;
+        }
+        loop {
+            self.position = Some((leadership.term, last));
+            self.tier.archived.set(last.1);
+            metrics::gauge!("daybook_tier_archived_lsn").set(last.1.0 as f64);
+            let mut parts = Vec::new();
+            while parts.len() < TRANSFERS_MAX {
+                let records = wal.read(last.1.next(), end.next(), PART_BYTES_MAX)?;
+                let Some(record) = records.last() else { break };
+                let after = std::mem::replace(&mut last, (record.term, record.lsn));
+                parts.push((LogPart { after, last }, records));
+            }
+            if parts.is_empty() {
+                return Ok(());
+            }
+            in_parallel(&parts, |(part, records)| Ok(part.write(&self.tier.bucket, records)?))?;
+        }
+    }
+
+    /// Continues after the last part or the last restore point. If the WAL has neither, a new restore point is needed.
+    fn find_start(&self) -> Result<(Term, Lsn), TierError> {
+        let bucket = &self.tier.bucket;
+        let part = LogPart::list(bucket)?.last().map(|part| part.last);
+        let point = Listing::read(bucket)?.points.last().map(|point| point.entry);
+        if !self.tier.has_other_history.swap(false, Ordering::AcqRel)
+            && let Some(entry) = part.into_iter().chain(point).find(|entry| self.entry(entry.1) == Some(*entry))
+        {
+            return Ok(entry);
+        }
+        let applied = self.shard.applied();
+        if let Some((_, lsn)) = part {
+            tracing::warn!(after = lsn.0, to = applied.0, "the log in the bucket has a gap; taking a restore point");
+        }
+        self.tier.point_needed.store(applied.0, Ordering::Release);
+        self.entry(applied).ok_or(TierError::MissingEntry { lsn: applied })
+    }
+
+    /// `None` if the WAL cannot be read from the next entry on.
+    fn entry(&self, lsn: Lsn) -> Option<(Term, Lsn)> {
+        let wal = self.wal.upgrade()?;
+        let kept = wal.read(lsn, lsn.next(), 1).ok().and_then(|records| Some((records.first()?.term, lsn)));
+        kept.or_else(|| wal.purged().filter(|purged| purged.1 == lsn))
+    }
+}

@@ -1,0 +1,102 @@
+//! Chunks, their names in the bucket, and the lists that describe a file as a sequence of chunks.
+
+use std::path::Path;
+use std::{fs, io};
+
+use aws_lc_rs::digest::{SHA256, digest};
+use bytes::{Buf, Bytes};
+use daybook_bucket::{Bucket, BucketError};
+use daybook_codec::{DecodeError, Reader, Writer};
+use daybook_snapshot::{seal, unseal};
+
+pub(crate) const CHUNKS_DIR: &str = "chunks";
+
+/// Identifies bytes. The hash is cryptographic, because clients choose the bytes and equal content is stored once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct Content {
+    pub hash: u128,
+    pub bytes: u32,
+}
+
+/// One object. Content that is uploaded again after a deletion gets another name, so a delayed deletion cannot affect it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct Chunk {
+    pub content: Content,
+    /// The member that uploaded it, and the number of its last reference list at that time.
+    pub node: u32,
+    pub sequence: u64,
+}
+
+impl Content {
+    pub fn of(bytes: &[u8]) -> Self {
+        Self { hash: digest(&SHA256, bytes).as_ref().get_u128(), bytes: bytes.len() as u32 }
+    }
+}
+
+impl Chunk {
+    pub fn name(&self) -> String {
+        format!("{CHUNKS_DIR}/{:032x}-{}-{}-{}", self.content.hash, self.content.bytes, self.node, self.sequence)
+    }
+
+    /// `name` is without the directory.
+    pub fn parse(name: &str) -> Option<Self> {
+        let (hash, rest) = name.split_once('-')?;
+        let [bytes, node, sequence] = numbers(rest)?;
+        let content = Content { hash: u128::from_str_radix(hash, 16).ok()?, bytes: bytes.try_into().ok()? };
+        Some(Self { content, node: node.try_into().ok()?, sequence })
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.content.bytes.into()
+    }
+
+    /// Returns the verified content. A missing chunk is reported as `Damaged`.
+    pub fn download(&self, bucket: &Bucket) -> Result<Bytes, BucketError> {
+        let name = self.name();
+        match bucket.get(&name, self.bytes()) {
+            Ok(bytes) if Content::of(&bytes) != self.content => Err(bucket.damaged(&name, "its checksum is wrong")),
+            Err(BucketError::Missing { .. }) => Err(bucket.damaged(&name, "it does not exist")),
+            result => result,
+        }
+    }
+}
+
+/// Parses decimal numbers that are separated by hyphens.
+pub(crate) fn numbers<const N: usize>(text: &str) -> Option<[u64; N]> {
+    text.split('-').map(|part| part.parse().ok()).collect::<Option<Vec<u64>>>()?.try_into().ok()
+}
+
+/// Each chunk of a file with the position of its first byte.
+pub(crate) fn positioned(chunks: &[Chunk]) -> Vec<(u64, Chunk)> {
+    chunks.iter().scan(0, |at, chunk| Some((std::mem::replace(at, *at + chunk.bytes()), *chunk))).collect()
+}
+
+pub(crate) fn write_chunks(out: &mut Writer, chunks: &[Chunk]) {
+    out.count(chunks.len());
+    for chunk in chunks {
+        out.raw(&chunk.content.hash.to_be_bytes());
+        out.u32(chunk.content.bytes);
+        out.u32(chunk.node);
+        out.u64(chunk.sequence);
+    }
+}
+
+pub(crate) fn read_chunks(from: &mut Reader) -> Result<Vec<Chunk>, DecodeError> {
+    from.list(|from| {
+        let content = Content { hash: from.take(16)?.get_u128(), bytes: from.u32()? };
+        Ok(Chunk { content, node: from.u32()?, sequence: from.u64()? })
+    })
+}
+
+pub(crate) fn encode_list(chunks: &[Chunk]) -> Bytes {
+    seal(|out| write_chunks(out, chunks))
+}
+
+/// Reads a chunk list from the local disk. Fails with `InvalidData` if it is damaged.
+pub(crate) fn read_list(path: &Path) -> io::Result<Vec<Chunk>> {
+    unseal(fs::read(path)?.into()).and_then(|mut from| read_chunks(&mut from)).map_err(|_| {
+        let text =
+            "its chunk list is damaged; replace this member, restore from the bucket, or run `daybook log repair`";
+        io::Error::new(io::ErrorKind::InvalidData, text)
+    })
+}

@@ -1,0 +1,93 @@
+//! Deletes expired restore points, the log before them, and the chunks that nothing refers to.
+//!
+//! Whatever is found to be unneeded stays unneeded. It is therefore safe if a deposed leader runs this, if several members
+//! do, and if a deletion arrives arbitrarily late.
+
+use std::collections::HashSet;
+use std::ops::RangeInclusive;
+
+use daybook_bucket::{Bucket, BucketError};
+use daybook_types::TimestampMs;
+
+use crate::chunk::{CHUNKS_DIR, Chunk};
+use crate::error::TierError;
+use crate::history::LogPart;
+use crate::references::{ListId, Listing, PointId};
+
+/// Attempts to read all reference lists while members replace them.
+const ATTEMPTS_MAX: usize = 10;
+
+/// Deletes what is not needed to restore a time in `window`, and the lists of removed members.
+pub(crate) fn expire(
+    bucket: &Bucket,
+    window: RangeInclusive<TimestampMs>,
+    is_removed: &dyn Fn(u32) -> bool,
+) -> Result<(), BucketError> {
+    let Listing { lists, points, .. } = Listing::read(bucket)?;
+    bucket.delete(lists.iter().filter(|list| is_removed(list.node)).map(ListId::name))?;
+    // A later point can have an earlier time, if the clock of its leader was behind.
+    let before = points.iter().position(|point| window.contains(&point.time)).unwrap_or(points.len());
+    let (expired, kept) =
+        points.split_at(points[..before].iter().rposition(|point| point.time < *window.start()).unwrap_or(0));
+    let Some(first) = kept.first() else { return Ok(()) };
+    match first.read(bucket) {
+        Ok(_) => {}
+        Err(error @ BucketError::Unavailable { .. }) => return Err(error),
+        // The earlier points are needed until a readable one replaces them. The search for chunks reports the damage.
+        Err(_) => return Ok(()),
+    }
+    bucket.delete(expired.iter().map(PointId::name))?;
+    bucket.delete(LogPart::list(bucket)?.iter().filter(|part| part.last <= first.entry).map(LogPart::name))
+}
+
+/// All chunks in the bucket.
+pub(crate) fn stored_chunks(bucket: &Bucket) -> Result<HashSet<Chunk>, BucketError> {
+    Ok(bucket.list(CHUNKS_DIR)?.iter().filter_map(|name| Chunk::parse(name)).collect())
+}
+
+/// Those of the stored `chunks` that can be deleted. They are listed first, so that each is older than the references with
+/// which it is compared. Fails unless the references of all `members` can be read.
+pub(crate) fn garbage(
+    bucket: &Bucket,
+    mut chunks: HashSet<Chunk>,
+    members: &[u32],
+) -> Result<HashSet<Chunk>, TierError> {
+    for _ in 0..ATTEMPTS_MAX {
+        // A listing is not atomic, and a reference can move between lists. Two equal listings show one moment.
+        let listing = Listing::read(bucket)?;
+        if listing != Listing::read(bucket)? {
+            continue;
+        }
+
+        if !listing.unknown.is_empty() {
+            return Err(TierError::UnknownReferences { url: bucket.url(), names: listing.unknown });
+        }
+
+        if let Some(node) = members.iter().find(|node| !listing.current().contains_key(node)) {
+            return Err(TierError::NoReferences { node: *node, url: bucket.url() });
+        }
+        match remove_referenced(bucket, &listing, &mut chunks) {
+            Ok(()) => return Ok(chunks),
+            Err(BucketError::Missing { .. }) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Err(TierError::ChangingReferences { attempts: ATTEMPTS_MAX })
+}
+
+fn remove_referenced(bucket: &Bucket, listing: &Listing, chunks: &mut HashSet<Chunk>) -> Result<(), BucketError> {
+    for id in listing.current().values() {
+        let list = id.read(bucket)?;
+        chunks.retain(|chunk| chunk.node != id.node || chunk.sequence < id.sequence);
+        for chunk in list.held.iter().chain(&list.wanted) {
+            chunks.remove(chunk);
+        }
+    }
+    for id in &listing.points {
+        let point = id.read(bucket)?;
+        for chunk in point.files.iter().flatten().chain(&point.pages).chain(&point.views) {
+            chunks.remove(chunk);
+        }
+    }
+    Ok(())
+}

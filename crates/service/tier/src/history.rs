@@ -1,0 +1,95 @@
+//! The parts of the log in the bucket, and the LSNs that they make restorable.
+//!
+//! A part contains only committed entries, so its name determines its content, whichever member writes it. Parts may overlap.
+
+use daybook_bucket::{Bucket, BucketError};
+use daybook_codec::Reader;
+use daybook_snapshot::seal;
+use daybook_types::{Lsn, Term, TimestampMs};
+use daybook_wal::Record;
+
+use crate::chunk::numbers;
+use crate::references::PointId;
+use crate::transfer::get_sealed;
+
+const LOG_DIR: &str = "log";
+/// Consensus accepts no larger term or LSN.
+const POSITION_MAX: u64 = 1 << 62;
+
+/// Consecutive entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct LogPart {
+    /// The entry before the first.
+    pub after: (Term, Lsn),
+    pub last: (Term, Lsn),
+}
+
+/// A restore point, and the LSNs that can be reached from it. Both ends are included.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Restorable {
+    pub time: TimestampMs,
+    pub first: Lsn,
+    pub last: Lsn,
+}
+
+impl LogPart {
+    /// In ascending order of the last entry.
+    pub fn list(bucket: &Bucket) -> Result<Vec<Self>, BucketError> {
+        let part = |name: &String| {
+            let [term, lsn, after_term, after_lsn] = numbers(name)?;
+            let part = Self { after: entry_id(after_term, after_lsn)?, last: entry_id(term, lsn)? };
+            (part.name() == format!("{LOG_DIR}/{name}")).then_some(part)
+        };
+        Ok(bucket.list(LOG_DIR)?.iter().filter_map(part).collect())
+    }
+
+    pub fn name(&self) -> String {
+        let Self { after: (after_term, after_lsn), last: (term, lsn) } = self;
+        format!("{LOG_DIR}/{:020}-{:020}-{}-{}", term.0, lsn.0, after_term.0, after_lsn.0)
+    }
+
+    /// Whether it has an entry with the LSN after `lsn`.
+    pub fn continues(&self, lsn: Lsn) -> bool {
+        (self.after.1..self.last.1).contains(&lsn)
+    }
+
+    pub fn write(&self, bucket: &Bucket, records: &[Record]) -> Result<(), BucketError> {
+        let bytes = seal(|out| {
+            for record in records {
+                out.u64(record.term.0);
+                out.u64(record.lsn.0);
+                out.u8(record.kind);
+                out.bytes(&record.payload);
+            }
+        });
+        bucket.put(&self.name(), bytes)
+    }
+
+    /// The entries that follow `entry`. There are none if the part belongs to another history: a repair that loses
+    /// entries uses their LSNs again in a later term.
+    pub fn read_after(&self, bucket: &Bucket, entry: (Term, Lsn)) -> Result<Vec<Record>, BucketError> {
+        let record = |from: &mut Reader| {
+            Ok(Record { term: Term(from.u64()?), lsn: Lsn(from.u64()?), kind: from.u8()?, payload: from.slice()? })
+        };
+        let mut records = get_sealed(bucket, &self.name(), |from| from.list_to_end(record))?;
+        if !records.iter().map(|record| record.lsn.0).eq((self.after.1.0..=self.last.1.0).skip(1)) {
+            return Err(bucket.damaged(&self.name(), "its entries do not match its name"));
+        }
+        let follows = self.after == entry || records.iter().any(|record| (record.term, record.lsn) == entry);
+        records.retain(|record| follows && record.lsn > entry.1);
+        Ok(records)
+    }
+}
+
+impl Restorable {
+    pub(crate) fn of(point: &PointId, parts: &[LogPart]) -> Self {
+        let extend =
+            |entry: (Term, Lsn), part: &LogPart| if part.continues(entry.1) { entry.max(part.last) } else { entry };
+        Self { time: point.time, first: point.entry.1, last: parts.iter().fold(point.entry, extend).1 }
+    }
+}
+
+/// `None` for numbers that no log contains.
+pub(crate) fn entry_id(term: u64, lsn: u64) -> Option<(Term, Lsn)> {
+    (term.max(lsn) <= POSITION_MAX).then_some((Term(term), Lsn(lsn)))
+}

@@ -1,0 +1,38 @@
+//! The object-store tier: closed segments, restore points and the log in a bucket. See `docs/object-storage.md`,
+//! `docs/formats/bucket.md` and decision 34.
+//!
+//! A file is stored as immutable chunks, and a local *chunk list* takes its place. The engine reads it through a
+//! [`daybook_world::Disk`], so neither apply nor the readers of records depend on this crate.
+//!
+//! Invariants:
+//! - a local file is removed only after its chunks were read back from the bucket and verified;
+//! - a chunk is deleted only if no member and no restore point refers to it, and it is never referred to again;
+//! - a cluster writes only below its own id.
+
+mod archive;
+mod cache;
+mod chunk;
+mod collect;
+mod disk;
+mod error;
+mod history;
+mod local_files;
+mod options;
+mod ownership;
+mod references;
+mod restore;
+mod split;
+mod term;
+#[cfg(test)]
+mod tests;
+mod tier;
+mod transfer;
+mod upload;
+mod worker;
+
+pub use disk::DamagedChunks;
+pub use error::{RestoreError, SplitError, TierError};
+pub use history::Restorable;
+pub use options::{TierDirectory, TierOptions};
+pub use restore::{BucketRestore, RestoreTarget};
+pub use tier::{Tier, offline_disk};

@@ -1,0 +1,34 @@
+//! What the tier must be told about its node.
+
+use std::path::PathBuf;
+
+use daybook_bucket::{BucketOptions, BucketUrl};
+use daybook_types::ShardId;
+
+#[derive(Clone, Debug)]
+pub struct TierOptions {
+    /// `None` turns the tier off.
+    pub url: Option<BucketUrl>,
+    pub bucket: BucketOptions,
+    /// Bytes of closed segments that stay on the local disk.
+    pub local_bytes_max: u64,
+    /// Bytes of downloaded chunks on the local disk.
+    pub cache_bytes_max: u64,
+    /// The time between two rounds of uploads.
+    pub interval_ms: u64,
+    pub restore_point_interval_ms: u64,
+    /// How far back a restore can reach.
+    pub restore_window_ms: u64,
+}
+
+/// One member's copy of a shard. The caller holds the lock of its data directory.
+#[derive(Clone, Debug)]
+pub struct TierDirectory {
+    /// The data directory.
+    pub path: PathBuf,
+    /// Where a snapshot from another member arrives.
+    pub incoming_dir: PathBuf,
+    pub cluster_id: String,
+    pub node_id: u32,
+    pub shard: ShardId,
+}

@@ -1,0 +1,83 @@
+//! Keeps a copy of a data directory from changing the objects of the original.
+//!
+//! A copy made with file tools has another inode number. A copy of the whole disk is detected when the bucket has a
+//! reference list that this directory has not written.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use daybook_codec::{DecodeError, Reader};
+use daybook_snapshot::{seal, unseal};
+
+use crate::error::TierError;
+use crate::local_files::{OWNERSHIP_FILE, TAKE_OVER_FILE, TIER_DIR, if_exists, replace};
+use crate::references::ListId;
+
+const PROCESSES_MAX: usize = 1024;
+
+#[derive(Debug)]
+pub(crate) struct Ownership {
+    /// No list of this member has a higher number.
+    pub sequence: u64,
+    /// The processes on this directory that may have written the valid list.
+    processes: Vec<u64>,
+    process: u64,
+    is_copy: bool,
+    inode: u64,
+    shard_dir: PathBuf,
+}
+
+impl Ownership {
+    pub fn read(shard_dir: &Path) -> Result<Self, TierError> {
+        let inode = fs::metadata(shard_dir.join(TIER_DIR))?.ino();
+        let decode =
+            |mut from: Reader| Ok::<_, DecodeError>((from.u64()?, from.u64()?, from.list_to_end(Reader::u64)?));
+        // A damaged file is treated like a missing one: the directory owns no list.
+        let (stored_inode, sequence, processes) = if_exists(fs::read(shard_dir.join(OWNERSHIP_FILE)))?
+            .and_then(|bytes| unseal(bytes.into()).and_then(decode).ok())
+            .unwrap_or((inode, 0, Vec::new()));
+        let (is_copy, shard_dir) = (stored_inode != inode, shard_dir.to_owned());
+        Ok(Self { sequence, processes, process: rand::random(), is_copy, inode, shard_dir })
+    }
+
+    /// Fails unless this directory may replace `current`, the valid list of its node. `is_other_bucket`: the directory
+    /// refers to chunks, but the bucket has no list of any member. Returns whether another copy wrote `current`.
+    pub fn check(&mut self, current: Option<ListId>, is_other_bucket: bool) -> Result<bool, TierError> {
+        let take_over = self.shard_dir.join(TAKE_OVER_FILE);
+        let is_foreign =
+            current.is_some_and(|list| list.sequence > self.sequence || !self.processes.contains(&list.process));
+        if take_over.exists() {
+            self.is_copy = false;
+            self.sequence = self.sequence.max(current.map_or(0, |list| list.sequence));
+        } else if self.is_copy || is_foreign {
+            return Err(TierError::CopiedDirectory { take_over });
+        } else if is_other_bucket {
+            return Err(TierError::OtherBucket { take_over });
+        }
+        self.processes.retain(|process| current.is_none_or(|list| list.process != *process));
+        self.processes.extend(current.map(|list| list.process));
+        Ok(is_foreign)
+    }
+
+    /// Reserves the name of the next list. This is durable first, because a request that fails can still take effect.
+    pub fn next_list(&mut self, node: u32) -> Result<ListId, TierError> {
+        self.sequence = self.sequence.saturating_add(1);
+        if !self.processes.contains(&self.process) {
+            self.processes.push(self.process);
+            self.processes.drain(..self.processes.len().saturating_sub(PROCESSES_MAX));
+        }
+        let bytes = seal(|out| [self.inode, self.sequence].iter().chain(&self.processes).for_each(|n| out.u64(*n)));
+        replace(&self.shard_dir, OWNERSHIP_FILE, &bytes).map_err(|cause| TierError::File {
+            verb: "write",
+            path: OWNERSHIP_FILE.into(),
+            cause,
+        })?;
+        Ok(ListId { node, sequence: self.sequence, process: self.process })
+    }
+
+    /// Call when the valid list is this process's own. The permission to take over is valid only once.
+    pub fn confirm(&self) -> std::io::Result<()> {
+        if_exists(fs::remove_file(self.shard_dir.join(TAKE_OVER_FILE))).map(drop)
+    }
+}

@@ -1,0 +1,128 @@
+//! The objects that keep chunks from being deleted: the reference lists of members, and restore points.
+//!
+//! Both are immutable. They share one directory, so that one listing shows all of them.
+
+use std::collections::BTreeMap;
+
+use daybook_bucket::{Bucket, BucketError};
+use daybook_snapshot::seal;
+use daybook_types::{Lsn, Term, TimestampMs};
+
+use crate::chunk::{Chunk, numbers, read_chunks, write_chunks};
+use crate::history::entry_id;
+use crate::transfer::get_sealed;
+
+const REFERENCES_DIR: &str = "references";
+
+/// The content of the directory, in ascending order.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Listing {
+    pub lists: Vec<ListId>,
+    pub points: Vec<PointId>,
+    /// Objects that a newer program may have written.
+    pub unknown: Vec<String>,
+}
+
+/// Only the last list of a node is valid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ListId {
+    pub node: u32,
+    pub sequence: u64,
+    /// A random number that identifies the process that wrote it.
+    pub process: u64,
+}
+
+/// Both parts are sorted.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ReferenceList {
+    pub held: Vec<Chunk>,
+    /// Chunks of other members that this one is about to use. They are kept, but may have been deleted before.
+    pub wanted: Vec<Chunk>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct PointId {
+    /// The last entry that it contains.
+    pub entry: (Term, Lsn),
+    pub time: TimestampMs,
+}
+
+/// A complete checkpoint.
+#[derive(Debug, Default)]
+pub(crate) struct RestorePoint {
+    /// The pages of the index store.
+    pub pages: Vec<Chunk>,
+    /// The pages of the state of views.
+    pub views: Vec<Chunk>,
+    /// In the order of the checkpoint's file list.
+    pub files: Vec<Vec<Chunk>>,
+}
+
+impl Listing {
+    pub fn read(bucket: &Bucket) -> Result<Self, BucketError> {
+        let mut listing = Self::default();
+        for name in bucket.list(REFERENCES_DIR)? {
+            let fields = name.split_once('-').and_then(|(_, rest)| numbers(rest));
+            let list = fields.map(|[node, sequence, process]| ListId { node: node as u32, sequence, process });
+            let point = fields.and_then(|[term, lsn, time]| {
+                Some(PointId { entry: entry_id(term, lsn)?, time: TimestampMs(time as i64) })
+            });
+            // Only an exact name counts, because the object is later read and deleted by its id.
+            let path = format!("{REFERENCES_DIR}/{name}");
+            match (list, point) {
+                (Some(list), _) if list.name() == path => listing.lists.push(list),
+                (_, Some(point)) if point.name() == path => listing.points.push(point),
+                _ => listing.unknown.push(name),
+            }
+        }
+        Ok(listing)
+    }
+
+    /// The valid list of each node.
+    pub fn current(&self) -> BTreeMap<u32, ListId> {
+        self.lists.iter().map(|list| (list.node, *list)).collect()
+    }
+}
+
+impl ListId {
+    /// A list sorts after the one it replaces, so a listing that runs during the replacement finds at least one.
+    pub fn name(&self) -> String {
+        format!("{REFERENCES_DIR}/member-{}-{:020}-{:020}", self.node, self.sequence, self.process)
+    }
+
+    pub fn write(&self, bucket: &Bucket, list: &ReferenceList) -> Result<(), BucketError> {
+        let bytes = seal(|out| {
+            write_chunks(out, &list.held);
+            write_chunks(out, &list.wanted);
+        });
+        bucket.put(&self.name(), bytes)
+    }
+
+    pub fn read(&self, bucket: &Bucket) -> Result<ReferenceList, BucketError> {
+        get_sealed(bucket, &self.name(), |from| {
+            Ok(ReferenceList { held: read_chunks(from)?, wanted: read_chunks(from)? })
+        })
+    }
+}
+
+impl PointId {
+    pub fn name(&self) -> String {
+        let (term, lsn) = self.entry;
+        format!("{REFERENCES_DIR}/point-{:020}-{:020}-{:020}", term.0, lsn.0, self.time.0)
+    }
+
+    pub fn write(&self, bucket: &Bucket, point: &RestorePoint) -> Result<(), BucketError> {
+        let lists = [&point.pages, &point.views].into_iter().chain(&point.files);
+        bucket.put(&self.name(), seal(|out| lists.for_each(|chunks| write_chunks(out, chunks))))
+    }
+
+    pub fn read(&self, bucket: &Bucket) -> Result<RestorePoint, BucketError> {
+        get_sealed(bucket, &self.name(), |from| {
+            Ok(RestorePoint {
+                pages: read_chunks(from)?,
+                views: read_chunks(from)?,
+                files: from.list_to_end(read_chunks)?,
+            })
+        })
+    }
+}

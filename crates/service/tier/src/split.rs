@@ -1,0 +1,65 @@
+//! Splits a file into chunks.
+//!
+//! A chunk of a segment ends after a batch that is selected by its own header. Members whose segments begin at different
+//! offsets therefore produce mostly the same chunks, and so does a segment that has grown or was partly rewritten.
+
+use std::io::Read;
+
+use daybook_record::{BatchHeader, HEADER_BYTES};
+use daybook_upkeep::rewrite::Stop;
+
+use crate::chunk::Content;
+use crate::error::SplitError;
+
+/// Only the last chunk of a file, or of a very large batch, is smaller. It is also the chunk size of index files.
+pub(crate) const CHUNK_BYTES_MIN: usize = 1024 * 1024;
+/// The average and the maximum size, as multiples of the minimum. Larger chunks would delay the first read of a record.
+const AVERAGE_FACTOR: usize = 4;
+const MAX_FACTOR: usize = 16;
+
+/// Splits the first `bytes` of a segment. Fails if a batch is damaged.
+pub(crate) fn split_batches(
+    file: &mut dyn Read,
+    bytes: u64,
+    chunk_bytes_min: usize,
+    stop: &Stop,
+) -> Result<Vec<Content>, SplitError> {
+    let (mut contents, mut chunk, mut at) = (Vec::new(), Vec::new(), 0);
+    let (spread, chunk_bytes_max) = ((AVERAGE_FACTOR - 1) * chunk_bytes_min, MAX_FACTOR * chunk_bytes_min);
+    while at < bytes {
+        let start = chunk.len();
+        read_batch(file, bytes - at, &mut chunk).map_err(|cause| SplitError::AtBatch { at, cause: cause.into() })?;
+        let batch = &chunk[start..];
+        at += batch.len() as u64;
+        let is_selected = Content::of(&batch[..HEADER_BYTES]).hash % (spread as u128) < batch.len() as u128;
+        if at == bytes || chunk.len() >= chunk_bytes_max || (is_selected && chunk.len() >= chunk_bytes_min) {
+            stop.look()?;
+            contents.extend(chunk.chunks(chunk_bytes_max).map(Content::of));
+            chunk.clear();
+        }
+    }
+    Ok(contents)
+}
+
+/// Splits the first `bytes` of any other file.
+pub(crate) fn split_evenly(file: &mut dyn Read, bytes: u64) -> Result<Vec<Content>, SplitError> {
+    let read = |at: u64| {
+        let mut chunk = vec![0; CHUNK_BYTES_MIN.min((bytes - at) as usize)];
+        file.read_exact(&mut chunk)?;
+        Ok(Content::of(&chunk))
+    };
+    (0..bytes).step_by(CHUNK_BYTES_MIN).map(read).collect()
+}
+
+fn read_batch(file: &mut dyn Read, bytes_left: u64, to: &mut Vec<u8>) -> Result<(), SplitError> {
+    let start = to.len();
+    file.take(HEADER_BYTES as u64).read_to_end(to)?;
+    let bytes = BatchHeader::read(&to[start..])?.batch_bytes as u64;
+    if bytes > bytes_left {
+        return Err(SplitError::Truncated { bytes });
+    }
+
+    file.take(bytes.saturating_sub(HEADER_BYTES as u64)).read_to_end(to)?;
+    daybook_record::verify(&to[start..])?;
+    Ok(())
+}

@@ -1,0 +1,53 @@
+//! Keeps the histories of two copies of a data directory apart.
+//!
+//! Restore points and the log are ordered by term. An old copy that takes over can lead in a term that the original has
+//! used too. Its entries would be mixed with the original's in a restore, or expire as the older ones.
+
+use std::sync::atomic::Ordering;
+
+use daybook_types::Term;
+
+use crate::error::TierError;
+use crate::history::LogPart;
+use crate::references::Listing;
+use crate::tier::Tier;
+use crate::worker::Worker;
+
+/// Each start of the original has used one term. Skipping a term takes a few fsyncs.
+const SKIPPED_TERMS_MAX: u64 = 10_000;
+
+/// The highest term in the bucket, and the name of an object that has it.
+type UsedTerm = (Term, String);
+
+impl Tier {
+    /// A leader may store restore points and entries of its term only if this returns `None`.
+    pub(crate) fn claim_term(&self, term: Term) -> Result<Option<UsedTerm>, TierError> {
+        let mut claimed = self.claimed_term.lock();
+        if *claimed < term {
+            let point = Listing::read(&self.bucket)?.points.pop().map(|point| (point.entry.0, point.name()));
+            let part = LogPart::list(&self.bucket)?.pop().map(|part| (part.last.0, part.name()));
+            if let Some(used) = point.max(part).filter(|(used, _)| *used >= term) {
+                return Ok(Some(used));
+            }
+            *claimed = term;
+        }
+        Ok(None)
+    }
+}
+
+impl Worker {
+    /// Moves a single node from `term` to one that is not used. In a cluster, this leader has usually been replaced.
+    pub(crate) fn skip_terms(&self, term: Term, (used, name): &UsedTerm) -> Result<(), TierError> {
+        if self.shard.is_replicated() || used.0 - term.0 > SKIPPED_TERMS_MAX {
+            return Err(TierError::TermInUse { url: self.tier.bucket.below(name).url(), term });
+        }
+
+        tracing::warn!(term = used.0, "the bucket has a later history of this node; continuing in a new term");
+        self.tier.has_other_history.store(true, Ordering::Release);
+        while self.shard.leads().is_some_and(|leadership| leadership.term <= *used) {
+            self.stop.look()?;
+            self.runtime.block_on(self.control.begin_new_term())?;
+        }
+        Ok(())
+    }
+}

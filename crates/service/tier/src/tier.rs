@@ -1,0 +1,238 @@
+//! The tier of one member: its start, its two threads and its stop.
+
+use std::collections::{BTreeSet, HashMap};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::{Duration, Instant};
+
+use daybook_bucket::Bucket;
+use daybook_shard::{ArchivedLog, ShardControl, Storage};
+use daybook_shards::{ShardHandle, StopSignal};
+use daybook_snapshot::Pins;
+use daybook_types::{Lsn, ShardId, Term};
+use daybook_upkeep::rewrite::Stop;
+use daybook_view::Views;
+use daybook_wal::Wal;
+use daybook_world::{Disk, RealDisk};
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::task::spawn_blocking;
+
+use crate::archive::Archiver;
+use crate::cache::ChunkCache;
+use crate::disk::{DamagedChunks, TieredDisk};
+use crate::error::TierError;
+use crate::local_files::CACHE_DIR;
+use crate::options::{TierDirectory, TierOptions};
+use crate::references::Listing;
+use crate::upload::Uploader;
+use crate::worker::Worker;
+
+/// How long an orderly stop waits for the last entries to reach the bucket.
+const STOP_WAIT_MAX: Duration = Duration::from_secs(5);
+/// How often a lasting failure is logged.
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The connection of a data directory to its bucket.
+pub struct Tier {
+    pub(crate) options: TierOptions,
+    pub(crate) bucket: Bucket,
+    pub(crate) shard_dir: PathBuf,
+    pub(crate) disk: Arc<TieredDisk>,
+    pub(crate) uploader: Mutex<Uploader>,
+    pub(crate) is_owner: Arc<AtomicBool>,
+    pub(crate) views: OnceLock<Views>,
+    pub(crate) archived: ArchivedLog,
+    /// The log in the bucket has a gap before this LSN.
+    pub(crate) point_needed: AtomicU64,
+    /// The term in which this member leads, once it is known to be above all others in the bucket.
+    pub(crate) claimed_term: Mutex<Term>,
+    /// Another copy of this directory has written entries, which can have the terms and LSNs of this one's.
+    pub(crate) has_other_history: Arc<AtomicBool>,
+}
+
+/// The disk of a stopped node, including the segments in its bucket. It never writes to the bucket.
+pub fn offline_disk(
+    options: &TierOptions,
+    data: &TierDirectory,
+    damaged: DamagedChunks,
+) -> Result<Arc<dyn Disk>, TierError> {
+    let Some(url) = &options.url else { return Ok(Arc::new(RealDisk::open(&data.path)?)) };
+    let bucket = of_cluster(&Bucket::connect(url, &options.bucket)?, &data.cluster_id, data.shard);
+    let lists = || crate::local_files::chunk_lists(&data.path.join(Storage::shard_dir(data.shard)));
+    // With a wrong URL, a repair would regard all segments as lost.
+    if damaged == DamagedChunks::ReadAsZeros && !lists()?.is_empty() && Listing::read(&bucket)?.lists.is_empty() {
+        return Err(TierError::UnusedBucket { url: bucket.url() });
+    }
+
+    Ok(tiered_disk(&bucket, options, data, damaged)?)
+}
+
+impl Tier {
+    /// `None` if `tier.url` is empty. Sends no request, so a node starts while its bucket is unavailable.
+    pub fn open(options: &TierOptions, data: &TierDirectory) -> Result<Option<Arc<Self>>, TierError> {
+        let Some(url) = &options.url else { return Ok(None) };
+        let bucket = of_cluster(&Bucket::connect(url, &options.bucket)?, &data.cluster_id, data.shard);
+        let shard_dir = data.path.join(Storage::shard_dir(data.shard));
+        let disk = tiered_disk(&bucket, options, data, DamagedChunks::Fail)?;
+        let uploader = Uploader::open(bucket.clone(), data.node_id, &shard_dir, data.incoming_dir.clone())?;
+        let archived = ArchivedLog::default();
+        archived.set(Lsn(0));
+        tracing::info!(%bucket, "using object storage");
+        Ok(Some(Arc::new(Self {
+            options: options.clone(),
+            bucket,
+            shard_dir,
+            disk,
+            is_owner: Arc::clone(&uploader.is_owner),
+            has_other_history: Arc::clone(&uploader.has_other_history),
+            uploader: Mutex::new(uploader),
+            views: OnceLock::new(),
+            archived,
+            point_needed: AtomicU64::new(0),
+            claimed_term: Mutex::default(),
+        })))
+    }
+
+    /// The disk on which the shard must open its files.
+    pub fn disk(&self) -> Arc<dyn Disk> {
+        self.disk.clone()
+    }
+
+    /// How far the WAL may be purged.
+    pub fn archived(&self) -> ArchivedLog {
+        self.archived.clone()
+    }
+
+    /// Describes the copies of deleted events that remain in the bucket after a scavenge.
+    pub fn remaining_copies(&self) -> String {
+        let TierOptions { restore_window_ms, restore_point_interval_ms, interval_ms, .. } = self.options;
+        let minutes = (restore_window_ms + 2 * (restore_point_interval_ms + interval_ms)).div_ceil(60_000);
+        format!(
+            "in {}: the old segments and log, for about {minutes} min after all members have run a scavenge",
+            self.bucket
+        )
+    }
+
+    /// Restore points contain the state of views, so none is taken before this call.
+    pub fn share_views(&self, views: Views) {
+        let _ = self.views.set(views);
+    }
+
+    /// Keeps the chunks that the incoming snapshot refers to. The sender must still have its pin afterwards. Blocks.
+    pub fn hold_incoming(&self) -> Result<(), TierError> {
+        let listing = self.uploader.lock().publish(BTreeSet::new())?;
+        let has_others = listing.current().len() > 1 || !listing.points.is_empty();
+        if has_others { Ok(()) } else { Err(TierError::NotShared { url: self.bucket.url() }) }
+    }
+
+    /// Does the background work until `signal`. It must have ended before the engine closes.
+    pub fn run(
+        self: Arc<Self>,
+        shard: ShardHandle,
+        control: ShardControl,
+        wal: Weak<Wal>,
+        pins: Pins,
+        signal: StopSignal,
+    ) -> impl Future<Output = ()> + use<> {
+        let stop = Stop::default();
+        let mut archiver = Archiver { tier: Arc::clone(&self), shard: shard.clone(), wal, position: None };
+        let mut worker = Worker {
+            tier: Arc::clone(&self),
+            shard,
+            control,
+            pins,
+            runtime: Handle::current(),
+            stop: stop.clone(),
+            waiting: HashMap::new(),
+            reported_progress: None,
+            collected: None,
+            damage_at_point: 0,
+        };
+
+        let interval = Duration::from_millis(self.options.interval_ms);
+        let running = Running { bucket: self.bucket.clone(), stop: stop.clone() };
+        let segments = spawn_blocking(move || repeat("segments", interval, &worker.stop.clone(), || worker.round()));
+        let (archiving, archived) = tokio::sync::oneshot::channel::<()>();
+        let log = spawn_blocking(move || {
+            repeat("log", interval, &stop, || archiver.round());
+            if let Err(error) = archiver.round() {
+                tracing::warn!(%error, "the last entries are not in the bucket; the next start copies them");
+            }
+            drop(archiving);
+        });
+
+        async move {
+            signal.wait().await;
+            running.stop.request_stop();
+            let _ = tokio::time::timeout(STOP_WAIT_MAX, archived).await;
+            drop(running);
+            if let Err(error) = segments.await.and(log.await) {
+                tracing::error!(%error, "a thread of the object-store tier panicked");
+            }
+        }
+    }
+}
+
+/// Stops the threads on drop, also if their task is cancelled.
+struct Running {
+    bucket: Bucket,
+    stop: Stop,
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.stop.request_stop();
+        self.bucket.close();
+    }
+}
+
+/// The directory of a cluster's shard.
+pub(crate) fn of_cluster(bucket: &Bucket, cluster_id: &str, shard: ShardId) -> Bucket {
+    bucket.below(&format!("{cluster_id}/shard-{shard}"))
+}
+
+pub(crate) fn tiered_disk(
+    bucket: &Bucket,
+    options: &TierOptions,
+    data: &TierDirectory,
+    damaged: DamagedChunks,
+) -> Result<Arc<TieredDisk>, TierError> {
+    let dir = Storage::shard_dir(data.shard).join(CACHE_DIR);
+    // Durably, because the shard's own directory may be new.
+    RealDisk::open(&data.path)?.create_dir_all(&dir)?;
+    let cache = ChunkCache::open(bucket.clone(), data.path.join(&dir), options.cache_bytes_max)
+        .map_err(|cause| TierError::File { verb: "empty", path: dir, cause })?;
+    Ok(Arc::new(TieredDisk::open(&data.path, cache, damaged)?))
+}
+
+fn repeat(task: &'static str, interval: Duration, stop: &Stop, mut round: impl FnMut() -> Result<(), TierError>) {
+    let (mut failures, mut reported) = (0_u64, None::<Instant>);
+    loop {
+        let began = Instant::now();
+        match round() {
+            Err(_) if stop.look().is_err() => return,
+            Err(error) => {
+                failures += 1;
+                let error = error.to_string();
+                if failures == 1 {
+                    tracing::warn!(task, error, "object storage failed; trying again");
+                } else if reported.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL) {
+                    reported = Some(Instant::now());
+                    tracing::error!(task, error, "object storage is failing; local data is kept");
+                }
+            }
+            Ok(()) if failures > 0 => {
+                (failures, reported) = (0, None);
+                tracing::info!(task, "object storage works again");
+            }
+            Ok(()) => {}
+        }
+        metrics::gauge!("daybook_tier_failing", "task" => task).set(f64::from(failures > 0));
+        let pause = if failures > 0 { interval } else { interval.saturating_sub(began.elapsed()) };
+        if stop.sleep(pause).is_err() {
+            return;
+        }
+    }
+}

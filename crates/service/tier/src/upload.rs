@@ -1,0 +1,225 @@
+//! Stores content in the bucket, and keeps this member's reference list up to date.
+//!
+//! A chunk is protected without interruption from before its upload until its last use:
+//! - a new chunk carries the number of the member's list, and is kept until the member publishes a later one;
+//! - each list contains the chunks of all local chunk lists;
+//! - to share a chunk, a member lists it as wanted, and then checks that another member still holds it.
+//!
+//! The caller must record the chunks that it receives, in a chunk list or a restore point, before the next publication.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::fs::{self, File};
+use std::io::{BufReader, ErrorKind};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use daybook_bucket::{Bucket, BucketError};
+use daybook_segment::PARTITIONS_DIR;
+use daybook_snapshot::PINS_DIR;
+use daybook_upkeep::rewrite::Stop;
+
+use crate::chunk::{Chunk, Content, positioned, read_list};
+use crate::error::TierError;
+use crate::local_files::{POINT_FILE, chunk_lists, if_exists, sync_parent};
+use crate::ownership::Ownership;
+use crate::references::{ListId, Listing, ReferenceList};
+use crate::split::{CHUNK_BYTES_MIN, split_batches, split_evenly};
+use crate::transfer::in_parallel;
+
+/// Attempts to read the lists of the other members while they replace them.
+const LIST_ATTEMPTS_MAX: usize = 5;
+
+#[derive(Debug)]
+pub(crate) struct Uploader {
+    /// Whether the last check allowed this directory to write.
+    pub is_owner: Arc<AtomicBool>,
+    /// Set when this directory takes over from another copy.
+    pub has_other_history: Arc<AtomicBool>,
+    /// Chunks that failed verification, or are missing. They are not used again, and local files replace them.
+    pub damaged: HashSet<Chunk>,
+    bucket: Bucket,
+    node: u32,
+    shard_dir: PathBuf,
+    incoming_dir: PathBuf,
+    ownership: Ownership,
+    list: ReferenceList,
+    /// `None` if `list` may not be the valid one, or if chunks were uploaded since.
+    published: Option<ListId>,
+}
+
+/// A local file and the contents of its chunks.
+pub(crate) struct SplitFile {
+    pub path: PathBuf,
+    contents: Vec<Content>,
+}
+
+/// Uploads that use the chunks which the bucket already has. No list is published while this exists.
+pub(crate) struct Upload<'a> {
+    uploader: &'a Uploader,
+    existing: HashMap<Content, Chunk>,
+}
+
+impl SplitFile {
+    pub fn read(path: PathBuf, bytes: u64, stop: &Stop) -> Result<Self, TierError> {
+        let split = || {
+            let file = &mut BufReader::new(File::open(&path)?);
+            match path.extension().is_some_and(|extension| extension == "seg") {
+                true => split_batches(file, bytes, CHUNK_BYTES_MIN, stop),
+                false => split_evenly(file, bytes),
+            }
+        };
+
+        match split() {
+            Ok(contents) => Ok(Self { contents, path }),
+            Err(cause) => Err(TierError::Split { path, cause }),
+        }
+    }
+}
+
+impl Uploader {
+    pub fn open(bucket: Bucket, node: u32, shard_dir: &Path, incoming_dir: PathBuf) -> Result<Self, TierError> {
+        Ok(Self {
+            is_owner: Arc::default(),
+            has_other_history: Arc::default(),
+            damaged: HashSet::new(),
+            bucket,
+            node,
+            shard_dir: shard_dir.to_owned(),
+            incoming_dir,
+            ownership: Ownership::read(shard_dir)?,
+            list: ReferenceList::default(),
+            published: None,
+        })
+    }
+
+    /// Publishes the reference list if it has changed. Returns the listing from before. Fails if this directory must not
+    /// write to the bucket.
+    pub fn publish(&mut self, mut wanted: BTreeSet<Chunk>) -> Result<Listing, TierError> {
+        let listing = Listing::read(&self.bucket)?;
+        for path in chunk_lists(&self.incoming_dir)? {
+            match if_exists(read_list(&path)) {
+                // It is still being written.
+                Err(error) if error.kind() == ErrorKind::InvalidData => {}
+                chunks => wanted.extend(chunks?.into_iter().flatten()),
+            }
+        }
+        let list = ReferenceList { held: self.local_chunks()?, wanted: wanted.into_iter().collect() };
+        let current = listing.current().get(&self.node).copied();
+        let checked = self.ownership.check(current, listing.lists.is_empty() && list != ReferenceList::default());
+        self.has_other_history.fetch_or(matches!(checked, Ok(true)), Ordering::AcqRel);
+        self.is_owner.store(checked.is_ok(), Ordering::Release);
+        checked?;
+        if current.is_none() || current != self.published || list != self.list {
+            self.published = None;
+            let id = self.ownership.next_list(self.node)?;
+            id.write(&self.bucket, &list)?;
+            (self.list, self.published) = (list, Some(id));
+            self.bucket.delete(listing.lists.iter().filter(|old| old.node == self.node).map(ListId::name))?;
+        }
+        self.ownership.confirm()?;
+        Ok(listing)
+    }
+
+    /// Sorted, and as of the last publication.
+    pub fn held(&self) -> &[Chunk] {
+        &self.list.held
+    }
+
+    /// Prepares to store `files`. The lists of removed members protect nothing, so they are ignored.
+    pub fn begin(&mut self, files: &[SplitFile], is_removed: &dyn Fn(u32) -> bool) -> Result<Upload<'_>, TierError> {
+        let needed: HashSet<&Content> = files.iter().flat_map(|file| &file.contents).collect();
+        let wanted = self.held_by_others(is_removed, |chunk| needed.contains(&chunk.content))?;
+        self.publish(wanted.clone())?;
+        let shared = match wanted.is_empty() {
+            true => wanted,
+            false => self.held_by_others(is_removed, |chunk| wanted.contains(chunk))?,
+        };
+        let usable = self.list.held.iter().chain(&shared).filter(|chunk| !self.damaged.contains(chunk));
+        let existing = usable.map(|chunk| (chunk.content, *chunk)).collect();
+        self.published = None;
+        Ok(Upload { uploader: self, existing })
+    }
+
+    fn held_by_others(
+        &self,
+        is_removed: &dyn Fn(u32) -> bool,
+        is_relevant: impl Fn(&Chunk) -> bool,
+    ) -> Result<BTreeSet<Chunk>, BucketError> {
+        let mut held = BTreeSet::new();
+        for _ in 0..LIST_ATTEMPTS_MAX {
+            let mut is_complete = true;
+            let lists = Listing::read(&self.bucket)?.current().into_values();
+            for id in lists.filter(|id| id.node != self.node && !is_removed(id.node)) {
+                match id.read(&self.bucket) {
+                    Ok(list) => held.extend(list.held.into_iter().filter(&is_relevant)),
+                    Err(error @ BucketError::Unavailable { .. }) => return Err(error),
+                    Err(_) => is_complete = false,
+                }
+            }
+            if is_complete {
+                break;
+            }
+        }
+        Ok(held)
+    }
+
+    fn local_chunks(&self) -> Result<Vec<Chunk>, TierError> {
+        let mut chunks = read_list(&self.shard_dir.join(POINT_FILE)).unwrap_or_default();
+        // In this order, because a list is linked into a pin before it is removed from its partition.
+        for dir in [PARTITIONS_DIR, PINS_DIR] {
+            for path in chunk_lists(&self.shard_dir.join(dir))? {
+                let list = if_exists(read_list(&path)).map(Option::unwrap_or_default);
+                let is_damaged = match &list {
+                    Ok(list) => list.iter().any(|chunk| self.damaged.contains(chunk)),
+                    Err(error) => error.kind() == ErrorKind::InvalidData,
+                };
+                let file = path.with_extension("");
+                if is_damaged && file.exists() {
+                    tracing::warn!(file = %file.display(), "the copy in the bucket is damaged; uploading the file again");
+                    if_exists(fs::remove_file(&path).and_then(|()| sync_parent(&path)))?;
+                } else {
+                    chunks.extend(list.map_err(|cause| TierError::File { verb: "read", path: file, cause })?);
+                }
+            }
+        }
+        chunks.sort_unstable();
+        chunks.dedup();
+        Ok(chunks)
+    }
+}
+
+impl Upload<'_> {
+    /// Returns the chunks of the file; `None` if it was removed.
+    pub fn file(&self, split: &SplitFile) -> Result<Option<Vec<Chunk>>, TierError> {
+        let Some(file) = if_exists(File::open(&split.path))? else { return Ok(None) };
+        let chunks: Vec<Chunk> = split.contents.iter().map(|content| self.chunk_of(*content)).collect();
+        let mut new = positioned(&chunks);
+        new.retain(|(_, chunk)| !self.existing.contains_key(&chunk.content));
+        in_parallel(&new, |(at, chunk)| {
+            let mut bytes = vec![0; chunk.bytes() as usize];
+            file.read_exact_at(&mut bytes, *at)?;
+            if Content::of(&bytes) != chunk.content {
+                return Err(TierError::ChangedFile { path: split.path.clone(), at: *at });
+            }
+
+            Ok(self.uploader.bucket.put(&chunk.name(), bytes.into())?)
+        })?;
+        Ok(Some(chunks))
+    }
+
+    pub fn bytes(&self, bytes: Bytes) -> Result<Chunk, BucketError> {
+        let chunk = self.chunk_of(Content::of(&bytes));
+        if !self.existing.contains_key(&chunk.content) {
+            self.uploader.bucket.put(&chunk.name(), bytes)?;
+        }
+        Ok(chunk)
+    }
+
+    fn chunk_of(&self, content: Content) -> Chunk {
+        let new = Chunk { content, node: self.uploader.node, sequence: self.uploader.ownership.sequence };
+        self.existing.get(&content).copied().unwrap_or(new)
+    }
+}

@@ -1,0 +1,176 @@
+//! The periodic work of a member: uploading closed segments, and on the leader also restore points and deletions.
+
+mod evict;
+mod restore_point;
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::fs;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use daybook_bucket::BucketError;
+use daybook_codec::Reader;
+use daybook_shard::ShardControl;
+use daybook_shards::ShardHandle;
+use daybook_snapshot::{Pins, seal};
+use daybook_types::{Lsn, NodeId, TimestampMs};
+use daybook_upkeep::rewrite::Stop;
+use daybook_world::{Clock, RealClock};
+use tokio::runtime::Handle;
+
+use self::evict::ClosedFile;
+use crate::chunk::{Chunk, encode_list};
+use crate::collect::{expire, garbage, stored_chunks};
+use crate::error::TierError;
+use crate::local_files::{POINT_FILE, TEMPORARY_FILE, if_exists, write_synced};
+use crate::tier::Tier;
+use crate::transfer::get_sealed;
+use crate::upload::SplitFile;
+
+/// The checkpoint whose closed segments the leader has uploaded. It only prevents duplicate uploads.
+const PROGRESS_OBJECT: &str = "progress";
+/// After this many bytes or files of uploads, local files are removed.
+const GROUP_BYTES: u64 = 256 * 1024 * 1024;
+const GROUP_FILES_MAX: usize = 1000;
+
+pub(crate) struct Worker {
+    pub tier: Arc<Tier>,
+    pub shard: ShardHandle,
+    pub control: ShardControl,
+    pub pins: Pins,
+    pub runtime: Handle,
+    pub stop: Stop,
+    /// For each file that is not uploaded, the LSN at which it was first seen closed.
+    pub waiting: HashMap<PathBuf, Lsn>,
+    pub reported_progress: Option<Lsn>,
+    pub collected: Option<Instant>,
+    /// The number of damaged chunks that were known at the last restore point.
+    pub damage_at_point: usize,
+}
+
+impl Worker {
+    /// One step that fails does not prevent the others.
+    pub fn round(&mut self) -> Result<(), TierError> {
+        let status = self.shard.status().borrow().clone();
+        if !status.caught_up || status.snapshot_needed.is_some() {
+            return Ok(());
+        }
+
+        let files = self.closed_files()?;
+        let mut uploader = self.tier.uploader.lock();
+        let last_point = uploader.publish(BTreeSet::new())?.points.pop();
+        self.tier.disk.cache.retain(|chunk| uploader.held().binary_search(chunk).is_ok());
+        drop(uploader);
+        if let Some(point) = last_point {
+            metrics::gauge!("daybook_tier_restore_point_lsn").set(point.entry.1.0 as f64);
+        }
+        let evicted = self.evict(&files);
+        let Some(leadership) = status.leadership else {
+            // Until then, the new leader can share the chunks.
+            if last_point.is_some_and(|point| point.entry.0 >= status.term) {
+                if_exists(fs::remove_file(self.tier.shard_dir.join(POINT_FILE)))?;
+            }
+            let ready = self.uploaded_by_leader(&files)?;
+            return evicted.and(self.upload(ready));
+        };
+        if let Some(used) = self.tier.claim_term(leadership.term)? {
+            return self.skip_terms(leadership.term, &used).and(evicted);
+        }
+        let uploaded = self.upload(files.iter().filter(|file| !file.is_uploaded).collect());
+        self.report_progress(status.checkpoint)?;
+        let taken =
+            self.take_point_if_due(last_point, leadership.term).map_err(|error| TierError::RestorePoint(error.into()));
+        let collected = self.collect_if_due().map_err(|error| TierError::Collect(error.into()));
+        evicted.and(uploaded).and(taken).and(collected)
+    }
+
+    /// A follower waits for the leader, so that it finds its chunks in the bucket.
+    fn uploaded_by_leader<'a>(&mut self, files: &'a [ClosedFile]) -> Result<Vec<&'a ClosedFile>, BucketError> {
+        let (earlier, now) = (std::mem::take(&mut self.waiting), self.shard.applied());
+        let since = |file: &ClosedFile| (file.path.clone(), earlier.get(&file.path).copied().unwrap_or(now));
+        self.waiting = files.iter().filter(|file| !file.is_uploaded).map(since).collect();
+        if self.waiting.is_empty() {
+            return Ok(Vec::new());
+        }
+        let progress = match get_sealed(&self.tier.bucket, PROGRESS_OBJECT, Reader::u64) {
+            Err(BucketError::Missing { .. }) => Lsn(0),
+            progress => Lsn(progress?),
+        };
+        Ok(files.iter().filter(|file| self.waiting.get(&file.path).is_some_and(|since| *since <= progress)).collect())
+    }
+
+    fn report_progress(&mut self, checkpoint: Lsn) -> Result<(), TierError> {
+        if self.shard.is_replicated() && self.reported_progress != Some(checkpoint) {
+            self.tier.uploader.lock().publish(BTreeSet::new())?;
+            self.tier.bucket.put(PROGRESS_OBJECT, seal(|out| out.u64(checkpoint.0)))?;
+            self.reported_progress = Some(checkpoint);
+        }
+        Ok(())
+    }
+
+    /// A file that cannot be read is reported after the others are uploaded.
+    fn upload(&self, files: Vec<&ClosedFile>) -> Result<(), TierError> {
+        let (mut group, mut bytes, mut result) = (Vec::new(), 0, Ok(()));
+        for (number, file) in (1..).zip(&files) {
+            self.stop.look()?;
+            match SplitFile::read(file.path.clone(), file.bytes, &self.stop) {
+                Ok(split) => group.push(split),
+                Err(error) if file.path.exists() => result = Err(error),
+                Err(_) => {}
+            }
+            bytes += file.bytes;
+            if !group.is_empty() && (bytes >= GROUP_BYTES || group.len() == GROUP_FILES_MAX || number == files.len()) {
+                self.upload_group(&std::mem::take(&mut group))?;
+                self.evict(&self.closed_files()?)?;
+                bytes = 0;
+            }
+        }
+        result
+    }
+
+    fn upload_group(&self, files: &[SplitFile]) -> Result<(), TierError> {
+        let mut uploader = self.tier.uploader.lock();
+        let upload = uploader.begin(files, &|node| self.is_removed(node))?;
+        let list = self.tier.shard_dir.join(TEMPORARY_FILE);
+        for file in files {
+            let Some(chunks) = upload.file(file)? else { continue };
+            write_synced(&list, &encode_list(&chunks))
+                .and_then(|()| self.tier.disk.attach(&list, &file.path))
+                .map_err(|cause| TierError::File { verb: "write the chunk list of", path: file.path.clone(), cause })?;
+        }
+        Ok(())
+    }
+
+    fn collect_if_due(&mut self) -> Result<(), TierError> {
+        let Tier { bucket, options, .. } = &*self.tier;
+        if self.collected.is_some_and(|at| at.elapsed() < Duration::from_millis(options.restore_point_interval_ms)) {
+            return Ok(());
+        }
+        let now = RealClock.now_ms();
+        let window = TimestampMs(now.saturating_sub_unsigned(options.restore_window_ms))..=TimestampMs(now);
+        expire(bucket, window, &|node| self.is_removed(node))?;
+        let members: Vec<u32> = self.shard.members().iter().map(|member| member.id.node.0).collect();
+        let chunks = stored_chunks(bucket)?;
+        self.note_missing(&chunks);
+        bucket.delete(garbage(bucket, chunks, &members)?.iter().map(Chunk::name))?;
+        self.collected = Some(Instant::now());
+        Ok(())
+    }
+
+    fn note_missing(&self, stored: &HashSet<Chunk>) {
+        let mut uploader = self.tier.uploader.lock();
+        let missing: Vec<Chunk> = uploader.held().iter().copied().filter(|chunk| !stored.contains(chunk)).collect();
+        metrics::gauge!("daybook_tier_bucket_bytes").set(stored.iter().map(Chunk::bytes).sum::<u64>() as f64);
+        metrics::gauge!("daybook_tier_missing_chunks").set(missing.len() as f64);
+        if let Some(new) = missing.iter().find(|chunk| !uploader.damaged.contains(chunk)) {
+            let error = BucketError::Missing { url: self.tier.bucket.below(&new.name()).to_string() };
+            tracing::error!(count = missing.len(), %error, "the bucket has lost objects");
+        }
+        uploader.damaged.extend(missing);
+    }
+
+    fn is_removed(&self, node: u32) -> bool {
+        self.shard.member_infos().is_removed(NodeId(node))
+    }
+}
