@@ -37,7 +37,7 @@ pub struct Scavenged {
 /// One materialized view on one member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ViewReport {
-    /// A hash of the plan and the program version. Only states with equal fingerprints can replace each other.
+    /// A hash of the definition and the state layout. Only states with equal fingerprints can replace each other.
     pub fingerprint: u64,
     pub missed: MissedOffsets,
     /// It is readable, and other members can copy it.

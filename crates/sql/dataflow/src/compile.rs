@@ -22,6 +22,7 @@ use hashbrown::HashMap;
 
 use crate::batch_plan::SlotPlan;
 use crate::codec::RowCodec;
+use crate::lineage::{Digest, Lineage};
 use crate::operator::constant::Constant;
 use crate::operator::filter::Filter;
 use crate::operator::flat_map::{FlatMap, with_weight};
@@ -31,12 +32,14 @@ use crate::operator::union::Union;
 use crate::operator::{Operator, recompute};
 use crate::optimize::{for_maintenance, refuse_changing_functions};
 use crate::state::{Cache, Entry};
+use crate::state_layout::StateLayout;
 use crate::{CompileError, Source, SourceId, StateTables};
 
 /// A dataflow's operators, each after its inputs; the last one gives the result.
 pub(crate) struct CompiledOperators {
     pub nodes: Vec<Node>,
     pub root: usize,
+    pub layout: StateLayout,
 }
 
 pub(crate) struct Node {
@@ -47,6 +50,7 @@ pub(crate) struct Node {
     pub key: Option<Vec<usize>>,
     /// Whether its output has no retractions.
     pub append_only: bool,
+    pub lineage: Lineage,
     pub name: &'static str,
     pub detail: String,
 }
@@ -61,25 +65,37 @@ pub(crate) fn compile_plan(
     session: &SessionState,
     sources: &dyn Fn(&TableScan) -> Option<Source>,
     state: &StateTables,
+    stored_table_numbers: &[u32],
 ) -> Result<CompiledOperators, CompileError> {
     refuse_changing_functions(plan)?;
     let mut compiler = Compiler {
         session: for_maintenance(session, |builder| builder),
         sources,
         state,
+        stored_table_numbers,
+        stateful: Vec::new(),
         nodes: Vec::new(),
         scanned: HashMap::new(),
     };
     refuse_recursion(plan)?;
     compiler.sources(plan)?;
     let root = compiler.plan(plan)?;
-    Ok(CompiledOperators { nodes: compiler.nodes, root })
+
+    let result = &compiler.nodes[root];
+    let key = result.key.as_ref().map(|key| Digest::new("key", key.iter().map(|column| Digest(*column as u128))));
+    let (table_numbers, states): (Vec<_>, Vec<_>) = compiler.stateful.into_iter().unzip();
+    let parts = states.into_iter().chain(key).chain([result.lineage.stored(plan.schema().as_arrow())]);
+    let layout = StateLayout { fingerprint: Digest::new("dataflow", parts), table_numbers };
+    Ok(CompiledOperators { nodes: compiler.nodes, root, layout })
 }
 
 struct Compiler<'a> {
     session: SessionState,
     sources: &'a dyn Fn(&TableScan) -> Option<Source>,
     state: &'a StateTables,
+    stored_table_numbers: &'a [u32],
+    /// The table number and the description of each operator that has state.
+    stateful: Vec<(u32, Digest)>,
     nodes: Vec<Node>,
     /// The node of each source.
     scanned: HashMap<SourceId, usize>,
@@ -143,12 +159,14 @@ impl Compiler<'_> {
             key.map(|key| key.iter().map(|column| place_of(*column, &expressions)).collect::<Option<Vec<_>>>());
         let detail = list(&projection.expr);
         let schema = Arc::clone(projection.schema.inner());
-        Ok(self.project(expressions, schema, input, places.flatten(), detail))
+        let columns = self.nodes[input].lineage.expressions(&projection.expr, projection.input.schema())?;
+        Ok(self.project(expressions, columns, schema, input, places.flatten(), detail))
     }
 
     fn project(
         &mut self,
         expressions: Vec<Arc<dyn PhysicalExpr>>,
+        columns: Vec<Digest>,
         schema: SchemaRef,
         input: usize,
         key: Option<Vec<usize>>,
@@ -159,14 +177,17 @@ impl Compiler<'_> {
         if expressions.len() == width && expressions.iter().enumerate().all(same) {
             return input;
         }
+
+        let lineage = Lineage { rows: self.nodes[input].lineage.rows, columns };
         let project = Project { expressions, schema: Arc::clone(&schema) };
-        self.add(project, vec![input], schema, key, NodeDescription::new("Project", detail))
+        self.add(project, vec![input], schema, key, lineage, NodeDescription::new("Project", detail))
     }
 
     fn filter(&mut self, predicate: &Expr, schema: &DFSchema, input: usize) -> Result<usize, CompileError> {
         let filter = Filter { predicate: self.expression(predicate, schema)? };
+        let lineage = self.nodes[input].lineage.filtered(predicate, schema)?;
         let (key, schema) = (self.nodes[input].key.clone(), Arc::clone(&self.nodes[input].schema));
-        Ok(self.add(filter, vec![input], schema, key, NodeDescription::new("Filter", predicate)))
+        Ok(self.add(filter, vec![input], schema, key, lineage, NodeDescription::new("Filter", predicate)))
     }
 
     fn union(&mut self, inputs: Vec<usize>, schema: &SchemaRef) -> Result<usize, CompileError> {
@@ -179,15 +200,22 @@ impl Compiler<'_> {
                 ));
             }
         }
+
+        let lineage = self.lineage("union", Vec::new(), &inputs, schema);
         let union = Union { schema: Arc::clone(schema) };
-        Ok(self.add(union, inputs, Arc::clone(schema), None, NodeDescription::new("Union", "")))
+        Ok(self.add(union, inputs, Arc::clone(schema), None, lineage, NodeDescription::new("Union", "")))
     }
 
     fn constant(&mut self, plan: &LogicalPlan) -> Result<usize, CompileError> {
         let rows = SlotPlan::new(plan, &self.session)?.run(Vec::new())?;
         let schema = Arc::clone(plan.schema().inner());
+
+        let no_input = Lineage { rows: Digest(0), columns: Vec::new() };
+        let values = no_input.expressions(&plan.expressions(), &DFSchema::empty())?;
+        let lineage = self.lineage(format!("constant {}", plan.max_rows().unwrap_or_default()), values, &[], &schema);
+
         let constant = Constant { rows, schema: Arc::clone(&schema) };
-        Ok(self.add(constant, Vec::new(), schema, None, NodeDescription::new("Constant", plan.display())))
+        Ok(self.add(constant, Vec::new(), schema, None, lineage, NodeDescription::new("Constant", plan.display())))
     }
 
     fn unnest(&mut self, unnest: &Unnest) -> Result<usize, CompileError> {
@@ -204,9 +232,15 @@ impl Compiler<'_> {
             let unnest = UnnestExec::new(slot, lists, structs, with_weight(&output), options)?;
             Ok(Arc::new(unnest) as Arc<dyn ExecutionPlan>)
         })?;
+
+        let lists = unnest.list_type_columns.iter().map(|(at, list)| format!(" array {at} {}", list.depth));
+        let records = unnest.struct_type_columns.iter().map(|at| format!(" record {at}"));
+        let words = format!("unnest {}{}", unnest.options.null_handling as u8, String::from_iter(lists.chain(records)));
+        let lineage = self.lineage(words, Vec::new(), &[input], &output);
+
         let columns = unnest.exec_columns.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
         let flat_map = FlatMap { plan, input: input_schema, output: Arc::clone(&output) };
-        Ok(self.add(flat_map, vec![input], output, None, NodeDescription::new("Unnest", columns)))
+        Ok(self.add(flat_map, vec![input], output, None, lineage, NodeDescription::new("Unnest", columns)))
     }
 
     /// Runs a DataFusion operator over the rows of the changed keys. `node` has a leaf in place of its input.
@@ -219,8 +253,11 @@ impl Compiler<'_> {
         key: Option<Vec<usize>>,
         about: NodeDescription,
     ) -> Result<usize, CompileError> {
-        let keys = self.expressions(keys, input_schema)?;
         let output = Arc::clone(node.schema().inner());
+        let computed = self.nodes[input].lineage.expressions(keys.iter().chain(&node.expressions()), input_schema)?;
+        let lineage = self.lineage(format!("recompute {}", keys.len()), computed, &[input], &output);
+
+        let keys = self.expressions(keys, input_schema)?;
         let input_arrow = Arc::clone(input_schema.inner());
         let recompute = recompute::Recompute {
             plan: SlotPlan::new(node, &self.session)?,
@@ -233,7 +270,19 @@ impl Compiler<'_> {
             output: Arc::clone(&output),
             rows: self.cache("rows")?,
         };
-        Ok(self.add(recompute, vec![input], output, key, about))
+        Ok(self.add(recompute, vec![input], output, key, lineage, about))
+    }
+
+    /// The lineage of an operator that uses the whole rows of its inputs.
+    fn lineage(
+        &self,
+        words: impl Into<String>,
+        parameters: Vec<Digest>,
+        inputs: &[usize],
+        output: &SchemaRef,
+    ) -> Lineage {
+        let inputs = inputs.iter().map(|input| &self.nodes[*input]).map(|input| input.lineage.stored(&input.schema));
+        Lineage::of_operator(Digest::new(words, inputs.chain(parameters)), output)
     }
 
     fn add(
@@ -242,20 +291,30 @@ impl Compiler<'_> {
         inputs: Vec<usize>,
         schema: SchemaRef,
         key: Option<Vec<usize>>,
-        about: NodeDescription,
+        lineage: Lineage,
+        NodeDescription { name, detail }: NodeDescription,
     ) -> usize {
+        if !operator.states().is_empty() {
+            self.stateful.push((self.table_number(), lineage.stored(&schema)));
+        }
+
         let append_only = !operator.retracts() && inputs.iter().all(|input| self.nodes[*input].append_only);
         let operator = NodeOperator::Other(Box::new(operator));
-        self.nodes.push(Node { operator, inputs, schema, key, append_only, name: about.name, detail: about.detail });
+        self.nodes.push(Node { operator, inputs, schema, key, append_only, lineage, name, detail });
         self.nodes.len() - 1
     }
 
     /// State of the node that is added next.
     fn cache<E: Entry>(&self, name: &str) -> Result<Cache<E>, CompileError> {
         let Some(tables) = &self.state.tables else { return Ok(Cache::new(None, true)) };
-        let table = tables.table(&format!("op{}/{name}", self.nodes.len()))?;
+        let table = tables.table(&format!("op{}/{name}", self.table_number()))?;
         let fresh = table.scan(&[]).next().transpose()?.is_none();
         Ok(Cache::new(Some(table), fresh))
+    }
+
+    /// The number in the table names of the node that is added next.
+    fn table_number(&self) -> u32 {
+        self.stored_table_numbers.get(self.stateful.len()).copied().unwrap_or(self.nodes.len() as u32)
     }
 
     fn expressions(&self, expressions: &[Expr], schema: &DFSchema) -> Result<Vec<Arc<dyn PhysicalExpr>>, CompileError> {

@@ -7,16 +7,14 @@ use datafusion::execution::SessionState;
 use datafusion::logical_expr::{LogicalPlan, TableScan};
 use daybook_kv::{Table, TablesBatch};
 use hashbrown::HashMap;
-use xxhash_rust::xxh3::xxh3_128;
 
 use crate::codec::RowCodec;
 use crate::compile::{CompiledOperators, Node, NodeOperator, compile_plan};
 use crate::state::{Size, State};
+use crate::state_layout::StateLayout;
 use crate::{CompileError, DataflowError, Input, Source, SourceId, StateTables, ZBatch};
 
-/// The version of the names and encodings of operator state. Changing it causes stored state to be rebuilt.
-const STATE_VERSION: u8 = 1;
-/// The table that identifies the plan that the state belongs to.
+/// The table and the key of the [`StateLayout`].
 const ABOUT: &str = "dataflow";
 const PLAN: &[u8] = b"plan";
 
@@ -27,12 +25,12 @@ pub struct Dataflow {
     nodes: Vec<RunningNode>,
     root: usize,
     about: Option<Table>,
-    fingerprint: Vec<u8>,
+    layout: StateLayout,
     memory_bytes_max: usize,
     /// A step was done, in this process or before the state was committed.
     started: bool,
-    /// `started` is committed.
-    start_committed: bool,
+    /// The layout is committed, which also records `started`.
+    layout_committed: bool,
     /// There was no step since the last commit.
     committed: bool,
     failed: bool,
@@ -69,14 +67,16 @@ pub fn compile(
     sources: &dyn Fn(&TableScan) -> Option<Source>,
     state: StateTables,
 ) -> Result<Dataflow, CompileError> {
-    let mut fingerprint = vec![STATE_VERSION];
-    fingerprint.extend_from_slice(&xxh3_128(plan.display_indent_schema().to_string().as_bytes()).to_be_bytes());
     let about = state.tables.as_ref().map(|tables| tables.table(ABOUT)).transpose()?;
     let kept = about.as_ref().map(|about| about.get(PLAN)).transpose()?.flatten();
-    if kept.as_ref().is_some_and(|kept| *kept != fingerprint) {
+    let stored = kept.clone().map(|bytes| StateLayout::decode(bytes, plan)).transpose()?.flatten();
+
+    let table_numbers = stored.as_ref().map_or(&[][..], |stored| &stored.table_numbers);
+    let CompiledOperators { nodes, root, layout } = compile_plan(plan, session, sources, &state, table_numbers)?;
+    if stored.as_ref().is_some_and(|stored| *stored != layout) {
         return Err(CompileError::StateOfAnotherPlan);
     }
-    let CompiledOperators { nodes, root } = compile_plan(plan, session, sources, &state)?;
+
     let schema = Arc::clone(plan.schema().inner());
     let codec = RowCodec::of_schema(&schema)
         .map_err(|_| CompileError::unsupported("the result", "rows of its types can't be compared"))?;
@@ -86,10 +86,10 @@ pub fn compile(
         nodes: running(nodes),
         root,
         about,
-        fingerprint,
+        layout,
         memory_bytes_max: state.memory_bytes_max,
         started: kept.is_some(),
-        start_committed: kept.is_some(),
+        layout_committed: stored.is_some(),
         committed: false,
         failed: false,
     })
@@ -113,6 +113,11 @@ impl Dataflow {
     /// one row at most.
     pub fn key(&self) -> Option<Vec<usize>> {
         self.nodes[self.root].node.key.clone()
+    }
+
+    /// Identifies the meaning and the encoding of the state and the result. Equal fingerprints have interchangeable state.
+    pub fn fingerprint(&self) -> u128 {
+        self.layout.fingerprint.0
     }
 
     /// Applies all `inputs` together and returns the change to the result. The change is consolidated: no row appears
@@ -200,10 +205,10 @@ impl Dataflow {
         }
         if let Some(about) = &self.about
             && self.started
-            && !self.start_committed
+            && !self.layout_committed
         {
-            batch.put(about, PLAN, self.fingerprint.clone())?;
-            self.start_committed = true;
+            batch.put(about, PLAN, self.layout.encode())?;
+            self.layout_committed = true;
         }
         self.committed = true;
         self.failed = false;

@@ -18,7 +18,7 @@ pub enum CompileError {
     #[error("{table} can't be maintained: it is not a table over the log")]
     UnknownTable { table: String },
     /// The stored state belongs to another plan and must be rebuilt from the start of the inputs.
-    #[error("the stored state belongs to another plan of this query")]
+    #[error("the stored state has a layout that this version of Daybook does not use for the query")]
     StateOfAnotherPlan,
     #[error("can't plan the query: {0}")]
     Plan(#[from] DataFusionError),
@@ -40,7 +40,7 @@ pub enum DataflowError {
     Compute(#[from] DataFusionError),
     #[error(transparent)]
     State(#[from] TablesError),
-    #[error("an entry of the stored state is malformed; delete the state to rebuild it from the log")]
+    #[error("an entry of the stored state is malformed")]
     Malformed,
     #[error("input {source_id} received {given}, expected {wanted}")]
     WrongInput { source_id: usize, given: &'static str, wanted: &'static str },

@@ -16,9 +16,11 @@ mod dataflow;
 mod error;
 mod exact_sum;
 mod input;
+mod lineage;
 mod operator;
 mod optimize;
 mod state;
+mod state_layout;
 mod state_tables;
 mod varint;
 

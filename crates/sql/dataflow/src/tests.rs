@@ -4,4 +4,5 @@ mod harness;
 mod operators;
 mod property;
 mod query;
+mod stored_state;
 mod traps;

@@ -1,6 +1,6 @@
 //! View checkpoints. Operator state, result, change window and position are written in one atomic batch.
 //!
-//! The format is described in `docs/formats/views.md`. Unreadable state is rebuilt from the log.
+//! The format is described in `docs/formats/views.md`. `rebuild.rs` handles state that cannot be used.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,6 +16,7 @@ use crate::change_history::{Change, Window};
 use crate::changelog::Changelog;
 use crate::compiled::{output_schema, refused};
 use crate::position::Position;
+use crate::rebuild::StoredInput;
 use crate::rejected::RejectedRecords;
 use crate::result::ResultRows;
 use crate::row_codec::{EncodedRows, RowCodec};
@@ -27,7 +28,7 @@ const META: &str = "view";
 const RESULT: &str = "result";
 const WINDOW: &str = "window";
 
-const FINGERPRINT: &[u8] = b"fingerprint";
+const DEFINITION: &[u8] = b"definition";
 const POSITION: &[u8] = b"position";
 const PROGRESS: &[u8] = b"progress";
 const TOPICS: &[u8] = b"topics";
@@ -64,8 +65,10 @@ impl<'a> Live<'a> {
     pub fn open(runner: &'a Runner) -> Result<Self, RunError> {
         let tables = open_tables(runner)?;
         let meta = tables.table(META).map_err(state_failed)?;
+        check_definition(runner, &meta)?;
         let found = read_meta(runner, &meta)?;
         let is_new = found.is_none();
+
         let state = StateTables::stored(tables.clone()).with_memory_bytes_max(runner.options.memory_bytes_max);
         let dataflow = runner.compiled.dataflow(state).map_err(|error| match error {
             CompileError::StateOfAnotherPlan => RunError::Rebuild(error.to_string()),
@@ -74,6 +77,7 @@ impl<'a> Live<'a> {
         })?;
         let codec = RowCodec::new(output_schema(&dataflow), dataflow.key()).map_err(cannot_encode)?;
         let codec = Arc::new(codec);
+
         let found = found.unwrap_or_else(|| LoadedCheckpoint::nothing(runner));
         let inputs = open_inputs(runner, &meta)?;
         let missed = read_missed(&meta)?;
@@ -82,15 +86,14 @@ impl<'a> Live<'a> {
         let bytes_max = runner.options.memory_bytes_max;
         let result = ResultRows::open(result, progress.rows as i64, progress.result_bytes, bytes_max).map_err(lost)?;
         let window = open_window(runner, &tables, &codec, &position, progress.is_exact)?;
-        if is_new {
-            write_fingerprint(runner, &tables, &meta)?;
-        } else {
+        if !is_new {
             tracing::info!(view = %runner.shared.name, lsn = %position.lsn, "view resumes from its checkpoint");
         }
         let changelog = match &runner.definition.topic {
             Some((topic, partitions)) => Some(Changelog::open(runner, topic, *partitions, progress.emitted)?),
             None => None,
         };
+
         let kept = Published {
             tables: tables.clone(),
             codec: Arc::clone(&codec),
@@ -111,6 +114,7 @@ impl<'a> Live<'a> {
             *runner.shared.state.lock() = crate::ViewState::Live;
             runner.shared.lsn.send_replace(position.lsn);
         }
+
         Ok(Self {
             runner,
             tables,
@@ -183,6 +187,7 @@ impl<'a> Live<'a> {
     }
 
     fn put_meta(&self, meta: &Table, progress: Progress, batch: &mut TablesBatch) -> Result<(), TablesError> {
+        batch.put(meta, DEFINITION, self.runner.compiled.definition_hash.to_be_bytes().to_vec())?;
         batch.put(meta, POSITION, self.position.encode())?;
         batch.put(meta, PROGRESS, progress.encode())?;
         batch.put(meta, MISSED, [self.missed.count, self.missed.checksum].map(u64::to_be_bytes).concat())?;
@@ -229,13 +234,25 @@ fn open_tables(runner: &Runner) -> Result<Tables, RunError> {
     })
 }
 
-/// Returns `None` if nothing is stored yet. Incompatible state gives an error that requests a rebuild.
-fn read_meta(runner: &Runner, meta: &Table) -> Result<Option<LoadedCheckpoint>, RunError> {
-    let Some(fingerprint) = meta.get(FINGERPRINT).map_err(lost)? else { return Ok(None) };
-    if fingerprint != runner.compiled.fingerprint().as_bytes() {
-        let reason = "the stored state belongs to another definition or another version of this program";
-        return Err(RunError::Rebuild(reason.to_owned()));
+/// What the last checkpoint has read, also if its operator state is unusable. `None` if that is unknown.
+pub(crate) fn stored_input(runner: &Runner) -> Option<StoredInput> {
+    let tables = open_tables(runner).ok()?;
+    let meta = tables.table(META).ok()?;
+    let found = read_meta(runner, &meta).ok()??;
+    Some(StoredInput { topics: found.topics, missed: read_missed(&meta).ok()? })
+}
+
+fn check_definition(runner: &Runner, meta: &Table) -> Result<(), RunError> {
+    match meta.get(DEFINITION).map_err(lost)? {
+        Some(stored) if stored[..] != runner.compiled.definition_hash.to_be_bytes() => {
+            Err(RunError::Rebuild("the stored state belongs to another definition".to_owned()))
+        }
+        _ => Ok(()),
     }
+}
+
+/// Returns `None` if nothing is stored yet.
+fn read_meta(runner: &Runner, meta: &Table) -> Result<Option<LoadedCheckpoint>, RunError> {
     let get = |key: &[u8]| meta.get(key).map_err(lost);
     let (Some(position), Some(progress)) = (get(POSITION)?, get(PROGRESS)?) else { return Ok(None) };
     let malformed = || RunError::Rebuild("the stored state is malformed".to_owned());
@@ -254,13 +271,6 @@ fn read_missed(meta: &Table) -> Result<MissedOffsets, RunError> {
         Some(mut bytes) if bytes.len() == 16 => Ok(MissedOffsets { count: bytes.get_u64(), checksum: bytes.get_u64() }),
         Some(_) => Err(RunError::Rebuild("the stored state is malformed".to_owned())),
     }
-}
-
-/// Written before any state. A fingerprint without a checkpoint counts as no state.
-fn write_fingerprint(runner: &Runner, tables: &Tables, meta: &Table) -> Result<(), RunError> {
-    let mut batch = TablesBatch::default();
-    batch.put(meta, FINGERPRINT, runner.compiled.fingerprint()).map_err(state_failed)?;
-    tables.commit(batch, true).map_err(state_failed)
 }
 
 fn open_inputs(runner: &Runner, meta: &Table) -> Result<Vec<InputRelation>, RunError> {

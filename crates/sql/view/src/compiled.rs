@@ -11,15 +11,8 @@ use daybook_query::{QueryContext, SqlError, to_sql_error};
 use daybook_relation::Relation;
 use daybook_shards::Definitions;
 
+use crate::dependencies::definition_hash;
 use crate::names::{DefinedNames, Input};
-
-/// The version of all stored view state. State from another version is not used.
-const STATE_VERSION: u32 = 1;
-/// How often the text that JSON functions return has changed. A retraction would not match a row that was stored with the
-/// earlier text, so views that use such a function are rebuilt.
-const JSON_REVISIONS: u32 = 1;
-/// How often the rows that a table reads from the same records have changed. Views over tables are then rebuilt.
-const TABLE_REVISIONS: u32 = 1;
 
 /// A planned query.
 pub(crate) struct Compiled {
@@ -29,6 +22,8 @@ pub(crate) struct Compiled {
     pub inputs: Vec<Arc<Relation>>,
     /// The definitions that the query depends on, directly or indirectly.
     pub uses: Vec<String>,
+    /// A hash of the query and of the definitions that it uses.
+    pub definition_hash: u128,
 }
 
 /// The schema and key of a result.
@@ -37,17 +32,21 @@ pub(crate) struct Shape {
     /// The columns that identify a row, if known.
     pub key: Option<Vec<usize>>,
     pub operators: Vec<OperatorStatus>,
+    /// Members can copy the state of a view from each other if this is equal.
+    pub fingerprint: u64,
 }
 
 impl Compiled {
     /// Plans a SELECT over the definitions. The error names any part that cannot be maintained.
     pub fn plan(select: &str, definitions: Arc<Definitions>) -> Result<Self, SqlError> {
-        let names = Arc::new(DefinedNames::new(definitions));
+        let names = Arc::new(DefinedNames::new(Arc::clone(&definitions)));
         let context = QueryContext::new(Arc::clone(&names) as Arc<dyn daybook_query::Names>);
         let plan = optimize_for_maintenance(context.maintainable(select)?, context.state()).map_err(refused)?;
         let plan = daybook_query::finish_view_plan(plan).map_err(daybook_query::to_sql_error)?;
+
         let (uses, inputs) = (names.used(), names.relations().into_values().collect());
-        Ok(Self { plan, context, inputs, uses })
+        let definition_hash = definition_hash(select, &uses, &definitions);
+        Ok(Self { plan, context, inputs, uses, definition_hash })
     }
 
     /// Like [`Self::plan`], but also refuses a constant that fails. An existing view with one runs until a row reaches it.
@@ -60,7 +59,13 @@ impl Compiled {
     /// The result's columns and key. The error names any part that cannot be maintained.
     pub fn shape(&self) -> Result<Shape, SqlError> {
         let dataflow = self.dataflow(StateTables::in_memory()).map_err(refused)?;
-        Ok(Shape { schema: output_schema(&dataflow), key: dataflow.key(), operators: dataflow.operators() })
+        let fingerprint = (dataflow.fingerprint() ^ self.definition_hash) as u64;
+        Ok(Shape {
+            schema: output_schema(&dataflow),
+            key: dataflow.key(),
+            operators: dataflow.operators(),
+            fingerprint,
+        })
     }
 
     /// Creates the dataflow, resuming from the state in `tables`.
@@ -72,28 +77,6 @@ impl Compiled {
             Some(Source { id: SourceId(id), keyed: relation.is_keyed(), append_only: !relation.is_keyed(), key })
         };
         compile(&self.plan, self.context.state(), &source, tables)
-    }
-
-    /// Identifies the state layout. State stored under another fingerprint is unusable.
-    pub fn fingerprint(&self) -> String {
-        let describe = |input: &Arc<Relation>| match **input {
-            Relation::Table { .. } => format!("{TABLE_REVISIONS} {input:?}"),
-            Relation::Events { .. } => format!("{input:?}"),
-        };
-        let inputs: Vec<_> = self.inputs.iter().map(describe).collect();
-        let plan = self.plan.display_indent_schema().to_string();
-        let version = if plan.contains("json") { STATE_VERSION + JSON_REVISIONS } else { STATE_VERSION };
-        let mut revised: String = daybook_query::revised_functions(&self.plan).into_iter().collect();
-        // Earlier releases stored -0 as 0, so the retraction of a computed -0 would not find its row.
-        revised.extend(plan.contains(":Float").then_some("-0"));
-        // Earlier releases read fractions such as `1.5 weeks` differently.
-        revised.extend((plan.contains(":Interval") && inputs.concat().contains("Interval")).then_some("interval"));
-        format!(
-            "{version}{revised}\n{}\n{}\n{plan}\n{}",
-            daybook_query::VERSION,
-            env!("CARGO_PKG_VERSION"),
-            inputs.join("\n")
-        )
     }
 }
 

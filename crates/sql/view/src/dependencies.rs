@@ -32,6 +32,14 @@ pub(crate) fn visible_to(view: &Definition, definitions: &Arc<Definitions>) -> A
     visible
 }
 
+/// A hash of `select` and of the statements that define `uses`. A source rewrites the statements of its tables, so these
+/// are left out; the dataflow's fingerprint covers the columns that the view reads.
+pub(crate) fn definition_hash(select: &str, uses: &[String], definitions: &Definitions) -> u128 {
+    let used = uses.iter().filter_map(|name| definitions.get(name)).filter(|used| captured(used).is_none());
+    let texts: Vec<&str> = used.map(|used| &used.text[..]).chain([select]).collect();
+    xxhash_rust::xxh3::xxh3_128(texts.join("\0").as_bytes())
+}
+
 /// The captured tables that a query of the relations `names` reads, directly or through views.
 pub fn captured_inputs(names: &[String], definitions: &Definitions) -> Vec<CapturedTable> {
     dependencies(names, definitions).into_iter().filter_map(captured).collect()

@@ -21,6 +21,7 @@ mod names;
 mod options;
 mod other_members;
 mod position;
+mod rebuild;
 mod rejected;
 mod result;
 mod retain;

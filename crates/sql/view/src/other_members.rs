@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use daybook_kv::{Tables, TablesError, TablesOptions};
 use daybook_shards::{MissedOffsets, ViewReport};
-use daybook_types::{NodeId, RulesVersion};
+use daybook_types::NodeId;
 use tokio::sync::mpsc;
 
 use crate::dump::{import_dump, state_name};
@@ -84,13 +84,15 @@ impl Live<'_> {
 
 impl Runner {
     /// Waits until another member has the view, and copies it. The view is stalled for as long as none can have it.
-    pub fn recover_from_others(&self, reason: String) -> Result<(), RunError> {
+    /// A state that has missed more than `missed_max` is not accepted.
+    pub fn recover_from_others(&self, reason: String, missed_max: Option<MissedOffsets>) -> Result<(), RunError> {
         self.shared.about.lock().report.has_lost_input = true;
         if self.options.other_members.is_none() || !self.shard.is_replicated() {
             return Err(RunError::Stalled(reason));
         }
         loop {
-            let others = self.others();
+            let mut others = self.others();
+            others.retain(|(_, view)| view.zip(missed_max).is_none_or(|(view, max)| view.missed <= max));
             if let Some((_, node)) = best(&others) {
                 return self.copy_from(node);
             }
@@ -157,8 +159,7 @@ impl Runner {
     /// This view on the other members that are in sync and have the same plan. `None` if one has not reported it yet.
     fn others(&self) -> Vec<(NodeId, Option<ViewReport>)> {
         let (infos, reports, leader) = (self.shard.member_infos(), self.shard.member_reports(), self.shard.leader());
-        let sends_reports = |node| infos.get(node).is_some_and(|info| info.rules_max >= RulesVersion::V3);
-        if self.options.other_members.is_none() || leader.is_some_and(|leader| !sends_reports(leader.node)) {
+        if self.options.other_members.is_none() {
             return Vec::new();
         }
         let (name, fingerprint) = (state_name(&self.dir), self.shared.about.lock().report.fingerprint);
@@ -168,7 +169,7 @@ impl Runner {
         infos
             .iter()
             .map(|info| info.node)
-            .filter(|node| *node != self.shard.node() && sends_reports(*node) && is_in_sync(*node))
+            .filter(|node| *node != self.shard.node() && is_in_sync(*node))
             .map(|node| (node, reports.get(&node).and_then(|report| report.views.get(&name).copied())))
             .filter(|(_, view)| view.is_none_or(|view| view.fingerprint == fingerprint))
             .collect()

@@ -52,9 +52,12 @@ pub(crate) enum RunError {
     InputLost(String),
     #[error("node {0} has built the view from other input")]
     Incomplete(NodeId),
-    /// The stored state is unusable; rebuild from the beginning.
+    /// The stored state is unusable; rebuild from the beginning, if the input still exists.
     #[error("{0}")]
     Rebuild(String),
+    /// Input was removed during the first build, whose result no client has read.
+    #[error("{0}")]
+    RestartBackfill(String),
     /// The state in memory is unusable; reopen the last checkpoint.
     #[error("{0}")]
     Reopen(String),
@@ -102,10 +105,13 @@ impl Runner {
             match ended {
                 Err(RunError::Rebuild(reason)) if starts < STARTS_MAX => {
                     starts += 1;
-                    tracing::warn!(view = %self.shared.name, %reason, "rebuilding the view from the log");
-                    self.forget()?;
+                    self.rebuild_without_loss(&reason)?;
                 }
-                Err(RunError::InputLost(reason)) => self.recover_from_others(reason)?,
+                Err(RunError::RestartBackfill(reason)) if starts < STARTS_MAX => {
+                    starts += 1;
+                    self.discard_state(&reason)?;
+                }
+                Err(RunError::InputLost(reason)) => self.recover_from_others(reason, None)?,
                 Err(RunError::Incomplete(node)) => self.copy_from(node)?,
                 Err(RunError::Reopen(reason)) => {
                     tracing::warn!(view = %self.shared.name, %reason, "resuming from the view's last checkpoint");
@@ -122,7 +128,7 @@ impl Runner {
                         return Err(RunError::Stopped);
                     }
                 }
-                Err(RunError::Rebuild(reason)) => {
+                Err(RunError::Rebuild(reason) | RunError::RestartBackfill(reason)) => {
                     return Err(RunError::Stalled(format!(
                         "{reason}; this interrupted all {STARTS_MAX} attempts to rebuild the view. Restart the \
                          server, or drop the view and create it again"
@@ -159,18 +165,6 @@ impl Runner {
                 wait(&mut applied, &mut stop, TICK);
                 thread::sleep(IDLE_PAUSE.saturating_sub(began.elapsed()));
             }
-        }
-    }
-
-    /// Removes the stored state.
-    fn forget(&self) -> Result<(), RunError> {
-        *self.shared.kept.write() = None;
-        match std::fs::remove_dir_all(&self.dir) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(RunError::Stalled(format!(
-                "can't remove {}: {error}. Remove it and restart the server; the view is then built from the log",
-                self.dir.display()
-            ))),
-            _ => Ok(()),
         }
     }
 

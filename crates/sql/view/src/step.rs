@@ -399,7 +399,7 @@ impl Live<'_> {
             // Retry with a later cut.
             VisibleError::Compacted { .. } => RunError::Reopen(error.to_string()),
             VisibleError::Trimmed { .. } | VisibleError::DeletionsGone { .. } if !self.was_exact => {
-                RunError::Rebuild(error.to_string())
+                RunError::RestartBackfill(error.to_string())
             }
             VisibleError::Trimmed { partition, wanted, start } => RunError::InputLost(format!(
                 "topic \"{}\" was trimmed past the view's position: partition {} begins at offset {start} now, and \

@@ -110,7 +110,7 @@ impl Views {
     pub fn check_with(&self, create: &CreateView, definitions: Arc<Definitions>) -> Result<Checked, SqlError> {
         let view = ViewDefinition::of(create, self.inner.options.retain)?;
         let compiled = Compiled::plan_new(&view.select, definitions)?;
-        let Shape { schema, key, operators } = compiled.shape()?;
+        let Shape { schema, key, operators, .. } = compiled.shape()?;
         let catalog = self.inner.shard.catalog();
         let mut topics = Vec::new();
         for input in &compiled.inputs {
@@ -320,25 +320,17 @@ impl Inner {
         set.definitions = Some(definitions);
     }
 
-    /// Views can have the same version, so a name that a file name cannot represent gets a hash. Earlier releases omitted it.
-    fn state_dir(&self, name: &str, version: Lsn, definitions: &Definitions) -> PathBuf {
+    /// Views can have the same version, so a name that a file name cannot represent gets a hash.
+    fn state_dir(&self, name: &str, version: Lsn) -> PathBuf {
         let short = file_name(name);
-        let plain = self.dir.join(format!("{short}-{version}"));
         if short == name && !name.contains('-') {
-            return plain;
+            return self.dir.join(format!("{short}-{version}"));
         }
-        let hashed = self.dir.join(format!("{short}-{:016x}-{version}", xxhash_rust::xxh3::xxh3_64(name.as_bytes())));
-        let is_of_another =
-            !short.contains('-') && definitions.get(&short).is_some_and(|other| other.created == version);
-        if !is_of_another && plain.exists() && !hashed.exists() && std::fs::rename(&plain, &hashed).is_err() {
-            plain
-        } else {
-            hashed
-        }
+        self.dir.join(format!("{short}-{:016x}-{version}", xxhash_rust::xxh3::xxh3_64(name.as_bytes())))
     }
 
     fn start_view(&self, definition: &Definition, version: Lsn, definitions: &Arc<Definitions>) -> Running {
-        let dir = self.state_dir(&definition.name, version, definitions);
+        let dir = self.state_dir(&definition.name, version);
         let planned = ViewDefinition::parse(&definition.text, self.options.retain).and_then(|view| {
             let compiled = Compiled::plan(&view.select, visible_to(definition, definitions))?;
             let shape = compiled.shape()?;
@@ -347,6 +339,7 @@ impl Inner {
         match planned {
             Ok((view, compiled, shape)) => {
                 let shared = self.shared(&view, shape.schema, shape.key);
+                shared.about.lock().report.fingerprint = shape.fingerprint;
                 self.run(version, view, compiled, shared, dir)
             }
             Err(error) => {
@@ -389,7 +382,6 @@ impl Inner {
         shared: Arc<Shared>,
         dir: PathBuf,
     ) -> Running {
-        shared.about.lock().report.fingerprint = xxhash_rust::xxh3::xxh3_64(compiled.fingerprint().as_bytes());
         // A temporary view exists only on this member.
         let other_members = self.options.other_members.clone().filter(|_| version != Lsn(0));
         let runner = Runner {

@@ -12,6 +12,7 @@ use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_expr::expressions::{Column as PhysicalColumn, Literal};
 
 use super::{Compiler, NodeDescription, list, row_codec};
+use crate::lineage::{Digest, Lineage};
 use crate::operator::aggregate::{Aggregate as AggregateOperator, Call, Extreme, Kind};
 use crate::{CompileError, batch_plan};
 
@@ -35,7 +36,15 @@ impl Compiler<'_> {
             let about = NodeDescription::new("AggregateByGroup", detail);
             return self.recompute(&LogicalPlan::Aggregate(node), schema, &groups, input, key, about);
         };
+
+        // The input rows are not stored, so only the columns that the calls and the keys use are described.
         let output = Arc::clone(aggregate.schema.inner());
+        let (of_input, append_only) = (&self.nodes[input].lineage, self.nodes[input].append_only);
+        let mut parts = of_input.expressions(groups.iter().chain(&aggregate.aggr_expr), schema)?;
+        parts.extend(linear_calls.iter().map(|call| Digest::new(format!("{:?}", call.kind), [])));
+        parts.push(of_input.rows);
+        let lineage = Lineage::of_operator(Digest::new(format!("aggregate {append_only}"), parts), &output);
+
         let keys = self.expressions(&groups, schema)?;
         let key_codec = self.codec_of(&keys, schema.inner())?;
         let mut extremes = Vec::new();
@@ -44,11 +53,10 @@ impl Compiler<'_> {
             .map(|call| self.call(call, schema, &mut extremes))
             .collect::<Result<Vec<_>, CompileError>>()?;
         let groups = self.cache("groups")?;
-        let append_only = self.nodes[input].append_only;
         let operator =
             AggregateOperator { keys, key_codec, calls, output: Arc::clone(&output), groups, extremes, append_only };
         let name = if aggregate.aggr_expr.is_empty() { "Distinct" } else { "Aggregate" };
-        Ok(self.add(operator, vec![input], output, key, NodeDescription::new(name, detail)))
+        Ok(self.add(operator, vec![input], output, key, lineage, NodeDescription::new(name, detail)))
     }
 
     fn call(&self, call: Linear<'_>, schema: &DFSchemaRef, extremes: &mut Vec<Extreme>) -> Result<Call, CompileError> {
@@ -95,6 +103,7 @@ impl Compiler<'_> {
             };
             let node = Aggregate::try_new(Arc::clone(&aggregate.input), groups, calls)?;
             let node = self.aggregate(&node, input)?;
+
             let mut expressions: Vec<Arc<dyn PhysicalExpr>> = Vec::new();
             let mut place = 0..;
             for (field, missing) in output.fields().iter().zip(set) {
@@ -111,7 +120,9 @@ impl Compiler<'_> {
             for (at, call) in aggregate.aggr_expr.iter().enumerate() {
                 expressions.push(Arc::new(PhysicalColumn::new(&call.to_string(), width + at)));
             }
-            inputs.push(self.project(expressions, Arc::clone(&output), node, None, "GROUPING SET".to_owned()));
+
+            let columns = self.lineage("grouping set", vec![Digest::of_value(&number)?], &[node], &output).columns;
+            inputs.push(self.project(expressions, columns, Arc::clone(&output), node, None, "GROUPING SET".to_owned()));
         }
         let union = self.union(inputs, &output)?;
         // The set number distinguishes the sets, so it forms a key together with the grouping columns.

@@ -8,6 +8,7 @@ use datafusion::physical_expr::PhysicalExpr;
 
 use super::{Compiler, NodeDescription, codec};
 use crate::CompileError;
+use crate::lineage::{Digest, Lineage};
 use crate::operator::join::{Join as JoinOperator, Residual, Side, SideOutput};
 use crate::operator::not_in::NotIn;
 
@@ -25,6 +26,7 @@ impl Compiler<'_> {
         if join.null_aware {
             return self.not_in(join, (left, left_keys), (right, right_keys), key, about);
         }
+
         let residual = join.filter.as_ref().map(|filter| {
             let schema = join.left.schema().join(join.right.schema())?;
             let predicate = self.expression(filter, &schema)?;
@@ -41,7 +43,8 @@ impl Compiler<'_> {
             residual,
             output: Arc::clone(&output),
         };
-        Ok(self.add(operator, vec![left, right], output, key, about))
+        let lineage = self.join_lineage(join, left, right)?;
+        Ok(self.add(operator, vec![left, right], output, key, lineage, about))
     }
 
     fn side(
@@ -76,7 +79,8 @@ impl Compiler<'_> {
             totals: self.cache("totals")?,
             output: Arc::clone(&output),
         };
-        Ok(self.add(operator, vec![left, right], output, key, about))
+        let lineage = self.join_lineage(join, left, right)?;
+        Ok(self.add(operator, vec![left, right], output, key, lineage, about))
     }
 
     /// Keys are compared by their bytes, so they must be of one type.
@@ -95,6 +99,24 @@ impl Compiler<'_> {
             }
         }
         Ok(())
+    }
+
+    fn join_lineage(&self, join: &Join, left: usize, right: usize) -> Result<Lineage, CompileError> {
+        let (of_left, of_right) = (&self.nodes[left].lineage, &self.nodes[right].lineage);
+        let mut conditions = of_left.expressions(join.on.iter().map(|(key, _)| key), join.left.schema())?;
+        conditions.extend(of_right.expressions(join.on.iter().map(|(_, key)| key), join.right.schema())?);
+
+        if let Some(filter) = &join.filter {
+            // Both sides can read the same table, so a column is described by its place in the pair.
+            let schema = join.left.schema().join(join.right.schema())?;
+            let pairs = Lineage::of_operator(Digest::new("pairs", []), schema.as_arrow());
+            conditions.push(pairs.filtered(filter, &schema)?.rows);
+        }
+
+        let (pairs, keep_left, keep_right) = kept(join.join_type);
+        let null_equals_null = join.null_equality == NullEquality::NullEqualsNull;
+        let words = format!("join {pairs} {keep_left:?} {keep_right:?} {null_equals_null} {}", join.null_aware);
+        Ok(self.lineage(words, conditions, &[left, right], join.schema.inner()))
     }
 
     fn join_key(&self, join: &Join, left: usize, right: usize) -> Option<Vec<usize>> {

@@ -15,6 +15,7 @@ use datafusion::logical_expr::{
 use super::{Compiler, NodeDescription, codec};
 use crate::CompileError;
 use crate::codec::RowCodec;
+use crate::lineage::directions;
 use crate::operator::top_n::TopN;
 
 /// A window that only numbers rows, where only the first rows are needed.
@@ -162,6 +163,11 @@ impl Compiler<'_> {
             output: Arc::clone(&output),
             rows: self.cache("rows")?,
         };
+
+        let keys = self.nodes[input].lineage.expressions(partition.iter().chain(&expressions), schema)?;
+        let words = format!("top {} {} {}", span.skip, span.fetch, directions(order));
+        let lineage = self.lineage(words, keys, &[input], &output);
+
         let key = self.nodes[input].key.clone();
         let order = order.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
         let mut detail = format!("ORDER BY {order}");
@@ -174,7 +180,7 @@ impl Compiler<'_> {
         if span.fetch < usize::MAX {
             detail = format!("{detail} LIMIT {}", span.fetch);
         }
-        Ok(self.add(top_n, vec![input], output, key, NodeDescription::new("TopN", detail)))
+        Ok(self.add(top_n, vec![input], output, key, lineage, NodeDescription::new("TopN", detail)))
     }
 }
 

@@ -9,6 +9,7 @@ use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_expr::expressions::Column;
 
 use super::{Compiler, Node, NodeOperator, codec};
+use crate::lineage::{Digest, Lineage};
 use crate::operator::source::{SourceKind, SourceOperator};
 use crate::{CompileError, Source};
 
@@ -47,11 +48,19 @@ impl Compiler<'_> {
         let columns = columns.into_iter().collect::<Vec<_>>();
         let schema =
             Arc::new(scan.source.schema().project(&columns).map_err(datafusion::error::DataFusionError::from)?);
+        let table = Digest::new(format!("source {}", source.id.0), []);
+        let named =
+            schema.fields().iter().map(|field| Digest::new(field.name(), [table, Digest::of_type(field.data_type())]));
+        let lineage = Lineage { rows: table, columns: named.collect() };
+
         let kind = if source.keyed {
-            SourceKind::Keyed { codec: codec(&schema)?, rows: self.cache("rows")? }
+            let rows = self.cache("rows")?;
+            self.stateful.push((self.table_number(), lineage.stored(&schema)));
+            SourceKind::Keyed { codec: codec(&schema)?, rows }
         } else {
             SourceKind::Changes
         };
+
         let place = |column: &usize| columns.iter().position(|other| other == column);
         let key = source.key.and_then(|key| key.iter().map(place).collect());
         let operator =
@@ -63,6 +72,7 @@ impl Compiler<'_> {
             schema,
             key,
             append_only: source.append_only,
+            lineage,
             name: if source.keyed { "LastRows" } else { "Source" },
             detail: scan.table_name.to_string(),
         });
@@ -79,6 +89,7 @@ impl Compiler<'_> {
             return Err(CompileError::UnknownTable { table: scan.table_name.to_string() });
         };
         let kept = source.columns.clone();
+
         // Filters may refer to columns that the scan does not output.
         let mut input = node;
         if !scan.filters.is_empty() {
@@ -91,6 +102,7 @@ impl Compiler<'_> {
                 input = self.filter(filter, &schema, input)?;
             }
         }
+
         let wanted = scan.projection.clone().unwrap_or_else(|| (0..scan.source.schema().fields().len()).collect());
         let column = |column: &usize| {
             let place = kept.iter().position(|other| other == column).expect("the source has what its scans want");
@@ -100,7 +112,9 @@ impl Compiler<'_> {
         let key = self.nodes[input].key.clone();
         let key = key.and_then(|key| key.iter().map(|column| super::place_of(*column, &expressions)).collect());
         let schema = Arc::clone(scan.projected_schema.inner());
-        Ok(self.project(expressions, schema, input, key, scan.table_name.to_string()))
+        let places = expressions.iter().filter_map(super::place_of_column);
+        let columns = places.map(|place| self.nodes[input].lineage.columns[place]).collect();
+        Ok(self.project(expressions, columns, schema, input, key, scan.table_name.to_string()))
     }
 }
 

@@ -54,7 +54,7 @@ pub(crate) struct Side {
     pub rows: Cache<Group>,
 }
 
-/// Which rows of a side are output on their own, outside of pairs.
+/// Which rows of a side are output on their own, outside of pairs. Its `Debug` text is part of the lineage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SideOutput {
     Nothing,

@@ -140,28 +140,6 @@ fn unmaintainable_expressions_are_named() {
     assert!(refusal(recursive).starts_with("WITH RECURSIVE r can't be maintained"));
 }
 
-#[test]
-fn state_of_another_query_is_not_taken_for_ones_own() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let tables = daybook_kv::Tables::open(dir.path(), Default::default()).expect("opens");
-    let make = |sql: &str| {
-        let context = context(&[batch(&schema(true), &[]), batch(&schema(true), &[])]);
-        let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
-        let plan = runtime.block_on(context.state().create_logical_plan(sql)).expect("a plan");
-        let plan = optimize_for_maintenance(plan, &context.state()).expect("a plan");
-        let source = |_: &TableScan| Some(Source { id: SourceId(0), keyed: false, append_only: false, key: None });
-        compile(&plan, &context.state(), &source, StateTables::stored(tables.clone()))
-    };
-    let mut dataflow = make("SELECT k, count(*) FROM a GROUP BY k").expect("compiles");
-    dataflow.step(Vec::new()).expect("a step");
-    let mut batch = daybook_kv::TablesBatch::default();
-    dataflow.commit_into(&mut batch).expect("commits");
-    tables.commit(batch, false).expect("commits");
-    assert!(make("SELECT k, count(*) FROM a GROUP BY k").is_ok());
-    let other = make("SELECT k, sum(n) FROM a GROUP BY k");
-    assert!(matches!(other, Err(CompileError::StateOfAnotherPlan)));
-}
-
 fn append_only(sql: &str) -> Harness {
     let marked = (*schema(true)).clone().with_metadata(HashMap::from([(APPEND_ONLY.to_owned(), String::new())]));
     Harness::build(sql, [marked.clone().into(), marked.into()], [false; 2], Some(usize::MAX)).unwrap()

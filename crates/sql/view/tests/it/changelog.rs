@@ -142,7 +142,7 @@ async fn a_rebuilt_view_corrects_its_topic() {
         node.append(orders, 0, &[(key, Some(&order(customer, 1)))]).await;
     }
     node.rows("spend").await;
-    // These simulate the result of an earlier release.
+    // These simulate the result from before a rebuild.
     let wrong =
         [(r#"{"customer":"ada"}"#, Some("{}")), (r#"{"customer":"bob"}"#, None), (r#"{"customer":"x"}"#, Some("{}"))];
     let lose_state = async |node: &Node| {

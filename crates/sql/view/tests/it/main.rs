@@ -9,5 +9,6 @@ mod follow;
 mod harness;
 mod other_members;
 mod past;
+mod rebuild;
 mod restart;
 mod trouble;

@@ -22,7 +22,7 @@ pub(crate) struct Call {
     pub filter: Option<Arc<dyn PhysicalExpr>>,
 }
 
-/// The function that a call computes, with its result type where that varies.
+/// The function that a call computes, with its result type where that varies. Its `Debug` text is part of the lineage.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Kind {
     Count,
