@@ -3,7 +3,7 @@ FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/src/target \
-    cargo build --locked --profile dist && cp target/dist/daybook /daybook
+    cargo build --locked -p daybook-cli --profile dist && cp target/dist/daybook /daybook
 
 FROM debian:bookworm-slim
 # The certificates are for TLS connections to PostgreSQL sources. The health check uses curl.

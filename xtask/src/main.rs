@@ -1,8 +1,9 @@
 //! Development tasks. `cargo xtask tidy` checks the repository against the style rules of CONTRIBUTING.md.
 //!
 //! Each rule has its own file and is listed in [`check`]. A rule is a pure function from the [`tree::Tree`] to
-//! [`finding::Finding`]s, so tests can run it on trees built in memory.
+//! [`finding::Finding`]s, so tests can run it on trees built in memory. The exception is [`features`].
 
+mod features;
 mod finding;
 mod formats;
 mod language;
@@ -14,6 +15,7 @@ mod purity;
 mod rebuild;
 mod rust_text;
 mod sources;
+mod test_targets;
 #[cfg(test)]
 mod tests;
 mod tree;
@@ -47,15 +49,18 @@ fn main() -> ExitCode {
 }
 
 fn with_tree(command: impl FnOnce(&Tree) -> ExitCode) -> ExitCode {
-    // This package is directly below the root.
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap_or(Path::new("."));
-    match Tree::read(root) {
+    match Tree::read(root()) {
         Ok(tree) => command(&tree),
         Err(error) => {
             eprintln!("error: {error}");
             ExitCode::FAILURE
         }
     }
+}
+
+/// This package is directly below the root of the repository.
+fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap_or(Path::new("."))
 }
 
 fn print_rebuild(tree: &Tree, package: &str) -> ExitCode {
@@ -69,10 +74,13 @@ fn print_rebuild(tree: &Tree, package: &str) -> ExitCode {
 
 fn tidy(tree: &Tree) -> ExitCode {
     let mut findings = check(tree);
+    findings.extend(features::check());
     findings.sort();
+
     for finding in &findings {
         println!("{finding}");
     }
+
     let (crates, files) = (tree.crates.len(), tree.files.len());
     if findings.is_empty() {
         println!("tidy: {crates} crates, {files} files, no findings");
@@ -93,6 +101,7 @@ fn check(tree: &Tree) -> Vec<Finding> {
         formats::check,
         metrics::check,
         unused::check,
+        test_targets::check,
         rebuild::check,
         language::check,
     ];

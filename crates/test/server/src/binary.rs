@@ -8,11 +8,8 @@ use std::process::Command;
 use std::sync::OnceLock;
 use std::time::SystemTime;
 
-/// The layers whose crates the server is made of.
-const LAYERS: [&str; 8] = ["base", "log", "state", "serve", "sql", "service", "protocol", "app"];
-
 /// Paths excluded from the staleness check, because tests are not part of the server.
-const TESTS: [&str; 3] = ["tests", "tests.rs", "benches"];
+const TESTS: [&str; 4] = ["test", "tests", "tests.rs", "benches"];
 
 /// Names a binary to test instead of the one beside the test.
 const OVERRIDE: &str = "DAYBOOK_TEST_BINARY";
@@ -42,7 +39,7 @@ fn beside_this_test() -> PathBuf {
 /// `cargo test` runs.
 fn is_fresh(binary: &Path) -> bool {
     let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    modified(binary).is_some_and(|built| LAYERS.iter().all(|layer| is_older(&crates.join(layer), built)))
+    modified(binary).is_some_and(|built| is_older(&crates, built))
 }
 
 /// Whether nothing under `dir` changed after `time`. Unreadable entries are ignored.
@@ -65,11 +62,15 @@ fn build(profile_dir: &Path) {
         Some(name) => name,
     };
     let target = profile_dir.parent().expect("a profile's directory lies in the target directory");
+    // With the default members, dependencies have the same features as in `cargo test --workspace`.
+    let packages = (profile != "dev").then_some("--package=daybook-cli");
+
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let status = Command::new(cargo)
-        .args(["build", "--quiet", "--package", "daybook-cli", "--profile", profile, "--target-dir"])
+        .args(["build", "--quiet", "--profile", profile, "--target-dir"])
         .arg(target)
-        .current_dir(env!("CARGO_MANIFEST_DIR"))
+        .args(packages)
+        .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../.."))
         .status();
     assert!(status.is_ok_and(|status| status.success()), "can't build the server: see above");
 }
