@@ -419,7 +419,7 @@ public final class Jdbc {
                 continue;
             }
             if (LACKS.containsKey(scenario.getKey())) {
-                System.out.printf("RESULT %s skip 0.00 %s%n", scenario.getKey(), LACKS.get(scenario.getKey()));
+                System.out.printf("RESULT %s n/a 0.00 %s%n", scenario.getKey(), LACKS.get(scenario.getKey()));
                 continue;
             }
             long start = System.nanoTime();

@@ -66,7 +66,7 @@ async function main(scenarios, open) {
     const store = open(address, name);
     const lack = store.lacks?.[name] ?? (name.endsWith("_restart") && !process.env.CLIENTS_RESTART && "this server cannot be restarted");
     if (lack) {
-      console.log(`RESULT ${name} skip 0 ${lack}`);
+      console.log(`RESULT ${name} ${store.lacks?.[name] ? "n/a" : "skip"} 0 ${lack}`);
       continue;
     }
     try {

@@ -1,6 +1,6 @@
 """The operations that scenarios need from a client library, so that each scenario is written once for all libraries.
 
-Each library lists in `lacks` the scenarios that it does not support or handles differently. They are skipped.
+Each library lists in `lacks` the scenarios that it does not support or handles differently. Their result is n/a.
 """
 
 import threading

@@ -1,7 +1,7 @@
 """Shared by all Python clients: scenario names, assertions, waits with timeouts and reports.
 
 A scenario is a function that takes a `Client` (client.py); it passes by returning and fails by raising. The report is
-one line per scenario, `RESULT name pass|fail|skip seconds [reason]`, preceded for a failure by details in lines that
+one line per scenario, `RESULT name pass|fail|skip|n/a seconds [reason]`, preceded for a failure by details in lines that
 start with a vertical bar; `../run` reads it.
 """
 
@@ -97,7 +97,7 @@ def _run_one(make_client, bootstrap, name, run):
     try:
         client = make_client(bootstrap, name)
         if name in client.lacks:
-            print(f"RESULT {name} skip 0 {client.lacks[name]}", flush=True)
+            print(f"RESULT {name} n/a 0 {client.lacks[name]}", flush=True)
             return True
         run(client)
     except Exception:

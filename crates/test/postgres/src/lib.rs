@@ -1,8 +1,8 @@
 //! A real PostgreSQL with a data directory and a port of its own, for tests.
 //!
-//! PostgreSQL must be installed from system packages. Otherwise [`Postgres::start`] prints a notice to standard error
-//! and returns `None`, or panics if `DAYBOOK_REQUIRE_POSTGRES` is set, as in CI. `DAYBOOK_POSTGRES` selects another
-//! version's program directory. `tests/postgres/run` fetches several versions and runs the capture tests with each.
+//! PostgreSQL must be installed from system packages. Mark each test that starts it with `#[requires(postgres)]`.
+//! `DAYBOOK_POSTGRES` selects another version's program directory. `tests/postgres/run` fetches several versions
+//! and runs the capture tests with each.
 
 use std::ffi::OsStr;
 use std::net::TcpListener;
@@ -27,30 +27,28 @@ pub struct Postgres {
 
 impl Postgres {
     /// With `settings` as `name=value`, on top of logical replication.
-    pub fn start(settings: &[&str]) -> Option<Self> {
-        let Some(programs) = programs() else {
-            let missing = "PostgreSQL is not installed: apt-get install postgresql";
-            assert!(std::env::var_os("DAYBOOK_REQUIRE_POSTGRES").is_none(), "{missing}");
-            eprintln!("skipped, because {missing}");
-            return None;
-        };
+    pub fn start(settings: &[&str]) -> Self {
+        let programs = programs().expect("PostgreSQL is installed (apt-get install postgresql)");
         let directory =
             tempfile::Builder::new().prefix("daybook-postgres-").tempdir().expect("a directory can be made");
         if is_root() {
             run(Command::new("chown").arg(USER).arg(directory.path()));
         }
+
         let port =
             TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a port is free").port();
         let settings = settings.iter().map(|setting| (*setting).to_owned()).collect();
         let postgres = Self { programs, directory, port, settings };
+
         let initdb =
             ["--auth=trust", "--no-sync", "--encoding=UTF8", "--locale=C.UTF-8", "--username=postgres", "--pgdata"];
         run(postgres.command("initdb").args(initdb).arg(postgres.data()));
         if postgres.settings.iter().any(|setting| setting == "ssl=on") {
             postgres.make_certificate();
         }
+
         postgres.launch();
-        Some(postgres)
+        postgres
     }
 
     pub fn port(&self) -> u16 {

@@ -1,11 +1,10 @@
-//! A real S3 server: SeaweedFS, from `PATH` or installed from conda-forge into the target directory.
+//! A real S3 server: SeaweedFS, from `PATH`. Mark each test that starts it with `#[requires(s3)]`.
 //!
 //! Every method panics if the server does not do what is asked.
 
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
@@ -15,16 +14,6 @@ const ACCESS_KEY: &str = "tester";
 const SECRET_KEY: &str = "secret-of-the-test-bucket";
 /// Detects a hang. It is not a performance requirement.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
-
-static PROGRAM: LazyLock<Option<PathBuf>> = LazyLock::new(|| {
-    let prefix = binary().parent()?.parent()?.join("seaweedfs");
-    let runs = |program: &PathBuf| Command::new(program).arg("version").output().is_ok();
-    let find = || [PathBuf::from("weed"), prefix.join("bin/weed")].into_iter().find(runs);
-    find().or_else(|| {
-        let install = ["create", "--yes", "--quiet", "--channel", "conda-forge", "seaweedfs=4.18", "--prefix"];
-        Command::new("micromamba").args(install).arg(&prefix).status().ok().and_then(|_| find())
-    })
-});
 
 /// Killed when it is dropped.
 #[derive(Debug)]
@@ -39,24 +28,19 @@ impl S3Server {
     /// The value of `tier.url`.
     pub const URL: &str = "s3://data/daybook";
 
-    /// `None` if SeaweedFS cannot be installed, unless `DAYBOOK_REQUIRE_S3` is set.
-    pub fn start(dir: &Path) -> Option<Self> {
-        if PROGRAM.is_none() {
-            let advice = "this test needs `weed` (SeaweedFS) or `micromamba` in PATH";
-            assert!(std::env::var_os("DAYBOOK_REQUIRE_S3").is_none(), "{advice}");
-            eprintln!("skipped: {advice}");
-            return None;
-        }
+    pub fn start(dir: &Path) -> Self {
         // Below the ports that the system assigns, so that they stay free while the server is down.
         static NEXT: AtomicU16 = AtomicU16::new(0);
-        let first = 10_000 + (std::process::id() % 100) as u16 * 200;
+        let first = 10_000 + (std::process::id() % 2000) as u16 * 10;
         let candidates = std::iter::repeat_with(|| first + NEXT.fetch_add(1, Ordering::Relaxed));
         let ports = candidates.filter(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()).take(9).collect();
+
         std::fs::create_dir_all(dir).expect("the directory can be created");
         Command::new(binary()).env_clear().args(["cert", "dev"]).current_dir(dir).output().expect("daybook runs");
+
         let mut server = Self { dir: dir.to_owned(), ports, process: None };
         server.restart();
-        Some(server)
+        server
     }
 
     pub fn kill(&mut self) {
@@ -64,7 +48,7 @@ impl S3Server {
     }
 
     pub fn restart(&mut self) {
-        let mut command = Command::new(PROGRAM.as_ref().expect("start has found it"));
+        let mut command = Command::new("weed");
         command.args("-logtostderr server -dir=. -ip=127.0.0.1 -ip.bind=127.0.0.1 -s3 -s3.port.iceberg=0".split(' '));
         command.args("-master.peers=none -master.telemetry=false -volume.max=100 -volume.minFreeSpace=0".split(' '));
         for (name, ports) in ["s3", "filer", "volume", "master"].iter().zip(self.ports.chunks(2)) {
@@ -77,7 +61,7 @@ impl S3Server {
         command.env("WEED_MASTER_VOLUME_GROWTH_COPY_1", "1");
         command.envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
         command.current_dir(&self.dir).stdout(Stdio::piped()).stderr(Stdio::piped());
-        self.process = Some(Process::spawn(&mut command, None).expect("SeaweedFS starts"));
+        self.process = Some(Process::spawn(&mut command, None).expect("weed (SeaweedFS) is in PATH"));
         let listens = || std::net::TcpStream::connect(("127.0.0.1", self.ports[0])).ok();
         // The first object creates the bucket.
         let stores = || listens().and_then(|_| self.request("/ready", &["-X", "PUT", "-d", "yes"]));

@@ -131,7 +131,7 @@ func passes[T View](address string, each Scenario[T], open func(address, name st
 	view := open(address, each.Name)
 	defer view.Close()
 	if reason = view.Lacks(each.Name); reason != "" {
-		verdict = "skip"
+		verdict = "n/a"
 		return true
 	}
 	each.Run(view)

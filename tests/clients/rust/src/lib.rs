@@ -44,7 +44,7 @@ pub fn main_lacking(scenarios: &[(&str, Scenario)], lacks: &[(&str, &str)]) -> E
     let runtime = tokio::runtime::Runtime::new().expect("threads can be had");
     let mut failed = false;
     let wanted = |name: &str| asked.is_empty() || asked.iter().any(|each| each == name);
-    lacks.iter().filter(|(name, _)| wanted(name)).for_each(|(name, why)| println!("RESULT {name} skip 0 {why}"));
+    lacks.iter().filter(|(name, _)| wanted(name)).for_each(|(name, why)| println!("RESULT {name} n/a 0 {why}"));
     for (name, run) in scenarios.iter().filter(|(name, _)| wanted(name)) {
         if name.ends_with("_restart") && std::env::var_os(RESTART).is_none() {
             println!("RESULT {name} skip 0 this server cannot be restarted");

@@ -1,13 +1,13 @@
 //! Backups, damaged files, erasure and a full disk.
 
 use std::fs;
-use std::io::Write;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
 use daybook_record::{BatchBuilder, Compression, Marker, MarkerKind};
+use daybook_test_requires::requires;
 use daybook_types::{ProducerEpoch, ProducerId, TimestampMs};
 use rustix::process::Signal;
 
@@ -267,24 +267,16 @@ fn a_scavenge_erases_new_events_from_every_file() {
     assert_eq!(start(data.path()).run(&["consume", "guest", "--format", "%o "]), "0 2 3 6 ");
 }
 
+#[requires(mount)]
 #[test]
 fn deleting_a_topic_frees_a_full_disk() {
     let data = dir();
     // The small file system exists only in the server's mount namespace.
-    let on_small_disk = |program: &str| {
-        let mut command = Command::new("unshare");
-        command.env_clear();
-        command.args(["-rm", "sh", "-c", r#"mount -t tmpfs -o size=80m tmpfs "$0" && exec "$@""#]);
-        command.arg(data.path()).arg(program);
-        command
-    };
-    if !on_small_disk("true").output().is_ok_and(|output| output.status.success()) {
-        let cause = "this user cannot mount a tmpfs in a namespace";
-        assert!(std::env::var_os("DAYBOOK_REQUIRE_MOUNT").is_none(), "{cause}");
-        // The test harness hides the output of `eprintln!` in a test that passes.
-        return std::io::stderr().write_all(format!("skipped the full disk test: {cause}\n").as_bytes()).unwrap();
-    }
-    let server = Server::start_by(&mut on_small_disk(env!("CARGO_BIN_EXE_daybook")), data.path(), &[]);
+    let mut on_small_disk = Command::new("unshare");
+    on_small_disk.env_clear().args(["-rm", "sh", "-c", r#"mount -t tmpfs -o size=80m tmpfs "$0" && exec "$@""#]);
+    on_small_disk.arg(data.path()).arg(env!("CARGO_BIN_EXE_daybook"));
+
+    let server = Server::start_by(&mut on_small_disk, data.path(), &[]);
     produce(&server, 0..3);
     let input = format!("{}\n", "x".repeat(100_000)).repeat(800);
     let errors = String::from_utf8(server.output(&["produce", "large"], input.as_bytes()).stderr).unwrap();

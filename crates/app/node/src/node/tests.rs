@@ -17,6 +17,7 @@ use daybook_record::{BatchBuilder, Compression};
 use daybook_settings::Layers;
 use daybook_shards::{ServiceHandle, ShardHandle};
 use daybook_test_postgres::Postgres;
+use daybook_test_requires::requires;
 use daybook_types::{GroupId, Offset, PartitionId, PartitionIndex, TimestampMs, TransactionalId};
 use daybook_world::{Clock, RealClock};
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
@@ -28,9 +29,10 @@ const TERMS: usize = 100;
 const WAIT_MAX: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn leadership_is_taken_away_and_given_back_under_load() {
-    let Some(postgres) = Postgres::start(&[]) else { return };
+    let postgres = Postgres::start(&[]);
     let upstream = connect(&postgres.connection()).await;
     upstream.batch_execute("CREATE TABLE items (n bigint PRIMARY KEY)").await.unwrap();
     let dir = tempfile::tempdir().unwrap();

@@ -1,13 +1,16 @@
 //! `ALTER TABLE` in PostgreSQL reaches the table and its views.
 
+use daybook_test_requires::requires;
+
 use crate::harness::{Pair, rows};
 
 const SETUP: &str = "CREATE TABLE t (id int PRIMARY KEY, n int, price numeric(6,2), note text);
     INSERT INTO t VALUES (1, 10, 1.25, 'a'), (2, 20, 2.25, 'b')";
 
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_table_follows_its_columns_and_keeps_its_views() {
-    let Some(pair) = Pair::start(SETUP, "").await else { return };
+    let pair = Pair::start(SETUP, "").await;
     rows(&pair.here, "CREATE TABLE t FROM SOURCE shop TABLE t").await;
     rows(&pair.here, "CREATE MATERIALIZED VIEW total AS SELECT sum(n) FROM t").await;
     for change in [
@@ -37,9 +40,10 @@ async fn a_table_follows_its_columns_and_keeps_its_views() {
     pair.expect("SELECT state FROM daybook.views", &["stalled"]).await;
 }
 
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn an_added_column_neither_copies_rows_nor_rebuilds_views() {
-    let Some(mut pair) = Pair::start(SETUP, "").await else { return };
+    let mut pair = Pair::start(SETUP, "").await;
     rows(
         &pair.here,
         "CREATE TABLE t FROM SOURCE shop TABLE t; CREATE TABLE records (op TEXT) FROM TOPIC shop.public.t",
@@ -59,9 +63,10 @@ async fn an_added_column_neither_copies_rows_nor_rebuilds_views() {
     assert_eq!(rows(&pair.here, "SELECT op FROM records").await, ["r", "r", "u"]);
 }
 
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_renamed_column_does_not_lose_its_mask() {
-    let Some(pair) = Pair::start(SETUP, ", mask = 't.note'").await else { return };
+    let pair = Pair::start(SETUP, ", mask = 't.note'").await;
     rows(&pair.there, "ALTER TABLE t RENAME note TO secret; UPDATE t SET n = 0").await;
     pair.expect("SELECT state, reason LIKE '%mask%' FROM daybook.sources", &["retrying|t"]).await;
     rows(&pair.here, "ALTER SOURCE shop SET (mask = 't.secret')").await;
@@ -70,12 +75,13 @@ async fn a_renamed_column_does_not_lose_its_mask() {
     pair.expect("SELECT DISTINCT secret FROM records", &["****", "NULL"]).await;
 }
 
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_that_leave_with_their_partition_do_not_remain() {
     let setup = "CREATE TABLE t (id int PRIMARY KEY) PARTITION BY LIST (id);
         CREATE TABLE t1 PARTITION OF t FOR VALUES IN (1); CREATE TABLE t2 PARTITION OF t FOR VALUES IN (2);
         INSERT INTO t VALUES (1), (2)";
-    let Some(pair) = Pair::start(setup, "").await else { return };
+    let pair = Pair::start(setup, "").await;
     rows(&pair.here, "CREATE TABLE t FROM SOURCE shop TABLE t").await;
     for change in
         ["CREATE TABLE t3 PARTITION OF t FOR VALUES IN (3); INSERT INTO t VALUES (3); DROP TABLE t3", "TRUNCATE t1"]
@@ -85,19 +91,21 @@ async fn rows_that_leave_with_their_partition_do_not_remain() {
     }
 }
 
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_table_without_a_key_gets_the_rows_of_an_attached_partition() {
     let setup = "CREATE TABLE t (n int) PARTITION BY LIST (n); CREATE TABLE t1 PARTITION OF t FOR VALUES IN (1);
         INSERT INTO t VALUES (1); CREATE TABLE t2 (n int); INSERT INTO t2 VALUES (2), (2)";
-    let Some(pair) = Pair::start(setup, ", tables = 't'").await else { return };
+    let pair = Pair::start(setup, ", tables = 't'").await;
     rows(&pair.here, "CREATE TABLE t FROM SOURCE shop TABLE t").await;
     pair.change("ALTER TABLE t ATTACH PARTITION t2 FOR VALUES IN (2); INSERT INTO t VALUES (2)").await;
     pair.agree("SELECT * FROM t").await;
 }
 
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn queries_report_a_table_that_is_no_longer_captured() {
-    let Some(pair) = Pair::start(SETUP, "").await else { return };
+    let pair = Pair::start(SETUP, "").await;
     rows(&pair.here, "CREATE TABLE t FROM SOURCE shop TABLE t").await;
     rows(&pair.here, "CREATE MATERIALIZED VIEW total AS SELECT sum(n) FROM t").await;
     pair.expect("SELECT * FROM total", &["30"]).await;

@@ -125,16 +125,16 @@ pub struct Pair {
 }
 
 impl Pair {
-    /// Runs `setup` upstream and waits for the copy. Returns `None` if PostgreSQL is not installed.
-    pub async fn start(setup: &str, options: &str) -> Option<Self> {
-        let postgres = Postgres::start(&[])?;
+    /// Runs `setup` upstream and waits for the copy.
+    pub async fn start(setup: &str, options: &str) -> Self {
+        let postgres = Postgres::start(&[]);
         let data = tempfile::tempdir().unwrap();
         let server = Launch::on(data.path()).start().unwrap();
         let (there, here) = (upstream(&postgres).await, daybook(&server).await);
         rows(&there, &format!("SET timezone = 'UTC'; {setup}")).await;
         rows(&here, &create_source(&postgres, options)).await;
         catch_up(&there, &here).await;
-        Some(Self { there, here, server, data, _postgres: postgres })
+        Self { there, here, server, data, _postgres: postgres }
     }
 
     pub async fn restart(mut self) -> Self {

@@ -5,6 +5,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use daybook_test_postgres::Postgres;
+use daybook_test_requires::requires;
 use daybook_test_server::{Launch, Server};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -58,9 +59,10 @@ fn assert_same(what: &str, found: &[String], kept: &[String]) {
     assert_eq!((found.len(), differs), (kept.len(), None), "{what}");
 }
 
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn tables_match_after_either_side_is_killed() {
-    let Some(postgres) = Postgres::start(&["max_connections=50"]) else { return };
+    let postgres = Postgres::start(&["max_connections=50"]);
     postgres.run("pgbench", &["--initialize", "--quiet", "--scale=1", "postgres"]);
     let data = tempfile::tempdir().unwrap();
     let mut server: Server = Launch::on(data.path()).reserve_ports().start().unwrap();

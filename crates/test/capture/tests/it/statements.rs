@@ -1,13 +1,15 @@
 //! The lifecycle of a source, from creation to removal.
 
 use daybook_test_postgres::Postgres;
+use daybook_test_requires::requires;
 use daybook_test_server::Launch;
 
 use crate::harness::{catch_up, create_source, daybook, rows, upstream};
 
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_source_lives_from_create_to_drop() {
-    let Some(postgres) = Postgres::start(&[]) else { return };
+    let postgres = Postgres::start(&[]);
     let data = tempfile::tempdir().unwrap();
     let server = Launch::on(data.path()).start().unwrap();
     let (there, here) = (upstream(&postgres).await, daybook(&server).await);
@@ -67,9 +69,10 @@ async fn a_source_lives_from_create_to_drop() {
     assert_eq!(rows(&here, "SELECT count(*) FROM orders").await, ["490"], "what it has written stays");
 }
 
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn mistakes_say_what_to_do() {
-    let Some(postgres) = Postgres::start(&[]) else { return };
+    let postgres = Postgres::start(&[]);
     let data = tempfile::tempdir().unwrap();
     let server = Launch::on(data.path()).start().unwrap();
     let here = daybook(&server).await;
@@ -86,9 +89,10 @@ async fn mistakes_say_what_to_do() {
     assert!(refused("CREATE TABLE t FROM SOURCE shop TABLE nope").await.contains("nope does not exist"));
 }
 
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_without_sources_does_not_use_or_drop_the_slot() {
-    let Some(postgres) = Postgres::start(&[]) else { return };
+    let postgres = Postgres::start(&[]);
     let data = tempfile::tempdir().unwrap();
     let server = Launch::on(data.path()).start().unwrap();
     let (there, here) = (upstream(&postgres).await, daybook(&server).await);

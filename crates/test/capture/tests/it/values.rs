@@ -1,5 +1,7 @@
 //! The extreme values of PostgreSQL's types either arrive exactly or are reported.
 
+use daybook_test_requires::requires;
+
 use crate::harness::{Pair, rows, try_rows};
 
 /// A type on each line, followed by its values.
@@ -61,6 +63,7 @@ pair | (1,"a b")"#;
 
 const REJECTED: &str = "SELECT rejected_rows FROM daybook.source_tables";
 
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn extreme_values_arrive_copied_and_changed_and_in_arrays() {
     let types: Vec<Vec<&str>> = VALUES.lines().map(|line| line.split(" | ").collect()).collect();
@@ -78,7 +81,7 @@ async fn extreme_values_arrive_copied_and_changed_and_in_arrays() {
         columns.collect::<Vec<_>>().join(", "),
         (1..=7).map(row).collect::<Vec<_>>().join(", ")
     );
-    let Some(pair) = Pair::start(&setup, "").await else { return };
+    let pair = Pair::start(&setup, "").await;
     rows(&pair.here, "CREATE TABLE t FROM SOURCE shop TABLE t").await;
     rows(&pair.here, "CREATE MATERIALIZED VIEW v WITH (topic = 'changes') AS SELECT * FROM t").await;
     for change in ["SELECT", "UPDATE t SET id = id + 10"] {
@@ -99,11 +102,12 @@ async fn extreme_values_arrive_copied_and_changed_and_in_arrays() {
     pair.agree(&format!("SELECT {} FROM t", texts.join(", "))).await;
 }
 
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn infinite_times_are_never_treated_as_finite() {
     let setup = "CREATE TABLE t (d date PRIMARY KEY, s timestamp, z timestamptz);
         INSERT INTO t SELECT d, d, d FROM unnest('{infinity,-infinity,2020-01-01}'::date[]) d";
-    let Some(pair) = Pair::start(setup, "").await else { return };
+    let pair = Pair::start(setup, "").await;
     rows(&pair.here, "CREATE TABLE t FROM SOURCE shop TABLE t").await;
     let supported = "d = 'infinity'; z > '-infinity'; s < 'infinity'::timestamp; d > now(); s > now(); z > now(); d = s;\
         s = z; z > current_date; z::date; d::timestamptz; max(z); z BETWEEN '1000-01-01' AND '9999-12-31'; to_json(s)";
@@ -123,11 +127,12 @@ async fn infinite_times_are_never_treated_as_finite() {
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn types_grow_with_values_and_what_cannot_fit_is_reported() {
     let setup = "CREATE TABLE t (id int PRIMARY KEY, n numeric, a text[], s timestamp, i interval, j jsonb, long text);
         ALTER TABLE t ALTER long SET STORAGE EXTERNAL; INSERT INTO t (id, n, long) VALUES (1, 1.5, repeat('x', 9000))";
-    let Some(pair) = Pair::start(setup, "").await else { return };
+    let pair = Pair::start(setup, "").await;
     rows(&pair.here, "CREATE TABLE t FROM SOURCE shop TABLE t").await;
     rows(&pair.here, "CREATE TABLE exact (n TEXT, a TEXT, s TEXT, i TEXT, j TEXT) FROM SOURCE shop TABLE t").await;
     rows(&pair.here, "CREATE MATERIALIZED VIEW total AS SELECT sum(n) FROM t").await;
@@ -157,11 +162,12 @@ async fn types_grow_with_values_and_what_cannot_fit_is_reported() {
     pair.expect(REJECTED, &["0"]).await;
 }
 
+#[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn tables_without_a_key_keep_equal_rows() {
     let setup = "CREATE TABLE t (a int, b text[]); ALTER TABLE t REPLICA IDENTITY FULL; CREATE TABLE inserts (a int);
         INSERT INTO t VALUES (1, '{x}'), (1, '{x}'), (1, '{x}'), (NULL, NULL); INSERT INTO inserts VALUES (1), (1)";
-    let Some(mut pair) = Pair::start(setup, ", partitions = 2").await else { return };
+    let mut pair = Pair::start(setup, ", partitions = 2").await;
     rows(&pair.here, "CREATE TABLE t FROM SOURCE shop TABLE t; CREATE TABLE inserts FROM SOURCE shop TABLE inserts")
         .await;
     pair.on_both("CREATE MATERIALIZED VIEW v AS SELECT a, count(*) FROM t GROUP BY a").await;

@@ -1,20 +1,15 @@
 //! A follower whose disk is smaller than the leader's.
 
-use std::io::Write;
-use std::process::Command;
-
+use daybook_test_requires::requires;
 use daybook_test_server::{Cluster, eventually};
 
 use crate::client::{WAIT_MAX, launch, operate, produce, run_at};
 
+#[requires(mount)]
 #[test]
 fn records_are_refused_while_a_follower_is_full_and_a_deletion_ends_that() {
     let (root, small) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let mount = format!("mount -t tmpfs -o size=48m tmpfs {}", small.path().display());
-    if !Command::new("unshare").args(["-rm", "sh", "-c", &mount]).output().is_ok_and(|ran| ran.status.success()) {
-        assert!(std::env::var_os("DAYBOOK_REQUIRE_MOUNT").is_none(), "cannot run {mount}");
-        return writeln!(std::io::stderr(), "skipped the test of a full follower: cannot run {mount}").unwrap();
-    }
     let mut cluster = Cluster::start(launch(root.path()), 1);
     cluster.add();
     let joining = launch(small.path()).set("cluster.join", cluster.member(1).cluster());

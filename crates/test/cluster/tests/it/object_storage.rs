@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
+use daybook_test_requires::requires;
 use daybook_test_server::{Cluster, Launch, S3Server, Server, eventually, http_get};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -18,9 +19,9 @@ struct Site {
 }
 
 impl Site {
-    fn start() -> Option<Self> {
+    fn start() -> Self {
         let root = tempfile::tempdir().unwrap();
-        Some(Self { s3: S3Server::start(&root.path().join("s3"))?, root })
+        Self { s3: S3Server::start(&root.path().join("s3")), root }
     }
 
     fn path(&self, name: &str) -> String {
@@ -144,9 +145,10 @@ fn assert_fails<T: std::fmt::Debug>(result: Result<T, String>, message: &str) {
     assert!(result.as_ref().is_err_and(|error| error.contains(message)), "{result:?}");
 }
 
+#[requires(s3)]
 #[test]
 fn readers_find_records_that_are_only_in_the_bucket_across_kills_and_an_outage() {
-    let Some(mut site) = Site::start() else { return };
+    let mut site = Site::start();
     let (launch, mut count) = (site.launch("node"), 0);
     let mut server = launch.start().unwrap();
     for round in 0..kills() {
@@ -188,9 +190,10 @@ fn readers_find_records_that_are_only_in_the_bucket_across_kills_and_an_outage()
     assert_eq!(consume(&site.without_bucket("restored").start().unwrap(), "lines"), Ok((0..count).collect()));
 }
 
+#[requires(s3)]
 #[test]
 fn retention_compaction_deletion_and_scavenge_reach_the_bucket() {
-    let Some(site) = Site::start() else { return };
+    let site = Site::start();
     let (endpoint, ca) = site.s3.https();
     // The settings take precedence over variables that are meant for another account.
     let variables =
@@ -245,9 +248,10 @@ fn retention_compaction_deletion_and_scavenge_reach_the_bucket() {
     assert!(run(&format!("stream read person-2 --http {}", server.http())).unwrap().contains("keep-me"));
 }
 
+#[requires(s3)]
 #[test]
 fn a_restore_stops_at_an_lsn_or_a_time_and_no_copy_changes_the_original() {
-    let Some(site) = Site::start() else { return };
+    let site = Site::start();
     let launch =
         site.launch("node").set("tier.restore_point_interval_ms", "3600000").set("tier.restore_window_ms", "3600000");
     let server = launch.start().unwrap();
@@ -308,9 +312,10 @@ fn a_restore_stops_at_an_lsn_or_a_time_and_no_copy_changes_the_original() {
     assert_eq!(restored_lines("", "replaced"), Ok((0..11).chain([50]).collect()));
 }
 
+#[requires(s3)]
 #[test]
 fn a_damaged_object_is_replaced_from_the_disk_or_reported() {
-    let Some(site) = Site::start() else { return };
+    let site = Site::start();
     let server = site.launch("node").set("tier.local_bytes_max", "1GiB").start().unwrap();
     site.produce(&server, "lines", 0..21);
     wait_lsn(&server, "tier_restore_point_lsn");
@@ -342,9 +347,10 @@ fn a_damaged_object_is_replaced_from_the_disk_or_reported() {
     assert_eq!(consume(&site.launch("node").start().unwrap(), "lines"), Ok((10..21).collect()));
 }
 
+#[requires(s3)]
 #[test]
 fn members_share_the_bucket_across_failovers_and_a_new_one_starts_from_it() {
-    let Some(site) = Site::start() else { return };
+    let site = Site::start();
     let template = site.launch("cluster").set("cluster.election_timeout_ms", "1000");
     let (mut cluster, mut ledger, mut count) = (Cluster::start(template, 3), Ledger::default(), 31);
     site.produce(cluster.member(1), "lines", 0..count);
