@@ -68,7 +68,10 @@ class Campaign:
         begin = time.monotonic()
         for _ in range(2):
             before = {writer: writer.progress() for writer in self.writers}
-            stalled = lambda: [type(writer).__name__ for writer, progress in before.items() if writer.progress() == progress]
+
+            def stalled():
+                return [type(writer).__name__ for writer, progress in before.items() if writer.progress() == progress]
+
             wait_until(lambda: f"progress of {stalled()}", lambda: self.raise_errors() or not stalled())
         self.wait_seconds_max = max(self.wait_seconds_max, time.monotonic() - begin)
 

@@ -38,7 +38,10 @@ def answer(db, statement, parameters=None):
     except psycopg.Error as error:
         return Failure(error.sqlstate, str(error).partition("\n")[0])
     columns = range(result.nfields)
-    text = lambda value: None if value is None else value.decode(errors="replace")
+
+    def text(value):
+        return None if value is None else value.decode(errors="replace")
+
     rows = [tuple(text(result.get_value(row, column)) for column in columns) for row in range(result.ntuples)]
     return Rows(rows, [result.ftype(column) for column in columns], [text(result.fname(column)) for column in columns])
 
@@ -77,10 +80,16 @@ def compare(want, got, query=""):
     if len(want.types) != len(got.types):
         return DIFFERS
     keys = sort_columns(query, want.names)
-    summary = lambda rows: (collections.Counter(rows), [[row[key] for key in keys] for row in rows])
+
+    def summary(rows):
+        return (collections.Counter(rows), [[row[key] for key in keys] for row in rows])
+
     if summary(want.rows) == summary(got.rows):
         return SAME
-    plain = lambda rows: summary([tuple(map(without_notation, row, want.types)) for row in rows])
+
+    def plain(rows):
+        return summary([tuple(map(without_notation, row, want.types)) for row in rows])
+
     return NOTATION if plain(want.rows) == plain(got.rows) else DIFFERS
 
 

@@ -273,7 +273,8 @@ class StructureGenerator(Generator):
 
     def bounds(self):
         """Compares few columns many times with few values, some of which are constant columns. The optimizer merges such conditions."""
-        constant = lambda: self.pick(["0", "1", "1", "2", "3", "NULL::int"])
+        def constant():
+            return self.pick(["0", "1", "1", "2", "3", "NULL::int"])
 
         def term(names):
             one, other, negation = self.pick(names), lambda: self.pick([*names, constant(), constant()]), self.pick(["", "", "NOT "])

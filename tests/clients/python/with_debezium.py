@@ -17,7 +17,7 @@ from scenario import PATIENCE_S, Wrong, equal, main, scenario, that
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent.parent.parent
 sys.path.append(str(ROOT / "bench"))
-from harness.servers import Postgres, end_all
+from harness.servers import Postgres, end_all  # noqa: E402
 
 ENGINE = ROOT / "bench" / "debezium" / "engine"
 # Includes starting a JVM, compiling, and copying a table.

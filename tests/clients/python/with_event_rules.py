@@ -77,7 +77,10 @@ def kurrent_sign_in(server):
 def umadb_api_key(server):
     user = server.user("read,write --topic _events")
     key = server.daybook("token", "create", user, "--expires", "1h")
-    connect = lambda key: umadb.Client(f"https://{server.http}", ca_path=server.ca, api_key=key)
+
+    def connect(key):
+        return umadb.Client(f"https://{server.http}", ca_path=server.ca, api_key=key)
+
     events, query = [umadb.Event("t", b"1", [server.name])], umadb.Query([umadb.QueryItem([], [server.name])])
     for each in [None, "wrong", key]:
         raises(umadb.AuthenticationError, lambda: connect(each).append(events, umadb.AppendCondition(query)))
@@ -128,7 +131,10 @@ def hidden_by_link(server):
     for stream, data in [(f"{name}x-1", b"secret"), (f"{name}-1", b"mine")]:
         append(admin, stream, data, name)
         append(db, f"{name}-links", f"0@{stream}".encode(), "$>")
-    resolved = lambda events: [event.data for event in events if event.type == name]
+
+    def resolved(events):
+        return [event.data for event in events if event.type == name]
+
     equal([b"secret", b"mine"], resolved(admin.get_stream(f"{name}-links", resolve_links=True)), "for the administrator")
     equal([b"mine"], resolved(db.get_stream(f"{name}-links", resolve_links=True)), "a read")
     db.create_subscription_to_stream(name, f"{name}-links", resolve_links=True)

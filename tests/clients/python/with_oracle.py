@@ -13,7 +13,7 @@ from scenario import SCENARIOS, Wrong, main, scenario
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent.parent.parent
 sys.path.append(str(ROOT / "bench"))
-from harness.servers import Postgres, end_all
+from harness.servers import Postgres, end_all  # noqa: E402
 
 SETTINGS = "SET TIME ZONE 'Europe/Berlin'"
 

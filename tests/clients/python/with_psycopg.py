@@ -159,7 +159,10 @@ def refusals(store):
 def views(store):
     name = store.create(store.db.execute, ORDERS[:10])
     store.db.execute(f"CREATE MATERIALIZED VIEW spend_{name} AS SELECT customer, count(*) AS n, sum(amount) AS total FROM {name} GROUP BY customer")
-    read = lambda: dict((row[0], row[1:]) for row in store.db.execute(f"SELECT * FROM spend_{name}"))
+
+    def read():
+        return dict((row[0], row[1:]) for row in store.db.execute(f"SELECT * FROM spend_{name}"))
+
     equal((4, decimal.Decimal("24.00")), read()["bob"], "from the history")
     (lsn,) = store.db.execute("SHOW daybook.lsn").fetchone()
     store.write([{"id": 11, "customer": "bob", "amount": "100.00", "paid": True}])

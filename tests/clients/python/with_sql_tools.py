@@ -99,7 +99,10 @@ def completion(store):
         refresh(completer, db)
     offered = completer.get_completions(Document(f"SELECT * FROM {store.name} WHERE custo"), None)
     that("customer" in [each.text for each in offered], "a column is completed")
-    rows = lambda text: list(next(db.run(text, special))[1])
+
+    def rows(text):
+        return list(next(db.run(text, special))[1])
+
     same_orders(rows(store.select), "a query")
     that(store.name in [row[1] for row in rows(r"\dt")], r"\dt")
     equal(NAMES, [row[0] for row in rows(rf"\d {store.name}")], r"\d")
