@@ -3,12 +3,14 @@
 //! Integers are big-endian. Text, byte strings and lists are preceded by their length as a `u32`. A stored value begins
 //! with a format version of one byte: see [`encode`] and [`decode`]. No input makes the reader panic.
 
+mod json_string;
 mod reader;
 mod writer;
 
 use bytes::Bytes;
 use thiserror::Error;
 
+pub use json_string::write_json_string;
 pub use reader::Reader;
 pub use writer::Writer;
 
@@ -19,6 +21,8 @@ pub enum DecodeError {
     Short,
     #[error("the data has format version {found}, but this program supports versions up to {known}; upgrade Daybook")]
     NewerFormat { found: u8, known: u8 },
+    #[error("the data has format version {found}, which only development builds before 0.1 support")]
+    OlderFormat { found: u8 },
     #[error("unknown tag {tag}; if a newer version of Daybook wrote the data, upgrade to that version")]
     UnknownTag { tag: u8 },
     #[error("the data is malformed")]

@@ -3,6 +3,7 @@
 //! Each position has its own type, so that an offset cannot be confused with an LSN. Ranges are half-open. Units come
 //! last in names.
 
+pub mod calendar;
 mod fault;
 mod ident;
 mod position;
