@@ -13,12 +13,13 @@ use datafusion::arrow::buffer::{OffsetBuffer, ScalarBuffer};
 use datafusion::arrow::compute::take;
 use datafusion::arrow::datatypes::{DataType, FieldRef, IntervalMonthDayNano, IntervalUnit, TimeUnit};
 use datafusion::arrow::error::ArrowError;
+use daybook_format::Typed;
+use daybook_format::json::{self, Kind, Slot};
 use daybook_types::uuid_of_text;
 use daybook_value::write_json_string;
 use daybook_value::{NUMERIC, Numeric};
 
-use crate::json::{self, Kind, Slot};
-use crate::typed::Typed;
+use crate::jsonb;
 use crate::value;
 
 /// Maximum characters of an invalid value shown in an error.
@@ -335,7 +336,7 @@ impl Builder {
                 builder.append_value(uuid.to_string());
             }
             Self::Json(builder) => push_json(builder, cell, |text, slot| slot.of(text).to_owned())?,
-            Self::Jsonb(builder) => push_json(builder, cell, json::normalised)?,
+            Self::Jsonb(builder) => push_json(builder, cell, jsonb::normalised)?,
             Self::Bytea(builder) => match cell {
                 Cell::Bytes(bytes) => builder.append_value(bytes),
                 Cell::Text(text) => builder.append_value(value::bytes(text).ok_or_else(|| mismatch("bytea"))?),

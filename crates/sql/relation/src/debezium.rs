@@ -3,9 +3,10 @@
 //! With a schema, types are known that JSON can't show (Connect's decimals, microseconds). Without one, numbers are read as in other
 //! tables: milliseconds for a timestamp, days for a date, digits for a decimal.
 
+use daybook_format::json::{self, Kind, Slot, WantedPaths};
+use daybook_format::{JsonPath, Step};
+
 use crate::columns::{Cell, Mismatch};
-use crate::json::{self, Kind, Slot, WantedPaths};
-use crate::path::{JsonPath, Step};
 
 /// The slots besides the columns: the operation, the presence of the old and new row, and the schema.
 const OPERATION: usize = 0;
@@ -182,5 +183,5 @@ fn variable_decimal(object: &str) -> Option<String> {
 /// The text of a decimal, given its scale and its base64-encoded big-endian two's complement value.
 fn decimal(base64: &str, scale: i64) -> Option<String> {
     let bytes = crate::value::bytes(base64)?;
-    crate::value::digits(&bytes).map(|digits| format!("{digits}e{}", -scale))
+    daybook_format::text::digits(&bytes).map(|digits| format!("{digits}e{}", -scale))
 }

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
+pub use daybook_format::Format;
+use daybook_format::{JsonPath, Payload, SchemaError};
 use daybook_shards::{DefinitionKind, Definitions};
+use daybook_text::SqlError;
 pub use daybook_value::PG_TYPE_KEY;
-
-use crate::path::JsonPath;
 
 /// A table over a topic.
 #[derive(Clone, Debug, PartialEq)]
@@ -48,25 +49,6 @@ pub enum ColumnOrigin {
     Offset,
 }
 
-/// The encoding of record values.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Format {
-    Json,
-    /// The whole value is one text.
-    Text,
-    /// The whole value is bytes.
-    Bytes,
-    /// Avro's binary encoding with this schema. The five-byte schema registry prefix is optional.
-    Avro {
-        schema: String,
-    },
-    /// A message of this `.proto` file.
-    Protobuf {
-        schema: String,
-        message: String,
-    },
-}
-
 /// How a record changes the table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Envelope {
@@ -91,6 +73,19 @@ pub fn has_keyed_table(definitions: &Definitions, topic: &str) -> bool {
     let mut tables =
         definitions.of_kind(DefinitionKind::Table).filter_map(|table| TableDefinition::parse(&table.text).ok());
     tables.any(|table| table.topic == topic && table.is_keyed())
+}
+
+/// The reader for values of `format`. Fails if the format's schema is invalid.
+pub(crate) fn payload_of(format: &Format) -> Result<Payload, SqlError> {
+    Payload::new(format).map_err(|cause| {
+        let error = SqlError::syntax(cause.to_string());
+        match cause {
+            SchemaError::UnknownMessage { defined, .. } => {
+                error.with_hint(format!("The schema defines {}.", defined.join(", ")))
+            }
+            SchemaError::Avro(_) | SchemaError::Protobuf(_) => error,
+        }
+    })
 }
 
 impl TableDefinition {

@@ -12,6 +12,7 @@ use datafusion::arrow::array::{
 };
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit};
 use daybook_event::{Event, METADATA_PREFIX};
+use daybook_format::json;
 use daybook_record::Record;
 use daybook_shards::{Cut, Order, RecordPicker, ShardHandle};
 use daybook_text::SqlError;
@@ -20,7 +21,7 @@ use daybook_value::write_json_string;
 
 use crate::decode::{Decoded, Rejected, Remembered};
 use crate::definition::PG_TYPE_KEY;
-use crate::json;
+use crate::jsonb;
 use crate::relation::RelationError;
 
 /// Index entries read per lookup.
@@ -230,7 +231,7 @@ fn as_json(bytes: &[u8]) -> String {
             write_json_string(&mut quoted, &text);
             quoted
         },
-        |slot| json::normalised(&text, slot),
+        |slot| jsonb::normalised(&text, slot),
     )
 }
 

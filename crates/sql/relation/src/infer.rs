@@ -3,16 +3,15 @@
 //! The result is a statement with an explicit column list. That statement is stored, so later data cannot change it.
 
 use datafusion::arrow::datatypes::{DataType, TimeUnit};
+use daybook_format::json::{self, Kind, Slot};
 use daybook_record::Record;
 use daybook_shards::{PartitionCut, ShardHandle, VisibleError};
 use daybook_text::{SqlError, quoted, sqlstate};
 use daybook_types::{Offset, TopicId};
 
 use crate::columns::{Builder, Cell};
-use crate::definition::{Envelope, Format, TableDefinition};
-use crate::json::{self, Kind, Slot};
+use crate::definition::{Envelope, Format, TableDefinition, payload_of};
 use crate::parse::COLUMNS_MAX;
-use crate::payload::Payload;
 
 /// The size of the sample, which is divided among both ends of all partitions.
 const SAMPLE_RECORDS: usize = 10_000;
@@ -71,7 +70,7 @@ impl TableWithoutColumns {
             .topic(topic)
             .map(|topic| topic.id)
             .ok_or_else(|| fail(sqlstate::UNDEFINED_TABLE, "it does not exist"))?;
-        let payload = Payload::new(format)?;
+        let payload = payload_of(format)?;
         let mut fields = Fields::default();
         let read = for_each_sampled(shard, id, |record| {
             if let Some(Ok(Some(text))) = record.value.as_deref().map(|value| payload.to_json(value))

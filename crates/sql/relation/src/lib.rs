@@ -7,35 +7,29 @@
 //! A record that does not match the definition is rejected with a reason, and decoding continues. Rejection never
 //! depends on which columns are requested.
 
-mod avro;
 mod columns;
 mod debezium;
 mod decode;
 mod definition;
 mod events;
-mod extract;
 mod infer;
-mod json;
+mod jsonb;
 mod parse;
-mod path;
-mod payload;
-mod protobuf;
 mod rejected_rows;
 mod relation;
 mod scan;
 mod scan_report;
 mod table;
-mod typed;
 mod upsert;
 mod value;
 mod watermark;
 
+pub use daybook_format::{JsonPath, Step};
 pub use decode::{Change, Decoded, Decoder, Rejected};
 pub use definition::{
     Column, ColumnOrigin, Envelope, Format, PG_TYPE_KEY, TableDefinition, Watermark, has_keyed_table,
 };
 pub use infer::{Inferred, TableWithoutColumns};
-pub use path::{JsonPath, Step};
 pub use rejected_rows::RejectedRowCounter;
 pub use relation::{Relation, RelationError, RelationId};
 pub use scan::RelationTable;

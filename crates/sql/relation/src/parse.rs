@@ -17,10 +17,10 @@ mod check;
 mod types;
 
 use datafusion::arrow::compute::kernels::cast_utils::parse_interval_month_day_nano;
+use daybook_format::JsonPath;
 use daybook_text::{SqlError, Token, TokenCursor, tokenize};
 
 use crate::definition::{Column, ColumnOrigin, Envelope, Format, TableDefinition, Watermark};
-use crate::path::JsonPath;
 
 /// More than any table needs; PostgreSQL has this limit too.
 pub(crate) const COLUMNS_MAX: usize = 1600;

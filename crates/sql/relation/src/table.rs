@@ -12,6 +12,8 @@ use datafusion::arrow::compute::filter_record_batch;
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::arrow::error::ArrowError;
 use datafusion::arrow::row::{RowConverter, SortField};
+use daybook_format::Payload;
+use daybook_format::json::{self, Slot, WantedPaths};
 use daybook_record::Record;
 use daybook_text::SqlError;
 use daybook_types::{Offset, PartitionId};
@@ -20,9 +22,7 @@ use daybook_value::Numeric;
 use crate::columns::{Builder, Cell, Mismatch};
 use crate::debezium::{Debezium, Operation};
 use crate::decode::{Change, Decoded, Rejected, Remembered};
-use crate::definition::{Column, ColumnOrigin, Envelope, TableDefinition};
-use crate::json::{self, Slot, WantedPaths};
-use crate::payload::Payload;
+use crate::definition::{Column, ColumnOrigin, Envelope, TableDefinition, payload_of};
 use crate::relation::RelationError;
 use crate::watermark::Late;
 
@@ -114,7 +114,7 @@ enum KeyFrom {
 
 impl TableDecoder {
     pub fn new(definition: &TableDefinition, schema: SchemaRef) -> Result<Self, SqlError> {
-        let payload = Payload::new(&definition.format)?;
+        let payload = payload_of(&definition.format)?;
         let (mut value, mut key) = (WantedPaths::default(), WantedPaths::default());
         let (mut values, mut keys) = (Vec::new(), 0);
         let mut columns = Vec::new();

@@ -1,6 +1,9 @@
 #![allow(clippy::unwrap_used)]
 
 pub mod decoding;
+#[path = "../../../base/format/src/examples.rs"]
+mod examples;
+mod formats;
 mod keys;
 mod log;
 mod parsing;

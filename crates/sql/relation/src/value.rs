@@ -3,7 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE};
 use datafusion::arrow::datatypes::i256;
-use daybook_value::calendar::{civil, days_of_month, days_since_1970};
+use daybook_value::calendar::{days_of_month, days_since_1970};
 
 const MICROS_PER_SECOND: i64 = 1_000_000;
 const SECONDS_PER_DAY: i64 = 86_400;
@@ -278,45 +278,6 @@ pub(crate) fn bytes(text: &str) -> Option<Vec<u8>> {
         return digits.as_bytes().chunks(2).map(pair).collect();
     }
     STANDARD.decode(text).or_else(|_| STANDARD_NO_PAD.decode(text)).or_else(|_| URL_SAFE.decode(text)).ok()
-}
-
-/// The decimal digits of a big-endian number in two's complement, of at most 32 bytes.
-pub(crate) fn digits(bytes: &[u8]) -> Option<String> {
-    const WIDE: usize = 32;
-    let fill = if bytes.first()? & 0x80 == 0 { 0 } else { 0xff };
-    let mut wide = [fill; WIDE];
-    wide.get_mut(WIDE.checked_sub(bytes.len())?..)?.copy_from_slice(bytes);
-    Some(i256::from_be_bytes(wide).to_string())
-}
-
-/// The digits of a number with its point put in: `-1234` at scale 2 is `-12.34`.
-pub(crate) fn decimal_text(digits: &str, scale: i64) -> String {
-    let (sign, digits) = digits.strip_prefix('-').map_or(("", digits), |digits| ("-", digits));
-    let scale = scale.clamp(0, 1000) as usize;
-    if scale == 0 {
-        return format!("{sign}{digits}");
-    }
-    let padded = format!("{digits:0>width$}", width = scale + 1);
-    let (whole, fraction) = padded.split_at(padded.len() - scale);
-    format!("{sign}{whole}.{fraction}")
-}
-
-/// Days since 1970 as `2024-02-29`.
-pub(crate) fn date_text(days: i64) -> String {
-    let (year, month, day) = civil(days);
-    format!("{year:04}-{month:02}-{day:02}")
-}
-
-/// Microseconds of the day as `13:30:00.500000`.
-pub(crate) fn time_text(micros: i64) -> String {
-    let (seconds, micros) = (micros / MICROS_PER_SECOND, micros % MICROS_PER_SECOND);
-    format!("{:02}:{:02}:{:02}.{micros:06}", seconds / 3600, seconds / 60 % 60, seconds % 60)
-}
-
-/// Microseconds since 1970 as `2024-02-29T13:30:00.500000`.
-pub(crate) fn timestamp_text(micros: i64) -> String {
-    const DAY: i64 = SECONDS_PER_DAY * MICROS_PER_SECOND;
-    format!("{}T{}", date_text(micros.div_euclid(DAY)), time_text(micros.rem_euclid(DAY)))
 }
 
 struct TimeReader<'t> {

@@ -1,11 +1,10 @@
 //! Semantic checks of a table definition.
 
 use datafusion::arrow::datatypes::DataType;
+use daybook_format::JsonPath;
 use daybook_text::SqlError;
 
-use crate::definition::{Column, ColumnOrigin, Envelope, Format, TableDefinition};
-use crate::path::JsonPath;
-use crate::payload::Payload;
+use crate::definition::{Column, ColumnOrigin, Envelope, Format, TableDefinition, payload_of};
 
 pub(super) fn check(mut definition: TableDefinition) -> Result<TableDefinition, SqlError> {
     if definition.envelope == Envelope::Append && !definition.primary_key.is_empty() {
@@ -23,7 +22,7 @@ pub(super) fn check(mut definition: TableDefinition) -> Result<TableDefinition, 
         check_place(column)?;
     }
     // Fails if the format's schema is invalid.
-    let payload = Payload::new(&definition.format)?;
+    let payload = payload_of(&definition.format)?;
     if payload.is_whole() {
         check_whole(&mut definition)?;
     }

@@ -1,8 +1,9 @@
+use daybook_format::text::{date_text, decimal_text, digits, timestamp_text};
 use proptest::prelude::*;
 
 use super::{
-    boolean, bytes, date, date_text, decimal_text, decimal128, decimal256, digits, float, integer, iso_interval,
-    long_decimal, millis, short_decimal, time, timestamp, timestamp_text,
+    boolean, bytes, date, decimal128, decimal256, float, integer, iso_interval, long_decimal, millis, short_decimal,
+    time, timestamp,
 };
 
 const DAY: i64 = 86_400_000_000;

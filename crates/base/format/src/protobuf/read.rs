@@ -6,8 +6,8 @@ use super::schema::{Field, Kind, MessageId, Scalar, Schema};
 use super::wire::{Raw, Wire, zigzag};
 use crate::extract::{Extractor, Target};
 use crate::json::Kind::{Array, Object};
+use crate::text;
 use crate::typed::Typed;
-use crate::value;
 
 /// The maximum nesting depth of messages.
 const DEPTH_MAX: usize = 100;
@@ -132,13 +132,13 @@ impl Reader<'_, '_> {
             Kind::Duration => {
                 let [seconds, nanos] = first_fields::<2>(message()?)?.map(number);
                 let nanos = i128::from(seconds) * 1_000_000_000 + i128::from(nanos);
-                self.out.string(to, &format!("PT{}S", value::decimal_text(&nanos.to_string(), 9)));
+                self.out.string(to, &format!("PT{}S", text::decimal_text(&nanos.to_string(), 9)));
             }
             Kind::Wrapper(scalar) => {
                 let [value] = first_fields::<1>(message()?)?;
                 self.scalar(*scalar, &value.unwrap_or_else(|| zero(&Kind::Scalar(*scalar))), to)?;
             }
-            Kind::Map { .. } | Kind::Unresolved(_) => return Err("the type is not supported".to_owned()),
+            Kind::Map { .. } => return Err("the type is not supported".to_owned()),
         }
         Ok(())
     }

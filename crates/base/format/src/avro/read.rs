@@ -3,8 +3,8 @@
 use super::schema::{Integer, Raw, Schema, Type, TypeId};
 use crate::extract::{Extractor, Target};
 use crate::json::Kind;
+use crate::text;
 use crate::typed::Typed;
-use crate::value;
 
 /// The maximum nesting depth of a value.
 const DEPTH_MAX: usize = 120;
@@ -134,8 +134,8 @@ impl<'a> Reader<'a, '_> {
                 self.out.typed(to, Typed::Decimal { digits, scale: scale as i8 });
             }
             Raw::Decimal { scale } => {
-                let digits = if bytes.is_empty() { Some("0".to_owned()) } else { value::digits(bytes) };
-                self.out.string(to, &value::decimal_text(&digits.ok_or("a decimal has too many digits")?, scale));
+                let digits = if bytes.is_empty() { Some("0".to_owned()) } else { text::digits(bytes) };
+                self.out.string(to, &text::decimal_text(&digits.ok_or("a decimal has too many digits")?, scale));
             }
             Raw::Uuid if bytes.len() == 16 => self.out.hexadecimal(to, "", bytes),
             Raw::Uuid => self.out.string(to, std::str::from_utf8(bytes).map_err(|_| "a UUID is not valid UTF-8")?),

@@ -3,6 +3,9 @@
 use proptest::prelude::*;
 
 use super::Protobuf;
+use super::compile::compile;
+use super::reduce::DEPTH_MAX;
+use crate::examples::protobuf::{SCHEMA, order};
 use crate::extract::{Extractor, Target};
 
 impl Protobuf {
@@ -10,47 +13,6 @@ impl Protobuf {
         let mut out = Extractor::new(&mut [], value.len());
         self.read(value, Target::Json, &mut out).map(|()| out.text)
     }
-}
-
-pub const SCHEMA: &str = r#"
-    // What the shop sends.
-    syntax = "proto3";
-    package shop.v1;
-    import "google/protobuf/timestamp.proto";
-    option java_package = "a;b";
-    /* { */
-    message Order {
-        enum State { option allow_alias = true; NEW = 0; PAID = 1 [deprecated = true]; }
-        message Line { string sku = 1; sint32 count = 2; }
-        reserved 20, 30 to 40; reserved "old";
-        int64 id = 1;
-        optional string customer = 2;
-        State state = 3;
-        repeated Line lines = 4;
-        map<string, int32> counts = 5;
-        google.protobuf.Timestamp at = 6;
-        repeated int32 numbers = 7 [packed = true];
-        oneof paid { bool cash = 8; bytes card = 9; }
-        double rate = 10;
-        Order next = 11;
-        google.protobuf.Int64Value maybe = 12;
-        .shop.v1.Other other = 13;
-        google.protobuf.Duration took = 14;
-        fixed32 hash = 15;
-    }
-    message Other {}
-    service Shop { rpc Get(Order) returns (Other) { option x = 1; } }
-"#;
-
-pub fn order() -> Vec<u8> {
-    let mut out = Vec::new();
-    out.extend([0x08, 0xf9, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01]); // id: -7
-    out.extend([0x12, 0x01, b'a']); // customer
-    out.extend([0x18, 0x01]); // state: PAID
-    out.extend([0x22, 0x05, 0x0a, 0x01, b'x', 0x10, 0x03]); // a line, count -2
-    out.extend([0x22, 0x00]); // a line of nothing
-    out.extend([0x2a, 0x05, 0x0a, 0x01, b'k', 0x10, 0x05]); // counts: k is 5
-    out
 }
 
 #[test]
@@ -105,7 +67,6 @@ fn schema_mismatches_are_refused() {
         deep = [vec![0x5a], length, deep].concat();
     }
     assert!(protobuf.to_json(&deep).is_err());
-    assert!(Protobuf::new(SCHEMA, "Nothing").unwrap_err().hint.unwrap().contains("shop.v1.Order.Line"));
     for schema in
         ["message A {", "message A { B b = 1; }", "message A { int32 a = 0; }", "message A { int32 a; }", "}", "/*"]
     {
@@ -120,6 +81,50 @@ fn the_older_syntax_has_no_zeros() {
     assert_eq!(protobuf.to_json(&[]).as_deref(), Ok(r#"{"a":null,"b":null}"#));
 }
 
+#[test]
+fn only_what_affects_decoding_is_checked() {
+    for (schema, expected) in [
+        ("edition = '2023'; message A { reserved c; int32 b = 2; int32 a = 1; }", r#"{"b":null,"a":1}"#),
+        ("import 'x.proto'; message A { int32 a = 1 [(x.y) = { z: [']\\''] }]; extend X { } }", r#"{"a":1}"#),
+        ("message A { optional int32 a_b = 1; optional int32 aB = 2; }", r#"{"a_b":1,"aB":null}"#),
+        ("message A { optional int32 a = 1; optional int32 _a = 2; }", r#"{"a":1,"_a":null}"#),
+        ("enum E { option allow_alias = true; required = 1; B = 1; } message A { E e = 1; }", r#"{"e":"required"}"#),
+        ("message B { message A { int32 inner = 1; } } message C { message A {} }", r#"{"inner":1}"#),
+        ("package google.protobuf; message Duration {} message A { Duration d = 2; }", r#"{"d":null}"#),
+    ] {
+        assert_eq!(Protobuf::new(schema, "A").expect(schema).to_json(&[8, 1]).as_deref(), Ok(expected));
+    }
+}
+
+#[test]
+fn errors_say_what_to_correct() {
+    for (schema, expected) in [
+        ("/*\n*/ option a =\n1;\nmessage A { int32 a; }", "line 4: "),
+        ("import 'google/protobuf/any.proto'; message A { google.protobuf.Any a = 1; }", "include imported"),
+        ("message A { optional group G = 1 {} }", "group"),
+    ] {
+        let error = compile(schema).unwrap_err();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn no_schema_overflows_the_stack() {
+    let nested = |depth, start: &str| start.repeat(depth) + &"}".repeat(depth);
+    let long = "é1".repeat(100_000);
+
+    compile(&nested(DEPTH_MAX, "message A {")).unwrap();
+    compile(&format!("//{long}\n/*{long}*/ option a = '{long}'; option b = {};", nested(100_000, "{a"))).unwrap();
+
+    for start in ["message A {", "message A { // }\n", "message A { # }\n", "message A { option a = '}';"] {
+        assert!(compile(&nested(10_000, start)).is_err(), "{start}");
+    }
+    for digits in [crate::NAME_BYTES_MAX, 100_000] {
+        assert!(compile(&format!("message A {{ int32 a = {}; }}", "1".repeat(digits))).is_err());
+    }
+    assert!(compile(&format!("package a{};", " .a".repeat(10_000))).is_err());
+}
+
 proptest! {
     #[test]
     fn no_bytes_make_it_fail(bytes in proptest::collection::vec(any::<u8>(), 0..80)) {
@@ -131,7 +136,7 @@ proptest! {
 
     #[test]
     fn no_text_makes_the_parser_fail(text in r#"[a-z{}=;<>0-9"/* \n.]{0,60}"#) {
-        let _ = Protobuf::new(&text, "a");
-        let _ = Protobuf::new(&format!("message a {{ {text} }}"), "a");
+        let _ = compile(&text);
+        let _ = compile(&format!("message a {{ {text} }}"));
     }
 }

@@ -1,33 +1,33 @@
 //! Reads values in Avro's binary encoding.
 //!
-//! The table's schema is used as the writer schema. Fields are found by name.
+//! The given schema is used as the writer schema. Fields are found by name.
 //! A five-byte schema registry prefix is skipped if present.
 
 mod read;
+mod reduce;
 mod schema;
 
-use daybook_text::SqlError;
 use schema::Schema;
 
 use crate::extract::{Extractor, Target};
+use crate::schema_error::{SchemaError, refuse_on_panic};
 
 /// A zero byte and a four-byte schema id.
 const REGISTRY_PREFIX_BYTES: usize = 5;
 
 #[derive(Debug)]
-pub(crate) struct Avro {
+pub struct Avro {
     schema: Schema,
 }
 
 impl Avro {
-    pub fn new(schema: &str) -> Result<Self, SqlError> {
-        let schema =
-            Schema::parse(schema).map_err(|what| SqlError::syntax(format!("the Avro schema can't be read: {what}")))?;
+    pub(crate) fn new(schema: &str) -> Result<Self, SchemaError> {
+        let schema = refuse_on_panic(|| Schema::parse(schema)).map_err(SchemaError::Avro)?;
         Ok(Self { schema })
     }
 
     /// The error describes the mismatch with the schema.
-    pub fn read(&self, value: &[u8], to: Target<'_>, out: &mut Extractor<'_>) -> Result<(), String> {
+    pub(crate) fn read(&self, value: &[u8], to: Target<'_>, out: &mut Extractor<'_>) -> Result<(), String> {
         if value.first() == Some(&0)
             && let Some(rest) = value.get(REGISTRY_PREFIX_BYTES..)
         {
@@ -42,4 +42,4 @@ impl Avro {
 }
 
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;

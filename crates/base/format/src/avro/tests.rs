@@ -3,6 +3,8 @@
 use proptest::prelude::*;
 
 use super::Avro;
+use super::reduce::DEPTH_MAX;
+use crate::examples::avro::{SCHEMA, long, order};
 use crate::extract::{Extractor, Target};
 
 impl Avro {
@@ -10,66 +12,6 @@ impl Avro {
         let mut out = Extractor::new(&mut [], value.len());
         self.read(value, Target::Json, &mut out).map(|()| out.text)
     }
-}
-
-/// A number as Avro writes it.
-fn long(value: i64) -> Vec<u8> {
-    let mut rest = (value << 1 ^ value >> 63) as u64;
-    let mut out = Vec::new();
-    while rest >= 0x80 {
-        out.push(rest as u8 | 0x80);
-        rest >>= 7;
-    }
-    out.push(rest as u8);
-    out
-}
-
-fn text(value: &str) -> Vec<u8> {
-    [long(value.len() as i64), value.as_bytes().to_vec()].concat()
-}
-
-pub const SCHEMA: &str = r#"{"type": "record", "name": "Order", "namespace": "shop", "fields": [
-    {"name": "id", "type": "long"},
-    {"name": "customer", "type": ["null", "string"]},
-    {"name": "amount", "type": {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}},
-    {"name": "at", "type": {"type": "long", "logicalType": "timestamp-millis"}},
-    {"name": "day", "type": {"type": "int", "logicalType": "date"}},
-    {"name": "state", "type": {"type": "enum", "name": "State", "symbols": ["NEW", "PAID"]}},
-    {"name": "tags", "type": {"type": "array", "items": "string"}},
-    {"name": "counts", "type": {"type": "map", "values": "int"}},
-    {"name": "rate", "type": "double"},
-    {"name": "ok", "type": "boolean"},
-    {"name": "hash", "type": {"type": "fixed", "name": "Hash", "size": 2}},
-    {"name": "next", "type": ["null", "Order"]}
-]}"#;
-
-pub fn order() -> Vec<u8> {
-    [
-        long(-7),
-        long(1),
-        text("a\"b"),
-        long(2),
-        vec![0xff, 0x38],
-        long(1500),
-        long(1),
-        long(1),
-        // A block with its length, and one without.
-        long(-1),
-        long(2),
-        text("x"),
-        long(1),
-        text("y"),
-        long(0),
-        long(1),
-        text("k"),
-        long(300),
-        long(0),
-        1.5_f64.to_le_bytes().to_vec(),
-        vec![1],
-        vec![0xab, 0xcd],
-        long(0),
-    ]
-    .concat()
 }
 
 const JSON: &str = r#"{"id":-7,"customer":"a\"b","amount":"-2.00","at":"1970-01-01T00:00:01.500000Z","day":"1970-01-02","state":"PAID","tags":["x","y"],"counts":{"k":300},"rate":1.5,"ok":true,"hash":"\\xabcd","next":null}"#;
@@ -98,6 +40,40 @@ fn schema_mismatches_are_refused() {
     for schema in ["{", "\"Unknown\"", r#"{"type": "record", "name": "A"}"#, "7", r#"{"type": "fixed", "name": "F"}"#] {
         assert!(Avro::new(schema).is_err(), "{schema}");
     }
+}
+
+#[test]
+fn only_what_affects_decoding_is_checked() {
+    let schema = r#"{"type": "error", "name": "A", "doc": 1, "aliases": ["any name"], "fields": [
+        {"name": "a", "type": {"type": "fixed", "name": "F", "size": 1, "logicalType": "decimal", "scale": 2}},
+        {"name": "b", "type": {"type": "record", "name": "x.B", "fields": [{"name": "f", "type": "F"}]}},
+        {"name": "c", "type": {"type": "long", "logicalType": "date"}, "default": null},
+        {"name": "d", "type": {"type": "array", "items": "A", "logicalType": "date"}}
+    ]}"#;
+
+    let json = Avro::new(schema).unwrap().to_json(&[1, 2, 2, 0]).unwrap();
+    assert_eq!(json, r#"{"a":"0.01","b":{"f":"0.02"},"c":"1970-01-02","d":[]}"#);
+
+    let uuid = "123e4567-e89b-12d3-a456-426614174000";
+    let as_text = Avro::new(r#"{"type": "fixed", "name": "U", "size": 36, "logicalType": "uuid"}"#).unwrap();
+    assert_eq!(as_text.to_json(uuid.as_bytes()), Ok(format!("{uuid:?}")));
+}
+
+#[test]
+fn no_schema_overflows_the_stack() {
+    let nested = |depth, start: &str, end: &str| format!("{}\"int\"{}", start.repeat(depth), end.repeat(depth));
+    let array = r#"{"type": "array", "items": "#;
+    Avro::new(&nested(DEPTH_MAX, array, "}")).unwrap();
+    // The JSON parser allows 127 levels, and a record takes three.
+    Avro::new(&nested(42, r#"{"type": "record", "name": "A", "fields": [{"name": "a", "type": "#, "}]}")).unwrap();
+    for depth in [100, 100_000] {
+        assert!(Avro::new(&nested(depth, array, "}")).is_err());
+    }
+
+    let endless_default = r#"{"type": "record", "name": "A", "fields": [{"name": "b", "default": {}, "type":
+        {"type": "record", "name": "B", "fields": [{"name": "b", "type": ["B", {"type": "map", "values": "int"}], "default": {}}]}
+    }]}"#;
+    Avro::new(endless_default).unwrap();
 }
 
 proptest! {

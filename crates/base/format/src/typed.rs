@@ -2,15 +2,15 @@
 
 use std::fmt;
 
-use daybook_value::calendar::DAY_MICROS;
+use daybook_types::calendar::DAY_MICROS;
 
-use crate::value;
+use crate::text;
 
 /// The years 1 to 9999 in days since 1970. Other dates are validated as text.
 const USUAL_DAYS: std::ops::Range<i64> = -719_162..2_932_897;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Typed {
+pub enum Typed {
     Integer(i64),
     Unsigned(u64),
     Float(f32),
@@ -63,11 +63,11 @@ impl fmt::Display for Typed {
             Self::Float(f32::NEG_INFINITY) | Self::Double(f64::NEG_INFINITY) => f.write_str("-Infinity"),
             Self::Float(value) => value.fmt(f),
             Self::Double(value) => value.fmt(f),
-            Self::Decimal { digits, scale } => f.write_str(&value::decimal_text(&digits.to_string(), scale.into())),
-            Self::Date(days) => f.write_str(&value::date_text(days)),
-            Self::Time(micros) => f.write_str(&value::time_text(micros)),
+            Self::Decimal { digits, scale } => f.write_str(&text::decimal_text(&digits.to_string(), scale.into())),
+            Self::Date(days) => f.write_str(&text::date_text(days)),
+            Self::Time(micros) => f.write_str(&text::time_text(micros)),
             Self::Timestamp { micros, is_utc } => {
-                write!(f, "{}{}", value::timestamp_text(micros), if is_utc { "Z" } else { "" })
+                write!(f, "{}{}", text::timestamp_text(micros), if is_utc { "Z" } else { "" })
             }
         }
     }

@@ -1,18 +1,38 @@
-//! Reads a record's value in the format of its table.
+//! Reads a record's value in a given format.
 
 use std::borrow::Cow;
 
-use daybook_text::SqlError;
-
 use crate::avro::Avro;
-use crate::columns::Mismatch;
-use crate::definition::Format;
 use crate::extract::{Extractor, Target};
 use crate::json::{self, Slot, WantedPaths};
 use crate::protobuf::Protobuf;
+use crate::schema_error::SchemaError;
 
+/// The encoding of record values.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Format {
+    Json,
+    /// The whole value is one text.
+    Text,
+    /// The whole value is bytes.
+    Bytes,
+    /// Avro's binary encoding with this schema. The five-byte schema registry prefix is optional.
+    Avro {
+        schema: String,
+    },
+    /// A message of this `.proto` file.
+    Protobuf {
+        schema: String,
+        message: String,
+    },
+}
+
+/// Why a value cannot be read.
+pub type Mismatch = String;
+
+/// A reader for the values of one format.
 #[derive(Debug)]
-pub(crate) enum Payload {
+pub enum Payload {
     Json,
     Avro(Avro),
     Protobuf(Protobuf),
@@ -21,7 +41,7 @@ pub(crate) enum Payload {
 }
 
 impl Payload {
-    pub fn new(format: &Format) -> Result<Self, SqlError> {
+    pub fn new(format: &Format) -> Result<Self, SchemaError> {
         match format {
             Format::Json => Ok(Self::Json),
             Format::Text | Format::Bytes => Ok(Self::Whole),

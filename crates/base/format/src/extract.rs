@@ -5,10 +5,10 @@
 
 use std::fmt::Write as _;
 
-use daybook_value::write_json_string;
+use daybook_codec::write_json_string;
 
-use crate::columns::Mismatch;
 use crate::json::{self, FieldSet, Kind, Slot, WantedPaths};
+use crate::payload::Mismatch;
 use crate::typed::Typed;
 
 /// A few bytes can expand to many items and names, so the size of a value is limited. This is the allowance per input byte.
@@ -185,6 +185,3 @@ impl<'s> Extractor<'s> {
         self.text.push_str(word);
     }
 }
-
-#[cfg(test)]
-mod tests;

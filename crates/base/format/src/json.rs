@@ -3,8 +3,6 @@
 //!
 //! It builds no tree and converts no numbers, so no digits are lost.
 
-use daybook_value::Json;
-
 use crate::path::{JsonPath, Step};
 use crate::typed::Typed;
 
@@ -13,7 +11,7 @@ const DEPTH_MAX: usize = 128;
 
 /// The paths to extract, each with the slots that it fills.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct WantedPaths {
+pub struct WantedPaths {
     slots: Vec<usize>,
     /// Whether one of `slots` needs the text of an object or array, and not only its kind.
     pub needs_text: bool,
@@ -30,14 +28,14 @@ impl WantedPaths {
 
 /// The kind and byte range of the value found at a path. The range of a string excludes its quotes.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(crate) struct Slot {
+pub struct Slot {
     pub kind: Kind,
     pub start: usize,
     pub end: usize,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(crate) enum Kind {
+pub enum Kind {
     #[default]
     Missing,
     Null,
@@ -56,7 +54,7 @@ pub(crate) enum Kind {
 
 /// The byte at which the text stops being valid JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct InvalidJson {
+pub struct InvalidJson {
     pub at: usize,
 }
 
@@ -136,7 +134,7 @@ impl WantedPaths {
 
 /// Indexes into [`WantedPaths::fields`], as bits. Only very wide tables need an allocation.
 #[derive(Default)]
-pub(crate) struct FieldSet {
+pub struct FieldSet {
     first: u64,
     more: Vec<usize>,
     /// The index after the last one inserted. Fields usually have the order of the columns.
@@ -172,7 +170,7 @@ fn is_same_name(a: &[u8], b: &[u8]) -> bool {
 
 /// Whether two names of the same length in bytes differ only in case.
 #[inline]
-pub(crate) fn eq_ignore_case(field: &str, name: &[u8]) -> bool {
+pub fn eq_ignore_case(field: &str, name: &[u8]) -> bool {
     field.len() == name.len()
         && (field.as_bytes().eq_ignore_ascii_case(name)
             || !name.is_ascii()
@@ -195,13 +193,13 @@ impl Slot {
 }
 
 /// Reads `text`, one JSON value, and fills the slots. Where an object names a field twice, the last one counts.
-pub(crate) fn scan(text: &str, wanted: &WantedPaths, slots: &mut [Slot]) -> Result<(), InvalidJson> {
+pub fn scan(text: &str, wanted: &WantedPaths, slots: &mut [Slot]) -> Result<(), InvalidJson> {
     slots.fill(Slot::default());
     scan_from(text, 0, wanted, slots)
 }
 
 /// Like [`scan`], for the end of `text` from the byte `at`. The slots of other paths are unchanged.
-pub(crate) fn scan_from(text: &str, at: usize, wanted: &WantedPaths, slots: &mut [Slot]) -> Result<(), InvalidJson> {
+pub fn scan_from(text: &str, at: usize, wanted: &WantedPaths, slots: &mut [Slot]) -> Result<(), InvalidJson> {
     let mut scanner = Scanner { bytes: text.as_bytes(), at, depth: 0 };
     scanner.blank();
     scanner.value(Some(wanted), slots)?;
@@ -210,29 +208,13 @@ pub(crate) fn scan_from(text: &str, at: usize, wanted: &WantedPaths, slots: &mut
 }
 
 /// The whole of `text`, if it is one JSON value.
-pub(crate) fn whole(text: &str) -> Option<Slot> {
+pub fn whole(text: &str) -> Option<Slot> {
     let mut slots = [Slot::default()];
     scan(text, &WantedPaths { slots: vec![0], ..WantedPaths::default() }, &mut slots).ok().map(|()| slots[0])
 }
 
-/// The jsonb text of a scanned value of `text`.
-pub(crate) fn normalised(text: &str, slot: Slot) -> String {
-    let raw = slot.of(text);
-    let value = match slot.kind {
-        Kind::Missing => Some(Json::Null),
-        Kind::Plain => Some(Json::String(raw.into())),
-        Kind::Escaped => Some(Json::String(unescaped(raw).into())),
-        _ => Json::parse_with(raw, |quoted| Some(unescaped(&quoted[1..quoted.len() - 1]))),
-    };
-    // The parser accepts everything that the scanner accepts. If it did not, the original text would still be valid JSON.
-    let Some(value) = value else { return raw.to_owned() };
-    let mut out = String::with_capacity(raw.len() + 16);
-    value.write(&mut out);
-    out
-}
-
 /// Calls `each` with every element of `text`, a JSON array that was scanned before.
-pub(crate) fn for_each_element<E>(text: &str, mut each: impl FnMut(Slot) -> Result<(), E>) -> Result<(), E> {
+pub fn for_each_element<E>(text: &str, mut each: impl FnMut(Slot) -> Result<(), E>) -> Result<(), E> {
     let wanted = WantedPaths { slots: vec![0], ..WantedPaths::default() };
     let mut scanner = Scanner { bytes: text.as_bytes(), at: 1, depth: 1 };
     let mut slot = [Slot::default()];
@@ -252,7 +234,7 @@ pub(crate) fn for_each_element<E>(text: &str, mut each: impl FnMut(Slot) -> Resu
 }
 
 /// The names and values of the fields of `object`, a scanned object of `text`, in their order.
-pub(crate) fn fields(text: &str, object: Slot) -> impl Iterator<Item = (String, Slot)> {
+pub fn fields(text: &str, object: Slot) -> impl Iterator<Item = (String, Slot)> {
     let wanted = WantedPaths { slots: vec![0], ..WantedPaths::default() };
     let mut scanner = Scanner { bytes: &text.as_bytes()[..object.end], at: object.start, depth: 1 };
     let mut next = move || {
@@ -268,7 +250,7 @@ pub(crate) fn fields(text: &str, object: Slot) -> impl Iterator<Item = (String, 
 }
 
 /// A string's characters, its escapes resolved. Half surrogate pairs become U+FFFD.
-pub(crate) fn unescaped(raw: &str) -> String {
+pub fn unescaped(raw: &str) -> String {
     let mut out = String::with_capacity(raw.len());
     let mut rest = raw;
     while let Some(at) = rest.find('\\') {

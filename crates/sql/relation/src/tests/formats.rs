@@ -1,14 +1,15 @@
 #![allow(clippy::unwrap_used)]
 
+use daybook_format::Payload;
+use daybook_format::Typed;
+use daybook_format::json::{Slot, WantedPaths};
 use daybook_record::Record;
 use proptest::prelude::*;
 
 use crate::columns::{Builder, Cell};
-use crate::json::{Slot, WantedPaths};
-use crate::payload::Payload;
 use crate::tests::decoding::{decoder, partition, reasons, record, rows};
-use crate::typed::Typed;
-use crate::{Format, JsonPath, TableDefinition, avro, protobuf};
+use crate::tests::examples::{avro, protobuf};
+use crate::{Format, JsonPath, TableDefinition};
 
 /// Decodes `value` and its JSON, and returns the rows that both give.
 fn same_as_json(columns: &str, format: &str, envelope: &str, value: &[u8]) -> Vec<String> {
@@ -24,11 +25,11 @@ fn same_as_json(columns: &str, format: &str, envelope: &str, value: &[u8]) -> Ve
 
 #[test]
 fn binary_formats_give_the_rows_of_their_json() {
-    let order = avro::tests::order();
+    let order = avro::order();
     let nested = [&order[..order.len() - 1], &[2], &order].concat();
     let formats = [
-        (format!("AVRO SCHEMA '{}'", avro::tests::SCHEMA), nested),
-        (format!("PROTOBUF SCHEMA '{}' MESSAGE 'Order'", protobuf::tests::SCHEMA), protobuf::tests::order()),
+        (format!("AVRO SCHEMA '{}'", avro::SCHEMA), nested),
+        (format!("PROTOBUF SCHEMA '{}' MESSAGE 'Order'", protobuf::SCHEMA), protobuf::order()),
     ];
     let paths =
         "a INT PATH '$.counts.k', b TEXT PATH '$.tags[1]', c INT PATH '$.lines[0].count', d TEXT PATH '$.next.at'";
@@ -56,8 +57,16 @@ fn only_wanted_strings_become_text() {
     for (slot, name) in ["id", "amount", "at", "rate", "customer"].into_iter().enumerate() {
         wanted.add(&JsonPath::field(name), slot);
     }
-    let payload = Payload::new(&Format::Avro { schema: avro::tests::SCHEMA.to_owned() }).unwrap();
-    assert_eq!(payload.extract(&avro::tests::order(), &wanted, &mut slots).unwrap().unwrap(), "a\"b");
+    let payload = Payload::new(&Format::Avro { schema: avro::SCHEMA.to_owned() }).unwrap();
+    assert_eq!(payload.extract(&avro::order(), &wanted, &mut slots).unwrap().unwrap(), "a\"b");
+}
+
+#[test]
+fn an_unknown_message_is_refused_with_the_defined_ones() {
+    let format = format!("PROTOBUF SCHEMA '{}' MESSAGE 'Nothing'", protobuf::SCHEMA);
+    let error = TableDefinition::parse(&format!("CREATE TABLE t (id INT) FROM TOPIC t FORMAT {format}")).unwrap_err();
+
+    assert_eq!(error.hint.unwrap(), "The schema defines shop.v1.Order, shop.v1.Order.Line, shop.v1.Other.");
 }
 
 proptest! {
