@@ -2,7 +2,6 @@
 
 mod client;
 mod interrupt;
-mod line;
 mod meta;
 mod print;
 mod shell;

@@ -14,7 +14,7 @@ const MORE_PROMPT: &str = "daybook-> ";
 
 pub fn run(work: &mut SqlSession) -> anyhow::Result<()> {
     println!("daybook sql {}: a semicolon ends a statement, \\? shows help.", env!("CARGO_PKG_VERSION"));
-    let mut terminal = Terminal::open();
+    let mut terminal = Terminal::open()?;
     let mut splitter = Splitter::default();
     while let Some(line) = terminal.read_line(if splitter.is_blank() { PROMPT } else { MORE_PROMPT })? {
         let Some(line) = line else {
