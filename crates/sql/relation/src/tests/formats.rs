@@ -1,3 +1,5 @@
+//! Avro and Protobuf values give the same rows as their JSON.
+
 #![allow(clippy::unwrap_used)]
 
 use daybook_format::Payload;
