@@ -3,16 +3,17 @@
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use daybook_types::ShardId;
+use daybook_world::write_durably;
 use thiserror::Error;
 use uuid::Uuid;
 
-/// Version of everything below the data directory. A newer one is refused.
+/// Version of everything below the data directory. Any other is refused.
 const FORMAT_VERSION: u32 = 2;
 
 /// The shard that a data directory holds. This is the only place that names it.
@@ -71,6 +72,12 @@ pub enum DataDirError {
         path.display()
     )]
     NewerFormat { path: PathBuf, found: i64 },
+    #[error(
+        "{} has format version {found}, which only development builds before 0.1 support; read it with the build that \
+         wrote it, or use an empty data directory",
+        path.display()
+    )]
+    OlderFormat { path: PathBuf, found: i64 },
     #[error("{} belongs to node {found}, but the configuration has node.id = {configured}", path.display())]
     OtherNode { path: PathBuf, found: i64, configured: u32 },
     #[error("{} is not a node file: {cause}; restore it from a backup", path.display())]
@@ -85,9 +92,9 @@ impl DataDir {
         DataDirLock::acquire(path)?.open(node_id)
     }
 
-    /// Locks an existing data directory for offline inspection. Its format version is not raised.
+    /// Locks an existing data directory for offline inspection.
     pub fn open_existing(path: &Path) -> Result<Self, DataDirError> {
-        let (identity, _) = read_node_file(path)?;
+        let identity = read_node_file(path)?;
         DataDirLock::acquire(path)?.into_data_dir(identity)
     }
 }
@@ -127,7 +134,8 @@ impl DataDirLock {
         if self.is_new() {
             self.initialize(&Identity { node_id, incarnation: 0, cluster_id: new_cluster_id() })?;
         }
-        let (identity, format_version) = read_node_file(&self.path)?;
+
+        let identity = read_node_file(&self.path)?;
         if identity.incarnation == 0 && identity.node_id != node_id {
             return Err(DataDirError::OtherNode {
                 path: self.path.clone(),
@@ -135,15 +143,7 @@ impl DataDirLock {
                 configured: node_id,
             });
         }
-        // Before anything else is written: an older program would ignore the parts of a checkpoint that it does not know.
-        if format_version < FORMAT_VERSION {
-            self.initialize(&identity)?;
-            tracing::info!(
-                from = format_version,
-                to = FORMAT_VERSION,
-                "raised the format version of the data directory"
-            );
-        }
+
         self.into_data_dir(identity)
     }
 
@@ -200,8 +200,8 @@ impl Drop for DataDirLock {
     }
 }
 
-/// Returns the identity and the format version of the directory `path`.
-fn read_node_file(path: &Path) -> Result<(Identity, u32), DataDirError> {
+/// Returns the identity of the directory `path`, if its format is supported.
+fn read_node_file(path: &Path) -> Result<Identity, DataDirError> {
     let node_file = path.join(NODE_FILE);
     let text = fs::read_to_string(&node_file).map_err(io_error("read", &node_file))?;
     let malformed = |cause: String| DataDirError::Malformed { path: node_file.clone(), cause };
@@ -210,15 +210,20 @@ fn read_node_file(path: &Path) -> Result<(Identity, u32), DataDirError> {
         let number = table.get(key).and_then(|value| u32::try_from(value.as_integer()?).ok());
         number.ok_or_else(|| malformed(format!("{key} is missing or not a number")))
     };
+
     let format_version = number("format_version")?;
     if format_version > FORMAT_VERSION {
         return Err(DataDirError::NewerFormat { path: path.to_owned(), found: format_version.into() });
     }
+    if format_version < FORMAT_VERSION {
+        return Err(DataDirError::OlderFormat { path: path.to_owned(), found: format_version.into() });
+    }
+
     let node_id = number("node_id")?;
-    let incarnation = if table.contains_key("incarnation") { number("incarnation")? } else { 0 };
+    let incarnation = number("incarnation")?;
     let cluster_id = table.get("cluster_id").and_then(toml::Value::as_str);
     let cluster_id = cluster_id.ok_or_else(|| malformed("cluster_id is missing or not a string".to_owned()))?;
-    Ok((Identity { node_id, incarnation, cluster_id: cluster_id.to_owned() }, format_version))
+    Ok(Identity { node_id, incarnation, cluster_id: cluster_id.to_owned() })
 }
 
 pub(crate) fn io_error(verb: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DataDirError {
@@ -231,16 +236,6 @@ pub fn create_private(path: &Path) -> io::Result<()> {
         fs::create_dir_all(parent)?;
     }
     DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(path)
-}
-
-/// Replaces the TOML file `path` in `dir` atomically and durably. `mode` gives its permissions before the umask.
-pub fn write_durably(dir: &Path, path: &Path, text: &str, mode: u32) -> io::Result<()> {
-    let temporary = path.with_extension("toml.new");
-    let mut file = File::options().write(true).create(true).truncate(true).mode(mode).open(&temporary)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(&temporary, path)?;
-    File::open(dir)?.sync_all()
 }
 
 /// Syncs the parent, so that the directory survives a power failure. We may lack permission to open the parent.

@@ -10,10 +10,10 @@ use daybook_event_store::{
     ReadError, ScavengeService, StreamFrom, StreamInfo, StreamName, StreamPage, Subscription, Target,
 };
 use daybook_kv::BlockCache;
-use daybook_shard::{ClusterOptions, DiskSpace, Shard, ShardControl, StartMode, Storage};
+use daybook_shard::{ClusterOptions, DiskSpace, Shard, ShardControl, StartMode, Storage, StorageOptions};
 use daybook_shards::{Services, ShardHandle, Shards};
 use daybook_snapshot::Pins;
-use daybook_types::Position;
+use daybook_types::{Lsn, Position};
 use daybook_wal::Wal;
 use daybook_world::{Disk, RealClock, RealDisk};
 use tokio::runtime::Handle;
@@ -22,7 +22,7 @@ use crate::data_dir::{DataDir, SHARD};
 use crate::error::OpenError;
 use crate::local_storage::EngineStorage;
 use crate::options::{Options, TierConnection};
-use crate::upgrade::upgrade_rules;
+use crate::upgrade::{check_log_rules, upgrade_rules};
 
 /// Maximum events that one [`Daybook::read_all`] scans, whether or not they match the filter.
 const EVENTS_SCANNED_MAX: usize = 20_000;
@@ -120,6 +120,7 @@ impl Daybook {
         let options = Options { node_id: data.node_id, ..options };
         let mode = if data.incarnation == 0 { StartMode::Found } else { StartMode::Join };
         let cluster = ClusterOptions { incarnation: data.incarnation, mode, ..cluster };
+
         let storage_options = options.storage();
         let block_cache = storage_options.kv.cache.clone();
         let tiered_disk = tier.as_ref().map(|tier| Arc::clone(&tier.disk));
@@ -129,23 +130,20 @@ impl Daybook {
                 Some(disk) => disk,
                 None => Arc::new(RealDisk::open(&data.path)?),
             };
-            let path = data.path.join(Storage::shard_dir(SHARD));
-            let space = DiskSpace::open(&disk, &Storage::shard_dir(SHARD))?;
-            let mut storage = Storage::open(&disk, &data.path, &Storage::shard_dir(SHARD), storage_options)
-                .map_err(|source| OpenError::Storage { path: path.clone(), source })?;
-            storage.space = space;
-            let state = ShardState::restore(&storage.kv).map_err(|source| OpenError::Checkpoint { path, source })?;
+            let (storage, state) = open_storage(&disk, &data.path, storage_options)?;
             Ok::<_, OpenError>((data, storage, state))
         });
         let (data, mut storage, state) =
             opening.await.map_err(|error| OpenError::OpenInterrupted { cause: error.to_string() })??;
         storage.archived = tier.as_ref().map(|tier| tier.archived.clone()).unwrap_or_default();
         storage.files.limit_index_cache(options.budget().segment_index_bytes);
+
         let wal = Arc::downgrade(&storage.wal);
         let pins = Pins::new(&data.path.join(Storage::shard_dir(SHARD)), &storage.kv).with_tier(tiered_disk);
         let handle = ShardHandle::read_only(SHARD, state.derived(), Arc::clone(&storage.files));
         let shard = Shard::start_member(storage, state, Arc::new(RealClock), options.shard(), cluster).await?;
         let handle = handle.connected(shard.sender(), shard.status()).running_on(shard.runtime());
+
         // In a cluster the operator decides, after all members have been upgraded.
         if is_alone(&handle)
             && let Err(error) = upgrade_rules(&handle, options.rules_max).await
@@ -153,6 +151,7 @@ impl Daybook {
             shard.stop().await;
             return Err(OpenError::UpgradeRules(error));
         }
+
         let store = EventStore::new(handle, options.store());
         store.scavenge_with(EngineStorage {
             shard: store.shard().clone(),
@@ -471,4 +470,26 @@ impl Drop for Daybook {
             tracing::error!(%error, "can't start the thread that stops the engine; recovery will replay its log");
         }
     }
+}
+
+/// Checks the rules version first, because recovery changes the WAL and the partition files.
+fn open_storage(
+    disk: &Arc<dyn Disk>,
+    root: &Path,
+    options: StorageOptions,
+) -> Result<(Storage, ShardState), OpenError> {
+    let dir = Storage::shard_dir(SHARD);
+    let path = || root.join(&dir);
+    let cannot_open = |source| OpenError::Storage { path: path(), source };
+    let space = DiskSpace::open(disk, &dir)?;
+
+    let kv = Arc::new(Storage::open_index(disk, root, &dir, options.kv).map_err(cannot_open)?);
+    let state = ShardState::restore(&kv).map_err(|source| OpenError::Checkpoint { path: path(), source })?;
+    if *state.derived().applied().borrow() == Lsn(0) {
+        check_log_rules(&**disk).map_err(|source| OpenError::LogRules { path: path(), source })?;
+    }
+
+    let mut storage = Storage::with_index(disk, &dir, kv, &options.wal).map_err(cannot_open)?;
+    storage.space = space;
+    Ok((storage, state))
 }

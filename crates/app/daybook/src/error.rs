@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use daybook_apply::RestoreError;
 use daybook_command::ProposeError;
 use daybook_shard::{OpenStorageError, StartShardError};
+use daybook_types::UnsupportedRules;
 use daybook_world::DiskError;
 use thiserror::Error;
 
@@ -22,6 +23,8 @@ pub enum OpenError {
     Storage { path: PathBuf, source: OpenStorageError },
     #[error("can't read the checkpoint in {}: {source}", path.display())]
     Checkpoint { path: PathBuf, source: RestoreError },
+    #[error("can't replay the log in {}: {source}", path.display())]
+    LogRules { path: PathBuf, source: UnsupportedRules },
     #[error(transparent)]
     Start(#[from] StartShardError),
     #[error("cannot upgrade the apply rules: {0}")]

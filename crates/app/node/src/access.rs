@@ -118,9 +118,6 @@ async fn create_first_administrator(settings: &Settings, access: &Access) -> any
             Err(ChangeError::Propose(ProposeError::NotLeader | ProposeError::Unknown)) => {
                 tokio::time::sleep(RETRY_INTERVAL).await
             }
-            Err(error @ ChangeError::NeedsUpgrade) => {
-                bail!("{error}. Until then, replace security.admin_password with security.allow_anonymous = true")
-            }
             Err(error) => bail!("can't create security.admin_user = {name}: {error}"),
         }
     }

@@ -84,6 +84,10 @@ impl<T: SettingValue> SettingValue for Option<T> {
     fn accepted() -> String {
         format!("an empty value, or {}", T::accepted())
     }
+
+    fn magnitude(&self) -> Option<u64> {
+        self.as_ref()?.magnitude()
+    }
 }
 
 /// A number of bytes. Printed in the largest unit that divides it.

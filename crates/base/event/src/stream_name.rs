@@ -56,7 +56,7 @@ impl StreamName {
         if self.is_uuid() { other_streams_topic() } else { self.category_topic() }
     }
 
-    /// The topic of the stream's category. Earlier releases also used it for names that are only a UUID.
+    /// The topic of the stream's category.
     pub fn category_topic(&self) -> TopicName {
         // Topics with a leading underscore are reserved for the system.
         let topic = TopicName::new(self.category()).ok().filter(|topic| !topic.as_str().starts_with('_'));

@@ -9,7 +9,7 @@ use thiserror::Error;
 use crate::file_names::{self, FileKind, PARTITIONS_DIR, SegmentName};
 
 /// Encoding versions, stored in the first byte. Version 2 adds generations and is written only if a segment was
-/// rewritten, so other stores stay readable by programs that support only version 1.
+/// rewritten.
 const PLAIN_VERSION: u8 = 1;
 const GENERATIONS_VERSION: u8 = 2;
 /// Adds the compaction offset after the segment count. Written only for compacted files.

@@ -10,23 +10,25 @@ pub struct RulesVersion(pub u32);
 
 /// The log or a checkpoint requires rules that this program does not implement.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
-#[error(
-    "the data requires version {found} of the apply rules, but this program supports versions up to {supported}; upgrade Daybook"
-)]
-pub struct UnsupportedRules {
-    pub found: RulesVersion,
-    pub supported: RulesVersion,
+pub enum UnsupportedRules {
+    #[error(
+        "the data requires version {found} of the apply rules, but this program supports versions up to {supported}; upgrade Daybook"
+    )]
+    Newer { found: RulesVersion, supported: RulesVersion },
+    #[error(
+        "the data uses version {found} of the apply rules, which only development builds before 0.1 support; \
+         read it with the build that wrote it, or use an empty data directory"
+    )]
+    Older { found: RulesVersion },
 }
 
 impl RulesVersion {
-    /// The rules with which every log starts.
-    pub const INITIAL: Self = Self(1);
-    /// The rules of the first release with replication. Decision 18 lists what they change.
-    pub const V2: Self = Self(2);
-    /// The rules of the first release with users and object storage. Decision 18 lists what they change.
-    pub const V3: Self = Self(3);
+    /// The rules with which every log starts. Lower versions were never released, and are refused.
+    pub const INITIAL: Self = Self(3);
+    /// The rules of release 0.1. Decision 18 lists what they change.
+    pub const V4: Self = Self(4);
     /// The newest rules that this program implements.
-    pub const LATEST: Self = Self::V3;
+    pub const LATEST: Self = Self::V4;
 }
 
 impl fmt::Display for RulesVersion {

@@ -75,7 +75,17 @@ impl Storage {
         options: StorageOptions,
     ) -> Result<Self, OpenStorageError> {
         let kv = Self::open_index(disk, root, dir, options.kv)?;
-        let open_wal = || Wal::open(Arc::clone(disk), &Self::wal_dir(dir), options.wal.clone());
+        Self::with_index(disk, dir, Arc::new(kv), &options.wal)
+    }
+
+    /// Like [`Self::open`], with an index store that is already open.
+    pub fn with_index(
+        disk: &Arc<dyn Disk>,
+        dir: &Path,
+        kv: Arc<Store>,
+        options: &WalOptions,
+    ) -> Result<Self, OpenStorageError> {
+        let open_wal = || Wal::open(Arc::clone(disk), &Self::wal_dir(dir), options.clone());
         let (wal, _) = match open_wal() {
             Err(daybook_wal::OpenError::Damage(damage)) => {
                 Self::salvage(&**disk, dir, Self::checkpoint_id(&kv)?, damage.clone())?.rewrite(&**disk)?;
@@ -84,7 +94,8 @@ impl Storage {
             }
             opened => opened?,
         };
-        Self::from_parts(disk, dir, Arc::new(kv), wal)
+
+        Self::from_parts(disk, dir, kv, wal)
     }
 
     /// Like [`Self::open`], with an index store and a WAL that are already open.

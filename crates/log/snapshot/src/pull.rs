@@ -151,26 +151,28 @@ impl<'a> Receiver<'a> {
                 }
             }
         }
+
         let mut hashes = Vec::with_capacity(files.len());
         let growing = partitions.growing_files();
         for (number, (path, bytes)) in (0..).zip(&files) {
-            if self.shares_bucket && !growing.contains(path) && self.chunk_list(number, &to.join(path))? {
+            let may_be_in_bucket = self.shares_bucket && *bytes > 0 && !growing.contains(path);
+            if may_be_in_bucket && self.chunk_list(number, &to.join(path))? {
                 self.transferred.bytes_in_bucket += bytes;
                 continue;
             }
+
             let local = local.and_then(|dir| OpenFile::read_only(&dir.join(path)).ok());
             hashes.push(self.file(number, *bytes, &to.join(path), local, reuse)?);
             self.transferred.files += 1;
         }
+
         partitions.sync_names(to)?;
         Ok(hashes)
     }
 
     /// Returns whether the sender has the file only in the bucket.
     fn chunk_list(&mut self, number: u64, path: &Path) -> Result<bool, SnapshotError> {
-        // An older sender refuses this request. Any other failure is reported by the next one.
-        let Ok(answer) = self.ask(&Request::ChunkList { file: number }) else { return Ok(false) };
-        let list = unseal(answer)?.rest();
+        let list = unseal(self.ask(&Request::ChunkList { file: number })?)?.rest();
         if !list.is_empty() {
             remove(path)?;
             let file = OpenFile::writable(&daybook_segment::chunk_list_path(path), 0)?;

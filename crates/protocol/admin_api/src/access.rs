@@ -221,9 +221,7 @@ impl<E: Into<ChangeError>> From<E> for Refusal {
             ChangeError::Refused(AccessRefusal::UnknownUser { .. }) => (StatusCode::NOT_FOUND, "unknown-user"),
             ChangeError::Refused(AccessRefusal::UnknownToken { .. }) => (StatusCode::NOT_FOUND, "unknown-token"),
             ChangeError::Refused(AccessRefusal::Invalid { .. }) => (StatusCode::BAD_REQUEST, "invalid-change"),
-            ChangeError::Refused(_) | ChangeError::FirstUser | ChangeError::NeedsUpgrade => {
-                (StatusCode::CONFLICT, "change-refused")
-            }
+            ChangeError::Refused(_) | ChangeError::FirstUser => (StatusCode::CONFLICT, "change-refused"),
             ChangeError::Propose(_) => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
         };
         Self { status, kind, detail: error.to_string() }

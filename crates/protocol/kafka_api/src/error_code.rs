@@ -73,7 +73,6 @@ pub(crate) fn of_access_change(error: &ChangeError) -> ErrorCode {
         ChangeError::Refused(_) => ErrorCode::PolicyViolation,
         ChangeError::FirstUser => ErrorCode::SecurityDisabled,
         // Kafka's code for a feature that the cluster's metadata version does not have.
-        ChangeError::NeedsUpgrade => ErrorCode::UnsupportedVersion,
         ChangeError::Propose(error) => of_propose_to_controller(error),
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use daybook_command::AppendAudit;
 use daybook_record::{BatchBuilder, Compression};
-use daybook_types::{RulesVersion, TimestampMs, TopicId};
+use daybook_types::{TimestampMs, TopicId};
 use indexmap::IndexMap;
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -155,9 +155,7 @@ impl Access {
     async fn append(&self, batch: Bytes, records: u64) {
         let (shard, command) = (&self.0.shard, AppendAudit { new_topic: TopicId(Uuid::new_v4()), batch });
         loop {
-            if shard.rules() >= RulesVersion::V3
-                && let Ok(answer) = shard.propose(command.clone()).await
-            {
+            if let Ok(answer) = shard.propose(command.clone()).await {
                 if let Err(refusal) = answer {
                     count_dropped(records);
                     tracing::error!(%refusal, records, "cannot write audit records");

@@ -5,7 +5,6 @@ use daybook_command::{
     AccessRefusal, Acl, AlterAcls, DeleteUser, Operation, Proposable, ProposeError, PutUser, ScramVerifier,
     SecretBytes, SetDecoyKey,
 };
-use daybook_types::RulesVersion;
 use thiserror::Error;
 
 use crate::access::{USER_NAME_BYTES_MAX, is_user_name, random};
@@ -30,10 +29,6 @@ pub enum ChangeError {
          the server's machine, or set security.admin_password"
     )]
     FirstUser,
-    #[error(
-        "users and access rules need version 3 of the apply rules; upgrade all members, then run `daybook cluster upgrade`"
-    )]
-    NeedsUpgrade,
     #[error(transparent)]
     Propose(#[from] ProposeError),
 }
@@ -62,7 +57,6 @@ impl Identity {
             return Err(AccessRefusal::Invalid { reason }.into());
         }
         if self.access().state().decoy_key().is_none() {
-            self.check_rules_version()?;
             self.access().0.shard.propose(SetDecoyKey(SecretBytes(Bytes::copy_from_slice(&random::<32>())))).await?;
         }
         let action = if self.access().state().user(&put.name).is_some() { "alter_user" } else { "create_user" };
@@ -130,7 +124,6 @@ impl Identity {
     where
         C: Proposable<Answer = Result<(), AccessRefusal>>,
     {
-        self.check_rules_version()?;
         let access = self.access().clone();
         let pending = access.0.shard.submit(command).await?;
         // In its own task, so that a client cannot avoid the record by disconnecting.
@@ -145,10 +138,6 @@ impl Identity {
             result
         });
         recorded.await.map_err(|_| ProposeError::Unknown)?
-    }
-
-    fn check_rules_version(&self) -> Result<(), ChangeError> {
-        if self.access().0.shard.rules() < RulesVersion::V3 { Err(ChangeError::NeedsUpgrade) } else { Ok(()) }
     }
 }
 

@@ -10,7 +10,7 @@ use daybook_command::{
     Stage, StatusWatch, Terms,
 };
 use daybook_segment::PartitionStore;
-use daybook_types::{Lsn, NodeId, RulesVersion, ShardId, Term, TopicId, TopicName};
+use daybook_types::{Lsn, NodeId, ShardId, Term, TopicId, TopicName};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use uuid::Uuid;
@@ -111,7 +111,7 @@ impl ShardHandle {
 
     /// A handle for callers that pass `stage` to [`Pending::reached`].
     pub fn acknowledging(&self, stage: Stage) -> Self {
-        let syncs = stage == Stage::Durable && self.rules() >= RulesVersion::V3;
+        let syncs = stage == Stage::Durable;
         // Otherwise a client would never learn that all its writes are refused.
         let reports_written = stage == Stage::Written || (stage == Stage::Accepted && self.expects_refusal());
         Self { terms: Terms { reports_written, syncs, ..self.terms }, ..self.clone() }

@@ -114,7 +114,7 @@ impl EventStore {
     }
 
     fn topic_id_of(&self, name: &StreamName) -> Option<TopicId> {
-        self.shard.catalog().topic(self.topic_of(name).as_str()).map(|topic| topic.id)
+        self.shard.catalog().topic(name.topic().as_str()).map(|topic| topic.id)
     }
 
     fn looked_up(
@@ -185,7 +185,7 @@ impl EventStore {
         if topic.is_none_or(|topic| topic.is_ready()) {
             return ReadError::NoStream { stream };
         }
-        ReadError::Indexing { topic: self.topic_of(&stream).to_string(), stream }
+        ReadError::Indexing { topic: stream.topic().to_string(), stream }
     }
 
     /// Starts a page with the events up to the first one that is not cached. Does not block.

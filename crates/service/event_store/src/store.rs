@@ -3,9 +3,7 @@
 use std::sync::Arc;
 
 use daybook_auth::Identity;
-use daybook_event::StreamName;
 use daybook_shards::ShardHandle;
-use daybook_types::TopicName;
 
 use crate::cache::StreamCache;
 use crate::scavenge::Scavenger;
@@ -47,28 +45,5 @@ impl EventStore {
 
     pub fn shard(&self) -> &ShardHandle {
         &self.shard
-    }
-
-    /// The topic that stores a stream, or in which it will be created. Earlier releases gave each stream that is named
-    /// by a UUID its own topic, so for such a name the index decides.
-    pub(crate) fn topic_of(&self, stream: &StreamName) -> TopicName {
-        let is_in_own_topic = stream.is_uuid()
-            && self.holds(&stream.category_topic(), stream) != Some(false)
-            && self.holds(&stream.topic(), stream) != Some(true);
-        if is_in_own_topic { stream.category_topic() } else { stream.topic() }
-    }
-
-    /// Whether the index of a topic has the stream or its metadata. `None` if the index is incomplete or unreadable;
-    /// an operation on the stream in that topic then reports the cause.
-    fn holds(&self, topic: &TopicName, stream: &StreamName) -> Option<bool> {
-        let Some(topic) = self.shard.catalog().topic(topic.as_str()).map(|topic| topic.id) else { return Some(false) };
-        let index = self.shard.streams();
-        let is_complete = index.topic(topic).is_none_or(|topic| topic.is_ready());
-        for name in [stream, &stream.described().unwrap_or_else(|| stream.metadata())] {
-            if index.stream(topic, name.as_str().as_bytes()).ok()?.is_some() {
-                return Some(true);
-            }
-        }
-        is_complete.then_some(false)
     }
 }

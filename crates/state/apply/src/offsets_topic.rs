@@ -11,7 +11,7 @@ use daybook_catalog::{OFFSETS_TOPIC, Topic};
 use daybook_command::CommittedOffset;
 use daybook_record::{BatchBuilder, Compression};
 use daybook_state_machine::EntryId;
-use daybook_types::{GroupId, Offset, PartitionId, RulesVersion, TimestampMs};
+use daybook_types::{GroupId, PartitionId, TimestampMs};
 
 use crate::events::circumstances;
 use crate::state::ShardState;
@@ -29,26 +29,10 @@ const BATCH_BYTES: usize = 256 * 1024;
 const GROUP_NAME_BYTES_MAX: usize = 1024;
 
 impl ShardState {
-    /// Makes the topic internal and writes all committed offsets to it. A topic from version 1 of the rules that a
-    /// client has used stays an ordinary topic.
-    pub(crate) fn start_offsets_topic(&mut self, at: EntryId, time: TimestampMs) {
-        let Some(topic) = self.derived.catalog.read().topic(OFFSETS_TOPIC).cloned() else { return };
-        if self.rules() < RulesVersion::V2 || topic.settings.internal {
-            return;
-        }
-        let mut partitions = topic.partition_ids().filter_map(|id| self.partitions.get(&id));
-        if partitions.any(|partition| partition.log().look(|tail| tail.end) > Offset(0))
-            || topic.settings.streams
-            || self.derived.transactions.read().involves_topic(topic.id)
-        {
-            tracing::warn!(
-                topic = OFFSETS_TOPIC,
-                "an ordinary topic has this reserved name; delete it if monitoring tools need to read committed offsets"
-            );
-            return;
-        }
-        Arc::make_mut(&mut self.derived.catalog.write()).make_offsets_topic(&topic);
-        self.changed.topics.insert(topic.id);
+    /// Makes the new topic internal and writes all committed offsets to it.
+    pub(crate) fn start_offsets_topic(&mut self, at: EntryId, time: TimestampMs, topic: &Topic) {
+        Arc::make_mut(&mut self.derived.catalog.write()).make_offsets_topic(topic);
+
         let mut all = Vec::new();
         for (group, committed) in self.derived.groups.read().groups() {
             all.extend(committed.offsets.keys().map(|partition| (group.clone(), *partition)));

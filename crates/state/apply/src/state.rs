@@ -130,9 +130,13 @@ impl ShardState {
     }
 
     pub(crate) fn set_rules(&mut self, version: RulesVersion) -> Result<(), UnsupportedRules> {
-        if version > self.rules_max {
-            return Err(UnsupportedRules { found: version, supported: self.rules_max });
+        if version < RulesVersion::INITIAL {
+            return Err(UnsupportedRules::Older { found: version });
         }
+        if version > self.rules_max {
+            return Err(UnsupportedRules::Newer { found: version, supported: self.rules_max });
+        }
+
         *self.derived.rules.write() = version;
         Ok(())
     }
@@ -149,9 +153,10 @@ impl ShardState {
                 let created = self.change_catalog(|catalog| catalog.create(create));
                 Outcome::CreateTopic(created.map(|topic| {
                     self.create_partitions(topic.partition_ids());
-                    self.sync_stream_index(&topic);
                     if topic.name.as_str() == OFFSETS_TOPIC {
-                        self.start_offsets_topic(at, time);
+                        self.start_offsets_topic(at, time, &topic);
+                    } else {
+                        self.sync_stream_index(&topic);
                     }
                 }))
             }
@@ -272,11 +277,7 @@ impl ShardState {
             Command::DropDefinition(drop) => Outcome::DropDefinition(self.drop_definition(drop)),
             Command::AlterDefinition(alter) => Outcome::AlterDefinition(self.alter_definition(at, alter)),
             Command::AdvanceSource(advance) => Outcome::AdvanceSource(self.advance_source(at, time, advance)?),
-            Command::UpgradeRules(upgrade) => {
-                let upgraded = self.upgrade_rules(*upgrade)?;
-                self.start_offsets_topic(at, time);
-                Outcome::UpgradeRules(upgraded)
-            }
+            Command::UpgradeRules(upgrade) => Outcome::UpgradeRules(self.upgrade_rules(*upgrade)?),
         })
     }
 

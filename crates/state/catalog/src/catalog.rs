@@ -34,9 +34,9 @@ impl Catalog {
         self.by_id.get(&id)
     }
 
-    /// Whether this is the name of an internal topic, and no ordinary topic from an earlier release has it.
+    /// Whether only the server may create a topic with this name.
     pub fn is_reserved(&self, name: &str) -> bool {
-        RESERVED_NAMES.contains(&name) && self.topic(name).is_none_or(|topic| topic.settings.internal)
+        RESERVED_NAMES.contains(&name)
     }
 
     /// All topics, by name.

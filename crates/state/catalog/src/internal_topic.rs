@@ -1,7 +1,4 @@
 //! Internal topics: the names that Kafka and Daybook reserve, and the configs of those that exist here.
-//!
-//! Data from before version 2 of the rules can have ordinary topics with these names. A topic is therefore internal
-//! because of a config that only apply can set, not because of its name.
 
 use std::collections::BTreeMap;
 

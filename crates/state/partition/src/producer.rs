@@ -19,10 +19,6 @@ pub const PRODUCERS_MAX: usize = 10_000;
 const BATCHES_REMEMBERED: usize = 5;
 
 const FORMAT_VERSION: u8 = 3;
-/// Until this version each batch had 8 bytes more, before its time.
-const POSITIONS_UNTIL: u8 = 1;
-/// From this version on, the first offset of an open transaction is stored.
-const TRANSACTIONS_FROM: u8 = 3;
 
 /// The last batches of one producer in one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -156,17 +152,20 @@ impl ProducerWindow {
 
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         let mut from = Reader::new(bytes);
-        let version = from.format_version(FORMAT_VERSION)?;
-        let skipped = if version <= POSITIONS_UNTIL { 8 } else { 0 };
+        let found = from.format_version(FORMAT_VERSION)?;
+        if found < FORMAT_VERSION {
+            return Err(DecodeError::OlderFormat { found });
+        }
+
         let epoch = from.i16()?;
         let last_time = TimestampMs(from.i64()?);
-        let open_from = if version >= TRANSACTIONS_FROM { from.i64()? } else { Offset::NONE.0 };
+        let open_from = from.i64()?;
         let open_from = (open_from != Offset::NONE.0).then_some(Offset(open_from));
+
         let mut batches = VecDeque::new();
         while !from.is_at_end() {
             let (first_sequence, last_sequence) = (from.i32()?, from.i32()?);
             let (base_offset, next_offset) = (Offset(from.i64()?), Offset(from.i64()?));
-            from.take(skipped)?;
             let log_append_time = TimestampMs(from.i64()?);
             batches.push_back(SentBatch { first_sequence, last_sequence, base_offset, next_offset, log_append_time });
         }

@@ -6,6 +6,7 @@
 
 mod binary;
 mod cluster;
+mod fixture;
 mod guard;
 mod http;
 mod launch;
@@ -18,6 +19,7 @@ mod wait;
 
 pub use binary::binary;
 pub use cluster::Cluster;
+pub use fixture::unpack_oldest_data;
 pub use http::{HttpAnswer, http_get};
 pub use launch::Launch;
 pub use process::{Exit, Process, Server, StartError};

@@ -6,7 +6,6 @@ pub struct Ready {
     pub kafka: String,
     pub http: String,
     pub sql: String,
-    /// Empty for a release without a member port.
     pub cluster: String,
     pub data: String,
 }
@@ -25,7 +24,7 @@ impl Ready {
             kafka: listener("kafka")?,
             http: listener("http")?,
             sql: listener("sql")?,
-            cluster: listener("cluster").unwrap_or_default(),
+            cluster: listener("cluster")?,
             data: data.to_owned(),
         })
     }

@@ -3,6 +3,7 @@
 
 mod caches;
 mod conditions;
+mod unsupported_data;
 mod uuid_streams;
 
 use std::fs::{self, Permissions};

@@ -6,14 +6,13 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use daybook_auth::{Access, AccessOptions, Acl, PutUser, verifiers_of_password};
-use daybook_command::UpgradeRules;
 use daybook_group_coordinator::GroupService;
 use daybook_kafka_api::{Coordinators, Options, Server};
 use daybook_record::{BatchBuilder, Compression};
 use daybook_shards::Services;
 use daybook_share_coordinator::ShareService;
 use daybook_test_shard::TestShard;
-use daybook_types::{RulesVersion, TimestampMs};
+use daybook_types::TimestampMs;
 use daybook_upkeep::TransactionTimeout;
 use daybook_world::RealClock;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -86,12 +85,6 @@ impl Node {
 
     /// Creates the administrator `admin`, and `alice`, who has no rights. Their passwords are `NAME-password`.
     pub async fn create_users(&self) {
-        self.log
-            .handle()
-            .propose(UpgradeRules { version: RulesVersion::LATEST })
-            .await
-            .expect("it leads")
-            .expect("known rules");
         for name in ["admin", "alice"] {
             let verifiers = verifiers_of_password(&format!("{name}-password"));
             let user = PutUser { administrator: Some(name == "admin"), verifiers, ..PutUser::new(name) };

@@ -5,7 +5,7 @@ use std::time::Duration;
 use daybook_auth::{Access, AccessOptions, Acl, ChangeError, Operation, Permission, PutUser, Resource, SignInError};
 use daybook_test_shard::TestShard;
 
-use crate::harness::{FROM, bob, new_password, secured, upgrade};
+use crate::harness::{FROM, bob, new_password, secured};
 
 #[tokio::test]
 async fn the_first_user_is_an_administrator_from_loopback_and_closes_the_node() {
@@ -16,8 +16,6 @@ async fn the_first_user_is_an_administrator_from_loopback_and_closes_the_node() 
     let access = Access::open(shard.handle());
     let (local, remote) = (access.anonymous(access.internal().origin()), access.anonymous(FROM));
     let first = PutUser { administrator: Some(true), must_exist: None, ..new_password("admin") };
-    assert!(matches!(local.put_user(first.clone()).await, Err(ChangeError::NeedsUpgrade)));
-    upgrade(&shard).await;
     assert!(matches!(remote.put_user(first.clone()).await, Err(ChangeError::FirstUser)));
     assert!(matches!(local.put_user(PutUser::new("bob")).await, Err(ChangeError::FirstUser)));
     assert!(local.put_user(PutUser { verifiers: vec![], ..first.clone() }).await.is_err());

@@ -3,9 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use daybook_auth::{Access, AccessOptions, Identity, Origin, PutUser, verifiers_of_password};
-use daybook_command::UpgradeRules;
 use daybook_test_shard::TestShard;
-use daybook_types::RulesVersion;
 
 pub const FROM: Origin = Origin { protocol: "http", address: IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1)) };
 /// SASLprep replaces the no-break space.
@@ -13,7 +11,6 @@ pub const PASSWORD: &str = "correct\u{a0}horse";
 
 pub async fn secured(options: AccessOptions) -> (TestShard, Access) {
     let shard = TestShard::start().await;
-    upgrade(&shard).await;
     let access = Access::new(shard.handle(), options);
     for name in ["admin", "bob"] {
         let put = PutUser {
@@ -24,10 +21,6 @@ pub async fn secured(options: AccessOptions) -> (TestShard, Access) {
         access.internal().put_user(put).await.unwrap();
     }
     (shard, access)
-}
-
-pub async fn upgrade(shard: &TestShard) {
-    shard.handle().propose(UpgradeRules { version: RulesVersion::LATEST }).await.unwrap().unwrap();
 }
 
 pub async fn bob(access: &Access) -> Identity {

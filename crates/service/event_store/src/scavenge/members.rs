@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use daybook_command::{ProposeError, RequestScavenge};
 use daybook_shards::{Scavenged, ShardHandle};
-use daybook_types::{Lsn, RulesVersion};
+use daybook_types::Lsn;
 use daybook_upkeep::rewrite::TakeoverError;
+use daybook_world::Backoff;
 use tokio::time::{Instant, sleep};
 
 use super::{Run, ScavengeError, ScavengeState};
@@ -26,22 +27,25 @@ impl EventStore {
     /// A run that an operator has stopped is not repeated. Never returns.
     pub async fn scavenge_when_requested(&self, mut finished: Lsn, remember: impl Fn(Lsn)) {
         self.scavenger.done.send_replace(Scavenged { ended: finished, finished });
-        let (mut pause, mut ran_at) = (RETRY_PAUSE_MIN, Instant::now());
+        let mut backoff = Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
+        let (mut pause, mut ran_at) = (backoff.next_pause(), Instant::now());
         loop {
             sleep(CHECK_INTERVAL).await;
             let state = self.scavenger.report.borrow().as_ref().map(|report| report.state.clone());
             let (done, requested) = (self.scavenges_done(), self.shard.member_infos().scavenge_requested);
             if done.finished > finished {
-                (finished, pause) = (done.finished, RETRY_PAUSE_MIN);
+                backoff.reset();
+                (finished, pause) = (done.finished, backoff.next_pause());
                 remember(finished);
             }
+
             let is_retry_due =
                 requested > finished && state != Some(ScavengeState::Stopped) && ran_at.elapsed() >= pause;
             let is_ready = self.shard.status().borrow().waiting_for().is_none();
             if state == Some(ScavengeState::Running) {
                 ran_at = Instant::now();
             } else if (requested > done.ended || is_retry_due) && is_ready && self.start_run(false).is_ok() {
-                (pause, ran_at) = ((pause * 2).min(RETRY_PAUSE_MAX), Instant::now());
+                (pause, ran_at) = (backoff.next_pause(), Instant::now());
             }
         }
     }
@@ -51,7 +55,7 @@ impl Run {
     /// Asks the other members to run too.
     pub(super) fn request_of_members(&mut self) -> Result<(), ScavengeError> {
         let shard = &self.store.shard;
-        if shard.is_replicated() && shard.rules() >= RulesVersion::V3 {
+        if shard.is_replicated() {
             let proposed: Result<_, ProposeError> =
                 self.runtime.block_on(async { shard.submit(RequestScavenge).await?.await });
             self.request = proposed.map_err(TakeoverError::from)?.lsn;
@@ -80,7 +84,7 @@ pub(super) fn still_stored(shard: &ShardHandle) -> Vec<String> {
     let describe = |node| {
         let done = reports.get(&node).map(|report| report.scavenged).unwrap_or_default();
         let until = match infos.scavenge_requested {
-            Lsn(0) => "you run a scavenge there; after `daybook cluster upgrade`, one scavenge covers all members",
+            Lsn(0) => "you run another scavenge",
             requested if done.finished >= requested => return None,
             requested if done.ended >= requested => {
                 "a scavenge succeeds there; see `daybook stream scavenge --show` on that node"

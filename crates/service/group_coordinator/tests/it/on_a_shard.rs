@@ -146,7 +146,7 @@ async fn retention_starts_when_the_group_becomes_empty() {
     let (services, coordinator) = serve(&shard, settings());
     let joined = sole_member(&coordinator, "g").await;
     coordinator.commit(&claim(&joined), true, offset(&log, "g", "t").await).await.unwrap();
-    // Offsets as an earlier version left them, without membership. They are written until the time of the log advances.
+    // Offsets without membership. They are written until the time of the log advances.
     let earlier = CommitOffsets { protocol_type: "consumer".into(), ..offset(&log, "earlier", "t").await };
     while offsets_count(&log, "earlier") == 0 || committed_at(&log, "earlier") == committed_at(&log, "g") {
         log.propose(earlier.clone()).await.unwrap();

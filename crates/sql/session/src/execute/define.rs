@@ -161,7 +161,7 @@ impl Session {
 
     /// A statement with several names drops all or none of them.
     pub(super) async fn drop_definitions(&mut self, drop: &Drop) -> Result<Answer, SqlError> {
-        if drop.names.len() == 1 || self.transaction.state != TransactionState::Idle || !self.can_commit_definitions() {
+        if drop.names.len() == 1 || self.transaction.state != TransactionState::Idle {
             return self.drop_each(drop).await;
         }
         // In a transaction, `drop_each` does not wait, so it cannot be cancelled.

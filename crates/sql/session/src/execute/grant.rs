@@ -114,8 +114,6 @@ fn change_error(error: &ChangeError) -> SqlError {
             SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, error.to_string())
         }
         ChangeError::Refused(_) => SqlError::new(sqlstate::INVALID_GRANT_OPERATION, error.to_string()),
-        ChangeError::FirstUser | ChangeError::NeedsUpgrade => {
-            SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, error.to_string())
-        }
+        ChangeError::FirstUser => SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, error.to_string()),
     }
 }

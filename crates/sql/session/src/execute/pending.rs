@@ -13,7 +13,7 @@ use daybook_command::{
 use daybook_query::SqlError;
 use daybook_shards::{Definition, Definitions};
 use daybook_text::sqlstate;
-use daybook_types::{Lsn, RulesVersion, TimestampMs};
+use daybook_types::{Lsn, TimestampMs};
 
 use crate::TransactionState;
 use crate::define_error::refusal;
@@ -131,13 +131,7 @@ impl Session {
             );
             return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message).with_hint("COMMIT more often"));
         }
-        if !self.can_commit_definitions() {
-            return Err(SqlError::new(
-                sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
-                "the cluster does not support transactions with definitions yet",
-            )
-            .with_hint("run `daybook cluster upgrade`, or send each statement outside a transaction"));
-        }
+
         let changes = commands(pending);
         for change in &changes {
             match change {
@@ -153,14 +147,11 @@ impl Session {
             }
             trial.change(change, UNCOMMITTED, TimestampMs(-1)).map_err(|error| refusal(&error))?;
         }
+
         let command = ChangeDefinitions { expected: expected.into_iter().collect(), changes };
         let Some((lsn, outcome)) = self.propose_until_stage(command).await? else { return Ok(()) };
         self.saw(lsn).await;
         outcome.map_err(|error| refusal(&error))
-    }
-
-    pub(super) fn can_commit_definitions(&self) -> bool {
-        self.shared.shard.rules() >= RulesVersion::V3
     }
 }
 

@@ -4,7 +4,7 @@ use std::hash::Hash;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use daybook_codec::{DecodeError, Reader};
+use daybook_codec::DecodeError;
 use daybook_kv::Store;
 use daybook_state_machine::CheckpointContent;
 use daybook_types::Lsn;
@@ -17,8 +17,6 @@ use crate::stored::{get_meta, put_meta};
 
 const KEY: &str = "state";
 const FORMAT_VERSION: u8 = 2;
-/// Up to this version, the value has an unused `u64` between its two fields.
-const POSITION_UNTIL: u8 = 1;
 
 pub(super) struct CountersKind;
 
@@ -48,13 +46,5 @@ impl Kind for CountersKind {
 }
 
 fn decode(bytes: Bytes) -> Result<(Lsn, i64), DecodeError> {
-    let mut from = Reader::new(bytes);
-    let version = from.format_version(FORMAT_VERSION)?;
-    let applied = Lsn(from.u64()?);
-    if version <= POSITION_UNTIL {
-        from.u64()?;
-    }
-    let next_producer_id = from.i64()?;
-    from.expect_end()?;
-    Ok((applied, next_producer_id))
+    daybook_codec::decode(bytes, FORMAT_VERSION, |from| Ok((Lsn(from.u64()?), from.i64()?)))
 }

@@ -1,10 +1,10 @@
-//! The version of the apply rules. The initial version is not stored.
+//! The version of the apply rules.
 
 use std::hash::Hash;
 use std::sync::Arc;
 
 use daybook_codec::Reader;
-use daybook_kv::Store;
+use daybook_kv::{Space, Store};
 use daybook_state_machine::CheckpointContent;
 use daybook_types::RulesVersion;
 
@@ -25,17 +25,18 @@ impl Kind for RulesVersionKind {
     }
 
     fn restore(&self, state: &mut ShardState, kv: &Arc<Store>) -> Result<(), RestoreError> {
-        if let Some(version) = get_meta(kv, KEY, |value| daybook_codec::decode(value, FORMAT_VERSION, Reader::u32))? {
-            state.set_rules(RulesVersion(version))?;
-        }
-        Ok(())
+        let version = match get_meta(kv, KEY, |value| daybook_codec::decode(value, FORMAT_VERSION, Reader::u32))? {
+            Some(stored) => RulesVersion(stored),
+            // Only version 1 stored topics without this key.
+            None if kv.scan(Space::Topics, &[]).next().transpose()?.is_some() => RulesVersion(1),
+            None => RulesVersion::INITIAL,
+        };
+        Ok(state.set_rules(version)?)
     }
 
     fn checkpoint(&self, state: &mut ShardState, content: &mut CheckpointContent) {
         let version = state.rules();
-        if version > RulesVersion::INITIAL {
-            content.ops.push(put_meta(KEY, daybook_codec::encode(FORMAT_VERSION, |out| out.u32(version.0))));
-        }
+        content.ops.push(put_meta(KEY, daybook_codec::encode(FORMAT_VERSION, |out| out.u32(version.0))));
     }
 
     fn digest(&self, state: &ShardState, out: &mut KindHasher) {

@@ -1,12 +1,12 @@
-//! Upgrades and replay. The scenarios `offsets_topic*` in `tests/clients` read the records with Kafka's own decoder.
+//! Creation and replay. The scenarios `offsets_topic*` in `tests/clients` read the records with Kafka's own decoder.
 
 use daybook_command::{
     AddToTransaction, AppendBatch, Command, CommitOffsets, CreateTopic, DeleteTopic, Entry, OffsetToCommit, Outcome,
-    TransactionRefusal, TransactionalProducer, UpgradeRules,
+    TransactionRefusal, TransactionalProducer,
 };
 use daybook_kv::{Options, Store};
 use daybook_state_machine::StateMachine;
-use daybook_types::{PartitionIndex, ProducerEpoch, ProducerId, Term, TopicId, TopicName, TransactionalId};
+use daybook_types::{Offset, PartitionIndex, ProducerEpoch, ProducerId, Term, TopicId, TopicName, TransactionalId};
 
 use super::*;
 
@@ -24,10 +24,6 @@ fn create(topic: u8) -> Command {
 
 fn delete(topic: u8) -> Command {
     DeleteTopic { id: partition(topic).topic }.into()
-}
-
-fn upgrade() -> Command {
-    UpgradeRules { version: RulesVersion::V2 }.into()
 }
 
 fn commit(group: &str) -> Command {
@@ -62,29 +58,15 @@ fn records(state: &ShardState, topic: u8) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
 }
 
 #[test]
-fn an_unused_old_topic_becomes_internal_at_the_upgrade() {
+fn the_topic_is_read_only_and_begins_with_the_existing_offsets() {
     let mut state = ShardState::empty();
-    apply(&mut state, &[create(ORDERS), create(OFFSETS), commit("g")]);
-    assert_eq!(records(&state, OFFSETS), []);
-    apply(&mut state, &[upgrade()]);
+    apply(&mut state, &[create(ORDERS), commit("g")]);
+    apply(&mut state, &[create(OFFSETS)]);
     assert!(!produce(&mut state, OFFSETS));
     apply(&mut state, &[delete(ORDERS)]);
     let key = vec![0, 1, 0, 1, b'g', 0, 1, b'o', 0, 0, 0, 0];
     let value = vec![0, 3, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 6, 0, 1, b'm', 0, 0, 0, 0, 0, 0, 0, 7];
     assert_eq!(records(&state, OFFSETS), [(key.clone(), Some(value)), (key, None), (vec![0, 2, 0, 1, b'g'], None)]);
-}
-
-#[test]
-fn an_old_topic_with_records_stays_ordinary_until_it_is_deleted() {
-    let mut state = ShardState::empty();
-    apply(&mut state, &[create(ORDERS), create(OFFSETS)]);
-    assert!(produce(&mut state, OFFSETS));
-    apply(&mut state, &[upgrade(), commit("g")]);
-    assert!(produce(&mut state, OFFSETS));
-    assert_eq!(records(&state, OFFSETS), vec![(b"own".to_vec(), None); 2]);
-    apply(&mut state, &[delete(OFFSETS), create(OFFSETS + 1)]);
-    assert!(!produce(&mut state, OFFSETS + 1));
-    assert_eq!(records(&state, OFFSETS + 1).len(), 1);
 }
 
 #[test]
@@ -95,14 +77,14 @@ fn a_transaction_cannot_add_the_topic() {
         epoch: ProducerEpoch(0),
     };
     let add = AddToTransaction { producer, partitions: vec![partition(OFFSETS)], groups: Vec::new() };
-    let outcomes = apply(&mut ShardState::empty(), &[upgrade(), create(OFFSETS), add.into()]);
-    assert!(matches!(outcomes[2], Outcome::AddToTransaction(Err(TransactionRefusal::InternalTopic { .. }))));
+    let outcomes = apply(&mut ShardState::empty(), &[create(OFFSETS), add.into()]);
+    assert!(matches!(outcomes[1], Outcome::AddToTransaction(Err(TransactionRefusal::InternalTopic { .. }))));
 }
 
 #[test]
 fn batches_and_keys_have_a_bounded_size() {
     let mut state = ShardState::empty();
-    apply(&mut state, &[upgrade(), create(ORDERS), commit(&"g".repeat(GROUP_NAME_BYTES_MAX + 1))]);
+    apply(&mut state, &[create(ORDERS), commit(&"g".repeat(GROUP_NAME_BYTES_MAX + 1))]);
     apply(&mut state, &(0..600).map(|group| commit(&format!("{group:GROUP_NAME_BYTES_MAX$}"))).collect::<Vec<_>>());
     apply(&mut state, &[create(OFFSETS)]);
     assert_eq!((records(&state, OFFSETS).len(), batches(&state, OFFSETS).len()), (600, 3));
@@ -111,7 +93,7 @@ fn batches_and_keys_have_a_bounded_size() {
 #[test]
 fn replay_from_any_checkpoint_writes_the_same_records() {
     let log = [
-        vec![upgrade(), create(ORDERS), commit("a")],
+        vec![create(ORDERS), commit("a")],
         vec![commit("b"), create(OFFSETS)],
         vec![commit("a"), commit("a")],
         vec![commit("c"), delete(ORDERS)],

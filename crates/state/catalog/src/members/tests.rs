@@ -13,7 +13,7 @@ fn member(node: u32, incarnation: u32) -> MemberInfo {
         listeners: (node == 1).then(|| Listeners { kafka: at(1), http: at(2), sql: at(3) }),
         rack: (node == 2).then(|| "b".to_owned()),
         version: "0.1.0".to_owned(),
-        rules_max: RulesVersion::V2,
+        rules_max: RulesVersion::INITIAL,
     }
 }
 

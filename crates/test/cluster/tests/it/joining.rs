@@ -2,27 +2,21 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::process::Command;
 
-use daybook_test_server::{Cluster, eventually, http_get};
+use daybook_test_server::{Cluster, eventually, http_get, unpack_oldest_data};
 use rustix::process::Signal;
 
 use crate::client::{Ledger, WAIT_MAX, assert_refused, daybook, launch, operate};
 
 #[test]
-fn a_directory_of_the_previous_format_is_upgraded_and_becomes_the_first_member() {
+fn the_oldest_supported_directory_is_upgraded_and_becomes_the_first_member() {
     let root = tempfile::tempdir().unwrap();
-    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/../history/tests/fixtures/shard-507b7b2.tar.gz");
-    assert!(Command::new("tar").args(["-xzf", archive, "-C"]).arg(root.path()).status().unwrap().success());
-    let first = root.path().join("member-1");
-    fs::rename(root.path().join("crashed"), &first).unwrap();
-    let old = "format_version = 1\nnode_id = 1\ncluster_id = \"AAAAAAAAAAAAAAAAAAAAAA\"\n";
-    fs::write(first.join("node.toml"), old).unwrap();
-    daybook(&["log", "dump", "--data", first.to_str().unwrap()]).unwrap();
-    assert_eq!(fs::read_to_string(first.join("node.toml")).unwrap(), old, "inspection does not upgrade");
+    unpack_oldest_data(root.path());
+    fs::rename(root.path().join("no-checkpoint"), root.path().join("member-1")).unwrap();
+    let identity = fs::read_to_string(root.path().join("member-1/node.toml")).unwrap();
+    let cluster_id = identity.split('"').nth(1).unwrap();
 
     let (mut cluster, mut ledger) = (Cluster::start(launch(root.path()), 1), Ledger::default());
-    assert!(fs::read_to_string(first.join("node.toml")).unwrap().contains("format_version = 2\n"));
     ledger.check(&cluster);
     cluster.add();
     cluster.wait_for(&[1], &[2]);
@@ -33,9 +27,9 @@ fn a_directory_of_the_previous_format_is_upgraded_and_becomes_the_first_member()
     cluster.take(1).kill();
     ledger.check(&cluster);
     let leader = cluster.member(cluster.leader());
-    assert!(daybook(&["topic", "list", "--bootstrap", leader.kafka()]).unwrap().contains("orders-1"));
+    assert!(daybook(&["topic", "list", "--bootstrap", leader.kafka()]).unwrap().contains("orders"));
     let status = operate(leader, "status --json").unwrap();
-    assert!(!status.contains("\"rules\": 1,") && status.contains("AAAAAAAAAAAAAAAAAAAAAA"), "{status}");
+    assert!(!status.contains("\"rules\": 3,") && status.contains(cluster_id), "{status}");
     assert!(operate(leader, "status").unwrap().contains("unreachable"));
 }
 

@@ -3,7 +3,7 @@
 use daybook_kv::{Op, Options, Space, Store};
 use daybook_test_server::{Cluster, Server, eventually, http_get};
 
-use crate::client::{Ledger, WAIT_MAX, daybook, launch, operate};
+use crate::client::{Ledger, WAIT_MAX, launch, operate};
 
 const DIFFERS: &str = "the state differs";
 
@@ -26,16 +26,14 @@ fn differences_after_a_comparison(member: &Server, ledger: &mut Ledger) -> u64 {
 #[test]
 fn databend_19794_states_are_equal_after_a_rolling_upgrade() {
     let root = tempfile::tempdir().unwrap();
-    let old = launch(root.path()).set("cluster.compare_interval_ms", "500").set("cluster.rules_max", "1");
+    let old = launch(root.path()).set("cluster.compare_interval_ms", "500").set("cluster.rules_max", "3");
     let (mut cluster, mut ledger) = (Cluster::start(old, 3), Ledger::default());
-    let has_first_rules = |member: &Server| operate(member, "status --json").unwrap().contains("\"rules\": 1,");
+    let has_first_rules = |member: &Server| operate(member, "status --json").unwrap().contains("\"rules\": 3,");
     for node in 1..=3 {
         ledger.check(&cluster);
         // One member replays its log, and the others start from a checkpoint.
         let server = cluster.take(node);
         drop(if node == 2 { server.kill() } else { server.terminate() });
-        let dump = daybook(&["log", "dump", "--data", cluster.launch(node).data().to_str().unwrap()]).unwrap();
-        assert!(dump.contains("append_events") && !dump.contains("take_digest"), "{dump}");
         ledger.check(&cluster);
         *cluster.launch(node) = cluster.launch(node).clone().set("cluster.rules_max", "1000");
         cluster.restart(&[node]);

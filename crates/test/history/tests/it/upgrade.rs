@@ -1,4 +1,4 @@
-//! Opens data written by other versions of the program. `tests/fixtures/README.md` describes the old shard.
+//! Opens data written by other versions of the program. `crates/test/server/fixtures/README.md` describes it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -36,32 +36,36 @@ fn every_old_command_encodes_to_the_same_bytes() {
             names.extend(entry.commands.iter().map(|command| command.name()));
         }
     }
-    assert_eq!(names.len(), 29, "{names:?}");
+    assert_eq!(names.len(), 34, "{names:?}");
 }
 
 #[test]
 fn an_old_checkpoint_is_restored() {
     let dir = unpack();
     let (storage, state) = open(&dir.path().join("crashed"));
-    assert_eq!(Space::ALL.iter().filter(|space| !values(&storage.kv, **space).is_empty()).count(), 19);
+    for space in Space::ALL {
+        assert!(!values(&storage.kv, space).is_empty(), "space {space}");
+    }
     let state = state.derived();
     assert_eq!(state.rules(), RulesVersion::INITIAL);
 
-    let orders = Arc::clone(state.catalog().topic("orders-1").unwrap());
-    assert_eq!(orders.configs["cleanup.policy"], "compact,delete");
-    let [plain, transactional] = [0, 1].map(|index| orders.partition(index).unwrap());
+    let jobs = Arc::clone(state.catalog().topic("jobs-1").unwrap());
+    assert_eq!(jobs.configs["cleanup.policy"], "compact,delete");
+    let [plain, transactional] = [0, 1].map(|index| jobs.partition(index).unwrap());
     let offsets = |id| state.log(id).unwrap().look(|tail| (tail.start.0, tail.stable.0, tail.end.0));
-    assert_eq!(offsets(plain), (1, 8, 8));
+    assert_eq!(offsets(plain), (1, 4, 4));
     assert_eq!(offsets(transactional), (0, 3, 5), "two aborted records, their marker, two uncommitted records");
 
     let group = GroupId::new("group-1");
     assert_eq!(state.group_offsets(&group).unwrap().offsets[&plain].offset, Offset(2));
     assert!(state.unstable_offsets(&group).contains(&plain));
-    assert_eq!(state.group_configs(&group)["share.auto.offset.reset"], "earliest");
-    assert_eq!(state.share_partition(&GroupId::new("kept-1"), plain).unwrap().runs[0].deliveries, 4);
-    assert_eq!(state.subscriptions(), ["doomed-1", "kept-1"].map(|name| (name.to_owned(), Bytes::from("body"))));
-    assert_eq!(state.definitions().borrow().get("view-1").unwrap().text, "second text");
-    assert_eq!(state.source_progress("kept-1").body, "progress");
+
+    let workers = GroupId::new("workers-1");
+    assert_eq!(state.group_configs(&workers)["share.auto.offset.reset"], "earliest");
+    assert!(state.share_partition(&workers, plain).is_some());
+    assert_eq!(state.subscriptions().len(), 1);
+    assert!(state.definitions().borrow().get("total").unwrap().text.contains("clicks"));
+    assert!(!state.source_progress("shop").body.is_empty());
 }
 
 #[tokio::test]
@@ -74,13 +78,16 @@ async fn replaying_an_old_log_writes_the_checkpoint_that_the_old_program_wrote()
 
     let (old_storage, old_state) = open(&old_root);
     for space in Space::ALL {
-        let mut written = values(&kv, space);
-        // The old program did not store the time of the log.
-        written.retain(|(key, _)| !(space == Space::Meta && key == "time"));
-        assert_eq!(written, values(&old_storage.kv, space), "space {space}");
+        let [new, old] = [&kv, &old_storage.kv].map(|kv| {
+            let mut all = values(kv, space);
+            // At its start, the old server appended a command that was refused. Its LSN and time are therefore later.
+            all.retain(|(key, _)| space != Space::Meta || !matches!(&key[..], b"raft" | b"state" | b"time"));
+            all
+        });
+        assert_eq!(new, old, "space {space}");
     }
     assert_eq!(partition_files(&new_root), partition_files(&old_root));
-    assert_eq!(replayed.state.lock().digest(), old_state.digest());
+    assert_eq!(replayed.state.lock().digest().hashes(), old_state.digest().hashes());
 }
 
 #[tokio::test]
@@ -95,14 +102,13 @@ async fn a_log_that_requires_newer_rules_does_not_start() {
 
     let (storage, state) = open(dir.path());
     let message = start(storage, state).await.unwrap_err().to_string();
-    let expected = UnsupportedRules { found: version, supported: RulesVersion::LATEST };
+    let expected = UnsupportedRules::Newer { found: version, supported: RulesVersion::LATEST };
     assert!(message.contains(&expected.to_string()), "{message}");
 }
 
 pub fn unpack() -> TempDir {
     let dir = TempDir::new().unwrap();
-    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/shard-507b7b2.tar.gz");
-    assert!(std::process::Command::new("tar").args(["-xmzf", archive]).current_dir(&dir).status().unwrap().success());
+    daybook_test_server::unpack_oldest_data(dir.path());
     dir
 }
 

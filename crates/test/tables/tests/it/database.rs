@@ -27,11 +27,17 @@ pub struct Line {
 
 impl Database {
     pub async fn connect(server: &Server) -> Self {
+        Self::connect_as(server, "user=daybook").await
+    }
+
+    /// `credentials` are part of a PostgreSQL connection string. The producer does not sign in.
+    pub async fn connect_as(server: &Server, credentials: &str) -> Self {
         let kafka = server.kafka().to_owned();
         let (host, port) = server.sql().rsplit_once(':').unwrap();
-        let config = format!("host={host} port={port} user=daybook dbname=daybook");
+        let config = format!("host={host} port={port} {credentials} dbname=daybook");
         let (client, connection) = tokio_postgres::connect(&config, NoTls).await.unwrap();
         tokio::spawn(connection);
+
         let producer = ClientConfig::new()
             .set("bootstrap.servers", &kafka)
             .set("linger.ms", "0")

@@ -49,7 +49,6 @@ struct Run {
     events_removed: u64,
     bytes_read: u64,
     bytes_freed: u64,
-    #[serde(default)]
     still_stored: Vec<String>,
 }
 
