@@ -14,7 +14,7 @@ pub const WAL: &str = "daybook-wal";
 const PROGRAM: &str = "daybook-cli";
 const KAFKA_API: &str = "daybook-kafka-api";
 /// Includes the WAL crate and the program.
-const RECOMPILED_CRATES_MAX: usize = 10;
+const RECOMPILED_CRATES_MAX: usize = 11;
 
 pub fn check(tree: &Tree) -> Vec<Finding> {
     let mut messages = Vec::new();

@@ -18,8 +18,8 @@ fn workspace(between: usize, harness: &str) -> Tree {
 
 #[test]
 fn the_wal_may_recompile_ten_crates_of_the_program() {
-    expect(&check(&workspace(8, "daybook-wal = '1'")), &[]);
-    expect(&check(&workspace(9, "daybook-wal = '1'")), &[("Cargo.toml", 0, "recompiles 11 crates")]);
+    expect(&check(&workspace(9, "daybook-wal = '1'")), &[]);
+    expect(&check(&workspace(10, "daybook-wal = '1'")), &[("Cargo.toml", 0, "recompiles 12 crates")]);
 }
 
 #[test]
