@@ -22,7 +22,7 @@ pub(crate) fn distinguish(plan: LogicalPlan) -> Result<LogicalPlan> {
         subqueries += usize::from(matches!(node, LogicalPlan::Subquery(_)));
         Ok(TreeNodeRecursion::Continue)
     })?;
-    // A view is rebuilt if its plan changes, so other plans keep their names.
+    // Other plans keep their names, by which the oldest supported view state is identified.
     if subqueries < 2 {
         return Ok(plan);
     }
