@@ -94,4 +94,7 @@ pub enum Command {
     Completions(CompletionsArguments),
     /// Write man pages to a directory.
     ManPages(ManPagesArguments),
+    /// Run the SQL process of a server. Only `serve` uses this.
+    #[command(hide = true)]
+    SqlProcess,
 }

@@ -53,6 +53,7 @@ fn run(arguments: Arguments) -> anyhow::Result<()> {
     };
     match arguments.command {
         Command::Serve(arguments) => commands::serve::run(&arguments),
+        Command::SqlProcess => daybook_node::run_sql_process(commands::serve::start_log),
         Command::Cluster(arguments) => commands::cluster::run(&session, arguments),
         Command::Cert(arguments) => commands::cert::run(&session, &arguments),
         Command::User(arguments) => commands::user::run(&session, arguments),

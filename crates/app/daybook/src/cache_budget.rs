@@ -6,8 +6,10 @@ pub(crate) struct CacheBudget {
     pub tail_bytes: u64,
     /// Streams and events that were read recently.
     pub event_bytes: u64,
-    /// Blocks of the index store and of the state of all views.
+    /// Blocks of the index store.
     pub block_bytes: u64,
+    /// Blocks of the state of all views, in the SQL process.
+    pub view_block_bytes: u64,
     /// Blocks of the indexes of segments.
     pub segment_index_bytes: u64,
 }
@@ -18,7 +20,8 @@ impl CacheBudget {
         Self {
             tail_bytes: percent(60),
             event_bytes: percent(20),
-            block_bytes: percent(15),
+            block_bytes: percent(10),
+            view_block_bytes: percent(5),
             segment_index_bytes: percent(5),
         }
     }

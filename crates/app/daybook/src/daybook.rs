@@ -9,7 +9,6 @@ use daybook_event_store::{
     AllFrom, Append, AppendError, Appended, Delete, Direction, EventStore, Filter, FollowFrom, IndexBuilder, Page,
     ReadError, ScavengeService, StreamFrom, StreamInfo, StreamName, StreamPage, Subscription, Target,
 };
-use daybook_kv::BlockCache;
 use daybook_shard::{ClusterOptions, DiskSpace, Shard, ShardControl, StartMode, Storage, StorageOptions};
 use daybook_shards::{Services, ShardHandle, Shards};
 use daybook_snapshot::Pins;
@@ -37,7 +36,6 @@ const CHECKPOINT_INTERVAL: usize = 1000;
 pub struct Daybook {
     store: EventStore,
     wal: Weak<Wal>,
-    block_cache: BlockCache,
     /// `None` once shutdown has begun.
     running: Option<Running>,
 }
@@ -122,7 +120,6 @@ impl Daybook {
         let cluster = ClusterOptions { incarnation: data.incarnation, mode, ..cluster };
 
         let storage_options = options.storage();
-        let block_cache = storage_options.kv.cache.clone();
         let tiered_disk = tier.as_ref().map(|tier| Arc::clone(&tier.disk));
         let disk = tiered_disk.clone();
         let opening = tokio::task::spawn_blocking(move || {
@@ -164,7 +161,7 @@ impl Daybook {
         let mut services = Services::new(store.shard().clone());
         services.add(IndexBuilder);
         services.add(ScavengeService(store.clone()));
-        Ok(Self { store, wal, block_cache, running: Some(Running { services, shard, pins, data }) })
+        Ok(Self { store, wal, running: Some(Running { services, shard, pins, data }) })
     }
 
     /// Appends atomically to one or more streams, or events without a stream, optionally with a condition. Returns when
@@ -404,11 +401,6 @@ impl Daybook {
     /// The write-ahead log, for reading committed entries. It is closed when the shard stops.
     pub fn wal(&self) -> Weak<Wal> {
         self.wal.clone()
-    }
-
-    /// The cache of the index store, for other stores of this process to share.
-    pub fn block_cache(&self) -> BlockCache {
-        self.block_cache.clone()
     }
 
     /// The shards, for protocols and services that work beside the event store.

@@ -72,6 +72,11 @@ impl Default for Options {
 }
 
 impl Options {
+    /// Creates the cache for the state of materialized views, with its share of `cache_bytes_max`.
+    pub fn view_block_cache(&self) -> BlockCache {
+        BlockCache::new(self.budget().view_block_bytes)
+    }
+
     pub(crate) fn storage(&self) -> StorageOptions {
         let wal = daybook_wal::Options {
             segment_bytes: self.wal_segment_bytes,

@@ -14,3 +14,4 @@ pub use daybook_membership::voters_of;
 pub use local_member::{Ending, LocalMember, join_token};
 pub use ports::Port;
 pub use tier::{tier_directory, tier_options};
+pub use transports::client_transport;

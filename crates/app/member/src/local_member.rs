@@ -21,7 +21,7 @@ use daybook_shard::{ClusterOptions, Storage};
 use daybook_shards::Services;
 use daybook_tier::Tier;
 use daybook_types::{Lsn, NodeId, RulesVersion};
-use daybook_view::{OtherMembers, Views};
+use daybook_view::{OtherMembers, ViewStates};
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet, spawn_blocking};
@@ -179,7 +179,7 @@ impl LocalMember {
     }
 
     /// Makes the running views available to backups, to restore points and to other members. Only the first call has an effect.
-    pub fn share_views(&self, views: Views) {
+    pub fn share_views(&self, views: Arc<dyn ViewStates>) {
         if let Some(tier) = &self.cluster.local.snapshots.tier {
             tier.share_views(views.clone());
         }
@@ -187,7 +187,7 @@ impl LocalMember {
     }
 
     /// `None` before [`Self::share_views`].
-    pub fn views(&self) -> Option<Views> {
+    pub fn views(&self) -> Option<Arc<dyn ViewStates>> {
         self.cluster.local.views.get().cloned()
     }
 

@@ -18,21 +18,35 @@ pub(crate) struct Transports {
 impl Transports {
     /// Reads the certificates, and adds the tasks that reload them to `tasks`. Fails for a setting that would have no effect.
     pub fn load(settings: &Settings, tasks: &mut JoinSet<()>) -> anyhow::Result<Self> {
-        let clients = client_options(settings)?;
-        let members = member_options(settings)?;
-        let mut transport = |options: Option<TlsOptions>, ports: &'static str| {
-            let tls = options.map(ServerTls::load).transpose()?;
-            if let Some(tls) = &tls {
-                tasks.spawn(tls.clone().keep_current(ports));
-            }
-            anyhow::Ok(Transport {
-                tls,
-                handshake_timeout: Duration::from_millis(settings.listen.handshake_timeout_ms),
-                pending_per_address_max: settings.listen.pending_per_address_max as usize,
-            })
-        };
-        Ok(Self { clients: transport(clients, "clients")?, members: transport(members, "cluster")? })
+        let (clients, members) = (client_options(settings)?, member_options(settings)?);
+        Ok(Self {
+            clients: transport(settings, clients, "clients", tasks)?,
+            members: transport(settings, members, "cluster", tasks)?,
+        })
     }
+}
+
+/// The transport of a client port in another process. Adds the task that reloads the certificates to `tasks`.
+pub fn client_transport(settings: &Settings, tasks: &mut JoinSet<()>) -> anyhow::Result<Transport> {
+    transport(settings, client_options(settings)?, "clients", tasks)
+}
+
+fn transport(
+    settings: &Settings,
+    options: Option<TlsOptions>,
+    ports: &'static str,
+    tasks: &mut JoinSet<()>,
+) -> anyhow::Result<Transport> {
+    let tls = options.map(ServerTls::load).transpose()?;
+    if let Some(tls) = &tls {
+        tasks.spawn(tls.clone().keep_current(ports));
+    }
+
+    Ok(Transport {
+        tls,
+        handshake_timeout: Duration::from_millis(settings.listen.handshake_timeout_ms),
+        pending_per_address_max: settings.listen.pending_per_address_max as usize,
+    })
 }
 
 fn client_options(settings: &Settings) -> anyhow::Result<Option<TlsOptions>> {

@@ -2,6 +2,7 @@
 //! contains a path.
 
 use std::fmt::Display;
+use std::sync::Arc;
 
 use axum::body::Bytes;
 use axum::extract::State;
@@ -14,7 +15,7 @@ use daybook_shard::ShardControl;
 use daybook_shards::{DefinitionKind, ShardHandle};
 use daybook_snapshot::{Pins, SnapshotError};
 use daybook_types::Lsn;
-use daybook_view::{DumpPages, Views};
+use daybook_view::{DumpPages, ViewStates};
 use daybook_world::{Clock, RealClock};
 use serde_json::{Value, json};
 
@@ -24,12 +25,12 @@ struct Sender {
     control: ShardControl,
     pins: Pins,
     /// `None` while the member is starting.
-    views: Option<Views>,
+    views: Option<Arc<dyn ViewStates>>,
     cluster_id: String,
 }
 
 /// The router has no fallback, so it can be merged with others.
-pub fn routes(engine: &Daybook, views: Option<Views>) -> Router {
+pub fn routes(engine: &Daybook, views: Option<Arc<dyn ViewStates>>) -> Router {
     let (shard, cluster_id) = (engine.store().shard().clone(), engine.directory().cluster_id.clone());
     Router::new()
         .route("/backup/pin", post(pin_current))

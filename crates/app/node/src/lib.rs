@@ -11,9 +11,10 @@ mod node_metrics;
 pub mod repair;
 mod restore;
 mod serve;
-mod sql_frontend;
+mod sql_process;
 
 pub use access::put_user_offline;
 pub use node::Node;
 pub use restore::{restore, restore_from_bucket};
 pub use serve::{AfterServe, ServeOptions, serve, stop_requested};
+pub use sql_process::run_sql_process;

@@ -1,6 +1,7 @@
 //! Start and stop.
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,7 +26,7 @@ use tokio::task::JoinHandle;
 use crate::declare_sources::DeclareSources;
 use crate::event_routes;
 use crate::node_metrics::NodeMetrics;
-use crate::sql_frontend::SqlFrontend;
+use crate::sql_process::SqlProcess;
 
 /// How often histogram samples are aggregated. Otherwise they accumulate until `/metrics` is requested.
 const METRICS_UPKEEP: Duration = Duration::from_secs(5);
@@ -38,7 +39,7 @@ pub struct Node {
     /// The persistent subscriptions, for a program that embeds the node.
     pub subscriptions: ServiceHandle<Subscriptions>,
     services: Services,
-    sql_frontend: SqlFrontend,
+    sql_process: SqlProcess,
     pub(crate) member: LocalMember,
     listener_tasks: Vec<JoinHandle<()>>,
     stop: watch::Sender<bool>,
@@ -46,18 +47,20 @@ pub struct Node {
 
 impl Node {
     /// Opens the data directory and starts everything. When this returns, every listener accepts.
-    pub async fn start(settings: &Settings) -> anyhow::Result<Self> {
+    /// `program` is the `daybook` program of the same build, which runs SQL.
+    pub async fn start(program: &Path, settings: &Settings) -> anyhow::Result<Self> {
         let metrics = install_metrics()?;
         let member = LocalMember::open(settings, engine_options(settings), false).await?;
         tokio::select! {
             caught_up = catch_up(settings, &member, &metrics) => caught_up?,
             () = member.must_stop() => anyhow::bail!("this member needs a restart, or was removed; run it with `daybook serve`"),
         }
-        Self::serve_clients(settings, member, metrics).await
+        Self::serve_clients(program, settings, member, metrics).await
     }
 
     /// Starts the services and the client listeners of a member that has caught up.
     pub(crate) async fn serve_clients(
+        program: &Path,
         settings: &Settings,
         member: LocalMember,
         metrics: PrometheusHandle,
@@ -91,30 +94,32 @@ impl Node {
         } else {
             services.add(DeclareSources { defined, is_done: Arc::default() });
         }
-        let sql_frontend = SqlFrontend::open(settings, &member, access.clone(), sources.clone(), &stopped).await?;
+        let sql_process =
+            SqlProcess::start(program, settings, &member, access.clone(), Arc::new(sources.clone()), stopped.clone())
+                .await?;
         let node_metrics = NodeMetrics {
             recorded: metrics.clone(),
             shards: shards.clone(),
-            views: sql_frontend.views(),
+            sql_process: sql_process.clone(),
             data: settings.data.clone(),
         };
         let addresses = Addresses {
             kafka: kafka.local_addr(),
             http: http.local_addr(),
-            sql: sql_frontend.address(),
+            sql: sql_process.address,
             has_tls: settings.tls.certificate.is_some(),
         };
         let routes = operator_routes(settings, &member, Some(addresses), move || node_metrics.render())
             .merge(event_routes::routes(store, subscriptions.clone(), &stopped))
             .merge(daybook_admin_api::access::routes())
-            .merge(sql_frontend.routes(settings, &stopped));
+            .merge(sql_process.routes());
 
         services.add(sources);
         let cleaner = Cleaner { clock: Arc::new(RealClock), options: cleaner_options(settings) };
         services.add_local(|shard, stop| cleaner.run(shard, stop));
         let id_expiration_ms = settings.transaction.id_expiration_ms as i64;
         services.add(TransactionTimeout { clock: Arc::new(RealClock), id_expiration_ms });
-        let (kafka_addr, http_addr, sql_addr) = (kafka.local_addr(), http.local_addr(), sql_frontend.address());
+        let (kafka_addr, http_addr, sql_addr) = (kafka.local_addr(), http.local_addr(), sql_process.address);
         let until_stopped = |mut stopped: watch::Receiver<bool>| async move {
             // An error means that the node was dropped, which also stops its listeners.
             let _ = stopped.wait_for(|stopped| *stopped).await;
@@ -131,7 +136,7 @@ impl Node {
             sql: sql_addr,
             subscriptions,
             services,
-            sql_frontend,
+            sql_process,
             member,
             listener_tasks,
             stop,
@@ -149,7 +154,7 @@ impl Node {
                 tracing::error!(%error, "a listener task failed");
             }
         }
-        self.sql_frontend.close().await;
+        self.sql_process.close().await;
         // Before the log closes, so that services can save their progress.
         self.services.stop().await;
         self.member.close().await
@@ -213,7 +218,7 @@ pub(crate) fn install_metrics() -> anyhow::Result<PrometheusHandle> {
     Ok(handle)
 }
 
-async fn keep_up_metrics(metrics: PrometheusHandle, mut stopped: watch::Receiver<bool>) {
+pub(crate) async fn keep_up_metrics(metrics: PrometheusHandle, mut stopped: watch::Receiver<bool>) {
     loop {
         tokio::select! {
             _ = stopped.wait_for(|stopped| *stopped) => return,

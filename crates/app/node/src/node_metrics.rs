@@ -3,6 +3,7 @@
 //! Series of topics, groups and views are computed from the current state into a new recorder, so they end when their
 //! object is removed.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use daybook_shards::{DefinitionKind, ShardHandle, Shards};
@@ -11,25 +12,30 @@ use metrics::{counter, gauge};
 use metrics_exporter_prometheus::formatting::sanitize_label_value;
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 
+use crate::sql_process::SqlProcess;
+
 pub(crate) struct NodeMetrics {
     /// The metrics that components record while they work.
     pub recorded: PrometheusHandle,
     pub shards: Shards,
-    pub views: Views,
+    pub sql_process: SqlProcess,
     pub data: PathBuf,
 }
 
 impl NodeMetrics {
     /// All series in the Prometheus text format. Can block.
     pub fn render(&self) -> String {
+        let of_sql = self.sql_process.metrics();
+
         let current = PrometheusBuilder::new().build_recorder();
         metrics::with_local_recorder(&current, || {
             self.measure_disk();
             self.measure_topics();
             self.shards.all().for_each(|shard| self.measure_groups(shard));
-            self.views.all().iter().for_each(|view| measure_view(&view.status()));
+            gauge!("daybook_sql_process_up").set(f64::from(of_sql.is_some()));
         });
-        self.recorded_without_dropped_sources() + &current.handle().render()
+
+        merge(&(self.recorded_without_dropped_sources() + &current.handle().render() + &of_sql.unwrap_or_default()))
     }
 
     /// The recorder cannot remove a series.
@@ -77,6 +83,32 @@ impl NodeMetrics {
             }
         }
     }
+}
+
+/// The series of all views, in the SQL process.
+pub(crate) fn of_views(views: &Views) -> String {
+    let current = PrometheusBuilder::new().build_recorder();
+    metrics::with_local_recorder(&current, || views.all().iter().for_each(|view| measure_view(&view.status())));
+    current.handle().render()
+}
+
+/// Both processes record some metrics, but the format allows each only once. Of two equal series, the first is kept.
+fn merge(text: &str) -> String {
+    let mut families = BTreeMap::<&str, Vec<&str>>::new();
+    for family in text.split("\n\n") {
+        let mut lines = family.lines().filter(|line| !line.is_empty());
+        let Some(type_line) = lines.next() else { continue };
+
+        let known = families.entry(type_line).or_default();
+        let is_new = |line: &&str| !known.iter().any(|other| series_of(other) == series_of(line));
+        let added: Vec<_> = lines.filter(is_new).collect();
+        known.extend(added);
+    }
+    families.iter().map(|(type_line, lines)| format!("{type_line}\n{}\n\n", lines.join("\n"))).collect()
+}
+
+fn series_of(line: &str) -> &str {
+    line.rsplit_once(' ').map_or(line, |(series, _)| series)
 }
 
 fn measure_view(status: &ViewStatus) {

@@ -21,7 +21,7 @@ use daybook_types::NodeId;
 use daybook_wal::Salvage;
 use daybook_world::{Disk, RealDisk};
 
-use crate::sql_frontend::VIEWS_DIR;
+use crate::sql_process::VIEWS_DIR;
 
 const STAGING_DIR: &str = "restoring";
 

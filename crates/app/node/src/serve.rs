@@ -7,10 +7,14 @@ use daybook_member::{Ending, LocalMember};
 use daybook_session::STACK_BYTES;
 use daybook_settings::Settings;
 use futures::FutureExt;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
 use crate::node::{Node, catch_up, engine_options, install_metrics};
+
+/// Names the running executable, even after an upgrade has replaced its file.
+const THIS_PROGRAM: &str = "/proc/self/exe";
 
 /// How the process was started.
 #[derive(Clone, Copy, Debug, Default)]
@@ -33,7 +37,11 @@ pub enum AfterServe {
 
 /// `daybook serve`: runs until SIGTERM or SIGINT, until the node is removed from its cluster, or until it has pulled a snapshot.
 pub fn serve(settings: &Settings, options: ServeOptions) -> anyhow::Result<AfterServe> {
-    // Queries that come by HTTP are planned on these threads.
+    // The usual soft limit of 1024 is too low for the connections. If this fails, the limit stays as it is.
+    let files = getrlimit(Resource::Nofile);
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files });
+
+    // Sources and compaction parse table definitions that the SQL process has accepted with this stack.
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_name("protocol")
@@ -57,7 +65,7 @@ async fn run(settings: &Settings, options: ServeOptions) -> anyhow::Result<After
     };
     let ending = if has_caught_up {
         let node = tokio::select! {
-            node = Node::serve_clients(settings, member, metrics) => node?,
+            node = Node::serve_clients(THIS_PROGRAM.as_ref(), settings, member, metrics) => node?,
             () = stop.clone() => return Ok(AfterServe::Exit),
         };
         announce(&node, settings, options)?;

@@ -98,6 +98,8 @@ settings! {
         /// Whether this node connects to the databases of sources. Disable it for a restored copy, which would otherwise
         /// take over the replication slots of the original.
         run_sources: bool = "true";
+        /// Whether this node maintains materialized views. If not, they keep their state and can be dropped, but not read.
+        run_views: bool = "true";
     }
 
     /// Replication to other nodes.
@@ -204,6 +206,9 @@ settings! {
         idle_timeout_ms: u64 = "86400000" in 1000 ..= 2147483647;
         /// Memory that all queries together may use for sorting, grouping and joining.
         memory_bytes_max: ByteSize = "1GiB" in 16777216 ..= 1099511627776;
+        /// Memory of the SQL process, for all sessions and views. Above it, the process is restarted. If empty, half of the
+        /// memory of the machine or container.
+        process_memory_bytes_max: Option<ByteSize> = "";
         /// Memory for the operators of one materialized view, above which state that is also on disk is evicted. The
         /// view's result may use the same amount in addition.
         view_memory_bytes_max: ByteSize = "256MiB" in 1048576 ..= 1099511627776;

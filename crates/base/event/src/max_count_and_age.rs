@@ -2,11 +2,11 @@
 //! events of type `$metadata` in the metadata stream. Reads and scavenging both use the limits computed here.
 
 use daybook_types::{StreamVersion, TimestampMs};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 /// Retention settings of a stream. `$acl` and `$cacheControl` are accepted and have no effect.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StreamSettings {
     /// Events below this version are gone; [`DELETED`] means that the stream is deleted.
     pub truncate_before: Option<StreamVersion>,

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use daybook_types::{Offset, TimestampMs};
+use serde::{Deserialize, Serialize};
 
 use crate::record_reader::{self, Memory, Source as _};
 use crate::timestamp::record_timestamp;
@@ -11,7 +12,7 @@ use crate::{BatchError, BatchHeader, HEADER_BYTES, RECORDS_BYTES_MAX, compressio
 pub type RecordHeader<P = Bytes> = (P, Option<P>);
 
 /// A record with its offset. Its parts share or borrow the batch's buffer.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record<P = Bytes> {
     pub offset: Offset,
     pub timestamp: TimestampMs,

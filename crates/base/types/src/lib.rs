@@ -4,6 +4,7 @@
 //! last in names.
 
 pub mod calendar;
+mod constant_text;
 mod fault;
 mod ident;
 mod position;
@@ -11,6 +12,7 @@ mod rules_version;
 mod time;
 mod uuid;
 
+pub use constant_text::{ConstantText, intern};
 pub use fault::FaultKind;
 pub use ident::{
     GroupId, IllegalName, NodeId, PartitionId, PartitionIndex, ProducerEpoch, ProducerId, ShardId, TopicId, TopicName,

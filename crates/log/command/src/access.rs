@@ -6,6 +6,7 @@ use std::fmt;
 use bytes::Bytes;
 use daybook_codec::{DecodeError, Reader, Writer};
 use daybook_types::{TimestampMs, TopicId};
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::acl::coded;
@@ -20,7 +21,7 @@ coded! {
 }
 
 /// What the server stores instead of a password (RFC 5802, section 3).
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScramVerifier {
     pub iterations: u32,
     pub salt: Bytes,
@@ -81,7 +82,7 @@ pub struct AppendAudit {
 }
 
 /// Why users, tokens or rules were not changed.
-#[derive(Clone, Debug, Error, PartialEq, Eq)]
+#[derive(Clone, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AccessRefusal {
     #[error("user {name:?} does not exist")]
     UnknownUser { name: String },
@@ -96,11 +97,15 @@ pub enum AccessRefusal {
     #[error("{reason}")]
     Invalid { reason: String },
     #[error("the limit of {max} {what} is reached; delete some first")]
-    TooMany { what: &'static str, max: usize },
+    TooMany {
+        #[serde(deserialize_with = "daybook_types::intern")]
+        what: daybook_types::ConstantText,
+        max: usize,
+    },
 }
 
 /// Why audit records were not appended.
-#[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AuditRefusal {
     #[error("an ordinary topic has the name _audit; delete it, or set security.audit = false")]
     OrdinaryTopic,

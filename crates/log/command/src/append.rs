@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use daybook_codec::{DecodeError, Reader, Writer};
 use daybook_types::{Offset, PartitionId, TimestampMs, TopicId, TopicName};
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::declare::Body;
@@ -17,7 +18,7 @@ pub struct AppendBatch {
 }
 
 /// The offsets assigned to the batch. A retry by an idempotent producer gets the original answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Appended {
     pub base_offset: Offset,
     /// Offset after the batch's last record.
@@ -28,7 +29,7 @@ pub struct Appended {
     pub start_offset: Offset,
 }
 
-#[derive(Clone, Debug, Error, PartialEq, Eq)]
+#[derive(Clone, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AppendRefusal {
     #[error("partition {partition} does not exist")]
     UnknownPartition { partition: PartitionId },

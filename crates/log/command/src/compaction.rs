@@ -2,6 +2,7 @@
 
 use daybook_codec::{DecodeError, Reader, Writer};
 use daybook_types::{Offset, PartitionId};
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::declare::Body;
@@ -17,7 +18,7 @@ pub struct CompactedTo {
 }
 
 /// How far a partition is to be compacted.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CompactionBounds {
     /// Below this offset, only the latest record of each key must be kept.
     pub to: Offset,
@@ -25,7 +26,7 @@ pub struct CompactionBounds {
     pub tombstones_below: Offset,
 }
 
-#[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CompactionRefusal {
     #[error("partition {partition} does not exist")]
     UnknownPartition { partition: PartitionId },

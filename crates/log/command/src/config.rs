@@ -3,13 +3,14 @@
 use std::fmt;
 
 use daybook_codec::{DecodeError, Reader, Writer};
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::declare::Body;
 
 /// Kinds of resources with configs, other than topics and groups. The tags are part of the disk format: never change or
 /// reuse one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum ResourceKind {
     /// A node by its id, or all nodes: the empty name.
     Broker,
@@ -20,7 +21,7 @@ pub enum ResourceKind {
 }
 
 /// A resource with configs, other than a topic or group.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ConfigResource {
     pub kind: ResourceKind,
     pub name: String,
@@ -34,7 +35,7 @@ pub struct AlterConfigs {
     pub changes: Vec<(String, Option<String>)>,
 }
 
-#[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConfigsRefusal {
     #[error("the limit of {max} resources with configs is reached; delete some first")]
     TooManyResources { max: usize },

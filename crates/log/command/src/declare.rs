@@ -42,7 +42,7 @@ macro_rules! commands {
         }
 
         /// What apply decided about a command. The variant has the name of the command.
-        #[derive(Clone, Debug, PartialEq, Eq)]
+        #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
         pub enum Outcome {
             $($(#[$answer_doc])* $command($answer),)*
         }

@@ -4,12 +4,13 @@ use std::fmt;
 
 use daybook_codec::{DecodeError, Reader, Writer};
 use daybook_types::Lsn;
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::declare::Body;
 
 /// Kinds of definitions. The tags are part of the disk format: never change or reuse one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum DefinitionKind {
     /// A topic's records as typed rows.
     Table,
@@ -64,7 +65,7 @@ pub enum DefinitionChange {
     Alter(AlterDefinition),
 }
 
-#[derive(Clone, Debug, Error, PartialEq, Eq)]
+#[derive(Clone, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DefinitionRefusal {
     #[error("{kind} \"{name}\" already exists")]
     Exists { kind: DefinitionKind, name: String },

@@ -5,6 +5,7 @@ use std::fmt;
 use bytes::Bytes;
 use daybook_codec::{DecodeError, Reader, Writer};
 use daybook_types::{Offset, PartitionId, Position, StreamVersion, TopicId};
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::declare::Body;
@@ -28,7 +29,7 @@ pub struct StreamCheck {
 }
 
 /// The expected state of a stream.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ExpectedVersion {
     Any,
     /// Never written, or deleted and not written since.
@@ -42,7 +43,7 @@ pub enum ExpectedVersion {
 }
 
 /// The state of a stream.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ActualVersion {
     None,
     /// The version of its last event.
@@ -75,7 +76,7 @@ pub struct EventBatch {
 }
 
 /// The versions and positions of the events. A repeated append gets the original answer.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventsAppended {
     /// One per stream of the command; `None` for streams that were only checked.
     pub spans: Vec<Option<StreamSpan>>,
@@ -85,14 +86,14 @@ pub struct EventsAppended {
     pub repeated: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StreamSpan {
     pub first_version: StreamVersion,
     pub last_version: StreamVersion,
     pub last_position: Position,
 }
 
-#[derive(Clone, Debug, Error, PartialEq, Eq)]
+#[derive(Clone, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EventsRefusal {
     #[error("partition {partition} does not exist")]
     UnknownPartition { partition: PartitionId },
@@ -113,7 +114,7 @@ pub enum EventsRefusal {
 }
 
 /// A stream that is not in the expected state, identified by its index in the command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StreamConflict {
     pub stream: u32,
     pub actual: ActualVersion,

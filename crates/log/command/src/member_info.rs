@@ -2,6 +2,7 @@
 
 use daybook_codec::{DecodeError, Reader, Writer};
 use daybook_types::{NodeId, RulesVersion};
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::declare::Body;
@@ -52,7 +53,7 @@ pub struct RemoveMember {
 pub struct RequestScavenge;
 
 /// Why a member was not stored.
-#[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberRefusal {
     #[error("node {node} was removed from the cluster; to add the machine again, join with an empty data directory")]
     Removed { node: NodeId },

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use daybook_types::{Lsn, NodeId};
+use serde::{Deserialize, Serialize};
 
 /// The identity that votes. A node whose data directory was emptied has a new incarnation, so it cannot vote twice.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct MemberId {
     pub node: NodeId,
     /// 0 for a directory that began as a single node.

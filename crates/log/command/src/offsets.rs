@@ -2,6 +2,7 @@
 
 use daybook_codec::{DecodeError, Reader, Writer};
 use daybook_types::{GroupId, Offset, PartitionId, TimestampMs};
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::declare::Body;
@@ -24,7 +25,7 @@ pub struct OffsetToCommit {
 }
 
 /// A group's committed offset for a partition.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommittedOffset {
     pub offset: Offset,
     /// -1 where the client named none.
@@ -53,7 +54,7 @@ pub struct ExpireOffsets {
     pub committed_until: TimestampMs,
 }
 
-#[derive(Clone, Debug, Error, PartialEq, Eq)]
+#[derive(Clone, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GroupRefusal {
     #[error("group {group} has no committed offsets")]
     Unknown { group: GroupId },

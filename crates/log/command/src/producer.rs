@@ -2,6 +2,7 @@
 
 use daybook_codec::{DecodeError, Reader, Writer};
 use daybook_types::{ProducerEpoch, ProducerId};
+use serde::{Deserialize, Serialize};
 
 use crate::declare::Body;
 
@@ -9,7 +10,7 @@ use crate::declare::Body;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AllocateProducerId;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProducerIdAllocated {
     pub id: ProducerId,
     pub epoch: ProducerEpoch,

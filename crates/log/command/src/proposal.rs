@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use daybook_types::{FaultKind, Lsn, Term};
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
@@ -63,7 +64,7 @@ pub struct Terms {
 }
 
 /// How far a proposal had come when its caller was answered.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Acknowledged<A> {
     /// Not yet committed: it has no LSN, and may still be lost or refused.
     Early(Stage),
@@ -71,7 +72,7 @@ pub enum Acknowledged<A> {
 }
 
 /// The result of a proposal. `A` is the answer of its command, or one answer per command.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Applied<A = Vec<Outcome>> {
     /// The LSN of the entry. A read that waits for it sees this write.
     pub lsn: Lsn,
@@ -88,7 +89,7 @@ pub struct Pending<A = Vec<Outcome>> {
 }
 
 /// Why a proposal has no answer.
-#[derive(Clone, Debug, Error, PartialEq, Eq)]
+#[derive(Clone, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ProposeError {
     #[error("the shard is shutting down")]
     Closed,

@@ -2,6 +2,7 @@
 
 use daybook_codec::{DecodeError, Reader, Writer};
 use daybook_types::RulesVersion;
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::declare::Body;
@@ -15,7 +16,7 @@ pub struct UpgradeRules {
 }
 
 /// Why the version was not changed.
-#[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RulesRefusal {
     #[error("cannot lower the version of the apply rules from {current} to {requested}")]
     Downgrade { current: RulesVersion, requested: RulesVersion },

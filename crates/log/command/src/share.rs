@@ -2,6 +2,7 @@
 
 use daybook_codec::{DecodeError, Reader, Writer};
 use daybook_types::{GroupId, Offset, PartitionId};
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::declare::Body;
@@ -54,7 +55,7 @@ pub struct AlterGroupConfigs {
     pub changes: Vec<(String, Option<String>)>,
 }
 
-#[derive(Clone, Debug, Error, PartialEq, Eq)]
+#[derive(Clone, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ShareRefusal {
     #[error("partition {partition} does not exist")]
     UnknownPartition { partition: PartitionId },
@@ -66,7 +67,7 @@ pub enum ShareRefusal {
     UnknownGroup { group: GroupId },
 }
 
-#[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GroupConfigsRefusal {
     #[error("the limit of {max} groups with configs is reached; reset some to their defaults first")]
     TooManyGroups { max: usize },

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use daybook_codec::{DecodeError, Reader, Writer};
 use daybook_types::{PartitionId, TopicId};
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::declare::Body;
@@ -25,12 +26,12 @@ pub struct AdvanceSource {
 }
 
 /// The outcomes of a step's events, in order.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Advanced {
     pub events: Vec<Result<EventsAppended, EventsRefusal>>,
 }
 
-#[derive(Clone, Debug, Error, PartialEq, Eq)]
+#[derive(Clone, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AdvanceRefusal {
     #[error("source \"{source_name}\" does not exist")]
     UnknownSource { source_name: String },

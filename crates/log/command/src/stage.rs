@@ -3,13 +3,14 @@
 use std::str::FromStr;
 
 use daybook_codec::{DecodeError, Reader, Writer};
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::declare::Body;
 
 /// The progress of a write. Each stage implies those before it, except that with `wal.sync=os` a write is durable only
 /// if it asks for that stage.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Stage {
     /// In this process.
     Accepted,

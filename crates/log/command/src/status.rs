@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use daybook_types::{Lsn, Term};
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::{MemberId, MemberStatus, SnapshotNeeded};
@@ -39,7 +40,7 @@ pub struct ShardStatus {
 }
 
 /// A term in which this node leads a shard and has applied all entries of earlier terms.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Leadership {
     pub term: Term,
     /// The last entry before this node began to accept proposals in the term.

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use daybook_codec::{DecodeError, Reader, Writer};
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::declare::Body;
@@ -27,7 +28,7 @@ pub struct DeleteSubscription {
     pub name: String,
 }
 
-#[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SubscriptionRefusal {
     #[error("the subscription already exists")]
     Exists,

@@ -5,6 +5,7 @@
 use bytes::Bytes;
 use daybook_codec::{DecodeError, Reader, Writer};
 use daybook_types::{GroupId, PartitionId, ProducerEpoch, ProducerId, TimestampMs, TransactionalId};
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::CommitOffsets;
@@ -77,7 +78,7 @@ pub enum SweepTransaction {
     Hanging { partition: PartitionId, producer: ProducerId, epoch: ProducerEpoch },
 }
 
-#[derive(Clone, Debug, Error, PartialEq, Eq)]
+#[derive(Clone, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TransactionRefusal {
     #[error("transactional id {transactional_id} is unknown or has expired; initialize the producer")]
     UnknownId { transactional_id: TransactionalId },
@@ -86,7 +87,12 @@ pub enum TransactionRefusal {
     #[error("the producer was fenced: its epoch is {epoch}, the current one {current}")]
     Fenced { epoch: ProducerEpoch, current: ProducerEpoch },
     #[error("the transaction is {state}, so it can't be {wish}")]
-    InvalidState { state: &'static str, wish: &'static str },
+    InvalidState {
+        #[serde(deserialize_with = "daybook_types::intern")]
+        state: daybook_types::ConstantText,
+        #[serde(deserialize_with = "daybook_types::intern")]
+        wish: daybook_types::ConstantText,
+    },
     #[error("partition {partition} was not added to an open transaction")]
     PartitionNotAdded { partition: PartitionId },
     #[error("group {group} was not added to an open transaction")]

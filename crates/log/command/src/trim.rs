@@ -2,6 +2,7 @@
 
 use daybook_codec::{DecodeError, Reader, Writer};
 use daybook_types::{Offset, PartitionId};
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::declare::Body;
@@ -14,7 +15,7 @@ pub struct TrimPartition {
     pub to: Option<Offset>,
 }
 
-#[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TrimRefusal {
     #[error("partition {partition} does not exist")]
     UnknownPartition { partition: PartitionId },

@@ -12,7 +12,7 @@ use daybook_peer::{Host, Incoming, Network};
 use daybook_shard::ShardControl;
 use daybook_shards::{ServiceHandle, ShardHandle};
 use daybook_snapshot::Pins;
-use daybook_view::Views;
+use daybook_view::ViewStates;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -40,7 +40,7 @@ pub struct Local {
     pub send_rate: SendRate,
     pub store: EventStore,
     /// Set when the views have started.
-    pub views: OnceLock<Views>,
+    pub views: OnceLock<Arc<dyn ViewStates>>,
     pub reports: Mutex<ReceivedReports>,
 }
 

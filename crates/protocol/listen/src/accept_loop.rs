@@ -46,7 +46,11 @@ impl Listener {
     ///
     /// Returns the error of the operating system, for example if the address is in use.
     pub async fn bind(addr: SocketAddr, limits: Limits) -> io::Result<Self> {
-        let socket = TcpListener::bind(addr).await?;
+        Self::on(TcpListener::bind(addr).await?, limits)
+    }
+
+    /// Uses a socket that is already bound.
+    pub fn on(socket: TcpListener, limits: Limits) -> io::Result<Self> {
         Ok(Self { local_addr: socket.local_addr()?, socket, limits, transport: Transport::default() })
     }
 

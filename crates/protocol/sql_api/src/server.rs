@@ -9,6 +9,7 @@ use daybook_listen::{Connection, Limits, Listener, Protocol, Task};
 use daybook_session::{Sql, SqlError};
 use daybook_text::sqlstate;
 use tokio::io::AsyncReadExt;
+use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tracing::{debug, error};
 
@@ -29,8 +30,13 @@ pub struct Server {
 impl Server {
     /// Binds to `addr`; port 0 takes a free one.
     pub async fn bind(addr: SocketAddr, options: Options, sql: Sql) -> io::Result<Self> {
+        Self::on(TcpListener::bind(addr).await?.into_std()?, options, sql)
+    }
+
+    /// Uses a non-blocking socket that is already bound. Call it inside a runtime.
+    pub fn on(socket: std::net::TcpListener, options: Options, sql: Sql) -> io::Result<Self> {
         let limits = Limits { connections_max: options.connections_max, shutdown_grace: options.shutdown_grace };
-        let listener = Listener::bind(addr, limits).await?.with_transport(options.transport.clone());
+        let listener = Listener::on(TcpListener::from_std(socket)?, limits)?.with_transport(options.transport.clone());
         let (stop, stopping) = watch::channel(false);
         let shared =
             Shared { sql, options: Arc::new(options), cancels: Cancels::default(), meter: Meter::new(), stopping };

@@ -7,14 +7,15 @@ use std::time::{Duration, Instant};
 
 use daybook_access::AccessState;
 use daybook_command::ProposeError;
-use daybook_shards::ShardHandle;
+use daybook_shards::ShardClient;
 use daybook_types::TimestampMs;
 use daybook_world::{Clock, RealClock};
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::audit::{AuditEvent, AuditQueue, AuditResult};
 use crate::failure_limit::FailureLimit;
-use crate::identity::{Identity, Proof};
+use crate::identity::{Identity, Proof, SignedIn};
 use crate::jwt::{JwtOptions, JwtVerifier};
 use crate::password::PasswordChecks;
 
@@ -27,7 +28,7 @@ pub(crate) const USER_NAME_BYTES_MAX: usize = 255;
 pub struct Access(pub(crate) Arc<Shared>);
 
 pub(crate) struct Shared {
-    pub shard: ShardHandle,
+    pub shard: ShardClient,
     pub options: AccessOptions,
     pub audit: AuditQueue,
     pub failures: FailureLimit,
@@ -36,7 +37,7 @@ pub(crate) struct Shared {
 }
 
 /// The settings in `[security]`. The default is a node on loopback without auditing.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct AccessOptions {
     /// If false, the node is never open, whatever its log contains.
     pub open_without_users: bool,
@@ -51,14 +52,16 @@ pub struct AccessOptions {
     /// Wrong passwords per minute for one user name from one address.
     pub sign_in_failures_max: u32,
     /// For the expiry of API tokens and sessions, and the time of audit records.
+    #[serde(skip, default = "real_clock")]
     pub clock: Arc<dyn Clock>,
 }
 
 /// Where a request comes from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Origin {
     /// `kafka`, `http` or `sql`; `local` for the node itself.
-    pub protocol: &'static str,
+    #[serde(deserialize_with = "daybook_types::intern")]
+    pub protocol: daybook_types::ConstantText,
     pub address: IpAddr,
 }
 
@@ -83,15 +86,28 @@ pub enum SignInError {
 
 impl Access {
     /// With default options: everything is allowed until a user exists.
-    pub fn open(shard: ShardHandle) -> Self {
+    pub fn open(shard: impl Into<ShardClient>) -> Self {
         Self::new(shard, AccessOptions::default())
     }
 
     /// `shard` holds the users. Audit records are written only while [`Self::run`] runs.
-    pub fn new(shard: ShardHandle, options: AccessOptions) -> Self {
+    pub fn new(shard: impl Into<ShardClient>, options: AccessOptions) -> Self {
+        Self::with_audit(shard.into(), options, AuditQueue::default())
+    }
+
+    /// For another process of the node. `forward` must pass each event to the node's [`Self::record`].
+    pub fn auditing_to(
+        shard: ShardClient,
+        options: AccessOptions,
+        forward: impl Fn(AuditEvent) + Send + Sync + 'static,
+    ) -> Self {
+        Self::with_audit(shard, options, AuditQueue::forwarding(Box::new(forward)))
+    }
+
+    fn with_audit(shard: ShardClient, options: AccessOptions, audit: AuditQueue) -> Self {
         Self(Arc::new(Shared {
             shard,
-            audit: AuditQueue::default(),
+            audit,
             failures: FailureLimit::new(options.sign_in_failures_max, Instant::now()),
             passwords: PasswordChecks::new(),
             jwt: options.jwt.clone().map(JwtVerifier::new),
@@ -130,6 +146,11 @@ impl Access {
     /// The node itself, which may do everything.
     pub fn internal(&self) -> Identity {
         Identity::new(self, Origin { protocol: "local", address: Ipv4Addr::LOCALHOST.into() }, "", Proof::Internal)
+    }
+
+    /// A client that another process of this node has signed in.
+    pub fn import(&self, client: SignedIn) -> Identity {
+        Identity::new(self, client.origin, &client.name, client.proof)
     }
 
     /// A client that has not signed in. [`Identity::check`] reports whether it is admitted.
@@ -217,9 +238,13 @@ impl Default for AccessOptions {
             jwt: None,
             session_max: None,
             sign_in_failures_max: 30,
-            clock: Arc::new(RealClock),
+            clock: real_clock(),
         }
     }
+}
+
+fn real_clock() -> Arc<dyn Clock> {
+    Arc::new(RealClock)
 }
 
 /// Excludes the names that have a special meaning in rules.

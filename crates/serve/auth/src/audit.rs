@@ -13,7 +13,7 @@ use daybook_record::{BatchBuilder, Compression};
 use daybook_types::{TimestampMs, TopicId};
 use indexmap::IndexMap;
 use parking_lot::Mutex;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use uuid::Uuid;
 
@@ -28,7 +28,7 @@ const BATCH_BYTES: usize = 256 * 1024;
 const WRITE_INTERVAL: Duration = Duration::from_millis(250);
 const FINAL_WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum AuditResult {
     Ok,
@@ -37,13 +37,13 @@ pub(crate) enum AuditResult {
 }
 
 /// The fields of a record, as `docs/security.md` describes them.
-#[derive(Debug, PartialEq, Eq, Hash, Serialize)]
-pub(crate) struct AuditEvent {
+#[derive(Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct AuditEvent {
     user: Option<String>,
     address: IpAddr,
-    protocol: &'static str,
+    protocol: String,
     action: String,
-    resource_type: Option<&'static str>,
+    resource_type: Option<String>,
     resource: Option<String>,
     result: AuditResult,
     detail: Option<String>,
@@ -61,6 +61,14 @@ struct AuditRecord<'a> {
 pub(crate) struct AuditQueue {
     waiting: Mutex<Waiting>,
     added: Notify,
+    /// If set, it receives the events, and the queue stays empty.
+    forward: Option<Box<dyn Fn(AuditEvent) + Send + Sync>>,
+}
+
+impl AuditQueue {
+    pub fn forwarding(forward: Box<dyn Fn(AuditEvent) + Send + Sync>) -> Self {
+        Self { forward: Some(forward), ..Self::default() }
+    }
 }
 
 #[derive(Default)]
@@ -73,24 +81,30 @@ struct Waiting {
 
 impl AuditEvent {
     /// `user` is empty if it is not known.
-    pub fn new(from: Origin, user: &str, action: &str, resource: Option<Resource<'_>>, result: AuditResult) -> Self {
+    pub(crate) fn new(
+        from: Origin,
+        user: &str,
+        action: &str,
+        resource: Option<Resource<'_>>,
+        result: AuditResult,
+    ) -> Self {
         Self {
             user: shortened(user),
             address: from.address.to_canonical(),
-            protocol: from.protocol,
+            protocol: from.protocol.to_owned(),
             action: shortened(action).unwrap_or_default(),
-            resource_type: resource.map(|resource| resource.resource_type.name()),
+            resource_type: resource.map(|resource| resource.resource_type.name().to_owned()),
             resource: resource.and_then(|resource| shortened(resource.name)),
             result,
             detail: None,
         }
     }
 
-    pub fn with_detail(self, detail: &dyn Display) -> Self {
+    pub(crate) fn with_detail(self, detail: &dyn Display) -> Self {
         Self { detail: shortened(&detail.to_string()), ..self }
     }
 
-    pub fn failed(self, error: &dyn Display) -> Self {
+    pub(crate) fn failed(self, error: &dyn Display) -> Self {
         let detail = self.detail.as_ref().map_or_else(|| error.to_string(), |detail| format!("{detail}: {error}"));
         Self { result: AuditResult::Failed, ..self }.with_detail(&detail)
     }
@@ -124,10 +138,19 @@ impl Access {
     /// An open node records nothing, because it does not know who its clients are.
     pub(crate) fn audit(&self, event: impl FnOnce() -> AuditEvent) {
         if self.0.options.audit && !self.is_open() {
-            let (event, now) = (event(), self.now());
-            self.0.audit.waiting.lock().add(event, now);
-            self.0.audit.added.notify_one();
+            self.record(event());
         }
+    }
+
+    /// Queues an event for the audit topic.
+    pub fn record(&self, event: AuditEvent) {
+        if let Some(forward) = &self.0.audit.forward {
+            return forward(event);
+        }
+
+        let now = self.now();
+        self.0.audit.waiting.lock().add(event, now);
+        self.0.audit.added.notify_one();
     }
 
     async fn write_waiting(&self) {
@@ -136,7 +159,7 @@ impl Access {
             let event = AuditEvent::new(self.internal().origin(), "", "drop_audit_records", None, AuditResult::Failed);
             events.insert((event, 0), (self.now(), dropped));
         }
-        let node = self.0.shard.status().borrow().member.node.0;
+        let node = self.0.shard.node().0;
         let mut events = events.into_iter();
         while events.len() > 0 {
             let mut batch = BatchBuilder::new(Compression::None);
@@ -155,8 +178,8 @@ impl Access {
     async fn append(&self, batch: Bytes, records: u64) {
         let (shard, command) = (&self.0.shard, AppendAudit { new_topic: TopicId(Uuid::new_v4()), batch });
         loop {
-            if let Ok(answer) = shard.propose(command.clone()).await {
-                if let Err(refusal) = answer {
+            if let Ok(applied) = shard.propose(command.clone()).await {
+                if let Err(refusal) = applied.answer {
                     count_dropped(records);
                     tracing::error!(%refusal, records, "cannot write audit records");
                 }

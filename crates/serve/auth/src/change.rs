@@ -125,10 +125,10 @@ impl Identity {
         C: Proposable<Answer = Result<(), AccessRefusal>>,
     {
         let access = self.access().clone();
-        let pending = access.0.shard.submit(command).await?;
         // In its own task, so that a client cannot avoid the record by disconnecting.
         let recorded = tokio::spawn(async move {
-            let result = pending.await.map_err(ChangeError::from).and_then(|applied| Ok(applied.answer?));
+            let applied = access.0.shard.propose(command).await;
+            let result = applied.map_err(ChangeError::from).and_then(|applied| Ok(applied.answer?));
             for event in events {
                 access.audit(|| match &result {
                     Ok(()) => event,

@@ -12,6 +12,7 @@ use daybook_command::{Acl, Operation, PatternType, Permission, ResourceType, Scr
 use daybook_event::{OTHER_STREAMS_TOPIC, StreamName};
 use daybook_types::TimestampMs;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::audit::{AuditEvent, AuditResult};
@@ -36,7 +37,7 @@ struct SignIn {
 }
 
 /// How a client signed in. It stays signed in for as long as this is valid.
-#[derive(Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Proof {
     Internal,
     Anonymous,
@@ -44,6 +45,14 @@ pub(crate) enum Proof {
     Password { mechanism: ScramMechanism, verifier: ScramVerifier },
     ApiToken { id: String, expires: TimestampMs },
     Jwt { expires: TimestampMs },
+}
+
+/// An [`Identity`] on its way to another process of the node. Never accept one from a client.
+#[derive(Serialize, Deserialize)]
+pub struct SignedIn {
+    pub(crate) origin: Origin,
+    pub(crate) name: String,
+    pub(crate) proof: Proof,
 }
 
 /// A request that the rules do not allow. The message names the missing permission.
@@ -58,6 +67,11 @@ impl Identity {
         let origin = Origin { address: from.address.to_canonical(), ..from };
         let (name, principal) = (name.to_owned(), Acl::principal_of(name));
         Self(Arc::new(SignIn { access: access.clone(), origin, name, principal, proof, decisions: Mutex::default() }))
+    }
+
+    /// For [`Access::import`].
+    pub fn export(&self) -> SignedIn {
+        SignedIn { origin: self.0.origin, name: self.0.name.clone(), proof: self.0.proof.clone() }
     }
 
     pub fn name(&self) -> &str {

@@ -11,6 +11,7 @@ use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{DecodingKey, Header, Validation};
 use parking_lot::RwLock;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use thiserror::Error;
 use tokio::sync::{Mutex, OwnedMutexGuard};
@@ -29,7 +30,7 @@ const RELOAD_INTERVAL_MIN: Duration = Duration::from_secs(1);
 const CLOCK_SKEW_SECONDS: u64 = 30;
 
 /// Which tokens are accepted.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct JwtOptions {
     /// A path, or a URL that starts with `https://` or `http://`.
     pub jwks: String,

@@ -17,12 +17,13 @@ mod topic_decisions;
 
 pub use access::{Access, AccessOptions, Origin, SignInError};
 pub use api_token::NewApiToken;
+pub use audit::AuditEvent;
 pub use change::ChangeError;
 pub use daybook_access::{AccessState, User};
 pub use daybook_command::{
     AccessRefusal, Acl, Operation, PatternType, Permission, PutUser, ResourceType, ScramMechanism, ScramVerifier,
 };
-pub use identity::{Denied, Identity};
+pub use identity::{Denied, Identity, SignedIn};
 pub use jwt::{JwksError, JwtOptions};
 pub use password::{SCRAM_ITERATIONS, verifier_of_salted_password, verifiers_of_password};
 pub use resource::Resource;

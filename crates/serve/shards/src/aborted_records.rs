@@ -1,12 +1,12 @@
 //! Hides the records of open and aborted transactions from readers of committed data (`read_committed`).
 //!
 //! Aborted records stay in the log. A Kafka fetch stops at the last stable offset and returns the list from [`ShardHandle::aborted`],
-//! which the client uses to skip them. For SQL, the server skips every batch for which `ShardHandle::is_committed` is false.
+//! which the client uses to skip them. For SQL, `visible.rs` skips them.
 
 use std::ops::Range;
 
-use daybook_partition::{AbortedTransaction, PartitionCut, Tail};
-use daybook_types::{Offset, PartitionId, ProducerId};
+use daybook_partition::{AbortedTransaction, Tail};
+use daybook_types::{Offset, PartitionId};
 
 use crate::handle::ShardHandle;
 
@@ -32,18 +32,5 @@ impl ShardHandle {
     /// Transactions that were aborted and have records or a marker in `offsets`, by the order of their markers.
     pub fn aborted(&self, id: PartitionId, offsets: Range<Offset>) -> Vec<AbortedTransaction> {
         self.derived.log(id).map(|log| log.aborted(offsets)).unwrap_or_default()
-    }
-
-    /// Whether the transaction in which `producer` wrote `offset` is committed at the cut `at`. False for an unknown partition.
-    pub(crate) fn is_committed(
-        &self,
-        id: PartitionId,
-        at: &PartitionCut,
-        producer: ProducerId,
-        offset: Offset,
-    ) -> bool {
-        let is_aborted =
-            || self.log(id).is_none_or(|log| log.look(|tail| tail.aborted.of_record(producer, offset).is_some()));
-        !at.is_open(producer, offset) && !is_aborted()
     }
 }

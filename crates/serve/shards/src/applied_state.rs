@@ -14,13 +14,14 @@ use daybook_partition::{PartitionLog, ProducerWindow};
 use daybook_segment::PartitionStore;
 use daybook_transaction::Transactions;
 use daybook_types::{GroupId, LeaderEpoch, Lsn, Offset, PartitionId, ProducerId, RulesVersion};
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::handle::ShardHandle;
 use crate::watch::Watch;
 
 /// Where a partition begins and ends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionEnds {
     /// First offset that may be read.
     pub start_offset: Offset,
@@ -63,6 +64,11 @@ impl ShardHandle {
     /// Watches the result of the last `TakeDigest` that this process has applied.
     pub fn watch_digest(&self) -> watch::Receiver<Option<crate::Digest>> {
         self.derived.digest()
+    }
+
+    /// Keeps `counters` current from now on, for a reader in another process.
+    pub fn publish_changes(&self, counters: daybook_apply::ChangeCounters) {
+        self.derived.publish_changes(counters);
     }
 
     /// The last entry that reads see.

@@ -12,13 +12,14 @@ use daybook_apply::{Cuts, StepChanges};
 use daybook_codec::DecodeError;
 use daybook_partition::PartitionCut;
 use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, ProducerId, TimestampMs, TopicId};
+use serde::{Deserialize, Serialize};
 
 use crate::handle::ShardHandle;
 
 const FORMAT_VERSION: u8 = 1;
 
 /// Partitions as of one LSN. Clones are cheap.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cut {
     pub lsn: Lsn,
     /// Proposal time of the last entry up to this LSN that changed a partition, if still known.

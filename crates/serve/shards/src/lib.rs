@@ -2,10 +2,11 @@
 //!
 //! [`Shards`] finds the shard of a topic, group or transaction. Its [`ShardHandle`] proposes commands, reads applied state and
 //! records, and reports whether this node leads. Reads return only committed and applied data, which never changes later.
-//! Work that only a leader may do is a [`Service`].
+//! Work that only a leader may do is a [`Service`]. Code that can run in another process uses a [`ShardClient`].
 
 mod aborted_records;
 mod applied_state;
+mod client;
 mod cut;
 mod handle;
 mod leader_service;
@@ -21,6 +22,7 @@ mod watch;
 
 pub use aborted_records::Isolation;
 pub use applied_state::PartitionEnds;
+pub use client::{Answer, BatchRange, ProposalTerms, Proposed, Query, QueryError, ShardClient, ShardConnection};
 pub use cut::Cut;
 pub use daybook_apply::Digest;
 pub use daybook_catalog::Members;

@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use daybook_command::MemberStatus;
 use daybook_types::{Lsn, NodeId, Offset, PartitionId};
+use serde::{Deserialize, Serialize};
 
 use crate::handle::ShardHandle;
 
 /// The last report of one member, and the leader's view of that member.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberReport {
     /// As in [`MemberStatus`].
     pub in_sync: bool,
@@ -26,7 +27,7 @@ pub struct MemberReport {
 }
 
 /// The requests for a scavenge, named by their LSNs, that a member has handled.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scavenged {
     /// The last one whose run has ended in any way.
     pub ended: Lsn,
@@ -35,7 +36,7 @@ pub struct Scavenged {
 }
 
 /// One materialized view on one member.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ViewReport {
     /// A hash of the definition and the state layout. Only states with equal fingerprints can replace each other.
     pub fingerprint: u64,
@@ -48,7 +49,7 @@ pub struct ViewReport {
 }
 
 /// Identifies the offsets whose records were already removed when a reader reached them. Fewer offsets sort first.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct MissedOffsets {
     pub count: u64,
     /// Does not depend on the order of the reads, or on how they were divided.

@@ -11,7 +11,7 @@ use log::{Action, Log};
 fn offsets(log: &Log, from: &Cut, to: &Cut) -> Vec<i64> {
     let beginning = PartitionCut::default();
     let (from, to) = (from.partition(log.partition).unwrap_or(&beginning), to.partition(log.partition).unwrap());
-    let records = log.shard.visible(log.partition, from, to);
+    let records = crate::ShardClient::from(log.shard.clone()).visible(log.partition, from, to);
     records.flat_map(|records| records.unwrap()).map(|record| record.offset.0).collect()
 }
 
@@ -63,7 +63,8 @@ fn trimmed_records_are_skipped_only_when_reading_from_the_start() {
     let late = log.shard.cut();
     assert_eq!(offsets(&log, &Cut::empty(), &late), [2]);
     let (from, to) = (early.partition(log.partition).unwrap(), late.partition(log.partition).unwrap());
-    let error = log.shard.visible(log.partition, from, to).next().unwrap().unwrap_err();
+    let error =
+        crate::ShardClient::from(log.shard.clone()).visible(log.partition, from, to).next().unwrap().unwrap_err();
     assert!(
         matches!(error, VisibleError::Trimmed { wanted: Offset(1), start: Offset(2), .. }),
         "it was refused otherwise: {error}"

@@ -1,17 +1,14 @@
 //! The records of a partition that are visible at one cut and not yet at another.
 
 use bytes::Bytes;
+use daybook_command::CompactionBounds;
 use daybook_partition::PartitionCut;
 use daybook_record::{BatchError, BatchHeader, Record, batches, records};
 use daybook_types::{Offset, PartitionId, ProducerId};
 use thiserror::Error;
 
-use crate::handle::ShardHandle;
+use crate::client::{QueryError, ShardClient};
 use crate::member_reports::MissedOffsets;
-use crate::records::ReadError;
-
-/// Approximate bytes read per step of [`VisibleRecords`].
-const CHUNK_BYTES: usize = 512 * 1024;
 
 #[derive(Debug, Error)]
 pub enum VisibleError {
@@ -24,7 +21,7 @@ pub enum VisibleError {
     #[error("partition {partition} was compacted, so its deletions after offset {from} are no longer available")]
     DeletionsGone { partition: PartitionId, from: Offset },
     #[error(transparent)]
-    Read(#[from] ReadError),
+    Read(#[from] QueryError),
 }
 
 impl From<BatchError> for VisibleError {
@@ -36,7 +33,7 @@ impl From<BatchError> for VisibleError {
 /// Visible records in offset order, in chunks. Blocks when reading files. Ends after the first error.
 #[derive(Debug)]
 pub struct VisibleRecords {
-    shard: ShardHandle,
+    shard: ShardClient,
     partition: PartitionId,
     from: PartitionCut,
     to: PartitionCut,
@@ -49,7 +46,7 @@ pub struct VisibleRecords {
     missed: MissedOffsets,
 }
 
-impl ShardHandle {
+impl ShardClient {
     /// The records visible at `to` but not at `from`. If some were trimmed, reading from the beginning returns the
     /// remaining records, and reading from a later cut is an error.
     pub fn visible(&self, partition: PartitionId, from: &PartitionCut, to: &PartitionCut) -> VisibleRecords {
@@ -111,24 +108,27 @@ impl VisibleRecords {
     }
 
     fn chunk(&mut self) -> Result<Vec<Record>, VisibleError> {
-        let fetched = match self.shard.read_below(self.partition, self.next, self.to.end, CHUNK_BYTES) {
+        let fetched = match self.shard.batches(self.partition, self.next..self.to.end) {
             Ok(fetched) => fetched,
-            Err(ReadError::OffsetOutOfRange { start, .. }) if start > self.next => {
+            Err(QueryError::OffsetOutOfRange { start, .. }) if start > self.next => {
                 self.pass_trimmed(start)?;
                 return Ok(Vec::new());
             }
             Err(error) => return Err(error.into()),
         };
-        self.check_compaction()?;
+        self.check_compaction(fetched.compaction)?;
+
         let next = fetched.next_offset;
         let mut found = Vec::new();
-        for batch in batches(fetched.to_bytes()?) {
+        for batch in batches(fetched.batches) {
             let (header, bytes) = batch?;
             if header.base_offset >= self.to.end {
                 break;
             }
             let before = found.len();
-            self.add(&header, &bytes, &mut found)?;
+            if fetched.aborted.binary_search(&header.base_offset).is_err() {
+                self.add(&header, &bytes, &mut found)?;
+            }
             if i64::from(header.record_count) == header.next_offset().0 - header.base_offset.0 {
                 self.note_found(header.base_offset, header.next_offset());
             } else {
@@ -152,9 +152,7 @@ impl VisibleRecords {
 
     /// Compaction removes records that later ones supersede. If the later ones are after `to`, the state at `to` is
     /// lost.
-    fn check_compaction(&self) -> Result<(), VisibleError> {
-        let log = self.shard.log(self.partition).ok_or(ReadError::UnknownPartition { partition: self.partition })?;
-        let bounds = log.look(|tail| tail.compaction);
+    fn check_compaction(&self, bounds: CompactionBounds) -> Result<(), VisibleError> {
         if bounds.to > self.to.end {
             return Err(VisibleError::Compacted { partition: self.partition, end: self.to.end, to: bounds.to });
         }
@@ -171,7 +169,7 @@ impl VisibleRecords {
         let is_transactional = header.is_transactional();
         let producer = header.producer_id;
         // A batch belongs to one transaction, so checking its first record is enough.
-        if is_transactional && !self.shard.is_committed(self.partition, &self.to, producer, header.base_offset) {
+        if is_transactional && self.to.is_open(producer, header.base_offset) {
             return Ok(());
         }
         let is_new = |offset: Offset| offset >= self.from.end || is_transactional && self.has_ended(producer, offset);

@@ -12,7 +12,7 @@ use daybook_shards::{ShardHandle, StopSignal};
 use daybook_snapshot::Pins;
 use daybook_types::{Lsn, ShardId, Term};
 use daybook_upkeep::rewrite::Stop;
-use daybook_view::Views;
+use daybook_view::ViewStates;
 use daybook_wal::Wal;
 use daybook_world::{Disk, RealDisk};
 use parking_lot::Mutex;
@@ -42,7 +42,7 @@ pub struct Tier {
     pub(crate) disk: Arc<TieredDisk>,
     pub(crate) uploader: Mutex<Uploader>,
     pub(crate) is_owner: Arc<AtomicBool>,
-    pub(crate) views: OnceLock<Views>,
+    pub(crate) views: OnceLock<Arc<dyn ViewStates>>,
     pub(crate) archived: ArchivedLog,
     /// The log in the bucket has a gap before this LSN.
     pub(crate) point_needed: AtomicU64,
@@ -116,7 +116,7 @@ impl Tier {
     }
 
     /// Restore points contain the state of views, so none is taken before this call.
-    pub fn share_views(&self, views: Views) {
+    pub fn share_views(&self, views: Arc<dyn ViewStates>) {
         let _ = self.views.set(views);
     }
 

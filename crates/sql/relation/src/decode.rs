@@ -7,7 +7,7 @@ use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
 use daybook_codec::DecodeError;
 use daybook_record::Record;
-use daybook_shards::ShardHandle;
+use daybook_shards::ShardClient;
 use daybook_text::SqlError;
 use daybook_types::{Offset, PartitionId, TimestampMs};
 
@@ -83,7 +83,7 @@ impl Decoder {
         Ok(Self(Kind::Table(Box::new(TableDecoder::new(definition, schema)?))))
     }
 
-    pub(crate) fn events(shard: ShardHandle) -> Self {
+    pub(crate) fn events(shard: ShardClient) -> Self {
         Self(Kind::Events(Box::new(EventsDecoder::new(shard))))
     }
 

@@ -14,7 +14,7 @@ use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit}
 use daybook_event::{Event, METADATA_PREFIX};
 use daybook_format::json;
 use daybook_record::Record;
-use daybook_shards::{Cut, Order, RecordPicker, ShardHandle};
+use daybook_shards::{Cut, EventLocation, ShardClient};
 use daybook_text::SqlError;
 use daybook_types::{Offset, PartitionId, Position, StreamVersion, TopicId};
 use daybook_value::write_json_string;
@@ -24,9 +24,7 @@ use crate::definition::PG_TYPE_KEY;
 use crate::jsonb;
 use crate::relation::RelationError;
 
-/// Index entries read per lookup.
-const BLOCK: usize = 4096;
-/// Events of one stream that are loaded at a time. Each can keep its whole batch in memory.
+/// Events of one stream that are loaded at a time.
 const STREAM_BLOCK: usize = 256;
 
 pub(crate) fn schema() -> SchemaRef {
@@ -55,7 +53,7 @@ fn tag_field() -> Field {
 
 #[derive(Debug)]
 pub(crate) struct EventsDecoder {
-    shard: ShardHandle,
+    shard: ShardClient,
     schema: SchemaRef,
     /// For each partition, the position after its last decoded event. The next lookup starts there.
     next: BTreeMap<PartitionId, Position>,
@@ -65,7 +63,7 @@ pub(crate) struct EventsDecoder {
 type Indexed = Option<(Position, Option<StreamVersion>)>;
 
 impl EventsDecoder {
-    pub fn new(shard: ShardHandle) -> Self {
+    pub fn new(shard: ShardClient) -> Self {
         Self { shard, schema: schema(), next: BTreeMap::new() }
     }
 
@@ -89,13 +87,9 @@ impl EventsDecoder {
         let mut position = self.next.get(&partition).copied().unwrap_or(Position(0));
         let last = records.last().map_or(Offset(-1), |record| record.offset);
         'walk: while at < records.len() {
-            let block = self.shard.streams().located(position, Order::Ascending, BLOCK);
-            let block = block.map_err(index_failed)?;
-            let Some(end) = block.last().map(|located| Position(located.position.0 + 1)) else { break };
+            let block = self.shard.partition_events(partition, position, (records.len() - at).max(STREAM_BLOCK));
+            let Some((block, end)) = block.map_err(index_failed)? else { break };
             for located in &block {
-                if located.topic != Some(partition.topic) || located.partition != partition.index {
-                    continue;
-                }
                 if located.offset > last {
                     // The remaining records were not indexed and have no position.
                     break 'walk;
@@ -120,27 +114,30 @@ impl EventsDecoder {
 
 /// Reads the events of one stream through the index, in blocks. The rows are those that a scan at `cut` finds.
 pub(crate) fn of_stream(
-    shard: &ShardHandle,
+    shard: &ShardClient,
     cut: &Cut,
     topic: TopicId,
     name: &str,
 ) -> Result<impl Iterator<Item = Result<Decoded, RelationError>>, RelationError> {
-    let stream = shard.streams().stream(topic, name.as_bytes()).map_err(index_failed)?;
+    let stream = shard.stream(topic, name.to_owned()).map_err(index_failed)?;
     let end = stream.map_or(0, |stream| stream.next.0);
-    let mut picker = RecordPicker::new(shard);
+    let partition = move |place: &EventLocation| PartitionId { topic, index: place.partition };
+
     Ok((0..end).step_by(STREAM_BLOCK).map(move |from| {
         let (from, to) = (StreamVersion(from), StreamVersion(end.min(from + STREAM_BLOCK as u64)));
-        let mut events = Vec::new();
-        for (version, place) in shard.streams().places(topic, name.as_bytes(), from, to).map_err(index_failed)? {
-            let partition = PartitionId { topic, index: place.partition };
-            let Some((ends, cut)) = shard.partition(partition).zip(cut.partition(partition)) else { continue };
-            if (ends.start_offset..cut.end).contains(&place.offset)
-                && let Some(record) = picker.pick(partition, place.offset)?
-            {
-                events.push((partition, record, Some((place.position, Some(version)))));
-            }
+        let mut events = shard.stream_events(topic, name.to_owned(), from..to).map_err(index_failed)?;
+        events.retain(|(_, place)| cut.partition(partition(place)).is_some_and(|cut| place.offset < cut.end));
+
+        let mut records = Vec::new();
+        while records.len() < events.len() {
+            let places = events[records.len()..].iter().map(|(_, place)| (partition(place), place.offset));
+            records.extend(shard.records(places.collect())?);
         }
-        rows(&schema(), events.iter().map(|(partition, record, place)| (*partition, record, *place)))
+
+        let found = events.iter().zip(&records).filter_map(|((version, place), record)| {
+            Some((partition(place), record.as_ref()?, Some((place.position, Some(*version)))))
+        });
+        rows(&schema(), found)
     }))
 }
 

@@ -5,7 +5,7 @@
 use datafusion::arrow::datatypes::{DataType, TimeUnit};
 use daybook_format::json::{self, Kind, Slot};
 use daybook_record::Record;
-use daybook_shards::{PartitionCut, ShardHandle, VisibleError};
+use daybook_shards::{PartitionCut, ShardClient, VisibleError};
 use daybook_text::{SqlError, quoted, sqlstate};
 use daybook_types::{Offset, TopicId};
 
@@ -49,7 +49,7 @@ impl TableWithoutColumns {
     }
 
     /// Blocks while it reads the topic. Fails if the topic does not exist or the sample has no record with fields.
-    pub fn infer(&self, shard: &ShardHandle) -> Result<Inferred, SqlError> {
+    pub fn infer(&self, shard: &ShardClient) -> Result<Inferred, SqlError> {
         let (columns, records) = match self.definition.format {
             Format::Text => (vec!["value TEXT".to_owned()], 0),
             Format::Bytes => (vec!["value BYTEA".to_owned()], 0),
@@ -59,7 +59,7 @@ impl TableWithoutColumns {
         Ok(Inferred { statement: format!("{before}(\n    {}\n) {after}", columns.join(",\n    ")), records })
     }
 
-    fn sample(&self, shard: &ShardHandle) -> Result<Fields, SqlError> {
+    fn sample(&self, shard: &ShardClient) -> Result<Fields, SqlError> {
         let TableDefinition { name, topic, format, envelope, .. } = &self.definition;
         let fail = |sqlstate, cause: &str| {
             SqlError::new(sqlstate, format!("cannot infer columns from topic \"{topic}\": {cause}"))
@@ -95,7 +95,7 @@ impl TableWithoutColumns {
 }
 
 /// Returns the number of records in the sample.
-fn for_each_sampled(shard: &ShardHandle, topic: TopicId, mut each: impl FnMut(&Record)) -> Result<usize, VisibleError> {
+fn for_each_sampled(shard: &ShardClient, topic: TopicId, mut each: impl FnMut(&Record)) -> Result<usize, VisibleError> {
     let cut = shard.cut_of(&[topic]);
     let per_end = SAMPLE_RECORDS.div_ceil(2 * cut.partitions().count().max(1));
     let mut read = 0;

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
-use daybook_shards::{PartitionCut, ShardHandle};
+use daybook_shards::{PartitionCut, ShardClient};
 use daybook_types::PartitionId;
 
 use crate::decode::{Change, Decoded, Rejected};
@@ -25,7 +25,7 @@ impl RejectedRowCounter {
     pub fn count(
         &mut self,
         relation: &Relation,
-        shard: &ShardHandle,
+        shard: &ShardClient,
         is_cancelled: impl Fn() -> bool,
     ) -> Result<Option<RecordCounts>, RelationError> {
         let mut decoder = relation.decoder(shard)?;

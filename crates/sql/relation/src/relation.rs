@@ -6,7 +6,7 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::SchemaRef;
 use daybook_catalog::Catalog;
 use daybook_codec::DecodeError;
-use daybook_shards::{ReadError, ShardHandle, VisibleError};
+use daybook_shards::{QueryError, ShardClient, VisibleError};
 use daybook_text::SqlError;
 use daybook_types::TopicId;
 use thiserror::Error;
@@ -45,7 +45,7 @@ pub enum RelationError {
     #[error(transparent)]
     Visible(#[from] VisibleError),
     #[error(transparent)]
-    Read(#[from] ReadError),
+    Read(#[from] QueryError),
     #[error("cannot read the stream index: {cause}")]
     Index { cause: String },
     #[error(transparent)]
@@ -112,7 +112,7 @@ impl Relation {
     }
 
     /// Creates the relation's decoder, which looks up event positions in the shard.
-    pub fn decoder(&self, shard: &ShardHandle) -> Result<Decoder, RelationError> {
+    pub fn decoder(&self, shard: &ShardClient) -> Result<Decoder, RelationError> {
         match self {
             Self::Table { definition, schema } => Ok(Decoder::table(definition, Arc::clone(schema))?),
             Self::Events { .. } => Ok(Decoder::events(shard.clone())),

@@ -15,7 +15,7 @@ use datafusion::physical_plan::metrics::{ExecutionPlanMetricsSet, SplitMetrics};
 use datafusion::physical_plan::stream::{BatchSplitStream, RecordBatchReceiverStream};
 use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
 use daybook_event::StreamName;
-use daybook_shards::{Cut, PartitionCut, ShardHandle};
+use daybook_shards::{Cut, PartitionCut, ShardClient};
 use daybook_types::{PartitionId, PartitionIndex, TopicId};
 use tokio::sync::mpsc::Sender;
 
@@ -37,7 +37,7 @@ type Output = Sender<Result<RecordBatch, DataFusionError>>;
 #[derive(Clone, Debug)]
 pub struct RelationTable {
     relation: Arc<Relation>,
-    shard: ShardHandle,
+    shard: ShardClient,
     cut: Cut,
     report: Arc<ScanReport>,
     /// The only stream that is read.
@@ -46,7 +46,7 @@ pub struct RelationTable {
 
 impl RelationTable {
     /// The cut must cover the relation's topics.
-    pub fn new(relation: Arc<Relation>, shard: ShardHandle, cut: Cut) -> Self {
+    pub fn new(relation: Arc<Relation>, shard: ShardClient, cut: Cut) -> Self {
         Self { relation, shard, cut, report: Arc::default(), stream: None }
     }
 
@@ -61,8 +61,7 @@ impl RelationTable {
         let Relation::Events { .. } = *self.relation else { return None };
         // The index includes committed transactions that were open at an earlier cut.
         let is_indexed = |topic: &TopicId| {
-            self.shard.streams().topic(*topic).is_some_and(|topic| topic.is_ready())
-                && self.cut.of_topic(*topic).all(|(_, cut)| cut.open.is_empty())
+            self.shard.is_indexed(*topic) && self.cut.of_topic(*topic).all(|(_, cut)| cut.open.is_empty())
         };
         let topics = self.relation.topics(&self.shard.catalog()).ok()?;
         (StreamName::new(name).is_ok() && topics.iter().all(is_indexed))

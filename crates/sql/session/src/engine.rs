@@ -10,7 +10,7 @@ use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
 use daybook_auth::{Access, Identity};
 use daybook_query::SqlError;
 use daybook_relation::{RejectedRowCounter, Relation, TableDefinition};
-use daybook_shards::{Definition, ShardHandle};
+use daybook_shards::{Definition, ShardClient};
 use daybook_source::SourceControl;
 use daybook_types::Lsn;
 use daybook_view::Views;
@@ -21,7 +21,7 @@ use crate::Session;
 /// The engine's dependencies.
 #[derive(Clone)]
 pub struct SqlParts {
-    pub shard: ShardHandle,
+    pub shard: ShardClient,
     pub access: Access,
     pub views: Views,
     /// The service that runs sources, if any.
@@ -61,7 +61,7 @@ pub struct Sql {
 
 /// State shared by all sessions.
 pub(crate) struct Shared {
-    pub shard: ShardHandle,
+    pub shard: ShardClient,
     pub access: Access,
     pub views: Views,
     pub sources: Option<Arc<dyn SourceControl>>,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use daybook_query::SqlError;
-use daybook_shards::{Cut, ShardHandle, Token};
+use daybook_shards::{Cut, ShardClient, Token};
 use daybook_text::sqlstate;
 use daybook_types::{Lsn, TimestampMs};
 use daybook_view::SnapshotError;
@@ -44,7 +44,7 @@ impl<'a> WaitLimit<'a> {
 }
 
 /// The LSN in a token, as every write returns it: `shard:lsn`.
-pub(crate) fn token_lsn(shard: &ShardHandle, token: &str) -> Result<Lsn, SqlError> {
+pub(crate) fn token_lsn(shard: &ShardClient, token: &str) -> Result<Lsn, SqlError> {
     let invalid = || {
         SqlError::invalid_parameter(format!("\"{token}\" is not a valid token"))
             .with_hint("use the token that a write returned, for example 0:1042")
@@ -63,7 +63,7 @@ pub(crate) fn token_lsn(shard: &ShardHandle, token: &str) -> Result<Lsn, SqlErro
 /// Chooses the position for a statement that reads `uses`. Attempt 0 uses the LSN that all views have already reached.
 /// Later attempts use the highest LSN of any view, because the LSNs in between may be unavailable.
 pub(crate) async fn find(
-    shard: &ShardHandle,
+    shard: &ShardClient,
     uses: &Uses,
     wanted: RequestedPosition,
     wait_limit: WaitLimit<'_>,
@@ -79,12 +79,12 @@ pub(crate) async fn find(
             reach(shard, uses, cut.lsn, wait_limit).await?;
             Ok(cut)
         }
-        RequestedPosition::Available if uses.views.is_empty() => Ok(shard.cut()),
+        RequestedPosition::Available if uses.views.is_empty() => latest(shard, uses),
         RequestedPosition::Available => at(shard, uses, common(uses, false)),
         RequestedPosition::AtLeast(lsn) => {
             reach(shard, uses, lsn, wait_limit).await?;
             if uses.views.is_empty() {
-                return Ok(shard.cut());
+                return latest(shard, uses);
             }
             let lsn = common(uses, attempt > 0);
             reach(shard, uses, lsn, wait_limit).await?;
@@ -93,22 +93,25 @@ pub(crate) async fn find(
     }
 }
 
+fn latest(shard: &ShardClient, uses: &Uses) -> Result<Cut, SqlError> {
+    if uses.topics { Ok(shard.cut()) } else { at(shard, uses, shard.applied()) }
+}
+
 fn common(uses: &Uses, latest: bool) -> Lsn {
     let lsns = uses.views.iter().map(|(_, view)| *view.lsn().borrow());
     let found = if latest { lsns.max() } else { lsns.min() };
     found.unwrap_or(Lsn(0))
 }
 
-fn at(shard: &ShardHandle, uses: &Uses, lsn: Lsn) -> Result<Cut, SqlError> {
-    match shard.cut_at(lsn) {
-        Some(cut) => Ok(cut),
-        // Views check their own history.
-        None if !uses.topics => Ok(Cut::new(lsn, TimestampMs::NONE, Default::default())),
-        None => Err(gone(&format!("LSN {lsn}"), shard)),
+fn at(shard: &ShardClient, uses: &Uses, lsn: Lsn) -> Result<Cut, SqlError> {
+    // Views check their own history.
+    if !uses.topics {
+        return Ok(Cut::new(lsn, TimestampMs::NONE, Default::default()));
     }
+    shard.cut_at(lsn).ok_or_else(|| gone(&format!("LSN {lsn}"), shard))
 }
 
-fn gone(what: &str, shard: &ShardHandle) -> SqlError {
+fn gone(what: &str, shard: &ShardClient) -> SqlError {
     let (oldest, latest) = shard.cut_range();
     SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, format!("topics can't be read as of {what}"))
         .with_detail(format!("history is available from LSN {oldest} to LSN {latest}"))
@@ -117,7 +120,7 @@ fn gone(what: &str, shard: &ShardHandle) -> SqlError {
 
 /// Waits until the log and every view have reached `lsn`.
 pub(crate) async fn reach(
-    shard: &ShardHandle,
+    shard: &ShardClient,
     uses: &Uses,
     lsn: Lsn,
     wait_limit: WaitLimit<'_>,

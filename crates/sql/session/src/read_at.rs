@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use daybook_relation::{Relation, ScanReport};
-use daybook_shards::{Cut, Definitions, ShardHandle};
+use daybook_shards::{Cut, Definitions, ShardClient};
 use daybook_types::Lsn;
 use parking_lot::Mutex;
 
@@ -23,7 +23,7 @@ pub(crate) struct ReadAt {
 }
 
 impl ReadAt {
-    pub fn definitions(&self, shard: &ShardHandle) -> Arc<Definitions> {
+    pub fn definitions(&self, shard: &ShardClient) -> Arc<Definitions> {
         self.uncommitted.lock().clone().unwrap_or_else(|| shard.definitions())
     }
 

@@ -17,7 +17,7 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
 use daybook_query::SqlError;
 use daybook_relation::{ColumnOrigin, Relation, RelationTable};
-use daybook_shards::ShardHandle;
+use daybook_shards::ShardClient;
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
 use daybook_view::{Snapshot, SnapshotError, ViewHandle};
@@ -34,7 +34,7 @@ pub(crate) struct TopicScan {
     pub relation: Arc<Relation>,
     /// Whether the user may learn the number of records.
     pub reports_size: bool,
-    pub shard: ShardHandle,
+    pub shard: ShardClient,
     pub at: Arc<ReadAt>,
 }
 

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::{SourceDefinition, SourceStatus, SqlError, TableName};
 
 /// A table that a source captures, as the upstream catalog describes it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpstreamTable {
     pub oid: u32,
     pub name: TableName,

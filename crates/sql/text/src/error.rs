@@ -2,12 +2,15 @@
 
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
 use crate::sqlstate;
 
 /// The error of a SQL statement.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SqlError {
-    pub sqlstate: &'static str,
+    #[serde(deserialize_with = "daybook_types::intern")]
+    pub sqlstate: daybook_types::ConstantText,
     pub message: String,
     pub detail: Option<String>,
     pub hint: Option<String>,

@@ -17,7 +17,7 @@ use std::time::Instant;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use daybook_command::{AppendBatch, AppendRefusal, Appended, CreateTopic, ProposeError, TopicRefusal};
 use daybook_record::{BatchBuilder, Compression, Record, RecordHeader, batches, partition_of_key, records};
-use daybook_shards::ShardHandle;
+use daybook_shards::ShardClient;
 use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, Term, TimestampMs, TopicId, TopicName};
 use daybook_value::{JsonRows, JsonStyle};
 
@@ -36,7 +36,6 @@ const HEADER_VERSION: u8 = 1;
 
 /// How many trailing offsets of a partition each successive attempt searches for a position.
 const SEARCHED: [i64; 4] = [1, 100, 10_000, i64::MAX];
-const READ_BYTES: usize = 1024 * 1024;
 
 /// The changelog topic and how far it has been written.
 pub(crate) struct Changelog {
@@ -58,7 +57,7 @@ pub(crate) struct Changelog {
 struct Writer {
     term: Term,
     /// Fenced to `term`.
-    shard: ShardHandle,
+    shard: ShardClient,
     topic: TopicId,
 }
 
@@ -309,7 +308,7 @@ fn check_appended(
 /// them can reach the topic later.
 ///
 /// Returns `None` if the term has ended.
-fn make_topic(shard: &ShardHandle, name: &str, partitions: i32) -> Result<Option<TopicId>, RunError> {
+fn make_topic(shard: &ShardClient, name: &str, partitions: i32) -> Result<Option<TopicId>, RunError> {
     let legal = TopicName::new(name).map_err(|error| {
         RunError::Stalled(format!(
             "\"{name}\" is not a valid changelog topic name: {error}; drop the view and create it with another topic"
@@ -318,7 +317,7 @@ fn make_topic(shard: &ShardHandle, name: &str, partitions: i32) -> Result<Option
     let id = TopicId(uuid::Uuid::new_v4());
     let configs = vec![("cleanup.policy".to_owned(), "compact".to_owned())];
     let create = CreateTopic { id, name: legal, partitions, configs };
-    let applied = futures::executor::block_on(async { shard.submit(create).await?.await });
+    let applied = futures::executor::block_on(shard.propose(create));
     if matches!(applied, Err(ProposeError::NotLeader | ProposeError::Unknown)) {
         return Ok(None);
     }
@@ -358,12 +357,12 @@ fn latest_from(
     from: Offset,
     end: Offset,
     version: Lsn,
-) -> Result<Option<Emitted>, daybook_shards::ReadError> {
+) -> Result<Option<Emitted>, daybook_shards::QueryError> {
     let (mut next, mut latest) = (from, None::<Emitted>);
     while next < end {
-        let fetched = runner.shard.read(partition, next, READ_BYTES, true)?;
+        let fetched = runner.shard.batches(partition, next..end)?;
         let after = fetched.next_offset;
-        for batch in batches(fetched.to_bytes()?) {
+        for batch in batches(fetched.batches) {
             for record in records(&batch?.1)? {
                 let found = Emitted::of(&record?).filter(|found| found.version == version);
                 if let Some(found) =

@@ -19,6 +19,15 @@ const WAIT_MAX: Duration = Duration::from_secs(3);
 /// Pages that are never empty, or the cause of a failure. Reading them blocks.
 pub type DumpPages = Box<dyn Iterator<Item = Result<Bytes, String>> + Send>;
 
+/// The views of a node, for its parts that run in another process.
+#[async_trait::async_trait]
+pub trait ViewStates: std::fmt::Debug + Send + Sync {
+    /// See [`crate::Views::reports`]. Does not block.
+    fn reports(&self) -> Vec<(String, daybook_shards::ViewReport)>;
+    /// See [`crate::Views::dump`].
+    async fn dump(&self, only: Option<&str>) -> Result<DumpPages, String>;
+}
+
 /// Fixes a recent checkpoint of the view whose state is in `dir`.
 pub(crate) async fn dump(view: ViewHandle, dir: PathBuf) -> Result<DumpPages, String> {
     if view.wait(view.shared.shard.applied(), WAIT_MAX).await.is_ok() {

@@ -159,14 +159,15 @@ impl ViewHandle {
         let cut = shared.shard.cut_of(&about.topics);
         let mut records = 0;
         for (partition, cut) in cut.partitions() {
-            let start = shared.shard.partition(partition).map_or(Offset(0), |ends| ends.start_offset);
-            let read = about.ends.get(&partition).copied().unwrap_or(start.0);
+            let start = || shared.shard.partition(partition).map_or(Offset(0), |ends| ends.start_offset);
+            let read = about.ends.get(&partition).copied().unwrap_or_else(|| start().0);
             records += u64::try_from(cut.end.0 - read).unwrap_or(0);
         }
         if records == 0 {
             return (0, 0);
         }
-        let next = shared.shard.cuts_after(lsn, &about.topics, 1).and_then(|cuts| cuts.first().map(|cut| cut.time));
+        let next =
+            shared.shard.cuts_after(lsn, about.topics.clone(), 1).and_then(|cuts| cuts.first().map(|cut| cut.time));
         let since = next.filter(|time| time.0 >= 0).unwrap_or(cut.time);
         let age_ms = if since.0 < 0 { 0 } else { shared.clock.now_ms() - since.0 };
         (records, u64::try_from(age_ms).unwrap_or(0))

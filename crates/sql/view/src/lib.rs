@@ -37,7 +37,7 @@ mod views;
 pub use change_history::Change;
 pub use definition::ViewDefinition;
 pub use dependencies::captured_inputs;
-pub use dump::{DumpPages, import_dump};
+pub use dump::{DumpPages, ViewStates, import_dump};
 pub use error::{SnapshotError, SubscriptionError, ViewsError};
 pub use handle::{TemporaryView, ViewHandle};
 pub use names::DefinedNames;

@@ -1,5 +1,6 @@
 //! Options for view maintenance.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,6 +37,10 @@ pub struct ViewOptions {
     pub clock: Arc<dyn Clock>,
     /// Without this, a view neither compares nor copies its state.
     pub other_members: Option<Arc<dyn OtherMembers>>,
+    /// If false, all materialized views are suspended: they keep their state and can be dropped, but are not even planned.
+    pub runs_views: bool,
+    /// The ids of the views that are suspended because they ended the process, each with how it ended.
+    pub suspended: BTreeMap<u64, String>,
 }
 
 impl Default for ViewOptions {
@@ -53,6 +58,8 @@ impl Default for ViewOptions {
             retry_pause: Duration::from_secs(1),
             clock: Arc::new(RealClock),
             other_members: None,
+            runs_views: true,
+            suspended: BTreeMap::new(),
         }
     }
 }

@@ -158,18 +158,20 @@ impl Runner {
 
     /// This view on the other members that are in sync and have the same plan. `None` if one has not reported it yet.
     fn others(&self) -> Vec<(NodeId, Option<ViewReport>)> {
-        let (infos, reports, leader) = (self.shard.member_infos(), self.shard.member_reports(), self.shard.leader());
-        if self.options.other_members.is_none() {
+        if self.options.other_members.is_none() || !self.shard.is_replicated() {
             return Vec::new();
         }
+
+        let (this_node, reports, leader) = (self.shard.node(), self.shard.member_reports(), self.shard.leader());
         let (name, fingerprint) = (state_name(&self.dir), self.shared.about.lock().report.fingerprint);
         let is_in_sync = |node| {
             reports.get(&node).is_none_or(|report| report.in_sync) || leader.is_some_and(|leader| leader.node == node)
         };
-        infos
+        self.shard
+            .member_nodes()
             .iter()
-            .map(|info| info.node)
-            .filter(|node| *node != self.shard.node() && is_in_sync(*node))
+            .copied()
+            .filter(|node| *node != this_node && is_in_sync(*node))
             .map(|node| (node, reports.get(&node).and_then(|report| report.views.get(&name).copied())))
             .filter(|(_, view)| view.is_none_or(|view| view.fingerprint == fingerprint))
             .collect()

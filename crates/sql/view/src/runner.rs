@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
-use daybook_shards::ShardHandle;
+use daybook_shards::ShardClient;
 use daybook_types::{Lsn, NodeId, TimestampMs};
 use thiserror::Error;
 use tokio::sync::watch;
@@ -36,7 +36,7 @@ pub(crate) struct Runner {
     pub definition: ViewDefinition,
     /// Distinguishes this definition from earlier and later ones with the same name.
     pub version: Lsn,
-    pub shard: ShardHandle,
+    pub shard: ShardClient,
     pub dir: PathBuf,
     pub options: ViewOptions,
 }

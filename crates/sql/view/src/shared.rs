@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use datafusion::arrow::datatypes::SchemaRef;
 use daybook_dataflow::OperatorStatus;
 use daybook_kv::Tables;
-use daybook_shards::{ShardHandle, ViewReport};
+use daybook_shards::{ShardClient, ViewReport};
 use daybook_types::{Lsn, PartitionId, TimestampMs, TopicId};
 use daybook_world::Clock;
 use parking_lot::{Mutex, RwLock};
@@ -41,7 +41,7 @@ pub(crate) struct Shared {
     pub checkpoints: watch::Sender<u64>,
     /// How often the view has begun to replace its state by that of another member.
     pub copies: AtomicU64,
-    pub shard: ShardHandle,
+    pub shard: ShardClient,
     pub clock: Arc<dyn Clock>,
 }
 

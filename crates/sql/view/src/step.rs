@@ -10,7 +10,7 @@ use daybook_dataflow::{Dataflow, DataflowError, Input, KeyedChange, SourceId, ZB
 use daybook_kv::{Tables, TablesError};
 use daybook_record::Record;
 use daybook_relation::{Decoded, Decoder, Relation, RelationError};
-use daybook_shards::{Cut, MissedOffsets, PartitionCut, ReadError, VisibleError};
+use daybook_shards::{Cut, MissedOffsets, PartitionCut, QueryError, VisibleError};
 use daybook_types::{Lsn, Offset, PartitionId, TopicId};
 
 use crate::change_history::Change;
@@ -86,7 +86,8 @@ impl Live<'_> {
         let topics: Vec<TopicId> = self.topics.keys().copied().collect();
         let steps_max = self.runner.options.steps_behind_max;
         let shard = &self.runner.shard;
-        let cuts = if self.is_exact { shard.cuts_after(self.position.lsn, &topics, steps_max + 1) } else { None };
+        let cuts =
+            if self.is_exact { shard.cuts_after(self.position.lsn, topics.clone(), steps_max + 1) } else { None };
         match cuts.filter(|cuts| cuts.len() <= steps_max) {
             Some(cuts) => {
                 for cut in &cuts {
@@ -413,7 +414,7 @@ impl Live<'_> {
                 self.topic_name(partition.topic),
                 partition.index,
             )),
-            VisibleError::Read(ReadError::UnknownPartition { .. }) => RunError::Reopen(error.to_string()),
+            VisibleError::Read(QueryError::UnknownPartition { .. }) => RunError::Reopen(error.to_string()),
             VisibleError::Read(error) => RunError::Blocked(format!("the log can't be read: {error}")),
         }
     }

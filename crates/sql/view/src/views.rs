@@ -10,7 +10,7 @@ use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use daybook_catalog::Catalog;
 use daybook_dataflow::OperatorStatus;
 use daybook_query::{CreateView, STACK_BYTES, SqlError};
-use daybook_shards::{Definition, DefinitionKind, Definitions, ShardHandle, ViewReport};
+use daybook_shards::{Definition, DefinitionKind, Definitions, ShardClient, ViewReport};
 use daybook_text::sqlstate;
 use daybook_types::{Lsn, TopicId, TopicName};
 use parking_lot::Mutex;
@@ -38,7 +38,7 @@ pub struct Views {
 }
 
 struct Inner {
-    shard: ShardHandle,
+    shard: ShardClient,
     dir: PathBuf,
     options: ViewOptions,
     running: Mutex<Set>,
@@ -79,7 +79,7 @@ pub struct Checked {
 impl Views {
     /// Starts all defined views and watches for definition changes. State is stored in `dir`. On return, every defined
     /// view has a handle.
-    pub async fn start(shard: ShardHandle, dir: PathBuf, options: ViewOptions) -> Result<Self, ViewsError> {
+    pub async fn start(shard: ShardClient, dir: PathBuf, options: ViewOptions) -> Result<Self, ViewsError> {
         let inner = Arc::new(Inner {
             shard,
             dir,
@@ -331,6 +331,11 @@ impl Inner {
 
     fn start_view(&self, definition: &Definition, version: Lsn, definitions: &Arc<Definitions>) -> Running {
         let dir = self.state_dir(&definition.name, version);
+        let id = xxhash_rust::xxh3::xxh3_64(state_name(&dir).as_bytes()).max(1);
+        if let Some(reason) = self.suspension(id) {
+            return self.stalled(&definition.name, version, dir, reason);
+        }
+
         let planned = ViewDefinition::parse(&definition.text, self.options.retain).and_then(|view| {
             let compiled = Compiled::plan(&view.select, visible_to(definition, definitions))?;
             let shape = compiled.shape()?;
@@ -343,15 +348,33 @@ impl Inner {
                 self.run(version, view, compiled, shared, dir)
             }
             Err(error) => {
-                let name = definition.name.clone();
                 let reason = format!("its query can't be planned: {error}; drop the view and create it again");
-                tracing::error!(view = %name, %reason, "view stalled");
-                let view = ViewDefinition { name, select: String::new(), retain: self.options.retain, topic: None };
-                let shared = self.shared(&view, Arc::new(Schema::empty()), None);
-                shared.set_state(ViewState::Stalled { reason });
-                Running { version, shared, thread: None, dir }
+                self.stalled(&definition.name, version, dir, reason)
             }
         }
+    }
+
+    fn suspension(&self, id: u64) -> Option<String> {
+        if !self.options.runs_views {
+            return Some(
+                "it is suspended, because node.run_views is false; restart without --without-views".to_owned(),
+            );
+        }
+        let cause = self.options.suspended.get(&id)?;
+        Some(format!(
+            "it is suspended, because it ended the SQL process twice ({cause}); the server's log has the details. Drop \
+             the view, or restart the server to try again, for example with a higher sql.process_memory_bytes_max"
+        ))
+    }
+
+    /// A view that is not run. Its state stays on disk.
+    fn stalled(&self, name: &str, version: Lsn, dir: PathBuf, reason: String) -> Running {
+        tracing::error!(view = %name, %reason, "view stalled");
+        let view =
+            ViewDefinition { name: name.to_owned(), select: String::new(), retain: self.options.retain, topic: None };
+        let shared = self.shared(&view, Arc::new(Schema::empty()), None);
+        shared.set_state(ViewState::Stalled { reason });
+        Running { version, shared, thread: None, dir }
     }
 
     fn shared(&self, view: &ViewDefinition, schema: SchemaRef, key: Option<Vec<usize>>) -> Arc<Shared> {

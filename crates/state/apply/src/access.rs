@@ -8,6 +8,7 @@ use daybook_command::{AppendAudit, AuditRefusal};
 use daybook_state_machine::EntryId;
 use daybook_types::TimestampMs;
 
+use crate::Metadata;
 use crate::events::circumstances;
 use crate::state::ShardState;
 
@@ -15,9 +16,10 @@ impl ShardState {
     /// Wakes the subscriptions, which then check their permissions again.
     pub(crate) fn change_access<T>(&mut self, change: impl FnOnce(&mut AccessState, &mut AccessChanges) -> T) -> T {
         let mut answer = None;
-        self.derived
-            .access
-            .send_modify(|access| answer = Some(change(Arc::make_mut(access), &mut self.changed.access)));
+        self.derived.access.send_modify(|access| {
+            self.derived.note_change(Metadata::Access);
+            answer = Some(change(Arc::make_mut(access), &mut self.changed.access));
+        });
         answer.expect("send_modify calls its argument")
     }
 

@@ -7,6 +7,7 @@ use daybook_definition::Definitions;
 use daybook_state_machine::EntryId;
 use daybook_types::TimestampMs;
 
+use crate::Metadata;
 use crate::state::ShardState;
 
 impl ShardState {
@@ -52,7 +53,10 @@ impl ShardState {
         self.changed
             .definitions
             .extend(after.all().filter(|each| each.altered == at.lsn).map(|each| each.name.clone()));
-        self.derived.definitions.send_replace(Arc::new(after));
+        self.derived.definitions.send_modify(|definitions| {
+            self.derived.note_change(Metadata::Definitions);
+            *definitions = Arc::new(after);
+        });
         gone.iter().for_each(|name| self.derived.sources.write().forget(name));
         self.changed.definitions.extend(gone);
         Ok(())
@@ -63,9 +67,10 @@ impl ShardState {
         change: impl FnOnce(&mut Definitions) -> Result<T, DefinitionRefusal>,
     ) -> Result<T, DefinitionRefusal> {
         let mut changed = None;
-        self.derived
-            .definitions
-            .send_if_modified(|definitions| changed.insert(change(Arc::make_mut(definitions))).is_ok());
+        self.derived.definitions.send_if_modified(|definitions| {
+            self.derived.note_change(Metadata::Definitions);
+            changed.insert(change(Arc::make_mut(definitions))).is_ok()
+        });
         changed.expect("the closure ran")
     }
 }

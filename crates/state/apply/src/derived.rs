@@ -1,8 +1,8 @@
 //! The part of a shard's state that readers share.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use daybook_access::AccessState;
@@ -17,9 +17,10 @@ use daybook_partition::PartitionLog;
 use daybook_transaction::Transactions;
 use daybook_types::{GroupId, LeaderEpoch, Lsn, PartitionId, RulesVersion, Term};
 use hashbrown::HashMap;
-use parking_lot::RwLock;
+use parking_lot::{RwLock, RwLockWriteGuard};
 use tokio::sync::watch;
 
+use crate::change_counters::{ChangeCounters, Metadata};
 use crate::digest::Digest;
 use crate::steps::Steps;
 
@@ -42,6 +43,7 @@ pub struct DerivedState {
     pub(crate) streams: Arc<StreamIndex>,
     pub(crate) digest: watch::Sender<Option<Digest>>,
     applied: watch::Sender<Lsn>,
+    pub(crate) counters: OnceLock<ChangeCounters>,
     term: AtomicU64,
     pub(crate) rules: RwLock<RulesVersion>,
 }
@@ -65,6 +67,7 @@ impl DerivedState {
             streams,
             digest: watch::Sender::default(),
             applied: watch::Sender::new(Lsn(0)),
+            counters: OnceLock::new(),
             term: AtomicU64::new(0),
             rules: RwLock::new(RulesVersion::INITIAL),
         }
@@ -189,12 +192,42 @@ impl DerivedState {
         *self.rules.read()
     }
 
+    /// Keeps `counters` current from now on. Only the first call has an effect.
+    pub fn publish_changes(&self, counters: ChangeCounters) {
+        // Apply writes the counters under these locks.
+        let (steps, applied) = (self.steps.read(), self.applied.borrow());
+        if self.counters.set(counters).is_ok() {
+            counters.note_all_topics(steps.range().1);
+            counters.note_applied(*applied);
+        }
+    }
+
+    pub(crate) fn catalog_mut(&self) -> RwLockWriteGuard<'_, Arc<Catalog>> {
+        let catalog = self.catalog.write();
+        self.note_change(Metadata::Catalog);
+        catalog
+    }
+
+    pub(crate) fn members_mut(&self) -> RwLockWriteGuard<'_, Arc<Members>> {
+        let members = self.members.write();
+        self.note_change(Metadata::Members);
+        members
+    }
+
+    /// Call it while `part` is locked for writing, so that a reader gets the new version together with the new value.
+    pub(crate) fn note_change(&self, part: Metadata) {
+        self.counters.get().inspect(|counters| counters.note_metadata(part));
+    }
+
     pub(crate) fn set_term(&self, term: Term) {
         self.term.store(term.0, Ordering::Release);
     }
 
     pub(crate) fn set_applied(&self, lsn: Lsn) {
-        self.applied.send_replace(lsn);
+        self.applied.send_modify(|applied| {
+            *applied = lsn;
+            self.counters.get().inspect(|counters| counters.note_applied(lsn));
+        });
     }
 }
 

@@ -6,6 +6,7 @@
 //! `ShardState` is the writer, on the shard's thread. `DerivedState` is what readers share.
 
 mod access;
+mod change_counters;
 mod checkpoint;
 mod definitions;
 mod derived;
@@ -19,6 +20,7 @@ mod steps;
 mod stored;
 mod transactions;
 
+pub use change_counters::{ChangeCounters, Metadata};
 pub use checkpoint::RestoreError;
 pub use derived::{DerivedState, leader_epoch};
 pub use digest::Digest;

@@ -31,7 +31,7 @@ const GROUP_NAME_BYTES_MAX: usize = 1024;
 impl ShardState {
     /// Makes the new topic internal and writes all committed offsets to it.
     pub(crate) fn start_offsets_topic(&mut self, at: EntryId, time: TimestampMs, topic: &Topic) {
-        Arc::make_mut(&mut self.derived.catalog.write()).make_offsets_topic(topic);
+        Arc::make_mut(&mut self.derived.catalog_mut()).make_offsets_topic(topic);
 
         let mut all = Vec::new();
         for (group, committed) in self.derived.groups.read().groups() {

@@ -197,7 +197,7 @@ impl ShardState {
                 Outcome::DeleteOffsets(self.derived.groups.write().delete_offsets(delete))
             }
             Command::AlterConfigs(alter) => {
-                let mut catalog = self.derived.catalog.write();
+                let mut catalog = self.derived.catalog_mut();
                 let altered = Arc::make_mut(&mut catalog).alter_other_configs(alter);
                 if altered.is_ok() {
                     self.changed.configs.insert(alter.resource.clone());
@@ -223,13 +223,13 @@ impl ShardState {
                 Outcome::SetDecoyKey(())
             }
             Command::AppendAudit(append) => Outcome::AppendAudit(self.append_audit(at, time, append)),
-            Command::PutMember(put) => Outcome::PutMember(Arc::make_mut(&mut self.derived.members.write()).put(&put.0)),
+            Command::PutMember(put) => Outcome::PutMember(Arc::make_mut(&mut self.derived.members_mut()).put(&put.0)),
             Command::RemoveMember(remove) => {
-                Arc::make_mut(&mut self.derived.members.write()).remove(remove.node);
+                Arc::make_mut(&mut self.derived.members_mut()).remove(remove.node);
                 Outcome::RemoveMember(())
             }
             Command::RequestScavenge(_) => {
-                Arc::make_mut(&mut self.derived.members.write()).scavenge_requested = at.lsn;
+                Arc::make_mut(&mut self.derived.members_mut()).scavenge_requested = at.lsn;
                 Outcome::RequestScavenge(())
             }
             Command::SyncLog(_) => Outcome::SyncLog(()),
@@ -285,9 +285,15 @@ impl ShardState {
     fn note_step(&mut self, lsn: Lsn, time: TimestampMs) {
         self.changed.step.sort_unstable();
         self.changed.step.dedup();
+
+        let mut steps = self.derived.steps.write();
+        if let Some(counters) = self.derived.counters.get() {
+            self.changed.step.iter().for_each(|id| counters.note_topic(id.topic, lsn));
+        }
+
         let partitions = &self.partitions;
         let changes = self.changed.step.drain(..).filter_map(|id| Some((id, partitions.get(&id)?.cut())));
-        self.derived.steps.write().note(lsn, time, changes);
+        steps.note(lsn, time, changes);
     }
 
     pub(crate) fn append(
@@ -391,7 +397,7 @@ impl ShardState {
         &mut self,
         change: impl FnOnce(&mut Catalog) -> Result<Arc<Topic>, TopicRefusal>,
     ) -> Result<Arc<Topic>, TopicRefusal> {
-        let mut catalog = self.derived.catalog.write();
+        let mut catalog = self.derived.catalog_mut();
         // Copies only if a reader still holds the catalog as it was.
         let topic = change(Arc::make_mut(&mut catalog))?;
         self.changed.topics.insert(topic.id);

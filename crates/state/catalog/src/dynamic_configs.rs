@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use daybook_codec::DecodeError;
 use daybook_command::{AlterConfigs, ConfigResource, ConfigsRefusal, ResourceKind};
+use serde::{Deserialize, Serialize};
 
 use crate::topic::{read_configs, write_configs};
 
@@ -17,7 +18,7 @@ const RESOURCES_MAX: usize = 100_000;
 const CONFIGS_PER_RESOURCE_MAX: usize = 1_000;
 
 /// Configs by resource and name.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DynamicConfigs {
     resources: BTreeMap<ConfigResource, BTreeMap<String, String>>,
 }

@@ -8,11 +8,12 @@ use std::sync::Arc;
 
 use daybook_command::{CommitOffsets, CommittedOffset, DeleteGroup, DeleteOffsets, ExpireOffsets, GroupRefusal};
 use daybook_types::{GroupId, PartitionId, PartitionIndex, TimestampMs, TopicId};
+use serde::{Deserialize, Serialize};
 
 use crate::pending::Pending;
 
 /// The committed offsets of one group.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupOffsets {
     /// `consumer`, `connect`, …; empty while only commits without membership came.
     pub protocol_type: String,

@@ -4,11 +4,12 @@ use bytes::Bytes;
 use daybook_codec::{DecodeError, Reader};
 use daybook_command::DefinitionKind;
 use daybook_types::{Lsn, TimestampMs};
+use serde::{Deserialize, Serialize};
 
 const FORMAT_VERSION: u8 = 1;
 
 /// A table or view as it was defined.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Definition {
     pub kind: DefinitionKind,
     pub name: String,

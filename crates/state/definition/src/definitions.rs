@@ -7,6 +7,7 @@ use daybook_command::{
     AlterDefinition, CreateDefinition, DefinitionChange, DefinitionKind, DefinitionRefusal, DropDefinition,
 };
 use daybook_types::{Lsn, TimestampMs};
+use serde::{Deserialize, Serialize};
 
 use crate::Definition;
 
@@ -14,7 +15,7 @@ use crate::Definition;
 pub const DEFINITIONS_MAX: usize = 10_000;
 
 /// Definitions by name.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Definitions {
     by_name: BTreeMap<String, Arc<Definition>>,
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use daybook_kv::{KvError, Space, Store};
 use daybook_types::{Offset, PartitionId, PartitionIndex, Position, StreamVersion, TopicId};
 use parking_lot::{Mutex, RwLock};
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::generation::{Generation, Touched, stream_key};
@@ -13,7 +14,7 @@ use crate::stored::Stream;
 use crate::topics::{EventTopic, EventTopics, TopicNumber};
 
 /// The location of an event, looked up by position.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Located {
     pub position: Position,
     /// `None` if the topic was deleted or is no longer an event topic.

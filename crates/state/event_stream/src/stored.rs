@@ -6,15 +6,16 @@ use daybook_codec::DecodeError;
 use daybook_command::ActualVersion;
 use daybook_event::StreamSettings;
 use daybook_types::{Offset, PartitionIndex, Position, StreamVersion};
+use serde::{Deserialize, Serialize};
 
 const STREAM_FORMAT_VERSION: u8 = 1;
 
 /// Number of a stream in its shard; never reused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct StreamId(pub u64);
 
 /// The location of an event.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventLocation {
     pub partition: PartitionIndex,
     pub offset: Offset,
@@ -24,7 +25,7 @@ pub struct EventLocation {
 }
 
 /// The state of a stream, without its events.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stream {
     pub id: StreamId,
     /// Version of the next event.

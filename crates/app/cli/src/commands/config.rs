@@ -56,6 +56,10 @@ pub struct SettingFlags {
     #[arg(long)]
     without_sources: bool,
 
+    /// Does not run materialized views, so that a harmful one can be dropped [key: node.run_views].
+    #[arg(long)]
+    without_views: bool,
+
     /// Sets any key; may be repeated.
     #[arg(long = "set", value_name = "KEY=VALUE")]
     sets: Vec<Pair>,
@@ -121,6 +125,7 @@ impl SettingFlags {
             ("sql.listen", "--sql", self.sql.as_deref()),
             ("cluster.listen", "--cluster", self.cluster.as_deref()),
             ("cluster.join", "--join", self.join.as_deref()),
+            ("node.run_views", "--without-views", self.without_views.then_some("false")),
             ("node.run_sources", "--without-sources", self.without_sources.then_some("false")),
         ];
         let sets = self.sets.iter().map(|Pair { key, value }| (key.as_str(), value.clone(), "--set"));

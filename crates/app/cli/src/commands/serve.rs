@@ -51,7 +51,7 @@ pub fn run(arguments: &ServeArguments) -> anyhow::Result<()> {
 }
 
 /// Logs to standard error; standard output is reserved for the ready line.
-fn start_log(filter: &str) -> anyhow::Result<()> {
+pub fn start_log(filter: &str) -> anyhow::Result<()> {
     // The consensus library logs every step at INFO and below, and our crates already log the important events. The
     // user's filter can enable it explicitly.
     let filter =

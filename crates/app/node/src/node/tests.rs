@@ -177,7 +177,7 @@ async fn start(data: &Path) -> Node {
     ] {
         layers.set_flag(key, value, key);
     }
-    Node::start(&layers.resolve_settings().unwrap()).await.unwrap()
+    Node::start(daybook_test_server::binary(), &layers.resolve_settings().unwrap()).await.unwrap()
 }
 
 /// Returns whether the event was appended. An event that was refused and still written would be counted twice.

@@ -44,11 +44,16 @@ impl TestServer {
 
     pub async fn with_access(options: AccessOptions) -> Self {
         let log = TestShard::start().await;
-        let views = Views::start(log.handle(), log.dir().join("views"), ViewOptions::default());
+        let views = Views::start(log.handle().into(), log.dir().join("views"), ViewOptions::default());
         let views = views.await.expect("they start");
         let access = Access::new(log.handle(), options);
-        let sql =
-            Sql::new(SqlParts { shard: log.handle(), access, views, sources: None, options: SqlOptions::default() });
+        let sql = Sql::new(SqlParts {
+            shard: log.handle().into(),
+            access,
+            views,
+            sources: None,
+            options: SqlOptions::default(),
+        });
         let (stop, stopping) = watch::channel(false);
         let options = Arc::new(Options { message_bytes_max: 1024 * 1024, ..Options::default() });
         let shared = Shared { sql, options, cancels: Cancels::default(), meter: Meter::new(), stopping };

@@ -13,7 +13,7 @@ async fn recorded(shard: &ShardHandle, access: &Access) -> Vec<Value> {
     access.clone().run(async {}).await;
     let id = shard.catalog().topic("_audit").unwrap().partition(0).unwrap();
     let [from, to] = [Offset(0), shard.partition(id).unwrap().end_offset].map(|end| PartitionCut { end, open: vec![] });
-    shard
+    daybook_shards::ShardClient::from(shard.clone())
         .visible(id, &from, &to)
         .flat_map(Result::unwrap)
         .map(|record| serde_json::from_slice(&record.value.unwrap()).unwrap())

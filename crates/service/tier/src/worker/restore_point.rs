@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use daybook_segment::chunk_list_path;
 use daybook_shard::Storage;
 use daybook_types::{Term, TimestampMs};
-use daybook_view::Views;
+use daybook_view::ViewStates;
 use daybook_world::{Clock, RealClock};
 
 use super::Worker;
@@ -27,13 +27,13 @@ impl Worker {
         });
         let damage = self.tier.uploader.lock().damaged.len();
         if is_due || damage > self.damage_at_point {
-            self.take_point(views)?;
+            self.take_point(&**views)?;
             self.damage_at_point = damage;
         }
         Ok(())
     }
 
-    fn take_point(&self, views: &Views) -> Result<(), TierError> {
+    fn take_point(&self, views: &dyn ViewStates) -> Result<(), TierError> {
         // This removes the chunk lists that refer to damaged chunks, so that the pin does not get them.
         self.tier.uploader.lock().publish(BTreeSet::new())?;
         // Before the checkpoint, which must contain all that the views have read.

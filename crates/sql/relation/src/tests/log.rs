@@ -9,7 +9,7 @@ use daybook_apply::ShardState;
 use daybook_command::{AppendBatch, Command, CreateTopic, Entry, Outcome};
 use daybook_record::{BatchBuilder, Compression};
 use daybook_segment::PartitionStore;
-use daybook_shards::{Cut, ShardHandle};
+use daybook_shards::{Cut, ShardClient, ShardHandle};
 use daybook_state_machine::{EntryId, StateMachine};
 use daybook_types::{Lsn, PartitionId, PartitionIndex, ShardId, Term, TimestampMs, TopicId, TopicName};
 use daybook_world::RealDisk;
@@ -18,7 +18,7 @@ use tempfile::TempDir;
 use crate::{Relation, RelationTable, TableDefinition};
 
 pub struct Log {
-    pub shard: ShardHandle,
+    pub shard: ShardClient,
     state: ShardState,
     lsn: u64,
     _dir: TempDir,
@@ -30,7 +30,7 @@ impl Log {
         let dir = tempfile::tempdir().unwrap();
         let files = PartitionStore::open(Arc::new(RealDisk::open(dir.path()).unwrap()), dir.path()).unwrap();
         let state = ShardState::empty();
-        let shard = ShardHandle::read_only(ShardId(0), state.derived(), Arc::new(files));
+        let shard = ShardHandle::read_only(ShardId(0), state.derived(), Arc::new(files)).into();
         let mut log = Self { shard, state, lsn: 0, _dir: dir };
         for (index, (name, partitions)) in topics.iter().enumerate() {
             let is_of_events = name.starts_with("event");

@@ -29,7 +29,7 @@ pub(super) fn consumer_groups(privileges: &Privileges) -> SystemTable {
         let catalog = shared.shard.catalog();
         let mut rows = Vec::new();
         for (group, protocol) in shared.shard.groups() {
-            let Some(offsets) = shared.shard.group_offsets(&group) else { continue };
+            let Some(offsets) = shared.shard.group_offsets(group.clone()) else { continue };
             for (partition, committed) in &offsets.offsets {
                 let Some(topic) = catalog.topic_by_id(partition.topic) else { continue };
                 let resources = [Resource::group(group.as_str()), Resource::topic(topic.name.as_str())];

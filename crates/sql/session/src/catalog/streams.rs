@@ -145,7 +145,7 @@ impl Pages {
     fn next(&mut self, after: Vec<u8>) -> Result<Option<(RecordBatch, Vec<u8>)>> {
         let mut after = after;
         while let Some((topic, name)) = self.topics.front().cloned() {
-            let streams = self.shared.shard.streams().streams(topic, &after, PAGE).map_err(|error| {
+            let streams = self.shared.shard.streams(topic, after.clone(), PAGE).map_err(|error| {
                 DataFusionError::External(Box::new(SqlError::new(
                     sqlstate::IO_ERROR,
                     format!("cannot read the stream index: {error}"),

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use daybook_auth::Resource;
 use daybook_command::{
-    Acknowledged, AlterDefinition, Command, CreateDefinition, DefinitionChange, DefinitionKind, DefinitionRefusal,
-    DropDefinition, Proposable, ProposeError, Stage,
+    AlterDefinition, Command, CreateDefinition, DefinitionChange, DefinitionKind, DefinitionRefusal, DropDefinition,
+    Proposable, ProposeError, Stage,
 };
 use daybook_query::{CreateView, SqlError};
 use daybook_relation::{Inferred, Relation, TableDefinition, TableWithoutColumns};
@@ -213,12 +213,9 @@ impl Session {
         if !self.shared.access.is_open() {
             return self.propose(command).await.map(Some);
         }
-        let (stage, shard) = (self.settings.stage(), &self.shared.shard);
-        let mut pending = shard.acknowledging(stage).submit(command).await.map_err(|error| propose(&error))?;
-        Ok(match pending.reached(stage).await.map_err(|error| propose(&error))? {
-            Acknowledged::Early(_) => None,
-            Acknowledged::Applied(applied) => Some((applied.lsn, applied.answer)),
-        })
+
+        let applied = self.shared.shard.propose_until(command, self.settings.stage()).await;
+        Ok(applied.map_err(|error| propose(&error))?.map(|applied| (applied.lsn, applied.answer)))
     }
 
     /// For statements that depend on the answer, and so never return early.
@@ -229,9 +226,8 @@ impl Session {
     {
         let (identity, actions) = (self.privileges.identity.clone(), actions_and_names(command.clone().into()));
         let shard = self.shared.shard.acknowledging(self.settings.stage());
-        let pending = shard.submit(command).await.map_err(|error| propose(&error))?;
         let recorded = tokio::spawn(async move {
-            let applied = pending.await;
+            let applied = shard.propose(command).await;
             let error: Option<&dyn std::fmt::Display> = match &applied {
                 Ok(applied) => applied.answer.as_ref().err().map(|refusal| refusal as _),
                 Err(error) => Some(error),

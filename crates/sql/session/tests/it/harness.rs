@@ -40,10 +40,10 @@ impl Node {
         let upgrade = daybook_command::UpgradeRules { version: daybook_types::RulesVersion::LATEST };
         log.handle().propose(upgrade).await.unwrap().unwrap();
         let views = ViewOptions { steps_behind_max: 1_000_000, ..ViewOptions::default() };
-        let views = Views::start(log.handle(), log.dir().join("views"), views).await.unwrap();
+        let views = Views::start(log.handle().into(), log.dir().join("views"), views).await.unwrap();
         let options = SqlOptions { wait_max: Duration::from_secs(60), query_threads: 1, ..SqlOptions::default() };
         let access = Access::new(log.handle(), AccessOptions { audit: true, ..AccessOptions::default() });
-        let sql = Sql::new(SqlParts { shard: log.handle(), access, views, sources: None, options });
+        let sql = Sql::new(SqlParts { shard: log.handle().into(), access, views, sources: None, options });
         Self { shard: log.handle(), sql, _log: log }
     }
 

@@ -18,7 +18,7 @@ struct AsOf {
 
 impl AsOf {
     fn table(&self, relation: Relation) -> Arc<dyn TableProvider> {
-        Arc::new(RelationTable::new(Arc::new(relation), self.shard.clone(), self.cut.clone()))
+        Arc::new(RelationTable::new(Arc::new(relation), self.shard.clone().into(), self.cut.clone()))
     }
 }
 

@@ -62,7 +62,7 @@ impl Node {
     }
 
     async fn start_views(log: &TestShard, options: &ViewOptions) -> Views {
-        Views::start(log.handle(), log.dir().join("views"), options.clone()).await.unwrap()
+        Views::start(log.handle().into(), log.dir().join("views"), options.clone()).await.unwrap()
     }
 
     /// Restarts the node as after a kill, without final view checkpoints.

@@ -24,7 +24,7 @@ impl Kind for ConfigsKind {
     fn restore(&self, state: &mut ShardState, kv: &Arc<Store>) -> Result<(), RestoreError> {
         let mut configs = DynamicConfigs::default();
         scan(kv, Space::Configs, |resource, value| configs.restore(resource, value))?;
-        Arc::make_mut(&mut state.derived.catalog.write()).restore_configs(configs);
+        Arc::make_mut(&mut state.derived.catalog_mut()).restore_configs(configs);
         Ok(())
     }
 

@@ -24,7 +24,7 @@ impl Kind for MembersKind {
     }
 
     fn restore(&self, state: &mut ShardState, kv: &Arc<Store>) -> Result<(), RestoreError> {
-        *state.derived.members.write() = Arc::new(get_meta(kv, MEMBERS_KEY, Members::decode)?.unwrap_or_default());
+        *state.derived.members_mut() = Arc::new(get_meta(kv, MEMBERS_KEY, Members::decode)?.unwrap_or_default());
         Ok(())
     }
 

@@ -19,7 +19,7 @@ impl MapKind for TopicsKind {
     type Key = TopicId;
 
     fn restore_value(state: &mut ShardState, id: Self::Key, value: Bytes) -> Result<(), DecodeError> {
-        Arc::make_mut(&mut state.derived.catalog.write()).restore(Topic::decode(id, value)?);
+        Arc::make_mut(&mut state.derived.catalog_mut()).restore(Topic::decode(id, value)?);
         Ok(())
     }
 

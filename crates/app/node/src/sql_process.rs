@@ -1,0 +1,136 @@
+//! Runs SQL sessions and materialized views in a child process, so that no query can end the process that takes writes
+//! (`docs/decisions/0060-sql-runs-in-a-child-process.md`).
+//!
+//! The node owns the SQL port and lends it to each child. Clients that connect during a restart wait in its queue.
+
+mod child;
+mod http;
+mod memory_limit;
+mod messages;
+mod node_services;
+mod supervisor;
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context;
+use async_trait::async_trait;
+use daybook_auth::Access;
+use daybook_ipc::{Channel, Link, SharedCounters};
+use daybook_member::{LocalMember, Port};
+use daybook_remote_shard::ShardServer;
+use daybook_settings::Settings;
+use daybook_shards::ViewReport;
+use daybook_source::SourceControl;
+use daybook_view::{DumpPages, ViewStates};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+
+pub use self::child::run_sql_process;
+use self::messages::{Start, ToChild, receive_pages};
+use self::node_services::NodeServices;
+use self::supervisor::Supervisor;
+
+/// Where the state of views is kept, in the directory of their shard.
+pub(crate) const VIEWS_DIR: &str = "views";
+/// After this time, `/metrics` omits the series of the child.
+const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a request waits for a new child.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a dump waits for each of its pages.
+const DUMP_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The node's handle to whichever child is running. Clones are cheap.
+#[derive(Clone, Debug)]
+pub(crate) struct SqlProcess {
+    pub address: SocketAddr,
+    /// `None` between two children. The sender is dropped after the last one.
+    link: watch::Receiver<Option<Arc<Link>>>,
+    view_reports: Arc<Mutex<Vec<(String, ViewReport)>>>,
+}
+
+impl SqlProcess {
+    /// Binds the SQL port and starts `program`, without waiting for it. The child stops when `stopped` is signalled.
+    pub async fn start(
+        program: &Path,
+        settings: &Settings,
+        member: &LocalMember,
+        access: Access,
+        sources: Arc<dyn SourceControl>,
+        stopped: watch::Receiver<bool>,
+    ) -> anyhow::Result<Self> {
+        let listener = member.bind(Port::Sql, tokio::net::TcpListener::bind).await?.into_std()?;
+        let (current, link) = watch::channel(None);
+        let process = Self { address: listener.local_addr()?, link, view_reports: Arc::default() };
+
+        let services = NodeServices {
+            runtime: tokio::runtime::Handle::current(),
+            access,
+            sources,
+            other_members: member.view_fetcher(),
+            view_reports: Arc::clone(&process.view_reports),
+        };
+        let shard = member.engine().shards().of_metadata().clone();
+        let supervisor = Supervisor {
+            program: program.to_owned(),
+            start: Start::new(settings, crate::access::options(settings)?),
+            listener,
+            shard: Arc::new(ShardServer::new(shard).context("can't share memory with the SQL process")?),
+            failed_view: SharedCounters::create(1)?,
+            services: Arc::new(services),
+            current,
+            stopped,
+        };
+        daybook_world::spawn_detached("sql-supervisor", || supervisor.run())?;
+
+        member.share_views(Arc::new(process.clone()));
+        Ok(process)
+    }
+
+    /// The child's series in the Prometheus text format, or `None` if it does not answer. Blocks.
+    pub fn metrics(&self) -> Option<String> {
+        let link = self.link.borrow().clone()?;
+        link.open().and_then(|channel| channel.with_timeout(METRICS_TIMEOUT)?.call(&ToChild::Metrics)).ok()
+    }
+
+    /// Waits until the child has notified its clients, stored its views and ended. Call after signalling shutdown.
+    pub async fn close(mut self) {
+        while self.link.changed().await.is_ok() {}
+    }
+
+    async fn open_channel(&self) -> io::Result<Channel> {
+        let mut links = self.link.clone();
+        let running = async { links.wait_for(Option::is_some).await.ok()?.clone() };
+        let link = tokio::time::timeout(RESTART_TIMEOUT, running).await.ok().flatten();
+        let link = link.ok_or_else(|| io::Error::other("it is not running"))?;
+        spawn_blocking(move || link.open()).await?
+    }
+}
+
+#[async_trait]
+impl ViewStates for SqlProcess {
+    fn reports(&self) -> Vec<(String, ViewReport)> {
+        self.view_reports.lock().clone()
+    }
+
+    async fn dump(&self, only: Option<&str>) -> Result<DumpPages, String> {
+        let request = ToChild::Dump(only.map(str::to_owned));
+        let begin = async {
+            let mut channel = self.open_channel().await?.with_timeout(DUMP_TIMEOUT)?;
+            spawn_blocking(move || io::Result::Ok((channel.call::<Result<(), String>>(&request)?, channel))).await?
+        };
+
+        let (begun, channel) = begin.await.map_err(|error| unavailable(&error))?;
+        begun.map(|()| Box::new(receive_pages(channel)) as DumpPages)
+    }
+}
+
+fn unavailable(error: &io::Error) -> String {
+    let cause =
+        if error.kind() == io::ErrorKind::UnexpectedEof { "it has ended".to_owned() } else { error.to_string() };
+    format!("the SQL process did not answer: {cause}; try again")
+}

@@ -1,0 +1,206 @@
+//! The SQL process: views, the query engine and the SQL listener.
+
+use std::io;
+use std::os::fd::AsFd;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context;
+use axum::Router;
+use daybook_auth::Access;
+use daybook_ipc::{Channel, Link, SharedCounters};
+use daybook_session::{STACK_BYTES, Sql, SqlOptions, SqlParts};
+use daybook_settings::Settings;
+use daybook_shard::Storage;
+use daybook_shards::ShardClient;
+use daybook_sql_api::{Options, Server, subscribe};
+use daybook_view::{ViewOptions, Views};
+use daybook_world::spawn_detached;
+use metrics_exporter_prometheus::PrometheusHandle;
+use rustix::process::{Signal, set_parent_process_death_signal};
+use tokio::runtime::{Builder, Handle};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use super::messages::{Start, ToChild, ToNode, send_pages};
+use super::node_services::NodeClient;
+use super::{VIEWS_DIR, http};
+use crate::node::{install_metrics, keep_up_metrics};
+
+/// More threads than cores: a long computation occupies one or two threads, and other queries must still be served.
+const THREADS: usize = 16;
+/// Maximum delay for clients when all threads are computing or sleeping.
+const WAKE_INTERVAL: Duration = Duration::from_millis(50);
+const REPORT_INTERVAL: Duration = Duration::from_millis(50);
+/// How long clients have to receive their responses after shutdown begins.
+const GRACE: Duration = Duration::from_secs(5);
+
+/// Answers the requests of the node.
+struct Requests {
+    runtime: Handle,
+    metrics: PrometheusHandle,
+    views: Views,
+    access: Access,
+    routes: Router,
+    stop: watch::Sender<bool>,
+}
+
+/// `daybook sql-process`: runs until the node stops it or ends. `start_log` receives the log filter.
+///
+/// # Errors
+/// If standard input is not the link to a node, or the views or the certificates cannot be opened.
+pub fn run_sql_process(start_log: impl FnOnce(&str) -> anyhow::Result<()>) -> anyhow::Result<()> {
+    let link = Arc::new(Link::from(io::stdin().as_fd().try_clone_to_owned()?));
+    let shard_link = link.receive_descriptor().context("this command is internal; use `daybook serve`")?;
+    let failed_view = SharedCounters::open(link.receive_descriptor()?)?;
+    let listener = link.receive_descriptor()?;
+    let start: Start = link.accept()?.receive()?;
+
+    let settings = start.settings()?;
+    start_log(settings.log.level.as_str())?;
+    prepare_process()?;
+    let _ = &failed_view; // ENABLE
+
+    let runtime = Builder::new_multi_thread()
+        .worker_threads(THREADS)
+        .enable_all()
+        .thread_name("sql")
+        .thread_stack_size(STACK_BYTES)
+        .build()?;
+    keep_awake(runtime.handle().clone())?;
+    let shard = daybook_remote_shard::connect(shard_link.into(), runtime.handle().clone(), node_lost)?;
+    let served = runtime.block_on(serve(&settings, start, shard, link, listener.into()));
+
+    // Dropping it would wait for queries that are still computing.
+    std::mem::forget(runtime);
+    served
+}
+
+fn prepare_process() -> io::Result<()> {
+    // If the node ended before this call, the next request to it fails.
+    set_parent_process_death_signal(Some(Signal::KILL))?;
+
+    // If the machine runs out of memory, the kernel must choose this process and not the node. A sandbox can refuse these.
+    let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
+    let _ = std::fs::write("/proc/self/comm", "daybook-sql");
+    Ok(())
+}
+
+async fn serve(
+    settings: &Settings,
+    start: Start,
+    shard: ShardClient,
+    link: Arc<Link>,
+    listener: std::net::TcpListener,
+) -> anyhow::Result<()> {
+    // A terminal and systemd signal both processes. The node decides when this one stops.
+    let _ignored = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let (stop, mut stopping) = watch::channel(false);
+    let metrics = install_metrics()?;
+    tokio::spawn(keep_up_metrics(metrics.clone(), stopping.clone()));
+
+    let node = Arc::new(NodeClient(Arc::clone(&link)));
+    let directory = settings.data.join(Storage::shard_dir(shard.id())).join(VIEWS_DIR);
+    let options =
+        ViewOptions { other_members: Some(node.clone()), suspended: start.suspended_views, ..view_options(settings) };
+    let views = Views::start(shard.clone(), directory, options).await.context("can't start the materialized views")?;
+    report_views(views.clone(), Arc::clone(&link))?;
+
+    // The node queues the audit records, so that a client cannot remove them by ending this process.
+    let audit_link = Arc::clone(&link);
+    let audit = move |event| audit_link.call(&ToNode::Audit(event)).unwrap_or_else(|error| node_lost(error));
+    let access = Access::auditing_to(shard.clone(), start.access, audit);
+    let options = SqlOptions { memory_bytes_max: settings.sql.memory_bytes_max.0 as usize, ..SqlOptions::default() };
+    let sql = Sql::new(SqlParts { shard, access: access.clone(), views: views.clone(), sources: Some(node), options });
+
+    let mut tls_tasks = JoinSet::new();
+    let transport = daybook_member::client_transport(settings, &mut tls_tasks)?;
+    let server = Server::on(listener, Options { transport, ..listener_options(settings) }, sql.clone())?;
+    let mut stopped = stopping.clone();
+    let server = tokio::spawn(server.run(async move { drop(stopped.wait_for(|stopped| *stopped).await) }));
+
+    let routes = subscribe::routes(sql, listener_options(settings), stopping.clone());
+    let requests = Requests { runtime: Handle::current(), metrics, views: views.clone(), access, routes, stop };
+    let closed = || node_lost(io::ErrorKind::UnexpectedEof.into());
+    spawn_detached("node", move || link.serve("node", move |channel| requests.answer(channel), closed))?;
+
+    drop(stopping.wait_for(|stopping| *stopping).await);
+    if tokio::time::timeout(GRACE, server).await.is_err() {
+        tracing::warn!("shutting down with queries still running");
+    }
+    views.close().await;
+    Ok(())
+}
+
+impl Requests {
+    fn answer(&self, mut channel: Channel) -> io::Result<()> {
+        match channel.receive()? {
+            ToChild::Metrics => channel.send(&(self.metrics.render() + &crate::node_metrics::of_views(&self.views)))?,
+            ToChild::Dump(only) => {
+                let dump = self.runtime.block_on(self.views.dump(only.as_deref()));
+                channel.send(&dump.as_ref().map(|_| ()))?;
+                send_pages(&mut channel, dump.into_iter().flatten())?;
+            }
+            ToChild::Http(get) => {
+                self.runtime.spawn(http::answer(self.routes.clone(), self.access.clone(), get, channel));
+            }
+            ToChild::Stop => {
+                self.stop.send_replace(true);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Sends the node what it reports to the other members, whenever that changes.
+fn report_views(views: Views, link: Arc<Link>) -> io::Result<()> {
+    let mut sent = Vec::new();
+    spawn_detached("view-reports", move || {
+        loop {
+            let reports = views.reports();
+            if reports != sent && link.call::<()>(&ToNode::ViewReports(reports.clone())).is_ok() {
+                sent = reports;
+            }
+            std::thread::sleep(REPORT_INTERVAL);
+        }
+    })
+}
+
+/// Only one runtime thread polls the network at a time. If it starts a long computation, the others stay asleep. Waking
+/// one periodically makes it take over the polling.
+fn keep_awake(runtime: Handle) -> io::Result<()> {
+    spawn_detached("sql-awake", move || {
+        loop {
+            std::thread::sleep(WAKE_INTERVAL);
+            runtime.spawn(async {});
+        }
+    })
+}
+
+fn node_lost(error: io::Error) -> ! {
+    tracing::warn!(%error, "the SQL process cannot reach its node and ends");
+    std::process::exit(1)
+}
+
+fn view_options(settings: &Settings) -> ViewOptions {
+    let sql = &settings.sql;
+    ViewOptions {
+        runs_views: settings.node.run_views,
+        memory_bytes_max: sql.view_memory_bytes_max.0 as usize,
+        checkpoint_interval: Duration::from_millis(sql.view_checkpoint_interval_ms),
+        block_cache: crate::node::engine_options(settings).view_block_cache(),
+        ..ViewOptions::default()
+    }
+}
+
+fn listener_options(settings: &Settings) -> Options {
+    let sql = &settings.sql;
+    Options {
+        connections_max: sql.connections_max as usize,
+        message_bytes_max: sql.message_bytes_max.0 as usize,
+        idle_timeout: Duration::from_millis(sql.idle_timeout_ms),
+        subscribers_max: sql.subscribers_max as usize,
+        ..Options::default()
+    }
+}

@@ -1,0 +1,132 @@
+//! Starts the SQL process, restarts it when it ends, and suspends a view that ends it twice.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::TcpListener;
+use std::os::fd::OwnedFd;
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use daybook_ipc::{Link, SharedCounters};
+use daybook_remote_shard::ShardServer;
+use tokio::sync::watch;
+
+use super::memory_limit;
+use super::messages::{Start, ToChild};
+use super::node_services::NodeServices;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// Limits the work and the log lines of a process that fails at every start.
+const START_INTERVAL_MIN: Duration = Duration::from_millis(500);
+/// A child that needs longer is killed. Its views then continue from their previous checkpoints.
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
+
+pub(super) struct Supervisor {
+    pub program: PathBuf,
+    pub start: Start,
+    pub listener: TcpListener,
+    pub shard: Arc<ShardServer>,
+    /// Before a view ends the process, the child stores the view's id here. Otherwise it is 0.
+    pub failed_view: SharedCounters,
+    pub services: Arc<NodeServices>,
+    pub current: watch::Sender<Option<Arc<Link>>>,
+    pub stopped: watch::Receiver<bool>,
+}
+
+impl Supervisor {
+    /// Blocks until the node stops. The kernel kills the child if this thread ends first.
+    pub fn run(mut self) {
+        let restarts = metrics::counter!("daybook_sql_process_restarts_total");
+        let mut failed_views = BTreeSet::new();
+        while !self.is_stopping() {
+            let began = Instant::now();
+            let cause = match self.run_child() {
+                Ok(status) if status.success() && self.is_stopping() => return,
+                Ok(status) => status.to_string(),
+                Err(error) => error.to_string(),
+            };
+            if self.is_stopping() {
+                return tracing::warn!(
+                    cause,
+                    "the SQL process did not stop normally; views keep their last checkpoints"
+                );
+            }
+
+            tracing::error!(cause, "the SQL process ended and its connections were closed; restarting it");
+            restarts.increment(1);
+            let view = self.failed_view.values[0].swap(0, Ordering::AcqRel);
+            if view != 0 && !failed_views.insert(view) {
+                self.start.suspended_views.insert(view, cause);
+            }
+            thread::sleep(START_INTERVAL_MIN.saturating_sub(began.elapsed()));
+        }
+    }
+
+    fn run_child(&self) -> io::Result<ExitStatus> {
+        let (shard_link, child_shard_link) = Link::pair()?;
+        let shard = Arc::clone(&self.shard);
+        let shard_thread =
+            thread::Builder::new().name("sql-shard".to_owned()).spawn(move || shard.serve(shard_link))?;
+
+        let status = self.spawn(child_shard_link).and_then(|(mut child, link)| {
+            let status = self.supervise(&mut child, link);
+            // These have no effect if it has already ended.
+            let _ = (child.kill(), child.wait());
+            status
+        });
+
+        self.current.send_replace(None);
+        self.services.view_reports.lock().clear();
+        // A changelog is written exactly once only if no proposal of this child follows one of the next.
+        let _ = shard_thread.join();
+        status
+    }
+
+    fn spawn(&self, shard_link: OwnedFd) -> io::Result<(Child, Arc<Link>)> {
+        let (link, child_link) = Link::pair()?;
+        link.send_descriptor(shard_link)?;
+        link.send_descriptor(&self.failed_view.descriptor)?;
+        link.send_descriptor(&self.listener)?;
+
+        let mut command = Command::new(&self.program);
+        command.arg0("daybook-sql").arg("sql-process").stdin(child_link).stdout(Stdio::null());
+        Ok((command.spawn()?, Arc::new(link)))
+    }
+
+    /// Returns when the child has ended, or with an error if it must be killed.
+    fn supervise(&self, child: &mut Child, link: Arc<Link>) -> io::Result<ExitStatus> {
+        link.open()?.send(&self.start)?;
+        let (services, served) = (Arc::clone(&self.services), Arc::clone(&link));
+        let answer = move |channel| services.answer_all(channel);
+        daybook_world::spawn_detached("sql-node", move || served.serve("sql-node", answer, || {}))?;
+        self.current.send_replace(Some(Arc::clone(&link)));
+
+        let mut stopping_since = None;
+        loop {
+            if let Some(status) = child.try_wait()? {
+                return Ok(status);
+            }
+            if memory_limit::is_exceeded(child.id(), self.start.memory_bytes_max) {
+                return Err(io::Error::other("its resident memory exceeded sql.process_memory_bytes_max"));
+            }
+
+            match stopping_since {
+                None if self.is_stopping() => {
+                    link.open()?.send(&ToChild::Stop)?;
+                    stopping_since = Some(Instant::now());
+                }
+                Some(since) if since.elapsed() > STOP_TIMEOUT => return Err(io::ErrorKind::TimedOut.into()),
+                _ => thread::sleep(CHECK_INTERVAL),
+            }
+        }
+    }
+
+    fn is_stopping(&self) -> bool {
+        *self.stopped.borrow() || self.stopped.has_changed().is_err()
+    }
+}

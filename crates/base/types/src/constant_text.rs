@@ -1,0 +1,30 @@
+//! String constants in messages between two processes of this program.
+
+use std::collections::BTreeSet;
+use std::sync::{Mutex, PoisonError};
+
+use serde::{Deserialize, Deserializer};
+
+/// A field of this type needs `#[serde(deserialize_with = "daybook_types::intern")]`. The alias keeps serde from borrowing it.
+pub type ConstantText = &'static str;
+
+/// Far above the number of such constants in the program.
+const TEXTS_MAX: usize = 4096;
+
+/// Reads a [`ConstantText`]. Each distinct text is allocated once and never freed.
+pub fn intern<'de, D: Deserializer<'de>>(from: D) -> Result<ConstantText, D::Error> {
+    static TEXTS: Mutex<BTreeSet<ConstantText>> = Mutex::new(BTreeSet::new());
+    let text = String::deserialize(from)?;
+
+    let mut texts = TEXTS.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(known) = texts.get(text.as_str()) {
+        return Ok(known);
+    }
+    if texts.len() >= TEXTS_MAX {
+        return Err(serde::de::Error::custom("too many distinct constants"));
+    }
+
+    let text: ConstantText = text.leak();
+    texts.insert(text);
+    Ok(text)
+}

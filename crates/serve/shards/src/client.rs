@@ -1,0 +1,157 @@
+//! The narrow interface to a shard, for code that can run in another process: SQL, and access control.
+//!
+//! It has metadata, the applied LSN, the reads in `client/query.rs`, and proposals. Every call sees all writes that this
+//! member acknowledged before it, wherever the caller runs.
+
+mod local;
+mod query;
+
+use std::fmt::Debug;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use daybook_access::AccessState;
+use daybook_catalog::Catalog;
+use daybook_command::{Acknowledged, Applied, Command, Outcome, Proposable, ProposeError, Stage};
+use daybook_definition::Definitions;
+use daybook_types::{Lsn, NodeId, ShardId, Term, TopicId};
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+pub use self::query::{Answer, BatchRange, Query, QueryError};
+use crate::{Cut, ShardHandle};
+
+/// The outcome of a proposal or of a read barrier.
+pub type Proposed<T> = Pin<Box<dyn Future<Output = Result<T, ProposeError>> + Send>>;
+
+/// How a [`ShardClient`] reaches its shard. Methods mean the same as those of [`ShardHandle`] with the same name.
+pub trait ShardConnection: Debug + Send + Sync {
+    fn id(&self) -> ShardId;
+    fn catalog(&self) -> Arc<Catalog>;
+    fn access(&self) -> Arc<AccessState>;
+    fn watch_access(&self) -> watch::Receiver<Arc<AccessState>>;
+    fn definitions(&self) -> Arc<Definitions>;
+    fn watch_definitions(&self) -> watch::Receiver<Arc<Definitions>>;
+    /// Empty on a node that no other node has ever joined.
+    fn member_nodes(&self) -> Arc<Vec<NodeId>>;
+    fn applied(&self) -> Lsn;
+    fn watch_applied(&self) -> watch::Receiver<Lsn>;
+    /// Blocks until the answer is there.
+    fn query(&self, query: Query) -> Answer;
+    fn send_proposal(&self, commands: Vec<Command>, terms: ProposalTerms) -> Proposed<Acknowledged<Vec<Outcome>>>;
+    fn read_barrier(&self) -> Proposed<Lsn>;
+}
+
+/// The conditions under which a proposal of a [`ShardClient`] is made and answered.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct ProposalTerms {
+    term: Option<Term>,
+    stage: Stage,
+    /// Whether to answer at `stage` if that is before apply.
+    answers_early: bool,
+}
+
+/// Reads from one shard and proposes to it. Clones are cheap.
+#[derive(Clone, Debug)]
+pub struct ShardClient {
+    connection: Arc<dyn ShardConnection>,
+    terms: ProposalTerms,
+}
+
+impl From<ShardHandle> for ShardClient {
+    fn from(shard: ShardHandle) -> Self {
+        Self::new(Arc::new(shard))
+    }
+}
+
+impl std::ops::Deref for ShardClient {
+    type Target = dyn ShardConnection;
+
+    fn deref(&self) -> &Self::Target {
+        &*self.connection
+    }
+}
+
+impl ShardClient {
+    pub fn new(connection: Arc<dyn ShardConnection>) -> Self {
+        Self { connection, terms: ProposalTerms { term: None, stage: Stage::Applied, answers_early: false } }
+    }
+
+    /// See [`ShardHandle::wait_applied`].
+    pub async fn wait_applied(&self, lsn: Lsn) {
+        if self.applied() < lsn && self.watch_applied().wait_for(|applied| *applied >= lsn).await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    /// See [`ShardHandle::cut_of`].
+    pub fn cut_of(&self, topics: &[TopicId]) -> Cut {
+        self.cut_of_topics(topics.to_vec())
+    }
+
+    pub fn is_replicated(&self) -> bool {
+        !self.member_nodes().is_empty()
+    }
+
+    /// Whether the shard is replicated and this node does not lead it.
+    pub fn follows(&self) -> bool {
+        self.is_replicated() && self.leads().is_none()
+    }
+
+    /// See [`ShardHandle::catch_up`].
+    pub async fn catch_up(&self) -> Result<(), ProposeError> {
+        if self.is_replicated() {
+            self.read_barrier().await?;
+        }
+        Ok(())
+    }
+
+    /// See [`ShardHandle::fenced`].
+    pub fn fenced(&self, term: Term) -> Self {
+        Self { terms: ProposalTerms { term: Some(term), ..self.terms }, ..self.clone() }
+    }
+
+    /// A client whose proposals also reach `stage` before they are answered.
+    pub fn acknowledging(&self, stage: Stage) -> Self {
+        Self { terms: ProposalTerms { stage, ..self.terms }, ..self.clone() }
+    }
+
+    /// Appends a command to the log and waits until it is applied. A refusal by apply is part of the answer.
+    ///
+    /// # Errors
+    /// After `Unknown` the command may have been applied. After any other error it was not.
+    pub async fn propose<C: Proposable>(&self, command: C) -> Result<Applied<C::Answer>, ProposeError> {
+        only_answer::<C>(self.apply(vec![command.into()]).await?)
+    }
+
+    /// Like [`Self::propose`], for commands that become visible together at one LSN. Returns one answer per command.
+    pub async fn propose_all<C: Proposable>(&self, commands: Vec<C>) -> Result<Vec<C::Answer>, ProposeError> {
+        let applied = self.apply(commands.into_iter().map(Into::into).collect()).await?;
+        applied.answer.into_iter().map(|outcome| C::answer(outcome).ok_or(ProposeError::Unknown)).collect()
+    }
+
+    /// Like [`Self::propose`], but returns `None` as soon as the command reaches a `stage` before apply.
+    pub async fn propose_until<C: Proposable>(
+        &self,
+        command: C,
+        stage: Stage,
+    ) -> Result<Option<Applied<C::Answer>>, ProposeError> {
+        let terms = ProposalTerms { stage, answers_early: true, ..self.terms };
+        match self.send_proposal(vec![command.into()], terms).await? {
+            Acknowledged::Early(_) => Ok(None),
+            Acknowledged::Applied(applied) => only_answer::<C>(applied).map(Some),
+        }
+    }
+
+    async fn apply(&self, commands: Vec<Command>) -> Result<Applied, ProposeError> {
+        match self.send_proposal(commands, self.terms).await? {
+            Acknowledged::Applied(applied) => Ok(applied),
+            Acknowledged::Early(_) => Err(ProposeError::Unknown),
+        }
+    }
+}
+
+fn only_answer<C: Proposable>(Applied { lsn, stage, mut answer }: Applied) -> Result<Applied<C::Answer>, ProposeError> {
+    let answer = answer.pop().and_then(C::answer).ok_or(ProposeError::Unknown)?;
+    Ok(Applied { lsn, stage, answer })
+}

@@ -1,0 +1,198 @@
+//! The reads of a [`ShardClient`]. One row of the table declares a request, its answer, and how the shard computes it.
+//!
+//! The shard's side runs in the process that takes writes, so it must not interpret the values of records.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use daybook_command::{CompactionBounds, Leadership, MemberId};
+use daybook_record::{Record, batches};
+use daybook_types::{GroupId, Lsn, NodeId, Offset, PartitionId, Position, StreamVersion, TimestampMs, TopicId};
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use super::ShardClient;
+use crate::{
+    Cut, EventLocation, GroupOffsets, Located, MemberReport, Order, PartitionEnds, ReadError, RecordPicker,
+    ShardHandle, Stream,
+};
+
+/// An answer exceeds this by at most one batch or record.
+const READ_BYTES: usize = 512 * 1024;
+/// Entries of the stream index that one query examines.
+const INDEX_ENTRIES: usize = 4096;
+
+macro_rules! queries {
+    ($shard:ident; $($(#[$doc:meta])* $variant:ident $vis:vis fn $name:ident($($argument:ident: $type:ty),*) -> $answer:ty = $body:expr;)*) => {
+        /// A request for a read.
+        #[derive(Debug, Serialize, Deserialize)]
+        pub enum Query {
+            $($variant { $($argument: $type),* },)*
+        }
+
+        /// The answer to the [`Query`] with the same name.
+        #[derive(Debug, Serialize, Deserialize)]
+        pub enum Answer {
+            $($variant($answer),)*
+        }
+
+        impl Query {
+            pub(super) fn answer(self, $shard: &ShardHandle) -> Answer {
+                match self {
+                    $(Self::$variant { $($argument),* } => Answer::$variant($body),)*
+                }
+            }
+        }
+
+        /// All of these block. Those without a description are described at [`ShardHandle`].
+        impl ShardClient {
+            $($(#[$doc])* $vis fn $name(&self, $($argument: $type),*) -> $answer {
+                match self.query(Query::$variant { $($argument),* }) {
+                    Answer::$variant(answer) => answer,
+                    _ => unreachable!("a query has the answer of its own kind"),
+                }
+            })*
+        }
+    };
+}
+
+queries! {
+    shard;
+
+    Cut pub fn cut() -> Cut = shard.cut();
+    CutOf pub(super) fn cut_of_topics(topics: Vec<TopicId>) -> Cut = shard.cut_of(&topics);
+    CutAt pub fn cut_at(lsn: Lsn) -> Option<Cut> = shard.cut_at(lsn);
+    CutAtTime pub fn cut_at_time(time: TimestampMs) -> Option<Cut> = shard.cut_at_time(time);
+    CutRange pub fn cut_range() -> (Lsn, Lsn) = shard.cut_range();
+    CutsAfter pub fn cuts_after(lsn: Lsn, topics: Vec<TopicId>, max: usize) -> Option<Vec<Cut>> =
+        shard.cuts_after(lsn, &topics, max);
+
+    Partition pub fn partition(id: PartitionId) -> Option<PartitionEnds> = shard.partition(id);
+    PartitionBytes pub fn partition_bytes(id: PartitionId) -> Option<u64> = shard.partition_bytes(id);
+    /// The first batches that have records in `offsets`.
+    Batches pub fn batches(id: PartitionId, offsets: Range<Offset>) -> Result<BatchRange, QueryError> =
+        read_batches(shard, id, offsets).map_err(QueryError::from);
+    /// The records at the first of `places`, at least one. `None` for a record that was removed.
+    Records pub fn records(places: Vec<(PartitionId, Offset)>) -> Result<Vec<Option<Record>>, QueryError> =
+        pick_records(shard, &places).map_err(QueryError::from);
+
+    /// Whether the stream index covers the whole topic.
+    IsIndexed pub fn is_indexed(topic: TopicId) -> bool = shard.streams().topic(topic).is_some_and(|topic| topic.is_ready());
+    /// `None` if the stream does not exist.
+    Stream pub fn stream(topic: TopicId, name: String) -> Result<Option<Stream>, QueryError> =
+        shard.streams().stream(topic, name.as_bytes()).map_err(failed);
+    /// At most `max` streams whose names sort after `after`.
+    Streams pub fn streams(topic: TopicId, after: Vec<u8>, max: usize) -> Result<Vec<(Vec<u8>, Stream)>, QueryError> =
+        shard.streams().streams(topic, &after, max.min(INDEX_ENTRIES)).map_err(failed);
+    /// Where the events of a stream are stored.
+    StreamEvents pub fn stream_events(topic: TopicId, name: String, versions: Range<StreamVersion>)
+        -> Result<Vec<(StreamVersion, EventLocation)>, QueryError> =
+        shard.streams().places(topic, name.as_bytes(), versions.start, versions.end).map_err(failed);
+    /// Up to `max` events of a partition at or after `from`, and the position at which to continue. `None` at the end.
+    PartitionEvents pub fn partition_events(id: PartitionId, from: Position, max: usize)
+        -> Result<Option<(Vec<Located>, Position)>, QueryError> = find_events(shard, id, from, max);
+
+    Groups pub fn groups() -> Vec<(GroupId, String)> = shard.groups();
+    GroupOffsets pub fn group_offsets(group: GroupId) -> Option<GroupOffsets> = shard.group_offsets(&group);
+
+    Node pub fn node() -> NodeId = shard.node();
+    Leads pub fn leads() -> Option<Leadership> = shard.leads();
+    Leader pub fn leader() -> Option<MemberId> = shard.leader();
+    MemberReports pub fn member_reports() -> Arc<BTreeMap<NodeId, MemberReport>> = shard.member_reports();
+}
+
+/// Stored batches, with all that a reader needs to decide which records are visible.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct BatchRange {
+    /// Whole batches in Kafka's format. Empty if compaction has removed all records of the range.
+    pub batches: Bytes,
+    /// The offset after the last batch, or the requested offset if there is none.
+    pub next_offset: Offset,
+    /// The base offsets of the batches whose transaction was aborted, ascending.
+    pub aborted: Vec<Offset>,
+    /// As of a time after the batches were read.
+    pub compaction: CompactionBounds,
+}
+
+/// Why a read has no result.
+#[derive(Debug, Error, Serialize, Deserialize)]
+pub enum QueryError {
+    #[error("partition {partition} does not exist")]
+    UnknownPartition { partition: PartitionId },
+    #[error("offset {asked} is out of range: the partition holds {start} up to {end}")]
+    OffsetOutOfRange { asked: Offset, start: Offset, end: Offset },
+    /// A disk, the bucket or the stored data is faulty.
+    #[error("{cause}")]
+    Failed { cause: String },
+}
+
+impl From<ReadError> for QueryError {
+    fn from(error: ReadError) -> Self {
+        match error {
+            ReadError::UnknownPartition { partition } => Self::UnknownPartition { partition },
+            ReadError::OffsetOutOfRange { asked, start, end } => Self::OffsetOutOfRange { asked, start, end },
+            error => failed(error),
+        }
+    }
+}
+
+impl From<daybook_record::BatchError> for QueryError {
+    fn from(error: daybook_record::BatchError) -> Self {
+        failed(ReadError::from(error))
+    }
+}
+
+fn failed(error: impl ToString) -> QueryError {
+    QueryError::Failed { cause: error.to_string() }
+}
+
+fn read_batches(shard: &ShardHandle, id: PartitionId, offsets: Range<Offset>) -> Result<BatchRange, ReadError> {
+    let log = shard.log(id).ok_or(ReadError::UnknownPartition { partition: id })?;
+    let fetched = shard.read_below(id, offsets.start, offsets.end, READ_BYTES)?;
+    let compaction = log.look(|tail| tail.compaction);
+    let bytes = fetched.to_bytes()?;
+
+    let mut aborted = Vec::new();
+    for batch in batches(bytes.clone()) {
+        let (header, _) = batch?;
+        let is_aborted = || log.look(|tail| tail.aborted.of_record(header.producer_id, header.base_offset).is_some());
+        if header.is_transactional() && is_aborted() {
+            aborted.push(header.base_offset);
+        }
+    }
+    Ok(BatchRange { batches: bytes, next_offset: fetched.next_offset, aborted, compaction })
+}
+
+fn pick_records(shard: &ShardHandle, places: &[(PartitionId, Offset)]) -> Result<Vec<Option<Record>>, ReadError> {
+    let (mut picker, mut found, mut bytes) = (RecordPicker::new(shard), Vec::new(), 0);
+    for (partition, offset) in places {
+        let record = picker.pick(*partition, *offset)?;
+        bytes += record.as_ref().and_then(|record| record.value.as_ref()).map_or(0, Bytes::len);
+        found.push(record);
+        if bytes >= READ_BYTES {
+            break;
+        }
+    }
+    Ok(found)
+}
+
+fn find_events(
+    shard: &ShardHandle,
+    id: PartitionId,
+    from: Position,
+    max: usize,
+) -> Result<Option<(Vec<Located>, Position)>, QueryError> {
+    let (mut found, mut next) = (Vec::new(), None);
+    for event in shard.streams().located(from, Order::Ascending, INDEX_ENTRIES).map_err(failed)? {
+        next = Some(Position(event.position.0 + 1));
+        if event.topic == Some(id.topic) && event.partition == id.index {
+            found.push(event);
+        }
+        if found.len() >= max {
+            break;
+        }
+    }
+    Ok(next.map(|next| (found, next)))
+}
