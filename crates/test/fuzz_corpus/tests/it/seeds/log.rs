@@ -205,14 +205,14 @@ pub fn stored() -> Vec<Seed> {
     };
     let ends = FileEnds { segments: vec![segment(0), segment(10)], ..FileEnds::default() }.encode();
     let disordered = FileEnds { segments: vec![segment(10), segment(0)], ..FileEnds::default() }.encode();
-    // A producer's window is only ever made by apply: version 1, epoch 0, a time, and no batch.
-    let window = [&[1, 0, 0][..], &1_000_i64.to_be_bytes()].concat();
+    // A producer's window is only ever made by apply: version 3, epoch 0, a time, no transaction and no batch.
+    let window = [&[3, 0, 0][..], &1_000_i64.to_be_bytes(), &(-1_i64).to_be_bytes()].concat();
     vec![
         seed("ok-topic", StoredKind::Topic, &of_topic.encode()),
         seed("ok-partition-empty", StoredKind::Partition, &empty.encode()),
         seed("ok-partition", StoredKind::Partition, &filled.encode()),
         seed("ok-producer-window", StoredKind::ProducerWindow, &window),
-        seed("ok-producer-window-batch", StoredKind::ProducerWindow, &[&window[..], &[0; 40]].concat()),
+        seed("ok-producer-window-batch", StoredKind::ProducerWindow, &[&window[..], &[0; 32]].concat()),
         seed("ok-committed-offset", StoredKind::CommittedOffset, &encode_offset(&offset, "consumer")),
         seed("ok-file-ends", StoredKind::FileEnds, &ends),
         seed("bad-file-ends-disordered", StoredKind::FileEnds, &disordered),
