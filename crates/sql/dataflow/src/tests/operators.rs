@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use datafusion::logical_expr::TableScan;
 
 use super::harness::{APPEND_ONLY, Harness, TABLES, batch, context, row, schema};
-use crate::{CompileError, Source, SourceId, StateTables, compile, optimize_for_maintenance};
+use crate::{Source, SourceId, StateTables, compile, optimize_for_maintenance};
 
 /// The operators of a query, without its sources.
 fn operators(sql: &str) -> Vec<&'static str> {
