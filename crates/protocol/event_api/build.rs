@@ -17,6 +17,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         // Only tests and benchmarks use the clients, and they provide their own transport.
         .build_transport(false)
         .bytes(".")
+        .codec_path("crate::grpc_codec::BoundedCodec")
         .include_file("protocols.rs")
         .compile_fds(descriptors)?;
     Ok(())

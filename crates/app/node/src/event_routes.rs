@@ -15,15 +15,14 @@ pub fn routes(
     stopping: &watch::Receiver<bool>,
 ) -> Router {
     let kurrent_options = kurrent::Options { shutdown: Some(stopping.clone()), ..kurrent::Options::default() };
-    let kurrent = kurrent::routes(store.clone(), kurrent_options.clone()).add_service(kurrent::persistent::server(
-        store.clone(),
-        subscriptions,
-        kurrent_options,
-    ));
+    let kurrent = kurrent::routes(store.clone(), kurrent_options.clone());
+    let persistent = kurrent::persistent::routes(store.clone(), subscriptions, kurrent_options);
     let umadb_options = umadb::Options { stopping: Some(stopping.clone()), ..umadb::Options::default() };
     let umadb = umadb::routes(store.clone(), umadb_options);
+
     Router::new()
         .merge(http::routes(store.clone(), HttpOptions::new(stopping.clone())))
         .merge(kurrent.into_axum_router().reset_fallback())
+        .merge(persistent.into_axum_router().reset_fallback())
         .merge(umadb.into_axum_router().reset_fallback())
 }

@@ -1,7 +1,7 @@
 //! The parts of a record that the stream index needs.
 
 use bytes::Bytes;
-use daybook_record::{BatchError, Record, Records, records};
+use daybook_record::{BatchError, Record, Records, records_for_apply};
 use daybook_types::StreamVersion;
 use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_64;
@@ -68,9 +68,10 @@ impl Facts {
         Self::of_parts(record, Bytes::clone)
     }
 
-    /// The facts of a batch's records, each with its distance from the first offset.
+    /// The facts of a batch's records, each with its distance from the first offset. Only for apply: the
+    /// expansion is not limited.
     pub fn of_batch(batch: &Bytes) -> Result<Vec<(i64, Self)>, BatchFactsFault> {
-        Self::of_records(records(batch)?)
+        Self::of_records(records_for_apply(batch)?)
     }
 
     /// Like [`Self::of_batch`], for a batch that is already decompressed.

@@ -3,7 +3,7 @@
 use std::hint::black_box;
 
 use bytes::Bytes;
-use daybook_record::{BatchBuilder, Compression, RECORDS_BYTES_MAX, check, check_records, records};
+use daybook_record::{BatchBuilder, Compression, EXPANDED_BYTES_MAX, check, check_records, records};
 use daybook_types::TimestampMs;
 use divan::Bencher;
 use divan::counter::BytesCount;
@@ -39,7 +39,7 @@ fn check_batch(bencher: Bencher<'_, '_>, bytes: usize) {
 #[divan::bench(args = COMPRESSIONS)]
 fn check_records_of_64_kib(bencher: Bencher<'_, '_>, compression: &Compression) {
     let batch = batch(*compression, 65_536, 100);
-    bencher.counter(BytesCount::new(65_536_usize)).bench(|| check_records(black_box(&batch), RECORDS_BYTES_MAX));
+    bencher.counter(BytesCount::new(65_536_usize)).bench(|| check_records(black_box(&batch), EXPANDED_BYTES_MAX));
 }
 
 #[divan::bench(args = COMPRESSIONS)]

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use daybook_types::TimestampMs;
 
+use crate::expansion::Expansion;
 use crate::header::{CRC_FROM, crc_of};
 use crate::record_reader::{self, Memory, Skim, Source};
 use crate::timestamp::record_timestamp;
@@ -85,6 +86,8 @@ pub const WITHOUT_KEY_MAX: usize = 1024;
 pub struct CheckedRecords {
     /// Decompressed size of all records.
     pub records_bytes: usize,
+    /// That size, plus the memory of the decoded records and headers.
+    pub expanded_bytes: usize,
     /// Decompressed size of the largest record, without its length field.
     pub largest_record_bytes: usize,
     /// Indexes of the first [`WITHOUT_KEY_MAX`] records without a key, which a compacted topic refuses.
@@ -97,25 +100,28 @@ pub struct CheckedRecords {
 }
 
 /// Walks the records of a batch that [`check`] passed: sizes exact, offset deltas 0, 1, 2, …, nothing after the last. Decompresses
-/// as a stream; more than `bytes_max` decompressed bytes are an error.
+/// as a stream; more than `bytes_max` bytes after expansion are an error.
 pub fn check_records(batch: &[u8], bytes_max: usize) -> Result<CheckedRecords, BatchError> {
     let header = BatchHeader::read(batch)?;
     let body = batch.get(HEADER_BYTES..).unwrap_or_default();
     match header.compression() {
         // Without the indirection of a boxed stream: this is a produce request's usual case.
-        crate::Compression::None if body.len() <= bytes_max => walk_all(Memory::new(body, 0, |_| ()), &header),
-        codec => walk_all(Skim::new(compression::reader(codec, body, bytes_max)?, codec, bytes_max), &header),
+        crate::Compression::None => walk_all(Memory::new(body, 0, |_| ()), &header, bytes_max),
+        codec => {
+            walk_all(Skim::new(compression::reader(codec, body, bytes_max)?, codec, bytes_max), &header, bytes_max)
+        }
     }
 }
 
-fn walk_all(mut source: impl Source, header: &BatchHeader) -> Result<CheckedRecords, BatchError> {
+fn walk_all(mut source: impl Source, header: &BatchHeader, bytes_max: usize) -> Result<CheckedRecords, BatchError> {
+    let mut expansion = Expansion::new(bytes_max);
     let mut without_key = Vec::new();
     let mut largest_record_bytes = 0;
     let mut has_headers = false;
     let mut timestamps: Option<(TimestampMs, TimestampMs)> = None;
 
     for index in 0..header.record_count {
-        let record = record_reader::record(&mut source, index)?;
+        let record = record_reader::record(&mut source, index, &mut expansion)?;
         if record.offset_delta != index {
             return Err(BatchError::Record { index, fault: RecordFault::OffsetDelta { delta: record.offset_delta } });
         }
@@ -133,6 +139,7 @@ fn walk_all(mut source: impl Source, header: &BatchHeader) -> Result<CheckedReco
     let (min_timestamp, max_timestamp) = timestamps.unwrap_or((TimestampMs::NONE, TimestampMs::NONE));
     Ok(CheckedRecords {
         records_bytes: source.consumed(),
+        expanded_bytes: source.consumed() + expansion.added_bytes,
         largest_record_bytes,
         without_key,
         has_headers,

@@ -93,11 +93,17 @@ pub(crate) fn decompress(compression: Compression, body: &Bytes, bytes_max: usiz
     reader(compression, body, bytes_max)?
         .take(bytes_max as u64 + 1)
         .read_to_end(&mut whole)
-        .map_err(|_| BatchError::Undecodable { compression })?;
+        .map_err(|error| fault_of(compression, error))?;
     if whole.len() > bytes_max {
         return Err(BatchError::TooLarge { bytes_max });
     }
     Ok(whole.into())
+}
+
+/// Why a stream from [`reader`] failed.
+#[cold]
+pub(crate) fn fault_of(compression: Compression, error: io::Error) -> BatchError {
+    error.downcast().unwrap_or(BatchError::Undecodable { compression })
 }
 
 /// Appends the compressed `body` to `out`.

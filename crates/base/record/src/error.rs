@@ -30,7 +30,7 @@ pub enum BatchError {
     Control,
     #[error("the records can't be decompressed with {compression}")]
     Undecodable { compression: Compression },
-    #[error("the records decompress to more than {bytes_max} bytes")]
+    #[error("the records need more than {bytes_max} bytes after decompression and decoding; send smaller batches")]
     TooLarge { bytes_max: usize },
     #[error("record {index} of the batch: {fault}")]
     Record { index: i32, fault: RecordFault },

@@ -24,12 +24,14 @@ pub struct FilteredBatch {
     max_timestamp: TimestampMs,
 }
 
-/// Calls `keep` for every record of `batch`, in order.
+/// Calls `keep` for every record of `batch`, in order, or for none if the batch cannot be decoded.
 pub fn filter_batch<E: From<BatchError>>(
     batch: &Bytes,
     mut keep: impl FnMut(&Record) -> Result<bool, E>,
 ) -> Result<FilteredBatch, E> {
     let mut records = records(batch)?;
+    records.check()?;
+
     let (header, body) = (*records.header(), records.body().clone());
     let mut filtered =
         FilteredBatch { header, body, kept: Vec::new(), kept_records: 0, max_timestamp: TimestampMs::NONE };

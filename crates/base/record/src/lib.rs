@@ -4,17 +4,19 @@
 //! - to accept batches from clients: [`batches`], then [`check`] on each, and [`check_records`] if the records must be
 //!   examined;
 //! - to assign offsets: [`stamp`], since the CRC covers neither base offset nor leader epoch;
-//! - to read files: [`verify`]; to read records: [`records`], [`offset_for_timestamp`], [`latest_record`];
+//! - to read files: [`verify`]; to read records: [`decode`], [`records`], [`offset_for_timestamp`], [`latest_record`];
 //! - to end transactions: [`Marker`];
 //! - to build batches: [`BatchBuilder`]; to remove records from them: [`filter_batch`].
 //!
-//! Invalid input causes an error, never a panic, and allocations are bounded by [`RECORDS_BYTES_MAX`]. The format is
+//! Invalid input causes an error, never a panic, and allocations are bounded by [`EXPANDED_BYTES_MAX`]. The format is
 //! described in Kafka's documentation, "Record Batch" under "Message Format".
 
 mod builder;
 mod check;
 mod compression;
+mod decode;
 mod error;
+mod expansion;
 mod filter;
 mod header;
 mod partitioner;
@@ -28,16 +30,16 @@ mod varint;
 pub use builder::BatchBuilder;
 pub use check::{Batches, CheckedRecords, CrcCheck, WITHOUT_KEY_MAX, batches, check, check_records, verify};
 pub use compression::Compression;
+pub use decode::{DecodedRecords, InvalidRecords, decode};
 pub use error::{BatchError, RecordFault};
+pub use expansion::EXPANDED_BYTES_MAX;
 pub use filter::{FilteredBatch, empty_batch, filter_batch};
 pub use header::{
     Attributes, BatchHeader, HEADER_BYTES, NO_SEQUENCE, STAMP_BYTES, TimestampType, sequence_plus, stamp,
 };
 pub use partitioner::partition_of_key;
-pub use record::{Record, RecordHeader, Records, records};
-pub use timestamp::{latest_record, offset_for_timestamp, with_log_append_time, with_max_timestamp};
+pub use record::{Record, RecordHeader, Records, records, records_for_apply, records_within};
+pub use timestamp::{
+    latest_record, latest_record_from, offset_for_timestamp, with_log_append_time, with_max_timestamp,
+};
 pub use transaction_marker::{Marker, MarkerKind};
-
-/// Maximum decompressed size of one batch, as protection against decompression bombs. Kafka has no such limit; this one
-/// is far above what real data reaches with the default `max.message.bytes` of 1 MiB.
-pub const RECORDS_BYTES_MAX: usize = 128 * 1024 * 1024;

@@ -4,9 +4,10 @@ use bytes::Bytes;
 use daybook_types::{Offset, TimestampMs};
 use serde::{Deserialize, Serialize};
 
+use crate::expansion::Expansion;
 use crate::record_reader::{self, Memory, Source as _};
 use crate::timestamp::record_timestamp;
-use crate::{BatchError, BatchHeader, HEADER_BYTES, RECORDS_BYTES_MAX, compression};
+use crate::{BatchError, BatchHeader, EXPANDED_BYTES_MAX, HEADER_BYTES, RecordFault, compression};
 
 /// Name and value of a record header. Names should be UTF-8, but this is not checked.
 pub type RecordHeader<P = Bytes> = (P, Option<P>);
@@ -22,17 +23,36 @@ pub struct Record<P = Bytes> {
     pub headers: Vec<RecordHeader<P>>,
 }
 
-/// Iterates over the records of `batch` as slices. A compressed batch is first decompressed completely, up to
-/// [`RECORDS_BYTES_MAX`] bytes. Ends after the first error.
+/// Iterates over the records of `batch` as slices. A compressed batch is first decompressed completely. More than
+/// [`EXPANDED_BYTES_MAX`] bytes after expansion are an error. Ends after the first error.
 pub fn records(batch: &Bytes) -> Result<Records, BatchError> {
+    records_within(batch, EXPANDED_BYTES_MAX)
+}
+
+/// Like [`records`], but accepts any offsets, and limits only the decompressed bytes. The outcomes of existing entries
+/// depend on this, so it must not change. The proposer of a batch limits its expansion.
+pub fn records_for_apply(batch: &Bytes) -> Result<Records, BatchError> {
+    const DECOMPRESSED_BYTES_MAX: usize = 128 * 1024 * 1024;
+
+    let mut records = records_within(batch, DECOMPRESSED_BYTES_MAX)?;
+    records.place.expansion = Expansion::new(usize::MAX);
+    records.place.previous_delta = None;
+    Ok(records)
+}
+
+/// Like [`records`], with a limit of `bytes_max` after expansion.
+pub fn records_within(batch: &Bytes, bytes_max: usize) -> Result<Records, BatchError> {
     let header = BatchHeader::read(batch)?;
     let have = batch.len();
     if have < header.batch_bytes {
         return Err(BatchError::Truncated { have, need: header.batch_bytes });
     }
+
     let body = batch.slice(HEADER_BYTES..header.batch_bytes);
-    let body = compression::decompress(header.compression(), &body, RECORDS_BYTES_MAX)?;
-    Ok(Records { header, body, place: RecordCursor { at: 0, index: 0, ended: false } })
+    let body = compression::decompress(header.compression(), &body, bytes_max)?;
+    let place =
+        RecordCursor { at: 0, index: 0, ended: false, expansion: Expansion::new(bytes_max), previous_delta: Some(-1) };
+    Ok(Records { header, body, place })
 }
 
 /// The records of a batch. A clone continues from the same position and shares the bytes.
@@ -49,6 +69,9 @@ struct RecordCursor {
     at: usize,
     index: i32,
     ended: bool,
+    expansion: Expansion,
+    /// The offset delta of the last record that was read. `None` if offsets are not checked.
+    previous_delta: Option<i32>,
 }
 
 impl Records {
@@ -59,6 +82,18 @@ impl Records {
     /// The buffer that contains all records.
     pub fn body(&self) -> &Bytes {
         &self.body
+    }
+
+    /// Checks the remaining records without allocating. Returns the size of the batch after expansion.
+    pub fn check(&self) -> Result<usize, BatchError> {
+        let mut rest = self.clone();
+        while rest.place.next(&self.header, &self.body, |_| ()).transpose()?.is_some() {}
+        Ok(rest.expanded_bytes())
+    }
+
+    /// The decompressed bytes, plus the memory of the records that were read.
+    pub fn expanded_bytes(&self) -> usize {
+        self.body.len() + self.place.expansion.added_bytes
     }
 
     /// Where in `body` the next record begins.
@@ -77,10 +112,13 @@ impl Records {
         self
     }
 
-    /// Skips the records before `offset` by their lengths, without reading or checking their contents.
+    /// Skips the records before `offset` by their lengths, without reading or checking their contents. The records
+    /// read so far no longer count towards the limit.
     pub fn skip_to(&mut self, offset: Offset) -> Result<(), BatchError> {
         let delta = offset.0.saturating_sub(self.header.base_offset.0);
-        let RecordCursor { at, index, ended } = &mut self.place;
+        let RecordCursor { at, index, ended, expansion, .. } = &mut self.place;
+        expansion.added_bytes = 0;
+
         if !*ended {
             let is_before = |offset_delta| i64::from(offset_delta) < delta;
             let skipped = record_reader::skip(&self.body, at, index, self.header.record_count, is_before);
@@ -120,10 +158,13 @@ impl RecordCursor {
             self.ended = true;
             return record_reader::end(&mut source, self.index).err().map(Err);
         }
-        let parts = record_reader::record(&mut source, self.index);
+
+        let parts = record_reader::record(&mut source, self.index, &mut self.expansion)
+            .and_then(|parts| self.check_offset(header, parts.offset_delta).map(|()| parts));
         self.at = source.consumed();
         self.index += 1;
         self.ended = parts.is_err();
+
         Some(parts.map(|parts| Record {
             offset: Offset(header.base_offset.0.saturating_add(parts.offset_delta.into())),
             timestamp: record_timestamp(header, parts.timestamp_delta),
@@ -131,6 +172,17 @@ impl RecordCursor {
             value: parts.value,
             headers: parts.headers,
         }))
+    }
+
+    /// Offsets must ascend within the batch. Otherwise a record could take the place of one in another batch.
+    fn check_offset(&mut self, header: &BatchHeader, delta: i32) -> Result<(), BatchError> {
+        let Some(previous) = &mut self.previous_delta else { return Ok(()) };
+        if delta <= *previous || delta > header.last_offset_delta {
+            return Err(BatchError::Record { index: self.index, fault: RecordFault::OffsetDelta { delta } });
+        }
+
+        *previous = delta;
+        Ok(())
     }
 }
 

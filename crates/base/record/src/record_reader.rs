@@ -5,6 +5,8 @@
 
 use std::io::BufRead;
 
+use crate::compression::fault_of;
+use crate::expansion::Expansion;
 use crate::varint::{VARINT_BYTES_MAX, VARLONG_BYTES_MAX, unzigzag};
 use crate::{BatchError, Compression, RecordFault};
 
@@ -106,7 +108,7 @@ impl<R: BufRead> Skim<R> {
     }
 
     fn buffer(&mut self) -> Result<&[u8], BatchError> {
-        self.stream.fill_buf().map_err(|_| BatchError::Undecodable { compression: self.compression })
+        self.stream.fill_buf().map_err(|error| fault_of(self.compression, error))
     }
 
     fn consume(&mut self, bytes: usize) -> Result<(), BatchError> {
@@ -148,22 +150,30 @@ const HEADERS_EXPECTED: i32 = 16;
 
 /// Reads the record with number `index` in its batch.
 #[inline]
-pub(crate) fn record<S: Source>(source: &mut S, index: i32) -> Result<RecordParts<S::Piece>, BatchError> {
+pub(crate) fn record<S: Source>(
+    source: &mut S,
+    index: i32,
+    expansion: &mut Expansion,
+) -> Result<RecordParts<S::Piece>, BatchError> {
     let fail = |fault| BatchError::Record { index, fault };
     let length = varint(source, index)?;
     let length = usize::try_from(length).map_err(|_| fail(RecordFault::Length))?;
     let end = source.consumed() + length;
+
     byte(source, index)?; // attributes, of which none is used
     let timestamp_delta = varlong(source, index)?;
     let offset_delta = varint(source, index)?;
     let key = nullable(source, index, end)?;
     let value = nullable(source, index, end)?;
+
     let count = varint(source, index)?;
     // A header takes at least two bytes, so refuse an impossible count before allocating.
     let possible = end.saturating_sub(source.consumed()) / 2;
     if !usize::try_from(count).is_ok_and(|count| count <= possible) {
         return Err(fail(RecordFault::HeaderCount { count }));
     }
+    expansion.add_record(end, count as usize)?;
+
     let mut headers = Vec::with_capacity(count.clamp(0, HEADERS_EXPECTED) as usize);
     for _ in 0..count {
         let name = nullable(source, index, end)?.ok_or(fail(RecordFault::Length))?;

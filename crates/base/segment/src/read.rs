@@ -272,21 +272,25 @@ impl View<'_> {
 
     /// As [`Self::latest_record`], of those at or after `from`.
     fn latest_record_from(&self, from: Offset) -> Result<Option<(Offset, TimestampMs)>, ReadError> {
-        let mut latest: Option<(Offset, TimestampMs)> = None;
+        // The headers select among whole batches, so that at most two batches are decoded.
+        let (mut partial, mut whole) = (None, None::<LocatedBatch>);
         let mut scan = self.scan_from(|entry| entry.offset <= from)?;
         while let Some(placed) = scan.next()? {
-            let is_later = latest.is_none_or(|(_, found)| placed.header.max_timestamp > found);
-            if placed.header.next_offset() <= from || !is_later {
+            if placed.header.next_offset() <= from || placed.header.record_count == 0 {
                 continue;
             }
-            let batch = self.batch(placed)?;
-            let fail = |fault| self.undecodable(placed, fault);
-            for record in daybook_record::records(&batch).map_err(fail)? {
-                let record = record.map_err(fail)?;
-                if record.offset >= from && latest.is_none_or(|(_, found)| record.timestamp > found) {
-                    latest = Some((record.offset, record.timestamp));
-                }
+            if placed.header.base_offset < from {
+                partial = Some(placed);
+            } else if whole.is_none_or(|whole| placed.header.max_timestamp > whole.header.max_timestamp) {
+                whole = Some(placed);
             }
+        }
+
+        let mut latest: Option<(Offset, TimestampMs)> = None;
+        for placed in partial.into_iter().chain(whole) {
+            let found = daybook_record::latest_record_from(&self.batch(placed)?, from);
+            let found = found.map_err(|fault| self.undecodable(placed, fault))?;
+            latest = found.filter(|found| latest.is_none_or(|latest| found.1 > latest.1)).or(latest);
         }
         Ok(latest)
     }

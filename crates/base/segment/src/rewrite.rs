@@ -69,7 +69,7 @@ pub trait RewriteFilter {
 pub enum BatchDecision {
     KeepBatch,
     RemoveBatch,
-    /// Filter each record separately.
+    /// Filter each record separately. A batch that cannot be decoded is kept.
     FilterRecords,
 }
 
@@ -375,17 +375,16 @@ fn each_batch<S: RewriteFilter>(
         let left = match fate {
             BatchDecision::KeepBatch => BatchRemainder::All(header, bytes),
             BatchDecision::RemoveBatch => BatchRemainder::Nothing(u64::from(header.record_count.unsigned_abs())),
-            BatchDecision::FilterRecords => {
-                let filtered = filter_batch(&bytes, keep).map_err(|stop| match stop {
-                    Stop::Batch(fault) => RewriteError::Read(damaged(view, placed, fault)),
-                    Stop::RewriteFilter(error) => RewriteError::RewriteFilter(error),
-                })?;
-                match (filtered.removed_records(), filtered.kept_records()) {
+            BatchDecision::FilterRecords => match filter_batch(&bytes, keep) {
+                Ok(filtered) => match (filtered.removed_records(), filtered.kept_records()) {
                     (0, _) => BatchRemainder::All(header, bytes),
                     (removed, 0) => BatchRemainder::Nothing(u64::from(removed.unsigned_abs())),
                     _ => BatchRemainder::Some(filtered),
-                }
-            }
+                },
+                // The checksum is correct, so the producer sent these bytes.
+                Err(Stop::InvalidRecords) => BatchRemainder::All(header, bytes),
+                Err(Stop::RewriteFilter(error)) => return Err(RewriteError::RewriteFilter(error)),
+            },
         };
         let step = each(left)?;
         let Step::Wrote(written) = step else { return Ok(()) };
@@ -396,13 +395,13 @@ fn each_batch<S: RewriteFilter>(
 
 /// Why filtering a batch stopped early.
 enum Stop<E> {
-    Batch(BatchError),
+    InvalidRecords,
     RewriteFilter(E),
 }
 
 impl<E> From<BatchError> for Stop<E> {
-    fn from(fault: BatchError) -> Self {
-        Self::Batch(fault)
+    fn from(_: BatchError) -> Self {
+        Self::InvalidRecords
     }
 }
 

@@ -75,7 +75,6 @@ pub fn routes(store: EventStore, options: HttpOptions) -> Router {
     let api = Arc::new(Shared {
         unrestricted_store: store,
         followers: Arc::new(Semaphore::new(options.followers_max)),
-        uploads: Arc::new(Semaphore::new(limits::UPLOADS_BYTES_MAX)),
         options,
     });
     let mut router = Router::new();
@@ -100,8 +99,6 @@ struct Shared {
     options: HttpOptions,
     /// One permit per event stream.
     followers: Arc<Semaphore>,
-    /// One permit per byte of the bodies being read or appended.
-    uploads: Arc<Semaphore>,
 }
 
 type SharedApi = Arc<Shared>;

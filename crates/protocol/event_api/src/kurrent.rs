@@ -39,6 +39,7 @@ use daybook_event_store::EventStore;
 use tonic::service::Routes;
 use tonic::service::interceptor::InterceptedService;
 
+pub(crate) use error_code::denied;
 pub use options::{Endpoint, Options};
 
 use crate::proto::event_store::client::gossip::gossip_server::GossipServer;
@@ -47,6 +48,7 @@ use crate::proto::event_store::client::operations::operations_server::Operations
 use crate::proto::event_store::client::server_features::server_features_server::ServerFeaturesServer;
 use crate::proto::event_store::client::streams::streams_server::StreamsServer;
 use crate::proto::kurrentdb::protocol::v2::streams::streams_service_server::StreamsServiceServer;
+use crate::uploads::{DEFAULT_MESSAGE_BYTES_MAX, with_whole_messages};
 
 /// The services, to be mounted beside others on one port.
 pub fn routes(store: EventStore, options: Options) -> Routes {
@@ -57,10 +59,12 @@ pub fn routes(store: EventStore, options: Options) -> Routes {
         .max_decoding_message_size(message_bytes_max);
     let gossip = gossip::WithAuthority(GossipServer::new(gossip::Service::new(store.shard().clone(), &options)));
     let requires_leader = gossip::RequiresLeader(store.shard().clone());
-    Routes::new(InterceptedService::new(streams, requires_leader.clone()))
+
+    let routes = Routes::new(InterceptedService::new(streams, requires_leader.clone()))
         .add_service(InterceptedService::new(streams_v2, requires_leader))
         .add_service(gossip)
         .add_service(ServerFeaturesServer::new(server_features::Service))
         .add_service(MonitoringServer::new(operator::Monitoring))
-        .add_service(OperationsServer::new(operator::Operations(store)))
+        .add_service(OperationsServer::new(operator::Operations(store)));
+    with_whole_messages(routes, message_bytes_max.max(DEFAULT_MESSAGE_BYTES_MAX))
 }

@@ -4,7 +4,9 @@
 //! state.
 
 mod caller;
+mod grpc_codec;
 pub mod http;
 pub mod kurrent;
 pub mod proto;
 pub mod umadb;
+mod uploads;

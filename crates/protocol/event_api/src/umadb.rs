@@ -23,6 +23,7 @@ use crate::caller::store_for;
 use crate::proto::grpc::health::v1::health_server::HealthServer;
 use crate::proto::umadb::v1;
 use crate::proto::umadb::v1::dcb_server::{Dcb, DcbServer};
+use crate::uploads::{DEFAULT_MESSAGE_BYTES_MAX, with_whole_messages};
 
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -42,8 +43,10 @@ impl Default for Options {
 
 /// The service, to be mounted beside others on one port.
 pub fn routes(store: EventStore, options: Options) -> Routes {
-    let health = HealthServer::new(health::Serving { stopping: options.stopping.clone() });
-    Routes::new(DcbServer::new(Service { store, options })).add_service(health)
+    let health =
+        HealthServer::new(health::Serving { shard: store.shard().clone(), stopping: options.stopping.clone() });
+    let routes = Routes::new(DcbServer::new(Service { store, options })).add_service(health);
+    with_whole_messages(routes, DEFAULT_MESSAGE_BYTES_MAX)
 }
 
 /// The stream, until the server stops.

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use daybook_auth::{Access, Identity};
 use daybook_group_coordinator::{Coordinator, GroupError};
+use daybook_listen::UploadBudget;
 use daybook_shards::{ServiceHandle, Shards};
 use daybook_share_coordinator::config::GroupSettings;
 use daybook_share_coordinator::{ShareCoordinator, ShareError};
@@ -36,6 +37,7 @@ pub(crate) struct Broker {
     pub stopping: watch::Receiver<bool>,
     /// One permit for each connection that the shard's thread may serve.
     pub on_shard: Arc<Semaphore>,
+    pub uploads: UploadBudget,
     pub started: Instant,
 }
 

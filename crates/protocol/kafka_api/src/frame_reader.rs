@@ -2,7 +2,7 @@
 //!
 //! Each request gets a buffer of exactly its size, because batches sliced from it stay in the log's tail and keep the
 //! whole buffer alive. Small requests are read several at a time through a per-thread buffer; the rest of a large
-//! request is read directly into its own buffer.
+//! request is read directly into its own buffer. Beyond the usual size of a request, that buffer grows as bytes arrive.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -12,6 +12,7 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use daybook_listen::{Upload, UploadsFull};
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 
@@ -22,6 +23,9 @@ use crate::wire::LENGTH_BYTES;
 const SCRATCH_BYTES: usize = 128 * 1024;
 /// If at least this many bytes are missing, they are read directly into the request's buffer.
 const DIRECT_BYTES_MIN: usize = 32 * 1024;
+/// A request up to this size gets its whole buffer at once, so that it is never copied. Clients send at most 1 MiB of
+/// records by default. The operating system provides the pages only when they are written.
+const FIRST_BUFFER_BYTES: usize = 1024 * 1024 + SCRATCH_BYTES;
 
 thread_local! {
     static SCRATCH: RefCell<Box<[u8]>> = RefCell::new(vec![0; SCRATCH_BYTES].into_boxed_slice());
@@ -33,6 +37,8 @@ pub(crate) enum ReadFrameError {
     Frame(#[from] FrameError),
     #[error("can't read from the peer: {0}")]
     Io(#[from] io::Error),
+    #[error(transparent)]
+    Memory(#[from] UploadsFull),
 }
 
 #[derive(Debug)]
@@ -44,6 +50,8 @@ pub(crate) struct FrameReader {
     /// Set at the first framing error. Earlier requests are still returned.
     broken: Option<FrameError>,
     partial: Partial,
+    /// Counts a buffer that has grown. `None` before sign-in, when frames are small.
+    upload: Option<Upload>,
 }
 
 /// The start of a request whose end has not come yet.
@@ -64,7 +72,18 @@ impl Partial {
 
 impl FrameReader {
     pub fn new(bytes_max: usize) -> Self {
-        Self { bytes_max, is_bare: false, ready: VecDeque::new(), broken: None, partial: Partial::default() }
+        Self {
+            bytes_max,
+            is_bare: false,
+            ready: VecDeque::new(),
+            broken: None,
+            partial: Partial::default(),
+            upload: None,
+        }
+    }
+
+    pub fn reserve_in(&mut self, upload: Upload) {
+        self.upload = Some(upload);
     }
 
     /// Sets the limit and the kind of the frames whose length has not been read yet.
@@ -81,6 +100,8 @@ impl FrameReader {
             if let Some(error) = self.broken.take() {
                 return Err(error.into());
             }
+
+            self.grow()?;
             if poll_fn(|context| self.poll_read(context, stream)).await? == 0 {
                 return Ok(None);
             }
@@ -99,6 +120,24 @@ impl FrameReader {
     /// Whether a request has begun and is not complete.
     pub fn is_within_request(&self) -> bool {
         self.partial.prefix_bytes > 0
+    }
+
+    /// Doubles the buffer of the incomplete request if the next read might not fit.
+    fn grow(&mut self) -> Result<(), UploadsFull> {
+        let Partial { request, bytes: Some(bytes), .. } = &mut self.partial else { return Ok(()) };
+        if request.capacity() >= (request.len() + SCRATCH_BYTES).min(*bytes) {
+            return Ok(());
+        }
+
+        let capacity = (2 * request.capacity()).min(*bytes);
+        if let Some(upload) = &mut self.upload {
+            upload.resize(capacity)?;
+        }
+
+        let mut grown = BytesMut::with_capacity(capacity);
+        grown.extend_from_slice(request);
+        *request = grown;
+        Ok(())
     }
 
     /// One read from the socket. Returns how many bytes came; 0 at the end.
@@ -162,7 +201,7 @@ impl FrameReader {
             match size {
                 Ok(size) => {
                     partial.bytes = Some(size);
-                    partial.request = BytesMut::with_capacity(size);
+                    partial.request = BytesMut::with_capacity(size.min(FIRST_BUFFER_BYTES));
                 }
                 Err(error) => self.broken = Some(error),
             }
@@ -172,6 +211,9 @@ impl FrameReader {
     fn complete_if_whole(&mut self) {
         if self.partial.bytes == Some(self.partial.request.len()) {
             self.ready.push_back(std::mem::take(&mut self.partial).request.freeze());
+            if let Some(upload) = &mut self.upload {
+                upload.release();
+            }
         }
     }
 }

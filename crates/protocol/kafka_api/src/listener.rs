@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use daybook_auth::Access;
-use daybook_listen::{Connection, Limits, Listener, LogLimit, Protocol, Task};
+use daybook_listen::{Connection, Limits, Listener, LogLimit, Protocol, Task, UploadBudget};
 use daybook_shards::Shards;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
@@ -52,6 +52,7 @@ impl Server {
             quotas: Quotas::default(),
             telemetry: Telemetry::default(),
             started: Instant::now(),
+            uploads: UploadBudget::new(UploadBudget::USER_BYTES.max(options.request_bytes_max)),
             options,
             access,
             shards,

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use daybook_auth::Origin;
-use daybook_listen::{Remote, Stream};
+use daybook_listen::{Remote, Stream, poll_sized, run_sized};
 use daybook_share_coordinator::core::ConnectionId;
 use futures::FutureExt;
 use tokio::sync::watch;
@@ -30,7 +30,8 @@ use crate::authorization::Rule;
 use crate::broker::{Caller, SharedBroker};
 use crate::frame::{Head, Opened, open};
 use crate::frame_reader::FrameReader;
-use crate::handlers::produce::{self, Produced, Waiting};
+use crate::handler_time::{Handled, busy};
+use crate::handlers::produce::{self, BatchChecker, Produced, Waiting};
 use crate::handlers::{self, RequestError};
 use crate::quota::{Measure, QuotaClient};
 use crate::sasl::Sasl;
@@ -45,6 +46,8 @@ static CONNECTIONS: AtomicU64 = AtomicU64::new(0);
 
 /// The maximum number of ready responses that are combined into one write.
 const ANSWERS_PER_WRITE_MAX: usize = 64;
+/// Decoding a produce request does not read its batches, so only a part of its size counts as work.
+const PRODUCE_BYTES_PER_PARSED: usize = 8;
 
 pub(crate) struct Session {
     stream: Stream,
@@ -54,6 +57,7 @@ pub(crate) struct Session {
     broker: SharedBroker,
     frames: FrameReader,
     placement: placement::Placement,
+    checker: BatchChecker,
     sasl: Sasl,
     /// Set while the connection is not signed in.
     sign_in_limits: Option<sign_in::SignInLimits>,
@@ -93,6 +97,7 @@ impl Session {
             broker,
             frames,
             placement: placement::Placement::default(),
+            checker: BatchChecker::default(),
             in_flight,
             in_flight_bytes: 0,
             active: Instant::now(),
@@ -221,19 +226,28 @@ impl Session {
             .placement
             .decoded
             .take()
-            .map_or_else(|| handlers::decode(&head, body), Ok)
+            .map_or_else(|| run_sized(bytes / PRODUCE_BYTES_PER_PARSED, || handlers::decode(&head, body)), Ok)
             .map_err(RequestError::from)?;
-        let (commands, mut waiting) = produce::begin(&self.broker, &self.caller(&head), request);
-        let busy = begun.elapsed();
+        let decoding = begun.elapsed();
+
+        let (broker, caller, mut checker) =
+            (Arc::clone(&self.broker), self.caller(&head), std::mem::take(&mut self.checker));
+        let checking = busy(produce::begin(&mut checker, &broker, &caller, request));
+        let Handled { output: (commands, mut waiting), busy } = self.while_answering(checking).await?;
+        let busy = decoding + busy + std::mem::take(&mut checker.thread_time);
+        self.checker = checker;
 
         if !commands.is_empty() {
             trace!(peer = %self.peer, correlation_id = head.correlation_id, commands = commands.len(), "propose");
-            let broker = Arc::clone(&self.broker);
             let shard = waiting.shard(&broker);
             self.while_answering(waiting.propose(&shard, commands)).await?;
         }
 
+        let fills_entry = waiting.fills_entry();
         self.in_flight.push_back(InFlight { head, busy, bytes, read_at, waiting });
+        if fills_entry {
+            self.drain().await?;
+        }
         Ok(())
     }
 
@@ -242,7 +256,7 @@ impl Session {
         let caller = self.caller(head);
         let answer = tokio::select! {
             biased;
-            answer = handlers::answer(&self.broker, &caller, head, body) => answer?,
+            answer = poll_sized(body.len(), handlers::answer(&self.broker, &caller, head, body)) => answer?,
             () = self.stream.closed() => return Err(End::PeerClosed),
         };
         trace!(peer = %self.peer, correlation_id = head.correlation_id, bytes = answer.bytes(), "answer");

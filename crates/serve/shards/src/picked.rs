@@ -7,14 +7,19 @@ use std::collections::HashMap;
 use std::ops::Range;
 
 use bytes::Bytes;
-use daybook_record::{Record, Records, batches, records};
+use daybook_record::{
+    BatchError, Compression, EXPANDED_BYTES_MAX, InvalidRecords, Record, Records, batches, records_within,
+};
 use daybook_types::{Offset, PartitionId};
+use serde::{Deserialize, Serialize};
 
 use crate::handle::ShardHandle;
 use crate::records::ReadError;
 
 /// Read size for sequential access.
 const RUN_BYTES: usize = 256 * 1024;
+/// What skipping a record counts. A backward read skips from the start of the batch for each record.
+const SKIPPED_RECORD_BYTES: usize = 4;
 /// Maximum number of partitions with cached data.
 const PARTITIONS_MAX: usize = 64;
 
@@ -23,6 +28,17 @@ const PARTITIONS_MAX: usize = 64;
 pub struct RecordPicker<'a> {
     shard: &'a ShardHandle,
     partitions: HashMap<PartitionId, Picked>,
+    bytes_max: usize,
+    expanded_bytes: usize,
+    is_exhausted: bool,
+}
+
+/// What is stored at an offset.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum PickedRecord {
+    Found(Record),
+    Removed,
+    Invalid(InvalidRecords),
 }
 
 #[derive(Debug, Default)]
@@ -46,7 +62,7 @@ struct Batch {
 
 #[derive(Debug)]
 struct OpenBatch {
-    span: Range<Offset>,
+    batch: Batch,
     /// All records of the batch, for restarting from its beginning.
     whole: Records,
     /// Those from `next` on.
@@ -55,65 +71,130 @@ struct OpenBatch {
 }
 
 impl<'a> RecordPicker<'a> {
-    pub fn new(shard: &'a ShardHandle) -> Self {
-        Self { shard, partitions: HashMap::new() }
+    /// `bytes_max` is the budget in bytes after expansion. The last batch can exceed it by the same amount. With
+    /// [`EXPANDED_BYTES_MAX`], the first pick always has a result.
+    pub fn new(shard: &'a ShardHandle, bytes_max: usize) -> Self {
+        Self { shard, partitions: HashMap::new(), bytes_max, expanded_bytes: 0, is_exhausted: false }
     }
 
-    /// The record at `offset`; `None` if it was removed. Blocks if the record is in a file.
-    pub fn pick(&mut self, partition: PartitionId, offset: Offset) -> Result<Option<Record>, ReadError> {
+    /// The record at `offset`; `None` if the budget is not enough. Blocks if the record is in a file.
+    pub fn pick(&mut self, partition: PartitionId, offset: Offset) -> Result<Option<PickedRecord>, ReadError> {
+        self.is_exhausted |= self.expanded_bytes >= self.bytes_max;
+        if self.is_exhausted {
+            return Ok(None);
+        }
+
         if self.partitions.len() >= PARTITIONS_MAX && !self.partitions.contains_key(&partition) {
             self.partitions.clear();
         }
         let picked = self.partitions.entry(partition).or_default();
-        let is_run = picked.expected == Some(offset);
-        picked.expected = Some(offset.next());
-        if !picked.is_open_at(offset) && !picked.open_ahead(offset)? {
-            if let Some(batch) = self.shard.tail_batch(partition, offset) {
-                picked.open(&Batch { span: batch.base_offset..batch.next_offset, bytes: batch.bytes })?;
-            } else if picked.covered.contains(&offset) {
-                return Ok(None);
-            } else {
-                let Some((ahead, next)) = read_ahead(self.shard, partition, offset, is_run)? else { return Ok(None) };
-                (picked.ahead, picked.covered) = (ahead, offset..next);
-                if !picked.open_ahead(offset)? {
-                    return Ok(None);
-                }
+        let is_run = picked.expected.replace(offset.next()) == Some(offset);
+
+        let open = match &mut picked.open {
+            Some(open) if open.batch.span.contains(&offset) => open,
+            _ => {
+                picked.open = None;
+                let Some(batch) = picked.find(self.shard, partition, offset, is_run)? else {
+                    return Ok(Some(PickedRecord::Removed));
+                };
+                let open = match OpenBatch::new(&batch, self.bytes_max) {
+                    Ok(open) => open,
+                    Err(fault) => return self.undecodable(&batch.bytes, offset, fault),
+                };
+                self.expanded_bytes += open.decompressed_bytes();
+                picked.open.insert(open)
+            }
+        };
+
+        let skipped_from = if offset < open.next { open.batch.span.start } else { open.next };
+        self.expanded_bytes += (offset.0 - skipped_from.0) as usize * SKIPPED_RECORD_BYTES;
+
+        match open.pick(offset) {
+            Ok(record) => {
+                self.expanded_bytes += record.as_ref().map_or(0, Record::expanded_bytes);
+                Ok(Some(record.map_or(PickedRecord::Removed, PickedRecord::Found)))
+            }
+            Err(fault) => {
+                let batch = open.batch.bytes.clone();
+                self.undecodable(&batch, offset, fault)
             }
         }
-        picked.open.as_mut().map_or(Ok(None), |open| open.pick(offset))
+    }
+
+    /// Whether a pick has returned `None`.
+    pub fn is_exhausted(&self) -> bool {
+        self.is_exhausted
+    }
+
+    fn undecodable(
+        &mut self,
+        batch: &[u8],
+        offset: Offset,
+        fault: BatchError,
+    ) -> Result<Option<PickedRecord>, ReadError> {
+        // The attempt may have used the whole budget.
+        self.expanded_bytes += self.bytes_max;
+        if self.bytes_max < EXPANDED_BYTES_MAX {
+            self.is_exhausted = true;
+            return Ok(None);
+        }
+
+        let invalid = InvalidRecords { offsets: offset..offset.next(), ..InvalidRecords::of(batch, fault)? };
+        Ok(Some(PickedRecord::Invalid(invalid)))
     }
 }
 
 impl Picked {
-    fn is_open_at(&self, offset: Offset) -> bool {
-        self.open.as_ref().is_some_and(|open| open.span.contains(&offset))
-    }
+    /// The batch that holds `offset`, unless it was removed.
+    fn find(
+        &mut self,
+        shard: &ShardHandle,
+        partition: PartitionId,
+        offset: Offset,
+        is_run: bool,
+    ) -> Result<Option<Batch>, ReadError> {
+        let among = |batches: &[Batch]| batches.iter().find(|batch| batch.span.contains(&offset)).cloned();
+        if let Some(batch) = among(&self.ahead) {
+            return Ok(Some(batch));
+        }
+        if let Some(batch) = shard.tail_batch(partition, offset) {
+            return Ok(Some(Batch { span: batch.base_offset..batch.next_offset, bytes: batch.bytes }));
+        }
+        if self.covered.contains(&offset) {
+            return Ok(None);
+        }
 
-    /// Opens the batch that holds `offset`, if it was read.
-    fn open_ahead(&mut self, offset: Offset) -> Result<bool, ReadError> {
-        let Some(batch) = self.ahead.iter().find(|batch| batch.span.contains(&offset)).cloned() else {
-            return Ok(false);
-        };
-        self.open(&batch)?;
-        Ok(true)
-    }
-
-    fn open(&mut self, batch: &Batch) -> Result<(), ReadError> {
-        let Range { start: next, .. } = batch.span;
-        let whole = records(&batch.bytes)?.based_at(next);
-        self.open = Some(OpenBatch { span: batch.span.clone(), left: whole.clone(), whole, next });
-        Ok(())
+        let Some((ahead, next)) = read_ahead(shard, partition, offset, is_run)? else { return Ok(None) };
+        (self.ahead, self.covered) = (ahead, offset..next);
+        Ok(among(&self.ahead))
     }
 }
 
 impl OpenBatch {
-    fn pick(&mut self, offset: Offset) -> Result<Option<Record>, ReadError> {
+    fn new(batch: &Batch, bytes_max: usize) -> Result<Self, BatchError> {
+        let next = batch.span.start;
+        let whole = records_within(&batch.bytes, bytes_max)?.based_at(next);
+        Ok(Self { batch: batch.clone(), left: whole.clone(), whole, next })
+    }
+
+    fn decompressed_bytes(&self) -> usize {
+        if self.whole.header().compression() == Compression::None { 0 } else { self.whole.body().len() }
+    }
+
+    fn pick(&mut self, offset: Offset) -> Result<Option<Record>, BatchError> {
         if offset < self.next {
             self.left = self.whole.clone();
         }
         self.left.skip_to(offset)?;
-        let found = self.left.next().transpose()?;
-        self.next = found.as_ref().map_or(self.span.end, |record| record.offset.next());
+        let mut found = self.left.next().transpose()?;
+        self.next = found.as_ref().map_or(self.batch.span.end, |record| record.offset.next());
+
+        // Callers count the bytes of the records that they keep, not those of their batches.
+        if let Some(record) = &mut found
+            && record.expanded_bytes() < self.decompressed_bytes() / 2
+        {
+            record.detach();
+        }
         Ok(found.filter(|record| record.offset == offset))
     }
 }

@@ -303,7 +303,7 @@ fn pick(tail: &Tail, from: Offset, until: Offset, bytes_max: usize, at_least_one
 }
 
 fn first_at(batches: &[TailBatch], start: Offset, at: TimestampMs) -> Result<Option<(Offset, TimestampMs)>, ReadError> {
-    for batch in batches {
+    for batch in batches.iter().filter(|batch| batch.max_timestamp >= at && batch.next_offset > start) {
         let mut whole = BytesMut::from(batch.bytes.as_ref());
         whole[..STAMP_BYTES].copy_from_slice(&batch.head());
         let found = daybook_record::offset_for_timestamp(&whole, at, start)?;

@@ -2,17 +2,52 @@
 
 mod log;
 
+use daybook_record::{BatchBuilder, Compression};
 use daybook_types::{Lsn, Offset, TimestampMs};
 use proptest::prelude::*;
 
-use crate::{Cut, PartitionCut, VisibleError};
+use crate::{Cut, PartitionCut, PickedRecord, RecordPicker, ShardClient, VisibleError};
 use log::{Action, Log};
 
 fn offsets(log: &Log, from: &Cut, to: &Cut) -> Vec<i64> {
     let beginning = PartitionCut::default();
     let (from, to) = (from.partition(log.partition).unwrap_or(&beginning), to.partition(log.partition).unwrap());
     let records = crate::ShardClient::from(log.shard.clone()).visible(log.partition, from, to);
-    records.flat_map(|records| records.unwrap()).map(|record| record.offset.0).collect()
+    records.flat_map(|chunk| chunk.unwrap().records).map(|record| record.offset.0).collect()
+}
+
+/// Three batches of a few hundred bytes, each with a short record and one of 9 MB.
+fn log_of_large_batches() -> Log {
+    let mut builder = BatchBuilder::new(Compression::Zstd);
+    builder.push(TimestampMs(5), None, Some(b"short"), &[]).push(TimestampMs(5), None, Some(&vec![0; 9_000_000]), &[]);
+    let (mut log, batch) = (Log::new(), builder.build().unwrap());
+
+    (0..3).for_each(|_| log.append(batch.clone()));
+    log
+}
+
+#[test]
+fn a_chunk_is_limited_by_its_size_after_expansion() {
+    let log = log_of_large_batches();
+    let to = PartitionCut { end: Offset(6), open: Vec::new() };
+    let mut visible = ShardClient::from(log.shard.clone()).visible(log.partition, &PartitionCut::default(), &to);
+
+    let ends: Vec<_> = visible.by_ref().map(|chunk| chunk.unwrap().next_offset().unwrap().0).collect();
+    assert_eq!(ends, [2, 4, 6]);
+    assert_eq!(visible.take_missed(), crate::MissedOffsets::default());
+}
+
+#[test]
+fn picking_counts_whole_decompressed_batches() {
+    let log = log_of_large_batches();
+    let picked_within = |bytes_max| {
+        let mut picker = RecordPicker::new(&log.shard, bytes_max);
+        [0, 2, 4].into_iter().filter_map(|offset| picker.pick(log.partition, Offset(offset)).unwrap()).count()
+    };
+    assert_eq!([1_000_000, 10_000_000, 30_000_000].map(picked_within), [0, 2, 3]);
+
+    let places = [1, 3].map(|offset| (log.partition, Offset(offset))).to_vec();
+    assert!(matches!(ShardClient::from(log.shard.clone()).records(places).unwrap()[..], [PickedRecord::Found(_)]));
 }
 
 #[test]

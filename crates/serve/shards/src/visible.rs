@@ -1,14 +1,17 @@
 //! The records of a partition that are visible at one cut and not yet at another.
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use daybook_command::CompactionBounds;
 use daybook_partition::PartitionCut;
-use daybook_record::{BatchError, BatchHeader, Record, batches, records};
+use daybook_record::{BatchError, BatchHeader, DecodedRecords, batches};
 use daybook_types::{Offset, PartitionId, ProducerId};
 use thiserror::Error;
 
-use crate::client::{QueryError, ShardClient};
+use crate::client::{BatchRange, QueryError, ShardClient};
 use crate::member_reports::MissedOffsets;
+
+/// A chunk ends with the batch that reaches this size after expansion, or with an invalid batch.
+const CHUNK_BYTES: usize = 4 * 1024 * 1024;
 
 #[derive(Debug, Error)]
 pub enum VisibleError {
@@ -40,6 +43,8 @@ pub struct VisibleRecords {
     /// Transactions that were open at `from` and have ended at `to`.
     ended: Vec<(ProducerId, Offset)>,
     next: Offset,
+    /// The batches from `next` on that were read, but did not fit into the last chunk.
+    ahead: Option<BatchRange>,
     is_ended: bool,
     /// Each offset below this one was either found or counted as missed.
     counted: Offset,
@@ -59,6 +64,7 @@ impl ShardClient {
             from: from.clone(),
             to: to.clone(),
             ended,
+            ahead: None,
             is_ended: false,
             counted: first.unwrap_or(from.end),
             missed: MissedOffsets::default(),
@@ -67,12 +73,12 @@ impl ShardClient {
 }
 
 impl Iterator for VisibleRecords {
-    type Item = Result<Vec<Record>, VisibleError>;
+    type Item = Result<DecodedRecords, VisibleError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         while !self.is_ended && self.next < self.to.end {
             match self.chunk() {
-                Ok(found) if found.is_empty() => {}
+                Ok(found) if found.count() == 0 => {}
                 Ok(found) => return Some(Ok(found)),
                 Err(error) => {
                     self.is_ended = true;
@@ -107,37 +113,54 @@ impl VisibleRecords {
         self.counted = self.counted.max(end);
     }
 
-    fn chunk(&mut self) -> Result<Vec<Record>, VisibleError> {
-        let fetched = match self.shard.batches(self.partition, self.next..self.to.end) {
-            Ok(fetched) => fetched,
-            Err(QueryError::OffsetOutOfRange { start, .. }) if start > self.next => {
-                self.pass_trimmed(start)?;
-                return Ok(Vec::new());
-            }
-            Err(error) => return Err(error.into()),
-        };
-        self.check_compaction(fetched.compaction)?;
+    fn chunk(&mut self) -> Result<DecodedRecords, VisibleError> {
+        let mut found = DecodedRecords::default();
+        let Some(mut fetched) = self.fetch()? else { return Ok(found) };
 
-        let next = fetched.next_offset;
-        let mut found = Vec::new();
-        for batch in batches(fetched.batches) {
+        for batch in batches(fetched.batches.clone()) {
             let (header, bytes) = batch?;
             if header.base_offset >= self.to.end {
                 break;
             }
-            let before = found.len();
+
+            let before = found.records.len();
             if fetched.aborted.binary_search(&header.base_offset).is_err() {
                 self.add(&header, &bytes, &mut found)?;
             }
-            if i64::from(header.record_count) == header.next_offset().0 - header.base_offset.0 {
+
+            let is_complete = i64::from(header.record_count) == header.next_offset().0 - header.base_offset.0;
+            if is_complete || found.invalid.is_some() {
                 self.note_found(header.base_offset, header.next_offset());
             } else {
-                found[before..].iter().for_each(|record| self.note_found(record.offset, record.offset.next()));
+                found.records[before..].iter().for_each(|record| self.note_found(record.offset, record.offset.next()));
+            }
+
+            fetched.batches.advance(bytes.len());
+            let is_full = found.expanded_bytes >= CHUNK_BYTES || found.invalid.is_some();
+            if is_full && !fetched.batches.is_empty() {
+                (self.next, self.ahead) = (header.next_offset(), Some(fetched));
+                return Ok(found);
             }
         }
+
         // An empty read below the partition's end means that compaction removed the records.
-        self.next = if next > self.next { next } else { self.to.end };
+        self.next = if fetched.next_offset > self.next { fetched.next_offset } else { self.to.end };
         Ok(found)
+    }
+
+    /// The next batches. `None` after skipping trimmed offsets.
+    fn fetch(&mut self) -> Result<Option<BatchRange>, VisibleError> {
+        if self.ahead.is_some() {
+            return Ok(self.ahead.take());
+        }
+
+        match self.shard.batches(self.partition, self.next..self.to.end) {
+            Ok(fetched) => self.check_compaction(fetched.compaction).map(|()| Some(fetched)),
+            Err(QueryError::OffsetOutOfRange { start, .. }) if start > self.next => {
+                self.pass_trimmed(start).map(|()| None)
+            }
+            Err(error) => Err(error.into()),
+        }
     }
 
     fn pass_trimmed(&mut self, start: Offset) -> Result<(), VisibleError> {
@@ -162,7 +185,7 @@ impl VisibleRecords {
         Ok(())
     }
 
-    fn add(&self, header: &BatchHeader, batch: &Bytes, found: &mut Vec<Record>) -> Result<(), VisibleError> {
+    fn add(&self, header: &BatchHeader, batch: &Bytes, found: &mut DecodedRecords) -> Result<(), VisibleError> {
         if header.is_control() {
             return Ok(());
         }
@@ -176,11 +199,10 @@ impl VisibleRecords {
         if !is_new(header.base_offset) && !is_new(Offset(header.next_offset().0 - 1)) {
             return Ok(());
         }
-        for record in records(batch)? {
-            let record = record?;
-            if record.offset >= self.next && record.offset < self.to.end && is_new(record.offset) {
-                found.push(record);
-            }
+
+        found.add(batch, |offset| offset >= self.next && offset < self.to.end && is_new(offset))?;
+        if let Some(invalid) = &mut found.invalid {
+            invalid.offsets = invalid.offsets.start.max(self.next)..invalid.offsets.end.min(self.to.end);
         }
         Ok(())
     }

@@ -18,7 +18,7 @@ use daybook_types::{Lsn, PartitionId, Position, StreamVersion, TimestampMs, Topi
 use thiserror::Error;
 
 use self::check::check;
-use crate::authorize::EventScope;
+use crate::authorize::{EventScope, append_operation};
 use crate::store::EventStore;
 
 const JSON: &str = "application/json";
@@ -270,7 +270,7 @@ impl EventStore {
         let mut streams = Vec::with_capacity(checks.len());
         let mut topics: Vec<Arc<Topic>> = Vec::with_capacity(checks.len());
         for (name, expected) in checks {
-            let topic = self.event_topic(&name.topic()).await?;
+            let topic = self.ensure_topic_of(name).await?;
             let name = Bytes::copy_from_slice(name.as_str().as_bytes());
             streams.push(StreamCheck { topic: topic.id, name, expected: expected.to_command() });
             topics.push(topic);
@@ -312,10 +312,10 @@ impl EventStore {
     ) -> Result<(), Denied> {
         for run in payloads.chunk_by(|a, b| a.0 == b.0) {
             let (stream, payload) = &run[0];
-            // The metadata of a stream can truncate it.
-            let deletes =
-                matches!(payload, Payload::Tombstone { .. }) || stream.and_then(StreamName::described).is_some();
-            let operation = if deletes { Operation::Delete } else { Operation::Write };
+            let operation = match payload {
+                Payload::Tombstone { .. } => Operation::Delete,
+                _ => append_operation(*stream),
+            };
             self.authorize(operation, stream.map_or(EventScope::Streamless, EventScope::Stream))?;
         }
         checks.iter().try_for_each(|(stream, _)| self.authorize(Operation::Describe, EventScope::Stream(stream)))?;
@@ -390,7 +390,7 @@ impl EventStore {
     /// fail.
     fn check_topics(&self, checks: &[(StreamName, Expected)]) -> Result<(), AppendError> {
         let catalog = self.shard.catalog();
-        if checks.iter().any(|(stream, _)| catalog.topic(stream.topic().as_str()).is_some()) {
+        if checks.iter().any(|(stream, _)| catalog.topic(self.topic_of(stream).as_str()).is_some()) {
             return Ok(());
         }
         let failing = checks.iter().filter(|(_, expected)| !matches!(expected, Expected::Any | Expected::NoStream));
@@ -403,7 +403,7 @@ impl EventStore {
         if conflicts.is_empty() { Ok(()) } else { Err(AppendError::Conflict(conflicts)) }
     }
 
-    async fn event_topic(&self, name: &TopicName) -> Result<Arc<Topic>, AppendError> {
+    pub(crate) async fn event_topic(&self, name: &TopicName) -> Result<Arc<Topic>, AppendError> {
         // Events are kept until they are explicitly deleted.
         let configs = [("daybook.streams", "true"), ("retention.ms", "-1")];
         let topic = self.shard.ensure_topic(name, self.options.default_partitions, &configs).await?;

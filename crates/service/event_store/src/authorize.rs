@@ -4,8 +4,7 @@
 //! have the same name, because a Kafka producer can give a record any key. `docs/security.md` lists the rules for users.
 
 use daybook_auth::{Denied, Identity, Operation};
-pub(crate) use daybook_event::OTHER_STREAMS_TOPIC;
-use daybook_event::StreamName;
+use daybook_event::{OTHER_STREAMS_TOPIC, STANDALONE_TOPIC, StreamName, is_shared_topic};
 
 use crate::append::STREAMLESS_TOPIC;
 use crate::filter::Filter;
@@ -45,6 +44,11 @@ impl EventStore {
         self.with_names(scope, |category, topic| caller.authorize_stream(operation, category, topic))
     }
 
+    /// Checks an append to `stream` before its events are received.
+    pub fn authorize_append_to(&self, stream: &StreamName) -> Result<(), Denied> {
+        self.authorize(append_operation(Some(stream)), EventScope::Stream(stream))
+    }
+
     /// Like [`Self::authorize`], without an audit record.
     pub fn allows(&self, operation: Operation, scope: EventScope<'_>) -> bool {
         let Some(caller) = self.restricted_caller() else { return true };
@@ -72,9 +76,10 @@ impl EventStore {
     fn with_names<T>(&self, scope: EventScope<'_>, decide: impl FnOnce(&str, &str) -> T) -> T {
         match scope {
             EventScope::Stream(stream) => {
-                let topic = stream.topic();
+                let topic = self.topic_of(stream);
                 decide(category_in(topic.as_str(), Some(stream)), topic.as_str())
             }
+            EventScope::Category(STANDALONE_TOPIC) => decide(STANDALONE_TOPIC, STANDALONE_TOPIC),
             EventScope::Category(category) => match StreamName::new(category) {
                 Ok(name) => decide(category, name.category_topic().as_str()),
                 Err(_) => decide(category, OTHER_STREAMS_TOPIC),
@@ -89,6 +94,11 @@ impl EventStore {
             EventScope::All => decide(ALL, ALL),
         }
     }
+}
+
+/// The right that an append needs. The metadata of a stream can truncate it.
+pub(crate) fn append_operation(stream: Option<&StreamName>) -> Operation {
+    if stream.and_then(StreamName::described).is_some() { Operation::Delete } else { Operation::Write }
 }
 
 impl Filter {
@@ -110,5 +120,5 @@ impl Target {
 
 /// The first digits of a UUID are not a category: a rule for a prefix would match random streams.
 fn category_in<'a>(topic: &'a str, stream: Option<&'a StreamName>) -> &'a str {
-    stream.filter(|stream| topic == OTHER_STREAMS_TOPIC && !stream.is_uuid()).map_or(topic, StreamName::category)
+    stream.filter(|stream| is_shared_topic(topic) && !stream.is_uuid()).map_or(topic, StreamName::category)
 }

@@ -42,7 +42,7 @@ struct CachedEvent {
 }
 
 /// What had been removed from each partition when one read first used it.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Removals(Vec<PartitionRemovals>);
 
 #[derive(Clone, Copy, Debug)]

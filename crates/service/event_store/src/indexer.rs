@@ -8,14 +8,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use daybook_command::IndexRecords;
-use daybook_record::{BatchError, BatchHeader, batches, filter_batch};
-use daybook_shards::{Service, ShardHandle, StopSignal};
+use daybook_record::{BatchError, InvalidRecords, batches, filter_batch, records};
+use daybook_shards::{Service, ShardHandle, StopSignal, report_invalid};
 use daybook_types::{Offset, PartitionId};
 
 /// Bytes read and proposed per step.
 const STEP_BYTES: usize = 512 * 1024;
 /// Records indexed per step. All other writers wait meanwhile, and compressed bytes can hold millions of records.
 const STEP_RECORDS: usize = 4096;
+/// Bytes after expansion per step, unless one record has more.
+const STEP_EXPANDED_BYTES: usize = 4 * 1024 * 1024;
 /// Delay after a failed step.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -79,17 +81,26 @@ fn step(shard: &ShardHandle, partition: PartitionId, from: Offset) -> Result<Vec
     commands(partition, from, whole).map_err(|error| error.to_string())
 }
 
-/// The commands for at most [`STEP_RECORDS`] records of the batches in `whole`, beginning at `from`.
+/// The commands for one step through the batches in `whole`, beginning at `from`.
 fn commands(partition: PartitionId, mut from: Offset, whole: Bytes) -> Result<Vec<IndexRecords>, BatchError> {
-    let (mut commands, mut records) = (Vec::new(), 0);
+    let (mut commands, mut count, mut expanded_bytes) = (Vec::new(), 0, 0);
     for batch in batches(whole) {
         let (header, batch) = batch?;
         let command = IndexRecords { partition, from, to: header.next_offset(), batch };
-        records += header.record_count.unsigned_abs() as usize;
-        if records > STEP_RECORDS {
+
+        count += header.record_count.unsigned_abs() as usize;
+        match records(&command.batch).and_then(|records| records.check()) {
+            Ok(bytes) => expanded_bytes += bytes,
+            Err(fault) => {
+                report_invalid("index", partition, &InvalidRecords::of(&command.batch, fault)?);
+                commands.push(IndexRecords { batch: Bytes::new(), ..command });
+                break;
+            }
+        }
+
+        if count > STEP_RECORDS || expanded_bytes > STEP_EXPANDED_BYTES {
             if commands.is_empty() {
-                // Apply skips a batch that it cannot read.
-                commands.push(first_records(&command).unwrap_or(command));
+                commands.push(first_records(&command)?);
             }
             break;
         }
@@ -99,11 +110,22 @@ fn commands(partition: PartitionId, mut from: Offset, whole: Bytes) -> Result<Ve
     Ok(commands)
 }
 
-/// Reduces a command to [`STEP_RECORDS`] records, which keep their offsets.
+/// Reduces a command to the records of one step, which keep their offsets.
 fn first_records(whole: &IndexRecords) -> Result<IndexRecords, BatchError> {
-    let to =
-        whole.to.min(Offset(whole.from.0.max(BatchHeader::read(&whole.batch)?.base_offset.0) + STEP_RECORDS as i64));
-    let part = filter_batch::<BatchError>(&whole.batch, |record| Ok((whole.from..to).contains(&record.offset)))?;
+    let (mut to, mut count, mut expanded_bytes) = (whole.to, 0, 0);
+    let part = filter_batch::<BatchError>(&whole.batch, |record| {
+        if count >= STEP_RECORDS || expanded_bytes >= STEP_EXPANDED_BYTES {
+            to = to.min(record.offset);
+        }
+
+        let is_kept = (whole.from..to).contains(&record.offset);
+        if is_kept {
+            count += 1;
+            expanded_bytes += record.expanded_bytes();
+        }
+        Ok(is_kept)
+    })?;
+
     let batch = if part.kept_records() == 0 { Bytes::new() } else { part.build()? };
     Ok(IndexRecords { partition: whole.partition, from: whole.from, to, batch })
 }

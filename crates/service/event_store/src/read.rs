@@ -2,17 +2,18 @@
 
 use bytes::Bytes;
 use daybook_auth::{Denied, Operation};
-use daybook_event::{Event, StreamName, StreamSettings};
+use daybook_event::{Event, StreamName, StreamSettings, is_shared_topic};
 use daybook_kv::KvError;
 use daybook_record::Record;
-use daybook_shards::{Located, Order, RecordPicker};
+use daybook_shards::{Located, Order, PickedRecord, report_invalid};
 use daybook_types::{FaultKind, Lsn, Offset, PartitionId, Position, StreamVersion, TimestampMs};
 use thiserror::Error;
 use uuid::Uuid;
 
 use crate::append::StreamState;
-use crate::authorize::{EventScope, OTHER_STREAMS_TOPIC};
+use crate::authorize::EventScope;
 use crate::filter::Filter;
+use crate::read_attempt::ReadAttempt;
 use crate::store::EventStore;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -146,7 +147,10 @@ impl EventStore {
             (from, direction) => from == AllFrom::End && direction == Direction::Forwards,
         };
         let filter = filter.clone();
-        self.run(is_hot, move |store| store.read_all_now(from, direction, &filter, max, look_max)).await
+        self.read_records(is_hot, move |store, attempt| {
+            store.read_all_now(attempt, from, direction, &filter, max, look_max)
+        })
+        .await
     }
 
     /// Lists streams and their states in byte order of their names, after `after`, optionally only in `category`.
@@ -157,11 +161,10 @@ impl EventStore {
         max: usize,
     ) -> Result<Vec<StreamInfo>, ReadError> {
         let (category, after) = (category.map(str::to_owned), after.cloned());
-        self.run(false, move |store| store.list_streams_now(category.as_deref(), after.as_ref(), max)).await
+        self.run_blocking(move |store| store.list_streams_now(category.as_deref(), after.as_ref(), max)).await
     }
 
-    /// All categories: the names of the event topics, and `_streams` for streams whose category is not a valid topic
-    /// name.
+    /// All categories: the names of the event topics, including the shared topics `_streams` and `_standalone`.
     pub fn categories(&self) -> Vec<String> {
         let catalog = self.shard.catalog();
         catalog
@@ -181,15 +184,11 @@ impl EventStore {
         *self.shard.streams().end().borrow()
     }
 
-    /// Runs a read inline if it needs no disk access, otherwise on a blocking thread.
-    pub(crate) async fn run<T: Send + 'static>(
+    /// Runs a read on a blocking thread.
+    pub(crate) async fn run_blocking<T: Send + 'static>(
         &self,
-        is_hot: bool,
         read: impl FnOnce(&Self) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, ReadError> {
-        if is_hot {
-            return read(self);
-        }
         let store = self.clone();
         match tokio::task::spawn_blocking(move || read(&store)).await {
             Ok(result) => result,
@@ -199,6 +198,7 @@ impl EventStore {
 
     fn read_all_now(
         &self,
+        attempt: &mut ReadAttempt<'_>,
         from: AllFrom,
         direction: Direction,
         filter: &Filter,
@@ -216,15 +216,8 @@ impl EventStore {
             Direction::Forwards => at >= end,
             Direction::Backwards => at.0 == 0,
         };
-        let catalog = self.shard.catalog();
-        let wanted_topic = match &filter.category {
-            None => None,
-            Some(category) => {
-                let topic = StreamName::new(category).ok().map(|name| name.category_topic());
-                Some(topic.and_then(|topic| catalog.topic(topic.as_str()).map(|topic| topic.id)))
-            }
-        };
-        let mut picker = RecordPicker::new(&self.shard);
+        let wanted_topics = filter.category.as_deref().map(|category| self.topics_of_category(category));
+
         let reads_everything = self.caller().is_none_or(|caller| caller.allows_all_streams(Operation::Read));
         let (mut events, mut bytes, mut looked) = (Vec::new(), 0, 0);
         'read: while !is_over(at) && events.len() < max && looked < look_max {
@@ -242,18 +235,36 @@ impl EventStore {
                 if events.len() >= max || bytes > PAGE_BYTES_MAX {
                     break 'read;
                 }
+
+                let before = at;
                 looked += 1;
                 at = match direction {
                     Direction::Forwards => located.position.next(),
                     Direction::Backwards => located.position,
                 };
-                if wanted_topic.is_some_and(|wanted| wanted.is_none() || wanted != located.topic) {
+                let Some(partition) = located.partition_id() else { continue };
+                if wanted_topics.as_ref().is_some_and(|wanted| !wanted.contains(&partition.topic)) {
                     continue;
                 }
-                let Some(partition) = located.partition_id() else { continue };
-                let Some(record) = picker.pick(partition, located.offset)? else { continue };
+
+                let record = match attempt.pick(partition, located.offset)? {
+                    Some(PickedRecord::Found(record)) => record,
+                    Some(PickedRecord::Removed) => continue,
+                    // An error would stop the readers of all other streams.
+                    Some(PickedRecord::Invalid(invalid)) => {
+                        report_invalid("events", partition, &invalid);
+                        continue;
+                    }
+                    None => {
+                        at = before;
+                        break 'read;
+                    }
+                };
+
                 let recorded = recorded(record, located.version, located.position, partition);
+                let is_misplaced = |stream| wanted_topics.is_some() && self.is_misplaced(stream, partition.topic);
                 if filter.passes(&recorded)
+                    && !recorded.stream.as_ref().is_some_and(is_misplaced)
                     && (reads_everything || self.allows(Operation::Read, EventScope::Event(&recorded)))
                 {
                     bytes += recorded.bytes();
@@ -304,11 +315,11 @@ impl EventStore {
         max: usize,
     ) -> Result<Vec<StreamInfo>, ReadError> {
         let catalog = self.shard.catalog();
-        let wanted = category.and_then(|category| StreamName::new(category).ok()).map(|name| name.category_topic());
+        let wanted = category.map(|category| self.topics_of_category(category));
         let mut found = Vec::new();
         for topic in catalog.topics().filter(|topic| topic.settings.streams) {
-            let is_hidden = topic.name.as_str() != OTHER_STREAMS_TOPIC && !self.may_list(topic.name.as_str(), None);
-            if is_hidden || (category.is_some() && wanted.as_ref() != Some(&topic.name)) {
+            let is_hidden = !is_shared_topic(topic.name.as_str()) && !self.may_list(topic.name.as_str(), None);
+            if is_hidden || wanted.as_ref().is_some_and(|wanted| !wanted.contains(&topic.id)) {
                 continue;
             }
             let mut after = after.map_or(Vec::new(), |after| after.as_str().as_bytes().to_vec());
@@ -321,7 +332,8 @@ impl EventStore {
                     let Some(name) = std::str::from_utf8(name).ok().and_then(|name| StreamName::new(name).ok()) else {
                         continue;
                     };
-                    let is_wanted = name.described().is_none() && category.is_none_or(|category| name.is_in(category));
+                    let is_wanted = name.described().is_none()
+                        && category.is_none_or(|category| name.is_in(category) && !self.is_misplaced(&name, topic.id));
                     if is_wanted && stream.next > StreamVersion(0) && self.may_list(topic.name.as_str(), Some(&name)) {
                         let first = self.first_kept(topic.id, &name, stream)?;
                         found.push(StreamInfo::of(name, Some(stream), first));
@@ -340,9 +352,13 @@ impl Recorded {
     /// Approximate memory use, in bytes.
     pub fn bytes(&self) -> usize {
         const FIXED_BYTES: usize = 200;
-        let headers: usize =
-            self.headers.iter().map(|(name, value)| name.len() + value.as_ref().map_or(0, Bytes::len)).sum();
-        FIXED_BYTES + self.data.len() + self.metadata.as_ref().map_or(0, Bytes::len) + headers
+        const PART_BYTES: usize = 64;
+
+        let headers = self.headers.iter().map(|(name, value)| name.len() + value.as_ref().map_or(0, Bytes::len));
+        let parts: usize = headers.chain(self.tags.iter().map(String::len)).map(|bytes| PART_BYTES + bytes).sum();
+        let texts: usize =
+            [&self.id, &self.event_type, &self.content_type].into_iter().chain(&self.time).map(String::len).sum();
+        FIXED_BYTES + self.data.len() + self.metadata.as_ref().map_or(0, Bytes::len) + parts + texts
     }
 }
 

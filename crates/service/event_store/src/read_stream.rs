@@ -1,18 +1,19 @@
 //! Reads one stream, for all protocols and the library.
 //!
-//! A read runs on the caller's thread for as long as memory has what it needs. It moves to a blocking thread at most once.
+//! A read runs on the caller's thread for as long as memory has what it needs.
 
 use std::ops::Range;
 
 use daybook_auth::Operation;
 use daybook_event::{StreamName, StreamSettings};
-use daybook_shards::{EventLocation, InMemory, RecordPicker, Stream, StreamId};
+use daybook_shards::{EventLocation, InMemory, PickedRecord, Stream, StreamId};
 use daybook_types::{Offset, PartitionId, StreamVersion, TimestampMs, TopicId};
 
 use crate::append::{StreamState, now};
 use crate::authorize::EventScope;
 use crate::cache::Removals;
 use crate::read::{Direction, PAGE_BYTES_MAX, ReadError, Recorded, StreamFrom, StreamInfo, StreamPage, recorded};
+use crate::read_attempt::ReadAttempt;
 use crate::store::EventStore;
 
 /// The most events for which a page reserves memory before it has found them.
@@ -28,6 +29,7 @@ pub(crate) struct LookedUp {
 }
 
 /// A page that is being filled.
+#[derive(Clone)]
 struct PageRead {
     topic: TopicId,
     id: StreamId,
@@ -57,16 +59,23 @@ impl EventStore {
         self.authorize(Operation::Read, EventScope::Stream(stream))?;
         let Some((looked_up, located_from)) = self.look_up_in_memory(stream)? else {
             let name = stream.clone();
-            let read = move |store: &Self| store.begin_page(store.look_up(&name)?, from, direction, max)?.load(store);
-            return self.run(false, read).await;
+            let read = move |store: &Self, attempt: &mut ReadAttempt<'_>| {
+                store.begin_page(store.look_up(&name)?, from, direction, max)?.load(store, attempt)
+            };
+            return self.read_records(false, read).await;
         };
+
         let page = self.begin_page(looked_up, from, direction, max)?;
-        if !page.is_complete() && page.left.start < located_from.0 {
-            return self.run(false, move |store| page.load(store)).await;
+        if page.is_complete() {
+            return Ok(page.finish());
         }
+        if page.left.start < located_from.0 {
+            return self.read_records(false, move |store, attempt| page.clone().load(store, attempt)).await;
+        }
+
         let locations = page.locate(self)?;
         let is_hot = locations.iter().all(|(_, place)| self.shard.is_hot(page.partition(place), place.offset));
-        self.run(is_hot, move |store| page.load_from(store, locations)).await
+        self.read_records(is_hot, move |store, attempt| page.clone().load_from(store, attempt, &locations)).await
     }
 
     /// Returns the state of a stream without reading it. The state is `None` if it was never written.
@@ -76,7 +85,7 @@ impl EventStore {
             return Ok(looked_up.info);
         }
         let name = stream.clone();
-        self.run(false, move |store| Ok(store.look_up(&name)?.info)).await
+        self.run_blocking(move |store| Ok(store.look_up(&name)?.info)).await
     }
 
     /// `None` if the index store must be read. Otherwise also returns the first version whose location is in memory.
@@ -111,10 +120,6 @@ impl EventStore {
             }
         };
         self.looked_up(Some(topic), name, stream.as_ref())
-    }
-
-    fn topic_id_of(&self, name: &StreamName) -> Option<TopicId> {
-        self.shard.catalog().topic(name.topic().as_str()).map(|topic| topic.id)
     }
 
     fn looked_up(
@@ -185,7 +190,7 @@ impl EventStore {
         if topic.is_none_or(|topic| topic.is_ready()) {
             return ReadError::NoStream { stream };
         }
-        ReadError::Indexing { topic: stream.topic().to_string(), stream }
+        ReadError::Indexing { topic: self.topic_of(&stream).to_string(), stream }
     }
 
     /// Starts a page with the events up to the first one that is not cached. Does not block.
@@ -223,9 +228,9 @@ impl EventStore {
 
 impl PageRead {
     /// Reads the remaining events. May block.
-    fn load(self, store: &EventStore) -> Result<StreamPage, ReadError> {
+    fn load(self, store: &EventStore, attempt: &mut ReadAttempt<'_>) -> Result<StreamPage, ReadError> {
         let locations = self.locate(store)?;
-        self.load_from(store, locations)
+        self.load_from(store, attempt, &locations)
     }
 
     /// The locations of the remaining events, in the order of the page.
@@ -243,10 +248,14 @@ impl PageRead {
         Ok(locations)
     }
 
-    fn load_from(mut self, store: &EventStore, locations: Locations) -> Result<StreamPage, ReadError> {
+    fn load_from(
+        mut self,
+        store: &EventStore,
+        attempt: &mut ReadAttempt<'_>,
+        locations: &Locations,
+    ) -> Result<StreamPage, ReadError> {
         let EventStore { shard, cache, .. } = store;
-        let mut picker = RecordPicker::new(shard);
-        for (version, place) in locations {
+        for &(version, place) in locations {
             if self.is_complete() {
                 break;
             }
@@ -258,7 +267,18 @@ impl PageRead {
             }
             cache.misses.increment(1);
             let removals = self.removals.of(shard, partition);
-            let record = picker.pick(partition, place.offset)?;
+            let record = match attempt.pick(partition, place.offset)? {
+                Some(PickedRecord::Found(record)) => Some(record),
+                Some(PickedRecord::Removed) => None,
+                // A stream without one of its events would give its reader a wrong state.
+                Some(PickedRecord::Invalid(invalid)) => {
+                    let cause =
+                        format!("event {} of stream {} is invalid: {}", version.0, self.info.name, invalid.reason);
+                    return Err(ReadError::Index { cause });
+                }
+                None => return Ok(self.finish()),
+            };
+
             let event = record.map(|record| recorded(record, Some(version), place.position, partition));
             self.push(version, event.inspect(|event| cache.add_event(key, removals, event)));
         }
@@ -268,7 +288,11 @@ impl PageRead {
         {
             self.push(version, None);
         }
-        Ok(StreamPage { next: self.next_version(), events: self.events, info: self.info })
+        Ok(self.finish())
+    }
+
+    fn finish(self) -> StreamPage {
+        StreamPage { next: self.next_version(), events: self.events, info: self.info }
     }
 
     /// Moves past `version`. `event` is `None` if its record was removed.

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use daybook_catalog::Topic;
 use daybook_command::{CompactedTo, CompactionBounds};
 use daybook_partition::PartitionLog;
-use daybook_record::{batches, records};
+use daybook_record::{batches, decode};
 use daybook_segment::{PartitionFiles, RewriteError, Rewritten};
 use daybook_types::{Offset, PartitionId, TimestampMs};
 
@@ -188,8 +188,12 @@ impl Worker {
                 }
                 pace.worked(header.batch_bytes as u64)?;
                 if !header.is_control() && !is_aborted(log, &header) {
-                    for record in records(&batch)? {
-                        let record = record?;
+                    let decoded = decode(&batch)?;
+                    if let Some(invalid) = &decoded.invalid {
+                        daybook_shards::report_invalid("compaction", files.id(), invalid);
+                    }
+
+                    for record in decoded.records {
                         let Some(key) = record.key else { continue };
                         if record.offset >= dirty.from && keys.put(&key, record.offset).is_err() {
                             // Keys of this batch that are already in the map are harmless: their records are kept, and

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use daybook_catalog::Topic;
-use daybook_record::{Record, batches, records};
+use daybook_record::{Record, batches, decode};
 use daybook_shards::ReadError;
 use daybook_types::{Offset, PartitionId};
 
@@ -72,9 +72,8 @@ impl Worker {
                 let (header, batch) = batch?;
                 pace.worked(header.batch_bytes as u64)?;
                 if !header.is_control() {
-                    for record in records(&batch)? {
-                        each(&record?);
-                    }
+                    // Invalid records are not rows of any table.
+                    decode(&batch)?.records.iter().for_each(&mut each);
                 }
             }
             next = fetched.next_offset;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
 use daybook_codec::DecodeError;
-use daybook_record::Record;
+use daybook_record::{DecodedRecords, InvalidRecords, Record};
 use daybook_shards::ShardClient;
 use daybook_text::SqlError;
 use daybook_types::{Offset, PartitionId, TimestampMs};
@@ -69,6 +69,8 @@ pub struct Change {
 pub struct Rejected {
     pub partition: PartitionId,
     pub offset: Offset,
+    /// The number of records from `offset` on. More than one only for a batch that cannot be decoded.
+    pub records: u64,
     /// The record's timestamp.
     pub time: TimestampMs,
     pub reason: String,
@@ -85,6 +87,13 @@ impl Decoder {
 
     pub(crate) fn events(shard: ShardClient) -> Self {
         Self(Kind::Events(Box::new(EventsDecoder::new(shard))))
+    }
+
+    /// Like [`Self::decode`], and rejects the invalid records of the chunk.
+    pub fn decode_chunk(&mut self, chunk: &DecodedRecords, partition: PartitionId) -> Result<Decoded, RelationError> {
+        let mut decoded = self.decode(&chunk.records, partition)?;
+        decoded.rejected.extend(chunk.invalid.iter().map(|invalid| Rejected::of_invalid(invalid, partition)));
+        Ok(decoded)
     }
 
     /// Records of one partition, in the order of their offsets.
@@ -126,6 +135,18 @@ impl Decoder {
 pub(crate) type Remembered = BTreeMap<PartitionId, i64>;
 
 impl Rejected {
+    pub(crate) fn of_invalid(invalid: &InvalidRecords, partition: PartitionId) -> Self {
+        Self {
+            partition,
+            offset: invalid.offsets.start,
+            records: invalid.count(),
+            time: invalid.timestamp,
+            reason: invalid.reason.clone(),
+            null_columns: Vec::new(),
+            value: None,
+        }
+    }
+
     pub(crate) fn new(record: &Record, partition: PartitionId, mut reason: String) -> Self {
         reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
         // Copy the bytes, so that a small slice does not keep the whole read buffer alive.
@@ -133,6 +154,7 @@ impl Rejected {
         Self {
             partition,
             offset: record.offset,
+            records: 1,
             time: record.timestamp,
             reason,
             null_columns: Vec::new(),

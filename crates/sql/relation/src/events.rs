@@ -14,7 +14,7 @@ use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit}
 use daybook_event::{Event, METADATA_PREFIX};
 use daybook_format::json;
 use daybook_record::Record;
-use daybook_shards::{Cut, EventLocation, ShardClient};
+use daybook_shards::{Cut, EventLocation, PickedRecord, ShardClient};
 use daybook_text::SqlError;
 use daybook_types::{Offset, PartitionId, Position, StreamVersion, TopicId};
 use daybook_value::write_json_string;
@@ -123,22 +123,34 @@ pub(crate) fn of_stream(
     let end = stream.map_or(0, |stream| stream.next.0);
     let partition = move |place: &EventLocation| PartitionId { topic, index: place.partition };
 
-    Ok((0..end).step_by(STREAM_BLOCK).map(move |from| {
-        let (from, to) = (StreamVersion(from), StreamVersion(end.min(from + STREAM_BLOCK as u64)));
-        let mut events = shard.stream_events(topic, name.to_owned(), from..to).map_err(index_failed)?;
-        events.retain(|(_, place)| cut.partition(partition(place)).is_some_and(|cut| place.offset < cut.end));
-
-        let mut records = Vec::new();
-        while records.len() < events.len() {
-            let places = events[records.len()..].iter().map(|(_, place)| (partition(place), place.offset));
-            records.extend(shard.records(places.collect())?);
+    let mut blocks = (0..end).step_by(STREAM_BLOCK);
+    let mut events: Vec<(StreamVersion, EventLocation)> = Vec::new();
+    let mut next = move || -> Result<Option<Decoded>, RelationError> {
+        while events.is_empty() {
+            let Some(from) = blocks.next() else { return Ok(None) };
+            let (from, to) = (StreamVersion(from), StreamVersion(end.min(from + STREAM_BLOCK as u64)));
+            events = shard.stream_events(topic, name.to_owned(), from..to).map_err(index_failed)?;
+            events.retain(|(_, place)| cut.partition(partition(place)).is_some_and(|cut| place.offset < cut.end));
         }
 
-        let found = events.iter().zip(&records).filter_map(|((version, place), record)| {
-            Some((partition(place), record.as_ref()?, Some((place.position, Some(*version)))))
-        });
-        rows(&schema(), found)
-    }))
+        // The shard returns as many records as fit into its budget.
+        let picked = shard.records(events.iter().map(|(_, place)| (partition(place), place.offset)).collect())?;
+        let (mut found, mut rejected) = (Vec::new(), Vec::new());
+        for ((version, place), picked) in events.drain(..picked.len()).zip(&picked) {
+            match picked {
+                PickedRecord::Found(record) => {
+                    found.push((partition(&place), record, Some((place.position, Some(version)))))
+                }
+                PickedRecord::Invalid(invalid) => rejected.push(Rejected::of_invalid(invalid, partition(&place))),
+                PickedRecord::Removed => {}
+            }
+        }
+
+        let mut decoded = rows(&schema(), found.into_iter())?;
+        decoded.rejected.extend(rejected);
+        Ok(Some(decoded))
+    };
+    Ok(std::iter::from_fn(move || next().transpose()))
 }
 
 fn rows<'r>(

@@ -109,7 +109,7 @@ fn for_each_sampled(shard: &ShardClient, topic: TopicId, mut each: impl FnMut(&R
                     Err(error @ VisibleError::Read(_)) => return Err(error),
                     // Retention or compaction has removed this part.
                     Err(_) => break,
-                    Ok(records) => records,
+                    Ok(chunk) => chunk.records,
                 };
                 for record in records.iter().take(limit - read) {
                     each(record);

@@ -39,7 +39,7 @@ impl RejectedRowCounter {
                     return Ok(None);
                 }
                 let records = records?;
-                rows.add(records.len(), &decoder.decode(&records, partition)?);
+                rows.add(records.count(), &decoder.decode_chunk(&records, partition)?);
             }
             let counts = rows.counts();
             total.add(counts.read, counts.rejected, counts.first_rejected.as_ref());
@@ -60,12 +60,12 @@ pub(crate) struct RejectedRows {
 
 impl RejectedRows {
     /// Adds the result of decoding the next `read` records.
-    pub fn add(&mut self, read: usize, decoded: &Decoded) {
-        self.others.read += read as u64;
+    pub fn add(&mut self, read: u64, decoded: &Decoded) {
+        self.others.read += read;
         let mut rejected = decoded.rejected.iter().peekable();
         for change in decoded.changes.iter().flatten() {
             while let Some(without_change) = rejected.next_if(|rejected| rejected.offset < change.offset) {
-                self.others.add(0, 1, Some(without_change));
+                self.others.add(0, without_change.records, Some(without_change));
             }
             // An update of a row without a key removes the previous row first. Its rejection is about the new row.
             let is_removal = change.is_copy && change.row.is_none();
@@ -74,7 +74,7 @@ impl RejectedRows {
                 None => self.accept(change),
             }
         }
-        rejected.for_each(|without_change| self.others.add(0, 1, Some(without_change)));
+        rejected.for_each(|without_change| self.others.add(0, without_change.records, Some(without_change)));
     }
 
     pub fn counts(&self) -> RecordCounts {

@@ -14,6 +14,7 @@ use datafusion::physical_plan::empty::EmptyExec;
 use datafusion::physical_plan::metrics::{ExecutionPlanMetricsSet, SplitMetrics};
 use datafusion::physical_plan::stream::{BatchSplitStream, RecordBatchReceiverStream};
 use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
+use daybook_account::inherit;
 use daybook_event::StreamName;
 use daybook_shards::{Cut, PartitionCut, ShardClient};
 use daybook_types::{PartitionId, PartitionIndex, TopicId};
@@ -234,8 +235,9 @@ impl Scan {
         let mut partitions = std::thread::scope(|scope| -> Result<_, DataFusionError> {
             let mut shares = self.partitions.chunks(self.partitions.len().div_ceil(self.threads));
             let first = shares.next().unwrap_or_default();
-            let start =
-                |share| std::thread::Builder::new().name("scan".to_owned()).spawn_scoped(scope, move || read(share));
+            let start = |share| {
+                std::thread::Builder::new().name("scan".to_owned()).spawn_scoped(scope, inherit(move || read(share)))
+            };
             let threads = shares.map(start).collect::<Result<Vec<_>, _>>()?;
             let mut partitions = read(first)?;
             for thread in threads {
@@ -265,8 +267,8 @@ impl Scan {
         let visible = self.table.shard.visible(partition, &PartitionCut::default(), cut);
         for records in visible.take_while(|_| !out.is_closed()) {
             let records = records.map_err(external)?;
-            let decoded = decoder.decode(&records, partition).map_err(external)?;
-            rejected.add(records.len(), &decoded);
+            let decoded = decoder.decode_chunk(&records, partition).map_err(external)?;
+            rejected.add(records.count(), &decoded);
             let mut changes = decoded.changes.unwrap_or_default();
             if let Some(projection) = &self.projection {
                 let projected = |column: usize| projection.iter().position(|wanted| *wanted == column);
@@ -289,8 +291,9 @@ impl Scan {
         let mut counts = RecordCounts::default();
         self.table.shard.visible(partition, &PartitionCut::default(), cut).map(move |records| {
             let records = records.map_err(external)?;
-            let decoded = decoder.decode(&records, partition).map_err(external)?;
-            counts.add(records.len() as u64, decoded.rejected.len() as u64, decoded.rejected.first());
+            let decoded = decoder.decode_chunk(&records, partition).map_err(external)?;
+            let rejected = decoded.rejected.iter().map(|rejected| rejected.records).sum();
+            counts.add(records.count(), rejected, decoded.rejected.first());
             self.table.report.set_records(partition, &counts);
             Ok(decoded)
         })

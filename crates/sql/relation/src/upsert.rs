@@ -1,7 +1,7 @@
 //! The last row of each key, gathered batch by batch.
 //!
 //! Within a partition, the highest offset determines the row. Between partitions, the latest timestamp does
-//! (decision 23). Superseded rows are removed from memory once they outnumber the keys.
+//! (decision 23). Superseded rows are removed from memory once they outnumber the keys, or that memory has doubled.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -16,6 +16,8 @@ use crate::decode::Change;
 
 /// Below this number, superseded rows are not worth removing.
 const SUPERSEDED_MIN: usize = 65_536;
+/// The same for their memory, because a few rows can be large.
+const SUPERSEDED_BYTES_MIN: usize = 64 * 1024 * 1024;
 
 /// The last change of each key in one partition.
 #[derive(Debug, Default)]
@@ -25,6 +27,9 @@ pub(crate) struct LastRows {
     /// For a table without a key: the batch and the row of all equal rows.
     copies: HashMap<Bytes, Vec<(usize, usize)>>,
     superseded: usize,
+    /// The memory of `batches`, now and after superseded rows were last removed.
+    bytes: usize,
+    live_bytes: usize,
     keeps_deletions: bool,
 }
 
@@ -50,6 +55,7 @@ impl LastRows {
     /// Applies decoded changes in offset order.
     pub fn add(&mut self, rows: RecordBatch, changes: Vec<Change>) -> Result<(), ArrowError> {
         let batch = self.batches.len();
+        self.bytes += rows.get_array_memory_size();
         self.batches.push(Batch { is_last: vec![true; rows.num_rows()], rows });
         for Change { key, row, time, kept, clears, is_copy, .. } in changes {
             if clears {
@@ -84,7 +90,9 @@ impl LastRows {
                 self.superseded += 1;
             }
         }
-        if self.superseded > SUPERSEDED_MIN && self.superseded > self.keys.len() + self.copies.len() {
+
+        let has_doubled = self.superseded > 0 && self.bytes > 2 * self.live_bytes + SUPERSEDED_BYTES_MIN;
+        if has_doubled || self.superseded > SUPERSEDED_MIN && self.superseded > self.keys.len() + self.copies.len() {
             self.remove_superseded()?;
         }
         Ok(())
@@ -181,7 +189,9 @@ impl LastRows {
         for (batch, row) in places.chain(self.copies.values_mut().flatten()) {
             *row = moved[*batch][*row] - 1;
         }
-        self.superseded = 0;
+
+        self.bytes = self.batches.iter().map(|batch| batch.rows.get_array_memory_size()).sum();
+        (self.superseded, self.live_bytes) = (0, self.bytes);
         Ok(())
     }
 }

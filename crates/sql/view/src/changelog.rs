@@ -16,7 +16,7 @@ use std::time::Instant;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use daybook_command::{AppendBatch, AppendRefusal, Appended, CreateTopic, ProposeError, TopicRefusal};
-use daybook_record::{BatchBuilder, Compression, Record, RecordHeader, batches, partition_of_key, records};
+use daybook_record::{BatchBuilder, Compression, Record, RecordHeader, batches, decode, partition_of_key};
 use daybook_shards::ShardClient;
 use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, Term, TimestampMs, TopicId, TopicName};
 use daybook_value::{JsonRows, JsonStyle};
@@ -363,8 +363,8 @@ fn latest_from(
         let fetched = runner.shard.batches(partition, next..end)?;
         let after = fetched.next_offset;
         for batch in batches(fetched.batches) {
-            for record in records(&batch?.1)? {
-                let found = Emitted::of(&record?).filter(|found| found.version == version);
+            for record in decode(&batch?.1)?.records {
+                let found = Emitted::of(&record).filter(|found| found.version == version);
                 if let Some(found) =
                     found.filter(|found| latest.as_ref().is_none_or(|last| found.sequence > last.sequence))
                 {

@@ -54,7 +54,12 @@ impl RejectedRecords {
     }
 
     pub fn push(&mut self, record: RejectedRecord) {
-        self.total += 1;
+        self.push_first_of(1, record);
+    }
+
+    /// Counts `records` consecutive records, and retains only the first.
+    pub fn push_first_of(&mut self, records: u64, record: RejectedRecord) {
+        self.total += records;
         self.latest.push_back(record);
         if self.latest.len() > self.max {
             self.latest.pop_front();

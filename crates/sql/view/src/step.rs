@@ -8,7 +8,7 @@ use std::time::Instant;
 use daybook_catalog::Catalog;
 use daybook_dataflow::{Dataflow, DataflowError, Input, KeyedChange, SourceId, ZBatch};
 use daybook_kv::{Tables, TablesError};
-use daybook_record::Record;
+use daybook_record::DecodedRecords;
 use daybook_relation::{Decoded, Decoder, Relation, RelationError};
 use daybook_shards::{Cut, MissedOffsets, PartitionCut, QueryError, VisibleError};
 use daybook_types::{Lsn, Offset, PartitionId, TopicId};
@@ -23,6 +23,8 @@ use crate::status::ViewState;
 
 /// Maximum changes buffered per step. A larger step is applied in parts, and the view is unreadable between them.
 const CHANGES_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// The dataflow runs when its buffered input has this size after expansion, however few records that is.
+const INPUT_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// A view that is open.
 pub(crate) struct Live<'a> {
@@ -71,6 +73,7 @@ pub(crate) struct Goal<'c> {
 struct Step {
     inputs: Vec<(SourceId, Input)>,
     records: usize,
+    input_bytes: usize,
     changes: Vec<ZBatch>,
     changes_bytes: usize,
     /// Progress counters: records read and records in total.
@@ -152,13 +155,14 @@ impl Live<'_> {
         while let Some(records) = visible.next() {
             let records = records.map_err(|error| self.unreadable(error))?;
             self.note_missed(visible.take_missed())?;
-            let Some(last) = records.last() else { continue };
-            let next = last.offset.next();
+            let Some(next) = records.next_offset() else { continue };
+
             self.decode(partition, &records, step)?;
-            step.done += records.len() as u64;
-            if step.records < runner.options.chunk_records {
+            step.done += records.count();
+            if step.records < runner.options.chunk_records && step.input_bytes < INPUT_BYTES_MAX {
                 continue;
             }
+
             self.step_dataflow(goal, step)?;
             // Below that offset, read and unread records are interleaved, which a position cannot represent.
             if next >= from.end {
@@ -209,12 +213,13 @@ impl Live<'_> {
         RunError::Stopped
     }
 
-    fn decode(&mut self, partition: PartitionId, records: &[Record], step: &mut Step) -> Result<(), RunError> {
+    fn decode(&mut self, partition: PartitionId, records: &DecodedRecords, step: &mut Step) -> Result<(), RunError> {
         let Some(inputs) = self.topics.get(&partition.topic) else { return Ok(()) };
         for index in inputs {
             let input = &mut self.inputs[*index];
-            let decoded = input.decoder.decode(records, partition).map_err(relation_failed)?;
-            step.records += records.len();
+            let decoded = input.decoder.decode_chunk(records, partition).map_err(relation_failed)?;
+            step.records += records.count() as usize;
+            step.input_bytes += records.expanded_bytes;
             if !decoded.rejected.is_empty() {
                 reject(self.runner, &input.relation, &decoded);
             }
@@ -241,7 +246,7 @@ impl Live<'_> {
     }
 
     fn step_dataflow(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
-        step.records = 0;
+        (step.records, step.input_bytes) = (0, 0);
         let changes = self.dataflow.step(std::mem::take(&mut step.inputs)).map_err(step_failed)?;
         self.has_stepped = true;
         // Otherwise the partitions are read one after another, and not in the order of the writes.
@@ -435,14 +440,17 @@ fn reject(runner: &Runner, relation: &Relation, decoded: &Decoded) {
     let table = table_name(relation);
     let mut rejected = runner.shared.rejected.lock();
     for record in &decoded.rejected {
-        rejected.push(RejectedRecord {
-            table: table.clone(),
-            partition: record.partition,
-            offset: record.offset,
-            time: record.time,
-            reason: record.reason.clone(),
-            value: record.value.clone(),
-        });
+        rejected.push_first_of(
+            record.records,
+            RejectedRecord {
+                table: table.clone(),
+                partition: record.partition,
+                offset: record.offset,
+                time: record.time,
+                reason: record.reason.clone(),
+                value: record.value.clone(),
+            },
+        );
     }
 }
 
@@ -450,7 +458,7 @@ fn step_failed(error: DataflowError) -> RunError {
     match error {
         DataflowError::State(error) => state_failed(error),
         DataflowError::Malformed => RunError::Rebuild(error.to_string()),
-        error => RunError::Stalled(format!(
+        error => RunError::InvalidRow(format!(
             "{error}; drop the view and create it with an expression that is valid for every row, using NULLIF or CASE"
         )),
     }
@@ -472,7 +480,7 @@ pub(crate) fn state_failed(error: TablesError) -> RunError {
 }
 
 pub(crate) fn cannot_encode(error: impl std::fmt::Display) -> RunError {
-    RunError::Stalled(format!(
+    RunError::InvalidRow(format!(
         "the result can't be stored: {error}; drop the view and create it without columns of that type"
     ))
 }

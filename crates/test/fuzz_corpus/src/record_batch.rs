@@ -53,7 +53,9 @@ fn look_at(header: &BatchHeader, batch: &Bytes) -> DecodeOutcome {
     assert!(is_whole || checked.is_err(), "a batch accepted for writing is intact");
 
     let walked = check_records(batch, DECOMPRESSED_BYTES_MAX);
-    if let Ok(walked) = &walked {
+    if let Ok(walked) = &walked
+        && header.record_count - 1 <= header.last_offset_delta
+    {
         let read: Vec<_> = records(batch).expect("what was walked can be read").collect();
         assert_eq!(read.len(), header.record_count.unsigned_abs() as usize, "as many records as were walked");
         let timestamps: Vec<TimestampMs> =

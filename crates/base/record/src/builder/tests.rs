@@ -5,7 +5,7 @@ use proptest::option;
 use proptest::prelude::*;
 
 use crate::{
-    BatchBuilder, BatchError, Compression, RECORDS_BYTES_MAX, Record, RecordHeader, check, check_records, records,
+    BatchBuilder, BatchError, Compression, EXPANDED_BYTES_MAX, Record, RecordHeader, check, check_records, records,
 };
 
 fn piece() -> impl Strategy<Value = Bytes> {
@@ -58,13 +58,13 @@ proptest! {
         let found: Vec<_> = records(&batch).unwrap().collect::<Result<_, _>>().unwrap();
         prop_assert_eq!(&found, &expected);
 
-        let checked = check_records(&batch, RECORDS_BYTES_MAX).unwrap();
+        let checked = check_records(&batch, EXPANDED_BYTES_MAX).unwrap();
         let without_key: Vec<_> = (0..).zip(&expected).filter(|(_, record)| record.key.is_none()).map(|at| at.0).collect();
         prop_assert_eq!(&checked.without_key, &without_key);
         prop_assert_eq!(checked.min_timestamp, expected.iter().map(|record| record.timestamp).min().unwrap());
         prop_assert_eq!(checked.max_timestamp, expected.iter().map(|record| record.timestamp).max().unwrap());
-        prop_assert!(check_records(&batch, checked.records_bytes - 1).is_err());
-        prop_assert_eq!(check_records(&batch, checked.records_bytes).unwrap(), checked);
+        prop_assert!(check_records(&batch, checked.expanded_bytes - 1).is_err());
+        prop_assert_eq!(check_records(&batch, checked.expanded_bytes).unwrap(), checked);
     }
 }
 

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use crate::builder::tests::{any_compression, any_records, build};
 use crate::header::set_crc;
 use crate::{
-    BatchBuilder, BatchError, BatchHeader, Compression, CrcCheck, RECORDS_BYTES_MAX, RecordFault, batches, check,
+    BatchBuilder, BatchError, BatchHeader, Compression, CrcCheck, EXPANDED_BYTES_MAX, RecordFault, batches, check,
     check_records, latest_record, offset_for_timestamp, records, verify,
 };
 
@@ -92,7 +92,7 @@ fn a_batch_in_parts_has_the_same_checksum() {
 fn records_that_dont_add_up_are_refused() {
     let first = 61;
     let fault = |index, fault| Err(BatchError::Record { index, fault });
-    let checked = |bytes: &[u8]| check_records(bytes, RECORDS_BYTES_MAX);
+    let checked = |bytes: &[u8]| check_records(bytes, EXPANDED_BYTES_MAX);
     // Each record is 10 bytes: length, attributes, two deltas, key length and key, value length and value, header count.
     assert_eq!(checked(&changed(first + 3, &[4])), fault(0, RecordFault::OffsetDelta { delta: 2 }));
     assert_eq!(checked(&changed(first, &[0x01])), fault(0, RecordFault::Length));
@@ -114,7 +114,7 @@ fn a_zip_bomb_is_stopped_at_the_limit() {
         assert!(bomb.len() < zeros.len() / 10, "{compression}: {}", bomb.len());
         let bytes_max = 1024 * 1024;
         assert_eq!(check_records(&bomb, bytes_max), Err(BatchError::TooLarge { bytes_max }), "{compression}");
-        check_records(&bomb, RECORDS_BYTES_MAX).unwrap();
+        check_records(&bomb, EXPANDED_BYTES_MAX).unwrap();
     }
 }
 

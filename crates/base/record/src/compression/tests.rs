@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use std::io::Write;
 
 use super::{compress, decompress};
-use crate::{BatchError, Compression, RECORDS_BYTES_MAX};
+use crate::{BatchError, Compression, EXPANDED_BYTES_MAX};
 
 #[test]
 fn names_and_codes_are_kafkas() {
@@ -44,7 +44,7 @@ fn lz4_frames_of_other_encoders_are_read() {
         let mut encoder = FrameEncoder::with_frame_info(info, Vec::new());
         encoder.write_all(&text).unwrap();
         let frame = Bytes::from(encoder.finish().unwrap());
-        assert_eq!(decompress(Compression::Lz4, &frame, RECORDS_BYTES_MAX).unwrap(), text);
+        assert_eq!(decompress(Compression::Lz4, &frame, EXPANDED_BYTES_MAX).unwrap(), text);
     }
 }
 
@@ -54,7 +54,7 @@ fn a_cut_stream_is_an_error_or_its_beginning() {
     for compression in Compression::ALL.into_iter().skip(1) {
         let whole = Bytes::from(compress(compression, &text, Vec::new()).unwrap());
         for cut in [1, whole.len() / 2, whole.len() - 1] {
-            let found = decompress(compression, &whole.slice(..cut), RECORDS_BYTES_MAX);
+            let found = decompress(compression, &whole.slice(..cut), EXPANDED_BYTES_MAX);
             // If a codec cannot detect truncation, the records end early, which is detected when they are parsed.
             assert!(found.is_err() || text.starts_with(&found.unwrap()), "{compression} cut at {cut}");
         }

@@ -489,3 +489,18 @@ fn a_removed_partition_ends_its_rewrite() {
     assert!(fixture.names().is_empty());
     assert!(!files.has_unpublished_rewrites());
 }
+
+#[test]
+fn a_batch_that_cannot_be_decoded_is_kept_and_the_others_are_filtered() {
+    let fixture = Fixture::new();
+    let files = fixture.files();
+    let mut stored = batches(0..4);
+    let mut invalid = stored[1].to_vec();
+    invalid[daybook_record::HEADER_BYTES] = 1;
+    // This also corrects the checksum.
+    stored[1] = daybook_record::with_max_timestamp(&invalid.into(), TimestampMs(123_456));
+    add(&files, &stored);
+
+    let rewritten = rewrite(&files, Offset(0), |_| false).unwrap();
+    assert_eq!(rewritten.bytes_after, (stored[1].len() + stored[3].len()) as u64);
+}

@@ -1,10 +1,12 @@
 //! Append: to one stream, or to several streams and on a condition.
 
+use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::Response;
 use daybook_event_store::{
     Append, Appended, Condition, Expected, NewEvent, Query, QueryItem, StreamAppend, StreamAppended, StreamName,
 };
+use daybook_listen::{poll_sized, run_sized};
 use daybook_types::{Lsn, Position, StreamVersion};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -25,6 +27,7 @@ const EXPECTED_ACCEPTED: &str = "any, none (or -1), exists, deleted, or the vers
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct OneStream {
+    #[serde(default, deserialize_with = "request::scalar")]
     expected: Option<Value>,
     events: Vec<EventIn>,
 }
@@ -44,6 +47,7 @@ struct Several {
 #[serde(deny_unknown_fields)]
 struct StreamIn {
     stream: String,
+    #[serde(default, deserialize_with = "request::scalar")]
     expected: Option<Value>,
     #[serde(default)]
     events: Vec<EventIn>,
@@ -113,7 +117,25 @@ impl<'a> StreamOut<'a> {
     }
 }
 
-pub async fn to_one(api: Api, path: Path, headers: HeaderMap, uri: Uri, body: JsonBody) -> Result<Response, Problem> {
+pub async fn to_one(api: Api, path: Path, headers: HeaderMap, uri: Uri, request: Request) -> Result<Response, Problem> {
+    api.store.authorize_append_to(&path.stream)?;
+
+    let body = JsonBody::read(request).await?;
+    poll_sized(body.bytes.len(), append_to_one(api, path, headers, uri, body)).await
+}
+
+pub async fn to_several(api: Api, headers: HeaderMap, uri: Uri, request: Request) -> Result<Response, Problem> {
+    let body = JsonBody::read(request).await?;
+    poll_sized(body.bytes.len(), append_to_several(api, headers, uri, body)).await
+}
+
+async fn append_to_one(
+    api: Api,
+    path: Path,
+    headers: HeaderMap,
+    uri: Uri,
+    body: JsonBody,
+) -> Result<Response, Problem> {
     let parameters = Parameters::read(&uri, &[EXPECTED_PARAMETER, missed_events::PARAMETER])?;
     let outside = expected_outside(&headers, &parameters)?;
     let is_list = body.bytes.iter().find(|byte| !byte.is_ascii_whitespace()) == Some(&b'[');
@@ -138,7 +160,7 @@ pub async fn to_one(api: Api, path: Path, headers: HeaderMap, uri: Uri, body: Js
     Ok(answer(&api, &appended, vec![ids], None))
 }
 
-pub async fn to_several(api: Api, headers: HeaderMap, uri: Uri, body: JsonBody) -> Result<Response, Problem> {
+async fn append_to_several(api: Api, headers: HeaderMap, uri: Uri, body: JsonBody) -> Result<Response, Problem> {
     let parameters = Parameters::read(&uri, &[missed_events::PARAMETER])?;
     let Several { streams, events, condition } = parsed(&body.bytes)?;
     let mut appends = Vec::with_capacity(streams.len());
@@ -226,7 +248,8 @@ impl QueryIn {
 }
 
 pub fn parsed<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, Problem> {
-    serde_json::from_slice(body).map_err(|fault| Problem::malformed(format!("invalid request body: {fault}")))
+    run_sized(body.len(), || serde_json::from_slice(body))
+        .map_err(|fault| Problem::malformed(format!("invalid request body: {fault}")))
 }
 
 fn ids_of(events: &[NewEvent]) -> Vec<String> {

@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use chrono::DateTime;
 use daybook_event::header;
-use daybook_event_store::{NewEvent, Recorded, new_event_id};
+use daybook_event_store::{NewEvent, new_event_id};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
@@ -156,11 +156,4 @@ pub fn new_events(events: Vec<EventIn>) -> Result<Vec<NewEvent>, Problem> {
             .map_err(|fault| Problem::unprocessable(format!("event {place} of the list: {fault}")).with("event", place))
     };
     events.into_iter().enumerate().map(one).collect()
-}
-
-/// The approximate size of an event in memory and in a response.
-pub fn weight(event: &Recorded) -> usize {
-    let headers: usize =
-        event.headers.iter().map(|(name, value)| name.len() + value.as_ref().map_or(0, Bytes::len)).sum();
-    event.data.len() + event.metadata.as_ref().map_or(0, Bytes::len) + headers + event.event_type.len() + event.id.len()
 }

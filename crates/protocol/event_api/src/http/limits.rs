@@ -4,8 +4,8 @@ use std::time::Duration;
 
 /// Largest body of a request.
 pub const BODY_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// Bodies of all requests together that are being read or appended. A request waits until there is room.
-pub const UPLOADS_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// Settings are parsed into a tree, which can need a hundred times the memory of its text.
+pub const SETTINGS_BYTES_MAX: usize = 256 * 1024;
 /// The timeout for receiving a body.
 pub const BODY_TIME_MAX: Duration = Duration::from_secs(60);
 

@@ -7,7 +7,6 @@ use daybook_event_store::{
 };
 use daybook_types::{Position, StreamVersion};
 
-use super::event_json::weight;
 use super::limits::{PAGE_BYTES_MAX, PAGE_EVENTS_DEFAULT, PAGE_SCANNED_EVENTS_MAX};
 use super::parameters::Parameters;
 use super::problem::Problem;
@@ -50,7 +49,7 @@ async fn of_streams(store: &EventStore, conflicts: &[Conflict]) -> Result<Missed
     let mut missed = Missed::default();
     for conflict in conflicts.iter().filter(|conflict| matches!(conflict.actual, StreamState::At(_))) {
         let room = PAGE_EVENTS_DEFAULT - missed.events.len();
-        if room == 0 || missed.events.iter().map(weight).sum::<usize>() > PAGE_BYTES_MAX {
+        if room == 0 || missed.events.iter().map(Recorded::bytes).sum::<usize>() > PAGE_BYTES_MAX {
             return Ok(Missed { has_more: true, ..missed });
         }
         let from = match conflict.expected {

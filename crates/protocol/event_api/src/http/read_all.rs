@@ -1,5 +1,6 @@
 //! Read events of all streams in the order of their positions, filtered here; following them is in `follow`.
 
+use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::Response;
 use daybook_event_store::{
@@ -11,7 +12,6 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::append::{QueryIn, parsed};
-use super::event_json::weight;
 use super::limits::{
     FILTER_WORDS_MAX, PAGE_BYTES_MAX, PAGE_EVENTS_DEFAULT, PAGE_EVENTS_MAX, PAGE_SCANNED_EVENTS_MAX, PAGE_STEP,
     REGEX_BYTES_MAX, REGEX_COMPILED_BYTES_MAX,
@@ -56,7 +56,9 @@ pub async fn get_all(api: Api, headers: HeaderMap, uri: Uri) -> Result<Response,
 }
 
 /// The same read with the query in the body, for queries too long for a URL.
-pub async fn post_query(api: Api, headers: HeaderMap, uri: Uri, body: JsonBody) -> Result<Response, Problem> {
+pub async fn post_query(api: Api, headers: HeaderMap, uri: Uri, request: Request) -> Result<Response, Problem> {
+    let body = JsonBody::read(request).await?;
+
     let query = parsed::<QueryIn>(&body.bytes)?.into_query()?;
     read(&api, &headers, &uri, Some(query)).await
 }
@@ -113,7 +115,7 @@ async fn gather(
     loop {
         let step = PAGE_STEP.min(limit - events.len());
         let mut page = store.read_all(from, direction, filter, step, PAGE_SCANNED_EVENTS_MAX).await?;
-        bytes += page.events.iter().map(weight).sum::<usize>();
+        bytes += page.events.iter().map(Recorded::bytes).sum::<usize>();
         // A short page before the end means that the scan limit was reached.
         let reached_scan_limit = page.events.len() < step;
         events.append(&mut page.events);

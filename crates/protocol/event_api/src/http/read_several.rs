@@ -1,5 +1,6 @@
 //! Reads pages of several streams in one request.
 
+use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::Response;
 use daybook_auth::Operation;
@@ -26,13 +27,16 @@ struct ReadIn {
 #[serde(deny_unknown_fields)]
 struct PageIn {
     stream: String,
+    #[serde(default, deserialize_with = "request::scalar")]
     from: Option<Value>,
     direction: Option<String>,
     limit: Option<usize>,
 }
 
 /// A stream that does not exist has a problem in place of its page. Any other error fails the whole request.
-pub async fn pages(api: Api, headers: HeaderMap, uri: Uri, body: JsonBody) -> Result<Response, Problem> {
+pub async fn pages(api: Api, headers: HeaderMap, uri: Uri, request: Request) -> Result<Response, Problem> {
+    let body = JsonBody::read(request).await?;
+
     let parameters = Parameters::read(&uri, &[token::PARAMETER])?;
     let ReadIn { streams } = parsed(&body.bytes)?;
     if streams.len() > READ_STREAMS_MAX {

@@ -8,7 +8,6 @@ use daybook_event_store::{
 use daybook_types::StreamVersion;
 use serde::Serialize;
 
-use super::event_json::weight;
 use super::limits::{PAGE_BYTES_MAX, PAGE_EVENTS_DEFAULT, PAGE_EVENTS_MAX, PAGE_STEP};
 use super::parameters::Parameters;
 use super::problem::Problem;
@@ -65,10 +64,10 @@ pub async fn write_page(store: &EventStore, wanted: &PageRequest, out: &mut Vec<
     let room = |bytes: usize, events: usize| if bytes < PAGE_BYTES_MAX { PAGE_STEP.min(limit - events) } else { 0 };
     let mut page = store.read_stream(stream, from, direction, room(out.len(), 0)).await?;
     let mut events = std::mem::take(&mut page.events);
-    let mut bytes = out.len() + events.iter().map(weight).sum::<usize>();
+    let mut bytes = out.len() + events.iter().map(Recorded::bytes).sum::<usize>();
     while let (Some(next), step @ 1..) = (page.next, room(bytes, events.len())) {
         page = store.read_stream(stream, StreamFrom::Version(next), direction, step).await?;
-        bytes += page.events.iter().map(weight).sum::<usize>();
+        bytes += page.events.iter().map(Recorded::bytes).sum::<usize>();
         events.append(&mut page.events);
     }
     let rest = PageOut {

@@ -2,19 +2,22 @@
 
 use std::time::Duration;
 
-use axum::body::Bytes;
-use axum::extract::{DefaultBodyLimit, FromRequest, FromRequestParts, RawPathParams, Request};
+use axum::body::{Bytes, HttpBody};
+use axum::extract::{FromRequestParts, RawPathParams, Request};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::Response;
 use daybook_event_store::StreamName;
-use serde::Serialize;
-use tokio::sync::OwnedSemaphorePermit;
+use futures::StreamExt;
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::Value;
+use serde_json::value::RawValue;
 use tokio::time::timeout;
 
-use super::limits::{BODY_BYTES_MAX, BODY_TIME_MAX, UPLOADS_BYTES_MAX};
+use super::limits::{BODY_BYTES_MAX, BODY_TIME_MAX};
 use super::problem::Problem;
-use super::{SharedApi, write_json};
+use super::write_json;
+use crate::uploads::{RequestMemory, UploadRefusal};
 
 /// The parameters in a path.
 #[derive(Debug)]
@@ -41,43 +44,70 @@ impl<S: Send + Sync> FromRequestParts<S> for Path {
 #[derive(Debug)]
 pub struct JsonBody {
     pub bytes: Bytes,
-    _room: OwnedSemaphorePermit,
+    _memory: RequestMemory,
 }
 
-impl FromRequest<SharedApi> for JsonBody {
-    type Rejection = Problem;
-
-    async fn from_request(mut request: Request, api: &SharedApi) -> Result<Self, Problem> {
+impl JsonBody {
+    /// Call this after checking the rights that do not depend on the body.
+    pub async fn read(request: Request) -> Result<Self, Problem> {
         if !is_json(text(request.headers(), header::CONTENT_TYPE.as_str())?.unwrap_or_default()) {
             let title = "the content type of the body must be application/json";
             return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "unsupported-media-type", title, ""));
         }
+
         let announced = text(request.headers(), header::CONTENT_LENGTH.as_str())?.and_then(|text| text.parse().ok());
-        // If the length is not announced, assume the maximum.
-        let bytes = announced.unwrap_or(BODY_BYTES_MAX);
-        if bytes > BODY_BYTES_MAX {
+        if let Some(bytes) = announced.filter(|bytes: &usize| *bytes > BODY_BYTES_MAX) {
             return Err(Problem::too_large(format!("the body has {bytes} bytes, the maximum is {BODY_BYTES_MAX}"))
                 .with("bytes_max", BODY_BYTES_MAX));
         }
-        let permits = u32::try_from(bytes.min(UPLOADS_BYTES_MAX)).unwrap_or(u32::MAX);
-        let room = api.uploads.clone().acquire_many_owned(permits).await.expect("the semaphore is never closed");
-        DefaultBodyLimit::max(BODY_BYTES_MAX).apply(&mut request);
-        let read = timeout(BODY_TIME_MAX, Bytes::from_request(request, api)).await;
-        match read {
-            Ok(Ok(bytes)) => Ok(Self { bytes, _room: room }),
-            Ok(Err(fault)) if fault.status() == StatusCode::PAYLOAD_TOO_LARGE => {
-                Err(Problem::too_large(format!("the body has more than {BODY_BYTES_MAX} bytes"))
-                    .with("bytes_max", BODY_BYTES_MAX))
+
+        timeout(BODY_TIME_MAX, Self::receive(request)).await.map_err(|_| too_slow(BODY_TIME_MAX))?
+    }
+
+    async fn receive(request: Request) -> Result<Self, Problem> {
+        let mut memory = RequestMemory::of(&request);
+        let (mut chunks, mut received) = (request.into_body().into_data_stream(), Vec::new());
+
+        while let Some(chunk) = chunks.next().await {
+            let chunk = chunk.map_err(|fault| Problem::malformed(format!("cannot read the request body: {fault}")))?;
+            let bytes = received.len() + chunk.len();
+            if bytes > BODY_BYTES_MAX {
+                return Err(Problem::too_large(format!("the body has more than {BODY_BYTES_MAX} bytes"))
+                    .with("bytes_max", BODY_BYTES_MAX));
             }
-            Ok(Err(fault)) => Err(Problem::malformed(format!("cannot read the request body: {}", fault.body_text()))),
-            Err(_) => Err(too_slow(BODY_TIME_MAX)),
+
+            memory.resize(bytes).map_err(refused)?;
+            if received.is_empty() && chunks.is_end_stream() {
+                return Ok(Self { bytes: chunk, _memory: memory });
+            }
+            received.extend_from_slice(&chunk);
         }
+        Ok(Self { bytes: received.into(), _memory: memory })
+    }
+}
+
+fn refused(refusal: UploadRefusal) -> Problem {
+    match refusal {
+        UploadRefusal::Denied(denied) => denied.into(),
+        UploadRefusal::Full(full) => Problem::new(
+            StatusCode::TOO_MANY_REQUESTS,
+            "too-many-requests",
+            "too many large requests",
+            full.to_string(),
+        ),
     }
 }
 
 fn too_slow(time: Duration) -> Problem {
     let detail = format!("the request body was incomplete after {} s", time.as_secs());
     Problem::new(StatusCode::REQUEST_TIMEOUT, "too-slow", "timed out waiting for the request body", detail)
+}
+
+/// Reads a field that must be a string or a number. An array or an object becomes an empty array, for the caller to refuse,
+/// because its tree could need a hundred times the memory of its text.
+pub fn scalar<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Value>, D::Error> {
+    let text = <&RawValue>::deserialize(input)?.get();
+    serde_json::from_str(if text.starts_with(['[', '{']) { "[]" } else { text }).map_err(serde::de::Error::custom)
 }
 
 /// Whether a media type is `application/json` or has the suffix `+json`.

@@ -3,6 +3,7 @@
 //! They are stored as the last event of the metadata stream, in KurrentDB's format. Fields that begin with `$` are
 //! reserved and have different names in this API; all others are user-defined.
 
+use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::Response;
 use daybook_event::header::METADATA_TYPE;
@@ -13,6 +14,7 @@ use serde_json::{Map, Value};
 use uuid::Uuid;
 
 use super::append::{expected_outside, parsed};
+use super::limits::SETTINGS_BYTES_MAX;
 use super::parameters::Parameters;
 use super::problem::Problem;
 use super::request::{self, JsonBody, Path};
@@ -70,6 +72,8 @@ pub async fn show(api: Api, path: Path, headers: HeaderMap, uri: Uri) -> Result<
         Err(ReadError::NoStream { .. } | ReadError::SoftDeleted { .. }) => None,
         Err(error) => return Err(error.into()),
     };
+    last.iter().try_for_each(|event| check_size(&event.data))?;
+
     let mut members: Map<String, Value> =
         last.as_ref().and_then(|event| serde_json::from_slice(&event.data).ok()).unwrap_or_default();
     let mut number = |name: &str| members.remove(name).and_then(|value| value.as_u64());
@@ -90,7 +94,17 @@ pub async fn show(api: Api, path: Path, headers: HeaderMap, uri: Uri) -> Result<
 }
 
 /// Replaces all settings; those missing from the body are removed.
-pub async fn replace(api: Api, path: Path, headers: HeaderMap, uri: Uri, body: JsonBody) -> Result<Response, Problem> {
+pub async fn replace(
+    api: Api,
+    path: Path,
+    headers: HeaderMap,
+    uri: Uri,
+    request: Request,
+) -> Result<Response, Problem> {
+    api.store.authorize_append_to(&path.stream.metadata())?;
+    let body = JsonBody::read(request).await?;
+    check_size(&body.bytes)?;
+
     let parameters = Parameters::read(&uri, &["expected"])?;
     let expected = expected_outside(&headers, &parameters)?.unwrap_or(Expected::Any);
     let event = NewEvent {
@@ -107,6 +121,15 @@ pub async fn replace(api: Api, path: Path, headers: HeaderMap, uri: Uri, body: J
     let version = appended.streams.first().map_or(0, |stream| stream.last_version.0);
     let body = ReplacedOut { stream: path.stream.as_str(), version, token: token.to_string() };
     Ok(token::into_header(request::json(StatusCode::OK, &body), token))
+}
+
+fn check_size(settings: &[u8]) -> Result<(), Problem> {
+    if settings.len() <= SETTINGS_BYTES_MAX {
+        return Ok(());
+    }
+
+    let detail = format!("the settings have {} bytes, the maximum is {SETTINGS_BYTES_MAX}", settings.len());
+    Err(Problem::too_large(detail).with("bytes_max", SETTINGS_BYTES_MAX))
 }
 
 impl SettingsIn {

@@ -7,20 +7,22 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use chrono::{DateTime, Datelike, SecondsFormat, Timelike};
 use daybook_event_store::Recorded;
+use daybook_listen::run_sized;
 use daybook_types::TimestampMs;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use uuid::Uuid;
 
-use super::event_json::weight;
 use super::request::is_json;
 
-/// Enough for the names and numbers of a typical event, or for the other members of a page.
+/// Enough for the members of a page apart from its events.
 const FIXED_BYTES: usize = 320;
+/// Writing is mostly copying, and about this much faster than parsing.
+const WRITTEN_BYTES_PER_PARSED: usize = 4;
 
 /// Appends an object with `events` and the members of `rest`, which must be a struct with at least one field.
 pub fn page(out: &mut Vec<u8>, recorded: &[Recorded], rest: &impl Serialize) {
-    out.reserve(FIXED_BYTES + recorded.iter().map(|event| FIXED_BYTES + weight(event) * 4 / 3).sum::<usize>());
+    out.reserve(FIXED_BYTES + recorded.iter().map(|event| event.bytes() * 4 / 3).sum::<usize>());
     out.extend_from_slice(br#"{"events":"#);
     events(out, recorded);
     let opening_brace = out.len();
@@ -30,11 +32,17 @@ pub fn page(out: &mut Vec<u8>, recorded: &[Recorded], rest: &impl Serialize) {
 
 /// Appends a list of events.
 pub fn events(out: &mut Vec<u8>, recorded: &[Recorded]) {
-    list(out, recorded, event);
+    run_sized(recorded.iter().map(Recorded::bytes).sum::<usize>() / WRITTEN_BYTES_PER_PARSED, || {
+        list(out, recorded, write_event)
+    });
 }
 
 /// Appends one event. JSON data is embedded byte for byte; other data is base64-encoded.
 pub fn event(out: &mut Vec<u8>, event: &Recorded) {
+    run_sized(event.bytes() / WRITTEN_BYTES_PER_PARSED, || write_event(out, event));
+}
+
+fn write_event(out: &mut Vec<u8>, event: &Recorded) {
     out.extend_from_slice(br#"{"stream":"#);
     match &event.stream {
         Some(stream) => text(out, stream.as_str()),

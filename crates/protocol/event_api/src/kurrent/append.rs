@@ -16,6 +16,7 @@ use crate::proto::event_store::client::streams::append_resp::success::{CurrentRe
 use crate::proto::event_store::client::streams::append_resp::wrong_expected_version as wrong;
 use crate::proto::event_store::client::streams::append_resp::{self, Result as Answer, Success, WrongExpectedVersion};
 use crate::proto::event_store::client::streams::{AppendReq, AppendResp, append_req};
+use crate::uploads::append_sized;
 
 pub(super) async fn append(
     store: &EventStore,
@@ -27,6 +28,8 @@ pub(super) async fn append(
     };
     let stream = ids::stream_name(head.stream_identifier.as_ref())?;
     let expected = expected_revision::of_append(head.expected_stream_revision)?;
+    store.authorize_append_to(&stream).map_err(|denied| error_code::denied(&denied))?;
+
     let mut proposed = Proposed::default();
     while let Some(request) = requests.message().await? {
         let Some(append_req::Content::ProposedMessage(event)) = request.content else {
@@ -83,7 +86,7 @@ pub(super) async fn begin(
         None
     } else {
         let streams = vec![StreamAppend { stream: stream.clone(), expected, events }];
-        Some(store.begin_append(Append { streams, ..Append::default() }).await?)
+        Some(append_sized(Append { streams, ..Append::default() }, |append| store.begin_append(append)).await?)
     };
     Ok(StartedAppend { stream, expected, pending })
 }

@@ -147,6 +147,8 @@ impl Batch {
         let bad_request = |fault: Status| status::bad_request(fault.message());
         let stream = ids::stream_name(options.stream_identifier.as_ref()).map_err(bad_request)?;
         let expected = expected_revision::of_batch(options.expected_stream_position).map_err(bad_request)?;
+        self.store.authorize_append_to(&stream).map_err(|denied| status::of_append(&denied.into()))?;
+
         let time_left = time_left(options.deadline_option).min(self.options.append_timeout);
         if time_left.is_zero() {
             return Err(status::timeout());

@@ -13,6 +13,7 @@ use super::streams_v2::stream_name;
 use super::v2_error::{self, Violation};
 use super::v2_record::{self, Sizes};
 use crate::proto::kurrentdb::protocol::v2::streams::{AppendRecordsRequest, ConsistencyCheck, consistency_check};
+use crate::uploads::append_sized;
 
 /// Streams to check come first, in the order of their checks: by that order failures are numbered.
 #[derive(Debug)]
@@ -60,7 +61,7 @@ impl Transaction {
     pub(super) async fn append(mut self, store: &EventStore) -> Result<Appended, Status> {
         self.leave_out_the_tombstoned(store).await?;
         let Self { streams, checks } = self;
-        match store.append(Append { streams, ..Append::default() }).await {
+        match append_sized(Append { streams, ..Append::default() }, |append| store.append(append)).await {
             Ok(appended) => Ok(appended),
             Err(AppendError::Conflict(conflicts)) => {
                 let actual: HashMap<_, _> =

@@ -7,6 +7,7 @@ use daybook_event_store::EventStore;
 use daybook_persistent_subscription::{ManageError, Source, SubscriptionName, Subscriptions};
 use daybook_shards::ServiceHandle;
 use futures::stream::BoxStream;
+use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
 use self::permissions::Permissions;
@@ -17,6 +18,7 @@ use crate::proto::event_store::client::persistent_subscriptions as messages;
 use crate::proto::event_store::client::persistent_subscriptions::persistent_subscriptions_server::{
     PersistentSubscriptions, PersistentSubscriptionsServer,
 };
+use crate::uploads::{DEFAULT_MESSAGE_BYTES_MAX, with_whole_messages};
 use messages::{
     CreateReq, CreateResp, DeleteReq, DeleteResp, GetInfoReq, GetInfoResp, ListReq, ListResp, ReadReq, ReadResp,
     ReplayParkedReq, ReplayParkedResp, TruncateParkedReq, TruncateParkedResp, UpdateReq, UpdateResp,
@@ -38,6 +40,11 @@ pub fn server(
     options: Options,
 ) -> PersistentSubscriptionsServer<Service> {
     PersistentSubscriptionsServer::new(Service { store, subscriptions, options })
+}
+
+/// The routes of [`server`], to be mounted beside others on one port.
+pub fn routes(store: EventStore, subscriptions: ServiceHandle<Subscriptions>, options: Options) -> Routes {
+    with_whole_messages(Routes::new(server(store, subscriptions, options)), DEFAULT_MESSAGE_BYTES_MAX)
 }
 
 pub struct Service {

@@ -3,6 +3,8 @@
 use std::collections::HashSet;
 
 use daybook_event_store::{Append, AppendError, Appended, EventStore, Expected, StreamAppend, StreamName};
+use daybook_listen::run_sized;
+use prost::Message;
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
 use super::commit_position;
@@ -16,6 +18,7 @@ use crate::proto::kurrentdb::protocol::v2::streams::streams_service_server::Stre
 use crate::proto::kurrentdb::protocol::v2::streams::{
     AppendRecordsRequest, AppendRecordsResponse, AppendRequest, AppendResponse, AppendSessionResponse, StreamRevision,
 };
+use crate::uploads::append_sized;
 
 pub(super) struct Service {
     store: EventStore,
@@ -40,7 +43,7 @@ impl StreamsService for Service {
             return Err(v2_error::no_requests());
         }
         let append = Append { streams, ..Append::default() };
-        let appended = store.append(append).await.map_err(|error| of_session(&error))?;
+        let appended = append_sized(append, |append| store.append(append)).await.map_err(|error| of_session(&error))?;
         let output = appended
             .streams
             .iter()
@@ -58,7 +61,8 @@ impl StreamsService for Service {
         request: Request<AppendRecordsRequest>,
     ) -> Result<Response<AppendRecordsResponse>, Status> {
         let store = store_for(&self.store, request.extensions());
-        let transaction = Transaction::of(request.into_inner(), &self.options)?;
+        let transaction =
+            run_sized(request.get_ref().encoded_len(), || Transaction::of(request.into_inner(), &self.options))?;
         let appended = transaction.append(&store).await?;
         let revisions = appended
             .streams

@@ -8,6 +8,7 @@ use super::error_code::{integrity, of_append, of_read};
 use super::event::{self, shown};
 use super::tracking;
 use crate::proto::umadb::v1;
+use crate::uploads::append_sized;
 
 /// Events scanned per page while searching for events that match a condition.
 const LOOK_EVENTS_MAX: usize = 4096;
@@ -25,7 +26,7 @@ pub(super) async fn append(store: &EventStore, request: v1::AppendRequest) -> Re
         };
     }
     let append = Append { streams: Vec::new(), events: wanted.events.clone(), condition: wanted.condition.clone() };
-    match store.append(append).await {
+    match append_sized(append, |append| store.append(append)).await {
         Ok(appended) => Ok(appended.last_position.map_or(0, shown)),
         Err(AppendError::ConditionFailed { position }) => match wanted.recorded_before(store).await? {
             Some(position) => Ok(position),

@@ -70,7 +70,7 @@ pub(super) async fn append(
             events: Vec::new(),
             condition: wanted.condition.clone(),
         };
-        match store.append(append).await {
+        match crate::uploads::append_sized(append, |append| store.append(append)).await {
             Ok(_) if wanted.events.is_empty() => return Ok(0),
             Ok(appended) => return Ok(appended.last_position.map_or(0, shown)),
             Err(AppendError::Conflict(_)) => {}

@@ -116,3 +116,21 @@ proptest! {
         run(read_all(parts));
     }
 }
+
+#[tokio::test]
+async fn memory_is_reserved_as_the_bytes_of_a_large_request_arrive() {
+    let budget = daybook_listen::UploadBudget::new(6_000_000);
+    let mut reader = FrameReader::new(100_000_000);
+    reader.reserve_in(budget.begin("ada"));
+
+    let request = vec![7; 5_000_000];
+    let found = reader.next(&mut &stream_of(std::slice::from_ref(&request))[..]).await.unwrap().unwrap();
+    assert!(found == request);
+    assert_eq!(found.try_into_mut().unwrap().capacity(), request.len());
+
+    assert!(reader.next(&mut &100_000_000_u32.to_be_bytes()[..]).await.unwrap().is_none());
+    assert_eq!(reader.partial.request.capacity(), super::FIRST_BUFFER_BYTES);
+    budget.begin("ada").resize(6_000_000).unwrap();
+
+    assert!(matches!(reader.next(&mut &request[..]).await, Err(super::ReadFrameError::Memory(_))));
+}

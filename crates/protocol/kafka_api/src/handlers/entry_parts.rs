@@ -16,6 +16,10 @@ pub(super) struct EntryParts {
 }
 
 impl EntryParts {
+    pub fn is_last_full(&self) -> bool {
+        self.work >= ENTRY_WORK_MAX
+    }
+
     pub fn add(&mut self, work: usize) {
         if self.last > 0 && self.work + work > ENTRY_WORK_MAX {
             self.earlier.push(self.last);

@@ -4,6 +4,7 @@
 //! that fails validation does not affect the others.
 
 mod check;
+mod checker;
 pub(super) mod stage;
 mod streams;
 
@@ -25,7 +26,8 @@ use crate::error_code::{self, ErrorCode};
 use crate::frame::Head;
 use crate::handlers::RequestError;
 use crate::handlers::entry_parts::EntryParts;
-use crate::handlers::produce::check::{CheckedBatch, Refusal, check};
+use crate::handlers::produce::check::{CheckedBatch, Refusal};
+pub(crate) use crate::handlers::produce::checker::BatchChecker;
 use crate::session::End;
 use crate::topic_ref::TopicRef;
 use crate::wire::messages::produce_response::{
@@ -90,7 +92,12 @@ pub(crate) struct Produced {
 }
 
 /// Checks a request. The caller must pass the commands, if any, to [`Waiting::propose`].
-pub(crate) fn begin(broker: &Broker, caller: &Caller, request: ProduceRequest) -> (Vec<Command>, Waiting) {
+pub(crate) async fn begin(
+    checker: &mut BatchChecker,
+    broker: &Broker,
+    caller: &Caller,
+    request: ProduceRequest,
+) -> (Vec<Command>, Waiting) {
     let catalog = broker.shards.catalog();
     let shard = broker.shards.of_whole_request();
 
@@ -130,11 +137,12 @@ pub(crate) fn begin(broker: &Broker, caller: &Caller, request: ProduceRequest) -
             let checked = match (request_refusal, &topic) {
                 (Some(error), _) => Err(error.into()),
                 (None, Err(error)) => Err((*error).into()),
-                (None, Ok(topic)) => {
-                    topic.partition(data.index).ok_or_else(|| ErrorCode::UnknownTopicOrPartition.into()).and_then(
-                        |partition| check(&catalog, topic, data.records, caller, now).map(|batch| (partition, batch)),
-                    )
-                }
+                (None, Ok(topic)) => match topic.partition(data.index) {
+                    Some(partition) => {
+                        checker.check(&catalog, topic, data.records, caller, now).await.map(|batch| (partition, batch))
+                    }
+                    None => Err(ErrorCode::UnknownTopicOrPartition.into()),
+                },
             };
 
             let index_work = checked.as_ref().map_or(0, |(_, batch)| batch.index_work);
@@ -186,6 +194,11 @@ fn replicas_above_majority(broker: &Broker, configured: usize) -> Result<Option<
 }
 
 impl Waiting {
+    /// Whether the request must be applied before the next one is read. Otherwise many such requests could share an entry.
+    pub fn fills_entry(&self) -> bool {
+        self.parts.is_last_full()
+    }
+
     /// The handle through which to propose the commands.
     pub fn shard<'a>(&self, broker: &'a Broker) -> Cow<'a, ShardHandle> {
         let mut shard = leading(broker.shards.of_whole_request());

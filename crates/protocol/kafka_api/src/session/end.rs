@@ -2,6 +2,7 @@
 
 use std::io;
 
+use daybook_listen::UploadsFull;
 use thiserror::Error;
 
 use crate::error_code::ErrorCode;
@@ -37,6 +38,8 @@ pub(crate) enum End {
     Frame(FrameError),
     #[error(transparent)]
     Encode(EncodeError),
+    #[error(transparent)]
+    Memory(UploadsFull),
     /// Closing is the only way to report an error to a producer with acks=0.
     #[error("a produce request without acknowledgement failed: {0}")]
     Unacknowledged(ErrorCode),
@@ -62,7 +65,7 @@ impl End {
             | Self::Idle
             | Self::Read(_) => false,
             Self::Write(error) => error.kind() == io::ErrorKind::TimedOut,
-            Self::SlowSignIn | Self::SignIn(_) => true,
+            Self::SlowSignIn | Self::SignIn(_) | Self::Memory(_) => true,
             Self::SlowRequest | Self::Frame(_) | Self::Encode(_) | Self::Unacknowledged(_) => true,
         }
     }
@@ -79,6 +82,7 @@ impl From<ReadFrameError> for End {
         match error {
             ReadFrameError::Frame(error) => Self::Frame(error),
             ReadFrameError::Io(error) => Self::Read(error),
+            ReadFrameError::Memory(error) => Self::Memory(error),
         }
     }
 }

@@ -32,6 +32,7 @@ impl Session {
             self.remote.signed_in();
             self.sign_in_limits = None;
             self.frames.expect(options.request_bytes_max, false);
+            self.frames.reserve_in(self.broker.uploads.begin(self.sasl.identity().name()));
             return Ok(());
         }
         let deadline = Instant::now() + options.sign_in_timeout;

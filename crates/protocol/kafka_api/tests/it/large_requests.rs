@@ -1,5 +1,6 @@
 //! Requests that would keep apply busy for long are split over several entries, or refused.
 
+use bytes::Bytes;
 use daybook_record::{BatchBuilder, Compression};
 use kafka_protocol::messages::DeleteTopicsRequest;
 use kafka_protocol::messages::produce_request::PartitionProduceData;
@@ -57,4 +58,40 @@ async fn topics_with_many_partitions_are_deleted_in_separate_entries() {
     assert_eq!(Vec::from_iter(answer.responses.iter().map(|row| row.error_code)), [0; 3]);
     assert_eq!(node.log.handle().applied().0 - before, 2);
     assert!(client.topic_names().await.is_empty());
+}
+
+fn with_empty_headers(headers: usize) -> Bytes {
+    let mut batch = BatchBuilder::new(Compression::Zstd);
+    batch.push(now(), Some(b"t-1"), None, &vec![(Bytes::new(), None); headers]);
+    batch.build().expect("a batch")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_batch_is_limited_by_its_size_after_expansion() {
+    let node = Node::start(options()).await;
+    let mut client = node.connect().await;
+    client.create_topic("t", 1, &[("daybook.streams", "true")]).await;
+    client.create_topic("c", 1, &[("cleanup.policy", "compact")]).await;
+
+    for (topic, accepted, refused) in [("t", 100_000, 600_000), ("c", 600_000, 2_100_000)] {
+        assert_eq!(client.produce(topic, 0, with_empty_headers(accepted)).await.error_code, 0);
+        assert_eq!(client.produce(topic, 0, with_empty_headers(refused)).await.error_code, MESSAGE_TOO_LARGE);
+    }
+}
+
+/// One thread serves both connections.
+#[tokio::test]
+async fn compressed_batches_do_not_block_other_producers() {
+    let node = Node::start(options()).await;
+    let (mut slow, mut other) = (node.connect().await, node.connect().await);
+    slow.create_topic("t", 1, &[("cleanup.policy", "compact")]).await;
+
+    let mut request = produce_request("t", 0, with_empty_headers(2_000_000));
+    let partitions = &mut request.topic_data[0].partition_data;
+    partitions.resize(2000, partitions[0].clone());
+    slow.send(9, &request).await;
+
+    for offset in 0..20 {
+        assert_eq!(other.produce("t", 0, with_empty_headers(0)).await.base_offset, offset);
+    }
 }

@@ -15,7 +15,7 @@ async fn recorded(shard: &ShardHandle, access: &Access) -> Vec<Value> {
     let [from, to] = [Offset(0), shard.partition(id).unwrap().end_offset].map(|end| PartitionCut { end, open: vec![] });
     daybook_shards::ShardClient::from(shard.clone())
         .visible(id, &from, &to)
-        .flat_map(Result::unwrap)
+        .flat_map(|chunk| chunk.unwrap().records)
         .map(|record| serde_json::from_slice(&record.value.unwrap()).unwrap())
         .collect()
 }

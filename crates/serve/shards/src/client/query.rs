@@ -4,19 +4,19 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use daybook_command::{CompactionBounds, Leadership, MemberId};
-use daybook_record::{Record, batches};
+use daybook_record::{EXPANDED_BYTES_MAX, batches};
 use daybook_types::{GroupId, Lsn, NodeId, Offset, PartitionId, Position, StreamVersion, TimestampMs, TopicId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::ShardClient;
 use crate::{
-    Cut, EventLocation, GroupOffsets, Located, MemberReport, Order, PartitionEnds, ReadError, RecordPicker,
-    ShardHandle, Stream,
+    BLOCKING_BYTES_MAX, Cut, EventLocation, GroupOffsets, Located, MemberReport, Order, PartitionEnds, PickedRecord,
+    ReadError, RecordPicker, ShardHandle, Stream,
 };
 
 /// An answer exceeds this by at most one batch or record.
@@ -74,8 +74,8 @@ queries! {
     /// The first batches that have records in `offsets`.
     Batches pub fn batches(id: PartitionId, offsets: Range<Offset>) -> Result<BatchRange, QueryError> =
         read_batches(shard, id, offsets).map_err(QueryError::from);
-    /// The records at the first of `places`, at least one. `None` for a record that was removed.
-    Records pub fn records(places: Vec<(PartitionId, Offset)>) -> Result<Vec<Option<Record>>, QueryError> =
+    /// The records at the first of `places`, at least one.
+    Records pub fn records(places: Vec<(PartitionId, Offset)>) -> Result<Vec<PickedRecord>, QueryError> =
         pick_records(shard, &places).map_err(QueryError::from);
 
     /// Whether the stream index covers the whole topic.
@@ -165,12 +165,28 @@ fn read_batches(shard: &ShardHandle, id: PartitionId, offsets: Range<Offset>) ->
     Ok(BatchRange { batches: bytes, next_offset: fetched.next_offset, aborted, compaction })
 }
 
-fn pick_records(shard: &ShardHandle, places: &[(PartitionId, Offset)]) -> Result<Vec<Option<Record>>, ReadError> {
-    let (mut picker, mut found, mut bytes) = (RecordPicker::new(shard), Vec::new(), 0);
+fn pick_records(shard: &ShardHandle, places: &[(PartitionId, Offset)]) -> Result<Vec<PickedRecord>, ReadError> {
+    /// Any number of queries can run, but only one at a time expands a large batch in this process.
+    static LARGE: Mutex<()> = Mutex::new(());
+
+    let found = pick_within(RecordPicker::new(shard, BLOCKING_BYTES_MAX), places)?;
+    if !found.is_empty() {
+        return Ok(found);
+    }
+
+    let _turn = LARGE.lock().unwrap_or_else(PoisonError::into_inner);
+    pick_within(RecordPicker::new(shard, EXPANDED_BYTES_MAX), places)
+}
+
+fn pick_within(mut picker: RecordPicker<'_>, places: &[(PartitionId, Offset)]) -> Result<Vec<PickedRecord>, ReadError> {
+    let (mut found, mut bytes) = (Vec::new(), 0);
     for (partition, offset) in places {
-        let record = picker.pick(*partition, *offset)?;
-        bytes += record.as_ref().and_then(|record| record.value.as_ref()).map_or(0, Bytes::len);
-        found.push(record);
+        let Some(picked) = picker.pick(*partition, *offset)? else { break };
+        if let PickedRecord::Found(record) = &picked {
+            bytes += record.expanded_bytes();
+        }
+
+        found.push(picked);
         if bytes >= READ_BYTES {
             break;
         }

@@ -119,6 +119,10 @@ impl Log {
         self.lsn
     }
 
+    pub fn append(&mut self, batch: Bytes) {
+        self.entry(Command::AppendBatch(AppendBatch { partition: self.partition, batch }));
+    }
+
     /// Ascending.
     pub fn visible_offsets(&self) -> Vec<i64> {
         let mut offsets = self.visible.clone();

@@ -32,10 +32,7 @@ impl Item {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        const RECORDED_BYTES: usize = 512;
-        let bytes =
-            |event: &Recorded| RECORDED_BYTES + event.data.len() + event.metadata.as_ref().map_or(0, bytes::Bytes::len);
-        self.event.iter().chain(&self.link).map(bytes).sum()
+        self.event.iter().chain(&self.link).map(Recorded::bytes).sum()
     }
 }
 

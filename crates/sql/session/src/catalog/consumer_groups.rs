@@ -62,7 +62,8 @@ fn lag_seconds(shared: &Shared, partition: PartitionId, committed: Offset, end: 
     }
     let cut = |end| PartitionCut { end, open: vec![] };
     let next = shared.shard.visible(partition, &cut(committed), &cut(end)).next()?.ok()?;
-    let written = next.first()?.timestamp.0;
+    let written =
+        next.records.first().map(|record| record.timestamp).or(next.invalid.map(|invalid| invalid.timestamp))?.0;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).ok()?.as_millis();
     let now = i64::try_from(now).ok()?;
     Some((now - written).max(0) as f64 / 1000.0)

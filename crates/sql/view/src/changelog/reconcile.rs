@@ -68,7 +68,7 @@ fn read_keys(runner: &Runner, topic: TopicId) -> Result<Keys, VisibleError> {
         // The topic can begin with records that no view wrote.
         let mut is_changelog = was_redefined(runner);
         for records in runner.shard.visible(partition, &PartitionCut::default(), cut) {
-            for record in records? {
+            for record in records?.records {
                 let header = |wanted: &[u8]| record.headers.iter().find(|(name, _)| name == wanted)?.1.as_deref();
                 is_changelog |= header(VIEW_HEADER).or(header(LSN_HEADER)).is_some();
                 let Some(key) = record.key.as_ref().filter(|_| is_changelog) else { continue };

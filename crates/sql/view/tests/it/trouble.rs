@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use daybook_command::{Command, DeleteTopic, Outcome, TrimPartition};
+use daybook_command::{AppendBatch, Command, DeleteTopic, Outcome, TrimPartition};
 use daybook_query::CreateView;
-use daybook_types::Offset;
+use daybook_record::{BatchBuilder, Compression, HEADER_BYTES, with_max_timestamp};
+use daybook_types::{Offset, TimestampMs};
 use daybook_view::{SnapshotError, ViewOptions, ViewState};
 
 use crate::harness::{CLICKS, Node, ORDERS, SPEND, TEST_TIMEOUT, id, options, order};
@@ -160,4 +161,29 @@ async fn the_first_records_of_a_partition_are_not_skipped_silently() {
         })
         .await;
     assert!(node.stalled("spend").await.contains("the view needs offset 0"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_batch_that_cannot_be_decoded_is_counted_and_stops_no_table_or_view() {
+    let node = Node::start(options()).await;
+    let orders = node.topic("orders", 1).await;
+    node.table(ORDERS).await;
+    let view = node.view(SPEND).await;
+
+    let mut batch = BatchBuilder::new(Compression::Gzip);
+    batch.push(TimestampMs(1), None, None, &[]).push(TimestampMs(1), None, None, &[]);
+    let mut not_gzip = batch.build().unwrap().to_vec();
+    not_gzip[HEADER_BYTES] = 0;
+    // This also corrects the checksum.
+    let batch = with_max_timestamp(&not_gzip.into(), TimestampMs(2));
+
+    node.append(orders, 0, &[("1", Some(&order("ada", 1)))]).await;
+    node.propose(Command::AppendBatch(AppendBatch { partition: id(orders, 0), batch })).await;
+    let lsn = node.append(orders, 0, &[("2", Some(&order("ada", 1)))]).await;
+
+    assert_eq!(node.rows("spend").await, ["ada|2|2"]);
+    assert_eq!(node.batch("spend", lsn).await, ["ada|2|2"]);
+    let rejected = view.rejected_summary().unwrap();
+    assert_eq!((rejected.total, rejected.oldest.offset), (2, Offset(1)));
+    assert!(rejected.oldest.reason.contains("gzip"), "{rejected:?}");
 }

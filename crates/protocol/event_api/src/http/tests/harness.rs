@@ -16,7 +16,7 @@ use tower::ServiceExt;
 use crate::http::{HttpOptions, routes};
 
 /// An upper bound on waits in tests, not a performance requirement.
-const TEST_TIMEOUT: Duration = Duration::from_secs(60);
+pub const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Node {
     pub router: Router,

@@ -305,3 +305,33 @@ async fn several_streams_share_the_size_limit_of_one_page() {
         assert_eq!((&page["events"], &page["next"], &page["at_end"]), (&json!([]), &json!(0), &json!(false)));
     }
 }
+
+#[tokio::test]
+async fn a_page_ends_at_the_budget_for_decompression_and_the_next_continues() {
+    use daybook_event_store::{AllFrom, Direction::Forwards, Filter, StreamFrom, StreamName};
+
+    let node = Node::start().await;
+    node.fill("order-0", 0, 1).await;
+    let shard = node.store.shard();
+    let partition = shard.catalog().topic("order").and_then(|topic| topic.partition(0)).expect("a partition");
+
+    let mut batch = BatchBuilder::new(Compression::Zstd);
+    batch.push(TimestampMs(1), Some(b"order-2"), Some(&vec![0; 50_000_000]), &[]);
+    batch.push(TimestampMs(1), Some(b"order-1"), Some(b"1"), &[]);
+    let batch = batch.build().expect("a batch");
+    for _ in 0..4 {
+        shard.propose(AppendBatch { partition, batch: batch.clone() }).await.expect("applied").expect("accepted");
+    }
+
+    let stream = StreamName::new("order-1").expect("a name");
+    let page = node.store.read_stream(&stream, StreamFrom::Start, Forwards, 10).await.expect("a page");
+    assert_eq!((page.events.len(), page.next.map(|next| next.0)), (3, Some(3)));
+
+    let (mut from, mut positions) = (AllFrom::Start, Vec::new());
+    for _ in 0..5 {
+        let page = node.store.read_all(from, Forwards, &Filter::default(), 10, 10).await.expect("a page");
+        positions.extend(page.events.iter().map(|event| event.position.0));
+        from = page.next;
+    }
+    assert_eq!(positions, Vec::from_iter(0..9));
+}

@@ -1,6 +1,8 @@
 //! Append and delete.
 
-use axum::http::StatusCode;
+use axum::body::{Body, Bytes};
+use axum::http::{Request, StatusCode};
+use futures::FutureExt;
 use serde_json::{Value, json};
 
 use super::harness::Node;
@@ -203,4 +205,19 @@ async fn an_answer_before_the_commit_has_no_version_and_no_token() {
     let late = node.post_with("/streams/s-1", &[("daybook-ack", "committed")], &event).await;
     assert_eq!(late.json(StatusCode::CREATED)["first_version"], 1);
     node.post_with("/streams/s-1", &[("daybook-ack", "soon")], &event).await.problem(StatusCode::BAD_REQUEST);
+}
+
+#[tokio::test]
+async fn idle_uploads_do_not_block_appends() {
+    let node = Node::start().await;
+    let mut idle = Vec::new();
+    for _ in 0..20 {
+        let body = Body::from_stream(futures::stream::pending::<std::io::Result<Bytes>>());
+        let request = Request::post("/streams/order-1").header("content-type", "application/json");
+        idle.push(Box::pin(node.send(request.body(body).expect("a request"))));
+    }
+    assert!(idle.iter_mut().all(|upload| upload.now_or_never().is_none()));
+
+    let append = tokio::time::timeout(super::harness::TEST_TIMEOUT, node.fill("order-1", 0, 1));
+    append.await.expect("the append does not wait for the uploads");
 }

@@ -8,7 +8,7 @@ use daybook_catalog::{Catalog, TimestampKind, Topic, TopicSettings};
 use daybook_command::{AppendRefusal, Stage};
 use daybook_event::{BatchFactsFault, Facts, INDEX_ENTRIES_MAX};
 use daybook_record::{
-    BatchHeader, CheckedRecords, Compression, RECORDS_BYTES_MAX, TimestampType, batches, check_records,
+    BatchHeader, CheckedRecords, Compression, EXPANDED_BYTES_MAX, Records, TimestampType, batches, check_records,
     with_max_timestamp,
 };
 use daybook_types::TimestampMs;
@@ -22,6 +22,8 @@ const ZSTD_FROM: i16 = 7;
 /// Apply looks up each stream in the index store, which costs far more than another event of the same stream. An
 /// uncompressed batch of 1 MiB has more only if its records are shorter than 42 bytes.
 const BATCH_STREAMS_MAX: usize = 25_000;
+/// Apply expands a batch of events again, while all other writers wait.
+const EVENTS_EXPANDED_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// Why the records for a partition were refused.
 #[derive(Debug)]
@@ -50,16 +52,20 @@ pub(super) struct CheckedBatch {
     pub batch: Bytes,
     pub is_transactional: bool,
     pub stage: Stage,
-    /// For an event topic: its events, tags and KiB after decompression.
+    /// For an event topic: its events, tags and KiB after expansion.
     pub index_work: usize,
+    /// 0 if the records were not inspected.
+    pub expanded_bytes: usize,
 }
 
+/// `bytes_max` is the budget after expansion.
 pub(super) fn check(
     catalog: &Catalog,
     topic: &Topic,
-    records: Option<Bytes>,
+    records: Bytes,
     caller: &Caller,
     now: TimestampMs,
+    bytes_max: usize,
 ) -> Result<CheckedBatch, Refusal> {
     let settings = &topic.settings;
     if settings.internal {
@@ -83,24 +89,34 @@ pub(super) fn check(
         let message = format!("zstd needs produce version {ZSTD_FROM} or later");
         return Err(Refusal::new(ErrorCode::UnsupportedCompressionType, message));
     }
-    let (batch, header, has_headers) = look_at_records(settings, batch, header)?;
+
+    let bytes_max = if settings.streams { bytes_max.min(EVENTS_EXPANDED_BYTES_MAX) } else { bytes_max };
+    let (batch, header, inspected) = look_at_records(settings, batch, header, bytes_max)?;
+    let has_headers = inspected.as_ref().is_some_and(|records| records.has_headers);
+    let mut expanded_bytes = inspected.map_or(0, |records| records.expanded_bytes);
+
     let mut index_work = 0;
     if settings.streams {
-        let (facts, work) = check_events(&batch, &header)?;
+        let records = daybook_record::records_within(&batch, bytes_max).map_err(|fault| unreadable(&fault.into()))?;
+        if expanded_bytes == 0 {
+            expanded_bytes = records.check().map_err(|fault| unreadable(&fault.into()))?;
+        }
+
+        let (facts, entries) = check_events(records)?;
         streams::authorize(&caller.identity, catalog, topic, &facts)?;
-        index_work = work;
+        index_work = entries + expanded_bytes / 1024;
     }
+
     check_timestamps(settings, &header, now)?;
     let mut stage = stage::of_client(&caller.client_id)?;
     if has_headers && header.compression() == Compression::None {
         stage = stage::of_records(&batch, stage)?;
     }
-    Ok(CheckedBatch { batch, is_transactional: header.is_transactional(), stage, index_work })
+    Ok(CheckedBatch { batch, is_transactional: header.is_transactional(), stage, index_work, expanded_bytes })
 }
 
-fn only_batch(records: Option<Bytes>) -> Result<(usize, Bytes), Refusal> {
+fn only_batch(records: Bytes) -> Result<(usize, Bytes), Refusal> {
     let invalid = |message: &str| Refusal::new(ErrorCode::InvalidRecord, message);
-    let records = records.unwrap_or_default();
     let mut found = batches(records);
     let (header, batch) = found
         .next()
@@ -112,25 +128,39 @@ fn only_batch(records: Option<Bytes>) -> Result<(usize, Bytes), Refusal> {
     }
 }
 
-/// Inspects the records. Uncompressed batches are always inspected: it costs about 20 ns per record and detects a wrong
+/// Whether [`check`] reads the records of a batch.
+pub(super) fn needs_records(settings: &TopicSettings, header: &BatchHeader) -> bool {
+    settings.streams || is_inspected(settings, header)
+}
+
+/// Uncompressed batches are always inspected: it costs about 20 ns per record and detects a wrong
 /// record count in the header. Decompression costs far more, so compressed batches are inspected only for a compacted
 /// topic, where each record needs a key, for a topic that limits the size of records, or if the maximum timestamp is
-/// invalid: some clients leave it unset, and lookups by time depend on it. Also returns whether it saw a record header.
+/// invalid: some clients leave it unset, and lookups by time depend on it.
+fn is_inspected(settings: &TopicSettings, header: &BatchHeader) -> bool {
+    header.compression() == Compression::None
+        || settings.cleanup_compact
+        || settings.max_decompressed_message_bytes < EXPANDED_BYTES_MAX
+        || header.max_timestamp < header.base_timestamp
+}
+
+/// Inspects the records if that is needed, and corrects the largest timestamp.
 fn look_at_records(
     settings: &TopicSettings,
     batch: Bytes,
     header: BatchHeader,
-) -> Result<(Bytes, BatchHeader, bool), Refusal> {
-    let is_max_doubtful = header.max_timestamp < header.base_timestamp;
+    bytes_max: usize,
+) -> Result<(Bytes, BatchHeader, Option<CheckedRecords>), Refusal> {
+    if !is_inspected(settings, &header) {
+        return Ok((batch, header, None));
+    }
+
+    let checked = check_records(&batch, bytes_max)
+        .map_err(|fault| Refusal::new(error_code::of_batch(&fault), fault.to_string()))?;
+    let CheckedRecords { max_timestamp, largest_record_bytes, .. } = checked;
+
     let is_compressed = header.compression() != Compression::None;
     let record_bytes_max = settings.max_decompressed_message_bytes;
-    let limits_records = record_bytes_max < RECORDS_BYTES_MAX;
-    if is_compressed && !settings.cleanup_compact && !limits_records && !is_max_doubtful {
-        return Ok((batch, header, false));
-    }
-    let CheckedRecords { without_key, has_headers, max_timestamp, largest_record_bytes, .. } =
-        check_records(&batch, RECORDS_BYTES_MAX)
-            .map_err(|fault| Refusal::new(error_code::of_batch(&fault), fault.to_string()))?;
     if is_compressed && largest_record_bytes > record_bytes_max {
         let message = format!(
             "a record has {largest_record_bytes} bytes after decompression, but the topic's \
@@ -138,19 +168,20 @@ fn look_at_records(
         );
         return Err(Refusal::new(ErrorCode::InvalidRecord, message));
     }
-    if settings.cleanup_compact && !without_key.is_empty() {
+    if settings.cleanup_compact && !checked.without_key.is_empty() {
         let message = "a compacted topic does not accept a record without a key".to_owned();
-        return Err(Refusal { error: ErrorCode::InvalidRecord, message: Some(message), records: without_key });
+        return Err(Refusal { error: ErrorCode::InvalidRecord, message: Some(message), records: checked.without_key });
     }
+
     if header.max_timestamp == max_timestamp || header.timestamp_type() == TimestampType::LogAppendTime {
-        return Ok((batch, header, has_headers));
+        return Ok((batch, header, Some(checked)));
     }
-    Ok((with_max_timestamp(&batch, max_timestamp), BatchHeader { max_timestamp, ..header }, has_headers))
+    Ok((with_max_timestamp(&batch, max_timestamp), BatchHeader { max_timestamp, ..header }, Some(checked)))
 }
 
 /// Every record of an event topic is indexed, so the record and its expected version must be readable.
-/// Also returns [`CheckedBatch::index_work`].
-fn check_events(batch: &Bytes, header: &BatchHeader) -> Result<(Vec<(i64, Facts)>, usize), Refusal> {
+/// Also returns the number of events and tags.
+fn check_events(records: Records) -> Result<(Vec<(i64, Facts)>, usize), Refusal> {
     let limit = |count: usize, what: &str, max: usize| {
         if count <= max {
             return Ok(count);
@@ -158,10 +189,7 @@ fn check_events(batch: &Bytes, header: &BatchHeader) -> Result<(Vec<(i64, Facts)
         let message = format!("the batch has at least {count} {what}, the maximum is {max}; send smaller batches");
         Err(Refusal::new(ErrorCode::MessageTooLarge, message))
     };
-    // Checked first, because the facts of a small compressed batch could fill gigabytes.
-    limit(header.record_count.unsigned_abs() as usize, "events and tags", INDEX_ENTRIES_MAX)?;
-    let records = daybook_record::records(batch).map_err(|fault| unreadable(&fault.into()))?;
-    let kib = records.body().len() / 1024;
+
     let facts = Facts::of_records(records).map_err(|fault| unreadable(&fault))?;
     let entries = facts.iter().map(|(_, event)| 1 + event.tags.len()).sum();
     limit(entries, "events and tags", INDEX_ENTRIES_MAX)?;
@@ -169,7 +197,7 @@ fn check_events(batch: &Bytes, header: &BatchHeader) -> Result<(Vec<(i64, Facts)
         let streams: HashSet<&[u8]> = facts.iter().filter_map(|(_, event)| event.stream.as_deref()).collect();
         limit(streams.len(), "streams", BATCH_STREAMS_MAX)?;
     }
-    Ok((facts, entries + kib))
+    Ok((facts, entries))
 }
 
 fn unreadable(fault: &BatchFactsFault) -> Refusal {

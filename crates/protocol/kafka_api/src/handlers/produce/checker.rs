@@ -1,0 +1,73 @@
+//! Chooses the thread that checks a batch, so that no request keeps a protocol thread busy.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use daybook_catalog::{Catalog, Topic};
+use daybook_record::{BatchHeader, Compression, EXPANDED_BYTES_MAX};
+use daybook_shards::{INLINE_BYTES_MAX, on_decoding_thread};
+use daybook_types::TimestampMs;
+
+use super::check::{CheckedBatch, Refusal, check, needs_records};
+use crate::broker::Caller;
+use crate::error_code::ErrorCode;
+
+/// Without decompression, the size of a batch limits its work. This includes all batches of the default maximum size.
+const STORED_BYTES_MAX: usize = 2 * INLINE_BYTES_MAX;
+/// A larger compressed batch rarely fits into the budget, so the first attempt would be wasted.
+const COMPRESSED_BYTES_MAX: usize = INLINE_BYTES_MAX / 16;
+
+/// Checks the batches of one connection.
+#[derive(Default)]
+pub(crate) struct BatchChecker {
+    /// Bytes after expansion since the connection last let other tasks run.
+    inline_bytes: usize,
+    /// Time on decoding threads that the request quota has not counted yet.
+    pub thread_time: Duration,
+}
+
+impl BatchChecker {
+    pub(super) async fn check(
+        &mut self,
+        catalog: &Arc<Catalog>,
+        topic: &Arc<Topic>,
+        records: Option<Bytes>,
+        caller: &Caller,
+        now: TimestampMs,
+    ) -> Result<CheckedBatch, Refusal> {
+        if self.inline_bytes >= INLINE_BYTES_MAX {
+            self.inline_bytes = 0;
+            tokio::task::yield_now().await;
+        }
+
+        let records = records.unwrap_or_default();
+        let stored_bytes = records.len();
+        let is_decompressed = BatchHeader::read(&records)
+            .is_ok_and(|header| header.compression() != Compression::None && needs_records(&topic.settings, &header));
+        let can_block = super::streams::can_block(&caller.identity, catalog, topic);
+        if !can_block && !is_decompressed && stored_bytes <= STORED_BYTES_MAX {
+            self.inline_bytes += stored_bytes;
+            return check(catalog, topic, records, caller, now, EXPANDED_BYTES_MAX);
+        }
+
+        if !can_block && stored_bytes <= COMPRESSED_BYTES_MAX {
+            let checked = check(catalog, topic, records.clone(), caller, now, INLINE_BYTES_MAX);
+            // Starting a decompressor is work too, even for an empty batch.
+            self.inline_bytes +=
+                checked.as_ref().map_or(INLINE_BYTES_MAX, |batch| batch.expanded_bytes.max(COMPRESSED_BYTES_MAX));
+            if !matches!(&checked, Err(refusal) if refusal.error == ErrorCode::MessageTooLarge) {
+                return checked;
+            }
+        }
+
+        let (catalog, topic, caller) = (Arc::clone(catalog), Arc::clone(topic), caller.clone());
+        let checking = on_decoding_thread(move || {
+            let begun = Instant::now();
+            (check(&catalog, &topic, records, &caller, now, EXPANDED_BYTES_MAX), begun.elapsed())
+        });
+        let (checked, time) = checking.await.ok_or(ErrorCode::UnknownServerError)?;
+        self.thread_time += time;
+        checked
+    }
+}

@@ -1,0 +1,71 @@
+//! Chooses the thread that loads the records of a page.
+//!
+//! A read starts on the caller's thread if memory has its records, and otherwise on a blocking thread. When it exhausts
+//! the budget of its thread, it moves to the next kind. On a decoding thread, the page ends instead.
+
+use std::time::{Duration, Instant};
+
+use daybook_record::EXPANDED_BYTES_MAX;
+use daybook_shards::{BLOCKING_BYTES_MAX, INLINE_BYTES_MAX, PickedRecord, RecordPicker, on_decoding_thread};
+use daybook_types::{Offset, PartitionId};
+
+use crate::read::ReadError;
+use crate::store::EventStore;
+
+/// Bytes do not measure the work of a filter's regular expression, so the caller's thread also has a time limit.
+const INLINE_TIME_MAX: Duration = Duration::from_millis(5);
+/// After a longer read on the caller's thread, other tasks run first.
+const YIELD_AFTER: Duration = Duration::from_micros(200);
+
+/// Loads records within the budget of one thread.
+pub(crate) struct ReadAttempt<'a> {
+    picker: RecordPicker<'a>,
+    deadline: Option<Instant>,
+    is_late: bool,
+}
+
+impl ReadAttempt<'_> {
+    /// After `None`, the read must return what it has.
+    pub fn pick(&mut self, partition: PartitionId, offset: Offset) -> Result<Option<PickedRecord>, ReadError> {
+        self.is_late = self.deadline.is_some_and(|deadline| Instant::now() > deadline);
+        Ok(if self.is_late { None } else { self.picker.pick(partition, offset)? })
+    }
+}
+
+impl EventStore {
+    /// Calls `read` up to three times, and returns its last result. `is_hot` means that it needs no disk access.
+    pub(crate) async fn read_records<T: Send + 'static>(
+        &self,
+        is_hot: bool,
+        read: impl Fn(&Self, &mut ReadAttempt<'_>) -> Result<T, ReadError> + Send + 'static,
+    ) -> Result<T, ReadError> {
+        let attempt = move |store: &Self, bytes_max, deadline| {
+            let mut attempt =
+                ReadAttempt { picker: RecordPicker::new(&store.shard, bytes_max), deadline, is_late: false };
+            read(store, &mut attempt).map(|page| (page, !attempt.is_late && !attempt.picker.is_exhausted()))
+        };
+
+        if is_hot {
+            tokio::task::coop::consume_budget().await;
+            let begun = Instant::now();
+            let (page, is_complete) = attempt(self, INLINE_BYTES_MAX, Some(begun + INLINE_TIME_MAX))?;
+            if is_complete {
+                if begun.elapsed() > YIELD_AFTER {
+                    tokio::task::yield_now().await;
+                }
+                return Ok(page);
+            }
+        }
+
+        let blocking = self.run_blocking(move |store| Ok((attempt(store, BLOCKING_BYTES_MAX, None)?, attempt)));
+        let attempt = match blocking.await? {
+            ((page, true), _) => return Ok(page),
+            (_, attempt) => attempt,
+        };
+
+        let store = self.clone();
+        let last = on_decoding_thread(move || attempt(&store, EXPANDED_BYTES_MAX, None)).await;
+        let (page, _) = last.ok_or_else(|| ReadError::Index { cause: "the read was interrupted".to_owned() })??;
+        Ok(page)
+    }
+}
