@@ -111,6 +111,21 @@ def hidden_events(server):
 
 
 @scenario
+def standalone_streams(server):
+    first, denied, secret = (server.name + suffix for suffix in ["a1", "a2", "b1"])
+    for stream in [first, denied, secret]:
+        append(server.kurrent("admin"), stream)
+    for kind in ["category", "topic"]:
+        user = server.user(f"read --{kind} {first}", f"read --category {denied}", "read --category $all")
+        server.daybook("acl", "deny", user, "read", f"--{kind}", denied)
+        db = server.kurrent(user)
+        for events in [db.read_all(), db.get_stream(first), db.get_stream(f"$ce-{first}", resolve_links=True)]:
+            equal([first], [event.stream_name for event in events], f"with rules for the {kind}")
+        for stream in [denied, secret, f"$ce-{secret}", "$ce-_standalone"]:
+            raises(AccessDeniedError, lambda: db.get_stream(stream))
+
+
+@scenario
 def hidden_by_append(server):
     stream, other, user = f"{server.name}-1", f"{server.name}x-1", server.user(f"write --category {server.name}")
     server.json(user, "POST", f"/streams/{stream}", EVENTS, 201)

@@ -19,7 +19,10 @@ mod stream_name;
 pub use event::{Event, NewEvent, TYPE_OF_PLAIN_RECORDS, push, push_tombstone};
 pub use index_fields::{BatchFactsFault, Expectation, Facts, FactsFault, event_hash};
 pub use max_count_and_age::{DELETED, SettingsFault, StreamSettings};
-pub use stream_name::{IllegalStreamName, METADATA_PREFIX, OTHER_STREAMS_TOPIC, STREAM_NAME_BYTES_MAX, StreamName};
+pub use stream_name::{
+    IllegalStreamName, METADATA_PREFIX, OTHER_STREAMS_TOPIC, STANDALONE_TOPIC, STREAM_NAME_BYTES_MAX, StreamName,
+    can_be_standalone, is_shared_topic,
+};
 
 #[cfg(test)]
 mod tests;

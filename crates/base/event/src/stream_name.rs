@@ -14,6 +14,12 @@ pub const STREAM_NAME_BYTES_MAX: usize = 1024;
 
 /// Topic for streams whose name is a UUID, or whose category is not a valid topic name.
 pub const OTHER_STREAMS_TOPIC: &str = "_streams";
+/// Topic for the streams of [`StreamName::is_standalone`].
+pub const STANDALONE_TOPIC: &str = "_standalone";
+
+/// The numbers of hexadecimal digits between the hyphens of a UUID.
+const UUID_GROUPS: [usize; 5] = [8, 4, 4, 4, 12];
+const UUID_BYTES: usize = 36;
 
 /// A legal name of a stream: 1 to 1,024 bytes of UTF-8.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -46,30 +52,44 @@ impl StreamName {
         base.split_once('-').map_or(base, |(category, _)| category)
     }
 
-    /// Whether the stream is listed under `category`: its own, or `_streams` if it is stored there.
+    /// Whether the stream is listed under `category`: its own, or the name of its shared topic.
     pub fn is_in(&self, category: &str) -> bool {
-        self.category() == category || (category == OTHER_STREAMS_TOPIC && self.topic().as_str() == category)
+        self.category() == category || (is_shared_topic(category) && self.topic().as_str() == category)
     }
 
-    /// The topic in which a new stream of this name is created.
+    /// The topic in which a new stream of this name is created. An older standalone stream is in its category's topic.
     pub fn topic(&self) -> TopicName {
-        if self.is_uuid() { other_streams_topic() } else { self.category_topic() }
+        if self.is_uuid() {
+            shared_topic(OTHER_STREAMS_TOPIC)
+        } else if self.is_standalone() {
+            shared_topic(STANDALONE_TOPIC)
+        } else {
+            self.category_topic()
+        }
     }
 
     /// The topic of the stream's category.
     pub fn category_topic(&self) -> TopicName {
-        // Topics with a leading underscore are reserved for the system.
-        let topic = TopicName::new(self.category()).ok().filter(|topic| !topic.as_str().starts_with('_'));
-        topic.unwrap_or_else(other_streams_topic)
+        own_topic(self.category()).unwrap_or_else(|| shared_topic(OTHER_STREAMS_TOPIC))
+    }
+
+    /// Whether no `-` separates a category from the id, as in `Account17` and `cart_<uuid>`, so that a topic for the category
+    /// would have only this stream. This decides where stored streams are found: a change needs a new rules version.
+    pub fn is_standalone(&self) -> bool {
+        let base = self.base();
+        let category_has_id = match base.find('-') {
+            None => !is_word(base),
+            Some(hyphen) => hyphen
+                .checked_sub(UUID_GROUPS[0])
+                .and_then(|start| base.get(start..start + UUID_BYTES))
+                .is_some_and(is_uuid),
+        };
+        category_has_id && !is_uuid(base) && own_topic(self.category()).is_some()
     }
 
     /// Whether the name, apart from the metadata prefix, is a UUID with or without its hyphens.
     pub fn is_uuid(&self) -> bool {
-        let base = self.base();
-        let groups = || base.split('-').map(str::len);
-        matches!(base.len(), 32 | 36)
-            && (groups().eq([32]) || groups().eq([8, 4, 4, 4, 12]))
-            && base.bytes().all(|byte| byte == b'-' || byte.is_ascii_hexdigit())
+        is_uuid(self.base())
     }
 
     /// The key that selects the partition. A metadata stream shares its stream's partition, so their events have one
@@ -95,8 +115,35 @@ impl StreamName {
     }
 }
 
-fn other_streams_topic() -> TopicName {
-    TopicName::new(OTHER_STREAMS_TOPIC).expect("the name of a constant is legal")
+/// Whether the topic stores streams of many categories.
+pub fn is_shared_topic(topic: &str) -> bool {
+    topic == OTHER_STREAMS_TOPIC || topic == STANDALONE_TOPIC
+}
+
+/// Whether a standalone stream can have this category.
+pub fn can_be_standalone(category: &str) -> bool {
+    let ends_like_uuid = category.bytes().rev().take_while(u8::is_ascii_hexdigit).count() >= UUID_GROUPS[0];
+    (ends_like_uuid || !is_word(category)) && !category.contains('-') && own_topic(category).is_some()
+}
+
+fn is_word(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_alphabetic())
+}
+
+fn is_uuid(text: &str) -> bool {
+    let groups = || text.split('-').map(str::len);
+    matches!(text.len(), 32 | UUID_BYTES)
+        && (groups().eq([32]) || groups().eq(UUID_GROUPS))
+        && text.bytes().all(|byte| byte == b'-' || byte.is_ascii_hexdigit())
+}
+
+/// Topics with a leading underscore are reserved for the system.
+fn own_topic(category: &str) -> Option<TopicName> {
+    TopicName::new(category).ok().filter(|topic| !topic.as_str().starts_with('_'))
+}
+
+fn shared_topic(name: &'static str) -> TopicName {
+    TopicName::new(name).expect("the name of a constant is legal")
 }
 
 impl fmt::Display for StreamName {

@@ -70,6 +70,25 @@ fn an_expectation_is_a_number_none_or_any() {
 }
 
 #[test]
+fn a_stream_is_standalone_if_its_category_contains_its_id() {
+    let stream =
+        |name: &str| StreamName::new(&name.replace('#', "abcdefab-0000-4000-8000-0123456789ab")).expect("legal");
+    for name in ["Account17", "17", "user_ann", "user.ann", "cart_#", "cart#", "cart_#-snapshot", "#_cart"].map(stream)
+    {
+        assert_eq!(name.topic().as_str(), "_standalone", "{name}");
+        assert_eq!(name.metadata().topic(), name.topic());
+        assert!(crate::can_be_standalone(name.category()), "{name}");
+    }
+
+    for (name, topic) in [("cart-#", "cart"), ("cart_v2-#", "cart_v2"), ("cart_20240101-7", "cart_20240101")] {
+        assert_eq!(stream(name).topic().as_str(), topic);
+    }
+    for name in ["#", "cart:#", "_a1", "a 1", "ééééa-#"] {
+        assert_eq!(stream(name).topic().as_str(), "_streams", "{name}");
+    }
+}
+
+#[test]
 fn a_stream_lives_in_the_topic_of_its_category() {
     let place = |name: &str| {
         let name = StreamName::new(name).expect("legal");

@@ -9,7 +9,7 @@ use std::time::Duration;
 use daybook_access::{AccessState, AclIndex, AclQuery};
 use daybook_catalog::AUDIT_TOPIC;
 use daybook_command::{Acl, Operation, PatternType, Permission, ResourceType, ScramMechanism, ScramVerifier};
-use daybook_event::{OTHER_STREAMS_TOPIC, StreamName};
+use daybook_event::{OTHER_STREAMS_TOPIC, STANDALONE_TOPIC, StreamName, can_be_standalone};
 use daybook_types::TimestampMs;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -132,9 +132,12 @@ impl Identity {
         })
     }
 
-    /// For the streams of a category, which `topic` stores.
+    /// For the streams of a category, which `topic` stores. The rules for the topic with the name of the category also apply
+    /// to a standalone stream, so that they do not depend on when the stream was created.
     pub fn allows_stream(&self, operation: Operation, category: &str, topic: &str) -> bool {
-        self.decide(|state| self.rules_allow(state, operation, &[Resource::category(category), Resource::topic(topic)]))
+        let names = [Resource::category(category), Resource::topic(topic), Resource::topic(category)];
+        let names = if topic == STANDALONE_TOPIC { &names[..] } else { &names[..2] };
+        self.decide(|state| self.rules_allow(state, operation, names))
     }
 
     /// Answers `question` for `user`, as if it had signed in from this client's address. Requires DESCRIBE on the cluster.
@@ -178,6 +181,17 @@ impl Identity {
         } else {
             Err(self.deny(operation, Resource::category(category)))
         }
+    }
+
+    /// Like [`Self::authorize_stream`], if `stream` exists in the topic `_standalone`. May read the index store.
+    pub fn authorize_if_standalone(&self, operation: Operation, stream: &StreamName) -> Result<(), Denied> {
+        let shard = &self.access().0.shard;
+        let Some(topic) = shard.catalog().topic(STANDALONE_TOPIC).map(|topic| topic.id) else { return Ok(()) };
+
+        if !stream.is_standalone() || matches!(shard.stream(topic, stream.to_string()), Ok(None)) {
+            return Ok(());
+        }
+        self.authorize_stream(operation, stream.category(), STANDALONE_TOPIC)
     }
 
     /// For an `action`, such as `backup`, that no rule can allow.
@@ -261,6 +275,10 @@ impl Identity {
             let query = self.query(operation, ResourceType::Category);
             match topic {
                 OTHER_STREAMS_TOPIC => acls.denials(query).any(covers_other_streams),
+                STANDALONE_TOPIC => {
+                    let of_topics = acls.denials(self.query(operation, ResourceType::Topic));
+                    acls.denials(query).chain(of_topics).any(covers_standalone_streams)
+                }
                 _ => acls.decide(query, topic) == Some(Permission::Deny),
             }
         };
@@ -305,4 +323,13 @@ fn changes_audit_topic(operation: Operation, resource: Resource<'_>) -> bool {
 fn covers_other_streams(acl: &Acl) -> bool {
     acl.pattern == PatternType::Prefixed
         || StreamName::new(&acl.name).is_ok_and(|name| name.category_topic().as_str() == OTHER_STREAMS_TOPIC)
+}
+
+/// Whether a rule for categories or topics can apply to a standalone stream.
+fn covers_standalone_streams(acl: &Acl) -> bool {
+    if acl.pattern == PatternType::Prefixed {
+        !acl.name.starts_with('_') && !acl.name.contains('-')
+    } else {
+        acl.name == "*" || can_be_standalone(&acl.name)
+    }
 }

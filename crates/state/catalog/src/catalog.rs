@@ -6,7 +6,7 @@ use std::sync::Arc;
 use daybook_command::{
     AlterConfigs, AlterTopicConfigs, ConfigsRefusal, CreatePartitions, CreateTopic, DeleteTopic, TopicRefusal,
 };
-use daybook_types::{TopicId, TopicName};
+use daybook_types::{RulesVersion, TopicId, TopicName};
 
 use crate::dynamic_configs::DynamicConfigs;
 use crate::internal_topic::{AUDIT_RETENTION, AUDIT_TOPIC, RESERVED_NAMES, offsets_topic_configs};
@@ -89,6 +89,12 @@ impl Catalog {
         Ok(self.put(Topic::new(command.id, command.name.clone(), command.partitions, configs)))
     }
 
+    /// Like [`Self::create`], with the effects of newer rules.
+    pub fn create_under(&mut self, rules: RulesVersion, command: &CreateTopic) -> Result<Arc<Topic>, TopicRefusal> {
+        let topic = self.create(command)?;
+        Ok(self.put(Topic { excludes_standalone: rules >= RulesVersion::V4, ..Topic::clone(&topic) }))
+    }
+
     pub fn delete(&mut self, command: DeleteTopic) -> Result<Arc<Topic>, TopicRefusal> {
         let topic = self.by_id.remove(&command.id).ok_or(TopicRefusal::Unknown { id: command.id })?;
         self.by_name.remove(&topic.name);
@@ -120,7 +126,7 @@ impl Catalog {
         if altered.settings.streams && !topic.settings.streams && is_in_transaction() {
             return Err(TopicRefusal::OpenTransaction { id: topic.id });
         }
-        Ok(self.put(altered))
+        Ok(self.put(Topic { excludes_standalone: topic.excludes_standalone, ..altered }))
     }
 
     /// The topic as it was before and as it is now.
@@ -129,7 +135,7 @@ impl Catalog {
         if command.total <= before.partitions {
             return Err(TopicRefusal::NotMorePartitions { current: before.partitions, asked: command.total });
         }
-        let after = self.put(Topic::new(before.id, before.name.clone(), command.total, before.configs.clone()));
+        let after = self.put(Topic { partitions: command.total, ..Topic::clone(&before) });
         Ok((before, after))
     }
 

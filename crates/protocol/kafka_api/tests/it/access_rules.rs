@@ -217,11 +217,16 @@ const STREAMS: &[(&str, &str)] = &[("daybook.streams", "true")];
 #[tokio::test]
 async fn a_denied_category_cannot_be_reached_through_its_topic() {
     let (node, mut admin, mut alice, _) = start().await;
-    let topics = ["pay", "_streams", "mine"];
-    for topic in &topics[..2] {
+    let topics = ["pay", "_streams", "_standalone", "mine"];
+    for topic in &topics[..3] {
         admin.create_topic(topic, 1, STREAMS).await;
     }
-    for (category, codes) in [("pay", [DENIED, 0, 0]), ("pay slip", [0, DENIED, 0]), ("*", [DENIED, DENIED, 0])] {
+    for (category, codes) in [
+        ("pay", [DENIED, 0, 0, 0]),
+        ("pay slip", [0, DENIED, 0, 0]),
+        ("pay17", [0, 0, DENIED, 0]),
+        ("*", [DENIED, DENIED, DENIED, 0]),
+    ] {
         let deny =
             |operation| Acl { permission: Permission::Deny, ..Resource::category(category).allow("alice", operation) };
         node.set_acls(vec![Resource::topic("*").allow("alice", All), deny(Read), deny(Write)]).await;
@@ -242,9 +247,13 @@ async fn a_denied_category_cannot_be_reached_through_its_topic() {
 #[tokio::test]
 async fn a_producer_cannot_forge_or_delete_streams() {
     let (node, mut admin, mut alice, _) = start().await;
-    for topic in ["cart", "pay"] {
+    for topic in ["cart", "pay", "_standalone"] {
         admin.create_topic(topic, 1, STREAMS).await;
     }
+    let mut existing = BatchBuilder::new(Compression::None);
+    existing.push(now(), Some(b"Account17"), None, &[]);
+    assert_eq!(admin.produce("_standalone", 0, existing.build().unwrap()).await.error_code, 0);
+
     for (granted, refusal) in [("other", DENIED), ("*", 0)] {
         node.set_acls(vec![
             Resource::topic("cart").allow("alice", Write),
@@ -257,6 +266,8 @@ async fn a_producer_cannot_forge_or_delete_streams() {
             ("4f48e5cb-b652-435c-998e-6e4c11a1d6a8", "t", 0),
             ("pay-1", "t", refusal),
             ("pay", "t", refusal),
+            ("Account17", "t", refusal),
+            ("Account18", "t", 0),
             ("carton-1", "t", refusal),
             ("$$cart-1", "$metadata", refusal),
             ("cart-1", "$streamDeleted", refusal),

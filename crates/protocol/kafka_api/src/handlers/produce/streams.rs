@@ -5,10 +5,15 @@
 
 use daybook_auth::{Denied, Identity, Operation};
 use daybook_catalog::{Catalog, Topic};
-use daybook_event::{Facts, OTHER_STREAMS_TOPIC, StreamName};
+use daybook_event::{Facts, STANDALONE_TOPIC, StreamName, is_shared_topic};
 
 use super::check::Refusal;
 use crate::error_code::ErrorCode;
+
+/// Whether [`authorize`] may read the index store.
+pub(super) fn can_block(producer: &Identity, catalog: &Catalog, topic: &Topic) -> bool {
+    topic.settings.streams && catalog.topic(STANDALONE_TOPIC).is_some() && !producer.is_administrator()
+}
 
 pub(super) fn authorize(
     producer: &Identity,
@@ -34,17 +39,25 @@ fn authorize_record(producer: &Identity, catalog: &Catalog, topic: &str, facts: 
         return Ok(());
     }
     let stream = StreamName::new(&String::from_utf8_lossy(facts.described().unwrap_or(key))).ok();
-    // A plain id, such as a number or a UUID, claims no category.
+    // A plain id, such as a number or a UUID, claims no category, unless a stream has this name.
     let names_category = |stream: &StreamName| {
         let is_event_topic = || catalog.topic(stream.as_str()).is_some_and(|topic| topic.settings.streams);
-        !stream.is_uuid() && (topic == OTHER_STREAMS_TOPIC || stream.as_str().contains('-') || is_event_topic())
+        !stream.is_uuid() && (is_shared_topic(topic) || stream.as_str().contains('-') || is_event_topic())
     };
-    if let Some(stream) = stream.filter(names_category) {
-        let operation = if deletes { Operation::Delete } else { Operation::Write };
-        producer.authorize_stream(operation, stream.category(), stream.topic().as_str())?;
-        if stream.topic().as_str() == topic {
-            return Ok(());
+
+    let operation = if deletes { Operation::Delete } else { Operation::Write };
+    match stream {
+        Some(stream) if names_category(&stream) => {
+            let has_older_topic = catalog.topic(stream.category()).is_some_and(|topic| !topic.excludes_standalone);
+            let stored_in = if has_older_topic { stream.category_topic() } else { stream.topic() };
+            producer.authorize_stream(operation, stream.category(), stored_in.as_str())?;
+            if stored_in.as_str() == topic {
+                return Ok(());
+            }
         }
+        Some(stream) => producer.authorize_if_standalone(operation, &stream)?,
+        None => {}
     }
+
     if deletes { producer.authorize_stream(Operation::Delete, topic, topic) } else { Ok(()) }
 }
