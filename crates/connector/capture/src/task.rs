@@ -44,6 +44,12 @@ impl Task {
         loop {
             let started = Instant::now();
             let Err(ended) = self.capture().await else { return };
+
+            let logged = match &ended {
+                SourceTaskError::Capture(error) => error.for_log(),
+                SourceTaskError::Event(_) => "an event cannot be appended; daybook.sources has the reason".to_owned(),
+                other => other.to_string(),
+            };
             let (reason, remedy, stops) = match ended {
                 // The log is closed.
                 SourceTaskError::Propose(ProposeError::Closed | ProposeError::NotLeader) => return,
@@ -51,13 +57,13 @@ impl Task {
                 other => (other.to_string(), None, false),
             };
             if stops {
-                error!(source = name, reason, remedy, "the source has stopped");
+                error!(source = name, reason = logged, remedy, "the source has stopped");
                 self.is(SourceState::Stopped { reason, remedy });
                 self.stopped().await;
                 return;
             }
 
-            warn!(source = name, reason, remedy, "restarting the source");
+            warn!(source = name, reason = logged, remedy, "restarting the source");
             self.is(SourceState::Retrying { reason, remedy });
             if started.elapsed() > HEALTHY_AFTER {
                 backoff.reset();

@@ -3,6 +3,10 @@
 use pg_walstream::ReplicationError;
 use thiserror::Error;
 
+/// The SQLSTATEs and their classes whose messages describe connections, rights, objects and resources, but no rows.
+const WITHOUT_VALUES: [&str; 14] =
+    ["08", "0A", "25", "28", "3D", "3F", "40", "425", "427", "42P", "53", "55", "57", "58"];
+
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[error("{what}")]
 pub struct CaptureError {
@@ -13,6 +17,20 @@ pub struct CaptureError {
 }
 
 impl CaptureError {
+    /// The text for the server's log, without a message of PostgreSQL that can quote a row.
+    pub fn for_log(&self) -> String {
+        let codes = [("SQLSTATE ", ')'), ("[", ']')].into_iter().flat_map(|(start, end)| {
+            self.what.split(start).skip(1).filter_map(move |rest| Some(rest.split_once(end)?.0))
+        });
+        let is_code = |code: &&str| code.len() == 5 && code.bytes().all(|byte| byte.is_ascii_alphanumeric());
+
+        if codes.filter(is_code).all(|code| WITHOUT_VALUES.iter().any(|class| code.starts_with(class))) {
+            self.what.clone()
+        } else {
+            "PostgreSQL reported an error that can quote a row; daybook.sources has the reason".to_owned()
+        }
+    }
+
     /// Trying again may help.
     pub(crate) fn new(what: impl Into<String>) -> Self {
         Self { what: what.into(), remedy: None, stops: false }
@@ -52,3 +70,16 @@ impl From<ReplicationError> for CaptureError {
         })
     }
 }
+
+/// Describes invalid JSON without the value that the parser quotes.
+pub(crate) fn json_problem(error: &serde_json::Error) -> String {
+    let message = error.to_string();
+    if !error.is_data() || message.starts_with("missing field") {
+        message
+    } else {
+        format!("unexpected value at line {} column {}", error.line(), error.column())
+    }
+}
+
+#[cfg(test)]
+mod tests;

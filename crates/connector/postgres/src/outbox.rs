@@ -78,7 +78,7 @@ struct Message<'m> {
 /// `fallback_id` provides the event id if the message has none.
 pub(crate) fn message(content: &[u8], fallback_id: impl FnOnce() -> String) -> Result<OutboxEvent, CaptureError> {
     let message: Message<'_> = serde_json::from_slice(content).map_err(|error| {
-        CaptureError::new(format!("a message is not a valid event: {error}")).remedy(
+        CaptureError::new(format!("a message is not a valid event: {}", crate::error::json_problem(&error))).remedy(
             r#"Write {"aggregatetype": …, "aggregateid": …, "type": …, "payload": …} with pg_logical_emit_message."#,
         )
     })?;

@@ -72,7 +72,7 @@ impl Progress {
         }
         serde_json::from_slice(kept).map_err(|error| {
             CaptureError::lost(
-                format!("cannot read the stored progress of the source: {error}"),
+                format!("cannot read the stored progress of the source: {}", crate::error::json_problem(&error)),
                 "If a newer version of Daybook wrote it, upgrade; otherwise run DROP SOURCE and create the source again.",
             )
         })

@@ -41,12 +41,15 @@ pub(crate) struct Runner {
     pub options: ViewOptions,
 }
 
-/// Why a view stopped processing.
+/// Why a view stopped processing. Only `InvalidRow` may quote values, because the other reasons are logged.
 #[derive(Debug, Error)]
 pub(crate) enum RunError {
     /// A permanent failure. The reason includes the remedy.
     #[error("{0}")]
     Stalled(String),
+    /// Like `Stalled`, caused by a row.
+    #[error("{0}")]
+    InvalidRow(String),
     /// Like `Stalled`, unless another member has read the input that was removed.
     #[error("{0}")]
     InputLost(String),
@@ -76,6 +79,8 @@ impl Runner {
         let ended = catch_unwind(AssertUnwindSafe(|| self.work()));
         // Handles may outlive the runner. Drop the result, which would keep the tables open.
         *self.shared.kept.write() = None;
+
+        let can_quote_values = matches!(ended, Ok(Err(RunError::InvalidRow(_))) | Err(_));
         let reason = match ended {
             Ok(Ok(()) | Err(RunError::Stopped)) => {
                 let stop = *self.shared.stop.borrow();
@@ -90,8 +95,10 @@ impl Runner {
                 format!("internal error: {text}. Restart the server; if it happens again, report it")
             }
         };
+
         // A dropped view can see the deletion of its topic before it is stopped. A temporary one reports to its client.
         if self.shard.definitions().get(name).is_some() {
+            let reason = if can_quote_values { "its query failed; daybook.views has the reason" } else { &reason };
             tracing::error!(view = %name, %reason, "view stalled");
         }
         self.shared.set_state(ViewState::Stalled { reason });

@@ -50,12 +50,24 @@ pub fn run(arguments: &ServeArguments) -> anyhow::Result<()> {
     Err(error).context("can't restart to install a snapshot; start the server again")
 }
 
+/// Like [`start_log`]. A panic can quote a value that a query has read, so only a constant message is logged.
+pub fn start_sql_log(filter: &str) -> anyhow::Result<()> {
+    std::panic::set_hook(Box::new(|panic| {
+        let place = panic.location().map(ToString::to_string).unwrap_or_default();
+        let message = panic.payload().downcast_ref::<&str>().unwrap_or(&"the message is omitted");
+        let text = format!("a SQL thread panicked at {place}: {message}\n{}\n", std::backtrace::Backtrace::capture());
+        let _ = std::io::Write::write_all(&mut std::io::stderr(), text.as_bytes());
+    }));
+
+    start_log(filter)
+}
+
 /// Logs to standard error; standard output is reserved for the ready line.
 pub fn start_log(filter: &str) -> anyhow::Result<()> {
     // The consensus library logs every step at INFO and below, and our crates already log the important events. The
-    // user's filter can enable it explicitly.
-    let filter =
-        EnvFilter::try_new(format!("openraft=off,pg_walstream=warn,{filter}")).context("log.level is invalid")?;
+    // other libraries log statements, keys and values. The user's filter can enable each explicitly.
+    let libraries = "openraft=off,pg_walstream=off,datafusion=off,sqlparser=off,lsm_tree=warn";
+    let filter = EnvFilter::try_new(format!("{libraries},{filter}")).context("log.level is invalid")?;
     let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     // Reporting a failed write to standard error would panic, for example after the reader of the log has ended.
     log.with_ansi(std::io::stderr().is_terminal()).log_internal_errors(false).init();
