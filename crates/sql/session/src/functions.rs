@@ -1,6 +1,7 @@
 //! Session functions: settings, identity, and the functions that clients call in catalog queries.
 
 mod has_privilege;
+pub(crate) mod signal_backend;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,7 +19,7 @@ use datafusion::scalar::ScalarValue;
 use daybook_query::SqlError;
 use daybook_text::sqlstate;
 
-use crate::catalog::pg::{Oids, pg_type, type_name, type_oid};
+use crate::catalog::pg::{Oids, Role, pg_type, type_name, type_oid};
 use crate::catalog::{RelationInfo, relations};
 use crate::names::SessionNames;
 
@@ -44,13 +45,13 @@ enum Kind {
     /// Whether a relation can be named without its schema.
     Visible(Arc<SessionNames>),
     PrettySize,
+    RoleName(Arc<SessionNames>),
     HasPrivilege(Arc<SessionNames>, has_privilege::Object),
 }
 
 pub(crate) fn of_session(process: i32, names: &Arc<SessionNames>) -> Vec<Arc<ScalarUDF>> {
     let settings = &names.settings;
     let values = settings.all().map(|(name, value, _)| (name.to_ascii_lowercase(), value.to_owned())).collect();
-    let user = ScalarValue::Utf8(settings.get("session_authorization").ok().map(str::to_owned));
     let mut functions = vec![
         function("current_setting", &[1, 2], DataType::Utf8, Kind::Setting(values)),
         function("set_config", &[3], DataType::Utf8, Kind::Second),
@@ -66,7 +67,7 @@ pub(crate) fn of_session(process: i32, names: &Arc<SessionNames>) -> Vec<Arc<Sca
         function("pg_table_is_visible", &[1], DataType::Boolean, Kind::Visible(Arc::clone(names))),
         function("pg_size_pretty", &[1], DataType::Utf8, Kind::PrettySize),
         function("pg_encoding_to_char", &[1], DataType::Utf8, Kind::EncodingName),
-        function("pg_get_userbyid", &[1], DataType::Utf8, Kind::Value(user)),
+        function("pg_get_userbyid", &[1], DataType::Utf8, Kind::RoleName(Arc::clone(names))),
         function("pg_is_in_recovery", &[0], DataType::Boolean, Kind::Value(settings.is_standby().into())),
         function("pg_backend_pid", &[0], DataType::Int32, Kind::Value(ScalarValue::Int32(Some(process)))),
         function("pg_table_size", &[1], DataType::Int64, Kind::Value(ScalarValue::Int64(Some(0)))),
@@ -75,6 +76,7 @@ pub(crate) fn of_session(process: i32, names: &Arc<SessionNames>) -> Vec<Arc<Sca
         let arguments = [object.arguments(), object.arguments() + 1];
         functions.push(function(name, &arguments, DataType::Boolean, Kind::HasPrivilege(Arc::clone(names), object)));
     }
+    functions.extend(signal_backend::functions(names));
     let none = ScalarValue::Utf8(None);
     for (name, arguments) in NO_TEXT {
         functions.push(function(name, arguments, DataType::Utf8, Kind::Value(none.clone())));
@@ -112,8 +114,6 @@ const FLAGS: &[(&str, &[usize], bool)] = &[
     ("pg_function_is_visible", &[1], true),
     ("pg_is_other_temp_schema", &[1], false),
     ("pg_relation_is_publishable", &[1], false),
-    ("has_function_privilege", &[2, 3], true),
-    ("pg_has_role", &[2, 3], true),
 ];
 
 const SIZES: &[(&str, &[usize])] = &[
@@ -222,6 +222,14 @@ impl ScalarUDFImpl for SessionFunction {
                 Arc::new(numbers.as_primitive::<Int32Type>().iter().map(visible).collect::<BooleanArray>())
             }
             Kind::HasPrivilege(names, object) => Arc::new(has_privilege::call(&names.now(), *object, &args)?),
+            Kind::RoleName(names) => {
+                let (roles, oids) = (Role::all(names), array(0, &DataType::Int32)?);
+                let name = |oid: i32| match roles.iter().find(|role| role.oid == oid) {
+                    Some(role) => role.name.clone(),
+                    None => format!("unknown (OID={oid})"),
+                };
+                Arc::new(oids.as_primitive::<Int32Type>().iter().map(|oid| oid.map(name)).collect::<StringArray>())
+            }
             Kind::PrettySize => {
                 let sizes = array(0, &DataType::Int64)?;
                 Arc::new(

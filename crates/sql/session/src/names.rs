@@ -100,12 +100,24 @@ impl SessionNames {
         Ok(names.uses())
     }
 
-    /// Everything that the view `name` is computed from. Nothing for other names.
+    /// Everything that the view `name` is computed from. Nothing for other names. An open transaction does not affect the
+    /// view that is running, so its definitions are ignored.
     pub fn inputs_of(&self, name: &str) -> Result<Vec<Readable>, SqlError> {
-        match self.definitions.get(name).and_then(|view| CreateView::parse(&view.text).ok()) {
-            Some(view) => Ok(self.unchecked().uses_of(&view.select)?.view_inputs),
+        let committed = Self { definitions: self.shared.shard.definitions(), ..self.unchecked() };
+        match committed.definitions.get(name).and_then(|view| CreateView::parse(&view.text).ok()) {
+            Some(view) => Ok(committed.uses_of(&view.select)?.view_inputs),
             None => Ok(vec![]),
         }
+    }
+
+    /// Whether the user may read the reason why `view` is stalled, which can quote a value from its inputs.
+    pub fn sees_stall_reason(&self, view: &ViewHandle) -> bool {
+        let reads_all = |inputs: Vec<Readable>| !inputs.is_empty() && self.privileges.first_denied(&inputs).is_none();
+        // Checked last: if the view was replaced meanwhile, these were the inputs of its successor.
+        let is_current = || self.shared.views.view(view.name()).is_some_and(|current| current.is_same(view));
+
+        self.privileges.identity.is_administrator()
+            || (self.inputs_of(view.name()).is_ok_and(reads_all) && is_current())
     }
 
     /// The planner also looks up the names of WITH clauses and ignores those errors. A denial is therefore recorded only
@@ -172,6 +184,14 @@ impl SessionNames {
                     )
                     .with_hint("try again in a moment; daybook.views shows its state"));
                 };
+                // A view that was not planned has no columns. Its reason helps more than an unknown column would.
+                if view.schema().fields().is_empty()
+                    && let daybook_view::ViewState::Stalled { reason } = view.status().state
+                {
+                    let stalled = daybook_view::SnapshotError::Stalled { view: definition.name.clone(), reason };
+                    return Err(self.privileges.redact(crate::relations::snapshot_error(&stalled), &[]));
+                }
+
                 if !uses.views.iter().any(|(name, _)| *name == definition.name) {
                     uses.views.push((definition.name.clone(), view.clone()));
                 }

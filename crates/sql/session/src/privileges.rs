@@ -92,6 +92,18 @@ impl Privileges {
         self.first_denied(reads).map_or(Ok(()), |readable| Err(self.deny_read(readable)))
     }
 
+    /// For computing views from their `inputs` at an earlier position, which can be from before the user was granted the view.
+    /// The history that a materialized view retains is part of that view.
+    pub fn authorize_history(&self, inputs: &[Readable]) -> Result<(), SqlError> {
+        let mut records = inputs.iter().filter(|input| !matches!(input, Readable::View(_)));
+        let Some(denied) = records.find(|input| !self.allows(Operation::Read, input)) else { return Ok(()) };
+
+        // Only the audit record names the input.
+        let message = "permission denied: computing a view at an earlier position requires READ on its inputs";
+        Err(SqlError { message: message.to_owned(), ..self.deny_read(denied) }
+            .with_hint("read the current rows, or a materialized view within its retained history"))
+    }
+
     /// Records the denial.
     pub fn deny_read(&self, readable: &Readable) -> SqlError {
         let resource = match readable {

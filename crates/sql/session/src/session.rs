@@ -1,6 +1,8 @@
 //! One connection's session.
 
 use std::collections::BTreeMap;
+use std::os::fd::RawFd;
+use std::pin::pin;
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::DataType;
@@ -11,6 +13,7 @@ use daybook_shards::{Cut, Definitions};
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
 
+use crate::backend::Backend;
 use crate::cursor::Cursor;
 use crate::engine::Shared;
 use crate::execute::pending::Pending;
@@ -28,7 +31,8 @@ pub struct Session {
     pub(crate) privileges: Privileges,
     pub(crate) user: String,
     pub(crate) database: String,
-    pub(crate) process: i32,
+    pub(crate) backend: Arc<Backend>,
+    pub(crate) socket: Option<RawFd>,
     pub(crate) settings: Settings,
     pub(crate) at: Arc<ReadAt>,
     context: Option<QueryContext>,
@@ -46,6 +50,8 @@ pub(crate) struct Transaction {
     pub state: TransactionState,
     /// The cut that all statements read, fixed by the first read.
     pub snapshot: Option<Cut>,
+    /// Whether AS OF chose the snapshot.
+    pub reads_history: bool,
     /// Settings as they were before SET LOCAL.
     pub outer_settings: Option<Settings>,
     /// Each with the number of changes that were pending when it was set.
@@ -61,6 +67,7 @@ impl Transaction {
         Self {
             state: TransactionState::Idle,
             snapshot: None,
+            reads_history: false,
             outer_settings: None,
             savepoints: vec![],
             pending: vec![],
@@ -79,12 +86,16 @@ impl Session {
         process: i32,
     ) -> Self {
         let settings = Settings::new(user, application, shared.options.wait_max);
+        let backend = shared.backends.open(process, identity.clone(), user, database, &shared.options);
+        backend.set_application(application);
+
         Self {
             privileges: Privileges { identity, shared: Arc::clone(&shared) },
             shared,
             user: user.to_owned(),
             database: database.to_owned(),
-            process,
+            backend,
+            socket: None,
             settings,
             at: Arc::default(),
             context: None,
@@ -106,15 +117,21 @@ impl Session {
             );
             return Err(error.with_hint("pass large values as parameters; load data by writing to the topic"));
         }
-        Statement::split(text)
+
+        // The text is not shown yet, because it can contain a password.
+        let running = self.start_work(Arc::default());
+        let statements = running.account.poll(|| Statement::split(text));
+        running.check().and(statements)
     }
 
     /// Returns a statement's parameter types, from `given` or inferred, and its result schema.
     pub async fn describe(&mut self, statement: &Statement, given: &[Option<DataType>]) -> Result<Described, SqlError> {
         self.catch_up(&statement.kind).await?;
         self.admit()?;
-        let described = self.describe_kind(&statement.kind, given).await;
-        described.map_err(|error| error.moved_by(statement.offset))
+
+        let running = self.start_statement(statement)?;
+        let described = running.run(pin!(self.describe_kind(&statement.kind, given))).await;
+        running.check().and(described).map_err(|error| error.moved_by(statement.offset))
     }
 
     /// Runs a statement. An error inside a transaction marks the transaction as failed.
@@ -128,8 +145,11 @@ impl Session {
             .with_hint("end the transaction with ROLLBACK"));
         }
         self.at.notices.set_level(self.settings.client_min_messages());
+        let running = self.start_statement(statement).inspect_err(|_| self.fail())?;
         self.catch_up(&statement.kind).await.inspect_err(|_| self.fail())?;
-        let answer = self.execute_kind(statement, &parameters).await;
+
+        let answer = running.run(pin!(self.execute_kind(statement, &parameters))).await;
+        let answer = answer.map(|answer| running.continue_in(answer, Some(self.backend())));
         answer.map_err(|error| {
             self.fail();
             self.privileges.redact(error, &[]).moved_by(statement.offset)
@@ -171,7 +191,21 @@ impl Session {
 
     /// The process id reported to clients.
     pub fn process(&self) -> i32 {
-        self.process
+        self.backend.pid
+    }
+
+    pub fn backend(&self) -> Arc<Backend> {
+        Arc::clone(&self.backend)
+    }
+
+    /// Ends a statement that computes without waiting if the client closes `socket`. It must stay open during the session.
+    pub fn watch_socket(&mut self, socket: Option<RawFd>) {
+        self.socket = socket;
+    }
+
+    /// Notifies the session that it waits for the client's next statement.
+    pub fn set_idle(&self) {
+        self.backend.set_idle(self.transaction.state);
     }
 
     /// The planning context for the current settings.
@@ -182,7 +216,7 @@ impl Session {
         let mut settings = self.settings.query(&self.user, &self.database);
         settings.partitions = self.shared.options.query_threads;
         let names = Arc::new(self.names());
-        let extras = Extras { functions: crate::functions::of_session(self.process, &names), types: None };
+        let extras = Extras { functions: crate::functions::of_session(self.process(), &names), types: None };
         let context = QueryContext::with_settings(names, settings, Arc::clone(&self.shared.runtime), extras);
         self.context.insert(context).clone()
     }
@@ -204,11 +238,18 @@ impl Session {
     pub(crate) fn settings_changed(&mut self) {
         self.context = None;
         self.plans.clear();
+        self.backend.set_application(self.settings.get("application_name").unwrap_or_default());
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.shared.backends.by_pid.lock().remove(&self.backend.pid);
     }
 }
 
 impl std::fmt::Debug for Session {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Session").field("process", &self.process).field("user", &self.user).finish_non_exhaustive()
+        f.debug_struct("Session").field("process", &self.process()).field("user", &self.user).finish_non_exhaustive()
     }
 }

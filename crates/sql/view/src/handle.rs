@@ -35,6 +35,11 @@ impl ViewHandle {
         &self.shared.name
     }
 
+    /// False for an earlier or later view with the same name.
+    pub fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.shared, &other.shared)
+    }
+
     /// Without columns if the view's query can't be planned any more; then the view is stalled.
     pub fn schema(&self) -> SchemaRef {
         Arc::clone(&self.shared.schema)

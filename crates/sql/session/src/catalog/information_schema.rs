@@ -306,7 +306,7 @@ fn views(names: &SessionNames) -> SystemTable {
 fn schemata() -> SystemTable {
     let fields = ["catalog_name", "schema_name", "schema_owner", "default_character_set_name", "sql_path"];
     SystemTable::new(fields.iter().map(|name| text(name)).collect(), || {
-        let row = |name: &&str| vec![texts(DATABASE), texts(*name), texts(DATABASE), none(), none()];
+        let row = |name: &&str| vec![texts(DATABASE), texts(*name), texts(super::pg::OWNER_NAME), none(), none()];
         Ok(SCHEMAS.iter().map(row).collect())
     })
 }

@@ -1,11 +1,13 @@
 //! The parts of `pg_catalog` that clients use. Relations for unsupported features are empty.
 
+mod activity;
 mod attribute;
 mod class;
 mod cursors;
 mod empty;
 mod empty_queries;
 mod oids;
+mod roles;
 mod small;
 mod types;
 
@@ -17,7 +19,8 @@ use daybook_query::SqlError;
 use crate::names::SessionNames;
 
 pub(crate) use empty_queries::{fill, nothing};
-pub(crate) use oids::{Oids, pg_type};
+pub(crate) use oids::{Oids, SCHEMAS, pg_type};
+pub(crate) use roles::{OWNER_NAME, Role};
 pub(crate) use types::{type_name, type_oid};
 
 /// A relation of `pg_catalog`.
@@ -34,7 +37,7 @@ pub(super) fn table(names: &SessionNames, name: &str) -> Result<Option<Arc<dyn T
         "pg_constraint" => Arc::new(class::pg_constraint(names)),
         "pg_roles" | "pg_user" | "pg_authid" => Arc::new(small::pg_roles(names, name)),
         "pg_settings" => Arc::new(small::pg_settings(names)),
-        "pg_stat_activity" => Arc::new(small::pg_stat_activity()),
+        "pg_stat_activity" => Arc::new(activity::pg_stat_activity(names)),
         "pg_cursors" => Arc::new(cursors::pg_cursors(names)),
         "pg_am" => Arc::new(small::pg_am()),
         "pg_tablespace" => Arc::new(small::pg_tablespace()),

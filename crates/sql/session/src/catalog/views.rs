@@ -56,7 +56,7 @@ fn row(names: &SessionNames, name: &str) -> Row {
         ViewState::Copying { .. } => ("copying", None, None),
         ViewState::CatchingUp { done, of } => ("catching up", Some(share(*done, *of)), None),
         ViewState::Live => ("live", Some(1.0), None),
-        ViewState::Stalled { reason } => ("stalled", None, reads_inputs(names, name).then(|| reason.clone())),
+        ViewState::Stalled { reason } => ("stalled", None, names.sees_stall_reason(&view).then(|| reason.clone())),
         ViewState::Closed => ("closed", None, None),
         ViewState::Dropped => ("dropped", None, None),
     };
@@ -77,14 +77,6 @@ fn row(names: &SessionNames, name: &str) -> Row {
         moment(status.checkpoint.map_or(-1, |(_, time)| time.0)),
         ScalarValue::Utf8(status.topic.clone()),
     ]
-}
-
-/// The reason why a view is stalled can quote a value from its inputs.
-fn reads_inputs(names: &SessionNames, name: &str) -> bool {
-    names.privileges.identity.is_administrator()
-        || names
-            .inputs_of(name)
-            .is_ok_and(|inputs| !inputs.is_empty() && names.privileges.first_denied(&inputs).is_none())
 }
 
 fn share(done: u64, of: u64) -> f64 {

@@ -10,6 +10,7 @@ use daybook_text::sqlstate;
 use futures::TryStreamExt;
 
 use super::query::Positioned;
+use crate::interruptible_plan::{interruptible, without_checks};
 use crate::plan::plan;
 use crate::session::Session;
 use crate::statement::{Kind, QueryStatement};
@@ -61,12 +62,13 @@ impl Session {
         let (rows, shown) = match self.position(&context, &planned, parameters, wanted).await? {
             Positioned::Found(rows) => (rows.num_rows(), "KeyLookup".to_owned()),
             Positioned::Plan(physical) if analyze => {
+                let physical = interruptible(physical)?;
                 let rows = execute_stream(Arc::clone(&physical), context.task())
                     .map_err(to_sql_error)?
                     .try_fold(0, |rows, batch| async move { Ok(rows + batch.num_rows()) })
                     .await
                     .map_err(to_sql_error)?;
-                (rows, DisplayableExecutionPlan::with_metrics(&*physical).indent(verbose).to_string())
+                (rows, without_checks(&DisplayableExecutionPlan::with_metrics(&*physical).indent(verbose).to_string()))
             }
             Positioned::Plan(physical) => (0, DisplayableExecutionPlan::new(&*physical).indent(verbose).to_string()),
         };
@@ -88,10 +90,16 @@ impl Session {
             };
             return Err(error);
         };
+
         let status = view.status();
+        let state = match &status.state {
+            daybook_view::ViewState::Stalled { .. } if !self.names().sees_stall_reason(&view) => "stalled".to_owned(),
+            state => state.to_string(),
+        };
+
         let mut text = vec![format!(
-            "{name}: {}, LSN {}, {} rows, {} bytes of state, {} records behind",
-            status.state, status.lsn, status.rows, status.state_bytes, status.lag_records
+            "{name}: {state}, LSN {}, {} rows, {} bytes of state, {} records behind",
+            status.lsn, status.rows, status.state_bytes, status.lag_records
         )];
         text.extend(status.operators.iter().map(operator_line));
         Ok(lines(text.into_iter()))

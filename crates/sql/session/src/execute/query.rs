@@ -14,6 +14,7 @@ use daybook_text::sqlstate;
 use daybook_types::{Lsn, TimestampMs};
 use futures::TryStreamExt;
 
+use crate::interruptible_plan::interruptible;
 use crate::key_lookup::KeyLookup;
 use crate::plan::{Planned, bind, plan};
 use crate::position::{RequestedPosition, WaitLimit, find, reach, token_lsn};
@@ -103,11 +104,14 @@ impl Session {
         if query_at.as_ref().is_err_and(|error| error.sqlstate == GONE) && self.settings.rebuild() {
             let names = Arc::new(self.names().rebuilt());
             planned = Arc::new(plan(&context.with_timeout(timeout), &names, query, &given)?);
+            self.privileges.authorize_history(&planned.uses.view_inputs)?;
             query_at = limit_planning(self.position(&context, &planned, parameters, wanted), timeout).await;
         }
         let rows = match query_at? {
             Positioned::Found(rows) => output::one(rows).1,
-            Positioned::Plan(physical) => execute_stream(physical, context.task()).map_err(to_sql_error)?,
+            Positioned::Plan(physical) => {
+                execute_stream(interruptible(physical)?, context.task()).map_err(to_sql_error)?
+            }
         };
         let rows = self.privileges.redact_rows(rows, &planned.uses.view_inputs);
         self.report_rejected(&planned);
@@ -151,15 +155,16 @@ impl Session {
         parameters: &[ScalarValue],
         wanted: RequestedPosition,
     ) -> Result<Positioned, SqlError> {
+        let is_as_of = matches!(wanted, RequestedPosition::Exactly(_) | RequestedPosition::Time(_));
+        if is_as_of || self.transaction.reads_history {
+            self.privileges.authorize_history(&planned.uses.view_inputs)?;
+        }
+
         let notices = self.notices();
         let wait_limit = WaitLimit::new(self.settings.wait(), &notices);
-        let snapshot = self
-            .transaction
-            .snapshot
-            .clone()
-            .filter(|_| !matches!(wanted, RequestedPosition::Exactly(_) | RequestedPosition::Time(_)));
-        let is_fixed =
-            snapshot.is_some() || matches!(wanted, RequestedPosition::Exactly(_) | RequestedPosition::Time(_));
+        let snapshot = self.transaction.snapshot.clone().filter(|_| !is_as_of);
+        let is_fixed = snapshot.is_some() || is_as_of;
+
         for attempt in 0.. {
             let cut = match &snapshot {
                 Some(cut) => {
@@ -177,7 +182,7 @@ impl Session {
                     tokio::time::sleep(POLL_INTERVAL).await;
                 }
                 result => {
-                    self.has_read(&cut);
+                    self.has_read(&cut, is_as_of);
                     return result;
                 }
             }
@@ -185,10 +190,12 @@ impl Session {
         unreachable!("attempts end by returning")
     }
 
-    fn has_read(&mut self, cut: &Cut) {
+    fn has_read(&mut self, cut: &Cut, is_as_of: bool) {
         self.last_lsn = Some(cut.lsn);
-        if self.transaction.state == TransactionState::Open {
-            self.transaction.snapshot.get_or_insert_with(|| cut.clone());
+        if self.transaction.state == TransactionState::Open && self.transaction.snapshot.is_none() {
+            // The cut of a statement that reads no topic has no offsets, but later statements can need them.
+            self.transaction.snapshot = self.shared.shard.cut_at(cut.lsn).or_else(|| Some(cut.clone()));
+            self.transaction.reads_history = is_as_of;
         }
     }
 
@@ -252,7 +259,12 @@ impl Session {
         let context = self.context().with_timeout(self.settings.statement_timeout());
         let names = Arc::new(self.names());
         let planned = plan(&context, &names, query, &[])?;
-        let physical = context.physical(&planned.plan).await?;
+        if planned.uses.topics {
+            // A subquery must not read at the position of the previous statement.
+            self.position(&context, &planned, &[], RequestedPosition::AtLeast(self.shared.shard.applied())).await?;
+        }
+
+        let physical = interruptible(context.physical(&planned.plan).await?)?;
         let rows = output::rows(&planned.schema, execute_stream(physical, context.task()).map_err(to_sql_error)?, None);
         let rows = self.privileges.redact_rows(rows, &planned.uses.view_inputs);
         let batches: Vec<_> = rows.try_collect().await.map_err(to_sql_error)?;

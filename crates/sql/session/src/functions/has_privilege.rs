@@ -1,5 +1,5 @@
-//! `has_table_privilege` and similar functions. A relation that the caller may not see gives false, like one that does not
-//! exist.
+//! `has_table_privilege`, `pg_has_role` and similar functions. Views use them to hide rows, so whatever is unknown gives false.
+//! This includes a relation that the caller may not see.
 
 use std::collections::HashMap;
 
@@ -13,24 +13,29 @@ use daybook_query::SqlError;
 use daybook_text::{TokenCursor, tokenize};
 
 use super::{external, is_text};
-use crate::catalog::pg::Oids;
-use crate::catalog::relations;
+use crate::catalog::pg::{Oids, Role, SCHEMAS};
+use crate::catalog::{self, relations};
 use crate::names::SessionNames;
 use crate::privileges::{Privileges, permission_denied};
 
-pub(super) const FUNCTIONS: [(&str, Object); 5] = [
+pub(super) const FUNCTIONS: [(&str, Object); 7] = [
     ("has_table_privilege", Object::Relation),
     ("has_any_column_privilege", Object::Relation),
     ("has_column_privilege", Object::Column),
-    ("has_schema_privilege", Object::Container),
-    ("has_database_privilege", Object::Container),
+    ("has_schema_privilege", Object::Schema),
+    ("has_database_privilege", Object::Database),
+    ("has_function_privilege", Object::Function),
+    ("pg_has_role", Object::Role),
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Object {
     Relation,
     Column,
-    Container,
+    Schema,
+    Database,
+    Function,
+    Role,
 }
 
 impl Object {
@@ -45,27 +50,35 @@ pub(super) fn call(names: &SessionNames, object: Object, args: &ScalarFunctionAr
     let texts = texts.collect::<Result<Vec<_>>>()?;
     let mut columns: Vec<_> = texts.iter().map(|texts| texts.as_string::<i32>().iter()).collect();
     let object_at = columns.len().saturating_sub(object.arguments());
-    // The only role that has an OID is that of the session.
-    let names_user = object_at > 0 && is_text(args.arg_fields[0].data_type());
-    let by_oid =
-        (object != Object::Container && !is_text(args.arg_fields[object_at].data_type())).then(|| names_by_oid(names));
+
+    let oids_of = |at: usize, object| (!is_text(args.arg_fields[at].data_type())).then(|| names_by_oid(names, object));
+    let (users, objects) = (oids_of(0, Object::Role), oids_of(object_at, object));
     let caller = &names.privileges.identity;
+
     let answer = |row: Vec<&str>| {
-        let name = match &by_oid {
-            Some(by_oid) => by_oid.get(row[object_at]).cloned().unwrap_or_default(),
-            None => parse_name(row[object_at]).unwrap_or_default(),
+        let name = match (&objects, object) {
+            (Some(by_oid), _) => by_oid.get(row[object_at]).cloned().unwrap_or_default(),
+            (None, Object::Relation | Object::Column) => parse_name(row[object_at]).unwrap_or_default(),
+            (None, _) => row[object_at].to_owned(),
         };
         let has_any = |user: &Identity| {
             row[row.len() - 1]
                 .split(',')
                 .any(|privilege| has(names, user, object, &name, &privilege.trim().to_uppercase()))
         };
-        if !names_user || row[0] == caller.name() {
-            return Ok(has_any(caller));
+
+        let user = match &users {
+            _ if object_at == 0 => Some(caller.name()),
+            Some(by_oid) => by_oid.get(row[0]).map(String::as_str),
+            None => Some(if row[0] == "public" { "*" } else { row[0] }),
+        };
+        match user {
+            None => Ok(false),
+            Some(user) if user == caller.name() => Ok(has_any(caller)),
+            Some(user) => caller.ask_about(user, has_any).map_err(|denied| external(permission_denied(&denied))),
         }
-        let user = if row[0] == "public" { "*" } else { row[0] };
-        caller.ask_about(user, has_any).map_err(|denied| external(permission_denied(&denied)))
     };
+
     let rows = (0..args.number_rows).map(|_| columns.iter_mut().map(|column| column.next()?).collect::<Vec<_>>());
     rows.map(|row| row.into_iter().collect::<Option<Vec<_>>>().map(answer).transpose()).collect()
 }
@@ -74,24 +87,42 @@ pub(super) fn call(names: &SessionNames, object: Object, args: &ScalarFunctionAr
 fn has(names: &SessionNames, user: &Identity, object: Object, name: &str, privilege: &str) -> bool {
     match (object, privilege) {
         _ if user.is_administrator() => true,
+        // A user is a member only of its own role.
+        (Object::Role, _) => name == user.name() && matches!(privilege, "MEMBER" | "USAGE" | "SET"),
+        (Object::Schema, _) if !SCHEMAS.iter().any(|(schema, _)| *schema == name) => false,
         _ if privilege.ends_with("WITH GRANT OPTION") => user.allows(Operation::Alter, Resource::CLUSTER),
-        (Object::Container, "CREATE") => user.allows_any(Operation::Create, ResourceType::View),
-        (Object::Container, _) => matches!(privilege, "USAGE" | "CONNECT"),
-        (_, "SELECT") => match names.definitions.get(name.strip_prefix("public.").unwrap_or(name)) {
-            Some(definition) if names.privileges.sees(definition) => {
-                let privileges = Privileges { identity: user.clone(), ..names.privileges.clone() };
-                privileges.allows(Operation::Read, &privileges.readable(definition))
+        (Object::Schema | Object::Database, "CREATE") => user.allows_any(Operation::Create, ResourceType::View),
+        (Object::Schema, "USAGE") | (Object::Database, "CONNECT") | (Object::Function, "EXECUTE") => true,
+        (Object::Relation | Object::Column, "SELECT") => {
+            match names.definitions.get(name.strip_prefix("public.").unwrap_or(name)) {
+                Some(definition) if names.privileges.sees(definition) => {
+                    let privileges = Privileges { identity: user.clone(), ..names.privileges.clone() };
+                    privileges.allows(Operation::Read, &privileges.readable(definition))
+                }
+                _ => {
+                    let (schema, name) = name.split_once('.').unwrap_or(("pg_catalog", name));
+                    matches!(catalog::table(names, schema, name), Ok(Some(_)))
+                }
             }
-            _ => ["pg_", "daybook.", "information_schema."].iter().any(|system| name.starts_with(system)),
-        },
+        }
         _ => false,
     }
 }
 
-fn names_by_oid(names: &SessionNames) -> HashMap<String, String> {
-    let relations = relations(names);
-    let oids = Oids::of(&relations);
-    relations.iter().map(|each| (oids.get(each).to_string(), format!("{}.{}", each.schema_name, each.name))).collect()
+fn names_by_oid(names: &SessionNames, object: Object) -> HashMap<String, String> {
+    match object {
+        Object::Relation | Object::Column => {
+            let relations = relations(names);
+            let oids = Oids::of(&relations);
+            relations
+                .iter()
+                .map(|each| (oids.get(each).to_string(), format!("{}.{}", each.schema_name, each.name)))
+                .collect()
+        }
+        Object::Schema => SCHEMAS.iter().map(|(name, oid)| (oid.to_string(), (*name).to_owned())).collect(),
+        Object::Role => [(Role::of_session(names).oid.to_string(), names.privileges.identity.name().to_owned())].into(),
+        Object::Database | Object::Function => HashMap::new(),
+    }
 }
 
 fn parse_name(text: &str) -> Result<String, SqlError> {

@@ -301,5 +301,88 @@ async fn privilege_functions_follow_the_rules() {
     let readable =
         "SELECT relname FROM pg_class WHERE relnamespace = 2200 AND has_table_privilege('bob', oid, 'SELECT')";
     assert_eq!(admin.rows(readable).await, ["large"]);
+    assert!(admin.rows("SELECT 1 WHERE pg_has_role('bob', 'admin', 'member')").await.is_empty());
     assert_eq!(outcome(bob, "SELECT has_table_privilege('admin', 'large', 'SELECT')").await, "42501");
+}
+
+#[tokio::test]
+async fn an_ordinary_user_has_no_other_role_and_owns_nothing() {
+    let (node, _, mut admin) = secured().await;
+    admin.done("GRANT SELECT ON v TO bob").await;
+
+    for (condition, holds) in [
+        ("pg_has_role('admin', 'member')", false),
+        ("pg_has_role('admin', 'usage, set')", false),
+        ("pg_has_role('bob', 'member')", true),
+        ("pg_has_role('bob', 'member with admin option')", false),
+        ("pg_get_userbyid(10) = current_user", false),
+        ("has_function_privilege('lower(text)', 'execute')", true),
+        ("has_function_privilege('lower(text)', 'execute with grant option')", false),
+        ("has_schema_privilege('payroll', 'usage')", false),
+        ("has_table_privilege('pg_payroll', 'select')", false),
+    ] {
+        let select = format!("SELECT id FROM orders WHERE {condition}");
+        admin.done(&format!("CREATE OR REPLACE VIEW v WITH (security_barrier) AS {select}")).await;
+        assert!(!admin.rows("SELECT * FROM v").await.is_empty(), "{condition}");
+        assert_eq!(!user(&node, "bob").rows("SELECT * FROM v").await.is_empty(), holds, "{condition}");
+
+        // A maintained result cannot depend on its reader.
+        admin.error("CREATE MATERIALIZED VIEW m AS SELECT * FROM v").await;
+        user(&node, "bob").error("SUBSCRIBE v").await;
+    }
+
+    for (query, has_rows) in [
+        ("SELECT 1 FROM pg_roles WHERE rolname = current_user AND pg_has_role(oid, 'member')", true),
+        ("SELECT 1 FROM pg_class WHERE pg_has_role(relowner, 'usage')", false),
+        ("SELECT 1 FROM pg_class WHERE pg_get_userbyid(relowner) = current_user", false),
+        ("SELECT 1 FROM pg_database JOIN pg_user ON usesysid = datdba", false),
+    ] {
+        assert!(!admin.rows(query).await.is_empty(), "{query}");
+        assert_eq!(!user(&node, "bob").rows(query).await.is_empty(), has_rows, "{query}");
+    }
+}
+
+#[tokio::test]
+async fn an_uncommitted_view_does_not_reveal_the_reason_of_a_stall() {
+    let (node, _, mut admin) = secured().await;
+    admin.done("CREATE MATERIALIZED VIEW m AS SELECT ('hidden' || customer)::int AS n FROM orders").await;
+    assert!(admin.error("SELECT * FROM m").await.message.contains("hidden"));
+    admin.done("GRANT ALL ON m TO bob; GRANT READ ON CATEGORY account TO bob").await;
+
+    let reason = "SELECT reason FROM daybook.views WHERE name = 'm'";
+    for replacement in ["SELECT 1", "CREATE MATERIALIZED VIEW m AS SELECT type FROM events('account')"] {
+        let mut bob = user(&node, "bob");
+        assert_eq!(bob.rows(&format!("BEGIN; DROP MATERIALIZED VIEW m; {replacement}; {reason}")).await, ["NULL"]);
+        assert_eq!(outcome(bob, "EXPLAIN MATERIALIZED VIEW m").await, "42501");
+    }
+
+    admin.done("GRANT SELECT ON orders TO bob").await;
+    assert!(user(&node, "bob").rows(reason).await.concat().contains("hidden"));
+}
+
+#[tokio::test]
+async fn computing_the_history_of_a_view_needs_its_inputs() {
+    let (node, topic, mut admin) = secured().await;
+    let earlier = node.order(topic, 8, "earlier", "5").await;
+    node.order(topic, 9, "later", "5").await;
+    admin.done("CREATE MATERIALIZED VIEW m AS SELECT max(id) FROM orders; GRANT SELECT ON m, large TO bob").await;
+    admin.done("GRANT READ ON CATEGORY account TO bob").await;
+
+    let allowed = format!("SELECT * FROM events('account') AS OF LSN {earlier}");
+    let argument = format!("PREPARE p AS SELECT $1::bigint; {allowed}; EXECUTE p((SELECT max(id) FROM large))");
+    let mut bob = user(&node, "bob");
+    assert_eq!(bob.rows(&argument).await, ["9"]);
+    let retained = bob.rows("SELECT * FROM m; SHOW daybook.lsn").await.concat();
+    assert_eq!(bob.rows(&format!("SELECT * FROM m AS OF LSN {retained}")).await, ["9"]);
+
+    for statement in [
+        format!("SET daybook.rebuild = on; SELECT * FROM m AS OF LSN {earlier}"),
+        format!("SELECT max(id) FROM large AS OF LSN {earlier}"),
+        format!("BEGIN; {allowed}; SELECT max(id) FROM large"),
+    ] {
+        assert_eq!(outcome(user(&node, "bob"), &statement).await, "42501", "{statement}");
+        admin.done("GRANT SELECT ON orders TO bob").await;
+        assert_eq!(user(&node, "bob").rows(&statement).await, ["8"], "{statement}");
+        admin.done("REVOKE SELECT ON orders FROM bob").await;
+    }
 }

@@ -7,12 +7,11 @@ use daybook_query::{SqlError, to_sql_error};
 use std::sync::Arc;
 
 use super::oids::{Oids, int, key_name, name, oid, schema_oid};
+use super::roles::{OWNER, Role};
 use crate::catalog::system_table::{Row, SystemTable, boolean, float, integer, list, text, texts};
 use crate::catalog::{RelationInfo, RelationKind, relations};
 use crate::names::SessionNames;
 
-/// The owner OID of all objects, since there are no roles.
-const OWNER: i32 = 10;
 /// The OID of the B-tree access method.
 const BTREE: i32 = 403;
 
@@ -144,12 +143,13 @@ pub(super) fn pg_tables(names: &SessionNames) -> SystemTable {
         boolean("rowsecurity"),
     ];
     let relations = of_kind(names, RelationKind::Table);
+    let owner = Role::owner(names).name;
     SystemTable::new(fields, move || {
         let rows = relations.iter().map(|table| {
             vec![
                 texts(table.schema_name),
                 texts(table.name.clone()),
-                texts("daybook"),
+                texts(owner.clone()),
                 ScalarValue::Utf8(None),
                 flag(false),
                 flag(false),
@@ -168,12 +168,13 @@ fn of_kind(names: &SessionNames, kind: RelationKind) -> Vec<RelationInfo> {
 pub(super) fn pg_views(names: &SessionNames) -> SystemTable {
     let fields = vec![name("schemaname"), name("viewname"), name("viewowner"), text("definition")];
     let views = of_kind(names, RelationKind::View);
+    let owner = Role::owner(names).name;
     SystemTable::new(fields, move || {
         let rows = views.iter().map(|view| {
             vec![
                 texts(view.schema_name),
                 texts(view.name.clone()),
-                texts("daybook"),
+                texts(owner.clone()),
                 ScalarValue::Utf8(view.select.clone()),
             ]
         });
@@ -192,12 +193,13 @@ pub(super) fn pg_matviews(names: &SessionNames) -> SystemTable {
         text("definition"),
     ];
     let views = of_kind(names, RelationKind::MaterializedView);
+    let owner = Role::owner(names).name;
     SystemTable::new(fields, move || {
         let rows = views.iter().map(|view| {
             vec![
                 texts(view.schema_name),
                 texts(view.name.clone()),
-                texts("daybook"),
+                texts(owner.clone()),
                 ScalarValue::Utf8(None),
                 flag(false),
                 flag(true),

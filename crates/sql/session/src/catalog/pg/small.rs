@@ -3,11 +3,11 @@
 use datafusion::scalar::ScalarValue;
 
 use super::oids::{SCHEMAS, int, name, oid};
-use crate::catalog::system_table::{SystemTable, bigint, boolean, integer, list, text, texts, time};
+use super::roles::{OWNER, Role};
+use crate::catalog::system_table::{SystemTable, boolean, integer, list, text, texts};
 use crate::names::SessionNames;
 
-const OWNER: i32 = 10;
-const DATABASE: i32 = 16_381;
+pub(super) const DATABASE: i32 = 16_381;
 
 fn flag(value: bool) -> ScalarValue {
     ScalarValue::Boolean(Some(value))
@@ -69,8 +69,7 @@ pub(super) fn pg_database(_names: &SessionNames) -> SystemTable {
 }
 
 pub(super) fn pg_roles(names: &SessionNames, relation: &str) -> SystemTable {
-    let user = names.settings.get("session_authorization").unwrap_or("daybook").to_owned();
-    let is_administrator = names.privileges.identity.is_administrator();
+    let user = Role::of_session(names);
     if relation == "pg_user" {
         let fields = vec![
             name("usename"),
@@ -86,10 +85,10 @@ pub(super) fn pg_roles(names: &SessionNames, relation: &str) -> SystemTable {
         return SystemTable::new(fields, move || {
             let none = ScalarValue::Utf8(None);
             Ok(vec![vec![
-                texts(user.clone()),
-                int(OWNER),
+                texts(user.name.clone()),
+                int(user.oid),
                 flag(false),
-                flag(is_administrator),
+                flag(user.is_administrator),
                 flag(false),
                 flag(false),
                 none.clone(),
@@ -113,23 +112,28 @@ pub(super) fn pg_roles(names: &SessionNames, relation: &str) -> SystemTable {
         boolean("rolbypassrls"),
         list("rolconfig"),
     ];
+
+    let roles = Role::all(names);
     SystemTable::new(fields, move || {
         let none = ScalarValue::Utf8(None);
-        Ok(vec![vec![
-            int(OWNER),
-            texts(user.clone()),
-            flag(is_administrator),
-            flag(true),
-            flag(false),
-            flag(false),
-            flag(true),
-            flag(false),
-            int(-1),
-            none.clone(),
-            none.clone(),
-            flag(false),
-            none,
-        ]])
+        let row = |role: &Role| {
+            vec![
+                int(role.oid),
+                texts(role.name.clone()),
+                flag(role.is_administrator),
+                flag(true),
+                flag(false),
+                flag(false),
+                flag(role.oid == user.oid),
+                flag(false),
+                int(-1),
+                none.clone(),
+                none.clone(),
+                flag(false),
+                none.clone(),
+            ]
+        };
+        Ok(roles.iter().map(row).collect())
     })
 }
 
@@ -169,23 +173,6 @@ pub(super) fn pg_settings(names: &SessionNames) -> SystemTable {
         });
         Ok(rows.collect())
     })
-}
-
-/// Other sessions are not reported.
-pub(super) fn pg_stat_activity() -> SystemTable {
-    SystemTable::empty(vec![
-        oid("datid"),
-        name("datname"),
-        integer("pid"),
-        name("usename"),
-        text("application_name"),
-        text("client_addr"),
-        time("backend_start"),
-        time("query_start"),
-        text("state"),
-        bigint("backend_xid"),
-        text("query"),
-    ])
 }
 
 pub(super) fn pg_am() -> SystemTable {
