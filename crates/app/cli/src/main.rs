@@ -18,13 +18,14 @@ mod values;
 use std::process::ExitCode;
 
 use clap::Parser;
+use daybook_account::CountingAllocator;
 
 use crate::arguments::{Arguments, Command};
 
 /// Millions of small keys are allocated and freed between checkpoints. glibc's allocator spends 20% more time on them
-/// and does not release the memory.
+/// than mimalloc, which this one uses, and does not release the memory.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: CountingAllocator = CountingAllocator { process_name: c"daybook-sql" };
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
@@ -53,7 +54,7 @@ fn run(arguments: Arguments) -> anyhow::Result<()> {
     };
     match arguments.command {
         Command::Serve(arguments) => commands::serve::run(&arguments),
-        Command::SqlProcess => daybook_node::run_sql_process(commands::serve::start_log),
+        Command::SqlProcess => daybook_node::run_sql_process(commands::serve::start_sql_log),
         Command::Cluster(arguments) => commands::cluster::run(&session, arguments),
         Command::Cert(arguments) => commands::cert::run(&session, &arguments),
         Command::User(arguments) => commands::user::run(&session, arguments),

@@ -1,0 +1,174 @@
+//! The account of one statement or view.
+
+use std::fmt;
+use std::os::fd::RawFd;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
+use std::task::Waker;
+use std::time::Duration;
+
+use futures::task::AtomicWaker;
+use parking_lot::Mutex;
+use tokio::sync::OwnedSemaphorePermit;
+
+use crate::counters::{self, AccountId, Slot};
+use crate::threads::{BusyWorker, Scope};
+
+/// It is open until its last clone is dropped, and so for as long as a thread works for it.
+#[derive(Clone, Debug)]
+pub struct Account(pub(crate) Arc<Inner>);
+
+#[derive(Debug)]
+pub(crate) struct Inner {
+    pub id: AccountId,
+    pub owner: Owner,
+    timeout: Mutex<Option<Duration>>,
+    interruption: OnceLock<Interruption>,
+    waker: AtomicWaker,
+    permit: Mutex<Option<OwnedSemaphorePermit>>,
+}
+
+/// What an account is for.
+#[derive(Debug)]
+pub enum Owner {
+    /// It is interrupted if the client closes `socket`.
+    Statement { pid: i32, user: Arc<str>, socket: Option<RawFd> },
+    /// It is interrupted together with its subscription, but does not count against that statement's memory.
+    TemporaryView { subscription: Option<Account> },
+    /// `id` is not 0.
+    View { id: u64, name: String, is_planning: bool },
+}
+
+/// Why work must stop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Interruption {
+    Cancelled,
+    Terminated,
+    Timeout,
+    StatementMemory,
+    /// The process is close to its limit, and this is one of the largest statements.
+    ProcessMemory,
+    /// The result is no longer needed.
+    Ended,
+}
+
+/// Binds `work` to the caller's account, so that another thread can run it.
+pub fn inherit<T>(work: impl FnOnce() -> T) -> impl FnOnce() -> T {
+    let account = Account::current();
+    move || match account {
+        Some(account) => account.run(work),
+        None => work(),
+    }
+}
+
+impl Account {
+    pub fn open(owner: Owner) -> Self {
+        Self(Arc::new_cyclic(|account| Inner {
+            id: AccountId::open(&owner, account),
+            owner,
+            timeout: Mutex::default(),
+            interruption: OnceLock::new(),
+            waker: AtomicWaker::new(),
+            permit: Mutex::default(),
+        }))
+    }
+
+    /// The account that this thread works for.
+    pub fn current() -> Option<Self> {
+        crate::threads::current_account()
+    }
+
+    /// Runs `work` for this account, on a thread that may block.
+    pub fn run<T>(&self, work: impl FnOnce() -> T) -> T {
+        let _scope = Scope::enter(self, None);
+        work()
+    }
+
+    /// Like [`Self::run`], but later or on another thread.
+    pub fn bind<T>(self, work: impl FnOnce() -> T) -> impl FnOnce() -> T {
+        move || self.run(work)
+    }
+
+    /// Runs one step of a task for this account. Even if it never returns, the runtime has workers for other tasks.
+    pub fn poll<T>(&self, step: impl FnOnce() -> T) -> T {
+        let is_nested = counters::current() != AccountId::NONE;
+        let run = || {
+            let _scope = Scope::enter(self, self.timeout());
+            step()
+        };
+        if is_nested {
+            return run();
+        }
+
+        match BusyWorker::reserve() {
+            Some(_worker) => run(),
+            // This passes the worker's other tasks to another thread, which is too slow to do for every step.
+            None => tokio::task::block_in_place(run),
+        }
+    }
+
+    /// Asks the work to stop. The first reason is kept.
+    pub fn interrupt(&self, reason: Interruption) {
+        let inner = self.interruptible();
+        if inner.interruption.set(reason).is_ok() {
+            let waker = inner.waker.take().filter(|_| reason != Interruption::Ended);
+            waker.into_iter().for_each(Waker::wake);
+        }
+    }
+
+    pub fn interruption(&self) -> Option<Interruption> {
+        let inner = self.interruptible();
+        // The allocator only sets a flag, because waking a task can allocate.
+        if inner.id.slot().is_some_and(|slot| slot.has_exceeded_limit.load(Relaxed)) {
+            self.interrupt(Interruption::StatementMemory);
+        }
+        inner.interruption.get().copied()
+    }
+
+    /// Replaces the task that an interruption wakes.
+    pub fn wake_on_interruption(&self, waker: &Waker) {
+        self.0.waker.register(waker);
+    }
+
+    /// Interrupts the work if one [`Self::poll`] takes longer. The timers of a task cannot fire during its own poll.
+    pub fn set_timeout(&self, timeout: Option<Duration>) {
+        *self.0.timeout.lock() = timeout;
+    }
+
+    /// Keeps `permit`, instead of an earlier one, until the account is closed.
+    pub fn hold(&self, permit: OwnedSemaphorePermit) {
+        *self.0.permit.lock() = Some(permit);
+    }
+
+    /// The memory that was allocated for this account and is not freed yet.
+    pub fn bytes(&self) -> usize {
+        self.0.id.slot().map_or(0, Slot::held_bytes)
+    }
+
+    fn timeout(&self) -> Option<Duration> {
+        *self.0.timeout.lock()
+    }
+
+    fn interruptible(&self) -> &Inner {
+        match &self.0.owner {
+            Owner::TemporaryView { subscription: Some(subscription) } => &subscription.0,
+            _ => &self.0,
+        }
+    }
+}
+
+impl fmt::Display for Account {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.interruptible().owner {
+            Owner::Statement { pid, user, .. } => write!(f, "a statement of user {user:?} in session {pid}"),
+            Owner::TemporaryView { .. } => f.write_str("a temporary view"),
+            Owner::View { name, .. } => write!(f, "materialized view {name:?}"),
+        }
+    }
+}
+
+impl Drop for Inner {
+    fn drop(&mut self) {
+        self.id.close();
+    }
+}

@@ -1,0 +1,274 @@
+//! The bytes that each account and the whole process hold.
+//!
+//! The allocator calls this module, so it does not allocate. Each thread collects its changes and adds them in batches. A
+//! counter is therefore wrong by at most two batches for each running thread, and the error does not accumulate.
+
+use std::cell::Cell;
+use std::sync::Weak;
+use std::sync::atomic::Ordering::{AcqRel, Relaxed, Release};
+use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicU32, AtomicU64};
+
+use parking_lot::Mutex;
+
+use crate::account::Inner;
+use crate::fatal::{self, Cause, Fault};
+use crate::{Account, LIMITS, Owner};
+
+const BATCH_BYTES: isize = 32 << 10;
+/// The memory of further accounts counts only for the process.
+const ACCOUNTS_MAX: usize = 1 << 16;
+/// A request of this size fails instead of ending the process, because its caller may be able to report an error.
+const REFUSABLE_BYTES_MIN: isize = 16 << 20;
+
+static SLOTS: [Slot; ACCOUNTS_MAX] = [const { Slot::unused() }; ACCOUNTS_MAX];
+static NEXT_ID: AtomicU32 = AtomicU32::new(1);
+static PROCESS_BYTES: AtomicIsize = AtomicIsize::new(0);
+
+thread_local! {
+    static BATCH: Batch = const { Batch::empty() };
+    static FLUSH_AT_EXIT: FlushAtExit = const { FlushAtExit };
+}
+
+/// Its low bits select a slot. A block that outlives its account does not affect the next account in that slot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct AccountId(u32);
+
+/// The part of an account that the allocator and signal handlers read without a lock.
+pub(crate) struct Slot {
+    id: AtomicU32,
+    bytes: AtomicIsize,
+    /// 0 unless the owner is a defined view.
+    pub view: AtomicU64,
+    has_limit: AtomicBool,
+    pub has_exceeded_limit: AtomicBool,
+    account: Mutex<Option<Weak<Inner>>>,
+}
+
+/// The changes of one thread that are not in the counters yet.
+struct Batch {
+    current: Cell<AccountId>,
+    current_bytes: Cell<isize>,
+    /// The last other account whose memory this thread has freed.
+    other: Cell<AccountId>,
+    other_bytes: Cell<isize>,
+    /// 0 unless the batch will be flushed when the thread ends.
+    bytes_max: Cell<isize>,
+    refusal: Cell<Option<Fault>>,
+}
+
+struct FlushAtExit;
+
+impl AccountId {
+    pub const NONE: Self = Self(0);
+
+    pub fn open(owner: &Owner, account: &Weak<Inner>) -> Self {
+        let slot_of = |id: u32| &SLOTS[id as usize % ACCOUNTS_MAX];
+        let mut ids = (0..ACCOUNTS_MAX).map(|_| NEXT_ID.fetch_add(1, Relaxed)).filter(|id| *id != 0);
+        let Some(id) = ids.find(|id| slot_of(*id).id.compare_exchange(0, *id, AcqRel, Relaxed).is_ok()) else {
+            return Self::NONE;
+        };
+
+        let slot = slot_of(id);
+        slot.bytes.store(0, Relaxed);
+        slot.view.store(if let Owner::View { id, .. } = owner { *id } else { 0 }, Relaxed);
+        slot.has_limit.store(matches!(owner, Owner::Statement { .. }), Relaxed);
+        slot.has_exceeded_limit.store(false, Relaxed);
+        *slot.account.lock() = Some(Weak::clone(account));
+        Self(id)
+    }
+
+    pub fn close(self) {
+        if let Some(slot) = self.slot() {
+            *slot.account.lock() = None;
+            slot.id.store(0, Release);
+        }
+    }
+
+    /// `None` once the account is closed.
+    pub fn slot(self) -> Option<&'static Slot> {
+        let slot = &SLOTS[self.0 as usize % ACCOUNTS_MAX];
+        (self != Self::NONE && slot.id.load(Relaxed) == self.0).then_some(slot)
+    }
+
+    pub fn account(self) -> Option<Account> {
+        self.slot()?.account.lock().as_ref()?.upgrade().map(Account)
+    }
+}
+
+pub(crate) fn open_slots() -> impl Iterator<Item = (AccountId, &'static Slot)> {
+    SLOTS.iter().map(|slot| (AccountId(slot.id.load(Relaxed)), slot)).filter(|(id, _)| *id != AccountId::NONE)
+}
+
+pub(crate) fn process_bytes() -> usize {
+    PROCESS_BYTES.load(Relaxed).max(0) as usize
+}
+
+pub(crate) fn current() -> AccountId {
+    BATCH.with(|batch| batch.current.get())
+}
+
+/// Why an allocation of this thread has just failed, if it has.
+pub(crate) fn refusal() -> Option<Fault> {
+    BATCH.with(|batch| batch.refusal.get())
+}
+
+/// Charges the further allocations of this thread to `id`. Returns the previous account.
+pub(crate) fn switch_to(id: AccountId) -> AccountId {
+    BATCH.with(|batch| {
+        batch.flush();
+        batch.refusal.set(None);
+        let previous = batch.current.replace(id);
+        if let Some(slot) = previous.slot() {
+            slot.note_excess(0);
+        }
+        previous
+    })
+}
+
+/// Returns the account that was charged, or `None` if the allocation must fail.
+#[inline]
+pub(crate) fn charge(bytes: isize) -> Option<AccountId> {
+    BATCH.with(|batch| {
+        let collected = batch.current_bytes.get().saturating_add(bytes);
+        if collected > batch.bytes_max.get() {
+            return batch.check_and_charge(bytes);
+        }
+        batch.current_bytes.set(collected);
+        Some(batch.current.get())
+    })
+}
+
+#[inline]
+pub(crate) fn release(id: AccountId, bytes: isize) {
+    BATCH.with(|batch| {
+        let is_current = id == batch.current.get();
+        if !is_current && id != batch.other.get() {
+            add(batch.other.replace(id), batch.other_bytes.take());
+        }
+
+        let collected = if is_current { &batch.current_bytes } else { &batch.other_bytes };
+        collected.set(collected.get() - bytes);
+        if collected.get() < -batch.bytes_max.get() {
+            add(id, collected.take());
+        }
+    });
+}
+
+/// Changes the counters without a check.
+pub(crate) fn add(id: AccountId, bytes: isize) {
+    if bytes != 0 {
+        PROCESS_BYTES.fetch_add(bytes, Relaxed);
+        if let Some(slot) = id.slot() {
+            slot.bytes.fetch_add(bytes, Relaxed);
+        }
+    }
+}
+
+impl Slot {
+    const fn unused() -> Self {
+        Self {
+            id: AtomicU32::new(0),
+            bytes: AtomicIsize::new(0),
+            view: AtomicU64::new(0),
+            has_limit: AtomicBool::new(false),
+            has_exceeded_limit: AtomicBool::new(false),
+            account: Mutex::new(None),
+        }
+    }
+
+    pub fn held_bytes(&self) -> usize {
+        self.bytes.load(Relaxed).max(0) as usize
+    }
+
+    /// By how much a request exceeds the limit of a statement. Any excess interrupts the statement.
+    fn note_excess(&self, requested_bytes: usize) -> usize {
+        let Some(limits) = LIMITS.get().filter(|_| self.has_limit.load(Relaxed)) else { return 0 };
+        let excess = (self.held_bytes() + requested_bytes).saturating_sub(limits.statement_bytes_max);
+        if excess > 0 {
+            self.has_exceeded_limit.store(true, Relaxed);
+        }
+        excess
+    }
+}
+
+impl Batch {
+    const fn empty() -> Self {
+        Self {
+            current: Cell::new(AccountId::NONE),
+            current_bytes: Cell::new(0),
+            other: Cell::new(AccountId::NONE),
+            other_bytes: Cell::new(0),
+            bytes_max: Cell::new(0),
+            refusal: Cell::new(None),
+        }
+    }
+
+    #[cold]
+    fn check_and_charge(&self, bytes: isize) -> Option<AccountId> {
+        self.bytes_max.set(BATCH_BYTES);
+        if FLUSH_AT_EXIT.try_with(|_| ()).is_err() {
+            self.bytes_max.set(0);
+        }
+        self.flush();
+
+        let id = self.current.get();
+        match fault_of_request(id, bytes as usize) {
+            Some(fault) if bytes < REFUSABLE_BYTES_MIN => fatal::end_process(fault),
+            Some(fault) => {
+                self.refusal.set(Some(fault));
+                None
+            }
+            None => {
+                add(id, bytes);
+                Some(id)
+            }
+        }
+    }
+
+    fn flush(&self) {
+        add(self.current.get(), self.current_bytes.take());
+        add(self.other.get(), self.other_bytes.take());
+    }
+}
+
+impl Drop for FlushAtExit {
+    fn drop(&mut self) {
+        BATCH.with(|batch| {
+            batch.bytes_max.set(0);
+            batch.flush();
+        });
+    }
+}
+
+fn fault_of_request(id: AccountId, bytes: usize) -> Option<Fault> {
+    let limits = LIMITS.get().filter(|_| !fatal::is_reporting_thread())?;
+    if id.slot().is_some_and(|slot| slot.note_excess(bytes) > limits.excess_bytes_max) {
+        return Some(Fault { cause: Cause::StatementMemory, account: id });
+    }
+
+    (process_bytes() + bytes > limits.process_bytes_max)
+        .then(|| Fault { cause: Cause::ProcessMemory, account: largest_consumer(id, bytes, limits.process_bytes_max) })
+}
+
+/// The account to blame at the limit of the process. A large view is not blamed if queries have used the remaining memory.
+fn largest_consumer(requester: AccountId, requested_bytes: usize, bytes_max: usize) -> AccountId {
+    let sum_and_largest = |of_views: bool| {
+        let sizes = || {
+            let slots = open_slots().filter(|(_, slot)| (slot.view.load(Relaxed) != 0) == of_views);
+            slots.map(|(id, slot)| (id, slot.held_bytes() + if id == requester { requested_bytes } else { 0 }))
+        };
+        let largest = sizes().max_by_key(|(_, bytes)| *bytes).map_or(AccountId::NONE, |(id, _)| id);
+        (sizes().map(|(_, bytes)| bytes).sum::<usize>(), largest)
+    };
+    let ((view_bytes, view), (query_bytes, query)) = (sum_and_largest(true), sum_and_largest(false));
+
+    if view_bytes > bytes_max {
+        view
+    } else if query_bytes > bytes_max / 16 {
+        query
+    } else if view_bytes > (process_bytes() + requested_bytes) / 4 * 3 {
+        view
+    } else {
+        AccountId::NONE
+    }
+}

@@ -1,0 +1,56 @@
+//! Attributes the memory, the threads and the crashes of the SQL process to statements and views, and enforces their
+//! limits (`docs/decisions/0067-accounts-for-statements-and-views.md`).
+//!
+//! Work runs inside an [`Account`]. To end work, its account is interrupted, which the work notices between two batches.
+//! A thread cannot be stopped from outside, so work that does not notice ends the process.
+
+mod account;
+mod allocator;
+mod counters;
+mod fatal;
+mod monitor;
+mod system;
+#[cfg(test)]
+mod tests;
+mod threads;
+
+use std::io;
+use std::sync::OnceLock;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+pub use account::{Account, Interruption, Owner, inherit};
+pub use allocator::CountingAllocator;
+pub use threads::current_interruption;
+
+static LIMITS: OnceLock<ProcessLimits> = OnceLock::new();
+
+/// What [`enforce`] enforces.
+#[derive(Clone, Copy, Debug)]
+pub struct ProcessLimits {
+    /// A statement that holds more is interrupted.
+    pub statement_bytes_max: usize,
+    /// A statement that exceeds its limit by more than this ends the process.
+    pub excess_bytes_max: usize,
+    pub process_bytes_max: usize,
+    /// The processor time that one thread may use for interrupted work. A busy machine does not increase it.
+    pub interrupted_cpu_max: Duration,
+    /// The processor time for planning a defined view, during which sessions cannot read views.
+    pub view_planning_cpu_max: Duration,
+    /// The workers of the multi-threaded runtime that [`Account::poll`] may occupy. Must be fewer than all.
+    pub busy_workers_max: usize,
+}
+
+/// Enforces `limits` from now on. If a view ends the process, its id is first stored in `failed_view`.
+///
+/// # Errors
+/// If the [`CountingAllocator`] does not count in this process, at a second call, or if a thread cannot be started.
+pub fn enforce(limits: ProcessLimits, failed_view: &'static AtomicU64) -> io::Result<()> {
+    if !allocator::is_counting() {
+        return Err(io::Error::other("this process does not count its allocations"));
+    }
+
+    fatal::prepare(failed_view)?;
+    LIMITS.get_or_init(|| limits);
+    daybook_world::spawn_detached("sql-monitor", move || monitor::run(&limits))
+}
