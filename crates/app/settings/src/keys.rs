@@ -200,11 +200,21 @@ settings! {
         advertised: Option<Address> = "";
         /// Maximum concurrent connections. Further connections receive an error and are closed.
         connections_max: u32 = "1000" in 1 ..= 100000;
+        /// How many of sql.connections_max only administrators may use.
+        reserved_connections: u32 = "3" in 0 ..= 100000;
+        /// Maximum running statements and open cursors of one user. It does not apply to administrators or an open node.
+        statements_per_user_max: u32 = "100" in 1 ..= 100000;
+        /// Maximum subscriptions of one user, also over HTTP. It does not apply to administrators or an open node.
+        subscriptions_per_user_max: u32 = "500" in 1 ..= 100000;
+        /// Milliseconds of processor time that one thread may use for a cancelled statement or a dropped view. After that,
+        /// the SQL process is restarted.
+        cancelled_cpu_ms_max: u64 = "30000" in 100 ..= 86400000;
         /// Maximum message size; a larger message closes its connection.
         message_bytes_max: ByteSize = "16MiB" in 1024 ..= 1073741824;
         /// Milliseconds without a statement after which a connection is closed.
         idle_timeout_ms: u64 = "86400000" in 1000 ..= 2147483647;
-        /// Memory that all queries together may use for sorting, grouping and joining.
+        /// Memory that all queries together may use for sorting, grouping and joining. A statement fails if all its
+        /// memory is more than about twice this amount.
         memory_bytes_max: ByteSize = "1GiB" in 16777216 ..= 1099511627776;
         /// Memory of the SQL process, for all sessions and views. Above it, the process is restarted. If empty, half of the
         /// memory of the machine or container.

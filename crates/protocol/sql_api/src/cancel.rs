@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use daybook_session::{Backend, Session};
 use parking_lot::Mutex;
-use tokio::sync::watch;
 
 /// All connections whose running statement can be canceled. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -15,7 +15,7 @@ pub struct Cancels {
 #[derive(Debug)]
 struct Slot {
     secret: i32,
-    cancel: watch::Sender<()>,
+    backend: Arc<Backend>,
 }
 
 /// A connection's registration, removed on drop.
@@ -24,16 +24,19 @@ pub struct CancelKey {
     cancels: Cancels,
     pub process: i32,
     pub secret: i32,
-    pub cancelled: watch::Receiver<()>,
 }
 
 impl Cancels {
-    /// `process` is the connection's unique number.
-    pub fn register(&self, process: i32) -> CancelKey {
-        let (cancel, cancelled) = watch::channel(());
-        let secret = rand::random();
-        self.connections.lock().insert(process, Slot { secret, cancel });
-        CancelKey { cancels: self.clone(), process, secret, cancelled }
+    /// `None` if `connections_max` connections are already registered.
+    pub fn register(&self, session: &Session, connections_max: usize) -> Option<CancelKey> {
+        let mut connections = self.connections.lock();
+        if connections.len() >= connections_max {
+            return None;
+        }
+
+        let (process, secret) = (session.process(), rand::random());
+        connections.insert(process, Slot { secret, backend: session.backend() });
+        Some(CancelKey { cancels: self.clone(), process, secret })
     }
 
     /// As in PostgreSQL, the client does not learn whether the key was valid.
@@ -41,7 +44,7 @@ impl Cancels {
         if let Some(slot) = self.connections.lock().get(&process)
             && slot.secret == secret
         {
-            slot.cancel.send_replace(());
+            slot.backend.cancel();
         }
     }
 }

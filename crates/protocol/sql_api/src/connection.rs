@@ -1,6 +1,7 @@
 //! The message loop of one connection.
 
 use std::convert::Infallible;
+use std::os::fd::RawFd;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -53,7 +54,7 @@ pub struct Connection<R, W> {
 }
 
 /// Serves a socket until it ends.
-pub async fn serve<R, W>(shared: Shared, remote: Remote, reading: R, writing: W) -> End
+pub async fn serve<R, W>(shared: Shared, remote: Remote, socket: Option<RawFd>, reading: R, writing: W) -> End
 where
     R: AsyncRead + Unpin,
     W: AsyncWrite + Unpin,
@@ -78,18 +79,41 @@ where
             arrival.unwrap_or(Err(End::Idle.into()))
         }
     };
-    match arrival {
-        Ok((identity, client)) => {
+
+    let admitted = arrival.and_then(|(identity, client)| Ok((admit(&shared, identity, &client)?, client)));
+    match admitted {
+        Ok(((mut session, key), client)) => {
             remote.signed_in();
-            Connection::new(&shared, identity, &client, input, output).run(client).await
+            session.watch_socket(socket);
+            Connection::new(&shared, session, key, input, output).run(client).await
         }
         Err(failure) => send_final_error(&mut output, ended(failure)).await,
     }
 }
 
 /// Refuses a connection without reading from it.
-pub async fn refuse<W: AsyncWrite + Unpin>(writing: W, error: SqlError) {
-    send_final_error(&mut Output::new(writing), End::Refused { error }).await;
+pub async fn refuse<W: AsyncWrite + Unpin>(writing: W) {
+    send_final_error(&mut Output::new(writing), End::Refused { error: too_many_connections() }).await;
+}
+
+/// Opens a session if a connection is free for this user.
+fn admit(shared: &Shared, identity: Identity, client: &Client) -> Result<(Session, CancelKey), SqlError> {
+    let reserved = if identity.is_administrator() { 0 } else { shared.options.reserved_connections };
+    let connections_max = shared.options.connections_max.saturating_sub(reserved).max(1);
+
+    let session = shared.sql.session(identity, &client.user, &client.database, &client.application);
+    let Some(key) = shared.cancels.register(&session, connections_max) else {
+        shared.meter.connections_refused.increment(1);
+        return Err(match reserved {
+            0 => too_many_connections(),
+            _ => too_many_connections().with_detail("the last connections are reserved for administrators"),
+        });
+    };
+    Ok((session, key))
+}
+
+fn too_many_connections() -> SqlError {
+    SqlError::new(sqlstate::TOO_MANY_CONNECTIONS, "sorry, too many clients already")
 }
 
 fn ended(failure: Failure) -> End {
@@ -114,14 +138,12 @@ where
     R: AsyncRead + Unpin,
     W: AsyncWrite + Unpin,
 {
-    fn new(shared: &Shared, identity: Identity, client: &Client, input: Input<R>, output: Output<W>) -> Self {
-        let session = shared.sql.session(identity, &client.user, &client.database, &client.application);
-        let key = shared.cancels.register(session.process());
+    fn new(shared: &Shared, session: Session, key: CancelKey, input: Input<R>, output: Output<W>) -> Self {
         let options = &shared.options;
         Self {
             guard: Guard::new(
                 input,
-                key.cancelled.clone(),
+                session.backend().signals(),
                 shared.stopping.clone(),
                 options.idle_timeout,
                 session.notices(),
@@ -255,6 +277,8 @@ where
     }
 
     fn failed(&mut self, error: &SqlError) -> Result<(), Failure> {
+        self.guard.check_terminated()?;
+
         self.meter.errors.increment(1);
         // Any error also fails the open transaction.
         self.session.fail();
@@ -262,6 +286,7 @@ where
     }
 
     fn ready(&mut self) -> Result<(), Failure> {
+        self.session.set_idle();
         self.guard.push_notices(&mut self.output)?;
         self.report_settings()?;
         let status = match self.session.transaction_state() {

@@ -1,12 +1,12 @@
-//! Interrupts a waiting statement when the client cancels, disconnects or stops reading, or the node stops.
+//! Interrupts a waiting statement when the client cancels, disconnects or stops reading, the session is terminated,
+//! or the node stops.
 
 use std::future::{Future, poll_fn};
 use std::panic::AssertUnwindSafe;
 use std::task::Poll;
 use std::time::Duration;
 
-use daybook_session::{Notices, SqlError};
-use daybook_text::sqlstate;
+use daybook_session::{Interruption, Notices, interrupted};
 use futures::FutureExt;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
@@ -20,7 +20,8 @@ use crate::termination::{End, Failure};
 #[derive(Debug)]
 pub struct Guard<R> {
     pub input: Input<R>,
-    cancelled: watch::Receiver<()>,
+    /// The value is whether the session was terminated.
+    cancelled: watch::Receiver<bool>,
     stopping: watch::Receiver<bool>,
     idle_timeout: Duration,
     notices: Notices,
@@ -29,7 +30,7 @@ pub struct Guard<R> {
 impl<R: AsyncRead + Unpin> Guard<R> {
     pub fn new(
         input: Input<R>,
-        cancelled: watch::Receiver<()>,
+        cancelled: watch::Receiver<bool>,
         stopping: watch::Receiver<bool>,
         idle_timeout: Duration,
         notices: Notices,
@@ -42,8 +43,14 @@ impl<R: AsyncRead + Unpin> Guard<R> {
         self.cancelled.mark_unchanged();
     }
 
+    pub fn check_terminated(&self) -> Result<(), End> {
+        if *self.cancelled.borrow() { Err(End::BackendTerminated) } else { Ok(()) }
+    }
+
     /// Waits for the engine, without a timeout.
     pub async fn run<T>(&mut self, work: impl Future<Output = T>) -> Result<T, Failure> {
+        self.check_terminated()?;
+
         let Self { input, cancelled, stopping, .. } = self;
         let mut work = std::pin::pin!(AssertUnwindSafe(work).catch_unwind());
         // Most work is done without waiting. Registering for the signals would take longer than that.
@@ -54,7 +61,7 @@ impl<R: AsyncRead + Unpin> Guard<R> {
         }
         tokio::select! {
             biased;
-            Ok(()) = cancelled.changed() => Err(canceled().into()),
+            Ok(()) = cancelled.changed() => Err(interrupted(Interruption::Cancelled).into()),
             _ = stopping.wait_for(|stopping| *stopping) => Err(End::Stopping.into()),
             done = work => done.map_err(|_| End::Panicked.into()),
             end = input.gone() => Err(end.into()),
@@ -98,15 +105,12 @@ impl<R: AsyncRead + Unpin> Guard<R> {
 
     /// Waits for client input between statements.
     pub async fn receive(&mut self) -> Result<(), End> {
-        let Self { input, stopping, idle_timeout, .. } = self;
+        let Self { input, cancelled, stopping, idle_timeout, .. } = self;
         tokio::select! {
             biased;
             _ = stopping.wait_for(|stopping| *stopping) => Err(End::Stopping),
+            _ = cancelled.wait_for(|is_terminated| *is_terminated) => Err(End::BackendTerminated),
             filled = tokio::time::timeout(*idle_timeout, input.fill()) => filled.unwrap_or(Err(End::Idle)),
         }
     }
-}
-
-fn canceled() -> SqlError {
-    SqlError::new(sqlstate::QUERY_CANCELED, "canceling statement due to user request")
 }

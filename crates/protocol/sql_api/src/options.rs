@@ -9,6 +9,8 @@ use daybook_listen::Transport;
 pub struct Options {
     /// Maximum concurrent connections. Further connections receive an error and are closed.
     pub connections_max: usize,
+    /// How many of those only administrators may use. Other users can always use one.
+    pub reserved_connections: usize,
     /// Largest message a client may send.
     pub message_bytes_max: usize,
     /// A client is disconnected if it sends nothing, or reads nothing of a response, for this long.
@@ -33,6 +35,7 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             connections_max: 1000,
+            reserved_connections: 3,
             message_bytes_max: 16 * 1024 * 1024,
             idle_timeout: Duration::from_secs(86_400),
             startup_timeout: Duration::from_secs(30),

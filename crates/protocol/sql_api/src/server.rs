@@ -3,11 +3,11 @@
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::AsRawFd;
 use std::sync::Arc;
 
 use daybook_listen::{Connection, Limits, Listener, Protocol, Task};
-use daybook_session::{Sql, SqlError};
-use daybook_text::sqlstate;
+use daybook_session::Sql;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -19,6 +19,9 @@ use crate::encryption;
 use crate::meter::Meter;
 use crate::options::Options;
 use crate::termination::End;
+
+/// Sockets in addition to the sessions, so that a full server still accepts cancel requests and learns who is connecting.
+const STARTING_CONNECTIONS_MAX: usize = 32;
 
 /// A node's SQL listener, bound but not yet accepting.
 pub struct Server {
@@ -35,7 +38,8 @@ impl Server {
 
     /// Uses a non-blocking socket that is already bound. Call it inside a runtime.
     pub fn on(socket: std::net::TcpListener, options: Options, sql: Sql) -> io::Result<Self> {
-        let limits = Limits { connections_max: options.connections_max, shutdown_grace: options.shutdown_grace };
+        let connections_max = options.connections_max + STARTING_CONNECTIONS_MAX;
+        let limits = Limits { connections_max, shutdown_grace: options.shutdown_grace };
         let listener = Listener::on(TcpListener::from_std(socket)?, limits)?.with_transport(options.transport.clone());
         let (stop, stopping) = watch::channel(false);
         let shared =
@@ -61,13 +65,13 @@ impl Protocol for Shared {
     }
 
     fn serve(&self, connection: Connection) -> Task {
-        let (shared, peer) = (self.clone(), connection.peer);
+        let (shared, peer, socket) = (self.clone(), connection.peer, Some(connection.stream.as_raw_fd()));
         Box::pin(async move {
             let Some(((stream, remote), read)) = encryption::negotiate(connection).await else { return };
             let (reading, writing) = tokio::io::split(stream);
             shared.meter.connections.increment(1.0);
             let gauge = shared.meter.connections.clone();
-            let end = connection::serve(shared, remote, io::Cursor::new(read).chain(reading), writing).await;
+            let end = connection::serve(shared, remote, socket, io::Cursor::new(read).chain(reading), writing).await;
             gauge.decrement(1.0);
             match end {
                 End::Panicked => error!(%peer, cause = %end, "closed a connection"),
@@ -81,11 +85,7 @@ impl Protocol for Shared {
         debug!(%peer, "refused a connection: too many connections");
         Some(Box::pin(async move {
             let (_reading, writing) = stream.into_split();
-            connection::refuse(
-                writing,
-                SqlError::new(sqlstate::TOO_MANY_CONNECTIONS, "sorry, too many clients already"),
-            )
-            .await;
+            connection::refuse(writing).await;
         }))
     }
 }

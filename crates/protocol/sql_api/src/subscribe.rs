@@ -19,12 +19,12 @@ use datafusion::arrow::array::{Array, AsArray};
 use datafusion::arrow::datatypes::Int64Type;
 use datafusion::execution::SendableRecordBatchStream;
 use daybook_auth::Identity;
-use daybook_session::{Answer, Notices, Session, Sql, SqlError, to_sql_error};
+use daybook_session::{Answer, Backend, Interruption, Notices, Session, Sql, SqlError, interrupted, to_sql_error};
 use daybook_text::sqlstate;
 use daybook_value::{JsonRows, JsonStyle, Zone};
 use futures::{StreamExt, stream};
 use serde_json::json;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
 use crate::meter::Meter;
 use crate::options::Options;
@@ -44,6 +44,9 @@ struct Api {
     stopping: watch::Receiver<bool>,
 }
 
+/// Ends the session when the request or the response is dropped, which happens when the client disconnects.
+struct TerminateOnDrop(Arc<Backend>);
+
 /// The router has no fallback, so it can be merged with others. Requests must have an [`Identity`] as an extension.
 pub fn routes(sql: Sql, options: Options, stopping: watch::Receiver<bool>) -> Router {
     let subscribers = Arc::new(Semaphore::new(options.subscribers_max));
@@ -57,15 +60,41 @@ async fn subscribe(
     Query(parameters): Query<HashMap<String, String>>,
     headers: HeaderMap,
 ) -> Response {
-    match open(&api, identity, &parameters, &headers).await {
-        Ok(subscriber) => respond(subscriber),
-        Err(error) => refusal(&error),
+    let session = api.sql.session(identity.clone(), identity.name(), DATABASE, APPLICATION);
+    let (client, mut signals) = (TerminateOnDrop(session.backend()), session.backend().signals());
+    let ((opening, opened), (chunks, body)) = (oneshot::channel(), mpsc::channel(1));
+
+    // The session has its own task, so that this one notices a disconnect even while the statement computes.
+    tokio::spawn(async move {
+        let subscriber = tokio::select! {
+            subscriber = open(&api, session, &parameters, &headers) => subscriber,
+            error = signalled(&mut signals) => Err(error),
+        };
+        match subscriber {
+            Ok(subscriber) => {
+                let _ = opening.send(Ok(()));
+                subscriber.send_all(chunks, signals).await;
+            }
+            Err(error) => drop(opening.send(Err(error))),
+        }
+    });
+
+    match opened.await {
+        Ok(Ok(())) => respond(body, client),
+        Ok(Err(error)) => refusal(&error),
+        Err(_) => refusal(&SqlError::internal("the subscription failed; see the server log for details")),
     }
+}
+
+/// Waits until the session is cancelled or terminated. Both end its only statement.
+async fn signalled(signals: &mut watch::Receiver<bool>) -> SqlError {
+    let _ = signals.changed().await;
+    interrupted(if *signals.borrow() { Interruption::Terminated } else { Interruption::Cancelled })
 }
 
 async fn open(
     api: &Api,
-    identity: Identity,
+    mut session: Session,
     parameters: &HashMap<String, String>,
     headers: &HeaderMap,
 ) -> Result<Subscriber, SqlError> {
@@ -77,7 +106,6 @@ async fn open(
         ));
     };
     let statement = statement(parameters, headers)?;
-    let mut session = api.sql.session(identity.clone(), identity.name(), DATABASE, APPLICATION);
     for (parameter, setting) in [("token", "daybook.token"), ("time_zone", "TimeZone")] {
         if let Some(value) = parameters.get(parameter) {
             run(&mut session, &format!("SET {setting} = '{}'", value.replace('\'', "''"))).await?;
@@ -137,10 +165,10 @@ async fn run(session: &mut Session, text: &str) -> Result<Answer, SqlError> {
     }
 }
 
-fn respond(subscriber: Subscriber) -> Response {
-    let chunks = stream::unfold(subscriber, |mut subscriber| async move {
-        let chunk = subscriber.next_chunk().await?;
-        Some((Ok::<_, Infallible>(chunk), subscriber))
+fn respond(body: mpsc::Receiver<Bytes>, client: TerminateOnDrop) -> Response {
+    let chunks = stream::unfold((body, client), |(mut body, client)| async move {
+        let chunk = body.recv().await?;
+        Some((Ok::<_, Infallible>(chunk), (body, client)))
     });
     let head = [
         (header::CONTENT_TYPE.as_str(), "text/event-stream"),
@@ -153,7 +181,8 @@ fn respond(subscriber: Subscriber) -> Response {
 
 fn refusal(error: &SqlError) -> Response {
     let status = match error.sqlstate {
-        sqlstate::TOO_MANY_CONNECTIONS => StatusCode::SERVICE_UNAVAILABLE,
+        sqlstate::TOO_MANY_CONNECTIONS | sqlstate::ADMIN_SHUTDOWN => StatusCode::SERVICE_UNAVAILABLE,
+        sqlstate::CONFIGURATION_LIMIT_EXCEEDED => StatusCode::TOO_MANY_REQUESTS,
         sqlstate::QUERY_CANCELED => StatusCode::REQUEST_TIMEOUT,
         sqlstate::INVALID_AUTHORIZATION_SPECIFICATION => StatusCode::UNAUTHORIZED,
         sqlstate::INSUFFICIENT_PRIVILEGE => StatusCode::FORBIDDEN,
@@ -163,6 +192,10 @@ fn refusal(error: &SqlError) -> Response {
     };
     let head = [(header::CONTENT_TYPE, "application/problem+json")];
     (status, head, problem(error, Some(status.as_u16())).to_string()).into_response()
+}
+
+fn problem_event(error: &SqlError) -> String {
+    format!("event: problem\ndata: {}\n\n", problem(error, None))
 }
 
 /// A problem document (RFC 9457).
@@ -191,6 +224,28 @@ struct Subscriber {
 }
 
 impl Subscriber {
+    async fn send_all(mut self, chunks: mpsc::Sender<Bytes>, mut signals: watch::Receiver<bool>) {
+        let send = async {
+            while let Ok(room) = chunks.reserve().await
+                && let Some(chunk) = self.next_chunk().await
+            {
+                room.send(chunk);
+            }
+        };
+        let error = tokio::select! {
+            biased;
+            error = signalled(&mut signals) => error,
+            () = send => return,
+        };
+
+        // The session ends now, even if the client does not read.
+        let has_reported_error = self.is_over;
+        drop(self);
+        if !has_reported_error {
+            let _ = chunks.send(problem_event(&error).into()).await;
+        }
+    }
+
     /// Waits for the next chunk. Returns `None` at the end.
     async fn next_chunk(&mut self) -> Option<Bytes> {
         if self.is_over {
@@ -229,7 +284,7 @@ impl Subscriber {
         });
         if let Err(error) = pushed {
             self.is_over = true;
-            out.put_slice(format!("event: problem\ndata: {}\n\n", problem(&error, None)).as_bytes());
+            out.put_slice(problem_event(&error).as_bytes());
         }
         Some(out.freeze())
     }
@@ -246,6 +301,12 @@ impl Subscriber {
         out.extend(object.bytes().map(|byte| if matches!(byte, b'\n' | b'\r') { b' ' } else { byte }));
         out.put_slice(b"}\n\n");
         Ok(())
+    }
+}
+
+impl Drop for TerminateOnDrop {
+    fn drop(&mut self) {
+        self.0.terminate();
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use daybook_session::SqlError;
+use daybook_session::{Interruption, SqlError, interrupted};
 use daybook_text::sqlstate;
 use daybook_value::EncodeError;
 use thiserror::Error;
@@ -24,6 +24,8 @@ pub enum End {
     Idle,
     #[error("the server is shutting down")]
     Stopping,
+    #[error("pg_terminate_backend ended the session")]
+    BackendTerminated,
     #[error("a statement made the engine panic")]
     Panicked,
 }
@@ -42,9 +44,7 @@ impl End {
             Self::Idle => {
                 SqlError::new(sqlstate::IDLE_SESSION_TIMEOUT, "terminating connection due to idle-session timeout")
             }
-            Self::Stopping => {
-                SqlError::new(sqlstate::ADMIN_SHUTDOWN, "terminating connection due to administrator command")
-            }
+            Self::Stopping | Self::BackendTerminated => interrupted(Interruption::Terminated),
             Self::Panicked => {
                 SqlError::internal("the statement failed with an internal error; see the server log for details")
             }

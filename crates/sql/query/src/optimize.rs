@@ -12,6 +12,7 @@ use datafusion::common::tree_node::Transformed;
 use datafusion::execution::session_state::SessionState;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::optimizer::{Analyzer, AnalyzerRule, Optimizer, OptimizerConfig, OptimizerRule};
+use daybook_account::Account;
 use daybook_function::external;
 
 use crate::SqlError;
@@ -52,10 +53,14 @@ pub(crate) const REPLACEMENTS: &[Replacement<Rule>] = &[
     ("single_distinct_aggregation_to_group_by", |rule| vec![Arc::new(GUARDED_CALLS), unless(has_narrow_sum, rule)]),
 ];
 
-/// Analyzes and optimizes `plan`. The deadline is checked before each rule.
+/// Analyzes and optimizes `plan`. The deadline and the account of the statement are checked before each rule.
 pub(crate) fn optimize(state: &SessionState, plan: &LogicalPlan, deadline: Option<Instant>) -> Result<LogicalPlan> {
-    let Some(deadline) = deadline else { return state.optimize(plan) };
-    let check: Rule = Arc::new(Deadline(deadline));
+    let account = Account::current();
+    if deadline.is_none() && account.is_none() {
+        return state.optimize(plan);
+    }
+
+    let check: Rule = Arc::new(Deadline(deadline, account));
     let rules = state.optimizers().iter().flat_map(|rule| [Arc::clone(&check), Arc::clone(rule)]);
     let analyzed = state.analyzer().execute_and_check(plan.clone(), state.config_options(), |_, _| {})?;
     Optimizer::with_rules(rules.collect()).optimize(analyzed, state, |_, _| {})
@@ -84,9 +89,9 @@ pub(crate) fn replace<R>(rules: Vec<R>, name_of: fn(&R) -> &str, replacements: &
     rules.into_iter().flat_map(replaced).collect()
 }
 
-/// Fails with SQLSTATE 57014 once this time has passed.
+/// Fails with SQLSTATE 57014 once this time has passed or the account is interrupted. The session reports the exact reason.
 #[derive(Debug)]
-struct Deadline(Instant);
+struct Deadline(Option<Instant>, Option<Account>);
 
 impl OptimizerRule for Deadline {
     fn name(&self) -> &str {
@@ -94,6 +99,8 @@ impl OptimizerRule for Deadline {
     }
 
     fn rewrite(&self, plan: LogicalPlan, _: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
-        if Instant::now() < self.0 { Ok(Transformed::no(plan)) } else { Err(external(SqlError::statement_timeout())) }
+        let is_late = self.0.is_some_and(|deadline| Instant::now() >= deadline);
+        let is_interrupted = self.1.as_ref().is_some_and(|account| account.interruption().is_some());
+        if is_late || is_interrupted { Err(external(SqlError::statement_timeout())) } else { Ok(Transformed::no(plan)) }
     }
 }

@@ -27,7 +27,8 @@ const CHANGES_MAX: usize = 100_000;
 /// An open cursor.
 pub(crate) struct Cursor {
     schema: SchemaRef,
-    rows: SendableRecordBatchStream,
+    /// `None` after a FETCH from a query has failed or was cancelled.
+    rows: Option<SendableRecordBatchStream>,
     /// Rows that were read but not yet fetched.
     rest: Option<RecordBatch>,
     declaration: Arc<Declaration>,
@@ -57,30 +58,38 @@ impl Cursor {
         self.declaration.hold
     }
 
-    /// Takes at most `max` rows. For a subscription, returns as soon as any rows are available, or at `deadline`.
-    async fn take(&mut self, max: usize, deadline: Instant) -> Result<Vec<RecordBatch>, SqlError> {
-        let (mut taken, mut count) = (Vec::new(), 0);
+    /// Passes at most `max` rows to `keep`, and returns their number. For a subscription, returns as soon as any rows are
+    /// available, or at `deadline`.
+    async fn take(
+        &mut self,
+        max: usize,
+        deadline: Instant,
+        mut keep: impl FnMut(RecordBatch),
+    ) -> Result<usize, SqlError> {
+        // If this call does not finish, the query is dropped, which ends its tasks.
+        let mut query = self.rows.take_if(|_| !self.is_endless);
+        let rows = query.as_mut().or(self.rows.as_mut()).ok_or_else(|| failed(&self.declaration.name))?;
+
+        let mut count = 0;
         while count < max {
             let next = match self.rest.take() {
-                Some(rest) => Some(rest),
-                None if !self.is_endless => self.rows.next().await.transpose().map_err(to_sql_error)?,
-                None if count > 0 => self.rows.next().now_or_never().flatten().transpose().map_err(to_sql_error)?,
-                None => tokio::time::timeout_at(deadline, self.rows.next())
-                    .await
-                    .ok()
-                    .flatten()
-                    .transpose()
-                    .map_err(to_sql_error)?,
+                Some(rest) => Some(Ok(rest)),
+                None if !self.is_endless => rows.next().await,
+                None if count > 0 => rows.next().now_or_never().flatten(),
+                None => tokio::time::timeout_at(deadline, rows.next()).await.ok().flatten(),
             };
-            let Some(batch) = next else { break };
+            let Some(batch) = next.transpose().map_err(to_sql_error)? else { break };
+
             let wanted = (max - count).min(batch.num_rows());
             if wanted < batch.num_rows() {
                 self.rest = Some(batch.slice(wanted, batch.num_rows() - wanted));
             }
             count += wanted;
-            taken.push(batch.slice(0, wanted));
+            keep(batch.slice(0, wanted));
         }
-        Ok(taken)
+
+        self.rows = self.rows.take().or(query);
+        Ok(count)
     }
 }
 
@@ -149,13 +158,14 @@ impl Session {
             .with_hint("CLOSE unused cursors"));
         }
         let answer = Box::pin(self.execute_kind(statement, parameters)).await?;
+        let answer = self.running_statement()?.continue_in(answer, None);
         let (Answer::Rows { schema, rows, .. } | Answer::Changes { schema, rows }) = answer else {
             return Err(SqlError::syntax("a cursor requires a SELECT or a SUBSCRIBE"));
         };
         let created_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);
         let declaration =
             Declaration { name: name.to_owned(), text: text.to_owned(), hold: hold || is_endless, created_ms };
-        let cursor = Cursor { schema, rows, rest: None, declaration: Arc::new(declaration), is_endless };
+        let cursor = Cursor { schema, rows: Some(rows), rest: None, declaration: Arc::new(declaration), is_endless };
         self.cursors.insert(name.to_owned(), cursor);
         Ok(done("DECLARE CURSOR"))
     }
@@ -168,7 +178,7 @@ impl Session {
             // Stream the remaining rows and leave the cursor at its end.
             let empty = Box::pin(RecordBatchStreamAdapter::new(cursor.schema(), futures::stream::empty()));
             let rest = futures::stream::iter(cursor.rest.take().map(Ok));
-            let rows = rest.chain(std::mem::replace(&mut cursor.rows, empty));
+            let rows = rest.chain(std::mem::replace(cursor.rows.as_mut().ok_or_else(|| failed(name))?, empty));
             let rows = Box::pin(RecordBatchStreamAdapter::new(cursor.schema(), rows));
             return Ok(Answer::Rows { schema, rows, tag: RowsTag::Fetch });
         }
@@ -177,15 +187,25 @@ impl Session {
             Count::All if cursor.is_endless => CHANGES_MAX,
             Count::All => usize::MAX,
         };
-        let batches = cursor.take(max, deadline).await?;
         if moves_only {
-            let moved: usize = batches.iter().map(RecordBatch::num_rows).sum();
+            let moved = cursor.take(max, deadline, drop).await?;
             return Ok(done(&format!("MOVE {moved}")));
         }
+
+        let mut batches = Vec::new();
+        cursor.take(max, deadline, |batch| batches.push(batch)).await?;
         let rows = futures::stream::iter(batches.into_iter().map(Ok));
         let rows = Box::pin(RecordBatchStreamAdapter::new(cursor.schema(), rows));
         Ok(Answer::Rows { schema, rows, tag: RowsTag::Fetch })
     }
+}
+
+fn failed(name: &str) -> SqlError {
+    SqlError::new(
+        sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
+        format!("an earlier FETCH from cursor \"{name}\" has failed"),
+    )
+    .with_hint("CLOSE it and DECLARE it again")
 }
 
 fn unknown(name: &str) -> SqlError {

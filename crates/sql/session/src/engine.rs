@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Duration;
 
+use datafusion::common::runtime::set_join_set_tracer;
 use datafusion::execution::memory_pool::FairSpillPool;
 use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
 use daybook_auth::{Access, Identity};
@@ -17,6 +18,8 @@ use daybook_view::Views;
 use parking_lot::Mutex;
 
 use crate::Session;
+use crate::backend::Backends;
+use crate::running_statement::InheritAccount;
 
 /// The engine's dependencies.
 #[derive(Clone)]
@@ -40,6 +43,10 @@ pub struct SqlOptions {
     pub wait_max: Duration,
     /// Threads that one query may use.
     pub query_threads: usize,
+    /// The running statements and open cursors of one user who is not an administrator.
+    pub statements_per_user_max: usize,
+    /// The subscriptions of such a user. They do not count as statements.
+    pub subscriptions_per_user_max: usize,
 }
 
 impl Default for SqlOptions {
@@ -49,6 +56,8 @@ impl Default for SqlOptions {
             statement_bytes_max: 1 << 20,
             wait_max: Duration::from_secs(10),
             query_threads: std::thread::available_parallelism().map_or(1, usize::from).min(8),
+            statements_per_user_max: 100,
+            subscriptions_per_user_max: 500,
         }
     }
 }
@@ -71,11 +80,15 @@ pub(crate) struct Shared {
     relations: Mutex<HashMap<String, (Lsn, Arc<Relation>)>>,
     /// For `daybook.source_tables`: by the name of a table and the entry that last changed it.
     pub rejected_rows: Mutex<HashMap<(String, Lsn), RejectedRowCounter>>,
+    pub backends: Backends,
     next_process: AtomicI32,
 }
 
 impl Sql {
     pub fn new(parts: SqlParts) -> Self {
+        // It fails only if another engine of this process has set it.
+        let _ = set_join_set_tracer(&InheritAccount);
+
         let SqlParts { shard, access, views, sources, options } = parts;
         let runtime = RuntimeEnvBuilder::new()
             .with_memory_pool(Arc::new(FairSpillPool::new(options.memory_bytes_max)))
@@ -90,6 +103,7 @@ impl Sql {
             runtime,
             relations: Mutex::default(),
             rejected_rows: Mutex::default(),
+            backends: Backends::default(),
             next_process: AtomicI32::new(1),
         };
         Self { shared: Arc::new(shared) }

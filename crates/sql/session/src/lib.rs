@@ -4,12 +4,14 @@
 //! executes them, and returns rows, a stream of changes or a tag. Protocol crates encode the results.
 
 mod answer;
+mod backend;
 mod catalog;
 mod cursor;
 mod define_error;
 mod engine;
 mod execute;
 mod functions;
+mod interruptible_plan;
 mod key_lookup;
 mod names;
 mod notices;
@@ -21,6 +23,7 @@ mod privileges;
 mod read_at;
 mod relations;
 mod replica;
+mod running_statement;
 mod session;
 mod settings;
 mod statement;
@@ -28,9 +31,12 @@ mod statement_timeout;
 mod view_progress;
 
 pub use answer::{Answer, CopyFormat, Described, RowsTag, TransactionState};
+pub use backend::Backend;
+pub use daybook_account::Interruption;
 pub use daybook_query::{STACK_BYTES, SqlError, bytea_of_text, to_sql_error};
 pub use daybook_relation::has_keyed_table;
 pub use engine::{Sql, SqlOptions, SqlParts};
 pub use notices::Notices;
+pub use running_statement::interrupted;
 pub use session::Session;
 pub use statement::Statement;

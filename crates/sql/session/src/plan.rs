@@ -17,6 +17,7 @@ use daybook_shards::Definitions;
 use daybook_text::sqlstate;
 
 use crate::catalog::pg::{fill, nothing};
+use crate::functions::signal_backend::refuse_misplaced_calls;
 use crate::key_lookup::KeyLookup;
 use crate::names::{SessionNames, Uses};
 use crate::output;
@@ -149,6 +150,10 @@ pub(crate) fn plan(
     };
     let uses = names.uses();
     let keep = context.is_immutable(&plan) && !uses.system;
+    if !keep {
+        refuse_misplaced_calls(&plan)?;
+    }
+
     let (plan, schema) = match context.optimize(&plan) {
         Ok(optimized) => {
             let schema = output::schema(&with_types(plan.schema().as_arrow(), optimized.schema().as_arrow()));

@@ -7,6 +7,7 @@ use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 
 use datafusion::arrow::datatypes::{Schema, SchemaRef};
+use daybook_account::{Account, Interruption, Owner};
 use daybook_catalog::Catalog;
 use daybook_dataflow::OperatorStatus;
 use daybook_query::{CreateView, STACK_BYTES, SqlError};
@@ -61,6 +62,7 @@ struct Running {
     version: Lsn,
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
+    account: Option<Account>,
     dir: PathBuf,
 }
 
@@ -150,7 +152,9 @@ impl Views {
             ViewDefinition { name, select: select.to_owned(), retain: self.inner.options.retain, topic: None };
         let shape = compiled.shape()?;
         let shared = self.inner.shared(&definition, shape.schema, shape.key);
-        let running = self.inner.run(Lsn(0), definition, compiled, Arc::clone(&shared), dir.clone());
+
+        let owner = Owner::TemporaryView { subscription: Account::current() };
+        let running = self.inner.run(Lsn(0), definition, compiled, Arc::clone(&shared), dir.clone(), owner);
         let thread = running.thread;
         let ending = std::thread::Builder::new().name("view-end".to_owned()).spawn(move || {
             let _ = thread.map(JoinHandle::join);
@@ -336,7 +340,9 @@ impl Inner {
             return self.stalled(&definition.name, version, dir, reason);
         }
 
-        let planned = ViewDefinition::parse(&definition.text, self.options.retain).and_then(|view| {
+        let owner = |is_planning| Owner::View { id, name: definition.name.clone(), is_planning };
+        let planned = Account::open(owner(true)).run(|| -> Result<_, SqlError> {
+            let view = ViewDefinition::parse(&definition.text, self.options.retain)?;
             let compiled = Compiled::plan(&view.select, visible_to(definition, definitions))?;
             let shape = compiled.shape()?;
             Ok((view, compiled, shape))
@@ -345,7 +351,7 @@ impl Inner {
             Ok((view, compiled, shape)) => {
                 let shared = self.shared(&view, shape.schema, shape.key);
                 shared.about.lock().report.fingerprint = shape.fingerprint;
-                self.run(version, view, compiled, shared, dir)
+                self.run(version, view, compiled, shared, dir, owner(false))
             }
             Err(error) => {
                 let reason = format!("its query can't be planned: {error}; drop the view and create it again");
@@ -374,7 +380,7 @@ impl Inner {
             ViewDefinition { name: name.to_owned(), select: String::new(), retain: self.options.retain, topic: None };
         let shared = self.shared(&view, Arc::new(Schema::empty()), None);
         shared.set_state(ViewState::Stalled { reason });
-        Running { version, shared, thread: None, dir }
+        Running { version, shared, thread: None, account: None, dir }
     }
 
     fn shared(&self, view: &ViewDefinition, schema: SchemaRef, key: Option<Vec<usize>>) -> Arc<Shared> {
@@ -404,6 +410,7 @@ impl Inner {
         compiled: Compiled,
         shared: Arc<Shared>,
         dir: PathBuf,
+        owner: Owner,
     ) -> Running {
         // A temporary view exists only on this member.
         let other_members = self.options.other_members.clone().filter(|_| version != Lsn(0));
@@ -416,8 +423,10 @@ impl Inner {
             dir: dir.clone(),
             options: ViewOptions { other_members, ..self.options.clone() },
         };
-        let name = format!("view {}", shared.name);
-        let thread = std::thread::Builder::new().name(name).stack_size(STACK_BYTES).spawn(move || runner.run());
+
+        let (name, account) = (format!("view {}", shared.name), Account::open(owner));
+        let run = account.clone().bind(move || runner.run());
+        let thread = std::thread::Builder::new().name(name).stack_size(STACK_BYTES).spawn(run);
         let thread = match thread {
             Ok(thread) => Some(thread),
             Err(error) => {
@@ -428,7 +437,7 @@ impl Inner {
                 None
             }
         };
-        Running { version, shared, thread, dir }
+        Running { version, shared, thread, account: Some(account), dir }
     }
 }
 
@@ -436,6 +445,8 @@ impl Inner {
 fn end(running: Running) -> Option<JoinHandle<()>> {
     running.shared.stop.send_replace(Stop::Drop);
     running.shared.set_state(ViewState::Dropped);
+    running.account.inspect(|account| account.interrupt(Interruption::Ended));
+
     let ending = std::thread::Builder::new().name("view-end".to_owned()).spawn(move || {
         let _ = running.thread.map(JoinHandle::join);
         *running.shared.kept.write() = None;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use axum::Router;
+use daybook_account::ProcessLimits;
 use daybook_auth::Access;
 use daybook_ipc::{Channel, Link, SharedCounters};
 use daybook_session::{STACK_BYTES, Sql, SqlOptions, SqlParts};
@@ -30,6 +31,10 @@ use crate::node::{install_metrics, keep_up_metrics};
 
 /// More threads than cores: a long computation occupies one or two threads, and other queries must still be served.
 const THREADS: usize = 16;
+/// These threads run no statements, so that they can always serve connections.
+const FREE_THREADS: usize = 4;
+/// For scans, including those of open cursors, and for computations when the threads above are busy.
+const BLOCKING_THREADS_MAX: usize = 4096;
 /// Maximum delay for clients when all threads are computing or sleeping.
 const WAKE_INTERVAL: Duration = Duration::from_millis(50);
 const REPORT_INTERVAL: Duration = Duration::from_millis(50);
@@ -60,10 +65,12 @@ pub fn run_sql_process(start_log: impl FnOnce(&str) -> anyhow::Result<()>) -> an
     let settings = start.settings()?;
     start_log(settings.log.level.as_str())?;
     prepare_process()?;
-    let _ = &failed_view; // ENABLE
+    let failed_view = failed_view.values.first().context("the node has shared no counter")?;
+    daybook_account::enforce(process_limits(&settings, &start), failed_view)?;
 
     let runtime = Builder::new_multi_thread()
         .worker_threads(THREADS)
+        .max_blocking_threads(BLOCKING_THREADS_MAX)
         .enable_all()
         .thread_name("sql")
         .thread_stack_size(STACK_BYTES)
@@ -111,7 +118,7 @@ async fn serve(
     let audit_link = Arc::clone(&link);
     let audit = move |event| audit_link.call(&ToNode::Audit(event)).unwrap_or_else(|error| node_lost(error));
     let access = Access::auditing_to(shard.clone(), start.access, audit);
-    let options = SqlOptions { memory_bytes_max: settings.sql.memory_bytes_max.0 as usize, ..SqlOptions::default() };
+    let options = sql_options(settings);
     let sql = Sql::new(SqlParts { shard, access: access.clone(), views: views.clone(), sources: Some(node), options });
 
     let mut tls_tasks = JoinSet::new();
@@ -183,6 +190,35 @@ fn node_lost(error: io::Error) -> ! {
     std::process::exit(1)
 }
 
+fn process_limits(settings: &Settings, start: &Start) -> ProcessLimits {
+    const MIB: usize = 1 << 20;
+    let (options, process_bytes_max) = (sql_options(settings), start.memory_bytes_max as usize);
+
+    // Operators spill at the configured limit, by their own estimate. A statement also holds the copies that spilling
+    // makes, batches between operators, and the blocks that it has read into the views' share of the caches.
+    let statement_bytes = 2 * options.memory_bytes_max + 64 * MIB + settings.memory.cache_bytes_max.0 as usize / 20;
+    let interrupted_cpu_max = Duration::from_millis(settings.sql.cancelled_cpu_ms_max);
+    ProcessLimits {
+        statement_bytes_max: statement_bytes.min(process_bytes_max / 3 * 2),
+        // Each thread of an interrupted statement finishes its batch.
+        excess_bytes_max: statement_bytes.max(options.query_threads.max(4) * 256 * MIB),
+        process_bytes_max,
+        interrupted_cpu_max,
+        view_planning_cpu_max: 4 * interrupted_cpu_max,
+        busy_workers_max: THREADS - FREE_THREADS,
+    }
+}
+
+fn sql_options(settings: &Settings) -> SqlOptions {
+    let sql = &settings.sql;
+    SqlOptions {
+        memory_bytes_max: sql.memory_bytes_max.0 as usize,
+        statements_per_user_max: sql.statements_per_user_max as usize,
+        subscriptions_per_user_max: sql.subscriptions_per_user_max as usize,
+        ..SqlOptions::default()
+    }
+}
+
 fn view_options(settings: &Settings) -> ViewOptions {
     let sql = &settings.sql;
     ViewOptions {
@@ -198,6 +234,7 @@ fn listener_options(settings: &Settings) -> Options {
     let sql = &settings.sql;
     Options {
         connections_max: sql.connections_max as usize,
+        reserved_connections: sql.reserved_connections as usize,
         message_bytes_max: sql.message_bytes_max.0 as usize,
         idle_timeout: Duration::from_millis(sql.idle_timeout_ms),
         subscribers_max: sql.subscribers_max as usize,

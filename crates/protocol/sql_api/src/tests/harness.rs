@@ -73,7 +73,7 @@ impl TestServer {
         let (pipe, served) = tokio::io::duplex(PIPE_BYTES);
         let (reading, writing) = tokio::io::split(served);
         let remote = daybook_listen::Remote::plain(([127, 0, 0, 1], 1).into());
-        let served = tokio::spawn(serve(self.shared.clone(), remote, reading, writing));
+        let served = tokio::spawn(serve(self.shared.clone(), remote, None, reading, writing));
         Client { pipe, served }
     }
 

@@ -153,7 +153,7 @@ impl<'a> Provider<'a> {
 fn on_own_stack<T: Send>(plan: impl FnOnce() -> Result<T, SqlError> + Send) -> Result<T, SqlError> {
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().name("plan".to_owned()).stack_size(STACK_BYTES);
-        match thread.spawn_scoped(scope, plan) {
+        match thread.spawn_scoped(scope, daybook_account::inherit(plan)) {
             Ok(thread) => thread.join().unwrap_or_else(|_| Err(SqlError::internal("planning a view failed"))),
             Err(error) => {
                 Err(SqlError::new(sqlstate::INSUFFICIENT_RESOURCES, format!("cannot start a thread: {error}")))

@@ -63,6 +63,8 @@ const FALLIBLE: &[&str] = &[
     "numeric_power",
     "daybook_convert",
     "daybook_single_row",
+    "pg_cancel_backend",
+    "pg_terminate_backend",
 ];
 /// Conditions are copied into every call, so their number and size are limited.
 const GUARDS_MAX: usize = 16;

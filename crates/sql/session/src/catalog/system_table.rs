@@ -76,10 +76,10 @@ impl TableProvider for SystemTable {
             && projection.is_none_or(|columns| columns.iter().any(|column| *column >= first))
         {
             let (sender, filled) = tokio::sync::oneshot::channel();
-            tokio::task::spawn_blocking(move || {
+            tokio::task::spawn_blocking(daybook_account::inherit(move || {
                 let result = fill(&mut rows, &|| sender.is_closed());
                 let _ = sender.send(result.map(|()| rows));
-            });
+            }));
             rows = filled.await.unwrap_or_else(|error| Err(SqlError::internal(error.to_string()))).map_err(external)?;
         }
         let batch = batch(&self.schema, rows)?;

@@ -29,7 +29,7 @@ impl Session {
         if *if_not_exists && self.definitions().get(name).is_some_and(|found| found.kind == DefinitionKind::Table) {
             return Ok(skipped("CREATE TABLE", name));
         }
-        let inferred = tokio::task::spawn_blocking(move || table.infer(&shard)).await;
+        let inferred = tokio::task::spawn_blocking(daybook_account::inherit(move || table.infer(&shard))).await;
         let Inferred { statement, records } = inferred.map_err(|error| SqlError::internal(error.to_string()))??;
         let origin = if records == 0 { "the format".to_owned() } else { counted(records, "record") };
         let notice = format!("the columns were inferred from {origin}:\n{statement}");

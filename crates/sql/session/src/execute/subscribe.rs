@@ -21,6 +21,7 @@ use super::view_selection::Selection;
 use crate::position::RequestedPosition;
 use crate::privileges::Privileges;
 use crate::relations::{NOT_YET, PASSED, snapshot_error};
+use crate::running_statement::check_interruption;
 use crate::session::Session;
 use crate::statement::{Kind, Subscribe, SubscribeOptions};
 use crate::{Answer, Notices, omitted_records, output, view_progress};
@@ -43,6 +44,8 @@ impl Session {
         subscribe: &Subscribe,
         parameters: &[ScalarValue],
     ) -> Result<Answer, SqlError> {
+        self.count_against(&self.backend.subscriptions)?;
+
         let definitions = self.definitions();
         let planned = self.planned(kind, &subscribe.query, &[])?;
         if !planned.parameters.is_empty() {
@@ -153,6 +156,8 @@ impl Changes {
             if let Some(batch) = self.ready.pop_front() {
                 return Ok(batch);
             }
+
+            check_interruption()?;
             match &mut self.subscription {
                 None => self.begin().await?,
                 Some(subscription) => {
@@ -193,6 +198,7 @@ impl Changes {
     fn start_from(&mut self, snapshot: Snapshot, is_sent: bool) -> Result<(), SqlError> {
         let (lsn, mut parts) = (snapshot.lsn, Vec::new());
         for rows in snapshot {
+            check_interruption()?;
             let rows = rows.map_err(|error| snapshot_error(&error))?;
             parts.push(ZBatch { weights: vec![1; rows.num_rows()], rows });
             if !self.selection.has_state {
