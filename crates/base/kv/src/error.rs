@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use daybook_types::FaultKind;
 use thiserror::Error;
 
-use crate::{KEY_BYTES_MAX, Space, VALUE_BYTES_MAX};
+use crate::Space;
 
 #[derive(Debug, Error)]
 pub enum KvError {
@@ -27,16 +27,12 @@ pub enum KvError {
     /// Earlier commits are intact. Whether this batch was stored is known only after reopening the store.
     #[error("can't commit to the index store: {source}")]
     Commit { source: fjall::Error },
-    #[error("a key of space {space} has {bytes} bytes; it must have 1 to {KEY_BYTES_MAX}")]
-    Key { space: Space, bytes: usize },
-    #[error("a value of space {space} has {bytes} bytes; the maximum is {VALUE_BYTES_MAX}")]
-    Value { space: Space, bytes: usize },
 }
 
 impl KvError {
     pub fn kind(&self) -> FaultKind {
         match self {
-            Self::Locked { .. } | Self::Version { .. } | Self::Key { .. } | Self::Value { .. } => FaultKind::Reject,
+            Self::Locked { .. } | Self::Version { .. } => FaultKind::Reject,
             Self::Unreadable { .. } | Self::Malformed { .. } => FaultKind::Corrupt,
             Self::Open { source, .. } | Self::Read { source, .. } => match io_cause(source) {
                 Some(_) => FaultKind::RetryLater,

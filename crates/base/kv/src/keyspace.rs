@@ -75,7 +75,7 @@ impl Space {
         matches!(self, Self::Streams | Self::Versions | Self::Positions | Self::Terms)
     }
 
-    /// The byte that identifies the space on disk.
+    /// The byte that identifies the space on disk. It is below 128.
     pub fn tag(self) -> u8 {
         match self {
             Self::Meta => 1,

@@ -1,6 +1,7 @@
 //! The index store: small keys and values in a few spaces, changed by atomic, durable batches.
 //!
 //! Checkpoints store the derived state here. Each [`Store::commit`] is atomic across all spaces, even on power failure.
+//! Keys and values of any length are accepted, so that no state can make a checkpoint fail.
 //! The engine is fjall, an LSM tree with its own journal; no other crate refers to it.
 //!
 //! Known engine behaviour: a batch truncated by a power failure is discarded on opening. A batch whose end reached the
@@ -12,14 +13,18 @@
 //! Simulations use [`Store::in_memory`].
 
 mod block_cache;
+mod engine;
+mod engine_key;
 mod error;
 mod keyspace;
-mod memory;
+mod oversized;
 mod store;
 mod tables;
 
 pub use block_cache::BlockCache;
+pub use engine_key::ORDERED_KEY_BYTES_MAX;
 pub use error::KvError;
 pub use keyspace::Space;
-pub use store::{KEY_BYTES_MAX, Op, Options, Store, VALUE_BYTES_MAX};
+pub use oversized::WHOLE_VALUE_BYTES_MAX;
+pub use store::{Op, Options, Store};
 pub use tables::{TABLE_KEY_BYTES_MAX, Table, Tables, TablesBatch, TablesError, TablesOptions};

@@ -3,19 +3,18 @@
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use fjall::config::PartitioningPolicy;
-use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode, Readable as _};
+use fjall::{Database, Keyspace, KeyspaceCreateOptions};
 
 use crate::block_cache::BlockCache;
-use crate::memory::Memory;
+use crate::engine::{Engine, Files, Write};
+use crate::engine_key::EngineKey;
+use crate::oversized::{self, is_oversized};
 use crate::{KvError, Space};
-
-/// The engine stores key lengths in 16 bits, and one byte is the space's tag.
-pub const KEY_BYTES_MAX: usize = u16::MAX as usize - 1;
-/// Far above any index value, and below the engine's 32-bit limit.
-pub const VALUE_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// Name of the keyspace: disk format.
 const KEYSPACE: &str = "posted";
@@ -66,20 +65,8 @@ impl Op {
 pub struct Store {
     engine: Engine,
     dir: PathBuf,
-}
-
-enum Engine {
-    Files(Files),
-    Memory(Memory),
-}
-
-struct Files {
-    database: Database,
-    /// All small spaces, distinguished by tag. Separate keyspaces would each cost twenty fsyncs at creation and their
-    /// own memtables and files, which is worthwhile only for a large space.
-    keys: Keyspace,
-    /// The stream index. It is large, so its tables must not be merged repeatedly with those of the small spaces.
-    events: Keyspace,
+    /// By space: whether it can have oversized entries. Other spaces do not pay for the search.
+    has_oversized: [AtomicBool; Space::ALL.len()],
 }
 
 impl Store {
@@ -92,111 +79,112 @@ impl Store {
             Ok(Err(source)) => return Err(cannot_open(dir, source)),
             Ok(Ok(opened)) => opened,
         };
-        Ok(Self { engine: Engine::Files(Files { database, keys, events }), dir: dir.to_owned() })
+
+        let engine = Engine::Files(Files { database, keys, events });
+        let store = Self { engine, dir: dir.to_owned(), has_oversized: Default::default() };
+        for space in Space::ALL {
+            // An error counts as an entry, so that the read that needs it reports the error.
+            let first = store.engine.snapshot().prefix(space, &EngineKey::all_parts(space)).next();
+            store.has_oversized[space as usize].store(first.is_some(), Ordering::SeqCst);
+        }
+        Ok(store)
     }
 
     /// An empty store without files or threads, for simulations. Its contents last as long as the value.
     pub fn in_memory() -> Self {
-        Self { engine: Engine::Memory(Memory::default()), dir: PathBuf::new() }
+        Self { engine: Engine::Memory(Mutex::default()), dir: PathBuf::new(), has_oversized: Default::default() }
     }
 
     pub fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, KvError> {
-        match &self.engine {
-            Engine::Files(files) => {
-                let value = files.keys(space).get(tagged(space, key));
-                Ok(value.map_err(|source| KvError::Read { space, source })?.map(Bytes::from))
-            }
-            Engine::Memory(memory) => Ok(memory.version().get(space, key)),
+        let ordered = EngineKey::ordered(space, key);
+        let found = ordered.as_ref().map_or(Ok(None), |key| self.engine.get(space, key))?;
+        if found.is_some() || !self.has_oversized(space) {
+            return Ok(found);
+        }
+
+        // A concurrent commit can change the form of the entry, so both forms are read from one snapshot.
+        let snapshot = self.engine.snapshot();
+        match oversized::join(space, snapshot.prefix(space, &EngineKey::parts(space, key).0)).next() {
+            Some(entry) => Ok(Some(entry?.1)),
+            None => ordered.map_or(Ok(None), |key| snapshot.get(space, &key)),
         }
     }
 
-    /// All keys that begin with `prefix`, ascending, with their values, as of this moment. An empty prefix is the whole space.
+    /// All keys that begin with `prefix`, ascending, with their values, as of this moment. An empty prefix is the whole
+    /// space. Entries above [`crate::ORDERED_KEY_BYTES_MAX`] or [`crate::WHOLE_VALUE_BYTES_MAX`] are *oversized*. They
+    /// follow the others, and are not in key order.
     pub fn scan(
         &self,
         space: Space,
         prefix: &[u8],
     ) -> impl Iterator<Item = Result<(Bytes, Bytes), KvError>> + Send + use<> {
-        match &self.engine {
-            // Use a snapshot, because the engine's iterators see concurrent commits.
-            Engine::Files(files) => {
-                from_files(space, files.database.snapshot().prefix(files.keys(space), tagged(space, prefix)))
-            }
-            Engine::Memory(memory) => {
-                from_memory(memory.version().take_while(space, prefix, |key| key.starts_with(prefix)))
-            }
-        }
+        let snapshot = self.engine.snapshot();
+        let ordered = EngineKey::ordered(space, prefix).map(|prefix| snapshot.prefix(space, &prefix));
+
+        let oversized = self.has_oversized(space).then(|| {
+            let prefix = prefix.to_vec();
+            oversized::join(space, snapshot.prefix(space, &EngineKey::all_parts(space)))
+                .filter(move |entry| entry.as_ref().map_or(true, |(key, _)| key.starts_with(&prefix)))
+        });
+        ordered.into_iter().flatten().chain(oversized.into_iter().flatten())
     }
 
     /// The keys from `from` up to and not including `to`, ascending, or descending from the back, as of this moment.
+    /// Oversized entries have no order and are not included. The bounds can have any length.
     pub fn range(
         &self,
         space: Space,
         from: &[u8],
         to: &[u8],
     ) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes), KvError>> + Send + use<> {
-        match &self.engine {
-            // The engine does not accept a range that ends before it begins.
-            Engine::Files(_) if from >= to => from_memory(Vec::new()),
-            Engine::Files(files) => {
-                let range = tagged(space, from)..tagged(space, to);
-                from_files(space, files.database.snapshot().range(files.keys(space), range))
-            }
-            Engine::Memory(memory) => from_memory(memory.version().take_while(space, from, |key| key < to)),
-        }
+        EngineKey::range(space, from, to).map(|range| self.engine.snapshot().range(space, range)).into_iter().flatten()
     }
 
     /// Applies `batch` atomically across all spaces; the last operation on a key wins. Durable on return. After an
-    /// error the store refuses writes until it is reopened.
-    pub fn commit(&self, batch: Vec<Op>) -> Result<(), KvError> {
-        for op in &batch {
-            let (Op::Put { space, key, .. } | Op::Remove { space, key }) = op;
-            check_key(*space, key)?;
-            if let Op::Put { value, .. } = op
-                && value.len() > VALUE_BYTES_MAX
-            {
-                return Err(KvError::Value { space: *space, bytes: value.len() });
+    /// error the store refuses writes until it is reopened. Commits must not run concurrently.
+    pub fn commit(&self, mut batch: Vec<Op>) -> Result<(), KvError> {
+        // The engine searches for each key separately, so sorted keys make better use of the CPU cache.
+        batch.sort_by(|a, b| a.place().cmp(&b.place()));
+
+        let mut writes = Vec::with_capacity(batch.len());
+        let mut ops = batch.into_iter().peekable();
+        while let Some(op) = ops.next() {
+            if ops.peek().is_none_or(|next| next.place() != op.place()) {
+                self.add_writes(op, &mut writes)?;
             }
         }
-        match &self.engine {
-            Engine::Files(files) => files.commit(batch)?,
-            Engine::Memory(memory) => memory.commit(batch),
+
+        self.engine.commit(writes)
+    }
+
+    /// Writes an entry in the form that its size requires, and removes the rest of its previous form.
+    fn add_writes(&self, op: Op, writes: &mut Vec<Write>) -> Result<(), KvError> {
+        let (space, key, whole, parts) = match op {
+            Op::Put { space, key, value } if is_oversized(&key, &value) => {
+                self.has_oversized[space as usize].store(true, Ordering::SeqCst);
+                (space, key.clone(), None, oversized::split(&key, &value))
+            }
+            Op::Put { space, key, value } => (space, key, Some(value), Vec::new()),
+            Op::Remove { space, key } => (space, key, None, Vec::new()),
+        };
+        writes.extend(EngineKey::ordered(space, &key).map(|key| (space, key, whole)));
+
+        if self.has_oversized(space) {
+            let mut parts = parts.into_iter();
+            for part_key in EngineKey::parts(space, &key).1 {
+                let part = parts.next();
+                if part.is_none() && self.engine.get(space, &part_key)?.is_none() {
+                    break;
+                }
+                writes.push((space, part_key, part));
+            }
         }
         Ok(())
     }
-}
 
-impl Files {
-    fn keys(&self, space: Space) -> &Keyspace {
-        if space.is_of_streams() { &self.events } else { &self.keys }
+    fn has_oversized(&self, space: Space) -> bool {
+        self.has_oversized[space as usize].load(Ordering::SeqCst)
     }
-
-    fn commit(&self, mut batch: Vec<Op>) -> Result<(), KvError> {
-        // The engine searches for each key separately, so sorted keys make better use of the CPU cache.
-        batch.sort_by(|a, b| a.place().cmp(&b.place()));
-        let mut writes = self.database.batch().durability(Some(PersistMode::SyncData));
-        for op in &batch {
-            match op {
-                // Copied, since the engine keeps them long and they may be slices of something large.
-                Op::Put { space, key, value } => writes.insert(self.keys(*space), tagged(*space, key), &value[..]),
-                Op::Remove { space, key } => writes.remove(self.keys(*space), tagged(*space, key)),
-            }
-        }
-        writes.commit().map_err(|source| KvError::Commit { source })
-    }
-}
-
-/// Keys without their tag, with their values.
-type Pairs = Box<dyn DoubleEndedIterator<Item = Result<(Bytes, Bytes), KvError>> + Send>;
-
-fn from_files(space: Space, entries: fjall::Iter) -> Pairs {
-    Box::new(entries.map(move |entry| match entry.into_inner() {
-        Ok((key, value)) => Ok((Bytes::from(key).slice(1..), value.into())),
-        Err(source) => Err(KvError::Read { space, source }),
-    }))
-}
-
-fn from_memory(pairs: Vec<(Bytes, Bytes)>) -> Pairs {
-    Box::new(pairs.into_iter().map(Ok))
 }
 
 impl fmt::Debug for Store {
@@ -226,14 +214,6 @@ pub(crate) fn keyspace_options(memtable_bytes_max: u64) -> KeyspaceCreateOptions
         .index_block_partitioning_policy(PartitioningPolicy::all(true))
 }
 
-/// The key as stored in the engine: the tag of its space, then the key.
-fn tagged(space: Space, key: &[u8]) -> Vec<u8> {
-    let mut tagged = Vec::with_capacity(1 + key.len());
-    tagged.push(space.tag());
-    tagged.extend_from_slice(key);
-    tagged
-}
-
 fn cannot_open(dir: &Path, source: fjall::Error) -> KvError {
     let dir = dir.to_owned();
     match source {
@@ -241,13 +221,6 @@ fn cannot_open(dir: &Path, source: fjall::Error) -> KvError {
         fjall::Error::InvalidVersion(_) => KvError::Version { dir },
         source => KvError::Open { dir, source },
     }
-}
-
-fn check_key(space: Space, key: &[u8]) -> Result<(), KvError> {
-    if key.is_empty() || key.len() > KEY_BYTES_MAX {
-        return Err(KvError::Key { space, bytes: key.len() });
-    }
-    Ok(())
 }
 
 #[cfg(test)]

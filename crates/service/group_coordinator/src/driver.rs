@@ -40,7 +40,7 @@ use lock_stripe::{Shard, Waiter};
 pub use write_queue::Propose;
 use write_queue::WriteQueue;
 
-/// Kafka's limit for strings. It also keeps a group id within the size of a key in the index store.
+/// Kafka's limit for strings.
 const GROUP_ID_BYTES_MAX: usize = i16::MAX as usize;
 
 /// Large enough to make lock contention rare, and small enough that the timer checks all shards in microseconds.

@@ -8,7 +8,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use tempfile::TempDir;
 
-use crate::{KEY_BYTES_MAX, KvError, Op, Options, Space, Store};
+use crate::{KvError, ORDERED_KEY_BYTES_MAX, Op, Options, Space, Store, WHOLE_VALUE_BYTES_MAX};
 
 fn open(dir: &Path) -> Store {
     Store::open(dir, Options::default()).unwrap()
@@ -101,17 +101,47 @@ fn a_scan_reads_a_snapshot() {
 }
 
 #[test]
-fn a_batch_with_an_impossible_key_leaves_no_trace() {
+fn keys_and_values_of_any_length_are_stored_replaced_and_removed() {
     let dir = TempDir::new().unwrap();
-    let store = open(dir.path());
-    for key in [Bytes::new(), Bytes::from(vec![b'k'; KEY_BYTES_MAX + 1])] {
-        let bytes = key.len();
-        let error =
-            store.commit(vec![put(Space::Meta, "a", "v"), Op::Remove { space: Space::Groups, key }]).unwrap_err();
-        assert!(matches!(error, KvError::Key { space: Space::Groups, bytes: found } if found == bytes), "{error}");
+    let open = || Store::open(dir.path(), Options { memtable_bytes_max: 1_000, ..Options::default() }).unwrap();
+    let (space, long, large) = (Space::Groups, ORDERED_KEY_BYTES_MAX, WHOLE_VALUE_BYTES_MAX);
+    let keys = [0, 1, long, long + 1, 3 * long].map(|length| Bytes::from(vec![b'k'; length]));
+
+    for length in [Some(1), Some(2 * large), Some(large + 1), Some(large), Some(0), Some(large + 1), None] {
+        let value = length.map(|length| (0..length).map(|at| (at % 251) as u8).collect::<Bytes>());
+        let replaced = keys.clone().map(|key| Op::Put { space, key, value: vec![0; 3 * large].into() });
+        let last = keys.clone().map(|key| match value.clone() {
+            Some(value) => Op::Put { space, key, value },
+            None => Op::Remove { space, key },
+        });
+        open().commit([replaced, last].concat()).unwrap();
+
+        let store = open();
+        for (at, key) in keys.iter().enumerate() {
+            assert!(store.get(space, key).unwrap() == value, "key {at}, {length:?}");
+
+            let mut found: Vec<_> = store.scan(space, key).map(Result::unwrap).collect();
+            found.sort();
+            assert!(found.into_iter().eq(keys[at..].iter().filter_map(|key| Some((key.clone(), value.clone()?)))));
+        }
     }
-    assert_eq!(store.get(Space::Meta, b"a").unwrap(), None);
-    store.commit(vec![put(Space::Meta, "a", "v")]).unwrap();
+}
+
+#[test]
+fn the_bounds_of_a_range_can_have_any_length() {
+    let dir = TempDir::new().unwrap();
+    let (space, long) = (Space::Streams, ORDERED_KEY_BYTES_MAX);
+    let keys = [vec![1], vec![1; long], vec![2]];
+    let bounds = [vec![], vec![1; long], vec![1; long + 1], vec![1; long + 2], vec![2; long + 1]];
+
+    for store in [open(dir.path()), Store::in_memory()] {
+        store.commit(keys.clone().map(|key| Op::Put { space, key: key.into(), value: Bytes::new() }).into()).unwrap();
+
+        for (from, to) in bounds.iter().flat_map(|from| bounds.iter().map(move |to| (from, to))) {
+            let found = store.range(space, from, to).map(|entry| entry.unwrap().0);
+            assert!(found.eq(keys.iter().filter(|key| (from..to).contains(key))), "{}..{}", from.len(), to.len());
+        }
+    }
 }
 
 #[test]

@@ -1,0 +1,130 @@
+//! All reads and writes of the index store's engine, which is fjall, or a map in memory for simulations.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bytes::Bytes;
+use fjall::{Database, Keyspace, PersistMode, Readable as _};
+
+use crate::engine_key::{EngineKey, KeyRange};
+use crate::oversized::Pair;
+use crate::{KvError, Space};
+
+pub(crate) enum Engine {
+    Files(Files),
+    /// Readers keep the version that they started with.
+    Memory(Mutex<Arc<Map>>),
+}
+
+pub(crate) struct Files {
+    pub database: Database,
+    /// All small spaces, distinguished by tag. Separate keyspaces would each cost twenty fsyncs at creation and their
+    /// own memtables and files, which is worthwhile only for a large space.
+    pub keys: Keyspace,
+    /// The stream index. It is large, so its tables must not be merged repeatedly with those of the small spaces.
+    pub events: Keyspace,
+}
+
+/// The contents as of one moment. Without it, the iterators of fjall see concurrent commits.
+pub(crate) enum Snapshot<'a> {
+    Files(&'a Files, fjall::Snapshot),
+    Memory(Arc<Map>),
+}
+
+type Map = BTreeMap<EngineKey, Bytes>;
+/// Without a value, the key is removed.
+pub(crate) type Write = (Space, EngineKey, Option<Bytes>);
+/// Keys without their tag, with their values.
+pub(crate) type Pairs = Box<dyn DoubleEndedIterator<Item = Pair> + Send>;
+
+impl Engine {
+    pub fn get(&self, space: Space, key: &EngineKey) -> Result<Option<Bytes>, KvError> {
+        match self {
+            Self::Files(files) => value_from_files(space, files.keys(space).get(key)),
+            Self::Memory(_) => self.snapshot().get(space, key),
+        }
+    }
+
+    pub fn snapshot(&self) -> Snapshot<'_> {
+        match self {
+            Self::Files(files) => Snapshot::Files(files, files.database.snapshot()),
+            Self::Memory(map) => Snapshot::Memory(Arc::clone(&map.lock().unwrap_or_else(PoisonError::into_inner))),
+        }
+    }
+
+    pub fn commit(&self, writes: Vec<Write>) -> Result<(), KvError> {
+        let mut current = match self {
+            Self::Files(files) => return files.commit(writes),
+            Self::Memory(map) => map.lock().unwrap_or_else(PoisonError::into_inner),
+        };
+
+        let map = Arc::make_mut(&mut current);
+        for (_, key, value) in writes {
+            match value {
+                Some(value) => map.insert(key, value),
+                None => map.remove(&key),
+            };
+        }
+        Ok(())
+    }
+}
+
+impl Snapshot<'_> {
+    pub fn get(&self, space: Space, key: &EngineKey) -> Result<Option<Bytes>, KvError> {
+        match self {
+            Self::Files(files, snapshot) => value_from_files(space, snapshot.get(files.keys(space), key)),
+            Self::Memory(map) => Ok(map.get(key).cloned()),
+        }
+    }
+
+    pub fn prefix(&self, space: Space, prefix: &EngineKey) -> Pairs {
+        match self {
+            Self::Files(files, snapshot) => from_files(space, snapshot.prefix(files.keys(space), prefix)),
+            Self::Memory(map) => {
+                from_memory(map.range(prefix..).take_while(|(key, _)| key.as_ref().starts_with(prefix.as_ref())))
+            }
+        }
+    }
+
+    pub fn range(&self, space: Space, range: KeyRange) -> Pairs {
+        match self {
+            Self::Files(files, snapshot) => from_files(space, snapshot.range(files.keys(space), range)),
+            Self::Memory(map) => from_memory(map.range(range)),
+        }
+    }
+}
+
+impl Files {
+    fn keys(&self, space: Space) -> &Keyspace {
+        if space.is_of_streams() { &self.events } else { &self.keys }
+    }
+
+    fn commit(&self, writes: Vec<Write>) -> Result<(), KvError> {
+        let mut batch = self.database.batch().durability(Some(PersistMode::SyncData));
+        for (space, key, value) in writes {
+            match value {
+                // Copied, since the engine keeps them long and they may be slices of something large.
+                Some(value) => batch.insert(self.keys(space), key.as_ref(), &value[..]),
+                None => batch.remove(self.keys(space), key.as_ref()),
+            }
+        }
+
+        batch.commit().map_err(|source| KvError::Commit { source })
+    }
+}
+
+fn value_from_files(space: Space, value: fjall::Result<Option<fjall::Slice>>) -> Result<Option<Bytes>, KvError> {
+    Ok(value.map_err(|source| KvError::Read { space, source })?.map(Bytes::from))
+}
+
+fn from_files(space: Space, entries: fjall::Iter) -> Pairs {
+    Box::new(entries.map(move |entry| match entry.into_inner() {
+        Ok((key, value)) => Ok((Bytes::from(key).slice(1..), value.into())),
+        Err(source) => Err(KvError::Read { space, source }),
+    }))
+}
+
+fn from_memory<'a>(entries: impl Iterator<Item = (&'a EngineKey, &'a Bytes)>) -> Pairs {
+    let pairs = entries.map(|(key, value)| Ok((Bytes::copy_from_slice(&key.as_ref()[1..]), value.clone())));
+    Box::new(pairs.collect::<Vec<_>>().into_iter())
+}
