@@ -160,7 +160,7 @@ pub(crate) fn apply(state: &mut ShardState, record: Record) -> anyhow::Result<Op
         state.apply_empty(at);
         return Ok(None);
     };
-    state.apply(at, &entry).with_context(place)?;
+    daybook_state_machine::catch_panic(|| state.apply(at, &entry)).flatten().with_context(place)?;
     Ok(Some(entry.time))
 }
 

@@ -16,6 +16,8 @@ pub struct ShardStatus {
     pub serving: bool,
     /// Why writes are no longer accepted. Reads continue.
     pub failure: Option<Arc<str>>,
+    /// The failure is in apply or is a bug, so the state in memory can be incomplete. The node needs a restart.
+    pub has_crashed: bool,
     pub term: Term,
     /// `None` while this node does not lead the shard.
     pub leadership: Option<Leadership>,

@@ -1,12 +1,15 @@
 //! The caller of apply: consensus delivers each committed entry here, on the shard's thread.
+//!
+//! Consensus does not notice a panic of this task, so a panic is converted into an error, which stops the shard.
 
+use std::collections::BTreeSet;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use daybook_command::{Command, Entry, Outcome};
-use daybook_consensus::{ApplyTarget, Checkpoint, Consensus, Flush};
+use daybook_consensus::{ApplyTarget, Checkpoint, CheckpointError, Consensus, Flush};
 use daybook_kv::Store;
-use daybook_state_machine::{EntryId, StateMachine};
+use daybook_state_machine::{ApplyError, EntryId, StateMachine, catch_panic};
 use daybook_types::Lsn;
 
 use crate::checkpoint;
@@ -30,13 +33,37 @@ pub(crate) struct Applier {
     pub checkpoint_bytes: usize,
     /// Bytes of entries since the last flush or checkpoint began.
     pub new_bytes: usize,
+    pub crash: Crash,
+}
+
+/// Why the state machine cannot continue, once that has happened.
+#[derive(Clone, Default)]
+pub(crate) struct Crash(Arc<OnceLock<Arc<str>>>);
+
+impl Crash {
+    pub fn cause(&self) -> Option<&Arc<str>> {
+        self.0.get()
+    }
+
+    fn report(&self, action: &str, error: &ApplyError) -> io::Error {
+        let cause = format!("cannot {action}: {error}");
+        tracing::error!("{cause}");
+
+        self.0.get_or_init(|| cause.as_str().into());
+        io::Error::other(cause)
+    }
 }
 
 impl ApplyTarget for Applier {
     fn apply(&mut self, at: EntryId, entry: &Entry) -> io::Result<Vec<Outcome>> {
         self.log_time.advance_to(entry.time);
         self.new_bytes += entry.commands.iter().map(Command::bytes).sum::<usize>();
-        self.machine.apply(at, entry).map_err(io::Error::other)
+
+        catch_panic(|| self.machine.apply(at, entry)).flatten().map_err(|error| {
+            let names: BTreeSet<_> = entry.commands.iter().map(Command::name).collect();
+            let names = Vec::from_iter(names).join(", ");
+            self.crash.report(&format!("apply the entry at LSN {} of term {} ({names})", at.lsn, at.term), &error)
+        })
     }
 
     fn apply_empty(&mut self, at: EntryId) {
@@ -44,23 +71,38 @@ impl ApplyTarget for Applier {
     }
 
     fn begin_checkpoint(&mut self) -> Checkpoint {
-        let mut content = self.machine.take_checkpoint();
-        content.ops.push(self.log_time.to_op());
         self.new_bytes = 0;
-        checkpoint::begin(content, Arc::clone(&self.kv), Arc::clone(&self.flusher))
+        let begun = catch_panic(|| {
+            let mut content = self.machine.take_checkpoint();
+            content.ops.push(self.log_time.to_op());
+            checkpoint::begin(content, Arc::clone(&self.kv), Arc::clone(&self.flusher))
+        });
+
+        let crash = self.crash.clone();
+        Box::new(move |meta| {
+            let written = begun.and_then(|write| catch_panic(|| write(meta)));
+            written.map_err(|error| CheckpointError {
+                cause: crash.report("store the state", &error).to_string().into(),
+            })?
+        })
     }
 
     fn begin_flush(&mut self, at: Lsn) -> Option<Flush> {
         if self.new_bytes < self.checkpoint_bytes / FLUSHES_PER_CHECKPOINT || self.flusher.is_paused() {
             return None;
         }
+
         self.new_bytes = 0;
-        let tails = self.machine.large_tails(self.checkpoint_bytes / FLUSHED_TAILS_MAX);
-        if tails.is_empty() {
+        let tails = catch_panic(|| self.machine.large_tails(self.checkpoint_bytes / FLUSHED_TAILS_MAX));
+        if tails.as_ref().is_ok_and(Vec::is_empty) {
             return None;
         }
-        let flusher = Arc::clone(&self.flusher);
-        Some(Box::new(move || flusher.flush(at, tails).map_err(io::Error::other)))
+
+        let (flusher, crash) = (Arc::clone(&self.flusher), self.crash.clone());
+        Some(Box::new(move || match tails.and_then(|tails| catch_panic(|| flusher.flush(at, tails))) {
+            Ok(flushed) => flushed.map_err(io::Error::other),
+            Err(error) => Err(crash.report(&format!("store the records up to LSN {at}"), &error)),
+        }))
     }
 
     fn is_flush_overdue(&self) -> bool {

@@ -10,10 +10,11 @@ use daybook_types::Lsn;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::apply::Engine;
+use crate::apply::{Crash, Engine};
 
 pub(crate) struct Publisher {
     sender: watch::Sender<ShardStatus>,
+    crash: Crash,
     pub caught_up: bool,
     /// The applied LSN at the last two samples, which are an election timeout apart. A member in sync has the older one.
     samples: [Lsn; 2],
@@ -23,8 +24,15 @@ pub(crate) struct Publisher {
 }
 
 impl Publisher {
-    pub fn new(sender: watch::Sender<ShardStatus>) -> Self {
-        Self { sender, caught_up: false, samples: [Lsn(0); 2], sampled_at: Instant::now(), unreached: BTreeMap::new() }
+    pub fn new(sender: watch::Sender<ShardStatus>, crash: Crash) -> Self {
+        Self {
+            sender,
+            crash,
+            caught_up: false,
+            samples: [Lsn(0); 2],
+            sampled_at: Instant::now(),
+            unreached: BTreeMap::new(),
+        }
     }
 
     pub fn publish(&mut self, consensus: &Engine, status: &Status) {
@@ -84,9 +92,14 @@ impl Publisher {
     }
 
     pub fn publish_failure(&self, stopped: &Stopped) {
-        tracing::error!(cause = %stopped.cause, "the shard no longer accepts writes; reads continue");
+        let crash = self.crash.cause();
+        self.fail(crash.unwrap_or(&stopped.cause), crash.is_some());
+    }
+
+    fn fail(&self, cause: &Arc<str>, has_crashed: bool) {
+        tracing::error!(%cause, "the shard no longer accepts writes; reads continue");
         metrics::gauge!("daybook_shard_failed").set(1.0);
-        self.sender.send_modify(|status| status.failure = Some(Arc::clone(&stopped.cause)));
+        self.sender.send_modify(|status| (status.failure, status.has_crashed) = (Some(Arc::clone(cause)), has_crashed));
     }
 
     pub fn publish_no_leader(&self) {
@@ -96,6 +109,10 @@ impl Publisher {
 
 impl Drop for Publisher {
     fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.fail(&"internal error; this is a bug in Daybook, please report it".into(), true);
+        }
+
         self.publish_no_leader();
     }
 }

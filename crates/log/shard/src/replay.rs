@@ -12,7 +12,7 @@ use daybook_types::TimestampMs;
 use daybook_wal::{Record, SyncPolicy};
 use daybook_world::Disk;
 
-use crate::apply::Applier;
+use crate::apply::{Applier, Crash};
 use crate::flush::Flusher;
 use crate::log_time::LogTime;
 use crate::storage::{OpenStorageError, Storage, key};
@@ -37,7 +37,15 @@ impl Replay {
     ) -> Result<Self, OpenStorageError> {
         let (files, log_time) = (Arc::new(Storage::open_partitions(disk, dir, &kv)?), LogTime::restore(&kv)?);
         let flusher = Flusher::new(files, SyncPolicy::Os);
-        let applier = Applier { machine, kv, flusher, log_time, checkpoint_bytes: CHECKPOINT_BYTES, new_bytes: 0 };
+        let applier = Applier {
+            machine,
+            kv,
+            flusher,
+            log_time,
+            checkpoint_bytes: CHECKPOINT_BYTES,
+            new_bytes: 0,
+            crash: Crash::default(),
+        };
         Ok(Self { applier, unsaved: None })
     }
 

@@ -16,7 +16,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use crate::apply::Applier;
+use crate::apply::{Applier, Crash};
 use crate::checkpoint_trigger::{CheckpointTrigger, is_log_full};
 use crate::control::{OPERATIONS_MAX, Operation, ShardControl};
 use crate::flush::Flusher;
@@ -216,6 +216,8 @@ async fn begin(
     let (flusher, checkpoint_bytes) = (Flusher::new(files, wal.sync_policy()), options.checkpoint_wal_bytes);
     // A repair takes partition files as proof that there was a checkpoint.
     flusher.set_paused(raft_meta.is_none());
+
+    let crash = Crash::default();
     let parts = Parts {
         node: options.node,
         wal: Arc::clone(&wal),
@@ -226,6 +228,7 @@ async fn begin(
             log_time: log_time.clone(),
             checkpoint_bytes: usize::try_from(checkpoint_bytes).unwrap_or(usize::MAX),
             new_bytes: 0,
+            crash: crash.clone(),
         },
         meta: raft_meta,
         proposals: sender.clone(),
@@ -237,7 +240,7 @@ async fn begin(
     let consensus = Consensus::start(parts, cluster).await?;
     let status = consensus.status().map_err(|stopped| StartError::Engine { cause: stopped.cause.to_string() })?;
     let (status_sender, status_watch) = watch::channel(ShardStatus::default());
-    let mut publisher = Publisher::new(status_sender);
+    let mut publisher = Publisher::new(status_sender, crash);
     publisher.publish(&consensus, &status);
 
     let (stop_sender, stop) = watch::channel(false);

@@ -4,6 +4,7 @@
 //! of its own so that the state and its readers depend on neither the WAL nor consensus.
 
 use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use daybook_command::{Entry, Outcome};
 use daybook_kv::{KvError, Op, Store};
@@ -33,6 +34,16 @@ pub enum ApplyError {
     Index(#[from] KvError),
     #[error(transparent)]
     Rules(#[from] UnsupportedRules),
+    #[error("internal error: {message}; this is a bug in Daybook, please report it")]
+    Panic { message: String },
+}
+
+/// Converts a panic of `work` into an error. The state that it changed must not be applied to or checkpointed afterwards.
+pub fn catch_panic<T>(work: impl FnOnce() -> T) -> Result<T, ApplyError> {
+    catch_unwind(AssertUnwindSafe(work)).map_err(|panic| {
+        let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref().copied());
+        ApplyError::Panic { message: text.unwrap_or("no message").to_owned() }
+    })
 }
 
 /// Identifies an entry: the term of the leader that appended it, and its index in the log.

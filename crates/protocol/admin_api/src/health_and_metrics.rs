@@ -38,7 +38,7 @@ pub fn routes(options: OperatorOptions) -> Router {
     }
     Router::new()
         .route("/", get(home))
-        .route("/healthz", get(async || "ok\n"))
+        .route("/healthz", get(healthy))
         .route("/readyz", get(ready))
         .route("/metrics", get(render_metrics))
         .fallback(not_found::unknown_path)
@@ -52,6 +52,14 @@ async fn home(State(options): State<OperatorOptions>, headers: HeaderMap) -> Res
     home_page::respond(addresses, status.is_success(), &details, &headers)
 }
 
+/// A full disk does not fail this check, because a restart would only interrupt the reads.
+async fn healthy(State(options): State<OperatorOptions>) -> (StatusCode, String) {
+    match options.shards.iter().any(|shard| shard.status.borrow().has_crashed) {
+        true => readiness(&options),
+        false => (StatusCode::OK, "ok\n".to_owned()),
+    }
+}
+
 async fn ready(State(options): State<OperatorOptions>) -> (StatusCode, String) {
     readiness(&options)
 }
@@ -62,7 +70,11 @@ fn readiness(options: &OperatorOptions) -> (StatusCode, String) {
     let mut shards = String::new();
     for (number, shard) in options.shards.iter().enumerate() {
         let status = shard.status.borrow();
-        if let Some(failure) = &status.failure {
+        if status.has_crashed {
+            // The route is public, and the message of a panic can contain data.
+            is_ready = false;
+            reasons += &format!("shard {number} cannot apply its log; the server's log has the cause\n");
+        } else if let Some(failure) = &status.failure {
             is_ready = false;
             reasons += &format!(
                 "shard {number} does not accept writes: {failure}\nreads continue; free space or replace the disk, then restart\n"

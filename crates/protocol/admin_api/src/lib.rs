@@ -1,6 +1,6 @@
 //! The HTTP port: its listener, signing in, the endpoints for operators, and the responses for unknown paths.
 //!
-//! `/healthz` reports that the process runs; `/readyz` reports whether it accepts writes, and if not, why; `/metrics`
+//! `/healthz` reports that no shard has crashed; `/readyz` reports whether it accepts writes, and if not, why; `/metrics`
 //! uses Prometheus' text format. The node merges the routes of other APIs with [`routes`] and passes them to
 //! [`HttpPort::run`], so that HTTP/1.1, HTTP/2 and gRPC share one port.
 

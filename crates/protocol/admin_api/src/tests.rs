@@ -63,6 +63,18 @@ async fn readiness_reports_sync_mode_and_state_of_each_shard() {
 }
 
 #[tokio::test]
+async fn a_crashed_shard_fails_both_checks_and_a_full_disk_only_readiness() {
+    assert_eq!(ask(router(&[status(true, Some("no space"))]), get_of("/healthz")).await.0, StatusCode::OK);
+
+    let crashed = ShardStatus { has_crashed: true, ..status(true, Some("secret")).borrow().clone() };
+    for path in ["/healthz", "/readyz"] {
+        let (status_code, _, text) = ask(router(&[watch::channel(crashed.clone()).1]), get_of(path)).await;
+        assert_eq!(status_code, StatusCode::SERVICE_UNAVAILABLE);
+        assert!(text.starts_with("shard 0 cannot apply its log") && !text.contains("secret"), "{text}");
+    }
+}
+
+#[tokio::test]
 async fn unknown_paths_get_an_error_in_the_format_of_each_protocol() {
     let (status_code, headers, text) = ask(router(&[]), get_of("/nowhere")).await;
     assert_eq!(status_code, StatusCode::NOT_FOUND);

@@ -53,6 +53,8 @@ pub struct State {
     pub times: Vec<TimestampMs>,
     /// The next checkpoint completes only when the sender is dropped.
     pub checkpoint_gate: Option<oneshot::Receiver<()>>,
+    /// Apply and checkpoints panic.
+    pub has_bug: bool,
 }
 
 #[derive(Debug, Default)]
@@ -316,6 +318,8 @@ impl Transport for Wire {
 impl StateMachine for Values {
     fn apply(&mut self, _at: EntryId, entry: &Entry) -> Result<Vec<Outcome>, ApplyError> {
         let mut state = self.0.lock();
+        assert!(!state.has_bug, "planted");
+
         state.times.push(entry.time);
         let apply = |command: &Command| {
             if matches!(command, Command::SyncLog(_)) {
@@ -332,6 +336,8 @@ impl StateMachine for Values {
     fn apply_empty(&mut self, _at: EntryId) {}
 
     fn take_checkpoint(&mut self) -> CheckpointContent {
+        assert!(!self.0.lock().has_bug, "planted");
+
         let put = Op::Put { space: Space::Meta, key: "values".into(), value: self.0.lock().values.clone().into() };
         let mut content = CheckpointContent { ops: vec![put], ..CheckpointContent::default() };
         if let Some(gate) = self.0.lock().checkpoint_gate.take() {

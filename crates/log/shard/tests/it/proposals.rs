@@ -130,3 +130,31 @@ async fn the_next_entry_reports_a_commit_and_the_last_one_is_reported_before_a_h
     let appends = group.network.lock().appends - before;
     assert!(appends < 2 * 55, "{appends}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_panic_in_apply_fails_the_shard_and_names_the_entry() {
+    let mut group = Group::of(1).await;
+    let lsn = group.submit(0, 0, Terms::default()).await.await.unwrap().lsn.next();
+
+    group.nodes[0].state.lock().has_bug = true;
+    group.write(0, 1).await.unwrap_err();
+    group.until("it fails", || group.status(0).has_crashed).await;
+
+    let cause = group.status(0).failure.unwrap();
+    assert!([&format!("LSN {lsn} "), "delete_group", "planted"].iter().all(|part| cause.contains(part)), "{cause}");
+
+    group.nodes[0].state.lock().has_bug = false;
+    group.stop(0).await;
+    group.start(0).await;
+    group.agree_on(2).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_panic_in_a_checkpoint_fails_the_shard() {
+    let group = Group::of(1).await;
+    group.write_all(0, 0..1).await;
+
+    group.nodes[0].state.lock().has_bug = true;
+    group.control(0).checkpoint().await.unwrap_err();
+    group.until("it fails", || group.status(0).has_crashed).await;
+}

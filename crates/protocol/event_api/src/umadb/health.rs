@@ -1,5 +1,6 @@
-//! gRPC health checking. A running server always reports that it is serving; individual calls report shard failures.
+//! gRPC health checking. The server is serving unless its shard has crashed; individual calls report other failures.
 
+use daybook_shards::ShardHandle;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 use tokio::sync::watch;
@@ -13,6 +14,7 @@ use crate::proto::grpc::health::v1::{HealthCheckRequest, HealthCheckResponse};
 use crate::proto::umadb::v1::dcb_server::DcbServer;
 
 pub(super) struct Serving {
+    pub(super) shard: ShardHandle,
     pub(super) stopping: Option<watch::Receiver<bool>>,
 }
 
@@ -23,19 +25,30 @@ impl Health for Serving {
     async fn check(&self, request: Request<HealthCheckRequest>) -> Result<Response<HealthCheckResponse>, Status> {
         let service = request.into_inner().service;
         match is_known(&service) {
-            true => Ok(Response::new(answer(ServingStatus::Serving))),
+            true => Ok(Response::new(answer(self.status()))),
             false => Err(Status::not_found(format!("unknown service {service}"))),
         }
     }
 
     async fn watch(&self, request: Request<HealthCheckRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let status = match is_known(&request.into_inner().service) {
-            true => ServingStatus::Serving,
+            true => self.status(),
             false => ServingStatus::ServiceUnknown,
         };
-        // The status never changes while the server runs.
-        let once = stream::once(async move { Ok(answer(status)) }).chain(stream::pending()).boxed();
-        Ok(Response::new(until_stopping(once, self.stopping.clone())))
+
+        let mut shard = self.shard.status();
+        let crash = async move {
+            let crashes = status == ServingStatus::Serving && shard.wait_for(|shard| shard.has_crashed).await.is_ok();
+            if crashes { ServingStatus::NotServing } else { std::future::pending().await }
+        };
+        let statuses = stream::iter([status]).chain(stream::once(crash)).chain(stream::pending());
+        Ok(Response::new(until_stopping(statuses.map(answer).map(Ok).boxed(), self.stopping.clone())))
+    }
+}
+
+impl Serving {
+    fn status(&self) -> ServingStatus {
+        if self.shard.status().borrow().has_crashed { ServingStatus::NotServing } else { ServingStatus::Serving }
     }
 }
 
