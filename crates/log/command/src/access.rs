@@ -158,6 +158,12 @@ impl fmt::Debug for SecretBytes {
 }
 
 impl Body for PutUser {
+    fn bytes(&self) -> usize {
+        let verifiers = self.verifiers.iter().filter_map(|(_, verifier)| verifier.as_ref());
+        let secrets = verifiers.flat_map(|verifier| [&verifier.salt, &verifier.stored_key, &verifier.server_key]);
+        self.name.len() + secrets.map(Bytes::len).sum::<usize>()
+    }
+
     fn write(&self, out: &mut Writer) {
         out.text(&self.name);
         write_optional(out, self.must_exist, |flag, out| out.bool(flag));
@@ -181,6 +187,10 @@ impl Body for PutUser {
 }
 
 impl Body for DeleteUser {
+    fn bytes(&self) -> usize {
+        self.name.len()
+    }
+
     fn write(&self, out: &mut Writer) {
         out.text(&self.name);
     }
@@ -191,6 +201,10 @@ impl Body for DeleteUser {
 }
 
 impl Body for PutApiToken {
+    fn bytes(&self) -> usize {
+        self.id.len() + self.token.as_ref().map_or(0, |token| token.user.len() + token.hash.0.len())
+    }
+
     fn write(&self, out: &mut Writer) {
         out.text(&self.id);
         write_optional(out, self.token.as_ref(), ApiToken::write);

@@ -49,6 +49,10 @@ impl Body for PutGroupMembership {
 }
 
 impl Body for DeleteGroupMembership {
+    fn bytes(&self) -> usize {
+        self.group.as_str().len()
+    }
+
     fn write(&self, out: &mut Writer) {
         out.text(self.group.as_str());
     }

@@ -87,7 +87,8 @@ impl Body for CommitOffsets {
 
     /// About how many bytes it takes in an entry.
     fn bytes(&self) -> usize {
-        self.offsets.iter().map(|offset| offset.metadata.len() + 40).sum()
+        let offsets: usize = self.offsets.iter().map(|offset| offset.metadata.len() + 40).sum();
+        self.group.as_str().len() + self.protocol_type.len() + offsets
     }
 
     fn read(from: &mut Reader) -> Result<Self, DecodeError> {
@@ -107,6 +108,10 @@ impl Body for CommitOffsets {
 }
 
 impl Body for DeleteGroup {
+    fn bytes(&self) -> usize {
+        self.group.as_str().len()
+    }
+
     fn write(&self, out: &mut Writer) {
         out.text(self.group.as_str());
     }
@@ -118,7 +123,7 @@ impl Body for DeleteGroup {
 
 impl Body for DeleteOffsets {
     fn bytes(&self) -> usize {
-        self.partitions.len() * 20
+        self.group.as_str().len() + self.partitions.len() * 20
     }
 
     fn write(&self, out: &mut Writer) {
