@@ -47,6 +47,8 @@ pub enum AppendRefusal {
     Indexing { topic: TopicId },
     #[error("the producer has an open transaction on this partition, so its batch must be transactional")]
     NotTransactional,
+    #[error("a key has {bytes} bytes, but the keys of an event topic can have at most {max}; use a shorter key")]
+    KeyTooLong { bytes: usize, max: usize },
     #[error(transparent)]
     Transaction(#[from] TransactionRefusal),
 }

@@ -48,6 +48,9 @@ macro_rules! commands {
         }
 
         impl Command {
+            /// The names of all commands.
+            pub const NAMES: &[&str] = &[$($name),*];
+
             /// The name in logs and in `daybook log dump`.
             pub fn name(&self) -> &'static str {
                 match self {

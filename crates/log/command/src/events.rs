@@ -175,7 +175,7 @@ impl Body for AppendEvents {
         }
         out.u8(self.condition.is_some().into());
         if let Some(condition) = &self.condition {
-            out.u64(condition.after.map_or(0, |after| after.0 + 1));
+            out.u64(condition.after.map_or(0, |after| after.0.saturating_add(1)));
             out.count(condition.items.len());
             for item in &condition.items {
                 for texts in [&item.types, &item.tags] {

@@ -45,6 +45,8 @@ pub enum TopicRefusal {
     Unknown { id: TopicId },
     #[error("the topic has {current} partitions; the new count must be larger, but is {asked}")]
     NotMorePartitions { current: i32, asked: i32 },
+    #[error("a topic must have 1 to {max} partitions, not {asked}")]
+    PartitionCount { asked: i32, max: i32 },
     #[error("topic {id} is part of an open transaction; it can become an event topic after the transaction ends")]
     OpenTransaction { id: TopicId },
     #[error("topic {name} is internal; its configs and partitions cannot be changed")]

@@ -81,6 +81,7 @@ pub(crate) fn of_append(refusal: &AppendRefusal) -> ErrorCode {
     match refusal {
         AppendRefusal::UnknownPartition { .. } => ErrorCode::UnknownTopicOrPartition,
         AppendRefusal::InternalTopic { .. } => ErrorCode::InvalidTopicException,
+        AppendRefusal::KeyTooLong { .. } => ErrorCode::InvalidRecord,
         AppendRefusal::DamagedBatch => ErrorCode::CorruptMessage,
         // Not PRODUCER_FENCED, which is fatal: an idempotent producer continues with a new epoch (KIP-360).
         AppendRefusal::ProducerFenced { .. } => ErrorCode::InvalidProducerEpoch,
@@ -140,7 +141,7 @@ pub(crate) fn of_topic(refusal: &TopicRefusal) -> ErrorCode {
     match refusal {
         TopicRefusal::Exists { .. } => ErrorCode::TopicAlreadyExists,
         TopicRefusal::Unknown { .. } => ErrorCode::UnknownTopicOrPartition,
-        TopicRefusal::NotMorePartitions { .. } => ErrorCode::InvalidPartitions,
+        TopicRefusal::NotMorePartitions { .. } | TopicRefusal::PartitionCount { .. } => ErrorCode::InvalidPartitions,
         TopicRefusal::Internal { .. } => ErrorCode::InvalidTopicException,
         TopicRefusal::OpenTransaction { .. } => ErrorCode::InvalidConfig,
     }

@@ -37,8 +37,8 @@ impl ShardState {
         let catalog = self.derived.catalog();
         let topic =
             catalog.topic(AUDIT_TOPIC).filter(|topic| topic.settings.internal).ok_or(AuditRefusal::OrdinaryTopic)?;
-        let id = topic.partition(0).expect("the audit topic is created with one partition");
-        let partition = self.partitions.get_mut(&id).expect("every partition in the catalog exists");
+        let id = topic.partition(0).ok_or(AuditRefusal::OrdinaryTopic)?;
+        let partition = self.partitions.get_mut(&id).ok_or(AuditRefusal::OrdinaryTopic)?;
         partition.append(&append.batch, circumstances(at, time, topic)).map_err(|_| AuditRefusal::DamagedBatch)?;
         self.changed.append(id);
         partition.log().wake();

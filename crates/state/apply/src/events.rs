@@ -1,17 +1,40 @@
 //! Applies conditional event appends and updates the stream index.
 
+use bytes::Bytes;
 use daybook_catalog::{TimestampKind, Topic};
 use daybook_command::{AppendEvents, EventsAppended, EventsRefusal, IndexRecords};
-use daybook_event::Facts;
-use daybook_event_stream::{BatchToIndex, Decision, EventStreams};
+use daybook_event::{BatchFactsFault, Facts};
+use daybook_event_stream::{BatchToIndex, Decision, EventStreams, STREAM_KEY_BYTES_MAX};
 use daybook_kv::KvError;
 use daybook_partition::{AppendContext, Partition, TransactionOutcome};
-use daybook_record::BatchHeader;
+use daybook_record::{BatchHeader, records_for_apply};
 use daybook_state_machine::EntryId;
-use daybook_types::{Offset, TimestampMs};
+use daybook_types::{Offset, RulesVersion, TimestampMs};
 
 use crate::derived::leader_epoch;
 use crate::state::ShardState;
+
+/// Rules version 3 indexes records after the end of their partition. Below this offset, no sum in the index overflows.
+const V3_INDEXED_END: Offset = Offset(i64::MAX - (1 << 32));
+
+/// The facts of a batch that has no offsets yet. Under rules version 3, a base offset near the maximum, which the
+/// producer chooses, gives several records the same distance from the first.
+pub(crate) fn facts_of(batch: &Bytes, rules: RulesVersion) -> Result<Vec<(i64, Facts)>, BatchFactsFault> {
+    let records = records_for_apply(batch)?;
+    Facts::of_records(if rules >= RulesVersion::V4 { records.based_at(Offset(0)) } else { records })
+}
+
+/// The length of the first key that is too long to name a stream.
+pub(crate) fn too_long_key(facts: &[(i64, Facts)]) -> Option<usize> {
+    facts.iter().filter_map(|(_, fact)| Some(fact.stream.as_ref()?.len())).find(|bytes| *bytes > STREAM_KEY_BYTES_MAX)
+}
+
+/// Whether a partition appends the batch in every state.
+fn is_always_appended(batch: &[u8]) -> bool {
+    BatchHeader::read(batch).is_ok_and(|header| {
+        header.batch_bytes == batch.len() && !header.has_producer_id() && !header.is_transactional()
+    })
+}
 
 /// Whether the records of a batch are events; aborted records and transaction markers are not. No transaction is open
 /// when a topic becomes an event topic, and none can begin afterwards.
@@ -44,15 +67,22 @@ impl ShardState {
                 Some(found) if !found.is_ready() => return Ok(Err(EventsRefusal::Indexing { topic })),
                 Some(_) => {}
             }
-            let Ok(facts) = Facts::of_batch(&batch.batch) else { return Ok(Err(EventsRefusal::DamagedBatch)) };
+            let Ok(facts) = facts_of(&batch.batch, self.rules()) else { return Ok(Err(EventsRefusal::DamagedBatch)) };
+            let may_fail_later = self.rules() >= RulesVersion::V4 && !is_always_appended(&batch.batch);
+            if may_fail_later || too_long_key(&facts).is_some() {
+                return Ok(Err(EventsRefusal::DamagedBatch));
+            }
+
             all.extend(facts);
             ends.push(all.len());
         }
+
         let decided = match self.streams.decide(append, &all)? {
             Decision::Take(decided) => decided,
             Decision::Repeat(answer) => return Ok(Ok(answer)),
             Decision::Refuse(refusal) => return Ok(Err(refusal)),
         };
+
         let mut to_index = Vec::with_capacity(append.batches.len());
         let mut begin = 0;
         for (batch, end) in append.batches.iter().zip(ends) {
@@ -70,6 +100,7 @@ impl ShardState {
             to_index.push(BatchToIndex { topic: id.topic, partition: id.index, base: appended.base_offset, facts });
             begin = end;
         }
+
         let first = self.streams.index_batches(&to_index)?;
         // The append is complete now.
         for batch in &append.batches {
@@ -110,8 +141,9 @@ impl ShardState {
             && counts(partition, &header)
         {
             let base = header.base_offset;
+            let offsets = index.from..if self.rules() >= RulesVersion::V4 { end } else { V3_INDEXED_END };
             let due: Vec<(i64, Facts)> =
-                facts.into_iter().filter(|(delta, _)| Offset(base.0 + delta) >= index.from).collect();
+                facts.into_iter().filter(|(delta, _)| offsets.contains(&base.plus(*delta))).collect();
             self.streams.index_batches(&[BatchToIndex { topic: id.topic, partition: id.index, base, facts: &due }])?;
         }
         self.streams.advance(id.topic, id.index, index.to, index.to >= end);
@@ -119,3 +151,6 @@ impl ShardState {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -9,8 +9,7 @@ use daybook_command::{
     AppendBatch, AppendRefusal, Appended, Command, CompactedTo, CompactionBounds, CompactionRefusal, ConfigResource,
     Entry, Outcome, ProducerIdAllocated, RulesRefusal, TopicRefusal, TrimPartition, TrimRefusal, UpgradeRules,
 };
-use daybook_event::Facts;
-use daybook_event_stream::{BatchToIndex, EventStreams};
+use daybook_event_stream::{BatchToIndex, EventStreams, STREAM_KEY_BYTES_MAX};
 use daybook_kv::KvError;
 use daybook_partition::Partition;
 use daybook_state_machine::{ApplyError, CheckpointContent, EntryId, PartitionAppend, StateMachine};
@@ -20,7 +19,12 @@ use daybook_types::{
 use hashbrown::HashMap;
 
 use crate::derived::DerivedState;
-use crate::events::circumstances;
+use crate::events::{circumstances, facts_of, too_long_key};
+
+/// Partitions of one topic. The protocols allow far fewer; this only keeps one command from exhausting the memory.
+const PARTITIONS_MAX: i32 = 100_000;
+/// The same under rules version 3, where it must not refuse a topic that was created without this check.
+const V3_PARTITIONS_MAX: i32 = 10_000_000;
 
 /// All state of a shard.
 #[derive(Debug)]
@@ -150,7 +154,9 @@ impl ShardState {
                 Outcome::IndexRecords(())
             }
             Command::CreateTopic(create) => {
-                let created = self.change_catalog(|catalog| catalog.create(create));
+                let rules = self.rules();
+                let checked = self.check_partition_count(create.partitions);
+                let created = checked.and_then(|()| self.change_catalog(|catalog| catalog.create_under(rules, create)));
                 Outcome::CreateTopic(created.map(|topic| {
                     self.create_partitions(topic.partition_ids());
                     if topic.name.as_str() == OFFSETS_TOPIC {
@@ -175,7 +181,9 @@ impl ShardState {
             }
             Command::CreatePartitions(create) => {
                 let mut before = 0;
+                let checked = self.check_partition_count(create.total.max(1));
                 let grown = self.change_catalog(|catalog| {
+                    checked?;
                     let (old, new) = catalog.create_partitions(*create)?;
                     before = old.partitions as usize;
                     Ok(new)
@@ -329,7 +337,16 @@ impl ShardState {
             Ok(Some(answer)) => return Ok(Ok(answer)),
             Err(refusal) => return Ok(Err(refusal)),
         }
-        let Ok(facts) = Facts::of_batch(&append.batch) else { return Ok(Err(AppendRefusal::DamagedBatch)) };
+        let Ok(facts) = facts_of(&append.batch, self.derived.rules()) else {
+            return Ok(Err(AppendRefusal::DamagedBatch));
+        };
+
+        // Version 3 accepts any key while the index is being built.
+        if let Some(bytes) = too_long_key(&facts)
+            && (self.derived.rules() >= RulesVersion::V4 || self.streams.pending(id.topic, id.index).is_none())
+        {
+            return Ok(Err(AppendRefusal::KeyTooLong { bytes, max: STREAM_KEY_BYTES_MAX }));
+        }
         if let Err(refusal) = self.streams.check_expectations(id.topic, &facts)? {
             return Ok(Err(refusal));
         }
@@ -390,7 +407,17 @@ impl ShardState {
         if requested < current {
             return Ok(Err(RulesRefusal::Downgrade { current, requested }));
         }
-        self.set_rules(requested).map(Ok)
+
+        self.set_rules(requested)?;
+        if requested >= RulesVersion::V4 {
+            self.streams.separate_terms();
+        }
+        Ok(Ok(()))
+    }
+
+    fn check_partition_count(&self, asked: i32) -> Result<(), TopicRefusal> {
+        let allowed = if self.rules() >= RulesVersion::V4 { 1..=PARTITIONS_MAX } else { i32::MIN..=V3_PARTITIONS_MAX };
+        if allowed.contains(&asked) { Ok(()) } else { Err(TopicRefusal::PartitionCount { asked, max: *allowed.end() }) }
     }
 
     pub(crate) fn change_catalog(

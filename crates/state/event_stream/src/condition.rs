@@ -6,35 +6,19 @@
 use daybook_command::{AppendCondition, TermQuery};
 use daybook_kv::KvError;
 use daybook_types::Position;
-use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::index::StreamIndex;
 use crate::lookup::Order;
+use crate::term::IndexTerm;
 
-const TYPE_SEED: u64 = 1;
-const TAG_SEED: u64 = 2;
-const ID_SEED: u64 = 3;
 /// Positions looked up at a time.
 const BLOCK: usize = 256;
-
-pub(crate) fn type_term(name: &[u8]) -> u64 {
-    xxh3_64_with_seed(name, TYPE_SEED)
-}
-
-pub(crate) fn tag_term(tag: &[u8]) -> u64 {
-    xxh3_64_with_seed(tag, TAG_SEED)
-}
-
-/// The term for the id of an event without a stream.
-pub(crate) fn id_term(id: u64) -> u64 {
-    xxh3_64_with_seed(&id.to_le_bytes(), ID_SEED)
-}
 
 impl StreamIndex {
     /// The last event that matches the condition, if there is one.
     pub fn last_match(&self, condition: &AppendCondition) -> Result<Option<Position>, KvError> {
         let end = *self.end.borrow();
-        let least = condition.after.map_or(Position(0), Position::next);
+        let least = condition.after.map_or(Position(0), |after| Position(after.0.saturating_add(1)));
         if end <= least {
             return Ok(None);
         }
@@ -83,14 +67,14 @@ impl StreamIndex {
     /// Finds an event without a stream by the hash of its id.
     pub fn position_of_id(&self, id: u64) -> Result<Option<Position>, KvError> {
         let end = *self.end.borrow();
-        Ok(self.term_positions(id_term(id), end, Order::Descending, 1)?.first().copied())
+        Ok(self.positions_of(IndexTerm::of_id(id), end, Order::Descending, 1)?.first().copied())
     }
 }
 
 /// Positions of one term, one after the other.
 struct Cursor<'a> {
     index: &'a StreamIndex,
-    term: u64,
+    term: IndexTerm,
     order: Order,
     block: std::vec::IntoIter<Position>,
     /// Where the next block begins; `None`: there is none.
@@ -99,7 +83,7 @@ struct Cursor<'a> {
 }
 
 impl<'a> Cursor<'a> {
-    fn new(index: &'a StreamIndex, term: u64, from: Position, order: Order) -> Self {
+    fn new(index: &'a StreamIndex, term: IndexTerm, from: Position, order: Order) -> Self {
         Self { index, term, order, block: Vec::new().into_iter(), next: Some(from), head: None }
     }
 
@@ -113,7 +97,7 @@ impl<'a> Cursor<'a> {
                 self.head = None;
                 return Ok(());
             };
-            let block = self.index.term_positions(self.term, next, self.order, BLOCK)?;
+            let block = self.index.positions_of(self.term, next, self.order, BLOCK)?;
             self.next = block.last().and_then(|last| self.after(*last));
             self.block = block.into_iter();
         }
@@ -171,8 +155,8 @@ impl<'a> Matches<'a> {
         };
         let cursor = |term| Cursor::new(index, term, at.unwrap_or_default(), order);
         Self {
-            tags: item.tags.iter().map(|tag| cursor(tag_term(tag))).collect(),
-            types: item.types.iter().map(|name| cursor(type_term(name))).collect(),
+            tags: item.tags.iter().map(|tag| cursor(IndexTerm::of_tag(tag))).collect(),
+            types: item.types.iter().map(|name| cursor(IndexTerm::of_type(name))).collect(),
             order,
             at,
             least: Position(0),

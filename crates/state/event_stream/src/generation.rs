@@ -1,12 +1,15 @@
 //! The in-memory part of the index, with the events since the previous checkpoint, and its encoding.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use daybook_kv::{Op, Space};
+use daybook_kv::{ORDERED_KEY_BYTES_MAX, Op, Space};
 use daybook_types::{Offset, PartitionIndex, Position, StreamVersion};
 use hashbrown::HashMap;
 
 use crate::stored::{EventLocation, Stream, StreamId, put_place, put_signed, put_varint};
 use crate::topics::TopicNumber;
+
+/// The longest record key that names a stream. Streams are listed in key order, after the four bytes of their topic.
+pub const STREAM_KEY_BYTES_MAX: usize = ORDERED_KEY_BYTES_MAX - 4;
 
 pub(crate) const CHUNK_FORMAT_VERSION: u8 = 1;
 /// Values stay shorter than a page, so that the storage engine can recover from a torn write.

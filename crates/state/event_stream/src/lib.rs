@@ -15,9 +15,11 @@ mod index;
 mod lookup;
 mod stored;
 mod streams;
+mod term;
 mod topics;
 
 pub use decide::IDEMPOTENCE_WINDOW;
+pub use generation::STREAM_KEY_BYTES_MAX;
 pub use index::{InMemory, Located, StoreEpoch, StreamIndex};
 pub use lookup::{Order, ReadLimit};
 pub use stored::{EventLocation, Stream, StreamId};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use daybook_codec::DecodeError;
+use daybook_codec::{DecodeError, Reader};
 use daybook_command::{
     ActualVersion, AppendEvents, AppendRefusal, EventsAppended, EventsRefusal, ExpectedVersion, StreamConflict,
     StreamSpan,
@@ -16,15 +16,17 @@ use hashbrown::hash_map::EntryRef;
 use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::condition::{id_term, tag_term, type_term};
 use crate::decide::{StreamDecision, fits, judge};
-use crate::generation::{Generation, Touched};
+use crate::generation::{Generation, STREAM_KEY_BYTES_MAX, Touched};
 use crate::index::{Memory, StreamIndex};
 use crate::stored::{EventLocation, Stream, StreamId};
+use crate::term::IndexTerm;
 use crate::topics::{EventTopic, EventTopics, TopicNumber};
 
 const COUNTERS_KEY: &[u8] = b"events";
 const COUNTERS_FORMAT_VERSION: u8 = 1;
+const TERMS_KEY: &[u8] = b"terms";
+const TERMS_FORMAT_VERSION: u8 = 1;
 /// Keys of a dropped topic that one checkpoint removes.
 const SWEPT_KEYS_MAX: usize = 200_000;
 
@@ -116,7 +118,14 @@ impl EventStreams {
             Some(bytes) => decode_counters(bytes).ok_or(RestoreError::Counters)?,
             None => Default::default(),
         };
-        Ok(Self::new(Some(Arc::clone(kv)), topics, counters, dropped))
+
+        let streams = Self::new(Some(Arc::clone(kv)), topics, counters, dropped);
+        if let Some(bytes) = kv.get(Space::Meta, TERMS_KEY)? {
+            let from =
+                daybook_codec::decode(bytes, TERMS_FORMAT_VERSION, Reader::u64).or(Err(RestoreError::Counters))?;
+            streams.index.separated_from.get_or_init(|| Position(from));
+        }
+        Ok(streams)
     }
 
     fn new(kv: Option<Arc<Store>>, topics: EventTopics, counters: Counters, dropped: BTreeSet<TopicNumber>) -> Self {
@@ -133,6 +142,14 @@ impl EventStreams {
     pub fn digest(&self) -> [u64; 4] {
         let Counters { next_position, next_stream, next_topic, contents } = self.counters;
         [next_position.0, next_stream, next_topic.into(), contents]
+    }
+
+    /// Indexes all further events with the terms of rules version 4. Only the first call has an effect.
+    pub fn separate_terms(&mut self) {
+        let from = self.counters.next_position;
+        if self.index.separated_from.set(from).is_ok() {
+            self.chain(&[from.0]);
+        }
     }
 
     /// Gives a topic an index. `partitions`: where its records begin and end now; they are indexed later, by `advance`.
@@ -356,7 +373,10 @@ impl EventStreams {
     ) -> Result<(), KvError> {
         let position = self.counters.next_position;
         let mut version = None;
-        if let Some(name) = fact.stream.as_deref() {
+
+        // A topic can have longer keys from before it became an event topic. Those events have no stream.
+        let name = fact.stream.as_deref().filter(|name| name.len() <= STREAM_KEY_BYTES_MAX);
+        if let Some(name) = name {
             let touched = self.touch(memory, topic, name)?;
             let stream = &mut touched.stream;
             if stream.settings.is_deleted() {
@@ -374,23 +394,26 @@ impl EventStreams {
         } else {
             self.chain(&[position.0, offset.0 as u64, partition.0 as u64, fact.id]);
             if fact.id != 0 {
-                memory.active.terms.entry(id_term(fact.id)).or_default().push(position);
+                memory.active.terms.entry(self.index.hash_of(IndexTerm::of_id(fact.id))).or_default().push(position);
             }
         }
-        if let (Some(settings), Some(name)) = (fact.settings, fact.described()) {
+
+        if let (Some(settings), Some(name)) = (fact.settings, name.and(fact.described())) {
             let touched = self.touch(memory, topic, name)?;
             touched.stream.settings = settings;
             self.chain(&[xxh3_64(name), settings.truncate_before.map_or(0, |version| version.0)]);
         }
+
         if let Some(name) = &fact.event_type {
-            memory.active.terms.entry(type_term(name)).or_default().push(position);
+            memory.active.terms.entry(self.index.hash_of(IndexTerm::of_type(name))).or_default().push(position);
         }
         for tag in &fact.tags {
-            let positions = memory.active.terms.entry(tag_term(tag)).or_default();
+            let positions = memory.active.terms.entry(self.index.hash_of(IndexTerm::of_tag(tag))).or_default();
             if positions.last() != Some(&position) {
                 positions.push(position);
             }
         }
+
         memory.active.push(topic, partition, offset, version);
         self.counters.next_position = position.next();
         Ok(())
@@ -447,8 +470,14 @@ impl EventStreams {
             })
             .collect();
         drop(topics);
+
         let value = encode_counters(self.counters, &self.dropped);
         ops.push(Op::Put { space: Space::Meta, key: Bytes::from_static(COUNTERS_KEY), value });
+        if let Some(from) = self.index.separated_from.get() {
+            let value = daybook_codec::encode(TERMS_FORMAT_VERSION, |out| out.u64(from.0));
+            ops.push(Op::Put { space: Space::Meta, key: Bytes::from_static(TERMS_KEY), value });
+        }
+
         let mut memory = self.index.memory.write();
         let generation = (!memory.active.is_empty()).then(|| {
             let next = Generation::new(self.counters.next_position);

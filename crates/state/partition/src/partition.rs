@@ -119,6 +119,12 @@ impl Partition {
         if let Some(answer) = self.repeated_by(header)? {
             return Ok((answer, 0));
         }
+
+        // A checkpoint could not write it to a segment.
+        if header.batch_bytes != batch.len() {
+            return Err(AppendRefusal::DamagedBatch);
+        }
+
         let start = self.log.look(|tail| tail.start);
         let (bytes, max_timestamp) = if at.log_append_time {
             (with_log_append_time(batch, at.time), at.time)

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)] // helpers of tests are tests too
 
 mod compaction;
+mod extreme_commands;
 mod flush;
 mod log_time;
 mod retention;

@@ -1,0 +1,118 @@
+//! Apply is total: every command is answered, checkpoints store the result, and a restart reaches the same state.
+
+mod commands;
+mod fields;
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use daybook_apply::ShardState;
+use daybook_command::{Command, Entry, SyncLog};
+use daybook_history::Journal;
+use daybook_shard::{Shard, ShardOptions, Storage, StorageOptions};
+use daybook_shards::ShardHandle;
+use daybook_sim::FaultDisk;
+use daybook_types::{NodeId, RulesVersion, ShardId, TimestampMs};
+use daybook_world::{Clock, Disk};
+use tempfile::TempDir;
+
+use self::fields::Generator;
+
+const STARTS: usize = 4;
+const COMMANDS_PER_START: usize = 150;
+
+#[derive(Debug)]
+struct FixedClock(i64);
+
+impl Clock for FixedClock {
+    fn now_ms(&self) -> i64 {
+        self.0
+    }
+}
+
+/// `DAYBOOK_EXTREME_SEEDS` sets a larger number of histories.
+#[tokio::test]
+async fn every_command_is_answered_stored_and_restored() {
+    let seeds = std::env::var("DAYBOOK_EXTREME_SEEDS").map_or(14, |seeds| seeds.parse().unwrap());
+
+    let mut never_accepted: BTreeSet<_> = Command::NAMES.iter().copied().collect();
+    for seed in 0..seeds {
+        println!("seed {seed}");
+        history(Generator::new(seed), &mut never_accepted).await;
+    }
+
+    assert_eq!(never_accepted, BTreeSet::new());
+}
+
+async fn history(mut generator: Generator, never_accepted: &mut BTreeSet<&str>) {
+    let disk: Arc<dyn Disk> = Arc::new(FaultDisk::new());
+    let (index, journal) = (TempDir::new().unwrap(), Journal::default());
+
+    for start in 0..STARTS {
+        let (storage, state) = open(&disk, index.path());
+        let handle = ShardHandle::read_only(ShardId(0), state.derived(), Arc::clone(&storage.files));
+        let machine = journal.over(state);
+        let shard = Shard::start(storage, machine, Arc::new(FixedClock(generator.i64(1))), options()).await.unwrap();
+        let handle = handle.connected(shard.sender(), shard.status());
+
+        if generator.flag() {
+            generator.rules = RulesVersion::LATEST;
+        }
+        for number in 0..COMMANDS_PER_START {
+            let name = if number < 3 { "create_topic" } else { generator.pick(Command::NAMES) };
+            let command = decoded(generator.command(name));
+            // The outcome of a final `SyncLog` is not returned, and the command can be one.
+            let outcome = handle.propose_all(vec![command.clone(), SyncLog.into()]).await.unwrap().remove(0);
+
+            generator.observe(&command, &outcome);
+            if !format!("{outcome:?}").contains("(Err(") {
+                never_accepted.remove(command.name());
+            }
+            if number == COMMANDS_PER_START / 2 {
+                shard.control().checkpoint().await.unwrap();
+            }
+        }
+
+        // After an even start, the next one replays half of the commands.
+        if start % 2 == 1 {
+            shard.control().checkpoint().await.unwrap();
+        }
+        shard.abort().await;
+    }
+
+    let restored = open(&disk, index.path()).1.digest();
+    assert_eq!(restored.to_string(), journal.replay(restored.lsn()).to_string());
+}
+
+/// The command as it is read from the log.
+fn decoded(command: Command) -> Command {
+    let bytes = Entry { time: TimestampMs(0), commands: vec![command] }.encode().concat();
+    Entry::decode(bytes.into()).unwrap().commands.remove(0)
+}
+
+/// Also checks that the files have all records of the checkpoint.
+fn open(disk: &Arc<dyn Disk>, index: &Path) -> (Storage, ShardState) {
+    let wal = daybook_wal::Options { segment_bytes: 1 << 20, spare_segments_max: 0, ..Default::default() };
+    let options = StorageOptions { wal, kv: daybook_kv::Options::default() };
+    let storage = Storage::open(disk, index, Path::new("shard-0"), options).unwrap();
+    let state = ShardState::restore(&storage.kv).unwrap();
+
+    let derived = state.derived();
+    for log in derived.catalog().topics().flat_map(|topic| topic.partition_ids()).filter_map(|id| derived.log(id)) {
+        let stored_end = storage.files.get(log.id).and_then(|files| files.next_offset());
+        log.look(|tail| assert_eq!(stored_end.unwrap_or(tail.start), tail.end));
+    }
+    (storage, state)
+}
+
+fn options() -> ShardOptions {
+    ShardOptions {
+        node: NodeId(1),
+        shard: ShardId(0),
+        in_flight_bytes_max: 1 << 20,
+        checkpoint_wal_bytes: 1 << 28,
+        checkpoint_interval: Duration::from_secs(3600),
+    }
+}

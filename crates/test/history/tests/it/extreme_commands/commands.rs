@@ -1,0 +1,279 @@
+//! A random command of each kind.
+
+use daybook_command::*;
+use daybook_types::{Lsn, NodeId, Offset, Position, RulesVersion, StreamVersion, TopicName};
+
+use super::fields::Generator;
+
+impl Generator {
+    pub fn command(&mut self, name: &str) -> Command {
+        match name {
+            "append_batch" => self.append_batch().into(),
+            "create_topic" => CreateTopic {
+                id: self.new_topic(),
+                name: self.topic_name(),
+                partitions: self.i32(2),
+                configs: self.list(Self::config),
+            }
+            .into(),
+            "delete_topic" => DeleteTopic { id: self.topic() }.into(),
+            "alter_topic_configs" => {
+                AlterTopicConfigs { id: self.topic(), changes: self.list(Self::config_change) }.into()
+            }
+            "create_partitions" => CreatePartitions { id: self.topic(), total: self.i32(3) }.into(),
+            "allocate_producer_id" => AllocateProducerId.into(),
+            "commit_offsets" => self.commit_offsets().into(),
+            "delete_group" => DeleteGroup { group: self.group() }.into(),
+            "delete_offsets" => self.delete_offsets().into(),
+            "append_events" => self.append_events().into(),
+            "index_records" => IndexRecords {
+                partition: self.partition(),
+                from: self.offset(0),
+                to: self.offset(3),
+                batch: self.batch(false),
+            }
+            .into(),
+            "put_subscription" => PutSubscription {
+                name: self.text(),
+                only_if: self.pick(&[SubscriptionMustBe::New, SubscriptionMustBe::Known]),
+                body: self.bytes(),
+            }
+            .into(),
+            "delete_subscription" => DeleteSubscription { name: self.text() }.into(),
+            "append_to_transaction" => AppendToTransaction {
+                transactional_id: self.transactional_id(),
+                partition: self.partition(),
+                joins: self.usually(true, &[false]),
+                batch: self.batch(true),
+            }
+            .into(),
+            "init_producer" => InitProducer {
+                transactional_id: self.transactional_id(),
+                timeout_ms: self.i32(0),
+                expected: self.option(Self::producer).map(|producer| (producer.id, producer.epoch)),
+            }
+            .into(),
+            "add_to_transaction" => AddToTransaction {
+                producer: self.producer(),
+                partitions: self.list(Self::partition),
+                groups: self.list(Self::group),
+            }
+            .into(),
+            "commit_offsets_in_transaction" => CommitOffsetsInTransaction {
+                producer: self.producer(),
+                joins: self.flag(),
+                commit: self.commit_offsets(),
+            }
+            .into(),
+            "end_transaction" => self.end_transaction().into(),
+            "sweep_transaction" => self.sweep_transaction().into(),
+            "trim_partition" => {
+                TrimPartition { partition: self.partition(), to: self.option(|this| this.offset(1).max(Offset(0))) }
+                    .into()
+            }
+            "compacted_to" => {
+                CompactedTo { partition: self.partition(), to: self.offset(1), done_to: self.offset(1) }.into()
+            }
+            "put_share_partition" => PutSharePartition {
+                group: self.group(),
+                partition: self.partition(),
+                only_if: self.option(|this| this.i32(0)),
+                state: SharePartitionState {
+                    epoch: self.i32(0),
+                    start: self.offset(0),
+                    runs: self.list(Self::share_run),
+                },
+            }
+            .into(),
+            "delete_share_state" => {
+                DeleteShareState { group: self.group(), partitions: self.option(|this| this.list(Self::partition)) }
+                    .into()
+            }
+            "alter_group_configs" => {
+                AlterGroupConfigs { group: self.group(), changes: self.list(Self::config_change) }.into()
+            }
+            "alter_configs" => AlterConfigs {
+                resource: ConfigResource { kind: self.pick(&ResourceKind::ALL), name: self.text() },
+                changes: self.list(Self::config_change),
+            }
+            .into(),
+            "create_definition" => self.create_definition().into(),
+            "drop_definition" => self.drop_definition().into(),
+            "alter_definition" => self.alter_definition().into(),
+            "advance_source" => AdvanceSource {
+                source: self.text(),
+                step: self.u64(1),
+                progress: self.bytes(),
+                end: self.usually(false, &[true]).then(|| self.end_transaction()),
+                batches: self.list(Self::append_batch),
+                events: self.list(Self::append_events),
+            }
+            .into(),
+            "upgrade_rules" => UpgradeRules { version: self.usually(self.rules, &[RulesVersion(0)]) }.into(),
+            "put_group_membership" => PutGroupMembership {
+                group: self.group(),
+                state: self.option(Self::bytes),
+                members: self.list(|this| (this.text(), this.option(Self::bytes))),
+            }
+            .into(),
+            "delete_group_membership" => DeleteGroupMembership { group: self.group() }.into(),
+            "expire_offsets" => ExpireOffsets { offsets: self.delete_offsets(), committed_until: self.time() }.into(),
+            "put_member" => PutMember(self.member()).into(),
+            "remove_member" => RemoveMember { node: self.member().node }.into(),
+            "put_user" => PutUser {
+                name: self.text(),
+                must_exist: self.option(Self::flag),
+                administrator: self.option(Self::flag),
+                verifiers: self.list(|this| (this.pick(ScramMechanism::ALL), this.option(Self::verifier))),
+            }
+            .into(),
+            "delete_user" => DeleteUser { name: self.text() }.into(),
+            "put_api_token" => PutApiToken { id: self.text(), token: self.option(Self::token) }.into(),
+            "alter_acls" => AlterAcls { remove: self.list(Self::acl), create: self.list(Self::acl) }.into(),
+            "set_decoy_key" => SetDecoyKey(SecretBytes(self.bytes())).into(),
+            "append_audit" => AppendAudit { new_topic: self.new_topic(), batch: self.batch(false) }.into(),
+            "sync_log" => SyncLog.into(),
+            "request_scavenge" => RequestScavenge.into(),
+            "take_digest" => TakeDigest.into(),
+            "change_definitions" => ChangeDefinitions {
+                expected: self.list(|this| (this.text(), Lsn(this.u64(1)))),
+                changes: self.list(Self::definition_change),
+            }
+            .into(),
+            _ => panic!("add the command {name} to this list"),
+        }
+    }
+
+    fn topic_name(&mut self) -> TopicName {
+        TopicName::new(self.pick(&["a", "b", "c", &"d".repeat(249), "_audit", "__consumer_offsets"])).unwrap()
+    }
+
+    fn append_batch(&mut self) -> AppendBatch {
+        AppendBatch { partition: self.partition(), batch: self.batch(false) }
+    }
+
+    fn append_events(&mut self) -> AppendEvents {
+        AppendEvents {
+            streams: self.list(Self::stream_check),
+            condition: self.option(Self::condition),
+            batches: self.list(|this| EventBatch { partition: this.partition(), batch: this.batch(false) }),
+        }
+    }
+
+    fn stream_check(&mut self) -> StreamCheck {
+        use ExpectedVersion::{Any, Exact, Exists, NoStream, SoftDeleted};
+
+        let others = [NoStream, Exists, SoftDeleted, Exact(StreamVersion(self.u64(u64::MAX)))];
+        StreamCheck { topic: self.topic(), name: self.bytes(), expected: self.usually(Any, &others) }
+    }
+
+    fn condition(&mut self) -> AppendCondition {
+        AppendCondition {
+            items: self.list(|this| TermQuery { types: this.list(Self::bytes), tags: this.list(Self::bytes) }),
+            after: self.option(|this| Position(this.u64(u64::MAX))),
+        }
+    }
+
+    fn commit_offsets(&mut self) -> CommitOffsets {
+        CommitOffsets { group: self.group(), protocol_type: self.text(), offsets: self.list(Self::offset_to_commit) }
+    }
+
+    fn offset_to_commit(&mut self) -> OffsetToCommit {
+        OffsetToCommit {
+            partition: self.partition(),
+            offset: self.offset(1),
+            leader_epoch: self.i32(0),
+            metadata: self.text(),
+        }
+    }
+
+    fn delete_offsets(&mut self) -> DeleteOffsets {
+        DeleteOffsets { group: self.group(), partitions: self.list(Self::partition) }
+    }
+
+    fn end_transaction(&mut self) -> EndTransaction {
+        EndTransaction { producer: self.producer(), commits: self.flag(), bumps_epoch: self.flag() }
+    }
+
+    fn sweep_transaction(&mut self) -> SweepTransaction {
+        let producer = self.producer();
+        match self.pick(&[0, 1, 2]) {
+            0 => SweepTransaction::TimedOut { producer, started: self.time() },
+            1 => SweepTransaction::Unused { transactional_id: producer.transactional_id, unused_ms: self.i64(0) },
+            _ => {
+                SweepTransaction::Hanging { partition: self.partition(), producer: producer.id, epoch: producer.epoch }
+            }
+        }
+    }
+
+    fn share_run(&mut self) -> ShareRun {
+        ShareRun { first: self.offset(0), last: self.offset(1), is_done: self.flag(), deliveries: self.i32(1) as u16 }
+    }
+
+    fn create_definition(&mut self) -> CreateDefinition {
+        let kind = self.usually(DefinitionKind::Source, &DefinitionKind::ALL);
+        let uses = self.option(|this| this.list(Self::text)).unwrap_or_default();
+        CreateDefinition { kind, name: self.text(), text: self.text(), uses }
+    }
+
+    fn alter_definition(&mut self) -> AlterDefinition {
+        let CreateDefinition { kind, name, text, uses } = self.create_definition();
+        AlterDefinition { kind, name, text, uses }
+    }
+
+    fn drop_definition(&mut self) -> DropDefinition {
+        DropDefinition { kind: self.pick(&DefinitionKind::ALL), name: self.text(), cascade: self.flag() }
+    }
+
+    fn definition_change(&mut self) -> DefinitionChange {
+        match self.pick(&[0, 1, 2]) {
+            0 => DefinitionChange::Create(self.create_definition()),
+            1 => DefinitionChange::Alter(self.alter_definition()),
+            _ => DefinitionChange::Drop(self.drop_definition()),
+        }
+    }
+
+    fn member(&mut self) -> MemberInfo {
+        MemberInfo {
+            node: NodeId(self.i32(1) as u32),
+            incarnation: self.i32(1) as u32,
+            listeners: self.option(|this| Listeners {
+                kafka: this.address(),
+                http: this.address(),
+                sql: this.address(),
+            }),
+            rack: self.option(Self::text),
+            version: self.text(),
+            rules_max: RulesVersion(self.i32(4) as u32),
+        }
+    }
+
+    fn address(&mut self) -> HostPort {
+        HostPort { host: self.text(), port: self.i32(1) as u16 }
+    }
+
+    fn verifier(&mut self) -> ScramVerifier {
+        ScramVerifier {
+            iterations: self.i32(1) as u32,
+            salt: self.bytes(),
+            stored_key: self.bytes(),
+            server_key: self.bytes(),
+        }
+    }
+
+    fn token(&mut self) -> ApiToken {
+        ApiToken { user: self.text(), hash: SecretBytes(self.bytes()), expires: self.time() }
+    }
+
+    fn acl(&mut self) -> Acl {
+        Acl {
+            resource_type: self.pick(ResourceType::ALL),
+            pattern: self.pick(PatternType::ALL),
+            name: self.text(),
+            principal: Acl::principal_of(&self.text()),
+            host: self.text(),
+            operation: self.pick(Operation::ALL),
+            permission: self.pick(Permission::ALL),
+        }
+    }
+}
