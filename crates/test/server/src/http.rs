@@ -15,9 +15,20 @@ pub struct HttpAnswer {
 
 /// GET; the server closes after its answer.
 pub fn http_get(address: &str, path: &str) -> io::Result<HttpAnswer> {
+    request(address, &format!("GET {path} HTTP/1.1"), "")
+}
+
+/// POST with a JSON body.
+pub fn http_post(address: &str, path: &str, body: &str) -> io::Result<HttpAnswer> {
+    let head = format!("POST {path} HTTP/1.1\r\ncontent-type: application/json\r\ncontent-length: {}", body.len());
+    request(address, &head, body)
+}
+
+fn request(address: &str, head: &str, body: &str) -> io::Result<HttpAnswer> {
     let mut stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(HTTP_TIMEOUT))?;
-    write!(stream, "GET {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n")?;
+    write!(stream, "{head}\r\nhost: {address}\r\nconnection: close\r\n\r\n{body}")?;
+
     let mut answer = String::new();
     stream.read_to_string(&mut answer)?;
     let malformed = || io::Error::new(io::ErrorKind::InvalidData, format!("no HTTP answer: {answer:?}"));

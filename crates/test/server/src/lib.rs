@@ -20,7 +20,7 @@ mod wait;
 pub use binary::binary;
 pub use cluster::Cluster;
 pub use fixture::unpack_oldest_data;
-pub use http::{HttpAnswer, http_get};
+pub use http::{HttpAnswer, http_get, http_post};
 pub use launch::Launch;
 pub use process::{Exit, Process, Server, StartError};
 pub use ready::Ready;

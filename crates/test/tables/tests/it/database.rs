@@ -32,10 +32,14 @@ impl Database {
 
     /// `credentials` are part of a PostgreSQL connection string. The producer does not sign in.
     pub async fn connect_as(server: &Server, credentials: &str) -> Self {
+        Self::try_connect_as(server, credentials).await.unwrap()
+    }
+
+    pub async fn try_connect_as(server: &Server, credentials: &str) -> Result<Self, tokio_postgres::Error> {
         let kafka = server.kafka().to_owned();
         let (host, port) = server.sql().rsplit_once(':').unwrap();
         let config = format!("host={host} port={port} {credentials} dbname=daybook");
-        let (client, connection) = tokio_postgres::connect(&config, NoTls).await.unwrap();
+        let (client, connection) = tokio_postgres::connect(&config, NoTls).await?;
         tokio::spawn(connection);
 
         let producer = ClientConfig::new()
@@ -44,7 +48,7 @@ impl Database {
             .set("partitioner", "murmur2_random")
             .create()
             .unwrap();
-        Self { client, kafka, producer }
+        Ok(Self { client, kafka, producer })
     }
 
     pub async fn create_topic(&self, name: &str, partitions: i32) {

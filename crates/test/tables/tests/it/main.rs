@@ -2,6 +2,9 @@
 #![allow(clippy::unwrap_used)]
 
 mod database;
+mod ending_work;
 mod kills;
 mod scripts;
+mod server_log;
+mod sql_process;
 mod upgrade;
