@@ -1,6 +1,7 @@
 """Starts, loads and stops Daybook and the servers that it is compared with."""
 
 import atexit
+import contextlib
 import json
 import os
 import pathlib
@@ -83,14 +84,25 @@ def drop_page_cache(options):
         print(f"  the page cache can't be dropped here ({error}): the cold results use a warm cache", flush=True)
 
 
+def with_children(pid):
+    """The ids of a process and of its children, such as Daybook's SQL process."""
+    found = [int(pid)]
+    for path in pathlib.Path("/proc").glob("[0-9]*/stat"):
+        with contextlib.suppress(OSError):
+            if int(path.read_text().rpartition(")")[2].split()[1]) == found[0]:
+                found.append(int(path.parent.name))
+    return found
+
+
 def memory_mb(pid, peak=False):
-    """Resident memory."""
-    return int(re.search(rf"Vm{'HWM' if peak else 'RSS'}:\s+(\d+) kB", pathlib.Path(f"/proc/{pid}/status").read_text())[1]) * 1024 / 1e6
+    """Resident memory, with that of the children."""
+    statuses = "".join(pathlib.Path(f"/proc/{each}/status").read_text() for each in with_children(pid))
+    return sum(map(int, re.findall(rf"Vm{'HWM' if peak else 'RSS'}:\s+(\d+) kB", statuses))) * 1024 / 1e6
 
 
 def processor_s(pid):
-    """Reads the clock of clock_getcpuclockid(3), which is more precise than the ticks in /proc."""
-    return time.clock_gettime(~int(pid) << 3 | 2)
+    """Includes the children. Reads the clock of clock_getcpuclockid(3), which is more precise than the ticks in /proc."""
+    return sum(time.clock_gettime(~each << 3 | 2) for each in with_children(pid))
 
 
 def retry(action):
