@@ -167,6 +167,11 @@ impl Session {
 
         for attempt in 0.. {
             let cut = match &snapshot {
+                // The transaction began with a view, at an LSN for which the offsets of topics may be unknown.
+                Some(cut) if planned.uses.topics && cut.partitions().next().is_none() => {
+                    let exactly = RequestedPosition::Exactly(cut.lsn);
+                    find(&self.shared.shard, &planned.uses, exactly, wait_limit, attempt).await?
+                }
                 Some(cut) => {
                     reach(&self.shared.shard, &planned.uses, cut.lsn, wait_limit).await?;
                     cut.clone()

@@ -128,6 +128,22 @@ async fn a_node_without_views_keeps_their_state() {
     assert!(server.terminate().stderr.contains("view resumes from its checkpoint"));
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_table_is_refused_at_an_lsn_that_only_a_view_remembers() {
+    let data = tempfile::tempdir().unwrap();
+    let server = Launch::on(data.path()).start().unwrap();
+    let database = with_numbers(&server).await;
+    database.rows("SELECT * FROM total").await.unwrap();
+    let lsn = value(&server, "SHOW daybook.lsn").await.unwrap();
+    database.produce("numbers", &[number(2)]).await;
+    database.rows("SELECT * FROM total").await.unwrap();
+    server.terminate();
+
+    let server = Launch::on(data.path()).start().unwrap();
+    let read = value(&server, &format!("BEGIN; SELECT * FROM total AS OF LSN {lsn}; SELECT * FROM numbers")).await;
+    assert!(read.as_ref().is_err_and(|error| error.contains("be read as of LSN")), "{read:?}");
+}
+
 /// Creates the table and its view, with the number 1.
 async fn with_numbers(server: &Server) -> Database {
     let database = Database::connect(server).await;
