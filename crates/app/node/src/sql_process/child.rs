@@ -37,6 +37,8 @@ const FREE_THREADS: usize = 4;
 const BLOCKING_THREADS_MAX: usize = 4096;
 /// Maximum delay for clients when all threads are computing or sleeping.
 const WAKE_INTERVAL: Duration = Duration::from_millis(50);
+/// A third of the usual share of a busy processor. With less, views would fall behind under heavy writes.
+const NICE_INCREMENT: i32 = 5;
 const REPORT_INTERVAL: Duration = Duration::from_millis(50);
 /// How long clients have to receive their responses after shutdown begins.
 const GRACE: Duration = Duration::from_secs(5);
@@ -88,6 +90,10 @@ fn prepare_process() -> io::Result<()> {
     // If the node ended before this call, the next request to it fails.
     set_parent_process_death_signal(Some(Signal::KILL))?;
 
+    // Many busy threads here must not outweigh the few that take writes. Linux schedules a session as one group, except
+    // in a container, where the nice value applies instead; see "The autogroup feature" in sched(7).
+    let _ = (rustix::process::setsid(), rustix::process::nice(NICE_INCREMENT));
+
     // If the machine runs out of memory, the kernel must choose this process and not the node. A sandbox can refuse these.
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
     let _ = std::fs::write("/proc/self/comm", "daybook-sql");
@@ -101,7 +107,7 @@ async fn serve(
     link: Arc<Link>,
     listener: std::net::TcpListener,
 ) -> anyhow::Result<()> {
-    // A terminal and systemd signal both processes. The node decides when this one stops.
+    // systemd signals both processes. The node decides when this one stops.
     let _ignored = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     let (stop, mut stopping) = watch::channel(false);
     let metrics = install_metrics()?;
