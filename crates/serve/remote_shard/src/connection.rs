@@ -169,6 +169,10 @@ impl ShardConnection for Connection {
         receiver
     }
 
+    fn trim_count(&self) -> u64 {
+        self.counters.trim_count()
+    }
+
     fn query(&self, query: Query) -> Answer {
         // Every view asks this after every entry, and most entries are for other topics.
         if let Query::CutsAfter { lsn, topics, .. } = &query

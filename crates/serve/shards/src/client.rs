@@ -36,6 +36,8 @@ pub trait ShardConnection: Debug + Send + Sync {
     fn member_nodes(&self) -> Arc<Vec<NodeId>>;
     fn applied(&self) -> Lsn;
     fn watch_applied(&self) -> watch::Receiver<Lsn>;
+    /// Increases after the start of any partition has moved.
+    fn trim_count(&self) -> u64;
     /// Blocks until the answer is there.
     fn query(&self, query: Query) -> Answer;
     fn send_proposal(&self, commands: Vec<Command>, terms: ProposalTerms) -> Proposed<Acknowledged<Vec<Outcome>>>;

@@ -241,8 +241,9 @@ pub(crate) fn snapshot_error(error: &SnapshotError) -> SqlError {
             .with_hint("SET daybook.rebuild = on computes it from the log; WITH (retain = '…') keeps more"),
         SnapshotError::Skipped { .. } => SqlError::new(PASSED, message)
             .with_hint("read it as of one of these LSNs, or SET daybook.rebuild = on to compute it from the log"),
-        SnapshotError::Stalled { .. } => SqlError::new(sqlstate::SYSTEM_ERROR, message)
-            .with_hint("daybook.views shows its state; DROP and CREATE it again to rebuild it from the log"),
+        SnapshotError::Stalled { .. } => SqlError::new(sqlstate::SYSTEM_ERROR, message).with_hint(
+            "daybook.views shows its state; a view that is created again has only the records that still exist",
+        ),
         SnapshotError::Dropped { .. } => SqlError::new(sqlstate::UNDEFINED_TABLE, message),
         SnapshotError::Unreadable { .. } => SqlError::new(sqlstate::IO_ERROR, message),
     }

@@ -123,6 +123,9 @@ impl<'a> Live<'a> {
             inputs,
             catalog: runner.shard.catalog(),
             topics: BTreeMap::new(),
+            stored_position: position.clone(),
+            trim_count: runner.shard.trim_count(),
+            is_checkpoint_urgent: false,
             position,
             is_exact: progress.is_exact,
             was_exact: progress.was_exact,
@@ -136,13 +139,31 @@ impl<'a> Live<'a> {
         })
     }
 
+    /// Stores the state at once if records that were read since the last checkpoint have been removed from the log.
+    pub fn checkpoint_if_input_trimmed(&mut self) -> Result<(), RunError> {
+        let shard = &self.runner.shard;
+        let count = shard.trim_count();
+        if std::mem::replace(&mut self.trim_count, count) == count {
+            return Ok(());
+        }
+
+        self.is_checkpoint_urgent |= self.position.partitions.iter().any(|(id, current)| {
+            let stored = self.stored_position.partition(*id);
+            let first_needed = stored.open.iter().map(|(_, first)| *first).fold(stored.end, Ord::min);
+            stored != *current && shard.partition(*id).is_some_and(|ends| ends.start_offset > first_needed)
+        });
+        if self.is_checkpoint_due() { self.checkpoint() } else { Ok(()) }
+    }
+
     pub fn is_checkpoint_due(&self) -> bool {
         let options = &self.runner.options;
         let is_late = self.is_dirty && self.checkpointed.elapsed() >= options.checkpoint_interval;
         let kept = self.runner.shared.kept.read();
         let kept_bytes = kept.as_ref().map_or(0, |kept| kept.result.dirty_bytes() + kept.window.dirty_bytes());
         let bytes_max = if self.is_exact { options.live_dirty_bytes_max } else { options.dirty_bytes_max };
-        is_late || kept_bytes + self.dataflow.dirty_bytes() > bytes_max
+        let is_temporary = self.runner.version == Lsn(0);
+        let is_urgent = self.is_checkpoint_urgent && !is_temporary;
+        is_urgent || is_late || kept_bytes + self.dataflow.dirty_bytes() > bytes_max
     }
 
     /// Makes everything up to the position durable.
@@ -177,6 +198,8 @@ impl<'a> Live<'a> {
             kept.result.committed();
             kept.window.committed();
         }
+
+        (self.stored_position, self.is_checkpoint_urgent) = (self.position.clone(), false);
         (self.is_dirty, self.checkpointed) = (false, Instant::now());
         let mut about = shared.about.lock();
         about.checkpoint = Some((self.position.lsn, time));

@@ -49,6 +49,12 @@ pub(crate) struct Live<'a> {
     pub is_compared: bool,
     pub changelog: Option<Changelog>,
     pub is_dirty: bool,
+    /// The position of the last checkpoint.
+    pub stored_position: Position,
+    /// The shard's count of trims when `stored_position` was last compared with the starts of the partitions.
+    pub trim_count: u64,
+    /// Whether a crash before the next checkpoint could lose a part of the result.
+    pub is_checkpoint_urgent: bool,
     pub checkpointed: Instant,
     pub ticked: Instant,
 }
@@ -85,7 +91,9 @@ impl Live<'_> {
     /// Advances to the log's current position. Returns false if there was nothing to do.
     pub fn pass(&mut self) -> Result<bool, RunError> {
         let applied = self.runner.shard.applied();
+        self.checkpoint_if_input_trimmed()?;
         self.find_topics()?;
+
         let topics: Vec<TopicId> = self.topics.keys().copied().collect();
         let steps_max = self.runner.options.steps_behind_max;
         let shard = &self.runner.shard;
@@ -285,7 +293,8 @@ impl Live<'_> {
         self.position.time = goal.cut.time;
         let changes = self.codec.combine(step.changes).map_err(cannot_encode)?;
         let was_exact = std::mem::replace(&mut self.is_exact, true);
-        self.was_exact = true;
+        // Without a checkpoint, a restart would take this for a new view, which ignores removed input.
+        self.is_checkpoint_urgent |= !std::mem::replace(&mut self.was_exact, true);
         if !changes.batch.is_empty() || !was_exact {
             self.is_dirty = true;
         }

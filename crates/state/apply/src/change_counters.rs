@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use daybook_types::{Lsn, TopicId};
 
 const APPLIED: usize = 0;
-const FIRST_TOPIC: usize = Metadata::Members as usize + 1;
+const TRIMS: usize = Metadata::Members as usize + 1;
+const FIRST_TOPIC: usize = TRIMS + 1;
 /// Topics that share a counter cause needless reads, but no wrong ones.
 const TOPIC_COUNTERS: usize = 1021;
 
@@ -39,6 +40,15 @@ impl ChangeCounters {
     /// False only if no entry after `lsn` has changed a partition of `topic`.
     pub fn may_have_changed(self, topic: TopicId, lsn: Lsn) -> bool {
         self.of_topic(topic).load(Ordering::Acquire) > lsn.0
+    }
+
+    /// Increases after the start of any partition has moved.
+    pub fn trim_count(self) -> u64 {
+        self.0[TRIMS].load(Ordering::Acquire)
+    }
+
+    pub(crate) fn note_trim(self) {
+        self.0[TRIMS].fetch_add(1, Ordering::Release);
     }
 
     pub(crate) fn note_applied(self, lsn: Lsn) {

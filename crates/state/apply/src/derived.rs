@@ -44,6 +44,7 @@ pub struct DerivedState {
     pub(crate) digest: watch::Sender<Option<Digest>>,
     applied: watch::Sender<Lsn>,
     pub(crate) counters: OnceLock<ChangeCounters>,
+    trims: AtomicU64,
     term: AtomicU64,
     pub(crate) rules: RwLock<RulesVersion>,
 }
@@ -68,6 +69,7 @@ impl DerivedState {
             digest: watch::Sender::default(),
             applied: watch::Sender::new(Lsn(0)),
             counters: OnceLock::new(),
+            trims: AtomicU64::new(0),
             term: AtomicU64::new(0),
             rules: RwLock::new(RulesVersion::INITIAL),
         }
@@ -200,6 +202,16 @@ impl DerivedState {
             counters.note_all_topics(steps.range().1);
             counters.note_applied(*applied);
         }
+    }
+
+    /// Increases after the start of any partition has moved.
+    pub fn trim_count(&self) -> u64 {
+        self.trims.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn note_trim(&self) {
+        self.trims.fetch_add(1, Ordering::Release);
+        self.counters.get().inspect(|counters| counters.note_trim());
     }
 
     pub(crate) fn catalog_mut(&self) -> RwLockWriteGuard<'_, Arc<Catalog>> {

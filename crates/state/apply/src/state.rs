@@ -384,7 +384,7 @@ impl ShardState {
         }
 
         self.changed.partitions.insert(id);
-        partition.trim(trim.to)
+        partition.trim(trim.to).inspect(|_| self.derived.note_trim())
     }
 
     fn compact(&mut self, time: TimestampMs, compacted: &CompactedTo) -> Result<CompactionBounds, CompactionRefusal> {

@@ -49,6 +49,10 @@ impl ShardConnection for ShardHandle {
         Arc::new(self.member_infos().iter().map(|info| info.node).collect())
     }
 
+    fn trim_count(&self) -> u64 {
+        self.derived.trim_count()
+    }
+
     fn query(&self, query: Query) -> Answer {
         query.answer(self)
     }

@@ -82,3 +82,17 @@ async fn damaged_state_is_not_replaced_by_a_partial_result() {
     let node = node.without_views(options(), damage).await;
     assert!(node.stalled("seen").await.contains("its state is kept"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_crash_after_a_trim_loses_nothing_that_the_view_had_read() {
+    let mut node = counting(0).await;
+    for count in [10, 12] {
+        assert_eq!(node.rows("seen").await, [count.to_string()]);
+        trim(&node, count).await;
+        node.rows("seen").await;
+
+        node = node.kill_views(async |_| {}).await;
+        assert_eq!(node.rows("seen").await, [count.to_string()]);
+        node.append(node.topic_id("clicks"), 0, &[("", Some("{}")); 2]).await;
+    }
+}
