@@ -65,6 +65,11 @@ pub struct Canceller {
     secret: i32,
 }
 
+/// The session has ended, and no further statement can succeed.
+#[derive(Debug, thiserror::Error)]
+#[error("the connection was lost; connect again")]
+pub struct ConnectionLost;
+
 impl Canceller {
     pub fn cancel(&self) -> io::Result<()> {
         let mut request = BytesMut::new();
@@ -123,7 +128,7 @@ impl Client {
     pub fn query(&mut self, text: &str, printer: &mut Printer) -> anyhow::Result<()> {
         let mut request = BytesMut::new();
         frontend::query(text, &mut request)?;
-        self.socket.write_all(&request).context("the connection was lost")?;
+        self.socket.write_all(&request).context(ConnectionLost)?;
         let _running = interrupt::running();
         let mut result = Ok(());
         loop {
@@ -198,8 +203,8 @@ impl Client {
             self.input.put_bytes(0, READ_BYTES);
             let read = self.socket.read(&mut self.input[start..]);
             self.input.truncate(start + read.as_ref().map_or(0, |read| *read));
-            if read.context("the connection was lost")? == 0 {
-                bail!("the server closed the connection");
+            if read.context(ConnectionLost)? == 0 {
+                bail!(ConnectionLost);
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use std::ops::ControlFlow;
 
-use super::client::ServerError;
+use super::client::{ConnectionLost, ServerError};
 use super::split::Splitter;
 use super::terminal::Terminal;
 use super::{SqlSession, meta};
@@ -25,7 +25,7 @@ pub fn run(work: &mut SqlSession) -> anyhow::Result<()> {
         if let Some(command) = line.trim_start().strip_prefix('\\') {
             match meta::run(work, command) {
                 Ok(ControlFlow::Break(())) => return Ok(()),
-                result => print_if_error(result.map(drop)),
+                result => print_if_error(result.map(drop))?,
             }
             continue;
         }
@@ -33,7 +33,7 @@ pub fn run(work: &mut SqlSession) -> anyhow::Result<()> {
         match line.trim().trim_end_matches(';') {
             "exit" | "quit" if splitter.is_blank() => return Ok(()),
             "help" if splitter.is_blank() => {
-                print_if_error(meta::run(work, "?").map(drop));
+                print_if_error(meta::run(work, "?").map(drop))?;
                 continue;
             }
             _ => {}
@@ -41,18 +41,21 @@ pub fn run(work: &mut SqlSession) -> anyhow::Result<()> {
         splitter.push(&format!("{line}\n"));
         while let Some(statement) = splitter.next_statement() {
             work.printer.start_clock();
-            print_if_error(work.run_statement(&statement));
+            print_if_error(work.run_statement(&statement))?;
         }
     }
     Ok(())
 }
 
-fn print_if_error(result: anyhow::Result<()>) {
-    let Err(error) = result else { return };
+/// Returns an error only if the shell cannot continue.
+fn print_if_error(result: anyhow::Result<()>) -> anyhow::Result<()> {
+    let Err(error) = result else { return Ok(()) };
     match error.downcast_ref::<ServerError>() {
         Some(error) => eprint!("{}", explain(error)),
+        None if error.is::<ConnectionLost>() => return Err(error),
         None => eprintln!("error: {}", advice::causes(&error)),
     }
+    Ok(())
 }
 
 /// Formats an error as psql does: the line, with a mark below the error position.
