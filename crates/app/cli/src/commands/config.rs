@@ -45,7 +45,7 @@ pub struct SettingFlags {
     cluster: Option<String>,
 
     /// Joins a cluster: the address of a member on loopback, or the output of `daybook cluster token` [key: cluster.join].
-    #[arg(long, value_name = "TOKEN")]
+    #[arg(long, value_name = "TOKEN", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     join: Option<String>,
 
     /// Enables TLS on all ports with node.crt, node.key and ca.crt in this directory; see `daybook cert dev` [keys: tls.*].
