@@ -80,7 +80,7 @@ impl SqlProcess {
             start: Start::new(settings, crate::access::options(settings)?),
             listener,
             shard: Arc::new(ShardServer::new(shard).context("can't share memory with the SQL process")?),
-            failed_view: SharedCounters::create(1)?,
+            counters: SharedCounters::create(2)?,
             services: Arc::new(services),
             current,
             stopped,

@@ -214,7 +214,7 @@ settings! {
         /// Milliseconds without a statement after which a connection is closed.
         idle_timeout_ms: u64 = "86400000" in 1000 ..= 2147483647;
         /// Memory that all queries together may use for sorting, grouping and joining. A statement fails if all its
-        /// memory is more than about twice this amount.
+        /// memory is more than about twice this amount. At most an eighth of sql.process_memory_bytes_max is used.
         memory_bytes_max: ByteSize = "1GiB" in 16777216 ..= 1099511627776;
         /// Memory of the SQL process, for all sessions and views. Above it, the process is restarted. If empty, half of the
         /// memory of the machine or container.

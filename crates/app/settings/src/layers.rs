@@ -176,6 +176,9 @@ fn check_together(settings: &Settings) -> Result<(), SettingsError> {
     if min > max {
         return conflict("group.session_timeout_min_ms", format!("is above group.session_timeout_max_ms = {max}"));
     }
+    if settings.sql.process_memory_bytes_max.is_some_and(|bytes| bytes.0 < 128 << 20) {
+        return conflict("sql.process_memory_bytes_max", "is too small to run SQL; set at least 128MiB".to_owned());
+    }
     let security = &settings.security;
     if security.jwks.is_some() && (security.jwt_issuer.is_none() || security.jwt_audience.is_none()) {
         let problem = "would accept tokens for other services; set security.jwt_issuer and security.jwt_audience";

@@ -3,6 +3,7 @@
 use std::io;
 use std::os::fd::AsFd;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -60,14 +61,15 @@ struct Requests {
 pub fn run_sql_process(start_log: impl FnOnce(&str) -> anyhow::Result<()>) -> anyhow::Result<()> {
     let link = Arc::new(Link::from(io::stdin().as_fd().try_clone_to_owned()?));
     let shard_link = link.receive_descriptor().context("this command is internal; use `daybook serve`")?;
-    let failed_view = SharedCounters::open(link.receive_descriptor()?)?;
+    let [failed_view, heartbeat] = SharedCounters::open(link.receive_descriptor()?)?.values else {
+        anyhow::bail!("the node has not shared two counters");
+    };
     let listener = link.receive_descriptor()?;
     let start: Start = link.accept()?.receive()?;
 
     let settings = start.settings()?;
     start_log(settings.log.level.as_str())?;
     prepare_process()?;
-    let failed_view = failed_view.values.first().context("the node has shared no counter")?;
     daybook_account::enforce(process_limits(&settings, &start), failed_view)?;
 
     let runtime = Builder::new_multi_thread()
@@ -77,7 +79,7 @@ pub fn run_sql_process(start_log: impl FnOnce(&str) -> anyhow::Result<()>) -> an
         .thread_name("sql")
         .thread_stack_size(STACK_BYTES)
         .build()?;
-    keep_awake(runtime.handle().clone())?;
+    keep_awake(runtime.handle().clone(), heartbeat)?;
     let shard = daybook_remote_shard::connect(shard_link.into(), runtime.handle().clone(), node_lost)?;
     let served = runtime.block_on(serve(&settings, start, shard, link, listener.into()));
 
@@ -124,7 +126,7 @@ async fn serve(
     let audit_link = Arc::clone(&link);
     let audit = move |event| audit_link.call(&ToNode::Audit(event)).unwrap_or_else(|error| node_lost(error));
     let access = Access::auditing_to(shard.clone(), start.access, audit);
-    let options = sql_options(settings);
+    let options = sql_options(settings, start.memory_bytes_max);
     let sql = Sql::new(SqlParts { shard, access: access.clone(), views: views.clone(), sources: Some(node), options });
 
     let mut tls_tasks = JoinSet::new();
@@ -181,12 +183,12 @@ fn report_views(views: Views, link: Arc<Link>) -> io::Result<()> {
 }
 
 /// Only one runtime thread polls the network at a time. If it starts a long computation, the others stay asleep. Waking
-/// one periodically makes it take over the polling.
-fn keep_awake(runtime: Handle) -> io::Result<()> {
+/// one periodically makes it take over the polling, and shows the node that this process works.
+fn keep_awake(runtime: Handle, heartbeat: &'static AtomicU64) -> io::Result<()> {
     spawn_detached("sql-awake", move || {
         loop {
             std::thread::sleep(WAKE_INTERVAL);
-            runtime.spawn(async {});
+            runtime.spawn(async move { heartbeat.fetch_add(1, Ordering::Relaxed) });
         }
     })
 }
@@ -198,7 +200,7 @@ fn node_lost(error: io::Error) -> ! {
 
 fn process_limits(settings: &Settings, start: &Start) -> ProcessLimits {
     const MIB: usize = 1 << 20;
-    let (options, process_bytes_max) = (sql_options(settings), start.memory_bytes_max as usize);
+    let (options, process_bytes_max) = (sql_options(settings, start.memory_bytes_max), start.memory_bytes_max as usize);
 
     // Operators spill at the configured limit, by their own estimate. A statement also holds the copies that spilling
     // makes, batches between operators, and the blocks that it has read into the views' share of the caches.
@@ -215,10 +217,11 @@ fn process_limits(settings: &Settings, start: &Start) -> ProcessLimits {
     }
 }
 
-fn sql_options(settings: &Settings) -> SqlOptions {
+fn sql_options(settings: &Settings, process_bytes_max: u64) -> SqlOptions {
     let sql = &settings.sql;
     SqlOptions {
-        memory_bytes_max: sql.memory_bytes_max.0 as usize,
+        // A statement may hold twice this amount, and a growing buffer can double that before the statement is stopped.
+        memory_bytes_max: sql.memory_bytes_max.0.min(process_bytes_max / 8) as usize,
         statements_per_user_max: sql.statements_per_user_max as usize,
         subscriptions_per_user_max: sql.subscriptions_per_user_max as usize,
         ..SqlOptions::default()

@@ -1,6 +1,5 @@
 //! Forwards the SQL routes of the HTTP port to the SQL process. The node signs the client in, and only copies bytes.
 
-use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 
@@ -54,9 +53,10 @@ impl SqlProcess {
         let head = headers
             .into_iter()
             .fold(Response::builder().status(status), |head, (name, value)| head.header(name, value));
-        let chunks = stream::unfold(socket, |mut socket| async move {
-            let chunk: Bytes = receive_async(&mut socket).await.ok()?;
-            Some((Ok::<_, Infallible>(chunk), socket))
+        // If the child ends, the response is aborted, so that the client does not take it as complete.
+        let chunks = stream::try_unfold(socket, |mut socket| async move {
+            let chunk: Option<Bytes> = receive_async(&mut socket).await?;
+            io::Result::Ok(chunk.map(|chunk| (chunk, socket)))
         });
         head.body(Body::from_stream(chunks)).map_err(io::Error::other)
     }
@@ -79,9 +79,9 @@ pub(super) async fn answer(routes: Router, access: Access, get: HttpGet, channel
 
         let mut chunks = body.into_data_stream();
         while let Some(Ok(chunk)) = chunks.next().await {
-            send_async(&mut writing, &chunk).await?;
+            send_async(&mut writing, &Some(chunk)).await?;
         }
-        Ok(())
+        send_async(&mut writing, &None::<Bytes>).await
     };
     tokio::select! {
         responded = respond => responded,

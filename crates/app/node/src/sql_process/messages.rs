@@ -1,7 +1,7 @@
 //! What the node and the SQL process send to each other, apart from the requests to the shard.
 //!
-//! The link is the child's standard input. The node first sends three descriptors: the link to the shard, the counter for
-//! the view that ends the process, and the SQL port. A channel with [`Start`] follows. Comments give the types of answers.
+//! The link is the child's standard input. The node first sends three descriptors: the link to the shard, the
+//! supervisor's counters, and the SQL port. A channel with [`Start`] follows. Comments give the types of answers.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -34,7 +34,7 @@ pub(super) enum ToChild {
     Metrics,
     /// `Result<(), String>` once the checkpoints are fixed, then pages.
     Dump(Option<String>),
-    /// [`HttpHead`], then the body as `Bytes` until the channel closes.
+    /// [`HttpHead`], then the body as `Option<Bytes>` until `None`.
     Http(HttpGet),
     /// No answer; the process ends.
     Stop,

@@ -25,14 +25,21 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 const START_INTERVAL_MIN: Duration = Duration::from_millis(500);
 /// A child that needs longer is killed. Its views then continue from their previous checkpoints.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
+/// 30 seconds. Checks are counted instead of time, so that a pause of both processes does not count.
+const SILENT_CHECKS_MAX: u32 = 1500;
+
+/// The counter with the id of the view that has ended the process, or 0.
+const FAILED_VIEW: usize = 0;
+/// The counter that increases for as long as the child runs its tasks.
+const HEARTBEAT: usize = 1;
 
 pub(super) struct Supervisor {
     pub program: PathBuf,
     pub start: Start,
     pub listener: TcpListener,
     pub shard: Arc<ShardServer>,
-    /// Before a view ends the process, the child stores the view's id here. Otherwise it is 0.
-    pub failed_view: SharedCounters,
+    /// [`FAILED_VIEW`] and [`HEARTBEAT`], which the child writes.
+    pub counters: SharedCounters,
     pub services: Arc<NodeServices>,
     pub current: watch::Sender<Option<Arc<Link>>>,
     pub stopped: watch::Receiver<bool>,
@@ -59,7 +66,7 @@ impl Supervisor {
 
             tracing::error!(cause, "the SQL process ended and its connections were closed; restarting it");
             restarts.increment(1);
-            let view = self.failed_view.values[0].swap(0, Ordering::AcqRel);
+            let view = self.counters.values[FAILED_VIEW].swap(0, Ordering::AcqRel);
             if view != 0 && !failed_views.insert(view) {
                 self.start.suspended_views.insert(view, cause);
             }
@@ -90,7 +97,7 @@ impl Supervisor {
     fn spawn(&self, shard_link: OwnedFd) -> io::Result<(Child, Arc<Link>)> {
         let (link, child_link) = Link::pair()?;
         link.send_descriptor(shard_link)?;
-        link.send_descriptor(&self.failed_view.descriptor)?;
+        link.send_descriptor(&self.counters.descriptor)?;
         link.send_descriptor(&self.listener)?;
 
         let mut command = Command::new(&self.program);
@@ -106,13 +113,19 @@ impl Supervisor {
         daybook_world::spawn_detached("sql-node", move || served.serve("sql-node", answer, || {}))?;
         self.current.send_replace(Some(Arc::clone(&link)));
 
-        let mut stopping_since = None;
+        let (mut stopping_since, mut silent_checks) = (None, 0);
         loop {
             if let Some(status) = child.try_wait()? {
                 return Ok(status);
             }
             if memory_limit::is_exceeded(child.id(), self.start.memory_bytes_max) {
                 return Err(io::Error::other("its resident memory exceeded sql.process_memory_bytes_max"));
+            }
+
+            let is_silent = self.counters.values[HEARTBEAT].swap(0, Ordering::Relaxed) == 0;
+            silent_checks = if is_silent { silent_checks + 1 } else { 0 };
+            if silent_checks > SILENT_CHECKS_MAX {
+                return Err(io::Error::other("it did not respond for 30 seconds"));
             }
 
             match stopping_since {

@@ -95,7 +95,7 @@ async fn statements_that_overflow_the_stack_or_fail_to_allocate_do_not_end_the_n
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stopped_process_delays_no_write_and_ends_with_its_node() {
+async fn a_stopped_process_delays_no_write_is_replaced_and_ends_with_its_node() {
     let data = tempfile::tempdir().unwrap();
     let server = Launch::on(data.path()).start().unwrap();
     let (database, process) = (with_numbers(&server).await, sql_process(&server));
@@ -104,6 +104,9 @@ async fn a_stopped_process_delays_no_write_and_ends_with_its_node() {
     database.produce("numbers", &[number(2)]).await;
     assert!(http_get(server.http(), "/metrics").unwrap().body.contains("\ndaybook_sql_process_up 0\n"));
 
+    assert_eq!(value(&server, "SELECT * FROM total").await.unwrap(), "2");
+    let process = sql_process(&server);
+    kill_process(process, Signal::STOP).unwrap();
     server.kill();
     wait_until_ended(process);
 }
@@ -142,6 +145,17 @@ async fn a_table_is_refused_at_an_lsn_that_only_a_view_remembers() {
     let server = Launch::on(data.path()).start().unwrap();
     let read = value(&server, &format!("BEGIN; SELECT * FROM total AS OF LSN {lsn}; SELECT * FROM numbers")).await;
     assert!(read.as_ref().is_err_and(|error| error.contains("be read as of LSN")), "{read:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_query_fails_alone_if_only_the_process_has_a_low_limit() {
+    let data = tempfile::tempdir().unwrap();
+    let server = Launch::on(data.path()).set("sql.process_memory_bytes_max", "400MiB").start().unwrap();
+
+    let growing = "SELECT length(string_agg(repeat('x', 1000), '')) FROM generate_series(1, 1000000)";
+    let error = value(&server, growing).await.unwrap_err();
+    assert!(error.contains("53200"), "{error}");
+    assert_eq!(restarts(&server), 0);
 }
 
 /// Creates the table and its view, with the number 1.
