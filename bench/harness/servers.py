@@ -57,9 +57,14 @@ def end_all():
 
 
 def free_port():
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
+    """A port that stays free for this process; see crates/test/server/src/ports.rs."""
+    for port in range(20_000, 32_768):
+        with socket.socket(type=socket.SOCK_DGRAM) as lock, socket.socket() as probe, contextlib.suppress(OSError):
+            lock.bind(("127.0.0.1", port))
+            probe.bind(("127.0.0.1", port))
+            lock.detach()
+            return port
+    raise RuntimeError("no loopback port from 20000 to 32767 is free")
 
 
 def wait_for(port, process, name):

@@ -103,8 +103,14 @@ def java(jars, *words):
 
 
 def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return listener.getsockname()[1]
+    """A port that stays free for this process; see crates/test/server/src/ports.rs."""
+    for port in range(20_000, 32_768):
+        with socket.socket(type=socket.SOCK_DGRAM) as lock, socket.socket() as probe, contextlib.suppress(OSError):
+            lock.bind(("127.0.0.1", port))
+            probe.bind(("127.0.0.1", port))
+            lock.detach()
+            return port
+    raise RuntimeError("no loopback port from 20000 to 32767 is free")
 
 
 def http_text(port, path, method="GET", body=None):

@@ -5,7 +5,6 @@
 //! and runs the capture tests with each.
 
 use std::ffi::OsStr;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -35,8 +34,7 @@ impl Postgres {
             run(Command::new("chown").arg(USER).arg(directory.path()));
         }
 
-        let port =
-            TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a port is free").port();
+        let port = daybook_test_server::reserved_port();
         let settings = settings.iter().map(|setting| (*setting).to_owned()).collect();
         let postgres = Self { programs, directory, port, settings };
 

@@ -22,6 +22,7 @@ pub use cluster::Cluster;
 pub use fixture::unpack_oldest_data;
 pub use http::{HttpAnswer, http_get, http_post};
 pub use launch::Launch;
+pub use ports::reserved_port;
 pub use process::{Exit, Process, Server, StartError};
 pub use ready::Ready;
 pub use s3::S3Server;

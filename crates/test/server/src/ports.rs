@@ -6,10 +6,15 @@ use std::ops::Range;
 /// Below the ephemeral ports of Linux and macOS, so the system gives none of them to another socket.
 const PORTS: Range<u16> = 20_000..32_768;
 
-/// A loopback address that no other test gets until this process ends.
+/// The loopback address of a [`reserved_port`].
+pub(crate) fn reserved_address() -> String {
+    format!("{}:{}", Ipv4Addr::LOCALHOST, reserved_port())
+}
+
+/// A loopback port that no other test gets until this process ends.
 ///
 /// The lock is a UDP socket with the same port. It excludes other test processes, but not a TCP listener.
-pub(crate) fn reserved_address() -> String {
+pub fn reserved_port() -> u16 {
     let reserved = PORTS.into_iter().find_map(|port| {
         let address = (Ipv4Addr::LOCALHOST, port);
         let lock = UdpSocket::bind(address).ok()?;
@@ -17,5 +22,5 @@ pub(crate) fn reserved_address() -> String {
     });
     let (port, lock) = reserved.expect("one of the loopback ports 20000 to 32767 is free");
     std::mem::forget(lock);
-    format!("{}:{port}", Ipv4Addr::LOCALHOST)
+    port
 }

@@ -2,10 +2,8 @@
 //!
 //! Every method panics if the server does not do what is asked.
 
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
 use crate::{Launch, Process, binary, wait_until};
@@ -29,11 +27,7 @@ impl S3Server {
     pub const URL: &str = "s3://data/daybook";
 
     pub fn start(dir: &Path) -> Self {
-        // Below the ports that the system assigns, so that they stay free while the server is down.
-        static NEXT: AtomicU16 = AtomicU16::new(0);
-        let first = 10_000 + (std::process::id() % 2000) as u16 * 10;
-        let candidates = std::iter::repeat_with(|| first + NEXT.fetch_add(1, Ordering::Relaxed));
-        let ports = candidates.filter(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()).take(9).collect();
+        let ports = std::iter::repeat_with(crate::reserved_port).take(9).collect();
 
         std::fs::create_dir_all(dir).expect("the directory can be created");
         Command::new(binary()).env_clear().args(["cert", "dev"]).current_dir(dir).output().expect("daybook runs");
