@@ -18,6 +18,8 @@ pub struct ShardStatus {
     pub failure: Option<Arc<str>>,
     /// The failure is in apply or is a bug, so the state in memory can be incomplete. The node needs a restart.
     pub has_crashed: bool,
+    /// The failure came with damage to the log. With other voters, a restart repairs it.
+    pub is_log_damaged: bool,
     pub term: Term,
     /// `None` while this node does not lead the shard.
     pub leadership: Option<Leadership>,

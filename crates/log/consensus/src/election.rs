@@ -1,31 +1,29 @@
-//! Two rules in addition to Raft's elections.
+//! Rules in addition to Raft's elections.
 //!
 //! - If a majority has lost its connection to the leader, the election starts without waiting for the timeout.
 //! - A member that may have lost acknowledged entries cannot judge a candidate by its own log. Until it has caught up, it
 //!   votes only for the longest log among all voters.
+//! - Not every loss can be detected, so a member that has just started votes only for the longest log that it knows of.
+//! - A member that is unfit to lead lets the others campaign first.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use daybook_types::Term;
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
 use openraft::raft::TransferLeaderRequest;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::change_members::ControlError;
 use crate::config::{LogId, Vote, log_id, lsn_of};
 use crate::engine::Consensus;
-use crate::message::{Answer, Body, Probed};
+use crate::message::Probed;
 use crate::openraft_state_machine::ApplyTarget;
+use crate::probe::Probes;
 
 /// Election timeouts for which a majority that may have lost writes waits for the remaining voters.
 const ABSENT_VOTER_TIMEOUTS: u32 = 30;
 /// Heartbeats that a leader must miss after its connection broke.
 const MISSED_HEARTBEATS_MIN: u32 = 2;
-
-/// The answers to a probe by member id, including this member's own.
-type Probes = BTreeMap<u64, Probed>;
+/// Election timeouts for which a member waits for a better candidate, which may be unable to win.
+const PREFERENCE_TIMEOUTS: u32 = 5;
 
 impl<M: ApplyTarget> Consensus<M> {
     /// Starts an election, unless this member leads, and waits until it has won.
@@ -47,7 +45,11 @@ impl<M: ApplyTarget> Consensus<M> {
 
     /// This member has applied an entry that was proposed after it started, so it lacks nothing that it acknowledged.
     pub fn note_caught_up(&self) {
-        self.local.lock().may_have_lost_writes = false;
+        let mut local = self.local.lock();
+        (local.may_have_lost_writes, local.started_at) = (false, None);
+        if std::mem::take(&mut local.is_log_incomplete) {
+            self.local_changed.notify_waiters();
+        }
     }
 
     pub(crate) async fn watch_elections(self: Arc<Self>) {
@@ -62,8 +64,11 @@ impl<M: ApplyTarget> Consensus<M> {
             } else if self.has_lost_leader() && self.may_campaign() {
                 self.replace_lost_leader().await;
             }
+
+            let defers = self.has_fitter_candidate()
+                && leader_seen_at.elapsed() < self.options().election_timeout * PREFERENCE_TIMEOUTS;
             let abstains = self.local.lock().abstains;
-            self.raft.runtime_config().elect(!abstains && self.may_vote_for(self.last_entry()));
+            self.raft.runtime_config().elect(!abstains && !defers && self.may_vote_for(self.last_entry()));
 
             // The status also depends on the time since the last contact, and an idle openraft reports nothing.
             self.local_changed.notify_waiters();
@@ -72,50 +77,68 @@ impl<M: ApplyTarget> Consensus<M> {
     }
 
     async fn replace_lost_leader(&self) {
-        let (vote, own) = (self.metrics(|metrics| metrics.vote), (self.last_entry(), self.id().to_u64()));
-        // Ids decide between equal logs, so that two members rarely split the vote.
+        let vote = self.metrics(|metrics| metrics.vote);
+        // Fitness and then ids decide between equal logs, so that two members rarely split the vote.
+        let rank = |id: u64, probed: &Probed| (probed.last, probed.is_fit, id);
+        let own = rank(self.id().to_u64(), &self.probed());
         let supports = |id: u64, probed: &Probed| {
-            probed.has_lost_leader && probed.term.0 == vote.leader_id.term && (probed.last, id) <= own
+            probed.has_lost_leader && probed.term.0 == vote.leader_id.term && rank(id, probed) <= own
         };
-        let probes = self.probe_voters(Some(vote.leader_id.voted_for)).await;
-        let has_better = probes.iter().any(|(id, probed)| !probed.may_have_lost_writes && (probed.last, *id) > own);
+
+        let mut voters = self.voters();
+        voters.retain(|voter| voter.id.to_u64() != vote.leader_id.voted_for);
+        let mut probes = self.probe(&voters).await;
+        probes.insert(self.id().to_u64(), self.probed());
+
+        let has_better = probes.iter().any(|(id, probed)| !probed.may_have_lost_writes && rank(*id, probed) > own);
         if !has_better && self.is_quorum(&probes, supports) && self.may_campaign() {
             self.elect_now(vote).await;
         }
     }
 
     async fn find_longest_log(&self, has_waited: bool) {
-        let probes = self.probe_voters(None).await;
-        let is_complete = self.voters().iter().all(|voter| probes.contains_key(&voter.id.to_u64()));
-        let majority_lost = self.is_quorum(&probes, |_, probed| probed.may_have_lost_writes);
+        let (probes, voters) = self.probe_latest_voters().await;
+        let is_damaged = probes.values().any(|probed| probed.is_log_incomplete);
+        let is_complete = probes.len() == voters && (voters > 1 || !is_damaged);
+        // `wal.sync=os` accepts a loss after a power failure. After damage, the absent voters are always awaited.
+        let majority_lost_power =
+            self.is_quorum(&probes, |_, probed| probed.may_have_lost_writes && !probed.is_log_incomplete);
+
         let longest = probes.values().filter_map(|probed| probed.last).max();
-        let longest = longest.filter(|_| is_complete || (majority_lost && has_waited));
+        let longest =
+            longest.filter(|_| is_complete || (majority_lost_power && has_waited && !self.is_log_incomplete()));
         let before = std::mem::replace(&mut self.local.lock().longest_log, longest);
+
+        let majority_lost = 2 * probes.values().filter(|probed| probed.may_have_lost_writes).count() > voters;
         if let Some(longest) = longest.filter(|_| majority_lost && before.is_none()) {
+            let cause = if is_damaged { "may have incomplete logs" } else { "lost power with wal.sync=os" };
             tracing::warn!(
                 lsn = lsn_of(&longest).0,
-                "a majority of the voters lost power with wal.sync=os; the longest log wins, and acknowledged writes \
-                 after this LSN are lost, if there were any"
+                "a majority of the voters {cause}; the longest log wins, and acknowledged writes after this LSN are \
+                 lost, if there were any"
             );
         }
     }
 
-    async fn probe_voters(&self, except: Option<u64>) -> Probes {
-        let mut asked = FuturesUnordered::new();
-        for voter in self.voters() {
-            let (id, limit) = (voter.id.to_u64(), self.options().election_timeout / 2);
-            if voter.id != self.id() && Some(id) != except {
-                asked.push(async move { (id, self.peers.ask(&voter, Body::Probe, limit).await) });
-            }
-        }
-        let mut probes = Probes::new();
-        while let Some((id, answer)) = asked.next().await {
-            if let Some(Answer::Probed(probed)) = answer {
-                probes.insert(id, probed);
-            }
-        }
-        probes.insert(self.id().to_u64(), self.probed());
-        probes
+    /// The answers of the voters that the longest log names, and the number of those voters. This member's own log can have
+    /// lost changes of members.
+    async fn probe_latest_voters(&self) -> (Probes, usize) {
+        let latest_voters = |probes: &Probes| {
+            probes.values().max_by_key(|probed| probed.last).map(|probed| probed.voters.clone()).unwrap_or_default()
+        };
+
+        let mut known = self.voters();
+        let candidate = self.local.lock().candidate.clone();
+        known.extend(candidate.filter(|candidate| !self.is_voter(candidate.id)));
+        let mut probes = self.probe(&known).await;
+
+        let mut others = latest_voters(&probes);
+        others.retain(|other| known.iter().all(|asked| asked.id != other.id));
+        probes.extend(self.probe(&others).await);
+
+        let voters = latest_voters(&probes);
+        probes.retain(|id, _| voters.iter().any(|voter| voter.id.to_u64() == *id));
+        (probes, voters.len())
     }
 
     fn is_quorum(&self, probes: &Probes, counts: impl Fn(u64, &Probed) -> bool) -> bool {
@@ -131,16 +154,22 @@ impl<M: ApplyTarget> Consensus<M> {
         let _ = self.raft.handle_transfer_leader(TransferLeaderRequest::new(vote, self.id().to_u64(), None)).await;
     }
 
-    pub(crate) fn probed(&self) -> Probed {
-        let may_have_lost_writes = self.local.lock().may_have_lost_writes;
-        let term = Term(self.metrics(|metrics| metrics.current_term));
-        Probed { last: self.last_entry(), term, has_lost_leader: self.has_lost_leader(), may_have_lost_writes }
-    }
-
     /// Whether a candidate whose log ends at `last` may be considered at all.
     pub(crate) fn may_vote_for(&self, last: Option<LogId>) -> bool {
-        let local = self.local.lock();
-        !local.may_have_lost_writes || (local.longest_log.is_some() && last >= local.longest_log)
+        let (is_starting, local) = (self.is_starting(), self.local.lock());
+        if local.may_have_lost_writes {
+            local.longest_log.is_some() && last >= local.longest_log
+        } else {
+            !is_starting || local.probes.values().all(|probed| last >= probed.last)
+        }
+    }
+
+    /// Whether this member has started recently, and has not caught up.
+    pub(crate) fn is_starting(&self) -> bool {
+        self.local
+            .lock()
+            .started_at
+            .is_some_and(|at| at.elapsed() < self.options().election_timeout * PREFERENCE_TIMEOUTS)
     }
 
     fn may_campaign(&self) -> bool {
@@ -148,14 +177,14 @@ impl<M: ApplyTarget> Consensus<M> {
         !abstains && self.is_voter(self.id()) && self.may_vote_for(self.last_entry())
     }
 
-    fn has_lost_leader(&self) -> bool {
+    pub(crate) fn has_lost_leader(&self) -> bool {
         let Some(leader) = self.metrics(|metrics| metrics.current_leader) else { return false };
         let (contact, silence) =
             (self.peers.contact(leader), self.options().heartbeat_interval * MISSED_HEARTBEATS_MIN);
         contact.is_lost && contact.led_at.is_some_and(|at| at.elapsed() >= silence)
     }
 
-    fn last_entry(&self) -> Option<LogId> {
+    pub(crate) fn last_entry(&self) -> Option<LogId> {
         self.wal.last().map(|(term, lsn)| log_id(term, lsn))
     }
 }

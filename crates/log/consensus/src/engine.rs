@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use daybook_command::{Entry, MemberId, Outcome, ProposalSender, ProposeError, SnapshotNeeded};
+use daybook_command::{Entry, Member, MemberId, Outcome, ProposalSender, ProposeError, SnapshotNeeded};
 use daybook_types::{Lsn, Term};
 use daybook_wal::Wal;
 use openraft::async_runtime::WatchReceiver;
@@ -12,13 +12,17 @@ use openraft::{Raft, RaftMetrics, ServerState};
 use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
+use crate::clock::ShardClock;
 use crate::config::{Answering, Commands, LogId, Types, lsn_of, term_of};
+use crate::fitness::Fitness;
 use crate::forward::{RecentOutcomes, SeenCalls};
 use crate::log_store::LogStore;
 use crate::openraft_state_machine::{ApplyTarget, Machine};
 use crate::options::ClusterOptions;
 use crate::peers::{Inbound, Peers};
+use crate::probe::Probes;
 
 /// One shard's consensus. Lives on the shard's thread.
 pub struct Consensus<M: ApplyTarget> {
@@ -27,6 +31,8 @@ pub struct Consensus<M: ApplyTarget> {
     pub(crate) wal: Arc<Wal>,
     pub(crate) log: LogStore,
     pub(crate) peers: Arc<Peers>,
+    pub(crate) clock: Arc<ShardClock>,
+    pub(crate) fitness: Fitness,
     pub(crate) proposals: ProposalSender,
     pub(crate) recent: Arc<Mutex<RecentOutcomes>>,
     pub(crate) term_at_start: Term,
@@ -47,6 +53,14 @@ pub(crate) struct Local {
     /// It starts no election.
     pub abstains: bool,
     pub may_have_lost_writes: bool,
+    /// The cause of `may_have_lost_writes` is damage.
+    pub is_log_incomplete: bool,
+    /// When this member started, until it has caught up.
+    pub started_at: Option<Instant>,
+    /// The last member that was refused a vote. An incomplete log may not name it.
+    pub candidate: Option<Member>,
+    /// The voters that answered the last regular probe.
+    pub probes: Probes,
     /// With `may_have_lost_writes`: the end of the longest log among the voters, if enough of them have answered.
     pub longest_log: Option<LogId>,
     pub snapshot_needed: Option<SnapshotNeeded>,
@@ -146,6 +160,11 @@ impl<M: ApplyTarget> Consensus<M> {
             return Ok(());
         }
         let point = if lsn >= lsn_of(&checkpoint) { Ok(Some(checkpoint)) } else { self.log.id_at(lsn) };
+        if point.is_err() && self.wal.damaged().is_some() {
+            // The repair purges more than this.
+            return Ok(());
+        }
+
         self.log.set_purge_point(point.map_err(|error| self.stopped(&error))?);
         self.raft.trigger().purge_log(lsn.0).await.map_err(|error| self.stopped(&error))
     }
@@ -193,7 +212,7 @@ impl<M: ApplyTarget> Consensus<M> {
             checkpoint: lsn(&metrics.snapshot),
             membership: lsn(membership.log_id()),
             is_changing_members: voter_sets.len() > 1 || *membership.log_id() > metrics.local_committed,
-            is_alone: membership.nodes().map(|(id, _)| *id).eq([metrics.id]),
+            is_alone: !local.is_log_incomplete && membership.nodes().map(|(id, _)| *id).eq([metrics.id]),
             quorum: voter_sets.iter().map(|voters| voters.len() / 2 + 1).min().unwrap_or(1),
         }
     }

@@ -11,7 +11,7 @@ use openraft::rt::Instant as _;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::change_members::ControlError;
-use crate::config::{NO_MEMBER, Vote, log_id};
+use crate::config::{NO_MEMBER, Vote, log_id, lsn_of};
 use crate::engine::{Consensus, Status};
 use crate::message::{Body, POSITION_MAX};
 use crate::openraft_state_machine::ApplyTarget;
@@ -22,6 +22,8 @@ use crate::runtime;
 const SLOW_DISK_MAX: Duration = Duration::from_secs(10);
 /// It does so no earlier than this after its election, so that leadership does not circle among slow members.
 const SLOW_DISK_TERM_MIN: Duration = Duration::from_secs(60);
+/// Election timeouts between the attempts of an unfit leader to hand over. Each attempt can delay writes for one.
+const HAND_OVER_RETRY_TIMEOUTS: u32 = 5;
 
 /// What a leader has observed in its term.
 struct Tenure {
@@ -31,6 +33,8 @@ struct Tenure {
     room_at: Instant,
     /// Grows while the disk is slow and shrinks while it is not.
     slow_for: Duration,
+    /// The earliest time at which being unfit starts a handover.
+    hand_over_at: Instant,
 }
 
 /// Proposals wait while it exists.
@@ -51,10 +55,15 @@ impl<M: ApplyTarget> Consensus<M> {
             };
             ControlError::Refused { cause }
         };
-        let is_candidate = |id: MemberId| id != self.id() && to.is_none_or(|to| to == id);
+
+        let avoids_unfit = to.is_none() && self.has_fit_successor();
+        let is_candidate = |id: MemberId| {
+            id != self.id() && to.is_none_or(|to| to == id) && !(avoids_unfit && self.is_fit(id) == Some(false))
+        };
         if !self.voters().iter().any(|voter| is_candidate(voter.id)) {
             return Err(refusal());
         }
+
         let _paused = Paused::new(self);
         let paused_at = Instant::now();
         // Only a voter that answers from now on is known to be running.
@@ -65,8 +74,13 @@ impl<M: ApplyTarget> Consensus<M> {
         };
         let ready = async {
             let _ = self.raft.trigger().heartbeat().await;
+            if let Some(to) = to {
+                self.require_fit(to).await?;
+            }
             self.settle().await?;
-            self.until(|now| !now.is_leader || (self.is_drained(now) && successor(now).is_some())).await
+            self.until(|now| !now.is_leader || (self.is_drained(now) && successor(now).is_some()))
+                .await
+                .map_err(ControlError::from)
         };
         timeout(self.options().election_timeout, ready).await.map_err(|_| refusal())??;
         let successor = successor(&self.leading()?).ok_or_else(refusal)?;
@@ -76,6 +90,24 @@ impl<M: ApplyTarget> Consensus<M> {
         self.resign(term, "the successor did not take over");
         let leader = replaced.map_err(|_| ControlError::TimedOut)??.leader;
         if leader.is_some_and(is_candidate) { Ok(()) } else { Err(ControlError::TimedOut) }
+    }
+
+    async fn require_fit(&self, member: MemberId) -> Result<(), ControlError> {
+        let mut asked = self.voters();
+        asked.retain(|voter| voter.id == member);
+        if self.probe(&asked).await.values().all(|probed| probed.is_fit) {
+            return Ok(());
+        }
+
+        let cause = format!("member {member} has a wrong clock or damaged files; see its log, or choose another");
+        Err(ControlError::Refused { cause })
+    }
+
+    /// Whether another voter is fit, and has the entries that this member had at the last probe.
+    fn has_fit_successor(&self) -> bool {
+        let probed_end = self.local.lock().probes.get(&self.id().to_u64()).and_then(|probed| probed.last);
+        let members = self.members(probed_end.as_ref().map_or(Lsn(0), lsn_of));
+        members.iter().any(|one| one.id != self.id() && one.in_sync && self.is_fit(one.id) == Some(true))
     }
 
     /// Gives up leadership once the entries in flight are applied, and starts no election until [`Self::campaign`].
@@ -170,6 +202,12 @@ impl<M: ApplyTarget> Consensus<M> {
             "an fsync of the log does not complete"
         } else if tenure.slow_for >= SLOW_DISK_MAX && tenure.began.elapsed() >= SLOW_DISK_TERM_MIN {
             "the disk is slower than those of the other members"
+        } else if let Some(problem) = self.fitness.problem()
+            && Instant::now() >= tenure.hand_over_at
+            && self.has_fit_successor()
+        {
+            tenure.hand_over_at = Instant::now() + options.election_timeout * HAND_OVER_RETRY_TIMEOUTS;
+            problem
         } else {
             return;
         };
@@ -191,7 +229,13 @@ impl<M: ApplyTarget> Consensus<M> {
 
 impl Tenure {
     fn new(term: Term) -> Self {
-        Self { term, began: Instant::now(), room_at: Instant::now(), slow_for: Duration::ZERO }
+        Self {
+            term,
+            began: Instant::now(),
+            room_at: Instant::now(),
+            slow_for: Duration::ZERO,
+            hand_over_at: Instant::now(),
+        }
     }
 }
 

@@ -6,21 +6,26 @@
 //!
 //! `Consensus` is the engine, `ApplyTarget` what the shard brings. Requests to other members pass through `network`,
 //! `peers` and the `Transport`, and arrive in `receive`. `leadership` and `election` add rules to Raft's.
+//! `lost_state` protects the group from this member's disk, and `clock` from its clock.
 
 mod change_members;
+mod clock;
 mod config;
 mod election;
 mod engine;
 mod entry_cache;
+mod fitness;
 mod forward;
 mod leadership;
 mod log_store;
+mod lost_state;
 mod membership;
 mod message;
 mod network;
 mod openraft_state_machine;
 mod options;
 mod peers;
+mod probe;
 mod receive;
 mod runtime;
 mod start;
@@ -28,7 +33,9 @@ mod start;
 mod tests;
 
 pub use change_members::{ControlError, MemberChange};
+pub use clock::ShardClock;
 pub use engine::{Consensus, Done, Status, Stopped};
+pub use fitness::Fitness;
 pub use message::MESSAGE_BYTES_MAX;
 pub use openraft_state_machine::{ApplyTarget, Checkpoint, CheckpointError, Flush, RaftMeta};
 pub use options::{ClusterOptions, Execution, Lane, StartMode, Transport};

@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use daybook_command::{Command, DecodeError, Entry};
 use daybook_types::{Lsn, Term};
-use daybook_wal::{Failure, ReadError, Record, RecordRef, Wal};
+use daybook_wal::{Failure, ReadError, Record, RecordRef, Wal, Witness, Witnessed};
 use futures::stream::BoxStream;
 use futures::{Stream, TryStreamExt, stream};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
@@ -23,6 +23,7 @@ use tokio::time::Instant;
 
 use crate::config::{Commands, LogId, NO_MEMBER, Payload, RaftEntry, Types, Vote, log_id, lsn_of, term_of};
 use crate::entry_cache::EntryCache;
+use crate::lost_state::{describe, restore_vote};
 use crate::membership::{decode_membership, decode_vote, encode_membership, encode_vote};
 use crate::{record_kind, runtime};
 
@@ -45,6 +46,9 @@ const ALONE_BYTES_MAX: usize = 64 * 1024;
 #[derive(Clone)]
 pub(crate) struct LogStore {
     wal: Arc<Wal>,
+    pub witness: Arc<Witness>,
+    /// The id of this member.
+    member: u64,
     state: Arc<Mutex<State>>,
     unsynced: Arc<Unsynced>,
 }
@@ -66,9 +70,12 @@ struct Unsynced {
 }
 
 impl LogStore {
-    pub fn open(wal: Arc<Wal>) -> io::Result<Self> {
+    pub fn open(wal: Arc<Wal>, witness: Witness, member: u64) -> io::Result<Self> {
+        restore_vote(&wal, &witness)?;
+
         let vote = wal.hard_state().map(decode_vote).transpose()?;
-        Ok(Self { wal, state: Arc::new(Mutex::new(State { vote, ..State::default() })), unsynced: Arc::default() })
+        let state = Arc::new(Mutex::new(State { vote, ..State::default() }));
+        Ok(Self { wal, witness: Arc::new(witness), member, state, unsynced: Arc::default() })
     }
 
     /// Makes the WAL agree with a checkpoint, which may come from another member. It can be repeated after a crash.
@@ -164,7 +171,7 @@ impl LogStore {
             return Ok(entries);
         }
 
-        self.on_disk(move |wal| match wal.read(Lsn(from), Lsn(to), bytes_max) {
+        self.on_disk(move |wal, _| match wal.read(Lsn(from), Lsn(to), bytes_max) {
             Ok(records) => records.into_iter().map(decode_record).collect(),
             // An error would stop the whole engine, although only one follower lacks these entries.
             Err(ReadError::Purged { .. }) => Ok(Vec::new()),
@@ -181,14 +188,41 @@ impl LogStore {
 
     async fn on_disk<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&Wal) -> io::Result<T> + Send + 'static,
+        work: impl FnOnce(&Wal, &Witness) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         if !self.state.lock().is_replicated {
-            return work(&self.wal);
+            return work(&self.wal, &self.witness);
         }
-        let wal = Arc::clone(&self.wal);
-        runtime::blocking(move || work(&wal)).await
+        let (wal, witness) = (Arc::clone(&self.wal), Arc::clone(&self.witness));
+        runtime::blocking(move || work(&wal, &witness)).await
     }
+
+    /// Whether the last membership among `entries` has a voter other than this member.
+    fn has_other_voter(&self, entries: &[RaftEntry]) -> Option<bool> {
+        entries.iter().rev().find_map(|entry| match &entry.payload {
+            EntryPayload::Membership(membership) => Some(membership.voter_ids().any(|voter| voter != self.member)),
+            _ => None,
+        })
+    }
+}
+
+fn update_durably(witness: &Witness, change: impl FnOnce(&mut Witnessed)) -> io::Result<()> {
+    witness.update(change).and_then(|()| witness.sync()).map_err(io::Error::other)
+}
+
+/// Syncs the log and records that. `has_other_voter` is the result of a change of members, if there was one.
+fn sync_log(wal: &Wal, witness: &Witness, has_other_voter: Option<bool>) -> io::Result<()> {
+    wal.sync().map_err(io::Error::other)?;
+    let last = wal.last();
+    witness.update(|known| known.synced = last).map_err(io::Error::other)?;
+
+    let stored = match has_other_voter {
+        None => Ok(()),
+        // A founder that receives its log again passes the time when it was alone.
+        Some(false) if witness.get().is_some_and(|known| !known.is_log_incomplete) => witness.remove(),
+        Some(_) => witness.sync(),
+    };
+    stored.map_err(io::Error::other)
 }
 
 fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
@@ -294,7 +328,13 @@ impl RaftLogReader<Types> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<RaftEntry>, io::Error> {
-        self.read(start, end, SEND_BYTES_MAX).await
+        match self.read(start, end, SEND_BYTES_MAX).await {
+            // The shard is about to purge the damaged file, and the follower then pulls a snapshot.
+            Err(_) if self.wal.damaged().is_some() || self.wal.purged().is_some_and(|(_, lsn)| lsn.0 >= start) => {
+                Ok(Vec::new())
+            }
+            read => read,
+        }
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
@@ -321,7 +361,11 @@ impl RaftLogStorage<Types> for LogStore {
             self.unsynced.synced.notified().await;
         }
         let encoded = encode_vote(vote);
-        self.on_disk(move |wal| wal.save_hard_state(&encoded).map_err(io::Error::other)).await?;
+        self.on_disk(move |wal, witness| {
+            wal.save_hard_state(&encoded).map_err(io::Error::other)?;
+            update_durably(witness, |known| known.hard_state = encoded)
+        })
+        .await?;
         self.state.lock().vote = Some(*vote);
         Ok(())
     }
@@ -332,6 +376,15 @@ impl RaftLogStorage<Types> for LogStore {
         I::IntoIter: Send,
     {
         let entries: Vec<RaftEntry> = entries.into_iter().collect();
+        let has_other_voter = self.has_other_voter(&entries);
+        if has_other_voter == Some(true) && self.witness.get().is_none() {
+            self.on_disk(|wal, witness| {
+                wal.sync().map_err(io::Error::other)?;
+                witness.set(describe(wal)).map_err(io::Error::other)
+            })
+            .await?;
+        }
+
         let encoded: Vec<(u8, Vec<Bytes>)> = entries.iter().map(|entry| encode_payload(&entry.payload)).collect();
         let records: Vec<RecordRef<'_>> = entries
             .iter()
@@ -344,10 +397,14 @@ impl RaftLogStorage<Types> for LogStore {
             })
             .collect();
 
-        let unsynced = Arc::clone(&self.unsynced);
+        let (unsynced, witness) = (Arc::clone(&self.unsynced), Arc::clone(&self.witness));
+        let last = records.last().map(|record| (record.term, record.lsn));
         unsynced.began.lock().push_back(Instant::now());
         let on_durable = move |result: Result<(), Failure>| {
-            callback.io_completed(result.map_err(io::Error::other));
+            let record = |()| {
+                witness.update(|known| known.acknowledged = known.acknowledged.max(last)).map_err(io::Error::other)
+            };
+            callback.io_completed(result.map_err(io::Error::other).and_then(record));
             unsynced.began.lock().pop_front();
             unsynced.synced.notify_one();
         };
@@ -361,7 +418,7 @@ impl RaftLogStorage<Types> for LogStore {
 
         // The engine neither sends nor acknowledges the entry before this method returns.
         if entries.iter().any(|entry| needs_sync(entry, &self.wal)) {
-            self.on_disk(|wal| wal.sync().map_err(io::Error::other)).await?;
+            self.on_disk(move |wal, witness| sync_log(wal, witness, has_other_voter)).await?;
         }
 
         let mut state = self.state.lock();
@@ -378,7 +435,15 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
         let keep = last_log_id.map_or(0, |log_id| log_id.index() + 1);
-        self.on_disk(move |wal| wal.truncate_from(Lsn(keep)).map_err(io::Error::other)).await?;
+        let last = last_log_id.map(|log_id| (term_of(&log_id), lsn_of(&log_id)));
+        self.on_disk(move |wal, witness| {
+            // The witness must never be ahead of the log, so no earlier append may complete after this.
+            wal.sync().map_err(io::Error::other)?;
+            update_durably(witness, |known| (known.acknowledged, known.synced) = (last, last))?;
+            wal.truncate_from(Lsn(keep)).map_err(io::Error::other)
+        })
+        .await?;
+
         self.state.lock().cache.truncate_from(keep);
         Ok(())
     }

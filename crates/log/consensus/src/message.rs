@@ -11,6 +11,7 @@ use daybook_wal::Record;
 use openraft::EntryPayload;
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest, VoteResponse};
 
+use crate::clock::Reading;
 use crate::config::{LogId, Types, Vote, log_id, lsn_of, term_of};
 use crate::log_store::{decode_record, encode_payload};
 
@@ -99,12 +100,18 @@ pub(crate) enum Answer {
     DiskFull,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Probed {
     pub last: Option<LogId>,
     pub term: Term,
     pub has_lost_leader: bool,
     pub may_have_lost_writes: bool,
+    /// The cause of `may_have_lost_writes` is damage.
+    pub is_log_incomplete: bool,
+    pub is_fit: bool,
+    pub clock: Reading,
+    /// According to the sender's log.
+    pub voters: Vec<Member>,
 }
 
 impl Message {
@@ -256,6 +263,15 @@ fn write_answer(out: &mut Writer, answer: &Answer) {
             out.u64(probed.term.0);
             out.bool(probed.has_lost_leader);
             out.bool(probed.may_have_lost_writes);
+            out.bool(probed.is_log_incomplete);
+            out.bool(probed.is_fit);
+            out.i64(probed.clock.time_ms);
+            out.bool(probed.clock.is_confirmed);
+            out.count(probed.voters.len());
+            for voter in &probed.voters {
+                out.u64(voter.id.to_u64());
+                out.text(&voter.address);
+            }
         }
         Answer::Committed { lsn, first } => {
             out.u8(21);
@@ -279,6 +295,11 @@ fn read_answer(from: &mut Reader, tag: u8) -> Result<Answer, DecodeError> {
             term: Term(read_position(from)?),
             has_lost_leader: from.bool()?,
             may_have_lost_writes: from.bool()?,
+            is_log_incomplete: from.bool()?,
+            is_fit: from.bool()?,
+            clock: Reading { time_ms: from.i64()?, is_confirmed: from.bool()? },
+            voters: from
+                .list(|from| Ok(Member { id: MemberId::from_u64(from.u64()?), address: from.text()?.into() }))?,
         }),
         21 => Answer::Committed { lsn: Lsn(read_position(from)?), first: from.u32()? },
         22 => Answer::Refused,

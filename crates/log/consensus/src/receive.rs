@@ -40,7 +40,10 @@ impl<M: ApplyTarget> Consensus<M> {
                 self.fail(cause).await;
                 None
             }
-            Body::Vote { request, .. } if !self.may_vote_for(request.last_log_id) => None,
+            Body::Vote { request, .. } if !self.may_vote_for(request.last_log_id) => {
+                self.local.lock().candidate = Some(from.clone());
+                None
+            }
             Body::Vote { is_pre_vote: true, request, .. } => self.raft.pre_vote(request).await.ok().map(Answer::Voted),
             Body::Vote { is_pre_vote: false, overrides_lease, mut request } => {
                 // No read depends on a lease, so it does not matter which leader holds it.

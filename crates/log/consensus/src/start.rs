@@ -8,14 +8,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use daybook_command::{MemberId, ProposalSender};
 use daybook_types::{Lsn, NodeId};
-use daybook_wal::Wal;
-use openraft::async_runtime::WatchReceiver;
+use daybook_wal::{Wal, Witness};
 use openraft::impls::BasicNode;
 use openraft::{Config, Raft, SnapshotPolicy};
 use parking_lot::Mutex;
 use thiserror::Error;
+use tokio::time::Instant;
 
-use crate::config::log_id;
+use crate::clock::ShardClock;
+use crate::config::{log_id, lsn_of, term_of};
 use crate::engine::{Consensus, Local, Stopped};
 use crate::log_store::LogStore;
 use crate::message::{ADDRESS_BYTES_MAX, APPEND_ENTRIES_MAX};
@@ -29,6 +30,8 @@ use crate::runtime;
 pub struct Parts<M> {
     pub node: NodeId,
     pub wal: Arc<Wal>,
+    pub witness: Witness,
+    pub clock: Arc<ShardClock>,
     pub target: M,
     /// The consensus metadata of the last checkpoint, if any.
     pub meta: Option<Bytes>,
@@ -45,16 +48,25 @@ pub enum StartError {
     Storage(#[source] io::Error),
     #[error("consensus can't start: {cause}")]
     Engine { cause: String },
+    #[error("this member has lost both copies of its vote; delete its data directory and use --join")]
+    VoteLost,
 }
 
 impl<M: ApplyTarget> Consensus<M> {
     /// Starts a member in the caller's [`TaskGroup`](crate::TaskGroup). A group's only voter waits until it leads and
     /// has applied its log. Any other member returns at once, with the state of its checkpoint.
     pub async fn start(parts: Parts<M>, options: ClusterOptions) -> Result<Arc<Self>, StartError> {
-        let Parts { node, wal, target, meta, proposals, is_log_full } = parts;
+        let Parts { node, wal, witness, clock, target, meta, proposals, is_log_full } = parts;
         let config = Arc::new(engine_config(&options).map_err(|cause| StartError::Engine { cause })?);
-        let log = LogStore::open(Arc::clone(&wal)).map_err(StartError::Storage)?;
+        let id = MemberId { node, incarnation: options.incarnation };
+        let log = LogStore::open(Arc::clone(&wal), witness, id.to_u64()).map_err(StartError::Storage)?;
         let machine = Machine::new(target, meta, log.clone()).map_err(StartError::Storage)?;
+        let checkpoint = machine.applied().map(|id| (term_of(&id), lsn_of(&id)));
+        let last = wal.last().max(checkpoint);
+        if wal.hard_state().is_none() && log.witness.get().is_none() && machine.votes_with_others(id) {
+            return Err(StartError::VoteLost);
+        }
+
         // A repair can have removed the vote. A new term must still be above those in the log.
         if let Some((term, _)) = wal.last() {
             log.raise_term(term).map_err(StartError::Storage)?;
@@ -62,9 +74,13 @@ impl<M: ApplyTarget> Consensus<M> {
         if let Some(checkpoint) = machine.applied() {
             log.continue_from(checkpoint).map_err(StartError::Storage)?;
         }
+
         let (recent, term_at_start) = (Arc::clone(&machine.recent), log.term());
-        let id = MemberId { node, incarnation: options.incarnation };
-        let local = Local { may_have_lost_writes: options.may_have_lost_writes, ..Local::default() };
+        let local = Local {
+            may_have_lost_writes: options.may_have_lost_writes,
+            started_at: Some(Instant::now()),
+            ..Local::default()
+        };
         let (peers, requests) = Peers::new(id, options);
         let network = Network { peers: Arc::clone(&peers), log: log.clone() };
         let raft = Raft::new(id.to_u64(), config, network, log.clone(), machine).await;
@@ -76,6 +92,8 @@ impl<M: ApplyTarget> Consensus<M> {
             wal,
             log,
             peers,
+            clock,
+            fitness: Default::default(),
             proposals,
             recent,
             term_at_start,
@@ -85,25 +103,34 @@ impl<M: ApplyTarget> Consensus<M> {
             append_turn: Default::default(),
             change_turn: Default::default(),
         });
+
+        // The engine reports its membership only once it runs.
+        this.settle().await.map_err(|stopped| StartError::Engine { cause: stopped.cause.to_string() })?;
+        this.check_witness(last).map_err(StartError::Storage)?;
         this.lead_if_only_voter().await.map_err(|stopped| StartError::Engine { cause: stopped.cause.to_string() })?;
+
         runtime::spawn(Arc::clone(&this).serve_peers(requests));
         runtime::spawn(Arc::clone(&this).watch_leadership());
         runtime::spawn(Arc::clone(&this).watch_elections());
+        runtime::spawn(Arc::clone(&this).watch_voters());
+        runtime::spawn(Arc::clone(&this).watch_witness());
         Ok(this)
     }
 
     async fn lead_if_only_voter(&self) -> Result<(), Stopped> {
         let id = self.id().to_u64();
         let is_initialized = self.raft.is_initialized().await.map_err(|error| self.stopped(&error))?;
-        if !is_initialized && self.options().mode == StartMode::Found {
+        if !is_initialized && !self.is_log_incomplete() && self.options().mode == StartMode::Found {
             let members = BTreeMap::from([(id, BasicNode::new(&self.options().address))]);
             self.raft.initialize(members).await.map_err(|error| self.stopped(&error))?;
-        } else if self.watched.borrow_watched().membership_config.voter_ids().eq([id]) {
+        } else if self.is_only_voter() {
             // No other member can lead, so do not wait for an election timeout.
             self.raft.trigger().elect(false).await.map_err(|error| self.stopped(&error))?;
         } else {
             return Ok(());
         }
+
+        self.clock.follow_system();
         self.until(|status| status.is_leader).await.map(drop)
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use daybook_command::{Entry, Outcome};
 use daybook_state_machine::EntryId;
-use daybook_wal::{Options, Wal};
+use daybook_wal::{Options, Wal, Witness};
 use daybook_world::RealDisk;
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
@@ -38,8 +38,9 @@ impl StoreBuilder<Types, LogStore, Machine<Nothing>, TempDir> for OnDisk {
         let dir = TempDir::new().expect("a temporary directory can be made");
         let disk = Arc::new(RealDisk::open(dir.path()).expect("it can be opened"));
         let options = Options { segment_bytes: 64 * 1024, first_segment_bytes: 64 * 1024, ..Options::default() };
+        let witness = Witness::open(disk.clone(), "witness".into()).expect("there is no witness yet");
         let (wal, _) = Wal::open(disk, Path::new("wal"), options).expect("an empty WAL opens");
-        let log = LogStore::open(Arc::new(wal)).expect("there is no vote yet");
+        let log = LogStore::open(Arc::new(wal), witness, 0).expect("there is no vote yet");
         let machine = Machine::new(Nothing, None, log.clone()).expect("there is no checkpoint yet");
         Ok((dir, log, machine))
     }

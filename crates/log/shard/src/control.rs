@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use daybook_command::{Member, MemberId};
-use daybook_consensus::{ControlError, MemberChange};
+use daybook_consensus::{ControlError, Fitness, MemberChange};
 use daybook_types::Lsn;
 use daybook_wal::Wal;
 use tokio::sync::{mpsc, oneshot};
@@ -22,6 +22,7 @@ pub(crate) const OPERATIONS_MAX: usize = 64;
 #[derive(Clone, Debug)]
 pub struct ShardControl {
     pub(crate) requests: mpsc::Sender<(Operation, Completion)>,
+    pub(crate) fitness: Fitness,
     pub(crate) holds: Arc<AtomicUsize>,
     pub(crate) is_other_disk_full: Arc<AtomicBool>,
 }
@@ -86,6 +87,12 @@ impl ShardControl {
         self.is_other_disk_full.swap(is_full, Ordering::Relaxed)
     }
 
+    /// Adds or removes a reason why this member should not lead. While it has one, it hands over to a voter that has none,
+    /// and lets such voters campaign first. It still leads if no other can.
+    pub fn set_unfit_to_lead(&self, reason: &'static str, is_unfit: bool) {
+        self.fitness.set_unfit(reason, is_unfit);
+    }
+
     /// Keeps the log for a member that is pulling a checkpoint.
     pub fn hold_log(&self) -> LogHold {
         self.holds.fetch_add(1, Ordering::AcqRel);
@@ -123,7 +130,7 @@ impl Operation {
     }
 }
 
-async fn purge(consensus: &Engine, wal: &Wal) -> Result<Lsn, ControlError> {
+pub(crate) async fn purge(consensus: &Engine, wal: &Wal) -> Result<Lsn, ControlError> {
     let lsn = checkpoint_now(consensus).await?;
     // A member that is only a moment behind should not need a snapshot.
     let all_have_it = || consensus.members(Lsn(0)).iter().all(|member| !member.in_sync || member.matched >= Some(lsn));

@@ -19,6 +19,7 @@ mod log_time;
 mod proposer;
 mod publish;
 mod queue;
+mod repair_log;
 mod replay;
 mod shard;
 mod storage;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use daybook_command::{Entry, Inbox, Proposal, ProposeError};
-use daybook_consensus::{ROOM_CHECK_INTERVAL, Status, Stopped};
+use daybook_consensus::{ROOM_CHECK_INTERVAL, ShardClock, Status, Stopped};
 use daybook_types::{Term, TimestampMs};
 use daybook_world::Clock;
 use futures::future::{BoxFuture, OptionFuture};
@@ -21,13 +21,14 @@ use crate::forward::forward;
 use crate::log_time::LogTime;
 use crate::publish::Publisher;
 use crate::queue::{ProposalQueue, Queued};
+use crate::repair_log::purge_damage;
 
 pub(crate) struct Proposer {
     pub consensus: Arc<Engine>,
     pub inbox: Inbox,
     pub requests: mpsc::Receiver<(Operation, Completion)>,
     pub stop: Stop,
-    pub clock: Arc<dyn Clock>,
+    pub clock: Arc<ShardClock>,
     pub log_time: LogTime,
     pub checkpoints: CheckpointTrigger,
     pub publisher: Publisher,
@@ -82,7 +83,7 @@ impl Proposer {
         }
 
         if let Err(stopped) = &served {
-            self.publisher.publish_failure(stopped);
+            self.publisher.publish_failure(stopped, self.checkpoints.wal.damaged().is_some());
         }
         if !self.status.is_alone {
             self.publisher.publish_no_leader();
@@ -101,6 +102,7 @@ impl Proposer {
     async fn serve(&mut self) -> Result<(), Stopped> {
         let consensus = Arc::clone(&self.consensus);
         let mut operations = FuturesUnordered::new();
+        let mut repair = None;
         let mut tick_at = Instant::now();
         let mut timer = std::pin::pin!(sleep_until(tick_at));
 
@@ -116,6 +118,7 @@ impl Proposer {
             if now >= tick_at {
                 tick_at = now + consensus.options().heartbeat_interval;
                 self.tick(now);
+                repair = repair.or_else(|| self.begin_repair());
             }
             self.checkpoints.check(&consensus, &self.status, now).await?;
 
@@ -158,6 +161,10 @@ impl Proposer {
                     operations.push(async move { (completion, operation.run(&consensus, &wal, fits).await) }.boxed());
                 }
                 Some(result) = OptionFuture::from(forwarding.as_mut()) => self.forwarded(result)?,
+                Some(result) = OptionFuture::from(repair.as_mut()) => {
+                    repair = None;
+                    result?;
+                }
                 () = flight.entry_completed() => {}
                 Some(proposal) = self.inbox.proposals.recv(), if queue.has_room() => {
                     self.refresh()?;
@@ -190,6 +197,12 @@ impl Proposer {
         Ok(())
     }
 
+    fn begin_repair(&self) -> Option<BoxFuture<'static, Result<(), Stopped>>> {
+        let CheckpointTrigger { wal, space, .. } = &self.checkpoints;
+        let lsn = wal.damaged().filter(|_| space.fits_checkpoint())?;
+        Some(purge_damage(Arc::clone(&self.consensus), Arc::clone(wal), lsn).boxed())
+    }
+
     fn leading_term(&self) -> Option<Term> {
         self.status.is_leader.then_some(self.status.term)
     }
@@ -217,6 +230,10 @@ impl Proposer {
         self.publisher.publish_storage(self.checkpoints.space.is_full(), self.checkpoints.wal.purged().is_some());
         metrics::gauge!("daybook_wal_bytes_since_checkpoint").set(wal_bytes as f64);
         metrics::gauge!("daybook_applied_lsn").set(self.status.applied.0 as f64);
+        metrics::gauge!("daybook_wal_incomplete").set(u8::from(self.consensus.is_log_incomplete()));
+        metrics::gauge!("daybook_cluster_unfit_to_lead").set(u8::from(self.consensus.fitness().problem().is_some()));
+        metrics::gauge!("daybook_clock_error_seconds").set(self.clock.error_ms() as f64 / 1000.0);
+        metrics::gauge!("daybook_retention_paused").set(u8::from(self.clock.trusted_ms().is_none()));
 
         let options = self.consensus.options();
         // A member that stops does not wait long for other members.
@@ -237,7 +254,7 @@ impl Proposer {
 
     fn is_entry_due(&self) -> bool {
         // A batch that was forwarded to the previous leader may come back, and must keep its place.
-        let may_propose = !self.status.is_handing_over && self.work.forwarding.is_none();
+        let may_propose = !self.status.is_handing_over && self.work.forwarding.is_none() && self.clock.is_known();
         may_propose && self.work.queue.batch_bytes().is_some_and(|bytes| self.work.flight.has_room_for(bytes))
     }
 

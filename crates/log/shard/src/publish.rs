@@ -91,7 +91,9 @@ impl Publisher {
         });
     }
 
-    pub fn publish_failure(&self, stopped: &Stopped) {
+    pub fn publish_failure(&self, stopped: &Stopped, is_log_damaged: bool) {
+        self.sender.send_modify(|status| status.is_log_damaged = is_log_damaged);
+
         let crash = self.crash.cause();
         self.fail(crash.unwrap_or(&stopped.cause), crash.is_some());
     }

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use daybook_command::{ProposalSender, ProposeError, ShardStatus, StatusWatch};
-use daybook_consensus::{ClusterOptions, Consensus, ControlError, Execution, Inbound, Parts, StartError, TaskGroup};
+use daybook_consensus::{
+    ClusterOptions, Consensus, ControlError, Execution, Inbound, Parts, ShardClock, StartError, TaskGroup,
+};
 use daybook_state_machine::StateMachine;
 use daybook_types::{Lsn, NodeId, ShardId};
 use daybook_world::Clock;
@@ -22,6 +24,7 @@ use crate::control::{OPERATIONS_MAX, Operation, ShardControl};
 use crate::flush::Flusher;
 use crate::proposer::{Accepted, Proposer, Stop};
 use crate::publish::Publisher;
+use crate::repair_log::count_repair;
 use crate::storage::Storage;
 
 #[derive(Clone, Debug)]
@@ -53,6 +56,7 @@ struct Channels {
     status: StatusWatch,
     stop: watch::Sender<bool>,
     runtime: Handle,
+    clock: Arc<ShardClock>,
 }
 
 /// Completes when all tasks of the shard have ended and released its files.
@@ -98,6 +102,11 @@ impl Shard {
     /// The runtime on which consensus and apply run.
     pub fn runtime(&self) -> Handle {
         self.channels.runtime.clone()
+    }
+
+    /// The time on which the members agree.
+    pub fn clock(&self) -> Arc<dyn Clock> {
+        self.channels.clock.clone()
     }
 
     pub fn control(&self) -> ShardControl {
@@ -212,7 +221,8 @@ async fn begin(
     cluster: ClusterOptions,
 ) -> Result<(Proposer, Channels), StartShardError> {
     let (sender, inbox) = ProposalSender::new(options.in_flight_bytes_max);
-    let Storage { kv, files, wal, space, archived, raft_meta, log_time } = storage;
+    let Storage { kv, files, wal, space, archived, witness, raft_meta, log_time } = storage;
+    let clock = Arc::new(ShardClock::new(clock, log_time.get()));
     let (flusher, checkpoint_bytes) = (Flusher::new(files, wal.sync_policy()), options.checkpoint_wal_bytes);
     // A repair takes partition files as proof that there was a checkpoint.
     flusher.set_paused(raft_meta.is_none());
@@ -221,6 +231,8 @@ async fn begin(
     let parts = Parts {
         node: options.node,
         wal: Arc::clone(&wal),
+        witness,
+        clock: Arc::clone(&clock),
         target: Applier {
             machine,
             kv,
@@ -238,6 +250,10 @@ async fn begin(
         },
     };
     let consensus = Consensus::start(parts, cluster).await?;
+    if consensus.is_log_incomplete() {
+        count_repair();
+    }
+
     let status = consensus.status().map_err(|stopped| StartError::Engine { cause: stopped.cause.to_string() })?;
     let (status_sender, status_watch) = watch::channel(ShardStatus::default());
     let mut publisher = Publisher::new(status_sender, crash);
@@ -246,7 +262,12 @@ async fn begin(
     let (stop_sender, stop) = watch::channel(false);
     let (request_sender, requests) = mpsc::channel(OPERATIONS_MAX);
     let is_other_disk_full = Arc::clone(&space.is_other_full);
-    let control = ShardControl { requests: request_sender, is_other_disk_full, holds: Arc::default() };
+    let control = ShardControl {
+        requests: request_sender,
+        fitness: consensus.fitness().clone(),
+        is_other_disk_full,
+        holds: Arc::default(),
+    };
     let (holds, last) = (Arc::clone(&control.holds), (Lsn(0), Instant::now()));
     let checkpoints = CheckpointTrigger {
         wal,
@@ -266,6 +287,7 @@ async fn begin(
         status: status_watch,
         stop: stop_sender,
         runtime: Handle::current(),
+        clock: Arc::clone(&clock),
     };
     let (stop, work) = (Stop(stop), Accepted::default());
     Ok((Proposer { consensus, inbox, requests, stop, clock, log_time, checkpoints, publisher, status, work }, channels))

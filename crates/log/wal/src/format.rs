@@ -231,11 +231,11 @@ pub(crate) fn finish(digest: &Digest) -> u32 {
     digest.finalize() as u32
 }
 
-fn encode_log_id(log_id: Option<LogId>) -> (u64, u64) {
+pub(crate) fn encode_log_id(log_id: Option<LogId>) -> (u64, u64) {
     log_id.map_or((0, NO_LSN), |(term, lsn)| (term.0, lsn.0))
 }
 
-fn decode_log_id(term: u64, lsn: u64) -> Option<LogId> {
+pub(crate) fn decode_log_id(term: u64, lsn: u64) -> Option<LogId> {
     (lsn != NO_LSN).then_some((Term(term), Lsn(lsn)))
 }
 

@@ -30,6 +30,7 @@ mod salvage;
 mod segment_reader;
 mod sync;
 mod wal;
+mod witness;
 mod writer;
 
 pub use background::Background;
@@ -43,4 +44,5 @@ pub use read_entries::Record;
 pub use recovery::{Cut, Recovered, recover_bytes};
 pub use salvage::{Loss, Salvage};
 pub use wal::Wal;
+pub use witness::{Witness, Witnessed};
 pub use writer::RecordRef;

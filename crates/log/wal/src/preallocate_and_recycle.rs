@@ -125,6 +125,12 @@ impl Spares {
         begun.map(drop)
     }
 
+    /// Segments that begin before record `seq` are removed instead of reused.
+    pub(crate) fn never_reuse_before(&self, seq: Seq) {
+        let mut state = self.state.lock();
+        state.erase_before = state.erase_before.max(seq);
+    }
+
     /// Whether the files before the last erasure are removed. `oldest` begins the oldest segment that was not given back.
     pub(crate) fn is_erased(&self, oldest: Seq) -> bool {
         let state = self.wait_until_recycled();

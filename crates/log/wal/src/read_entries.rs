@@ -60,7 +60,7 @@ fn check_kept(index: &Index, lsn: Lsn) -> Result<(), ReadError> {
     }
 }
 
-fn read_run(run: &Run, bytes_max: usize, records: &mut Vec<Record>) -> Result<(), ReadError> {
+pub(crate) fn read_run(run: &Run, bytes_max: usize, records: &mut Vec<Record>) -> Result<(), ReadError> {
     let start = u64::from(run.positions[0]);
     let mut bytes = run.end - start;
     if run.positions.len() == 1 && bytes > bytes_max as u64 {

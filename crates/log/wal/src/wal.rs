@@ -2,6 +2,8 @@
 //!
 //! Lock order: writer, index, then the syncer's or the spares' lock. Callbacks run without any lock.
 
+mod verify;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
@@ -39,6 +41,8 @@ pub struct Wal {
     syncer: Arc<Syncer>,
     spares: Arc<Spares>,
     hard_state: Mutex<Option<Bytes>>,
+    /// The first record of the newest damaged segment, and the entry that could not be read.
+    damage: Mutex<Option<(Seq, Lsn)>>,
     threads: Vec<JoinHandle<()>>,
     /// Opening has succeeded, and closing has not begun.
     is_open: bool,
@@ -134,6 +138,7 @@ impl Wal {
             syncer: syncer.clone(),
             spares: spares.clone(),
             hard_state: Mutex::new(saved),
+            damage: Mutex::default(),
             threads: Vec::with_capacity(2),
             is_open: false,
         };
@@ -214,7 +219,7 @@ impl Wal {
     /// Reads the existing entries from `from` to `to` (exclusive), up to `bytes_max` log bytes but at least one.
     /// Returns none if `from` is beyond the end. Reads still work after a failure.
     pub fn read(&self, from: Lsn, to: Lsn, bytes_max: usize) -> Result<Vec<Record>, ReadError> {
-        read_entries::read(&self.index, from, to, bytes_max)
+        read_entries::read(&self.index, from, to, bytes_max).inspect_err(|error| self.note_failed_read(from, error))
     }
 
     /// Drops the entry at `lsn` and all after it; durable on return. Purged entries are not restored.
@@ -304,7 +309,7 @@ impl Wal {
 
     /// An entry's term with its LSN.
     fn log_id(&self, lsn: Lsn) -> Result<Option<(Term, Lsn)>, Failure> {
-        match read_entries::term_of(&self.index, lsn) {
+        match read_entries::term_of(&self.index, lsn).inspect_err(|error| self.note_failed_read(lsn, error)) {
             Ok(term) => Ok(term.map(|term| (term, lsn))),
             Err(ReadError::Damage(damage)) => Err(damage.into()),
             Err(ReadError::Disk(error)) => Err(error.into()),

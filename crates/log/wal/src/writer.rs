@@ -141,6 +141,11 @@ impl Writer {
         Ok(())
     }
 
+    /// Continues in a new segment, if the active one is the one that begins with record `first_seq`.
+    pub(crate) fn leave(&mut self, first_seq: Seq) -> Result<(), Failure> {
+        if self.active.first_seq == first_seq { self.next_segment(0) } else { Ok(()) }
+    }
+
     fn wants_zeros(&self) -> bool {
         self.shared.policy == SyncPolicy::Always && self.small_writes >= RECENT_WRITES
     }

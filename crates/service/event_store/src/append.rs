@@ -3,7 +3,6 @@
 mod check;
 
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use daybook_auth::{Denied, Operation};
@@ -196,6 +195,10 @@ enum Payload<'a> {
 }
 
 impl EventStore {
+    pub(crate) fn now(&self) -> TimestampMs {
+        TimestampMs(self.shard.clock().now_ms())
+    }
+
     /// Appends atomically. Returns when the append is applied: durable, committed and visible to every reader.
     pub async fn append(&self, append: Append) -> Result<Appended, AppendError> {
         let pending = self.begin_append(append).await?;
@@ -291,7 +294,7 @@ impl EventStore {
             let topic = topic.expect("every stream of a payload is among the checks");
             PartitionId { topic: topic.id, index: partition_of_key(key, topic.partitions) }
         };
-        let batches = gather(payloads, place)?;
+        let batches = gather(payloads, self.now(), place)?;
         let bytes: usize = batches.iter().map(|batch| batch.batch.len()).sum();
         if bytes > APPEND_BYTES_MAX {
             return Err(AppendError::TooLarge { bytes, bytes_max: APPEND_BYTES_MAX });
@@ -452,9 +455,9 @@ fn payloads(append: &Append) -> Result<Vec<(Option<&StreamName>, Payload<'_>)>, 
 /// Builds batches in event order. A new batch starts when the partition changes or the current batch is full.
 fn gather(
     payloads: &[(Option<&StreamName>, Payload<'_>)],
+    now: TimestampMs,
     mut place: impl FnMut(Option<&StreamName>) -> PartitionId,
 ) -> Result<Vec<EventBatch>, AppendError> {
-    let now = now();
     let mut batches: Vec<(PartitionId, BatchBuilder)> = Vec::new();
     let mut last: Option<(Option<&StreamName>, PartitionId)> = None;
     for (stream, payload) in payloads {
@@ -487,11 +490,6 @@ fn gather(
 /// A random UUID. The generator of the thread is used, because `Uuid::new_v4` makes a system call.
 pub fn new_event_id() -> String {
     uuid::Builder::from_random_bytes(rand::random()).into_uuid().to_string()
-}
-
-pub(crate) fn now() -> TimestampMs {
-    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    TimestampMs(i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX))
 }
 
 fn streamless_topic() -> TopicName {

@@ -9,7 +9,7 @@ use daybook_event::{StreamName, StreamSettings};
 use daybook_shards::{EventLocation, InMemory, PickedRecord, Stream, StreamId};
 use daybook_types::{Offset, PartitionId, StreamVersion, TimestampMs, TopicId};
 
-use crate::append::{StreamState, now};
+use crate::append::StreamState;
 use crate::authorize::EventScope;
 use crate::cache::Removals;
 use crate::read::{Direction, PAGE_BYTES_MAX, ReadError, Recorded, StreamFrom, StreamInfo, StreamPage, recorded};
@@ -210,7 +210,7 @@ impl EventStore {
         };
         let left = versions(&info, from, direction, max as u64);
         let events = Vec::with_capacity((left.end - left.start).min(RESERVED_EVENTS_MAX) as usize);
-        let oldest = info.settings.oldest_kept(now());
+        let oldest = info.settings.oldest_kept(self.now());
         let mut page =
             PageRead { topic, id, info, direction, left, oldest, removals: Removals::default(), events, bytes: 0 };
         let mut hits = 0;

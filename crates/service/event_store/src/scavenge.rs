@@ -27,7 +27,6 @@ use uuid::Uuid;
 
 pub use self::erasure::LocalStorage;
 use self::filter::ScavengeFilter;
-use crate::append::now;
 use crate::store::EventStore;
 
 /// Maximum bytes read and written per second, to limit the effect on clients.
@@ -158,7 +157,7 @@ impl EventStore {
         let new = ScavengeReport {
             id: Uuid::new_v4().to_string(),
             state: ScavengeState::Running,
-            began: now(),
+            began: self.now(),
             ended: None,
             partitions: 0,
             partitions_done: 0,
@@ -285,12 +284,12 @@ impl Run {
                 tracing::info!(events, bytes, segments, skipped, ?elapsed, "scavenge {}", state.name());
             }
         }
-        let scavenger = Arc::clone(&self.store.scavenger);
+        let (scavenger, ended) = (Arc::clone(&self.store.scavenger), self.store.now());
         // Release this thread's resources before waiting callers are notified.
         drop(self);
         scavenger.report.send_modify(|report| {
             if let Some(report) = report {
-                (report.state, report.ended) = (state, Some(now()));
+                (report.state, report.ended) = (state, Some(ended));
             }
         });
     }
@@ -378,7 +377,9 @@ impl Run {
         let partition = files.id();
         for _ in 0..BUSY_TRIES_MAX {
             let pace = Pace::new(SCAVENGE_BYTES_PER_SECOND_MAX, self.store.scavenger.stop.clone());
-            let Some(mut record_filter) = ScavengeFilter::new(&self.store.shard, partition, now(), pace) else {
+            // While the time is in doubt, no event is too old.
+            let now = TimestampMs(self.store.shard.clock().trusted_ms().unwrap_or(0));
+            let Some(mut record_filter) = ScavengeFilter::new(&self.store.shard, partition, now, pace) else {
                 return Ok(None);
             };
             match files.rewrite(base, index_interval_bytes, &mut record_filter) {

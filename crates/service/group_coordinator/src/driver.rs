@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use daybook_shards::{Membership, Service, ShardHandle, StopSignal};
 use daybook_types::{GroupId, TimestampMs};
-use daybook_world::{Clock, RealClock};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
@@ -103,10 +102,11 @@ impl Service for GroupService {
         let interval = Duration::from_millis(self.0.offsets_retention_check_interval_ms);
         (coordinator.clone(), async move {
             while tokio::time::timeout(interval, stop.wait()).await.is_err() {
+                let Some(now_ms) = shard.clock().trusted_ms() else { continue };
                 tokio::select! {
                     () = stop.wait() => {}
                     // After an error, the next check finds the same offsets.
-                    _ = coordinator.expire_offsets(&shard, TimestampMs(RealClock.now_ms())) => {}
+                    _ = coordinator.expire_offsets(&shard, TimestampMs(now_ms)) => {}
                 }
             }
             coordinator.close();

@@ -114,7 +114,7 @@ impl Worker {
             stable,
             compacted_to: files.compacted_to(),
             decided_to: decided.to,
-            now: TimestampMs(self.clock.now_ms()),
+            now: TimestampMs(self.clock.trusted_ms().unwrap_or(0)),
         };
         // An unreadable segment is reported when it is compacted.
         plan(&topic.settings, look, |base| files.first_timestamp(base).ok().flatten())

@@ -14,7 +14,8 @@ impl Worker {
     /// Checks every partition once. Returns the number of partitions whose start advanced.
     pub fn retain(&mut self) -> Result<usize, CleanerError> {
         let Some(leader) = self.leader() else { return Ok(0) };
-        let now = TimestampMs(self.clock.now_ms());
+        // While the time is in doubt, no record is old. Limits of size still apply.
+        let now = TimestampMs(self.clock.trusted_ms().unwrap_or(0));
         let mut trims = Vec::new();
         for topic in self.shard.catalog().topics() {
             let limits = Limits::of(&topic.settings);

@@ -53,10 +53,10 @@ async fn run(shard: ShardHandle, timeout: TransactionTimeout) {
 
 async fn forget_unused(shard: &ShardHandle, timeout: &TransactionTimeout) {
     let mut after: Option<TransactionalId> = None;
-    loop {
+    while let Some(now_ms) = timeout.clock.trusted_ms() {
         let unused_ms = timeout.id_expiration_ms;
         let look = |all: &daybook_shards::Transactions| {
-            all.unused(TimestampMs(timeout.clock.now_ms()), unused_ms, after.as_ref(), IDS_LOOKED_MAX)
+            all.unused(TimestampMs(now_ms), unused_ms, after.as_ref(), IDS_LOOKED_MAX)
         };
         let (unused, looked_to) = shard.inspect_transactions(look);
         sweep(shard, unused).await;

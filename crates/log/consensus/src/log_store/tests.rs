@@ -19,8 +19,9 @@ async fn log_of(entry_bytes: usize) -> (LogStore, Background, TempDir) {
     let dir = TempDir::new().unwrap();
     let disk = Arc::new(RealDisk::open(dir.path()).unwrap());
     let options = Options { spare_segments_max: 0, ..Options::default() };
+    let witness = Witness::open(disk.clone(), "witness".into()).unwrap();
     let (wal, background) = Wal::open_without_threads(disk, Path::new("wal"), options).unwrap();
-    let mut log = LogStore::open(Arc::new(wal)).unwrap();
+    let mut log = LogStore::open(Arc::new(wal), witness, 0).unwrap();
     let body = vec![0; entry_bytes].into();
     let commands = vec![PutSubscription { name: "x".into(), only_if: SubscriptionMustBe::Known, body }.into()];
     let payload = EntryPayload::Normal(Commands::new(Entry { time: TimestampMs(0), commands }));

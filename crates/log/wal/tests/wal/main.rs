@@ -11,3 +11,4 @@ mod round_trip;
 mod salvage;
 mod segments;
 mod without_threads;
+mod witness;

@@ -7,7 +7,6 @@ use std::time::SystemTime;
 
 use daybook_bucket::BucketError;
 use daybook_segment::{PartitionFiles, SegmentEnds, TieredOffsets, chunk_list_path};
-use daybook_world::{Clock, RealClock};
 
 use super::Worker;
 use crate::chunk::read_list;
@@ -30,7 +29,7 @@ pub(super) struct ClosedFile {
 impl Worker {
     /// The closed files on the local disk, oldest first. Also reports where the segments are.
     pub(super) fn closed_files(&self) -> Result<Vec<ClosedFile>, TierError> {
-        let (mut files, mut bucket_only_bytes, now) = (Vec::new(), 0, RealClock.now_ms());
+        let (mut files, mut bucket_only_bytes, now) = (Vec::new(), 0, self.shard.clock().now_ms());
         for topic in self.shard.catalog().topics() {
             // The negative values, which mean no limit of their own, are not parsed.
             let limit = |name: &str| topic.configs.get(name)?.trim().parse::<u64>().ok();

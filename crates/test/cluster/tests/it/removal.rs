@@ -14,6 +14,7 @@ fn a_wiped_member_returns_under_a_new_id_and_replaces_its_old_one() {
     let first = cluster.launch(1).clone().set("cluster.listen", cluster.member(1).cluster());
     cluster.take(1).kill();
     fs::remove_dir_all(first.data().join("shard-0")).unwrap();
+    fs::remove_file(first.data().join("shard-0.witness")).unwrap();
     assert_refused(&first, "has lost its log and its vote");
 
     // Without --join it is a new cluster, which the others refuse.

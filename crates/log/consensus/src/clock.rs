@@ -1,0 +1,184 @@
+//! The time that a shard writes into entries and by which it deletes data (decision 71).
+//!
+//! It is the system time while that is plausible. Otherwise it continues from the last agreed time, by a clock that cannot
+//! be set. Every reading checks this, so a jump has no effect even before the next comparison.
+//!
+//! Clocks are compared as offsets: a time minus this machine's [`Clock::elapsed_ms`] at the same moment.
+
+use std::sync::Arc;
+
+use daybook_types::TimestampMs;
+use daybook_world::Clock;
+use parking_lot::Mutex;
+
+/// Clocks that differ by no more than this agree.
+const TOLERANCE_MS: u64 = 10_000;
+/// The only voter accepts a jump that has lasted for its size divided by this: one hour for each day.
+const JUMP_WAIT_DIVISOR: u64 = 24;
+const JUMP_WAIT_MS_MIN: u64 = 60_000;
+
+/// The clock of one member.
+#[derive(Debug)]
+pub struct ShardClock {
+    system: Arc<dyn Clock>,
+    /// The time of the last checkpoint. A clock that is behind it is wrong.
+    floor: TimestampMs,
+    state: Mutex<State>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct State {
+    offset_ms: i64,
+    basis: Basis,
+    /// The offset after a jump that is not accepted yet, and the elapsed time at which it was seen.
+    jump: Option<(i64, i64)>,
+}
+
+/// What supports the offset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Basis {
+    /// No majority has answered since the start.
+    Unknown,
+    /// A majority has answered, but no majority has agreed.
+    Disputed,
+    Majority,
+    /// There is no other voter.
+    Alone,
+}
+
+/// What a member reports about its clock.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Reading {
+    pub time_ms: i64,
+    /// A majority has agreed with this clock, and it has not jumped since.
+    pub is_confirmed: bool,
+}
+
+/// The [`Reading`] of a voter, as an offset.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Sample {
+    offset_ms: i64,
+    is_confirmed: bool,
+}
+
+impl ShardClock {
+    /// `floor` is a time that the log has reached.
+    pub fn new(system: Arc<dyn Clock>, floor: TimestampMs) -> Self {
+        let offset_ms = system.now_ms().saturating_sub(system.elapsed_ms());
+        Self { system, floor, state: Mutex::new(State { offset_ms, basis: Basis::Unknown, jump: None }) }
+    }
+
+    /// Whether the time may be written into an entry.
+    pub fn is_known(&self) -> bool {
+        self.state.lock().basis != Basis::Unknown
+    }
+
+    /// How far the system clock is ahead of this one. It is 0 while they agree.
+    pub fn error_ms(&self) -> i64 {
+        let (system_ms, time_ms, _) = self.read();
+        system_ms.saturating_sub(time_ms)
+    }
+
+    pub(crate) fn reading(&self) -> Reading {
+        match self.read() {
+            (_, time_ms, Basis::Alone) => Reading { time_ms, is_confirmed: true },
+            (system_ms, time_ms, basis) => {
+                Reading { time_ms: system_ms, is_confirmed: basis == Basis::Majority && system_ms == time_ms }
+            }
+        }
+    }
+
+    /// Converts a reading that was requested at the elapsed time `asked_ms` and has just arrived, unless it took too long.
+    pub(crate) fn sample(&self, reading: Reading, asked_ms: i64) -> Option<Sample> {
+        let answered_ms = self.elapsed_ms();
+        let offset_ms = reading.time_ms.saturating_sub(asked_ms.midpoint(answered_ms));
+        agree(asked_ms, answered_ms).then_some(Sample { offset_ms, is_confirmed: reading.is_confirmed })
+    }
+
+    /// Adopts the time of a majority of the `voters`, if the samples have one.
+    pub(crate) fn compare(&self, samples: &[Sample], voters: usize) {
+        let elapsed_ms = self.elapsed_ms();
+        let own_ms = self.system.now_ms().saturating_sub(elapsed_ms);
+        let offsets = || samples.iter().map(|sample| sample.offset_ms);
+        let has_majority = |offset_ms: &i64| 2 * offsets().filter(|other| agree(*offset_ms, *other)).count() > voters;
+
+        let mut state = self.state.lock();
+        if let Some(offset_ms) = std::iter::once(own_ms).chain(offsets()).find(has_majority) {
+            *state = State { offset_ms, basis: Basis::Majority, jump: None };
+            return;
+        }
+        if 2 * samples.len() <= voters || matches!(state.basis, Basis::Majority | Basis::Alone) {
+            return;
+        }
+
+        // The time of the log never decreases, so only a time that is too early can be corrected later.
+        let safest = samples.iter().min_by_key(|sample| {
+            (!sample.is_confirmed, self.is_behind_log(sample.offset_ms, elapsed_ms), sample.offset_ms)
+        });
+        let Some(safest) = safest else { return };
+        if state.basis == Basis::Unknown {
+            tracing::warn!("no majority of the voters agrees on the time, so retention is paused; check their clocks");
+        }
+        *state = State { offset_ms: safest.offset_ms, basis: Basis::Disputed, jump: None };
+    }
+
+    /// Follows the system clock as the only voter. A jump can be right, as in a virtual machine whose host was suspended.
+    pub(crate) fn follow_system(&self) {
+        let elapsed_ms = self.elapsed_ms();
+        let offset_ms = self.system.now_ms().saturating_sub(elapsed_ms);
+        let mut state = self.state.lock();
+        state.basis = Basis::Alone;
+
+        if !agree(offset_ms, state.offset_ms) && !self.is_behind_log(state.offset_ms, elapsed_ms) {
+            let wait_ms = (offset_ms.abs_diff(state.offset_ms) / JUMP_WAIT_DIVISOR).max(JUMP_WAIT_MS_MIN);
+            let Some((_, since_ms)) = state.jump.filter(|(seen_ms, _)| agree(*seen_ms, offset_ms)) else {
+                tracing::warn!(
+                    jump_seconds = offset_ms.saturating_sub(state.offset_ms) / 1000,
+                    pause_seconds = wait_ms / 1000,
+                    "the system clock jumped, so retention is paused; correct the clock before the pause ends, or \
+                     restart the server to accept the new time now"
+                );
+                state.jump = Some((offset_ms, elapsed_ms));
+                return;
+            };
+            if elapsed_ms.abs_diff(since_ms) < wait_ms {
+                return;
+            }
+        }
+
+        state.offset_ms = offset_ms;
+        if state.jump.take().is_some() {
+            tracing::info!("the system clock is used again, and retention continues");
+        }
+    }
+
+    fn is_behind_log(&self, offset_ms: i64, elapsed_ms: i64) -> bool {
+        offset_ms.saturating_add(elapsed_ms).saturating_add_unsigned(TOLERANCE_MS) < self.floor.0
+    }
+
+    /// The system time, the time of this clock, and its basis.
+    fn read(&self) -> (i64, i64, Basis) {
+        let state = *self.state.lock();
+        let (system_ms, agreed_ms) = (self.system.now_ms(), state.offset_ms.saturating_add(self.elapsed_ms()));
+        (system_ms, if agree(system_ms, agreed_ms) { system_ms } else { agreed_ms }, state.basis)
+    }
+}
+
+impl Clock for ShardClock {
+    fn now_ms(&self) -> i64 {
+        self.read().1
+    }
+
+    fn trusted_ms(&self) -> Option<i64> {
+        let (system_ms, time_ms, basis) = self.read();
+        (basis == Basis::Majority || (basis == Basis::Alone && system_ms == time_ms)).then_some(time_ms)
+    }
+
+    fn elapsed_ms(&self) -> i64 {
+        self.system.elapsed_ms()
+    }
+}
+
+fn agree(one_ms: i64, other_ms: i64) -> bool {
+    one_ms.abs_diff(other_ms) <= TOLERANCE_MS
+}

@@ -1,0 +1,119 @@
+//! Detects that this member's disk has lost its vote or entries that it acknowledged (decision 70).
+//!
+//! A member has a [`Witness`] exactly while its group has another voter, from which it can receive lost entries.
+
+use std::io;
+use std::sync::Arc;
+
+use daybook_types::{Lsn, Term};
+use daybook_wal::{Wal, Witness, Witnessed};
+use tokio::time::{sleep, timeout};
+
+use crate::engine::{Consensus, Stopped};
+use crate::membership::decode_vote;
+use crate::openraft_state_machine::ApplyTarget;
+use crate::options::StartMode;
+use crate::runtime;
+
+/// Replaces a vote that is missing or older than its second copy.
+pub(crate) fn restore_vote(wal: &Wal, witness: &Witness) -> io::Result<()> {
+    let copy = witness.get().unwrap_or_default().hard_state;
+    let rank = |bytes| decode_vote(bytes).map(|vote| (vote.leader_id.term, vote.committed));
+    if copy.is_empty() || wal.hard_state().map(rank).transpose()? >= Some(rank(copy.clone())?) {
+        return Ok(());
+    }
+
+    tracing::warn!("the stored vote was missing, damaged or old, and is restored from its copy; check the disk");
+    wal.save_hard_state(&copy).map_err(io::Error::other)
+}
+
+impl<M: ApplyTarget> Consensus<M> {
+    /// Whether damage may have removed entries that this member has not received again.
+    pub fn is_log_incomplete(&self) -> bool {
+        self.local.lock().is_log_incomplete
+    }
+
+    /// Prepares the purge of a file that [`Wal::damaged`] reports. Stops the engine if its entry `lsn` cannot be applied.
+    pub async fn leave_damaged_file(&self, lsn: Lsn) -> Result<(), Stopped> {
+        let wal = Arc::clone(&self.wal);
+        let left = runtime::blocking(move || wal.leave_damaged_file().map_err(io::Error::other)).await;
+        left.map_err(|error| self.stopped(&error))?;
+
+        match timeout(self.options().leader_wait, self.until(|now| now.applied >= lsn)).await {
+            Ok(applied) => applied.map(drop),
+            Err(_) => Err(self.stopped(&format!("entry {lsn} of the log is damaged and has not been applied"))),
+        }
+    }
+
+    /// An incomplete log can end at a time when this member had no others yet, so it does not count.
+    pub(crate) fn is_only_voter(&self) -> bool {
+        !self.is_log_incomplete() && self.metrics(|metrics| metrics.membership_config.voter_ids().eq([metrics.id]))
+    }
+
+    /// Compares the `last` stored entry with the witness, and stores the result. Must precede any message and any election.
+    pub(crate) fn check_witness(&self, last: Option<(Term, Lsn)>) -> io::Result<()> {
+        let (witness, witnessed) = (&self.log.witness, self.log.witness.get());
+        let has_other_voter = self.voters().iter().any(|voter| voter.id != self.id());
+        let is_log_incomplete = match &witnessed {
+            Some(known) => {
+                let required = if self.options().may_have_lost_writes { known.synced } else { known.acknowledged };
+                known.is_log_incomplete || last < required
+            }
+            None => has_other_voter && self.is_voter(self.id()),
+        };
+
+        if is_log_incomplete {
+            tracing::warn!(
+                last_lsn = last.map(|(_, lsn)| lsn.0),
+                acknowledged_lsn = witnessed.and_then(|known| known.acknowledged).map(|(_, lsn)| lsn.0),
+                "the log may lack entries that this member acknowledged; until it has caught up, it votes only if all \
+                 voters answer; check the disk"
+            );
+            let mut local = self.local.lock();
+            (local.may_have_lost_writes, local.is_log_incomplete) = (true, true);
+        }
+
+        // A snapshot can make a new member a voter before it has appended anything.
+        let is_joining = self.options().mode == StartMode::Join && self.voters().is_empty();
+        let stored = if has_other_voter || is_joining || is_log_incomplete {
+            witness.set(Witnessed { is_log_incomplete, ..describe(&self.wal) })
+        } else {
+            witness.remove()
+        };
+        stored.map_err(io::Error::other)
+    }
+
+    /// Limits how old the witness can be after a power failure.
+    pub(crate) async fn watch_witness(self: Arc<Self>) {
+        while self.status().is_ok() {
+            // When the log becomes complete, a restart soon afterwards should know it.
+            if self.is_log_incomplete() {
+                let _ = timeout(self.options().election_timeout, self.until(|_| !self.is_log_incomplete())).await;
+            } else {
+                sleep(self.options().election_timeout).await;
+            }
+
+            let Some(known) = self.log.witness.get() else { continue };
+            let is_repaired = known.is_log_incomplete && !self.is_log_incomplete();
+            let (wal, witness) = (Arc::clone(&self.wal), Arc::clone(&self.log.witness));
+            let synced = runtime::blocking(move || {
+                if is_repaired {
+                    // A follower can apply entries before they are durable.
+                    wal.sync().map_err(io::Error::other)?;
+                    witness.update(|known| known.is_log_incomplete = false).map_err(io::Error::other)?;
+                    tracing::info!("the log is complete again");
+                }
+                witness.sync().map_err(io::Error::other)
+            });
+            if let Err(error) = synced.await {
+                tracing::warn!(%error, "cannot store the end of the log; trying again");
+            }
+        }
+    }
+}
+
+/// The witness of a log that is synced.
+pub(crate) fn describe(wal: &Wal) -> Witnessed {
+    let (hard_state, last) = (wal.hard_state().unwrap_or_default(), wal.last());
+    Witnessed { hard_state, acknowledged: last, synced: last, is_log_incomplete: false }
+}

@@ -1,0 +1,98 @@
+//! Probes, by which every member regularly learns the log end, the fitness and the time of each voter.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use daybook_command::Member;
+use daybook_types::Term;
+use daybook_world::Clock;
+use futures::future::join_all;
+use tokio::time::sleep;
+
+use crate::clock::Sample;
+use crate::engine::Consensus;
+use crate::message::{Answer, Body, Probed};
+use crate::openraft_state_machine::ApplyTarget;
+
+/// The answers to a probe by member id.
+pub(crate) type Probes = BTreeMap<u64, Probed>;
+
+impl<M: ApplyTarget> Consensus<M> {
+    pub(crate) async fn watch_voters(self: Arc<Self>) {
+        while let Ok(status) = self.status() {
+            let voters = self.voters();
+            if self.is_only_voter() {
+                self.clock.follow_system();
+            } else {
+                let (probes, samples) = self.probe_with_clocks(&voters).await;
+                self.local.lock().probes = probes;
+                self.clock.compare(&samples, voters.len());
+            }
+            self.judge_own_clock();
+
+            let is_urgent = !self.clock.is_known() || (status.leader.is_none() && self.is_starting());
+            sleep(if is_urgent { self.options().heartbeat_interval } else { self.options().election_timeout }).await;
+        }
+    }
+
+    fn judge_own_clock(&self) {
+        let error_ms = self.clock.error_ms();
+        let is_wrong = error_ms != 0 && self.clock.is_known() && !self.is_only_voter();
+        if !self.fitness.set_unfit("the system clock differs from those of the other members", is_wrong) {
+            return;
+        }
+
+        if is_wrong {
+            tracing::error!(
+                ahead_seconds = error_ms / 1000,
+                "the system clock differs from those of the other members, so this member uses their time and avoids \
+                 leading; correct the clock"
+            );
+        } else {
+            tracing::info!("the system clock agrees with those of the other members again");
+        }
+    }
+
+    /// Asks `members`, which can include this one.
+    pub(crate) async fn probe(&self, members: &[Member]) -> Probes {
+        self.probe_with_clocks(members).await.0
+    }
+
+    async fn probe_with_clocks(&self, members: &[Member]) -> (Probes, Vec<Sample>) {
+        let answers = join_all(members.iter().map(|member| self.probe_one(member))).await;
+
+        let (mut probes, mut samples) = (Probes::new(), Vec::new());
+        for (id, probed, sample) in answers.into_iter().flatten() {
+            probes.insert(id, probed);
+            samples.extend(sample);
+        }
+        (probes, samples)
+    }
+
+    async fn probe_one(&self, member: &Member) -> Option<(u64, Probed, Option<Sample>)> {
+        let (asked_ms, limit) = (self.clock.elapsed_ms(), self.options().election_timeout / 2);
+        let probed = if member.id == self.id() {
+            self.probed()
+        } else {
+            let Answer::Probed(probed) = self.peers.ask(member, Body::Probe, limit).await? else { return None };
+            probed
+        };
+
+        let sample = self.clock.sample(probed.clock, asked_ms);
+        Some((member.id.to_u64(), probed, sample))
+    }
+
+    pub(crate) fn probed(&self) -> Probed {
+        let may_have_lost_writes = self.local.lock().may_have_lost_writes;
+        Probed {
+            last: self.last_entry(),
+            term: Term(self.metrics(|metrics| metrics.current_term)),
+            has_lost_leader: self.has_lost_leader(),
+            may_have_lost_writes,
+            is_log_incomplete: self.is_log_incomplete(),
+            is_fit: self.fitness.problem().is_none(),
+            clock: self.clock.reading(),
+            voters: self.voters(),
+        }
+    }
+}
