@@ -12,9 +12,12 @@ use daybook_types::{Lsn, RulesVersion, Term, UnsupportedRules};
 use parking_lot::Mutex;
 
 use crate::run::trace;
+use crate::world::true_time_ms;
 
 /// Digests are compared at every LSN that is a multiple of this, at checkpoints, after restores and at the end.
 const DIGEST_INTERVAL: u64 = 64;
+/// Members tolerate small differences between their clocks.
+const TIME_AHEAD_MS_MAX: i64 = 20_000;
 
 #[derive(Clone, Default)]
 pub struct Journal(Arc<Mutex<Recorded>>);
@@ -87,6 +90,10 @@ impl Compared {
                 place.insert((at.term, entry.cloned(), outcomes.to_vec()));
                 if let Some(entry) = entry {
                     assert!(entry.time.0 >= recorded.time_ms, "the time of the log goes back at LSN {lsn}");
+                    assert!(
+                        entry.time.0 <= true_time_ms() + TIME_AHEAD_MS_MAX,
+                        "entry {lsn} has the time of a wrong clock"
+                    );
                     recorded.time_ms = entry.time.0;
                 }
             }

@@ -1,11 +1,13 @@
 //! The real consensus, shard, WAL and apply code of several members, on one thread with a paused clock.
 //!
 //! `world` simulates what surrounds a shard, `cluster` acts as its operator, and `workload` as its clients. `journal`
-//! compares the members. The tests are in `random`, `shipped_faults`, `scenarios` and `self_checks`.
+//! compares the members. The tests are in `random`, `shipped_faults`, `scenarios`, `damage`, `clocks` and `self_checks`.
 
 #![allow(clippy::unwrap_used)]
 
+mod clocks;
 mod cluster;
+mod damage;
 mod journal;
 mod random;
 mod run;

@@ -10,9 +10,11 @@ use daybook_wal::SyncPolicy;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
+use crate::clocks::DAY_MS;
 use crate::cluster::Cluster;
+use crate::damage::{Damage, Files, damage, scrub};
 use crate::run::{chance, pick, random, seeds, simulate, sleep_ms, trace, within};
-use crate::scenarios::lose_synced_writes;
+use crate::scenarios::{lose_synced_writes, write_for_a_moment};
 use crate::workload::Workload;
 use crate::world::{Crash, Link, Machine, Settings};
 
@@ -23,10 +25,13 @@ const FAILURES_MAX: usize = 10;
 const TERMS_PER_FAULT_MAX: u64 = 3;
 
 /// Events of the trace that a few hundred seeds must reach; otherwise the runs have become too easy.
-const COVERAGE: [&str; 7] = [
+const COVERAGE: [&str; 10] = [
     "leads in term 3",
     "has crashed: PowerCut",
     "has failed",
+    "has an incomplete log",
+    "finds damage while it runs",
+    "has a clock error",
     "installs a snapshot",
     "a majority is connected",
     "an unanswered append was stored",
@@ -130,7 +135,7 @@ impl Faults {
     async fn inject(&mut self) {
         let cluster = self.cluster.clone();
         let target = cluster.leader().filter(|_| chance(55)).unwrap_or_else(|| pick(&cluster.machines()));
-        match random(0..25) {
+        match random(0..29) {
             0..7 => self.disturb_network(&target),
             7..11 => target.crash_after(random(0..30), self.crash_kind()).await,
             11 => {
@@ -159,11 +164,16 @@ impl Faults {
                 target.crash(Crash::Kill).await;
             }
             15..17 => target.delay_syncs(pick(&[20, 300, u64::MAX])),
-            17 if cluster.settings.sync == SyncPolicy::Always && target.running().is_some() => {
+            17 if cluster.settings.sync == SyncPolicy::Always
+                && target.running().is_some()
+                && !target.may_have_forgotten() =>
+            {
                 let point = pick(&[FaultPoint::Write, FaultPoint::Sync, FaultPoint::Name]);
                 target.trace(format_args!("gets a disk error: {point:?}"));
                 let mut state = target.state.lock();
                 state.may_fail = true;
+                // A failed write can leave a part of the witness.
+                state.was_ever_damaged |= matches!(point, FaultPoint::Write);
                 state.disk.fail_after(point, random(0..4), ErrorKind::Other);
             }
             17..20 => {
@@ -178,14 +188,44 @@ impl Faults {
                 self.end().await;
                 lose_synced_writes(&cluster, &self.workload).await;
             }
+            25.. => self.damage(&target).await,
             _ => {
                 trace("all machines are suspended, and their timers expire together");
                 tokio::time::advance(Duration::from_millis(random(500..5000))).await;
             }
         }
         if chance(30) {
-            pick(&cluster.machines()).set_clock_error(random(0..7_200_000) as i64 - 3_600_000);
+            // Only one clock is wrong at a time.
+            match cluster.machines().iter().find(|machine| machine.has_wrong_clock()) {
+                Some(wrong) => wrong.set_clock_error(0),
+                None => {
+                    target.set_clock_error(pick(&[1, 1, -1]) * random(1..pick(&[30_000, 30 * DAY_MS as u64])) as i64)
+                }
+            }
         }
+    }
+
+    /// Damages one member at a time.
+    async fn damage(&self, target: &Machine) {
+        let earlier = Files::of(target);
+        write_for_a_moment(&self.workload).await;
+        let is_voter = self.cluster.voters().iter().any(|voter| voter.id == target.id);
+        let has_started = target.running().is_some_and(|running| running.shard.status().borrow().caught_up);
+        if !is_voter || !has_started || target.state.lock().may_fail || self.any_may_have_forgotten() {
+            return;
+        }
+
+        if chance(25) {
+            damage(target, Damage::Flip, &pick(&Files::of(target).paths()), &earlier);
+            scrub(target);
+        } else {
+            target.crash(Crash::Kill).await;
+            damage(target, pick(&Damage::ALL), &pick(&Files::of(target).paths()), &earlier);
+        }
+    }
+
+    fn any_may_have_forgotten(&self) -> bool {
+        self.cluster.machines().iter().any(|machine| machine.may_have_forgotten())
     }
 
     fn disturb_network(&self, target: &Machine) {
@@ -211,7 +251,7 @@ impl Faults {
 
     /// With `wal.sync=os`, acknowledged writes are only safe while a minority has lost power.
     fn crash_kind(&self) -> Crash {
-        let is_safe = !self.cluster.machines().iter().any(|machine| machine.state.lock().may_have_lost_writes);
+        let is_safe = self.cluster.settings.sync == SyncPolicy::Always || !self.any_may_have_forgotten();
         if is_safe && chance(60) { Crash::PowerCut } else { Crash::Kill }
     }
 
@@ -235,8 +275,8 @@ impl Faults {
     fn majority_is_connected(&self) -> bool {
         let voters = self.cluster.voters();
         let works = |voter: &Machine| {
-            let (is_running, state) = (voter.running().is_some(), voter.state.lock());
-            is_running && state.sync_delay_ms < 100 && !state.may_fail && !state.may_have_lost_writes
+            let (is_intact, state) = (voter.running().is_some() && !voter.may_have_forgotten(), voter.state.lock());
+            is_intact && state.sync_delay_ms < 100 && !state.may_fail
         };
         let is_majority = |set: u32| {
             let members = || (0..voters.len()).filter(|number| set & (1 << number) != 0).map(|number| &voters[number]);

@@ -26,8 +26,7 @@ pub async fn write_for_a_moment(workload: &Workload) {
     }
 }
 
-/// A follower's disk ignores fsyncs and then loses power. The leader must send the lost entries again. If the follower
-/// reports its log as damaged, it is replaced.
+/// A follower's disk ignores fsyncs and then loses power. The leader must send the lost entries again.
 pub async fn lose_synced_writes(cluster: &Arc<Cluster>, workload: &Workload) {
     cluster.progress().await;
     cluster.converge().await;
@@ -36,14 +35,8 @@ pub async fn lose_synced_writes(cluster: &Arc<Cluster>, workload: &Workload) {
     follower.up().process.faults.lock().ignores_syncs = true;
     write_for_a_moment(workload).await;
     follower.crash(Crash::PowerCut).await;
-    follower.state.lock().may_fail = true;
+    follower.state.lock().was_ever_damaged = true;
     follower.start(cluster);
-    sleep_ms(1).await;
-    follower.state.lock().may_fail = false;
-    if follower.running().is_none() {
-        let empty = cluster.wipe(&follower).await;
-        cluster.expect("the member is replaced", cluster.replace(&follower, empty)).await;
-    }
     cluster.converge().await;
 }
 

@@ -35,6 +35,7 @@ fn acknowledging_without_an_fsync_is_found() {
         let cluster = Cluster::start(Settings::default()).await;
         for machine in cluster.machines() {
             machine.up().process.faults.lock().ignores_syncs = true;
+            machine.state.lock().was_ever_damaged = true;
         }
         cluster.progress().await;
         for machine in cluster.machines() {

@@ -4,6 +4,6 @@ mod machine;
 mod network;
 mod process;
 
-pub use machine::{Machine, Running, Settings};
+pub use machine::{Machine, Running, Settings, WAL_DIR, WITNESS, true_time_ms};
 pub use network::{Link, Network};
 pub use process::Crash;

@@ -3,8 +3,8 @@
 
 use std::error::Error;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use daybook_apply::ShardState;
@@ -14,7 +14,7 @@ use daybook_shard::{ClusterOptions, Execution, Shard, ShardControl, ShardOptions
 use daybook_shards::ShardHandle;
 use daybook_sim::FaultDisk;
 use daybook_types::ShardId;
-use daybook_wal::{Background, SyncPolicy, Wal};
+use daybook_wal::{Background, SyncPolicy, Wal, Witness};
 use daybook_world::{Clock, Disk};
 use parking_lot::Mutex;
 
@@ -25,7 +25,8 @@ use crate::journal::Compared;
 use crate::run::{now_ms, random, sleep_ms, trace, within};
 
 const SHARD_DIR: &str = "shard-0";
-const WAL_DIR: &str = "shard-0/wal";
+pub const WITNESS: &str = "shard-0.witness";
+pub const WAL_DIR: &str = "shard-0/wal";
 const PARTITIONS_DIR: &str = "shard-0/partitions";
 
 /// The settings of all members. Sizes are small, so that a short run has checkpoints, purges and new segments.
@@ -69,9 +70,14 @@ pub struct State {
     pub may_fail: bool,
     pub failure: Option<String>,
     pub may_have_lost_writes: bool,
+    /// Files were damaged, and the member has not caught up since.
+    pub is_damaged: bool,
+    /// Without this, a member that considers its log incomplete is a violation.
+    pub was_ever_damaged: bool,
     /// The process is about to restart with a snapshot.
     pub is_pulling: bool,
     pub snapshots: usize,
+    must_restart: bool,
 }
 
 /// A shard that has started.
@@ -80,6 +86,7 @@ pub struct Running {
     pub shard: ShardHandle,
     pub control: ShardControl,
     pub state: Compared,
+    pub wal: Weak<Wal>,
     pub process: Arc<Process>,
 }
 
@@ -96,8 +103,16 @@ struct WallClock {
 
 impl Clock for WallClock {
     fn now_ms(&self) -> i64 {
-        1_800_000_000_000 + now_ms() as i64 + self.error_ms.load(Ordering::Relaxed)
+        true_time_ms() + self.error_ms.load(Ordering::Relaxed)
     }
+
+    fn elapsed_ms(&self) -> i64 {
+        now_ms() as i64
+    }
+}
+
+pub fn true_time_ms() -> i64 {
+    1_800_000_000_000 + now_ms() as i64
 }
 
 impl Machine {
@@ -164,6 +179,21 @@ impl Machine {
         self.clock.error_ms.store(error_ms, Ordering::Relaxed);
     }
 
+    pub fn has_wrong_clock(&self) -> bool {
+        self.clock.error_ms.load(Ordering::Relaxed) != 0
+    }
+
+    /// Whether the member may lack something that it has acknowledged.
+    pub fn may_have_forgotten(&self) -> bool {
+        let (is_log_incomplete, state) = (self.is_log_incomplete(), self.state.lock());
+        is_log_incomplete || state.is_damaged || state.may_have_lost_writes
+    }
+
+    fn is_log_incomplete(&self) -> bool {
+        let witness = Witness::open(Arc::new(self.state.lock().disk.clone()), WITNESS.into()).unwrap();
+        witness.get().is_some_and(|known| known.is_log_incomplete)
+    }
+
     pub fn trace(&self, event: impl std::fmt::Display) {
         trace(format_args!("{} {event}", self.id.node));
     }
@@ -197,11 +227,16 @@ impl Machine {
                 state.may_have_lost_writes |= cluster.settings.sync == SyncPolicy::Os;
             }
         }
+        if std::mem::take(&mut state.must_restart) && was_orderly {
+            drop(state);
+            return self.start(&cluster);
+        }
         let Some(snapshot) = snapshot else { return };
         let lsn = Storage::checkpoint_lsn(&snapshot.index).unwrap();
         if lsn > Storage::checkpoint_lsn(&index).unwrap() {
             self.trace(format_args!("installs a snapshot at {lsn:?}"));
             copy_files(&state.disk, &snapshot.disk, Path::new(WAL_DIR));
+            copy_files(&state.disk, &snapshot.disk, Path::new(WITNESS));
             (state.disk, state.index) = (snapshot.disk, Some(snapshot.index));
             state.snapshots += 1;
         }
@@ -219,9 +254,12 @@ impl Machine {
             Arc::new(ProcessDisk { process: process.clone(), disk: self.state.lock().disk.clone() });
         let wal =
             daybook_wal::Options { segment_bytes, first_segment_bytes: segment_bytes / 2, spare_segments_max: 1, sync };
-        let (wal, background) = Wal::open_without_threads(disk.clone(), Path::new(WAL_DIR), wal)?;
+        let open_wal = || Wal::open_without_threads(disk.clone(), Path::new(WAL_DIR), wal.clone());
+        let (wal, background) = Storage::recover_wal(&disk, Path::new(SHARD_DIR), &process.index, open_wal)?;
         let storage = Storage::from_parts(&disk, Path::new(SHARD_DIR), process.index.clone(), wal)?;
         tokio::spawn(self.clone().sync(background));
+        let wal = Arc::downgrade(&storage.wal);
+
         let state = ShardState::restore(&storage.kv)?;
         let handle = ShardHandle::read_only(ShardId(0), state.derived(), storage.files.clone());
         let state = cluster.journal.over(self.id, state, Storage::checkpoint_lsn(&storage.kv)?);
@@ -247,10 +285,15 @@ impl Machine {
             ..ClusterOptions::default()
         };
         let shard = Shard::start_member(storage, state.clone(), self.clock.clone(), options, membership).await?;
+        if self.is_log_incomplete() {
+            self.trace("has an incomplete log");
+            assert!(self.state.lock().was_ever_damaged, "member {} reports damage that did not happen", self.id);
+        }
+
         cluster.network.listen(self.id.node, shard.inbound());
-        let handle = handle.connected(shard.sender(), shard.status());
+        let handle = handle.connected(shard.sender(), shard.status()).with_clock(shard.clock());
         self.state.lock().running =
-            Some(Running { shard: handle, control: shard.control(), state, process: process.clone() });
+            Some(Running { shard: handle, control: shard.control(), state, wal, process: process.clone() });
         Ok(shard)
     }
 
@@ -275,11 +318,18 @@ impl Machine {
                 if let Some(leadership) = now.leadership {
                     cluster.journal.note_leader(leadership.term, self.id);
                 }
+                if now.is_log_damaged {
+                    self.trace("restarts to repair its log");
+                    self.state.lock().must_restart = true;
+                    return None;
+                }
                 if let Some(failure) = &now.failure {
                     self.note_failure(failure);
                     break;
                 }
                 self.state.lock().may_have_lost_writes &= !now.caught_up;
+                let has_damaged_file = self.running().and_then(|running| running.wal.upgrade()?.damaged()).is_some();
+                self.state.lock().is_damaged &= !now.caught_up || has_damaged_file;
                 if let Some(needed) = &now.snapshot_needed {
                     let snapshot = self.pull(cluster, needed);
                     self.state.lock().is_pulling = snapshot.is_some();
