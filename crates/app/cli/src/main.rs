@@ -11,6 +11,7 @@ mod credentials;
 mod output;
 mod progress;
 mod session;
+mod standard_error;
 #[cfg(test)]
 mod tests;
 mod values;
@@ -29,21 +30,24 @@ static ALLOCATOR: CountingAllocator = CountingAllocator { process_name: c"dayboo
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    match run(arguments) {
+    let status = match run(arguments) {
         Ok(()) => ExitCode::SUCCESS,
         // The reading process closed the pipe, as `head` does.
         Err(error) if is_closed_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {
             match commands::sql::explained(&error) {
-                Some(explained) => eprint!("{explained}"),
-                None => eprintln!("error: {}", advice::causes(&error)),
+                Some(explained) => standard_error::write(explained),
+                None => standard_error::write(format!("error: {}\n", advice::causes(&error))),
             }
             if let Some(step) = advice::next_step(&error) {
-                eprintln!("  {step}");
+                standard_error::write(format!("  {step}\n"));
             }
             ExitCode::FAILURE
         }
-    }
+    };
+
+    standard_error::flush();
+    status
 }
 
 fn run(arguments: Arguments) -> anyhow::Result<()> {

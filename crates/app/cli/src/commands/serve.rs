@@ -9,9 +9,12 @@ use std::process::Command;
 use anyhow::Context;
 use clap::Args;
 use daybook_node::{AfterServe, ServeOptions};
+use tracing::Level;
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::writer::MakeWriterExt;
 
 use crate::commands::config::{SettingFlags, key_help};
+use crate::standard_error::{self, LogWriter};
 
 #[derive(Debug, Args)]
 #[command(after_long_help = key_help())]
@@ -34,7 +37,11 @@ pub struct ServeArguments {
 
 pub fn run(arguments: &ServeArguments) -> anyhow::Result<()> {
     let settings = arguments.settings.resolve_settings()?;
-    start_log(settings.log.level.as_str())?;
+    std::panic::set_hook(Box::new(|panic| {
+        log_panic(&format!("thread '{}' {panic}", std::thread::current().name().unwrap_or_default()));
+    }));
+    start_log(settings.log.level.as_str(), false)?;
+
     if let Some(count) = arguments.members {
         return crate::session::block_on(members::run(&arguments.settings, &settings, count));
     }
@@ -43,6 +50,7 @@ pub fn run(arguments: &ServeArguments) -> anyhow::Result<()> {
     let options = ServeOptions { is_supervised: arguments.supervised, is_announced: arguments.announced };
     let AfterServe::Restart { is_announced } = daybook_node::serve(&settings, options)? else { return Ok(()) };
     let flag = (is_announced && !arguments.announced).then_some("--announced");
+    standard_error::flush();
     let error = match program {
         Ok(program) => Command::new(program).args(std::env::args_os().skip(1)).args(flag).exec(),
         Err(error) => error,
@@ -55,21 +63,30 @@ pub fn start_sql_log(filter: &str) -> anyhow::Result<()> {
     std::panic::set_hook(Box::new(|panic| {
         let place = panic.location().map(ToString::to_string).unwrap_or_default();
         let message = panic.payload().downcast_ref::<&str>().unwrap_or(&"the message is omitted");
-        let text = format!("a SQL thread panicked at {place}: {message}\n{}\n", std::backtrace::Backtrace::capture());
-        let _ = std::io::Write::write_all(&mut std::io::stderr(), text.as_bytes());
+        log_panic(&format!("a SQL thread panicked at {place}: {message}"));
     }));
 
-    start_log(filter)
+    // After a fatal error, this process ends without returning from `main`.
+    start_log(filter, true)
+}
+
+fn log_panic(text: &str) {
+    standard_error::write(format!("{text}\n{}\n", std::backtrace::Backtrace::capture()));
+    standard_error::flush();
 }
 
 /// Logs to standard error; standard output is reserved for the ready line.
-pub fn start_log(filter: &str) -> anyhow::Result<()> {
+fn start_log(filter: &str, flushes_errors: bool) -> anyhow::Result<()> {
     // The consensus library logs every step at INFO and below, and our crates already log the important events. The
     // other libraries log statements, keys and values. The user's filter can enable each explicitly.
     let libraries = "openraft=off,pg_walstream=off,datafusion=off,sqlparser=off,lsm_tree=warn";
     let filter = EnvFilter::try_new(format!("{libraries},{filter}")).context("log.level is invalid")?;
-    let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
-    // Reporting a failed write to standard error would panic, for example after the reader of the log has ended.
+
+    standard_error::start().context("can't start the thread that writes the log")?;
+    let errors = (move || LogWriter { flushes: flushes_errors }).with_max_level(Level::ERROR);
+    let log =
+        tracing_subscriber::fmt().with_env_filter(filter).with_writer(errors.or_else(|| LogWriter { flushes: false }));
+    // Internal errors would be written directly, which can block or panic.
     log.with_ansi(std::io::stderr().is_terminal()).log_internal_errors(false).init();
     Ok(())
 }

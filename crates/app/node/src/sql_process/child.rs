@@ -121,6 +121,7 @@ async fn serve(
         ViewOptions { other_members: Some(node.clone()), suspended: start.suspended_views, ..view_options(settings) };
     let views = Views::start(shard.clone(), directory, options).await.context("can't start the materialized views")?;
     report_views(views.clone(), Arc::clone(&link))?;
+    scrub_views(views.clone(), settings);
 
     // The node queues the audit records, so that a client cannot remove them by ending this process.
     let audit_link = Arc::clone(&link);
@@ -168,6 +169,15 @@ impl Requests {
     }
 }
 
+fn scrub_views(views: Views, settings: &Settings) {
+    tokio::spawn(daybook_member::repeat_scrub(settings.scrub.clone(), move |paced| {
+        views.scrub(&mut |bytes| {
+            metrics::counter!("daybook_scrub_view_bytes_total").increment(bytes);
+            paced(bytes)
+        });
+    }));
+}
+
 /// Sends the node what it reports to the other members, whenever that changes.
 fn report_views(views: Views, link: Arc<Link>) -> io::Result<()> {
     let mut sent = Vec::new();
@@ -194,7 +204,7 @@ fn keep_awake(runtime: Handle, heartbeat: &'static AtomicU64) -> io::Result<()> 
 }
 
 fn node_lost(error: io::Error) -> ! {
-    tracing::warn!(%error, "the SQL process cannot reach its node and ends");
+    tracing::error!(%error, "the SQL process cannot reach its node and ends");
     std::process::exit(1)
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A child stops when its standard input closes, so none outlives this process. A child that ends is not restarted.
 
-use std::io::{BufRead, BufReader, Lines, Write};
+use std::io::{BufRead, BufReader, Lines};
 use std::path::PathBuf;
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::thread::JoinHandle;
@@ -169,5 +169,5 @@ impl MemberProcess {
 }
 
 fn log(number: u8, line: &str) {
-    let _ = writeln!(std::io::stderr().lock(), "member-{number} {line}");
+    crate::standard_error::write(format!("member-{number} {line}\n"));
 }

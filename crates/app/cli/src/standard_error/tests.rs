@@ -1,0 +1,23 @@
+//! A pipe that is read late.
+
+use std::io::{BufRead, BufReader};
+
+use super::*;
+
+#[test]
+fn every_message_is_written_whole_or_counted_as_dropped() {
+    const MESSAGES: usize = 5000;
+    let (reader, writer) = io::pipe().unwrap();
+    let (queue, message) = (Queue::start(writer).unwrap(), "x".repeat(1000));
+    (0..MESSAGES).for_each(|_| queue.push(format!("{message}\n").as_bytes()));
+    queue.flush();
+
+    let (mut lines, mut written, mut dropped) = (BufReader::new(reader).lines(), 0, 0);
+    while written + dropped < MESSAGES {
+        match lines.next().unwrap().unwrap() {
+            line if line == message => written += 1,
+            notice => dropped += notice.split(' ').nth(2).unwrap().parse::<usize>().unwrap(),
+        }
+    }
+    assert!(written > 0 && dropped > 0 && written + dropped == MESSAGES, "{written} and {dropped}");
+}
