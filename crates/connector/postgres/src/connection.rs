@@ -19,6 +19,11 @@ const SETTINGS: [&str; 6] = [
     "lc_monetary = 'C'",
 ];
 
+/// A frozen or disconnected leader keeps the slot from its successor until this timeout, which is 60 s by default. A
+/// running source reports every second. A value that was set for the role or the connection is kept.
+const SHORTEN_SENDER_TIMEOUT: &str = "SELECT set_config(name, '6s', false) FROM pg_settings
+    WHERE name = 'wal_sender_timeout' AND source NOT IN ('user', 'database user', 'client')";
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
     Queries,
@@ -42,6 +47,9 @@ impl Connection {
         let mut connection = Self { inner };
         for setting in SETTINGS {
             connection.query(&format!("SET {setting}"))?;
+        }
+        if purpose == Purpose::Replication {
+            connection.query(SHORTEN_SENDER_TIMEOUT)?;
         }
         Ok(connection)
     }

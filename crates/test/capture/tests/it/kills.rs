@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use daybook_test_postgres::Postgres;
 use daybook_test_requires::requires;
-use daybook_test_server::{Launch, Server};
+use daybook_test_server::{Cluster, Launch, Server};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio_postgres::Client;
@@ -100,4 +100,25 @@ async fn tables_match_after_either_side_is_killed() {
     let history = "SELECT count(*) FROM pgbench_history";
     let records = "SELECT records FROM daybook.topics WHERE name = 'shop.public.pgbench_history'";
     assert_eq!(rows(&here, records).await, rows(&there, history).await, "a table without a key has each row once");
+}
+
+/// With these settings of the database, the frozen leader would keep the slot permanently.
+#[requires(postgres)]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_leader_gets_the_slot_of_a_frozen_one() {
+    let (postgres, data) = (Postgres::start(&["wal_sender_timeout=0"]), tempfile::tempdir().unwrap());
+    let mut cluster = Cluster::start(Launch::on(data.path()).set("wal.segment_bytes", "1MiB"), 3);
+    let (there, here) = (upstream(&postgres).await, daybook(cluster.member(cluster.leader())).await);
+    rows(&there, "CREATE TABLE items (id int PRIMARY KEY); INSERT INTO items VALUES (1)").await;
+    rows(&here, &create_source(&postgres, "")).await;
+    catch_up(&there, &here).await;
+
+    let (frozen, frozen_at) = (cluster.take(cluster.leader()), std::time::Instant::now());
+    frozen.signal(rustix::process::Signal::STOP);
+    rows(&there, "INSERT INTO items VALUES (2)").await;
+    let here = daybook(cluster.member(cluster.leader())).await;
+    catch_up(&there, &here).await;
+    println!("the source resumed after {:?}", frozen_at.elapsed());
+
+    assert_eq!(rows(&here, "SELECT records FROM daybook.topics WHERE name = 'shop.public.items'").await, ["2"]);
 }
