@@ -1,5 +1,6 @@
 //! The leader copies committed entries from the WAL to the bucket.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
@@ -38,22 +39,46 @@ impl Archiver {
         self.tier.archived.set(position.map_or(Lsn(0), |(_, lsn)| lsn));
         let may_write = self.tier.is_owner.load(Ordering::Acquire) && self.tier.claim_term(leadership.term)?.is_none();
         let Some(wal) = self.wal.upgrade().filter(|_| may_write) else { return Ok(()) };
-        let mut last = match position {
+        let last = match position {
             Some(last) if self.entry(last.1).is_some() => last,
             _ => self.find_start()?,
         };
+        self.copy(&wal, leadership.term, last)
+    }
+
+    /// The last round before a stop. `led` is the last term in which this process led.
+    ///
+    /// A leader hands over before it stops, but its successor may be stopping too. So it copies its own entries itself.
+    pub fn finish(&mut self, led: Term) -> Result<(), TierError> {
+        if !self.tier.is_owner.load(Ordering::Acquire) {
+            self.tier.uploader.lock().publish(BTreeSet::new())?;
+        }
+        self.round()?;
+
+        let Some(wal) = self.wal.upgrade().filter(|_| self.shard.follows()) else { return Ok(()) };
+        let newest = LogPart::list(&self.tier.bucket)?.pop().map(|part| part.last);
+        if newest >= Some((led, self.shard.applied())) {
+            return Ok(());
+        }
+        self.copy(&wal, led, self.find_start()?)
+    }
+
+    /// Copies the applied entries after `last`. Those of later terms are left to their leaders, which could otherwise not
+    /// claim those terms.
+    fn copy(&mut self, wal: &Wal, term: Term, mut last: (Term, Lsn)) -> Result<(), TierError> {
         let end = self.shard.applied();
         if last.1 < end {
             // With `wal.sync=os`, an applied entry could otherwise be lost and its LSN be used again.
             wal.sync()?;
         }
         loop {
-            self.position = Some((leadership.term, last));
+            self.position = Some((term, last));
             self.tier.archived.set(last.1);
             metrics::gauge!("daybook_tier_archived_lsn").set(last.1.0 as f64);
             let mut parts = Vec::new();
             while parts.len() < TRANSFERS_MAX {
-                let records = wal.read(last.1.next(), end.next(), PART_BYTES_MAX)?;
+                let mut records = wal.read(last.1.next(), end.next(), PART_BYTES_MAX)?;
+                records.retain(|record| record.term <= term);
                 let Some(record) = records.last() else { break };
                 let after = std::mem::replace(&mut last, (record.term, record.lsn));
                 parts.push((LogPart { after, last }, records));

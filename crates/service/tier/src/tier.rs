@@ -1,7 +1,7 @@
 //! The tier of one member: its start, its two threads and its stop.
 
 use std::collections::{BTreeSet, HashMap};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
@@ -14,7 +14,7 @@ use daybook_types::{Lsn, ShardId, Term};
 use daybook_upkeep::rewrite::Stop;
 use daybook_view::ViewStates;
 use daybook_wal::Wal;
-use daybook_world::{Disk, RealDisk};
+use daybook_world::{Disk, DiskFile, RealDisk};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
@@ -30,7 +30,7 @@ use crate::upload::Uploader;
 use crate::worker::Worker;
 
 /// How long an orderly stop waits for the last entries to reach the bucket.
-const STOP_WAIT_MAX: Duration = Duration::from_secs(5);
+const STOP_WAIT_MAX: Duration = Duration::from_secs(15);
 /// How often a lasting failure is logged.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -100,6 +100,11 @@ impl Tier {
         self.disk.clone()
     }
 
+    /// The bucket's copy of a segment file, for a repair. Its cached chunks are discarded, because they can be damaged too.
+    pub fn open_uncached(&self, path: &Path) -> Option<Arc<dyn DiskFile>> {
+        self.disk.open_uncached(path)
+    }
+
     /// How far the WAL may be purged.
     pub fn archived(&self) -> ArchivedLog {
         self.archived.clone()
@@ -137,6 +142,7 @@ impl Tier {
         signal: StopSignal,
     ) -> impl Future<Output = ()> + use<> {
         let stop = Stop::default();
+        let (mut status, (leading, led)) = (shard.status(), tokio::sync::watch::channel(None));
         let mut archiver = Archiver { tier: Arc::clone(&self), shard: shard.clone(), wal, position: None };
         let mut worker = Worker {
             tier: Arc::clone(&self),
@@ -157,14 +163,28 @@ impl Tier {
         let (archiving, archived) = tokio::sync::oneshot::channel::<()>();
         let log = spawn_blocking(move || {
             repeat("log", interval, &stop, || archiver.round());
-            if let Err(error) = archiver.round() {
+            let led = *led.borrow();
+            if let Some(Err(error)) = led.map(|term| archiver.finish(term)) {
                 tracing::warn!(%error, "the last entries are not in the bucket; the next start copies them");
             }
             drop(archiving);
         });
 
         async move {
-            signal.wait().await;
+            let note_terms = status.wait_for(|status| {
+                leading.send_modify(|led| *led = status.leadership.map(|leadership| leadership.term).or(*led));
+                false
+            });
+            let note_terms = async {
+                drop(note_terms.await);
+                std::future::pending().await
+            };
+            tokio::select! {
+                biased;
+                () = note_terms => {}
+                () = signal.wait() => {}
+            }
+
             running.stop.request_stop();
             let _ = tokio::time::timeout(STOP_WAIT_MAX, archived).await;
             drop(running);
