@@ -11,6 +11,7 @@ use daybook_command::{
 };
 use daybook_segment::PartitionStore;
 use daybook_types::{Lsn, NodeId, ShardId, Term, TopicId, TopicName};
+use daybook_world::{Clock, RealClock};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use uuid::Uuid;
@@ -25,6 +26,7 @@ pub struct ShardHandle {
     pub(crate) files: Arc<PartitionStore>,
     pub(crate) log: Arc<LogChannels>,
     terms: Terms,
+    clock: Arc<dyn Clock>,
 }
 
 #[derive(Debug)]
@@ -34,6 +36,7 @@ pub(crate) struct LogChannels {
     runtime: OnceLock<Handle>,
     pub reports: watch::Sender<Arc<BTreeMap<NodeId, MemberReport>>>,
     pub own_sources: watch::Sender<BTreeMap<String, String>>,
+    pub is_isolated: watch::Sender<bool>,
 }
 
 impl ShardHandle {
@@ -45,14 +48,15 @@ impl ShardHandle {
             runtime: OnceLock::new(),
             reports: watch::Sender::default(),
             own_sources: watch::Sender::default(),
+            is_isolated: watch::Sender::default(),
         };
-        Self { id, derived, files, log: Arc::new(log), terms: Terms::default() }
+        Self { id, derived, files, log: Arc::new(log), terms: Terms::default(), clock: Arc::new(RealClock) }
     }
 
     /// Connects the handle to the running log that applies to its state.
     pub fn connected(self, sender: ProposalSender, status: StatusWatch) -> Self {
-        let (runtime, reports, own_sources) = Default::default();
-        Self { log: Arc::new(LogChannels { sender, status, runtime, reports, own_sources }), ..self }
+        let (runtime, reports, own_sources, is_isolated) = Default::default();
+        Self { log: Arc::new(LogChannels { sender, status, runtime, reports, own_sources, is_isolated }), ..self }
     }
 
     /// Sets [`Self::runtime`] for a connected handle and its clones.
@@ -65,6 +69,16 @@ impl ShardHandle {
     /// while it runs, and is dropped when the shard stops.
     pub fn runtime(&self) -> Option<&Handle> {
         self.log.runtime.get()
+    }
+
+    /// Sets [`Self::clock`], which is otherwise the system clock.
+    pub fn with_clock(self, clock: Arc<dyn Clock>) -> Self {
+        Self { clock, ..self }
+    }
+
+    /// The time on which the members agree. Use [`Clock::trusted_ms`] to decide that data has expired.
+    pub fn clock(&self) -> &Arc<dyn Clock> {
+        &self.clock
     }
 
     pub fn id(&self) -> ShardId {

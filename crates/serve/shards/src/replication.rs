@@ -38,6 +38,22 @@ impl ShardHandle {
             || tokio::time::timeout(WAIT_MAX, self.status().wait_for(|status| status.leader.is_some())).await.is_ok()
     }
 
+    /// Whether this member has been without a leader for longer than an election takes. The others may continue without it,
+    /// so subscribers must move to another member.
+    pub fn is_isolated(&self) -> bool {
+        *self.log.is_isolated.borrow()
+    }
+
+    /// Resolves when [`Self::is_isolated`] is true.
+    pub async fn isolated(&self) {
+        // This cannot fail, because the handle has the sender.
+        let _ = self.log.is_isolated.subscribe().wait_for(|is_isolated| *is_isolated).await;
+    }
+
+    pub fn set_isolated(&self, is_isolated: bool) {
+        self.log.is_isolated.send_if_modified(|shown| std::mem::replace(shown, is_isolated) != is_isolated);
+    }
+
     /// Waits until reads on this node see every write that any member acknowledged before the call. Returns at once on a
     /// single node.
     ///

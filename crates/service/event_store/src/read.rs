@@ -104,6 +104,8 @@ pub enum ReadError {
     SoftDeleted { stream: StreamName },
     #[error("stream {stream} was permanently deleted")]
     Tombstoned { stream: StreamName },
+    #[error("this member has no leader and receives no new events; subscribe again on another member")]
+    NoLeader,
     #[error(transparent)]
     Log(#[from] daybook_shards::ReadError),
     #[error("{cause}")]
@@ -118,7 +120,7 @@ impl ReadError {
             Self::NoStream { .. } | Self::SoftDeleted { .. } | Self::Tombstoned { .. } | Self::Denied(_) => {
                 FaultKind::Reject
             }
-            Self::Indexing { .. } => FaultKind::RetryLater,
+            Self::Indexing { .. } | Self::NoLeader => FaultKind::RetryLater,
             Self::Log(error) => error.kind(),
             Self::Index { .. } => FaultKind::Corrupt,
         }

@@ -119,6 +119,10 @@ impl Subscription {
                     () = appearance.changed() => {}
                     // The next read reports it.
                     () = self.store.read_revoked(scope) => {}
+                    () = self.store.shard.isolated() => {
+                        self.is_over = true;
+                        return Some(Err(ReadError::NoLeader));
+                    }
                 }
             }
         }

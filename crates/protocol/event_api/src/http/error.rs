@@ -75,6 +75,9 @@ impl From<ReadError> for Problem {
                 Self::new(StatusCode::NOT_FOUND, "stream-deleted", title, detail).with("stream", stream.as_str())
             }
             ReadError::Tombstoned { stream } => tombstoned(detail).with("stream", stream.as_str()),
+            ReadError::NoLeader => {
+                Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", "this member has no leader", detail)
+            }
             ReadError::Denied(error) => error.clone().into(),
             ReadError::Log(_) | ReadError::Index { .. } => match error.kind() {
                 FaultKind::Corrupt => {

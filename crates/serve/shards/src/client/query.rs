@@ -98,6 +98,7 @@ queries! {
     GroupOffsets pub fn group_offsets(group: GroupId) -> Option<GroupOffsets> = shard.group_offsets(&group);
 
     Node pub fn node() -> NodeId = shard.node();
+    IsIsolated pub fn is_isolated() -> bool = shard.is_isolated();
     Leads pub fn leads() -> Option<Leadership> = shard.leads();
     Leader pub fn leader() -> Option<MemberId> = shard.leader();
     MemberReports pub fn member_reports() -> Arc<BTreeMap<NodeId, MemberReport>> = shard.member_reports();

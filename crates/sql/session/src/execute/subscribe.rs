@@ -120,6 +120,7 @@ impl Session {
         let rows = Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&schema), stream));
         let rows = self.privileges.redact_rows(rows, &uses.view_inputs);
         let rows = self.privileges.while_defined(rows, definitions, uses.definitions);
+        let rows = self.until_isolated(rows);
         Ok(Answer::Changes { schema, rows: self.privileges.while_allowed(rows, uses.reads) })
     }
 }
