@@ -9,7 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use daybook_types::ShardId;
-use daybook_world::write_durably;
+use daybook_world::{durable_copies, read_durable, write_durably};
 use thiserror::Error;
 use uuid::Uuid;
 
@@ -38,7 +38,7 @@ pub struct DataDir {
     pub cluster_id: String,
     /// 0 if this directory founded its log; a random number if it joined a cluster.
     pub incarnation: u32,
-    _lock: DataDirLock,
+    lock: DataDirLock,
 }
 
 /// A locked directory, which may not have an identity yet.
@@ -48,7 +48,7 @@ pub struct DataDirLock {
     file: File,
 }
 
-/// The content of the node file. The fields are those of [`DataDir`], and never change.
+/// The content of the node file. The fields are those of [`DataDir`].
 #[derive(Clone, Debug)]
 pub struct Identity {
     pub node_id: u32,
@@ -92,6 +92,14 @@ impl DataDir {
         DataDirLock::acquire(path)?.open(node_id)
     }
 
+    /// Durably moves the stopped node to another cluster. Only a recovery may do this.
+    pub fn set_cluster_id(&mut self, cluster_id: String) -> Result<(), DataDirError> {
+        let identity = Identity { node_id: self.node_id, incarnation: self.incarnation, cluster_id };
+        self.lock.initialize(&identity)?;
+        self.cluster_id = identity.cluster_id;
+        Ok(())
+    }
+
     /// Locks an existing data directory for offline inspection.
     pub fn open_existing(path: &Path) -> Result<Self, DataDirError> {
         let identity = read_node_file(path)?;
@@ -104,7 +112,7 @@ impl DataDirLock {
     pub fn acquire(path: &Path) -> Result<Self, DataDirError> {
         create_private(path).map_err(io_error("create directory", path))?;
         let node_file = path.join(NODE_FILE);
-        let is_new = !node_file.try_exists().map_err(io_error("inspect", &node_file))?;
+        let is_new = !has_node_file(path).map_err(io_error("inspect", &node_file))?;
         if is_new && Self::has_unknown_files(path).map_err(io_error("list", path))? {
             return Err(DataDirError::Foreign { path: path.to_owned() });
         }
@@ -113,14 +121,14 @@ impl DataDirLock {
 
     /// Whether the directory has no identity yet.
     pub fn is_new(&self) -> bool {
-        matches!(self.path.join(NODE_FILE).try_exists(), Ok(false))
+        matches!(has_node_file(&self.path), Ok(false))
     }
 
     /// Writes the identity durably, with the current format version.
     pub fn initialize(&self, identity: &Identity) -> Result<(), DataDirError> {
         let Identity { node_id, incarnation, cluster_id } = identity;
         let text = format!(
-            "# Written by daybook. Don't edit.\nformat_version = {FORMAT_VERSION}\nnode_id = {node_id}\n\
+            "format_version = {FORMAT_VERSION}\nnode_id = {node_id}\n\
              incarnation = {incarnation}\ncluster_id = {cluster_id:?}\n"
         );
         let node_file = self.path.join(NODE_FILE);
@@ -149,7 +157,7 @@ impl DataDirLock {
 
     fn into_data_dir(self, Identity { node_id, incarnation, cluster_id }: Identity) -> Result<DataDir, DataDirError> {
         crate::install_snapshot::complete(&self.path).map_err(io_error("install the snapshot in", &self.path))?;
-        Ok(DataDir { path: self.path.clone(), node_id, cluster_id, incarnation, _lock: self })
+        Ok(DataDir { path: self.path.clone(), node_id, cluster_id, incarnation, lock: self })
     }
 
     fn lock(path: &Path) -> Result<File, DataDirError> {
@@ -200,10 +208,15 @@ impl Drop for DataDirLock {
     }
 }
 
+fn has_node_file(path: &Path) -> io::Result<bool> {
+    let [first, second] = durable_copies(&path.join(NODE_FILE));
+    Ok(first.try_exists()? || second.try_exists()?)
+}
+
 /// Returns the identity of the directory `path`, if its format is supported.
 fn read_node_file(path: &Path) -> Result<Identity, DataDirError> {
     let node_file = path.join(NODE_FILE);
-    let text = fs::read_to_string(&node_file).map_err(io_error("read", &node_file))?;
+    let text = read_durable(&node_file).map_err(io_error("read", &node_file))?;
     let malformed = |cause: String| DataDirError::Malformed { path: node_file.clone(), cause };
     let table: toml::Table = text.parse().map_err(|error: toml::de::Error| malformed(error.message().to_owned()))?;
     let number = |key: &str| {
@@ -249,7 +262,7 @@ fn sync_name(dir: &Path) -> io::Result<()> {
 }
 
 /// 128 random bits as Kafka writes them.
-fn new_cluster_id() -> String {
+pub fn new_cluster_id() -> String {
     const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let bits = Uuid::new_v4().as_u128();
     (0..22).map(|place| DIGITS[(bits >> (122_u32.saturating_sub(place * 6)) & 63) as usize] as char).collect()

@@ -6,8 +6,10 @@ mod declare_sources;
 mod event_routes;
 pub mod export;
 pub mod inspect;
+mod new_history;
 mod node;
 mod node_metrics;
+mod recover;
 pub mod repair;
 mod restore;
 mod serve;
@@ -15,6 +17,7 @@ mod sql_process;
 
 pub use access::put_user_offline;
 pub use node::Node;
+pub use recover::{Recovery, recover};
 pub use restore::{restore, restore_from_bucket};
 pub use serve::{AfterServe, ServeOptions, serve, stop_requested};
 pub use sql_process::run_sql_process;

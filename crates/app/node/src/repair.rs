@@ -26,6 +26,8 @@ use daybook_world::{Clock, Disk, RealClock};
 use rustix::io::Errno;
 
 use crate::inspect::{Said, Verified, appended_batches, apply, decode, read_index, read_log};
+use crate::new_history;
+use crate::recover::is_recovering;
 
 /// The damage that was found.
 #[derive(Debug, Default)]
@@ -98,7 +100,7 @@ pub fn repair(
             return Ok(report);
         }
     }
-    report.is_in_cluster = state.derived().members().iter().count() > 1;
+    report.is_in_cluster = state.derived().members().iter().count() > 1 && !is_recovering(path);
 
     let files = PartitionStore::open(Arc::clone(&disk), &shard)?;
     let mut damaged: BTreeMap<PartitionId, (FileEnds, Vec<usize>)> = BTreeMap::new();
@@ -141,6 +143,10 @@ pub fn repair(
             ends.segments[number] = found.replacement.context("a repaired segment was not written")?;
         }
         kv.commit(vec![Op::Put { space: Space::Partitions, key: FileEnds::key(id), value: ends.encode().into() }])?;
+    }
+    if report.log.as_ref().is_some_and(|log| log.loss.is_some()) {
+        new_history::apply_log(&disk, &kv)?;
+        new_history::begin(&data, &kv)?;
     }
     report.saved_in = Some(saved.dir);
     Ok(report)

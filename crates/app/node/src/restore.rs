@@ -11,15 +11,11 @@ use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 use daybook::{DataDir, NODE_FILE, SHARD, create_private};
-use daybook_apply::MEMBERS_KEY;
-use daybook_kv::{Op, Space, Store};
+use daybook_kv::Store;
 use daybook_member::tier_directory;
-use daybook_shard::{MemberId, Storage};
+use daybook_shard::Storage;
 use daybook_snapshot::{Backup, Origin};
 use daybook_tier::{BucketRestore, RestoreTarget};
-use daybook_types::NodeId;
-use daybook_wal::Salvage;
-use daybook_world::{Disk, RealDisk};
 
 use crate::sql_process::VIEWS_DIR;
 
@@ -76,12 +72,7 @@ fn restore_with<T>(
     }
     let data = DataDir::open(&staging, node_id)?;
     let (kv, result) = fill(&data, &staged_shard)?;
-    kv.commit(vec![Op::Remove { space: Space::Meta, key: MEMBERS_KEY.into() }])?;
-    Storage::make_sole_voter(&kv, MemberId { node: NodeId(node_id), incarnation: 0 })?;
-    // The log begins after the checkpoint, so that a start notices if the index store loses it.
-    let (disk, wal) = (RealDisk::open(&staging)?, Storage::wal_dir(&Storage::shard_dir(SHARD)));
-    disk.create_dir_all(&wal)?;
-    Salvage::plan(&disk, &wal, Storage::checkpoint_id(&kv)?)?.rewrite(&disk)?;
+    crate::new_history::begin(&data, &kv)?;
     drop((kv, data));
 
     for (from, to) in [(staged_shard, shard), (staged_node, node)] {

@@ -54,9 +54,14 @@ impl RaftMeta {
         Ok(decode_meta(self.0.clone())?.0.map(|id| (term_of(&id), lsn_of(&id))))
     }
 
-    /// The same membership, at a later entry.
+    /// The same membership, at a later entry. Empty metadata has no members.
     pub fn advanced_to(&self, at: EntryId) -> io::Result<Self> {
-        Ok(Self(encode_meta(Some(&log_id(at.term, at.lsn)), &decode_meta(self.0.clone())?.1)))
+        let last = log_id(at.term, at.lsn);
+        let membership = match self.0.is_empty() {
+            true => StoredMembership::new(Some(last), Membership::default()),
+            false => decode_meta(self.0.clone())?.1,
+        };
+        Ok(Self(encode_meta(Some(&last), &membership)))
     }
 
     /// The same position, in a group that consists of `member` alone.
@@ -105,6 +110,11 @@ impl<M: ApplyTarget> Machine<M> {
     /// The last entry that the checkpoint holds.
     pub fn applied(&self) -> Option<LogId> {
         self.applied
+    }
+
+    /// Whether `member` is one of several voters, as of the last applied entry.
+    pub fn votes_with_others(&self, member: MemberId) -> bool {
+        self.membership.voter_ids().count() > 1 && self.membership.voter_ids().any(|voter| voter == member.to_u64())
     }
 
     async fn flush_if_due(&mut self, at: Lsn) -> io::Result<()> {

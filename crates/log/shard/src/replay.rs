@@ -1,4 +1,4 @@
-//! Applies archived entries to the checkpoint of a shard that is not running, for a point-in-time restore.
+//! Applies entries to the checkpoint of a shard that is not running, for a restore or a recovery.
 
 use std::io;
 use std::path::Path;

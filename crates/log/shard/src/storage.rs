@@ -8,8 +8,9 @@ use daybook_command::MemberId;
 use daybook_consensus::RaftMeta;
 use daybook_kv::{KvError, Op, Space, Store};
 use daybook_segment::{FileEnds, PartitionStore, RestoreError};
+use daybook_state_machine::EntryId;
 use daybook_types::{FaultKind, Lsn, PartitionId, ShardId, Term, TimestampMs};
-use daybook_wal::{Damage, Options as WalOptions, Salvage, Wal};
+use daybook_wal::{Damage, Options as WalOptions, Salvage, Wal, Witness};
 use daybook_world::{Disk, DiskError};
 use thiserror::Error;
 
@@ -40,6 +41,7 @@ pub struct Storage {
     /// Does not measure, unless the caller replaces it.
     pub space: DiskSpace,
     pub archived: ArchivedLog,
+    pub(crate) witness: Witness,
     pub(crate) raft_meta: Option<Bytes>,
     pub(crate) log_time: LogTime,
 }
@@ -86,15 +88,7 @@ impl Storage {
         options: &WalOptions,
     ) -> Result<Self, OpenStorageError> {
         let open_wal = || Wal::open(Arc::clone(disk), &Self::wal_dir(dir), options.clone());
-        let (wal, _) = match open_wal() {
-            Err(daybook_wal::OpenError::Damage(damage)) => {
-                Self::salvage(&**disk, dir, Self::checkpoint_id(&kv)?, damage.clone())?.rewrite(&**disk)?;
-                tracing::warn!(%damage, "removed damage from the log; nothing is lost, but check the disk");
-                open_wal()?
-            }
-            opened => opened?,
-        };
-
+        let (wal, _) = Self::recover_wal(disk, dir, &kv, open_wal)?;
         Self::from_parts(disk, dir, kv, wal)
     }
 
@@ -102,7 +96,8 @@ impl Storage {
     pub fn from_parts(disk: &Arc<dyn Disk>, dir: &Path, kv: Arc<Store>, wal: Wal) -> Result<Self, OpenStorageError> {
         // First, because an index store that has lost a checkpoint would have the only copy of records truncated.
         Self::check_continuity(Self::checkpoint_lsn(&kv)?, wal.purged().map(|(_, lsn)| lsn))?;
-        let files = Arc::new(Self::open_partitions(disk, dir, &kv)?);
+        let witness = Witness::open(Arc::clone(disk), Self::witness_path(dir))?;
+        let files = Arc::new(Self::restore_partitions(disk, dir, &kv, witness.get().is_some())?);
         let raft_meta = kv.get(Space::Meta, key::RAFT)?;
         let log_time = LogTime::restore(&kv)?;
         Ok(Self {
@@ -111,6 +106,7 @@ impl Storage {
             wal: Arc::new(wal),
             space: DiskSpace::default(),
             archived: ArchivedLog::default(),
+            witness,
             raft_meta,
             log_time,
         })
@@ -148,9 +144,19 @@ impl Storage {
 
     /// Opens the partition files, and truncates them to the checkpoint in `kv`.
     pub fn open_partitions(disk: &Arc<dyn Disk>, dir: &Path, kv: &Store) -> Result<PartitionStore, OpenStorageError> {
+        Self::restore_partitions(disk, dir, kv, false)
+    }
+
+    /// A voter starts with incomplete segments, because the others may need its vote and its intact records.
+    fn restore_partitions(
+        disk: &Arc<dyn Disk>,
+        dir: &Path,
+        kv: &Store,
+        has_other_voter: bool,
+    ) -> Result<PartitionStore, OpenStorageError> {
         let files = PartitionStore::open(Arc::clone(disk), dir)?;
         for (partition, ends) in Self::file_ends(kv)? {
-            files.restore(partition, &ends).map_err(|error| match error {
+            files.restore_with(partition, &ends, has_other_voter).map_err(|error| match error {
                 RestoreError::Disk(error) => error.into(),
                 damage => OpenStorageError::Segment(damage),
             })?;
@@ -199,9 +205,24 @@ impl Storage {
         kv.commit(vec![Op::Put { space: Space::Meta, key: Bytes::from_static(key::RAFT), value }])
     }
 
+    /// Raises the term of the checkpoint of a stopped shard. Its log must then be rewritten to begin after the checkpoint.
+    pub fn skip_terms(kv: &Store, count: u64) -> Result<(), KvError> {
+        let Some((meta, (term, lsn))) = kv.get(Space::Meta, key::RAFT)?.zip(Self::checkpoint_id(kv)?) else {
+            return Ok(());
+        };
+        let at = EntryId { term: Term(term.0.saturating_add(count)), lsn };
+        let value = RaftMeta(meta).advanced_to(at).map_err(malformed_meta)?.0;
+        kv.commit(vec![Op::Put { space: Space::Meta, key: Bytes::from_static(key::RAFT), value }])
+    }
+
     /// The directory of a shard, relative to the data directory.
     pub fn shard_dir(shard: ShardId) -> PathBuf {
         format!("shard-{shard}").into()
+    }
+
+    /// It is outside the shard's directory, so that it can show that all of that directory is missing or old.
+    pub fn witness_path(dir: &Path) -> PathBuf {
+        dir.with_extension("witness")
     }
 
     pub fn wal_dir(dir: &Path) -> PathBuf {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use daybook_world::write_durably;
+use daybook_world::{read_durable, write_durably};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -18,13 +18,17 @@ pub struct Remembered {
     /// Whether this node has joined another, or was joined.
     pub in_cluster: bool,
     pub removed: bool,
+    /// `daybook cluster recover` has begun and not ended.
+    pub recovering: bool,
     /// If the state was found to be different: the member ports of the majority, and the last applied LSN.
     pub replace_state_from: Vec<String>,
     pub replace_state_at: u64,
     /// The incarnation of an unfinished join, so that a retry gets the same node id.
     pub joining_as: Option<u32>,
-    /// The member ports at which this node joined. They are needed until it has received the list of members.
+    /// The last value of `cluster.join`. It is needed until this node has the current list of members.
     pub joined_at: Vec<String>,
+    /// The member ports of the other members, for a start that cannot read them from its state.
+    pub peers: Vec<String>,
     /// The boot of the machine in which writes were acknowledged before their fsync. Cleared by an orderly stop.
     pub unsynced_boot: Option<String>,
     /// Acknowledged writes may be missing from the WAL. Cleared when the member has caught up.
@@ -69,7 +73,7 @@ impl MemberFile {
     /// A missing file is read as an empty one.
     pub fn read(directory: &Path, name: &str) -> Result<Self, MemberFileError> {
         let path = directory.join(name);
-        let text = match fs::read_to_string(&path) {
+        let text = match read_durable(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
             text => text.map_err(|cause| MemberFileError::Read { path: path.clone(), cause })?,
         };
@@ -84,7 +88,7 @@ impl MemberFile {
         self.content.lock().clone()
     }
 
-    /// Makes a change durable. This blocks for two fsyncs, which happens a few times per run.
+    /// Makes a change durable. This blocks for three fsyncs, which happens a few times per run.
     ///
     /// A node outside a cluster does not depend on the file and must start on a full disk, so it only logs an error.
     pub fn update(&self, change: impl FnOnce(&mut Remembered)) -> Result<(), MemberFileError> {
@@ -106,7 +110,7 @@ impl MemberFile {
     }
 
     fn write(&self, path: &Path, text: &str) -> io::Result<()> {
-        write_durably(&self.directory, path, &format!("# Written by daybook. Don't edit.\n{text}"), 0o600)
+        write_durably(&self.directory, path, text, 0o600)
     }
 }
 

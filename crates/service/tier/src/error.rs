@@ -28,6 +28,8 @@ pub enum TierError {
     OtherBucket { take_over: PathBuf },
     #[error("{url} does not have the segments of this data directory; correct tier.url")]
     UnusedBucket { url: BucketUrl },
+    #[error("{path} is only in the bucket; set tier.url as on the server")]
+    NeedsBucket { path: PathBuf },
     #[error("the other members do not use {url}; give all members the same tier.url")]
     NotShared { url: BucketUrl },
     #[error("node {node} has no reference list in {url}; give all members the same tier.url")]
@@ -41,6 +43,8 @@ pub enum TierError {
          new cluster"
     )]
     TermInUse { url: BucketUrl, term: Term },
+    #[error(transparent)]
+    Segment(#[from] daybook_segment::ReadError),
     #[error("the leader has changed")]
     LeaderChanged,
     #[error("there is no checkpoint")]

@@ -4,6 +4,9 @@ use std::collections::BTreeSet;
 
 use daybook_types::{GroupId, PartitionId, ProducerEpoch, ProducerId, TimestampMs};
 
+/// The highest epoch that a producer can have.
+pub(crate) const LAST_EPOCH: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
+
 /// A transactional id's producer, and what it is doing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transactional {
@@ -57,7 +60,7 @@ impl Transactional {
 }
 
 pub(crate) fn is_exhausted(epoch: ProducerEpoch) -> bool {
-    epoch.0 >= i16::MAX - 1
+    epoch >= LAST_EPOCH
 }
 
 impl Phase {

@@ -5,9 +5,10 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use daybook_command::{SweepTransaction, TransactionalProducer};
-use daybook_types::{PartitionId, ProducerId, TimestampMs, TopicId, TransactionalId};
+use daybook_types::{PartitionId, ProducerEpoch, ProducerId, TimestampMs, TopicId, TransactionalId};
 
 use crate::Transactional;
+use crate::transactional::LAST_EPOCH;
 
 /// Maximum number of transactional ids. Unused ids expire.
 pub const TRANSACTIONAL_IDS_MAX: usize = 1_000_000;
@@ -98,6 +99,17 @@ impl Transactions {
     pub fn restore(&mut self, id: TransactionalId, transactional: Transactional) {
         self.put(id.clone(), transactional);
         self.changed.remove(&id);
+    }
+
+    /// Fences every producer, whatever its epoch. Open transactions time out at once, and the next initialization of a
+    /// transactional id takes a new producer id.
+    pub fn fence_all(&mut self) {
+        for (id, mut fenced) in self.by_id.clone() {
+            fenced.epoch = fenced.epoch.max(LAST_EPOCH);
+            (fenced.previous_producer, fenced.previous_epoch) = (ProducerId::NONE, ProducerEpoch::NONE);
+            fenced.timeout_ms = 0;
+            self.put(id, fenced);
+        }
     }
 
     /// What changed since the last call, in order; `None` is to be dropped.

@@ -62,6 +62,9 @@ pub fn backup(session: &Session, arguments: &BackupArguments) -> anyhow::Result<
         counted(received, "byte"),
         counted(reused, "byte")
     );
+    if arguments.allow_stale {
+        result.push_str("\nlater writes can be missing; for the last member of a cluster, `daybook cluster recover` keeps its whole log");
+    }
     if pinned.views == Some(false) {
         result.push_str("\nmaterialized views are not included; a restore rebuilds them from the remaining records");
     }

@@ -1,5 +1,7 @@
 //! `daybook cluster`.
 
+mod recover;
+
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
@@ -39,6 +41,8 @@ enum ClusterCommand {
     },
     /// Complete a rolling upgrade. Afterwards, older releases cannot be members.
     Upgrade,
+    /// Make a new cluster from one stopped member, after the majority was lost permanently.
+    Recover(recover::RecoverArguments),
     /// Print the value for --join, which contains the secret. Reads the data directory of a member on this machine.
     Token {
         /// TOML file with the member's settings.
@@ -65,6 +69,7 @@ pub fn run(session: &Session, arguments: ClusterArguments) -> anyhow::Result<()>
             let document: Value = client.post("/cluster/upgrade", "")?;
             (format!("the cluster uses version {} of the apply rules", document["rules"]), document)
         }
+        ClusterCommand::Recover(arguments) => return recover::run(session, &arguments),
         ClusterCommand::Token { config, data } => {
             let token = join_token(&SettingFlags::of_directory(config, data).resolve_settings()?.data)?;
             (token.clone(), json!({ "token": token }))

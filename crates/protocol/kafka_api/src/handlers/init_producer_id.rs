@@ -1,8 +1,10 @@
 //! InitProducerId: allocates the id that makes a producer idempotent (KIP-98). For a transactional id, it also fences
 //! all earlier producers.
+//!
+//! The answer waits for an fsync even with `wal.sync=os`. Otherwise two producers could get one id across a power failure.
 
 use daybook_auth::{Operation, Resource};
-use daybook_command::{AllocateProducerId, InitProducer, ProducerIdAllocated};
+use daybook_command::{AllocateProducerId, InitProducer, ProducerIdAllocated, Stage};
 use daybook_types::{ProducerEpoch, ProducerId, TransactionalId};
 
 use crate::broker::{Broker, Caller};
@@ -44,7 +46,7 @@ async fn init(
     }
     let Some(transactional_id) = request.transactional_id else {
         // As in Kafka, a producer that already has an id gets a new one; only transactions need an epoch bump.
-        let allocated = broker.shards.of_metadata().propose(AllocateProducerId).await;
+        let allocated = broker.shards.of_metadata().acknowledging(Stage::Durable).propose(AllocateProducerId).await;
         // Such a producer has no coordinator. After NOT_COORDINATOR, kafka-python would look for one and never write.
         return allocated.map_err(|_| ErrorCode::CoordinatorLoadInProgress);
     };
@@ -58,7 +60,8 @@ async fn init(
     let expected = (request.producer_id.0 != -1)
         .then_some((ProducerId(request.producer_id.0), ProducerEpoch(request.producer_epoch)));
     let command = InitProducer { transactional_id: TransactionalId::new(&transactional_id.0), timeout_ms, expected };
-    transactional::apply(broker.shards.of_transaction(&command.transactional_id), command).await
+    let shard = broker.shards.of_transaction(&command.transactional_id).acknowledging(Stage::Durable);
+    transactional::apply(&shard, command).await
 }
 
 pub(super) const LAYOUT: crate::layout::Layout = {

@@ -302,3 +302,20 @@ fn unused_ids_are_looked_for_a_few_at_a_time() {
     let (found, to) = transactions.unused(TimestampMs(100), 50, to.as_ref(), 3);
     assert_eq!((found.len(), to), (2, None));
 }
+
+#[test]
+fn after_a_restore_no_earlier_producer_commits_or_shares_its_identity() {
+    let mut fixture = Fixture::new();
+    fixture.write(by(0, 0), true).unwrap();
+    fixture.transactions.fence_all();
+
+    // Epoch 1 was given out after the backup.
+    for epoch in [0, 1] {
+        assert!(matches!(fixture.end(by(0, epoch), true, true), Err(TransactionRefusal::Fenced { .. })));
+        assert!(matches!(fixture.init(Some((0, epoch))), Err(TransactionRefusal::Fenced { .. })));
+    }
+    assert_eq!(fixture.transactions.timed_out(TimestampMs(20), 9).len(), 1);
+
+    let (identity, ending) = fixture.init(None).unwrap();
+    assert_eq!((identity, ending.unwrap().commits), (producer_identity(1, 0), false));
+}

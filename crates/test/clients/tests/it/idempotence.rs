@@ -1,14 +1,15 @@
 //! Idempotent producers write exactly once despite connection failures.
 
 use std::net::TcpListener;
+use std::process::Command;
 
-use daybook_test_server::Server;
+use daybook_test_server::{Server, binary};
 use tempfile::TempDir;
 
 use crate::broker::{create_topic, external_broker, launch, unique};
 use crate::proxy::Proxy;
 use crate::reading::{numbers, read_all};
-use crate::writing::{Content, outcome, producer, send};
+use crate::writing::{Content, outcome, producer, send, write};
 
 const RECORDS: usize = 20_000;
 const PARTITIONS: usize = 3;
@@ -109,4 +110,29 @@ fn every_record_once_and_in_order_while_connections_are_cut() {
 #[test]
 fn every_record_once_and_in_order_with_one_request_in_flight() {
     through_cuts(&[("max.in.flight.requests.per.connection", "1")]);
+}
+
+/// With one id for two producers, the batches of one were acknowledged as retries of the other's, and dropped.
+#[test]
+fn a_restored_server_does_not_reuse_the_id_of_a_running_producer() {
+    let [data, backup] = [(); 2].map(|()| TempDir::new().unwrap());
+    let [data_path, backup_path] = [&data, &backup].map(|dir| dir.path().to_str().unwrap());
+    let run = |arguments: [&str; 4]| assert!(Command::new(binary()).args(arguments).output().unwrap().status.success());
+    let launch = launch(&data).reserve_ports();
+    let server = launch.start().unwrap();
+    create_topic(server.kafka(), "orders", 1, &[]).unwrap();
+    run(["backup", backup_path, "--http", server.http()]);
+    let old = producer(server.kafka(), &[("enable.idempotence", "true")]);
+    write(&old, "orders", 0, &[Content::number(99)]);
+
+    server.kill();
+    std::fs::remove_dir_all(data_path).unwrap();
+    run(["restore", backup_path, "--data", data_path]);
+    let server = launch.start().unwrap();
+    let new = producer(server.kafka(), &[("enable.idempotence", "true")]);
+    for (number, writer) in [&new, &old, &new, &old].into_iter().enumerate() {
+        write(writer, "orders", 0, &[Content::number(number)]);
+    }
+
+    assert_eq!(numbers(&read_all(server.kafka(), "orders", 0)), [0, 1, 2, 3]);
 }

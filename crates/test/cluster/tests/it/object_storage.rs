@@ -9,6 +9,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::client::{Ledger, WAIT_MAX, assert_refused, daybook, launch, operate, run_at};
+use crate::damage::{files_in, flip};
 
 /// A segment of 1 MiB has ten lines.
 const LINE_BYTES: u64 = 100_000;
@@ -320,6 +321,15 @@ fn a_damaged_object_is_replaced_from_the_disk_or_reported() {
     site.produce(&server, "lines", 0..21);
     wait_lsn(&server, "tier_restore_point_lsn");
     until("two segments", || site.large_chunks().len() == 2 && metric(&server, "tier_pending_bytes") == 0);
+
+    // The bucket repairs the disk, and then the disk repairs the bucket.
+    let local = || files_in(site.path("node").as_ref()).into_iter();
+    let list = local()
+        .find(|path| path.to_str().is_some_and(|path| path.ends_with(".seg.chunks") && !path.contains("/pins/")));
+    flip(&list.unwrap().with_extension(""), 500_000);
+    assert_eq!(eventually("the repair", WAIT_MAX, || consume(&server, "lines")), Vec::from_iter(0..21));
+    until("its report", || metric(&server, "segment_repairs_total") > 0);
+
     let chunks = site.large_chunks();
     site.s3.overwrite(&chunks[0]);
     site.s3.delete(&chunks[1]);
@@ -329,6 +339,12 @@ fn a_damaged_object_is_replaced_from_the_disk_or_reported() {
     run_at(&server, "topic alter lines --config local.retention.ms=1").unwrap();
     wait_evicted(&server, 20);
     assert_eq!(consume(&server, "lines"), Ok((0..21).collect()));
+
+    let is_cached_segment = |path: &std::path::PathBuf| {
+        path.parent().unwrap().ends_with("cache") && path.metadata().unwrap().len() > 500_000
+    };
+    flip(&local().find(is_cached_segment).unwrap(), 500_000);
+    assert_eq!(eventually("a new download", WAIT_MAX, || consume(&server, "lines")), Vec::from_iter(0..21));
     until("a new restore point", || site.s3.get(&chunks[0]).is_none());
     server.kill();
     site.restore("", "restored").unwrap();
@@ -383,4 +399,36 @@ fn members_share_the_bucket_across_failovers_and_a_new_one_starts_from_it() {
     assert_eq!(consume(&restored, "lines"), Ok((0..count).collect()));
     ledger.append(restored.http());
     ledger.check_at(restored.http());
+}
+
+#[requires(s3)]
+#[test]
+fn after_all_members_stop_together_the_bucket_and_a_recovered_member_have_everything() {
+    let (site, mut ledger) = (Site::start(), Ledger::default());
+    let mut cluster = Cluster::start(site.launch("old"), 3);
+    site.produce(cluster.member(cluster.leader()), "lines", 0..25);
+    wait_evicted(cluster.member(2), 20);
+    wait_lsn(cluster.member(cluster.leader()), "tier_restore_point_lsn");
+
+    // From now on, only a stop uploads.
+    for node in 1..=3 {
+        cluster.take(node).kill();
+        *cluster.launch(node) = cluster.launch(node).clone().set("tier.interval_ms", "3600000");
+    }
+    cluster.restart(&[1, 2, 3]);
+    ledger.check(&cluster);
+    cluster.member(cluster.leader()).begin_to_stop();
+    cluster.members().for_each(Server::begin_to_stop);
+    cluster.terminate();
+    site.restore("", "restored").unwrap();
+    ledger.check_at(site.without_bucket("restored").start().unwrap().http());
+
+    // The first attempt lacks the settings of the bucket.
+    run(&format!("cluster recover --accept-loss --data {}", site.path("old/member-2"))).unwrap_err();
+    assert_refused(cluster.launch(2), "repeat `daybook cluster recover");
+    site.offline("cluster recover --accept-loss", "old/member-2").unwrap();
+    let recovered = site.launch("old/member-2").start().unwrap();
+    assert_eq!(consume(&recovered, "lines").unwrap(), Vec::from_iter(0..25));
+    ledger.check_at(recovered.http());
+    wait_lsn(&recovered, "tier_restore_point_lsn");
 }

@@ -1,0 +1,64 @@
+//! `daybook cluster recover`.
+
+use std::path::PathBuf;
+
+use anyhow::ensure;
+use clap::Args;
+use daybook_node::Recovery;
+
+use crate::commands::backup::with_progress;
+use crate::commands::config::TierFlags;
+use crate::output::{print_json, print_line, time_text};
+use crate::session::Session;
+
+#[derive(Debug, Args)]
+pub struct RecoverArguments {
+    /// Data directory of the stopped member.
+    #[arg(long, value_name = "DIR")]
+    data: PathBuf,
+    /// Leave the old cluster permanently. Without this flag, the command only reports what the member has.
+    #[arg(long)]
+    accept_loss: bool,
+    #[command(flatten)]
+    tier: TierFlags,
+}
+
+pub fn run(session: &Session, arguments: &RecoverArguments) -> anyhow::Result<()> {
+    let tier = arguments.tier.resolve()?;
+    let found =
+        with_progress(|progress| daybook_node::recover(&arguments.data, &tier, arguments.accept_loss, progress))?;
+    if session.is_json {
+        print_json(&found)?;
+    } else {
+        print_report(&found, tier.url.is_some())?;
+    }
+
+    ensure!(
+        arguments.accept_loss,
+        "nothing was changed; stop all old members permanently, then repeat with --accept-loss on the one with the highest \
+         term and LSN"
+    );
+    Ok(())
+}
+
+fn print_report(found: &Recovery, has_bucket: bool) -> anyhow::Result<()> {
+    let Recovery { node, term, lsn, time_ms, .. } = found;
+    print_line(&format!(
+        "node {node} has the log up to term {term}, LSN {lsn}; its last write is from {}",
+        time_text(*time_ms)
+    ))?;
+    print_line("  can be missing: writes that the other members acknowledged without this one")?;
+    if found.may_have_lost_writes {
+        print_line("  can be missing: the latest writes that this member had stored, after a power failure or damage")?;
+    }
+    print_line("  can be included: writes that were never acknowledged")?;
+    if found.has_faulty_state {
+        print_line("  can be wrong: this member was about to replace its faulty state; prefer a backup")?;
+    }
+    if has_bucket {
+        print_line("  the bucket can have later writes; compare with `daybook restore URL --list`")?;
+    }
+
+    let Some(id) = &found.new_cluster_id else { return Ok(()) };
+    print_line(&format!("it is now the only member of the new cluster {id}; start it, and let empty nodes join it"))
+}

@@ -1,0 +1,120 @@
+//! Makes the directory of a stopped member the only member of a new cluster (decision 73).
+//!
+//! The member file is marked before anything else changes, and a server refuses a marked directory. So entries that were
+//! applied here without a commit never reach the old cluster, and an interrupted recovery can be repeated.
+
+use std::fs::{self, File};
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::{Context, ensure};
+use daybook::{DataDir, MEMBER_FILE, SHARD, incoming_snapshot_dir, new_cluster_id};
+use daybook_kv::Store;
+use daybook_member::{tier_directory, tier_options};
+use daybook_membership::{MemberFile, Remembered, boot_id};
+use daybook_settings::TierSettings;
+use daybook_shard::Storage;
+use daybook_tier::{DamagedChunks, copy_to_cluster, offline_disk};
+use daybook_wal::Witness;
+use daybook_world::Disk;
+use serde::Serialize;
+
+use crate::inspect::{Said, decode};
+use crate::new_history;
+
+/// What a member has.
+#[derive(Debug, Serialize)]
+pub struct Recovery {
+    pub node: u32,
+    /// The last entry. Of several members, the one with the highest term and then the highest LSN has the most.
+    pub term: u64,
+    pub lsn: u64,
+    /// The time of the last write, in milliseconds since 1970; 0 if there is none.
+    pub time_ms: i64,
+    /// The member may have lost entries that it had stored, for example in a power failure.
+    pub may_have_lost_writes: bool,
+    /// The member had found its state damaged or different from that of the majority, and has not replaced it.
+    pub has_faulty_state: bool,
+    /// `None` if nothing was changed.
+    pub new_cluster_id: Option<String>,
+}
+
+/// Only reports what the member has, unless `accept_loss` is set. `progress` receives the bytes copied in the bucket.
+pub fn recover(
+    path: &Path,
+    tier: &TierSettings,
+    accept_loss: bool,
+    progress: &mut dyn FnMut(u64),
+) -> anyhow::Result<Recovery> {
+    let mut data = DataDir::open_existing(path)?;
+    let file = MemberFile::read(path, MEMBER_FILE)?;
+    let mut remembered = file.get();
+    remembered.note_start(boot_id(), true);
+    ensure!(remembered.in_cluster, "{} is not a member of a cluster; start it with `daybook serve`", path.display());
+
+    let (options, directory) = (tier_options(tier), tier_directory(&data));
+    let disk = offline_disk(&options, &directory, DamagedChunks::Fail)?;
+    let kv = Arc::new(Storage::open_index(&disk, path, &Storage::shard_dir(SHARD), daybook_kv::Options::default())?);
+    let found = examine(&data, &disk, &kv, &remembered);
+    if !accept_loss {
+        return found.context(
+            "can't read this member; `daybook log repair` accepts it after a recovery with --accept-loss has begun",
+        );
+    }
+
+    // Also if the log is damaged, so that a repair may remove entries.
+    file.update(|file| file.recovering = true)?;
+    let found = found?;
+    remove_replication_files(path).with_context(|| format!("can't write to {}", path.display()))?;
+    new_history::apply_log(&disk, &kv)?;
+
+    let cluster_id = new_cluster_id();
+    copy_to_cluster(&options, &directory, &cluster_id, progress)?;
+    new_history::begin(&data, &kv)?;
+    data.set_cluster_id(cluster_id)?;
+
+    let Remembered { secret, address, ports, .. } = remembered;
+    file.update(|file| *file = Remembered { secret, address, ports, in_cluster: true, ..Remembered::default() })?;
+    Ok(Recovery { new_cluster_id: Some(data.cluster_id.clone()), ..found })
+}
+
+/// Whether a recovery of the directory has begun and not ended.
+pub(crate) fn is_recovering(path: &Path) -> bool {
+    MemberFile::read(path, MEMBER_FILE).is_ok_and(|file| file.get().recovering)
+}
+
+fn examine(data: &DataDir, disk: &Arc<dyn Disk>, kv: &Store, remembered: &Remembered) -> anyhow::Result<Recovery> {
+    let (mut last, mut time) = (Storage::checkpoint_id(kv)?, Storage::checkpoint_time(kv)?);
+    for record in new_history::unapplied_entries(&**disk, kv)? {
+        last = Some((record.term, record.lsn));
+        if let Said::Commands(entry) = decode(record)? {
+            time = entry.time;
+        }
+    }
+
+    let witnessed = Witness::open(Arc::clone(disk), Storage::witness_path(&Storage::shard_dir(SHARD)))?.get();
+    let is_shortened = witnessed.is_some_and(|witnessed| witnessed.is_log_incomplete || witnessed.acknowledged > last);
+
+    let (term, lsn) = last.context("this member has no data; recover another one, or restore a backup")?;
+    Ok(Recovery {
+        node: data.node_id,
+        term: term.0,
+        lsn: lsn.0,
+        time_ms: time.0,
+        may_have_lost_writes: remembered.may_have_lost_writes || is_shortened,
+        has_faulty_state: !remembered.replace_state_from.is_empty(),
+        new_cluster_id: None,
+    })
+}
+
+fn remove_replication_files(path: &Path) -> std::io::Result<()> {
+    let (incoming, witness) =
+        (incoming_snapshot_dir(path), path.join(Storage::witness_path(&Storage::shard_dir(SHARD))));
+    if incoming.try_exists()? {
+        fs::remove_dir_all(incoming)?;
+    }
+    if witness.try_exists()? {
+        fs::remove_file(witness)?;
+    }
+    File::open(path)?.sync_all()
+}
