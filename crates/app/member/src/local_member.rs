@@ -11,10 +11,12 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use axum::Router;
 use daybook::{DataDir, DataDirLock, Daybook, Identity, MEMBER_FILE, SHARD, TierConnection, incoming_snapshot_dir};
-use daybook_cluster_api::{Cluster, Joined, Local, MemberRole, SendRate, SnapshotTarget, ViewFetcher, join};
-use daybook_command::{Listeners, Member, MemberId, MemberInfo, MemberStatus, Role};
+use daybook_cluster_api::{
+    Cluster, FirstStart, Joined, Local, MemberRole, Repairs, SendRate, SnapshotTarget, ViewFetcher, bootstrap, join,
+};
+use daybook_command::{Listeners, Member, MemberId, MemberInfo, MemberStatus, Role, ShardStatus};
 use daybook_listen::Transport;
-use daybook_membership::{DigestService, MemberFile, MembershipService, Remembered, boot_id};
+use daybook_membership::{ChangeError, DigestService, MemberFile, MembershipService, Remembered, boot_id};
 use daybook_peer::{Credentials, Network, PeerPort, Secret};
 use daybook_settings::{Settings, WalSync};
 use daybook_shard::{ClusterOptions, Storage};
@@ -27,6 +29,8 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet, spawn_blocking};
 
 use crate::ports::Port;
+use crate::replace_state::StateReplacement;
+use crate::scrub::{NodeFiles, repair_text_files};
 use crate::tier::{tier_directory, tier_options};
 use crate::transports::Transports;
 
@@ -55,7 +59,11 @@ pub enum Ending {
     Snapshot(Lsn),
     /// The majority, which has these member ports, has another state. The next start pulls it.
     DifferentState(Vec<String>),
+    /// An entry of the log is damaged and not applied. The next start removes it, and the leader sends it again.
+    DamagedLog,
     Removed,
+    /// Another running process has the identity of this member.
+    Duplicate,
 }
 
 impl LocalMember {
@@ -67,12 +75,14 @@ impl LocalMember {
         let mut tasks = JoinSet::new();
         let Transports { clients: transport, members } = Transports::load(settings, &mut tasks)?;
         let (data, file, port) = open_directory(settings, &members, expects_members).await?;
+        repair_text_files(&data.path);
         let (data, remembered) = (Arc::new(data), file.get());
         let id = MemberId { node: NodeId(data.node_id), incarnation: data.incarnation };
         let member = Member { id, address: remembered.address.into() };
         let credentials = Credentials {
             member: Some(member.clone()),
             cluster_id: data.cluster_id.clone(),
+            process: rand::random(),
             secret: remembered.secret.map(Secret),
             tls: members.tls,
         };
@@ -81,11 +91,9 @@ impl LocalMember {
         let (data_dir, incoming_dir) = (data.path.clone(), incoming_snapshot_dir(&data.path));
         let snapshots = SnapshotTarget { shard: SHARD, data_dir, incoming_dir, tier: tier.clone() };
         // Before the shard starts, so that it cannot lead with a wrong state, or send it to others.
-        if snapshots.pull_replacement(&file.get(), &credentials).await {
-            data.replace_state()?;
-            // The sender may not have finished its scavenge.
-            file.update(|file| (file.replace_state_from, file.scavenged) = (Vec::new(), 0))?;
-        }
+        let replacement =
+            StateReplacement { data: &data, file: &file, snapshots: &snapshots, credentials: credentials.clone() };
+        replacement.replace_if_different().await?;
 
         let network = Network::new(credentials, SHARD, Handle::current());
         let election_timeout = Duration::from_millis(settings.cluster.election_timeout_ms);
@@ -98,12 +106,21 @@ impl LocalMember {
             may_have_lost_writes: remembered.may_have_lost_writes,
             ..ClusterOptions::default()
         };
-        let connection = tier.as_deref().map(|tier| TierConnection {
-            disk: tier.disk(),
-            archived: tier.archived(),
-            copies: tier.remaining_copies(),
-        });
-        let engine = Daybook::open_member(Arc::clone(&data), options, cluster_options, connection).await?;
+        let connection = || {
+            tier.as_deref().map(|tier| TierConnection {
+                disk: tier.disk(),
+                archived: tier.archived(),
+                copies: tier.remaining_copies(),
+            })
+        };
+        let open = || Daybook::open_member(Arc::clone(&data), options.clone(), cluster_options.clone(), connection());
+        let engine = match open().await {
+            Ok(engine) => engine,
+            Err(error) => {
+                replacement.replace_damaged(error).await?;
+                open().await?
+            }
+        };
         network.deliver_to(engine.log().inbound());
 
         let local = Arc::new(Local {
@@ -117,6 +134,7 @@ impl LocalMember {
             pins: engine.pins(),
             send_rate: SendRate::new(settings.cluster.snapshot_bytes_per_second_max.0),
             store: engine.store().clone(),
+            repairs: Repairs::new(engine.index()),
             reports: Default::default(),
             views: Default::default(),
         });
@@ -147,6 +165,9 @@ impl LocalMember {
             tokio::spawn(port.run(network, cluster.clone(), requires_secret, async { closed.await.unwrap_or(()) })),
         );
         let (ending_sender, ending) = watch::channel(None);
+        let (local, addresses) = (Arc::clone(&cluster.local), join_addresses(settings));
+        tasks.spawn(async move { local.watch_leader(&addresses, election_timeout).await });
+        tasks.spawn(NodeFiles::of(&engine).scrub_repeatedly(settings.scrub.clone()));
         tasks.spawn(run_background(Arc::clone(&cluster), ending_sender));
         Ok(Self { engine, cluster, settings: settings.clone(), transport, services, ending, tasks, port, data })
     }
@@ -208,9 +229,13 @@ impl LocalMember {
     /// Waits until this member has applied all that a leader had committed. Fails if the shard fails before that.
     pub async fn catch_up(&self) -> anyhow::Result<()> {
         let mut status = self.engine.status();
-        let status = status.wait_for(|status| status.caught_up || status.failure.is_some()).await;
+        let status =
+            status.wait_for(|status| status.caught_up || (status.failure.is_some() && !needs_log_repair(status))).await;
         let status = status.context("the shard stopped while it was catching up")?.clone();
+        let is_replaced = status.members.len() > 1 && self.cluster.local.repairs.index_damage().is_some();
         match status.failure {
+            // A snapshot is being pulled, after which the member has to stop.
+            Some(_) if is_replaced => std::future::pending().await,
             Some(failure) if !status.caught_up => bail!("can't catch up with the leader: {failure}"),
             _ => Ok(self.cluster.local.file.update(|file| file.may_have_lost_writes = false)?),
         }
@@ -264,8 +289,11 @@ impl LocalMember {
                 (file.replace_state_from, file.replace_state_at) = (majority.clone(), local.shard.applied().0);
             }
         })?;
-        // Another leader may have sent the log during the pull. The state must never go back.
-        if matches!(ending, Some(Ending::Snapshot(lsn)) if lsn > local.shard.applied()) {
+        // Another leader may have sent the log during the pull. Only a damaged state may go back, and the WAL must
+        // still have the entries after the snapshot.
+        if let Some(Ending::Snapshot(lsn)) = ending
+            && (lsn > local.shard.applied() || (local.has_pulled_for_repair() && lsn >= self.data.purged_lsn()?))
+        {
             // The sender may not have finished its scavenge.
             local.file.update(|file| file.scavenged = 0)?;
             self.data.accept_snapshot()?;
@@ -288,13 +316,26 @@ pub fn join_token(directory: &Path) -> anyhow::Result<String> {
 
 async fn run_background(cluster: Arc<Cluster>, ending: watch::Sender<Option<Ending>>) {
     ending.send_replace(tokio::select! {
-        () = cluster.register_until_removed() => Some(Ending::Removed),
+        refusal = cluster.register_until_refused() => Some(match refusal {
+            ChangeError::Duplicate => Ending::Duplicate,
+            _ => Ending::Removed,
+        }),
         majority = cluster.local.compare_until_different() => Some(Ending::DifferentState(majority)),
         lsn = cluster.local.pull_when_needed() => Some(Ending::Snapshot(lsn)),
+        true = until_log_needs_repair(&cluster.local) => Some(Ending::DamagedLog),
+        () = cluster.local.repair_damage() => None,
         () = cluster.local.report_metrics() => None,
         () = cluster.local.exchange_reports() => None,
         () = scavenge_when_requested(&cluster.local) => None,
     });
+}
+
+async fn until_log_needs_repair(local: &Local) -> bool {
+    local.shard.status().wait_for(needs_log_repair).await.is_ok()
+}
+
+fn needs_log_repair(status: &ShardStatus) -> bool {
+    status.is_log_damaged && status.members.iter().any(|one| one.role == Role::Voter && one.id != status.member)
 }
 
 async fn scavenge_when_requested(local: &Local) {
@@ -316,6 +357,9 @@ async fn open_directory(
     let file = MemberFile::read(&settings.data, MEMBER_FILE)?;
     let (before, shown) = (file.get(), settings.data.display());
     let secret = settings.cluster.secret.as_ref().map(|secret| secret.0.clone());
+    if before.recovering {
+        bail!("the recovery of {shown} has not ended; repeat `daybook cluster recover --accept-loss`");
+    }
     if before.removed {
         bail!(
             "the node in {shown} was removed from its cluster; to add this machine again, use --join with an empty directory"
@@ -324,7 +368,8 @@ async fn open_directory(
     // Only a member that has served clients can have voted.
     let wal = Storage::wal_dir(&settings.data.join(Storage::shard_dir(SHARD)));
     let has_wal = wal.read_dir().is_ok_and(|mut files| files.next().is_some());
-    if before.in_cluster && before.ports.contains_key(Port::Kafka.name()) && !has_wal {
+    let has_witness = settings.data.join(Storage::witness_path(&Storage::shard_dir(SHARD))).exists();
+    if before.in_cluster && before.ports.contains_key(Port::Kafka.name()) && !has_wal && !has_witness {
         bail!(
             "{} is missing or empty, so this member has lost its log and its vote; delete all of {shown} and use --join",
             wal.display()
@@ -334,14 +379,16 @@ async fn open_directory(
     let (data, port) = match token {
         Some(token) if lock.is_new() => {
             let secret = secret.or(token.secret.as_ref().map(|secret| secret.0.clone()));
-            let port =
-                bind_member_port(settings, transport, &file, Remembered { in_cluster: true, secret, ..before }).await?;
+            let remembered = Remembered { in_cluster: true, secret, ..before };
+            let start = first_start(settings, transport, &remembered).await?;
+            let port = bind_member_port(settings, transport, &file, remembered).await?;
 
-            let addresses = token.addresses.iter().map(ToString::to_string).collect();
-            let info = own_info(settings, MemberId::default());
-            let Joined { node_id, incarnation, cluster_id } =
-                join(addresses, SHARD, &file, info, transport.tls.clone()).await?;
-            lock.initialize(&Identity { node_id, incarnation, cluster_id })?;
+            if let FirstStart::Join(addresses) = start {
+                let info = own_info(settings, MemberId::default());
+                let Joined { node_id, incarnation, cluster_id } =
+                    join(addresses, SHARD, &file, info, transport.tls.clone()).await?;
+                lock.initialize(&Identity { node_id, incarnation, cluster_id })?;
+            }
             (lock.open(settings.node.id)?, port)
         }
         Some(_) if !before.in_cluster => bail!(
@@ -363,6 +410,25 @@ async fn open_directory(
     Ok((data, file, port))
 }
 
+async fn first_start(
+    settings: &Settings,
+    transport: &Transport,
+    remembered: &Remembered,
+) -> anyhow::Result<FirstStart> {
+    if !settings.cluster.bootstrap {
+        return Ok(FirstStart::Join(join_addresses(settings)));
+    }
+
+    let port = Port::Cluster.bind(settings, remembered, |address| PeerPort::bind(address, transport.clone())).await?;
+    let (secret, tls) = (remembered.secret.clone().map(Secret), transport.tls.clone());
+    let credentials = Credentials { secret, tls, process: rand::random(), ..Credentials::default() };
+    Ok(bootstrap(port, Network::new(credentials, SHARD, Handle::current()), join_addresses(settings)).await)
+}
+
+fn join_addresses(settings: &Settings) -> Vec<String> {
+    settings.cluster.join.iter().flat_map(|token| &token.addresses).map(ToString::to_string).collect()
+}
+
 /// Binds the port, then stores `remembered` together with the facts of this start.
 async fn bind_member_port(
     settings: &Settings,
@@ -374,6 +440,9 @@ async fn bind_member_port(
     let bound = port.local_addr().port();
     remembered.address = Port::Cluster.advertised(settings, bound).to_string();
     remembered.ports.insert(Port::Cluster.name().to_owned(), bound);
+    if settings.cluster.join.is_some() {
+        remembered.joined_at = join_addresses(settings);
+    }
     remembered.note_start(boot_id(), settings.wal.sync == WalSync::Always);
     file.update(|file| *file = remembered)?;
     Ok(port)

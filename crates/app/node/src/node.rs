@@ -18,7 +18,6 @@ use daybook_shards::{ServiceHandle, Services};
 use daybook_share_coordinator::ShareService;
 use daybook_source::SourceDefinition;
 use daybook_upkeep::{Cleaner, TransactionTimeout};
-use daybook_world::RealClock;
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -115,10 +114,11 @@ impl Node {
             .merge(sql_process.routes());
 
         services.add(sources);
-        let cleaner = Cleaner { clock: Arc::new(RealClock), options: cleaner_options(settings) };
+        let clock = member.engine().log().clock();
+        let cleaner = Cleaner { clock: Arc::clone(&clock), options: cleaner_options(settings) };
         services.add_local(|shard, stop| cleaner.run(shard, stop));
         let id_expiration_ms = settings.transaction.id_expiration_ms as i64;
-        services.add(TransactionTimeout { clock: Arc::new(RealClock), id_expiration_ms });
+        services.add(TransactionTimeout { clock, id_expiration_ms });
         let (kafka_addr, http_addr, sql_addr) = (kafka.local_addr(), http.local_addr(), sql_process.address);
         let until_stopped = |mut stopped: watch::Receiver<bool>| async move {
             // An error means that the node was dropped, which also stops its listeners.
@@ -202,7 +202,11 @@ fn operator_routes(
     addresses: Option<Addresses>,
     metrics: impl Fn() -> String + Send + Sync + 'static,
 ) -> axum::Router {
-    let shard_view = ShardView { status: member.engine().status(), wal_sync: wal_sync_name(settings.wal.sync) };
+    let shard_view = ShardView {
+        status: member.engine().status(),
+        wal_sync: wal_sync_name(settings.wal.sync),
+        waiting_for: Arc::new(daybook_membership::awaited_vote(member.engine().store().shard().clone())),
+    };
     daybook_admin_api::routes(OperatorOptions { shards: vec![shard_view], metrics: Arc::new(metrics), addresses })
         .merge(member.routes())
         .merge(crate::backup_routes::routes(member.engine(), member.views()))

@@ -68,7 +68,12 @@ async fn run(settings: &Settings, options: ServeOptions) -> anyhow::Result<After
             node = Node::serve_clients(THIS_PROGRAM.as_ref(), settings, member, metrics) => node?,
             () = stop.clone() => return Ok(AfterServe::Exit),
         };
-        announce(&node, settings, options)?;
+        tokio::select! {
+            biased;
+            announced = announce(&node, settings, options) => announced?,
+            () = node.member.must_stop() => {}
+            () = stop.clone() => {}
+        }
         tokio::select! {
             () = node.member.must_stop() => {}
             () = report_voters(&node.member), if options.is_supervised => {}
@@ -79,8 +84,17 @@ async fn run(settings: &Settings, options: ServeOptions) -> anyhow::Result<After
         member.close().await?
     };
     match ending {
+        Some(Ending::Duplicate) => bail!(
+            "{} is a copy of a member that is running; to add a member, use --join with an empty directory, and to use the \
+             copy separately, run `daybook cluster recover` on it",
+            settings.data.display()
+        ),
         Some(Ending::Removed) => {
             bail!("this node was removed from its cluster; {} is no longer needed", settings.data.display())
+        }
+        Some(Ending::DamagedLog) if stop.clone().now_or_never().is_none() => {
+            tracing::warn!("restarting to repair the log");
+            Ok(AfterServe::Restart { is_announced: options.is_announced || has_caught_up })
         }
         Some(Ending::Snapshot(lsn)) if stop.clone().now_or_never().is_none() => {
             tracing::info!(lsn = lsn.0, "restarting to install the snapshot");
@@ -129,7 +143,7 @@ pub fn stop_requested(on_end_of_input: bool) -> std::io::Result<impl Future<Outp
 }
 
 /// Prints the ready line, the only line on standard output of an unsupervised node. Scripts wait for it.
-fn announce(node: &Node, settings: &Settings, options: ServeOptions) -> anyhow::Result<()> {
+async fn announce(node: &Node, settings: &Settings, options: ServeOptions) -> anyhow::Result<()> {
     let status = node.member.engine().status().borrow().clone();
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"),
@@ -142,13 +156,13 @@ fn announce(node: &Node, settings: &Settings, options: ServeOptions) -> anyhow::
     if options.is_announced {
         return Ok(());
     }
-    let mut out = std::io::stdout().lock();
+
     let (Node { kafka, http, sql, .. }, cluster) = (node, node.member.address());
-    writeln!(
-        out,
-        "daybook ready kafka={kafka} http={http} sql={sql} cluster={cluster} data={}",
-        settings.data.display()
-    )
-    .and_then(|()| out.flush())
-    .context("can't write the ready line to standard output")
+    let line =
+        format!("daybook ready kafka={kafka} http={http} sql={sql} cluster={cluster} data={}", settings.data.display());
+
+    // Standard output can be the same blocked pipe as standard error.
+    let (sender, written) = oneshot::channel();
+    daybook_world::spawn_detached("ready-line", move || drop(sender.send(writeln!(std::io::stdout(), "{line}"))))?;
+    written.await?.context("can't write the ready line to standard output")
 }

@@ -109,8 +109,11 @@ settings! {
         listen: Address = "127.0.0.1:2114";
         /// Address that other members should connect to. If empty, the listen address is used.
         advertised: Option<Address> = "";
-        /// Members of the cluster that a node with an empty data directory joins. Has no effect on a member.
+        /// Members of the cluster that a node with an empty data directory joins. A member without a leader also looks for
+        /// the others at these addresses.
         join: Option<JoinToken> = "";
+        /// Whether the nodes in cluster.join form a new cluster if all of them are running and empty. Needs a secret.
+        bootstrap: bool = "false";
         /// Secret that all members share. If empty, the first member generates one; see `daybook cluster token`.
         secret: Option<ClusterSecret> = "";
         /// A leader that is silent for two to three times this many milliseconds is replaced.
@@ -280,6 +283,14 @@ settings! {
         restore_point_interval_ms: u64 = "3600000" in 100 ..= 604800000;
         /// How many milliseconds into the past a restore can go. Deleted data stays in the bucket for this time.
         restore_window_ms: u64 = "86400000" in 0 ..= 3153600000000;
+    }
+
+    /// The background verification of all files.
+    scrub: ScrubSettings {
+        /// Milliseconds between the starts of two passes. The first begins at most a minute after the server.
+        interval_ms: u64 = "86400000" in 100 ..= 31536000000;
+        /// Maximum bytes per second that a pass reads. The state of views is read separately, at the same rate.
+        bytes_per_second_max: ByteSize = "8MiB" in 65536 ..= 1099511627776;
     }
 
     /// Retention and compaction of topics.

@@ -172,6 +172,13 @@ fn check_together(settings: &Settings) -> Result<(), SettingsError> {
                        address that they should use";
         return conflict("cluster.listen", problem.to_owned());
     }
+    let can_bootstrap = |join: &crate::JoinToken| {
+        join.addresses.len() > 1 && (join.secret.is_some() || settings.cluster.secret.is_some())
+    };
+    if settings.cluster.bootstrap && !settings.cluster.join.as_ref().is_some_and(can_bootstrap) {
+        let problem = "needs cluster.secret, and the addresses of all initial members (at least two) in cluster.join";
+        return conflict("cluster.bootstrap", problem.to_owned());
+    }
     let (min, max) = (settings.group.session_timeout_min_ms, settings.group.session_timeout_max_ms);
     if min > max {
         return conflict("group.session_timeout_min_ms", format!("is above group.session_timeout_max_ms = {max}"));

@@ -29,6 +29,8 @@ pub struct ShardView {
     pub status: StatusWatch,
     /// The value of `wal.sync`, which defines what an acknowledgement means.
     pub wal_sync: &'static str,
+    /// Why this member is not ready although it has caught up.
+    pub waiting_for: Arc<dyn Fn() -> Option<&'static str> + Send + Sync>,
 }
 
 /// The routes, including the fallback for unknown paths. Routers merged with this one must not have their own fallback.
@@ -69,7 +71,8 @@ fn readiness(options: &OperatorOptions) -> (StatusCode, String) {
     let mut reasons = String::new();
     let mut shards = String::new();
     for (number, shard) in options.shards.iter().enumerate() {
-        let status = shard.status.borrow();
+        let status = shard.status.borrow().clone();
+        let starting = options.addresses.is_none().then_some("starting");
         if status.has_crashed {
             // The route is public, and the message of a panic can contain data.
             is_ready = false;
@@ -82,7 +85,7 @@ fn readiness(options: &OperatorOptions) -> (StatusCode, String) {
         } else if !status.serving {
             is_ready = false;
             reasons += &format!("shard {number} is replaying its log\n");
-        } else if let Some(reason) = status.waiting_for() {
+        } else if let Some(reason) = status.waiting_for().or(starting).or_else(&*shard.waiting_for) {
             is_ready = false;
             reasons += &format!("shard {number} is {reason}\n");
         }

@@ -36,6 +36,7 @@ async fn ask(credentials: &Credentials, address: &str, request: &Request) -> Res
     let answer = credentials.ask::<ChangeAnswer>(address, request, ANSWER_TIMEOUT).await;
     answer.and_then(|answer| answer.kind.ok_or(PeerError::Protocol)).map_err(|error| match error {
         PeerError::Removed => ChangeError::Removed,
+        PeerError::Duplicate => ChangeError::Duplicate,
         error if error.is_retriable() => ChangeError::Retry(format!("{address}: {error}")),
         error => ChangeError::Refused(Refusal::Reported(format!("{address}: {error}"))),
     })

@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use crate::change::{decode, registration, send};
+use crate::repair::Repairs;
 use crate::reports::ReceivedReports;
 use crate::send_rate::SendRate;
 use crate::snapshot::SnapshotTarget;
@@ -41,6 +42,7 @@ pub struct Local {
     pub store: EventStore,
     /// Set when the views have started.
     pub views: OnceLock<Arc<dyn ViewStates>>,
+    pub repairs: Repairs,
     pub reports: Mutex<ReceivedReports>,
 }
 
@@ -62,6 +64,12 @@ impl Local {
                 self.network.address_of(&Member { id: member.id, address: Arc::clone(&member.address) }).to_string()
             }
         }
+    }
+
+    /// The member ports of the other members, ordered by id.
+    pub(crate) fn peer_addresses(&self) -> Vec<String> {
+        let members = self.shard.members();
+        members.iter().filter(|member| member.id != self.member.id).map(|member| self.address_of(member)).collect()
     }
 
     pub(crate) fn leader_address(&self) -> Option<String> {
@@ -106,8 +114,9 @@ impl Cluster {
         Ok(Changed { node: node.0, rules: self.local.shard.rules().0, cluster_id, secret: None })
     }
 
-    /// Reports this member's addresses and versions to the leader, repeatedly. Returns when the member has been removed.
-    pub async fn register_until_removed(&self) {
+    /// Reports this member's addresses and versions to the leader, repeatedly. Returns `Removed` or `Duplicate`
+    /// when the member has to stop.
+    pub async fn register_until_refused(&self) -> ChangeError {
         let local = &self.local;
         let (mut info, mut failures) = (local.info.subscribe(), 0);
         let _ =
@@ -116,7 +125,11 @@ impl Cluster {
             let update = change::Kind::Update(registration(&info.borrow_and_update(), &local.member.address));
             failures = match self.try_change(&update, failures).await {
                 Ok(_) => 0,
-                Err(ChangeError::Removed) => return,
+                Err(ChangeError::Removed) => break,
+                // A member that has served clients is the original. It returns when its copy has been stopped.
+                Err(ChangeError::Duplicate) if !local.shard.status().borrow().caught_up => {
+                    return ChangeError::Duplicate;
+                }
                 Err(error) => {
                     tracing::debug!(%error, "cannot register with the leader");
                     failures + 1
@@ -124,6 +137,7 @@ impl Cluster {
             };
             let _ = timeout(if failures == 0 { REGISTER_INTERVAL } else { RETRY_PAUSE }, info.changed()).await;
         }
+        ChangeError::Removed
     }
 
     async fn answer_change(&self, change: Option<change::Kind>, has_secret: bool) -> ChangeAnswer {
@@ -153,6 +167,10 @@ impl Host for Cluster {
         self.local.shard.member_infos().is_removed(member.node)
     }
 
+    fn recorded_address(&self, id: MemberId) -> Option<Arc<str>> {
+        self.local.shard.members().into_iter().find(|member| member.id == id).map(|member| member.address)
+    }
+
     fn serve(self: Arc<Self>, Incoming { request, mut stream, has_secret }: Incoming) -> Task {
         Box::pin(async move {
             // A caller that receives no answer asks again.
@@ -161,8 +179,9 @@ impl Host for Cluster {
                 request::Kind::Change(change) => stream.send(&self.answer_change(change.kind, has_secret).await).await,
                 request::Kind::Snapshot(_) => self.local.send_snapshot(stream).await,
                 request::Kind::Reports(_) => self.local.answer_reports(stream).await,
+                request::Kind::Batches(range) => self.local.send_batches(stream, range).await,
                 request::Kind::View(name) => self.local.send_view(stream, &name).await,
-                request::Kind::Messages(_) => Ok(()),
+                request::Kind::Messages(_) | request::Kind::Identify(_) => Ok(()),
             };
         })
     }

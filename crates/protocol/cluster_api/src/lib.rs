@@ -3,19 +3,24 @@
 //!
 //! `daybook-peer` provides the connections, and `daybook-membership` decides about changes.
 
+mod bootstrap;
 mod change;
 mod cluster;
 mod digests;
 mod join;
+mod repair;
 mod reports;
 mod routes;
 mod send_rate;
 mod snapshot;
 mod status;
 mod view_copies;
+mod without_leader;
 
+pub use bootstrap::{FirstStart, bootstrap};
 pub use cluster::{Cluster, Local};
 pub use join::{JoinError, Joined, join};
+pub use repair::Repairs;
 pub use routes::{routes, starting};
 pub use send_rate::SendRate;
 pub use snapshot::SnapshotTarget;

@@ -16,6 +16,8 @@ pub enum PeerError {
     OtherCluster,
     #[error("the calling node was removed from the cluster")]
     Removed,
+    #[error("another running process has the identity of the calling node; one data directory is a copy of the other")]
+    Duplicate,
 }
 
 impl PeerError {

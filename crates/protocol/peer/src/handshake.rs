@@ -34,6 +34,8 @@ pub struct Credentials {
     pub member: Option<Member>,
     /// Ignored without `member`.
     pub cluster_id: String,
+    /// Differs between any two starts of a node.
+    pub process: u64,
     /// Only a node that joins through a loopback listener may omit it.
     pub secret: Option<Secret>,
     /// The TLS of this node's member port, whose certificate it also presents as a caller.
@@ -88,6 +90,7 @@ impl Credentials {
     async fn greet(&self, stream: &mut PeerStream) -> Result<(), PeerError> {
         let hello = Hello {
             nonce: nonce(),
+            process: self.process,
             member: self.member.as_ref().map(|member| member.id.to_u64()),
             cluster_id: self.cluster_id.clone(),
             address: self.member.as_ref().map(|member| member.address.to_string()).unwrap_or_default(),
@@ -99,17 +102,20 @@ impl Credentials {
         let welcome: Welcome = stream.receive().await?;
         let is_genuine = self.secret.is_none() || self.verify(welcome.admission, &hello, &challenge, &welcome.mac);
         match welcome.admission() {
-            Admission::Accepted | Admission::Removed if !is_genuine => Err(PeerError::WrongSecret),
+            Admission::Accepted | Admission::Removed | Admission::Duplicate if !is_genuine => {
+                Err(PeerError::WrongSecret)
+            }
             admission => outcome(admission),
         }
     }
 
     /// The listener's side. Returns the caller if it is a member, and whether it has the secret.
-    pub(crate) async fn admit(
+    /// `judge` decides about a member that has the secret, given its process.
+    pub(crate) async fn admit<F: Future<Output = Admission>>(
         &self,
         stream: &mut PeerStream,
         allows_open_join: bool,
-        is_removed: impl FnOnce(MemberId) -> bool,
+        judge: impl FnOnce(Member, u64) -> F,
     ) -> Result<(Option<Member>, bool), PeerError> {
         let signed = stream.receive_bytes().await?;
         let hello = Hello::decode(signed.clone()).map_err(|_| PeerError::Protocol)?;
@@ -117,21 +123,21 @@ impl Credentials {
         stream.send(&challenge).await?;
         let proof: Proof = stream.receive().await?;
         let has_secret = self.verify(CALLER, &signed, &challenge, &proof.mac);
-        let id = hello.member.map(MemberId::from_u64);
-        let admission = match id {
+        let member = hello.member.map(|id| Member { id: MemberId::from_u64(id), address: hello.address.into() });
+        let admission = match &member {
             Some(_) if hello.cluster_id != self.cluster_id => Admission::OtherCluster,
             None if allows_open_join && proof.mac.is_empty() => Admission::Accepted,
             _ if !has_secret => Admission::WrongSecret,
-            Some(id) if is_removed(id) => Admission::Removed,
-            _ => Admission::Accepted,
+            Some(member) => judge(member.clone(), hello.process).await,
+            None => Admission::Accepted,
         };
         let mac = if has_secret { self.sign(admission.into(), &signed, &challenge) } else { Bytes::new() };
         stream.send(&Welcome { admission: admission.into(), mac }).await?;
         outcome(admission)?;
-        if id.is_some() {
+        if member.is_some() {
             stream.message_bytes_max = MESSAGE_BYTES_MAX;
         }
-        Ok((id.map(|id| Member { id, address: hello.address.into() }), has_secret))
+        Ok((member, has_secret))
     }
 
     fn sign(&self, role: i32, hello: &[u8], challenge: &Challenge) -> Bytes {
@@ -151,6 +157,7 @@ fn outcome(admission: Admission) -> Result<(), PeerError> {
         Admission::WrongSecret => Err(PeerError::WrongSecret),
         Admission::OtherCluster => Err(PeerError::OtherCluster),
         Admission::Removed => Err(PeerError::Removed),
+        Admission::Duplicate => Err(PeerError::Duplicate),
     }
 }
 

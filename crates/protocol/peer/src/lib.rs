@@ -8,6 +8,7 @@
 
 mod error;
 mod handshake;
+mod identity;
 mod listener;
 mod network;
 mod stream;

@@ -19,6 +19,7 @@ use tonic::{Response, Status, Streaming};
 
 use crate::error::PeerError;
 use crate::handshake::HANDSHAKE_TIMEOUT;
+use crate::identity::Admitted;
 use crate::network::Network;
 use crate::stream::{
     ENCODED_FRAME_BYTES_MAX, HTTP2_FRAME_BYTES, PING_INTERVAL, PING_TIMEOUT, PeerStream, WINDOW_BYTES, frame_queue,
@@ -41,7 +42,17 @@ pub trait Host: Send + Sync + 'static {
     /// Whether the member was removed from the cluster permanently.
     fn is_removed(&self, member: MemberId) -> bool;
 
-    /// Answers any request other than `messages`.
+    /// The address of the member in this node's log.
+    fn recorded_address(&self, _member: MemberId) -> Option<Arc<str>> {
+        None
+    }
+
+    /// The nodes with which this empty node waits to form a cluster.
+    fn initial_members(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Answers any request other than `messages` and `identify`.
     fn serve(self: Arc<Self>, incoming: Incoming) -> Task;
 }
 
@@ -78,7 +89,8 @@ impl PeerPort {
     ) {
         // The caller's address does not count: behind a local proxy, every caller appears to be on loopback.
         let allows_open_join = !requires_secret && self.local_addr().ip().to_canonical().is_loopback();
-        self.0.accept_until(&Acceptor { network, host, allows_open_join }, shutdown).await.drain().await;
+        let acceptor = Acceptor { network, host, allows_open_join, admitted: Arc::default() };
+        self.0.accept_until(&acceptor, shutdown).await.drain().await;
     }
 }
 
@@ -87,6 +99,7 @@ pub(crate) struct Acceptor {
     pub network: Network,
     pub host: Arc<dyn Host>,
     pub allows_open_join: bool,
+    pub admitted: Arc<Admitted>,
 }
 
 impl Protocol for Acceptor {
@@ -142,13 +155,13 @@ impl Acceptor {
     async fn serve_call(&self, mut calls: mpsc::Receiver<PeerStream>, remote: &Remote) -> Result<(), PeerError> {
         let begin = async move {
             let mut stream = calls.recv().await.ok_or_else(PeerError::closed)?;
-            let is_removed = |member| self.host.is_removed(member);
+            let judge = |member, process| self.judge(member, process);
             let allows_open_join = self.allows_open_join && !self.host.has_users();
-            let caller = self.network.credentials().admit(&mut stream, allows_open_join, is_removed).await?;
+            let caller = self.network.credentials().admit(&mut stream, allows_open_join, judge).await?;
             let request: Request = stream.receive().await?;
             Ok::<_, PeerError>((stream, caller, request))
         };
-        let (stream, (member, has_secret), request) = timeout(HANDSHAKE_TIMEOUT, begin).await??;
+        let (mut stream, (member, has_secret), request) = timeout(HANDSHAKE_TIMEOUT, begin).await??;
         remote.signed_in();
         let request = request.kind.filter(|_| request.shard == self.network.shard().0).ok_or(PeerError::Protocol)?;
         if let Some(member) = &member {
@@ -156,6 +169,7 @@ impl Acceptor {
         }
         match (&request, member) {
             (request::Kind::Messages(_), Some(_)) => return self.network.receive_all(stream).await,
+            (request::Kind::Identify(_), _) if has_secret => return stream.send(&self.identity()).await,
             (request::Kind::Change(Change { kind: Some(change::Kind::Join(_)) }), _) | (_, Some(_)) => {}
             (_, None) => return Err(PeerError::Protocol),
         }

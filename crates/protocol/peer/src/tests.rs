@@ -40,6 +40,7 @@ fn credentials(node: Option<u32>, cluster_id: &str, secret: Option<&str>) -> Cre
         cluster_id: cluster_id.to_owned(),
         secret: secret.map(|text| Secret(text.to_owned())),
         tls: None,
+        process: 1,
     }
 }
 
@@ -54,7 +55,7 @@ async fn listen_with(allows_open_join: bool, tls: Option<ServerTls>) -> String {
     let address = listener.local_addr().to_string();
     let network =
         Network::new(credentials(Some(1), "ours", Some("right")), ShardId(0), tokio::runtime::Handle::current());
-    let acceptor = Acceptor { network, host: Arc::new(Echo), allows_open_join };
+    let acceptor = Acceptor { network, host: Arc::new(Echo), allows_open_join, admitted: Arc::default() };
     tokio::spawn(async move { listener.accept_until(&acceptor, std::future::pending()).await });
     address
 }

@@ -38,6 +38,8 @@ pub enum ChangeError {
     Retry(String),
     #[error("this node was removed from the cluster")]
     Removed,
+    #[error("another running process has the identity of this node")]
+    Duplicate,
 }
 
 /// Why a change is not possible.

@@ -71,6 +71,21 @@ pub(crate) fn removal(members: &[MemberStatus], racks: &Racks, member: MemberId)
     (working * 2 > voters.len()).then_some(Plan { voters, remove: Some(member) })
 }
 
+/// Why `id` should get a vote that it does not have. `None` for a voter, and for a learner that is not needed as one.
+pub(crate) fn awaited_vote(members: &[MemberStatus], id: MemberId) -> Option<&'static str> {
+    let learner = members.iter().find(|member| member.id == id && member.role == Role::Learner)?;
+    let voters = || members.iter().filter(|member| member.role == Role::Voter);
+    let available = voters().count() + candidates(members).filter(|other| *other != id).count() + 1;
+
+    if voters_of(available) > voters().count() || voters().any(|voter| voter.address == learner.address) {
+        return Some("waiting for its vote");
+    }
+    let is_needed = voters().any(|voter| !voter.in_sync);
+    is_needed.then_some(
+        "waiting for the vote of a member that is not in sync; if that one is lost, run `daybook cluster remove`",
+    )
+}
+
 pub(crate) fn voters(members: &[MemberStatus]) -> BTreeSet<MemberId> {
     members.iter().filter(|member| member.role == Role::Voter).map(|member| member.id).collect()
 }

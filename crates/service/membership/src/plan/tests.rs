@@ -70,3 +70,18 @@ fn voters_are_spread_over_racks() {
         assert_eq!(spread(&members(letters), &racks(placed), id(1)), None, "{letters} in {placed}");
     }
 }
+
+#[test]
+fn a_learner_waits_for_a_vote_unless_it_is_a_spare() {
+    let last_waits = |members: &[MemberStatus]| awaited_vote(members, id(members.len() as u32)).is_some();
+    for (letters, waits) in
+        [("VL", false), ("VLl", true), ("VlL", false), ("VVVL", false), ("VVvL", true), ("VvV", false)]
+    {
+        assert_eq!(last_waits(&members(letters)), waits, "{letters}");
+    }
+
+    // The leader has not noticed yet that the predecessor is gone.
+    let mut replaced = members("VVVL");
+    replaced[3].address = replaced[0].address.clone();
+    assert!(last_waits(&replaced));
+}

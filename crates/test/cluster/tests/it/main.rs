@@ -3,12 +3,16 @@
 
 mod access;
 mod acknowledgement;
+mod bootstrap;
 mod client;
+mod damage;
 mod erasure;
 mod full_disk;
 mod joining;
 mod object_storage;
 mod one_command;
+mod operations;
+mod recovery;
 mod removal;
 mod snapshots;
 mod upgrade_and_compare;
