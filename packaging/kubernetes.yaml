@@ -37,7 +37,7 @@ metadata:
   name: daybook
 spec:
   serviceName: daybook
-  # There is no replication yet. A second pod would be a separate server with different data.
+  # A second pod would be a separate server with different data. For a cluster, use the chart in packaging/helm.
   replicas: 1
   selector:
     matchLabels:
