@@ -103,3 +103,12 @@ impl DiskError {
         self.source.kind() == io::ErrorKind::NotFound
     }
 }
+
+/// Whether a failed read of stored data means that the data is lost, as opposed to a lack of resources or rights.
+pub fn is_damage(error: &io::Error) -> bool {
+    use rustix::io::Errno;
+
+    // File systems with checksums report a mismatch with one of these codes.
+    matches!(Errno::from_io_error(error), Some(Errno::IO | Errno::BADMSG | Errno::UCLEAN))
+        || matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof)
+}

@@ -57,7 +57,9 @@ fn a_newer_format_is_refused_and_left_alone() {
     let data = TempDir::new().unwrap();
     launch(&data).start().unwrap().terminate();
     let node_file = data.path().join("node.toml");
-    let text = fs::read_to_string(&node_file).unwrap();
+    // Without its checksum and its copy, the file can be edited.
+    let text = fs::read_to_string(&node_file).unwrap().split_once('\n').unwrap().1.to_owned();
+    fs::remove_file(data.path().join("node.toml.copy")).unwrap();
     let version = text.lines().find_map(|line| line.strip_prefix("format_version = ")).unwrap();
     let newer = version.parse::<u64>().unwrap() + 1;
     fs::write(&node_file, text.replace(&format!("format_version = {version}"), &format!("format_version = {newer}")))
