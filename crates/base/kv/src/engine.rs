@@ -7,6 +7,7 @@ use bytes::Bytes;
 use fjall::{Database, Keyspace, PersistMode, Readable as _};
 
 use crate::engine_key::{EngineKey, KeyRange};
+use crate::integrity::Integrity;
 use crate::oversized::Pair;
 use crate::{KvError, Space};
 
@@ -23,6 +24,7 @@ pub(crate) struct Files {
     pub keys: Keyspace,
     /// The stream index. It is large, so its tables must not be merged repeatedly with those of the small spaces.
     pub events: Keyspace,
+    pub integrity: Arc<Integrity>,
 }
 
 /// The contents as of one moment. Without it, the iterators of fjall see concurrent commits.
@@ -40,7 +42,7 @@ pub(crate) type Pairs = Box<dyn DoubleEndedIterator<Item = Pair> + Send>;
 impl Engine {
     pub fn get(&self, space: Space, key: &EngineKey) -> Result<Option<Bytes>, KvError> {
         match self {
-            Self::Files(files) => value_from_files(space, files.keys(space).get(key)),
+            Self::Files(files) => files.value(space, files.keys(space).get(key)),
             Self::Memory(_) => self.snapshot().get(space, key),
         }
     }
@@ -72,14 +74,14 @@ impl Engine {
 impl Snapshot<'_> {
     pub fn get(&self, space: Space, key: &EngineKey) -> Result<Option<Bytes>, KvError> {
         match self {
-            Self::Files(files, snapshot) => value_from_files(space, snapshot.get(files.keys(space), key)),
+            Self::Files(files, snapshot) => files.value(space, snapshot.get(files.keys(space), key)),
             Self::Memory(map) => Ok(map.get(key).cloned()),
         }
     }
 
     pub fn prefix(&self, space: Space, prefix: &EngineKey) -> Pairs {
         match self {
-            Self::Files(files, snapshot) => from_files(space, snapshot.prefix(files.keys(space), prefix)),
+            Self::Files(files, snapshot) => files.pairs(space, snapshot.prefix(files.keys(space), prefix)),
             Self::Memory(map) => {
                 from_memory(map.range(prefix..).take_while(|(key, _)| key.as_ref().starts_with(prefix.as_ref())))
             }
@@ -88,7 +90,7 @@ impl Snapshot<'_> {
 
     pub fn range(&self, space: Space, range: KeyRange) -> Pairs {
         match self {
-            Self::Files(files, snapshot) => from_files(space, snapshot.range(files.keys(space), range)),
+            Self::Files(files, snapshot) => files.pairs(space, snapshot.range(files.keys(space), range)),
             Self::Memory(map) => from_memory(map.range(range)),
         }
     }
@@ -109,19 +111,20 @@ impl Files {
             }
         }
 
-        batch.commit().map_err(|source| KvError::Commit { source })
+        self.integrity.commit(batch, &[&self.keys, &self.events]).map_err(|source| KvError::Commit { source })
     }
-}
 
-fn value_from_files(space: Space, value: fjall::Result<Option<fjall::Slice>>) -> Result<Option<Bytes>, KvError> {
-    Ok(value.map_err(|source| KvError::Read { space, source })?.map(Bytes::from))
-}
+    fn value(&self, space: Space, value: fjall::Result<Option<fjall::Slice>>) -> Result<Option<Bytes>, KvError> {
+        Ok(value.map_err(|error| KvError::Read { space, source: self.integrity.noted(error) })?.map(Bytes::from))
+    }
 
-fn from_files(space: Space, entries: fjall::Iter) -> Pairs {
-    Box::new(entries.map(move |entry| match entry.into_inner() {
-        Ok((key, value)) => Ok((Bytes::from(key).slice(1..), value.into())),
-        Err(source) => Err(KvError::Read { space, source }),
-    }))
+    fn pairs(&self, space: Space, entries: fjall::Iter) -> Pairs {
+        let integrity = Arc::clone(&self.integrity);
+        Box::new(entries.map(move |entry| match entry.into_inner() {
+            Ok((key, value)) => Ok((Bytes::from(key).slice(1..), value.into())),
+            Err(error) => Err(KvError::Read { space, source: integrity.noted(error) }),
+        }))
+    }
 }
 
 fn from_memory<'a>(entries: impl Iterator<Item = (&'a EngineKey, &'a Bytes)>) -> Pairs {

@@ -34,9 +34,9 @@ impl KvError {
         match self {
             Self::Locked { .. } | Self::Version { .. } => FaultKind::Reject,
             Self::Unreadable { .. } | Self::Malformed { .. } => FaultKind::Corrupt,
-            Self::Open { source, .. } | Self::Read { source, .. } => match io_cause(source) {
-                Some(_) => FaultKind::RetryLater,
-                None => FaultKind::Corrupt,
+            Self::Open { source, .. } | Self::Read { source, .. } => match is_damage(source) {
+                true => FaultKind::Corrupt,
+                false => FaultKind::RetryLater,
             },
             // After a failed write or fsync the engine refuses further writes.
             Self::Commit { .. } => FaultKind::Closed,
@@ -52,6 +52,12 @@ impl KvError {
         io_cause(source)
             .is_some_and(|cause| matches!(cause.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded))
     }
+}
+
+/// Whether an error of a read or of opening is caused by the content of the files.
+pub(crate) fn is_damage(error: &fjall::Error) -> bool {
+    // The engine seeks to positions that it has read, so a short file causes an invalid argument.
+    io_cause(error).is_none_or(|cause| daybook_world::is_damage(cause) || cause.kind() == io::ErrorKind::InvalidInput)
 }
 
 /// The I/O error that caused an engine error, if any.

@@ -8,11 +8,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use fjall::config::PartitioningPolicy;
-use fjall::{Database, Keyspace, KeyspaceCreateOptions};
+use fjall::{Database, KeyspaceCreateOptions};
 
 use crate::block_cache::BlockCache;
 use crate::engine::{Engine, Files, Write};
 use crate::engine_key::EngineKey;
+use crate::integrity::{Integrity, table_files, verify_manifests};
 use crate::oversized::{self, is_oversized};
 use crate::{KvError, Space};
 
@@ -74,13 +75,13 @@ impl Store {
     pub fn open(dir: &Path, options: Options) -> Result<Self, KvError> {
         // The engine panics on some damage to its files. Report that as an error of this store.
         let opened = catch_unwind(AssertUnwindSafe(|| open(dir, options)));
-        let (database, keys, events) = match opened {
+        let files = match opened {
             Err(_) => return Err(KvError::Unreadable { dir: dir.to_owned() }),
             Ok(Err(source)) => return Err(cannot_open(dir, source)),
             Ok(Ok(opened)) => opened,
         };
 
-        let engine = Engine::Files(Files { database, keys, events });
+        let engine = Engine::Files(files);
         let store = Self { engine, dir: dir.to_owned(), has_oversized: Default::default() };
         for space in Space::ALL {
             // An error counts as an entry, so that the read that needs it reports the error.
@@ -157,6 +158,19 @@ impl Store {
         self.engine.commit(writes)
     }
 
+    /// Verifies the files; see [`Self::damage`]. `worked` receives byte counts, and returns whether to continue.
+    pub fn scrub(&self, worked: &mut dyn FnMut(u64) -> bool) {
+        if let Engine::Files(files) = &self.engine {
+            files.integrity.scrub(&self.dir, || [&files.keys, &files.events].map(table_files).concat(), worked);
+        }
+    }
+
+    /// The first damage that a read or a scrub has found.
+    pub fn damage(&self) -> Option<&str> {
+        let Engine::Files(files) = &self.engine else { return None };
+        files.integrity.damage()
+    }
+
     /// Writes an entry in the form that its size requires, and removes the rest of its previous form.
     fn add_writes(&self, op: Op, writes: &mut Vec<Write>) -> Result<(), KvError> {
         let (space, key, whole, parts) = match op {
@@ -193,7 +207,9 @@ impl fmt::Debug for Store {
     }
 }
 
-fn open(dir: &Path, options: Options) -> fjall::Result<(Database, Keyspace, Keyspace)> {
+fn open(dir: &Path, options: Options) -> fjall::Result<Files> {
+    verify_manifests(dir)?;
+
     let config = Database::builder(dir)
         .worker_threads(WORKERS)
         .max_journaling_size(JOURNAL_BYTES_MAX)
@@ -202,7 +218,8 @@ fn open(dir: &Path, options: Options) -> fjall::Result<(Database, Keyspace, Keys
     let database = options.cache.open(config)?;
     let keys = database.keyspace(KEYSPACE, || keyspace_options(options.memtable_bytes_max))?;
     let events = database.keyspace(EVENTS_KEYSPACE, || keyspace_options(options.events_memtable_bytes_max))?;
-    Ok((database, keys, events))
+    let integrity = Integrity::open(&[&keys, &events])?.into();
+    Ok(Files { database, keys, events, integrity })
 }
 
 /// Table filters and indexes are partitioned on all levels. Unpartitioned, they would exceed the cache with millions of

@@ -16,6 +16,8 @@ use fjall::{Database, Keyspace, PersistMode, Readable as _};
 use thiserror::Error;
 
 use crate::block_cache::BlockCache;
+use crate::error::is_damage;
+use crate::integrity::{Integrity, MARKER_PREFIX, table_files, verify_manifests};
 use crate::store::keyspace_options;
 
 /// Maximum key length: the engine stores key lengths in 16 bits, and two bytes are the table number.
@@ -52,6 +54,11 @@ pub enum TablesError {
 }
 
 impl TablesError {
+    /// Whether a read has failed because of the content of the files.
+    pub fn is_damage(&self) -> bool {
+        matches!(self, Self::Read { source } if is_damage(source))
+    }
+
     pub fn kind(&self) -> FaultKind {
         match self {
             Self::Locked { .. } | Self::Key { .. } | Self::TooMany { .. } => FaultKind::Reject,
@@ -84,6 +91,7 @@ pub struct Tables {
 struct Shared {
     database: Database,
     keyspace: Keyspace,
+    integrity: Arc<Integrity>,
     dir: PathBuf,
     numbers: std::sync::Mutex<HashMap<String, u16>>,
 }
@@ -93,7 +101,7 @@ impl Tables {
     pub fn open(dir: &Path, options: TablesOptions) -> Result<Self, TablesError> {
         // The engine panics on some damage to its files. Report that as an error.
         let opened = catch_unwind(AssertUnwindSafe(|| open(dir, options)));
-        let (database, keyspace) = match opened {
+        let (database, keyspace, integrity) = match opened {
             Err(_) => return Err(TablesError::Unreadable { dir: dir.to_owned() }),
             Ok(Err(fjall::Error::Locked)) => return Err(TablesError::Locked { dir: dir.to_owned() }),
             Ok(Err(source)) => return Err(TablesError::Open { dir: dir.to_owned(), source }),
@@ -106,7 +114,8 @@ impl Tables {
                 numbers.insert(name.to_owned(), u16::from_be_bytes(number));
             }
         }
-        let shared = Shared { database, keyspace, dir: dir.to_owned(), numbers: std::sync::Mutex::new(numbers) };
+        let shared =
+            Shared { database, keyspace, integrity, dir: dir.to_owned(), numbers: std::sync::Mutex::new(numbers) };
         Ok(Self { shared: Arc::new(shared) })
     }
 
@@ -144,20 +153,35 @@ impl Tables {
                 None => writes.remove(&self.shared.keyspace, key),
             }
         }
-        writes.commit().map_err(|source| TablesError::Commit { source })
+        self.shared.integrity.commit(writes, &[&self.shared.keyspace]).map_err(|source| TablesError::Commit { source })
     }
 
     /// All entries as of this moment, for [`TablesBatch::put_exported`] in an empty directory. That directory must be
     /// reopened before its tables are used. The iterator does not keep these tables open, and fails once they are closed.
     pub fn export(&self) -> impl Iterator<Item = Result<(Bytes, Bytes), TablesError>> + Send + use<> {
         let (open, dir) = (Arc::downgrade(&self.shared), self.shared.dir.clone());
-        self.shared.database.snapshot().iter(&self.shared.keyspace).map(move |entry| {
+        let entries = self.shared.database.snapshot().iter(&self.shared.keyspace).map(move |entry| {
             let (key, value) = entry.into_inner().map_err(|source| TablesError::Read { source })?;
             if open.strong_count() == 0 {
                 return Err(TablesError::Closed { dir: dir.clone() });
             }
-            Ok((key.into(), value.into()))
-        })
+            Ok((Bytes::from(key), Bytes::from(value)))
+        });
+        entries.filter(|entry| !matches!(entry, Ok((key, _)) if key.starts_with(MARKER_PREFIX)))
+    }
+
+    /// Like [`crate::Store::scrub`]. It does not keep the tables open.
+    pub fn scrub(self, worked: &mut dyn FnMut(u64) -> bool) {
+        let (integrity, dir) = (Arc::clone(&self.shared.integrity), self.shared.dir.clone());
+        let open = Arc::downgrade(&self.shared);
+        drop(self);
+
+        integrity.scrub(&dir, || open.upgrade().map(|open| table_files(&open.keyspace)).unwrap_or_default(), worked);
+    }
+
+    /// The first damage that a read or a scrub has found.
+    pub fn damage(&self) -> Option<&str> {
+        self.shared.integrity.damage()
     }
 
     /// Bytes on disk.
@@ -181,14 +205,14 @@ pub struct Table {
 
 impl Table {
     pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, TablesError> {
-        let value = self.shared.keyspace.get(self.place(key)).map_err(|source| TablesError::Read { source })?;
+        let value = self.shared.keyspace.get(self.place(key)).map_err(self.read_failed())?;
         Ok(value.map(Bytes::from))
     }
 
     /// All keys that begin with `prefix`, with their values, ascending (descending from the back), as of this moment. An empty
     /// prefix is the whole table.
     pub fn scan(&self, prefix: &[u8]) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes), TablesError>> + use<> {
-        self.shared.database.snapshot().prefix(&self.shared.keyspace, self.place(prefix)).map(pair)
+        self.shared.database.snapshot().prefix(&self.shared.keyspace, self.place(prefix)).map(self.to_pair())
     }
 
     /// The keys from `from` up to and not including `to`, as of this moment.
@@ -200,9 +224,21 @@ impl Table {
         // The engine does not accept a range that ends before it begins.
         let found = (from < to).then(|| {
             let range = self.place(from)..self.place(to);
-            self.shared.database.snapshot().range(&self.shared.keyspace, range).map(pair)
+            self.shared.database.snapshot().range(&self.shared.keyspace, range).map(self.to_pair())
         });
         found.into_iter().flatten()
+    }
+
+    fn to_pair(&self) -> impl Fn(fjall::Guard) -> Result<(Bytes, Bytes), TablesError> + use<> {
+        let integrity = Arc::clone(&self.shared.integrity);
+        move |entry| match entry.into_inner() {
+            Ok((key, value)) => Ok((Bytes::from(key).slice(2..), value.into())),
+            Err(error) => Err(TablesError::Read { source: integrity.noted(error) }),
+        }
+    }
+
+    fn read_failed(&self) -> impl Fn(fjall::Error) -> TablesError {
+        |error| TablesError::Read { source: self.shared.integrity.noted(error) }
     }
 
     /// The key as stored in the engine: the table number, then the key.
@@ -269,7 +305,9 @@ impl TablesBatch {
     }
 }
 
-fn open(dir: &Path, options: TablesOptions) -> fjall::Result<(Database, Keyspace)> {
+fn open(dir: &Path, options: TablesOptions) -> fjall::Result<(Database, Keyspace, Arc<Integrity>)> {
+    verify_manifests(dir)?;
+
     let config = Database::builder(dir)
         .worker_threads(WORKERS)
         .max_journaling_size(JOURNAL_BYTES_MAX)
@@ -278,14 +316,8 @@ fn open(dir: &Path, options: TablesOptions) -> fjall::Result<(Database, Keyspace
     let database = options.cache.open(config)?;
     let create = || keyspace_options(options.memtable_bytes_max);
     let keyspace = database.keyspace(KEYSPACE, create)?;
-    Ok((database, keyspace))
-}
-
-fn pair(entry: fjall::Guard) -> Result<(Bytes, Bytes), TablesError> {
-    match entry.into_inner() {
-        Ok((key, value)) => Ok((Bytes::from(key).slice(2..), value.into())),
-        Err(source) => Err(TablesError::Read { source }),
-    }
+    let integrity = Integrity::open(&[&keyspace])?.into();
+    Ok((database, keyspace, integrity))
 }
 
 #[cfg(test)]

@@ -27,6 +27,7 @@ mod result;
 mod retain;
 mod row_codec;
 mod runner;
+mod scrub;
 mod shared;
 mod snapshot;
 mod status;

@@ -91,6 +91,7 @@ impl Live<'_> {
     /// Advances to the log's current position. Returns false if there was nothing to do.
     pub fn pass(&mut self) -> Result<bool, RunError> {
         let applied = self.runner.shard.applied();
+        self.check_damage()?;
         self.checkpoint_if_input_trimmed()?;
         self.find_topics()?;
 
@@ -485,7 +486,7 @@ pub(crate) fn relation_failed(error: RelationError) -> RunError {
 }
 
 pub(crate) fn state_failed(error: TablesError) -> RunError {
-    RunError::Blocked(error.to_string())
+    if error.is_damage() { RunError::Rebuild(error.to_string()) } else { RunError::Blocked(error.to_string()) }
 }
 
 pub(crate) fn cannot_encode(error: impl std::fmt::Display) -> RunError {
