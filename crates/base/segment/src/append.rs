@@ -173,10 +173,21 @@ impl PartitionFiles {
         let Some(ends) = self.visible.read().last().map(|segment| segment.ends) else {
             return Ok(UnpublishedAppends::default());
         };
-        if self.is_closed(ends.name()) {
+        if self.is_closed(ends.name()) || self.is_damaged(ends.name()) {
             // The next append starts a new segment.
             return Ok(UnpublishedAppends::default());
         }
+
+        match self.continue_segment(ends) {
+            Err(error) if daybook_world::is_damage(&error.source) => {
+                self.shared.report(self.id, ends.name(), &error);
+                Ok(UnpublishedAppends::default())
+            }
+            continued => continued,
+        }
+    }
+
+    fn continue_segment(&self, ends: SegmentEnds) -> Result<UnpublishedAppends, DiskError> {
         let indexed_at = match ends.index_bytes {
             0 => 0,
             bytes => self.last_indexed(&ends, bytes)?,
@@ -190,7 +201,7 @@ impl PartitionFiles {
         let mut entry = [0; ENTRY_BYTES];
         let file = self.file(ends.name(), FileKind::Index)?;
         file.read_at(&mut entry, index_bytes.saturating_sub(ENTRY_BYTES as u64))?;
-        Ok(Entry::from_bytes(&entry).map_or(ends.data_bytes, |entry| entry.at.into()))
+        Ok(Entry::from_bytes(&entry).map_or(ends.data_bytes, |entry| ends.data_bytes.min(entry.at.into())))
     }
 
     /// Largest timestamp in the first batch of the segment at `base`; `None` if the segment does not exist.
@@ -210,7 +221,7 @@ impl PartitionFiles {
     }
 
     fn begin_segment(&self, pending: &mut UnpublishedAppends, base: Offset) -> Result<(), DiskError> {
-        if self.visible.read().is_empty() && pending.segments.is_empty() {
+        if pending.segments.is_empty() {
             self.shared.disk.create_dir_all(&self.dir())?;
         }
         // Record the segment before creating its files, so that a failure can be rolled back completely.

@@ -45,6 +45,15 @@ pub enum Damage {
 }
 
 impl ReadError {
+    /// Whether stored bytes are wrong, missing or unreadable.
+    pub fn is_damage(&self) -> bool {
+        match self {
+            Self::Disk(error) => daybook_world::is_damage(&error.source),
+            Self::Damaged { .. } => true,
+            Self::Removed => false,
+        }
+    }
+
     pub fn kind(&self) -> FaultKind {
         match self {
             // A damaged object in the bucket.

@@ -1,6 +1,6 @@
 //! The files of one partition, and which parts of them are visible to readers.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -14,7 +14,7 @@ use crate::file_names::{self, FileKind, SegmentName};
 use crate::index::{Blocks, Heads};
 use crate::open_file_cache::{Handles, Key};
 use crate::rewrite::Rewrites;
-use crate::verified_ranges::Ranges;
+use crate::verified_ranges::ExpiringRanges;
 use crate::{FileEnds, SegmentEnds, TieredOffsets};
 
 /// State shared by the partitions of a shard.
@@ -27,6 +27,14 @@ pub(crate) struct Shared {
     pub index_blocks: Blocks,
     /// Partitions with rewritten segments that no checkpoint has adopted yet.
     pub rewritten: Mutex<HashSet<PartitionId>>,
+    /// The segments that wait for a repair, with the first error of each. No other lock is taken while it is held.
+    pub damaged: Mutex<HashMap<(PartitionId, SegmentName), String>>,
+}
+
+impl Shared {
+    pub fn path(&self, partition: PartitionId, segment: SegmentName, kind: FileKind) -> PathBuf {
+        self.root.join(partition.to_string()).join(file_names::file(segment, kind))
+    }
 }
 
 /// The files of one partition. An idle one keeps a few hundred bytes and no descriptor.
@@ -61,30 +69,16 @@ pub(crate) struct Segment {
 /// Information cached from earlier reads of a segment.
 #[derive(Debug, Default)]
 pub(crate) struct ReadCache {
-    /// Byte ranges that have been verified.
-    pub checked: Mutex<Ranges>,
+    pub verified: Mutex<ExpiringRanges>,
+    /// Held to verify a range for sendfile.
+    pub verifying: Mutex<()>,
+    pub verifying_ahead: Mutex<()>,
     pub index_heads: Heads,
-    /// The index is damaged, so reads do not use it.
-    pub index_is_bad: AtomicBool,
 }
 
 impl Segment {
     pub(crate) fn new(ends: SegmentEnds) -> Self {
         Self { ends, seen: Arc::default() }
-    }
-
-    /// A segment that this process wrote.
-    pub(crate) fn appended(ends: SegmentEnds) -> Self {
-        let mut segment = Self::new(SegmentEnds { data_bytes: 0, ..ends });
-        segment.grow(ends);
-        segment
-    }
-
-    /// Extends the segment with data written by this process. The data was checked on arrival and is still in the page
-    /// cache, so reading it back would detect nothing.
-    fn grow(&mut self, ends: SegmentEnds) {
-        self.seen.checked.lock().insert(self.ends.data_bytes..ends.data_bytes);
-        self.ends = ends;
     }
 }
 
@@ -170,8 +164,8 @@ impl PartitionFiles {
         let mut visible = self.visible.write();
         for ends in pending.take().into_iter().flat_map(|pending| pending.segments) {
             match visible.last_mut() {
-                Some(last) if last.ends.name() == ends.name() => last.grow(ends),
-                _ => visible.push(Segment::appended(ends)),
+                Some(last) if last.ends.name() == ends.name() => last.ends = ends,
+                _ => visible.push(Segment::new(ends)),
             }
         }
     }
@@ -242,7 +236,7 @@ impl PartitionFiles {
     }
 
     pub(crate) fn path(&self, segment: SegmentName, kind: FileKind) -> PathBuf {
-        self.dir().join(file_names::file(segment, kind))
+        self.shared.path(self.id, segment, kind)
     }
 
     /// An existing file.

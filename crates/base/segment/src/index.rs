@@ -93,6 +93,10 @@ pub(crate) struct Blocks(Cache<(Key, u64), Block>);
 type Block = Arc<[[u8; ENTRY_BYTES]]>;
 
 impl Blocks {
+    pub(crate) fn forget(&self, file: Key) {
+        self.0.retain(|(key, _), _| *key != file);
+    }
+
     pub(crate) fn limit(&self, bytes_max: u64) {
         self.0.set_capacity(bytes_max / (BLOCK_ENTRIES * ENTRY_BYTES as u64));
     }

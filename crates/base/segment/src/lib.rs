@@ -12,19 +12,23 @@
 //! version and `restore` removes the other. Offsets never change, so there are gaps between segments, between batches
 //! and within batches.
 //!
-//! Damaged data is never served. Checksums and offset order are verified the first time a range written by another
-//! process is read; data appended by this process was checked on arrival. The index is only a hint: if it is missing or
-//! wrong, the segment is scanned from the start.
+//! Damaged data is never served. Checksums and offset order are verified whenever bytes are copied, and shortly before
+//! sendfile. The index is only a hint: if it is missing or wrong, the segment is scanned from the start. Every reader
+//! reports damage to [`PartitionStore::damage`], and [`PartitionFiles::reconstruct`] repairs it from other copies.
 
 mod append;
+mod batch_check;
 mod checkpointed_ends;
+mod damage_reports;
 mod error;
 mod file_names;
 mod files;
 mod index;
 mod open_file_cache;
 mod read;
+mod reconstruct;
 mod rewrite;
+mod slice;
 mod store;
 mod tiered;
 mod verified_ranges;
@@ -32,12 +36,15 @@ mod verify;
 
 pub use append::{Roll, StampedBatch, Unsynced};
 pub use checkpointed_ends::{EndsError, FileEnds, SegmentEnds};
+pub use damage_reports::DamageReport;
 pub use error::{Damage, ReadError, RestoreError};
 pub use file_names::PARTITIONS_DIR;
 pub use files::PartitionFiles;
 pub use open_file_cache::FILES_OPEN_MAX;
-pub use read::FileSlice;
+pub use reconstruct::{OtherCopies, ReconstructError};
 pub use rewrite::{BatchDecision, DamagedSegment, RewriteError, RewriteFilter, Rewritten};
+pub use slice::{FileSlice, SliceReader};
 pub use store::PartitionStore;
 pub use tiered::{CHUNK_LIST_SUFFIX, TieredOffsets, chunk_list_path};
-pub use verify::Verified;
+pub use verified_ranges::VERIFICATION_LIFETIME;
+pub use verify::{Verified, Worked};

@@ -48,9 +48,16 @@ impl Handles {
         if let Some(file) = self.open.lock().touch(key) {
             return Ok(file);
         }
-        // Open outside the lock, because it may wait for the disk. If two threads race, the later handle is kept.
+        // Open outside the lock, because it may wait for the disk. A handle that was added meanwhile is kept, because a
+        // repair may have replaced the file.
         let file = open()?;
-        self.put(key, file.clone());
+        let mut cache = self.open.lock();
+        if let Some(added) = cache.touch(key) {
+            return Ok(added);
+        }
+
+        let closed = cache.put(key, file.clone());
+        drop((cache, closed));
         Ok(file)
     }
 

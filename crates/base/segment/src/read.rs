@@ -3,48 +3,18 @@
 //! A lookup finds a nearby position in the index and then scans batch headers. The checksum does not cover base
 //! offsets, so their order is checked during the scan. Where batches have no gaps, this detects any wrong base offset.
 
-use std::ops::Range;
-use std::path::PathBuf;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
-
 use bytes::Bytes;
-use daybook_record::{BatchError, BatchHeader, CrcCheck, HEADER_BYTES, verify};
+use daybook_record::{BatchError, BatchHeader, HEADER_BYTES, verify};
 use daybook_types::{Offset, TimestampMs};
-use daybook_world::{DiskError, DiskFile};
 
 use crate::file_names::{FileKind, SegmentName};
-use crate::files::{ReadCache, Segment};
+use crate::files::Segment;
 use crate::index::{Entry, Index, IndexSearchResult};
+use crate::slice::{FileSlice, OpenSegment};
 use crate::{Damage, PartitionFiles, ReadError, SegmentEnds};
 
 /// Read size when scanning headers: about one index interval plus a batch.
 const WINDOW_BYTES: usize = 8 * 1024;
-/// Read size when verifying.
-const CHUNK_BYTES: usize = 128 * 1024;
-
-/// Whole, checked batches in a file: ready to be sent.
-#[derive(Clone, Debug)]
-pub struct FileSlice {
-    pub file: Arc<dyn DiskFile>,
-    pub at: u64,
-    pub bytes: usize,
-    /// Base offset of the first batch.
-    pub first_offset: Offset,
-    /// Where reading continues.
-    pub next_offset: Offset,
-}
-
-impl FileSlice {
-    /// The bytes, for a caller that can't use sendfile.
-    pub fn to_bytes(&self) -> Result<Bytes, DiskError> {
-        let mut bytes = vec![0; self.bytes];
-        let read = self.file.read_at(&mut bytes, self.at)?;
-        // The range was verified earlier. If the file was truncated since, the receiver gets a short response.
-        bytes.truncate(read);
-        Ok(bytes.into())
-    }
-}
 
 impl PartitionFiles {
     /// Returns the batch that contains `from` (or the next batch) and the following batches of its segment, up to
@@ -114,12 +84,9 @@ impl PartitionFiles {
                 let visible = self.visible.read();
                 visible.get(choose(&visible)).cloned()
             };
-            let Some(Segment { ends, seen }) = chosen else { return Ok(None) };
-            match self.file(ends.name(), FileKind::Data) {
-                Ok(data) => return Ok(Some(View { files: self, ends, seen, data })),
-                // Trimmed, rewritten or removed between the choice and the opening: choose again.
-                Err(error) if error.is_missing() && !self.has(ends.name()) => {}
-                Err(error) => return Err(error.into()),
+            let Some(chosen) = chosen else { return Ok(None) };
+            if let Some(view) = self.open_segment(&chosen)? {
+                return Ok(Some(view));
             }
         }
     }
@@ -128,10 +95,13 @@ impl PartitionFiles {
     pub(crate) fn open_segment(&self, segment: &Segment) -> Result<Option<View<'_>>, ReadError> {
         let Segment { ends, seen } = segment.clone();
         match self.file(ends.name(), FileKind::Data) {
-            Ok(data) => Ok(Some(View { files: self, ends, seen, data })),
+            Ok(file) => {
+                let data = OpenSegment { shared: self.shared.clone(), partition: self.id, ends, seen, file };
+                Ok(Some(View { files: self, ends, data }))
+            }
             Err(_) if self.is_removed() => Err(ReadError::Removed),
             Err(error) if error.is_missing() && !self.has(ends.name()) => Ok(None),
-            Err(error) => Err(error.into()),
+            Err(error) => Err(self.shared.reported(self.id, ends.name(), error.into())),
         }
     }
 
@@ -144,8 +114,7 @@ impl PartitionFiles {
 pub(crate) struct View<'a> {
     files: &'a PartitionFiles,
     pub ends: SegmentEnds,
-    seen: Arc<ReadCache>,
-    data: Arc<dyn DiskFile>,
+    data: OpenSegment,
 }
 
 /// A batch in a segment.
@@ -170,14 +139,12 @@ impl View<'_> {
         }
         let bytes_max = bytes_max.min(self.bytes_below(first, until)?);
         let (end, next_offset) = self.end_of_slice(first, bytes_max)?;
-        self.check(first.at..end, next_offset)?;
-        Ok(Some(FileSlice {
-            file: self.data.clone(),
-            at: first.at,
-            bytes: (end - first.at) as usize,
-            first_offset: first.header.base_offset,
-            next_offset,
-        }))
+        Ok(Some(self.slice(first, end, next_offset)))
+    }
+
+    fn slice(&self, first: LocatedBatch, end: u64, next_offset: Offset) -> FileSlice {
+        let (at, first_offset) = (first.at, first.header.base_offset);
+        FileSlice { segment: self.data.clone(), at, bytes: (end - at) as usize, first_offset, next_offset }
     }
 
     fn read_one(&self, from: Offset) -> Result<Bytes, ReadError> {
@@ -190,11 +157,25 @@ impl View<'_> {
 
     /// The batch that contains `from`, or the next one.
     fn first_from(&self, scan: &mut Scan<'_>, from: Offset) -> Result<LocatedBatch, ReadError> {
+        let mut previous: Option<LocatedBatch> = None;
         while let Some(placed) = scan.next()? {
-            if placed.header.next_offset() > from {
-                return Ok(placed);
+            if placed.header.next_offset() <= from {
+                previous = Some(placed);
+                continue;
             }
+
+            // A gap means that records were removed, but damage to either header looks the same.
+            if let Some(previous) =
+                previous.filter(|previous| previous.header.next_offset() < placed.header.base_offset)
+            {
+                if placed.header.base_offset > from {
+                    self.data.verify(previous.at..previous.end(), previous.header.base_offset)?;
+                }
+                self.data.check_following(placed.end(), placed.header.next_offset())?;
+            }
+            return Ok(placed);
         }
+
         // The scan has checked that the last batch ends where the segment does, which is after `from`.
         let damage = Damage::End { found: from, expected: self.ends.next_offset };
         Err(self.damaged(self.ends.data_bytes, from, damage))
@@ -247,11 +228,12 @@ impl View<'_> {
         let mut scan = self.scan_from(|entry| entry.max_timestamp_before < at || entry.offset <= from)?;
         while let Some(placed) = scan.next()? {
             if placed.header.max_timestamp < at || placed.header.next_offset() <= from {
+                self.data.verify(placed.at..placed.end(), placed.header.base_offset)?;
                 continue;
             }
             let batch = self.batch(placed)?;
             let found = daybook_record::offset_for_timestamp(&batch, at, from);
-            if let Some(found) = found.map_err(|fault| self.undecodable(placed, fault))? {
+            if let Some(found) = found.map_err(|fault| self.undecodable(placed.at, placed.header.base_offset, fault))? {
                 return Ok(Some(found));
             }
         }
@@ -264,7 +246,8 @@ impl View<'_> {
         while let Some(placed) = scan.next()? {
             if placed.header.max_timestamp >= latest {
                 let batch = self.batch(placed)?;
-                return daybook_record::latest_record(&batch).map_err(|fault| self.undecodable(placed, fault));
+                return daybook_record::latest_record(&batch)
+                    .map_err(|fault| self.undecodable(placed.at, placed.header.base_offset, fault));
             }
         }
         Ok(None)
@@ -289,18 +272,14 @@ impl View<'_> {
         let mut latest: Option<(Offset, TimestampMs)> = None;
         for placed in partial.into_iter().chain(whole) {
             let found = daybook_record::latest_record_from(&self.batch(placed)?, from);
-            let found = found.map_err(|fault| self.undecodable(placed, fault))?;
+            let found = found.map_err(|fault| self.undecodable(placed.at, placed.header.base_offset, fault))?;
             latest = found.filter(|found| latest.is_none_or(|latest| found.1 > latest.1)).or(latest);
         }
         Ok(latest)
     }
 
     pub(crate) fn batch(&self, placed: LocatedBatch) -> Result<Bytes, ReadError> {
-        // Verify the batch before trusting its length.
-        self.check(placed.at..placed.end(), placed.header.next_offset())?;
-        let mut bytes = vec![0; placed.header.batch_bytes];
-        self.fill(&mut bytes, placed.at, placed.header.base_offset)?;
-        Ok(bytes.into())
+        self.slice(placed, placed.end(), placed.header.next_offset()).to_bytes()
     }
 
     /// A scan from the last indexed batch for which `below` holds, or from the start of the segment.
@@ -310,111 +289,40 @@ impl View<'_> {
             IndexSearchResult::Entry(entry) => entry,
             IndexSearchResult::Before => return Ok(start),
             IndexSearchResult::Unreadable => {
-                self.note_bad_index();
+                let file = self.files.path(self.ends.name(), FileKind::Index);
+                self.files.shared.report(
+                    self.files.id,
+                    self.ends.name(),
+                    &format_args!("{} is damaged", file.display()),
+                );
                 return Ok(start);
             }
         };
+
+        // After an error, either the entry or the batch is wrong. A scan from the start shows which.
         let mut scan = self.scan(entry.at.into(), entry.offset);
-        if scan.peek().is_ok() {
-            return Ok(scan);
-        }
-        // Either the entry or the batch is wrong. A scan from the start shows which.
-        self.note_bad_index();
-        Ok(start)
+        Ok(if scan.peek().is_ok() { scan } else { start })
     }
 
     fn search_index(&self, below: impl Fn(&Entry) -> bool) -> Result<IndexSearchResult, ReadError> {
         let bytes = self.ends.index_bytes;
-        if bytes == 0 || self.seen.index_is_bad.load(Ordering::Relaxed) {
+        if bytes == 0 {
             return Ok(IndexSearchResult::Before);
         }
-        match self.files.file(self.ends.name(), FileKind::Index) {
-            Ok(file) => {
-                let key = self.files.key(self.ends.name(), FileKind::Index);
-                let blocks = &self.files.shared.index_blocks;
-                Ok(Index { key, file: &*file, bytes, heads: &self.seen.index_heads, blocks }.last_where(below)?)
-            }
+
+        let (key, blocks) = (self.files.key(self.ends.name(), FileKind::Index), &self.files.shared.index_blocks);
+        let (file, heads) = (self.files.file(self.ends.name(), FileKind::Index), &self.data.seen.index_heads);
+        match file.and_then(|file| Index { key, file: &*file, bytes, heads, blocks }.last_where(below)) {
+            Ok(found) => Ok(found),
             // Trimmed or rewritten since this read began; the data is still open.
             Err(error) if error.is_missing() && !self.files.has(self.ends.name()) => Ok(IndexSearchResult::Before),
-            Err(error) if error.is_missing() => Ok(IndexSearchResult::Unreadable),
+            Err(error) if daybook_world::is_damage(&error.source) => Ok(IndexSearchResult::Unreadable),
             Err(error) => Err(error.into()),
-        }
-    }
-
-    fn note_bad_index(&self) {
-        if !self.seen.index_is_bad.swap(true, Ordering::Relaxed) && !self.files.is_removed() {
-            let file = self.files.path(self.ends.name(), FileKind::Index);
-            tracing::warn!(file = %file.display(), "segment index is damaged, scanning instead");
         }
     }
 
     pub(crate) fn scan(&self, at: u64, expected: Offset) -> Scan<'_> {
         Scan { view: self, at, expected, exact: true, window: Vec::new(), window_at: 0 }
-    }
-
-    /// Verifies the parts of `range` not yet verified by this process. `range` is aligned to batches, and the following
-    /// batch begins at `next_offset` or later.
-    fn check(&self, range: Range<u64>, next_offset: Offset) -> Result<(), ReadError> {
-        let missing = self.seen.checked.lock().missing(range.clone());
-        for part in missing {
-            let last = part.end == range.end;
-            self.check_part(part, last.then_some(next_offset))?;
-        }
-        self.seen.checked.lock().insert(range);
-        Ok(())
-    }
-
-    /// Reads every byte of `part`: checksums, and offsets in order.
-    fn check_part(&self, part: Range<u64>, next_offset: Option<Offset>) -> Result<(), ReadError> {
-        let mut chunk = vec![0; CHUNK_BYTES.min((part.end - part.start) as usize)];
-        let mut at = part.start;
-        let mut expected = None;
-        while at < part.end {
-            let mut filled = chunk.len().min((part.end - at) as usize);
-            self.fill(&mut chunk[..filled], at, expected.unwrap_or(self.ends.base_offset))?;
-            let mut read = 0;
-            // Whole batches of this chunk.
-            while filled > read {
-                let placed = self.placed(&chunk[read..filled], at, part.end);
-                let placed = match placed {
-                    Ok(placed) => placed,
-                    // The header may span the chunk boundary; it is read again with the next chunk.
-                    Err(_) if read > 0 && filled - read < HEADER_BYTES => break,
-                    Err(damage) => return Err(self.damaged(at, expected.unwrap_or(self.ends.base_offset), damage)),
-                };
-                let header = placed.header;
-                if let Some(expected) = expected.filter(|expected| header.base_offset < *expected) {
-                    let damage = Damage::Order { found: header.base_offset, expected };
-                    return Err(self.damaged(at, expected, damage));
-                }
-                let mut crc = CrcCheck::new(&header);
-                let mut left = header.batch_bytes;
-                if left > filled - read {
-                    if read > 0 {
-                        break; // begins a chunk of its own
-                    }
-                    while left > 0 {
-                        filled = chunk.len().min(left);
-                        self.fill(&mut chunk[..filled], placed.end() - left as u64, header.base_offset)?;
-                        crc.update(&chunk[..filled]);
-                        left -= filled;
-                    }
-                    filled = 0;
-                } else {
-                    crc.update(&chunk[read..read + left]);
-                    read += left;
-                }
-                crc.finish().map_err(|fault| self.damaged(at, header.base_offset, Damage::Batch(fault)))?;
-                at = placed.end();
-                expected = Some(header.next_offset());
-            }
-        }
-        match (expected, next_offset) {
-            (Some(found), Some(expected)) if found > expected => {
-                Err(self.damaged(part.end, expected, Damage::Order { found: expected, expected: found }))
-            }
-            _ => Ok(()),
-        }
     }
 
     /// Parses the batch that begins with `bytes`, which may be incomplete. The batch must end at or before `end`.
@@ -426,24 +334,14 @@ impl View<'_> {
         Ok(LocatedBatch { at, header })
     }
 
-    pub(crate) fn fill(&self, buffer: &mut [u8], at: u64, offset: Offset) -> Result<(), ReadError> {
-        let read = self.data.read_at(buffer, at)?;
-        if read < buffer.len() {
-            return Err(self.damaged(at + read as u64, offset, Damage::Short { end: self.ends.data_bytes }));
-        }
-        Ok(())
+    /// The checksum is correct, so a repair would not help.
+    pub(crate) fn undecodable(&self, at: u64, offset: Offset, fault: BatchError) -> ReadError {
+        let file = self.files.path(self.ends.name(), FileKind::Data);
+        ReadError::Damaged { file, at, offset, damage: Damage::Batch(fault) }
     }
 
-    fn undecodable(&self, placed: LocatedBatch, fault: BatchError) -> ReadError {
-        self.damaged(placed.at, placed.header.base_offset, Damage::Batch(fault))
-    }
-
-    pub(crate) fn damaged(&self, at: u64, offset: Offset, damage: Damage) -> ReadError {
-        ReadError::Damaged { file: self.file(FileKind::Data), at, offset, damage }
-    }
-
-    pub(crate) fn file(&self, kind: FileKind) -> PathBuf {
-        self.files.path(self.ends.name(), kind)
+    fn damaged(&self, at: u64, offset: Offset, damage: Damage) -> ReadError {
+        self.data.damaged(at, offset, damage)
     }
 }
 
@@ -510,7 +408,7 @@ impl Scan<'_> {
             let bytes = if hop { wanted } else { left.min(WINDOW_BYTES) };
             self.window.resize(bytes, 0);
             self.window_at = self.at;
-            self.view.fill(&mut self.window, self.at, self.expected)?;
+            self.view.data.fill(&mut self.window, self.at, self.expected)?;
         }
         let from = (self.at - self.window_at) as usize;
         Ok(&self.window[from..from + wanted])

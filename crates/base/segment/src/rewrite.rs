@@ -15,7 +15,7 @@ mod writer;
 use std::ops::Range;
 
 use bytes::Bytes;
-use daybook_record::{BatchError, BatchHeader, Record, filter_batch, verify};
+use daybook_record::{BatchError, BatchHeader, Record, filter_batch};
 use daybook_types::Offset;
 use daybook_world::DiskError;
 use thiserror::Error;
@@ -23,17 +23,18 @@ use thiserror::Error;
 use self::progress::Replacement;
 pub(crate) use self::progress::Rewrites;
 pub use self::repair::DamagedSegment;
+pub(crate) use self::writer::SYNC_BYTES;
 use self::writer::Writer;
 use crate::append::SEGMENT_BYTES_MAX;
 use crate::file_names::SegmentName;
 use crate::files::Segment;
-use crate::read::{LocatedBatch, View};
-use crate::{Damage, PartitionFiles, ReadError, SegmentEnds};
+use crate::read::View;
+use crate::{PartitionFiles, ReadError, SegmentEnds};
 
 /// A segment that would shrink by less than this is not worth rewriting.
 const SAVED_PERCENT_MIN: u64 = 5;
 /// Disk space that a rewrite must leave free, so that the log can continue.
-const FREE_BYTES_MIN: u64 = 64 * 1024 * 1024;
+pub(crate) const FREE_BYTES_MIN: u64 = 64 * 1024 * 1024;
 
 /// Decides what a rewrite keeps, and how fast it goes.
 pub trait RewriteFilter {
@@ -356,9 +357,7 @@ fn each_batch<S: RewriteFilter>(
 ) -> Result<(), RewriteError<S::Error>> {
     let mut scan = view.scan(0, view.ends.base_offset);
     while let Some(placed) = scan.next()? {
-        let bytes = view.batch(placed)?;
-        // Verify the exact bytes to be written, so that damaged data does not get a valid checksum.
-        let header = verify(&bytes).map_err(|fault| damaged(view, placed, fault))?;
+        let (header, bytes) = (placed.header, view.batch(placed)?);
         let is_last = keeps_last && placed.end() == view.ends.data_bytes;
         let fate = if !is_last {
             record_filter.batch(&header).map_err(RewriteError::RewriteFilter)?
@@ -403,8 +402,4 @@ impl<E> From<BatchError> for Stop<E> {
     fn from(_: BatchError) -> Self {
         Self::InvalidRecords
     }
-}
-
-fn damaged(view: &View<'_>, placed: LocatedBatch, fault: BatchError) -> ReadError {
-    view.damaged(placed.at, placed.header.base_offset, Damage::Batch(fault))
 }

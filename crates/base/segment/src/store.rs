@@ -13,7 +13,7 @@ use crate::file_names::{self, FileKind};
 use crate::files::Shared;
 use crate::index::Blocks;
 use crate::open_file_cache::Handles;
-use crate::tiered::check_reachable;
+use crate::tiered::{check_reachable, chunk_list_path};
 use crate::{FileEnds, PartitionFiles, RestoreError, SegmentEnds};
 
 /// All partitions of one shard that have, or will have, files.
@@ -35,6 +35,7 @@ impl PartitionStore {
             handles: Handles::default(),
             index_blocks: Blocks::default(),
             rewritten: Mutex::default(),
+            damaged: Mutex::default(),
         });
         Ok(Self { shared, partitions: RwLock::default() })
     }
@@ -48,6 +49,17 @@ impl PartitionStore {
     /// ones. Fails if data is missing. The index must also have its recorded length, although reads could work without
     /// it.
     pub fn restore(&self, id: PartitionId, ends: &FileEnds) -> Result<Arc<PartitionFiles>, RestoreError> {
+        self.restore_with(id, ends, false)
+    }
+
+    /// Like [`Self::restore`]. An incomplete file is only reported to [`Self::damage`] if the bucket has it, or if the
+    /// shard `is_replicated`.
+    pub fn restore_with(
+        &self,
+        id: PartitionId,
+        ends: &FileEnds,
+        is_replicated: bool,
+    ) -> Result<Arc<PartitionFiles>, RestoreError> {
         let files = PartitionFiles::new(id, self.shared.clone(), ends);
         let dir = files.dir();
         let mut present = self.shared.disk.list(&dir)?;
@@ -59,14 +71,23 @@ impl PartitionStore {
                     continue; // left among `present`, and removed if it is there
                 }
                 let file = dir.join(name);
-                match found {
+                let restored = match found.map(|index| present.swap_remove(index)) {
+                    Some(_) => self.cut(file.clone(), end),
                     None => {
                         check_reachable(&*self.shared.disk, &file)?;
-                        return Err(RestoreError::Missing { file, end });
+                        Err(RestoreError::Missing { file: file.clone(), end })
                     }
-                    Some(index) => present.swap_remove(index),
                 };
-                self.cut(file, end)?;
+
+                let Err(error) = restored else { continue };
+                let has_copy = match &error {
+                    RestoreError::Disk(error) => is_replicated && daybook_world::is_damage(&error.source),
+                    _ => is_replicated || self.is_in_bucket(&file)?,
+                };
+                if !has_copy {
+                    return Err(error);
+                }
+                self.shared.report(id, segment.name(), &error);
             }
         }
         for name in &present {
@@ -79,6 +100,13 @@ impl PartitionStore {
         let files = Arc::new(files);
         self.partitions.write().insert(id, files.clone());
         Ok(files)
+    }
+
+    /// A disk that reads from the bucket does not list chunk lists. Without one, they are removed as unknown files.
+    fn is_in_bucket(&self, file: &Path) -> Result<bool, DiskError> {
+        let list = chunk_list_path(file);
+        let names = self.shared.disk.list(file.parent().unwrap_or(file))?;
+        Ok(self.shared.disk.exists(&list)? && !names.iter().any(|name| list.ends_with(name)))
     }
 
     /// The truncation need not be durable, because it is repeated after a crash.
@@ -106,6 +134,11 @@ impl PartitionStore {
 
     pub fn get(&self, id: PartitionId) -> Option<Arc<PartitionFiles>> {
         self.partitions.read().get(&id).cloned()
+    }
+
+    /// All partitions, in no particular order.
+    pub fn all(&self) -> Vec<Arc<PartitionFiles>> {
+        self.partitions.read().values().cloned().collect()
     }
 
     /// Adopts all completed rewrites into the checkpoint that is starting, so that [`PartitionFiles::ends`] lists them

@@ -1,10 +1,28 @@
-//! Which bytes of a segment this process has checked.
+//! Which bytes of a segment were verified recently.
 
 use std::iter;
 use std::ops::Range;
+use std::time::{Duration, Instant};
 
+/// How long sendfile relies on a verification. A range that is read continuously is verified once in this time.
+pub const VERIFICATION_LIFETIME: Duration = Duration::from_secs(30);
 /// Maximum number of separate ranges. Beyond it, random reads verify some data again.
 const RANGES_MAX: usize = 64;
+
+/// Ranges that all expire with the oldest one.
+#[derive(Debug, Default)]
+pub(crate) struct ExpiringRanges(Option<(Instant, Ranges)>);
+
+impl ExpiringRanges {
+    pub(crate) fn at(&mut self, now: Instant) -> &mut Ranges {
+        self.0.take_if(|(since, _)| now.duration_since(*since) >= VERIFICATION_LIFETIME);
+        &mut self.0.get_or_insert_with(|| (now, Ranges::default())).1
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.0 = None;
+    }
+}
 
 /// A set of bytes as ascending ranges that don't touch.
 #[derive(Debug, Default)]

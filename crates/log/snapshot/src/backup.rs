@@ -6,14 +6,12 @@
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use daybook_codec::DecodeError;
 use daybook_kv::Store;
-use daybook_segment::PartitionStore;
 use daybook_types::{Lsn, TimestampMs};
-use daybook_world::{RealDisk, Verb};
+use daybook_world::Verb;
 
 use crate::error::{SnapshotError, cannot};
 use crate::file::{OpenFile, Partitions, create_parent, list, remove};
@@ -90,8 +88,7 @@ impl Backup {
         index.sync()?;
         Manifest { origin, pages, hashes }.write(&incoming)?;
 
-        let stored = Manifest::read(&incoming)?.read_index(&incoming, |_| Ok(()))?;
-        verify_records(&incoming, &stored).map_err(|error| SnapshotError::Records { cause: error.to_string() })?;
+        Manifest::read(&incoming)?.read_index(&incoming, |_| Ok(()))?;
         let number = earlier.last().map_or(1, |(number, _)| number.saturating_add(1));
         fs::rename(&incoming, dir.join(format!("{COMPLETE_PREFIX}{number}")))
             .map_err(cannot(Verb::Rename, &incoming))?;
@@ -260,13 +257,4 @@ fn complete_checkpoints(dir: &Path) -> Result<Vec<(u64, PathBuf)>, SnapshotError
     let mut found: Vec<(u64, _)> = list(dir)?.into_iter().filter_map(|path| Some((number(&path)?, path))).collect();
     found.sort();
     Ok(found)
-}
-
-/// Checks the batches themselves: the hashes of a transfer do not detect damage on the sender's disk.
-fn verify_records(dir: &Path, partitions: &Partitions) -> Result<(), Box<dyn std::error::Error>> {
-    let store = PartitionStore::open(Arc::new(RealDisk::open(dir)?), Path::new(""))?;
-    for (id, ends) in &partitions.0 {
-        store.restore(*id, ends)?.verify(|_| {})?;
-    }
-    Ok(())
 }

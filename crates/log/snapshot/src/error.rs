@@ -26,7 +26,9 @@ pub enum SnapshotError {
     Busy,
     #[error("{} is damaged: its length or checksum is wrong; use another backup", file.display())]
     Damaged { file: PathBuf },
-    #[error("the copied records are not valid: {cause}; check the server's directory with `daybook log verify`")]
+    #[error(
+        "the copied records are not valid: {cause}; try again after the server has repaired them, or check its directory with `daybook log verify`"
+    )]
     Records { cause: String },
     #[error("{} does not contain a complete backup; create one with `daybook backup`", dir.display())]
     NoBackup { dir: PathBuf },

@@ -41,6 +41,10 @@ pub(crate) enum Request {
     },
     /// The next page of the state of views. The last one is empty.
     Views,
+    /// The copy of the segment with this file has failed verification.
+    Damaged {
+        file: u64,
+    },
 }
 
 impl Request {
@@ -52,6 +56,7 @@ impl Request {
             Self::Release => (4, Vec::new()),
             Self::ChunkList { file } => (5, vec![*file]),
             Self::Views => (9, Vec::new()),
+            Self::Damaged { file } => (10, vec![*file]),
         };
         seal(|out| {
             out.u64(pin.0);
@@ -70,6 +75,7 @@ impl Request {
             4 => Self::Release,
             5 => Self::ChunkList { file: from.u64()? },
             9 => Self::Views,
+            10 => Self::Damaged { file: from.u64()? },
             tag => return Err(DecodeError::UnknownTag { tag }),
         };
         from.expect_end()?;

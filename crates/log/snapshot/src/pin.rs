@@ -16,8 +16,8 @@ use std::{fmt, fs};
 use bytes::Bytes;
 use daybook_codec::DecodeError;
 use daybook_kv::{KvError, Space, Store};
-use daybook_segment::chunk_list_path;
-use daybook_world::{Disk, Verb};
+use daybook_segment::{PartitionStore, chunk_list_path};
+use daybook_world::{Disk, DiskError, Verb};
 use parking_lot::Mutex;
 use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_128;
@@ -38,6 +38,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 pub struct Pins {
     shard_dir: PathBuf,
     kv: Weak<Store>,
+    files: Weak<PartitionStore>,
     /// Reads the files that are only in the bucket.
     tier: Option<Arc<dyn Disk>>,
     pinned: Arc<Mutex<HashMap<PinId, Pin>>>,
@@ -71,13 +72,25 @@ impl Pins {
     /// Removes the links that an earlier process left in `shard_dir`. Only a pin keeps `kv` open.
     pub fn new(shard_dir: &Path, kv: &Arc<Store>) -> Self {
         drop(Links(shard_dir.join(PINS_DIR)));
-        Self { shard_dir: shard_dir.to_owned(), kv: Arc::downgrade(kv), tier: None, pinned: Arc::default() }
+        Self {
+            shard_dir: shard_dir.to_owned(),
+            kv: Arc::downgrade(kv),
+            files: Weak::new(),
+            tier: None,
+            pinned: Arc::default(),
+        }
     }
 
     /// Includes the files that are only in a bucket. `tier` must open them by their absolute paths.
     #[must_use]
     pub fn with_tier(self, tier: Option<Arc<dyn Disk>>) -> Self {
         Self { tier, ..self }
+    }
+
+    /// Reports the damage that transfers find to `files`, so that it is repaired before they are repeated.
+    #[must_use]
+    pub fn reporting_to(self, files: &Arc<PartitionStore>) -> Self {
+        Self { files: Arc::downgrade(files), ..self }
     }
 
     /// Pins the last committed checkpoint for a reader in this process.
@@ -148,6 +161,10 @@ impl Pins {
                 path if path.exists() => Vec::new(),
                 path => fs::read(chunk_list_path(&path)).map_err(cannot(Verb::Read, &path))?,
             },
+            Request::Damaged { file } => {
+                self.report(&pin.path(file, &(0..1), 1)?, &"its copy in a snapshot or backup is damaged");
+                Vec::new()
+            }
             Request::Release => {
                 pinned.remove(&id);
                 Vec::new()
@@ -166,9 +183,25 @@ impl Pins {
         self.pinned.lock().clear();
     }
 
-    fn read(&self, path: &Path, range: Range<u64>) -> Result<Vec<u8>, SnapshotError> {
+    fn report(&self, path: &Path, cause: &dyn fmt::Display) {
+        if let Some(files) = self.files.upgrade() {
+            files.report_file(path, cause);
+        }
+    }
+
+    fn report_if_damage(&self, error: &DiskError) {
+        if daybook_world::is_damage(&error.source) {
+            self.report(&error.path, error);
+        }
+    }
+
+    fn read(&self, path: &Path, range: Range<u64>) -> Result<Vec<u8>, DiskError> {
+        self.read_file(path, range).inspect_err(|error| self.report_if_damage(error))
+    }
+
+    fn read_file(&self, path: &Path, range: Range<u64>) -> Result<Vec<u8>, DiskError> {
         let Some(tier) = self.tier.as_ref().filter(|_| !path.exists()) else {
-            return Ok(OpenFile::read_only(path)?.read(range)?);
+            return OpenFile::read_only(path)?.read(range);
         };
         let file = tier.open(&std::path::absolute(path).map_err(cannot(Verb::Open, path))?)?;
         let mut bytes = vec![0; (range.end - range.start) as usize];
@@ -205,7 +238,9 @@ impl Pins {
                 Err(error) if error.kind() == ErrorKind::NotFound && meta()? != before => {
                     return Err(SnapshotError::Busy);
                 }
-                linked => linked.map_err(cannot(Verb::Create, &link))?,
+                linked => {
+                    linked.map_err(cannot(Verb::Create, &link)).inspect_err(|error| self.report_if_damage(error))?
+                }
             }
         }
         Ok((Box::new(all.into_iter().flatten()), before, partitions))

@@ -6,13 +6,15 @@
 use std::collections::HashSet;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::{fs, thread};
 
 use bytes::Bytes;
 use daybook_codec::DecodeError;
 use daybook_kv::Store;
-use daybook_world::Verb;
+use daybook_segment::{PartitionStore, SegmentEnds};
+use daybook_types::PartitionId;
+use daybook_world::{RealDisk, Verb};
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_128};
 
 use crate::error::{SnapshotError, cannot};
@@ -154,16 +156,22 @@ impl<'a> Receiver<'a> {
 
         let mut hashes = Vec::with_capacity(files.len());
         let growing = partitions.growing_files();
-        for (number, (path, bytes)) in (0..).zip(&files) {
-            let may_be_in_bucket = self.shares_bucket && *bytes > 0 && !growing.contains(path);
-            if may_be_in_bucket && self.chunk_list(number, &to.join(path))? {
-                self.transferred.bytes_in_bucket += bytes;
-                continue;
+        let (copies, mut numbers) = (PartitionStore::open(Arc::new(RealDisk::open(to)?), Path::new(""))?, 0..);
+        for (id, segment) in partitions.0.iter().flat_map(|(id, ends)| ends.segments.iter().map(|ends| (*id, *ends))) {
+            let first = numbers.start;
+            for ((path, bytes), number) in segment.files(id).zip(&mut numbers) {
+                if self.shares_bucket && !growing.contains(&path) && self.chunk_list(number, &to.join(&path))? {
+                    self.transferred.bytes_in_bucket += bytes;
+                    continue;
+                }
+
+                let local = local.and_then(|dir| OpenFile::read_only(&dir.join(&path)).ok());
+                hashes.push(self.file(number, bytes, &to.join(&path), local, reuse)?);
+                self.transferred.files += 1;
             }
 
-            let local = local.and_then(|dir| OpenFile::read_only(&dir.join(path)).ok());
-            hashes.push(self.file(number, *bytes, &to.join(path), local, reuse)?);
-            self.transferred.files += 1;
+            // If the sender does not get the report, its scrub finds the damage.
+            verify_copy(&copies, to, id, segment).inspect_err(|_| drop(self.ask(&Request::Damaged { file: first })))?;
         }
 
         partitions.sync_names(to)?;
@@ -174,6 +182,7 @@ impl<'a> Receiver<'a> {
     fn chunk_list(&mut self, number: u64, path: &Path) -> Result<bool, SnapshotError> {
         let list = unseal(self.ask(&Request::ChunkList { file: number })?)?.rest();
         if !list.is_empty() {
+            unseal(list.clone()).inspect_err(|_| drop(self.ask(&Request::Damaged { file: number })))?;
             remove(path)?;
             let file = OpenFile::writable(&daybook_segment::chunk_list_path(path), 0)?;
             file.write(&list, 0)?;
@@ -255,6 +264,21 @@ impl<'a> Receiver<'a> {
     fn ask(&mut self, request: &Request) -> Result<Bytes, SnapshotError> {
         (self.exchange)(request.encode(self.pin)).map_err(|cause| SnapshotError::Exchange { cause })
     }
+}
+
+/// Checks the batches themselves: the hashes of a transfer do not detect damage on the sender's disk.
+fn verify_copy(
+    copies: &PartitionStore,
+    dir: &Path,
+    id: PartitionId,
+    segment: SegmentEnds,
+) -> Result<(), SnapshotError> {
+    let local = match copies.paths(id, &segment).map(|path| dir.join(path).exists()) {
+        [true, true] => segment,
+        [true, false] => SegmentEnds { index_bytes: 0, ..segment },
+        [false, _] => return Ok(()),
+    };
+    copies.verify_segment(id, local).map_err(|error| SnapshotError::Records { cause: error.to_string() })
 }
 
 /// Writes the chunks durably, beginning at byte `from`.

@@ -6,8 +6,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use daybook_kv::{Op, Options, Space, Store};
-use daybook_segment::{FileEnds, SegmentEnds};
+use daybook_record::{BatchBuilder, Compression};
+use daybook_segment::{FileEnds, PartitionStore, SegmentEnds};
 use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
+use daybook_world::RealDisk;
 use tempfile::{TempDir, tempdir};
 
 use crate::message::{CHUNK_BYTES, Request};
@@ -27,7 +29,8 @@ impl Sender {
     }
 
     /// Commits a checkpoint with one segment, and returns the segment's path.
-    fn checkpoint(&self, generation: u32, content: &[u8]) -> PathBuf {
+    fn checkpoint(&self, generation: u32, value: &[u8]) -> PathBuf {
+        let content = &batch(value)[..];
         let id = PartitionId { topic: TopicId::from_bytes([7; 16]), index: PartitionIndex(0) };
         let segment = SegmentEnds {
             base_offset: Offset(0),
@@ -57,6 +60,28 @@ impl Sender {
     }
 }
 
+fn batch(value: &[u8]) -> Bytes {
+    let mut builder = BatchBuilder::new(Compression::None);
+    builder.push(TimestampMs(0), None, Some(value), &[]);
+    builder.build().unwrap()
+}
+
+#[test]
+fn a_damaged_segment_is_refused_and_its_sender_learns_of_it() {
+    let (mut sender, to) = (Sender::new(), tempdir().unwrap());
+    let path = sender.dir.path().join(sender.checkpoint(0, b"100"));
+    let disk = Arc::new(RealDisk::open(sender.dir.path()).unwrap());
+    let files = Arc::new(PartitionStore::open(disk, Path::new("")).unwrap());
+    let (key, ends) = sender.kv.scan(Space::Partitions, &[]).next().unwrap().unwrap();
+    files.restore(FileEnds::partition_of(&key).unwrap(), &FileEnds::decode(&ends).unwrap()).unwrap();
+    sender.pins = sender.pins.reporting_to(&files);
+    fs::write(path, [&batch(b"100")[..61], &batch(b"110")[61..]].concat()).unwrap();
+
+    let pulled = sender.pull(sender.pins.pin(()).unwrap(), to.path(), None, 100);
+    assert!(matches!(pulled, Err(SnapshotError::Records { .. })));
+    assert_eq!(files.damage().len(), 1);
+}
+
 #[test]
 fn a_pin_is_not_affected_by_later_checkpoints() {
     let (sender, to) = (Sender::new(), tempdir().unwrap());
@@ -65,13 +90,13 @@ fn a_pin_is_not_affected_by_later_checkpoints() {
     let pin = sender.pins.pin(Arc::clone(&hold)).unwrap();
     sender.checkpoint(1, b"second");
     fs::remove_file(sender.dir.path().join(&path)).unwrap();
-    for (file, range) in [(1, 0..1), (0, 0..6), (0, 3..3), (u64::MAX, 0..u64::MAX)] {
+    for (file, range) in [(1, 0..1), (0, 0..batch(b"first").len() as u64 + 1), (0, 3..3), (u64::MAX, 0..u64::MAX)] {
         let answer = sender.pins.answer(Request::Read { file, range }.encode(pin));
         assert!(matches!(answer, Err(SnapshotError::Decode(_))));
     }
 
     sender.pull(pin, to.path(), None, 100).unwrap();
-    assert_eq!(fs::read(to.path().join(path)).unwrap(), b"first");
+    assert_eq!(fs::read(to.path().join(path)).unwrap(), batch(b"first"));
     let copy = Store::open(&to.path().join("index"), Options::default()).unwrap();
     assert_eq!(copy.get(Space::Streams, b"key").unwrap().unwrap(), "0");
     assert_eq!(Arc::strong_count(&hold), 1);
@@ -87,18 +112,18 @@ fn an_interrupted_pull_resumes() {
     sender.pull(sender.pins.pin(()).unwrap(), to.path(), None, 4).unwrap_err();
     let transferred = sender.pull(sender.pins.pin(()).unwrap(), to.path(), None, 100).unwrap();
     assert_eq!(transferred.bytes_reused, 2 * CHUNK_BYTES);
-    assert!(fs::read(to.path().join(path)).unwrap() == content);
+    assert!(fs::read(to.path().join(path)).unwrap() == batch(&content));
 }
 
 #[test]
 fn a_local_file_is_used_only_if_its_content_matches() {
     let (sender, local) = (Sender::new(), Sender::new());
     let path = sender.checkpoint(0, b"content");
-    for (content, reused) in [(b"content", 7), (b"differs", 0)] {
+    for (content, reused) in [(b"content", batch(b"content").len() as u64), (b"differs", 0)] {
         local.checkpoint(0, content);
         let to = tempdir().unwrap();
         let transferred = sender.pull(sender.pins.pin(()).unwrap(), to.path(), Some(local.dir.path()), 100).unwrap();
         assert_eq!(transferred.bytes_reused, reused);
-        assert_eq!(fs::read(to.path().join(&path)).unwrap(), b"content");
+        assert_eq!(fs::read(to.path().join(&path)).unwrap(), batch(b"content"));
     }
 }

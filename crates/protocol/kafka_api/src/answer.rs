@@ -1,9 +1,7 @@
 //! A response is a list of pieces that are written to the socket in order: memory buffers and file ranges.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
-use daybook_world::DiskFile;
+use daybook_shards::FileSlice;
 
 /// A complete response with its length prefix.
 #[derive(Clone, Debug, Default)]
@@ -16,15 +14,7 @@ pub(crate) struct Answer {
 #[derive(Clone, Debug)]
 pub(crate) enum AnswerPiece {
     Memory(Bytes),
-    File(FileRange),
-}
-
-/// `bytes` bytes of a file from byte `at`.
-#[derive(Clone, Debug)]
-pub(crate) struct FileRange {
-    pub file: Arc<dyn DiskFile>,
-    pub at: u64,
-    pub bytes: usize,
+    File(Box<FileSlice>),
 }
 
 impl Answer {

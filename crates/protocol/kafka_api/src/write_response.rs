@@ -6,12 +6,13 @@ use std::task::Poll;
 use std::time::Duration;
 
 use daybook_listen::Stream;
+use daybook_shards::FileSlice;
 use tokio::io::{AsyncWriteExt, Interest};
 use tokio::net::TcpStream;
 use tokio::task::yield_now;
 use tokio::time::timeout;
 
-use crate::answer::{AnswerPiece, FileRange};
+use crate::answer::AnswerPiece;
 
 /// Parts of one vectored write; Linux takes 1024.
 const PARTS_PER_WRITE_MAX: usize = 256;
@@ -36,7 +37,7 @@ pub(crate) async fn transmit(stream: &mut Stream, pieces: &[AnswerPiece], stall_
                 left = rest;
             }
             AnswerPiece::File(range) => {
-                match (&*stream, range.file.descriptor()) {
+                match (&*stream, range.descriptor()) {
                     (Stream::Plain(tcp), Some(file)) => write_file(tcp, file, range, stall_max).await?,
                     _ => write_copy(stream, range, stall_max).await?,
                 }
@@ -77,7 +78,7 @@ async fn write_parts(stream: &mut Stream, mut left: &mut [IoSlice<'_>], stall_ma
 async fn write_file(
     stream: &TcpStream,
     file: BorrowedFd<'_>,
-    range: &FileRange,
+    range: &FileSlice,
     stall_max: Duration,
 ) -> io::Result<()> {
     let end = range.at + range.bytes as u64;
@@ -111,20 +112,12 @@ fn sendfile(stream: &TcpStream, file: BorrowedFd<'_>, at: u64, bytes: usize) -> 
     }
 }
 
-/// For TLS, and for the simulated disks of tests.
-async fn write_copy(stream: &mut Stream, range: &FileRange, stall_max: Duration) -> io::Result<()> {
+/// For TLS. Damage closes the connection before the response is complete, so the client uses none of it.
+async fn write_copy(stream: &mut Stream, range: &FileSlice, stall_max: Duration) -> io::Result<()> {
     let mut memory = vec![0; READ_OFFSET_BYTES + range.bytes.min(READ_BYTES_MAX)];
-    let mut done = 0;
+    let (buffer, mut reader) = (&mut memory[READ_OFFSET_BYTES..], Box::new(range.reader()));
 
-    while done < range.bytes {
-        memory.truncate(READ_OFFSET_BYTES + range.bytes - done);
-        let buffer = &mut memory[READ_OFFSET_BYTES..];
-        let read = range.file.read_at(buffer, range.at + done as u64).map_err(io::Error::other)?;
-        if read == 0 {
-            return Err(file_ended());
-        }
-
-        done += read;
+    while let read @ 1.. = reader.read(buffer).map_err(io::Error::other)? {
         write_parts(stream, &mut [IoSlice::new(&buffer[..read])], stall_max).await?;
         yield_now().await;
     }

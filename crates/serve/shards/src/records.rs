@@ -1,5 +1,8 @@
 //! Records by offset and by time.
 
+use std::ops::Range;
+use std::time::Instant;
+
 use bytes::{Bytes, BytesMut};
 use daybook_partition::{Tail, TailBatch};
 use daybook_record::{BatchError, STAMP_BYTES};
@@ -31,7 +34,15 @@ pub struct Fetched {
 #[derive(Debug)]
 pub enum Piece {
     Memory(Bytes),
+    /// Recently verified, for sendfile.
     File(FileSlice),
+}
+
+/// How a read returns the batches that are in files.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Delivery {
+    Copy,
+    Sendfile,
 }
 
 #[derive(Debug, Error)]
@@ -76,10 +87,11 @@ impl ShardHandle {
         bytes_max: usize,
         at_least_one: bool,
     ) -> Result<Fetched, ReadError> {
-        self.read_isolated(id, from, bytes_max, at_least_one, Isolation::Uncommitted)
+        self.read_until(id, from, bytes_max, at_least_one, Delivery::Copy, |tail| until(tail, Isolation::Uncommitted))
     }
 
     /// [`Self::read`] with an isolation level. The result is empty at the end, or if the next records are not stable.
+    /// Only this read returns ranges of files.
     pub fn read_isolated(
         &self,
         id: PartitionId,
@@ -88,7 +100,7 @@ impl ShardHandle {
         at_least_one: bool,
         isolation: Isolation,
     ) -> Result<Fetched, ReadError> {
-        self.read_until(id, from, bytes_max, at_least_one, |tail| until(tail, isolation))
+        self.read_until(id, from, bytes_max, at_least_one, Delivery::Sendfile, |tail| until(tail, isolation))
     }
 
     /// Like [`Self::read`], for batches that begin below `below`. The first batch is returned even if it is too large.
@@ -99,7 +111,27 @@ impl ShardHandle {
         below: Offset,
         bytes_max: usize,
     ) -> Result<Fetched, ReadError> {
-        self.read_until(id, from, bytes_max, true, |_| below)
+        self.read_until(id, from, bytes_max, true, Delivery::Copy, |_| below)
+    }
+
+    /// The first stored batches in `offsets`, for the repair of another member. They can be below the partition's start.
+    /// Empty if they were all removed.
+    pub fn stored_batches(
+        &self,
+        id: PartitionId,
+        offsets: Range<Offset>,
+        bytes_max: usize,
+    ) -> Result<Bytes, ReadError> {
+        let log = self.derived.log(id).ok_or(ReadError::UnknownPartition { partition: id })?;
+        let (start, end) = log.look(|tail| (tail.start, tail.end));
+        if offsets.start >= end {
+            return Err(ReadError::OffsetOutOfRange { asked: offsets.start, start, end });
+        }
+
+        match self.read_files(id, offsets.clone(), bytes_max, true, Delivery::Copy)? {
+            Some(fetched) => fetched.to_bytes(),
+            None => self.read_below(id, offsets.start.max(start), offsets.end, bytes_max)?.to_bytes(),
+        }
     }
 
     fn read_until(
@@ -108,6 +140,7 @@ impl ShardHandle {
         from: Offset,
         bytes_max: usize,
         at_least_one: bool,
+        delivery: Delivery,
         until: impl Fn(&Tail) -> Offset,
     ) -> Result<Fetched, ReadError> {
         let log = self.derived.log(id).ok_or(ReadError::UnknownPartition { partition: id })?;
@@ -136,19 +169,13 @@ impl ShardHandle {
                 return Ok(fetched);
             }
 
-            if let Some(slice) = self.read_files(id, from, until, bytes_max)? {
-                if slice.bytes <= bytes_max || at_least_one {
-                    fetched.bytes = slice.bytes;
-                    fetched.next_offset = slice.next_offset;
-                    // A file in the bucket is read now, while a failure can still be reported to the client.
-                    let is_local = slice.file.descriptor().is_some();
-                    fetched.pieces.push(if is_local {
-                        Piece::File(slice)
-                    } else {
-                        Piece::Memory(slice.to_bytes().map_err(daybook_segment::ReadError::Disk)?)
-                    });
-                }
-                return Ok(fetched);
+            if let Some(read) = self.read_files(id, from..until, bytes_max, at_least_one, delivery)? {
+                return Ok(Fetched {
+                    pieces: read.pieces,
+                    bytes: read.bytes,
+                    next_offset: read.next_offset,
+                    ..fetched
+                });
             }
 
             // `from` is after the files and not in memory, so it is in a gap before the tail. Read from the tail.
@@ -224,20 +251,37 @@ impl ShardHandle {
         Ok(in_memory.filter(is_later).or(in_files))
     }
 
+    /// The result lacks the ends of the partition.
     fn read_files(
         &self,
         id: PartitionId,
-        from: Offset,
-        until: Offset,
+        offsets: Range<Offset>,
         bytes_max: usize,
-    ) -> Result<Option<FileSlice>, ReadError> {
+        at_least_one: bool,
+        delivery: Delivery,
+    ) -> Result<Option<Fetched>, ReadError> {
         let Some(files) = self.files.get(id) else { return Ok(None) };
-        match files.read_below(from, until, bytes_max) {
-            // Serve the batches before the damage, so that the reader fails exactly there.
-            Err(error) if error.kind() == FaultKind::Corrupt && bytes_max > 0 => {
-                self.read_files(id, from, until, bytes_max / 4)
+        let deliver = |slice: FileSlice| {
+            let (bytes, next_offset) = (slice.bytes, slice.next_offset);
+            if bytes > bytes_max && !at_least_one {
+                return Ok(Fetched { next_offset: offsets.start, ..Fetched::default() });
             }
-            read => Ok(read?),
+
+            // A file in the bucket is read now, while a failure can still be reported to the client.
+            let piece = match delivery == Delivery::Sendfile && slice.descriptor().is_some() {
+                true => slice.verify_for_sendfile(Instant::now()).map(|()| Piece::File(slice)),
+                false => slice.to_bytes().map(Piece::Memory),
+            };
+            piece.map(|piece| Fetched { pieces: vec![piece], bytes, next_offset, ..Fetched::default() })
+        };
+
+        let mut limit = bytes_max;
+        loop {
+            match files.read_below(offsets.start, offsets.end, limit).and_then(|slice| slice.map(deliver).transpose()) {
+                // Serve the batches before the damage, so that the reader fails exactly there.
+                Err(error) if error.is_damage() && limit > 0 => limit /= 4,
+                read => return Ok(read?),
+            }
         }
     }
 }
@@ -245,8 +289,8 @@ impl ShardHandle {
 impl Fetched {
     /// Copies all batches into one buffer. May read files.
     pub fn to_bytes(&self) -> Result<Bytes, ReadError> {
-        if let [Piece::File(slice)] = &self.pieces[..] {
-            return Ok(slice.to_bytes()?);
+        if let [Piece::Memory(bytes)] = &self.pieces[..] {
+            return Ok(bytes.clone());
         }
 
         let mut whole = BytesMut::with_capacity(self.bytes);

@@ -1,6 +1,6 @@
 //! Reads chunks for clients, through a bounded cache on the local disk.
 //!
-//! A chunk is verified once, when it is downloaded. The cache is therefore emptied at every start.
+//! A chunk is verified when it is downloaded, and readers verify the batches in it. The cache is emptied at every start.
 
 use std::collections::HashMap;
 use std::fs::{self, File};

@@ -55,6 +55,19 @@ impl TieredDisk {
         Ok(Self { cache, root: root.to_owned(), local: RealDisk::open(root)?, damaged, names: Mutex::default() })
     }
 
+    /// The bucket's copy of a file, even if there is a local one. Its chunks are downloaded again.
+    pub fn open_uncached(&self, path: &Path) -> Option<Arc<dyn DiskFile>> {
+        let path = self.root.join(path);
+        let chunks = read_list(&chunk_list_path(&path)).ok()?;
+        self.cache.retain(|chunk| !chunks.contains(chunk));
+        Some(self.bucket_file(path, positioned(&chunks)))
+    }
+
+    fn bucket_file(&self, path: PathBuf, chunks: Vec<(u64, Chunk)>) -> Arc<dyn DiskFile> {
+        let (cache, damaged) = (Arc::clone(&self.cache), self.damaged);
+        Arc::new(BucketFile { cache, path, chunks, damaged, expected: usize::MAX.into() })
+    }
+
     /// Durably renames `list` to be the chunk list of `file`, unless that file was removed.
     pub fn attach(&self, list: &Path, file: &Path) -> io::Result<()> {
         let names = self.names.lock();
@@ -78,7 +91,7 @@ impl Disk for TieredDisk {
             Err(error) if error.kind() == ErrorKind::InvalidData && damaged == DamagedChunks::ReadAsZeros => Vec::new(),
             Err(source) => return Err(DiskError { source, ..missing }),
         };
-        Ok(Arc::new(BucketFile { cache: Arc::clone(&self.cache), path, chunks, damaged, expected: usize::MAX.into() }))
+        Ok(self.bucket_file(path, chunks))
     }
 
     fn list(&self, path: &Path) -> Result<Vec<String>, DiskError> {

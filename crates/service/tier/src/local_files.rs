@@ -8,7 +8,8 @@ use daybook_segment::CHUNK_LIST_SUFFIX;
 
 pub(crate) const TIER_DIR: &str = "tier";
 pub(crate) const CACHE_DIR: &str = "tier/cache";
-pub(crate) const OWNERSHIP_FILE: &str = "tier/ownership";
+/// Two copies, so that damage does not look like a copied directory.
+pub(crate) const OWNERSHIP_FILES: [&str; 2] = ["tier/ownership", "tier/ownership.copy"];
 /// Created by an operator or by a restore.
 pub(crate) const TAKE_OVER_FILE: &str = "tier/take-over";
 /// The chunks that this member uploaded for its last restore point, which the next one can use again.

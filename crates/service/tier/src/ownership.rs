@@ -11,7 +11,7 @@ use daybook_codec::{DecodeError, Reader};
 use daybook_snapshot::{seal, unseal};
 
 use crate::error::TierError;
-use crate::local_files::{OWNERSHIP_FILE, TAKE_OVER_FILE, TIER_DIR, if_exists, replace};
+use crate::local_files::{OWNERSHIP_FILES, TAKE_OVER_FILE, TIER_DIR, if_exists, replace};
 use crate::references::ListId;
 
 const PROCESSES_MAX: usize = 1024;
@@ -33,9 +33,13 @@ impl Ownership {
         let inode = fs::metadata(shard_dir.join(TIER_DIR))?.ino();
         let decode =
             |mut from: Reader| Ok::<_, DecodeError>((from.u64()?, from.u64()?, from.list_to_end(Reader::u64)?));
-        // A damaged file is treated like a missing one: the directory owns no list.
-        let (stored_inode, sequence, processes) = if_exists(fs::read(shard_dir.join(OWNERSHIP_FILE)))?
-            .and_then(|bytes| unseal(bytes.into()).and_then(decode).ok())
+        let [first, second] = OWNERSHIP_FILES.map(|name| if_exists(fs::read(shard_dir.join(name))));
+
+        // Without an intact copy, the directory owns no list.
+        let (stored_inode, sequence, processes) = [first?, second?]
+            .into_iter()
+            .filter_map(|bytes| unseal(bytes?.into()).and_then(decode).ok())
+            .max_by_key(|(_, sequence, _)| *sequence)
             .unwrap_or((inode, 0, Vec::new()));
         let (is_copy, shard_dir) = (stored_inode != inode, shard_dir.to_owned());
         Ok(Self { sequence, processes, process: rand::random(), is_copy, inode, shard_dir })
@@ -68,11 +72,13 @@ impl Ownership {
             self.processes.drain(..self.processes.len().saturating_sub(PROCESSES_MAX));
         }
         let bytes = seal(|out| [self.inode, self.sequence].iter().chain(&self.processes).for_each(|n| out.u64(*n)));
-        replace(&self.shard_dir, OWNERSHIP_FILE, &bytes).map_err(|cause| TierError::File {
-            verb: "write",
-            path: OWNERSHIP_FILE.into(),
-            cause,
-        })?;
+        for name in OWNERSHIP_FILES {
+            replace(&self.shard_dir, name, &bytes).map_err(|cause| TierError::File {
+                verb: "write",
+                path: name.into(),
+                cause,
+            })?;
+        }
         Ok(ListId { node, sequence: self.sequence, process: self.process })
     }
 

@@ -19,7 +19,7 @@ use crate::chunk::{Chunk, encode_list};
 use crate::collect::{expire, garbage, stored_chunks};
 use crate::disk::{DamagedChunks, TieredDisk};
 use crate::history::{LogPart, Restorable};
-use crate::local_files::{OWNERSHIP_FILE, TAKE_OVER_FILE};
+use crate::local_files::{OWNERSHIP_FILES, TAKE_OVER_FILE};
 use crate::references::{Listing, PointId, RestorePoint};
 use crate::split::{CHUNK_BYTES_MIN, split_batches};
 use crate::upload::{SplitFile, Uploader};
@@ -121,10 +121,15 @@ fn an_old_image_of_the_disk_writes_only_after_it_takes_over() {
     let (other_bucket, bucket) = (bucket(), bucket());
     let mut member = Member::new(&bucket, 1);
     member.store(b"records");
-    let image = fs::read(member.path(OWNERSHIP_FILE)).unwrap();
+    let image = fs::read(member.path(OWNERSHIP_FILES[0])).unwrap();
     member.publish();
     assert!(open(&other_bucket, 1, member.dir.path()).publish(BTreeSet::new()).is_err());
-    fs::write(member.path(OWNERSHIP_FILE), image).unwrap();
+
+    // One old file is damage, and two are an old image.
+    fs::write(member.path(OWNERSHIP_FILES[0]), &image).unwrap();
+    member.uploader = open(&bucket, 1, member.dir.path());
+    member.publish();
+    OWNERSHIP_FILES.iter().for_each(|name| fs::write(member.path(name), &image).unwrap());
     let mut copy = open(&bucket, 1, member.dir.path());
     assert!(copy.publish(BTreeSet::new()).is_err());
     fs::write(member.path(TAKE_OVER_FILE), "").unwrap();

@@ -16,7 +16,6 @@ use daybook_shards::ShardHandle;
 use daybook_snapshot::{Pins, seal};
 use daybook_types::{Lsn, NodeId, TimestampMs};
 use daybook_upkeep::rewrite::Stop;
-use daybook_world::{Clock, RealClock};
 use tokio::runtime::Handle;
 
 use self::evict::ClosedFile;
@@ -114,7 +113,7 @@ impl Worker {
         let (mut group, mut bytes, mut result) = (Vec::new(), 0, Ok(()));
         for (number, file) in (1..).zip(&files) {
             self.stop.look()?;
-            match SplitFile::read(file.path.clone(), file.bytes, &self.stop) {
+            match self.split(file.path.clone(), file.bytes) {
                 Ok(split) => group.push(split),
                 Err(error) if file.path.exists() => result = Err(error),
                 Err(_) => {}
@@ -127,6 +126,12 @@ impl Worker {
             }
         }
         result
+    }
+
+    /// Verifies the file first, because the checksums of chunks would make damage look valid.
+    fn split(&self, path: PathBuf, bytes: u64) -> Result<SplitFile, TierError> {
+        self.shard.files().scrub_file(&path, &mut |_| self.stop.look().is_ok())?;
+        SplitFile::read(path, bytes, &self.stop)
     }
 
     fn upload_group(&self, files: &[SplitFile]) -> Result<(), TierError> {
@@ -147,7 +152,8 @@ impl Worker {
         if self.collected.is_some_and(|at| at.elapsed() < Duration::from_millis(options.restore_point_interval_ms)) {
             return Ok(());
         }
-        let now = RealClock.now_ms();
+        let Some(now) = self.shard.clock().trusted_ms() else { return Ok(()) };
+
         let window = TimestampMs(now.saturating_sub_unsigned(options.restore_window_ms))..=TimestampMs(now);
         expire(bucket, window, &|node| self.is_removed(node))?;
         let members: Vec<u32> = self.shard.members().iter().map(|member| member.id.node.0).collect();

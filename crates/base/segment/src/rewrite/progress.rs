@@ -73,8 +73,7 @@ impl Rewrites {
             // Either all old segments are present or none: `forget` drops a replacement if any of its segments was
             // removed.
             let end = at + replacement.old.len();
-            // This process wrote it, after checking what it read.
-            visible.splice(at..end, replacement.new.map(Segment::appended));
+            visible.splice(at..end, replacement.new.map(Segment::new));
             replaced.extend(replacement.old);
         }
         replaced

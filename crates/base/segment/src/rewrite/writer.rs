@@ -9,13 +9,13 @@ use daybook_world::{DiskError, DiskFile};
 use super::{BatchRemainder, RewriteError, RewriteFilter, Step, each_batch};
 use crate::file_names::{FileKind, SegmentName};
 use crate::read::View;
-use crate::{Damage, PartitionFiles, SegmentEnds};
+use crate::{PartitionFiles, SegmentEnds};
 
 /// Size of one write.
 const WRITE_BYTES: usize = 1024 * 1024;
 
 /// Bytes between syncs, so that the log's fsyncs do not wait behind gigabytes of data.
-const SYNC_BYTES: u64 = 16 * 1024 * 1024;
+pub(crate) const SYNC_BYTES: u64 = 16 * 1024 * 1024;
 
 /// Writes a new generation of a segment.
 pub(super) struct Writer<'a> {
@@ -65,8 +65,7 @@ impl<'a> Writer<'a> {
                 }
                 BatchRemainder::Some(filtered) => {
                     removed += u64::from(filtered.removed_records().unsigned_abs());
-                    let built =
-                        |fault| RewriteError::Read(view.damaged(0, view.ends.base_offset, Damage::Batch(fault)));
+                    let built = |fault| RewriteError::Read(view.undecodable(0, view.ends.base_offset, fault));
                     let bytes = filtered.build().map_err(built)?;
                     (BatchHeader::read(&bytes).map_err(built)?, bytes)
                 }

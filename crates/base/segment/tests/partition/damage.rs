@@ -1,18 +1,19 @@
 //! Damage is detected and reported before the data is served.
 
 use std::fs;
+use std::time::Instant;
 
 use bytes::Bytes;
-use daybook_segment::{Damage, PartitionFiles, ReadError};
+use daybook_segment::{Damage, PartitionFiles, ReadError, VERIFICATION_LIFETIME};
 use daybook_types::{FaultKind, Offset, TimestampMs};
 
 use crate::fixture::{Fixture, add, contents, read_all, stored};
 
-fn batches() -> Vec<Bytes> {
+pub fn batches() -> Vec<Bytes> {
     (0..24).map(|number| stored(number * 2, 2, 40, number)).collect()
 }
 
-fn flip(fixture: &Fixture, name: &str, at: usize) {
+pub fn flip(fixture: &Fixture, name: &str, at: usize) {
     let mut bytes = fs::read(fixture.path(name)).unwrap();
     bytes[at] ^= 0x10;
     fs::write(fixture.path(name), bytes).unwrap();
@@ -26,6 +27,11 @@ fn readable(files: &PartitionFiles, bytes_max: usize) -> (Vec<Bytes>, Option<Rea
         match files.read(from, bytes_max) {
             Ok(None) => return (all, None),
             Ok(Some(slice)) => {
+                let for_sendfile = slice.verify_for_sendfile(Instant::now());
+                assert_eq!(slice.to_bytes().is_ok(), for_sendfile.is_ok());
+                if let Err(error) = for_sendfile {
+                    return (all, Some(error));
+                }
                 all.extend(contents(&slice).into_iter().map(|(_, batch)| batch));
                 from = slice.next_offset;
             }
@@ -61,6 +67,12 @@ fn a_flipped_bit_in_the_data_is_never_served() {
             let ReadError::Damaged { file, at: found, .. } = error else { panic!("{error}") };
             assert!(file.ends_with(name));
             assert!((found as usize).abs_diff(at) <= 2 * batch_bytes, "byte {at} was reported at {found}");
+
+            // A reader of single records must not conclude that one was removed.
+            let number = at / batch_bytes;
+            for offset in [2 * number as i64, 2 * number as i64 + 1] {
+                assert!(files.read_one(Offset(offset)).is_err(), "bit {bit} of byte {at}, offset {offset}");
+            }
         }
     }
 }
@@ -126,17 +138,39 @@ fn verification_finds_a_flipped_bit() {
     }
 }
 
-/// A verified range is not verified again. Later damage in the page cache or on disk is found after a restart.
 #[test]
-fn a_checked_range_is_not_checked_again() {
-    let fixture = Fixture::new();
+fn only_sendfile_relies_on_an_earlier_verification_and_only_until_it_expires() {
+    let (fixture, now, name) = (Fixture::new(), Instant::now(), "00000000000000000000.seg");
     let files = fixture.files();
     add(&files, &batches());
-    let name = "00000000000000000000.seg";
-    let first = files.read(Offset(0), 300).unwrap().unwrap();
+    let [first, second] = [0, 2].map(|offset| files.read(Offset(offset), 1).unwrap().unwrap());
+
+    first.verify_ahead(now);
+    flip(&fixture, name, first.bytes + 100);
+    second.verify_for_sendfile(now).unwrap();
+    assert!(fixture.store.damage().is_empty());
+    second.verify_for_sendfile(now + VERIFICATION_LIFETIME).unwrap_err();
+    assert_eq!(fixture.store.damage().len(), 1);
+
+    first.verify_for_sendfile(now).unwrap();
     flip(&fixture, name, 100);
-    assert_eq!(files.read(Offset(0), 300).unwrap().unwrap().bytes, first.bytes);
-    assert!(fixture.reopened().read(Offset(0), 300).is_err());
+    first.to_bytes().unwrap_err();
+    first.verify_for_sendfile(now).unwrap_err();
+}
+
+#[test]
+fn a_copy_in_parts_of_any_size_is_verified() {
+    let fixture = Fixture::new();
+    add(&fixture.files(), &batches());
+    let slice = fixture.files().read(Offset(0), 500).unwrap().unwrap();
+
+    for is_intact in [true, false] {
+        for size in 1..=slice.bytes {
+            let (mut reader, mut copy) = (slice.reader(), vec![0; slice.bytes]);
+            assert_eq!(copy.chunks_mut(size).all(|part| reader.read(part).is_ok()), is_intact, "parts of {size}");
+        }
+        flip(&fixture, "00000000000000000000.seg", slice.bytes - 1);
+    }
 }
 
 /// Damage in one batch doesn't hide the others.
@@ -147,7 +181,7 @@ fn batches_beside_the_damage_are_served() {
     let batch_bytes = batches()[0].len();
     flip(&fixture, "00000000000000000000.seg", 5 * batch_bytes + 100);
     let files = fixture.reopened();
-    assert!(files.read(Offset(10), 1).is_err());
+    assert!(files.read(Offset(10), 1).unwrap().unwrap().to_bytes().is_err());
     for (number, batch) in batches().iter().enumerate().filter(|(number, _)| *number != 5) {
         let slice = files.read(Offset(number as i64 * 2), 1).unwrap().unwrap();
         assert_eq!(slice.to_bytes().unwrap(), batch);

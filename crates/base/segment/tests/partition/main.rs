@@ -6,6 +6,7 @@ mod damage;
 mod fixture;
 mod model;
 mod power_cut;
+mod reconstruct;
 mod restore;
 mod rewrite;
 mod rewrite_power_cut;

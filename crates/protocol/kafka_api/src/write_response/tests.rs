@@ -1,16 +1,18 @@
-use std::os::fd::BorrowedFd;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use daybook_listen::Stream;
-use daybook_world::{Disk, DiskError, DiskFile, RealDisk};
+use daybook_record::{BatchBuilder, Compression, verify};
+use daybook_segment::{FileSlice, PartitionStore, Roll, StampedBatch};
+use daybook_types::{Offset, PartitionId, TimestampMs};
+use daybook_world::{Disk, DiskFile, RealDisk};
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
 
-use super::transmit;
-use crate::answer::{AnswerPiece, FileRange};
+use super::{transmit, write_copy};
+use crate::answer::AnswerPiece;
 
 /// Larger than any socket's buffer, so that writes are partial.
 const LARGE: usize = 24 * 1024 * 1024;
@@ -26,58 +28,39 @@ fn pattern(bytes: usize, seed: u8) -> Vec<u8> {
     (0..bytes).map(|at| (at as u8).wrapping_mul(31).wrapping_add((at >> 9) as u8) ^ seed).collect()
 }
 
-/// A file without a file descriptor.
-#[derive(Debug)]
-struct WithoutDescriptor(Arc<dyn DiskFile>);
+/// A segment with two batches of `value`, and the slice of the second.
+fn segment_of(value: &[u8]) -> (tempfile::TempDir, Arc<dyn DiskFile>, Box<FileSlice>) {
+    let dir = tempfile::tempdir().unwrap();
+    let disk = Arc::new(RealDisk::open(dir.path()).unwrap());
+    let store = PartitionStore::open(disk.clone(), Path::new("")).unwrap();
+    let files = store.get_or_create(PartitionId::default());
 
-impl DiskFile for WithoutDescriptor {
-    fn write_all_at(&self, parts: &[std::io::IoSlice<'_>], at: u64) -> Result<(), DiskError> {
-        self.0.write_all_at(parts, at)
-    }
-    fn read_at(&self, buffer: &mut [u8], at: u64) -> Result<usize, DiskError> {
-        self.0.read_at(buffer, at)
-    }
-    fn sync_data(&self) -> Result<(), DiskError> {
-        self.0.sync_data()
-    }
-    fn len(&self) -> Result<u64, DiskError> {
-        self.0.len()
-    }
-    fn set_len(&self, bytes: u64) -> Result<(), DiskError> {
-        self.0.set_len(bytes)
-    }
-    fn descriptor(&self) -> Option<BorrowedFd<'_>> {
-        None
-    }
-}
+    let batches = [0, 1].map(|offset| {
+        let mut builder = BatchBuilder::new(Compression::None).base_offset(Offset(offset));
+        builder.push(TimestampMs(0), None, Some(value), &[]);
+        let bytes = builder.build().unwrap();
+        StampedBatch { head: *bytes.first_chunk().unwrap(), header: verify(&bytes).unwrap(), bytes }
+    });
+    files.append(&batches, Roll { segment_bytes: u64::MAX, segment_ms: i64::MAX, index_interval_bytes: 1 }).unwrap();
+    files.publish();
 
-fn file_of(content: &[u8]) -> (tempfile::TempDir, Arc<dyn DiskFile>) {
-    let dir = tempfile::tempdir().expect("a temporary directory");
-    let disk = RealDisk::open(dir.path()).expect("it opens");
-    let file = disk.create(Path::new("f")).expect("it can be made");
-    file.write_all_at(&[std::io::IoSlice::new(content)], 0).expect("it can be written");
-    (dir, file)
+    let file = disk.open(&store.paths(files.id(), &files.segments()[0])[0]).unwrap();
+    (dir, file, files.read(Offset(1), 1).unwrap().unwrap().into())
 }
 
 #[tokio::test]
 async fn memory_and_files_arrive_in_their_order() {
-    let content = pattern(LARGE, 0);
-    let (_dir, file) = file_of(&content);
-    let hidden: Arc<dyn DiskFile> = Arc::new(WithoutDescriptor(Arc::clone(&file)));
+    let (_dir, _, slice) = segment_of(&pattern(LARGE, 0));
+    let content = slice.to_bytes().unwrap();
     let head = Bytes::from(pattern(100, 1));
     let large = Bytes::from(pattern(LARGE, 2));
-    let range = |file: &Arc<dyn DiskFile>, at: usize, bytes: usize| {
-        AnswerPiece::File(FileRange { file: Arc::clone(file), at: at as u64, bytes })
-    };
     let mut pieces = vec![
         AnswerPiece::Memory(head.clone()),
         AnswerPiece::Memory(Bytes::new()),
-        range(&file, 10, LARGE - 20),
+        AnswerPiece::File(slice.clone()),
         AnswerPiece::Memory(large.clone()),
-        range(&hidden, 5, 1_000_000),
-        range(&file, 7, 0),
     ];
-    let mut expected = [&head[..], &content[10..LARGE - 10], &large[..], &content[5..1_000_005]].concat();
+    let mut expected = [&content[..], &head[..], &content[..], &large[..]].concat();
     // More parts than one vectored write takes.
     for at in 0..1000u32 {
         pieces.push(AnswerPiece::Memory(Bytes::copy_from_slice(&at.to_be_bytes())));
@@ -90,6 +73,7 @@ async fn memory_and_files_arrive_in_their_order() {
         received
     };
     let send = async {
+        write_copy(&mut ours, &slice, Duration::from_secs(60)).await.expect("it can be copied");
         transmit(&mut ours, &pieces, Duration::from_secs(60)).await.expect("it can be written");
         drop(ours);
     };
@@ -98,15 +82,17 @@ async fn memory_and_files_arrive_in_their_order() {
 }
 
 #[tokio::test]
-async fn a_file_that_is_too_short_is_an_error() {
-    let (_dir, file) = file_of(b"short");
+async fn a_damaged_copy_and_a_file_that_is_too_short_are_errors() {
+    let (_dir, file, slice) = segment_of(b"short");
     let (mut ours, _theirs) = connected().await;
-    let hidden: Arc<dyn DiskFile> = Arc::new(WithoutDescriptor(Arc::clone(&file)));
-    for file in [file, hidden] {
-        let piece = AnswerPiece::File(FileRange { file, at: 0, bytes: 6 });
-        let failed = transmit(&mut ours, &[piece], Duration::from_secs(60)).await.expect_err("a byte is missing");
-        assert_eq!(failed.kind(), std::io::ErrorKind::UnexpectedEof);
-    }
+    let last = file.len().unwrap() - 1;
+
+    file.write_all_at(&[std::io::IoSlice::new(b"x")], last).unwrap();
+    write_copy(&mut ours, &slice, Duration::from_secs(60)).await.expect_err("a byte is wrong");
+
+    file.set_len(last).unwrap();
+    let failed = transmit(&mut ours, &[AnswerPiece::File(slice)], Duration::from_secs(60)).await;
+    assert_eq!(failed.expect_err("a byte is missing").kind(), std::io::ErrorKind::UnexpectedEof);
 }
 
 #[tokio::test]

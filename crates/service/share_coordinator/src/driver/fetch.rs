@@ -309,14 +309,11 @@ fn aborted(log: &PartitionLog, pieces: &[Piece]) -> Result<Option<u64>, ReadErro
     let mut head = Vec::with_capacity(HEADER_BYTES);
     for piece in pieces {
         let wanted = HEADER_BYTES - head.len();
-        match piece {
-            Piece::Memory(bytes) => head.extend_from_slice(&bytes[..bytes.len().min(wanted)]),
-            Piece::File(slice) => {
-                let mut read = vec![0; wanted.min(slice.bytes)];
-                let count = slice.file.read_at(&mut read, slice.at)?;
-                head.extend_from_slice(&read[..count]);
-            }
-        }
+        let bytes = match piece {
+            Piece::Memory(bytes) => bytes,
+            Piece::File(slice) => &slice.to_bytes()?,
+        };
+        head.extend_from_slice(&bytes[..bytes.len().min(wanted)]);
     }
     let header = BatchHeader::read(&head)?;
     let is_aborted = header.is_transactional()

@@ -7,21 +7,19 @@ use daybook_segment::chunk_list_path;
 use daybook_shard::Storage;
 use daybook_types::{Term, TimestampMs};
 use daybook_view::ViewStates;
-use daybook_world::{Clock, RealClock};
 
 use super::Worker;
 use crate::chunk::{Chunk, encode_list, read_list};
 use crate::error::TierError;
 use crate::local_files::{POINT_FILE, if_exists, replace};
 use crate::references::{PointId, RestorePoint};
-use crate::upload::SplitFile;
 
 impl Worker {
     /// Every term gets a restore point, because the previous leader may have left a gap in the log.
     pub(super) fn take_point_if_due(&mut self, last: Option<PointId>, term: Term) -> Result<(), TierError> {
         let Some(views) = self.tier.views.get() else { return Ok(()) };
         let is_due = last.is_none_or(|PointId { entry: (point_term, lsn), time }| {
-            let is_old = RealClock.now_ms().abs_diff(time.0) >= self.tier.options.restore_point_interval_ms;
+            let is_old = self.shard.clock().now_ms().abs_diff(time.0) >= self.tier.options.restore_point_interval_ms;
             let is_before_gap = lsn.0 < self.tier.point_needed.load(Ordering::Acquire);
             point_term < term || is_before_gap || (is_old && lsn < self.shard.applied())
         });
@@ -44,14 +42,14 @@ impl Worker {
         if self.tier.claim_term(entry.0)?.is_some() {
             return Err(TierError::LeaderChanged);
         }
-        let id = PointId { entry, time: TimestampMs(RealClock.now_ms()) };
+        let id = PointId { entry, time: TimestampMs(self.shard.clock().now_ms()) };
 
         let (mut point, mut numbers, mut files) = (RestorePoint::default(), Vec::new(), Vec::new());
         for (path, bytes) in pinned.files() {
             let chunks = if_exists(read_list(&chunk_list_path(&path)))?.unwrap_or_default();
             if chunks.iter().map(Chunk::bytes).sum::<u64>() != bytes {
                 numbers.push(point.files.len());
-                files.push(SplitFile::read(path, bytes, &self.stop)?);
+                files.push(self.split(path, bytes)?);
             }
             point.files.push(chunks);
         }

@@ -1,14 +1,16 @@
 //! Reads the partitions of a fetch once, within the limits.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use daybook_auth::Operation;
 use daybook_catalog::{Catalog, Topic};
-use daybook_shards::{AbortedTransaction, Isolation, Piece, ReadError, ShardHandle};
+use daybook_shards::{AbortedTransaction, FileSlice, Isolation, Piece, ReadError, ShardHandle};
 use daybook_types::{LeaderEpoch, Offset, PartitionId};
+use tokio::sync::oneshot;
 use tracing::error;
 
-use crate::answer::{AnswerPiece, FileRange};
+use crate::answer::AnswerPiece;
 use crate::broker::Caller;
 use crate::error_code::{self, ErrorCode};
 use crate::fetch_session::{Found, PartitionFetch};
@@ -83,6 +85,12 @@ impl PartitionReadResult {
         }
     }
 
+    /// `None` if the consumer has reached the records in memory.
+    fn last_slice(&self) -> Option<FileSlice> {
+        let AnswerPiece::File(slice) = self.pieces.last()? else { return None };
+        Some(FileSlice::clone(slice))
+    }
+
     pub fn found(&self) -> Found {
         Found {
             // Like an error, a redirection is reported even if the partition has not changed.
@@ -153,11 +161,18 @@ pub(super) async fn gather(
         return (targets, gathered);
     }
     let (shard, targets) = (shard.clone(), Arc::new(targets));
-    let blocking = {
-        let targets = Arc::clone(&targets);
-        tokio::task::spawn_blocking(move || read_all(&shard, &targets, limits)).await
-    };
-    let gathered = blocking.unwrap_or_else(|fault| {
+    let (wanted, (sender, result)) = (Arc::clone(&targets), oneshot::channel());
+    tokio::task::spawn_blocking(move || {
+        let gathered = read_all(&shard, &wanted, limits);
+        let slices: Vec<_> = gathered.iter().filter_map(PartitionReadResult::last_slice).collect();
+        drop((shard, wanted));
+
+        if sender.send(gathered).is_ok() {
+            slices.iter().for_each(|slice| slice.verify_ahead(Instant::now()));
+        }
+    });
+
+    let gathered = result.await.unwrap_or_else(|fault| {
         error!(%fault, "a read ended without a result");
         targets.iter().map(|_| PartitionReadResult::nothing(ErrorCode::UnknownServerError)).collect()
     });
@@ -225,7 +240,11 @@ fn read(
                 {
                     error!(%partition, offset = from.0, %fault, "cannot read records for a fetch");
                 }
-                return PartitionReadResult::nothing(error_code::of_read(&fault));
+                return PartitionReadResult::nothing(match error_code::of_read(&fault) {
+                    // The consumer retries, until this member has handed over or repaired the file.
+                    ErrorCode::CorruptMessage if shard.is_replicated() => ErrorCode::KafkaStorageError,
+                    code => code,
+                });
             }
         }
     }
@@ -235,7 +254,7 @@ impl From<Piece> for AnswerPiece {
     fn from(piece: Piece) -> Self {
         match piece {
             Piece::Memory(bytes) => Self::Memory(bytes),
-            Piece::File(slice) => Self::File(FileRange { file: slice.file, at: slice.at, bytes: slice.bytes }),
+            Piece::File(slice) => Self::File(slice.into()),
         }
     }
 }
