@@ -9,6 +9,7 @@ use daybook_event_store::{
     AllFrom, Append, AppendError, Appended, Delete, Direction, EventStore, Filter, FollowFrom, IndexBuilder, Page,
     ReadError, ScavengeService, StreamFrom, StreamInfo, StreamName, StreamPage, Subscription, Target,
 };
+use daybook_kv::Store;
 use daybook_shard::{ClusterOptions, DiskSpace, Shard, ShardControl, StartMode, Storage, StorageOptions};
 use daybook_shards::{Services, ShardHandle, Shards};
 use daybook_snapshot::Pins;
@@ -36,6 +37,7 @@ const CHECKPOINT_INTERVAL: usize = 1000;
 pub struct Daybook {
     store: EventStore,
     wal: Weak<Wal>,
+    index: Weak<Store>,
     /// `None` once shutdown has begun.
     running: Option<Running>,
 }
@@ -135,11 +137,14 @@ impl Daybook {
         storage.archived = tier.as_ref().map(|tier| tier.archived.clone()).unwrap_or_default();
         storage.files.limit_index_cache(options.budget().segment_index_bytes);
 
-        let wal = Arc::downgrade(&storage.wal);
-        let pins = Pins::new(&data.path.join(Storage::shard_dir(SHARD)), &storage.kv).with_tier(tiered_disk);
+        let (wal, index) = (Arc::downgrade(&storage.wal), Arc::downgrade(&storage.kv));
+        let pins = Pins::new(&data.path.join(Storage::shard_dir(SHARD)), &storage.kv)
+            .with_tier(tiered_disk)
+            .reporting_to(&storage.files);
         let handle = ShardHandle::read_only(SHARD, state.derived(), Arc::clone(&storage.files));
         let shard = Shard::start_member(storage, state, Arc::new(RealClock), options.shard(), cluster).await?;
-        let handle = handle.connected(shard.sender(), shard.status()).running_on(shard.runtime());
+        let handle =
+            handle.connected(shard.sender(), shard.status()).running_on(shard.runtime()).with_clock(shard.clock());
 
         // In a cluster the operator decides, after all members have been upgraded.
         if is_alone(&handle)
@@ -161,7 +166,7 @@ impl Daybook {
         let mut services = Services::new(store.shard().clone());
         services.add(IndexBuilder);
         services.add(ScavengeService(store.clone()));
-        Ok(Self { store, wal, running: Some(Running { services, shard, pins, data }) })
+        Ok(Self { store, wal, index, running: Some(Running { services, shard, pins, data }) })
     }
 
     /// Appends atomically to one or more streams, or events without a stream, optionally with a condition. Returns when
@@ -403,6 +408,11 @@ impl Daybook {
         self.wal.clone()
     }
 
+    /// The index store, for verifying it.
+    pub fn index(&self) -> Weak<Store> {
+        self.index.clone()
+    }
+
     /// The shards, for protocols and services that work beside the event store.
     pub fn shards(&self) -> Shards {
         Shards::single(self.store.shard().clone())
@@ -430,7 +440,7 @@ impl Daybook {
 
 fn is_alone(shard: &ShardHandle) -> bool {
     let own = shard.status().borrow().member;
-    matches!(shard.members().as_slice(), [only] if only.id == own)
+    matches!(shard.members().as_slice(), [only] if only.id == own) && shard.leads().is_some()
 }
 
 impl Running {

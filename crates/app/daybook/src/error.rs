@@ -4,8 +4,9 @@ use std::path::PathBuf;
 
 use daybook_apply::RestoreError;
 use daybook_command::ProposeError;
+use daybook_kv::KvError;
 use daybook_shard::{OpenStorageError, StartShardError};
-use daybook_types::UnsupportedRules;
+use daybook_types::{FaultKind, UnsupportedRules};
 use daybook_world::DiskError;
 use thiserror::Error;
 
@@ -33,4 +34,20 @@ pub enum OpenError {
     ClusterMember { path: PathBuf },
     #[error("opening was interrupted: {cause}; try again")]
     OpenInterrupted { cause: String },
+}
+
+impl OpenError {
+    /// Whether the checkpoint of another member would remove the cause.
+    pub fn is_checkpoint_damaged(&self) -> bool {
+        match self {
+            Self::Storage { source: OpenStorageError::Wal(_) | OpenStorageError::Damaged { .. }, .. }
+            | Self::Checkpoint { source: RestoreError::Rules(_), .. } => false,
+            // The version of the data directory is supported, and it determines that of the index store.
+            Self::Storage { source: OpenStorageError::Index(KvError::Version { .. }), .. } => true,
+            Self::Storage { source: OpenStorageError::Disk(error), .. } => daybook_world::is_damage(&error.source),
+            Self::Storage { source, .. } => source.kind() == FaultKind::Corrupt,
+            Self::Checkpoint { source, .. } => source.kind() == FaultKind::Corrupt,
+            _ => false,
+        }
+    }
 }

@@ -8,8 +8,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use daybook_shard::Storage;
+use daybook_types::Lsn;
+use daybook_wal::{Salvage, scan};
+use daybook_world::RealDisk;
 
 use crate::data_dir::{DataDir, DataDirError, SHARD, io_error};
+use crate::error::OpenError;
 
 /// The directories that make up a checkpoint.
 const PARTS: [&str; 2] = ["index", "partitions"];
@@ -20,7 +24,7 @@ pub fn incoming_snapshot_dir(data: &Path) -> PathBuf {
 }
 
 impl DataDir {
-    /// Has the next open install the incoming snapshot. It must be complete, durable, and ahead of the stopped shard.
+    /// Has the next open install the incoming snapshot. It must be complete, durable, and not before [`Self::purged_lsn`].
     pub fn accept_snapshot(&self) -> Result<(), DataDirError> {
         let incoming = incoming_snapshot_dir(&self.path);
         let accept = || {
@@ -38,6 +42,23 @@ impl DataDir {
     pub fn replace_state(&self) -> Result<(), DataDirError> {
         let views = self.path.join(Storage::shard_dir(SHARD)).join("views");
         remove(&views).map_err(io_error("remove", &views))?;
+        self.install_snapshot()
+    }
+
+    /// The last entry that the WAL of the stopped shard no longer has. Reads the whole WAL.
+    pub fn purged_lsn(&self) -> Result<Lsn, OpenError> {
+        let wal = Storage::wal_dir(&Storage::shard_dir(SHARD));
+        let disk = RealDisk::open(&self.path)?;
+        let before_first_file = scan(&disk, &wal).last_entry().map(|(_, lsn)| lsn);
+
+        match Salvage::plan(&disk, &wal, None) {
+            Ok(log) => Ok(log.purged.max(before_first_file).unwrap_or_default()),
+            Err(error) => Err(OpenError::Storage { path: self.path.join(wal), source: error.into() }),
+        }
+    }
+
+    /// Installs the incoming snapshot now, and keeps the views. The shard must not be open.
+    pub fn install_snapshot(&self) -> Result<(), DataDirError> {
         self.accept_snapshot()?;
         complete(&self.path).map_err(io_error("install the snapshot in", &self.path))
     }

@@ -5,6 +5,8 @@
 
 mod local_member;
 mod ports;
+mod replace_state;
+mod scrub;
 mod tier;
 mod transports;
 
@@ -13,5 +15,6 @@ pub use daybook_cluster_api::{ClusterStatus, MemberRole, MemberRow, starting};
 pub use daybook_membership::voters_of;
 pub use local_member::{Ending, LocalMember, join_token};
 pub use ports::Port;
+pub use scrub::repeat_scrub;
 pub use tier::{tier_directory, tier_options};
 pub use transports::client_transport;

@@ -113,7 +113,8 @@ impl Local {
     fn own_report(&self) -> Report {
         let (status, scavenged) = (self.shard.status().borrow().clone(), self.store.scavenges_done());
         // A new member that replayed the whole log would forget aborted transactions before it had removed their records.
-        let is_final = status.is_log_purged && status.caught_up && status.snapshot_needed.is_none();
+        let is_final =
+            status.is_log_purged && status.caught_up && status.snapshot_needed.is_none() && !self.is_damaged();
         Report {
             node: self.member.id.node.0,
             is_disk_full: status.is_disk_full,

@@ -1,4 +1,5 @@
-//! Sends a checkpoint to a member whose next entry is no longer in the log, and pulls one from the leader.
+//! Sends a checkpoint to a member whose next entry is no longer in the log, and pulls one from the leader. A member whose
+//! state is damaged pulls one from any other member.
 //!
 //! A pull only fills the incoming directory. The running shard is never switched to it: the next start installs it.
 
@@ -8,7 +9,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use daybook_command::{ProposeError, ShardStatus};
-use daybook_membership::Remembered;
 use daybook_peer::wire::snapshot_part::Kind;
 use daybook_peer::wire::{Empty, Request, SnapshotPart, request};
 use daybook_peer::{Credentials, PeerError, PeerStream};
@@ -57,6 +57,8 @@ pub(crate) enum TransferError {
     Snapshot(#[from] SnapshotError),
     #[error(transparent)]
     Index(#[from] daybook_kv::KvError),
+    #[error(transparent)]
+    Read(#[from] daybook_shards::ReadError),
     #[error(transparent)]
     Control(#[from] ControlError),
     #[error(transparent)]
@@ -112,10 +114,23 @@ impl Local {
     /// Waits until the shard needs a snapshot, and pulls it. Returns the snapshot's LSN once it is complete and durable.
     pub async fn pull_when_needed(&self) -> Lsn {
         let (mut status, mut may_have_files) = (self.shard.status(), true);
+        let mut is_unusable = self.repairs.needs_snapshot.subscribe();
         loop {
             let is_due =
                 |status: &ShardStatus| status.snapshot_needed.is_some() || (status.caught_up && may_have_files);
-            let Ok(needed) = status.wait_for(is_due).await.map(|status| status.snapshot_needed.clone()) else { break };
+            let needed = tokio::select! {
+                biased;
+                true = async { is_unusable.wait_for(|is| *is).await.is_ok() } => match self.pull_for_repair().await {
+                    Some(lsn) => return lsn,
+                    None => {
+                        may_have_files = true;
+                        continue;
+                    }
+                },
+                Ok(needed) = async { status.wait_for(is_due).await.map(|status| status.snapshot_needed.clone()) } => needed,
+                else => break,
+            };
+
             may_have_files = needed.is_some();
             let Some(needed) = needed else {
                 // The log was enough after all. Usually the directory does not exist.
@@ -133,27 +148,44 @@ impl Local {
         }
         std::future::pending().await
     }
+
+    /// Whether the pulled snapshot must be installed even if this member has applied later entries.
+    pub fn has_pulled_for_repair(&self) -> bool {
+        self.repairs.log_hold.lock().is_some()
+    }
+
+    /// The leader is asked last, because it has the most work.
+    async fn pull_for_repair(&self) -> Option<Lsn> {
+        let (mut addresses, leader) = (self.peer_addresses(), self.leader_address());
+        addresses.sort_by_key(|address| Some(address) == leader.as_ref());
+        let hold = (!addresses.is_empty()).then(|| self.control.hold_log());
+        let checkpoint = self.shard.status().borrow().checkpoint;
+
+        let lsn = self.snapshots.pull_from_any(&addresses, checkpoint, self.network.credentials()).await?;
+        *self.repairs.log_hold.lock() = hold;
+        Some(lsn)
+    }
 }
 
 impl SnapshotTarget {
-    /// Pulls a snapshot if the last run found the state to be different, and retries until one of the majority sends it.
-    /// Returns whether it has pulled one.
-    pub async fn pull_replacement(&self, remembered: &Remembered, credentials: &Credentials) -> bool {
-        for from in remembered.replace_state_from.iter().cycle() {
+    /// Asks each member port once for a snapshot at `lsn_min` or later, and returns its LSN. Pauses before it fails.
+    pub async fn pull_from_any(&self, addresses: &[String], lsn_min: Lsn, credentials: &Credentials) -> Option<Lsn> {
+        for from in addresses {
             tracing::info!(from, "pulling a snapshot to replace the state");
             match pull(credentials, from, self).await {
-                // The WAL may no longer contain the entries after an older one.
-                Ok(lsn) if lsn < Lsn(remembered.replace_state_at) => {}
-                Ok(_) => return true,
+                Ok(lsn) if lsn >= lsn_min => return Some(lsn),
+                // The WAL may no longer contain the entries after it.
+                Ok(lsn) => tracing::warn!(from, lsn = lsn.0, needed = lsn_min.0, "the snapshot is too old; retrying"),
                 Err(error) => tracing::warn!(
                     from,
                     %error,
-                    "cannot pull the snapshot; retrying. If the other members have moved, join again with an empty directory"
+                    "cannot pull the snapshot; retrying. If the other members have moved, set cluster.join to their addresses"
                 ),
             }
-            sleep(RETRY_PAUSE).await;
         }
-        false
+
+        sleep(RETRY_PAUSE).await;
+        None
     }
 }
 

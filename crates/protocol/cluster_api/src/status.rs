@@ -87,6 +87,7 @@ impl Local {
             .as_deref()
             .or(status.waiting_for())
             .or(status.is_disk_full.then_some("disk full"))
+            .or(self.is_damaged().then_some("repairing damage"))
             .or(is_starting.then_some("starting"));
         Description {
             member: self.member.id.to_u64(),

@@ -62,22 +62,13 @@ pub struct Worker {
 impl Cleaner {
     pub async fn run(self, shard: ShardHandle, stop: StopSignal) {
         let worker = Worker::new(shard, self.clock, self.options);
-        let guard = StopOnDrop(worker.stop());
+        let guard = worker.stop().on_drop();
         let thread = tokio::task::spawn_blocking(move || worker.run());
         stop.wait().await;
         drop(guard);
         if let Err(error) = thread.await {
             tracing::error!(%error, "the thread for retention and compaction panicked");
         }
-    }
-}
-
-/// Stops the worker's thread also if the service is cancelled.
-struct StopOnDrop(Stop);
-
-impl Drop for StopOnDrop {
-    fn drop(&mut self) {
-        self.0.request_stop();
     }
 }
 

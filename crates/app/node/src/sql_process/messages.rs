@@ -16,7 +16,7 @@ use daybook_types::NodeId;
 use serde::{Deserialize, Serialize};
 
 /// The settings that the child uses. None of them is a secret.
-const SETTINGS: [&str; 7] = ["data", "node.run_views", "sql.", "tls.", "listen.", "log.", "memory."];
+const SETTINGS: [&str; 8] = ["data", "node.run_views", "sql.", "tls.", "listen.", "log.", "memory.", "scrub."];
 
 /// The configuration of a child. It does not read the configuration file, which can have changed since the node started.
 #[derive(Serialize, Deserialize)]

@@ -19,7 +19,20 @@ pub struct Stopped;
 #[derive(Clone, Debug, Default)]
 pub struct Stop(Arc<AtomicBool>);
 
+struct StopOnDrop(Stop);
+
+impl Drop for StopOnDrop {
+    fn drop(&mut self) {
+        self.0.request_stop();
+    }
+}
+
 impl Stop {
+    /// Requests the stop when the result is dropped, so that a thread ends also if its task is cancelled.
+    pub fn on_drop(&self) -> impl Send + use<> {
+        StopOnDrop(self.clone())
+    }
+
     pub fn request_stop(&self) {
         self.0.store(true, Ordering::Relaxed);
     }

@@ -1,0 +1,56 @@
+//! Replaces an unusable checkpoint by a snapshot before the shard starts (decision 69).
+//!
+//! The old files stay until the snapshot is complete and verified. The WAL and the vote are kept, so the member forgets
+//! nothing that it has acknowledged.
+
+use daybook::{DataDir, OpenError};
+use daybook_cluster_api::SnapshotTarget;
+use daybook_membership::MemberFile;
+use daybook_peer::Credentials;
+use daybook_types::Lsn;
+
+pub(crate) struct StateReplacement<'a> {
+    pub data: &'a DataDir,
+    pub file: &'a MemberFile,
+    pub snapshots: &'a SnapshotTarget,
+    pub credentials: Credentials,
+}
+
+impl StateReplacement<'_> {
+    /// Takes the state of the majority if the last run found that this member's differs.
+    pub async fn replace_if_different(&self) -> anyhow::Result<()> {
+        let remembered = self.file.get();
+        if !remembered.replace_state_from.is_empty() {
+            self.pull(remembered.replace_state_from, Lsn(remembered.replace_state_at)).await?;
+            self.data.replace_state()?;
+            self.file.update(|file| file.replace_state_from.clear())?;
+        }
+        Ok(())
+    }
+
+    /// Fails with `error` unless a snapshot of another member can remove its cause.
+    pub async fn replace_damaged(&self, error: OpenError) -> anyhow::Result<()> {
+        let peers = self.file.get().peers;
+        if peers.is_empty() || !error.is_checkpoint_damaged() {
+            return Err(error.into());
+        }
+
+        metrics::counter!("daybook_damage_found_total", "kind" => "index").increment(1);
+        tracing::warn!(%error, "the checkpoint is damaged, and is replaced without a command; check the disk");
+        self.pull(peers, self.data.purged_lsn()?).await?;
+        Ok(self.data.install_snapshot()?)
+    }
+
+    async fn pull(&self, mut addresses: Vec<String>, lsn_min: Lsn) -> anyhow::Result<()> {
+        let remembered = self.file.get();
+        for address in remembered.joined_at {
+            if address != remembered.address && !addresses.contains(&address) {
+                addresses.push(address);
+            }
+        }
+        while self.snapshots.pull_from_any(&addresses, lsn_min, &self.credentials).await.is_none() {}
+
+        // The sender may not have finished its scavenge.
+        Ok(self.file.update(|file| file.scavenged = 0)?)
+    }
+}

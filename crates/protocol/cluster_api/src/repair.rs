@@ -1,0 +1,184 @@
+//! Repairs the damage that readers and the scrub report (decision 69), and sends batches to members that do the same.
+//!
+//! A damaged member keeps voting and keeps serving its intact records, so that damaged members can repair each other.
+
+use std::collections::HashMap;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Weak;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use daybook_kv::Store;
+use daybook_peer::wire::snapshot_part::Kind;
+use daybook_peer::wire::{BatchRange, Request, request};
+use daybook_peer::{PeerError, PeerStream};
+use daybook_segment::{DamageReport, OtherCopies, ReconstructError};
+use daybook_shard::LogHold;
+use daybook_types::{Offset, PartitionId, PartitionIndex, TopicId};
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+use crate::cluster::Local;
+use crate::snapshot::{TransferError, receive};
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+const BATCHES_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// The pause after a failed repair doubles between these limits. Each attempt reads the whole segment.
+const RETRY_PAUSES: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(300);
+
+/// What the repair shares with the pull of snapshots.
+pub struct Repairs {
+    index: Weak<Store>,
+    /// Only a snapshot can repair this member.
+    pub(crate) needs_snapshot: watch::Sender<bool>,
+    /// Keeps the entries after that snapshot until the shard has stopped.
+    pub(crate) log_hold: Mutex<Option<LogHold>>,
+}
+
+/// The attempts to repair one segment.
+struct Attempts {
+    next_at: Instant,
+    pause: Duration,
+    needs_snapshot: bool,
+}
+
+impl Repairs {
+    pub fn new(index: Weak<Store>) -> Self {
+        Self { index, needs_snapshot: watch::Sender::new(false), log_hold: Mutex::default() }
+    }
+
+    pub fn index_damage(&self) -> Option<String> {
+        self.index.upgrade()?.damage().map(str::to_owned)
+    }
+}
+
+impl Local {
+    /// Never returns.
+    pub async fn repair_damage(&self) {
+        let (mut attempts, mut is_index_damaged) = (HashMap::<PathBuf, Attempts>::new(), false);
+        loop {
+            self.remember_peers();
+            if !is_index_damaged && let Some(cause) = self.repairs.index_damage() {
+                is_index_damaged = true;
+                metrics::counter!("daybook_damage_found_total", "kind" => "index").increment(1);
+                tracing::error!(cause, "the index store is damaged; check the disk. A single node needs its backup");
+            }
+
+            let reports = self.shard.files().damage();
+            let damaged = reports.len() + usize::from(is_index_damaged);
+            metrics::gauge!("daybook_damaged_files").set(damaged as f64);
+            self.control.set_unfit_to_lead("its data is damaged", damaged > 0);
+            attempts = self.repair_segments(reports, attempts).await;
+
+            let is_needed = is_index_damaged || attempts.values().any(|attempts| attempts.needs_snapshot);
+            self.repairs.needs_snapshot.send_if_modified(|was| std::mem::replace(was, is_needed) != is_needed);
+            sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.repairs.index_damage().is_some() || !self.shard.files().damage().is_empty()
+    }
+
+    pub(crate) async fn send_batches(&self, mut stream: PeerStream, range: BatchRange) -> Result<(), PeerError> {
+        let topic = TopicId::from_bytes(range.topic_id[..].try_into().map_err(|_| PeerError::Protocol)?);
+        let (id, shard) = (PartitionId { topic, index: PartitionIndex(range.index) }, self.shard.clone());
+        let read = move || shard.stored_batches(id, Offset(range.start)..Offset(range.end), BATCHES_BYTES_MAX);
+
+        let batches = async { Ok(Kind::Data(spawn_blocking(read).await??)) }.await;
+        self.send_part(&mut stream, batches).await
+    }
+
+    fn remember_peers(&self) {
+        let has_caught_up = self.shard.status().borrow().caught_up;
+        if has_caught_up
+            && let peers = self.peer_addresses()
+            && let Err(error) = self.file.update(|file| file.peers = peers)
+            && daybook_shards::is_new_error(&error)
+        {
+            tracing::warn!(%error, "cannot store the addresses of the other members");
+        }
+    }
+
+    /// Returns the attempts of the segments that are still damaged.
+    async fn repair_segments(
+        &self,
+        reports: Vec<DamageReport>,
+        mut earlier: HashMap<PathBuf, Attempts>,
+    ) -> HashMap<PathBuf, Attempts> {
+        let mut remaining = HashMap::new();
+        for report in reports {
+            let [path, _] = self.shard.files().paths(report.files.id(), &report.segment);
+            let file = path.display();
+            let mut attempts = earlier.remove(&path).unwrap_or_else(|| {
+                metrics::counter!("daybook_damage_found_total", "kind" => "segment").increment(1);
+                // The reader that has found the damage may have logged it.
+                let cause = daybook_shards::is_new_error(&report.cause).then_some(report.cause.as_str());
+                tracing::warn!(%file, cause, "found a damaged segment; check the disk");
+                Attempts { next_at: Instant::now(), pause: RETRY_PAUSES.start, needs_snapshot: false }
+            });
+
+            if attempts.next_at <= Instant::now() {
+                match self.reconstruct(report).await {
+                    Ok(bytes_replaced) => {
+                        metrics::counter!("daybook_segment_repairs_total").increment(1);
+                        tracing::info!(%file, bytes_replaced, "repaired a segment");
+                        continue;
+                    }
+                    Err(error) => {
+                        tracing::warn!(%file, %error, "cannot repair a segment yet");
+                        attempts.needs_snapshot = matches!(error, ReconstructError::Different { .. });
+                        attempts.next_at = Instant::now() + attempts.pause;
+                        attempts.pause = RETRY_PAUSES.end.min(attempts.pause * 2);
+                    }
+                }
+            }
+            remaining.insert(path, attempts);
+        }
+        remaining
+    }
+
+    async fn reconstruct(&self, DamageReport { files, segment, .. }: DamageReport) -> Result<u64, ReconstructError> {
+        let (id, addresses, tier) = (files.id(), self.peer_addresses(), self.snapshots.tier.clone());
+        let interval = self.shard.catalog().topic_by_id(id.topic).map(|topic| topic.settings.index_interval_bytes);
+        let (interval, paths) =
+            (interval.ok_or(ReconstructError::Interrupted)?, self.shard.files().paths(id, &segment));
+
+        // The connections stay in this task, so that cancelling the task also ends the blocking thread.
+        let ((sender, mut requests), members) = (mpsc::channel(1), addresses.len());
+        let work = spawn_blocking(move || {
+            let fetch = |member: usize, offsets: Range<Offset>| {
+                let (answer_sender, answer) = oneshot::channel::<Result<Bytes, String>>();
+                let _ = sender.blocking_send((member, offsets, answer_sender));
+                answer.blocking_recv().map_err(|_| "the node is stopping".to_owned())?
+            };
+            let [bucket, _] = paths.map(|path| tier.as_ref()?.open_uncached(&path));
+            let copies = OtherCopies { bucket, members, fetch: &fetch, is_cancelled: &|| sender.is_closed() };
+            files.reconstruct(segment, interval.into(), &copies)
+        });
+
+        while let Some((member, offsets, answer)) = requests.recv().await {
+            let batches = self.fetch_batches(&addresses[member], id, offsets).await;
+            let _ = answer.send(batches.map_err(|error| format!("{}: {error}", addresses[member])));
+        }
+        work.await.unwrap_or(Err(ReconstructError::Interrupted))
+    }
+
+    async fn fetch_batches(
+        &self,
+        address: &str,
+        id: PartitionId,
+        offsets: Range<Offset>,
+    ) -> Result<Bytes, TransferError> {
+        let topic_id = Bytes::copy_from_slice(id.topic.as_bytes());
+        let range = BatchRange { topic_id, index: id.index.0, start: offsets.start.0, end: offsets.end.0 };
+        let request = Request { shard: self.shard.id().0, kind: Some(request::Kind::Batches(range)) };
+
+        let mut stream = self.network.credentials().open(address, &request).await?;
+        let Kind::Data(batches) = receive(&mut stream).await? else { return Err(PeerError::Protocol.into()) };
+        Ok(batches)
+    }
+}
