@@ -1,9 +1,10 @@
 //! A sequence of messages in both directions. A message is its length (`u32`) and its postcard encoding.
 
-use std::io::{self, BufReader, Read, Write};
+use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
+use postcard::ser_flavors::Size;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -22,7 +23,10 @@ impl Channel {
     }
 
     pub fn send(&mut self, message: &impl Serialize) -> io::Result<()> {
-        self.0.get_mut().write_all(&encode(message)?)
+        // Long byte strings, such as record batches, bypass the buffer and are not copied.
+        let mut out = BufWriter::new(self.0.get_mut());
+        encode(message, &mut out)?;
+        out.flush()
     }
 
     pub fn receive<M: DeserializeOwned>(&mut self) -> io::Result<M> {
@@ -56,7 +60,9 @@ impl Channel {
 
 /// Like [`Channel::send`]. Not cancel-safe.
 pub async fn send_async(socket: &mut (impl AsyncWriteExt + Unpin), message: &impl Serialize) -> io::Result<()> {
-    socket.write_all(&encode(message)?).await
+    let mut out = Vec::new();
+    encode(message, &mut out)?;
+    socket.write_all(&out).await
 }
 
 /// Like [`Channel::receive`]. Not cancel-safe.
@@ -66,11 +72,12 @@ pub async fn receive_async<M: DeserializeOwned>(socket: &mut (impl AsyncReadExt 
     postcard::from_bytes(&body).map_err(io::Error::other)
 }
 
-fn encode(message: &impl Serialize) -> io::Result<Vec<u8>> {
-    let mut out = postcard::to_io(message, vec![0; LENGTH_BYTES]).map_err(io::Error::other)?;
-    let length = checked(out.len() - LENGTH_BYTES)? as u32;
-    out[..LENGTH_BYTES].copy_from_slice(&length.to_be_bytes());
-    Ok(out)
+fn encode(message: &impl Serialize, out: &mut impl Write) -> io::Result<()> {
+    let length = postcard::serialize_with_flavor(message, Size::default()).map_err(io::Error::other)?;
+    out.write_all(&(checked(length)? as u32).to_be_bytes())?;
+
+    // The message could be measured, so only a write can fail. Postcard discards that error.
+    postcard::to_io(message, out).map(drop).map_err(|_| io::ErrorKind::BrokenPipe.into())
 }
 
 fn checked(bytes: usize) -> io::Result<usize> {
