@@ -5,6 +5,8 @@
 //! prefix their keys with a table number, so an empty table costs nothing. The mapping from names to numbers is stored
 //! under number 0.
 
+mod reclaim;
+
 use std::collections::HashMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
@@ -17,6 +19,7 @@ use thiserror::Error;
 
 use crate::block_cache::BlockCache;
 use crate::store::keyspace_options;
+use reclaim::Reclaim;
 
 /// Maximum key length: the engine stores key lengths in 16 bits, and two bytes are the table number.
 pub const TABLE_KEY_BYTES_MAX: usize = u16::MAX as usize - 2;
@@ -82,6 +85,8 @@ pub struct Tables {
 }
 
 struct Shared {
+    /// Dropped first, because it uses the database.
+    reclaim: std::sync::Mutex<Reclaim>,
     database: Database,
     keyspace: Keyspace,
     dir: PathBuf,
@@ -106,7 +111,13 @@ impl Tables {
                 numbers.insert(name.to_owned(), u16::from_be_bytes(number));
             }
         }
-        let shared = Shared { database, keyspace, dir: dir.to_owned(), numbers: std::sync::Mutex::new(numbers) };
+        let shared = Shared {
+            reclaim: Default::default(),
+            database,
+            keyspace,
+            dir: dir.to_owned(),
+            numbers: std::sync::Mutex::new(numbers),
+        };
         Ok(Self { shared: Arc::new(shared) })
     }
 
@@ -130,6 +141,11 @@ impl Tables {
         Ok(Table { shared: Arc::clone(&self.shared), number })
     }
 
+    /// Whether [`Self::table`] has ever been called with this name in this directory.
+    pub fn has_table(&self, name: &str) -> bool {
+        self.shared.numbers.lock().unwrap_or_else(std::sync::PoisonError::into_inner).contains_key(name)
+    }
+
     /// Applies `batch` atomically; the last change of a key wins. If `durable`, the batch is on disk on return.
     /// Otherwise a power failure may lose the whole batch until a later durable commit.
     pub fn commit(&self, batch: TablesBatch, durable: bool) -> Result<(), TablesError> {
@@ -137,6 +153,8 @@ impl Tables {
         let mut ops = batch.ops;
         // Sorted keys make better use of the CPU cache. The sort is stable, so the last change of a key stays last.
         ops.sort_by(|a, b| a.0.cmp(&b.0));
+        let removals = ops.iter().filter(|(_, value)| value.is_none()).count();
+
         let mut writes = self.shared.database.batch().durability(Some(mode));
         for (key, value) in ops {
             match value {
@@ -144,7 +162,11 @@ impl Tables {
                 None => writes.remove(&self.shared.keyspace, key),
             }
         }
-        writes.commit().map_err(|source| TablesError::Commit { source })
+        writes.commit().map_err(|source| TablesError::Commit { source })?;
+
+        let mut reclaim = self.shared.reclaim.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        reclaim.after_commit(&self.shared.keyspace, removals);
+        Ok(())
     }
 
     /// All entries as of this moment, for [`TablesBatch::put_exported`] in an empty directory. That directory must be
@@ -158,6 +180,16 @@ impl Tables {
             }
             Ok((key.into(), value.into()))
         })
+    }
+
+    /// The size of the committed writes that are still in memory.
+    pub fn buffered_bytes(&self) -> usize {
+        self.shared.database.write_buffer_size() as usize
+    }
+
+    /// Starts to move the buffered writes to a file, which frees their memory.
+    pub fn flush_buffer(&self) -> Result<(), TablesError> {
+        self.shared.keyspace.rotate_memtable().map(drop).map_err(|source| TablesError::Commit { source })
     }
 
     /// Bytes on disk.

@@ -69,3 +69,27 @@ fn directories_that_share_a_cache_never_read_each_others_blocks() {
         assert!(written[0].0.shared.database.cache_size() > cached_before);
     }
 }
+
+#[test]
+fn the_files_of_a_queue_do_not_grow() {
+    let dir = tempfile::tempdir().unwrap();
+    let tables = Tables::open(dir.path(), TablesOptions::default()).unwrap();
+    let queue = tables.table("queue").unwrap();
+
+    let mut sizes = Vec::new();
+    for round in 1..=15_u32 {
+        let mut batch = TablesBatch::default();
+        for number in round * 1000..(round + 1) * 1000 {
+            batch.put(&queue, &number.to_be_bytes(), number.wrapping_mul(2_654_435_761).to_be_bytes()).unwrap();
+            batch.remove(&queue, &(number - 1000).to_be_bytes()).unwrap();
+        }
+        tables.commit(batch, false).unwrap();
+        tables.shared.reclaim.lock().unwrap().wait();
+
+        sizes.push(tables.disk_bytes());
+        tables.shared.keyspace.rotate_memtable_and_wait().unwrap();
+    }
+
+    assert!(sizes.iter().all(|size| *size <= sizes[1] * 6 / 5), "{sizes:?}");
+    assert_eq!(queue.scan(&[]).count(), 1000);
+}
