@@ -1,6 +1,6 @@
 //! Many short byte strings in one allocation.
 
-/// A list of byte strings that can only grow.
+/// A list of byte strings.
 #[derive(Debug, Default)]
 pub struct Arena {
     bytes: Vec<u8>,
@@ -12,6 +12,17 @@ impl Arena {
     pub fn push(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
         self.ends.push(self.bytes.len());
+    }
+
+    /// Adds one string that consists of `parts`.
+    pub fn push_parts(&mut self, parts: &[&[u8]]) {
+        parts.iter().for_each(|part| self.bytes.extend_from_slice(part));
+        self.ends.push(self.bytes.len());
+    }
+
+    pub fn clear(&mut self) {
+        self.bytes.clear();
+        self.ends.clear();
     }
 
     pub fn len(&self) -> usize {

@@ -1,16 +1,24 @@
 //! Keyed state: an in-memory cache over a table that tracks changes since the last commit.
 
+mod deletions;
+mod due_keys;
 mod group;
 pub(crate) mod key_layout;
 mod keyed;
+mod sorted;
+mod timers;
 
 use datafusion::arrow::error::ArrowError;
 use daybook_kv::{Table, TablesBatch, TablesError};
 use hashbrown::HashMap;
 use hashbrown::hash_map::EntryRef;
 
+pub(crate) use deletions::Deletions;
+pub(crate) use due_keys::DueKeys;
 pub(crate) use group::Group;
 pub(crate) use keyed::{LastRow, RowVersion};
+pub(crate) use sorted::{Sorted, SortedRow, split_time, time_prefix};
+pub(crate) use timers::Timers;
 
 use crate::{Arena, DataflowError};
 
@@ -26,8 +34,16 @@ pub(crate) trait Entry: Default {
     fn is_empty(&self) -> bool;
     fn rows(&self) -> usize;
     fn bytes(&self) -> usize;
+    /// The bytes that a save writes even if they are unchanged.
+    fn rewritten_bytes(&self) -> usize {
+        0
+    }
     /// Drops data that only a save needs. For entries that are never saved.
     fn tidy(&mut self) {}
+    /// Makes the entry empty, so that a save deletes it.
+    fn delete(&mut self) {
+        *self = Self::default();
+    }
 }
 
 #[derive(Debug)]
@@ -63,6 +79,15 @@ pub(crate) trait State {
     fn commit_into(&mut self, batch: &mut TablesBatch) -> Result<(), StateError>;
     /// Evicts about half of the clean entries, least recently used first.
     fn shrink(&mut self);
+
+    /// The keys that got a value since the previous call. State that is not stored under the operator's key has none.
+    fn take_new_keys(&mut self) -> Arena {
+        Arena::default()
+    }
+
+    fn remove_key(&mut self, _key: &[u8]) -> Result<(), StateError> {
+        Ok(())
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -88,6 +113,8 @@ pub(crate) struct Cache<E> {
     complete: bool,
     /// Keys whose slots are dirty.
     dirty: Arena,
+    /// `None` until [`State::take_new_keys`] is called.
+    new_keys: Option<Arena>,
     size: Size,
 }
 
@@ -95,13 +122,15 @@ struct Slot<E> {
     entry: E,
     dirty: bool,
     used: bool,
+    /// Whether the table has the key. If not, deleting it needs no write.
+    in_table: bool,
 }
 
 impl<E: Entry> Cache<E> {
     /// `fresh`: the table is known to be empty.
     pub fn new(table: Option<Table>, fresh: bool) -> Self {
         let complete = fresh || table.is_none();
-        Self { slots: HashMap::new(), table, complete, dirty: Arena::default(), size: Size::default() }
+        Self { slots: HashMap::new(), table, complete, dirty: Arena::default(), new_keys: None, size: Size::default() }
     }
 
     /// Returns the entry for a key, or `None` if it is neither in memory nor in the table.
@@ -120,16 +149,22 @@ impl<E: Entry> Cache<E> {
         let stored = self.table.is_some();
         let slot = self.slot(key)?;
         let (rows, bytes, was_dirty) = (slot.entry.rows(), slot.entry.bytes(), slot.dirty);
+        let first_change_bytes = if was_dirty { 0 } else { key.len() + SLOT_BYTES + slot.entry.rewritten_bytes() };
+        let was_empty = slot.entry.is_empty();
         let result = change(&mut slot.entry);
         if !stored {
             slot.entry.tidy();
         }
         let (rows_now, bytes_now, empty) = (slot.entry.rows(), slot.entry.bytes(), slot.entry.is_empty());
         slot.dirty = stored;
+        if let Some(new_keys) = self.new_keys.as_mut().filter(|_| was_empty && !empty) {
+            new_keys.push(key);
+        }
+
         self.size.rows = self.size.rows + rows_now - rows;
         self.size.bytes = self.size.bytes + bytes_now - bytes;
         if stored {
-            self.size.dirty_bytes += bytes_now.abs_diff(bytes) + if was_dirty { 0 } else { key.len() + SLOT_BYTES };
+            self.size.dirty_bytes += bytes_now.abs_diff(bytes) + first_change_bytes;
             if !was_dirty {
                 self.dirty.push(key);
             }
@@ -171,7 +206,7 @@ impl<E: Entry> Cache<E> {
                 };
                 self.size.rows += entry.rows();
                 self.size.bytes += key.len() + SLOT_BYTES + entry.bytes();
-                Ok(place.insert(Slot { entry, dirty: false, used: true }))
+                Ok(place.insert(Slot { in_table: !entry.is_empty(), entry, dirty: false, used: true }))
             }
         }
     }
@@ -194,8 +229,10 @@ impl<E: Entry> State for Cache<E> {
         for key in std::mem::take(&mut self.dirty).iter() {
             let slot = self.slots.get_mut(key).expect("a dirty slot isn't dropped");
             let bytes = slot.entry.bytes();
-            slot.entry.save(&table, key, batch)?;
-            slot.dirty = false;
+            if slot.in_table || !slot.entry.is_empty() {
+                slot.entry.save(&table, key, batch)?;
+            }
+            (slot.dirty, slot.in_table) = (false, true);
             self.size.bytes = self.size.bytes + slot.entry.bytes() - bytes;
             if slot.entry.is_empty() {
                 self.forget(key);
@@ -203,6 +240,14 @@ impl<E: Entry> State for Cache<E> {
         }
         self.size.dirty_bytes = 0;
         Ok(())
+    }
+
+    fn take_new_keys(&mut self) -> Arena {
+        self.new_keys.replace(Arena::default()).unwrap_or_default()
+    }
+
+    fn remove_key(&mut self, key: &[u8]) -> Result<(), StateError> {
+        self.update(key, E::delete)
     }
 
     fn shrink(&mut self) {

@@ -41,6 +41,7 @@ pub(crate) struct RowCounts {
     /// Weight of the rows of the other side that match it, where a join counts them row by row.
     pub matches: i64,
     dirty: bool,
+    in_table: bool,
 }
 
 impl Group {
@@ -76,6 +77,28 @@ impl Group {
         self.change(row, |tally| tally.weight += weight);
     }
 
+    /// Removes all rows.
+    pub fn clear(&mut self) {
+        self.truncate(0);
+    }
+
+    /// Keeps the first rows, up to a total weight.
+    pub fn truncate(&mut self, weight: i64) {
+        if self.weight <= weight {
+            return;
+        }
+
+        let (mut room, mut excess) = (weight, Vec::new());
+        for (row, tally) in self.iter() {
+            let kept = tally.weight.min(room);
+            room -= kept;
+            if kept < tally.weight {
+                excess.push((row.to_vec(), tally.weight - kept));
+            }
+        }
+        excess.into_iter().for_each(|(row, weight)| self.add(&row, -weight));
+    }
+
     /// Changes a row's tally.
     pub fn change(&mut self, row: &[u8], change: impl FnOnce(&mut RowCounts)) {
         if let Rows::Few(rows) = &mut self.rows
@@ -99,7 +122,13 @@ impl Group {
                 let before = tally.weight;
                 change(tally);
                 tally.dirty = true;
-                (before, tally.weight)
+
+                let now = tally.weight;
+                if now == 0 && !tally.in_table {
+                    rows.remove(at);
+                    self.bytes -= row.len() + ROW_BYTES;
+                }
+                (before, now)
             }
             Rows::Many(rows) => {
                 let tally = match rows.get_mut(row) {
@@ -148,7 +177,7 @@ impl Entry for Group {
             let row = key_layout::row(row, value).ok_or(StateError::Malformed)?;
             group.bytes += row.len() + ROW_BYTES;
             group.weight += weight;
-            rows.push((Box::from(row), RowCounts { weight, matches, dirty: false }));
+            rows.push((Box::from(row), RowCounts { weight, matches, dirty: false, in_table: true }));
         }
         group.live = rows.len();
         // Rows stored under a hash are not in sorted order.
@@ -161,6 +190,10 @@ impl Entry for Group {
         let prefix = key_layout::of_key(key);
         let mut save = |row: &[u8], tally: &mut RowCounts| -> Result<(), StateError> {
             tally.dirty = false;
+            if !std::mem::replace(&mut tally.in_table, true) && tally.weight == 0 {
+                return Ok(());
+            }
+
             let place = key_layout::of_row(&prefix, row);
             if tally.weight == 0 {
                 batch.remove(table, &place)?;
@@ -208,6 +241,10 @@ impl Entry for Group {
 
     fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    fn delete(&mut self) {
+        self.clear();
     }
 
     fn tidy(&mut self) {
