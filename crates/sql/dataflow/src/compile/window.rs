@@ -1,5 +1,7 @@
 //! Window functions, by partition.
 
+mod neighbors;
+
 use std::sync::Arc;
 
 use datafusion::logical_expr::expr::WindowFunction;
@@ -11,6 +13,12 @@ use crate::batch_plan;
 
 impl Compiler<'_> {
     pub(super) fn window(&mut self, window: &Window, input: usize) -> Result<usize, CompileError> {
+        if !self.has_state("rows")
+            && let Some(node) = self.window_of_neighbors(window, input)?
+        {
+            return Ok(node);
+        }
+
         // The partition expressions common to all functions. A change only affects rows with the same values for them.
         let mut partitions = window.window_expr.iter().filter_map(call).map(|call| &call.params.partition_by);
         let mut common = partitions.next().cloned().unwrap_or_default();
@@ -21,8 +29,9 @@ impl Compiler<'_> {
         let leaf = batch_plan::leaf(Arc::clone(schema));
         let node = Window::try_new(window.window_expr.clone(), Arc::new(leaf))?;
         let key = self.nodes[input].key.clone();
-        let about = NodeDescription::new("Window", list(&window.window_expr));
-        self.recompute(&LogicalPlan::Window(node), schema, &common, input, key, about)
+        let about = NodeDescription::new("WindowByPartition", list(&window.window_expr));
+        let node = self.recompute(&LogicalPlan::Window(node), schema, &common, input, key, about)?;
+        self.close_partitions(node, &common, schema)
     }
 }
 

@@ -1,0 +1,183 @@
+//! Computes one window call for the affected rows of runs.
+//!
+//! The results of a call are its value, followed by whatever else it needs to continue after that row.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use datafusion::arrow::array::{Array, ArrayRef, AsArray, UInt64Array, new_null_array};
+use datafusion::arrow::compute::{concat, filter, interleave};
+use datafusion::arrow::datatypes::{DataType, UInt64Type};
+use datafusion::common::{Result, ScalarValue};
+use datafusion::physical_expr::PhysicalExpr;
+use datafusion::physical_expr::aggregate::AggregateFunctionExpr;
+use datafusion::physical_expr::window::WindowExpr;
+
+use super::runs::{Run, Runs};
+use crate::operator::project::evaluate;
+use crate::{DataflowError, ZBatch};
+
+pub(crate) struct Call {
+    pub method: Method,
+    pub arguments: Vec<Arc<dyn PhysicalExpr>>,
+    pub filter: Option<Arc<dyn PhysicalExpr>>,
+    /// Its columns among the results of all calls.
+    pub results: Range<usize>,
+}
+
+pub(crate) enum Method {
+    /// DataFusion computes the value from the rows of the run alone.
+    Frame(Arc<dyn WindowExpr>),
+    RowNumber,
+    Rank,
+    DenseRank,
+    FirstValue,
+    /// The first argument in the last row in which the second is true.
+    LatestValue(FrameEnd),
+    /// An aggregate from the start of the partition. Its state must have a limited size, and be restored exactly by a merge.
+    Aggregate(Box<AggregateFunctionExpr>, FrameEnd),
+}
+
+/// The last row of a frame that begins with the partition.
+#[derive(Clone, Copy)]
+pub(crate) enum FrameEnd {
+    RowsBefore(usize),
+    LastPeer,
+}
+
+/// The arrays from which a value is picked.
+const VALUES: usize = 0;
+const SEEDS: usize = 1;
+const NULL: usize = 2;
+
+impl Method {
+    /// The types of the results of a call whose value has the type `value`.
+    pub fn result_types(&self, value: &DataType) -> Result<Vec<DataType>> {
+        let state = match self {
+            Self::Rank => vec![value.clone()],
+            Self::Aggregate(function, _) => {
+                function.create_accumulator()?.state()?.iter().map(ScalarValue::data_type).collect()
+            }
+            _ => Vec::new(),
+        };
+        Ok([vec![value.clone()], state].concat())
+    }
+}
+
+impl Call {
+    /// `rows` are the rows of `runs`, and `seeds` are this call's columns of their seeds.
+    pub(super) fn compute(
+        &self,
+        runs: &Runs,
+        rows: &ZBatch,
+        seeds: &[ArrayRef],
+    ) -> Result<Vec<ArrayRef>, DataflowError> {
+        let arguments = || evaluate(&self.arguments, rows);
+        Ok(match &self.method {
+            Method::Frame(function) => vec![frames(&**function, runs, rows)?],
+            Method::RowNumber | Method::Rank | Method::DenseRank => self.ranks(runs, seeds),
+            Method::FirstValue => vec![first_values(runs, &arguments()?[0], &seeds[0])?],
+            Method::LatestValue(end) => vec![latest_values(runs, &arguments()?, &seeds[0], *end)?],
+            Method::Aggregate(function, end) => {
+                let kept = evaluate(self.filter.as_slice(), rows)?.pop();
+                running_totals(function, runs, &arguments()?, kept, seeds, *end)?
+            }
+        })
+    }
+
+    /// The second result of `rank` is the row number.
+    fn ranks(&self, runs: &Runs, seeds: &[ArrayRef]) -> Vec<ArrayRef> {
+        let (mut ranks, mut numbers) = (Vec::new(), Vec::new());
+        for run in &runs.runs {
+            let seed = |column: usize| run.seed.map_or(0, |at| seeds[column].as_primitive::<UInt64Type>().value(at));
+            let (mut rank, mut number) = (seed(0), seed(seeds.len() - 1));
+
+            for at in run.affected.clone() {
+                number += 1;
+                rank = match self.method {
+                    Method::Rank | Method::DenseRank if at > run.rows.start && runs.are_peers(at - 1, at) => rank,
+                    Method::Rank => number,
+                    _ => rank + 1,
+                };
+                ranks.push(rank);
+                numbers.push(number);
+            }
+        }
+
+        [ranks, numbers].into_iter().take(seeds.len()).map(|column| Arc::new(UInt64Array::from(column)) as _).collect()
+    }
+}
+
+impl FrameEnd {
+    /// For each affected row, the rows that are in its frame but not in that of the previous row.
+    fn added_rows(self, runs: &Runs, run: &Run) -> impl Iterator<Item = Range<usize>> {
+        run.affected.clone().map(move |at| match self {
+            Self::RowsBefore(rows) if rows <= at - run.rows.start => at - rows..at - rows + 1,
+            Self::LastPeer if at == run.rows.start || !runs.are_peers(at - 1, at) => {
+                at..(at + 1..run.rows.end).find(|next| !runs.are_peers(at, *next)).unwrap_or(run.rows.end)
+            }
+            _ => at..at,
+        })
+    }
+}
+
+fn frames(function: &dyn WindowExpr, runs: &Runs, rows: &ZBatch) -> Result<ArrayRef> {
+    let mut parts = Vec::new();
+    for run in &runs.runs {
+        let values = function.evaluate(&rows.rows.slice(run.rows.start, run.rows.len()))?;
+        parts.push(values.slice(run.affected.start - run.rows.start, run.affected.len()));
+    }
+    Ok(concat(&Vec::from_iter(parts.iter().map(|part| &**part)))?)
+}
+
+fn first_values(runs: &Runs, values: &ArrayRef, seeds: &ArrayRef) -> Result<ArrayRef> {
+    let picks = runs.runs.iter().flat_map(|run| {
+        std::iter::repeat_n(run.seed.map_or((VALUES, run.rows.start), |seed| (SEEDS, seed)), run.affected.len())
+    });
+    Ok(interleave(&[&**values, &**seeds], &Vec::from_iter(picks))?)
+}
+
+fn latest_values(runs: &Runs, arguments: &[ArrayRef], seeds: &ArrayRef, end: FrameEnd) -> Result<ArrayRef> {
+    let (present, mut picks) = (arguments[1].as_boolean(), Vec::new());
+    for run in &runs.runs {
+        let mut latest = run.seed.map_or((NULL, 0), |seed| (SEEDS, seed));
+        for mut added in end.added_rows(runs, run) {
+            latest = added.rfind(|at| present.is_valid(*at) && present.value(*at)).map_or(latest, |at| (VALUES, at));
+            picks.push(latest);
+        }
+    }
+    Ok(interleave(&[&*arguments[0], &**seeds, &*new_null_array(seeds.data_type(), 1)], &picks)?)
+}
+
+fn running_totals(
+    function: &AggregateFunctionExpr,
+    runs: &Runs,
+    arguments: &[ArrayRef],
+    kept: Option<ArrayRef>,
+    seeds: &[ArrayRef],
+    end: FrameEnd,
+) -> Result<Vec<ArrayRef>> {
+    let values_in = |rows: Range<usize>| {
+        let slice = |column: &ArrayRef| column.slice(rows.start, rows.len());
+        let values = arguments.iter().map(|column| match &kept {
+            Some(kept) => filter(&slice(column), slice(kept).as_boolean()),
+            None => Ok(slice(column)),
+        });
+        values.collect::<Result<Vec<_>, _>>()
+    };
+
+    let mut columns = vec![Vec::new(); seeds.len()];
+    for run in &runs.runs {
+        let mut total = function.create_accumulator()?;
+        if let Some(seed) = run.seed {
+            total.merge_batch(&Vec::from_iter(seeds[1..].iter().map(|state| state.slice(seed, 1))))?;
+        }
+
+        for added in end.added_rows(runs, run) {
+            total.update_batch(&values_in(added)?)?;
+            let results = [total.evaluate()?].into_iter().chain(total.state()?);
+            columns.iter_mut().zip(results).for_each(|(column, result)| column.push(result));
+        }
+    }
+    columns.into_iter().map(ScalarValue::iter_to_array).collect()
+}
