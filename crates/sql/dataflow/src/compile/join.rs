@@ -1,5 +1,7 @@
 //! Joins.
 
+mod sorted;
+
 use std::sync::Arc;
 
 use datafusion::common::{DFSchemaRef, JoinType, NullEquality};
@@ -30,9 +32,17 @@ impl Compiler<'_> {
         let residual = join.filter.as_ref().map(|filter| {
             let schema = join.left.schema().join(join.right.schema())?;
             let predicate = self.expression(filter, &schema)?;
-            Ok::<_, CompileError>(Residual { predicate, schema: Arc::clone(schema.inner()) })
+            Ok::<_, CompileError>(Residual {
+                predicate,
+                failures: Default::default(),
+                schema: Arc::clone(schema.inner()),
+            })
         });
         let residual = residual.transpose()?;
+        if let Some(inputs) = self.sorted_inputs(join, [left, right]) {
+            return self.sorted_join(join, &inputs, [left_keys, right_keys], residual);
+        }
+
         // Without output pairs or a residual predicate, a side's rows are only needed if they are output on their own.
         let counted = |keep| !pairs && residual.is_none() && keep == SideOutput::Nothing;
         let operator = JoinOperator {

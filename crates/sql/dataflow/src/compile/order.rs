@@ -1,8 +1,9 @@
-//! The first rows in some order: ORDER BY, LIMIT, OFFSET, and ROW_NUMBER() with a bound.
+//! The first rows in some order: ORDER BY, LIMIT, OFFSET, and a row number or rank with a bound.
 
 use std::sync::Arc;
 
 use datafusion::arrow::compute::SortOptions;
+use datafusion::arrow::datatypes::FieldRef;
 use datafusion::arrow::row::SortField;
 use datafusion::common::{DFSchema, DFSchemaRef, ScalarValue};
 use datafusion::logical_expr::expr::WindowFunctionParams;
@@ -16,18 +17,19 @@ use super::{Compiler, NodeDescription, codec};
 use crate::CompileError;
 use crate::codec::RowCodec;
 use crate::lineage::directions;
-use crate::operator::top_n::TopN;
+use crate::operator::top_n::{Numbering, Selection, TopN};
 
 /// A window that only numbers rows, where only the first rows are needed.
 pub(super) struct FirstNumbers<'a> {
-    window: &'a Window,
-    params: &'a WindowFunctionParams,
-    count: usize,
+    pub window: &'a Window,
+    pub params: &'a WindowFunctionParams,
+    pub count: usize,
+    pub numbering: Numbering,
     /// The projections between the window and the filter, from top to bottom.
-    projections: Vec<&'a Projection>,
+    pub projections: Vec<&'a Projection>,
 }
 
-/// Detects a `filter` that selects the first rows of each partition by row number.
+/// Detects a `filter` that selects the first rows of each partition by row number or rank.
 pub(super) fn first_numbers(filter: &Filter) -> Option<FirstNumbers<'_>> {
     let mut projections = Vec::new();
     let mut plan = &*filter.input;
@@ -44,9 +46,13 @@ pub(super) fn first_numbers(filter: &Filter) -> Option<FirstNumbers<'_>> {
     };
     let [call] = &window.window_expr[..] else { return None };
     let call = super::window::call(call)?;
-    if call.fun.name() != "row_number" || call.params.filter.is_some() {
-        return None;
-    }
+    let numbering = match (call.fun.name(), &call.params.filter) {
+        ("row_number", None) => Numbering::RowNumber,
+        ("rank", None) => Numbering::Rank,
+        ("dense_rank", None) => Numbering::DenseRank,
+        _ => return None,
+    };
+
     // Track the row number column through the projections, from the window upwards.
     let mut place = window.schema.fields().len() - 1;
     for projection in projections.iter().rev() {
@@ -57,7 +63,7 @@ pub(super) fn first_numbers(filter: &Filter) -> Option<FirstNumbers<'_>> {
     }
     let number = &filter.input.schema().columns()[place];
     let bounds = split_conjunction(&filter.predicate).into_iter().filter_map(|part| bound(part, number));
-    Some(FirstNumbers { window, params: &call.params, count: bounds.min()?, projections })
+    Some(FirstNumbers { window, params: &call.params, count: bounds.min()?, numbering, projections })
 }
 
 /// The largest row number that can satisfy the predicate.
@@ -88,11 +94,22 @@ struct RowRange {
 
 impl Compiler<'_> {
     pub(super) fn numbered(&mut self, first: FirstNumbers<'_>) -> Result<usize, CompileError> {
-        let FirstNumbers { window, params, count, projections } = first;
+        let FirstNumbers { window, params, count, numbering, projections } = first;
         let input = self.plan(&window.input)?;
         let span = RowRange { skip: 0, fetch: count };
         let schema = window.input.schema();
-        let top = self.top_n(&params.partition_by, &params.order_by, schema, span, Some(&window.schema), input)?;
+        let top = match numbering.has_ties() && self.has_state("rows") {
+            true => self.window(window, input)?,
+            false => self.top_n(
+                &params.partition_by,
+                &params.order_by,
+                schema,
+                span,
+                Some((&window.schema, numbering)),
+                input,
+            )?,
+        };
+        let top = self.close_partitions(top, &params.partition_by, schema)?;
         projections.into_iter().rev().try_fold(top, |input, projection| self.projection(projection, input))
     }
 
@@ -145,27 +162,32 @@ impl Compiler<'_> {
         order: &[SortExpr],
         schema: &DFSchemaRef,
         span: RowRange,
-        numbered: Option<&DFSchemaRef>,
+        numbered: Option<(&DFSchemaRef, Numbering)>,
         input: usize,
     ) -> Result<usize, CompileError> {
-        let output = Arc::clone(numbered.unwrap_or(schema).inner());
+        let (output, numbering) = numbered.unwrap_or((schema, Numbering::None));
+        let output = Arc::clone(output.inner());
+        let [skip, end] =
+            [span.skip, span.skip.saturating_add(span.fetch)].map(|rows| rows.try_into().unwrap_or(i64::MAX));
+
         let expressions = order.iter().map(|sort| sort.expr.clone()).collect::<Vec<_>>();
         let partition_by = self.expressions(partition, schema)?;
         let top_n = TopN {
             partition_codec: self.codec_of(&partition_by, schema.inner())?,
             partition: partition_by,
             order: self.expressions(&expressions, schema)?,
-            codec: ordered_codec(order, schema)?.with_keys(order.len()),
-            skip: span.skip,
-            fetch: span.fetch,
-            numbered: numbered.is_some(),
-            output_codec: codec(&output)?,
+            codec: ordered_codec(order, schema, schema.fields())?,
+            order_codec: sort_key_codec(order, schema)?,
+            input_codec: codec(schema.inner())?,
+            selection: Selection { skip, end, numbering },
+            append_only: self.nodes[input].append_only,
             output: Arc::clone(&output),
-            rows: self.cache("rows")?,
+            rows: self.cache(if numbering.has_ties() { "ranked" } else { "rows" })?,
         };
 
         let keys = self.nodes[input].lineage.expressions(partition.iter().chain(&expressions), schema)?;
-        let words = format!("top {} {} {}", span.skip, span.fetch, directions(order));
+        let ties = if numbering.has_ties() { format!(" {numbering:?}") } else { String::new() };
+        let words = format!("top{ties} {} {} {}", span.skip, span.fetch, directions(order));
         let lineage = self.lineage(words, keys, &[input], &output);
 
         let key = self.nodes[input].key.clone();
@@ -178,21 +200,25 @@ impl Compiler<'_> {
             detail = format!("{detail} OFFSET {}", span.skip);
         }
         if span.fetch < usize::MAX {
-            detail = format!("{detail} LIMIT {}", span.fetch);
+            detail = format!("{detail} LIMIT {}{ties}", span.fetch);
         }
         Ok(self.add(top_n, vec![input], output, key, lineage, NodeDescription::new("TopN", detail)))
     }
 }
 
-/// Encodes the sort columns in their sort order, followed by all columns.
-fn ordered_codec(order: &[SortExpr], schema: &DFSchema) -> Result<RowCodec, CompileError> {
+pub(super) fn sort_key_codec(order: &[SortExpr], schema: &DFSchema) -> Result<RowCodec, CompileError> {
+    Ok(ordered_codec(order, schema, &[])?.with_keys(order.len()))
+}
+
+/// Encodes the sort columns in their sort order, followed by `columns`.
+fn ordered_codec(order: &[SortExpr], schema: &DFSchema, columns: &[FieldRef]) -> Result<RowCodec, CompileError> {
     use datafusion::logical_expr::ExprSchemable;
     let mut fields = Vec::new();
     for sort in order {
         let options = SortOptions { descending: !sort.asc, nulls_first: sort.nulls_first };
         fields.push(SortField::new_with_options(sort.expr.get_type(schema)?, options));
     }
-    fields.extend(schema.fields().iter().map(|field| SortField::new(field.data_type().clone())));
+    fields.extend(columns.iter().map(|field| SortField::new(field.data_type().clone())));
     RowCodec::sorted(fields).map_err(|_| {
         CompileError::unsupported("an ORDER BY over rows of such types", "they cannot be stored in sorted order")
     })

@@ -6,20 +6,21 @@
 //! ([`crate::state::RowCounts::matches`]).
 
 mod output;
+pub(crate) mod sorted;
 
 use std::sync::Arc;
 
 use datafusion::arrow::array::Array;
 use datafusion::arrow::datatypes::SchemaRef;
-use datafusion::common::cast::as_boolean_array;
 use datafusion::physical_expr::PhysicalExpr;
 
-use super::Operator;
 use super::filter::keep;
 use super::project::evaluate;
+use super::{Operator, StepContext};
 use crate::arena::Arena;
 use crate::batch::take_rows;
 use crate::codec::{Encoded, RowCodec, batch_of};
+use crate::failure::Failures;
 use crate::state::{Cache, Group, State};
 use crate::{DataflowError, ZBatch};
 use output::Output;
@@ -42,16 +43,17 @@ pub(crate) struct Join {
 pub(crate) struct Residual {
     pub predicate: Arc<dyn PhysicalExpr>,
     pub schema: SchemaRef,
+    pub failures: Failures,
 }
 
-pub(crate) struct Side {
+pub(crate) struct Side<Rows = Cache<Group>> {
     pub keys: Vec<Arc<dyn PhysicalExpr>>,
     pub key_codec: RowCodec,
     pub codec: Arc<RowCodec>,
     pub keep: SideOutput,
     /// Only the number of rows is needed, not the rows themselves.
     pub counted_only: bool,
-    pub rows: Cache<Group>,
+    pub rows: Rows,
 }
 
 /// Which rows of a side are output on their own, outside of pairs. Its `Debug` text is part of the lineage.
@@ -73,11 +75,19 @@ pub(super) enum Which {
 }
 
 impl Operator for Join {
-    fn step(&mut self, inputs: &[&ZBatch], _first: bool) -> Result<ZBatch, DataflowError> {
+    fn step(&mut self, inputs: &[&ZBatch], _context: &mut StepContext<'_>) -> Result<ZBatch, DataflowError> {
         let mut parts = Vec::new();
         self.change(Which::Left, inputs[0], &mut parts)?;
         self.change(Which::Right, inputs[1], &mut parts)?;
         Ok(ZBatch::concat(&self.output, parts)?)
+    }
+
+    fn row_expressions(&self, input: usize) -> Vec<Arc<dyn PhysicalExpr>> {
+        [&self.left, &self.right][input].keys.clone()
+    }
+
+    fn failures(&mut self) -> Option<&mut Failures> {
+        self.residual.as_mut().map(|residual| &mut residual.failures)
     }
 
     fn retracts(&self) -> bool {
@@ -105,7 +115,7 @@ impl Join {
         };
         let change = Change::new(input, mine, self.null_equals_null)?;
         let mut output = Output::new(which, input, Arc::clone(&theirs.codec), &self.output, mine.keep, theirs.keep);
-        match &self.residual {
+        match &mut self.residual {
             None => by_key(&change, mine, theirs, self.pairs, &mut output)?,
             Some(residual) => by_pair(&change, mine, theirs, self.pairs, residual, &mut output)?,
         }
@@ -125,7 +135,7 @@ struct Change<'a> {
 }
 
 impl<'a> Change<'a> {
-    fn new(input: &'a ZBatch, side: &Side, null_equals_null: bool) -> Result<Self, DataflowError> {
+    fn new<Rows>(input: &'a ZBatch, side: &Side<Rows>, null_equals_null: bool) -> Result<Self, DataflowError> {
         let keys = evaluate(&side.keys, input)?;
         let mut unequal = Vec::new();
         if !null_equals_null && keys.iter().any(|key| key.logical_null_count() > 0) {
@@ -194,7 +204,7 @@ fn by_pair(
     mine: &mut Side,
     theirs: &mut Side,
     pairs: bool,
-    residual: &Residual,
+    residual: &mut Residual,
     output: &mut Output<'_>,
 ) -> Result<(), DataflowError> {
     let mut matches = vec![0i64; change.input.len()];
@@ -252,7 +262,7 @@ impl Candidates {
         change: &Change<'_>,
         theirs: &mut Side,
         pairs: bool,
-        residual: &Residual,
+        residual: &mut Residual,
         matches: &mut [i64],
         output: &mut Output<'_>,
     ) -> Result<(), DataflowError> {
@@ -263,8 +273,10 @@ impl Candidates {
         let own = take_rows(&change.input.rows, indices.clone())?.columns().to_vec();
         let columns = output.in_order(own, theirs.codec.decode(others.iter())?);
         let rows = batch_of(&residual.schema, columns, indices.len())?;
-        let holds = residual.predicate.evaluate(&rows)?.into_array(indices.len())?;
-        let holds = as_boolean_array(&holds)?;
+        let weight = |(index, weight): (&u32, &i64)| change.input.weights[*index as usize] * weight;
+        let candidates = ZBatch { rows, weights: indices.iter().zip(&weights).map(weight).collect() };
+        let holds = residual.failures.holds(&residual.predicate, &candidates)?;
+
         for at in (0..indices.len()).filter(|at| holds.is_valid(*at) && holds.value(*at)) {
             let index = indices[at] as usize;
             matches[index] += weights[at];
@@ -286,9 +298,7 @@ impl Candidates {
             }
         }
         if pairs {
-            let weight = |(index, weight): (&u32, &i64)| change.input.weights[*index as usize] * weight;
-            let weights = indices.iter().zip(&weights).map(weight).collect();
-            output.whole_pairs(keep(&ZBatch { rows, weights }, holds)?)?;
+            output.whole_pairs(keep(&candidates, &holds)?)?;
         }
         Ok(())
     }

@@ -1,103 +1,107 @@
-//! The first rows of each partition: ORDER BY … LIMIT, and ROW_NUMBER() … <= n. All rows of a partition are stored in
-//! order, so that the next row can replace a retracted one. Ties are ordered by the row values.
+//! The first rows of each partition: `ORDER BY … LIMIT`, and a row number or rank with an upper bound. Ties are ordered by
+//! the row values.
+//!
+//! All rows are stored, so that the next row can replace a retracted one. Of append-only input, only the first are stored.
 
+use std::cmp::Ordering;
 use std::sync::Arc;
 
-use datafusion::arrow::array::{ArrayRef, UInt64Array};
+use datafusion::arrow::array::UInt64Array;
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::physical_expr::PhysicalExpr;
-use hashbrown::HashMap;
 
-use super::Operator;
 use super::project::evaluate;
+use super::{Growth, Operator, StepContext};
 use crate::codec::{RowCodec, batch_of};
 use crate::state::{Cache, Group, State};
-use crate::{DataflowError, ZBatch};
+use crate::{Arena, DataflowError, ZBatch, ordered_row};
 
 pub(crate) struct TopN {
     pub partition: Vec<Arc<dyn PhysicalExpr>>,
     pub partition_codec: RowCodec,
     pub order: Vec<Arc<dyn PhysicalExpr>>,
-    /// Encodes the sort columns in their sort order, followed by all input columns.
+    /// Decodes a stored row: the sort columns in their sort order, followed by all input columns.
     pub codec: RowCodec,
-    pub skip: usize,
-    /// The number of rows to return after the skipped ones.
-    pub fetch: usize,
-    /// Whether the last output column is the row number, starting at 1.
-    pub numbered: bool,
+    /// The codecs of the two parts. For ranks, the stored rows are those of [`ordered_row`].
+    pub order_codec: RowCodec,
+    pub input_codec: RowCodec,
+    pub selection: Selection,
+    pub append_only: bool,
     pub output: SchemaRef,
-    pub output_codec: RowCodec,
     pub rows: Cache<Group>,
 }
 
-/// Rows with their row number, or with their multiplicity if rows are not numbered.
-type Head = Vec<(Box<[u8]>, i64)>;
+/// The places `skip..end`, counted from 0.
+#[derive(Clone, Copy)]
+pub(crate) struct Selection {
+    pub skip: i64,
+    pub end: i64,
+    pub numbering: Numbering,
+}
 
-impl TopN {
-    fn head(&mut self, partition: &[u8]) -> Result<Head, DataflowError> {
-        let bound = |rows: usize| i64::try_from(rows).unwrap_or(i64::MAX);
-        let (skip, end) = (bound(self.skip), bound(self.skip.saturating_add(self.fetch)));
-        let mut head = Head::new();
-        let mut passed = 0;
-        let rows = self.rows.get(partition)?.into_iter().flat_map(Group::iter);
-        for (row, tally) in rows.filter(|(_, tally)| tally.weight > 0) {
-            let (from, to) = (passed.max(skip), (passed.saturating_add(tally.weight)).min(end));
-            if self.numbered {
-                head.extend((from..to).map(|number| (row.into(), number + 1)));
-            } else if from < to {
-                head.push((row.into(), to - from));
-            }
-            passed += tally.weight;
-            if passed >= end {
-                break;
-            }
-        }
-        Ok(head)
-    }
+/// The last output column. Its `Debug` text is part of the lineage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Numbering {
+    None,
+    RowNumber,
+    Rank,
+    DenseRank,
+}
 
-    fn output(&self, rows: &[(Box<[u8]>, i64)], sign: i64) -> Result<ZBatch, DataflowError> {
-        let columns = self.codec.decode(rows.iter().map(|(row, _)| &**row))?;
-        let mut columns = columns[self.order.len()..].to_vec();
-        let weights = if self.numbered {
-            let numbers = rows.iter().map(|(_, number)| *number as u64);
-            columns.push(Arc::new(numbers.collect::<UInt64Array>()) as ArrayRef);
-            vec![sign; rows.len()]
-        } else {
-            rows.iter().map(|(_, weight)| weight * sign).collect()
-        };
-        Ok(ZBatch { rows: batch_of(&self.output, columns, rows.len())?, weights })
-    }
+#[derive(Default)]
+struct NumberedRows {
+    rows: Arena,
+    numbers: Vec<u64>,
+    weights: Vec<i64>,
 }
 
 impl Operator for TopN {
-    fn step(&mut self, inputs: &[&ZBatch], _first: bool) -> Result<ZBatch, DataflowError> {
-        let input = inputs[0];
+    fn step(&mut self, inputs: &[&ZBatch], _context: &mut StepContext<'_>) -> Result<ZBatch, DataflowError> {
+        let (input, selection, append_only) = (inputs[0], self.selection, self.append_only);
         let partitions = self.partition_codec.encode(&evaluate(&self.partition, input)?)?;
-        let mut columns = evaluate(&self.order, input)?;
-        columns.extend_from_slice(input.rows.columns());
-        let rows = self.codec.encode(&columns)?;
-        let mut changed: HashMap<&[u8], Vec<usize>> = HashMap::new();
-        for index in 0..input.len() {
-            changed.entry(partitions.row(index)).or_default().push(index);
-        }
-        let mut changed = changed.into_iter().collect::<Vec<_>>();
-        changed.sort_unstable_by_key(|(partition, _)| *partition);
-        let (mut gone, mut come) = (Head::new(), Head::new());
-        for (partition, indices) in changed {
-            let before = self.head(partition)?;
-            self.rows.update(partition, |group| {
-                for index in &indices {
-                    group.add(rows.row(*index), input.weights[*index]);
+        let rows = self.encode(input)?;
+
+        let mut indexes = Vec::from_iter((0..input.len()).map(|index| (partitions.row(index), index)));
+        indexes.sort_unstable_by_key(|(partition, _)| *partition);
+
+        let [mut before, mut after, mut output] = <[NumberedRows; 3]>::default();
+        let mut changes = Vec::new();
+        for of_partition in indexes.chunk_by(|a, b| a.0 == b.0) {
+            changes.extend(of_partition.iter().map(|(_, index)| (rows.get(*index), input.weights[*index])));
+            self.rows.update(of_partition[0].0, |group| {
+                if append_only && !selection.numbering.has_ties() {
+                    selection.keep_candidates(group, &mut changes);
                 }
+                if changes.is_empty() {
+                    return;
+                }
+
+                selection.read(group, &mut before);
+                changes.drain(..).for_each(|(row, weight)| group.add(row, weight));
+                let needed = selection.read(group, &mut after);
+                if append_only {
+                    group.truncate(needed);
+                }
+                output.push_difference(&before, &after);
             })?;
-            let after = self.head(partition)?;
-            // The common prefix is unchanged and is not output.
-            let same = before.iter().zip(&after).take_while(|(before, after)| before == after).count();
-            gone.extend_from_slice(&before[same..]);
-            come.extend_from_slice(&after[same..]);
         }
-        let parts = vec![self.output(&gone, -1)?, self.output(&come, 1)?];
-        Ok(ZBatch::concat(&self.output, parts)?.consolidate(&self.output_codec)?)
+        self.decode(output)
+    }
+
+    fn growth(&self) -> Growth {
+        if self.append_only { self.output_growth() } else { Growth::WithRows }
+    }
+
+    fn output_growth(&self) -> Growth {
+        if self.selection.end == i64::MAX { Growth::WithRows } else { Growth::of_keys(&self.partition) }
+    }
+
+    fn row_expressions(&self, _input: usize) -> Vec<Arc<dyn PhysicalExpr>> {
+        [&self.partition[..], &self.order].concat()
+    }
+
+    fn evaluates_first(&self) -> bool {
+        true
     }
 
     fn states(&self) -> Vec<&dyn State> {
@@ -106,5 +110,113 @@ impl Operator for TopN {
 
     fn states_mut(&mut self) -> Vec<&mut dyn State> {
         vec![&mut self.rows]
+    }
+}
+
+impl TopN {
+    fn encode(&self, input: &ZBatch) -> Result<Arena, DataflowError> {
+        let sort_keys = self.order_codec.encode(&evaluate(&self.order, input)?)?;
+        let columns = self.input_codec.encode(input.rows.columns())?;
+        if self.selection.numbering.has_ties() {
+            return Ok(ordered_row::encode(&sort_keys, &columns, input.len()));
+        }
+
+        let mut rows = Arena::default();
+        (0..input.len()).for_each(|index| rows.push_parts(&[sort_keys.row(index), columns.row(index)]));
+        Ok(rows)
+    }
+
+    fn decode(&self, NumberedRows { rows, numbers, weights }: NumberedRows) -> Result<ZBatch, DataflowError> {
+        let mut columns = match self.selection.numbering.has_ties() {
+            true => self.input_codec.decode(rows.iter().map(ordered_row::columns))?,
+            false => self.codec.decode(rows.iter())?.split_off(self.order.len()),
+        };
+        if self.selection.numbering != Numbering::None {
+            columns.push(Arc::new(UInt64Array::from(numbers)));
+        }
+        Ok(ZBatch { rows: batch_of(&self.output, columns, weights.len())?, weights })
+    }
+}
+
+impl Numbering {
+    pub fn has_ties(self) -> bool {
+        matches!(self, Self::Rank | Self::DenseRank)
+    }
+}
+
+impl Selection {
+    /// Removes the insertions that cannot be among the first rows.
+    fn keep_candidates(self, group: &Group, insertions: &mut Vec<(&[u8], i64)>) {
+        if group.weight() >= self.end {
+            let last = group.last();
+            insertions.retain(|(row, _)| Some(*row) < last);
+        }
+        if insertions.len() as i64 > self.end {
+            insertions.select_nth_unstable(self.end as usize);
+            insertions.truncate(self.end as usize);
+        }
+    }
+
+    /// Replaces `selected` by the selected rows of `group`. Returns how many of its first rows determine them.
+    fn read(self, group: &Group, selected: &mut NumberedRows) -> i64 {
+        selected.clear();
+
+        let (mut passed, mut place, mut peers) = (0, -1, None);
+        for (row, tally) in group.iter().filter(|(_, tally)| tally.weight > 0) {
+            let sort_key = self.numbering.has_ties().then(|| ordered_row::sort_key(row));
+            if sort_key.is_none() || sort_key != peers {
+                (place, peers) = (if self.numbering == Numbering::DenseRank { place + 1 } else { passed }, sort_key);
+            }
+            if place >= self.end {
+                break;
+            }
+
+            let places = passed.max(self.skip)..(passed + tally.weight).min(self.end);
+            match self.numbering {
+                Numbering::None => selected.push((row, 0), (places.end - places.start).max(0)),
+                Numbering::RowNumber => places.for_each(|place| selected.push((row, place as u64 + 1), 1)),
+                Numbering::Rank | Numbering::DenseRank => selected.push((row, place as u64 + 1), tally.weight),
+            }
+            passed += tally.weight;
+        }
+        if self.numbering.has_ties() { passed } else { self.end }
+    }
+}
+
+impl NumberedRows {
+    fn get(&self, at: usize) -> Option<(&[u8], u64)> {
+        self.numbers.get(at).map(|number| (self.rows.get(at), *number))
+    }
+
+    fn push(&mut self, (row, number): (&[u8], u64), weight: i64) {
+        if weight != 0 {
+            self.rows.push(row);
+            self.numbers.push(number);
+            self.weights.push(weight);
+        }
+    }
+
+    /// Both lists must be in ascending order.
+    fn push_difference(&mut self, before: &Self, after: &Self) {
+        let (mut old, mut new) = (0, 0);
+        loop {
+            let (row, order) = match (before.get(old), after.get(new)) {
+                (Some(one), Some(other)) => (one.min(other), one.cmp(&other)),
+                (Some(row), None) => (row, Ordering::Less),
+                (None, Some(row)) => (row, Ordering::Greater),
+                (None, None) => return,
+            };
+
+            let removed = if order.is_le() { before.weights[old] } else { 0 };
+            let added = if order.is_ge() { after.weights[new] } else { 0 };
+            self.push(row, added - removed);
+            (old, new) = (old + usize::from(order.is_le()), new + usize::from(order.is_ge()));
+        }
+    }
+
+    fn clear(&mut self) {
+        self.rows.clear();
+        self.numbers.clear();
+        self.weights.clear();
     }
 }

@@ -50,6 +50,21 @@ impl LastRow {
         before
     }
 
+    /// Removes the deletion at this offset, unless it has been replaced or hides a row of another partition.
+    pub fn forget_deletion(&mut self, partition: i32, offset: i64) {
+        let is_deletion =
+            |version: &RowVersion| (version.partition, version.offset) == (partition, offset) && version.row.is_none();
+        if self.versions().take_while(|version| !is_deletion(version)).any(|outranked| outranked.row.is_some()) {
+            return;
+        }
+
+        let mut versions = std::mem::take(&mut self.superseded).into_vec();
+        versions.extend(self.current.take());
+        versions.retain(|version| !is_deletion(version));
+        *self = Self { current: versions.pop(), superseded: versions.into() };
+    }
+
+    /// In ascending rank.
     fn versions(&self) -> impl Iterator<Item = &RowVersion> {
         self.superseded.iter().chain(&self.current)
     }
@@ -89,6 +104,10 @@ impl Entry for LastRow {
     }
 
     fn save(&mut self, table: &Table, key: &[u8], batch: &mut TablesBatch) -> Result<(), StateError> {
+        if self.is_empty() {
+            return Ok(batch.remove(table, &key_layout::of_key(key))?);
+        }
+
         let mut value = key_layout::begin_value(key);
         self.versions().for_each(|version| version.put(&mut value));
         batch.put(table, &key_layout::of_key(key), value)?;

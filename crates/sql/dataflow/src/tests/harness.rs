@@ -25,6 +25,8 @@ pub(super) const TABLES: [&str; 2] = ["a", "b"];
 
 /// The key in the metadata of a schema that marks a table without deletions.
 pub(super) const APPEND_ONLY: &str = "append_only";
+/// The same for a table whose column `t` has a watermark.
+pub(super) const EVENT_TIME: &str = "event_time";
 
 /// A row of the tables' schema.
 pub(super) type Row = Vec<ScalarValue>;
@@ -137,6 +139,10 @@ impl Harness {
 
     pub fn dataflow(&self) -> &Dataflow {
         &self.dataflow
+    }
+
+    pub fn dataflow_mut(&mut self) -> &mut Dataflow {
+        &mut self.dataflow
     }
 
     /// Runs one step with the pending changes.
@@ -341,6 +347,8 @@ fn make(
             id: SourceId(at),
             keyed: keyed[at],
             append_only: schemas[at].metadata().contains_key(APPEND_ONLY),
+            event_time: schemas[at].metadata().get(EVENT_TIME).and(schemas[at].index_of("t").ok()),
+            is_event_topic: false,
             key: None,
         })
     };

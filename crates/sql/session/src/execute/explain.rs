@@ -5,6 +5,7 @@ use std::sync::Arc;
 use datafusion::physical_plan::display::DisplayableExecutionPlan;
 use datafusion::physical_plan::execute_stream;
 use datafusion::scalar::ScalarValue;
+use daybook_dataflow::Growth;
 use daybook_query::{SqlError, to_sql_error};
 use daybook_text::sqlstate;
 use futures::TryStreamExt;
@@ -116,7 +117,12 @@ fn operator_line(operator: &daybook_dataflow::OperatorStatus) -> String {
     if operator.state_rows > 0 || operator.state_bytes > 0 {
         line.push_str(&format!(" (state {} rows, {} bytes)", operator.state_rows, operator.state_bytes));
     }
-    line
+
+    line + match operator.growth {
+        Growth::Bounded => "",
+        Growth::WithKeys => " (grows with the number of keys)",
+        Growth::WithRows => " (grows without limit)",
+    }
 }
 
 fn lines(text: impl Iterator<Item = String>) -> Answer {

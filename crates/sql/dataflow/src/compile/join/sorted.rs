@@ -1,0 +1,137 @@
+//! Compiles joins over sorted state, and finds the periods of their rows in the condition.
+
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::{DataType, TimeUnit};
+use datafusion::common::{DFSchema, JoinType, NullEquality};
+use datafusion::logical_expr::utils::split_conjunction;
+use datafusion::logical_expr::{Expr, Join, Operator};
+use datafusion::physical_expr::PhysicalExpr;
+
+use super::{detail, kept};
+use crate::CompileError;
+use crate::compile::intervals::shifted_time;
+use crate::compile::{Compiler, NodeDescription, codec};
+use crate::lineage::{Digest, Lineage};
+use crate::operator::join::sorted::{PeriodColumns, SortedJoin, TimedRows};
+use crate::operator::join::{Residual, Side, SideOutput};
+use crate::state::Sorted;
+use crate::time::ColumnWatermark;
+
+/// The two input nodes of a join over sorted state, and their periods.
+#[derive(Clone, Copy)]
+pub(super) struct SortedInputs {
+    nodes: [usize; 2],
+    periods: [PeriodColumns; 2],
+}
+
+impl Compiler<'_> {
+    /// `None` if the join stores its rows in groups. Those write less when single rows change.
+    pub(super) fn sorted_inputs(&self, join: &Join, nodes: [usize; 2]) -> Option<SortedInputs> {
+        let schemas = [join.left.schema(), join.right.schema()];
+        let mut periods = [PeriodColumns::default(); 2];
+        for (side, other) in [(0, 1), (1, 0)] {
+            let conditions = join.filter.iter().flat_map(split_conjunction);
+            let limits = conditions.filter_map(|condition| time_limit(condition, schemas[side], schemas[other]));
+            let has_watermark = |column| self.nodes[nodes[side]].watermarks.contains_key(&column);
+            let best = limits.min_by_key(|&(start, (end, added_us))| (!has_watermark(start), added_us, start, end));
+            (periods[side].start, periods[other].end) = best.unzip();
+        }
+
+        let only_appends = join.join_type == JoinType::Inner && nodes.iter().all(|node| self.nodes[*node].append_only);
+        let is_suitable = only_appends || periods[0] != PeriodColumns::default();
+        (is_suitable && !self.has_state("left")).then_some(SortedInputs { nodes, periods })
+    }
+
+    pub(super) fn sorted_join(
+        &mut self,
+        join: &Join,
+        inputs: &SortedInputs,
+        keys: [Vec<Arc<dyn PhysicalExpr>>; 2],
+        residual: Option<Residual>,
+    ) -> Result<usize, CompileError> {
+        let (SortedInputs { nodes: [left, right], periods }, output) = (*inputs, Arc::clone(join.schema.inner()));
+        let ((pairs, keep_left, keep_right), [left_keys, right_keys]) = (kept(join.join_type), keys);
+        let operator = SortedJoin {
+            sides: [
+                self.sorted_side(inputs, 0, left_keys, keep_left)?,
+                self.sorted_side(inputs, 1, right_keys, keep_right)?,
+            ],
+            pairs,
+            null_equals_null: join.null_equality == NullEquality::NullEqualsNull,
+            residual,
+            output: Arc::clone(&output),
+        };
+
+        let rows = Digest::new(format!("sorted {periods:?}"), [self.join_lineage(join, left, right)?.rows]);
+        let (lineage, key) = (Lineage::of_operator(rows, &output), self.join_key(join, left, right));
+        let about = NodeDescription::new(
+            if periods[0] == PeriodColumns::default() { "Join" } else { "IntervalJoin" },
+            detail(join),
+        );
+        let node = self.add(operator, vec![left, right], output, key, lineage, about);
+
+        let right_start = if pairs { join.left.schema().fields().len() } else { 0 };
+        for (side, keep, first_column) in [(0, keep_left, 0), (1, keep_right, right_start)] {
+            let found = self.output_watermark(inputs, side).filter(|_| pairs || keep != SideOutput::Nothing);
+            self.nodes[node].watermarks.extend(found.map(|(column, watermark)| (first_column + column, watermark)));
+        }
+        Ok(node)
+    }
+
+    fn sorted_side(
+        &self,
+        inputs: &SortedInputs,
+        side: usize,
+        keys: Vec<Arc<dyn PhysicalExpr>>,
+        keep: SideOutput,
+    ) -> Result<Side<TimedRows>, CompileError> {
+        let timers = self
+            .start_watermark(inputs, 1 - side)
+            .map(|watermark| self.timers(&format!("timers{side}"), watermark.clone()));
+        let sorted = Sorted::new(self.cache(&format!("sorted{side}"))?);
+        let rows = TimedRows { period: inputs.periods[side], sorted, timers: timers.transpose()? };
+
+        let schema = &self.nodes[inputs.nodes[side]].schema;
+        Ok(Side {
+            key_codec: self.codec_of(&keys, schema)?,
+            keys,
+            codec: Arc::new(codec(schema)?),
+            keep,
+            counted_only: false,
+            rows,
+        })
+    }
+
+    fn start_watermark(&self, inputs: &SortedInputs, side: usize) -> Option<&ColumnWatermark> {
+        self.nodes[inputs.nodes[side]].watermarks.get(&inputs.periods[side].start?)
+    }
+
+    /// The end column of a side. A row is output when it changes, or when a change of the other side overlaps it.
+    fn output_watermark(&self, inputs: &SortedInputs, side: usize) -> Option<(usize, ColumnWatermark)> {
+        let (column, added_us) = inputs.periods[side].end?;
+        let of_stored_rows = self.start_watermark(inputs, 1 - side)?.shifted(added_us.checked_neg()?);
+        Some((column, self.nodes[inputs.nodes[side]].watermarks.get(&column)?.least(&of_stored_rows)))
+    }
+}
+
+/// If `condition` implies `a <= b + n` for a column `a` of `side`, a column `b` of `other` and `n` microseconds: `(a, (b, n))`.
+fn time_limit(condition: &Expr, side: &DFSchema, other: &DFSchema) -> Option<(usize, (usize, i64))> {
+    let Expr::BinaryExpr(both) = condition else { return None };
+    let (earlier, later) = match both.op {
+        Operator::Lt | Operator::LtEq => (&both.left, &both.right),
+        Operator::Gt | Operator::GtEq => (&both.right, &both.left),
+        _ => return None,
+    };
+
+    let ((start, (least, _)), (end, (_, greatest))) = (time_column(earlier, side)?, time_column(later, other)?);
+    Some((start, (end, greatest.checked_sub(least)?)))
+}
+
+/// A timestamp column, with the least and the greatest amount that `value` adds to it.
+fn time_column(value: &Expr, schema: &DFSchema) -> Option<(usize, (i64, i64))> {
+    let (time, added_us) = shifted_time(value).unwrap_or((value, (0, 0)));
+    let column = schema.maybe_index_of_column(time.try_as_col()?)?;
+    matches!(schema.field(column).data_type(), DataType::Timestamp(TimeUnit::Microsecond, _))
+        .then_some((column, added_us))
+}
