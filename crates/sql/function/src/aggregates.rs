@@ -2,6 +2,7 @@
 
 mod moving;
 mod numeric_sum;
+mod percentile;
 mod spread;
 mod wide_sum;
 
@@ -36,9 +37,10 @@ pub(crate) fn register(state: &mut SessionState) {
         SUMMING.iter().chain(&ORDERED_AGGREGATES).any(|own| own == name) || name.starts_with("regr_")
     });
     let functions: Vec<_> = corrected.map(|(_, function)| accurate(Arc::clone(function))).collect();
-    for function in functions {
+    for function in functions.into_iter().chain([percentile::aggregate()]) {
         state.register_udaf(function).expect("a state takes every aggregate function");
     }
+    state.register_udf(percentile::rounding()).expect("a state takes every scalar function");
 }
 
 pub fn accurate(function: Arc<AggregateUDF>) -> Arc<AggregateUDF> {

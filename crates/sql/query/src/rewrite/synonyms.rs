@@ -9,6 +9,7 @@ use datafusion::sql::sqlparser::ast::{
 use super::literals::{string, text};
 use super::result_names::last;
 use super::{arguments, call};
+use crate::SqlError;
 
 const FUNCTIONS: [(&str, &str); 9] = [
     // Without the `_all` suffix, these affect only the first match.
@@ -181,6 +182,29 @@ fn ordered_set(function: &Function, name: &str) -> Option<Expr> {
         arguments.push(argument.clone());
     }
     Some(call(&format!("{name}_of"), arguments))
+}
+
+/// `approx_percentile(p) WITHIN GROUP (ORDER BY x)` and `approx_percentile(x, p)` as an aggregate of rounded values.
+pub(super) fn approx_percentile(function: &mut Function) -> Result<(), SqlError> {
+    if last(&function.name).as_deref() != Some("approx_percentile") {
+        return Ok(());
+    }
+
+    let is_plain = matches!(&function.args, FunctionArguments::List(list) if list.duplicate_treatment.is_none());
+    let is_ascending = function.within_group.iter().all(|key| key.options.asc != Some(false));
+    let mut given = Vec::from_iter(function.within_group.drain(..).map(|key| key.expr));
+    given.extend(arguments::values(function).into_iter().map(|value| value.clone()));
+
+    let (Ok(given), FunctionArguments::List(list), true) =
+        (<[Expr; 2]>::try_from(given), &mut function.args, is_plain && is_ascending)
+    else {
+        return Err(SqlError::unsupported("approx_percentile takes one fraction and one value in ascending order")
+            .with_hint("write approx_percentile(0.95) WITHIN GROUP (ORDER BY value)"));
+    };
+    let [value, fraction] = given.map(|value| cast(value, DataType::DoublePrecision));
+    let arguments = [call("daybook_rounded", vec![value]), fraction];
+    list.args = arguments.map(|argument| FunctionArg::Unnamed(FunctionArgExpr::Expr(argument))).into();
+    Ok(())
 }
 
 pub(super) fn cast(expr: Expr, data_type: DataType) -> Expr {
