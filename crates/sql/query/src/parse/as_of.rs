@@ -47,7 +47,8 @@ fn find_as_of(words: &[SpannedToken]) -> Option<usize> {
         }
         let sees =
             |ahead: usize, keyword: &str| words.get(at + ahead).is_some_and(|word| is_keyword(&word.token, keyword));
-        if depth == 0 && sees(0, "AS") && sees(1, "OF") && (sees(2, "LSN") || sees(2, "TIMESTAMP")) {
+        let is_of_join = at > 0 && is_keyword(&words[at - 1].token, "SYSTEM_TIME");
+        if depth == 0 && !is_of_join && sees(0, "AS") && sees(1, "OF") && (sees(2, "LSN") || sees(2, "TIMESTAMP")) {
             return Some(at);
         }
     }

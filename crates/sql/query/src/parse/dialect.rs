@@ -13,7 +13,11 @@ use crate::rewrite::call;
 /// Arguments cannot be named by expressions, as in `f('a' : 1)`. To detect that form the parser reads each argument
 /// twice, which takes exponential time for nested calls.
 #[derive(Debug)]
-pub(crate) struct Postgres(pub PostgreSqlDialect);
+pub(crate) struct Postgres(pub PostgreSqlDialect, pub HasSystemTime);
+
+/// Whether the text contains `FOR SYSTEM_TIME`. The parser then does not accept aliases such as `at` without `AS`.
+#[derive(Debug)]
+pub(crate) struct HasSystemTime(pub bool);
 
 macro_rules! as_postgres {
     ($($name:ident)*) => {
@@ -69,6 +73,10 @@ impl Dialect for Postgres {
 
     fn supports_named_fn_args_with_expr_name(&self) -> bool {
         false
+    }
+
+    fn supports_table_versioning(&self) -> bool {
+        self.1.0
     }
 
     fn identifier_quote_style(&self, identifier: &str) -> Option<char> {

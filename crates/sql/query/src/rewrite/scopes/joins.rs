@@ -4,10 +4,11 @@
 use std::collections::HashSet;
 
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, DuplicateTreatment, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, JoinConstraint,
-    JoinOperator, ObjectName, OrderByExpr, Select, SelectItem, SelectItemQualifiedWildcardKind as Wildcard, TableAlias,
-    TableFactor, TableWithJoins,
+    BinaryOperator, DuplicateTreatment, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, Join,
+    JoinConstraint, JoinOperator, ObjectName, OrderByExpr, Select, SelectItem,
+    SelectItemQualifiedWildcardKind as Wildcard, TableAlias, TableFactor, TableVersion, TableWithJoins,
 };
+use daybook_function::{ASOF_MARK, SYSTEM_TIME_MARK};
 use daybook_text::sqlstate;
 
 use super::{
@@ -48,6 +49,7 @@ impl Resolver<'_> {
     fn joined(&mut self, table: &mut TableWithJoins, before: &Scope) -> Result<Scope, SqlError> {
         let mut left = self.factor(&mut table.relation, before, &Scope::default())?;
         for join in &mut table.joins {
+            let mark = self.time_mark(join, &mut left)?;
             let right = self.factor(&mut join.relation, before, &left)?;
             let constraint = constraint(&mut join.join_operator);
             if constraint.as_ref().is_some_and(|(_, optional)| optional.left) {
@@ -61,11 +63,26 @@ impl Resolver<'_> {
                 Some((JoinConstraint::None, _)) | None => left.append(right),
                 Some((constraint, optional)) => {
                     self.merges += 1;
-                    left = merge(left, right, constraint, optional, self.widened)?;
+                    left = merge(left, right, constraint, optional, self.widened, mark.is_some())?;
                 }
             }
+            mark.into_iter().try_for_each(|mark| add_time_mark(join, mark))?;
         }
         Ok(left)
+    }
+
+    /// Removes `ASOF` or `FOR SYSTEM_TIME AS OF`, and returns the call that stands for it until [`crate::as_of_joins`] runs.
+    fn time_mark(&mut self, join: &mut Join, left: &mut Scope) -> Result<Option<Expr>, SqlError> {
+        if std::mem::take(&mut join.global) {
+            without_lateral(&mut join.relation)?;
+            return Ok(Some(call(ASOF_MARK, vec![text("")])));
+        }
+
+        let TableFactor::Table { version, .. } = &mut join.relation else { return Ok(None) };
+        let Some(TableVersion::ForSystemTimeAsOf(mut time)) = version.clone() else { return Ok(None) };
+        *version = None;
+        self.within(left, &mut |this| this.expressions(&mut time))?;
+        Ok(Some(call(SYSTEM_TIME_MARK, vec![time])))
     }
 
     fn factor(&mut self, factor: &mut TableFactor, before: &Scope, left: &Scope) -> Result<Scope, SqlError> {
@@ -76,6 +93,10 @@ impl Resolver<'_> {
             visible
         };
         let mut columns = match factor {
+            TableFactor::Table { version: Some(_), .. } => {
+                return Err(SqlError::unsupported("FOR SYSTEM_TIME AS OF is supported only on the right side of JOIN")
+                    .with_hint("to read all tables at one time, end the query with AS OF TIMESTAMP"));
+            }
             TableFactor::Table { name, args: None, alias, .. } => {
                 table = alias.is_none().then(|| parts(name));
                 self.table(name, alias)?
@@ -144,6 +165,17 @@ impl Resolver<'_> {
     }
 }
 
+fn add_time_mark(join: &mut Join, mark: Expr) -> Result<(), SqlError> {
+    let Some((JoinConstraint::On(condition), Optional { left: false, .. })) = constraint(&mut join.join_operator)
+    else {
+        return Err(SqlError::unsupported(
+            "ASOF and FOR SYSTEM_TIME AS OF need an inner or left join with a condition",
+        ));
+    };
+    *condition = binary(mark, BinaryOperator::And, Expr::Nested(Box::new(condition.clone())));
+    Ok(())
+}
+
 /// The right side of a right or full join cannot refer to the left, but the planner refuses it if its form would allow that.
 fn without_lateral(factor: &mut TableFactor) -> Result<(), SqlError> {
     if let TableFactor::UNNEST { alias: Some(alias), .. } = factor {
@@ -162,6 +194,7 @@ fn merge(
     constraint: &mut JoinConstraint,
     optional: Optional,
     widened: &[String],
+    is_at_time: bool,
 ) -> Result<Scope, SqlError> {
     let mut merged = Scope { needs_expansion: true, ..Scope::default() };
     let is_either = |column: &InputColumn| column.origin == Origin::Either;
@@ -169,7 +202,9 @@ fn merge(
     let needs_condition = left.columns.iter().chain(&right.columns).any(|own| is_either(own) || is_marked(own));
     let is_partial = left.is_partial || right.is_partial;
     let names: Vec<_> = match &*constraint {
-        _ if is_partial && (optional.left || needs_condition || !widened.is_empty()) => return Err(unknown_columns()),
+        _ if is_partial && (optional.left || needs_condition || is_at_time || !widened.is_empty()) => {
+            return Err(unknown_columns());
+        }
         _ if is_partial => vec![],
         JoinConstraint::Using(names) => names.iter().filter_map(last).collect(),
         _ => left.columns.iter().map(|column| column.name.clone()).filter(|name| right.has(name)).collect(),
@@ -193,7 +228,7 @@ fn merge(
         merged.columns.push(InputColumn { name, value, origin });
     }
     // Without common columns, the planner would turn an outer join into a cross join.
-    if needs_condition || !is_partial && equal.is_empty() {
+    if needs_condition || is_at_time || !is_partial && equal.is_empty() {
         *constraint = JoinConstraint::On(combined(equal, &BinaryOperator::And));
     }
     merged.append(left);

@@ -1,0 +1,66 @@
+//! The functions with which the planner expresses `ASOF` joins and `FOR SYSTEM_TIME AS OF`.
+
+use std::sync::Arc;
+
+use datafusion::arrow::array::{ArrayRef, AsArray, UInt64Array};
+use datafusion::arrow::compute::take;
+use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
+use datafusion::common::Result;
+use datafusion::logical_expr::function::{PartitionEvaluatorArgs, WindowUDFFieldArgs};
+use datafusion::logical_expr::{Expr, PartitionEvaluator, ScalarUDF, Signature, Volatility, WindowUDF, WindowUDFImpl};
+use daybook_text::sqlstate;
+
+use crate::{Call, Function, Returns, failure};
+
+/// Marks the condition of an `ASOF` join. Its argument has no meaning.
+pub const ASOF_MARK: &str = "daybook_asof";
+/// Marks the condition of a join with `FOR SYSTEM_TIME AS OF`. Its argument is the time.
+pub const SYSTEM_TIME_MARK: &str = "daybook_system_time";
+
+/// A window call: `value` in the last row up to the current one for which `is_present` is true.
+pub fn latest(value: Expr, is_present: Expr) -> Expr {
+    WindowUDF::new_from_impl(Latest(Signature::any(2, Volatility::Immutable))).call(vec![value, is_present])
+}
+
+pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
+    let returns: Returns = |_, _| Ok(Arc::new(Field::new("mark", DataType::Boolean, false)));
+    let call: Call = |_, _| Err(failure(sqlstate::FEATURE_NOT_SUPPORTED, "a join at a time is not supported here"));
+    let mark = |name| Function::new(name, Signature::any(1, Volatility::Immutable), returns, call).build();
+    vec![mark(ASOF_MARK), mark(SYSTEM_TIME_MARK)]
+}
+
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct Latest(Signature);
+
+impl WindowUDFImpl for Latest {
+    /// The dataflow recognizes this function by its name.
+    fn name(&self) -> &str {
+        "asof_value"
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.0
+    }
+
+    fn partition_evaluator(&self, _: PartitionEvaluatorArgs<'_>) -> Result<Box<dyn PartitionEvaluator>> {
+        Ok(Box::new(LatestValues))
+    }
+
+    fn field(&self, args: WindowUDFFieldArgs<'_>) -> Result<FieldRef> {
+        Ok(Arc::new(Field::new(args.name(), args.input_fields()[0].data_type().clone(), true)))
+    }
+}
+
+#[derive(Debug)]
+struct LatestValues;
+
+impl PartitionEvaluator for LatestValues {
+    fn evaluate_all(&mut self, values: &[ArrayRef], _rows: usize) -> Result<ArrayRef> {
+        let mut latest = None;
+        let places = values[1].as_boolean().iter().zip(0_u64..).map(|(is_present, at)| {
+            latest = if is_present == Some(true) { Some(at) } else { latest };
+            latest
+        });
+        Ok(take(&values[0], &places.collect::<UInt64Array>(), None)?)
+    }
+}

@@ -1,0 +1,101 @@
+//! The right side of a join with `FOR SYSTEM_TIME AS OF`: all versions of the rows of a keyed table.
+
+use datafusion::arrow::datatypes::DataType;
+use datafusion::common::Result;
+use datafusion::datasource::{provider_as_source, source_as_provider};
+use datafusion::logical_expr::{
+    Expr, ExprSchemable, Join, LogicalPlan, LogicalPlanBuilder, Operator, TableScan, cast, ident,
+};
+
+use super::{Conditions, Lookup, latest_in, named_like, reads_only, refusal, unsupported_condition};
+use crate::subquery_order::columns;
+use crate::{Names, Versions};
+
+pub(super) fn lookup(join: &Join, time: &Expr, conditions: Conditions, names: &dyn Names) -> Result<Lookup> {
+    let found =
+        scan_of(&join.right).and_then(|scan| Some((scan, names.versions(&*source_as_provider(&scan.source).ok()?)?)));
+    let Some((scan, versions)) = found else {
+        return Err(refusal(
+            "FOR SYSTEM_TIME AS OF needs a table with a PRIMARY KEY",
+            "declare the key, or use an ASOF join, which accepts any table or view",
+        ));
+    };
+    check(join, time, &conditions, &versions)?;
+
+    let changes =
+        LogicalPlanBuilder::scan(scan.table_name.clone(), provider_as_source(versions.changes), None)?.build()?;
+    let (all, width) = (columns(&changes), join.right.schema().fields().len());
+    let [record_key, version_time, partition, offset, exists] = std::array::from_fn(|at| all[2 * width + at].clone());
+
+    // A change takes the values that it lacks from the previous one. A deletion lacks even the key columns.
+    let (same_row, order) =
+        ([record_key], [&version_time, &partition, &offset].map(|key| key.clone().sort(true, false)));
+    let (mut calls, mut values) = (Vec::new(), Vec::new());
+    for (at, field) in join.right.schema().fields().iter().enumerate() {
+        let name = format!("version_value{at}");
+        calls.push(latest_in(all[at].clone(), all[width + at].clone(), &same_row, &order)?.alias(&name));
+        values.push(cast(ident(name), field.data_type().clone()));
+    }
+
+    let ties = vec![partition, offset];
+    let kept = [named_like(values, join.right.schema()), ties.clone(), vec![version_time.clone(), exists.clone()]];
+    Ok(Lookup {
+        right: LogicalPlanBuilder::from(changes).window(calls)?.project(kept.concat())?.build()?,
+        keys: conditions.keys,
+        times: [time.clone(), version_time],
+        comparison: Operator::GtEq,
+        ties,
+        is_match: conditions.of_right.into_iter().fold(exists, Expr::and),
+    })
+}
+
+fn check(join: &Join, time: &Expr, conditions: &Conditions, versions: &Versions) -> Result<()> {
+    if !conditions.inequalities.is_empty() {
+        return Err(unsupported_condition());
+    }
+    if !reads_only(time, &join.left) || !matches!(time.get_type(join.left.schema())?, DataType::Timestamp(..)) {
+        return Err(refusal(
+            "FOR SYSTEM_TIME AS OF needs a timestamp of the left side",
+            "name a column of that side, or add a cast",
+        ));
+    }
+
+    // With other keys, several rows could match, or a version that was already replaced.
+    let place = |[_, right]: &[Expr; 2]| join.right.schema().maybe_index_of_column(unconverted(right).try_as_col()?);
+    let mut compared = Vec::from_iter(conditions.keys.iter().map(place));
+    let mut wanted = Vec::from_iter(versions.key.iter().copied().map(Some));
+    compared.sort_unstable();
+    wanted.sort_unstable();
+    if compared != wanted {
+        return Err(refusal(
+            "a join with FOR SYSTEM_TIME AS OF must compare exactly the columns of the table's PRIMARY KEY",
+            "compare each of them with =, and move other conditions to WHERE",
+        ));
+    }
+    Ok(())
+}
+
+/// Removes the conversions that typing adds to the operands of a comparison.
+fn unconverted(value: &Expr) -> &Expr {
+    match value {
+        Expr::Cast(cast) => unconverted(&cast.expr),
+        Expr::ScalarFunction(call) if matches!(call.name(), "sort_key" | "number_cast") => unconverted(&call.args[0]),
+        _ => value,
+    }
+}
+
+/// The table that `plan` reads, if it changes only names and time zones.
+fn scan_of(plan: &LogicalPlan) -> Option<&TableScan> {
+    match plan {
+        LogicalPlan::TableScan(scan) => Some(scan),
+        LogicalPlan::SubqueryAlias(alias) => scan_of(&alias.input),
+        LogicalPlan::Projection(projection) => {
+            let values = projection.expr.iter().map(|value| match value.clone().unalias() {
+                Expr::Cast(cast) if matches!(cast.field.data_type(), DataType::Timestamp(_, Some(_))) => *cast.expr,
+                value => value,
+            });
+            scan_of(&projection.input).filter(|_| values.eq(columns(&projection.input)))
+        }
+        _ => None,
+    }
+}

@@ -1,0 +1,108 @@
+//! The changes of a keyed table as an append-only relation, for `FOR SYSTEM_TIME AS OF`.
+//!
+//! Its columns are those of the table; for each of them whether the change has a value for it; and then the record's key, the
+//! time of the version, the partition, the offset, and whether the row exists after the change.
+
+use std::sync::Arc;
+
+use datafusion::arrow::array::{
+    Array, ArrayRef, AsArray, BinaryArray, BooleanArray, Int32Array, Int64Array, RecordBatch,
+    TimestampMicrosecondArray, UInt64Array,
+};
+use datafusion::arrow::compute::take_arrays;
+use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit, TimestampMicrosecondType};
+use datafusion::arrow::error::ArrowError;
+use daybook_types::PartitionId;
+
+use crate::decode::{Change, Decoded, Rejected};
+use crate::definition::TableDefinition;
+use crate::relation::Relation;
+
+/// Converts the changes of a table to rows.
+#[derive(Clone, Debug, PartialEq)]
+pub struct VersionRows {
+    /// The column with the time of a version. If there is none, or it is NULL, the record's timestamp is used.
+    time_column: Option<usize>,
+    time_type: DataType,
+    schema: SchemaRef,
+}
+
+impl Relation {
+    /// The versions of a table, and its primary key. `None` if it has no such key.
+    pub fn versions(&self) -> Option<(Self, Vec<usize>)> {
+        let Self::Table { definition, schema } = self else { return None };
+        let key = definition.key_columns()?.to_vec();
+
+        let rows = VersionRows::new(schema, definition.watermark.map(|watermark| watermark.column));
+        let schema = Arc::clone(&rows.schema);
+        let definition = TableDefinition { watermark: None, versions: Some(Box::new(rows)), ..definition.clone() };
+        Some((Self::Table { definition, schema }, key))
+    }
+}
+
+impl VersionRows {
+    fn new(table: &Schema, time_column: Option<usize>) -> Self {
+        let of_record = DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into()));
+        let time_type = time_column.map_or(of_record, |column| table.field(column).data_type().clone());
+
+        let values = table.fields().iter().map(|field| field.as_ref().clone().with_nullable(true));
+        let flags =
+            (0..table.fields().len()).map(|at| Field::new(format!("daybook_has{at}"), DataType::Boolean, false));
+        let others = [
+            Field::new("daybook_key", DataType::Binary, false),
+            Field::new("daybook_time", time_type.clone(), false),
+            Field::new("daybook_partition", DataType::Int32, false),
+            Field::new("daybook_offset", DataType::Int64, false),
+            Field::new("daybook_exists", DataType::Boolean, false),
+        ];
+        Self {
+            time_column,
+            time_type,
+            schema: Arc::new(Schema::new(Vec::from_iter(values.chain(flags).chain(others)))),
+        }
+    }
+
+    pub(crate) fn convert(&self, mut decoded: Decoded, partition: PartitionId) -> Result<Decoded, ArrowError> {
+        let mut changes = decoded.changes.take().unwrap_or_default();
+        for Change { offset, time, .. } in changes.extract_if(.., |change| change.clears) {
+            let reason = "FOR SYSTEM_TIME AS OF ignores TRUNCATE; delete the rows instead".to_owned();
+            decoded.rejected.push(Rejected {
+                partition,
+                offset,
+                records: 1,
+                time,
+                reason,
+                null_columns: vec![],
+                value: None,
+            });
+        }
+
+        let places = UInt64Array::from_iter(changes.iter().map(|change| change.row.map(|row| row as u64)));
+        let mut columns = take_arrays(decoded.rows.columns(), &places, None)?;
+        let times = self.times(&columns, &changes);
+
+        let flags =
+            |test: &dyn Fn(&Change) -> bool| Arc::new(BooleanArray::from(Vec::from_iter(changes.iter().map(test))));
+        for column in 0..decoded.rows.num_columns() {
+            columns.push(flags(&|change| change.row.is_some() && !change.kept.contains(&column)));
+        }
+        columns.push(Arc::new(BinaryArray::from_iter_values(changes.iter().map(|change| &change.key))));
+        columns.push(times);
+        columns.push(Arc::new(Int32Array::from_value(partition.index.0, changes.len())));
+        columns.push(Arc::new(Int64Array::from_iter_values(changes.iter().map(|change| change.offset.0))));
+        columns.push(flags(&|change| change.row.is_some()));
+
+        decoded.rows = RecordBatch::try_new(Arc::clone(&self.schema), columns)?;
+        decoded.offsets = changes.iter().map(|change| change.offset).collect();
+        Ok(decoded)
+    }
+
+    fn times(&self, columns: &[ArrayRef], changes: &[Change]) -> ArrayRef {
+        let declared = self.time_column.map(|column| columns[column].as_primitive::<TimestampMicrosecondType>());
+        let times = changes.iter().enumerate().map(|(at, change)| match declared {
+            Some(times) if times.is_valid(at) => times.value(at),
+            _ => change.time.0.saturating_mul(1000),
+        });
+        Arc::new(TimestampMicrosecondArray::from_iter_values(times).with_data_type(self.time_type.clone()))
+    }
+}
