@@ -20,6 +20,8 @@ pub enum DefinitionKind {
     MaterializedView,
     /// Another system whose changes are taken into the log.
     Source,
+    /// A function or an aggregate. Its name ends with `()`.
+    Function,
 }
 
 /// Stores `text` under an unused name.
@@ -63,6 +65,11 @@ pub enum DefinitionChange {
     Create(CreateDefinition),
     Drop(DropDefinition),
     Alter(AlterDefinition),
+    /// Keeps the LSN of creation. After the last change, `name` must be unused or belong to another definition.
+    Rename {
+        name: String,
+        to: String,
+    },
 }
 
 #[derive(Clone, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,7 +91,7 @@ pub enum DefinitionRefusal {
 }
 
 impl DefinitionKind {
-    pub const ALL: [Self; 4] = [Self::Table, Self::View, Self::MaterializedView, Self::Source];
+    pub const ALL: [Self; 5] = [Self::Table, Self::View, Self::MaterializedView, Self::Source, Self::Function];
 
     pub fn tag(self) -> u8 {
         match self {
@@ -92,6 +99,7 @@ impl DefinitionKind {
             Self::View => 2,
             Self::MaterializedView => 3,
             Self::Source => 4,
+            Self::Function => 5,
         }
     }
 
@@ -111,6 +119,7 @@ impl fmt::Display for DefinitionKind {
             Self::View => "view",
             Self::MaterializedView => "materialized view",
             Self::Source => "source",
+            Self::Function => "function",
         })
     }
 }
@@ -177,6 +186,7 @@ impl Body for ChangeDefinitions {
             DefinitionChange::Create(create) => create.bytes(),
             DefinitionChange::Drop(drop) => drop.bytes(),
             DefinitionChange::Alter(alter) => alter.bytes(),
+            DefinitionChange::Rename { name, to } => name.len() + to.len(),
         });
         changes.chain(self.expected.iter().map(|(name, _)| name.len())).map(|bytes| bytes + 16).sum()
     }
@@ -202,6 +212,11 @@ impl Body for ChangeDefinitions {
                     out.u8(33);
                     alter.write(out);
                 }
+                DefinitionChange::Rename { name, to } => {
+                    out.u8(34);
+                    out.text(name);
+                    out.text(to);
+                }
             }
         }
     }
@@ -212,6 +227,7 @@ impl Body for ChangeDefinitions {
             31 => Body::read(from).map(DefinitionChange::Create),
             32 => Body::read(from).map(DefinitionChange::Drop),
             33 => Body::read(from).map(DefinitionChange::Alter),
+            34 => Ok(DefinitionChange::Rename { name: from.text()?, to: from.text()? }),
             _ => Err(DecodeError::Malformed),
         })?;
         Ok(Self { expected, changes })

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use daybook_command::{AlterDefinition, ChangeDefinitions, CreateDefinition, DefinitionRefusal, DropDefinition};
+use daybook_command::{
+    AlterDefinition, ChangeDefinitions, CreateDefinition, DefinitionChange, DefinitionRefusal, DropDefinition,
+};
 use daybook_definition::Definitions;
 use daybook_state_machine::EntryId;
 use daybook_types::TimestampMs;
@@ -50,6 +52,12 @@ impl ShardState {
         for change in &all.changes {
             gone.extend(after.change(change, at.lsn, time)?);
         }
+        for change in &all.changes {
+            if let DefinitionChange::Rename { name, .. } = change {
+                after.check_vacated(name)?;
+            }
+        }
+
         self.changed
             .definitions
             .extend(after.all().filter(|each| each.altered == at.lsn).map(|each| each.name.clone()));

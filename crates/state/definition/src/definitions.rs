@@ -87,7 +87,36 @@ impl Definitions {
         Ok(gone.into_iter().collect())
     }
 
-    /// Returns the names of the definitions that the change dropped.
+    /// The users of `name` keep that name: call [`Self::check_vacated`] after the last change. The progress of a source is
+    /// stored under its name, so a source cannot be renamed.
+    fn rename(&mut self, name: &str, to: &str, lsn: Lsn) -> Result<(), DefinitionRefusal> {
+        let found = self.by_name.get(name).ok_or_else(|| DefinitionRefusal::Unknown { name: name.to_owned() })?;
+        if found.kind == DefinitionKind::Source {
+            return Err(DefinitionRefusal::OtherKind { kind: found.kind, name: name.to_owned() });
+        }
+        if let Some(other) = self.by_name.get(to) {
+            return Err(DefinitionRefusal::Exists { kind: other.kind, name: to.to_owned() });
+        }
+
+        let renamed = Definition { name: to.to_owned(), altered: lsn, ..Definition::clone(found) };
+        self.by_name.remove(name);
+        self.restore(renamed);
+        Ok(())
+    }
+
+    /// Checks the former name of a renamed definition: it is unused, or has a definition that does not depend on itself.
+    pub fn check_vacated(&self, name: &str) -> Result<(), DefinitionRefusal> {
+        let dependents = self.dependents(name);
+        if dependents.contains(name) {
+            return Err(DefinitionRefusal::Circular { name: name.to_owned() });
+        }
+        if !dependents.is_empty() && !self.by_name.contains_key(name) {
+            return Err(DefinitionRefusal::Used { name: name.to_owned(), by: dependents.into_iter().collect() });
+        }
+        Ok(())
+    }
+
+    /// Returns the names that the change has freed.
     pub fn change(
         &mut self,
         change: &DefinitionChange,
@@ -98,6 +127,7 @@ impl Definitions {
             DefinitionChange::Create(create) => self.create(create, lsn, time).map(|()| vec![]),
             DefinitionChange::Alter(alter) => self.alter(alter, lsn).map(|()| vec![]),
             DefinitionChange::Drop(drop) => self.drop(drop),
+            DefinitionChange::Rename { name, to } => self.rename(name, to, lsn).map(|()| vec![name.clone()]),
         }
     }
 
@@ -124,7 +154,7 @@ impl Definitions {
     }
 
     /// The definitions that depend on `name`, directly or indirectly.
-    fn dependents(&self, name: &str) -> BTreeSet<String> {
+    pub fn dependents(&self, name: &str) -> BTreeSet<String> {
         let mut users: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for definition in self.all() {
             for used in &definition.uses {

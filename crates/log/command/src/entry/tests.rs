@@ -274,6 +274,19 @@ fn take_digest_has_the_documented_encoding() {
 }
 
 #[test]
+fn time_commands_have_the_documented_encoding() {
+    use daybook_types::{Lsn, TopicId};
+    let id = crate::WatermarkId { created: Lsn(1), topic: TopicId::from_bytes([7; 16]), clause: 2 };
+    let advance = crate::AdvanceWatermark { table: "t".to_owned(), id, time_us: 3, timely: Lsn(4)..Lsn(5) };
+    let commands = vec![advance.into(), crate::Tick.into()];
+
+    let bytes = written(commands.clone());
+    let numbers = [2_u64, 3, 4, 5].map(u64::to_be_bytes).concat();
+    assert!(bytes.ends_with(&[&b"t"[..], &1_u64.to_be_bytes(), &[7; 16], &numbers, &[65, 0, 0, 0, 0]].concat()));
+    assert_eq!(Entry::decode(bytes).unwrap().commands, commands);
+}
+
+#[test]
 fn member_commands_have_the_documented_encoding() {
     let (node, version) = (daybook_types::NodeId(3), "v".to_owned());
     let member =
@@ -333,11 +346,12 @@ fn access_commands_have_the_documented_encoding() {
 
 #[test]
 fn changes_of_definitions_have_the_tags_of_their_commands() {
-    use crate::DefinitionChange::{Alter, Create, Drop};
+    use crate::DefinitionChange::{Alter, Create, Drop, Rename};
     let (kind, name) = (crate::DefinitionKind::View, || "v".to_owned());
     let changes = vec![
         Create(crate::CreateDefinition { kind, name: name(), text: "a".into(), uses: vec![] }),
         Alter(crate::AlterDefinition { kind, name: name(), text: "b".into(), uses: vec!["t".into()] }),
+        Rename { name: name(), to: "w".into() },
         Drop(crate::DropDefinition { kind, name: name(), cascade: true }),
     ];
     let command =

@@ -134,6 +134,14 @@ impl Generator {
             "append_audit" => AppendAudit { new_topic: self.new_topic(), batch: self.batch(false) }.into(),
             "sync_log" => SyncLog.into(),
             "request_scavenge" => RequestScavenge.into(),
+            "tick" => Tick.into(),
+            "advance_watermark" => AdvanceWatermark {
+                table: self.text(),
+                id: WatermarkId { created: Lsn(self.u64(1)), topic: self.topic(), clause: self.u64(1) },
+                time_us: self.i64(1),
+                timely: Lsn(self.u64(1))..Lsn(self.u64(9)),
+            }
+            .into(),
             "take_digest" => TakeDigest.into(),
             "change_definitions" => ChangeDefinitions {
                 expected: self.list(|this| (this.text(), Lsn(this.u64(1)))),
@@ -226,9 +234,10 @@ impl Generator {
     }
 
     fn definition_change(&mut self) -> DefinitionChange {
-        match self.pick(&[0, 1, 2]) {
+        match self.pick(&[0, 1, 2, 3]) {
             0 => DefinitionChange::Create(self.create_definition()),
             1 => DefinitionChange::Alter(self.alter_definition()),
+            2 => DefinitionChange::Rename { name: self.text(), to: self.text() },
             _ => DefinitionChange::Drop(self.drop_definition()),
         }
     }
