@@ -60,6 +60,9 @@ impl Lineage {
             Expr::Literal(value, _) => return Digest::of_value(value),
             Expr::Cast(cast) => parts.push(Digest::of_type(cast.field.data_type())),
             Expr::TryCast(cast) => parts.push(Digest::of_type(cast.field.data_type())),
+            Expr::AggregateFunction(call) => {
+                parts.extend(daybook_query::Fold::of(&call.func).map(|fold| Digest::new(&fold.0.definition, [])));
+            }
             Expr::WindowFunction(call) => {
                 let frame = &call.params.window_frame;
                 parts.extend([frame_bound(&frame.start_bound)?, frame_bound(&frame.end_bound)?]);
@@ -162,4 +165,9 @@ fn frame_bound(bound: &WindowFrameBound) -> Result<Digest> {
         WindowFrameBound::CurrentRow => Digest::new("current row", []),
         WindowFrameBound::Following(distance) => Digest::new("following", [Digest::of_value(distance)?]),
     })
+}
+
+/// Types with the same digest have the same encoding in stored rows.
+pub fn type_digest(data_type: &DataType) -> u128 {
+    Digest::of_type(data_type).0
 }

@@ -9,10 +9,10 @@ use daybook_dataflow::{
 };
 use daybook_query::{QueryContext, SqlError, to_sql_error};
 use daybook_relation::Relation;
-use daybook_shards::Definitions;
 
-use crate::dependencies::definition_hash;
+use crate::binding::Binding;
 use crate::names::{DefinedNames, Input};
+use crate::upstream::ViewInput;
 
 /// A planned query.
 pub(crate) struct Compiled {
@@ -20,13 +20,18 @@ pub(crate) struct Compiled {
     context: QueryContext,
     /// The input relations, indexed by source id.
     pub inputs: Vec<Arc<Relation>>,
-    /// The definitions that the query depends on, directly or indirectly.
+    /// The materialized views that it reads. Their source ids follow those of the relations.
+    pub views: Vec<ViewInput>,
+    /// The relations that it reads, also through those views.
+    all_inputs: Vec<Arc<Relation>>,
+    /// The definitions that the query uses, directly or through plain views.
     pub uses: Vec<String>,
     /// A hash of the query and of the definitions that it uses.
     pub definition_hash: u128,
 }
 
 /// The schema and key of a result.
+#[derive(Debug, PartialEq)]
 pub(crate) struct Shape {
     pub schema: SchemaRef,
     /// The columns that identify a row, if known.
@@ -34,26 +39,64 @@ pub(crate) struct Shape {
     pub operators: Vec<OperatorStatus>,
     /// Members can copy the state of a view from each other if this is equal.
     pub fingerprint: u64,
+    /// The part of the fingerprint that describes the computation, and does not depend on how it is written.
+    lineage: u128,
+    /// The relations that the view reads, also through other views.
+    pub all_inputs: Vec<Arc<Relation>>,
+}
+
+impl Shape {
+    /// Whether both compute the same result, if their sources are the same.
+    pub fn has_same_rows(&self, other: &Self) -> bool {
+        self.lineage == other.lineage && self.schema == other.schema && self.key == other.key
+    }
+
+    pub fn has_same_state(&self, other: &Self) -> bool {
+        self.has_same_rows(other) && self.fingerprint == other.fingerprint
+    }
 }
 
 impl Compiled {
     /// Plans a SELECT over the definitions. The error names any part that cannot be maintained.
-    pub fn plan(select: &str, definitions: Arc<Definitions>) -> Result<Self, SqlError> {
-        let names = Arc::new(DefinedNames::new(Arc::clone(&definitions)));
-        let context = QueryContext::new(Arc::clone(&names) as Arc<dyn daybook_query::Names>);
+    pub fn plan(select: &str, names: &Arc<DefinedNames>) -> Result<Self, SqlError> {
+        let context = QueryContext::new(Arc::clone(names) as Arc<dyn daybook_query::Names>);
         let plan = optimize_for_maintenance(context.maintainable(select)?, context.state()).map_err(refused)?;
         let plan = daybook_query::finish_view_plan(plan).map_err(daybook_query::to_sql_error)?;
 
-        let (uses, inputs) = (names.used(), names.relations().into_values().collect());
-        let definition_hash = definition_hash(select, &uses, &definitions);
-        Ok(Self { plan, context, inputs, uses, definition_hash })
+        let inputs: Vec<_> = names.relations().into_values().collect();
+        let (mut views, mut all_inputs) = (Vec::new(), inputs.clone());
+        for (name, result) in names.results() {
+            all_inputs.retain(|known| !result.shape.all_inputs.contains(known));
+            all_inputs.extend(result.shape.all_inputs.iter().cloned());
+            views.extend(ViewInput::of(name, result, &plan).map_err(to_sql_error)?);
+        }
+
+        let mut texts = names.used_texts();
+        texts.extend(views.iter().map(ViewInput::layout).chain([select.to_owned()]));
+        let definition_hash = xxhash_rust::xxh3::xxh3_128(texts.join("\0").as_bytes());
+        Ok(Self { plan, context, inputs, views, all_inputs, uses: names.used(), definition_hash })
     }
 
-    /// Like [`Self::plan`], but also refuses a constant that fails. An existing view with one runs until a row reaches it.
-    pub fn plan_new(select: &str, definitions: Arc<Definitions>) -> Result<Self, SqlError> {
-        let compiled = Self::plan(select, definitions)?;
-        compiled.context.check_constants(&compiled.plan)?;
-        Ok(compiled)
+    /// Unlike a fingerprint, this also compares the settings that functions carry.
+    pub fn equals(&self, other: &Self) -> bool {
+        self.plan == other.plan
+    }
+
+    pub fn check_constants(&self) -> Result<(), SqlError> {
+        self.context.check_constants(&self.plan)
+    }
+
+    /// Identifies the sources by their current names, in the order of their ids.
+    pub fn source_names(&self, binding: &Binding) -> Vec<String> {
+        let current = |name: &String| binding.inputs.get(name).map_or(name, |input| &input.name).clone();
+        let relations = self.inputs.iter().map(|input| {
+            let mut relation = Relation::clone(input);
+            if let Relation::Table { definition, .. } = &mut relation {
+                definition.name = current(&definition.name);
+            }
+            relation.id().to_string()
+        });
+        relations.chain(self.views.iter().map(|view| format!("view {}", current(&view.name)))).collect()
     }
 
     /// The result's columns and key. The error names any part that cannot be maintained.
@@ -65,16 +108,30 @@ impl Compiled {
             key: dataflow.key(),
             operators: dataflow.operators(),
             fingerprint,
+            lineage: dataflow.fingerprint(),
+            all_inputs: self.all_inputs.clone(),
         })
     }
 
     /// Creates the dataflow, resuming from the state in `tables`.
     pub fn dataflow(&self, tables: StateTables) -> Result<Dataflow, CompileError> {
         let source = |scan: &TableScan| {
+            if let Some(number) = self.views.iter().position(|view| view.is_read_by(scan)) {
+                return Some(self.views[number].source(SourceId(self.inputs.len() + number)));
+            }
+
             let relation = Input::of(scan)?;
             let id = self.inputs.iter().position(|input| input.id() == relation.id())?;
             let key = relation.key_columns().filter(|_| relation.is_keyed()).map(<[usize]>::to_vec);
-            Some(Source { id: SourceId(id), keyed: relation.is_keyed(), append_only: !relation.is_keyed(), key })
+            let is_event_topic = matches!(*relation, Relation::Events { topic: Some(_), .. });
+            Some(Source {
+                id: SourceId(id),
+                keyed: relation.is_keyed(),
+                append_only: !relation.is_keyed(),
+                event_time: relation.event_time(),
+                is_event_topic,
+                key,
+            })
         };
         compile(&self.plan, self.context.state(), &source, tables)
     }

@@ -1,43 +1,31 @@
-//! The definitions from which a materialized view is planned, and the version of its state.
-//!
-//! A view does not see the columns that a source added to a table after the view was defined. Its plan and its state
-//! therefore remain valid, and a new column cannot make one of its names ambiguous.
+//! The dependencies between definitions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use daybook_shards::{Definition, DefinitionKind, Definitions};
 use daybook_source::CapturedTable;
 use daybook_types::Lsn;
 
-/// The LSN of the last change to a view or its dependencies that affects the view. Distinguishes its state from that of
-/// earlier versions.
-pub(crate) fn version(view: &Definition, definitions: &Definitions) -> Lsn {
-    let changed = |used: &Definition| captured(used).and_then(|table| table.extends).map_or(used.altered, Lsn);
-    dependencies(&view.uses, definitions).into_iter().map(changed).fold(view.altered, Lsn::max)
-}
+/// All definitions, each after those that it uses.
+pub(crate) fn inputs_first(definitions: &Definitions) -> Vec<Arc<Definition>> {
+    let (mut ordered, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut ahead: Vec<_> = definitions.all().map(|definition| (definition, false)).collect();
 
-/// The definitions as the view sees them.
-pub(crate) fn visible_to(view: &Definition, definitions: &Arc<Definitions>) -> Arc<Definitions> {
-    let used = dependencies(&view.uses, definitions);
-    let queries = used.iter().filter(|used| used.kind != DefinitionKind::Table);
-    let defined = queries.map(|used| used.altered).fold(view.altered, Lsn::max);
-    let mut visible = Arc::clone(definitions);
-    for definition in used {
-        if let Some(table) = captured(definition) {
-            let text = table.as_of(defined.0).text(&definition.name);
-            Arc::make_mut(&mut visible).restore(Definition { text, ..definition.clone() });
+    while let Some((definition, has_inputs)) = ahead.pop() {
+        if has_inputs {
+            ordered.push(Arc::clone(definition));
+        } else if seen.insert(&definition.name) {
+            ahead.push((definition, true));
+            ahead.extend(definition.uses.iter().filter_map(|used| Some((definitions.get(used)?, false))));
         }
     }
-    visible
+    ordered
 }
 
-/// A hash of `select` and of the statements that define `uses`. A source rewrites the statements of its tables, so these
-/// are left out; the dataflow's fingerprint covers the columns that the view reads.
-pub(crate) fn definition_hash(select: &str, uses: &[String], definitions: &Definitions) -> u128 {
-    let used = uses.iter().filter_map(|name| definitions.get(name)).filter(|used| captured(used).is_none());
-    let texts: Vec<&str> = used.map(|used| &used.text[..]).chain([select]).collect();
-    xxhash_rust::xxh3::xxh3_128(texts.join("\0").as_bytes())
+/// For a captured table, the LSN of its last change that invalidates the state of views.
+pub(crate) fn captured_version(table: &Definition) -> Option<Lsn> {
+    Some(captured(table)?.extends.map_or(table.altered, Lsn))
 }
 
 /// The captured tables that a query of the relations `names` reads, directly or through views.
@@ -45,12 +33,12 @@ pub fn captured_inputs(names: &[String], definitions: &Definitions) -> Vec<Captu
     dependencies(names, definitions).into_iter().filter_map(captured).collect()
 }
 
-fn captured(definition: &Definition) -> Option<CapturedTable> {
+pub(crate) fn captured(definition: &Definition) -> Option<CapturedTable> {
     CapturedTable::parse(&definition.text).filter(|_| definition.kind == DefinitionKind::Table)
 }
 
 /// The definitions with these names, and their direct and indirect dependencies.
-fn dependencies<'d>(names: &'d [String], definitions: &'d Definitions) -> Vec<&'d Definition> {
+pub(crate) fn dependencies<'d>(names: &'d [String], definitions: &'d Definitions) -> Vec<&'d Definition> {
     let (mut ahead, mut found) = (Vec::from_iter(names), BTreeMap::new());
     while let Some(name) = ahead.pop() {
         if let Some(used) = definitions.get(name)

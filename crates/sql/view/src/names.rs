@@ -1,27 +1,37 @@
 //! Name resolution for view queries, based on definitions only and independent of any session.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use datafusion::catalog::{Session, TableProvider};
 use datafusion::common::{Result as PlanResult, plan_err};
 use datafusion::datasource::TableType;
+use datafusion::datasource::empty::EmptyTable;
 use datafusion::datasource::source_as_provider;
 use datafusion::logical_expr::{Expr, TableScan};
 use datafusion::physical_plan::ExecutionPlan;
-use daybook_query::{CreateView, Named, Names, SqlError};
+use daybook_query::{CreateFunction, CreateView, Named, Names, SqlError, Versions};
 use daybook_relation::{Relation, RelationId, TableDefinition};
 use daybook_shards::{DefinitionKind, Definitions};
 use daybook_text::sqlstate;
 use parking_lot::Mutex;
 
+use crate::binding::{Binding, BoundInput, Content};
+use crate::compiled::Shape;
+use crate::dependencies::captured_version;
+use crate::planner::Planner;
+use crate::upstream::key_names;
+
 /// Resolves names against a snapshot of the definitions and records which ones were used.
 #[derive(Debug)]
-pub struct DefinedNames {
+pub(crate) struct DefinedNames {
+    planner: Planner,
+    /// Empty for a new view.
+    bound: BTreeMap<String, BoundInput>,
     definitions: Arc<Definitions>,
+    hides_occurred: bool,
     asked: Mutex<Asked>,
 }
 
@@ -29,6 +39,15 @@ pub struct DefinedNames {
 struct Asked {
     definitions: BTreeSet<String>,
     relations: BTreeMap<RelationId, Arc<Relation>>,
+    results: BTreeMap<String, StoredResult>,
+}
+
+/// The result of a materialized view as a table that can be planned with.
+#[derive(Clone, Debug)]
+pub(crate) struct StoredResult {
+    pub table: Arc<dyn TableProvider>,
+    pub key: Option<Vec<String>>,
+    pub shape: Arc<Shape>,
 }
 
 /// A relation as a table that can be planned with, but not scanned.
@@ -38,11 +57,52 @@ pub(crate) struct Input {
 }
 
 impl DefinedNames {
-    pub fn new(definitions: Arc<Definitions>) -> Self {
-        Self { definitions, asked: Mutex::default() }
+    pub fn current(planner: Planner) -> Self {
+        Self {
+            definitions: Arc::clone(&planner.definitions),
+            planner,
+            bound: BTreeMap::new(),
+            hides_occurred: false,
+            asked: Mutex::default(),
+        }
     }
 
-    /// The definitions used so far, including indirect dependencies.
+    pub fn bound(planner: Planner, binding: &Binding) -> Self {
+        let definitions = Arc::new(binding.visible(&planner.definitions));
+        Self {
+            definitions,
+            planner,
+            bound: binding.inputs.clone(),
+            hides_occurred: binding.hides_occurred,
+            asked: Mutex::default(),
+        }
+    }
+
+    /// The meaning of the names that were used so far.
+    pub fn bound_inputs(&self) -> BTreeMap<String, BoundInput> {
+        let asked = self.asked.lock();
+        let bind = |name: &String| match asked.results.get(name) {
+            Some(StoredResult { table, key, .. }) => {
+                let columns = table.schema().fields().iter().map(|field| field.name().clone()).collect();
+                Some(BoundInput { name: name.clone(), content: Content::Result { columns, key: key.clone() } })
+            }
+            None => self.definitions.get(name).map(|used| BoundInput::statement(used)),
+        };
+        asked.definitions.iter().filter_map(|name| Some((name.clone(), bind(name)?))).collect()
+    }
+
+    /// The statements that were used so far. A source rewrites those of its tables, so their versions stand for them.
+    pub fn used_texts(&self) -> Vec<String> {
+        let used = self.used().into_iter().filter_map(|name| self.definitions.get(&name));
+        used.map(|used| captured_version(used).map_or_else(|| used.text.clone(), |lsn| lsn.to_string())).collect()
+    }
+
+    /// The materialized views that were asked for so far.
+    pub fn results(&self) -> BTreeMap<String, StoredResult> {
+        self.asked.lock().results.clone()
+    }
+
+    /// The definitions used so far, directly or through plain views.
     pub fn used(&self) -> Vec<String> {
         self.asked.lock().definitions.iter().cloned().collect()
     }
@@ -50,6 +110,23 @@ impl DefinedNames {
     /// The relations that were asked for so far, by id.
     pub(crate) fn relations(&self) -> BTreeMap<RelationId, Arc<Relation>> {
         self.asked.lock().relations.clone()
+    }
+
+    /// A bound view sees neither the columns nor the key that the other view has gained since.
+    fn result(&self, name: &str) -> Result<Arc<dyn TableProvider>, SqlError> {
+        let bound = self.bound.get(name);
+        let shape = self.planner.shape_of(bound.map_or(name, |input| &input.name), bound.is_some())?;
+        let mut key = key_names(&shape.schema, shape.key.as_deref());
+        let mut fields: Vec<_> = shape.schema.fields().iter().map(|field| &**field).collect();
+
+        if let Some(Content::Result { columns, key: bound_key }) = bound.map(|input| &input.content) {
+            fields = columns.iter().filter_map(|column| shape.schema.field_with_name(column).ok()).collect();
+            key = key.filter(|key| Some(key) == bound_key.as_ref());
+        }
+
+        let fields: Vec<_> = fields.into_iter().map(|field| field.clone().with_nullable(true)).collect();
+        let result = StoredResult { table: Arc::new(EmptyTable::new(Arc::new(Schema::new(fields)))), key, shape };
+        Ok(Arc::clone(&self.asked.lock().results.entry(name.to_owned()).or_insert(result).table))
     }
 
     fn input(&self, relation: Relation) -> Arc<dyn TableProvider> {
@@ -72,23 +149,45 @@ impl Names for DefinedNames {
         self.asked.lock().definitions.insert(name.to_owned());
         match definition.kind {
             DefinitionKind::Table => {
-                let table = TableDefinition::parse(&definition.text).map_err(|error| {
+                let table = TableDefinition::of(definition).map_err(|error| {
                     SqlError::internal(format!("the stored definition of \"{name}\" can't be read: {error}"))
                 })?;
                 Ok(Some(Named::Table(self.input(Relation::table(table)))))
             }
+            DefinitionKind::Function => Ok(None),
             DefinitionKind::Source => {
                 Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is a source, not a table"))
                     .with_hint(format!("define a table with CREATE TABLE … FROM SOURCE {name} TABLE …")))
             }
-            DefinitionKind::View | DefinitionKind::MaterializedView => {
-                Ok(Some(Named::View { select: CreateView::parse(&definition.text)?.select }))
-            }
+            DefinitionKind::MaterializedView => Ok(Some(Named::Table(self.result(name)?))),
+            DefinitionKind::View => Ok(Some(Named::View { select: CreateView::parse(&definition.text)?.select })),
         }
     }
 
     fn events(&self, topic: Option<&str>) -> Result<Arc<dyn TableProvider>, SqlError> {
-        Ok(self.input(Relation::events(topic)))
+        let events = Relation::events(topic);
+        Ok(self.input(if self.hides_occurred { events.without_occurred() } else { events }))
+    }
+
+    fn function(&self, name: &str) -> Result<Option<String>, SqlError> {
+        let found = self.definitions.get(&CreateFunction::definition_name(name));
+        let function = found.filter(|found| found.kind == DefinitionKind::Function);
+
+        self.asked.lock().definitions.extend(function.map(|function| function.name.clone()));
+        Ok(function.map(|function| function.text.clone()))
+    }
+
+    fn versions(&self, table: &dyn TableProvider) -> Option<Versions> {
+        let (relation, key) = table.downcast_ref::<Input>()?.relation.versions()?;
+        Some(Versions { changes: self.input(relation), key })
+    }
+
+    fn late_rows(&self, table: &dyn TableProvider) -> Option<Arc<dyn TableProvider>> {
+        Some(self.input(table.downcast_ref::<Input>()?.relation.late_rows()?))
+    }
+
+    fn event_time(&self, table: &dyn TableProvider) -> Option<usize> {
+        table.downcast_ref::<Input>()?.relation.event_time()
     }
 
     fn known(&self) -> Vec<String> {
@@ -123,11 +222,5 @@ impl TableProvider for Input {
         _limit: Option<usize>,
     ) -> PlanResult<Arc<dyn ExecutionPlan>> {
         plan_err!("{} is an input of a materialized view and cannot be scanned", self.relation.id())
-    }
-}
-
-impl fmt::Display for DefinedNames {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} definitions", self.definitions.all().count())
     }
 }

@@ -1,33 +1,43 @@
 //! The views of a shard: starts defined views and stops dropped ones.
 
+mod follow;
+mod replace;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
-use std::thread::JoinHandle;
+use std::time::Instant;
 
 use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use daybook_account::{Account, Interruption, Owner};
 use daybook_catalog::Catalog;
 use daybook_dataflow::OperatorStatus;
-use daybook_query::{CreateView, STACK_BYTES, SqlError};
-use daybook_shards::{Definition, DefinitionKind, Definitions, ShardClient, ViewReport};
+use daybook_query::{CreateView, SqlError};
+use daybook_shards::{Definitions, ShardClient, ViewReport};
 use daybook_text::sqlstate;
 use daybook_types::{Lsn, TopicId, TopicName};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use self::follow::Planned;
+pub(crate) use self::follow::REPLACED_KEPT;
+use crate::binding::Binding;
+use crate::changelog::{ChangelogKey, refuse_second_writer};
 use crate::compiled::{Compiled, Shape};
 use crate::definition::ViewDefinition;
-use crate::dependencies::{version, visible_to};
 use crate::dump::{DumpPages, dump, state_name};
 use crate::error::ViewsError;
 use crate::handle::{TemporaryView, ViewHandle};
+use crate::links::{Links, Role};
+use crate::memory_budget::MemoryBudget;
 use crate::options::ViewOptions;
+use crate::pool::{Job, Pool};
 use crate::rejected::RejectedRecords;
 use crate::runner::Runner;
 use crate::shared::{Shared, StatusDetails, Stop};
 use crate::status::ViewState;
+use crate::wake_ups::WakeUps;
 
 /// The directory of temporary views and of incomplete copies, emptied at startup.
 pub(crate) const TEMPORARY: &str = "temporary";
@@ -42,6 +52,9 @@ struct Inner {
     shard: ShardClient,
     dir: PathBuf,
     options: ViewOptions,
+    pool: Pool,
+    wake_ups: Arc<WakeUps>,
+    memory: Arc<MemoryBudget>,
     running: Mutex<Set>,
     temporary: AtomicU64,
     follower: Mutex<Option<tokio::task::JoinHandle<()>>>,
@@ -52,16 +65,19 @@ struct Inner {
 struct Set {
     definitions: Option<Arc<Definitions>>,
     views: BTreeMap<String, Running>,
+    /// Views that were replaced a short time ago, and when.
+    replaced: Vec<(Instant, Running)>,
     /// Views that are ending, and temporary ones.
-    ending: Vec<JoinHandle<()>>,
+    ending: Vec<Job>,
     temporary: Vec<Weak<Shared>>,
     is_closed: bool,
 }
 
 struct Running {
-    version: Lsn,
+    /// `None` if it is temporary or is not run.
+    planned: Option<Planned>,
     shared: Arc<Shared>,
-    thread: Option<JoinHandle<()>>,
+    job: Option<Job>,
     account: Option<Account>,
     dir: PathBuf,
 }
@@ -72,10 +88,24 @@ pub struct Checked {
     pub schema: SchemaRef,
     /// The columns that identify a row, if known.
     pub key: Option<Vec<usize>>,
-    /// The definitions that the query depends on, directly or indirectly.
+    /// The definitions that the query uses, directly or through plain views.
     pub uses: Vec<String>,
     /// The operators, starting with the output. Each is listed before its inputs.
     pub operators: Vec<OperatorStatus>,
+    pub(crate) binding: Binding,
+}
+
+impl Checked {
+    /// The text to store for the statement that was checked.
+    pub fn text(&self, statement: &str) -> String {
+        self.binding.text(statement)
+    }
+}
+
+impl std::fmt::Debug for Views {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Views").field("dir", &self.inner.dir).finish_non_exhaustive()
+    }
 }
 
 impl Views {
@@ -83,6 +113,9 @@ impl Views {
     /// view has a handle.
     pub async fn start(shard: ShardClient, dir: PathBuf, options: ViewOptions) -> Result<Self, ViewsError> {
         let inner = Arc::new(Inner {
+            pool: Pool::start().map_err(ViewsError::Thread)?,
+            wake_ups: WakeUps::start(shard.clone()).map_err(ViewsError::Thread)?,
+            memory: MemoryBudget::new(options.memory_bytes_max),
             shard,
             dir,
             options,
@@ -93,11 +126,14 @@ impl Views {
         let starting = Arc::clone(&inner);
         let started = tokio::task::spawn_blocking(move || {
             starting.prepare_dir()?;
+            starting.rename_unbound_state()?;
             starting.follow_definitions();
             starting.remove_orphaned_state()
         });
         started.await.expect("starting views does not panic, and is not cancelled")?;
-        let follower = tokio::spawn(follow(Arc::downgrade(&inner), inner.shard.watch_definitions()));
+        let definitions = Box::pin(follow(Arc::downgrade(&inner), inner.shard.watch_definitions()));
+        let watermarks = Box::pin(crate::watermarks::advance_while_leading(inner.shard.clone(), inner.options.clone()));
+        let follower = tokio::spawn(async { drop(futures::future::select(definitions, watermarks).await) });
         *inner.follower.lock() = Some(follower);
         Ok(Self { inner })
     }
@@ -110,12 +146,26 @@ impl Views {
 
     /// Like [`Self::check`], over definitions that need not be in the log yet.
     pub fn check_with(&self, create: &CreateView, definitions: Arc<Definitions>) -> Result<Checked, SqlError> {
+        let (compiled, binding) = self.planner(Arc::clone(&definitions)).bind(&create.select)?;
+        let shape = compiled.shape()?;
+        self.check_options(create, &shape, &definitions)?;
+
+        let Shape { schema, key, operators, .. } = shape;
+        Ok(Checked { schema, key, uses: compiled.uses, operators, binding })
+    }
+
+    pub(crate) fn check_options(
+        &self,
+        create: &CreateView,
+        shape: &Shape,
+        definitions: &Definitions,
+    ) -> Result<(), SqlError> {
         let view = ViewDefinition::of(create, self.inner.options.retain)?;
-        let compiled = Compiled::plan_new(&view.select, definitions)?;
-        let Shape { schema, key, operators, .. } = compiled.shape()?;
+        ChangelogKey::new(&shape.schema, Default::default(), view.key.as_deref())?;
+
         let catalog = self.inner.shard.catalog();
         let mut topics = Vec::new();
-        for input in &compiled.inputs {
+        for input in &shape.all_inputs {
             topics.extend(
                 input
                     .topics(&catalog)
@@ -124,8 +174,17 @@ impl Views {
         }
         if let Some((topic, _)) = &view.topic {
             check_topic(topic, &topics, &catalog)?;
+            refuse_second_writer(topic, &create.name, definitions)?;
         }
-        Ok(Checked { schema, key, uses: compiled.uses, operators })
+        Ok(())
+    }
+
+    /// The view that has the state of a definition which is not in the log yet. `None` if that state is new.
+    pub fn view_of(&self, definition: &daybook_shards::Definition) -> Option<ViewHandle> {
+        let state = crate::binding::split(definition)?.1.origin?.state;
+        let set = self.inner.running.lock();
+        let running = set.views.values().find(|running| running.dir.ends_with(&state))?;
+        Some(ViewHandle { shared: Arc::clone(&running.shared) })
     }
 
     /// `None`: no materialized view has that name.
@@ -135,33 +194,42 @@ impl Views {
         running.views.get(name).map(|running| ViewHandle { shared: Arc::clone(&running.shared) })
     }
 
-    /// By name, ascending.
+    /// By name, ascending, without replacements that are being built.
     pub fn all(&self) -> Vec<ViewHandle> {
         self.inner.follow_definitions();
         let running = self.inner.running.lock();
-        running.views.values().map(|running| ViewHandle { shared: Arc::clone(&running.shared) }).collect()
+        let named = running.views.values().filter(|running| !matches!(running.shared.links().role, Role::Unnamed));
+        named.map(|running| ViewHandle { shared: Arc::clone(&running.shared) }).collect()
     }
 
     /// Runs a SELECT as a view until the returned value is dropped. The view is first built from the log.
-    pub fn temporary(&self, select: &str) -> Result<TemporaryView, SqlError> {
-        let compiled = Compiled::plan_new(select, self.inner.shard.definitions())?;
+    pub fn temporary(&self, select: &str, skips_errors: bool) -> Result<TemporaryView, SqlError> {
+        let definitions = self.inner.shard.definitions();
+        let (compiled, _) = self.planner(Arc::clone(&definitions)).bind(select)?;
         let number = self.inner.temporary.fetch_add(1, Ordering::Relaxed);
         let name = format!("{TEMPORARY} {number}");
         let dir = self.inner.dir.join(TEMPORARY).join(number.to_string());
-        let definition =
-            ViewDefinition { name, select: select.to_owned(), retain: self.inner.options.retain, topic: None };
+        let definition = ViewDefinition {
+            name,
+            select: select.to_owned(),
+            retain: self.inner.options.retain,
+            skips_errors,
+            ..Default::default()
+        };
         let shape = compiled.shape()?;
         let shared = self.inner.shared(&definition, shape.schema, shape.key);
 
-        let owner = Owner::TemporaryView { subscription: Account::current() };
-        let running = self.inner.run(Lsn(0), definition, compiled, Arc::clone(&shared), dir.clone(), owner);
-        let thread = running.thread;
-        let ending = std::thread::Builder::new().name("view-end".to_owned()).spawn(move || {
-            let _ = thread.map(JoinHandle::join);
-            remove_dir(&dir);
-        });
         let mut set = self.inner.running.lock();
-        set.ending.extend(ending.ok());
+        let link =
+            |name: &String| set.link(&shared, name, &definitions).ok_or_else(|| SqlError::unknown_relation(name));
+        let upstreams = compiled.views.iter().map(|input| link(&input.name)).collect::<Result<_, _>>()?;
+        shared.set_links(Links { upstreams, ..Links::default() });
+        set.link_temporary(&shared);
+
+        let owner = Owner::TemporaryView { subscription: Account::current() };
+        let running = self.inner.run(Lsn(0), definition, compiled, Arc::clone(&shared), dir, owner);
+        set.ending.retain(|job| !job.is_finished());
+        set.ending.extend(running.job);
         set.temporary.retain(|shared| shared.strong_count() > 0);
         set.temporary.push(Arc::downgrade(&shared));
         drop(set);
@@ -211,6 +279,9 @@ impl Views {
         let ended = tokio::task::spawn_blocking(move || {
             let mut set = inner.running.lock();
             set.is_closed = true;
+            let replaced = std::mem::take(&mut set.replaced);
+            set.ending.extend(replaced.into_iter().map(|(_, old)| inner.end(old)));
+
             let views = std::mem::take(&mut set.views);
             let (ending, temporary) = (std::mem::take(&mut set.ending), std::mem::take(&mut set.temporary));
             drop(set);
@@ -220,8 +291,7 @@ impl Views {
             for running in views.values() {
                 running.shared.stop.send_replace(stop);
             }
-            let threads = views.into_values().filter_map(|running| running.thread);
-            threads.chain(ending).for_each(|thread| drop(thread.join()));
+            views.into_values().filter_map(|running| running.job).chain(ending).for_each(Job::join);
         });
         let _ = ended.await;
     }
@@ -247,7 +317,9 @@ fn check_topic(topic: &str, inputs: &[TopicId], catalog: &Catalog) -> Result<(),
 async fn follow(inner: Weak<Inner>, mut definitions: watch::Receiver<Arc<Definitions>>) {
     while let Some(inner) = inner.upgrade() {
         let followed = tokio::task::spawn_blocking(move || inner.follow_definitions());
-        if followed.await.is_err() || definitions.changed().await.is_err() {
+        if followed.await.is_err()
+            || matches!(tokio::time::timeout(REPLACED_KEPT, definitions.changed()).await, Ok(Err(_)))
+        {
             return;
         }
     }
@@ -256,7 +328,8 @@ async fn follow(inner: Weak<Inner>, mut definitions: watch::Receiver<Arc<Definit
 impl Drop for Inner {
     /// Does not wait for the views. State that is not stored in time is recomputed.
     fn drop(&mut self) {
-        for running in self.running.get_mut().views.values() {
+        let set = self.running.get_mut();
+        for running in set.views.values().chain(set.replaced.iter().map(|(_, old)| old)) {
             running.shared.stop.send_replace(Stop::Close);
         }
     }
@@ -290,76 +363,6 @@ impl Inner {
         Ok(())
     }
 
-    /// Starts and stops views to match the current definitions.
-    fn follow_definitions(&self) {
-        let mut set = self.running.lock();
-        let definitions = self.shard.definitions();
-        let is_known = set.definitions.as_ref().is_some_and(|known| Arc::ptr_eq(known, &definitions));
-        if is_known || set.is_closed {
-            return;
-        }
-        let wanted: BTreeMap<&str, Lsn> = definitions
-            .of_kind(DefinitionKind::MaterializedView)
-            .map(|definition| (&definition.name[..], version(definition, &definitions)))
-            .collect();
-        let is_wanted = |name: &str, running: &Running| wanted.get(name) == Some(&running.version);
-        let gone: Vec<String> = set
-            .views
-            .iter()
-            .filter(|(name, running)| !is_wanted(name, running))
-            .map(|(name, _)| name.clone())
-            .collect();
-        for name in gone {
-            let ending = set.views.remove(&name).and_then(end);
-            set.ending.extend(ending);
-        }
-        set.ending.extract_if(.., |thread| thread.is_finished()).for_each(|thread| drop(thread.join()));
-        for (name, version) in wanted {
-            if !set.views.contains_key(name) {
-                let definition = definitions.get(name).expect("it is one of the definitions");
-                let running = self.start_view(definition, version, &definitions);
-                set.views.insert(name.to_owned(), running);
-            }
-        }
-        set.definitions = Some(definitions);
-    }
-
-    /// Views can have the same version, so a name that a file name cannot represent gets a hash.
-    fn state_dir(&self, name: &str, version: Lsn) -> PathBuf {
-        let short = file_name(name);
-        if short == name && !name.contains('-') {
-            return self.dir.join(format!("{short}-{version}"));
-        }
-        self.dir.join(format!("{short}-{:016x}-{version}", xxhash_rust::xxh3::xxh3_64(name.as_bytes())))
-    }
-
-    fn start_view(&self, definition: &Definition, version: Lsn, definitions: &Arc<Definitions>) -> Running {
-        let dir = self.state_dir(&definition.name, version);
-        let id = xxhash_rust::xxh3::xxh3_64(state_name(&dir).as_bytes()).max(1);
-        if let Some(reason) = self.suspension(id) {
-            return self.stalled(&definition.name, version, dir, reason);
-        }
-
-        let owner = |is_planning| Owner::View { id, name: definition.name.clone(), is_planning };
-        let planned = Account::open(owner(true)).run(|| -> Result<_, SqlError> {
-            let view = ViewDefinition::parse(&definition.text, self.options.retain)?;
-            let compiled = Compiled::plan(&view.select, visible_to(definition, definitions))?;
-            let shape = compiled.shape()?;
-            Ok((view, compiled, shape))
-        });
-        match planned {
-            Ok((view, compiled, shape)) => {
-                let shared = self.shared(&view, shape.schema, shape.key);
-                shared.about.lock().report.fingerprint = shape.fingerprint;
-                self.run(version, view, compiled, shared, dir, owner(false))
-            }
-            Err(error) => {
-                let reason = format!("its query can't be planned: {error}; drop the view and create it again");
-                self.stalled(&definition.name, version, dir, reason)
-            }
-        }
-    }
-
     fn suspension(&self, id: u64) -> Option<String> {
         if !self.options.runs_views {
             return Some(
@@ -374,13 +377,17 @@ impl Inner {
     }
 
     /// A view that is not run. Its state stays on disk.
-    fn stalled(&self, name: &str, version: Lsn, dir: PathBuf, reason: String) -> Running {
+    fn stalled(&self, name: &str, dir: PathBuf, reason: String) -> Running {
         tracing::error!(view = %name, %reason, "view stalled");
-        let view =
-            ViewDefinition { name: name.to_owned(), select: String::new(), retain: self.options.retain, topic: None };
+        let view = ViewDefinition {
+            name: name.to_owned(),
+            select: String::new(),
+            retain: self.options.retain,
+            ..Default::default()
+        };
         let shared = self.shared(&view, Arc::new(Schema::empty()), None);
         shared.set_state(ViewState::Stalled { reason });
-        Running { version, shared, thread: None, account: None, dir }
+        Running { planned: None, shared, job: None, account: None, dir }
     }
 
     fn shared(&self, view: &ViewDefinition, schema: SchemaRef, key: Option<Vec<usize>>) -> Arc<Shared> {
@@ -395,8 +402,13 @@ impl Inner {
             state: Mutex::new(ViewState::Opening),
             lsn: watch::Sender::new(Lsn(0)),
             stop: watch::Sender::new(Stop::Not),
+            interest: self.wake_ups.register(),
             wants_checkpoint: false.into(),
             copies: 0.into(),
+            links: Mutex::default(),
+            earlier: Mutex::default(),
+            has_left_changelog: false.into(),
+            failures: Mutex::default(),
             checkpoints: watch::Sender::new(0),
             shard: self.shard.clone(),
             clock: Arc::clone(&self.options.clock),
@@ -422,37 +434,30 @@ impl Inner {
             shard: self.shard.clone(),
             dir: dir.clone(),
             options: ViewOptions { other_members, ..self.options.clone() },
+            memory: self.memory.share(),
+            wake_ups: Arc::clone(&self.wake_ups),
         };
 
-        let (name, account) = (format!("view {}", shared.name), Account::open(owner));
-        let run = account.clone().bind(move || runner.run());
-        let thread = std::thread::Builder::new().name(name).stack_size(STACK_BYTES).spawn(run);
-        let thread = match thread {
-            Ok(thread) => Some(thread),
-            Err(error) => {
-                let reason = format!(
-                    "cannot start a thread for the view: {error}; free system resources, then restart the server"
-                );
-                shared.set_state(ViewState::Stalled { reason });
-                None
-            }
-        };
-        Running { version, shared, thread, account: Some(account), dir }
+        let (account, temporary_dir) = (Account::open(owner), (version == Lsn(0)).then(|| dir.clone()));
+        let job = self.pool.spawn(account.clone(), async move {
+            runner.run().await;
+            temporary_dir.inspect(|dir| remove_dir(dir));
+        });
+        Running { planned: None, shared, job: Some(job), account: Some(account), dir }
     }
-}
 
-/// Stops a dropped view and removes its state, on a separate thread.
-fn end(running: Running) -> Option<JoinHandle<()>> {
-    running.shared.stop.send_replace(Stop::Drop);
-    running.shared.set_state(ViewState::Dropped);
-    running.account.inspect(|account| account.interrupt(Interruption::Ended));
+    /// Stops a dropped view. The returned job removes its state.
+    fn end(&self, Running { shared, job, account, dir, .. }: Running) -> Job {
+        shared.stop.send_replace(Stop::Drop);
+        shared.set_state(ViewState::Dropped);
+        account.inspect(|account| account.interrupt(Interruption::Ended));
 
-    let ending = std::thread::Builder::new().name("view-end".to_owned()).spawn(move || {
-        let _ = running.thread.map(JoinHandle::join);
-        *running.shared.kept.write() = None;
-        remove_dir(&running.dir);
-    });
-    ending.ok()
+        self.pool.spawn(Account::open(Owner::TemporaryView { subscription: None }), async move {
+            job.into_iter().for_each(Job::join);
+            *shared.kept.write() = None;
+            remove_dir(&dir);
+        })
+    }
 }
 
 fn remove_dir(dir: &Path) {
@@ -462,9 +467,4 @@ fn remove_dir(dir: &Path) {
         }
         _ => {}
     }
-}
-
-/// A name as part of a file's name.
-fn file_name(name: &str) -> String {
-    name.chars().map(|c| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' }).take(64).collect()
 }

@@ -169,9 +169,9 @@ impl Node {
 
     async fn create_view(&self, text: &str, wait: bool) -> ViewHandle {
         let create = CreateView::parse(text).unwrap();
-        let uses = self.views.check(&create).unwrap().uses;
+        let checked = self.views.check(&create).unwrap();
         let kind = DefinitionKind::MaterializedView;
-        let lsn = self.define(kind, create.name.clone(), text, uses).await;
+        let lsn = self.define(kind, create.name.clone(), &checked.text(text), checked.uses).await;
         let view = self.views.view(&create.name).unwrap();
         if wait {
             view.wait(lsn, TEST_TIMEOUT).await.unwrap();

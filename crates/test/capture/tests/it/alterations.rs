@@ -12,7 +12,8 @@ const SETUP: &str = "CREATE TABLE t (id int PRIMARY KEY, n int, price numeric(6,
 async fn a_table_follows_its_columns_and_keeps_its_views() {
     let pair = Pair::start(SETUP, "").await;
     rows(&pair.here, "CREATE TABLE t FROM SOURCE shop TABLE t").await;
-    rows(&pair.here, "CREATE MATERIALIZED VIEW total AS SELECT sum(n) FROM t").await;
+    rows(&pair.here, "CREATE MATERIALIZED VIEW base AS SELECT sum(n) FROM t").await;
+    rows(&pair.here, "CREATE MATERIALIZED VIEW total AS SELECT * FROM base").await;
     for change in [
         "ALTER TABLE t ADD initial int DEFAULT 7",
         "ALTER TABLE t ADD generated_id serial",
@@ -37,7 +38,7 @@ async fn a_table_follows_its_columns_and_keeps_its_views() {
     pair.expect("SELECT amount FROM t", &["4", "5"]).await;
     pair.expect("SELECT * FROM total", &["9"]).await;
     pair.change("ALTER TABLE u DROP amount").await;
-    pair.expect("SELECT state FROM daybook.views", &["stalled"]).await;
+    pair.expect("SELECT state FROM daybook.views", &["stalled", "stalled"]).await;
 }
 
 #[requires(postgres)]
@@ -59,7 +60,7 @@ async fn an_added_column_neither_copies_rows_nor_rebuilds_views() {
     for relation in ["t", "earlier", "later"] {
         pair.agree(&format!("SELECT * FROM {relation}")).await;
     }
-    assert!(pair.view_directories().contains(&state), "a rebuilt view has another directory");
+    assert!(pair.view_directories().contains(&state), "a rebuilt view has a new store");
     assert_eq!(rows(&pair.here, "SELECT op FROM records").await, ["r", "r", "u"]);
 }
 

@@ -144,9 +144,11 @@ impl Pair {
         self
     }
 
-    pub fn view_directories(&self) -> Vec<std::path::PathBuf> {
+    /// Each with the time at which its store was created.
+    pub fn view_directories(&self) -> Vec<(std::path::PathBuf, std::time::SystemTime)> {
         let entries = std::fs::read_dir(self.data.path().join("shard-0/views")).unwrap();
-        entries.map(|entry| entry.unwrap().path()).collect()
+        let paths = entries.map(|entry| entry.unwrap().path());
+        paths.map(|path| (path.clone(), path.join("version").metadata().unwrap().modified().unwrap())).collect()
     }
 
     /// Runs statements upstream and waits for their changes.

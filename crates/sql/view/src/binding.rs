@@ -1,0 +1,184 @@
+//! What the names in a materialized view's query meant when its state was created (decision 76).
+//!
+//! The binding is a comment on the last line of the stored statement. A view is planned only from its binding, so a new
+//! column or a new name changes neither its plan nor its state.
+
+use std::collections::BTreeMap;
+
+use daybook_query::{CreateView, SqlError};
+use daybook_shards::{Definition, DefinitionKind, Definitions};
+use daybook_types::Lsn;
+use serde::{Deserialize, Serialize};
+
+use crate::dependencies::{captured, captured_version, dependencies};
+
+/// The LSN of a definition that is not in the log yet.
+pub const UNCOMMITTED: Lsn = Lsn(u64::MAX);
+/// Separates the statement from the JSON.
+const MARKER: &str = "\n-- bound: ";
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Binding {
+    /// `None` until the entry that creates the state is known.
+    pub origin: Option<Origin>,
+    pub select: String,
+    /// By the name that `select` uses.
+    pub inputs: BTreeMap<String, BoundInput>,
+    /// Whether the view is older than the column `occurred` of `events()`.
+    pub hides_occurred: bool,
+    /// The columns of each index.
+    pub indexes: BTreeMap<String, Vec<String>>,
+    /// The state that the view had before it was last replaced.
+    pub replaces: Option<String>,
+    /// The LSN of that replacement.
+    pub switched: Option<Lsn>,
+    /// For a replacement that is being built: the name that it will have.
+    pub future_name: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Origin {
+    /// The name of the state's directory, on all members.
+    pub state: String,
+    pub lsn: Lsn,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct BoundInput {
+    /// The name that the input has now.
+    pub name: String,
+    pub content: Content,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Content {
+    Statement {
+        kind: DefinitionKind,
+        text: String,
+    },
+    /// The stored result of a materialized view.
+    Result {
+        columns: Vec<String>,
+        key: Option<Vec<String>>,
+    },
+}
+
+/// The statement of a definition, without the binding of a materialized view.
+pub fn statement_of(definition: &Definition) -> &str {
+    split(definition).map_or(&definition.text, |(statement, _)| statement)
+}
+
+/// The indexes of a materialized view, each with its columns.
+pub fn indexes_of(definition: &Definition) -> BTreeMap<String, Vec<String>> {
+    split(definition).map(|(_, binding)| binding.indexes).unwrap_or_default()
+}
+
+/// If the definition is a replacement that is being built, the name that it will have.
+pub fn future_name_of(definition: &Definition) -> Option<String> {
+    split(definition)?.1.future_name
+}
+
+impl Binding {
+    /// The binding of a materialized view. It has an origin unless its state is not in the log yet.
+    pub fn of(view: &Definition, definitions: &Definitions) -> Self {
+        let Some((_, mut binding)) = split(view) else { return Self::of_unbound(view, definitions) };
+
+        // A statement cannot contain the LSN of its own entry. Each later change stores these values first.
+        if view.altered != UNCOMMITTED {
+            binding.origin.get_or_insert_with(|| Origin::new(&view.name, view.altered));
+            binding.switched = binding.replaces.as_ref().map(|_| binding.switched.unwrap_or(view.altered));
+        }
+        binding
+    }
+
+    /// The views of the oldest supported data contain the queries of the materialized views that they name.
+    fn of_unbound(view: &Definition, definitions: &Definitions) -> Self {
+        let used = dependencies(&view.uses, definitions);
+        let queries = used.iter().filter(|used| used.kind != DefinitionKind::Table);
+        let lsn = queries.map(|used| used.altered).fold(view.altered, Lsn::max);
+
+        Self {
+            origin: Some(Origin { lsn, ..Origin::new(&view.name, view.created) }),
+            select: CreateView::parse(&view.text).map(|view| view.select).unwrap_or_default(),
+            inputs: used.into_iter().map(|used| (used.name.clone(), BoundInput::statement(used))).collect(),
+            hides_occurred: true,
+            ..Self::default()
+        }
+    }
+
+    /// The text to store for `statement`.
+    pub fn text(&self, statement: &str) -> String {
+        format!("{statement}{MARKER}{}", serde_json::to_string(self).expect("plain values become JSON"))
+    }
+
+    pub fn state(&self) -> Option<&str> {
+        self.origin.as_ref().map(|origin| &origin.state[..])
+    }
+
+    /// The LSN at which the state was created, or at which a source last changed a table in a way that invalidates it.
+    pub fn version(&self, definitions: &Definitions) -> Lsn {
+        let tables = self.inputs.values().filter_map(|input| captured_version(definitions.get(&input.name)?));
+        tables.fold(self.origin.as_ref().map_or(UNCOMMITTED, |origin| origin.lsn), Lsn::max)
+    }
+
+    /// The current names of the materialized views whose results the view reads.
+    pub fn results(&self) -> impl Iterator<Item = &String> {
+        self.inputs.values().filter(|input| matches!(input.content, Content::Result { .. })).map(|input| &input.name)
+    }
+
+    /// The definitions as `select` sees them. A captured table follows its source, except for added columns.
+    pub fn visible(&self, definitions: &Definitions) -> Definitions {
+        let bound_at = self.origin.as_ref().map_or(UNCOMMITTED, |origin| origin.lsn);
+        let mut visible = Definitions::default();
+
+        for (name, input) in &self.inputs {
+            let current = definitions.get(&input.name);
+            let (kind, text) = match (&input.content, current.and_then(|table| captured(table))) {
+                (Content::Statement { kind: DefinitionKind::Table, .. }, Some(table)) => {
+                    (DefinitionKind::Table, table.as_of(bound_at.0).text(name))
+                }
+                (Content::Statement { kind, text }, _) => (*kind, text.clone()),
+                (Content::Result { .. }, _) => (DefinitionKind::MaterializedView, String::new()),
+            };
+
+            let (created, altered) = current.map_or((UNCOMMITTED, UNCOMMITTED), |found| (found.created, found.altered));
+            let created_at = current.map(|found| found.created_at).unwrap_or_default();
+            visible.restore(Definition { kind, name: name.clone(), text, uses: vec![], created, created_at, altered });
+        }
+        visible
+    }
+}
+
+impl BoundInput {
+    pub fn statement(used: &Definition) -> Self {
+        let kind = if used.kind == DefinitionKind::MaterializedView { DefinitionKind::View } else { used.kind };
+        Self { name: used.name.clone(), content: Content::Statement { kind, text: statement_of(used).to_owned() } }
+    }
+}
+
+impl Origin {
+    /// Views can have the same LSN, so a name that a file name cannot represent gets a hash.
+    pub fn new(name: &str, lsn: Lsn) -> Self {
+        let legal = |c: char| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' };
+        let short: String = name.chars().map(legal).take(64).collect();
+
+        if short == name && !name.contains('-') {
+            return Self { state: format!("{short}-{lsn}"), lsn };
+        }
+        Self { state: format!("{short}-{:016x}-{lsn}", xxhash_rust::xxh3::xxh3_64(name.as_bytes())), lsn }
+    }
+}
+
+/// A replacement is not a relation until it has its name.
+pub fn refuse_replacement(definition: &Definition) -> Result<(), SqlError> {
+    let Some(future) = future_name_of(definition) else { return Ok(()) };
+
+    let message = format!("\"{}\" is being built to replace \"{future}\"", definition.name);
+    Err(SqlError::new(daybook_text::sqlstate::WRONG_OBJECT_TYPE, message).with_hint("it can only be dropped"))
+}
+
+pub(crate) fn split(definition: &Definition) -> Option<(&str, Binding)> {
+    let is_materialized = definition.kind == DefinitionKind::MaterializedView;
+    let (statement, json) = definition.text.rsplit_once(MARKER).filter(|_| is_materialized)?;
+    Some((statement, serde_json::from_str(json).ok()?))
+}

@@ -1,0 +1,123 @@
+//! What changes about a view while it runs: the views that it reads, its indexes, and its part in a replacement.
+//!
+//! A view does not advance while its links are older than the definitions. It therefore sees each switch before it
+//! reaches the LSN of that switch.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+
+use daybook_shards::Definitions;
+use daybook_types::Lsn;
+
+use crate::error::SnapshotError;
+use crate::shared::Shared;
+
+#[derive(Clone, Default)]
+pub(crate) struct Links {
+    /// The definitions that these links reflect.
+    pub definitions: Arc<Definitions>,
+    /// In the order of `Compiled::views`.
+    pub upstreams: Vec<UpstreamLink>,
+    /// The columns of each index.
+    pub indexes: BTreeSet<Vec<usize>>,
+    pub role: Role,
+}
+
+#[derive(Clone)]
+pub(crate) struct UpstreamLink {
+    pub name: String,
+    pub view: Arc<Shared>,
+    /// Before this LSN, another view may have had the name.
+    pub since: Lsn,
+}
+
+#[derive(Clone, Default)]
+pub(crate) enum Role {
+    /// A temporary view, or a replacement that is being built.
+    #[default]
+    Unnamed,
+    /// Before `since`, the name belonged to `predecessor`.
+    Current { since: Lsn, predecessor: Weak<Shared> },
+    /// It advances up to the LSN before `at`, for the readers that have not passed it.
+    Replaced { since: Lsn, at: Lsn, successor: Arc<Shared> },
+}
+
+impl Shared {
+    pub fn links(&self) -> Arc<Links> {
+        Arc::clone(&self.links.lock())
+    }
+
+    pub fn set_links(&self, links: Links) {
+        *self.links.lock() = Arc::new(links);
+        self.stop.send_modify(|_| {});
+        self.lsn.send_modify(|_| {});
+    }
+
+    /// The links, if they are valid for every entry that was applied before this call.
+    pub fn current_links(&self) -> Option<Arc<Links>> {
+        let links = self.links();
+        let is_final = matches!(links.role, Role::Replaced { .. });
+        (is_final || Arc::ptr_eq(&links.definitions, &self.shard.definitions())).then_some(links)
+    }
+
+    /// The materialized views whose results this view reads.
+    pub fn upstreams(&self) -> Vec<Arc<Self>> {
+        self.links().upstreams.iter().map(|link| Arc::clone(&link.view)).collect()
+    }
+
+    /// This view and those that it reads, directly or indirectly.
+    pub fn with_all_upstreams(self: &Arc<Self>) -> Vec<Arc<Self>> {
+        let (mut found, mut ahead) = (Vec::new(), vec![Arc::clone(self)]);
+        while let Some(view) = ahead.pop() {
+            if !found.iter().any(|known| Arc::ptr_eq(known, &view)) {
+                ahead.extend(view.upstreams());
+                found.push(view);
+            }
+        }
+        found
+    }
+
+    /// Only the runner calls this, between its writes. A replacement starts to write after the old view has stopped.
+    pub fn may_write_changelog(&self) -> bool {
+        match &self.links().role {
+            Role::Unnamed => false,
+            Role::Current { since, .. } if *self.lsn.borrow() < *since => false,
+            Role::Current { predecessor, .. } => predecessor.upgrade().is_none_or(|old| {
+                old.topic != self.topic || old.has_left_changelog.load(Ordering::Acquire) || old.is_stopped()
+            }),
+            Role::Replaced { successor, .. } => {
+                if !self.has_left_changelog.swap(true, Ordering::AcqRel) {
+                    successor.stop.send_modify(|_| {});
+                }
+                false
+            }
+        }
+    }
+
+    /// The view that had this one's name at `lsn`, if it is still there and has the same columns.
+    pub fn version_at(self: &Arc<Self>, lsn: Lsn) -> Result<Arc<Self>, SnapshotError> {
+        let has_same_columns = |other: &Arc<Self>| other.schema == self.schema;
+        match &self.links().role {
+            Role::Current { since, predecessor } if lsn < *since => {
+                let old = predecessor.upgrade().filter(|old| has_same_columns(old) && !old.is_stopped());
+                let too_old = || SnapshotError::TooOld { view: self.name.clone(), wanted: lsn, oldest: *since };
+                old.filter(|old| lsn >= old.named_since()).ok_or_else(too_old)
+            }
+            Role::Replaced { at, .. } if lsn >= *at => Err(self.replaced(*at)),
+            _ => Ok(Arc::clone(self)),
+        }
+    }
+
+    /// The first LSN at which the view's rows were those of its name.
+    pub fn named_since(&self) -> Lsn {
+        match self.links().role {
+            Role::Unnamed => Lsn(0),
+            Role::Current { since, .. } | Role::Replaced { since, .. } => since,
+        }
+    }
+
+    pub fn replaced(&self, at: Lsn) -> SnapshotError {
+        SnapshotError::Replaced { view: self.name.clone(), at }
+    }
+}

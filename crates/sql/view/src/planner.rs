@@ -1,0 +1,77 @@
+//! Plans materialized views over a set of definitions, which need not be in the log.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use daybook_query::{QueryContext, SqlError};
+use daybook_shards::{DefinitionKind, Definitions};
+use parking_lot::Mutex;
+
+use crate::binding::{Binding, refuse_replacement};
+use crate::compiled::{Compiled, Shape};
+use crate::names::DefinedNames;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Planner {
+    pub definitions: Arc<Definitions>,
+    /// By the name of the state. These views are not planned again.
+    running: Arc<BTreeMap<String, Arc<Shape>>>,
+    /// By the name of the view.
+    planned: Arc<Mutex<BTreeMap<String, Arc<Shape>>>>,
+}
+
+impl Planner {
+    pub fn new(definitions: Arc<Definitions>, running: BTreeMap<String, Arc<Shape>>) -> Self {
+        Self { definitions, running: Arc::new(running), planned: Arc::default() }
+    }
+
+    /// Plans a new view. Also refuses a constant that fails; an existing view with one runs until a row reaches it.
+    pub fn bind(&self, select: &str) -> Result<(Compiled, Binding), SqlError> {
+        let names = Arc::new(DefinedNames::current(self.clone()));
+        let compiled = Compiled::plan(select, &names)?;
+        compiled.check_constants()?;
+
+        Ok((compiled, Binding { select: select.to_owned(), inputs: names.bound_inputs(), ..Binding::default() }))
+    }
+
+    pub fn plan(&self, binding: &Binding) -> Result<Compiled, SqlError> {
+        Compiled::plan(&binding.select, &Arc::new(DefinedNames::bound(self.clone(), binding)))
+    }
+
+    /// The definitions that a query uses, directly or through plain views.
+    pub fn uses_of(&self, select: &str) -> Result<Vec<String>, SqlError> {
+        let names = Arc::new(DefinedNames::current(self.clone()));
+        QueryContext::new(Arc::clone(&names) as _).plan(select)?;
+        Ok(names.used())
+    }
+
+    /// The shape of the state that is running for `binding`.
+    pub fn running_shape(&self, binding: &Binding) -> Option<&Arc<Shape>> {
+        self.running.get(binding.state()?)
+    }
+
+    /// The shape of the materialized view `name`. Only another replacement may read a replacement, and is then bound.
+    pub fn shape_of(&self, name: &str, is_bound: bool) -> Result<Arc<Shape>, SqlError> {
+        let view = self.definitions.get(name).filter(|view| view.kind == DefinitionKind::MaterializedView);
+        let view = view.ok_or_else(|| SqlError::unknown_relation(name))?;
+        if !is_bound {
+            refuse_replacement(view)?;
+        }
+
+        let binding = Binding::of(view, &self.definitions);
+        let known = self.running_shape(&binding).cloned().or_else(|| self.planned.lock().get(name).cloned());
+        if let Some(shape) = known {
+            return Ok(shape);
+        }
+        // It may be suspended because planning it ends the process.
+        if binding.origin.is_some() {
+            let message = format!("view \"{name}\" is stalled");
+            return Err(SqlError::new(daybook_text::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                .with_hint("daybook.views has the reason"));
+        }
+
+        let shape = Arc::new(self.plan(&binding)?.shape()?);
+        self.planned.lock().insert(name.to_owned(), Arc::clone(&shape));
+        Ok(shape)
+    }
+}

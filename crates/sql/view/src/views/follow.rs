@@ -1,0 +1,222 @@
+//! Makes the running views match the definitions.
+//!
+//! A running view is identified by its state, not by its name. Only state that no definition names is removed here.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use daybook_account::{Account, Owner};
+use daybook_query::SqlError;
+use daybook_relation::Relation;
+use daybook_shards::{Definition, DefinitionKind, Definitions};
+use daybook_types::Lsn;
+
+use super::{Inner, Running, Set};
+use crate::binding::{Binding, Origin, split};
+use crate::compiled::{Compiled, Shape};
+use crate::definition::ViewDefinition;
+use crate::dependencies::inputs_first;
+use crate::dump::state_name;
+use crate::error::ViewsError;
+use crate::links::{Links, Role, UpstreamLink};
+use crate::planner::Planner;
+use crate::shared::{Shared, Stop};
+
+/// How long a replaced view remains for transactions, subscriptions and dependents that have not reached the switch.
+pub(crate) const REPLACED_KEPT: Duration = Duration::from_secs(60);
+
+/// The plan of a running view.
+pub(super) struct Planned {
+    basis: Basis,
+    view: ViewDefinition,
+    pub shape: Arc<Shape>,
+    pub inputs: Vec<Arc<Relation>>,
+    /// The names in the query of the views that it reads.
+    results: Vec<String>,
+}
+
+/// A view is planned again when this changes.
+#[derive(PartialEq)]
+struct Basis {
+    text: String,
+    visible: Definitions,
+    /// The shapes of the views that it reads, by the names of their states.
+    shapes: BTreeMap<String, Arc<Shape>>,
+}
+
+impl Inner {
+    /// The oldest supported data names a directory by the last change of the view's inputs, not by its creation.
+    pub(super) fn rename_unbound_state(&self) -> Result<(), ViewsError> {
+        let definitions = self.shard.definitions();
+        for view in definitions.of_kind(DefinitionKind::MaterializedView).filter(|view| split(view).is_none()) {
+            let version = Binding::of(view, &definitions).version(&definitions);
+            let [old, new] = [version, view.created].map(|lsn| self.dir.join(Origin::new(&view.name, lsn).state));
+
+            if old.exists() && !new.exists() {
+                let renamed = std::fs::rename(&old, new).and_then(|()| std::fs::File::open(&self.dir)?.sync_all());
+                renamed.map_err(|source| ViewsError::Io { verb: "rename", path: old, source })?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn follow_definitions(&self) {
+        let set = &mut *self.running.lock();
+        let expired: Vec<_> = set.replaced.extract_if(.., |(since, _)| since.elapsed() >= REPLACED_KEPT).collect();
+        expired.into_iter().for_each(|(_, old)| self.remove(set, old));
+
+        let definitions = self.shard.definitions();
+        if set.is_closed || set.definitions.as_ref().is_some_and(|known| Arc::ptr_eq(known, &definitions)) {
+            return;
+        }
+
+        let running = std::mem::take(&mut set.views).into_values();
+        let mut by_state: BTreeMap<_, _> = running.map(|running| (state_name(&running.dir), running)).collect();
+        for view in inputs_first(&definitions).iter().filter(|view| view.kind == DefinitionKind::MaterializedView) {
+            let binding = Binding::of(view, &definitions);
+            let known = binding.state().and_then(|state| by_state.remove(state));
+            let running = self.update(set, known, view, &binding, &definitions);
+
+            if let Some(old) = binding.replaces.as_ref().and_then(|state| by_state.remove(state)) {
+                let (since, at) = (old.shared.named_since(), binding.switched.unwrap_or(view.altered));
+                let role = Role::Replaced { since, at, successor: Arc::clone(&running.shared) };
+                old.shared.set_links(Links { role, ..Links::clone(&old.shared.links()) });
+                set.replaced.push((Instant::now(), old));
+            }
+
+            running.shared.set_links(set.links_of(&running, &binding, &definitions));
+            set.views.insert(view.name.clone(), running);
+        }
+
+        by_state.into_values().for_each(|dropped| self.remove(set, dropped));
+        set.ending.retain(|job| !job.is_finished());
+        set.definitions = Some(definitions);
+        set.temporary.iter().filter_map(Weak::upgrade).for_each(|temporary| set.link_temporary(&temporary));
+    }
+
+    /// Also removes the view that it has replaced.
+    fn remove(&self, set: &mut Set, running: Running) {
+        let is_predecessor = |(_, old): &(Instant, Running)| matches!(&old.shared.links().role, Role::Replaced { successor, .. } if Arc::ptr_eq(successor, &running.shared));
+        if let Some(at) = set.replaced.iter().position(is_predecessor) {
+            let (_, old) = set.replaced.remove(at);
+            self.remove(set, old);
+        }
+
+        set.ending.push(self.end(running));
+    }
+
+    /// Keeps the view running if its plan and options are unchanged. Otherwise it starts again with its stored state.
+    fn update(
+        &self,
+        set: &mut Set,
+        mut known: Option<Running>,
+        definition: &Definition,
+        binding: &Binding,
+        definitions: &Arc<Definitions>,
+    ) -> Running {
+        let shapes = binding.results().filter_map(|name| set.views.get(name)?.shape()).collect();
+        let basis = Basis { text: definition.text.clone(), visible: binding.visible(definitions), shapes };
+        if let Some(same) = known.take_if(|known| known.planned.as_ref().is_some_and(|planned| planned.basis == basis))
+        {
+            return same;
+        }
+
+        let state = binding.state().unwrap_or_default();
+        let (dir, id) = (self.dir.join(state), xxhash_rust::xxh3::xxh3_64(state.as_bytes()).max(1));
+        let owner = |is_planning| Owner::View { id, name: definition.name.clone(), is_planning };
+        let plan = || {
+            Account::open(owner(true)).run(|| self.plan(basis, binding, definitions)).map_err(|error| {
+                format!("its query can't be planned: {error}; change it with CREATE OR REPLACE MATERIALIZED VIEW")
+            })
+        };
+        let plan = self.suspension(id).map_or_else(plan, Err);
+
+        let is_unchanged = |known: &mut Running| match (&known.planned, &plan) {
+            (Some(old), Ok((new, _))) => {
+                old.view == new.view && old.inputs == new.inputs && old.shape.has_same_state(&new.shape)
+            }
+            (None, Err(_)) => known.shared.name == definition.name,
+            _ => false,
+        };
+        if let Some(same) = known.take_if(is_unchanged) {
+            return Running { planned: plan.ok().map(|(planned, _)| planned), ..same };
+        }
+
+        let earlier = known.as_ref().map(|known| Arc::downgrade(&known.shared)).unwrap_or_default();
+        if let Some(known) = known {
+            known.shared.stop.send_replace(Stop::Close);
+            set.ending.extend(known.job);
+        }
+
+        let (planned, compiled) = match plan {
+            Ok(plan) => plan,
+            Err(reason) => return self.stalled(&definition.name, dir, reason),
+        };
+        let shared = self.shared(&planned.view, Arc::clone(&planned.shape.schema), planned.shape.key.clone());
+        shared.about.lock().report.fingerprint = planned.shape.fingerprint;
+        *shared.earlier.lock() = earlier;
+
+        let running = self.run(binding.version(definitions), planned.view.clone(), compiled, shared, dir, owner(false));
+        Running { planned: Some(planned), ..running }
+    }
+
+    fn plan(
+        &self,
+        basis: Basis,
+        binding: &Binding,
+        definitions: &Arc<Definitions>,
+    ) -> Result<(Planned, Compiled), SqlError> {
+        let view = ViewDefinition {
+            select: binding.select.clone(),
+            ..ViewDefinition::parse(&basis.text, self.options.retain)?
+        };
+        let compiled = Planner::new(Arc::clone(definitions), basis.shapes.clone()).plan(binding)?;
+
+        let (shape, inputs) = (Arc::new(compiled.shape()?), compiled.inputs.clone());
+        let results = compiled.views.iter().map(|input| input.name.clone()).collect();
+        Ok((Planned { basis, view, shape, inputs, results }, compiled))
+    }
+}
+
+impl Set {
+    fn links_of(&self, running: &Running, binding: &Binding, definitions: &Arc<Definitions>) -> Links {
+        let shared = &running.shared;
+        let results = running.planned.iter().flat_map(|planned| &planned.results);
+        let upstreams = results.filter_map(|name| self.link(shared, &binding.inputs.get(name)?.name, definitions));
+
+        let numbers =
+            |columns: &Vec<String>| columns.iter().map(|column| shared.schema.index_of(column).ok()).collect();
+        let indexes = binding.indexes.values().filter_map(numbers).collect();
+
+        let old = self.replaced.iter().find(|(_, old)| Some(state_name(&old.dir)) == binding.replaces);
+        let predecessor = old.map(|(_, old)| Arc::downgrade(&old.shared)).unwrap_or_default();
+        let role = match binding.future_name {
+            Some(_) => Role::Unnamed,
+            None => Role::Current { since: binding.switched.unwrap_or(Lsn(0)), predecessor },
+        };
+        Links { definitions: Arc::clone(definitions), upstreams: upstreams.collect(), indexes, role }
+    }
+
+    /// A temporary view keeps its link to a view whose name is gone, and stops with that view.
+    pub(super) fn link_temporary(&self, temporary: &Shared) {
+        let Some(definitions) = self.definitions.clone() else { return };
+
+        let renew = |old: &UpstreamLink| self.link(temporary, &old.name, &definitions).unwrap_or_else(|| old.clone());
+        let upstreams = temporary.links().upstreams.iter().map(renew).collect();
+        temporary.set_links(Links { definitions, upstreams, ..Links::default() });
+    }
+
+    pub(super) fn link(&self, reader: &Shared, name: &str, definitions: &Definitions) -> Option<UpstreamLink> {
+        let view = Arc::clone(&self.views.get(name)?.shared);
+        let known = reader.links().upstreams.iter().find(|link| Arc::ptr_eq(&link.view, &view)).map(|link| link.since);
+        Some(UpstreamLink { name: name.to_owned(), view, since: known.unwrap_or(definitions.get(name)?.altered) })
+    }
+}
+
+impl Running {
+    /// The name of the state, and its shape.
+    pub(super) fn shape(&self) -> Option<(String, Arc<Shape>)> {
+        Some((state_name(&self.dir), Arc::clone(&self.planned.as_ref()?.shape)))
+    }
+}

@@ -1,0 +1,173 @@
+//! Views that read the stored results of other views, and state that outlives changes of definitions.
+
+use std::path::PathBuf;
+
+use datafusion::scalar::ScalarValue;
+use daybook_command::{AlterDefinition, ChangeDefinitions, CreateDefinition, DefinitionKind, TrimPartition};
+use daybook_source::{CapturedTable, SourceColumn, TableName, UpstreamTable};
+use daybook_view::{Draft, ViewOptions};
+
+use crate::batch::texts;
+use crate::harness::{CLICKS, Node, ORDERS, SPEND, TEST_TIMEOUT, id, options, order};
+
+const REPORT: &str =
+    "CREATE MATERIALIZED VIEW report AS SELECT page, sum(n) AS n FROM clicks JOIN spend USING (customer) GROUP BY page";
+
+async fn with_tables(options: ViewOptions) -> Node {
+    let node = Node::start(options).await;
+    for (topic, table) in [("orders", ORDERS), ("clicks", CLICKS)] {
+        node.topic(topic, 1).await;
+        node.table(table).await;
+    }
+    node
+}
+
+async fn write(node: &Node, rounds: std::ops::Range<i64>) {
+    for round in rounds {
+        let customer = ["ann", "bob", "eve"][round as usize % 3];
+        let value = (round % 4 != 3).then(|| order(customer, round));
+        node.append(node.topic_id("orders"), 0, &[(&(round % 7).to_string(), value.as_deref())]).await;
+
+        let click = format!(r#"{{"customer": "{customer}", "page": "{}"}}"#, round % 2);
+        node.append(node.topic_id("clicks"), 0, &[("", Some(&click))]).await;
+    }
+}
+
+async fn trim(node: &Node, topic: &str) {
+    node.propose(TrimPartition { partition: id(node.topic_id(topic), 0), to: None }.into()).await;
+}
+
+async fn change(node: &Node, edit: impl FnOnce(&mut Draft)) {
+    let mut draft = Draft::new(node.views.clone(), node.shard.definitions());
+    edit(&mut draft);
+    draft.finish().unwrap();
+    node.propose(ChangeDefinitions { expected: vec![], changes: draft.changes().cloned().collect() }.into()).await;
+}
+
+fn state_dir(node: &Node, view: &str) -> PathBuf {
+    node.views_dir().join(format!("{view}-{}", node.shard.definitions().get(view).unwrap().created))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dependent_equals_its_query_at_every_lsn() {
+    let node = with_tables(options()).await;
+    node.view(SPEND).await;
+    node.view(REPORT).await;
+    node.view("CREATE MATERIALIZED VIEW pairs AS SELECT count(*) FROM report JOIN spend ON report.n > spend.n").await;
+
+    let from = node.shard.applied();
+    write(&node, 0..10).await;
+    assert!(node.assert_equal("pairs", from).await > 3);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dependent_continues_from_any_pair_of_checkpoints() {
+    for (retain, dirty_bytes_max) in [("0 changes", 1), ("1 hour", usize::MAX)] {
+        let mut node = with_tables(ViewOptions { chunk_records: 1, dirty_bytes_max, ..options() }).await;
+        node.view(&SPEND.replacen(" AS ", &format!(" WITH (retain = '{retain}') AS "), 1)).await;
+        node.view(REPORT).await;
+
+        for (start, ahead) in [(0, "spend"), (8, "report"), (16, "spend")] {
+            write(&node, start..start + 5).await;
+            node.rows("report").await;
+            node.views.view(ahead).unwrap().checkpoint_and_wait().await;
+
+            node = node.kill_views(async |node| write(node, start + 5..start + 8).await).await;
+            assert_eq!(
+                node.rows("report").await,
+                node.batch("report", node.shard.applied()).await,
+                "{retain}, {start}"
+            );
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dependent_stalls_with_its_input_and_follows_a_corrected_state() {
+    let node = with_tables(options()).await;
+    write(&node, 0..3).await;
+    node.view(SPEND).await;
+    trim(&node, "orders").await;
+    node.view("CREATE MATERIALIZED VIEW customers AS SELECT count(*) FROM spend").await;
+    assert_eq!(node.rows("customers").await, ["3"]);
+
+    let dir = state_dir(&node, "spend");
+    let node = node.without_views(options(), async |_| std::fs::write(dir.join("version"), "damaged").unwrap()).await;
+    assert!(node.stalled("customers").await.contains("\"spend\""));
+
+    let node = node.without_views(options(), async |_| std::fs::remove_dir_all(&dir).unwrap()).await;
+    node.topic("unrelated", 1).await;
+    assert_eq!(node.rows("customers").await, ["0"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_view_without_a_binding_keeps_its_state_when_its_inputs_change() {
+    let node = with_tables(options()).await;
+    write(&node, 0..3).await;
+    node.view(SPEND).await;
+    let uses = ["clicks", "orders", "spend"].map(String::from).into();
+    let create =
+        CreateDefinition { kind: DefinitionKind::MaterializedView, name: "report".into(), text: REPORT.into(), uses };
+    node.propose(create.into()).await;
+    assert_eq!(node.rows("report").await, ["0|2", "1|1"]);
+
+    trim(&node, "clicks").await;
+    change(&node, |draft| {
+        draft.add_column("clicks", "n INT").unwrap();
+        draft.rename("clicks", "visits").unwrap();
+        draft.rename("report", "pages").unwrap();
+    })
+    .await;
+    assert_eq!(node.rows("pages").await, ["0|2", "1|1"]);
+    assert_eq!(node.kill().await.rows("pages").await, ["0|2", "1|1"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_index_equals_a_scan_at_every_lsn_and_after_a_crash() {
+    let node = with_tables(options()).await;
+    write(&node, 0..5).await;
+    let view = node.view("CREATE MATERIALIZED VIEW buyers AS SELECT customer, amount % 2 FROM orders").await;
+    let (from, columns) = (node.shard.applied(), ["customer".to_owned()]);
+
+    change(&node, |draft| draft.create_index("buyers", "by_customer", &columns).unwrap()).await;
+    write(&node, 5..10).await;
+    let built = async {
+        while !view.has_index(&columns) {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(TEST_TIMEOUT, built).await.unwrap();
+    view.checkpoint_and_wait().await;
+
+    let node = node.kill_views(async |node| write(node, 10..20).await).await;
+    node.rows("buyers").await;
+    let view = node.views.view("buyers").unwrap();
+    for lsn in (from.0.max(view.status().oldest.0)..=view.latest().0).map(daybook_types::Lsn) {
+        let mut scanned = texts(&view.snapshot(lsn).unwrap());
+        scanned.retain(|row| row.starts_with("ann"));
+        assert_eq!(texts(&view.lookup_by(lsn, &[0], &[ScalarValue::from("ann")]).unwrap().unwrap()), scanned, "{lsn}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_that_changes_a_table_does_not_discard_removed_input() {
+    let captured = |name: &str, sql_type: &str| {
+        let columns = vec![SourceColumn { number: 1, name: "id".into(), sql_type: sql_type.into(), is_key: true }];
+        let upstream = TableName { schema: "public".into(), table: "pages".into() };
+        let table = UpstreamTable { oid: 1, name: upstream, topic: "pages".into(), columns, warning: None };
+        CapturedTable::new("shop", &table, &[]).unwrap().text(name)
+    };
+    let node = with_tables(options()).await;
+    node.topic("pages", 1).await;
+    node.table(&captured("pages", "INT")).await;
+    write(&node, 0..3).await;
+    node.view("CREATE MATERIALIZED VIEW seen AS SELECT count(*) FROM clicks LEFT JOIN pages ON id::text = page").await;
+
+    trim(&node, "clicks").await;
+    change(&node, |draft| draft.rename("pages", "titles").unwrap()).await;
+    assert_eq!(node.rows("seen").await, ["3"]);
+
+    let (name, text) = ("titles".to_owned(), captured("titles", "BIGINT"));
+    node.propose(AlterDefinition { kind: DefinitionKind::Table, name, text, uses: vec![] }.into()).await;
+    assert!(node.stalled("seen").await.contains("its state is kept"));
+}
