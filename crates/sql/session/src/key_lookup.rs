@@ -1,4 +1,4 @@
-//! Queries that look up a view's rows by their full key.
+//! Queries that look up a view's rows by their full key, or in an index.
 //!
 //! A physical plan contains the read position and the parameters, so each execution needs its own. Building one takes much
 //! longer than the lookup. A [`KeyLookup`] contains neither, and is kept with the plan of a prepared statement.
@@ -27,6 +27,8 @@ use crate::relations::ViewScan;
 #[derive(Clone, Debug)]
 pub(crate) struct KeyLookup {
     pub view: ViewHandle,
+    /// The numbers of the columns in `key`.
+    key_numbers: Vec<usize>,
     key: Vec<KeyColumn>,
     /// The columns `$1`, `$2`, …
     parameters: SchemaRef,
@@ -112,17 +114,25 @@ impl KeyLookup {
             let expr = scan.filters.iter().find_map(|filter| required_value(filter, &field))?.clone();
             Some(KeyColumn { value: KeyValue::compile(&expr, &parameters, session)?, field, expr })
         };
-        let key = view.key()?.into_iter().map(key_column).collect::<Option<_>>()?;
+        let with_values =
+            |numbers: Vec<usize>| Some((numbers.iter().copied().map(key_column).collect::<Option<_>>()?, numbers));
+        let (key, key_numbers) = view.lookup_columns().into_iter().find_map(with_values)?;
         let columns = scan.projection.clone().filter(|columns| columns.iter().copied().ne(0..schema.fields().len()));
         let stages = columns.map(|columns| LookupStage::Columns(columns, Arc::clone(scan.projected_schema.inner())));
-        Some(Self { view, key, parameters: Arc::clone(parameters.inner()), stages: stages.into_iter().collect() })
+        Some(Self {
+            view,
+            key_numbers,
+            key,
+            parameters: Arc::clone(parameters.inner()),
+            stages: stages.into_iter().collect(),
+        })
     }
 
     /// The query's rows as of `at`. Returns `None` on any failure, which the physical plan then reports.
     pub fn rows(&self, at: Lsn, parameters: &[ScalarValue]) -> Option<RecordBatch> {
         let parameters = parameters.get(..self.parameters.fields().len())?;
         let key = self.key.iter().map(|column| self.value(column, parameters)).collect::<Option<Vec<_>>>()?;
-        let mut found = self.view.lookup(at, &key).ok()??;
+        let mut found = self.view.lookup_by(at, &self.key_numbers, &key).ok()??;
         // A view can have a group for NULL, but nothing equals NULL.
         if key.iter().any(ScalarValue::is_null) {
             found.clear();
