@@ -1,11 +1,14 @@
 //! Describes and executes statements according to their kind.
 
+mod alter;
 mod authorize;
 mod define;
 mod explain;
+mod function;
 mod grant;
 pub(crate) mod pending;
 mod query;
+mod replace;
 mod setting;
 mod source;
 mod subscribe;
@@ -77,7 +80,9 @@ impl Session {
             Kind::Source(source) => self.source(source).await,
             Kind::CreateView(view) => self.create_view(&statement.text, view).await,
             Kind::Drop(drop) => self.drop_definitions(drop).await,
-            Kind::RenameView { name, to } => self.rename_view(name, to).await,
+            Kind::Alter(alter) => self.alter_relation(alter).await,
+            Kind::DropIndex { if_exists, name } => self.drop_index(name, *if_exists).await,
+            Kind::CreateFunction(function) => self.create_function(&statement.text, function).await,
             Kind::Refresh(name) => self.refresh(name),
             Kind::Grant(grant) => self.grant(grant).await,
             Kind::SetRole(role) => self.set_role(role),

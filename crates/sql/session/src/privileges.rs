@@ -73,7 +73,7 @@ impl Privileges {
     }
 
     pub fn readable(&self, definition: &Definition) -> Readable {
-        let name = definition.name.clone();
+        let name = daybook_view::future_name_of(definition).unwrap_or_else(|| definition.name.clone());
         match (definition.kind == DefinitionKind::Table)
             .then(|| self.shared.relation(definition).ok())
             .flatten()
@@ -122,7 +122,7 @@ impl Privileges {
     pub fn redact(&self, error: SqlError, inputs: &[Readable]) -> SqlError {
         let is_about_resources = error.sqlstate.starts_with("53") || error.sqlstate.starts_with("57");
         if error.sqlstate == STALLED && !self.identity.is_administrator() {
-            SqlError::new(STALLED, "a view that this statement reads is stalled")
+            SqlError::new(STALLED, "a view that this statement reads is stalled or has failing rows")
                 .with_hint("daybook.views shows its state")
         } else if !is_about_resources && self.first_denied(inputs).is_some() {
             SqlError::new(error.sqlstate, format!("the query failed with SQLSTATE {}", error.sqlstate))
@@ -176,7 +176,11 @@ impl Privileges {
             }
             let current = shared.shard.definitions();
             let is_same = |name: &String| {
-                planned_with.get(name).zip(current.get(name)).is_some_and(|(old, new)| old.text == new.text)
+                planned_with.get(name).zip(current.get(name)).is_some_and(|(old, new)| match old.kind {
+                    // The subscription receives the rows of the view that has the name at each LSN.
+                    DefinitionKind::MaterializedView => old.kind == new.kind && old.created == new.created,
+                    _ => old.text == new.text,
+                })
             };
             if names.iter().all(is_same) {
                 return Ok(change);

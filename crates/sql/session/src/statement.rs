@@ -1,5 +1,6 @@
 //! Parses text into statements, without resolving names.
 
+mod alter;
 mod copy;
 mod cursor;
 mod define;
@@ -15,10 +16,11 @@ mod tests;
 
 use std::sync::Arc;
 
-use daybook_query::{CreateView, SqlError};
+use daybook_query::{CreateFunction, CreateView, SqlError};
 use daybook_source::SourceStatement;
 use daybook_text::{SpannedToken, Token, TokenCursor, is_keyword, sqlstate, tokenize};
 
+pub(crate) use alter::{Alter, AlterAction};
 pub(crate) use copy::CopyOut;
 pub(crate) use cursor::{Count, CursorStatement};
 pub(crate) use define::{Drop, DropKind};
@@ -58,10 +60,12 @@ pub(crate) enum Kind {
     TableOfSource(TableOfSource),
     Source(SourceStatement),
     CreateView(CreateView),
+    CreateFunction(Box<CreateFunction>),
     Drop(Drop),
-    RenameView {
+    Alter(Alter),
+    DropIndex {
+        if_exists: bool,
         name: String,
-        to: String,
     },
     Refresh(String),
     Grant(Grant),
@@ -149,10 +153,9 @@ fn parse(words: TokenCursor<'_>) -> Result<Kind, SqlError> {
         "DROP" | "ALTER" if words.remaining().get(1).is_some_and(|word| is_keyword(&word.token, "SOURCE")) => {
             source::parse(&words)
         }
-        // dbt drops the indexes that a model does not declare. The only index is a view's key, which remains.
-        "DROP" if words.sees(&["DROP", "INDEX", "IF", "EXISTS"]) => Ok(Kind::Nothing { tag: "DROP INDEX" }),
+        "DROP" if words.sees(&["DROP", "INDEX"]) => alter::drop_index(words),
         "DROP" => Ok(Kind::Drop(Drop::parse(words)?)),
-        "ALTER" if words.remaining().iter().any(|word| is_keyword(&word.token, "RENAME")) => define::rename(words),
+        "ALTER" => Alter::parse(words).map(Kind::Alter),
         "REFRESH" => define::refresh(words),
         "GRANT" | "REVOKE" => Ok(Kind::Grant(Grant::parse(words)?)),
         "SET" | "SHOW" | "RESET" => setting::parse(words),
@@ -182,9 +185,6 @@ fn refused(verb: &str, words: &TokenCursor<'_>) -> SqlError {
                  SELECT wait for the write",
                 )
                 .at_byte(words.text, 0)
-        }
-        "ALTER" => {
-            unsupported("ALTER is not supported", "DROP the object and CREATE it again: it is rebuilt from the log")
         }
         "LISTEN" | "NOTIFY" => {
             unsupported("LISTEN and NOTIFY are not supported", "SUBSCRIBE (SELECT …) streams the changes of a query")

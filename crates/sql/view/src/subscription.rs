@@ -3,6 +3,8 @@
 //! A subscription has no queue; it reads the view's window of recent changes. A slow subscription gets an error once
 //! the window has moved past it, and never blocks the view.
 
+mod switch;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -66,7 +68,7 @@ impl Subscription {
                 return Ok(SubscriptionEvent::Progress(lsn));
             }
             self.lsn.borrow_and_update();
-            if self.take()? {
+            if self.switch().await? || self.take()? {
                 continue;
             }
             if self.lsn.changed().await.is_err() {
@@ -85,6 +87,10 @@ impl Subscription {
         if self.view.copies.load(Ordering::Acquire) != self.copies {
             return Err(SubscriptionError::FellBehind { view: self.view.name.clone(), at: self.at, resume: kept.lsn });
         }
+        let resume = self.view.named_since();
+        if self.at < resume {
+            return Err(SubscriptionError::FellBehind { view: self.view.name.clone(), at: self.at, resume });
+        }
         // The view was reopened from an older checkpoint and is catching up.
         if kept.lsn < self.at {
             return Ok(false);
@@ -96,9 +102,18 @@ impl Subscription {
             };
             SubscriptionError::FellBehind { view: self.view.name.clone(), at: self.at, resume }
         })?;
-        self.taken.extend(after.take(TAKEN_MAX).cloned());
-        let reached = match self.taken.back() {
-            Some(last) if self.taken.len() == TAKEN_MAX => last.lsn,
+
+        // The changes before a failure are still delivered.
+        let failure = self.view.first_failure(self.at, kept.lsn);
+        self.taken.extend(
+            after
+                .take_while(|change| failure.as_ref().is_none_or(|(lsn, _)| change.lsn < *lsn))
+                .take(TAKEN_MAX)
+                .cloned(),
+        );
+        let reached = match (self.taken.back(), failure) {
+            (None, Some((_, error))) => return Err(error.into()),
+            (Some(last), failure) if failure.is_some() || self.taken.len() == TAKEN_MAX => last.lsn,
             _ => kept.lsn,
         };
         let is_news = self.reported != Some(reached);

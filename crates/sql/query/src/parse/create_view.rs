@@ -38,7 +38,7 @@ impl CreateView {
         let name = words.relation_name()?;
         let has_columns = words.peek().is_some_and(|word| word.token == Token::LParen);
         let columns = if has_columns { Some(words.parenthesized()?.0.to_owned()) } else { None };
-        let mut options = if words.accept(&["WITH"]) { options(&mut words)? } else { BTreeMap::new() };
+        let mut options = if words.accept(&["WITH"]) { view_options(&mut words)? } else { BTreeMap::new() };
         words.expect("AS")?;
         let start = words.byte();
         let before = words.text[..start].chars().count();
@@ -93,7 +93,8 @@ fn refuse_as_of(select: &str) -> Result<(), SqlError> {
     Err(error.at_byte(select, differs.unwrap_or(0)))
 }
 
-fn options(words: &mut TokenCursor<'_>) -> Result<BTreeMap<String, String>, SqlError> {
+/// Reads `(name [= value], …)`.
+pub fn view_options(words: &mut TokenCursor<'_>) -> Result<BTreeMap<String, String>, SqlError> {
     let mut options = BTreeMap::new();
     words.expect_token(&Token::LParen)?;
     loop {

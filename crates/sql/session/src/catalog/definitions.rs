@@ -14,7 +14,7 @@ fn shown(definition: &Definition) -> String {
         DefinitionKind::Source => {
             SourceDefinition::parse(&definition.text).map(|source| source.shown()).unwrap_or_default()
         }
-        _ => definition.text.clone(),
+        _ => daybook_view::statement_of(definition).to_owned(),
     }
 }
 

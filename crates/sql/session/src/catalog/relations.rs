@@ -35,7 +35,8 @@ pub(crate) struct RelationInfo {
 /// table is gone) is listed without columns.
 pub(crate) fn relations(names: &SessionNames) -> Vec<RelationInfo> {
     let visible = names.definitions.all().filter(|definition| names.privileges.sees(definition));
-    let public = visible.filter_map(|definition| defined(names, definition));
+    let named = visible.filter(|definition| daybook_view::future_name_of(definition).is_none());
+    let public = named.filter_map(|definition| defined(names, definition));
     let daybook = DAYBOOK.iter().map(|name| RelationInfo {
         schema_name: "daybook",
         name: (*name).to_owned(),
@@ -53,7 +54,7 @@ fn defined(names: &SessionNames, definition: &Definition) -> Option<RelationInfo
         DefinitionKind::Table => RelationKind::Table,
         DefinitionKind::View => RelationKind::View,
         DefinitionKind::MaterializedView => RelationKind::MaterializedView,
-        DefinitionKind::Source => return None,
+        DefinitionKind::Source | DefinitionKind::Function => return None,
     };
     let select = match definition.kind {
         DefinitionKind::Table => None,
@@ -69,7 +70,7 @@ fn defined(names: &SessionNames, definition: &Definition) -> Option<RelationInfo
         DefinitionKind::MaterializedView => {
             names.shared.views.view(&definition.name).and_then(|view| view.key()).unwrap_or_default()
         }
-        DefinitionKind::View | DefinitionKind::Source => vec![],
+        DefinitionKind::View | DefinitionKind::Source | DefinitionKind::Function => vec![],
     };
     let columns = columns(names, definition).unwrap_or_else(|_| Arc::new(Schema::empty()));
     Some(RelationInfo { schema_name: "public", name: definition.name.clone(), kind, columns, key, select })

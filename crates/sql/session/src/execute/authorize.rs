@@ -2,7 +2,7 @@
 
 use daybook_auth::{Operation, Resource};
 use daybook_command::DropDefinition;
-use daybook_query::{CreateView, SqlError};
+use daybook_query::{CreateFunction, CreateView, SqlError};
 use daybook_relation::{TableDefinition, TableWithoutColumns};
 use daybook_shards::Definitions;
 use daybook_text::sqlstate;
@@ -32,6 +32,11 @@ impl Session {
                 }
                 self.authorize_inputs_and_changelog(view)
             }
+            Kind::CreateFunction(function) => {
+                let name = CreateFunction::definition_name(&function.name);
+                let mut needed = [Operation::Create].into_iter().chain(function.or_replace.then_some(Operation::Alter));
+                needed.try_for_each(|operation| privileges.authorize(operation, Resource::view(&name)))
+            }
             Kind::Explain { statement, .. } => match &**statement {
                 Kind::CreateView(view) => self.authorize_inputs_and_changelog(view),
                 _ => Ok(()),
@@ -43,12 +48,9 @@ impl Session {
             Kind::Drop(drop) => {
                 drop.names.iter().try_for_each(|name| self.authorize_drop(&self.definitions(), name, drop.cascade))
             }
-            // Without READ, a user could move a view to a name that it may read.
-            Kind::RenameView { name, to } => {
-                [(Operation::Read, name), (Operation::Delete, name), (Operation::Create, to)]
-                    .into_iter()
-                    .try_for_each(|(operation, name)| privileges.authorize(operation, Resource::view(name)))
-            }
+            Kind::Alter(alter) => self.authorize_alter(alter),
+            // It is checked when the view of the index is known.
+            Kind::DropIndex { .. } => Ok(()),
             Kind::Refresh(name) => privileges.authorize(Operation::Describe, Resource::view(name)),
             // A source connects to any address with the server's files and environment, and writes to any topic.
             Kind::Source(_) | Kind::TableOfSource(_) => privileges
@@ -79,7 +81,7 @@ impl Session {
         self.authorize_inputs(vec![Readable::Topic(table.topic)])
     }
 
-    fn authorize_inputs(&mut self, mut inputs: Vec<Readable>) -> Result<(), SqlError> {
+    pub(super) fn authorize_inputs(&mut self, mut inputs: Vec<Readable>) -> Result<(), SqlError> {
         self.privileges.authorize_reads(&inputs)?;
         if self.transaction.state != TransactionState::Idle {
             inputs.retain(|input| !self.transaction.inputs.contains(input));
@@ -88,7 +90,7 @@ impl Session {
         Ok(())
     }
 
-    fn authorize_inputs_and_changelog(&mut self, view: &CreateView) -> Result<(), SqlError> {
+    pub(super) fn authorize_inputs_and_changelog(&mut self, view: &CreateView) -> Result<(), SqlError> {
         let uses = self.names().uses_of(&view.select).map_err(|error| SqlError { position: None, ..error })?;
         self.authorize_inputs(uses.reads)?;
         let Some(topic) = view.options.get("topic") else { return Ok(()) };

@@ -9,7 +9,7 @@ use daybook_command::{
 };
 use daybook_query::{CreateView, SqlError};
 use daybook_relation::{Inferred, Relation, TableDefinition, TableWithoutColumns};
-use daybook_text::{quoted, sqlstate};
+use daybook_text::sqlstate;
 use daybook_types::Lsn;
 
 use crate::define_error::{propose, refusal};
@@ -60,18 +60,15 @@ impl Session {
             Some(offset) => error.moved_by(offset),
             None => SqlError { position: None, ..error },
         };
-        if view.materialized && view.or_replace && self.definitions().get(&view.name).is_some() {
-            return Err(SqlError::unsupported("a materialized view can't be replaced")
-                .with_hint("DROP MATERIALIZED VIEW, then CREATE it again: it is rebuilt from the log"));
-        }
-        let uses = if view.materialized {
+
+        let (stored, uses) = if view.materialized {
             let checked = self.shared.views.check_with(view, self.definitions()).map_err(moved)?;
             // Operand types are checked only in queries, because existing views must continue to run.
             let context = self.context();
             context.with_names(Arc::new(self.names())).plan(&view.select).map_err(moved)?;
-            checked.uses
+            (checked.text(text), checked.uses)
         } else {
-            self.check_select(&view.select).map_err(moved)?
+            (text.to_owned(), self.check_select(&view.select).map_err(moved)?)
         };
         let kind = if view.materialized { DefinitionKind::MaterializedView } else { DefinitionKind::View };
         let exists = self.definitions().get(&view.name).map(|found| found.kind);
@@ -79,7 +76,7 @@ impl Session {
             let alter = AlterDefinition { kind, name: view.name.clone(), text: text.to_owned(), uses };
             return self.alter(alter, tag).await;
         }
-        let create = CreateDefinition { kind, name: view.name.clone(), text: text.to_owned(), uses };
+        let create = CreateDefinition { kind, name: view.name.clone(), text: stored, uses };
         self.create(create, view.if_not_exists, tag, None).await
     }
 
@@ -129,28 +126,6 @@ impl Session {
         Ok(done(tag))
     }
 
-    pub(super) async fn rename_view(&mut self, name: &str, to: &str) -> Result<Answer, SqlError> {
-        refuse_system_name(to)?;
-        let old = self.definitions().get(name).cloned().ok_or_else(|| SqlError::unknown_relation(name))?;
-        if old.kind != DefinitionKind::View {
-            return Err(SqlError::unsupported(format!("the {} \"{name}\" cannot be renamed", old.kind))
-                .with_hint("DROP it and CREATE it again: it is rebuilt from the log"));
-        }
-        let text = format!("CREATE VIEW {} AS {}", quoted(to), CreateView::parse(&old.text)?.select);
-        let create = CreateDefinition { kind: old.kind, name: to.to_owned(), text, uses: old.uses.clone() };
-        for change in [Change::Create(create), Change::Vacate(name.to_owned())] {
-            self.defer(change)?.map_err(|error| refusal(&error))?;
-        }
-        if self.transaction.state == TransactionState::Idle {
-            let pending = self.take_pending(0);
-            self.commit_pending(pending).await?;
-        }
-        let is_used = self.definitions().users(name).next().is_some();
-        let notice =
-            is_used.then(|| format!("views that use \"{name}\" will read the view that has this name at COMMIT"));
-        Ok(Answer::Done { tag: "ALTER VIEW".to_owned(), notice })
-    }
-
     /// A materialized view is always up to date, so only its name is checked.
     pub(super) fn refresh(&self, name: &str) -> Result<Answer, SqlError> {
         match self.definitions().get(name).ok_or_else(|| SqlError::unknown_relation(name))?.kind {
@@ -179,6 +154,7 @@ impl Session {
         let tag = format!("DROP {}", drop.kind.words());
         let kind = match drop.kind {
             DropKind::Table => DefinitionKind::Table,
+            DropKind::Function | DropKind::Aggregate => DefinitionKind::Function,
             DropKind::View => DefinitionKind::View,
             DropKind::MaterializedView => DefinitionKind::MaterializedView,
         };
@@ -277,12 +253,13 @@ fn actions_and_names(command: Command) -> Vec<(String, String)> {
             (format!("drop {}{}", drop.kind, if drop.cascade { " cascade" } else { "" }), drop.name)
         }
         Command::ChangeDefinitions(all) => {
-            let commands = all.changes.into_iter().map(|change| match change {
-                DefinitionChange::Create(create) => create.into(),
-                DefinitionChange::Alter(alter) => alter.into(),
-                DefinitionChange::Drop(drop) => drop.into(),
+            let actions = all.changes.into_iter().flat_map(|change| match change {
+                DefinitionChange::Create(create) => actions_and_names(create.into()),
+                DefinitionChange::Alter(alter) => actions_and_names(alter.into()),
+                DefinitionChange::Drop(drop) => actions_and_names(drop.into()),
+                DefinitionChange::Rename { name, to } => vec![("rename_from".into(), name), ("rename_to".into(), to)],
             });
-            return commands.flat_map(actions_and_names).collect();
+            return actions.collect();
         }
         other => (other.name().to_owned(), String::new()),
     };

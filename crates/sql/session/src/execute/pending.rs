@@ -1,4 +1,4 @@
-//! Definitions inside a transaction. Only their session sees them, and nothing reaches the log before COMMIT.
+//! Changes to definitions. Inside a transaction, only their session sees them, and nothing reaches the log before COMMIT.
 //!
 //! COMMIT proposes all changes as one command, which is refused if a definition that they rely on has changed.
 
@@ -11,44 +11,48 @@ use daybook_command::{
     DropDefinition,
 };
 use daybook_query::SqlError;
-use daybook_shards::{Definition, Definitions};
+use daybook_shards::Definitions;
 use daybook_text::sqlstate;
-use daybook_types::{Lsn, TimestampMs};
+use daybook_types::{Lsn, RulesVersion, TimestampMs};
+pub(crate) use daybook_view::UNCOMMITTED;
+use daybook_view::{Draft, DraftError};
 
 use crate::TransactionState;
 use crate::define_error::refusal;
 use crate::session::Session;
 
-/// The LSN of a definition that is not in the log yet.
-pub(crate) const UNCOMMITTED: Lsn = Lsn(u64::MAX);
 /// Each change keeps a copy of the map of definitions.
 const CHANGES_MAX: usize = 256;
 /// All statements of a transaction must fit in one entry of the log.
 const TEXT_BYTES_MAX: usize = 4 * 1024 * 1024;
 
+/// What a statement asks for. The draft adds what follows for dependent views.
 #[derive(Clone, Debug)]
 pub(crate) enum Change {
     Create(CreateDefinition),
     Alter(AlterDefinition),
     Drop(DropDefinition),
-    /// Frees the old name of a renamed view. If other views use that name, a view must have it again at COMMIT.
-    Vacate(String),
+    Rename { name: String, to: String },
+    AddColumn { name: String, definition: String },
+    SetOptions { name: String, options: BTreeMap<String, Option<String>> },
+    CreateIndex { name: String, index: String, columns: Vec<String> },
+    DropIndex { name: String, index: String },
 }
 
 /// The names of the definitions that a change dropped.
 type Outcome = Result<Vec<String>, DefinitionRefusal>;
 
 impl Change {
-    fn apply(&self, definitions: &mut Definitions) -> Outcome {
+    fn apply(&self, draft: &mut Draft) -> Result<Vec<String>, DraftError> {
         match self {
-            Self::Create(create) => definitions.create(create, UNCOMMITTED, TimestampMs(-1))?,
-            Self::Alter(alter) => definitions.alter(alter, UNCOMMITTED)?,
-            Self::Drop(drop) => return Definitions::drop(definitions, drop),
-            Self::Vacate(name) => {
-                for other in std::mem::take(definitions).all().filter(|other| other.name != *name) {
-                    definitions.restore(Definition::clone(other));
-                }
-            }
+            Self::Create(create) => draft.create(create.clone())?,
+            Self::Alter(alter) => draft.replace(alter.clone())?,
+            Self::Drop(drop) => return draft.remove(drop.clone()),
+            Self::Rename { name, to } => draft.rename(name, to)?,
+            Self::AddColumn { name, definition } => draft.add_column(name, definition)?,
+            Self::SetOptions { name, options } => draft.set_options(name, options)?,
+            Self::CreateIndex { name, index, columns } => draft.create_index(name, index, columns)?,
+            Self::DropIndex { name, index } => draft.drop_index(name, index)?,
         }
         Ok(vec![])
     }
@@ -58,8 +62,8 @@ impl Change {
 #[derive(Debug)]
 pub(crate) struct Pending {
     change: Change,
-    before: Arc<Definitions>,
-    pub after: Arc<Definitions>,
+    /// With this change and all earlier ones.
+    draft: Draft,
 }
 
 impl Session {
@@ -68,30 +72,53 @@ impl Session {
         if self.transaction.state != TransactionState::Idle {
             return self.defer(change);
         }
+
         let applied = match change {
             Change::Create(create) => self.propose_until_stage(create).await?.map(without_names),
-            Change::Alter(alter) => self.propose_until_stage(alter).await?.map(without_names),
             Change::Drop(drop) => self.propose_until_stage(drop).await?,
-            Change::Vacate(name) => self.propose_until_stage(drop_view(name)).await?,
+            other => {
+                let (outcome, pending) = (self.defer(other)?, self.take_pending(0));
+                return self.commit_pending(pending).await.map(|()| outcome);
+            }
         };
         let Some((lsn, outcome)) = applied else { return Ok(Ok(Vec::new())) };
         self.saw(lsn).await;
         Ok(outcome)
     }
 
-    pub(super) fn defer(&mut self, change: Change) -> Result<Outcome, SqlError> {
+    /// The changes of the open transaction.
+    pub(super) fn draft(&self) -> Draft {
+        let empty = || Draft::new(self.shared.views.clone(), self.definitions());
+        self.transaction.pending.last().map_or_else(empty, |last| last.draft.clone())
+    }
+
+    fn defer(&mut self, change: Change) -> Result<Outcome, SqlError> {
         if self.transaction.pending.len() >= CHANGES_MAX {
             let message = format!("a transaction can change at most {CHANGES_MAX} definitions");
             return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message).with_hint("COMMIT more often"));
         }
-        let before = self.definitions();
-        let mut after = Definitions::clone(&before);
-        let outcome = change.apply(&mut after);
-        if outcome.is_ok() {
-            self.transaction.pending.push(Pending { change, before, after: Arc::new(after) });
-            self.publish_pending();
+
+        // An older member cannot apply a rename, and discards the state of a view whose definition changes.
+        let alters_views = match &change {
+            Change::Create(_) | Change::Drop(_) => false,
+            Change::Alter(alter) => alter.kind != DefinitionKind::Source,
+            _ => true,
+        };
+        if alters_views && self.shared.shard.rules() < RulesVersion::V4 {
+            let message = "tables and views cannot be altered while a member runs an older version of Daybook";
+            return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                .with_hint("finish the upgrade first"));
         }
-        Ok(outcome)
+
+        let mut draft = self.draft();
+        let dropped = match change.apply(&mut draft) {
+            Err(DraftError::Refused(refused)) => return Ok(Err(refused)),
+            other => other.map_err(|error| self.draft_error(error))?,
+        };
+
+        self.transaction.pending.push(Pending { change, draft });
+        self.publish_pending();
+        Ok(Ok(dropped))
     }
 
     /// Removes and returns all but the first `kept` changes.
@@ -102,88 +129,111 @@ impl Session {
     }
 
     fn publish_pending(&self) {
-        *self.at.uncommitted.lock() = self.transaction.pending.last().map(|last| Arc::clone(&last.after));
+        *self.at.uncommitted.lock() = self.transaction.pending.last().map(|last| Arc::clone(last.draft.definitions()));
     }
 
-    /// Writes the changes of a transaction that has ended.
+    /// Writes the changes of a transaction that has ended. If they replace materialized views, these are built first.
     pub(super) async fn commit_pending(&mut self, pending: Vec<Pending>) -> Result<(), SqlError> {
-        let Some(first) = pending.first() else { return Ok(()) };
-        let (mut trial, mut expected, mut text_bytes) = (Definitions::clone(&self.definitions()), BTreeMap::new(), 0);
-        for Pending { change, .. } in &pending {
-            let (name, uses) = match change {
-                Change::Create(CreateDefinition { name, text, uses, .. })
-                | Change::Alter(AlterDefinition { name, text, uses, .. }) => {
-                    text_bytes += uses.iter().chain([text]).map(String::len).sum::<usize>();
-                    (name, &uses[..])
-                }
-                Change::Drop(DropDefinition { name, .. }) | Change::Vacate(name) => (name, &[][..]),
-            };
-            for name in uses.iter().chain([name]) {
-                if first.before.get(name) != trial.get(name) {
-                    return Err(refusal(&DefinitionRefusal::Changed { name: name.clone() }));
-                }
-                expected.extend(trial.get(name).map(|found| (name.clone(), found.altered)));
-            }
+        let Some(mut draft) = pending.last().map(|last| last.draft.clone()) else { return Ok(()) };
+        draft.finish().map_err(|error| self.draft_error(error))?;
+        let mut expected = self.validate(&pending, &draft)?;
+
+        let (replacements, mut building) = (draft.replacements(), None);
+        if !replacements.is_empty() {
+            let building = building.insert(self.build(replacements).await?);
+            expected = self.validate(&pending, &draft)?;
+            expected.extend(building.expected());
+            draft.switch_to(&building.replacements, building.created).map_err(|error| self.draft_error(error))?;
         }
+
+        let command =
+            ChangeDefinitions { expected: expected.into_iter().collect(), changes: draft.changes().cloned().collect() };
+        let applied = match building {
+            Some(_) => Some(self.propose(command).await?),
+            None => self.propose_until_stage(command).await?,
+        };
+        let Some((lsn, outcome)) = applied else { return Ok(()) };
+        self.saw(lsn).await;
+
+        outcome.map_err(|error| refusal(&error))?;
+        if let Some(building) = &mut building {
+            building.replacements.clear();
+        }
+        Ok(())
+    }
+
+    /// Checks the draft against the current definitions and rights. Returns the definitions that it relies on.
+    fn validate(&self, pending: &[Pending], draft: &Draft) -> Result<BTreeMap<String, Lsn>, SqlError> {
+        let mut trial = Definitions::clone(&self.definitions());
+        let expected = draft.expected(&trial).map_err(|error| refusal(&error))?;
+        self.authorize_changes(pending)?;
+
+        let mut text_bytes = 0;
+        for change in draft.changes() {
+            match change {
+                DefinitionChange::Create(CreateDefinition { text, uses, .. })
+                | DefinitionChange::Alter(AlterDefinition { text, uses, .. }) => {
+                    text_bytes += uses.iter().chain([text]).map(String::len).sum::<usize>();
+                }
+                // Before COMMIT, other users can have added dependent views.
+                DefinitionChange::Drop(drop) => self.authorize_drop(&trial, &drop.name, drop.cascade)?,
+                DefinitionChange::Rename { .. } => {}
+            }
+            trial.change(change, UNCOMMITTED, TimestampMs::NONE).map_err(|error| refusal(&error))?;
+        }
+
         if text_bytes > TEXT_BYTES_MAX {
             let message = format!(
                 "the definitions of the transaction have {text_bytes} bytes, but the limit is {TEXT_BYTES_MAX}"
             );
             return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message).with_hint("COMMIT more often"));
         }
+        Ok(expected)
+    }
 
-        let changes = commands(pending);
-        for change in &changes {
+    /// Rights can have been revoked since the statements ran.
+    fn authorize_changes(&self, pending: &[Pending]) -> Result<(), SqlError> {
+        let authorize = |operation, name: &str| self.privileges.authorize(operation, Resource::view(name));
+        let mut vacated = Vec::new();
+
+        for Pending { change, .. } in pending {
+            if let Change::Rename { name, .. } = change {
+                authorize(Operation::Delete, name)?;
+                vacated.push(name);
+            }
+
             match change {
-                DefinitionChange::Create(create) => {
-                    self.privileges.authorize(Operation::Create, Resource::view(&create.name))?
+                Change::Create(CreateDefinition { name, .. }) | Change::Rename { to: name, .. } => {
+                    authorize(Operation::Create, name)?;
+                    // The views of other users then read the new definition.
+                    if vacated.contains(&name) {
+                        authorize(Operation::Alter, name)?;
+                    }
                 }
-                // Also after a rename: the views of other users then read the new query.
-                DefinitionChange::Alter(alter) => {
-                    self.privileges.authorize(Operation::Alter, Resource::view(&alter.name))?
-                }
-                // Before COMMIT, other users can have added dependent views.
-                DefinitionChange::Drop(drop) => self.authorize_drop(&trial, &drop.name, drop.cascade)?,
+                Change::Alter(AlterDefinition { name, .. })
+                | Change::AddColumn { name, .. }
+                | Change::SetOptions { name, .. }
+                | Change::CreateIndex { name, .. }
+                | Change::DropIndex { name, .. } => authorize(Operation::Alter, name)?,
+                Change::Drop(_) => {}
             }
-            trial.change(change, UNCOMMITTED, TimestampMs(-1)).map_err(|error| refusal(&error))?;
         }
-
-        let command = ChangeDefinitions { expected: expected.into_iter().collect(), changes };
-        let Some((lsn, outcome)) = self.propose_until_stage(command).await? else { return Ok(()) };
-        self.saw(lsn).await;
-        outcome.map_err(|error| refusal(&error))
+        Ok(())
     }
-}
 
-/// A view that takes a vacated name replaces the old one in place, because other views can depend on that name.
-fn commands(pending: Vec<Pending>) -> Vec<DefinitionChange> {
-    let (mut changes, mut vacated) = (Vec::new(), Vec::new());
-    for Pending { change, .. } in pending {
-        match change {
-            Change::Vacate(name) => vacated.push(name),
-            Change::Create(create) if vacated.contains(&create.name) => {
-                vacated.retain(|name| *name != create.name);
-                if create.kind == DefinitionKind::View {
-                    let CreateDefinition { kind, name, text, uses } = create;
-                    changes.push(DefinitionChange::Alter(AlterDefinition { kind, name, text, uses }));
-                } else {
-                    changes.extend([
-                        DefinitionChange::Drop(drop_view(create.name.clone())),
-                        DefinitionChange::Create(create),
-                    ]);
-                }
+    fn draft_error(&self, error: DraftError) -> SqlError {
+        match error {
+            DraftError::Refused(refused) => refusal(&refused),
+            // A position would refer to a text that the client did not send.
+            DraftError::Invalid(error) => SqlError { position: None, ..error },
+            DraftError::BreaksView { view, cause } => {
+                let message = format!("the change would make {} invalid", self.view_in_message(&view));
+                let error = SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
+                    .with_hint("replace or drop that view first, or in the same transaction");
+                if self.sees_view(&view) { error.with_detail(cause.message) } else { error }
             }
-            Change::Create(create) => changes.push(DefinitionChange::Create(create)),
-            Change::Alter(alter) => changes.push(DefinitionChange::Alter(alter)),
-            Change::Drop(drop) => changes.push(DefinitionChange::Drop(drop)),
         }
     }
-    changes.extend(vacated.into_iter().map(|name| DefinitionChange::Drop(drop_view(name))));
-    changes
-}
-
-fn drop_view(name: String) -> DropDefinition {
-    DropDefinition { kind: DefinitionKind::View, name, cascade: false }
 }
 
 fn without_names((lsn, outcome): (Lsn, Result<(), DefinitionRefusal>)) -> (Lsn, Outcome) {

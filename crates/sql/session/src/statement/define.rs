@@ -1,12 +1,12 @@
 //! CREATE and DROP.
 
-use daybook_query::{CreateView, SqlError};
+use daybook_query::{CreateFunction, CreateView, SqlError};
 use daybook_text::{Token, TokenCursor, is_keyword};
 
 use super::Kind;
 use super::source::{self, TableOfSource};
 
-/// `DROP TABLE | [MATERIALIZED] VIEW [IF EXISTS] names [CASCADE | RESTRICT]`.
+/// `DROP TABLE | [MATERIALIZED] VIEW | FUNCTION | AGGREGATE [IF EXISTS] names [CASCADE | RESTRICT]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Drop {
     pub kind: DropKind,
@@ -20,6 +20,8 @@ pub(crate) enum DropKind {
     Table,
     View,
     MaterializedView,
+    Function,
+    Aggregate,
 }
 
 impl DropKind {
@@ -28,6 +30,8 @@ impl DropKind {
             Self::Table => "TABLE",
             Self::View => "VIEW",
             Self::MaterializedView => "MATERIALIZED VIEW",
+            Self::Function => "FUNCTION",
+            Self::Aggregate => "AGGREGATE",
         }
     }
 }
@@ -39,6 +43,12 @@ pub(crate) fn create(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
     if words.accept(&["TABLE"]) {
         return table(words, or_replace);
     }
+    if words.accept_any(&["FUNCTION", "AGGREGATE"]) {
+        return Ok(Kind::CreateFunction(Box::new(CreateFunction::parse_words(whole)?)));
+    }
+    if !or_replace && words.accept(&["INDEX"]) {
+        return super::Alter::parse_index(words).map(Kind::Alter);
+    }
     if words.sees(&["SOURCE"]) {
         return source::parse(&whole);
     }
@@ -49,28 +59,13 @@ pub(crate) fn create(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
     let what = words.peek().map(|word| word.token.to_string().to_uppercase()).unwrap_or_default();
     let hint = match what.as_str() {
         "TEMP" | "TEMPORARY" | "UNLOGGED" => "use CREATE VIEW or a WITH clause instead of a temporary table",
-        "INDEX" | "UNIQUE" => "a materialized view is indexed by its key: GROUP BY the columns that you search by",
+        "INDEX" | "UNIQUE" => "use CREATE INDEX on a materialized view; a view cannot refuse duplicates",
         "SCHEMA" | "DATABASE" => "there is one database, daybook, with the schema public",
         "USER" | "ROLE" => "run `daybook user create`, then use GRANT",
         "SINK" => "WITH (topic = '…') writes a view's changes to a topic",
         _ => "use CREATE TABLE … FROM TOPIC, CREATE VIEW, CREATE MATERIALIZED VIEW or CREATE SOURCE",
     };
     Err(SqlError::unsupported(format!("CREATE {what} is not supported")).with_hint(hint).at_byte(words.text, at))
-}
-
-/// `ALTER VIEW name RENAME TO other`. As in PostgreSQL, `ALTER TABLE` also renames a view.
-pub(crate) fn rename(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
-    words.expect("ALTER")?;
-    if !words.accept_any(&["TABLE", "VIEW"]) {
-        return Err(SqlError::unsupported("only a view that is not materialized can be renamed")
-            .with_hint("DROP the object and CREATE it again"));
-    }
-    let name = words.relation_name()?;
-    words.expect("RENAME")?;
-    words.expect("TO")?;
-    let to = words.identifier()?;
-    words.expect_end()?;
-    Ok(Kind::RenameView { name, to })
 }
 
 /// `REFRESH MATERIALIZED VIEW [CONCURRENTLY] name [WITH DATA]`.
@@ -92,7 +87,7 @@ fn table(words: TokenCursor<'_>, or_replace: bool) -> Result<Kind, SqlError> {
     if or_replace {
         return unsupported(
             "a table can't be replaced",
-            "DROP TABLE, then CREATE TABLE: the records stay in the topic",
+            "use ALTER TABLE … ADD COLUMN, or create a second table over the same topic",
         );
     }
     let has = |keywords: [&str; 2]| {
@@ -128,13 +123,22 @@ impl Drop {
             DropKind::MaterializedView
         } else if words.accept(&["VIEW"]) {
             DropKind::View
+        } else if words.accept(&["FUNCTION"]) {
+            DropKind::Function
+        } else if words.accept(&["AGGREGATE"]) {
+            DropKind::Aggregate
         } else {
-            return Err(words.unexpected("TABLE, VIEW or MATERIALIZED VIEW"));
+            return Err(words.unexpected("TABLE, VIEW, MATERIALIZED VIEW, FUNCTION or AGGREGATE"));
         };
         let if_exists = words.accept(&["IF", "EXISTS"]);
-        let mut names = vec![words.relation_name()?];
+        let name = |words: &mut TokenCursor<'_>| match kind {
+            DropKind::Function | DropKind::Aggregate => CreateFunction::parse_reference(words),
+            _ => words.relation_name(),
+        };
+
+        let mut names = vec![name(&mut words)?];
         while words.accept_token(&Token::Comma) {
-            names.push(words.relation_name()?);
+            names.push(name(&mut words)?);
         }
         let cascade = words.accept(&["CASCADE"]);
         words.accept(&["RESTRICT"]);

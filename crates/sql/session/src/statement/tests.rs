@@ -81,7 +81,7 @@ fn writes_are_refused_with_a_hint() {
     }
     assert_eq!(error("COPY t FROM STDIN").sqlstate, "25006");
     for text in
-        ["CREATE TABLE t (a INT)", "CREATE TABLE t AS SELECT 1", "CREATE INDEX i ON t (a)", "ALTER TABLE t ADD b INT"]
+        ["CREATE TABLE t (a INT)", "CREATE TABLE t AS SELECT 1", "CREATE UNIQUE INDEX ON t (a)", "ALTER TABLE t DROP b"]
     {
         let error = error(text);
         assert_eq!(error.sqlstate, "0A000", "{text}");

@@ -81,12 +81,11 @@ async fn definitions_in_a_transaction_take_effect_at_commit() {
 }
 
 #[tokio::test]
-async fn a_used_view_can_be_renamed_only_if_another_takes_its_name() {
+async fn dependents_read_the_view_that_takes_a_name() {
     let (_node, _topic, mut client) = Node::with_orders().await;
     client
         .done("CREATE VIEW a AS SELECT 1 AS x; CREATE VIEW b AS SELECT 2 AS x; CREATE VIEW c AS SELECT x FROM a")
         .await;
-    assert_eq!(client.error("ALTER VIEW a RENAME TO old").await.sqlstate, "2BP01");
     client.done("BEGIN; ALTER VIEW a RENAME TO old; ALTER TABLE b RENAME TO a; COMMIT").await;
     assert_eq!(client.rows("SELECT old.x, c.x FROM old, c").await, ["1|2"]);
     assert_eq!(client.error("SELECT * FROM b").await.sqlstate, "42P01");

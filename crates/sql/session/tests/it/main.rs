@@ -4,6 +4,7 @@
 
 mod activity;
 mod catalog;
+mod changing_views;
 mod cursors;
 mod definitions;
 mod harness;

@@ -72,6 +72,12 @@ const NEEDS: &[(&str, &[&str])] = &[
     ),
     ("REFRESH MATERIALIZED VIEW m", &["DESCRIBE ON m"]),
     ("DROP TABLE t CASCADE", &["DROP ON t", "DROP ON w"]),
+    ("CREATE FUNCTION f(n INT) RETURNS INT RETURN n", &["CREATE ON FUNCTION f"]),
+    ("CREATE OR REPLACE FUNCTION f(n INT) RETURNS INT RETURN -n", &["CREATE ON FUNCTION f", "ALTER ON FUNCTION f"]),
+    ("CREATE FUNCTION g() RETURNS INT RETURN f(1)", &["CREATE ON PREFIX g", "EXECUTE ON FUNCTION f(INT)"]),
+    ("SELECT g()", &["EXECUTE ON FUNCTION g"]),
+    ("CREATE MATERIALIZED VIEW calls AS SELECT g()", &["CREATE ON calls", "EXECUTE ON FUNCTION g"]),
+    ("DROP FUNCTION g CASCADE", &["DROP ON FUNCTION g", "DROP ON calls"]),
     ("DROP VIEW IF EXISTS absent", &["DROP ON absent"]),
     ("GRANT SELECT ON spend TO other", &["ALTER ON CLUSTER"]),
     ("REVOKE SELECT ON spend FROM other", &["ALTER ON CLUSTER"]),
@@ -384,5 +390,39 @@ async fn computing_the_history_of_a_view_needs_its_inputs() {
         admin.done("GRANT SELECT ON orders TO bob").await;
         assert_eq!(user(&node, "bob").rows(&statement).await, ["8"], "{statement}");
         admin.done("REVOKE SELECT ON orders FROM bob").await;
+    }
+}
+
+#[tokio::test]
+async fn failing_rows_are_shown_only_to_readers_of_the_inputs() {
+    let (node, _, mut admin) = secured().await;
+    admin.done("CREATE MATERIALIZED VIEW m AS SELECT ('hidden' || customer)::int AS n FROM orders").await;
+    admin.done("GRANT SELECT ON m TO bob").await;
+
+    let listed = "SELECT 1 FROM daybook.errors WHERE reason LIKE '%hidden%'";
+    let error = user(&node, "bob").error("SELECT * FROM m").await;
+    assert!(error.sqlstate == "58000" && !error.to_string().contains("hidden"), "{error:?}");
+    assert!(user(&node, "bob").rows(listed).await.is_empty());
+
+    admin.done("GRANT SELECT ON orders TO bob").await;
+    assert!(!user(&node, "bob").rows(listed).await.is_empty());
+}
+
+#[tokio::test]
+async fn changing_a_view_needs_the_rights_for_its_effects() {
+    let (node, topic, mut admin) = secured().await;
+    admin.done("CREATE MATERIALIZED VIEW hidden AS SELECT count(*) FROM large; CREATE INDEX i ON spend (n)").await;
+    admin.done("GRANT ALL ON large, orders TO bob; GRANT SELECT ON spend TO bob").await;
+    crate::changing_views::trim(&node, topic).await;
+
+    for change in [
+        "SET daybook.allow_data_loss = on; CREATE OR REPLACE VIEW large AS SELECT 1",
+        "ALTER TABLE orders ADD COLUMN secret TEXT",
+        "ALTER MATERIALIZED VIEW spend SET (topic = 'copy')",
+        "CREATE INDEX ON spend (total)",
+        "DROP INDEX i",
+    ] {
+        let error = user(&node, "bob").error(change).await;
+        assert!(error.sqlstate == "42501" && !error.message.contains("hidden"), "{change}: {error:?}");
     }
 }

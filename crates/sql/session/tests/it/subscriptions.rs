@@ -8,7 +8,7 @@ use futures::StreamExt;
 
 use crate::harness::{Client, Node, lines};
 
-async fn stream(client: &mut Client, text: &str) -> SendableRecordBatchStream {
+pub async fn stream(client: &mut Client, text: &str) -> SendableRecordBatchStream {
     match client.answer(text, &[]).await.unwrap_or_else(|error| panic!("{text}: {error:?}")) {
         Answer::Changes { rows, .. } => rows,
         other => panic!("{other:?}"),
@@ -16,7 +16,7 @@ async fn stream(client: &mut Client, text: &str) -> SendableRecordBatchStream {
 }
 
 /// The next rows, at least `count`, without the LSN in front of each; sorted.
-async fn take(stream: &mut SendableRecordBatchStream, count: usize) -> Vec<String> {
+pub async fn take(stream: &mut SendableRecordBatchStream, count: usize) -> Vec<String> {
     let mut found = Vec::new();
     while found.len() < count {
         let next = tokio::time::timeout(Duration::from_secs(60), stream.next()).await.unwrap().unwrap().unwrap();

@@ -1,0 +1,107 @@
+//! ALTER, CREATE INDEX and DROP INDEX. None of them rebuilds a view.
+
+use daybook_auth::{Operation, Resource};
+use daybook_command::DefinitionKind;
+use daybook_query::{CreateView, SqlError};
+use daybook_shards::Definition;
+use daybook_text::sqlstate;
+
+use super::define::refuse_system_name;
+use super::done;
+use super::pending::Change;
+use crate::Answer;
+use crate::define_error::refusal;
+use crate::session::Session;
+use crate::statement::{Alter, AlterAction};
+
+impl Session {
+    pub(super) async fn alter_relation(&mut self, alter: &Alter) -> Result<Answer, SqlError> {
+        let Alter { tag, name, .. } = alter;
+        let Some(found) = self.definitions().get(name).cloned() else {
+            return skip_if(alter.if_exists, tag, SqlError::unknown_relation(name));
+        };
+        let is_relation =
+            matches!(found.kind, DefinitionKind::Table | DefinitionKind::View | DefinitionKind::MaterializedView);
+        if !is_relation || alter.kind.is_some_and(|kind| kind != found.kind) {
+            return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is a {}", found.kind)));
+        }
+
+        let name = name.clone();
+        let change = match alter.action.clone() {
+            AlterAction::Rename { to } => refuse_system_name(&to).map(|()| Change::Rename { name, to })?,
+            AlterAction::SetOptions(options) => Change::SetOptions { name, options },
+            AlterAction::AddColumn { if_not_exists, column, definition } => {
+                if self.shared.relation(&found).is_ok_and(|table| table.schema().index_of(&column).is_ok()) {
+                    let message = format!("column \"{column}\" of table \"{name}\" already exists");
+                    return skip_if(if_not_exists, tag, SqlError::new(sqlstate::DUPLICATE_COLUMN, message));
+                }
+                Change::AddColumn { name, definition }
+            }
+            AlterAction::CreateIndex { if_not_exists, index, columns } => {
+                refuse_index_without_result(&found)?;
+                let index = index.unwrap_or_else(|| format!("{name}_{}_idx", columns.join("_")));
+                if self.draft().view_of_index(&index).is_some() {
+                    let message = format!("index \"{index}\" already exists");
+                    return skip_if(if_not_exists, tag, SqlError::new(sqlstate::DUPLICATE_TABLE, message));
+                }
+                Change::CreateIndex { name, index, columns }
+            }
+        };
+
+        self.change(change).await?.map_err(|error| refusal(&error))?;
+        Ok(done(tag))
+    }
+
+    pub(super) async fn drop_index(&mut self, index: &str, if_exists: bool) -> Result<Answer, SqlError> {
+        let is_visible = |view: &String| self.privileges.identity.allows(Operation::Describe, Resource::view(view));
+        let Some(name) = self.draft().view_of_index(index).filter(is_visible) else {
+            let error = SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("index \"{index}\" does not exist"));
+            return skip_if(if_exists, "DROP INDEX", error);
+        };
+        self.privileges.authorize(Operation::Alter, Resource::view(&name))?;
+
+        self.change(Change::DropIndex { name, index: index.to_owned() }).await?.map_err(|error| refusal(&error))?;
+        Ok(done("DROP INDEX"))
+    }
+
+    pub(super) fn authorize_alter(&mut self, Alter { name, action, .. }: &Alter) -> Result<(), SqlError> {
+        // Without READ, a user could move a view to a name that it may read.
+        if let AlterAction::Rename { to } = action {
+            let needed = [(Operation::Read, name), (Operation::Delete, name), (Operation::Create, to)];
+            return needed
+                .into_iter()
+                .try_for_each(|(right, name)| self.privileges.authorize(right, Resource::view(name)));
+        }
+
+        self.privileges.authorize(Operation::Alter, Resource::view(name))?;
+        let Some(found) = self.definitions().get(name).cloned() else { return Ok(()) };
+        match action {
+            // A new column shows more of the topic, and a changelog topic shows the view.
+            AlterAction::AddColumn { .. } if found.kind == DefinitionKind::Table => {
+                let topic = daybook_relation::TableDefinition::parse(&found.text)?.topic;
+                self.authorize_inputs(vec![crate::privileges::Readable::Topic(topic)])
+            }
+            AlterAction::SetOptions(options) if found.kind == DefinitionKind::MaterializedView => {
+                let mut view = CreateView::parse(&found.text)?;
+                view.options.extend(options.iter().filter_map(|(name, value)| Some((name.clone(), value.clone()?))));
+                self.authorize_inputs_and_changelog(&view)
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn refuse_index_without_result(relation: &Definition) -> Result<(), SqlError> {
+    if relation.kind == DefinitionKind::MaterializedView {
+        return Ok(());
+    }
+    Err(SqlError::unsupported(format!("the {} \"{}\" cannot have an index", relation.kind, relation.name))
+        .with_hint("create a materialized view of its rows, and an index on that view"))
+}
+
+fn skip_if(skips: bool, tag: &str, error: SqlError) -> Result<Answer, SqlError> {
+    if !skips {
+        return Err(error);
+    }
+    Ok(Answer::Done { tag: tag.to_owned(), notice: Some(format!("{}, skipping", error.message)) })
+}

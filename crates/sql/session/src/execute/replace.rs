@@ -1,0 +1,167 @@
+//! Builds the replacements of materialized views, before the entry that switches to them is proposed.
+
+use std::time::Duration;
+
+use daybook_auth::{Operation, Resource};
+use daybook_command::{ChangeDefinitions, DefinitionChange};
+use daybook_query::SqlError;
+use daybook_shards::ShardClient;
+use daybook_text::sqlstate;
+use daybook_types::Lsn;
+use daybook_view::{Replacement, SnapshotError};
+
+use crate::define_error::{propose, refusal};
+use crate::privileges::INSUFFICIENT_PRIVILEGE;
+use crate::relations::snapshot_error;
+use crate::running_statement::check_interruption;
+use crate::session::Session;
+use crate::view_progress;
+
+/// How often the reports of the other members are checked.
+const REPORT_INTERVAL: Duration = Duration::from_millis(50);
+/// A replacement is ready when it reaches the end of the log within this time.
+const LAG_MAX: Duration = Duration::from_secs(1);
+
+/// Replacements that are in the log. Those that remain are removed with this value, also if the statement is cancelled.
+pub(super) struct Building {
+    shard: ShardClient,
+    runtime: tokio::runtime::Handle,
+    pub replacements: Vec<Replacement>,
+    pub created: Lsn,
+}
+
+impl Session {
+    /// Returns when all members that are in sync can switch without a delay.
+    pub(super) async fn build(&mut self, replacements: Vec<Replacement>) -> Result<Building, SqlError> {
+        self.refuse_loss(&replacements).await?;
+        let started = tokio::spawn(Building::start(self.shared.shard.clone(), replacements)).await;
+        let building = started.map_err(|error| SqlError::internal(error.to_string()))??;
+
+        for replacement in &building.replacements {
+            self.wait_until_built(replacement).await?;
+        }
+
+        // Retention can have removed records before the replacement read them.
+        let has_missed =
+            |new: &Replacement| self.shared.views.view(&new.create.name).is_some_and(|view| view.has_missed_input());
+        if building.replacements.iter().any(has_missed) {
+            self.refuse_loss(&building.replacements).await?;
+        }
+        Ok(building)
+    }
+
+    async fn refuse_loss(&mut self, replacements: &[Replacement]) -> Result<(), SqlError> {
+        for name in replacements.iter().filter_map(|replacement| replacement.discards.as_ref()) {
+            let is_allowed = self.settings.allows_data_loss();
+            if is_allowed && self.privileges.identity.allows(Operation::Delete, Resource::view(name)) {
+                continue;
+            }
+
+            let (views, view) = (self.shared.views.clone(), name.clone());
+            let loss = tokio::task::spawn_blocking(daybook_account::inherit(move || {
+                views.rebuild_loss(&view, &|| check_interruption().is_err())
+            }))
+            .await;
+            let Some(cause) = loss.map_err(|error| SqlError::internal(error.to_string()))? else { continue };
+
+            let message = format!(
+                "the change would rebuild {}, which would lose a part of its result",
+                self.view_in_message(name)
+            );
+            if is_allowed {
+                return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, format!("permission denied: {message}"))
+                    .with_hint("this requires the right to drop that view"));
+            }
+
+            let error = SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(
+                "create a new view that reads this one, or SET daybook.allow_data_loss = on to use only the remaining records",
+            );
+            return Err(if self.sees_inputs_of(name) { error.with_detail(cause) } else { error });
+        }
+        Ok(())
+    }
+
+    async fn wait_until_built(&mut self, Replacement { view: name, create, .. }: &Replacement) -> Result<(), SqlError> {
+        let (shard, views) = (self.shared.shard.clone(), self.shared.views.clone());
+        let dropped = || refusal(&daybook_command::DefinitionRefusal::Changed { name: create.name.clone() });
+        let view = views.view(&create.name).ok_or_else(dropped)?;
+
+        let built = async {
+            loop {
+                match view.wait(shard.applied(), LAG_MAX).await.and_then(|()| view.check_rows()) {
+                    Ok(()) if views.building_member(&create.name).is_none() => return Ok(()),
+                    Ok(()) | Err(SnapshotError::NotYet { .. }) => tokio::time::sleep(REPORT_INTERVAL).await,
+                    Err(error) => return Err(error),
+                }
+            }
+        };
+        let notices = if self.sees_view(name) { self.notices() } else { Default::default() };
+        let Err(cause) = view_progress::report_until(&view, &notices, built).await else { return Ok(()) };
+
+        let message = format!("the replacement of {} has failed, so nothing was changed", self.view_in_message(name));
+        let error = SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
+        // The cause can quote a value from the inputs of any definition of the transaction.
+        let is_shown = self.privileges.identity.is_administrator();
+        Err(if is_shown {
+            error.with_detail(snapshot_error(&cause).message)
+        } else {
+            error.with_hint("run its query to see the cause")
+        })
+    }
+
+    fn sees_inputs_of(&self, name: &str) -> bool {
+        self.shared.views.view(name).is_some_and(|view| self.names().sees_stall_reason(&view))
+    }
+
+    pub(super) fn sees_view(&self, name: &str) -> bool {
+        self.privileges.identity.allows(Operation::Describe, Resource::view(name))
+    }
+
+    pub(super) fn view_in_message(&self, name: &str) -> String {
+        if self.sees_view(name) { format!("view \"{name}\"") } else { "a view of another user".to_owned() }
+    }
+}
+
+impl Building {
+    /// Takes the place of replacements with the same names, whose statement then fails if it is still running.
+    async fn start(shard: ShardClient, replacements: Vec<Replacement>) -> Result<Self, SqlError> {
+        let mut changes = Vec::new();
+        let mut definitions = daybook_shards::Definitions::clone(&shard.definitions());
+        for replacement in &replacements {
+            if replacement.is_left_in(&definitions) {
+                definitions
+                    .change(&replacement.removal(), Lsn(0), Default::default())
+                    .map_err(|error| refusal(&error))?;
+                changes.push(replacement.removal());
+            }
+        }
+        changes.extend(replacements.iter().map(|replacement| DefinitionChange::Create(replacement.create.clone())));
+
+        let applied =
+            shard.propose(ChangeDefinitions { expected: vec![], changes }).await.map_err(|error| propose(&error))?;
+        applied.answer.map_err(|error| refusal(&error))?;
+        shard.wait_applied(applied.lsn).await;
+        Ok(Self { shard, runtime: tokio::runtime::Handle::current(), replacements, created: applied.lsn })
+    }
+
+    /// The condition under which the temporary names still belong to these replacements.
+    pub fn expected(&self) -> impl Iterator<Item = (String, Lsn)> {
+        self.replacements.iter().map(|replacement| (replacement.create.name.clone(), self.created))
+    }
+}
+
+impl Drop for Building {
+    fn drop(&mut self) {
+        let removal = |(expected, replacement): (_, &Replacement)| ChangeDefinitions {
+            expected: vec![expected],
+            changes: vec![replacement.removal()],
+        };
+        let (removals, shard): (Vec<_>, _) =
+            (self.expected().zip(&self.replacements).map(removal).collect(), self.shard.clone());
+
+        // If this fails, they remain until they are dropped or the statement is repeated.
+        if !removals.is_empty() {
+            self.runtime.spawn(async move { drop(shard.propose_all(removals).await) });
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! ALTER, CREATE INDEX and DROP INDEX.
+
+use std::collections::BTreeMap;
+
+use daybook_command::DefinitionKind;
+use daybook_query::{SqlError, view_options};
+use daybook_text::{Token, TokenCursor, sqlstate};
+
+/// As in PostgreSQL.
+const INDEX_COLUMNS_MAX: usize = 32;
+
+/// A change to one table or view that keeps all state.
+#[derive(Clone, Debug)]
+pub(crate) struct Alter {
+    pub tag: &'static str,
+    /// The kind that the relation must have. As in PostgreSQL, `ALTER TABLE` also accepts views.
+    pub kind: Option<DefinitionKind>,
+    pub if_exists: bool,
+    pub name: String,
+    pub action: AlterAction,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum AlterAction {
+    Rename {
+        to: String,
+    },
+    AddColumn {
+        if_not_exists: bool,
+        column: String,
+        definition: String,
+    },
+    /// `None` removes an option.
+    SetOptions(BTreeMap<String, Option<String>>),
+    CreateIndex {
+        if_not_exists: bool,
+        index: Option<String>,
+        columns: Vec<String>,
+    },
+}
+
+impl Alter {
+    pub fn parse(mut words: TokenCursor<'_>) -> Result<Self, SqlError> {
+        words.expect("ALTER")?;
+        let (tag, kind) = if words.accept(&["TABLE"]) {
+            ("ALTER TABLE", None)
+        } else if words.accept(&["VIEW"]) {
+            ("ALTER VIEW", Some(DefinitionKind::View))
+        } else if words.accept(&["MATERIALIZED", "VIEW"]) {
+            ("ALTER MATERIALIZED VIEW", Some(DefinitionKind::MaterializedView))
+        } else {
+            return Err(unsupported(&words));
+        };
+
+        let (if_exists, name) = (words.accept(&["IF", "EXISTS"]), words.relation_name()?);
+        Ok(Self { tag, kind, if_exists, name, action: action(words)? })
+    }
+
+    /// The rest of `CREATE INDEX [CONCURRENTLY] [[IF NOT EXISTS] name] ON view [USING method] (columns)`.
+    pub fn parse_index(mut words: TokenCursor<'_>) -> Result<Self, SqlError> {
+        words.accept(&["CONCURRENTLY"]);
+        let if_not_exists = words.accept(&["IF", "NOT", "EXISTS"]);
+        let index = if words.sees(&["ON"]) { None } else { Some(words.identifier()?) };
+
+        words.expect("ON")?;
+        let name = words.relation_name()?;
+        if words.accept(&["USING"]) && !words.accept_any(&["BTREE", "HASH"]) {
+            return Err(words.unexpected("btree or hash"));
+        }
+
+        let columns = identifiers(&mut words)?;
+        words.expect_end()?;
+        if columns.len() > INDEX_COLUMNS_MAX {
+            let message = format!("an index can have at most {INDEX_COLUMNS_MAX} columns");
+            return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+
+        let action = AlterAction::CreateIndex { if_not_exists, index, columns };
+        Ok(Self { tag: "CREATE INDEX", kind: None, if_exists: false, name, action })
+    }
+}
+
+/// `DROP INDEX [CONCURRENTLY] [IF EXISTS] name [CASCADE | RESTRICT]`.
+pub(crate) fn drop_index(mut words: TokenCursor<'_>) -> Result<super::Kind, SqlError> {
+    words.expect_all(&["DROP", "INDEX"])?;
+    words.accept(&["CONCURRENTLY"]);
+    let (if_exists, name) = (words.accept(&["IF", "EXISTS"]), words.relation_name()?);
+
+    words.accept_any(&["CASCADE", "RESTRICT"]);
+    words.expect_end()?;
+    Ok(super::Kind::DropIndex { if_exists, name })
+}
+
+fn action(mut words: TokenCursor<'_>) -> Result<AlterAction, SqlError> {
+    if words.accept(&["ADD"]) {
+        words.accept(&["COLUMN"]);
+        let if_not_exists = words.accept(&["IF", "NOT", "EXISTS"]);
+        return Ok(AlterAction::AddColumn {
+            if_not_exists,
+            definition: words.rest().to_owned(),
+            column: words.identifier()?,
+        });
+    }
+
+    let action = if words.accept(&["RENAME", "TO"]) {
+        AlterAction::Rename { to: words.identifier()? }
+    } else if words.accept(&["SET"]) {
+        AlterAction::SetOptions(
+            view_options(&mut words)?.into_iter().map(|(name, value)| (name, Some(value))).collect(),
+        )
+    } else if words.accept(&["RESET"]) {
+        AlterAction::SetOptions(identifiers(&mut words)?.into_iter().map(|name| (name, None)).collect())
+    } else {
+        return Err(unsupported(&words));
+    };
+    words.expect_end()?;
+    Ok(action)
+}
+
+fn identifiers(words: &mut TokenCursor<'_>) -> Result<Vec<String>, SqlError> {
+    words.expect_token(&Token::LParen)?;
+    let mut names = vec![words.identifier()?];
+    while words.accept_token(&Token::Comma) {
+        names.push(words.identifier()?);
+    }
+
+    words.expect_token(&Token::RParen)?;
+    Ok(names)
+}
+
+fn unsupported(words: &TokenCursor<'_>) -> SqlError {
+    SqlError::unsupported("this form of ALTER is not supported")
+        .with_hint("use RENAME TO, ADD COLUMN or SET (option = value), or change a view with CREATE OR REPLACE")
+        .at_byte(words.text, words.byte())
+}

@@ -1,0 +1,258 @@
+//! Changes to definitions that are not in the log yet, with what follows from them for dependent views (decision 76).
+//!
+//! A materialized view keeps its state if its plan is unchanged. Otherwise it gets a new state, which is built before the
+//! changes are proposed: see [`replacement`].
+
+mod alter;
+mod replacement;
+mod statement_text;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use daybook_command::{AlterDefinition, CreateDefinition, DefinitionChange, DefinitionRefusal, DropDefinition};
+use daybook_query::{CreateView, SqlError};
+use daybook_shards::{Definition, DefinitionKind, Definitions};
+use daybook_types::TimestampMs;
+use thiserror::Error;
+
+pub use self::replacement::Replacement;
+use crate::Views;
+use crate::binding::{Binding, UNCOMMITTED, future_name_of, refuse_replacement, statement_of};
+use crate::compiled::{Compiled, Shape};
+use crate::dependencies::inputs_first;
+use crate::planner::Planner;
+
+/// After an error, a draft must not be used again. Clones are cheap.
+#[derive(Clone, Debug)]
+pub struct Draft {
+    views: Views,
+    base: Arc<Definitions>,
+    definitions: Arc<Definitions>,
+    changes: Vec<Arc<DefinitionChange>>,
+    /// The former names of renamed definitions that no other definition has taken, each with the current name.
+    vacated: BTreeMap<String, String>,
+    /// The names that have a new meaning, which their dependents do not reflect yet.
+    redefined: BTreeSet<String>,
+}
+
+/// Why a change is not possible.
+#[derive(Debug, Error)]
+pub enum DraftError {
+    #[error(transparent)]
+    Refused(#[from] DefinitionRefusal),
+    #[error(transparent)]
+    Invalid(#[from] SqlError),
+    #[error("the change would make view \"{view}\" invalid: {cause}")]
+    BreaksView { view: String, cause: Box<SqlError> },
+}
+
+impl Draft {
+    pub fn new(views: Views, base: Arc<Definitions>) -> Self {
+        let (changes, vacated, redefined) = Default::default();
+        Self { views, definitions: Arc::clone(&base), base, changes, vacated, redefined }
+    }
+
+    /// The definitions before the first change.
+    pub fn base(&self) -> &Arc<Definitions> {
+        &self.base
+    }
+
+    pub fn definitions(&self) -> &Arc<Definitions> {
+        &self.definitions
+    }
+
+    pub fn changes(&self) -> impl Iterator<Item = &DefinitionChange> {
+        self.changes.iter().map(|change| &**change)
+    }
+
+    /// The text of a materialized view must come from [`crate::Checked::text`].
+    pub fn create(&mut self, create: CreateDefinition) -> Result<(), DraftError> {
+        let name = create.name.clone();
+        self.apply(DefinitionChange::Create(create))?;
+        self.occupy(&name)
+    }
+
+    /// Returns the names of all dropped definitions.
+    pub fn remove(&mut self, drop: DropDefinition) -> Result<Vec<String>, DraftError> {
+        self.apply(DefinitionChange::Drop(drop))
+    }
+
+    /// Gives a definition a new statement. If it is a stalled materialized view, it is rebuilt even with the same query.
+    pub fn replace(&mut self, alter: AlterDefinition) -> Result<(), DraftError> {
+        let old = self.prepare(&alter.name)?;
+        if old.kind == DefinitionKind::MaterializedView && alter.kind == old.kind {
+            let is_stalled = self.binding(&old).state().is_some_and(|state| self.views.needs_new_state(state));
+            self.rebind(&old, &alter.text, !is_stalled)?;
+        } else {
+            let select = |text: &str| CreateView::parse(text).map_or_else(|_| text.to_owned(), |view| view.select);
+            if select(&old.text) != select(&alter.text) {
+                self.redefined.insert(alter.name.clone());
+            }
+            self.apply(DefinitionChange::Alter(alter))?;
+        }
+
+        self.update_valid_dependents()
+    }
+
+    /// Completes the draft. The views that use a former name follow the renamed definition.
+    pub fn finish(&mut self) -> Result<(), DraftError> {
+        self.follow_renames()?;
+        self.update_dependents()
+    }
+
+    /// Views that use a vacated name read the definition that takes it.
+    fn occupy(&mut self, name: &str) -> Result<(), DraftError> {
+        if self.vacated.remove(name).is_some_and(|current| current != name) {
+            self.definitions.check_vacated(name)?;
+            self.redefined.insert(name.to_owned());
+        }
+        self.update_valid_dependents()
+    }
+
+    /// Stores the complete bindings of `name` and its dependents, which can no longer be derived after a change.
+    fn prepare(&mut self, name: &str) -> Result<Arc<Definition>, DraftError> {
+        refuse_replacement(&*self.get(name)?)?;
+
+        let before = Arc::clone(&self.definitions);
+        let affected = before.dependents(name).into_iter().chain([name.to_owned()]);
+        for view in affected.filter_map(|name| before.get(&name)) {
+            if view.kind == DefinitionKind::MaterializedView && future_name_of(view).is_none() {
+                let binding = self.binding(view);
+                self.store(view, binding.text(statement_of(view)), view.uses.clone())?;
+            }
+        }
+        self.get(name)
+    }
+
+    /// A view may be invalid until the draft is finished, because a later change can replace it.
+    fn update_valid_dependents(&mut self) -> Result<(), DraftError> {
+        match self.update_dependents() {
+            Err(DraftError::BreaksView { .. }) => Ok(()),
+            other => other,
+        }
+    }
+
+    /// Does nothing while a view uses a vacated name, because that view cannot be planned.
+    fn update_dependents(&mut self) -> Result<(), DraftError> {
+        if self.redefined.is_empty() || self.vacated.keys().any(|name| self.definitions.users(name).next().is_some()) {
+            return Ok(());
+        }
+
+        let mut broken = None;
+        for view in inputs_first(&self.definitions) {
+            if !view.uses.iter().any(|used| self.redefined.contains(used)) || future_name_of(&view).is_some() {
+                continue;
+            }
+            match self.update_dependent(&view) {
+                Err(DraftError::Invalid(cause)) => broken = broken.or(Some((view.name.clone(), Box::new(cause)))),
+                other => other?,
+            }
+        }
+
+        if let Some((view, cause)) = broken {
+            return Err(DraftError::BreaksView { view, cause });
+        }
+        self.redefined.clear();
+        Ok(())
+    }
+
+    fn update_dependent(&mut self, view: &Definition) -> Result<(), DraftError> {
+        if view.kind != DefinitionKind::MaterializedView {
+            // It has no state, so it may be invalid until it is replaced too.
+            return self.uses_of(view).map_or(Ok(()), |uses| self.store(view, view.text.clone(), uses));
+        }
+
+        let binding = self.binding(view);
+        let mut redefined = view.uses.iter().filter(|used| self.redefined.contains(*used));
+        if redefined.all(|used| binding.results().any(|result| result == used)) && self.running_plan(&binding).is_some()
+        {
+            return Ok(());
+        }
+        self.rebind(view, statement_of(view), true)
+    }
+
+    /// Plans `statement` over the current definitions. The view keeps its state if it may, and if the plan is the same.
+    fn rebind(&mut self, view: &Definition, statement: &str, may_keep_state: bool) -> Result<(), DraftError> {
+        let create = CreateView::parse(statement)?;
+        let checked = self.views.check_with(&create, Arc::clone(&self.definitions))?;
+        let (old, new) = (self.binding(view), checked.binding);
+
+        if may_keep_state && self.has_same_plan(view, &old, &new)? {
+            return self.store(view, old.text(statement), checked.uses);
+        }
+
+        let replaces = old.state().map(str::to_owned).or(old.replaces);
+        let mut indexes = old.indexes;
+        indexes.retain(|_, columns| columns.iter().all(|column| checked.schema.index_of(column).is_ok()));
+
+        self.redefined.insert(view.name.clone());
+        self.store(view, Binding { replaces, indexes, ..new }.text(statement), checked.uses)
+    }
+
+    fn has_same_plan(&self, view: &Definition, old: &Binding, new: &Binding) -> Result<bool, SqlError> {
+        let Some((old_plan, old_shape)) = self.running_plan(old) else { return Ok(false) };
+        let planner = self.planner();
+        let new_plan = planner.plan(new)?;
+
+        // A plan does not show everything about a table or a function.
+        let redefined = new.inputs.keys().filter(|name| self.redefined.contains(*name));
+        let kinds: Vec<_> = redefined.filter_map(|name| Some(self.definitions.get(name)?.kind)).collect();
+        if kinds.iter().any(|kind| matches!(kind, DefinitionKind::Table | DefinitionKind::Function))
+            || !new_plan.shape()?.has_same_rows(&old_shape)
+            || old_plan.source_names(old) != new_plan.source_names(new)
+        {
+            return Ok(false);
+        }
+
+        // The bound plan can have former names, but the stored statement has the current ones.
+        let stored = CreateView::parse(&view.text)?.select;
+        let is_repeated =
+            || stored == new.select || planner.bind(&stored).is_ok_and(|(plan, _)| plan.equals(&new_plan));
+        Ok(old_plan.equals(&new_plan) || !kinds.contains(&DefinitionKind::View) && is_repeated())
+    }
+
+    /// The plan of `binding` over the current definitions, if the running state is valid for it.
+    fn running_plan(&self, binding: &Binding) -> Option<(Compiled, Shape)> {
+        let planner = self.planner();
+        let running = planner.running_shape(binding)?;
+        let compiled = planner.plan(binding).ok()?;
+
+        let shape = compiled.shape().ok().filter(|shape| shape.has_same_state(running))?;
+        Some((compiled, shape))
+    }
+
+    fn uses_of(&self, view: &Definition) -> Result<Vec<String>, SqlError> {
+        self.planner().uses_of(&CreateView::parse(&view.text)?.select)
+    }
+
+    fn store(&mut self, old: &Definition, text: String, uses: Vec<String>) -> Result<(), DraftError> {
+        if text != old.text || uses != old.uses {
+            self.apply(DefinitionChange::Alter(AlterDefinition {
+                kind: old.kind,
+                name: old.name.clone(),
+                text,
+                uses,
+            }))?;
+        }
+        Ok(())
+    }
+
+    fn apply(&mut self, change: DefinitionChange) -> Result<Vec<String>, DraftError> {
+        let freed = Arc::make_mut(&mut self.definitions).change(&change, UNCOMMITTED, TimestampMs::NONE)?;
+        self.changes.push(Arc::new(change));
+        Ok(freed)
+    }
+
+    fn get(&self, name: &str) -> Result<Arc<Definition>, DraftError> {
+        Ok(Arc::clone(self.definitions.get(name).ok_or_else(|| DefinitionRefusal::Unknown { name: name.to_owned() })?))
+    }
+
+    fn binding(&self, view: &Definition) -> Binding {
+        Binding::of(view, &self.base)
+    }
+
+    fn planner(&self) -> Planner {
+        self.views.planner(Arc::clone(&self.definitions))
+    }
+}

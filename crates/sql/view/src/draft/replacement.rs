@@ -1,0 +1,118 @@
+//! Builds new states beside the running ones.
+//!
+//! A replacement is a materialized view with a temporary name, so every member builds it. The entry that applies the
+//! draft drops that name and gives its state to the view.
+
+use std::collections::BTreeMap;
+
+use daybook_command::{CreateDefinition, DefinitionChange, DefinitionRefusal, DropDefinition};
+use daybook_shards::{DefinitionKind, Definitions};
+use daybook_types::Lsn;
+
+use super::{Draft, DraftError};
+use crate::binding::{Binding, Origin, future_name_of, statement_of};
+use crate::dependencies::inputs_first;
+
+/// A state that must be built before a draft is applied.
+#[derive(Clone, Debug)]
+pub struct Replacement {
+    /// The name of the view in the draft.
+    pub view: String,
+    /// The name in the log of the view whose state is discarded. `None` for a new view.
+    pub discards: Option<String>,
+    pub create: CreateDefinition,
+}
+
+impl Replacement {
+    /// Drops the temporary name.
+    pub fn removal(&self) -> DefinitionChange {
+        DefinitionChange::Drop(DropDefinition { kind: self.create.kind, name: self.create.name.clone(), cascade: true })
+    }
+
+    /// Whether an earlier statement has left a replacement with this name.
+    pub fn is_left_in(&self, definitions: &Definitions) -> bool {
+        definitions.get(&self.create.name).is_some_and(|found| future_name_of(found).is_some())
+    }
+}
+
+impl Draft {
+    /// Inputs come first. If any view is replaced, the new views of the draft are included, because it can read them.
+    pub fn replacements(&self) -> Vec<Replacement> {
+        let (mut names_in_log, mut replacements) = (self.names_in_log(), Vec::new());
+
+        for view in inputs_first(&self.definitions).iter().filter(|view| view.kind == DefinitionKind::MaterializedView)
+        {
+            let mut binding = self.binding(view);
+            if binding.origin.is_some() {
+                continue;
+            }
+
+            // The binding has the statements of the inputs that are not in the log.
+            for input in binding.inputs.values_mut() {
+                input.name = names_in_log.get(&input.name).cloned().unwrap_or_default();
+            }
+            let uses = binding.results().cloned().collect();
+            let name = format!("{} (replacement)", view.name);
+            let discards = names_in_log.insert(view.name.clone(), name.clone());
+
+            let binding = Binding { future_name: Some(view.name.clone()), replaces: None, ..binding };
+            let create = CreateDefinition { kind: view.kind, name, text: binding.text(statement_of(view)), uses };
+            replacements.push(Replacement { view: view.name.clone(), discards, create });
+        }
+
+        if replacements.iter().any(|replacement| replacement.discards.is_some()) { replacements } else { Vec::new() }
+    }
+
+    /// Gives the views the states of their replacements, which were created at `lsn`.
+    pub fn switch_to(&mut self, replacements: &[Replacement], lsn: Lsn) -> Result<(), DraftError> {
+        for Replacement { view, create, .. } in replacements {
+            let view = self.get(view)?;
+            let binding = Binding { origin: Some(Origin::new(&create.name, lsn)), ..self.binding(&view) };
+            self.store(&view, binding.text(statement_of(&view)), view.uses.clone())?;
+        }
+
+        self.changes.splice(..0, replacements.iter().rev().map(|replacement| replacement.removal().into()));
+        Ok(())
+    }
+
+    /// The definitions that the changes rely on, each with the LSN of its last change. Fails if `current` has other
+    /// versions of them, or other users of one that is altered.
+    pub fn expected(&self, current: &Definitions) -> Result<BTreeMap<String, Lsn>, DefinitionRefusal> {
+        let mut expected = BTreeMap::new();
+        for change in self.changes() {
+            let (name, uses, has_users) = match change {
+                DefinitionChange::Create(create) => (&create.name, &create.uses[..], false),
+                DefinitionChange::Drop(drop) => (&drop.name, &[][..], false),
+                DefinitionChange::Alter(alter) => (&alter.name, &alter.uses[..], true),
+                DefinitionChange::Rename { name, .. } => (name, &[][..], true),
+            };
+            let users = current.users(name).filter(|user| has_users && future_name_of(user).is_none());
+
+            for other in uses.iter().chain([name]).chain(users.map(|user| &user.name)) {
+                if self.base.get(other) != current.get(other) {
+                    return Err(DefinitionRefusal::Changed {
+                        name: if uses.contains(other) { other } else { name }.clone(),
+                    });
+                }
+                expected.extend(current.get(other).map(|found| (other.clone(), found.altered)));
+            }
+        }
+        Ok(expected)
+    }
+
+    /// For each definition of the draft that is in the log, its name there.
+    fn names_in_log(&self) -> BTreeMap<String, String> {
+        let mut names: BTreeMap<_, _> = self.base.all().map(|found| (found.name.clone(), found.name.clone())).collect();
+        for change in self.changes() {
+            match change {
+                DefinitionChange::Create(create) => _ = names.remove(&create.name),
+                DefinitionChange::Rename { name, to } => match names.remove(name) {
+                    Some(in_log) => _ = names.insert(to.clone(), in_log),
+                    None => _ = names.remove(to),
+                },
+                DefinitionChange::Alter(_) | DefinitionChange::Drop(_) => {}
+            }
+        }
+        names
+    }
+}
