@@ -43,10 +43,14 @@ pub enum Space {
     Sources,
     /// Users, API tokens and access rules.
     Access,
+    /// The watermarks of tables, by table and LSN.
+    Watermarks,
+    /// Earlier cuts of the log.
+    History,
 }
 
 impl Space {
-    pub const ALL: [Self; 21] = [
+    pub const ALL: [Self; 23] = [
         Self::Meta,
         Self::Topics,
         Self::Partitions,
@@ -68,6 +72,8 @@ impl Space {
         Self::Definitions,
         Self::Sources,
         Self::Access,
+        Self::Watermarks,
+        Self::History,
     ];
 
     /// Spaces that grow with the number of events.
@@ -99,6 +105,8 @@ impl Space {
             Self::Definitions => 23,
             Self::Sources => 24,
             Self::Access => 50,
+            Self::Watermarks => 51,
+            Self::History => 52,
         }
     }
 }
@@ -127,6 +135,8 @@ impl fmt::Display for Space {
             Self::Definitions => "definitions",
             Self::Sources => "sources",
             Self::Access => "access",
+            Self::Watermarks => "watermarks",
+            Self::History => "history",
         })
     }
 }

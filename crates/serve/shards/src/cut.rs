@@ -22,7 +22,7 @@ const FORMAT_VERSION: u8 = 1;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cut {
     pub lsn: Lsn,
-    /// Proposal time of the last entry up to this LSN that changed a partition, if still known.
+    /// The log's clock at this LSN (decision 79), if known.
     pub time: TimestampMs,
     partitions: Arc<Cuts>,
 }
@@ -112,11 +112,6 @@ impl ShardHandle {
     pub fn cut_at_time(&self, time: TimestampMs) -> Option<Cut> {
         let lsn = self.derived.inspect_steps(|steps| steps.lsn_at_time(time))?;
         self.cut_at(lsn)
-    }
-
-    /// The oldest and the latest LSN available to [`Self::cut_at`].
-    pub fn cut_range(&self) -> (Lsn, Lsn) {
-        self.derived.inspect_steps(|steps| steps.range())
     }
 
     /// Cuts of `topics` after `lsn`: one per LSN at which any of them changed, oldest first, at most `max`. `None` if

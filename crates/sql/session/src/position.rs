@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use daybook_query::SqlError;
-use daybook_shards::{Cut, ShardClient, Token};
+use daybook_shards::{Cut, NearestCut, PastPosition, ShardClient, Token};
 use daybook_text::sqlstate;
 use daybook_types::{Lsn, TimestampMs};
 use daybook_view::SnapshotError;
@@ -72,10 +72,11 @@ pub(crate) async fn find(
     match wanted {
         RequestedPosition::Exactly(lsn) => {
             reach(shard, uses, lsn, wait_limit).await?;
-            at(shard, uses, lsn)
+            // Views know every LSN in their own history.
+            if uses.topics { nearest(shard, PastPosition::Lsn(lsn), wait_limit.notices) } else { at(shard, uses, lsn) }
         }
         RequestedPosition::Time(time) => {
-            let cut = shard.cut_at_time(time).ok_or_else(|| gone("that time", shard))?;
+            let cut = nearest(shard, PastPosition::Time(time), wait_limit.notices)?;
             reach(shard, uses, cut.lsn, wait_limit).await?;
             Ok(cut)
         }
@@ -93,6 +94,27 @@ pub(crate) async fn find(
     }
 }
 
+/// The cut at `position`. If only an earlier one is known, a notice names its LSN.
+pub(crate) fn nearest(shard: &ShardClient, position: PastPosition, notices: &Notices) -> Result<Cut, SqlError> {
+    match shard.nearest_cut(position) {
+        NearestCut::Exact(cut) => Ok(cut),
+        NearestCut::Earlier(cut) => {
+            let notice = SqlError::new(sqlstate::WARNING, format!("the statement reads as of LSN {}", cut.lsn));
+            notices.push(
+                notice.with_detail(
+                    "older history has fewer steps, and this is the last one before the requested position",
+                ),
+            );
+            Ok(cut)
+        }
+        NearestCut::BeforeHistory { oldest } => {
+            Err(SqlError::invalid_parameter("topics can't be read as of that position")
+                .with_detail(format!("history is available from LSN {oldest} to LSN {}", shard.applied()))
+                .with_hint("use an LSN in this range"))
+        }
+    }
+}
+
 fn latest(shard: &ShardClient, uses: &Uses) -> Result<Cut, SqlError> {
     if uses.topics { Ok(shard.cut()) } else { at(shard, uses, shard.applied()) }
 }
@@ -103,19 +125,18 @@ fn common(uses: &Uses, latest: bool) -> Lsn {
     found.unwrap_or(Lsn(0))
 }
 
-fn at(shard: &ShardClient, uses: &Uses, lsn: Lsn) -> Result<Cut, SqlError> {
+/// The cut at exactly `lsn`.
+pub(crate) fn at(shard: &ShardClient, uses: &Uses, lsn: Lsn) -> Result<Cut, SqlError> {
     // Views check their own history.
     if !uses.topics {
         return Ok(Cut::new(lsn, TimestampMs::NONE, Default::default()));
     }
-    shard.cut_at(lsn).ok_or_else(|| gone(&format!("LSN {lsn}"), shard))
-}
 
-fn gone(what: &str, shard: &ShardClient) -> SqlError {
-    let (oldest, latest) = shard.cut_range();
-    SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, format!("topics can't be read as of {what}"))
-        .with_detail(format!("history is available from LSN {oldest} to LSN {latest}"))
-        .with_hint("use an LSN in this range")
+    match shard.nearest_cut(PastPosition::Lsn(lsn)) {
+        NearestCut::Exact(cut) => Ok(cut),
+        _ => Err(SqlError::invalid_parameter(format!("topics can no longer be read as of exactly LSN {lsn}"))
+            .with_hint("run the statement in a new transaction, and without daybook.stale_reads")),
+    }
 }
 
 /// Waits until the log and every view have reached `lsn`.

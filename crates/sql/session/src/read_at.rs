@@ -16,6 +16,8 @@ use crate::omitted_records::Reports;
 pub(crate) struct ReadAt {
     cut: Mutex<Option<Cut>>,
     reports: Mutex<Reports>,
+    /// The relations whose scans were planned since the position was set.
+    pub scanned: Mutex<Vec<Arc<Relation>>>,
     pub notices: Notices,
     /// All definitions, if the open transaction has changed any.
     pub uncommitted: Mutex<Option<Arc<Definitions>>>,
@@ -30,10 +32,12 @@ impl ReadAt {
     pub fn set(&self, cut: Cut) {
         *self.cut.lock() = Some(cut);
         self.reports.lock().clear();
+        self.scanned.lock().clear();
     }
 
     /// The report that the statement's scans of `relation` share.
-    pub fn report(&self, relation: &Relation) -> Arc<ScanReport> {
+    pub fn report(&self, relation: &Arc<Relation>) -> Arc<ScanReport> {
+        self.scanned.lock().push(Arc::clone(relation));
         Arc::clone(self.reports.lock().entry(relation.to_string()).or_default())
     }
 

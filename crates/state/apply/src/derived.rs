@@ -15,14 +15,16 @@ use daybook_definition::{Definitions, Progress, SourceProgress};
 use daybook_event_stream::StreamIndex;
 use daybook_partition::PartitionLog;
 use daybook_transaction::Transactions;
-use daybook_types::{GroupId, LeaderEpoch, Lsn, PartitionId, RulesVersion, Term};
+use daybook_types::{GroupId, LeaderEpoch, Lsn, PartitionId, RulesVersion, Term, TopicId};
 use hashbrown::HashMap;
 use parking_lot::{RwLock, RwLockWriteGuard};
 use tokio::sync::watch;
 
 use crate::change_counters::{ChangeCounters, Metadata};
 use crate::digest::Digest;
+use crate::history::{History, Removal, Removals};
 use crate::steps::Steps;
+use crate::watermarks::Watermarks;
 
 /// Shared between apply, which writes, and any number of readers.
 #[derive(Debug)]
@@ -39,10 +41,14 @@ pub struct DerivedState {
     pub(crate) transactions: RwLock<Transactions>,
     pub(crate) definitions: watch::Sender<Arc<Definitions>>,
     pub(crate) sources: RwLock<SourceProgress>,
+    pub(crate) watermarks: RwLock<Watermarks>,
     pub(crate) steps: RwLock<Steps>,
+    pub(crate) history: RwLock<History>,
+    pub(crate) removals: RwLock<Removals>,
     pub(crate) streams: Arc<StreamIndex>,
     pub(crate) digest: watch::Sender<Option<Digest>>,
     applied: watch::Sender<Lsn>,
+    wake_ups: watch::Sender<()>,
     pub(crate) counters: OnceLock<ChangeCounters>,
     trims: AtomicU64,
     term: AtomicU64,
@@ -64,10 +70,14 @@ impl DerivedState {
             transactions: RwLock::default(),
             definitions: watch::Sender::default(),
             sources: RwLock::default(),
+            watermarks: RwLock::default(),
             steps: RwLock::new(Steps::new(Lsn(0), std::iter::empty())),
+            history: RwLock::default(),
+            removals: RwLock::default(),
             streams,
             digest: watch::Sender::default(),
             applied: watch::Sender::new(Lsn(0)),
+            wake_ups: watch::Sender::default(),
             counters: OnceLock::new(),
             trims: AtomicU64::new(0),
             term: AtomicU64::new(0),
@@ -174,6 +184,21 @@ impl DerivedState {
         look(&self.steps.read())
     }
 
+    /// A copy of the history of cuts.
+    pub fn history(&self) -> History {
+        self.history.read().clone()
+    }
+
+    /// When records were last removed from a topic.
+    pub fn removal(&self, topic: TopicId) -> Removal {
+        self.removals.read().topics.get(&topic).copied().unwrap_or_default()
+    }
+
+    /// Calls `look` with the watermarks of all tables. Apply is blocked meanwhile, so keep it short.
+    pub fn inspect_watermarks<T>(&self, look: impl FnOnce(&Watermarks) -> T) -> T {
+        look(&self.watermarks.read())
+    }
+
     /// Watches the result of the last `TakeDigest` that this process has applied.
     pub fn digest(&self) -> watch::Receiver<Option<Digest>> {
         self.digest.subscribe()
@@ -202,6 +227,11 @@ impl DerivedState {
             counters.note_all_topics(steps.range().1);
             counters.note_applied(*applied);
         }
+    }
+
+    /// Changes after each entry that concerns the reader of the counters; see [`ChangeCounters::watch_only`].
+    pub fn wake_ups(&self) -> watch::Receiver<()> {
+        self.wake_ups.subscribe()
     }
 
     /// Increases after the start of any partition has moved.
@@ -240,6 +270,10 @@ impl DerivedState {
             *applied = lsn;
             self.counters.get().inspect(|counters| counters.note_applied(lsn));
         });
+
+        if self.counters.get().is_some_and(|counters| counters.take_wake_up()) {
+            self.wake_ups.send_replace(());
+        }
     }
 }
 

@@ -7,6 +7,7 @@ mod configs;
 mod counters;
 mod definitions;
 mod group_configs;
+mod history;
 pub(crate) mod members;
 mod memberships;
 pub(crate) mod partitions;
@@ -16,6 +17,7 @@ mod share_groups;
 mod source_progress;
 mod streams;
 mod subscriptions;
+mod time;
 mod topics;
 mod transactions;
 
@@ -52,6 +54,9 @@ pub(crate) const KINDS: &[&dyn Kind] = &[
     &transactions::TransactionsKind,
     &definitions::DefinitionsKind,
     &source_progress::SourceProgressKind,
+    &time::ClockKind,
+    &time::WatermarksKind,
+    &history::HistoryKind,
 ];
 
 /// A part of the state that checkpoints store. Most kinds implement [`MapKind`] instead.

@@ -35,6 +35,8 @@ pub struct ShardState {
     pub(crate) streams: EventStreams,
     pub(crate) counters: Counters,
     pub(crate) applied: Lsn,
+    /// The latest time of an entry that changed a partition or was a tick.
+    pub(crate) clock: TimestampMs,
     pub(crate) changed: Changed,
     /// The newest rules that this program implements. Tests raise it to act as a later release.
     rules_max: RulesVersion,
@@ -84,8 +86,9 @@ impl StateMachine for ShardState {
             entry.commands.iter().map(|command| self.apply_command(at, entry.time, command)).collect();
         let outcomes = outcomes?;
         self.publish_offsets(at, entry.time, None);
+        self.forget_watermarks(&entry.commands);
 
-        self.note_step(at.lsn, entry.time);
+        self.note_step(at.lsn, entry.time, entry.commands.iter().any(crate::time::is_tick));
         self.applied = at.lsn;
         self.derived.set_applied(at.lsn);
         Ok(outcomes)
@@ -118,6 +121,7 @@ impl ShardState {
             streams,
             counters: Counters::default(),
             applied: Lsn(0),
+            clock: TimestampMs::NONE,
             changed: Changed::default(),
             rules_max: RulesVersion::LATEST,
         }
@@ -240,9 +244,13 @@ impl ShardState {
                 Arc::make_mut(&mut self.derived.members_mut()).scavenge_requested = at.lsn;
                 Outcome::RequestScavenge(())
             }
+            Command::Tick(_) => Outcome::Tick(()),
+            Command::AdvanceWatermark(advance) => {
+                Outcome::AdvanceWatermark(self.advance_watermark(at.lsn, time, advance))
+            }
             Command::SyncLog(_) => Outcome::SyncLog(()),
-            Command::TrimPartition(trim) => Outcome::TrimPartition(self.trim(trim)),
-            Command::CompactedTo(compacted) => Outcome::CompactedTo(self.compact(time, compacted)),
+            Command::TrimPartition(trim) => Outcome::TrimPartition(self.trim(at.lsn, trim)),
+            Command::CompactedTo(compacted) => Outcome::CompactedTo(self.compact(at.lsn, time, compacted)),
             Command::TakeDigest(_) => {
                 self.publish_digest(at.lsn);
                 Outcome::TakeDigest(())
@@ -290,18 +298,27 @@ impl ShardState {
     }
 
     /// Records the new cuts of the partitions that the entry changed.
-    fn note_step(&mut self, lsn: Lsn, time: TimestampMs) {
+    fn note_step(&mut self, lsn: Lsn, time: TimestampMs, is_tick: bool) {
+        if is_tick || !self.changed.step.is_empty() {
+            self.clock = self.clock.max(time);
+        }
+
         self.changed.step.sort_unstable();
         self.changed.step.dedup();
 
         let mut steps = self.derived.steps.write();
         if let Some(counters) = self.derived.counters.get() {
-            self.changed.step.iter().for_each(|id| counters.note_topic(id.topic, lsn));
+            let topics = self.changed.step.iter().map(|id| id.topic).chain(is_tick.then_some(crate::CLOCK_TOPIC));
+            topics.for_each(|topic| counters.note_topic(topic, lsn));
         }
 
         let partitions = &self.partitions;
         let changes = self.changed.step.drain(..).filter_map(|id| Some((id, partitions.get(&id)?.cut())));
-        steps.note(lsn, time, changes);
+        let changes: Vec<_> = changes.collect();
+        steps.note(lsn, self.clock, changes.iter().cloned());
+        drop(steps);
+
+        self.derived.history.write().note(lsn, self.clock, changes, &|id| partitions.contains_key(id));
     }
 
     pub(crate) fn append(
@@ -372,7 +389,7 @@ impl ShardState {
         }
     }
 
-    fn trim(&mut self, trim: &TrimPartition) -> Result<Offset, TrimRefusal> {
+    fn trim(&mut self, lsn: Lsn, trim: &TrimPartition) -> Result<Offset, TrimRefusal> {
         let id = trim.partition;
         let (Some(topic), Some(partition)) =
             (self.derived.catalog.read().topic_by_id(id.topic).cloned(), self.partitions.get_mut(&id))
@@ -384,10 +401,23 @@ impl ShardState {
         }
 
         self.changed.partitions.insert(id);
-        partition.trim(trim.to).inspect(|_| self.derived.note_trim())
+        // Locked first, so that a reader who has missed records also sees their removal.
+        let (mut removals, before) = (self.derived.removals.write(), partition.stored().start);
+        let start = partition.trim(trim.to)?;
+        if start > before {
+            removals.of(id.topic).trimmed = lsn;
+        }
+
+        self.derived.note_trim();
+        Ok(start)
     }
 
-    fn compact(&mut self, time: TimestampMs, compacted: &CompactedTo) -> Result<CompactionBounds, CompactionRefusal> {
+    fn compact(
+        &mut self,
+        lsn: Lsn,
+        time: TimestampMs,
+        compacted: &CompactedTo,
+    ) -> Result<CompactionBounds, CompactionRefusal> {
         let id = compacted.partition;
         let (Some(topic), Some(partition)) =
             (self.derived.catalog.read().topic_by_id(id.topic).cloned(), self.partitions.get_mut(&id))
@@ -399,7 +429,9 @@ impl ShardState {
         }
 
         self.changed.partitions.insert(id);
-        partition.compact(compacted, time, topic.settings.delete_retention_ms)
+        let bounds = partition.compact(compacted, time, topic.settings.delete_retention_ms)?;
+        self.derived.removals.write().of(id.topic).compacted = lsn;
+        Ok(bounds)
     }
 
     fn upgrade_rules(&mut self, upgrade: UpgradeRules) -> Result<Result<(), RulesRefusal>, UnsupportedRules> {
@@ -458,6 +490,7 @@ impl ShardState {
         drop(logs);
 
         self.streams.drop_topic(topic.id);
+        self.derived.removals.write().forget(topic.id);
         self.derived.groups.write().forget_topic(topic.id);
         self.derived.share_groups.write().forget_topic(topic.id);
     }

@@ -7,16 +7,19 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
-use daybook_command::{CompactionBounds, Leadership, MemberId};
+use daybook_command::{CompactionBounds, Leadership, MemberId, WatermarkId};
 use daybook_record::{EXPANDED_BYTES_MAX, batches};
-use daybook_types::{GroupId, Lsn, NodeId, Offset, PartitionId, Position, StreamVersion, TimestampMs, TopicId};
+use daybook_types::{
+    GroupId, Lsn, NodeId, Offset, PartitionId, PartitionIndex, Position, ProducerId, RulesVersion, StreamVersion,
+    TimestampMs, TopicId,
+};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::ShardClient;
 use crate::{
-    BLOCKING_BYTES_MAX, Cut, EventLocation, GroupOffsets, Located, MemberReport, Order, PartitionEnds, PickedRecord,
-    ReadError, RecordPicker, ShardHandle, Stream,
+    BLOCKING_BYTES_MAX, Cut, EventLocation, GroupOffsets, Located, MemberReport, NearestCut, Order, PartitionEnds,
+    PastPosition, PickedRecord, ReadError, RecordPicker, ShardHandle, Stream,
 };
 
 /// An answer exceeds this by at most one batch or record.
@@ -64,10 +67,24 @@ queries! {
     Cut pub fn cut() -> Cut = shard.cut();
     CutOf pub(super) fn cut_of_topics(topics: Vec<TopicId>) -> Cut = shard.cut_of(&topics);
     CutAt pub fn cut_at(lsn: Lsn) -> Option<Cut> = shard.cut_at(lsn);
-    CutAtTime pub fn cut_at_time(time: TimestampMs) -> Option<Cut> = shard.cut_at_time(time);
-    CutRange pub fn cut_range() -> (Lsn, Lsn) = shard.cut_range();
+    NearestCut pub fn nearest_cut(position: PastPosition) -> NearestCut = shard.nearest_cut(position);
+    LastRemoval pub fn last_removal(topic: TopicId, counts_compaction: bool) -> Lsn =
+        shard.last_removal(topic, counts_compaction);
     CutsAfter pub fn cuts_after(lsn: Lsn, topics: Vec<TopicId>, max: usize) -> Option<Vec<Cut>> =
         shard.cuts_after(lsn, &topics, max);
+
+    /// The first recent LSN at which the clock is at least `time`, with the clock there.
+    ClockReaches pub fn clock_reaches(time: TimestampMs) -> Option<(Lsn, TimestampMs)> =
+        shard.derived.inspect_steps(|steps| steps.clock_reaches(time));
+    /// A watermark as of `lsn` in microseconds, and whether it is exact. Otherwise it is an earlier one.
+    WatermarkAt pub fn watermark_at(id: WatermarkId, lsn: Lsn) -> (Option<i64>, bool) =
+        shard.derived.inspect_watermarks(|all| all.at(id, lsn));
+    /// For each of the visible `batches`, the time before which its records are late.
+    LateBefore pub fn late_before_us(id: WatermarkId, partition: PartitionIndex, batches: Vec<(Offset, Option<ProducerId>)>)
+        -> Vec<Option<i64>> = shard.derived.inspect_watermarks(|all| {
+            batches.iter().map(|(base, transaction)| all.late_before_us(id, partition, *base, *transaction)).collect()
+        });
+    Rules pub fn rules() -> RulesVersion = shard.rules();
 
     Partition pub fn partition(id: PartitionId) -> Option<PartitionEnds> = shard.partition(id);
     PartitionBytes pub fn partition_bytes(id: PartitionId) -> Option<u64> = shard.partition_bytes(id);

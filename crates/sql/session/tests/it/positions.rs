@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use daybook_command::TrimPartition;
 use daybook_session::TransactionState;
+use daybook_types::{Offset, PartitionId, PartitionIndex};
 
 use crate::harness::Node;
 
@@ -92,4 +94,29 @@ async fn a_transaction_reads_one_lsn() {
     assert_eq!(client.rows("SELECT 1").await, ["1"]);
     assert_eq!(client.error("DROP SOURCE shop").await.sqlstate, "25001");
     client.done("ROLLBACK").await;
+}
+
+#[tokio::test]
+async fn the_past_is_refused_if_its_records_are_gone() {
+    let (node, topic, mut client) = Node::with_orders().await;
+    let count = |lsn| format!("SELECT count(*) FROM orders AS OF LSN {lsn}");
+    let before = node.shard.applied();
+    let trim = TrimPartition { partition: PartitionId { topic, index: PartitionIndex(0) }, to: Some(Offset(1)) };
+    let (after, _) = node.propose(trim.into()).await;
+
+    assert!(client.error(&count(before)).await.message.contains("no longer has all records"));
+    assert_eq!(client.rows(&count(after)).await, ["2"]);
+
+    client.done("SET daybook.partial_history = on").await;
+    assert_eq!(client.rows(&count(before)).await, ["2"]);
+    assert!(client.notices().iter().any(|notice| notice.contains("no longer has all records")));
+}
+
+#[tokio::test]
+async fn now_is_the_clock_of_the_log_when_the_past_is_read() {
+    let (node, _, mut client) = Node::with_orders().await;
+    let cut = node.shard.cut();
+
+    let select = format!("SELECT (extract(epoch FROM now()) * 1000000)::bigint AS OF LSN {}", cut.lsn);
+    assert_eq!(client.rows(&select).await, [(cut.time.0 * 1000).to_string()]);
 }

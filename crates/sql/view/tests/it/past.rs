@@ -1,6 +1,8 @@
 //! Reads as of an earlier LSN, in the retained window and out of it.
 
-use daybook_types::Lsn;
+use daybook_command::TrimPartition;
+use daybook_shards::{NearestCut, PastPosition};
+use daybook_types::{Lsn, TimestampMs};
 use daybook_view::{SnapshotError, ViewOptions};
 
 use crate::batch::texts;
@@ -71,4 +73,44 @@ async fn a_result_that_does_not_fit_in_memory_is_read_from_disk_and_memory() {
     drop(view);
     let node = node.kill().await;
     assert_eq!(node.rows("spend").await, node.batch("spend", node.shard.applied()).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cuts_and_removals_are_known_after_a_restart() {
+    let node = Node::start(options()).await;
+    let orders = node.topic("orders", 1).await;
+    let mut cuts = Vec::new();
+    for _ in 0..3 {
+        cuts.push(node.shard.cut_at(node.append(orders, 0, &[("1", None)]).await).unwrap());
+    }
+    let trimmed = node.propose(TrimPartition { partition: crate::harness::id(orders, 0), to: None }.into()).await.lsn;
+
+    let node = node.kill().await;
+    assert_eq!(node.shard.cut_at(cuts[0].lsn), None, "the log is not replayed");
+    for cut in cuts {
+        assert_eq!(node.shard.nearest_cut(PastPosition::Lsn(cut.lsn)), NearestCut::Exact(cut));
+    }
+    assert_eq!(node.shard.last_removal(orders, false), trimmed);
+    assert!(matches!(node.shard.nearest_cut(PastPosition::Time(TimestampMs(5))), NearestCut::BeforeHistory { .. }));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn views_that_each_fit_in_memory_share_one_limit() {
+    let memory_bytes_max = 2 << 20;
+    let node = Node::start(ViewOptions { memory_bytes_max, ..options() }).await;
+    let notes = node.topic("notes", 1).await;
+    node.table("CREATE TABLE notes (n BIGINT FROM OFFSET, note TEXT) FROM TOPIC notes FORMAT TEXT").await;
+    node.append(notes, 0, &[("key", Some(&"x".repeat(10_000)[..])); 60]).await;
+
+    let mut views = Vec::new();
+    for name in ["a", "b", "c", "d", "e", "f"] {
+        views.push(node.view(&format!("CREATE MATERIALIZED VIEW {name} AS SELECT * FROM notes")).await);
+        node.rows(name).await;
+    }
+
+    for view in &views {
+        view.checkpoint_and_wait().await;
+        assert_eq!(node.rows(view.name()).await, node.batch(view.name(), node.shard.applied()).await);
+    }
+    assert!(views.iter().map(|view| view.status().memory_bytes as usize).sum::<usize>() <= memory_bytes_max);
 }

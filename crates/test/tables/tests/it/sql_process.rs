@@ -132,7 +132,7 @@ async fn a_node_without_views_keeps_their_state() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_table_is_refused_at_an_lsn_that_only_a_view_remembers() {
+async fn a_table_is_read_at_the_earlier_lsn_of_a_view_after_a_restart() {
     let data = tempfile::tempdir().unwrap();
     let server = Launch::on(data.path()).start().unwrap();
     let database = with_numbers(&server).await;
@@ -143,8 +143,12 @@ async fn a_table_is_refused_at_an_lsn_that_only_a_view_remembers() {
     server.terminate();
 
     let server = Launch::on(data.path()).start().unwrap();
-    let read = value(&server, &format!("BEGIN; SELECT * FROM total AS OF LSN {lsn}; SELECT * FROM numbers")).await;
-    assert!(read.as_ref().is_err_and(|error| error.contains("be read as of LSN")), "{read:?}");
+    let read = value(
+        &server,
+        &format!("BEGIN; SELECT * FROM total AS OF LSN {lsn} WHERE count = 0; SELECT -sum(n) FROM numbers"),
+    )
+    .await;
+    assert_eq!(read.unwrap(), "-1");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

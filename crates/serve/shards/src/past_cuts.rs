@@ -1,0 +1,53 @@
+//! Cuts for `AS OF`: from the recent steps if possible, and otherwise from the stored history (decision 78).
+
+use daybook_types::{Lsn, TimestampMs, TopicId};
+use serde::{Deserialize, Serialize};
+
+use crate::{Cut, ShardHandle};
+
+/// A position in the past. An LSN must be applied.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub enum PastPosition {
+    Lsn(Lsn),
+    Time(TimestampMs),
+}
+
+/// The latest known cut that is not after a [`PastPosition`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NearestCut {
+    Exact(Cut),
+    /// Entries between this cut and the position can be missing.
+    Earlier(Cut),
+    BeforeHistory {
+        oldest: Lsn,
+    },
+}
+
+impl ShardHandle {
+    /// The cut of all partitions at `position`, or the closest one before it.
+    pub fn nearest_cut(&self, position: PastPosition) -> NearestCut {
+        let (recent, lsn, time) = match position {
+            PastPosition::Lsn(lsn) => (self.cut_at(lsn), lsn, TimestampMs(i64::MAX)),
+            PastPosition::Time(time) => (self.cut_at_time(time), Lsn(u64::MAX), time),
+        };
+        // The clock of a directory from before the history is not known.
+        let fits = |clock: TimestampMs| matches!(position, PastPosition::Lsn(_)) || (1..=time.0).contains(&clock.0);
+        if let Some(cut) = recent.filter(|cut| fits(cut.time)) {
+            return NearestCut::Exact(cut);
+        }
+
+        let history = self.derived.history();
+        let Some(found) = history.find(lsn, time).filter(|found| fits(found.clock)) else {
+            return NearestCut::BeforeHistory { oldest: history.oldest().unwrap_or_default() };
+        };
+
+        let cut = Cut::new(found.lsn, found.clock, found.partitions);
+        if found.is_exact { NearestCut::Exact(cut) } else { NearestCut::Earlier(cut) }
+    }
+
+    /// The LSN of the last entry that trimmed `topic`, or that compacted it if `counts_compaction`. 0 if there is none.
+    pub fn last_removal(&self, topic: TopicId, counts_compaction: bool) -> Lsn {
+        let removal = self.derived.removal(topic);
+        if counts_compaction { removal.trimmed.max(removal.compacted) } else { removal.trimmed }
+    }
+}

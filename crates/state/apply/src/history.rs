@@ -1,0 +1,235 @@
+//! The cuts of the whole log, for `AS OF` (decision 78). Checkpoints store them.
+//!
+//! Steps are kept in blocks. When a level has too many blocks, its two oldest become one block of the next level, with
+//! fewer steps. The size therefore grows with the logarithm of the number of entries. Every remaining step is exact.
+//! No decision of apply depends on the history.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use daybook_codec::{DecodeError, Reader};
+use daybook_partition::PartitionCut;
+use daybook_types::{Lsn, Offset, PartitionId, ProducerId, TimestampMs, TopicId};
+
+use crate::Cuts;
+
+const FORMAT_VERSION: u8 = 1;
+/// A block is full with this many steps and changes of partitions, which take about 60 KB.
+const BLOCK_ITEMS: usize = 2048;
+const LEVEL_BLOCKS_MAX: usize = 16;
+/// Limits the work of one entry. On average, a new block needs one merge.
+const MERGES_MAX: usize = 2;
+
+/// All steps that are still known. A clone shares the full blocks.
+#[derive(Clone, Debug, Default)]
+pub struct History {
+    /// The full blocks by their first LSN: level and encoded steps. Older blocks have the same or a higher level.
+    blocks: BTreeMap<Lsn, (u8, Bytes)>,
+    /// The steps after the last full block.
+    open: Vec<Step>,
+    open_items: usize,
+    /// The blocks that were changed or removed since the last checkpoint.
+    changed: BTreeSet<Lsn>,
+    applied: Lsn,
+}
+
+/// The latest known cut that is not after a requested position.
+#[derive(Debug, PartialEq, Eq)]
+pub struct PastCut {
+    pub lsn: Lsn,
+    pub clock: TimestampMs,
+    pub partitions: Cuts,
+    /// False if entries between this cut and the requested position can be missing.
+    pub is_exact: bool,
+}
+
+/// For each topic, the last entries that removed records from it.
+#[derive(Debug, Default)]
+pub(crate) struct Removals {
+    pub topics: BTreeMap<TopicId, Removal>,
+    pub changed: BTreeSet<TopicId>,
+}
+
+/// LSN 0 means never.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Removal {
+    pub trimmed: Lsn,
+    pub compacted: Lsn,
+}
+
+/// The effect of the entries from `first` to `last`, inclusive.
+#[derive(Clone, Debug)]
+struct Step {
+    first: Lsn,
+    last: Lsn,
+    clock: TimestampMs,
+    changes: Vec<(PartitionId, PartitionCut)>,
+}
+
+impl History {
+    /// Searches for the cut at `lsn` or at `time`, whichever is earlier. `None` if the history begins later.
+    ///
+    /// This decodes all earlier blocks, so call it on a clone.
+    pub fn find(&self, lsn: Lsn, time: TimestampMs) -> Option<PastCut> {
+        let (mut partitions, mut clock) = (Cuts::new(), None);
+        let full = self.blocks.values().flat_map(|(_, bytes)| steps_of(bytes));
+
+        for step in full.chain(self.open.iter().cloned()) {
+            if step.last > lsn || step.clock > time {
+                let is_exact = lsn < step.first || step.first == step.last;
+                let lsn = lsn.min(Lsn(step.first.0.saturating_sub(1)));
+                return Some(PastCut { lsn, clock: clock?, partitions, is_exact });
+            }
+            partitions.extend(step.changes);
+            clock = Some(step.clock);
+        }
+        Some(PastCut { lsn: lsn.min(self.applied), clock: clock?, partitions, is_exact: true })
+    }
+
+    /// The first LSN that has a cut.
+    pub fn oldest(&self) -> Option<Lsn> {
+        self.blocks.keys().next().copied().or(self.open.first().map(|step| step.first))
+    }
+
+    /// Adds an entry. Partitions for which `exists` is false are removed from the blocks that are merged.
+    pub(crate) fn note(
+        &mut self,
+        lsn: Lsn,
+        clock: TimestampMs,
+        changes: Vec<(PartitionId, PartitionCut)>,
+        exists: &dyn Fn(&PartitionId) -> bool,
+    ) {
+        self.applied = lsn;
+        if changes.is_empty() && self.open.last().is_some_and(|step| step.clock == clock) {
+            return;
+        }
+
+        self.open_items += 1 + changes.len();
+        self.open.push(Step { first: lsn, last: lsn, clock, changes });
+        self.changed.insert(self.open[0].first);
+
+        if self.open_items >= BLOCK_ITEMS {
+            self.blocks.insert(self.open[0].first, (0, encode(0, &self.open)));
+            self.open.clear();
+            self.open_items = 0;
+            for _ in 0..MERGES_MAX {
+                self.merge(exists);
+            }
+        }
+    }
+
+    /// Adds a stored block of a checkpoint at `applied`.
+    pub(crate) fn restore(&mut self, first: Lsn, bytes: Bytes, applied: Lsn) -> Result<(), DecodeError> {
+        let (level, steps) = decode(bytes.clone())?;
+        if level == 0 && items(&steps) < BLOCK_ITEMS {
+            (self.open_items, self.open) = (items(&steps), steps);
+        } else {
+            self.blocks.insert(first, (level, bytes));
+        }
+
+        self.applied = applied;
+        Ok(())
+    }
+
+    /// The blocks that changed since the last call; `None` for a removed one.
+    pub(crate) fn take_changes(&mut self) -> Vec<(Lsn, Option<Bytes>)> {
+        let changed = std::mem::take(&mut self.changed);
+        let value = |first: Lsn| match self.open.first() {
+            Some(step) if step.first == first => Some(encode(0, &self.open)),
+            _ => self.blocks.get(&first).map(|(_, bytes)| bytes.clone()),
+        };
+        changed.into_iter().map(|first| (first, value(first))).collect()
+    }
+
+    /// Merges the two oldest blocks of a level that has too many.
+    fn merge(&mut self, exists: &dyn Fn(&PartitionId) -> bool) {
+        let blocks: Vec<_> = self.blocks.iter().map(|(first, (level, _))| (*first, *level)).collect();
+        let crowded = blocks.chunk_by(|a, b| a.1 == b.1).rfind(|level| level.len() > LEVEL_BLOCKS_MAX);
+        let Some(&[(older, level), (newer, _), ..]) = crowded else { return };
+
+        let both = [older, newer].into_iter().filter_map(|first| self.blocks.remove(&first));
+        let mut steps: Vec<_> = both.flat_map(|(_, bytes)| steps_of(&bytes)).collect();
+        steps.iter_mut().for_each(|step| step.changes.retain(|(id, _)| exists(id)));
+
+        // The first step stays, so that the beginning of the history does not move.
+        let fixed = usize::from(older == blocks[0].0);
+        while steps.len() > fixed + 1 && items(&steps[fixed..]) > BLOCK_ITEMS {
+            let mut rest = steps.split_off(fixed).into_iter();
+            while let Some(step) = rest.next() {
+                steps.push(rest.next().into_iter().fold(step, Step::followed_by));
+            }
+        }
+
+        let level = level.saturating_add(1);
+        self.blocks.insert(older, (level, encode(level, &steps)));
+        self.changed.extend([older, newer]);
+    }
+}
+
+impl Removals {
+    pub fn of(&mut self, topic: TopicId) -> &mut Removal {
+        self.changed.insert(topic);
+        self.topics.entry(topic).or_default()
+    }
+
+    pub fn forget(&mut self, topic: TopicId) {
+        self.changed.extend(self.topics.remove(&topic).map(|_| topic));
+    }
+}
+
+impl Step {
+    fn followed_by(self, mut next: Self) -> Self {
+        // The sort is stable, so the later cut of a partition remains.
+        next.changes.extend(self.changes);
+        next.changes.sort_by_key(|(id, _)| *id);
+        next.changes.dedup_by_key(|(id, _)| *id);
+        Self { first: self.first, ..next }
+    }
+}
+
+fn items(steps: &[Step]) -> usize {
+    steps.iter().map(|step| 1 + step.changes.len()).sum()
+}
+
+fn steps_of(block: &Bytes) -> Vec<Step> {
+    decode(block.clone()).expect("a block was encoded here, or checked when it was restored").1
+}
+
+fn encode(level: u8, steps: &[Step]) -> Bytes {
+    daybook_codec::encode(FORMAT_VERSION, |out| {
+        out.u8(level);
+        out.count(steps.len());
+        for step in steps {
+            out.u64(step.first.0);
+            out.u64(step.last.0);
+            out.i64(step.clock.0);
+            out.count(step.changes.len());
+
+            for (id, cut) in &step.changes {
+                out.partition(*id);
+                out.i64(cut.end.0);
+                out.count(cut.open.len());
+                for (producer, first) in &cut.open {
+                    out.i64(producer.0);
+                    out.i64(first.0);
+                }
+            }
+        }
+    })
+}
+
+fn decode(bytes: Bytes) -> Result<(u8, Vec<Step>), DecodeError> {
+    let change = |from: &mut Reader| {
+        let (id, end) = (from.partition()?, Offset(from.i64()?));
+        let open = from.list(|from| Ok((ProducerId(from.i64()?), Offset(from.i64()?))))?;
+        Ok((id, PartitionCut { end, open }))
+    };
+    let step = |from: &mut Reader| {
+        let (first, last) = (Lsn(from.u64()?), Lsn(from.u64()?));
+        Ok(Step { first, last, clock: TimestampMs(from.i64()?), changes: from.list(change)? })
+    };
+    daybook_codec::decode(bytes, FORMAT_VERSION, |from| Ok((from.u8()?, from.list(step)?)))
+}
+
+#[cfg(test)]
+mod tests;

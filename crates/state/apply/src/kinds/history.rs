@@ -1,0 +1,75 @@
+//! The history of cuts, and when each topic last lost records.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use daybook_codec::{DecodeError, Reader};
+use daybook_kv::{Space, Store};
+use daybook_state_machine::CheckpointContent;
+use daybook_types::Lsn;
+
+use super::Kind;
+use crate::digest::KindHasher;
+use crate::state::ShardState;
+use crate::stored::{put_or_remove, scan};
+use crate::{Cuts, Removal, RestoreError};
+
+const FORMAT_VERSION: u8 = 1;
+/// The last byte of a key, after an LSN or a topic id.
+const BLOCK: u8 = 0;
+const REMOVAL: u8 = 1;
+
+pub(super) struct HistoryKind;
+
+impl Kind for HistoryKind {
+    fn name(&self) -> &'static str {
+        "history"
+    }
+
+    fn restore(&self, state: &mut ShardState, kv: &Arc<Store>) -> Result<(), RestoreError> {
+        let (mut history, mut removals) = (state.derived.history.write(), state.derived.removals.write());
+        scan(kv, Space::History, |(key, which): (Bytes, u8), value| {
+            let mut key = Reader::new(key);
+            if which == BLOCK {
+                return history.restore(Lsn(key.u64()?), value, state.applied);
+            }
+            removals.topics.insert(key.topic()?, decode(value)?);
+            Ok(())
+        })?;
+
+        // The oldest supported directories have no history, so it begins at their checkpoint.
+        if history.oldest().is_none() && !state.partitions.is_empty() {
+            let cuts: Cuts = state.partitions.iter().map(|(id, partition)| (*id, partition.cut())).collect();
+            history.note(state.applied, state.clock, cuts.into_iter().collect(), &|_| true);
+        }
+        Ok(())
+    }
+
+    fn checkpoint(&self, state: &mut ShardState, content: &mut CheckpointContent) {
+        for (first, block) in state.derived.history.write().take_changes() {
+            let key = (Bytes::copy_from_slice(&first.0.to_be_bytes()), BLOCK);
+            content.ops.push(put_or_remove(Space::History, &key, block));
+        }
+
+        let mut removals = state.derived.removals.write();
+        for topic in std::mem::take(&mut removals.changed) {
+            content.ops.push(put_or_remove(Space::History, &(topic, REMOVAL), removals.topics.get(&topic).map(encode)));
+        }
+    }
+
+    /// Members that were upgraded at different checkpoints have different histories.
+    fn digest(&self, _state: &ShardState, _out: &mut KindHasher) {}
+}
+
+fn encode(removal: &Removal) -> Bytes {
+    daybook_codec::encode(FORMAT_VERSION, |out| {
+        out.u64(removal.trimmed.0);
+        out.u64(removal.compacted.0);
+    })
+}
+
+fn decode(bytes: Bytes) -> Result<Removal, DecodeError> {
+    daybook_codec::decode(bytes, FORMAT_VERSION, |from| {
+        Ok(Removal { trimmed: Lsn(from.u64()?), compacted: Lsn(from.u64()?) })
+    })
+}
