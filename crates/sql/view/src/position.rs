@@ -30,14 +30,6 @@ impl Position {
         self.partitions.insert(partition, PartitionCut { end: next, open });
     }
 
-    /// Whether every record that is visible at `other` is visible here too.
-    pub fn includes(&self, other: &Self) -> bool {
-        other.partitions.iter().all(|(id, other)| {
-            let own = self.partition(*id);
-            own.end >= other.end && own.open.iter().all(|open| open.1 >= other.end || other.open.contains(open))
-        })
-    }
-
     pub fn topics(&self) -> impl Iterator<Item = TopicId> + '_ {
         self.partitions.keys().map(|partition| partition.topic)
     }

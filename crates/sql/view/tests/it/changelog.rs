@@ -160,3 +160,113 @@ async fn a_rebuilt_view_corrects_its_topic() {
     assert_eq!(table(&records), ["not from the view".to_owned(), row("ada"), row("bob"), row("eve")]);
     assert_eq!(records.len(), 1 + 3 + 2 * wrong.len(), "only the differences are written");
 }
+
+/// Waits until the last records of the keys in the topic are `rows`, and returns the keys of all its records.
+async fn keys_when(node: &Node, rows: &[&str]) -> Vec<String> {
+    let mut applied = node.shard.watch_applied();
+    while node.shard.catalog().topic("changes").is_none() || table(&written(node, "changes")) != rows {
+        let changed = tokio::time::timeout(TEST_TIMEOUT, applied.changed()).await;
+        assert!(changed.is_ok(), "{:?}", written(node, "changes"));
+    }
+    written(node, "changes").into_iter().map(|(key, ..)| key).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_view_that_is_being_built_writes_only_its_result() {
+    let node = Node::start(ViewOptions { chunk_records: 1, ..options() }).await;
+    let orders = node.topic("orders", 3).await;
+    node.table(ORDERS).await;
+    for partition in 0..3 {
+        node.append(orders, partition, &[(&partition.to_string(), Some(&order("ada", 1)))]).await;
+    }
+
+    node.view(&with_topic(SPEND)).await;
+    assert_eq!(keys_when(&node, &[r#"{"customer":"ada","n":3,"total":3}"#]).await.len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_topic_waits_while_the_view_fails() {
+    let node = Node::start(options()).await;
+    let orders = node.topic("orders", 1).await;
+    node.table(ORDERS).await;
+    node.view(&with_topic("CREATE MATERIALIZED VIEW v AS SELECT sum(12 / amount) FROM orders")).await;
+    keys_when(&node, &[r#"{"sum":null}"#]).await;
+
+    for (key, amount) in [("1", 0), ("2", 3), ("1", 4)] {
+        node.append(orders, 0, &[(key, Some(&order("ada", amount)))]).await;
+    }
+    assert_eq!(keys_when(&node, &[r#"{"sum":7}"#]).await.len(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recreated_view_replaces_the_rows_and_uses_its_natural_key() {
+    let node = Node::start(options()).await;
+    let orders = node.topic("orders", 1).await;
+    node.table(&ORDERS.replace("amount BIGINT", "amount BIGINT, PRIMARY KEY (id)")).await;
+    node.append(orders, 0, &[("1", Some(&order("ada", 5)))]).await;
+
+    for (select, key, row) in [
+        (
+            "DISTINCT ON (customer) customer, amount FROM orders ORDER BY 1, id",
+            r#"{"customer":"ada"}"#,
+            r#"{"customer":"ada","amount":5}"#,
+        ),
+        (
+            "DISTINCT ON (upper(customer)) upper(customer) AS u, id FROM orders",
+            r#"{"u":"ADA"}"#,
+            r#"{"u":"ADA","id":1}"#,
+        ),
+        (
+            "a.id, b.amount FROM orders a LEFT JOIN orders b ON b.id = a.amount",
+            r#"{"id":1}"#,
+            r#"{"id":1,"amount":null}"#,
+        ),
+        (
+            "* FROM (SELECT amount, row_number() OVER (ORDER BY id) AS n FROM orders) t WHERE n <= 3",
+            r#"{"n":1}"#,
+            r#"{"amount":5,"n":1}"#,
+        ),
+    ] {
+        node.view(&with_topic(&format!("CREATE MATERIALIZED VIEW v AS SELECT {select}"))).await;
+        let keys = keys_when(&node, &[row]).await;
+        assert!(keys.iter().any(|found| found == key), "{select}: {keys:?}");
+        node.drop_view("v").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_chosen_key_has_a_record_while_any_row_has_it() {
+    let node = Node::start(options()).await;
+    let orders = node.topic("orders", 1).await;
+    node.table(ORDERS).await;
+    node.view(
+        "CREATE MATERIALIZED VIEW v WITH (topic = 'changes', key = 'customer') AS SELECT id, customer FROM orders",
+    )
+    .await;
+
+    node.append(orders, 0, &[("1", Some(&order("ada", 1))), ("2", Some(&order("ada", 1)))]).await;
+    keys_when(&node, &[r#"{"id":2,"customer":"ada"}"#]).await;
+    node.append(orders, 0, &[("2", None)]).await;
+    keys_when(&node, &[r#"{"id":1,"customer":"ada"}"#]).await;
+    node.append(orders, 0, &[("1", None)]).await;
+    assert_eq!(keys_when(&node, &[]).await, [r#"{"customer":"ada"}"#; 3]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_step_is_written_in_small_batches() {
+    let node = Node::start(options()).await;
+    let orders = node.topic("orders", 1).await;
+    node.table(ORDERS).await;
+    node.view(&with_topic("CREATE MATERIALIZED VIEW v AS SELECT id, repeat(customer, 100000) FROM orders")).await;
+
+    let (keys, value) = (Vec::from_iter((0..60).map(|id| id.to_string())), order("ada", 1));
+    node.append(orders, 0, &Vec::from_iter(keys.iter().map(|key| (&key[..], Some(&value[..]))))).await;
+    node.rows("v").await;
+    let node = node.without_views(options(), async |_| {}).await;
+
+    let partition = crate::harness::id(node.topic_id("changes"), 0);
+    assert_eq!(written(&node, "changes").len(), 60);
+    for offset in (0..60).map(daybook_types::Offset) {
+        assert!(node.shard.read(partition, offset, 1, true).unwrap().to_bytes().unwrap().len() <= 1_000_000);
+    }
+}
