@@ -117,6 +117,7 @@ fn measure_view(status: &ViewStatus) {
     gauge!("daybook_view_lag_seconds", &labels).set(status.lag_ms as f64 / 1000.0);
     gauge!("daybook_view_state_bytes", &labels).set(status.state_bytes as f64);
     gauge!("daybook_view_rows", &labels).set(status.rows as f64);
-    gauge!("daybook_view_stalled", &labels).set(f64::from(matches!(status.state, ViewState::Stalled { .. })));
+    gauge!("daybook_view_stalled", &labels)
+        .set(f64::from(matches!(status.state, ViewState::Stalled { .. }) || status.failure.is_some()));
     counter!("daybook_view_rejected_total", &labels).absolute(status.rejected);
 }

@@ -2,11 +2,16 @@
 //! created, so that order must depend only on the plan.
 
 mod aggregate;
+mod fold;
+mod intervals;
 mod join;
 mod order;
 mod scan;
+mod time;
+pub(crate) mod unique_keys;
 mod window;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, SchemaRef};
@@ -21,6 +26,7 @@ use datafusion::physical_plan::unnest::{ListUnnest, UnnestExec};
 use hashbrown::HashMap;
 
 use crate::batch_plan::SlotPlan;
+use crate::closing::Closing;
 use crate::codec::RowCodec;
 use crate::lineage::{Digest, Lineage};
 use crate::operator::constant::Constant;
@@ -33,6 +39,7 @@ use crate::operator::{Operator, recompute};
 use crate::optimize::{for_maintenance, refuse_changing_functions};
 use crate::state::{Cache, Entry};
 use crate::state_layout::StateLayout;
+use crate::time::ColumnWatermark;
 use crate::{CompileError, Source, SourceId, StateTables};
 
 /// A dataflow's operators, each after its inputs; the last one gives the result.
@@ -50,6 +57,10 @@ pub(crate) struct Node {
     pub key: Option<Vec<usize>>,
     /// Whether its output has no retractions.
     pub append_only: bool,
+    /// The columns of its output that have a watermark.
+    pub watermarks: BTreeMap<usize, ColumnWatermark>,
+    /// Set if the key of its state has a watermark.
+    pub closing: Option<Closing>,
     pub lineage: Lineage,
     pub name: &'static str,
     pub detail: String,
@@ -118,7 +129,10 @@ impl Compiler<'_> {
         match plan {
             LogicalPlan::TableScan(scan) => self.scan(scan),
             LogicalPlan::Projection(projection) => {
-                let input = self.plan(&projection.input)?;
+                let input = match &*projection.input {
+                    LogicalPlan::Window(window) => self.timed_window(window, Some(projection))?,
+                    other => self.plan(other)?,
+                };
                 self.projection(projection, input)
             }
             LogicalPlan::Filter(filter) => {
@@ -126,7 +140,7 @@ impl Compiler<'_> {
                     Some(first) => self.numbered(first)?,
                     None => self.plan(&filter.input)?,
                 };
-                self.filter(&filter.predicate, filter.input.schema(), input)
+                self.timed_filter(&filter.predicate, filter.input.schema(), input)
             }
             LogicalPlan::SubqueryAlias(alias) => self.plan(&alias.input),
             LogicalPlan::Subquery(subquery) => self.plan(&subquery.subquery),
@@ -137,13 +151,10 @@ impl Compiler<'_> {
             }
             LogicalPlan::Aggregate(aggregate) => {
                 let input = self.plan(&aggregate.input)?;
-                self.aggregate(aggregate, input)
+                self.closing_aggregate(aggregate, input)
             }
-            LogicalPlan::Window(window) => {
-                let input = self.plan(&window.input)?;
-                self.window(window, input)
-            }
-            LogicalPlan::Join(join) => self.join(join),
+            LogicalPlan::Window(window) => self.timed_window(window, None),
+            LogicalPlan::Join(join) => self.closing_join(join),
             LogicalPlan::Sort(sort) => self.sort(sort),
             LogicalPlan::Limit(limit) => self.limit(limit),
             LogicalPlan::Unnest(unnest) => self.unnest(unnest),
@@ -160,7 +171,11 @@ impl Compiler<'_> {
         let detail = list(&projection.expr);
         let schema = Arc::clone(projection.schema.inner());
         let columns = self.nodes[input].lineage.expressions(&projection.expr, projection.input.schema())?;
-        Ok(self.project(expressions, columns, schema, input, places.flatten(), detail))
+
+        let watermarks = self.watermarks_of(&projection.expr, projection.input.schema(), input);
+        let node = self.project(expressions, columns, schema, input, places.flatten(), detail);
+        self.nodes[node].watermarks = watermarks;
+        Ok(node)
     }
 
     fn project(
@@ -179,15 +194,23 @@ impl Compiler<'_> {
         }
 
         let lineage = Lineage { rows: self.nodes[input].lineage.rows, columns };
+        let watermarks = self.passed_watermarks(expressions.iter().map(place_of_column), &[input]);
         let project = Project { expressions, schema: Arc::clone(&schema) };
-        self.add(project, vec![input], schema, key, lineage, NodeDescription::new("Project", detail))
+
+        let node = self.add(project, vec![input], schema, key, lineage, NodeDescription::new("Project", detail));
+        self.nodes[node].watermarks = watermarks;
+        node
     }
 
     fn filter(&mut self, predicate: &Expr, schema: &DFSchema, input: usize) -> Result<usize, CompileError> {
         let filter = Filter { predicate: self.expression(predicate, schema)? };
         let lineage = self.nodes[input].lineage.filtered(predicate, schema)?;
         let (key, schema) = (self.nodes[input].key.clone(), Arc::clone(&self.nodes[input].schema));
-        Ok(self.add(filter, vec![input], schema, key, lineage, NodeDescription::new("Filter", predicate)))
+
+        let watermarks = self.nodes[input].watermarks.clone();
+        let node = self.add(filter, vec![input], schema, key, lineage, NodeDescription::new("Filter", predicate));
+        self.nodes[node].watermarks = watermarks;
+        Ok(node)
     }
 
     fn union(&mut self, inputs: Vec<usize>, schema: &SchemaRef) -> Result<usize, CompileError> {
@@ -203,7 +226,11 @@ impl Compiler<'_> {
 
         let lineage = self.lineage("union", Vec::new(), &inputs, schema);
         let union = Union { schema: Arc::clone(schema) };
-        Ok(self.add(union, inputs, Arc::clone(schema), None, lineage, NodeDescription::new("Union", "")))
+
+        let watermarks = self.passed_watermarks((0..schema.fields().len()).map(Some), &inputs);
+        let node = self.add(union, inputs, Arc::clone(schema), None, lineage, NodeDescription::new("Union", ""));
+        self.nodes[node].watermarks = watermarks;
+        Ok(node)
     }
 
     fn constant(&mut self, plan: &LogicalPlan) -> Result<usize, CompileError> {
@@ -240,7 +267,11 @@ impl Compiler<'_> {
 
         let columns = unnest.exec_columns.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
         let flat_map = FlatMap { plan, input: input_schema, output: Arc::clone(&output) };
-        Ok(self.add(flat_map, vec![input], output, None, lineage, NodeDescription::new("Unnest", columns)))
+
+        let watermarks = self.passed_watermarks(unnest.dependency_indices.iter().copied().map(Some), &[input]);
+        let node = self.add(flat_map, vec![input], output, None, lineage, NodeDescription::new("Unnest", columns));
+        self.nodes[node].watermarks = watermarks;
+        Ok(node)
     }
 
     /// Runs a DataFusion operator over the rows of the changed keys. `node` has a leaf in place of its input.
@@ -264,6 +295,8 @@ impl Compiler<'_> {
             key_codec: self.codec_of(&keys, &input_arrow)?,
             is_global: keys.is_empty() && matches!(node, LogicalPlan::Aggregate(_)),
             keys,
+            arguments: self.expressions(&crate::row_expressions(node), input_schema)?,
+            failures: Default::default(),
             input_codec: codec(&input_arrow)?,
             input: input_arrow,
             output_codec: codec(&output)?,
@@ -300,16 +333,37 @@ impl Compiler<'_> {
 
         let append_only = !operator.retracts() && inputs.iter().all(|input| self.nodes[*input].append_only);
         let operator = NodeOperator::Other(Box::new(operator));
-        self.nodes.push(Node { operator, inputs, schema, key, append_only, lineage, name, detail });
+        let watermarks = BTreeMap::new();
+        self.nodes.push(Node {
+            operator,
+            inputs,
+            schema,
+            key,
+            append_only,
+            watermarks,
+            closing: None,
+            lineage,
+            name,
+            detail,
+        });
         self.nodes.len() - 1
     }
 
     /// State of the node that is added next.
     fn cache<E: Entry>(&self, name: &str) -> Result<Cache<E>, CompileError> {
+        self.cache_of(self.table_number(), name)
+    }
+
+    fn cache_of<E: Entry>(&self, number: u32, name: &str) -> Result<Cache<E>, CompileError> {
         let Some(tables) = &self.state.tables else { return Ok(Cache::new(None, true)) };
-        let table = tables.table(&format!("op{}/{name}", self.table_number()))?;
+        let table = tables.table(&format!("op{number}/{name}"))?;
         let fresh = table.scan(&[]).next().transpose()?.is_none();
         Ok(Cache::new(Some(table), fresh))
+    }
+
+    /// Whether the node that is added next has stored state of this name. A view continues with the operator that built it.
+    fn has_state(&self, name: &str) -> bool {
+        self.state.tables.as_ref().is_some_and(|tables| tables.has_table(&format!("op{}/{name}", self.table_number())))
     }
 
     /// The number in the table names of the node that is added next.
@@ -323,6 +377,11 @@ impl Compiler<'_> {
 
     fn expression(&self, expression: &Expr, schema: &DFSchema) -> Result<Arc<dyn PhysicalExpr>, CompileError> {
         refuse_subqueries(expression)?;
+        if expression.exists(|part| Ok(daybook_query::TimeCondition::of(part).is_some()))? {
+            let reason = "it depends on both sides of a join or subquery; compare now() with a column of one side";
+            return Err(CompileError::unsupported("this comparison with now()", reason));
+        }
+
         let context = PhysicalPlanningContext::default();
         Ok(create_physical_expr(expression, schema, self.session.execution_props(), &context)?)
     }

@@ -1,5 +1,7 @@
 //! The dataflow: its operators in topological order, and their state.
 
+mod failing_rows;
+
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::SchemaRef;
@@ -9,10 +11,13 @@ use daybook_kv::{Table, TablesBatch};
 use hashbrown::HashMap;
 
 use crate::codec::RowCodec;
+use crate::compile::unique_keys::unique_keys;
 use crate::compile::{CompiledOperators, Node, NodeOperator, compile_plan};
+use crate::operator::StepContext;
+use crate::operator::source::SourceKind;
 use crate::state::{Size, State};
 use crate::state_layout::StateLayout;
-use crate::{CompileError, DataflowError, Input, Source, SourceId, StateTables, ZBatch};
+use crate::{CompileError, DataflowError, Failure, Growth, Input, Source, SourceId, StateTables, Times, ZBatch};
 
 /// The table and the key of the [`StateLayout`].
 const ABOUT: &str = "dataflow";
@@ -24,8 +29,10 @@ pub struct Dataflow {
     codec: RowCodec,
     nodes: Vec<RunningNode>,
     root: usize,
+    unique_keys: Vec<Vec<usize>>,
     about: Option<Table>,
     layout: StateLayout,
+    times: Times,
     memory_bytes_max: usize,
     /// A step was done, in this process or before the state was committed.
     started: bool,
@@ -34,12 +41,15 @@ pub struct Dataflow {
     /// There was no step since the last commit.
     committed: bool,
     failed: bool,
+    /// Those of the last step.
+    failures: Vec<Failure>,
 }
 
 struct RunningNode {
     node: Node,
     /// An empty batch per input, used when that input is unchanged.
     nothing: Vec<ZBatch>,
+    failed_rows: failing_rows::FailedRows,
     rows_in: u64,
     rows_out: u64,
 }
@@ -57,6 +67,7 @@ pub struct OperatorStatus {
     /// State rows in memory and their approximate size. State that is only on disk is not counted.
     pub state_rows: u64,
     pub state_bytes: u64,
+    pub growth: Growth,
 }
 
 /// Compiles `plan`, which must come from [`crate::optimize_for_maintenance`]. Resumes from committed state if there is
@@ -85,13 +96,16 @@ pub fn compile(
         codec,
         nodes: running(nodes),
         root,
+        unique_keys: unique_keys(plan, sources),
         about,
         layout,
+        times: Times::default(),
         memory_bytes_max: state.memory_bytes_max,
         started: kept.is_some(),
         layout_committed: stored.is_some(),
         committed: false,
         failed: false,
+        failures: Vec::new(),
     })
 }
 
@@ -99,7 +113,7 @@ fn running(nodes: Vec<Node>) -> Vec<RunningNode> {
     let schemas = nodes.iter().map(|node| Arc::clone(&node.schema)).collect::<Vec<_>>();
     let start = |node: Node| {
         let nothing = node.inputs.iter().map(|input| ZBatch::empty(Arc::clone(&schemas[*input]))).collect();
-        RunningNode { node, nothing, rows_in: 0, rows_out: 0 }
+        RunningNode { node, nothing, failed_rows: Vec::new(), rows_in: 0, rows_out: 0 }
     };
     nodes.into_iter().map(start).collect()
 }
@@ -115,9 +129,29 @@ impl Dataflow {
         self.nodes[self.root].node.key.clone()
     }
 
+    /// All sets of columns that are known to identify a row of the result, beginning with the most natural one.
+    pub fn unique_keys(&self) -> Vec<Vec<usize>> {
+        self.unique_keys.iter().cloned().chain(self.key()).collect()
+    }
+
     /// Identifies the meaning and the encoding of the state and the result. Equal fingerprints have interchangeable state.
     pub fn fingerprint(&self) -> u128 {
         self.layout.fingerprint.0
+    }
+
+    /// The times of the next step. Raise a watermark only for the step that has the last rows before it.
+    pub fn times_mut(&mut self) -> &mut Times {
+        &mut self.times
+    }
+
+    /// The earliest value of the clock at which the result can change without input; `i64::MAX` if no row waits for one.
+    /// `None` if the query does not use the clock.
+    pub fn due_us(&self) -> Option<i64> {
+        let due_us = |running: &RunningNode| match &running.node.operator {
+            NodeOperator::Source(_) => None,
+            NodeOperator::Other(operator) => operator.due_us(),
+        };
+        self.nodes.iter().filter_map(due_us).min()
     }
 
     /// Applies all `inputs` together and returns the change to the result. The change is consolidated: no row appears
@@ -128,7 +162,7 @@ impl Dataflow {
         }
         // Committed state can be evicted from memory.
         if std::mem::take(&mut self.committed) && self.size().bytes > self.memory_bytes_max {
-            self.nodes.iter_mut().flat_map(RunningNode::states_mut).for_each(State::shrink);
+            self.evict();
         }
         // A step that fails leaves some operators changed and some not.
         self.failed = true;
@@ -136,6 +170,12 @@ impl Dataflow {
         self.started = true;
         self.failed = false;
         Ok(change)
+    }
+
+    /// How the last step changed the set of failing rows, which the result lacks. The batch query fails exactly if the
+    /// weights of all steps have a positive sum.
+    pub fn take_failures(&mut self) -> Vec<Failure> {
+        std::mem::take(&mut self.failures)
     }
 
     /// The keyed changes of the last step that had no effect, because their key has a later timestamp in another partition.
@@ -148,7 +188,7 @@ impl Dataflow {
     }
 
     fn run(&mut self, inputs: Vec<(SourceId, Input)>) -> Result<ZBatch, DataflowError> {
-        let first = !self.started;
+        let mut context = StepContext { first: !self.started, times: &self.times };
         let mut given: HashMap<SourceId, Vec<Input>> = HashMap::new();
         for (source, input) in inputs {
             // A source named in the query text is absent from the plan if the result does not depend on it. Its input
@@ -157,19 +197,47 @@ impl Dataflow {
         }
         let mut changes: Vec<Option<ZBatch>> = Vec::with_capacity(self.nodes.len());
         for running in &mut self.nodes {
-            let change = running.step(&changes, &mut given, first)?;
+            let change = running.step(&changes, &mut given, &mut context)?;
+            if let (Some(closing), NodeOperator::Other(operator)) =
+                (&mut running.node.closing, &mut running.node.operator)
+            {
+                closing.step(operator.states_mut(), context.times)?;
+            }
             changes.push(change.filter(|change| !change.is_empty()));
         }
+
+        self.failures = failing_rows::collect(&mut self.nodes, &changes, &mut context)?;
         let Some(change) = changes.swap_remove(self.root) else { return Ok(ZBatch::empty(self.schema())) };
         Ok(change.with_schema(&self.schema)?.consolidate(&self.codec)?)
     }
 
+    /// Forgets the oldest deleted keys of a partition of a keyed source, while `is_final` accepts their offset and timestamp.
+    /// Any later change of such a key is applied.
+    pub fn forget_deletions(
+        &mut self,
+        id: SourceId,
+        partition: i32,
+        is_final: &dyn Fn(i64, i64) -> bool,
+    ) -> Result<(), DataflowError> {
+        for running in &mut self.nodes {
+            if let NodeOperator::Source(source) = &mut running.node.operator
+                && source.id == id
+                && let SourceKind::Keyed { rows, .. } = &mut source.kind
+            {
+                rows.deletions.forget(&mut rows.last, partition, is_final).inspect_err(|_| self.failed = true)?;
+            }
+        }
+        Ok(())
+    }
+
     /// The operators, the one that gives the result first, each before its inputs.
     pub fn operators(&self) -> Vec<OperatorStatus> {
+        let growth = Growth::of_states(self.nodes.iter().map(|running| &running.node));
+
         let mut operators = Vec::new();
         let mut waiting = vec![(self.root, 0)];
         while let Some((at, depth)) = waiting.pop() {
-            operators.push(self.nodes[at].status(depth));
+            operators.push(self.nodes[at].status(depth, growth[at]));
             waiting.extend(self.nodes[at].node.inputs.iter().rev().map(|input| (*input, depth + 1)));
         }
         operators
@@ -183,6 +251,11 @@ impl Dataflow {
     /// The approximate size of the state in memory, in bytes.
     pub fn state_bytes(&self) -> usize {
         self.size().bytes
+    }
+
+    /// Frees about half of the state in memory, as far as it is committed.
+    pub fn evict(&mut self) {
+        self.nodes.iter_mut().flat_map(RunningNode::states_mut).for_each(State::shrink);
     }
 
     fn size(&self) -> Size {
@@ -222,25 +295,28 @@ impl RunningNode {
         &mut self,
         changes: &[Option<ZBatch>],
         given: &mut HashMap<SourceId, Vec<Input>>,
-        first: bool,
+        context: &mut StepContext<'_>,
     ) -> Result<Option<ZBatch>, DataflowError> {
         let change = match &mut self.node.operator {
             NodeOperator::Source(source) => {
                 source.outranked.clear();
+                source.origins.clear();
                 let Some(inputs) = given.remove(&source.id) else { return Ok(None) };
                 let parts = inputs.into_iter().map(|input| source.take_in(input)).collect::<Result<_, _>>()?;
                 ZBatch::concat(&source.schema, parts)?
             }
             NodeOperator::Other(operator) => {
                 let inputs = &self.node.inputs;
-                if !first && inputs.iter().all(|input| changes[*input].is_none()) {
+                if !context.first && !operator.follows_time() && inputs.iter().all(|input| changes[*input].is_none()) {
                     return Ok(None);
                 }
                 let inputs = inputs.iter().zip(&self.nothing);
                 let inputs = inputs.map(|(input, nothing)| changes[*input].as_ref().unwrap_or(nothing));
                 let inputs = inputs.collect::<Vec<_>>();
                 self.rows_in += inputs.iter().map(|input| input.len() as u64).sum::<u64>();
-                operator.step(&inputs, first)?
+                let (change, failed_rows) = failing_rows::step(&mut **operator, &inputs, context)?;
+                self.failed_rows = failed_rows;
+                change
             }
         };
         self.rows_out += change.len() as u64;
@@ -248,20 +324,24 @@ impl RunningNode {
     }
 
     fn states(&self) -> Vec<&dyn State> {
-        match &self.node.operator {
+        let mut states = match &self.node.operator {
             NodeOperator::Source(source) => crate::operator::Operator::states(&**source),
             NodeOperator::Other(operator) => operator.states(),
-        }
+        };
+        states.extend(self.node.closing.iter().map(|closing| &closing.keys.0 as &dyn State));
+        states
     }
 
     fn states_mut(&mut self) -> Vec<&mut dyn State> {
-        match &mut self.node.operator {
+        let mut states = match &mut self.node.operator {
             NodeOperator::Source(source) => crate::operator::Operator::states_mut(&mut **source),
             NodeOperator::Other(operator) => operator.states_mut(),
-        }
+        };
+        states.extend(self.node.closing.iter_mut().map(|closing| &mut closing.keys.0 as &mut dyn State));
+        states
     }
 
-    fn status(&self, depth: usize) -> OperatorStatus {
+    fn status(&self, depth: usize, growth: Growth) -> OperatorStatus {
         let mut size = Size::default();
         self.states().into_iter().for_each(|state| size.add(state.size()));
         OperatorStatus {
@@ -272,6 +352,7 @@ impl RunningNode {
             rows_out: self.rows_out,
             state_rows: size.rows as u64,
             state_bytes: size.bytes as u64,
+            growth,
         }
     }
 }

@@ -35,7 +35,7 @@ impl CompileError {
 /// A failed step. The dataflow in memory is unusable; reopen it from its committed state.
 #[derive(Debug, Error)]
 pub enum DataflowError {
-    /// An expression failed over a row, such as a division by zero or a cast.
+    /// A computation failed for a reason that is not a [`crate::Failure`] of one row or group.
     #[error("can't compute the query over its new input: {0}")]
     Compute(#[from] DataFusionError),
     #[error(transparent)]

@@ -10,18 +10,23 @@
 mod arena;
 mod batch;
 mod batch_plan;
+mod closing;
 mod codec;
 mod compile;
 mod dataflow;
 mod error;
 mod exact_sum;
+mod failure;
+mod growth;
 mod input;
 mod lineage;
 mod operator;
 mod optimize;
+mod ordered_row;
 mod state;
 mod state_layout;
 mod state_tables;
+mod time;
 mod varint;
 
 #[cfg(test)]
@@ -32,6 +37,10 @@ pub use batch::ZBatch;
 pub use codec::with_one_zero;
 pub use dataflow::{Dataflow, OperatorStatus, compile};
 pub use error::{CompileError, DataflowError};
+pub use failure::{Failure, Origin, evaluate_rows, row_expressions};
+pub use growth::Growth;
 pub use input::{Input, KeyedChange, Source, SourceId};
+pub use lineage::type_digest;
 pub use optimize::optimize_for_maintenance;
 pub use state_tables::StateTables;
+pub use time::Times;

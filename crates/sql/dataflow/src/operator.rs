@@ -8,20 +8,71 @@ pub(crate) mod join;
 pub(crate) mod not_in;
 pub(crate) mod project;
 pub(crate) mod recompute;
+pub(crate) mod sessions;
 pub(crate) mod source;
+pub(crate) mod time_filter;
 pub(crate) mod top_n;
 pub(crate) mod union;
+pub(crate) mod window;
 
+use std::sync::Arc;
+
+use datafusion::physical_expr::PhysicalExpr;
+
+use crate::failure::Failures;
 use crate::state::State;
-use crate::{DataflowError, ZBatch};
+use crate::{DataflowError, Growth, Times, ZBatch};
+
+/// What an operator knows about a step, in addition to its inputs.
+pub(crate) struct StepContext<'a> {
+    /// Whether this is the first step, before which the output is empty.
+    pub first: bool,
+    /// The times at the end of the step. The inputs of this step can still have rows before its watermarks.
+    pub times: &'a Times,
+}
 
 pub(crate) trait Operator: Send {
-    /// Returns the change to the output. `first` marks the first step, before which the output is empty.
-    fn step(&mut self, inputs: &[&ZBatch], first: bool) -> Result<ZBatch, DataflowError>;
+    /// Returns the change to the output.
+    fn step(&mut self, inputs: &[&ZBatch], context: &mut StepContext<'_>) -> Result<ZBatch, DataflowError>;
+
+    /// Whether the operator also needs the steps in which only the times change.
+    fn follows_time(&self) -> bool {
+        false
+    }
+
+    /// The earliest value of the clock at which the output can change without input. `None` if it ignores the clock.
+    fn due_us(&self) -> Option<i64> {
+        None
+    }
+
+    /// The expressions that are evaluated over each row of an input. Rows over which one fails are removed from it.
+    fn row_expressions(&self, _input: usize) -> Vec<Arc<dyn PhysicalExpr>> {
+        Vec::new()
+    }
+
+    /// Whether a step evaluates those expressions before it changes state. They are then checked only if it fails.
+    fn evaluates_first(&self) -> bool {
+        self.states().is_empty()
+    }
+
+    /// The pairs or groups that have failed in this step.
+    fn failures(&mut self) -> Option<&mut Failures> {
+        None
+    }
 
     /// Whether insertions into the inputs can cause a retraction in the output.
     fn retracts(&self) -> bool {
         true
+    }
+
+    /// How the state grows if the inputs grow with every record.
+    fn growth(&self) -> Growth {
+        if self.states().is_empty() { Growth::Bounded } else { Growth::WithRows }
+    }
+
+    /// The same for the rows of the output.
+    fn output_growth(&self) -> Growth {
+        Growth::WithRows
     }
 
     fn states(&self) -> Vec<&dyn State> {

@@ -11,6 +11,7 @@ mod streams;
 mod system_table;
 mod topics;
 mod views;
+mod watermarks;
 
 use std::sync::Arc;
 
@@ -23,17 +24,19 @@ pub(crate) use relations::{RelationInfo, RelationKind, relations};
 use crate::names::SessionNames;
 
 /// The relations of the schema `daybook`.
-pub(crate) const DAYBOOK: [&str; 10] = [
+pub(crate) const DAYBOOK: [&str; 12] = [
     "acls",
     "consumer_groups",
     "definitions",
     "errors",
+    "indexes",
     "partitions",
     "source_tables",
     "sources",
     "streams",
     "topics",
     "views",
+    "watermarks",
 ];
 
 /// Looks up a relation in a system schema.
@@ -56,7 +59,9 @@ fn daybook_table(names: &SessionNames, name: &str) -> Result<Option<Arc<dyn Tabl
         "streams" => Arc::new(streams::Streams::new(privileges)),
         "consumer_groups" => Arc::new(consumer_groups::consumer_groups(privileges)),
         "views" => Arc::new(views::views(names)),
-        "errors" => Arc::new(views::errors(privileges)),
+        "indexes" => Arc::new(views::indexes(names)),
+        "watermarks" => Arc::new(watermarks::watermarks(privileges)),
+        "errors" => Arc::new(views::errors(names)),
         "sources" => Arc::new(sources::sources(privileges)),
         "source_tables" => Arc::new(sources::tables(privileges)),
         "definitions" => Arc::new(definitions::definitions(privileges)),

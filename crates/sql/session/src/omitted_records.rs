@@ -55,6 +55,12 @@ pub(crate) fn of_view(name: Option<&str>, summary: &RejectedSummary, privileges:
     SqlError { hint, ..SqlError::new(WARNING, message) }
 }
 
+/// The notice for a view that omits failing rows.
+pub(crate) fn of_failing_rows(name: &str) -> SqlError {
+    SqlError::new(WARNING, format!("view \"{name}\" has rows that fail, and omits them"))
+        .with_hint("SELECT * FROM daybook.errors lists them")
+}
+
 /// The reason for a rejection quotes the record.
 fn without_details(subject: &str) -> SqlError {
     SqlError::new(WARNING, format!("{subject} rejected records"))

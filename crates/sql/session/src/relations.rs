@@ -29,7 +29,7 @@ use crate::read_at::ReadAt;
 const REPORTED_SCAN_RECORDS_MIN: u64 = 1000;
 
 /// A table over a topic, or events.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct TopicScan {
     pub relation: Arc<Relation>,
     /// Whether the user may learn the number of records.
@@ -39,6 +39,21 @@ pub(crate) struct TopicScan {
 }
 
 impl TopicScan {
+    /// The table's watermark at the position of the statement.
+    pub fn watermark_us(&self) -> Result<Option<i64>, SqlError> {
+        let (topics, lsn) = (self.relation.topics(&self.shard.catalog()).unwrap_or_default(), self.at.lsn());
+        let Some(id) = topics.first().and_then(|topic| self.relation.watermark_id(*topic)) else { return Ok(None) };
+
+        match self.shard.watermark_at(id, lsn) {
+            (time_us, true) => Ok(time_us),
+            _ => Err(SqlError::invalid_parameter(format!(
+                "the watermark of {} as of LSN {lsn} is no longer available",
+                self.relation
+            ))
+            .with_hint("replace EMIT ON WINDOW CLOSE with a condition on window_end")),
+        }
+    }
+
     /// Whether a client that compares this column with a value can expect a lookup. If a table declares no key, any of
     /// its columns can be the key.
     fn is_key(&self, name: &str) -> bool {
@@ -70,7 +85,7 @@ impl TopicScan {
             format!("{relation} has no usable index on \"{column}\", so the query scans up to {records} records");
         let hint = match relation {
             Relation::Table { .. } => {
-                "a materialized view is indexed by its GROUP BY columns, or by the PRIMARY KEY of its table"
+                "a materialized view is indexed by its GROUP BY columns, by the PRIMARY KEY of its table, or with CREATE INDEX"
             }
             Relation::Events { .. } => "WHERE stream = '…' uses the stream index, once that is built",
         };
@@ -129,15 +144,16 @@ pub(crate) struct ViewScan {
 }
 
 impl ViewScan {
-    /// Looks up the rows if the filters specify the full key.
+    /// Looks up the rows if the filters specify the key or the columns of an index.
     fn lookup(&self, filters: &[Expr]) -> Result<Option<Vec<RecordBatch>>, SnapshotError> {
-        self.key(filters).map_or(Ok(None), |key| self.view.lookup(self.at.lsn(), &key))
+        let found =
+            self.view.lookup_columns().into_iter().find_map(|columns| Some((self.values(&columns, filters)?, columns)));
+        found.map_or(Ok(None), |(values, columns)| self.view.lookup_by(self.at.lsn(), &columns, &values))
     }
 
-    /// The key, if the filters specify all its columns.
-    fn key(&self, filters: &[Expr]) -> Option<Vec<ScalarValue>> {
+    /// The values of the columns, if the filters specify all of them.
+    fn values(&self, columns: &[usize], filters: &[Expr]) -> Option<Vec<ScalarValue>> {
         let schema = self.view.schema();
-        let columns = self.view.key()?;
         let value = |column: &usize| {
             let field = schema.field(*column);
             let found = filters.iter().find_map(|filter| fixed(filter, field.name()))?;
@@ -244,6 +260,10 @@ pub(crate) fn snapshot_error(error: &SnapshotError) -> SqlError {
         SnapshotError::Stalled { .. } => SqlError::new(sqlstate::SYSTEM_ERROR, message).with_hint(
             "daybook.views shows its state; a view that is created again has only the records that still exist",
         ),
+        SnapshotError::Failing { .. } => SqlError::new(sqlstate::SYSTEM_ERROR, message).with_hint(
+            "daybook.errors lists them; correct them, or omit them with ALTER MATERIALIZED VIEW … SET (on_error = 'skip')",
+        ),
+        SnapshotError::Replaced { .. } => SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint("run the statement again"),
         SnapshotError::Dropped { .. } => SqlError::new(sqlstate::UNDEFINED_TABLE, message),
         SnapshotError::Unreadable { .. } => SqlError::new(sqlstate::IO_ERROR, message),
     }

@@ -31,6 +31,8 @@ enum Kind {
     Zone,
     Stage,
     /// One of these values, ignoring case.
+    Choice(&'static [&'static str]),
+    /// One of these names for the same value, ignoring case.
     OneOf(&'static [&'static str]),
     /// Read-only.
     Fixed,
@@ -64,6 +66,24 @@ const ROWS: &[Row] = &[
         "off",
         Kind::Boolean,
         "Recompute a view from the log when the requested LSN is not in its history.",
+    ),
+    row(
+        "daybook.partial_history",
+        "off",
+        Kind::Boolean,
+        "Let AS OF use the remaining records if some have been removed.",
+    ),
+    row(
+        "daybook.on_error",
+        "fail",
+        Kind::Choice(&["fail", "skip"]),
+        "What a query does with a row over which an expression fails.",
+    ),
+    row(
+        "daybook.allow_data_loss",
+        "off",
+        Kind::Boolean,
+        "Let a statement rebuild a view although some of its input has been removed.",
     ),
     row(
         "daybook.batch_rows",
@@ -245,6 +265,18 @@ impl Settings {
         self.values.get("daybook.ack").and_then(|value| value.parse().ok()).unwrap_or(Stage::Applied)
     }
 
+    pub fn skips_errors(&self) -> bool {
+        self.values.get("daybook.on_error").is_some_and(|value| value == "skip")
+    }
+
+    pub fn partial_history(&self) -> bool {
+        self.values.get("daybook.partial_history").is_some_and(|value| value == "on")
+    }
+
+    pub fn allows_data_loss(&self) -> bool {
+        self.values.get("daybook.allow_data_loss").is_some_and(|value| value == "on")
+    }
+
     pub fn rebuild(&self) -> bool {
         self.values.get("daybook.rebuild").is_some_and(|value| value == "on")
     }
@@ -308,6 +340,9 @@ fn checked(row: &Row, value: &str) -> Result<String, SqlError> {
         Kind::Zone => zone(value).ok_or_else(|| {
             invalid().with_hint("a name of the IANA database (Europe/Berlin) or an offset from UTC (+02:00)")
         }),
+        Kind::Choice(names) => Some(value.to_ascii_lowercase())
+            .filter(|value| names.contains(&value.as_str()))
+            .ok_or_else(|| invalid().with_hint(format!("use {}", names.join(" or ")))),
         Kind::OneOf(names) => match names.iter().find(|name| name.eq_ignore_ascii_case(value)) {
             Some(_) => Ok(names[0].to_owned()),
             None => {

@@ -13,8 +13,11 @@ use daybook_shards::MissedOffsets;
 use daybook_types::{Lsn, TimestampMs, TopicId};
 
 use crate::change_history::{Change, Window};
-use crate::changelog::Changelog;
+use crate::changelog::{Changelog, ChangelogKey};
 use crate::compiled::{output_schema, refused};
+use crate::failing_rows::FailingRows;
+use crate::failure_history::FailureHistory;
+use crate::index::Indexes;
 use crate::position::Position;
 use crate::rebuild::StoredInput;
 use crate::rejected::RejectedRecords;
@@ -23,6 +26,7 @@ use crate::row_codec::{EncodedRows, RowCodec};
 use crate::runner::{RunError, Runner};
 use crate::shared::Published;
 use crate::step::{InputRelation, Live, cannot_encode, relation_failed, state_failed};
+use crate::upstream::Upstream;
 
 const META: &str = "view";
 const RESULT: &str = "result";
@@ -33,6 +37,7 @@ const POSITION: &[u8] = b"position";
 const PROGRESS: &[u8] = b"progress";
 const TOPICS: &[u8] = b"topics";
 const REJECTED: &[u8] = b"rejected";
+const FAILURES: &[u8] = b"failures";
 const MISSED: &[u8] = b"missed";
 /// Followed by the relation's id.
 const DECODER: &str = "decoder ";
@@ -47,8 +52,6 @@ struct Progress {
     has_stepped: bool,
     rows: u64,
     result_bytes: u64,
-    /// Entries written to the changelog topic.
-    emitted: u64,
     time: TimestampMs,
 }
 
@@ -63,13 +66,14 @@ struct LoadedCheckpoint {
 impl<'a> Live<'a> {
     /// Opens the stored state, or starts empty.
     pub fn open(runner: &'a Runner) -> Result<Self, RunError> {
+        runner.wait_for_earlier_run()?;
         let tables = open_tables(runner)?;
         let meta = tables.table(META).map_err(state_failed)?;
         check_definition(runner, &meta)?;
         let found = read_meta(runner, &meta)?;
         let is_new = found.is_none();
 
-        let state = StateTables::stored(tables.clone()).with_memory_bytes_max(runner.options.memory_bytes_max);
+        let state = StateTables::stored(tables.clone());
         let dataflow = runner.compiled.dataflow(state).map_err(|error| match error {
             CompileError::StateOfAnotherPlan => RunError::Rebuild(error.to_string()),
             CompileError::State(error) => RunError::Rebuild(error.to_string()),
@@ -83,25 +87,30 @@ impl<'a> Live<'a> {
         let missed = read_missed(&meta)?;
         let LoadedCheckpoint { position, progress, topics, rejected } = found;
         let result = tables.table(RESULT).map_err(state_failed)?;
-        let bytes_max = runner.options.memory_bytes_max;
+        let bytes_max = runner.memory.claim(progress.result_bytes as usize);
         let result = ResultRows::open(result, progress.rows as i64, progress.result_bytes, bytes_max).map_err(lost)?;
         let window = open_window(runner, &tables, &codec, &position, progress.is_exact)?;
         if !is_new {
             tracing::info!(view = %runner.shared.name, lsn = %position.lsn, "view resumes from its checkpoint");
         }
-        let changelog = match &runner.definition.topic {
-            Some((topic, partitions)) => Some(Changelog::open(runner, topic, *partitions, progress.emitted)?),
-            None => None,
-        };
+
+        let key = ChangelogKey::new(codec.schema(), dataflow.unique_keys(), runner.definition.key.as_deref());
+        let key = key.map_err(|error| RunError::Stalled(format!("{error}; set the option to existing columns")))?;
+        let changelog =
+            runner.definition.topic.as_ref().map(|(topic, partitions)| Changelog::new(topic, *partitions, key));
 
         let kept = Published {
             tables: tables.clone(),
             codec: Arc::clone(&codec),
             result,
+            indexes: Indexes::open(&tables, &codec)?,
             window,
+            failing: FailingRows::open(&tables)?,
             lsn: position.lsn,
             is_exact: progress.is_exact,
         };
+        *runner.shared.failures.lock() =
+            FailureHistory::open(meta.get(FAILURES).map_err(lost)?, runner.definition.skips_errors)?;
         *runner.shared.kept.write() = Some(kept);
         *runner.shared.rejected.lock() = rejected;
         let mut about = runner.shared.about.lock();
@@ -117,6 +126,9 @@ impl<'a> Live<'a> {
 
         Ok(Self {
             runner,
+            views: Upstream::open_all(runner, &tables)?,
+            index_build: None,
+            opened_at: runner.shard.applied().max(position.lsn),
             tables,
             dataflow,
             codec,
@@ -136,6 +148,7 @@ impl<'a> Live<'a> {
             is_dirty: false,
             checkpointed: Instant::now(),
             ticked: Instant::now(),
+            requested_tick: None,
         })
     }
 
@@ -159,27 +172,37 @@ impl<'a> Live<'a> {
         let options = &self.runner.options;
         let is_late = self.is_dirty && self.checkpointed.elapsed() >= options.checkpoint_interval;
         let kept = self.runner.shared.kept.read();
-        let kept_bytes = kept.as_ref().map_or(0, |kept| kept.result.dirty_bytes() + kept.window.dirty_bytes());
+        let kept_bytes = kept.as_ref().map_or(0, |kept| {
+            kept.result.dirty_bytes()
+                + kept.indexes.dirty_bytes
+                + kept.window.dirty_bytes()
+                + kept.failing.dirty_bytes()
+        });
         let bytes_max = if self.is_exact { options.live_dirty_bytes_max } else { options.dirty_bytes_max };
         let is_temporary = self.runner.version == Lsn(0);
         let is_urgent = self.is_checkpoint_urgent && !is_temporary;
-        is_urgent || is_late || kept_bytes + self.dataflow.dirty_bytes() > bytes_max
+        drop(kept);
+
+        let dirty_bytes = kept_bytes + self.consumed_bytes() + self.dataflow.dirty_bytes();
+        is_urgent || is_late || dirty_bytes > bytes_max || self.exceeds_memory_share(dirty_bytes)
     }
 
     /// Makes everything up to the position durable.
     pub fn checkpoint(&mut self) -> Result<(), RunError> {
-        if !self.may_checkpoint()? {
-            return Ok(());
-        }
+        self.forget_deleted_keys()?;
+
         let shared = &self.runner.shared;
         let mut batch = TablesBatch::default();
         self.dataflow.commit_into(&mut batch).map_err(commit_failed)?;
+        self.views.iter_mut().try_for_each(|upstream| upstream.consumed.commit_into(&mut batch))?;
         let meta = self.tables.table(META).map_err(state_failed)?;
         let time = self.runner.now();
         {
             let kept = shared.kept.read();
             let kept = kept.as_ref().expect("the view is open while it is followed");
             kept.result.commit_into(&mut batch).map_err(state_failed)?;
+            kept.indexes.commit_into(&mut batch)?;
+            kept.failing.commit_into(&mut batch)?;
             let window = self.tables.table(WINDOW).map_err(state_failed)?;
             self.put_window(&window, kept, &mut batch)?;
             let progress = Progress {
@@ -188,7 +211,6 @@ impl<'a> Live<'a> {
                 has_stepped: self.has_stepped,
                 rows: kept.result.count(),
                 result_bytes: kept.result.total_bytes(),
-                emitted: self.changelog.as_ref().map_or(0, Changelog::emitted),
                 time,
             };
             self.put_meta(&meta, progress, &mut batch).map_err(state_failed)?;
@@ -196,7 +218,9 @@ impl<'a> Live<'a> {
         self.tables.commit(batch, true).map_err(state_failed)?;
         if let Some(kept) = shared.kept.write().as_mut() {
             kept.result.committed();
+            kept.indexes.committed();
             kept.window.committed();
+            kept.failing.committed();
         }
 
         (self.stored_position, self.is_checkpoint_urgent) = (self.position.clone(), false);
@@ -205,6 +229,8 @@ impl<'a> Live<'a> {
         about.checkpoint = Some((self.position.lsn, time));
         about.state_bytes = self.tables.disk_bytes();
         drop(about);
+
+        self.fit_memory_share()?;
         shared.checkpoints.send_modify(|made| *made += 1);
         Ok(())
     }
@@ -215,6 +241,7 @@ impl<'a> Live<'a> {
         batch.put(meta, PROGRESS, progress.encode())?;
         batch.put(meta, MISSED, [self.missed.count, self.missed.checksum].map(u64::to_be_bytes).concat())?;
         batch.put(meta, TOPICS, encode_topics(&self.runner.shared.about.lock().names))?;
+        batch.put(meta, FAILURES, self.runner.shared.failures.lock().encode())?;
         batch.put(meta, REJECTED, self.runner.shared.rejected.lock().encode())?;
         for input in &self.inputs {
             batch.put(meta, decoder_key(input).as_bytes(), input.decoder.encode())?;
@@ -267,9 +294,9 @@ pub(crate) fn stored_input(runner: &Runner) -> Option<StoredInput> {
 
 fn check_definition(runner: &Runner, meta: &Table) -> Result<(), RunError> {
     match meta.get(DEFINITION).map_err(lost)? {
-        Some(stored) if stored[..] != runner.compiled.definition_hash.to_be_bytes() => {
-            Err(RunError::Rebuild("the stored state belongs to another definition".to_owned()))
-        }
+        Some(stored) if stored[..] != runner.compiled.definition_hash.to_be_bytes() => Err(RunError::Rebuild(
+            "the columns of an input have changed, so the stored state cannot be used".to_owned(),
+        )),
         _ => Ok(()),
     }
 }
@@ -361,7 +388,8 @@ impl Progress {
         out.put_u8(u8::from(self.is_exact) | u8::from(self.was_exact) << 1 | u8::from(self.has_stepped) << 2);
         out.put_u64(self.rows);
         out.put_u64(self.result_bytes);
-        out.put_u64(self.emitted);
+        // Reserved.
+        out.put_u64(0);
         out.put_i64(self.time.0);
         out.into()
     }
@@ -375,8 +403,7 @@ impl Progress {
             has_stepped: flags & 4 != 0,
             rows: bytes.try_get_u64().ok()?,
             result_bytes: bytes.try_get_u64().ok()?,
-            emitted: bytes.try_get_u64().ok()?,
-            time: TimestampMs(bytes.try_get_i64().ok()?),
+            time: TimestampMs(bytes.try_get_u64().and_then(|_reserved| bytes.try_get_i64()).ok()?),
         };
         (is_known && bytes.is_empty()).then_some(progress)
     }

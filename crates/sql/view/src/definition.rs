@@ -1,6 +1,7 @@
 //! The maintenance options of `CREATE MATERIALIZED VIEW`.
 
 use daybook_query::{CreateView, SqlError};
+use daybook_text::{Token, TokenCursor, tokenize};
 
 use crate::Retain;
 
@@ -9,7 +10,7 @@ const TOPIC_PARTITIONS: i32 = 1;
 const TOPIC_PARTITIONS_MAX: i32 = 1000;
 
 /// A materialized view.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ViewDefinition {
     pub name: String,
     pub select: String,
@@ -17,6 +18,10 @@ pub struct ViewDefinition {
     pub retain: Retain,
     /// The changelog topic, and its partition count if it has to be created.
     pub topic: Option<(String, i32)>,
+    /// The columns of the changelog's key, if the user has chosen them.
+    pub key: Option<Vec<String>>,
+    /// Whether the view stays readable while it has failing rows.
+    pub skips_errors: bool,
 }
 
 impl ViewDefinition {
@@ -26,12 +31,21 @@ impl ViewDefinition {
     }
 
     pub fn of(create: &CreateView, retain: Retain) -> Result<Self, SqlError> {
-        let mut view = Self { name: create.name.clone(), select: create.select.clone(), retain, topic: None };
+        let mut view = Self { name: create.name.clone(), select: create.select.clone(), retain, ..Self::default() };
         let mut partitions = TOPIC_PARTITIONS;
         for (name, value) in &create.options {
             match name.as_str() {
                 "retain" => view.retain = retain.parse(value).map_err(SqlError::invalid_parameter)?,
                 "topic" => view.topic = Some((value.clone(), 0)),
+                "key" => view.key = Some(column_names(value).map_err(|error| SqlError { position: None, ..error })?),
+                "on_error" => {
+                    view.skips_errors = value.eq_ignore_ascii_case("skip");
+                    if !view.skips_errors && !value.eq_ignore_ascii_case("fail") {
+                        return Err(SqlError::invalid_parameter(format!(
+                            "on_error: {value:?} is not 'fail' or 'skip'"
+                        )));
+                    }
+                }
                 "partitions" => {
                     let number = value.parse().ok().filter(|number| (1..=TOPIC_PARTITIONS_MAX).contains(number));
                     partitions = number.ok_or_else(|| {
@@ -42,19 +56,31 @@ impl ViewDefinition {
                 }
                 other => {
                     return Err(SqlError::invalid_parameter(format!("materialized views have no option \"{other}\""))
-                        .with_hint("the options are retain, topic, partitions and security_barrier"));
+                        .with_hint("the options are retain, on_error, topic, key, partitions and security_barrier"));
                 }
             }
         }
         match &mut view.topic {
             Some((_, number)) => *number = partitions,
-            None if create.options.contains_key("partitions") => {
+            None if create.options.contains_key("partitions") || view.key.is_some() => {
                 return Err(SqlError::invalid_parameter(
-                    "the option partitions applies to a changelog topic and requires the option topic",
+                    "the options key and partitions apply to a changelog topic and require the option topic",
                 ));
             }
             None => {}
         }
         Ok(view)
     }
+}
+
+/// Parses identifiers that are separated by commas.
+fn column_names(text: &str) -> Result<Vec<String>, SqlError> {
+    let tokens = tokenize(text)?;
+    let mut words = TokenCursor::new(text, &tokens);
+
+    let mut names = vec![words.identifier()?];
+    while words.accept_token(&Token::Comma) {
+        names.push(words.identifier()?);
+    }
+    words.expect_end().map(|()| names)
 }

@@ -11,6 +11,8 @@ use thiserror::Error;
 pub enum ViewsError {
     #[error("can't {verb} {}: {source}", path.display())]
     Io { verb: &'static str, path: PathBuf, source: io::Error },
+    #[error("can't start a thread: {0}")]
+    Thread(io::Error),
 }
 
 /// Why a view can't be read as of an LSN.
@@ -30,6 +32,11 @@ pub enum SnapshotError {
     /// It stopped; the reason says what to do.
     #[error("view \"{view}\" is stalled: {reason}")]
     Stalled { view: String, reason: String },
+    /// Its query fails over a row at this LSN. The view continues to advance.
+    #[error("view \"{view}\" has failing rows: {reason}")]
+    Failing { view: String, reason: String },
+    #[error("view \"{view}\" was replaced at LSN {at}")]
+    Replaced { view: String, at: Lsn },
     #[error("view \"{view}\" was dropped")]
     Dropped { view: String },
     #[error("can't read view \"{view}\": {cause}")]

@@ -13,6 +13,8 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::error::SnapshotError;
+use crate::failing_rows::{FailingRow, LISTED_MAX};
+use crate::links::Role;
 use crate::rejected::{RejectedRecord, RejectedSummary};
 use crate::shared::{Shared, Stop};
 use crate::snapshot::Snapshot;
@@ -50,8 +52,10 @@ impl ViewHandle {
         self.shared.key.clone()
     }
 
-    /// Watches the latest readable LSN. Receivers also wake when the view stalls.
+    /// Watches the latest readable LSN. Receivers also wake when the view stalls. An idle view advances once for this
+    /// call, and then once a second.
     pub fn lsn(&self) -> watch::Receiver<Lsn> {
+        self.shared.request(self.shared.shard.applied());
         self.shared.lsn.subscribe()
     }
 
@@ -65,6 +69,11 @@ impl ViewHandle {
         let mut seen = self.lsn();
         let reached = async {
             loop {
+                if let Role::Replaced { at, .. } = self.shared.links().role
+                    && lsn >= at
+                {
+                    return Err(self.shared.replaced(at));
+                }
                 if self.shared.is_stopped() {
                     return Err(self.shared.refusal(lsn));
                 }
@@ -86,25 +95,81 @@ impl ViewHandle {
 
     /// The rows as of exactly `at`, in batches, unaffected by later changes. Blocks while reading from disk.
     pub fn scan(&self, at: Lsn) -> Result<Snapshot, SnapshotError> {
-        self.shared.snapshot(Some(at))
+        let view = self.shared.version_at(at)?;
+        let snapshot = view.snapshot(Some(at))?;
+        view.check_failure(at).map(|()| snapshot)
     }
 
     /// Looks up the rows with this key as of exactly `at`, without a scan. Returns `None` if the view has no key with
     /// that number of columns.
     pub fn lookup(&self, at: Lsn, key: &[ScalarValue]) -> Result<Option<Vec<RecordBatch>>, SnapshotError> {
-        self.shared.lookup(at, key)
+        self.lookup_by(at, self.shared.key.as_deref().unwrap_or_default(), key)
+    }
+
+    /// The column lists that [`Self::lookup_by`] accepts: the key, and then the indexes, longest first.
+    pub fn lookup_columns(&self) -> Vec<Vec<usize>> {
+        let mut indexes = Vec::from_iter(self.shared.links().indexes.iter().cloned());
+        indexes.sort_by_key(|columns| std::cmp::Reverse(columns.len()));
+        self.key().into_iter().chain(indexes).collect()
+    }
+
+    /// The rows at `at` that have these values in `columns`. `None` if the caller has to scan.
+    pub fn lookup_by(
+        &self,
+        at: Lsn,
+        columns: &[usize],
+        values: &[ScalarValue],
+    ) -> Result<Option<Vec<RecordBatch>>, SnapshotError> {
+        let view = self.shared.version_at(at)?;
+        if view.key.as_deref() == Some(columns) {
+            view.lookup(at, values)
+        } else {
+            view.lookup_in_index(at, columns, values)
+        }
+    }
+
+    /// Whether an index on these columns is built.
+    pub fn has_index(&self, columns: &[String]) -> bool {
+        let columns: Vec<_> = columns.iter().filter_map(|name| self.shared.schema.index_of(name).ok()).collect();
+        self.shared.kept.read().as_ref().is_some_and(|kept| kept.indexes.is_complete(&columns))
+    }
+
+    /// Whether records were removed before the view could read them.
+    pub fn has_missed_input(&self) -> bool {
+        self.shared.about.lock().report.missed.count > 0
+    }
+
+    /// Fails if failing rows make the view unreadable now.
+    pub fn check_rows(&self) -> Result<(), SnapshotError> {
+        self.shared.check_failure(self.latest())
     }
 
     /// Subscribes to the changes after `from`. If they are no longer retained, the first `next` fails.
     pub fn subscribe(&self, from: Lsn) -> Subscription {
-        Subscription::new(Arc::clone(&self.shared), from)
+        Subscription::new(self.shared.version_at(from).unwrap_or_else(|_| Arc::clone(&self.shared)), from)
     }
 
     /// The rows as of now, and the changes after that.
     pub fn snapshot_and_subscribe(&self) -> Result<(Snapshot, Subscription), SnapshotError> {
-        let snapshot = self.shared.snapshot(None)?;
+        let mut snapshot = self.shared.snapshot(None)?;
+        self.shared.check_failure(snapshot.lsn)?;
+        if snapshot.lsn < self.shared.named_since() {
+            snapshot = self.scan(snapshot.lsn)?;
+        }
+
         let subscription = self.subscribe(snapshot.lsn);
         Ok((snapshot, subscription))
+    }
+
+    /// Some of the rows that the query cannot compute now.
+    pub fn failing_rows(&self) -> Result<Vec<FailingRow>, SnapshotError> {
+        let rows = self.shared.kept.read().as_ref().map(|kept| kept.failing.list(LISTED_MAX));
+        rows.unwrap_or(Ok(Vec::new())).map_err(|error| self.shared.unreadable(error))
+    }
+
+    /// The number of all such rows.
+    pub fn failing_count(&self) -> u64 {
+        self.shared.kept.read().as_ref().map_or(0, |kept| kept.failing.count())
     }
 
     /// The most recently rejected records, oldest first.
@@ -112,21 +177,26 @@ impl ViewHandle {
         self.shared.rejected.lock().latest()
     }
 
-    /// `None` if no record was rejected.
+    /// Of this view, or else of one that it reads. `None` if no record was rejected.
     pub fn rejected_summary(&self) -> Option<RejectedSummary> {
-        self.shared.rejected.lock().summary()
+        self.shared.with_all_upstreams().iter().find_map(|view| view.rejected.lock().summary())
     }
 
     pub fn status(&self) -> ViewStatus {
         let shared = &self.shared;
         let (oldest, rows, memory_bytes) = match &*shared.kept.read() {
-            Some(kept) => (kept.window.oldest(), kept.result.count(), kept.result.bytes() as u64),
+            Some(kept) => {
+                (kept.window.oldest().max(shared.named_since()), kept.result.count(), kept.result.bytes() as u64)
+            }
             None => (Lsn(0), 0, 0),
         };
         let lsn = *shared.lsn.borrow();
-        let (lag_records, lag_ms) = self.lag(lsn);
+        let views = shared.with_all_upstreams().into_iter().map(|shared| Self { shared });
+        let (lag_records, lag_ms) = views.map(|view| view.lag(view.latest())).max().unwrap_or_default();
+        let failure = shared.failure_at(lsn);
         let about = shared.about.lock();
         ViewStatus {
+            failure,
             name: shared.name.clone(),
             state: shared.state.lock().clone(),
             lsn,

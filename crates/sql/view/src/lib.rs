@@ -1,6 +1,6 @@
 //! Materialized views: incremental maintenance, reads at an LSN and subscriptions.
 //!
-//! [`Views`] runs every materialized view that is defined, each on a thread of its own, so that no view slows an append or another
+//! [`Views`] runs every materialized view that is defined, on a pool of threads in which no view can stall another
 //! view. A view goes from cut to cut of the log ([`daybook_shards::Cut`]): it reads what became visible, decodes it
 //! ([`daybook_relation`]), steps its dataflow ([`daybook_dataflow`]) and keeps the result as rows with their multiplicity. A
 //! [`ViewHandle`] reads the result as of an LSN and follows its changes.
@@ -8,18 +8,29 @@
 //! Invariants: a read at an LSN equals the batch query over the log at that LSN. State, result and their cut are
 //! written to disk in one batch. A view that cannot stay correct stops in a named state and refuses reads.
 
+mod binding;
 mod change_history;
 mod changelog;
 mod checkpoint;
 mod compiled;
 mod definition;
+mod deleted_keys;
 mod dependencies;
+mod difference;
+mod draft;
 mod dump;
 mod error;
+mod failing_rows;
+mod failure_history;
 mod handle;
+mod index;
+mod links;
+mod memory_budget;
 mod names;
 mod options;
 mod other_members;
+mod planner;
+mod pool;
 mod position;
 mod rebuild;
 mod rejected;
@@ -32,15 +43,21 @@ mod snapshot;
 mod status;
 mod step;
 mod subscription;
+mod time;
+mod upstream;
 mod views;
+mod wake_ups;
+mod watermarks;
 
+pub use binding::{UNCOMMITTED, future_name_of, indexes_of, refuse_replacement, statement_of};
 pub use change_history::Change;
 pub use definition::ViewDefinition;
 pub use dependencies::captured_inputs;
+pub use draft::{Draft, DraftError, Replacement};
 pub use dump::{DumpPages, ViewStates, import_dump};
 pub use error::{SnapshotError, SubscriptionError, ViewsError};
+pub use failing_rows::{FailingRecord, FailingRow};
 pub use handle::{TemporaryView, ViewHandle};
-pub use names::DefinedNames;
 pub use options::ViewOptions;
 pub use other_members::OtherMembers;
 pub use rejected::{RejectedRecord, RejectedSummary};

@@ -1,8 +1,8 @@
 //! State shared between a view's runner and its readers.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Weak};
 
 use datafusion::arrow::datatypes::SchemaRef;
 use daybook_dataflow::OperatorStatus;
@@ -15,10 +15,15 @@ use tokio::sync::watch;
 
 use crate::change_history::{HistoryGap, Window};
 use crate::error::SnapshotError;
+use crate::failing_rows::FailingRows;
+use crate::failure_history::FailureHistory;
+use crate::index::Indexes;
+use crate::links::Links;
 use crate::rejected::RejectedRecords;
 use crate::result::ResultRows;
 use crate::row_codec::RowCodec;
 use crate::status::ViewState;
+use crate::wake_ups::Interest;
 
 /// One view's state, written by its runner and read by any number of readers.
 pub(crate) struct Shared {
@@ -30,17 +35,24 @@ pub(crate) struct Shared {
     /// `None` until the runner has opened the stored state.
     pub kept: RwLock<Option<Published>>,
     pub rejected: Mutex<RejectedRecords>,
+    pub failures: Mutex<FailureHistory>,
     pub about: Mutex<StatusDetails>,
     pub state: Mutex<ViewState>,
     /// The latest readable LSN. Waiters also wake when the view's state changes.
     pub lsn: watch::Sender<Lsn>,
     pub stop: watch::Sender<Stop>,
+    pub interest: Arc<Interest>,
     /// Whether a caller is waiting for a checkpoint.
     pub wants_checkpoint: AtomicBool,
     /// The number of checkpoints written. Waiting ends when the view ends.
     pub checkpoints: watch::Sender<u64>,
-    /// How often the view has begun to replace its state by that of another member.
+    /// How often the view has begun to replace its state by that of another member, or to correct it.
     pub copies: AtomicU64,
+    pub links: Mutex<Arc<Links>>,
+    /// The run that used the same state before this one.
+    pub earlier: Mutex<Weak<Shared>>,
+    /// Whether the view was replaced, and has made its last write to its changelog topic.
+    pub has_left_changelog: AtomicBool,
     pub shard: ShardClient,
     pub clock: Arc<dyn Clock>,
 }
@@ -63,7 +75,9 @@ pub(crate) struct Published {
     pub tables: Tables,
     pub codec: Arc<RowCodec>,
     pub result: ResultRows,
+    pub indexes: Indexes,
     pub window: Window,
+    pub failing: FailingRows,
     /// The LSN of the result. Only valid while `is_exact` is true.
     pub lsn: Lsn,
     /// Whether the result is as of one LSN, and not somewhere between two.
@@ -86,6 +100,13 @@ pub(crate) struct StatusDetails {
 }
 
 impl Shared {
+    /// Makes the view advance to `lsn`, which must be applied, even if its inputs have not changed.
+    pub fn request(&self, lsn: Lsn) {
+        if *self.lsn.borrow() < lsn && *self.interest.requested.borrow() < lsn {
+            self.interest.wake(lsn);
+        }
+    }
+
     pub fn set_state(&self, state: ViewState) {
         *self.state.lock() = state;
         // Wake the callers waiting for an LSN that may now never be reached.
@@ -100,7 +121,7 @@ impl Shared {
             ViewState::Dropped => SnapshotError::Dropped { view },
             ViewState::Closed => SnapshotError::Unreadable {
                 view,
-                cause: "the view is closed because the server is stopping".to_owned(),
+                cause: "the view is closed, because it was altered or the server is stopping; try again".to_owned(),
             },
             state => SnapshotError::NotYet { view, wanted, lsn: *self.lsn.borrow(), state: state.to_string() },
         }

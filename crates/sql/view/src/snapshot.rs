@@ -62,6 +62,7 @@ impl Shared {
     pub(crate) fn lookup(&self, at: Lsn, key: &[ScalarValue]) -> Result<Option<Vec<RecordBatch>>, SnapshotError> {
         let kept = self.kept.read();
         let kept = self.readable(kept.as_ref(), at)?;
+        self.check_failure(at)?;
         let Some(place) = self.place(&kept.codec, key)? else { return Ok(None) };
         let mut pieces = Pieces { later: self.later(kept, at, Some(&place))?, ..Pieces::new() };
         let rows = kept.result.get(&place).map_err(|error| self.unreadable(error))?;
@@ -73,14 +74,14 @@ impl Shared {
         batches.map(Some).map_err(|error| self.unreadable(error))
     }
 
-    fn readable<'a>(&self, kept: Option<&'a Published>, at: Lsn) -> Result<&'a Published, SnapshotError> {
+    pub(crate) fn readable<'a>(&self, kept: Option<&'a Published>, at: Lsn) -> Result<&'a Published, SnapshotError> {
         match kept {
             Some(kept) if kept.is_exact && at <= kept.lsn && !self.is_stopped() => Ok(kept),
             _ => Err(self.refusal(at)),
         }
     }
 
-    fn place(&self, codec: &RowCodec, key: &[ScalarValue]) -> Result<Option<Vec<u8>>, SnapshotError> {
+    pub(crate) fn place(&self, codec: &RowCodec, key: &[ScalarValue]) -> Result<Option<Vec<u8>>, SnapshotError> {
         let Some(columns) = codec.key_columns().filter(|columns| columns.len() == key.len()) else { return Ok(None) };
         let values = columns.iter().zip(key).map(|(column, value)| {
             let wanted = codec.schema().field(*column).data_type();

@@ -15,11 +15,15 @@ use daybook_types::{Lsn, Offset, PartitionId, TopicId};
 
 use crate::change_history::Change;
 use crate::changelog::Changelog;
+use crate::failing_rows::InputOffsets;
+use crate::index::IndexBuild;
+use crate::links::Role;
 use crate::position::Position;
 use crate::rejected::RejectedRecord;
 use crate::row_codec::RowCodec;
 use crate::runner::{RunError, Runner, TICK};
 use crate::status::ViewState;
+use crate::upstream::Upstream;
 
 /// Maximum changes buffered per step. A larger step is applied in parts, and the view is unreadable between them.
 const CHANGES_BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -33,6 +37,11 @@ pub(crate) struct Live<'a> {
     pub dataflow: Dataflow,
     pub codec: Arc<RowCodec>,
     pub inputs: Vec<InputRelation>,
+    /// The materialized views that it reads.
+    pub views: Vec<Upstream>,
+    pub index_build: Option<IndexBuild>,
+    /// No stored position is later than this.
+    pub opened_at: Lsn,
     pub catalog: Arc<Catalog>,
     /// The input topics in ascending order, each with the inputs that read it.
     pub topics: BTreeMap<TopicId, Vec<usize>>,
@@ -57,6 +66,7 @@ pub(crate) struct Live<'a> {
     pub is_checkpoint_urgent: bool,
     pub checkpointed: Instant,
     pub ticked: Instant,
+    pub requested_tick: Option<crate::time::RequestedTick>,
 }
 
 pub(crate) struct InputRelation {
@@ -76,20 +86,27 @@ pub(crate) struct Goal<'c> {
 
 /// Input that was read but is not published yet.
 #[derive(Default)]
-struct Step {
-    inputs: Vec<(SourceId, Input)>,
-    records: usize,
-    input_bytes: usize,
+pub(crate) struct Step {
+    pub inputs: Vec<(SourceId, Input)>,
+    offsets: InputOffsets,
+    pub records: usize,
+    pub input_bytes: usize,
     changes: Vec<ZBatch>,
     changes_bytes: usize,
     /// Progress counters: records read and records in total.
-    done: u64,
-    of: u64,
+    pub done: u64,
+    pub of: u64,
 }
 
 impl Live<'_> {
     /// Advances to the log's current position. Returns false if there was nothing to do.
     pub fn pass(&mut self) -> Result<bool, RunError> {
+        let has_moved = self.follow_inputs()?;
+        let Some(links) = self.runner.shared.current_links() else { return Ok(has_moved) };
+        Ok(self.maintain_indexes(&links.indexes)? || has_moved)
+    }
+
+    fn follow_inputs(&mut self) -> Result<bool, RunError> {
         let applied = self.runner.shard.applied();
         self.checkpoint_if_input_trimmed()?;
         self.find_topics()?;
@@ -99,22 +116,34 @@ impl Live<'_> {
         let shard = &self.runner.shard;
         let cuts =
             if self.is_exact { shard.cuts_after(self.position.lsn, topics.clone(), steps_max + 1) } else { None };
+
+        let Some(links) = self.runner.shared.current_links() else { return Ok(false) };
+        if !self.views.is_empty() || matches!(links.role, Role::Replaced { .. }) {
+            return self.limited_pass(&links, applied, cuts);
+        }
+
         match cuts.filter(|cuts| cuts.len() <= steps_max) {
             Some(cuts) => {
                 for cut in &cuts {
                     if self.runner.is_stopping() {
                         return Ok(true);
                     }
+                    self.follow_clock(cut.lsn)?;
                     self.advance(Goal { cut, is_exact: true, skips_lsns: false })?;
                     if self.is_checkpoint_due() {
                         self.checkpoint()?;
                     }
                 }
+                self.follow_clock(applied.next())?;
                 self.publish_progress(applied);
                 Ok(!cuts.is_empty())
             }
             None => {
                 let cut = self.runner.shard.cut_of(&topics);
+                if !Arc::ptr_eq(&links.definitions, &self.runner.shard.definitions()) {
+                    return Ok(false);
+                }
+
                 if self.was_exact {
                     tracing::info!(view = %self.runner.shared.name, from = %self.position.lsn, to = %cut.lsn, "view skips to the latest position");
                 }
@@ -137,12 +166,17 @@ impl Live<'_> {
         if !self.is_exact || goal.skips_lsns {
             self.measure(goal.cut, &mut step);
         }
+
+        self.set_clock(goal.cut);
+        self.read_upstreams(goal, &mut step)?;
         for (partition, from, to) in &changed {
             self.read_partition(goal, *partition, from, to, &mut step)?;
             self.position.partitions.insert(*partition, to.clone());
             self.is_dirty = true;
         }
-        if !step.inputs.is_empty() || !self.has_stepped {
+
+        let has_new_times = self.set_watermarks(goal.cut);
+        if has_new_times || !step.inputs.is_empty() || !self.has_stepped {
             self.step_dataflow(goal, &mut step)?;
         }
         self.note_ends(changed.iter().map(|(partition, _, to)| (*partition, to.end)));
@@ -167,7 +201,7 @@ impl Live<'_> {
 
             self.decode(partition, &records, step)?;
             step.done += records.count();
-            if step.records < runner.options.chunk_records && step.input_bytes < INPUT_BYTES_MAX {
+            if !self.is_chunk_full(step) {
                 continue;
             }
 
@@ -176,20 +210,31 @@ impl Live<'_> {
             if next >= from.end {
                 self.position.read_up_to(partition, next, to);
                 self.note_ends(std::iter::once((partition, next)));
-                let is_much = step.changes_bytes > CHANGES_BYTES_MAX
-                    || self.dataflow.dirty_bytes() > runner.options.dirty_bytes_max;
-                if !self.is_exact || is_much {
-                    self.publish_part(goal, step)?;
-                    if self.is_checkpoint_due() {
-                        self.checkpoint()?;
-                    }
-                }
+                self.publish_if_large(goal, step)?;
             }
             if runner.is_stopping() {
                 return Err(self.stop_in_between());
             }
         }
         self.note_missed(visible.take_missed())
+    }
+
+    pub fn is_chunk_full(&self, step: &Step) -> bool {
+        step.records >= self.runner.options.chunk_records || step.input_bytes >= INPUT_BYTES_MAX
+    }
+
+    /// Limits the memory of a step. The dataflow must have processed exactly the input up to the position.
+    pub fn publish_if_large(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
+        let dirty_bytes = self.dataflow.dirty_bytes() + self.consumed_bytes();
+        if self.is_exact
+            && step.changes_bytes <= CHANGES_BYTES_MAX
+            && dirty_bytes <= self.runner.options.dirty_bytes_max
+        {
+            return Ok(());
+        }
+
+        self.publish_part(goal, step)?;
+        if self.is_checkpoint_due() { self.checkpoint() } else { Ok(()) }
     }
 
     /// A read from the beginning skips trimmed records. That is wrong for a view that has already seen the partition
@@ -246,17 +291,21 @@ impl Live<'_> {
                     let keys = changes.into_iter().map(keyed).collect();
                     Input::Keyed { rows: decoded.rows, keys }
                 }
-                None => Input::Changes(ZBatch::inserts(decoded.rows)),
+                None => {
+                    step.offsets.push((SourceId(*index), partition, decoded.offsets));
+                    Input::Changes(ZBatch::inserts(decoded.rows))
+                }
             };
             step.inputs.push((SourceId(*index), changed));
         }
         Ok(())
     }
 
-    fn step_dataflow(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
+    pub fn step_dataflow(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
         (step.records, step.input_bytes) = (0, 0);
         let changes = self.dataflow.step(std::mem::take(&mut step.inputs)).map_err(step_failed)?;
         self.has_stepped = true;
+        self.collect_failures(&std::mem::take(&mut step.offsets))?;
         // Otherwise the partitions are read one after another, and not in the order of the writes.
         if !goal.skips_lsns {
             self.reject_outranked();
@@ -289,6 +338,7 @@ impl Live<'_> {
     fn publish_step(&mut self, goal: Goal<'_>, step: Step) -> Result<(), RunError> {
         self.compare_with_others()?;
         let (before, lsn) = (self.position.lsn, goal.cut.lsn.max(self.position.lsn));
+        self.note_failures(lsn)?;
         self.position.lsn = lsn;
         self.position.time = goal.cut.time;
         let changes = self.codec.combine(step.changes).map_err(cannot_encode)?;
@@ -304,6 +354,7 @@ impl Live<'_> {
             let mut kept = self.runner.shared.kept.write();
             let kept = kept.as_mut().expect("the view is open while it is followed");
             kept.result.apply(&changes.rows, &change.batch.weights).map_err(state_failed)?;
+            kept.indexes.update(&kept.result, &changes.batch.rows, &changes.rows, None)?;
             if !was_exact {
                 kept.window.restart(lsn);
             } else if !change.batch.is_empty() || goal.skips_lsns {
@@ -318,11 +369,11 @@ impl Live<'_> {
             self.tick();
         }
         self.runner.shared.lsn.send_replace(lsn);
-        self.emit(&changes, true)
+        self.write_changelog(was_exact.then_some((before, &changes)))
     }
 
     /// Applies part of a step. The view is unreadable until the step completes.
-    fn publish_part(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
+    pub fn publish_part(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
         let changes = self.codec.combine(std::mem::take(&mut step.changes)).map_err(cannot_encode)?;
         step.changes_bytes = 0;
         self.is_exact = false;
@@ -334,6 +385,7 @@ impl Live<'_> {
             let mut kept = self.runner.shared.kept.write();
             let kept = kept.as_mut().expect("the view is open while it is followed");
             kept.result.apply(&changes.rows, &changes.batch.weights).map_err(state_failed)?;
+            kept.indexes.update(&kept.result, &changes.batch.rows, &changes.rows, None)?;
             kept.window.restart(goal.cut.lsn);
             kept.is_exact = false;
         }
@@ -341,11 +393,15 @@ impl Live<'_> {
         if self.ticked.elapsed() >= TICK {
             self.tick();
         }
-        self.emit(&changes, false)
+        self.changelog.iter_mut().for_each(Changelog::require_comparison);
+        Ok(())
     }
 
     /// Publishes `lsn` when the inputs have no new records up to it.
-    fn publish_progress(&mut self, lsn: Lsn) {
+    pub fn publish_progress(&mut self, lsn: Lsn) {
+        if self.is_exact {
+            self.inherit_failures(lsn.max(self.position.lsn));
+        }
         if lsn <= self.position.lsn || !self.is_exact {
             return;
         }
@@ -438,7 +494,7 @@ impl Live<'_> {
     }
 }
 
-fn table_name(relation: &Relation) -> String {
+pub(crate) fn table_name(relation: &Relation) -> String {
     match relation {
         Relation::Table { definition, .. } => definition.name.clone(),
         Relation::Events { .. } => relation.id().to_string(),
@@ -463,13 +519,11 @@ fn reject(runner: &Runner, relation: &Relation, decoded: &Decoded) {
     }
 }
 
-fn step_failed(error: DataflowError) -> RunError {
+pub(crate) fn step_failed(error: DataflowError) -> RunError {
     match error {
         DataflowError::State(error) => state_failed(error),
         DataflowError::Malformed => RunError::Rebuild(error.to_string()),
-        error => RunError::InvalidRow(format!(
-            "{error}; drop the view and create it with an expression that is valid for every row, using NULLIF or CASE"
-        )),
+        error => RunError::InvalidRow(format!("{error}; restart the server, or replace the view with another query")),
     }
 }
 
@@ -477,7 +531,9 @@ pub(crate) fn relation_failed(error: RelationError) -> RunError {
     match error {
         RelationError::Indexing { .. } | RelationError::Index { .. } => RunError::Reopen(error.to_string()),
         RelationError::Decoder(_) => RunError::Rebuild(error.to_string()),
-        RelationError::UnknownTopic { .. } | RelationError::NotEventTopic { .. } => {
+        RelationError::UnknownTopic { .. }
+        | RelationError::UnknownEventTopic { .. }
+        | RelationError::NotEventTopic { .. } => {
             RunError::Stalled(format!("{error}; drop the view and create it again from the current data"))
         }
         error => RunError::Blocked(error.to_string()),

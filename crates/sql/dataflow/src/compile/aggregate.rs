@@ -10,6 +10,7 @@ use datafusion::logical_expr::utils::grouping_set_to_exprlist;
 use datafusion::logical_expr::{Aggregate, Cast, Expr, ExprSchemable, LogicalPlan};
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_expr::expressions::{Column as PhysicalColumn, Literal};
+use daybook_query::Fold;
 
 use super::{Compiler, NodeDescription, list, row_codec};
 use crate::lineage::{Digest, Lineage};
@@ -47,14 +48,26 @@ impl Compiler<'_> {
 
         let keys = self.expressions(&groups, schema)?;
         let key_codec = self.codec_of(&keys, schema.inner())?;
-        let mut extremes = Vec::new();
+        let (mut extremes, mut folds) = (Vec::new(), Vec::new());
         let calls = linear_calls
             .into_iter()
-            .map(|call| self.call(call, schema, &mut extremes))
+            .map(|call| match Fold::of(&call.function.func) {
+                Some(fold) => self.fold(fold, call.function, aggregate, append_only, &mut folds),
+                None => self.call(call, schema, &mut extremes),
+            })
             .collect::<Result<Vec<_>, CompileError>>()?;
         let groups = self.cache("groups")?;
-        let operator =
-            AggregateOperator { keys, key_codec, calls, output: Arc::clone(&output), groups, extremes, append_only };
+        let operator = AggregateOperator {
+            failures: Default::default(),
+            keys,
+            key_codec,
+            calls,
+            output: Arc::clone(&output),
+            groups,
+            extremes,
+            folds,
+            append_only,
+        };
         let name = if aggregate.aggr_expr.is_empty() { "Distinct" } else { "Aggregate" };
         Ok(self.add(operator, vec![input], output, key, lineage, NodeDescription::new(name, detail)))
     }
@@ -62,7 +75,7 @@ impl Compiler<'_> {
     fn call(&self, call: Linear<'_>, schema: &DFSchemaRef, extremes: &mut Vec<Extreme>) -> Result<Call, CompileError> {
         let Linear { function, mut kind, arguments } = call;
         let filter = function.params.filter.as_ref();
-        if let Kind::Extreme { at, .. } | Kind::CountDistinct { at } = &mut kind {
+        if let Kind::Extreme { at, .. } | Kind::Percentile { at, .. } | Kind::CountDistinct { at } = &mut kind {
             *at = extremes.len();
             let data_type = arguments[0].get_type(schema)?;
             extremes.push(Extreme {
@@ -102,7 +115,7 @@ impl Compiler<'_> {
                 aggregate.aggr_expr.clone()
             };
             let node = Aggregate::try_new(Arc::clone(&aggregate.input), groups, calls)?;
-            let node = self.aggregate(&node, input)?;
+            let node = self.closing_aggregate(&node, input)?;
 
             let mut expressions: Vec<Arc<dyn PhysicalExpr>> = Vec::new();
             let mut place = 0..;
@@ -169,6 +182,7 @@ fn linear<'a>(call: &'a Expr, schema: &DFSchema) -> Result<Option<Linear<'a>>, C
     let types = params.args.iter().map(|argument| argument.get_type(schema)).collect::<Result<Vec<_>, _>>()?;
     let mut arguments = params.args.clone();
     let kind = match (name, &types[..], &result) {
+        _ if Fold::of(&function.func).is_some() => Kind::Fold { at: 0 },
         ("count", [from], DataType::Int64) if params.distinct && !from.is_nested() => Kind::CountDistinct { at: 0 },
         _ if params.distinct && !repeats_dont_matter => return Ok(None),
         ("count", _, DataType::Int64) => Kind::Count,
@@ -177,6 +191,10 @@ fn linear<'a>(call: &'a Expr, schema: &DFSchema) -> Result<Option<Linear<'a>>, C
         ("sum", [DataType::Decimal128(_, from)], DataType::Decimal128(precision, scale)) if from == scale => {
             Kind::SumDecimal { precision: *precision, scale: *scale }
         }
+        ("approx_percentile", ..) => match arguments.pop().as_ref().and_then(super::intervals::literal) {
+            Some(&ScalarValue::Float64(Some(fraction @ 0.0..=1.0))) => Kind::Percentile { at: 0, fraction },
+            _ => return Err(CompileError::unsupported(name, "its fraction must be a constant between 0 and 1")),
+        },
         ("numeric_sum", ..) => Kind::SumNumeric,
         ("sum", [DataType::Float64], DataType::Float64) => Kind::SumFloat,
         ("avg", [DataType::Float64], DataType::Float64) => match integer_inside(&params.args[0], schema)? {

@@ -10,7 +10,9 @@ use datafusion::physical_expr::expressions::Column;
 
 use super::{Compiler, Node, NodeOperator, codec};
 use crate::lineage::{Digest, Lineage};
-use crate::operator::source::{SourceKind, SourceOperator};
+use crate::operator::source::{KeyedRows, SourceKind, SourceOperator};
+use crate::state::{Deletions, Sorted};
+use crate::time::ColumnWatermark;
 use crate::{CompileError, Source};
 
 /// A table that is scanned.
@@ -54,7 +56,8 @@ impl Compiler<'_> {
         let lineage = Lineage { rows: table, columns: named.collect() };
 
         let kind = if source.keyed {
-            let rows = self.cache("rows")?;
+            let deletions = Deletions(Sorted::new(self.cache("deletions")?));
+            let rows = Box::new(KeyedRows { last: self.cache("rows")?, deletions });
             self.stateful.push((self.table_number(), lineage.stored(&schema)));
             SourceKind::Keyed { codec: codec(&schema)?, rows }
         } else {
@@ -63,8 +66,15 @@ impl Compiler<'_> {
 
         let place = |column: &usize| columns.iter().position(|other| other == column);
         let key = source.key.and_then(|key| key.iter().map(place).collect());
-        let operator =
-            SourceOperator { id: source.id, columns, schema: Arc::clone(&schema), kind, outranked: Vec::new() };
+        let event_time = source.event_time.as_ref().filter(|_| source.append_only).and_then(place);
+        let operator = SourceOperator {
+            id: source.id,
+            columns,
+            schema: Arc::clone(&schema),
+            kind,
+            outranked: Vec::new(),
+            origins: Vec::new(),
+        };
         self.scanned.insert(source.id, self.nodes.len());
         self.nodes.push(Node {
             operator: NodeOperator::Source(Box::new(operator)),
@@ -72,6 +82,8 @@ impl Compiler<'_> {
             schema,
             key,
             append_only: source.append_only,
+            watermarks: event_time.map(|column| (column, ColumnWatermark::of_source(source.id))).into_iter().collect(),
+            closing: None,
             lineage,
             name: if source.keyed { "LastRows" } else { "Source" },
             detail: scan.table_name.to_string(),

@@ -3,6 +3,7 @@
 
 mod call;
 mod column;
+mod fold;
 mod totals;
 
 use std::sync::Arc;
@@ -11,15 +12,17 @@ use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::physical_expr::PhysicalExpr;
 use hashbrown::HashMap;
 
-use super::Operator;
 use super::project::evaluate;
+use super::{Growth, Operator, StepContext};
 use crate::arena::Arena;
 use crate::codec::{RowCodec, batch_of};
+use crate::failure::Failures;
 use crate::state::{Cache, Group, State};
 use crate::{DataflowError, ZBatch};
 
 pub(crate) use call::{Call, Extreme, Kind};
 use column::Column;
+pub(crate) use fold::FoldCall;
 use totals::Sum;
 pub(crate) use totals::Totals;
 
@@ -28,24 +31,27 @@ pub(crate) struct Aggregate {
     pub key_codec: RowCodec,
     pub calls: Vec<Call>,
     pub output: SchemaRef,
+    pub failures: Failures,
     pub groups: Cache<Totals>,
     /// Values of calls that keep them.
     pub extremes: Vec<Extreme>,
+    pub folds: Vec<FoldCall>,
     /// Whether the input has no retractions.
     pub append_only: bool,
 }
 
 impl Operator for Aggregate {
-    fn step(&mut self, inputs: &[&ZBatch], first: bool) -> Result<ZBatch, DataflowError> {
+    fn step(&mut self, inputs: &[&ZBatch], context: &mut StepContext<'_>) -> Result<ZBatch, DataflowError> {
+        let first = context.first;
         let changes = Changes::new(self, inputs[0])?;
         let mut columns = self.calls.iter().map(|call| Column::new(&call.kind)).collect::<Vec<_>>();
         let (mut keys, mut weights) = (Arena::default(), Vec::new());
         for (group, key) in changes.keys.iter().enumerate() {
-            let before = self.values(key, first, &mut columns)?;
+            let before = self.values_or_failure(key, first, -1, &mut columns)?;
             self.change(key, group, &changes)?;
-            let after = self.values(key, false, &mut columns)?;
+            let after = self.values_or_failure(key, false, 1, &mut columns)?;
             if before && after && columns.iter().all(Column::ends_equal) {
-                columns.iter_mut().for_each(|column| column.drop_last(2));
+                columns.iter_mut().for_each(|column| column.truncate(weights.len()));
                 continue;
             }
             for (there, sign) in [(before, -1), (after, 1)] {
@@ -62,18 +68,63 @@ impl Operator for Aggregate {
         Ok(ZBatch { rows: batch_of(&self.output, arrays, weights.len())?, weights })
     }
 
+    fn row_expressions(&self, _input: usize) -> Vec<Arc<dyn PhysicalExpr>> {
+        let of_calls = self.calls.iter().flat_map(|call| call.arguments.iter().chain(&call.filter));
+        self.keys.iter().chain(of_calls).cloned().collect()
+    }
+
+    fn evaluates_first(&self) -> bool {
+        true
+    }
+
+    fn failures(&mut self) -> Option<&mut Failures> {
+        Some(&mut self.failures)
+    }
+
+    fn growth(&self) -> Growth {
+        let keeps_values = |call: &Call| match call.kind {
+            Kind::Extreme { .. } => !self.append_only,
+            Kind::CountDistinct { .. } => true,
+            _ => false,
+        };
+
+        let keeps_rows = self.folds.iter().any(|fold| !fold.follows_versions);
+        if keeps_rows || self.calls.iter().any(keeps_values) { Growth::WithRows } else { self.output_growth() }
+    }
+
+    fn output_growth(&self) -> Growth {
+        Growth::of_keys(&self.keys)
+    }
+
     fn states(&self) -> Vec<&dyn State> {
         let extremes = self.extremes.iter().map(|extreme| &extreme.values as &dyn State);
+        let extremes = extremes.chain(self.folds.iter().map(|fold| &fold.stored as &dyn State));
         [&self.groups as &dyn State].into_iter().chain(extremes).collect()
     }
 
     fn states_mut(&mut self) -> Vec<&mut dyn State> {
         let extremes = self.extremes.iter_mut().map(|extreme| &mut extreme.values as &mut dyn State);
+        let extremes = extremes.chain(self.folds.iter_mut().map(|fold| &mut fold.stored as &mut dyn State));
         [&mut self.groups as &mut dyn State].into_iter().chain(extremes).collect()
     }
 }
 
 impl Aggregate {
+    /// Like [`Self::values`]. A group whose value overflows has no row, and is a failure with the weight `sign`.
+    fn values_or_failure(
+        &mut self,
+        key: &[u8],
+        first: bool,
+        sign: i64,
+        columns: &mut [Column],
+    ) -> Result<bool, DataflowError> {
+        let rows = columns.first().map_or(0, Column::len);
+        self.values(key, first, columns).or_else(|error| {
+            columns.iter_mut().for_each(|column| column.truncate(rows));
+            self.failures.push_group(error, self.key_codec.decode([key])?, sign).map(|()| false)
+        })
+    }
+
     /// Appends a group's current values to the columns. Returns false if the group does not exist. A global aggregate
     /// always has a group, except before the first step.
     fn values(&mut self, key: &[u8], first: bool, columns: &mut [Column]) -> Result<bool, DataflowError> {
@@ -86,7 +137,9 @@ impl Aggregate {
             let sum = totals.and_then(|totals| totals.sums.get(index));
             match call.kind {
                 Kind::Extreme { at, greatest } => column.push_extreme(self.extremes[at].value(key, greatest)?),
+                Kind::Percentile { at, fraction } => column.push_extreme(self.extremes[at].percentile(key, fraction)?),
                 Kind::CountDistinct { at } => column.push_count(self.extremes[at].different(key)?),
+                Kind::Fold { at } => column.push_extreme(Some(self.folds[at].state(key)?.into_bytes().into())),
                 _ => column.push(&call.kind, sum.unwrap_or(&Sum::NONE))?,
             }
         }
@@ -106,7 +159,13 @@ impl Aggregate {
             }
         })?;
         for (call, values) in self.calls.iter().zip(&changes.values) {
-            if let (Kind::Extreme { at, .. } | Kind::CountDistinct { at }, Some(values)) = (&call.kind, values) {
+            if let (Kind::Fold { at }, Some(values)) = (&call.kind, values) {
+                let rows = changes.members(group).map(|index| (values.rows.row(index), values.counts[index]));
+                self.folds[*at].change(key, rows)?;
+            }
+            if let (Kind::Extreme { at, .. } | Kind::Percentile { at, .. } | Kind::CountDistinct { at }, Some(values)) =
+                (&call.kind, values)
+            {
                 let counted = changes.members(group).filter(|index| values.counts[*index] != 0);
                 let row = |index| values.rows.row(index);
                 self.extremes[*at].values.update(key, |kept| match call.kind {
@@ -168,7 +227,7 @@ impl Changes {
         let (mut sums, mut values) = (Vec::new(), Vec::new());
         for call in &aggregate.calls {
             sums.push(call.sums(input, &of_row, keys.len())?);
-            values.push(call.values(input, &aggregate.extremes)?);
+            values.push(call.values(input, &aggregate.extremes, &aggregate.folds)?);
         }
         let (mut first_member, mut next_member) = (Vec::new(), Vec::new());
         if values.iter().any(Option::is_some) {

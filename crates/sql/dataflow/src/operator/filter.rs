@@ -7,7 +7,8 @@ use datafusion::arrow::compute::{filter_record_batch, prep_null_mask_filter};
 use datafusion::common::cast::as_boolean_array;
 use datafusion::physical_expr::PhysicalExpr;
 
-use super::Operator;
+use super::project::evaluate_one;
+use super::{Operator, StepContext};
 use crate::{DataflowError, ZBatch};
 
 pub(crate) struct Filter {
@@ -15,10 +16,14 @@ pub(crate) struct Filter {
 }
 
 impl Operator for Filter {
-    fn step(&mut self, inputs: &[&ZBatch], _first: bool) -> Result<ZBatch, DataflowError> {
+    fn step(&mut self, inputs: &[&ZBatch], _context: &mut StepContext<'_>) -> Result<ZBatch, DataflowError> {
         let input = inputs[0];
-        let holds = self.predicate.evaluate(&input.rows)?.into_array(input.len())?;
+        let holds = evaluate_one(&self.predicate, input)?;
         keep(input, as_boolean_array(&holds)?)
+    }
+
+    fn row_expressions(&self, _input: usize) -> Vec<Arc<dyn PhysicalExpr>> {
+        vec![Arc::clone(&self.predicate)]
     }
 
     fn retracts(&self) -> bool {

@@ -1,10 +1,13 @@
 //! NOT IN with SQL null semantics. If the right side is empty, all rows qualify. If it contains a null, no rows
 //! qualify. Otherwise, rows qualify if their key is not null and has no match.
 
-use datafusion::arrow::datatypes::SchemaRef;
+use std::sync::Arc;
 
-use super::Operator;
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::physical_expr::PhysicalExpr;
+
 use super::project::evaluate;
+use super::{Operator, StepContext};
 use crate::arena::Arena;
 use crate::codec::{Encoded, batch_of};
 use crate::operator::join::Side;
@@ -33,7 +36,7 @@ enum Values {
 }
 
 impl Operator for NotIn {
-    fn step(&mut self, inputs: &[&ZBatch], _first: bool) -> Result<ZBatch, DataflowError> {
+    fn step(&mut self, inputs: &[&ZBatch], _context: &mut StepContext<'_>) -> Result<ZBatch, DataflowError> {
         let before = self.values()?;
         let (left, right) = (Keyed::new(&self.left, inputs[0])?, Keyed::new(&self.right, inputs[1])?);
         for index in 0..right.input.len() {
@@ -57,6 +60,10 @@ impl Operator for NotIn {
         let columns = self.left.codec.decode(rows.rows.iter())?;
         let rows = ZBatch { rows: batch_of(&self.output, columns, rows.weights.len())?, weights: rows.weights };
         Ok(rows.consolidate(&self.left.codec)?)
+    }
+
+    fn row_expressions(&self, input: usize) -> Vec<Arc<dyn PhysicalExpr>> {
+        [&self.left, &self.right][input].keys.clone()
     }
 
     fn states(&self) -> Vec<&dyn State> {

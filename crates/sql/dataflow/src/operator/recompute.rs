@@ -8,30 +8,49 @@ use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::physical_expr::PhysicalExpr;
 use hashbrown::HashMap;
 
-use super::Operator;
 use super::project::evaluate;
+use super::{Operator, StepContext};
 use crate::batch::expand;
 use crate::batch_plan::SlotPlan;
 use crate::codec::RowCodec;
+use crate::failure::Failures;
 use crate::state::{Cache, Group, State};
 use crate::{DataflowError, ZBatch};
 
 pub(crate) struct Recompute {
     pub plan: SlotPlan,
     pub keys: Vec<Arc<dyn PhysicalExpr>>,
+    /// What the operator evaluates over each row, other than the keys.
+    pub arguments: Vec<Arc<dyn PhysicalExpr>>,
     pub key_codec: RowCodec,
     pub input_codec: RowCodec,
     pub input: SchemaRef,
     pub output_codec: RowCodec,
     pub output: SchemaRef,
+    pub failures: Failures,
     /// Whether empty input produces output, as in a global aggregate.
     pub is_global: bool,
     pub rows: Cache<Group>,
 }
 
 impl Recompute {
-    /// Runs the operator on the current rows of `keys`.
+    /// Runs the operator on the current rows of `keys`. A key for which it fails has no output.
     fn run(&mut self, keys: &[&[u8]], sign: i64) -> Result<ZBatch, DataflowError> {
+        let parts = match (self.run_together(keys, sign), keys) {
+            (Err(error), [key]) => {
+                self.failures.push_group(error, self.key_codec.decode([*key])?, sign)?;
+                Vec::new()
+            }
+            (Err(DataflowError::Compute(_)), [_, _, ..]) => {
+                let (first, second) = keys.split_at(keys.len() / 2);
+                vec![self.run(first, sign)?, self.run(second, sign)?]
+            }
+            (result, _) => return result,
+        };
+        Ok(ZBatch::concat(&self.output, parts)?)
+    }
+
+    fn run_together(&mut self, keys: &[&[u8]], sign: i64) -> Result<ZBatch, DataflowError> {
         let (mut rows, mut weights) = (Vec::new(), Vec::new());
         for key in keys {
             for (row, tally) in self.rows.get(key)?.into_iter().flat_map(Group::iter) {
@@ -51,7 +70,8 @@ impl Recompute {
 }
 
 impl Operator for Recompute {
-    fn step(&mut self, inputs: &[&ZBatch], first: bool) -> Result<ZBatch, DataflowError> {
+    fn step(&mut self, inputs: &[&ZBatch], context: &mut StepContext<'_>) -> Result<ZBatch, DataflowError> {
+        let first = context.first;
         let input = inputs[0];
         let keys = self.key_codec.encode(&evaluate(&self.keys, input)?)?;
         let encoded = self.input_codec.encode(input.rows.columns())?;
@@ -74,6 +94,14 @@ impl Operator for Recompute {
         }
         let after = self.run(&keys, 1)?;
         Ok(ZBatch::concat(&self.output, vec![before, after])?.consolidate(&self.output_codec)?)
+    }
+
+    fn row_expressions(&self, _input: usize) -> Vec<Arc<dyn PhysicalExpr>> {
+        [&self.keys[..], &self.arguments].concat()
+    }
+
+    fn failures(&mut self) -> Option<&mut Failures> {
+        Some(&mut self.failures)
     }
 
     fn states(&self) -> Vec<&dyn State> {

@@ -2,12 +2,13 @@
 
 use datafusion::arrow::array::{ArrayRef, RecordBatch};
 use datafusion::arrow::datatypes::SchemaRef;
+use xxhash_rust::xxh3::xxh3_64;
 
-use super::Operator;
+use super::{Operator, StepContext};
 use crate::batch::take_rows;
 use crate::codec::{RowCodec, batch_of};
-use crate::state::{Cache, LastRow, RowVersion, State};
-use crate::{DataflowError, Input, KeyedChange, SourceId, ZBatch};
+use crate::state::{Cache, Deletions, LastRow, RowVersion, State};
+use crate::{DataflowError, Input, KeyedChange, Origin, SourceId, ZBatch};
 
 /// An input: the only kind of operator that does not read from other operators.
 pub(crate) struct SourceOperator {
@@ -19,6 +20,8 @@ pub(crate) struct SourceOperator {
     pub kind: SourceKind,
     /// The changes of the last step that had no effect, because another partition determines their row.
     pub outranked: Vec<KeyedChange>,
+    /// For a keyed table, the origin of each row that the last step has output.
+    pub origins: Vec<Origin>,
 }
 
 pub(crate) enum SourceKind {
@@ -26,8 +29,13 @@ pub(crate) enum SourceKind {
     /// A table with the last row of each key. The row is stored so that it can be retracted when replaced.
     Keyed {
         codec: RowCodec,
-        rows: Cache<LastRow>,
+        rows: Box<KeyedRows>,
     },
+}
+
+pub(crate) struct KeyedRows {
+    pub last: Cache<LastRow>,
+    pub deletions: Deletions,
 }
 
 impl SourceOperator {
@@ -42,7 +50,7 @@ impl SourceOperator {
                 Ok(ZBatch { rows: project(&changes.rows)?, weights: changes.weights })
             }
             (Input::Keyed { rows, keys }, SourceKind::Keyed { codec, rows: last }) => {
-                replace(&project(&rows)?, &keys, columns, codec, last, &mut self.outranked)
+                replace(&project(&rows)?, &keys, columns, codec, last, &mut self.outranked, &mut self.origins)
             }
             (Input::Changes(_), _) => Err(self.wrong("changes", "rows by key")),
             (Input::Keyed { .. }, _) => Err(self.wrong("rows by key", "changes")),
@@ -60,15 +68,18 @@ fn replace(
     keys: &[KeyedChange],
     columns: &[usize],
     codec: &RowCodec,
-    last: &mut Cache<LastRow>,
+    KeyedRows { last, deletions }: &mut KeyedRows,
     outranked: &mut Vec<KeyedChange>,
+    origins: &mut Vec<Origin>,
 ) -> Result<ZBatch, DataflowError> {
     let encoded = codec.encode(rows.columns())?;
     let mut gone: Vec<Box<[u8]>> = Vec::new();
     let mut come: Vec<u32> = Vec::with_capacity(keys.len());
     // New rows that are not in `rows`: they keep some previous columns, or come from another partition.
     let mut stored: Vec<Box<[u8]>> = Vec::new();
-    let mut apply = |change: &KeyedChange, last: &mut LastRow| -> Result<(), DataflowError> {
+    let [mut of_gone, mut of_come, mut of_stored] = [const { Vec::new() }; 3];
+
+    let mut apply = |change: &KeyedChange, key: &[u8], last: &mut LastRow| -> Result<(), DataflowError> {
         let KeyedChange { partition, offset, time_ms, .. } = *change;
         let previous = last.in_partition(partition);
         if previous.is_some_and(|previous| offset < previous.offset) {
@@ -80,6 +91,10 @@ fn replace(
             }
             (index, _) => index.map(|index| encoded.row(index).into()),
         };
+        if row.is_none() {
+            deletions.push(change, key)?;
+        }
+
         let before = last.set(RowVersion { partition, offset, time_ms, row });
         if !change.clears && last.is_outranked(partition) {
             outranked.push(change.clone());
@@ -90,6 +105,11 @@ fn replace(
                 (Some(row), Some(index)) if row == encoded.row(index) => come.push(index as u32),
                 (row, _) => stored.extend(row.map(Box::from)),
             }
+
+            let origin = Origin::Key { hash: xxh3_64(key), partition, offset, time_ms };
+            of_gone.resize(gone.len(), origin);
+            of_come.resize(come.len(), origin);
+            of_stored.resize(stored.len(), origin);
         }
         Ok(())
     };
@@ -100,16 +120,18 @@ fn replace(
                 .all()?
                 .filter(|(key, last)| key.starts_with(&change.key) && last.in_partition(change.partition).is_some());
             for key in cleared.map(|(key, _)| key.to_vec()).collect::<Vec<_>>() {
-                last.update(&key, |last| apply(change, last))??;
+                last.update(&key, |last| apply(change, &key, last))??;
             }
         } else if change.is_copy {
             if let Some(key) = key_of_copy(change, last)? {
-                last.update(&key, |last| apply(change, last))??;
+                last.update(&key, |last| apply(change, &key, last))??;
             }
         } else {
-            last.update(&change.key, |last| apply(change, last))??;
+            last.update(&change.key, |last| apply(change, &change.key, last))??;
         }
     }
+
+    origins.extend([of_gone, of_come, of_stored].into_iter().flatten());
     let come = ZBatch::inserts(take_rows(rows, come)?);
     if gone.is_empty() && stored.is_empty() {
         return Ok(come);
@@ -153,21 +175,21 @@ fn merge(
 }
 
 impl Operator for SourceOperator {
-    fn step(&mut self, _inputs: &[&ZBatch], _first: bool) -> Result<ZBatch, DataflowError> {
+    fn step(&mut self, _inputs: &[&ZBatch], _context: &mut StepContext<'_>) -> Result<ZBatch, DataflowError> {
         Ok(ZBatch::empty(SchemaRef::clone(&self.schema)))
     }
 
     fn states(&self) -> Vec<&dyn State> {
         match &self.kind {
             SourceKind::Changes => Vec::new(),
-            SourceKind::Keyed { rows, .. } => vec![rows],
+            SourceKind::Keyed { rows, .. } => vec![&rows.last, &rows.deletions.0],
         }
     }
 
     fn states_mut(&mut self) -> Vec<&mut dyn State> {
         match &mut self.kind {
             SourceKind::Changes => Vec::new(),
-            SourceKind::Keyed { rows, .. } => vec![rows],
+            SourceKind::Keyed { rows, .. } => vec![&mut rows.last, &mut rows.deletions.0],
         }
     }
 }

@@ -1,16 +1,14 @@
-//! `daybook.views` and `daybook.errors`.
-
-use std::sync::Arc;
+//! `daybook.views`, `daybook.indexes` and `daybook.errors`.
 
 use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::scalar::ScalarValue;
 use daybook_shards::DefinitionKind;
-use daybook_view::{RejectedRecord, ViewState};
+use daybook_view::{FailingRow, RejectedRecord, ViewState};
 
-use super::system_table::{Row, SystemTable, bigint, float, integer, moment, number, text, texts, time};
+use super::system_table::{Row, SystemTable, bigint, boolean, float, integer, moment, number, text, texts, time};
 use crate::engine::Shared;
 use crate::names::SessionNames;
-use crate::privileges::Privileges;
+use crate::relations::snapshot_error;
 
 pub(super) fn views(names: &SessionNames) -> SystemTable {
     let fields = vec![
@@ -26,9 +24,11 @@ pub(super) fn views(names: &SessionNames) -> SystemTable {
         bigint("memory_bytes"),
         float("backfill_progress"),
         bigint("rejected"),
+        bigint("failing_rows"),
         bigint("checkpoint_lsn"),
         time("checkpoint_at"),
         text("topic"),
+        boolean("rebuildable"),
     ];
     let names = names.unchecked();
     SystemTable::new(fields, move || {
@@ -45,8 +45,8 @@ fn row(names: &SessionNames, name: &str) -> Row {
         row.push(ScalarValue::Float64(None));
         row.extend([(); 3].map(|()| ScalarValue::Int64(None)));
         row.push(ScalarValue::Float64(None));
-        row.extend([(); 2].map(|()| ScalarValue::Int64(None)));
-        row.extend([moment(-1), ScalarValue::Utf8(None)]);
+        row.extend([(); 3].map(|()| ScalarValue::Int64(None)));
+        row.extend([moment(-1), ScalarValue::Utf8(None), ScalarValue::Boolean(None)]);
         return row;
     };
     let status = view.status();
@@ -55,6 +55,9 @@ fn row(names: &SessionNames, name: &str) -> Row {
         ViewState::Backfilling { done, of } => ("backfilling", Some(share(*done, *of)), None),
         ViewState::Copying { .. } => ("copying", None, None),
         ViewState::CatchingUp { done, of } => ("catching up", Some(share(*done, *of)), None),
+        ViewState::Live if status.failure.is_some() => {
+            ("failing", Some(1.0), status.failure.clone().filter(|_| names.sees_stall_reason(&view)))
+        }
         ViewState::Live => ("live", Some(1.0), None),
         ViewState::Stalled { reason } => ("stalled", None, names.sees_stall_reason(&view).then(|| reason.clone())),
         ViewState::Closed => ("closed", None, None),
@@ -73,9 +76,11 @@ fn row(names: &SessionNames, name: &str) -> Row {
         number(status.memory_bytes),
         ScalarValue::Float64(progress),
         number(status.rejected),
+        number(view.failing_count()),
         status.checkpoint.map_or(ScalarValue::Int64(None), |(lsn, _)| number(lsn.0)),
         moment(status.checkpoint.map_or(-1, |(_, time)| time.0)),
         ScalarValue::Utf8(status.topic.clone()),
+        ScalarValue::Boolean(names.shared.views.is_rebuildable(name)),
     ]
 }
 
@@ -83,8 +88,22 @@ fn share(done: u64, of: u64) -> f64 {
     if of == 0 { 1.0 } else { (done as f64 / of as f64).min(1.0) }
 }
 
-/// The most recent records that each view rejected because they did not match their table.
-pub(super) fn errors(privileges: &Privileges) -> SystemTable {
+pub(super) fn indexes(names: &SessionNames) -> SystemTable {
+    let names = names.unchecked();
+    SystemTable::new(vec![text("name"), text("view"), text("columns"), boolean("ready")], move || {
+        let mut rows = Vec::new();
+        for view in names.shared.shard.definitions().all().filter(|view| names.privileges.sees(view)) {
+            for (name, columns) in daybook_view::indexes_of(view) {
+                let is_ready = names.shared.views.view(&view.name).is_some_and(|view| view.has_index(&columns));
+                rows.push(vec![texts(name), texts(view.name.clone()), texts(columns.join(", ")), is_ready.into()]);
+            }
+        }
+        Ok(rows)
+    })
+}
+
+/// The most recent records that each view rejected because they did not match their table, and its failing rows.
+pub(super) fn errors(names: &SessionNames) -> SystemTable {
     let fields = vec![
         text("view"),
         text("relation"),
@@ -95,8 +114,9 @@ pub(super) fn errors(privileges: &Privileges) -> SystemTable {
         text("reason"),
         Field::new("value", DataType::Binary, true),
     ];
-    let (shared, privileges) = (Arc::clone(&privileges.shared), privileges.clone());
+    let names = names.unchecked();
     SystemTable::new(fields, move || {
+        let SessionNames { shared, privileges, .. } = &names;
         let definitions = shared.shard.definitions();
         let mut rows = Vec::new();
         for definition in definitions.of_kind(DefinitionKind::MaterializedView).filter(|view| privileges.sees(view)) {
@@ -105,11 +125,32 @@ pub(super) fn errors(privileges: &Privileges) -> SystemTable {
                 view.rejected()
                     .iter()
                     .filter(|record| privileges.reads_partition(record.partition))
-                    .map(|record| error_row(&shared, &definition.name, record)),
+                    .map(|record| error_row(shared, &definition.name, record)),
             );
+
+            // A failing row can have values from any input.
+            if view.failing_count() > 0 && names.sees_stall_reason(&view) {
+                let failing = view.failing_rows().map_err(|error| snapshot_error(&error))?;
+                rows.extend(failing.into_iter().map(|row| failing_row(shared, &definition.name, row)));
+            }
         }
         Ok(rows)
     })
+}
+
+fn failing_row(shared: &Shared, view: &str, row: FailingRow) -> Row {
+    let (catalog, record) = (shared.shard.catalog(), row.record.as_ref());
+    let topic = record.and_then(|record| catalog.topic_by_id(record.partition.topic));
+    vec![
+        texts(view),
+        ScalarValue::Utf8(record.map(|record| record.table.clone())),
+        ScalarValue::Utf8(topic.map(|topic| topic.name.to_string())),
+        ScalarValue::Int32(record.map(|record| record.partition.index.0)),
+        ScalarValue::Int64(record.map(|record| record.offset.0)),
+        moment(record.map_or(-1, |record| record.time.0)),
+        texts(row.reason),
+        ScalarValue::Binary(Some(row.values.into_bytes())),
+    ]
 }
 
 fn error_row(shared: &Shared, view: &str, record: &RejectedRecord) -> Row {

@@ -9,7 +9,7 @@ use datafusion::execution::SendableRecordBatchStream;
 use datafusion::physical_plan::{ExecutionPlan, execute_stream};
 use datafusion::scalar::ScalarValue;
 use daybook_query::{AsOf, QueryContext, SqlError, to_sql_error};
-use daybook_shards::Cut;
+use daybook_shards::{Cut, PastPosition};
 use daybook_text::sqlstate;
 use daybook_types::{Lsn, TimestampMs};
 use futures::TryStreamExt;
@@ -17,15 +17,19 @@ use futures::TryStreamExt;
 use crate::interruptible_plan::interruptible;
 use crate::key_lookup::KeyLookup;
 use crate::plan::{Planned, bind, plan};
-use crate::position::{RequestedPosition, WaitLimit, find, reach, token_lsn};
+use crate::position::{RequestedPosition, WaitLimit, at, find, nearest, reach, token_lsn};
 use crate::relations::{NOT_YET, PASSED};
+use crate::removed_input::PastRead;
 use crate::session::Session;
 use crate::statement::{CopyOut, Kind, QueryStatement};
 use crate::statement_timeout::limit_planning;
-use crate::{Answer, RowsTag, TransactionState, omitted_records, output};
+use crate::{Answer, Notices, RowsTag, TransactionState, omitted_records, output, skip_errors};
 
 /// The pause between attempts to find a position at which all views are readable.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+/// How often a query is planned again, because a view was replaced or restarted while it waited for its position.
+const REPLANS_MAX: usize = 3;
 
 /// SQLSTATE for a position that is no longer available.
 const GONE: &str = sqlstate::INVALID_PARAMETER_VALUE;
@@ -101,22 +105,54 @@ impl Session {
         let context = self.context();
         let timeout = self.settings.statement_timeout();
         let mut query_at = limit_planning(self.position(&context, &planned, parameters, wanted), timeout).await;
-        if query_at.as_ref().is_err_and(|error| error.sqlstate == GONE) && self.settings.rebuild() {
+        for _ in 0..REPLANS_MAX {
+            let mut views = planned.uses.views.iter();
+            if query_at.is_ok()
+                || views.all(|(name, view)| self.shared.views.view(name).is_none_or(|now| now.is_same(view)))
+            {
+                break;
+            }
+            planned = self.planned(kind, query, &given)?;
+            query_at = limit_planning(self.position(&context, &planned, parameters, wanted), timeout).await;
+        }
+
+        let is_rebuild = query_at.as_ref().is_err_and(|error| error.sqlstate == GONE) && self.settings.rebuild();
+        if is_rebuild {
             let names = Arc::new(self.names().rebuilt());
             planned = Arc::new(plan(&context.with_timeout(timeout), &names, query, &given)?);
             self.privileges.authorize_history(&planned.uses.view_inputs)?;
             query_at = limit_planning(self.position(&context, &planned, parameters, wanted), timeout).await;
         }
+
+        // `now()` is a constant in the plan, and its value is known only with the position.
+        if query_at.is_ok() && (query.as_of.is_some() || self.transaction.reads_history) && planned.reads_clock {
+            let cut = nearest(&self.shared.shard, PastPosition::Lsn(self.at.lsn()), &self.at.notices)?;
+            let names = Arc::new(if is_rebuild { self.names().rebuilt() } else { self.names() });
+            planned = Arc::new(plan(&context.with_timeout(timeout).with_now(cut.time.0), &names, query, &given)?);
+
+            let exactly = RequestedPosition::Exactly(cut.lsn);
+            query_at = limit_planning(self.position(&context, &planned, parameters, exactly), timeout).await;
+        }
+
         let rows = match query_at? {
             Positioned::Found(rows) => output::one(rows).1,
             Positioned::Plan(physical) => {
                 execute_stream(interruptible(physical)?, context.task()).map_err(to_sql_error)?
             }
         };
+        let is_past = is_rebuild || query.as_of.is_some() || self.transaction.reads_history;
+        let rows = if is_past { self.past_read(is_rebuild).guard(rows)? } else { rows };
+
         let rows = self.privileges.redact_rows(rows, &planned.uses.view_inputs);
         self.report_rejected(&planned);
         let rows = omitted_records::after_rows(rows, self.at.take_reports(), &self.at.notices, &self.privileges);
         Ok((Arc::clone(&planned.schema), output::rows(&planned.schema, rows, timeout)))
+    }
+
+    fn past_read(&self, is_rebuild: bool) -> PastRead {
+        let (shard, relations) = (self.shared.shard.clone(), self.at.scanned.lock().clone());
+        let notices = self.settings.partial_history().then(|| self.notices());
+        PastRead { shard, cut: self.at.cut(), relations, is_rebuild, notices }
     }
 
     /// The result of a lookup by key that neither has to wait nor needs a cut of the log.
@@ -140,6 +176,9 @@ impl Session {
 
     fn report_rejected(&self, planned: &Planned) {
         for (name, view) in &planned.uses.views {
+            if view.failing_count() > 0 {
+                self.at.notices.push(omitted_records::of_failing_rows(name));
+            }
             if let Some(summary) = view.rejected_summary() {
                 self.at.notices.push(omitted_records::of_view(Some(name), &summary, &self.privileges));
             }
@@ -169,8 +208,8 @@ impl Session {
             let cut = match &snapshot {
                 // The transaction began with a view, at an LSN for which the offsets of topics may be unknown.
                 Some(cut) if planned.uses.topics && cut.partitions().next().is_none() => {
-                    let exactly = RequestedPosition::Exactly(cut.lsn);
-                    find(&self.shared.shard, &planned.uses, exactly, wait_limit, attempt).await?
+                    reach(&self.shared.shard, &planned.uses, cut.lsn, wait_limit).await?;
+                    at(&self.shared.shard, &planned.uses, cut.lsn)?
                 }
                 Some(cut) => {
                     reach(&self.shared.shard, &planned.uses, cut.lsn, wait_limit).await?;
@@ -179,7 +218,8 @@ impl Session {
                 None => find(&self.shared.shard, &planned.uses, wanted, wait_limit, attempt).await?,
             };
             self.at.set(cut.clone());
-            match positioned(context, planned, parameters, cut.lsn).await {
+            let skipped = self.settings.skips_errors().then(|| notices.clone());
+            match positioned(context, skipped, planned, parameters, cut.lsn).await {
                 Err(error) if matches!(error.sqlstate, NOT_YET | PASSED) => {
                     if is_fixed || wait_limit.is_over() {
                         return Err(final_error(error));
@@ -284,9 +324,10 @@ impl Session {
     }
 }
 
-/// `lsn` must be the position of the session's scans.
+/// `lsn` must be the position of the session's scans. With `skipped`, failing rows are omitted and reported there.
 async fn positioned(
     context: &QueryContext,
+    skipped: Option<Notices>,
     planned: &Planned,
     parameters: &[ScalarValue],
     lsn: Lsn,
@@ -295,6 +336,10 @@ async fn positioned(
         return Ok(Positioned::Found(rows));
     }
     let bound = bind(planned, parameters)?;
+    if let Some(notices) = skipped {
+        return context.physical(&skip_errors::rewrite(bound, context, notices)?).await.map(Positioned::Plan);
+    }
+
     // A lookup with parameters outside its key can only be compiled with their values.
     match KeyLookup::compile(&bound, &[], context).and_then(|lookup| lookup.rows(lsn, &[])) {
         Some(rows) => Ok(Positioned::Found(rows)),

@@ -13,12 +13,13 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::scalar::ScalarValue;
 use daybook_dataflow::ZBatch;
 use daybook_query::{SqlError, to_sql_error};
+use daybook_shards::PastPosition;
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
 use daybook_view::{Snapshot, Subscription, SubscriptionError, SubscriptionEvent, TemporaryView, ViewHandle};
 
 use super::view_selection::Selection;
-use crate::position::RequestedPosition;
+use crate::position::{RequestedPosition, nearest};
 use crate::privileges::Privileges;
 use crate::relations::{NOT_YET, PASSED, snapshot_error};
 use crate::running_statement::check_interruption;
@@ -55,7 +56,7 @@ impl Session {
         let selected = Selection::of(&subscribe.select, &self.context().with_names(Arc::new(self.names())));
         let mut uses = planned.uses.clone();
         let (view, selection, temporary) = match selected {
-            Some((view, selection)) => (view, selection, None),
+            Some((view, selection)) => (view, selection.skipping(self.settings.skips_errors()), None),
             None => {
                 if !self.privileges.identity.is_administrator() {
                     let mut names = self.names();
@@ -63,23 +64,14 @@ impl Session {
                     names.definitions = self.shared.shard.definitions();
                     uses = names.uses_of(&subscribe.select)?;
                 }
-                let temporary = self.shared.views.temporary(&subscribe.select)?;
+                let temporary = self.shared.views.temporary(&subscribe.select, self.settings.skips_errors())?;
                 (ViewHandle::clone(&temporary), Selection::default(), Some(temporary))
             }
         };
         let from = match self.wanted(subscribe.as_of.as_ref(), parameters).await? {
             RequestedPosition::Exactly(lsn) => Some(lsn),
             RequestedPosition::Time(time) => {
-                let cut = self.shared.shard.cut_at_time(time);
-                Some(
-                    cut.ok_or_else(|| {
-                        SqlError::new(
-                            sqlstate::INVALID_PARAMETER_VALUE,
-                            "the history for that time is no longer available",
-                        )
-                    })?
-                    .lsn,
-                )
+                Some(nearest(&self.shared.shard, PastPosition::Time(time), &self.at.notices)?.lsn)
             }
             wanted => {
                 let least = if let RequestedPosition::AtLeast(lsn) = wanted { lsn } else { Lsn(0) };

@@ -1,6 +1,8 @@
 //! A query over one materialized view. A subscription computes it from the view's own rows and changes, so it does not
 //! read the view's topics.
 
+use std::collections::HashMap;
+
 use datafusion::common::tree_node::Transformed;
 use datafusion::datasource::source_as_provider;
 use datafusion::logical_expr::{LogicalPlan, TableScan};
@@ -24,6 +26,7 @@ pub(super) struct Selection {
     dataflow: Option<Mutex<Dataflow>>,
     /// Whether the result of a change depends on the rows before it.
     pub has_state: bool,
+    skips_errors: bool,
 }
 
 impl Selection {
@@ -45,15 +48,23 @@ impl Selection {
                 id: SourceId(0),
                 keyed: false,
                 append_only: false,
+                event_time: None,
+                is_event_topic: false,
                 key: None,
             })
         };
-        let dataflow = compile(&plan, context.state(), &source, StateTables::in_memory()).ok()?;
+        let dataflow = compile(&plan, context.state(), &source, StateTables::in_memory()).ok();
+        // Only a view follows the clock.
+        let dataflow = dataflow.filter(|dataflow| dataflow.due_us().is_none())?;
         let operators = dataflow.operators();
         let has_state = operators.iter().any(|operator| !matches!(operator.name, "Source" | "Filter" | "Project"));
         let is_whole =
             !has_state && operators.len() == 1 && dataflow.schema().fields().len() == view.schema().fields().len();
-        Some((view, Self { dataflow: (!is_whole).then(|| Mutex::new(dataflow)), has_state }))
+        Some((view, Self { dataflow: (!is_whole).then(|| Mutex::new(dataflow)), has_state, skips_errors: false }))
+    }
+
+    pub(super) fn skipping(self, skips_errors: bool) -> Self {
+        Self { skips_errors, ..self }
     }
 
     /// The changes to the query's result. With state, the first call must pass all rows of the view.
@@ -64,6 +75,14 @@ impl Selection {
             DataflowError::Compute(error) => to_sql_error(error),
             error => SqlError::internal(error.to_string()),
         })?;
+
+        // A row that exists only within a step has failures that cancel each other.
+        let (failures, mut weights) = (dataflow.take_failures(), HashMap::<_, i64>::new());
+        failures.iter().for_each(|failure| *weights.entry(failure.id).or_default() += failure.weight);
+        if let Some(failure) = failures.into_iter().find(|failure| !self.skips_errors && weights[&failure.id] > 0) {
+            return Err(SqlError::new(failure.sqlstate, failure.message));
+        }
+
         if dataflow.state_bytes() > STATE_BYTES_MAX {
             return Err(SqlError::new(
                 sqlstate::OUT_OF_MEMORY,

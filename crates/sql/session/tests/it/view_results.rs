@@ -1,6 +1,7 @@
 //! Materialized views store the rows that PostgreSQL returns for their queries.
 
 use crate::harness::Node;
+use daybook_command::{CreateDefinition, DefinitionKind};
 
 #[tokio::test]
 async fn views_store_the_rows_of_postgres() {
@@ -110,7 +111,7 @@ async fn a_view_can_have_more_constant_parts_than_a_task_has_budget() {
 }
 
 #[tokio::test]
-async fn a_sum_of_more_than_38_digits_stalls_the_view() {
+async fn a_sum_of_more_than_38_digits_fails_the_view() {
     let (_node, _topic, mut client) = Node::with_orders().await;
     // Modulo 2^128, this sum has 38 digits.
     client.done("CREATE MATERIALIZED VIEW v AS SELECT sum(9.9e35::numeric(38, 2)) FROM orders").await;
@@ -119,7 +120,7 @@ async fn a_sum_of_more_than_38_digits_stalls_the_view() {
 }
 
 #[tokio::test]
-async fn a_second_row_of_a_scalar_subquery_stalls_the_view() {
+async fn a_second_row_of_a_scalar_subquery_fails_the_view() {
     let (node, topic, mut client) = Node::with_orders().await;
     let query = "SELECT id FROM orders WHERE id > (SELECT id FROM orders WHERE customer = 'bob')";
     client.done(&format!("CREATE MATERIALIZED VIEW v AS {query}")).await;
@@ -127,4 +128,37 @@ async fn a_second_row_of_a_scalar_subquery_stalls_the_view() {
     node.order(topic, 0, "bob", "1.00").await;
     let error = client.error("SELECT * FROM v").await;
     assert!(format!("{error:?}").contains("more than one row"), "{error:?}");
+}
+
+#[tokio::test]
+async fn a_fold_keeps_one_state_for_a_stream_in_two_partitions() {
+    let node = Node::start().await;
+    let topic = node.topic_with("word", 2, vec![("daybook.streams".to_owned(), "true".to_owned())]).await;
+    for digit in 0..10 {
+        node.append_to(topic, digit % 2, 1, "word-1", Some(&digit.to_string())).await;
+    }
+
+    let mut client = node.client();
+    client.done("CREATE FUNCTION joined(a TEXT, b TEXT) RETURNS TEXT RETURN concat(a, b)").await;
+    client.done("CREATE AGGREGATE spell(TEXT) (SFUNC = joined, STYPE = TEXT)").await;
+    client
+        .done("CREATE MATERIALIZED VIEW v AS SELECT spell(data ORDER BY version) FROM events('word') GROUP BY stream")
+        .await;
+    assert_eq!(client.rows("SELECT * FROM v").await, ["0123456789"]);
+
+    // The group and its state.
+    let plan = client.rows("EXPLAIN MATERIALIZED VIEW v").await.concat();
+    assert!(plan.contains("(state 2 rows"), "{plan}");
+}
+
+#[tokio::test]
+async fn a_view_that_is_older_than_the_column_occurred_keeps_its_columns() {
+    let node = Node::start().await;
+    let topic = node.topic_with("word", 1, vec![("daybook.streams".to_owned(), "true".to_owned())]).await;
+    node.append(topic, "word-1", Some("1")).await;
+
+    let (kind, text) = (DefinitionKind::MaterializedView, "CREATE MATERIALIZED VIEW v AS SELECT * FROM events('word')");
+    node.propose(CreateDefinition { kind, name: "v".to_owned(), text: text.to_owned(), uses: vec![] }.into()).await;
+    assert_eq!(node.client().rows("SELECT stream FROM v").await, ["word-1"]);
+    assert_eq!(node.client().error("SELECT occurred FROM v").await.sqlstate, "42703");
 }

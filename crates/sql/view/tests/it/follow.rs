@@ -124,7 +124,7 @@ async fn a_temporary_view_is_followed_and_removed() {
     let node = node().await;
     let orders = node.topic_id("orders");
     let first = node.append(orders, 0, &[("1", Some(&order("ada", 1)))]).await;
-    let view = node.views.temporary("SELECT customer, total * 2 AS twice FROM spend WHERE total > 1").unwrap();
+    let view = node.views.temporary("SELECT customer, total * 2 AS twice FROM spend WHERE total > 1", false).unwrap();
     view.wait(first, TEST_TIMEOUT).await.unwrap();
     let (snapshot, mut subscription) = view.snapshot_and_subscribe().unwrap();
     let rows: Vec<_> = snapshot.map(Result::unwrap).collect();

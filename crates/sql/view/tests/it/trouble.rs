@@ -60,14 +60,41 @@ async fn a_topic_deleted_and_recreated() {
 async fn a_row_that_the_query_cannot_compute() {
     let node = Node::start(options()).await;
     let orders = node.topic("orders", 1).await;
-    node.table(ORDERS).await;
+    node.table(&ORDERS.replace("amount BIGINT", "amount BIGINT, PRIMARY KEY (id)")).await;
     let view = node.view("CREATE MATERIALIZED VIEW share AS SELECT id, 100 / amount AS share FROM orders").await;
     node.append(orders, 0, &[("1", Some(&order("ada", 4)))]).await;
     assert_eq!(node.rows("share").await, ["1|25"]);
-    node.append(orders, 0, &[("2", Some(&order("bob", 0)))]).await;
-    let reason = node.stalled("share").await;
-    assert!(reason.to_lowercase().contains("zero"), "{reason}");
-    assert!(view.snapshot(view.status().lsn).is_err());
+    let mut subscription = view.subscribe(view.latest());
+    let wrong = node.append(orders, 0, &[("2", Some(&order("bob", 0)))]).await;
+    let error = loop {
+        if let Err(error) = subscription.next().await {
+            break error.to_string();
+        }
+    };
+    assert!(error.contains("division by zero (in \"orders\" at partition 0, offset 1)"), "{error}");
+
+    let node = node.without_views(options(), async |_| {}).await;
+    node.append(orders, 0, &[("2", Some(&order("bob", 5)))]).await;
+    assert_eq!(node.rows("share").await, ["1|25", "2|20"]);
+
+    let view = node.views.view("share").unwrap();
+    assert!(matches!(view.snapshot(wrong), Err(SnapshotError::Failing { .. })));
+    assert!(matches!(view.lookup(wrong, &[1_i64.into()]), Err(SnapshotError::Failing { .. })));
+    assert_eq!(view.failing_rows().unwrap(), []);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_latest_rows_that_cannot_be_corrected_are_listed() {
+    let node = Node::start(options()).await;
+    let clicks = node.topic("clicks", 1).await;
+    node.table(CLICKS).await;
+    let view = node.view("CREATE MATERIALIZED VIEW v WITH (on_error = 'skip') AS SELECT page::int FROM clicks").await;
+
+    node.append(clicks, 0, &vec![("", Some(r#"{"page": "home"}"#)); 1100]).await;
+    assert_eq!(node.rows("v").await, [""; 0]);
+
+    let offsets = view.failing_rows().unwrap().into_iter().map(|row| row.record.unwrap().offset.0);
+    assert_eq!((view.failing_count(), offsets.len(), offsets.min()), (1100, 1000, Some(100)));
 }
 
 #[tokio::test(flavor = "multi_thread")]

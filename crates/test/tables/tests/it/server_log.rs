@@ -5,7 +5,7 @@ use daybook_test_server::Launch;
 use crate::database::{Database, Line};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stalled_view_and_a_failed_query_log_no_values() {
+async fn a_failing_view_and_a_failed_query_log_no_values() {
     let directory = tempfile::tempdir().unwrap();
     let server = Launch::on(directory.path()).set("log.level", "debug").start().unwrap();
     let database = Database::connect(&server).await;
@@ -21,5 +21,5 @@ async fn a_stalled_view_and_a_failed_query_log_no_values() {
     }
 
     let log = server.terminate().stderr;
-    assert!(log.contains("view stalled") && !log.contains("hidden-value"), "{log}");
+    assert!(log.contains("view has failing rows") && !log.contains("hidden-value"), "{log}");
 }

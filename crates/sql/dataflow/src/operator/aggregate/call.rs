@@ -9,10 +9,10 @@ use datafusion::common::exec_datafusion_err;
 use datafusion::physical_expr::PhysicalExpr;
 use daybook_value::Numeric;
 
-use super::Sum;
+use super::{FoldCall, Sum};
 use crate::codec::{Encoded, RowCodec};
 use crate::exact_sum::ExactSum;
-use crate::operator::project::evaluate;
+use crate::operator::project::{evaluate, evaluate_one};
 use crate::state::{Cache, Entry, Group};
 use crate::{DataflowError, ZBatch};
 
@@ -50,6 +50,15 @@ pub(crate) enum Kind {
         at: usize,
         greatest: bool,
     },
+    /// A user-defined aggregate; `at` is its index among the folds.
+    Fold {
+        at: usize,
+    },
+    /// `approx_percentile`, whose values are already rounded; `at` is its index among the extremes.
+    Percentile {
+        at: usize,
+        fraction: f64,
+    },
     /// The number of distinct values; `at` is its index among the extremes.
     CountDistinct {
         at: usize,
@@ -69,6 +78,17 @@ impl Extreme {
         Ok(group.and_then(|group| if greatest { group.last() } else { group.first() }).map(Into::into))
     }
 
+    /// The first value whose position in the order is at least `fraction`.
+    pub fn percentile(&mut self, key: &[u8], fraction: f64) -> Result<Option<Box<[u8]>>, DataflowError> {
+        let Some(group) = self.values.get(key)? else { return Ok(None) };
+        let mut remaining = ((fraction * group.weight() as f64).ceil() as i64).max(1);
+        let found = group.iter().find(|(_, tally)| {
+            remaining -= tally.weight;
+            remaining <= 0
+        });
+        Ok(found.map(|(value, _)| value.into()))
+    }
+
     pub fn different(&mut self, key: &[u8]) -> Result<usize, DataflowError> {
         Ok(self.values.get(key)?.map_or(0, Entry::rows))
     }
@@ -83,7 +103,10 @@ pub(super) struct Values {
 impl Call {
     /// The rows' contribution to each group's sum. Empty for calls without sums.
     pub(super) fn sums(&self, input: &ZBatch, groups: &[u32], count: usize) -> Result<Vec<Sum>, DataflowError> {
-        if matches!(self.kind, Kind::Extreme { .. } | Kind::CountDistinct { .. }) {
+        if matches!(
+            self.kind,
+            Kind::Extreme { .. } | Kind::Percentile { .. } | Kind::Fold { .. } | Kind::CountDistinct { .. }
+        ) {
             return Ok(Vec::new());
         }
         let arguments = evaluate(&self.arguments, input)?;
@@ -140,14 +163,30 @@ impl Call {
                 let values = values.as_primitive::<Int64Type>().values();
                 add(&mut sums, rows, |index| values[index].into());
             }
-            Kind::Count | Kind::Extreme { .. } | Kind::CountDistinct { .. } => {}
+            Kind::Count
+            | Kind::Extreme { .. }
+            | Kind::Percentile { .. }
+            | Kind::Fold { .. }
+            | Kind::CountDistinct { .. } => {}
         }
         Ok(sums)
     }
 
     /// The values of the rows, for calls that keep them.
-    pub(super) fn values(&self, input: &ZBatch, extremes: &[Extreme]) -> Result<Option<Values>, DataflowError> {
-        let (Kind::Extreme { at, .. } | Kind::CountDistinct { at }) = self.kind else { return Ok(None) };
+    pub(super) fn values(
+        &self,
+        input: &ZBatch,
+        extremes: &[Extreme],
+        folds: &[FoldCall],
+    ) -> Result<Option<Values>, DataflowError> {
+        if let Kind::Fold { at } = self.kind {
+            let rows = folds[at].codec.encode(&evaluate(&self.arguments, input)?)?;
+            return Ok(Some(Values { rows, counts: input.weights.clone() }));
+        }
+
+        let (Kind::Extreme { at, .. } | Kind::Percentile { at, .. } | Kind::CountDistinct { at }) = self.kind else {
+            return Ok(None);
+        };
         let arguments = evaluate(&self.arguments, input)?;
         let counts = self.counts(&arguments, input)?.unwrap_or_else(|| input.weights.clone());
         Ok(Some(Values { rows: extremes[at].codec.encode(&arguments)?, counts }))
@@ -159,7 +198,7 @@ impl Call {
         let valid = arguments.iter().map(|argument| argument.logical_nulls());
         let mut valid = valid.fold(None, |valid, other| NullBuffer::union(valid.as_ref(), other.as_ref()));
         if let Some(filter) = &self.filter {
-            let holds = filter.evaluate(&input.rows)?.into_array(input.len())?;
+            let holds = evaluate_one(filter, input)?;
             let holds: &BooleanArray = holds.as_boolean();
             let values = NullBuffer::new(holds.values().clone());
             let holds = NullBuffer::union(Some(&values), holds.nulls());

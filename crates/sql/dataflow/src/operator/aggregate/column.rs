@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use datafusion::arrow::array::{
-    ArrayRef, BooleanArray, Decimal128Array, Float64Array, Int64Array, LargeBinaryArray, UInt64Array, new_null_array,
+    ArrayRef, BooleanArray, Decimal128Array, Float64Array, Int64Array, LargeBinaryArray, StringArray, UInt64Array,
+    new_null_array,
 };
 use datafusion::arrow::datatypes::{Decimal128Type, DecimalType, i256};
 use datafusion::common::exec_datafusion_err;
@@ -23,7 +24,9 @@ impl Column {
         match kind {
             Kind::SumFloat | Kind::AvgFloat | Kind::AvgInt => Self::Float(Vec::new()),
             Kind::BoolAnd | Kind::BoolOr => Self::Bool(Vec::new()),
-            Kind::Extreme { .. } | Kind::SumNumeric => Self::Encoded(Vec::new()),
+            Kind::Extreme { .. } | Kind::Percentile { .. } | Kind::SumNumeric | Kind::Fold { .. } => {
+                Self::Encoded(Vec::new())
+            }
             _ => Self::Integer(Vec::new()),
         }
     }
@@ -92,15 +95,21 @@ impl Column {
         }
     }
 
-    pub fn drop_last(&mut self, count: usize) {
-        fn cut<T>(values: &mut Vec<T>, count: usize) {
-            values.truncate(values.len() - count);
-        }
+    pub fn len(&self) -> usize {
         match self {
-            Self::Integer(values) => cut(values, count),
-            Self::Float(values) => cut(values, count),
-            Self::Bool(values) => cut(values, count),
-            Self::Encoded(values) => cut(values, count),
+            Self::Integer(values) => values.len(),
+            Self::Float(values) => values.len(),
+            Self::Bool(values) => values.len(),
+            Self::Encoded(values) => values.len(),
+        }
+    }
+
+    pub fn truncate(&mut self, rows: usize) {
+        match self {
+            Self::Integer(values) => values.truncate(rows),
+            Self::Float(values) => values.truncate(rows),
+            Self::Bool(values) => values.truncate(rows),
+            Self::Encoded(values) => values.truncate(rows),
         }
     }
 
@@ -118,8 +127,11 @@ impl Column {
                 }
                 _ => Arc::new(values.into_iter().map(|value| value.map(|value| value as i64)).collect::<Int64Array>()),
             },
+            Self::Encoded(values) if matches!(kind, Kind::Fold { .. }) => {
+                Arc::new(StringArray::try_from_binary(values.into_iter().collect())?)
+            }
             Self::Encoded(values) => {
-                let Kind::Extreme { at, .. } = kind else {
+                let (Kind::Extreme { at, .. } | Kind::Percentile { at, .. }) = kind else {
                     return Ok(Arc::new(values.into_iter().collect::<LargeBinaryArray>()));
                 };
                 // A null is a row too.

@@ -23,7 +23,7 @@ pub(crate) struct Sum {
     pub count: i64,
     /// Their sum as an integer, wrapping; for bool_and and bool_or the count of those that are false.
     pub integer: i128,
-    /// The exact sum is `integer + carry * 2^128`. Not stored, because a step that leaves a carry fails.
+    /// The exact sum is `integer + carry * 2^128`.
     pub carry: i64,
     /// Their sum, if they are floating-point numbers.
     pub float: Option<Box<ExactSum>>,
@@ -80,6 +80,12 @@ impl Entry for Totals {
         for sum in &self.sums {
             varint::put_signed(&mut value, sum.count.into());
             varint::put_signed(&mut value, sum.integer);
+            if sum.carry != 0 {
+                value.push(3);
+                varint::put_signed(&mut value, sum.carry.into());
+                continue;
+            }
+
             value.push(if sum.numeric.is_some() { 2 } else { sum.float.is_some().into() });
             if let Some(numeric) = &sum.numeric {
                 numeric.encode(&mut value);
@@ -115,7 +121,8 @@ fn read(value: &mut &[u8]) -> Option<Totals> {
         *value = rest;
         let float = if *tag == 1 { Some(Box::new(ExactSum::decode(value)?)) } else { None };
         let numeric = if *tag == 2 { Some(Box::new(NumericSum::decode(value)?)) } else { None };
-        Some(Sum { count, integer, carry: 0, float, numeric })
+        let carry = if *tag == 3 { varint::take_i64(value)? } else { 0 };
+        Some(Sum { count, integer, carry, float, numeric })
     });
     Some(Totals { rows, sums: sums.collect::<Option<_>>()? })
 }

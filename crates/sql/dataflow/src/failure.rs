@@ -1,0 +1,142 @@
+//! Rows over which an expression fails (decision 77). They leave the computation, and are reported with their weights.
+//!
+//! A row fails if it fails alone. Its retraction therefore fails too, in whatever batch it arrives.
+
+use std::sync::Arc;
+
+use datafusion::arrow::array::{ArrayRef, BooleanArray, RecordBatch, new_null_array};
+use datafusion::arrow::compute::concat;
+use datafusion::arrow::datatypes::{Field, Schema};
+use datafusion::common::cast::as_boolean_array;
+use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::error::DataFusionError;
+use datafusion::logical_expr::{Expr, LogicalPlan};
+use datafusion::physical_expr::PhysicalExpr;
+use daybook_query::{SqlError, to_sql_error};
+use daybook_value::{JsonRows, JsonStyle};
+use xxhash_rust::xxh3::xxh3_128;
+
+use crate::codec::{RowCodec, batch_of};
+use crate::{DataflowError, SourceId, ZBatch};
+
+/// Limits a message and the text of a row.
+const TEXT_BYTES_MAX: usize = 1024;
+/// The SQLSTATE classes that depend on the machine and not on a row: resources, cancellation and system errors.
+const NOT_OF_A_ROW: [&str; 3] = ["53", "57", "58"];
+
+/// A change to the set of rows, pairs of rows and groups that the query cannot compute.
+#[derive(Clone, Debug)]
+pub struct Failure {
+    /// Equal for an insertion and for the retraction that cancels it.
+    pub id: u128,
+    pub weight: i64,
+    pub sqlstate: &'static str,
+    pub message: String,
+    /// The beginning of the values, as JSON.
+    pub row: String,
+    /// Known if no operator with state lies between the input and the expression.
+    pub origin: Option<(SourceId, Origin)>,
+    /// Whether no retraction can follow.
+    pub is_permanent: bool,
+}
+
+/// Where a row entered the dataflow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// The index among the rows that the source received in this step.
+    Row(usize),
+    /// The change of a keyed table.
+    Key { hash: u64, partition: i32, offset: i64, time_ms: i64 },
+}
+
+/// The failures of one operator in the current step.
+#[derive(Default)]
+pub(crate) struct Failures(pub Vec<Failure>);
+
+impl Failures {
+    /// Records that the pair or group which the single `row` identifies has no output. Returns other kinds of errors.
+    pub fn push(&mut self, error: DataflowError, row: &RecordBatch, weight: i64) -> Result<(), DataflowError> {
+        let DataflowError::Compute(error) = error else { return Err(error) };
+        self.0.push(Failure::new(of_a_row(error)?, row, weight)?);
+        Ok(())
+    }
+
+    /// Like [`Self::push`], for the group that has the values `key`.
+    pub fn push_group(&mut self, error: DataflowError, key: Vec<ArrayRef>, weight: i64) -> Result<(), DataflowError> {
+        let fields =
+            key.iter().zip(1..).map(|(value, at)| Field::new(format!("key{at}"), value.data_type().clone(), true));
+        let schema = Arc::new(Schema::new(Vec::from_iter(fields)));
+        self.push(error, &batch_of(&schema, key, 1)?, weight)
+    }
+
+    /// Evaluates `predicate`. It is null for the rows that fail, and those are recorded.
+    pub fn holds(&mut self, predicate: &Arc<dyn PhysicalExpr>, rows: &ZBatch) -> Result<BooleanArray, DataflowError> {
+        let (values, failed) = evaluate_rows(predicate, &rows.rows)?;
+        for (index, error) in failed {
+            self.0.push(Failure::new(error, &rows.rows.slice(index, 1), rows.weights[index])?);
+        }
+        Ok(as_boolean_array(&values)?.clone())
+    }
+}
+
+impl Failure {
+    pub(crate) fn new(error: SqlError, row: &RecordBatch, weight: i64) -> Result<Self, DataflowError> {
+        let id = xxh3_128(RowCodec::of_schema(row.schema_ref())?.encode(row.columns())?.row(0));
+        let columns = Vec::from_iter(0..row.num_columns());
+        let json = JsonRows::new(row, &columns, JsonStyle::Changelog).and_then(|rows| rows.object(0));
+
+        let (message, row) = (shortened(&error.message), shortened(&json.unwrap_or_default()));
+        Ok(Self { id, weight, sqlstate: error.sqlstate, message, row, origin: None, is_permanent: false })
+    }
+}
+
+/// The values of `expression`, with null for the rows that fail, and the ascending indexes and errors of those rows.
+pub fn evaluate_rows(
+    expression: &Arc<dyn PhysicalExpr>,
+    rows: &RecordBatch,
+) -> Result<(ArrayRef, Vec<(usize, SqlError)>), DataFusionError> {
+    let count = rows.num_rows();
+    let error = match expression.evaluate(rows).and_then(|values| values.into_array(count)) {
+        Ok(values) => return Ok((values, Vec::new())),
+        Err(error) => of_a_row(error)?,
+    };
+    if count <= 1 {
+        let nulls = new_null_array(&expression.data_type(rows.schema_ref())?, count);
+        return Ok((nulls, vec![(0, error); count]));
+    }
+
+    let half = count / 2;
+    let (first, mut failed) = evaluate_rows(expression, &rows.slice(0, half))?;
+    let (second, later) = evaluate_rows(expression, &rows.slice(half, count - half))?;
+    failed.extend(later.into_iter().map(|(index, error)| (half + index, error)));
+    Ok((concat(&[&first, &second])?, failed))
+}
+
+/// The expressions that a node with one input evaluates over each row. For an aggregate call, those are its operands.
+pub fn row_expressions(node: &LogicalPlan) -> Vec<Expr> {
+    let mut found = Vec::new();
+    for expression in node.expressions() {
+        let visited = expression.apply(|part| match part {
+            Expr::Alias(_) | Expr::AggregateFunction(_) | Expr::WindowFunction(_) | Expr::GroupingSet(_) => {
+                Ok(TreeNodeRecursion::Continue)
+            }
+            Expr::Column(_) | Expr::Literal(..) => Ok(TreeNodeRecursion::Jump),
+            _ => {
+                found.push(part.clone());
+                Ok(TreeNodeRecursion::Jump)
+            }
+        });
+        visited.expect("the visitor returns no error");
+    }
+    found
+}
+
+fn of_a_row(error: DataFusionError) -> Result<SqlError, DataFusionError> {
+    let error = to_sql_error(error);
+    let is_of_machine = NOT_OF_A_ROW.iter().any(|class| error.sqlstate.starts_with(class));
+    if is_of_machine { Err(DataFusionError::External(Box::new(error))) } else { Ok(error) }
+}
+
+fn shortened(text: &str) -> String {
+    text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned()
+}

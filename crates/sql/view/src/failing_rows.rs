@@ -1,0 +1,217 @@
+//! The rows that a view's query cannot compute (decision 77).
+//!
+//! Their number is the sum of the weights of all failures. The list has each row that a correction can remove, and the
+//! latest of the others, so that skipping rows of an append-only table needs bounded space.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use bytes::Bytes;
+use daybook_codec::{DecodeError, Reader};
+use daybook_dataflow::{Failure, Origin, SourceId};
+use daybook_kv::{Table, Tables, TablesBatch};
+use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs};
+
+use crate::runner::RunError;
+use crate::step::{Live, state_failed, table_name};
+
+const TABLE: &str = "failing";
+/// Sorts before the ids of the rows.
+const COUNTS: &[u8] = &[0];
+const FORMAT_VERSION: u8 = 1;
+/// The number of rows that are returned, and of stored rows that cannot be corrected.
+pub(crate) const LISTED_MAX: usize = 1000;
+/// The approximate memory of a changed row.
+const ROW_BYTES: usize = 512;
+
+/// The records of the rows that a step gives to append-only sources, in the same order.
+pub(crate) type InputOffsets = Vec<(SourceId, PartitionId, Vec<Offset>)>;
+
+/// A row, a pair of rows or a group over which an expression fails.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FailingRow {
+    pub reason: String,
+    /// The beginning of the values, as JSON.
+    pub values: String,
+    pub record: Option<FailingRecord>,
+    weight: i64,
+}
+
+/// The record from which a failing row comes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FailingRecord {
+    pub table: String,
+    pub partition: PartitionId,
+    pub offset: Offset,
+    /// Known for a table with keys.
+    pub time: TimestampMs,
+}
+
+pub(crate) struct FailingRows {
+    table: Table,
+    /// The rows that differ from the table. The weight 0 means removed.
+    changed: BTreeMap<u128, FailingRow>,
+    count: i64,
+    /// How many rows that cannot be corrected were added. They share the ids below [`LISTED_MAX`].
+    permanent: u64,
+    /// Whether rows were added or removed since this was last cleared.
+    pub has_changed: bool,
+}
+
+impl FailingRows {
+    pub fn open(tables: &Tables) -> Result<Self, RunError> {
+        let table = tables.table(TABLE).map_err(state_failed)?;
+        let read = |bytes| daybook_codec::decode(bytes, FORMAT_VERSION, |from| Ok((from.i64()?, from.u64()?)));
+        let counts = table.get(COUNTS).map_err(state_failed)?.map(read).transpose().map_err(malformed)?;
+
+        let (count, permanent) = counts.unwrap_or_default();
+        Ok(Self { table, changed: BTreeMap::new(), count, permanent, has_changed: true })
+    }
+
+    pub fn count(&self) -> u64 {
+        self.count.max(0) as u64
+    }
+
+    pub fn dirty_bytes(&self) -> usize {
+        self.changed.len() * ROW_BYTES
+    }
+
+    /// At most `max` of the rows.
+    pub fn list(&self, max: usize) -> Result<Vec<FailingRow>, RunError> {
+        let max = max.min(self.count() as usize);
+        let mut rows: Vec<_> = self.changed.values().filter(|row| row.weight > 0).take(max).cloned().collect();
+
+        let mut stored = self.table.scan(&[]);
+        while rows.len() < max
+            && let Some((key, value)) = stored.next().transpose().map_err(state_failed)?
+        {
+            if <[u8; 16]>::try_from(&key[..]).is_ok_and(|id| !self.changed.contains_key(&u128::from_be_bytes(id))) {
+                rows.extend(Some(FailingRow::decode(value)?).filter(|row| row.weight > 0));
+            }
+        }
+        Ok(rows)
+    }
+
+    pub fn commit_into(&self, batch: &mut TablesBatch) -> Result<(), RunError> {
+        if self.changed.is_empty() {
+            return Ok(());
+        }
+
+        for (id, row) in &self.changed {
+            let written = match row.weight {
+                0 => batch.remove(&self.table, &id.to_be_bytes()),
+                _ => batch.put(&self.table, &id.to_be_bytes(), row.encode()),
+            };
+            written.map_err(state_failed)?;
+        }
+
+        let counts = daybook_codec::encode(FORMAT_VERSION, |out| {
+            out.i64(self.count);
+            out.u64(self.permanent);
+        });
+        batch.put(&self.table, COUNTS, counts).map_err(state_failed)
+    }
+
+    /// Call after the batch from `commit_into` is committed.
+    pub fn committed(&mut self) {
+        self.changed.clear();
+    }
+
+    fn add(&mut self, failure: Failure, record: Option<FailingRecord>) -> Result<(), RunError> {
+        let Failure { id, weight, message, row, is_permanent, .. } = failure;
+        let new = FailingRow { reason: message, values: row, record, weight };
+        (self.count, self.has_changed) = (self.count + weight, true);
+
+        if is_permanent {
+            self.changed.insert((self.permanent % LISTED_MAX as u64).into(), new);
+            self.permanent += 1;
+            return Ok(());
+        }
+
+        let known = match self.changed.remove(&id) {
+            None => self.table.get(&id.to_be_bytes()).map_err(state_failed)?.map(FailingRow::decode).transpose()?,
+            known => known,
+        };
+        let total = weight + known.as_ref().map_or(0, |known| known.weight);
+        self.changed.insert(id, FailingRow { weight: total, ..known.filter(|_| weight < 0).unwrap_or(new) });
+        Ok(())
+    }
+}
+
+impl Live<'_> {
+    /// Stores the failures of the dataflow's last step.
+    pub fn collect_failures(&mut self, offsets: &InputOffsets) -> Result<(), RunError> {
+        for failure in self.dataflow.take_failures() {
+            let record = failure.origin.and_then(|(source, origin)| self.record_of(source, origin, offsets));
+            let mut kept = self.runner.shared.kept.write();
+            kept.as_mut().expect("the view is open while it is followed").failing.add(failure, record)?;
+            self.is_dirty = true;
+        }
+        Ok(())
+    }
+
+    /// `None` for a row of another view.
+    fn record_of(&self, source: SourceId, origin: Origin, offsets: &InputOffsets) -> Option<FailingRecord> {
+        let table = table_name(&self.inputs.get(source.0)?.relation);
+        match origin {
+            Origin::Key { partition, offset, time_ms, .. } => {
+                let (topic, _) = self.topics.iter().find(|(_, inputs)| inputs.contains(&source.0))?;
+                let partition = PartitionId { topic: *topic, index: PartitionIndex(partition) };
+                Some(FailingRecord { table, partition, offset: Offset(offset), time: TimestampMs(time_ms) })
+            }
+            Origin::Row(mut index) => {
+                for (_, partition, offsets) in offsets.iter().filter(|(id, ..)| *id == source) {
+                    if let Some(&offset) = offsets.get(index) {
+                        return Some(FailingRecord { table, partition: *partition, offset, time: TimestampMs::NONE });
+                    }
+                    index -= offsets.len();
+                }
+                None
+            }
+        }
+    }
+}
+
+impl FailingRow {
+    fn encode(&self) -> Bytes {
+        daybook_codec::encode(FORMAT_VERSION, |out| {
+            out.i64(self.weight);
+            out.text(&self.reason);
+            out.text(&self.values);
+
+            if let Some(record) = &self.record {
+                out.text(&record.table);
+                out.partition(record.partition);
+                out.i64(record.offset.0);
+                out.i64(record.time.0);
+            }
+        })
+    }
+
+    fn decode(bytes: Bytes) -> Result<Self, RunError> {
+        let record = |from: &mut Reader| -> Result<_, DecodeError> {
+            let (table, partition) = (from.text()?, from.partition()?);
+            Ok(FailingRecord { table, partition, offset: Offset(from.i64()?), time: TimestampMs(from.i64()?) })
+        };
+        let decoded = daybook_codec::decode(bytes, FORMAT_VERSION, |from| {
+            let (weight, reason, values) = (from.i64()?, from.text()?, from.text()?);
+            Ok(Self { weight, reason, values, record: (!from.is_at_end()).then(|| record(from)).transpose()? })
+        });
+        decoded.map_err(malformed)
+    }
+}
+
+impl fmt::Display for FailingRow {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.record {
+            Some(FailingRecord { table, partition, offset, .. }) => {
+                write!(f, "{} (in \"{table}\" at partition {}, offset {offset})", self.reason, partition.index)
+            }
+            None => write!(f, "{} (for the values {})", self.reason, self.values),
+        }
+    }
+}
+
+pub(crate) fn malformed(error: DecodeError) -> RunError {
+    RunError::Rebuild(format!("its stored errors are malformed: {error}"))
+}
