@@ -219,9 +219,11 @@ settings! {
         /// Memory of the SQL process, for all sessions and views. Above it, the process is restarted. If empty, half of the
         /// memory of the machine or container.
         process_memory_bytes_max: Option<ByteSize> = "";
-        /// Memory for the operators of one materialized view, above which state that is also on disk is evicted. The
-        /// view's result may use the same amount in addition.
-        view_memory_bytes_max: ByteSize = "256MiB" in 1048576 ..= 1099511627776;
+        /// Memory for the operators and results of all materialized views together. Above it, the largest views evict state
+        /// that is also on disk. At most a quarter of sql.process_memory_bytes_max is used.
+        view_memory_bytes_max: ByteSize = "512MiB" in 1048576 ..= 1099511627776;
+        /// A view that is more than this number of changes behind skips to the latest position in one step.
+        view_steps_behind_max: u32 = "1000" in 1 ..= 100000;
         /// Milliseconds between checkpoints of a changed materialized view; roughly the work repeated at startup.
         view_checkpoint_interval_ms: u64 = "10000" in 10 ..= 86400000;
         /// Maximum concurrent streams of server-sent events (SUBSCRIBE over HTTP).

@@ -35,6 +35,8 @@ struct Connection {
     definitions: Copied<Definitions>,
     members: Copied<Vec<NodeId>>,
     applied: watch::Sender<Lsn>,
+    /// The applied LSN after the last change of a watched topic.
+    topics: watch::Sender<Lsn>,
     /// Signals that `applied` has a new receiver.
     is_watched: mpsc::SyncSender<()>,
 }
@@ -51,15 +53,30 @@ pub fn connect(link: Link, runtime: Handle, lost: fn(io::Error) -> !) -> io::Res
     let counters = ChangeCounters(SharedCounters::open(link.receive_descriptor()?)?.values);
     let id = link.call(&Request::Id)?;
     let (is_watched, watchers) = mpsc::sync_channel(1);
-    let (catalog, access, definitions, members, applied) = Default::default();
+    let (catalog, access, definitions, members, applied, topics) = Default::default();
     let link = Arc::new(link);
-    let connection =
-        Connection { link, lost, runtime, id, counters, catalog, access, definitions, members, applied, is_watched };
+    let connection = Connection {
+        link,
+        lost,
+        runtime,
+        id,
+        counters,
+        catalog,
+        access,
+        definitions,
+        members,
+        applied,
+        topics,
+        is_watched,
+    };
     let connection = Arc::new(connection);
 
     let (for_metadata, for_applied) = (Arc::clone(&connection), Arc::clone(&connection));
     spawn_detached("shard-metadata", move || for_metadata.follow_metadata().unwrap_or_else(|error| lost(error)))?;
     spawn_detached("shard-applied", move || watchers.iter().for_each(|()| for_applied.follow_applied()))?;
+
+    let for_topics = Arc::clone(&connection);
+    spawn_detached("shard-topics", move || for_topics.follow_topics().unwrap_or_else(|error| lost(error)))?;
     Ok(ShardClient::new(connection))
 }
 
@@ -74,7 +91,20 @@ impl Connection {
         }
     }
 
-    /// Returns when no receiver is left, so that writes cost nothing here unless a view or a statement waits for them.
+    fn follow_topics(&self) -> io::Result<()> {
+        let mut changes = self.link.open()?;
+        changes.send(&Request::WatchTopics)?;
+        loop {
+            let began = Instant::now();
+            changes.receive::<()>()?;
+            self.topics.send_replace(self.applied());
+
+            std::thread::sleep(WAKE_INTERVAL_MIN.saturating_sub(began.elapsed()));
+            changes.send(&())?;
+        }
+    }
+
+    /// Returns when no receiver is left, so that writes cost nothing here unless a statement waits for them.
     fn follow_applied(&self) {
         while self.applied.receiver_count() > 0 {
             let began = Instant::now();
@@ -169,12 +199,21 @@ impl ShardConnection for Connection {
         receiver
     }
 
+    fn watch_topics(&self, topics: &[TopicId]) -> watch::Receiver<Lsn> {
+        self.counters.watch_only(topics);
+        self.topics.subscribe()
+    }
+
+    fn may_have_changed(&self, topic: TopicId, lsn: Lsn) -> bool {
+        self.counters.may_have_changed(topic, lsn)
+    }
+
     fn trim_count(&self) -> u64 {
         self.counters.trim_count()
     }
 
     fn query(&self, query: Query) -> Answer {
-        // Every view asks this after every entry, and most entries are for other topics.
+        // An idle view asks this whenever a statement needs it at a later LSN.
         if let Query::CutsAfter { lsn, topics, .. } = &query
             && !topics.iter().any(|topic| self.counters.may_have_changed(*topic, *lsn))
         {

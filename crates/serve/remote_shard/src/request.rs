@@ -19,6 +19,8 @@ pub(crate) enum Request {
     Members,
     /// `()`, now and after each change of the definitions or of the users and rules.
     WatchMetadata,
+    /// `()`, now and after a change of a watched topic. The client sends `()` when it is ready for the next answer.
+    WatchTopics,
     /// `()`, once a later entry is applied.
     WaitAfter(Lsn),
     /// `Answer`

@@ -68,6 +68,14 @@ impl Session {
                     self.wait(select(pin!(access.changed()), pin!(definitions.changed())))?;
                 }
             }
+            Request::WatchTopics => {
+                let mut wake_ups = shard.wake_ups();
+                loop {
+                    channel.send(&())?;
+                    channel.receive::<()>()?;
+                    self.wait(wake_ups.changed())?.map_err(io::Error::other)?;
+                }
+            }
             Request::WaitAfter(lsn) => channel.send(&self.wait(shard.wait_applied(lsn.next()))?),
             Request::Query(query) => channel.send(&shard.query(query)),
             Request::Propose(entry, terms) => {

@@ -66,3 +66,19 @@ async fn proposals_keep_their_term_and_their_refusal() {
     assert_eq!(client.propose(table()).await.unwrap().answer, Ok(()));
     assert!(matches!(client.propose(table()).await.unwrap().answer, Err(DefinitionRefusal::Exists { .. })));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_writes_to_watched_topics_wake_the_client() {
+    let log = TestShard::start().await;
+    let shard = log.handle();
+    let (client, partition) = (client_of(&shard), append(&shard, "input").await);
+
+    let wake_ups = shard.wake_ups();
+    append(&shard, "input").await;
+    assert!(!wake_ups.has_changed().unwrap());
+
+    let (mut changes, before) = (client.watch_topics(&[partition.topic]), shard.applied());
+    append(&shard, "input").await;
+    assert!(wake_ups.has_changed().unwrap());
+    changes.wait_for(|lsn| *lsn > before).await.unwrap();
+}

@@ -36,6 +36,15 @@ pub trait ShardConnection: Debug + Send + Sync {
     fn member_nodes(&self) -> Arc<Vec<NodeId>>;
     fn applied(&self) -> Lsn;
     fn watch_applied(&self) -> watch::Receiver<Lsn>;
+    /// Like `watch_applied`, but may omit an entry that changes neither `topics`, nor metadata, nor the start of a
+    /// partition. The topics of the last call apply to all receivers.
+    fn watch_topics(&self, _topics: &[TopicId]) -> watch::Receiver<Lsn> {
+        self.watch_applied()
+    }
+    /// False only if no entry after `lsn` has changed `topic`. Does not block.
+    fn may_have_changed(&self, _topic: TopicId, lsn: Lsn) -> bool {
+        self.applied() > lsn
+    }
     /// Increases after the start of any partition has moved.
     fn trim_count(&self) -> u64;
     /// Blocks until the answer is there.

@@ -2,9 +2,6 @@
 
 use daybook_kv::Tables;
 
-/// The memory limit for one dataflow's state. Above it, clean entries are evicted and reloaded on demand.
-const MEMORY_BYTES_MAX: usize = 256 * 1024 * 1024;
-
 /// Where the state of a dataflow is kept.
 #[derive(Clone, Debug)]
 pub struct StateTables {
@@ -13,9 +10,9 @@ pub struct StateTables {
 }
 
 impl StateTables {
-    /// In `tables`, under names that begin with `op`. State in memory is a cache of it, bounded after each commit.
+    /// In `tables`, under names that begin with `op`. State in memory is a cache of it.
     pub fn stored(tables: Tables) -> Self {
-        Self { tables: Some(tables), memory_bytes_max: MEMORY_BYTES_MAX }
+        Self { tables: Some(tables), memory_bytes_max: usize::MAX }
     }
 
     /// State in memory only, for a query that need not survive a restart or to check that a query compiles.
@@ -23,6 +20,7 @@ impl StateTables {
         Self { tables: None, memory_bytes_max: usize::MAX }
     }
 
+    /// Evicts after each commit that leaves more than this, for a caller that does not call `Dataflow::evict`.
     pub fn with_memory_bytes_max(self, memory_bytes_max: usize) -> Self {
         Self { memory_bytes_max, ..self }
     }

@@ -12,8 +12,7 @@ use crate::{OtherMembers, Retain};
 /// Limits that apply to each view.
 #[derive(Clone, Debug)]
 pub struct ViewOptions {
-    /// The memory limit for a view's operators, above which stored state is evicted. The result has a separate limit of
-    /// the same size.
+    /// The memory for the operators and results of all views together, above which stored state is evicted.
     pub memory_bytes_max: usize,
     /// Caches the stored state of all views.
     pub block_cache: BlockCache,
@@ -34,6 +33,8 @@ pub struct ViewOptions {
     pub rejected_max: usize,
     /// The pause before retrying a temporary failure. It is ten times longer if an operator must act.
     pub retry_pause: Duration,
+    /// How often the leader advances the watermarks of tables.
+    pub watermark_interval: Duration,
     pub clock: Arc<dyn Clock>,
     /// Without this, a view neither compares nor copies its state.
     pub other_members: Option<Arc<dyn OtherMembers>>,
@@ -46,7 +47,7 @@ pub struct ViewOptions {
 impl Default for ViewOptions {
     fn default() -> Self {
         Self {
-            memory_bytes_max: 256 * 1024 * 1024,
+            memory_bytes_max: 512 * 1024 * 1024,
             block_cache: BlockCache::default(),
             checkpoint_interval: Duration::from_secs(10),
             dirty_bytes_max: 64 * 1024 * 1024,
@@ -56,6 +57,7 @@ impl Default for ViewOptions {
             retain: Retain::default(),
             rejected_max: 1000,
             retry_pause: Duration::from_secs(1),
+            watermark_interval: Duration::from_secs(1),
             clock: Arc::new(RealClock),
             other_members: None,
             runs_views: true,

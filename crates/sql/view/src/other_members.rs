@@ -44,6 +44,10 @@ impl Live<'_> {
 
     /// Fails with `Incomplete` if another member has a state that has missed less.
     pub fn prefer_better_state(&self) -> Result<(), RunError> {
+        if self.missed.count == 0 {
+            return Ok(());
+        }
+
         match best(&self.runner.others()) {
             Some((missed, node)) if missed < self.missed => Err(RunError::Incomplete(node)),
             _ => Ok(()),

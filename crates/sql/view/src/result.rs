@@ -34,7 +34,6 @@ pub(crate) struct ResultRows {
     /// The storage keys of dirty entries.
     dirty: Arena,
     dirty_bytes: usize,
-    bytes_max: usize,
 }
 
 struct Entry {
@@ -55,7 +54,6 @@ impl ResultRows {
             total_bytes: stored_bytes,
             dirty: Arena::default(),
             dirty_bytes: 0,
-            bytes_max,
         };
         if stored_bytes > bytes_max as u64 / 2 {
             result.is_complete = false;
@@ -141,12 +139,6 @@ impl ResultRows {
     pub fn committed(&mut self) {
         self.dirty_bytes = 0;
         let dirty = std::mem::take(&mut self.dirty);
-        if self.bytes > self.bytes_max {
-            self.entries = HashMap::new();
-            self.is_complete = false;
-            self.bytes = 0;
-            return;
-        }
         for place in dirty.iter() {
             let Some(entry) = self.entries.get_mut(place) else { continue };
             entry.is_dirty = false;
@@ -155,6 +147,14 @@ impl ResultRows {
                 self.entries.remove(place);
             }
         }
+    }
+
+    /// Frees the rows that are also in the table.
+    pub fn evict(&mut self) {
+        self.entries.retain(|_, entry| entry.is_dirty);
+        self.entries.shrink_to_fit();
+        self.bytes = self.entries.iter().map(|(place, entry)| bytes_of(place, &entry.rows)).sum();
+        self.is_complete = false;
     }
 
     fn add(&mut self, place: &[u8], row: &[u8], weight: i64) -> Result<(), TablesError> {

@@ -1,6 +1,6 @@
-//! The thread of one view: opens stored state, follows the log and shuts down.
+//! The job of one view in the pool: opens stored state, follows the log and shuts down.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -8,17 +8,20 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
-use daybook_shards::ShardClient;
+use daybook_shards::{CLOCK_TOPIC, ShardClient};
 use daybook_types::{Lsn, NodeId, TimestampMs};
+use futures::FutureExt;
+use futures::future::{select, select_all};
 use thiserror::Error;
-use tokio::sync::watch;
 
 use crate::compiled::Compiled;
 use crate::definition::ViewDefinition;
+use crate::memory_budget::MemoryShare;
 use crate::options::ViewOptions;
 use crate::shared::{Shared, Stop};
 use crate::status::ViewState;
 use crate::step::Live;
+use crate::wake_ups::WakeUps;
 
 /// How often a view trims its change window and updates its status.
 pub(crate) const TICK: Duration = Duration::from_secs(1);
@@ -26,8 +29,6 @@ pub(crate) const TICK: Duration = Duration::from_secs(1);
 const BLOCKED_PAUSE_FACTOR: u32 = 10;
 /// Maximum rebuilds caused by topics changing while the view reads them.
 const STARTS_MAX: usize = 10;
-/// The minimum interval between wakeups while the view has no new input.
-const IDLE_PAUSE: Duration = Duration::from_millis(1);
 
 /// The context in which a view runs.
 pub(crate) struct Runner {
@@ -39,6 +40,8 @@ pub(crate) struct Runner {
     pub shard: ShardClient,
     pub dir: PathBuf,
     pub options: ViewOptions,
+    pub memory: MemoryShare,
+    pub wake_ups: Arc<WakeUps>,
 }
 
 /// Why a view stopped processing. Only `InvalidRow` may quote values, because the other reasons are logged.
@@ -74,9 +77,9 @@ pub(crate) enum RunError {
 
 impl Runner {
     /// Runs until a stop is requested or the view stalls.
-    pub fn run(self) {
+    pub async fn run(self) {
         let name = &self.shared.name;
-        let ended = catch_unwind(AssertUnwindSafe(|| self.work()));
+        let ended = AssertUnwindSafe(self.work()).catch_unwind().await;
         // Handles may outlive the runner. Drop the result, which would keep the tables open.
         *self.shared.kept.write() = None;
 
@@ -104,10 +107,10 @@ impl Runner {
         self.shared.set_state(ViewState::Stalled { reason });
     }
 
-    fn work(&self) -> Result<(), RunError> {
+    async fn work(&self) -> Result<(), RunError> {
         let mut starts = 0;
         loop {
-            let ended = Live::open(self).and_then(|mut live| self.follow(&mut live));
+            let ended = self.follow().await;
             // The result visible to readers uses the tables that are about to be reopened.
             match ended {
                 Err(RunError::Rebuild(reason)) if starts < STARTS_MAX => {
@@ -146,32 +149,60 @@ impl Runner {
         }
     }
 
-    fn follow(&self, live: &mut Live<'_>) -> Result<(), RunError> {
-        let mut applied = self.shard.watch_applied();
-        let mut stop = self.shared.stop.subscribe();
-        live.resume_changelog()?;
+    /// Each iteration is one turn in the pool.
+    async fn follow(&self) -> Result<(), RunError> {
+        let mut live = Live::open(self)?;
+        let interest = &self.shared.interest;
         loop {
-            match *stop.borrow_and_update() {
+            // Subscribe first, so that a change during this turn causes another one.
+            let mut stop = self.shared.stop.subscribe();
+            let upstreams = live.upstreams();
+            let mut signals: Vec<_> = upstreams.iter().map(|view| view.lsn.subscribe()).collect();
+            signals.push(interest.requested.subscribe());
+
+            let requested = *stop.borrow_and_update();
+            match requested {
                 Stop::Not => {}
                 Stop::Close => return live.checkpoint(),
                 Stop::Abandon | Stop::Drop => return Err(RunError::Stopped),
             }
-            applied.borrow_and_update();
-            let began = Instant::now();
-            live.follow_leadership()?;
-            let has_moved = live.pass()?;
-            live.reconcile_changelog()?;
-            if self.shared.wants_checkpoint.swap(false, Ordering::AcqRel) || live.is_checkpoint_due() {
-                live.checkpoint()?;
+
+            let has_more = self.take_turn(&mut live)?;
+            self.watch_inputs(&mut live, &upstreams);
+            if has_more {
+                let_others_run().await;
+            } else {
+                let signaled = select_all(signals.iter_mut().map(|signal| Box::pin(signal.changed())));
+                select(signaled, std::pin::pin!(stop.changed())).await;
             }
-            if live.ticked.elapsed() >= TICK {
-                live.tick();
-                live.prefer_better_state()?;
-            }
-            if !has_moved {
-                wait(&mut applied, &mut stop, TICK);
-                thread::sleep(IDLE_PAUSE.saturating_sub(began.elapsed()));
-            }
+        }
+    }
+
+    /// Returns whether there may be more to do.
+    fn take_turn(&self, live: &mut Live<'_>) -> Result<bool, RunError> {
+        live.sync_changelog()?;
+        let has_moved = live.pass()?;
+        live.sync_changelog()?;
+        if self.shared.wants_checkpoint.swap(false, Ordering::AcqRel) || live.is_checkpoint_due() {
+            live.checkpoint()?;
+        }
+
+        // An idle view is woken once in each tick, but not always equally late.
+        if live.ticked.elapsed() >= TICK.mul_f32(0.9) {
+            live.tick();
+            live.fit_memory_share()?;
+            live.prefer_better_state()?;
+        }
+        Ok(has_moved)
+    }
+
+    fn watch_inputs(&self, live: &mut Live<'_>, upstreams: &[Arc<Shared>]) {
+        let inherited = upstreams.iter().flat_map(|view| view.interest.topics.lock().clone());
+        let topics = live.topics.keys().copied().chain(live.uses_clock().then_some(CLOCK_TOPIC)).chain(inherited);
+        self.wake_ups.watch(&self.shared.interest, topics.collect());
+
+        if let Some(pause) = live.request_tick().filter(|pause| *pause < TICK) {
+            self.wake_ups.set_timer(&self.shared.interest, Instant::now() + pause);
         }
     }
 
@@ -196,10 +227,17 @@ impl Runner {
     }
 }
 
-fn wait(applied: &mut watch::Receiver<Lsn>, stop: &mut watch::Receiver<Stop>, time_max: Duration) {
-    let until = Instant::now() + time_max;
-    let changed = futures::future::select(Box::pin(applied.changed()), Box::pin(stop.changed()));
-    park_on(std::pin::pin!(changed), until);
+/// Ends the turn, and puts the view at the end of the pool's queue.
+async fn let_others_run() {
+    let mut has_waited = false;
+    let wait_once = |context: &mut Context<'_>| {
+        if std::mem::replace(&mut has_waited, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    };
+    std::future::poll_fn(wait_once).await;
 }
 
 struct Unpark(Thread);

@@ -1,6 +1,6 @@
 //! Counters by which a reader in another process learns whether its copies of the state are current.
 //!
-//! Apply only writes them, and does so before it answers. A reader that checks them therefore sees every acknowledged write.
+//! Apply writes them before it answers. A reader that checks them therefore sees every acknowledged write.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -8,9 +8,16 @@ use daybook_types::{Lsn, TopicId};
 
 const APPLIED: usize = 0;
 const TRIMS: usize = Metadata::Members as usize + 1;
-const FIRST_TOPIC: usize = TRIMS + 1;
+/// Not 0 if the entry that is being applied must wake the reader.
+const WAKES_READER: usize = TRIMS + 1;
+/// A flag for each counter of topics. These are the only values that the reader writes.
+const FIRST_WATCHED: usize = WAKES_READER + 1;
+const FIRST_TOPIC: usize = FIRST_WATCHED + TOPIC_COUNTERS;
 /// Topics that share a counter cause needless reads, but no wrong ones.
 const TOPIC_COUNTERS: usize = 1021;
+
+/// Not the id of a topic. It counts as changed when the clock advances without a write.
+pub const CLOCK_TOPIC: TopicId = TopicId::from_bytes([0; 16]);
 
 /// The parts of the state that a reader copies as a whole.
 #[derive(Clone, Copy, Debug)]
@@ -39,7 +46,7 @@ impl ChangeCounters {
 
     /// False only if no entry after `lsn` has changed a partition of `topic`.
     pub fn may_have_changed(self, topic: TopicId, lsn: Lsn) -> bool {
-        self.of_topic(topic).load(Ordering::Acquire) > lsn.0
+        self.of_topic(topic).load(Ordering::SeqCst) > lsn.0
     }
 
     /// Increases after the start of any partition has moved.
@@ -47,7 +54,24 @@ impl ChangeCounters {
         self.0[TRIMS].load(Ordering::Acquire)
     }
 
+    /// Selects the topics whose changes wake the reader. A concurrent change either wakes it, or is visible to its next
+    /// call of [`Self::may_have_changed`].
+    pub fn watch_only(self, topics: &[TopicId]) {
+        let mut flags = [0; TOPIC_COUNTERS];
+        topics.iter().for_each(|topic| flags[slot(*topic)] = 1);
+
+        for (stored, flag) in self.0[FIRST_WATCHED..].iter().zip(flags) {
+            stored.store(flag, Ordering::SeqCst);
+        }
+    }
+
+    /// Whether a watched topic, metadata or the start of a partition has changed since the last call.
+    pub(crate) fn take_wake_up(self) -> bool {
+        self.0[WAKES_READER].swap(0, Ordering::Relaxed) != 0
+    }
+
     pub(crate) fn note_trim(self) {
+        self.0[WAKES_READER].store(1, Ordering::Relaxed);
         self.0[TRIMS].fetch_add(1, Ordering::Release);
     }
 
@@ -56,11 +80,15 @@ impl ChangeCounters {
     }
 
     pub(crate) fn note_metadata(self, part: Metadata) {
+        self.0[WAKES_READER].store(1, Ordering::Relaxed);
         self.0[part as usize].fetch_add(1, Ordering::Release);
     }
 
     pub(crate) fn note_topic(self, topic: TopicId, lsn: Lsn) {
-        self.of_topic(topic).store(lsn.0, Ordering::Release);
+        self.of_topic(topic).store(lsn.0, Ordering::SeqCst);
+        if self.0[FIRST_WATCHED + slot(topic)].load(Ordering::SeqCst) != 0 {
+            self.0[WAKES_READER].store(1, Ordering::Relaxed);
+        }
     }
 
     pub(crate) fn note_all_topics(self, lsn: Lsn) {
@@ -68,6 +96,10 @@ impl ChangeCounters {
     }
 
     fn of_topic(self, topic: TopicId) -> &'static AtomicU64 {
-        &self.0[FIRST_TOPIC + topic.0.as_u64_pair().1 as usize % TOPIC_COUNTERS]
+        &self.0[FIRST_TOPIC + slot(topic)]
     }
+}
+
+fn slot(topic: TopicId) -> usize {
+    topic.0.as_u64_pair().1 as usize % TOPIC_COUNTERS
 }

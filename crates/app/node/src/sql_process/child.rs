@@ -117,8 +117,11 @@ async fn serve(
 
     let node = Arc::new(NodeClient(Arc::clone(&link)));
     let directory = settings.data.join(Storage::shard_dir(shard.id())).join(VIEWS_DIR);
-    let options =
-        ViewOptions { other_members: Some(node.clone()), suspended: start.suspended_views, ..view_options(settings) };
+    let options = ViewOptions {
+        other_members: Some(node.clone()),
+        suspended: start.suspended_views,
+        ..view_options(settings, start.memory_bytes_max)
+    };
     let views = Views::start(shard.clone(), directory, options).await.context("can't start the materialized views")?;
     report_views(views.clone(), Arc::clone(&link))?;
 
@@ -228,11 +231,12 @@ fn sql_options(settings: &Settings, process_bytes_max: u64) -> SqlOptions {
     }
 }
 
-fn view_options(settings: &Settings) -> ViewOptions {
+fn view_options(settings: &Settings, process_bytes_max: u64) -> ViewOptions {
     let sql = &settings.sql;
     ViewOptions {
         runs_views: settings.node.run_views,
-        memory_bytes_max: sql.view_memory_bytes_max.0 as usize,
+        memory_bytes_max: sql.view_memory_bytes_max.0.min(process_bytes_max / 4) as usize,
+        steps_behind_max: sql.view_steps_behind_max as usize,
         checkpoint_interval: Duration::from_millis(sql.view_checkpoint_interval_ms),
         block_cache: crate::node::engine_options(settings).view_block_cache(),
         ..ViewOptions::default()

@@ -59,6 +59,9 @@ fn memory_changes_nothing() {
                 let table = tables.table("result").unwrap();
                 let mut result = ResultRows::open(table, *count, *bytes, *bytes_max).unwrap();
                 result.apply(&rows, &weights).unwrap();
+                if round == 4 {
+                    result.evict();
+                }
                 assert_eq!(contents(&result), expected);
                 let mut out = TablesBatch::default();
                 result.commit_into(&mut out).unwrap();
@@ -69,6 +72,8 @@ fn memory_changes_nothing() {
                 assert_eq!(result.count() as i64, expected.values().sum::<i64>());
                 (*count, *bytes) = (result.count() as i64, result.total_bytes());
                 if *bytes_max == 0 {
+                    result.evict();
+                    assert_eq!(contents(&result), expected);
                     assert_eq!(result.bytes(), 0);
                 }
             }

@@ -127,6 +127,25 @@ async fn an_endless_computation_that_is_no_longer_needed_restarts_the_process() 
     assert_eq!(server.log().matches("caused by materialized view \"slow\"").count(), 1);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn endless_views_on_all_cores_do_not_stop_another_view() {
+    let (_data, server) = start(&[]);
+    let database = Database::connect(&server).await;
+    database.create_topic("numbers", 1).await;
+    database.rows("SET daybook.wait_ms = '60s'; CREATE TABLE numbers (n INT) FROM TOPIC numbers").await.unwrap();
+    for number in 0..=std::thread::available_parallelism().unwrap().get() {
+        database.rows(&format!("CREATE MATERIALIZED VIEW slow{number} AS {ENDLESS_ROW}")).await.unwrap();
+    }
+    database.rows("CREATE MATERIALIZED VIEW total AS SELECT count(*) FROM numbers").await.unwrap();
+
+    for count in 1..=3 {
+        database.produce("numbers", &[Line { key: None, value: Some(r#"{"n":1}"#.to_owned()), partition: None }]).await;
+        until_view_computes(&server);
+        assert_eq!(database.rows("SELECT * FROM total").await.unwrap(), [[Some(count.to_string())]]);
+    }
+    server.kill();
+}
+
 fn start(settings: &[(&str, &str)]) -> (TempDir, Server) {
     let data = tempfile::tempdir().unwrap();
     let launch = settings.iter().fold(Launch::on(data.path()), |launch, (key, value)| launch.set(key, value));
