@@ -1,12 +1,19 @@
 //! Converts definition errors to SQL errors.
 
-use daybook_command::{DefinitionRefusal, ProposeError};
+use daybook_command::{DefinitionKind, DefinitionRefusal, ProposeError};
 use daybook_query::SqlError;
 use daybook_text::sqlstate;
 
 pub(crate) fn refusal(refusal: &DefinitionRefusal) -> SqlError {
     let message = refusal.to_string();
     match refusal {
+        DefinitionRefusal::Exists { kind: DefinitionKind::Function, .. } => {
+            SqlError::new(sqlstate::DUPLICATE_FUNCTION, message)
+                .with_hint("functions cannot be overloaded; use CREATE OR REPLACE, or choose another name")
+        }
+        DefinitionRefusal::Unknown { name } if name.ends_with("()") => {
+            SqlError::new(sqlstate::UNDEFINED_FUNCTION, message)
+        }
         DefinitionRefusal::Exists { .. } => {
             SqlError::new(sqlstate::DUPLICATE_TABLE, message).with_hint("DROP it first, or choose another name")
         }

@@ -10,14 +10,14 @@ use super::quantified::elements;
 use super::result_names::last;
 use super::rows::columns;
 use super::synonyms::planned_name;
-use crate::SqlError;
 use crate::walk::ast::{Pass, walk};
+use crate::{Names, SqlError, user_functions};
 
-pub(crate) fn refuse_ignored(query: &mut Query, functions: &SessionState) -> Result<(), SqlError> {
-    walk(query, &mut Ignored(functions)).break_value().map_or(Ok(()), Err)
+pub(crate) fn refuse_ignored(query: &mut Query, functions: &SessionState, names: &dyn Names) -> Result<(), SqlError> {
+    walk(query, &mut Ignored(functions, names)).break_value().map_or(Ok(()), Err)
 }
 
-struct Ignored<'a>(&'a SessionState);
+struct Ignored<'a>(&'a SessionState, &'a dyn Names);
 
 impl Pass for Ignored<'_> {
     /// PostgreSQL joins two strings on adjacent lines. The parser takes the second for an alias.
@@ -39,6 +39,7 @@ impl Pass for Ignored<'_> {
             && let Some(name) = last(&call.name)
             && !self.0.aggregate_functions().contains_key(planned_name(&name))
             && !self.0.window_functions().contains_key(&name)
+            && matches!(user_functions::definition_of(call, self.1), Ok(None))
         {
             let message = format!("{clause} specified, but {name} is not a known aggregate or window function");
             let hint = format!("check the name, or move {clause} to the call of the aggregate");
@@ -61,7 +62,7 @@ impl Pass for Ignored<'_> {
     }
 }
 
-fn aggregate_clause(call: &Function) -> Option<&'static str> {
+pub(crate) fn aggregate_clause(call: &Function) -> Option<&'static str> {
     match &call.args {
         _ if call.over.is_some() => Some("OVER"),
         _ if call.filter.is_some() => Some("FILTER"),

@@ -18,7 +18,7 @@ pub(crate) fn repeated_random_value() -> SqlError {
 }
 
 /// Fails if `node`, which will be copied, has a random value.
-pub(super) fn check_copied(node: &mut impl VisitMut) -> Result<(), SqlError> {
+pub(crate) fn check_copied(node: &mut impl VisitMut) -> Result<(), SqlError> {
     let mut is_random = false;
     let _ = walk(node, &mut EachExpr(&mut |part| is_random |= is_random_call(part)));
     if is_random { Err(repeated_random_value()) } else { Ok(()) }

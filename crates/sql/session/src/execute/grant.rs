@@ -27,7 +27,10 @@ impl Session {
         // Also with stale reads: REVOKE must find the rules that another member has just created.
         self.shared.shard.catch_up().await.map_err(|error| propose(&error))?;
         let definitions = self.shared.shard.definitions();
-        let relations = definitions.all().filter(|each| each.kind != DefinitionKind::Source).map(|each| &each.name);
+        let relations = definitions
+            .all()
+            .filter(|each| !matches!(each.kind, DefinitionKind::Source | DefinitionKind::Function))
+            .map(|each| &each.name);
         let names: BTreeSet<&String> =
             grant.names.as_ref().map_or_else(|| relations.collect(), |names| names.iter().collect());
         if (names.len() * grant.users.len()).saturating_mul(grant.operations.len()) > RULES_MAX {

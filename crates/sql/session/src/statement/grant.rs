@@ -1,7 +1,7 @@
 //! The syntax of GRANT and REVOKE.
 
 use daybook_auth::{Operation, PatternType, Resource, ResourceType};
-use daybook_query::SqlError;
+use daybook_query::{CreateFunction, SqlError};
 use daybook_text::{Token, TokenCursor, sqlstate};
 
 const TYPES: [(&[&str], ResourceType); 7] = [
@@ -34,6 +34,8 @@ impl Grant {
         words.expect("ON")?;
         let (resource_type, pattern, names) = if words.accept(&["CLUSTER"]) {
             (ResourceType::Cluster, PatternType::Literal, Some(vec![Resource::CLUSTER.name.to_owned()]))
+        } else if words.accept(&["FUNCTION"]) {
+            (ResourceType::View, PatternType::Literal, Some(list(&mut words, CreateFunction::parse_reference)?))
         } else if words.accept(&["ALL", "TABLES"]) {
             words.expect_all(&["IN", "SCHEMA", "PUBLIC"])?;
             (ResourceType::View, PatternType::Literal, None)
@@ -85,6 +87,7 @@ fn operation(privilege: &str, resource_type: ResourceType) -> Result<Operation, 
     let is_relation = resource_type == ResourceType::View;
     let operation = match privilege {
         "select" => Some(Operation::Read),
+        "execute" if is_relation => Some(Operation::Read),
         "insert" => Some(Operation::Write),
         "drop" => Some(Operation::Delete),
         // In PostgreSQL this is about rows. It must not silently allow DROP.

@@ -1,0 +1,70 @@
+//! Compiles a call of a user-defined aggregate.
+
+use datafusion::arrow::compute::SortOptions;
+use datafusion::arrow::datatypes::DataType;
+use datafusion::arrow::row::SortField;
+use datafusion::common::DataFusionError;
+use datafusion::logical_expr::expr::AggregateFunction;
+use datafusion::logical_expr::{Aggregate, Expr, ExprSchemable, LogicalPlan, when};
+use daybook_query::Fold;
+
+use super::Compiler;
+use crate::CompileError;
+use crate::codec::RowCodec;
+use crate::operator::aggregate::{Call, FoldCall, Kind};
+use crate::state::Sorted;
+
+impl Compiler<'_> {
+    /// Adds the state of the call to `folds`.
+    pub(super) fn fold(
+        &self,
+        fold: &Fold,
+        call: &AggregateFunction,
+        aggregate: &Aggregate,
+        append_only: bool,
+        folds: &mut Vec<FoldCall>,
+    ) -> Result<Call, CompileError> {
+        let (schema, input) = (aggregate.input.schema(), call.params.args[0].clone().unalias());
+        let order = &call.params.order_by;
+
+        let (mut columns, mut fields) = (Vec::new(), Vec::new());
+        for key in order.iter().take_while(|key| key.expr.clone().unalias() != input) {
+            let options = SortOptions::new(!key.asc, key.nulls_first);
+            fields.push(SortField::new_with_options(key.expr.get_type(schema)?, options));
+            columns.push(key.expr.clone());
+        }
+        let codec = RowCodec::sorted([fields, vec![SortField::new(DataType::Utf8)]].concat());
+        let codec = codec.map_err(DataFusionError::from)?.with_keys(columns.len());
+        columns.push(match &call.params.filter {
+            Some(filter) => when((**filter).clone(), input).end()?,
+            None => input,
+        });
+
+        let is = |value: &Expr, name| self.is_event_column(value, &aggregate.input, name);
+        let follows_versions = append_only
+            && aggregate.group_expr.iter().any(|key| is(key, "stream"))
+            && order.first().is_some_and(|key| key.asc && !key.nulls_first && is(&key.expr, "version"));
+
+        let at = folds.len();
+        let stored = Sorted::new(self.cache(&format!("fold{at}"))?);
+        folds.push(FoldCall { fold: fold.clone(), codec, follows_versions, stored });
+        Ok(Call { kind: Kind::Fold { at }, arguments: self.expressions(&columns, schema)?, filter: None })
+    }
+
+    /// Whether `value` is the column `name` of one event topic, and `plan` repeats no event.
+    fn is_event_column(&self, value: &Expr, plan: &LogicalPlan, name: &str) -> bool {
+        let Expr::Column(column) = value.clone().unalias() else { return false };
+        let Some(at) = plan.schema().maybe_index_of_column(&column) else { return false };
+        let same_column = |input: &LogicalPlan| Expr::from(input.schema().qualified_field(at));
+
+        match plan {
+            LogicalPlan::Projection(node) => self.is_event_column(&node.expr[at], &node.input, name),
+            LogicalPlan::Filter(node) => self.is_event_column(value, &node.input, name),
+            LogicalPlan::SubqueryAlias(node) => self.is_event_column(&same_column(&node.input), &node.input, name),
+            LogicalPlan::TableScan(scan) => {
+                column.name == name && (self.sources)(scan).is_some_and(|source| source.is_event_topic)
+            }
+            _ => false,
+        }
+    }
+}

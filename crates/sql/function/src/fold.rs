@@ -1,0 +1,215 @@
+//! The aggregates of `CREATE AGGREGATE`, which apply a function to a state and each row in order (decision 84).
+//!
+//! The arguments of a row are packed into one text, and the state is a text too: empty for NULL, `=` and a value, or `!`,
+//! a SQLSTATE and a message. A failure is a state that never changes, and only [`FOLD_RESULT`] reports it. Views store
+//! both texts, so they are part of the disk format.
+
+use std::hash::{Hash, Hasher};
+use std::sync::{Arc, LazyLock};
+
+use datafusion::arrow::array::{ArrayRef, AsArray, RecordBatch, RecordBatchOptions, StringArray};
+use datafusion::arrow::compute::cast;
+use datafusion::arrow::datatypes::{DataType, Field, FieldRef, SchemaRef};
+use datafusion::common::{DataFusionError, Result, ScalarValue};
+use datafusion::functions_aggregate::array_agg::array_agg_udaf;
+use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
+use datafusion::logical_expr::utils::AggregateOrderSensitivity;
+use datafusion::logical_expr::{
+    Accumulator, AggregateUDF, AggregateUDFImpl, ColumnarValue, ScalarFunctionArgs, ScalarUDF, Signature, Volatility,
+};
+use datafusion::physical_expr::PhysicalExpr;
+use daybook_text::{SqlError, sqlstate};
+
+use crate::{Function, Returns, failure};
+
+/// Packs its text arguments into the input of a fold.
+pub const FOLD_INPUT: &str = "daybook_fold_input";
+/// Returns the value of a state as text, or fails with its error.
+pub const FOLD_RESULT: &str = "daybook_fold_result";
+
+/// The codes that a failed step keeps. Others become `DATA_EXCEPTION`.
+const SQLSTATES: [&str; 5] = [
+    sqlstate::DIVISION_BY_ZERO,
+    sqlstate::NUMERIC_VALUE_OUT_OF_RANGE,
+    sqlstate::INVALID_TEXT_REPRESENTATION,
+    sqlstate::INVALID_DATETIME_FORMAT,
+    sqlstate::INVALID_PARAMETER_VALUE,
+];
+
+/// An aggregate from packed inputs to a state.
+#[derive(Clone, Debug)]
+pub struct Fold(pub Arc<FoldPlan>);
+
+#[derive(Debug)]
+pub struct FoldPlan {
+    pub name: String,
+    /// The statements of the aggregate and of all functions that it calls.
+    pub definition: String,
+    pub initial_value: Option<String>,
+    /// Text columns for the value of the state and for each argument.
+    pub input: SchemaRef,
+    /// Successive projections. The last returns the next value as text.
+    pub stages: Vec<(SchemaRef, Vec<Arc<dyn PhysicalExpr>>)>,
+    pub describe_error: fn(DataFusionError) -> SqlError,
+}
+
+/// Collects and sorts the inputs as `array_agg` does.
+#[derive(Debug)]
+struct Inputs {
+    fold: Fold,
+    sorted: Box<dyn Accumulator>,
+}
+
+impl Fold {
+    pub fn of(function: &AggregateUDF) -> Option<&Self> {
+        function.inner().downcast_ref()
+    }
+
+    pub fn initial_state(&self) -> String {
+        state_of(self.0.initial_value.as_deref())
+    }
+
+    pub fn next_state(&self, state: String, input: &str) -> String {
+        if state.starts_with('!') {
+            return state;
+        }
+        self.step(state.strip_prefix('='), input).unwrap_or_else(|error| {
+            let error = (self.0.describe_error)(error);
+            format!("!{} in aggregate \"{}\": {}", error.sqlstate, self.0.name, error.message)
+        })
+    }
+
+    fn step(&self, value: Option<&str>, input: &str) -> Result<String> {
+        let column = |text: Option<&str>| Arc::new(StringArray::from(vec![text])) as ArrayRef;
+        let columns = [value].into_iter().chain(unpack(input)).map(column).collect();
+        let mut row = RecordBatch::try_new(Arc::clone(&self.0.input), columns)?;
+
+        for (schema, expressions) in &self.0.stages {
+            let columns = expressions.iter().map(|expression| expression.evaluate(&row)?.into_array(1));
+            let options = RecordBatchOptions::new().with_row_count(Some(1));
+            row = RecordBatch::try_new_with_options(Arc::clone(schema), columns.collect::<Result<_>>()?, &options)?;
+        }
+        Ok(state_of(cast(row.column(0), &DataType::Utf8)?.as_string::<i32>().iter().flatten().next()))
+    }
+}
+
+impl PartialEq for Fold {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.definition == other.0.definition
+    }
+}
+
+impl Eq for Fold {}
+
+impl Hash for Fold {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.0.definition.hash(state);
+    }
+}
+
+impl AggregateUDFImpl for Fold {
+    fn name(&self) -> &str {
+        &self.0.name
+    }
+
+    fn signature(&self) -> &Signature {
+        static OF_TEXT: LazyLock<Signature> =
+            LazyLock::new(|| Signature::exact(vec![DataType::Utf8], Volatility::Immutable));
+        &OF_TEXT
+    }
+
+    fn return_type(&self, _: &[DataType]) -> Result<DataType> {
+        Ok(DataType::Utf8)
+    }
+
+    fn default_value(&self, _: &DataType) -> Result<ScalarValue> {
+        Ok(self.initial_state().into())
+    }
+
+    fn accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
+        Ok(Box::new(Inputs { fold: self.clone(), sorted: array_agg_udaf().accumulator(args)? }))
+    }
+
+    fn state_fields(&self, args: StateFieldsArgs<'_>) -> Result<Vec<FieldRef>> {
+        array_agg_udaf().state_fields(args)
+    }
+
+    fn order_sensitivity(&self) -> AggregateOrderSensitivity {
+        AggregateOrderSensitivity::SoftRequirement
+    }
+
+    fn with_beneficial_ordering(self: Arc<Self>, _: bool) -> Result<Option<Arc<dyn AggregateUDFImpl>>> {
+        Ok(Some(self))
+    }
+}
+
+impl Accumulator for Inputs {
+    fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
+        self.sorted.update_batch(values)
+    }
+
+    fn merge_batch(&mut self, states: &[ArrayRef]) -> Result<()> {
+        self.sorted.merge_batch(states)
+    }
+
+    fn state(&mut self) -> Result<Vec<ScalarValue>> {
+        self.sorted.state()
+    }
+
+    fn size(&self) -> usize {
+        self.sorted.size()
+    }
+
+    fn evaluate(&mut self) -> Result<ScalarValue> {
+        let list = self.sorted.evaluate()?.to_array()?;
+        let inputs = list.as_list::<i32>().values().as_string::<i32>().iter().flatten();
+        Ok(inputs.fold(self.fold.initial_state(), |state, input| self.fold.next_state(state, input)).into())
+    }
+}
+
+pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
+    let text: Returns = |_, _| Ok(Arc::new(Field::new("value", DataType::Utf8, true)));
+    let one = Signature::exact(vec![DataType::Utf8], Volatility::Immutable);
+    let several = Signature::variadic(vec![DataType::Utf8], Volatility::Immutable);
+    vec![
+        Function::new(FOLD_INPUT, several, text, |args, _| pack(&args)).build(),
+        Function::new(FOLD_RESULT, one, text, |args, _| result(&args)).build(),
+    ]
+}
+
+fn state_of(value: Option<&str>) -> String {
+    value.map(|value| format!("={value}")).unwrap_or_default()
+}
+
+/// Writes each argument as its length in bytes, a colon and its text. NULL is only the colon.
+fn pack(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
+    let mut rows = vec![String::new(); args.number_rows];
+    for column in &args.args {
+        let column = cast(&column.to_array(args.number_rows)?, &DataType::Utf8)?;
+        for (row, text) in rows.iter_mut().zip(column.as_string::<i32>()) {
+            let length = text.map(|text| text.len().to_string()).unwrap_or_default();
+            row.extend([&length[..], ":", text.unwrap_or_default()]);
+        }
+    }
+    Ok(ColumnarValue::Array(Arc::new(StringArray::from(rows))))
+}
+
+fn unpack(mut input: &str) -> impl Iterator<Item = Option<&str>> {
+    std::iter::from_fn(move || {
+        let (length, rest) = input.split_once(':')?;
+        let (text, rest) = rest.split_at_checked(length.parse().unwrap_or(0))?;
+        input = rest;
+        Some((!length.is_empty()).then_some(text))
+    })
+}
+
+fn result(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
+    let states = cast(&args.args[0].to_array(args.number_rows)?, &DataType::Utf8)?;
+    let values = states.as_string::<i32>().iter().map(Option::unwrap_or_default).map(|state| {
+        let Some((code, message)) = state.strip_prefix('!').and_then(|error| error.split_once(' ')) else {
+            return Ok(state.strip_prefix('='));
+        };
+        Err(failure(SQLSTATES.into_iter().find(|known| *known == code).unwrap_or(sqlstate::DATA_EXCEPTION), message))
+    });
+    Ok(ColumnarValue::Array(Arc::new(values.collect::<Result<StringArray>>()?)))
+}

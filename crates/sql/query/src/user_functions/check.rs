@@ -1,0 +1,75 @@
+//! What must hold before a function is stored.
+
+use std::sync::Arc;
+
+use datafusion::logical_expr::LogicalPlan;
+use datafusion::sql::sqlparser::ast::{Expr, Ident, Value};
+use daybook_text::{quote_identifier, sqlstate};
+
+use super::aggregate::TextColumns;
+use super::{Expansion, cast, not_an_expression, signature};
+use crate::parse::create_function::{Body, CreateFunction, invalid};
+use crate::typing::has_node;
+use crate::{QueryContext, SqlError};
+
+/// Some built-in functions are rewritten only if they have the right number of arguments, which is at most this.
+const PROBED_ARGUMENTS_MAX: usize = 4;
+
+impl CreateFunction {
+    /// Plans the body. The names of `context` see the functions that it calls. `replaced` is the earlier definition.
+    pub fn check(&self, replaced: Option<&Self>, context: &QueryContext) -> Result<(), SqlError> {
+        match replaced {
+            Some(replaced) => self.check_same_types(replaced, context)?,
+            None => self.check_name(context)?,
+        }
+
+        let (mut expansion, columns) = (Expansion::new(context), TextColumns::new(self.parameters.len()));
+        let value = match &self.body {
+            Body::Scalar { select, is_strict } => {
+                let column = |at: usize| Expr::Identifier(Ident::new(format!("c{at}")));
+                let arguments = self.parameters.iter().enumerate().map(|(at, each)| cast(column(at), &each.data_type));
+                expansion.inline(self, select, *is_strict, arguments.collect::<Result<_, _>>()?)?
+            }
+            Body::Aggregate { step, initial_value } => {
+                expansion.plan_fold(self, step, initial_value.as_deref())?;
+                Expr::value(initial_value.clone().map_or(Value::Null, Value::SingleQuotedString))
+            }
+        };
+
+        let plan = columns.plan(cast(value, &self.returns)?, context)?;
+        if has_node(&plan, |node| !matches!(node, LogicalPlan::Projection(_) | LogicalPlan::TableScan(_))) {
+            return Err(not_an_expression());
+        }
+        context.check_constants(&context.optimize(&plan)?)
+    }
+
+    /// A function with a built-in name would change the queries of other users.
+    fn check_name(&self, context: &QueryContext) -> Result<(), SqlError> {
+        let (name, built_in) = (&self.name, context.with_names(Arc::new(TextColumns::new(1))));
+        let is_plain = name.starts_with(|c: char| c.is_ascii_lowercase())
+            && name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_');
+        let written = if is_plain { name.clone() } else { quote_identifier(name) };
+
+        let is_unknown = |count| {
+            let planned = built_in.plan(&format!("SELECT {written}({}) FROM t", vec!["c0"; count].join(", ")));
+            planned.is_err_and(|error| error.message == format!("function \"{name}\" does not exist"))
+        };
+        if (0..=PROBED_ARGUMENTS_MAX).all(is_unknown) {
+            return Ok(());
+        }
+        Err(SqlError::new(sqlstate::DUPLICATE_FUNCTION, format!("\"{name}\" is a built-in function or a keyword"))
+            .with_hint("choose another name"))
+    }
+
+    fn check_same_types(&self, replaced: &Self, context: &QueryContext) -> Result<(), SqlError> {
+        let types = |function: &Self| {
+            let all = function.parameters.iter().map(|parameter| &parameter.data_type).chain([&function.returns]);
+            all.map(|data_type| context.field_of(data_type)).collect::<Result<Vec<_>, _>>()
+        };
+        if self.is_aggregate() == replaced.is_aggregate() && types(self)? == types(replaced)? {
+            return Ok(());
+        }
+        Err(invalid(format!("cannot change the kind or the types of {}", signature(replaced)))
+            .with_hint("drop the function first, or use another name"))
+    }
+}
