@@ -433,11 +433,7 @@ impl Builder {
                     let last = builder.values_slice().len().wrapping_sub(1);
                     bits.get(last / 8).is_none_or(|byte| byte >> (last % 8) & 1 == 0)
                 });
-                builder
-                    .values_slice()
-                    .last()
-                    .filter(|micros| !is_null && !matches!(**micros, i64::MIN | i64::MAX))
-                    .copied()
+                builder.values_slice().last().filter(|_| !is_null).copied()
             }
             _ => None,
         }
@@ -546,7 +542,7 @@ fn micros(cell: &Cell<'_>, has_zone: bool) -> Option<i64> {
 }
 
 #[inline]
-fn micros_of_text(text: &str, has_zone: bool) -> Option<i64> {
+pub(crate) fn micros_of_text(text: &str, has_zone: bool) -> Option<i64> {
     let (shown, zone) = value::timestamp(text)?;
     if has_zone { shown.checked_sub(zone.unwrap_or(0)) } else { Some(shown) }
 }

@@ -19,6 +19,7 @@ use daybook_text::SqlError;
 use daybook_types::{Offset, PartitionId, Position, StreamVersion, TopicId};
 use daybook_value::write_json_string;
 
+use crate::columns::micros_of_text;
 use crate::decode::{Decoded, Rejected, Remembered};
 use crate::definition::PG_TYPE_KEY;
 use crate::jsonb;
@@ -44,6 +45,7 @@ pub(crate) fn schema() -> SchemaRef {
         text("id", true),
         text("category", true),
         Field::new("tags", DataType::List(Arc::new(tag_field())), true),
+        Field::new("occurred", DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into())), true),
     ]))
 }
 
@@ -186,6 +188,7 @@ struct EventColumns {
     id: StringBuilder,
     category: StringBuilder,
     tags: ListBuilder<StringBuilder>,
+    occurred: TimestampMicrosecondBuilder,
 }
 
 impl EventColumns {
@@ -209,6 +212,7 @@ impl EventColumns {
         self.category.append_option(stream.map(category));
         event.tags.iter().for_each(|tag| self.tags.values().append_value(tag));
         self.tags.append(true);
+        self.occurred.append_option(event.time.as_deref().and_then(|time| micros_of_text(time, true)));
         Ok(())
     }
 
@@ -224,6 +228,7 @@ impl EventColumns {
             Arc::new(self.id.finish()),
             Arc::new(self.category.finish()),
             Arc::new(self.tags.finish()),
+            Arc::new(self.occurred.finish().with_timezone("UTC")),
         ]
     }
 }
