@@ -163,8 +163,9 @@ impl Session {
             return Err(SqlError::syntax("a cursor requires a SELECT or a SUBSCRIBE"));
         };
         let created_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);
-        let declaration =
-            Declaration { name: name.to_owned(), text: text.to_owned(), hold: hold || is_endless, created_ms };
+        // A subscription may be declared outside a transaction.
+        let hold = hold || self.transaction.state != TransactionState::Open;
+        let declaration = Declaration { name: name.to_owned(), text: text.to_owned(), hold, created_ms };
         let cursor = Cursor { schema, rows: Some(rows), rest: None, declaration: Arc::new(declaration), is_endless };
         self.cursors.insert(name.to_owned(), cursor);
         Ok(done("DECLARE CURSOR"))

@@ -40,3 +40,14 @@ async fn statements_are_prepared_by_sql() {
     client.done("DEALLOCATE p").await;
     assert_eq!(client.error("EXECUTE p (2)").await.sqlstate, "26000");
 }
+
+#[tokio::test]
+async fn a_subscription_without_hold_ends_with_its_transaction() {
+    let (_node, _topic, mut client) = Node::with_orders().await;
+    client.done("DECLARE outside CURSOR FOR SUBSCRIBE spend").await;
+
+    for end in ["ROLLBACK", "COMMIT"] {
+        client.done(&format!("BEGIN; DECLARE inside CURSOR FOR SUBSCRIBE spend; {end}")).await;
+        assert_eq!(client.rows("SELECT name FROM pg_cursors").await, ["outside"]);
+    }
+}
