@@ -14,9 +14,11 @@ use datafusion::execution::{SendableRecordBatchStream, SessionState, TaskContext
 use datafusion::logical_expr::{Expr, Extension, LogicalPlan, UserDefinedLogicalNode, UserDefinedLogicalNodeCore};
 use datafusion::physical_expr::expressions::Column;
 use datafusion::physical_expr::{EquivalenceProperties, LexOrdering, PhysicalExpr, PhysicalSortExpr};
+use datafusion::physical_plan::aggregates::AggregateExec;
 use datafusion::physical_plan::execution_plan::{Boundedness, EmissionType, ReplaceChildrenOptions, reset_plan_states};
 use datafusion::physical_plan::memory::MemoryStream;
 use datafusion::physical_plan::sorts::sort::SortExec;
+use datafusion::physical_plan::windows::{BoundedWindowAggExec, WindowAggExec};
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties, collect};
 use datafusion::physical_planner::{DefaultPhysicalPlanner, ExtensionPlanner, PhysicalPlanner};
 use parking_lot::Mutex;
@@ -44,6 +46,7 @@ impl SlotPlan {
         let planner = DefaultPhysicalPlanner::with_extension_planners(vec![Arc::new(SlotPlanner(Arc::clone(&rows)))]);
         let plan = block_on(planner.create_physical_plan(plan, session))?;
         let plan = plan.transform_up(sort_ties)?.data;
+        plan.apply(check_accumulators)?;
         Ok(Self { plan, rows, context: session.task_ctx() })
     }
 
@@ -65,6 +68,17 @@ impl SlotPlan {
         let rows = block_on(collect(plan, Arc::clone(&self.context)))?;
         rows.into_iter().map(|rows| Ok(codec::clear_batch_beneath_nulls(rows)?)).collect()
     }
+}
+
+/// DataFusion checks some arguments, such as the delimiter of `string_agg`, only when the first row needs an accumulator.
+fn check_accumulators(plan: &Arc<dyn ExecutionPlan>) -> Result<TreeNodeRecursion> {
+    let grouped = plan.downcast_ref::<AggregateExec>().map_or(&[][..], AggregateExec::aggr_expr);
+    let unbounded = plan.downcast_ref::<WindowAggExec>().map(WindowAggExec::window_expr);
+    let windows = unbounded.or(plan.downcast_ref::<BoundedWindowAggExec>().map(BoundedWindowAggExec::window_expr));
+
+    grouped.iter().try_for_each(|call| call.create_accumulator().map(drop))?;
+    windows.into_iter().flatten().try_for_each(|call| call.create_window_fn().map(drop))?;
+    Ok(TreeNodeRecursion::Continue)
 }
 
 /// Makes sorts break ties by all columns. Otherwise the order of ties would depend on the other rows being sorted, and

@@ -164,6 +164,15 @@ fn from_plan(message: &str) -> SqlError {
             None => error,
         };
     }
+    if let Some(call) = message.split("given name and argument types '").nth(1).and_then(|rest| rest.split('\'').next())
+    {
+        return SqlError::new(
+            sqlstate::UNDEFINED_FUNCTION,
+            format!("function {} does not exist", with_sql_types(call)),
+        )
+        .with_hint("no function has this name and these argument types; add a cast, as in amount::numeric");
+    }
+
     let lower = message.to_lowercase();
     if lower.contains("require unique expression names") {
         return SqlError::new(sqlstate::DUPLICATE_COLUMN, message);
@@ -189,6 +198,26 @@ fn from_plan(message: &str) -> SqlError {
         return SqlError::unsupported(message);
     }
     SqlError::new(sqlstate::SYNTAX_ERROR, message)
+}
+
+/// Replaces the names of the most common Arrow types.
+fn with_sql_types(call: &str) -> String {
+    const NAMES: [(&str, &str); 8] = [
+        ("Utf8", "text"),
+        ("Boolean", "boolean"),
+        ("Int16", "smallint"),
+        ("Int32", "integer"),
+        ("Int64", "bigint"),
+        ("Float32", "real"),
+        ("Float64", "double precision"),
+        ("Date32", "date"),
+    ];
+
+    let words = call.split_inclusive(|c: char| !c.is_alphanumeric()).map(|word| {
+        let known = NAMES.iter().find(|(arrow, _)| word.trim_end_matches([',', ')']) == *arrow);
+        known.map_or_else(|| word.to_owned(), |(arrow, sql)| word.replace(arrow, sql))
+    });
+    words.collect()
 }
 
 fn from_execution(message: &str) -> SqlError {
