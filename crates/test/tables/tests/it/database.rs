@@ -6,8 +6,7 @@ use daybook_test_server::Server;
 use rdkafka::ClientConfig;
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
-use rdkafka::producer::{FutureProducer, FutureRecord, Producer};
-use rdkafka::util::Timeout;
+use rdkafka::producer::{FutureProducer, FutureRecord};
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -72,9 +71,8 @@ impl Database {
                 self.producer.send_result(record).map_err(|(error, _)| error).unwrap()
             })
             .collect();
-        self.producer.flush(Timeout::After(TEST_TIMEOUT)).unwrap();
         for delivery in sent {
-            delivery.await.unwrap().map_err(|(error, _)| error).unwrap();
+            tokio::time::timeout(TEST_TIMEOUT, delivery).await.unwrap().unwrap().map_err(|(error, _)| error).unwrap();
         }
     }
 

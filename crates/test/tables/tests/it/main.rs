@@ -1,6 +1,7 @@
 //! Tests tables over topics through the built server's SQL listener: scripts, and views across kills and upgrades.
 #![allow(clippy::unwrap_used)]
 
+mod agreement;
 mod database;
 mod ending_work;
 mod kills;
