@@ -66,6 +66,11 @@ impl ShardHandle {
         self.derived.digest()
     }
 
+    /// Changes after each entry that concerns the reader in another process.
+    pub fn wake_ups(&self) -> watch::Receiver<()> {
+        self.derived.wake_ups()
+    }
+
     /// Keeps `counters` current from now on, for a reader in another process.
     pub fn publish_changes(&self, counters: daybook_apply::ChangeCounters) {
         self.derived.publish_changes(counters);

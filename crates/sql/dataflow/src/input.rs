@@ -19,6 +19,10 @@ pub struct Source {
     pub append_only: bool,
     /// Columns of the table that identify a row, where that is known.
     pub key: Option<Vec<usize>>,
+    /// The column of the table that has a watermark.
+    pub event_time: Option<usize>,
+    /// Whether its columns `stream` and `version` identify a row.
+    pub is_event_topic: bool,
 }
 
 /// A source's changes since the last step. Rows have all columns of the table, in table order.

@@ -6,6 +6,7 @@
 
 mod aggregates;
 mod array_text;
+mod as_of;
 mod builder;
 mod checked;
 mod conversions;
@@ -13,6 +14,7 @@ mod corrected;
 mod error;
 mod expand_array;
 mod fields;
+mod fold;
 mod input;
 mod json;
 mod keys;
@@ -42,6 +44,7 @@ use datafusion::execution::session_state::SessionState;
 
 pub use aggregates::{NUMERIC_SUM, ORDERED_AGGREGATES, accurate, spread};
 pub use array_text::array_elements;
+pub use as_of::{ASOF_MARK, SYSTEM_TIME_MARK, latest};
 pub use builder::Function;
 use builder::{Call, Returns};
 pub use checked::checked_operator;
@@ -49,6 +52,7 @@ pub use conversions::{converted, correct_conversion};
 pub use error::{external, failure};
 pub use expand_array::{positions, rectangular};
 pub use fields::{STAND_IN, jsonb_field, uuid_field};
+pub use fold::{FOLD_INPUT, FOLD_RESULT, Fold, FoldPlan};
 pub use input::{bytea_of_text, uuid_input};
 pub use keys::{
     chosen_by_key, comparison_key, exact_key, float_of_sortable, has_key, has_sort_key, interval_of_sortable,
@@ -63,8 +67,10 @@ pub use optional::{optional, single_outer_row, single_row};
 pub use overloads::{Parameter, Type, bind, check_texts, function as overloaded, parameters};
 pub use quantified::QUANTIFIED;
 pub use session::VERSION;
+pub use session_window::{SESSION_END, SESSION_START};
 pub use text::texts;
-pub use time::time_input_error;
+pub use time::{NOW_FUNCTIONS, time_input_error};
+pub use tumble_hop::fixed_length_us;
 
 /// The settings of a session on which the results of functions depend.
 #[derive(Clone, Copy, Debug)]
@@ -79,9 +85,11 @@ pub struct FunctionSettings<'a> {
 pub fn register(state: &mut SessionState, settings: FunctionSettings<'_>) {
     let all = [
         corrected::FUNCTIONS.clone(),
+        as_of::functions(),
         numeric::functions(),
         regexp::functions(),
         expand_array::functions(),
+        fold::functions(),
         input::functions(),
         labeled::functions(),
         lengths::functions(),
@@ -99,6 +107,8 @@ pub fn register(state: &mut SessionState, settings: FunctionSettings<'_>) {
         state.register_udf(function).expect("a state takes every scalar function");
     }
 
-    state.register_udwf(session_window::session_start()).expect("a state takes every window function");
+    for function in session_window::functions() {
+        state.register_udwf(function).expect("a state takes every window function");
+    }
     aggregates::register(state);
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use datafusion::arrow::datatypes::FieldRef;
+use datafusion::arrow::temporal_conversions::timestamp_ms_to_datetime;
 use datafusion::common::config::Dialect;
 use datafusion::execution::runtime_env::RuntimeEnv;
 use datafusion::execution::session_state::{SessionState, SessionStateBuilder};
@@ -21,10 +22,11 @@ use crate::bind::types::PostgresTypes;
 use crate::bind::{grouped_subqueries, operators};
 use crate::optimize::volatility;
 use crate::subquery_order::{self, Destination};
+use crate::time::{clock, emit};
 use crate::workarounds::{except_intersect, failing_constants, function_scans, in_subqueries};
 use crate::{
-    Names, QuerySettings, SqlError, bind, correlated_subqueries, optimize, parse, physical, rewrite, shared_rows,
-    to_sql_error, typing,
+    Names, QuerySettings, SqlError, as_of_joins, bind, correlated_subqueries, optimize, parse, physical, rewrite,
+    shared_rows, to_sql_error, typing, user_functions,
 };
 
 /// Functions and types that a context has besides its own.
@@ -45,6 +47,8 @@ pub struct QueryContext {
     settings: Arc<QuerySettings>,
     pub(crate) types: Arc<dyn TypePlanner>,
     deadline: Option<Instant>,
+    /// The value of `now()`, if it is not the start of the statement.
+    now_ms: Option<i64>,
 }
 
 impl QueryContext {
@@ -65,7 +69,15 @@ impl QueryContext {
         }
         let own = PostgresTypes::new(&settings.time_zone, extras.types);
         let task = state.task_ctx();
-        Self { state: Arc::new(state), task, names, settings: Arc::new(settings), types: Arc::new(own), deadline: None }
+        Self {
+            state: Arc::new(state),
+            task,
+            names,
+            settings: Arc::new(settings),
+            types: Arc::new(own),
+            deadline: None,
+            now_ms: None,
+        }
     }
 
     /// The same context over other names.
@@ -78,6 +90,12 @@ impl QueryContext {
     #[must_use]
     pub fn with_timeout(&self, timeout: Option<Duration>) -> Self {
         Self { deadline: timeout.and_then(|timeout| Instant::now().checked_add(timeout)), ..self.clone() }
+    }
+
+    /// The same context, in whose plans `now()` is this time.
+    #[must_use]
+    pub fn with_now(&self, now_ms: i64) -> Self {
+        Self { now_ms: Some(now_ms), ..self.clone() }
     }
 
     /// The functions, operators and options that plans of this context are executed with.
@@ -107,7 +125,7 @@ impl QueryContext {
 
     /// The plan of a parsed query. `parameters` are the types of `$1`, `$2`, … as far as they are known.
     pub fn plan_query(&self, mut query: Query, parameters: &[Option<FieldRef>]) -> Result<LogicalPlan, SqlError> {
-        rewrite::refuse_ignored(&mut query, &self.state)?;
+        rewrite::refuse_ignored(&mut query, &self.state, &*self.names)?;
         let plan = self.plan_for(Destination::Client, &query, parameters)?;
         match rewrite::with_unread_queries(query).map(|all| self.plan_for(Destination::Client, &all, parameters)) {
             // Only errors of grouping and types count. An unread query may use what Daybook cannot run.
@@ -164,11 +182,15 @@ impl QueryContext {
         // This sees the sorts that are removed next. Its error waits for those of typing, which explain aggregates of outer columns.
         let grouping =
             if matches!(destination, Destination::Client) { grouped_subqueries::check(&plan) } else { Ok(()) };
-        subquery_order::preserve(plan, destination)
+        let is_maintained = matches!(destination, Destination::MaterializedView);
+        emit::place_filters(plan, &*self.names)
+            .and_then(|plan| if is_maintained { clock::replace_comparisons(plan) } else { Ok(plan) })
+            .and_then(|plan| subquery_order::preserve(plan, destination))
             .and_then(in_subqueries::respect_nulls)
             .and_then(except_intersect::count_equal_rows)
             .and_then(|plan| typing::assign(plan, destination))
             .and_then(|plan| grouping.map(|()| plan))
+            .and_then(|plan| as_of_joins::replace(plan, &*self.names))
             .and_then(function_scans::distinguish)
             .and_then(|plan| shared_rows::mark(plan, destination))
             .and_then(correlated_subqueries::join_subqueries)
@@ -184,8 +206,9 @@ impl QueryContext {
         destination: Destination,
         widened: &[String],
     ) -> Result<LogicalPlan, SqlError> {
+        let folds = user_functions::expand(&mut query, self)?;
         rewrite::rewrite(&mut query, naming != Naming::Plain, destination)?;
-        let provider = Provider::new(self);
+        let provider = Provider::new(self, folds);
         rewrite::resolve_names(&mut query, &provider, naming != Naming::Plain, widened)?;
         if naming == Naming::Labeled {
             rewrite::add_labels(&mut query);
@@ -214,6 +237,9 @@ impl QueryContext {
         // Time functions return the start time of this statement.
         let mut state = (*self.state).clone();
         state.mark_start_execution();
+        if let Some(now) = self.now_ms.and_then(timestamp_ms_to_datetime) {
+            state.execution_props_mut().query_execution_start_time = Some(now.and_utc());
+        }
         optimize::optimize(&state, plan, self.deadline).map_err(to_sql_error)
     }
 
@@ -225,7 +251,12 @@ impl QueryContext {
     /// The physical plan of an optimized one.
     pub async fn physical(&self, optimized: &LogicalPlan) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
         self.check_constants(optimized)?;
-        physical::plan(&self.state, optimized).await.map_err(to_sql_error)
+        physical::plan(&self.state, &self.with_watermarks(optimized)?).await.map_err(to_sql_error)
+    }
+
+    /// An optimized plan in which `EMIT ON WINDOW CLOSE` uses the watermarks at the position of the running statement.
+    pub fn with_watermarks(&self, optimized: &LogicalPlan) -> Result<LogicalPlan, SqlError> {
+        emit::with_watermarks(optimized, &*self.names).map_err(to_sql_error)
     }
 
     /// Returns the unoptimized plan of a SELECT whose result depends only on its inputs. Refuses, by name, functions
@@ -247,7 +278,9 @@ impl QueryContext {
 
 /// Completes the plan of a view after it has been optimized, so that it has only nodes that a dataflow can compute.
 pub fn finish_view_plan(optimized: LogicalPlan) -> datafusion::common::Result<LogicalPlan> {
-    shared_rows::without_sharing(optimized).and_then(subquery_order::replace_placeholders)
+    shared_rows::without_sharing(optimized)
+        .and_then(subquery_order::replace_placeholders)
+        .and_then(clock::lift_from_joins)
 }
 
 /// The successive attempts to give the planner the unique names that it requires.

@@ -6,11 +6,12 @@
 //!
 //! A query passes through these stages, which `context` calls in this order:
 //!
-//! 1. `parse` turns text into a syntax tree.
+//! 1. `parse` turns text into a syntax tree, and `user_functions` replaces the calls of defined functions in it.
 //! 2. `rewrite` resolves the names in the tree, and replaces syntax that DataFusion lacks or reads differently.
-//! 3. `bind` turns the tree into a logical plan, and expands views.
+//! 3. `bind` turns the tree into a logical plan, and expands views. `time` adds the conditions on the clock and on watermarks.
 //! 4. `subquery_order` passes the order of a subquery to the nodes that depend on it.
-//! 5. `typing` gives each expression PostgreSQL's type, operators and functions.
+//! 5. `typing` gives each expression PostgreSQL's type, operators and functions. `as_of_joins` then turns joins at a time
+//!    into window functions.
 //! 6. `shared_rows` marks the copies of a node that must return the same rows.
 //! 7. `correlated_subqueries` turns subqueries into joins.
 //! 8. `optimize` applies the analyzer and optimizer rules.
@@ -18,6 +19,7 @@
 //!
 //! `workarounds` corrects faults of DataFusion in several stages. The functions are in the crate `daybook-function`.
 
+mod as_of_joins;
 mod bind;
 mod context;
 mod correlated_subqueries;
@@ -30,7 +32,9 @@ mod rewrite;
 mod settings;
 mod shared_rows;
 mod subquery_order;
+mod time;
 mod typing;
+mod user_functions;
 mod walk;
 mod workarounds;
 
@@ -38,16 +42,18 @@ mod workarounds;
 mod tests;
 
 pub use context::{Extras, QueryContext, finish_view_plan};
-pub use daybook_function::{VERSION, bytea_of_text, jsonb_field, uuid_field};
+pub use daybook_function::{Fold, SESSION_END, SESSION_START, VERSION, bytea_of_text, jsonb_field, uuid_field};
 pub use daybook_text::SqlError;
 pub use daybook_value::PG_TYPE_KEY;
 pub use error::to_sql_error;
-pub use names::{Named, Names};
+pub use names::{Named, Names, Versions};
 pub use parse::as_of::{AsOf, cut_as_of};
-pub use parse::create_view::CreateView;
+pub use parse::create_function::CreateFunction;
+pub use parse::create_view::{CreateView, view_options};
 pub use parse::operator_chains::STACK_BYTES;
 pub use parse::{parse_query, parse_statement};
 pub use rewrite::{cast_parameters, column_names, output_name};
 pub use settings::QuerySettings;
+pub use time::{TimeCondition, TimeConditionKind, constant_length_us, lower_bound};
 pub use walk::ast::visit_expressions;
 pub use walk::plan::{transform_plan, visit_plan_expressions};

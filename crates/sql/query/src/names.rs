@@ -15,6 +15,31 @@ pub trait Names: Debug + Send + Sync {
     /// `events('topic')`, or `events()` over all event topics.
     fn events(&self, topic: Option<&str>) -> Result<Arc<dyn TableProvider>, SqlError>;
 
+    /// The versions of a table that [`Self::relation`] has returned. `None` if it has no primary key.
+    fn versions(&self, _table: &dyn TableProvider) -> Option<Versions> {
+        None
+    }
+
+    /// The statement that defines the function or aggregate `name`, if a user has defined it.
+    fn function(&self, _name: &str) -> Result<Option<String>, SqlError> {
+        Ok(None)
+    }
+
+    /// The rows that a table omits because they are late. `None` if it has no watermark.
+    fn late_rows(&self, _table: &dyn TableProvider) -> Option<Arc<dyn TableProvider>> {
+        None
+    }
+
+    /// The column of an append-only table that has a watermark.
+    fn event_time(&self, _table: &dyn TableProvider) -> Option<usize> {
+        None
+    }
+
+    /// The watermark of a table at the position of the running statement.
+    fn watermark_us(&self, _table: &dyn TableProvider) -> Result<Option<i64>, SqlError> {
+        Ok(None)
+    }
+
     /// The resolver for the SELECT of a view, if that may read other relations than the query itself.
     fn inside_view(&self) -> Option<Arc<dyn Names>> {
         None
@@ -22,6 +47,15 @@ pub trait Names: Debug + Send + Sync {
 
     /// The relations that a query can name without a schema, for hints.
     fn known(&self) -> Vec<String>;
+}
+
+/// The history of a keyed table.
+#[derive(Debug)]
+pub struct Versions {
+    /// A row for each change, with the columns that `crates/sql/relation/src/versions.rs` describes.
+    pub changes: Arc<dyn TableProvider>,
+    /// The columns of the primary key.
+    pub key: Vec<usize>,
 }
 
 /// The object that a name refers to.

@@ -1,9 +1,12 @@
 //! Parses SQL text into syntax trees and reports error positions.
 
 pub(crate) mod as_of;
+mod as_of_join;
+pub(crate) mod create_function;
 pub(crate) mod create_view;
 mod dialect;
 pub(crate) mod operator_chains;
+mod time_windows;
 
 use datafusion::sql::sqlparser::ast::{Query, Statement};
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
@@ -12,20 +15,28 @@ use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 use daybook_text::{byte_of, sqlstate};
 
 use crate::SqlError;
-use crate::parse::dialect::Postgres;
+use crate::parse::dialect::{HasSystemTime, Postgres};
 
 /// Maximum nesting of expressions and queries, to prevent stack overflow.
 const NESTING_MAX: usize = 64;
 
 /// The one statement in `text`.
 pub fn parse_statement(text: &str) -> Result<Statement, SqlError> {
-    let dialect = Postgres(PostgreSqlDialect {});
+    let dialect = Postgres(PostgreSqlDialect {}, HasSystemTime(false));
     let tokens = Tokenizer::new(&dialect, text).tokenize_with_location();
-    let tokens = with_signs(tokens.map_err(|error| syntax(text, &error.into()))?);
+    let mut tokens = with_signs(tokens.map_err(|error| syntax(text, &error.into()))?);
     operator_chains::refuse_long(&tokens)?;
     refuse_misread(&tokens)?;
+    as_of_join::replace_asof(&mut tokens);
+    let has_windows = time_windows::replace_words(&mut tokens);
+
+    let dialect = Postgres(PostgreSqlDialect {}, HasSystemTime(as_of_join::has_system_time(&tokens)));
     let mut parser = Parser::new(&dialect).with_recursion_limit(NESTING_MAX).with_tokens_with_locations(tokens);
-    let statement = parser.parse_statement().map_err(|error| syntax(text, &error))?;
+    let mut statement = parser.parse_statement().map_err(|error| syntax(text, &error))?;
+    if has_windows && let Statement::Query(query) = &mut statement {
+        time_windows::expand(query)?;
+    }
+
     let next = parser.next_token();
     match next.token {
         Token::EOF => Ok(statement),

@@ -37,11 +37,11 @@ use crate::parse::operator_chains;
 use crate::subquery_order::Destination;
 use crate::walk::ast::{EachRelation, Pass, visit_expressions, visit_own_expressions, walk};
 pub(crate) use arrays::arrays_as_calls;
-pub(crate) use ignored::refuse_ignored;
+pub(crate) use ignored::{aggregate_clause, refuse_ignored};
 pub(crate) use labels::add_labels;
 pub(crate) use parameters::cast_numeric_arrays;
 pub use parameters::cast_parameters;
-pub(crate) use random_values::repeated_random_value;
+pub(crate) use random_values::{check_copied, repeated_random_value};
 pub use result_names::{column_names, output_name};
 pub(crate) use result_names::{folded, without_marks};
 pub(crate) use scopes::resolve_names;
@@ -181,7 +181,8 @@ impl Pass for Rewriter {
             Expr::Function(function) => {
                 unqualify(&mut function.name);
                 arguments::constant_sort_keys(function);
-                if let Err(error) = arguments::positional(function) {
+                if let Err(error) = arguments::positional(function).and_then(|()| synonyms::approx_percentile(function))
+                {
                     return ControlFlow::Break(error);
                 }
                 if let Some(other) = subqueries::as_array(function).or_else(|| synonyms::function(function)) {

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use daybook_catalog::Catalog;
 use daybook_codec::DecodeError;
 use daybook_shards::{QueryError, ShardClient, VisibleError};
@@ -14,6 +14,7 @@ use thiserror::Error;
 use crate::decode::Decoder;
 use crate::definition::TableDefinition;
 use crate::events;
+use crate::watermark::Lateness;
 
 /// A table over a topic, or the events of event topics.
 #[derive(Clone, Debug, PartialEq)]
@@ -38,6 +39,11 @@ pub struct RelationId(pub Arc<str>);
 pub enum RelationError {
     #[error("the topic \"{topic}\" does not exist; create it with: daybook topic create {topic}")]
     UnknownTopic { topic: String },
+    #[error(
+        "the topic \"{topic}\" does not exist; append its first event, or create it with: daybook topic create {topic} \
+         --config daybook.streams=true --config retention.ms=-1"
+    )]
+    UnknownEventTopic { topic: String },
     #[error("the topic \"{topic}\" has no streams; set its config daybook.streams=true, or declare a table over it")]
     NotEventTopic { topic: String },
     #[error("the streams of topic \"{topic}\" are being indexed; try again later")]
@@ -65,8 +71,21 @@ impl Relation {
         Self::Events { topic: topic.map(str::to_owned), schema: events::schema() }
     }
 
+    /// Hides the last column of events from the planner. The decoder still returns it.
+    pub fn without_occurred(mut self) -> Self {
+        if let Self::Events { schema, .. } = &mut self {
+            let fields: Vec<_> = schema.fields().iter().filter(|field| field.name() != "occurred").cloned().collect();
+            *schema = Arc::new(Schema::new(fields));
+        }
+        self
+    }
+
     pub fn id(&self) -> RelationId {
         RelationId(match self {
+            Self::Table { definition, .. } if definition.is_late_rows => format!("late {}", definition.name).into(),
+            Self::Table { definition, .. } if definition.versions.is_some() => {
+                format!("versions {}", definition.name).into()
+            }
             Self::Table { definition, .. } => format!("table {}", definition.name).into(),
             Self::Events { topic: Some(topic), .. } => format!("events {topic}").into(),
             Self::Events { topic: None, .. } => "events".into(),
@@ -99,7 +118,7 @@ impl Relation {
         match self {
             Self::Table { definition, .. } => Ok(vec![find(&definition.topic)?.id]),
             Self::Events { topic: Some(topic), .. } => {
-                let found = find(topic)?;
+                let found = find(topic).map_err(|_| RelationError::UnknownEventTopic { topic: topic.clone() })?;
                 if !found.settings.streams {
                     return Err(RelationError::NotEventTopic { topic: topic.clone() });
                 }
@@ -111,10 +130,12 @@ impl Relation {
         }
     }
 
-    /// Creates the relation's decoder, which looks up event positions in the shard.
+    /// Creates the relation's decoder, which looks up event positions and watermarks in the shard.
     pub fn decoder(&self, shard: &ShardClient) -> Result<Decoder, RelationError> {
         match self {
-            Self::Table { definition, schema } => Ok(Decoder::table(definition, Arc::clone(schema))?),
+            Self::Table { definition, .. } => {
+                Ok(Decoder::table(definition, definition.schema())?.with_lateness(Lateness::new(definition, shard)))
+            }
             Self::Events { .. } => Ok(Decoder::events(shard.clone())),
         }
     }
@@ -124,6 +145,7 @@ impl Relation {
 impl fmt::Display for Relation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Table { definition, .. } if definition.is_late_rows => write!(f, "late_rows({})", definition.name),
             Self::Table { definition, .. } => write!(f, "table \"{}\"", definition.name),
             Self::Events { topic: Some(topic), .. } => write!(f, "events('{topic}')"),
             Self::Events { topic: None, .. } => f.write_str("events()"),

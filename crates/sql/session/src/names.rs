@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use datafusion::catalog::TableProvider;
 use daybook_auth::Operation;
-use daybook_query::{CreateView, Extras, Named, Names, QueryContext, SqlError};
+use daybook_query::{CreateFunction, CreateView, Extras, Named, Names, QueryContext, SqlError, Versions};
 use daybook_relation::Relation;
 use daybook_shards::{Definition, DefinitionKind, Definitions};
 use daybook_text::sqlstate;
@@ -155,11 +155,18 @@ impl SessionNames {
     fn defined(&self, definition: &Definition) -> Result<Named, SqlError> {
         let readable = self.privileges.readable(definition);
         self.read(readable.clone())?;
+        daybook_view::refuse_replacement(definition)?;
+
+        // In a transaction, a view can have another name, or no state yet.
+        let is_changed = definition.altered == UNCOMMITTED;
+        let changed = is_changed.then(|| self.shared.views.view_of(definition)).flatten();
+
         let mut uses = self.uses.lock();
         if !uses.definitions.contains(&definition.name) {
             uses.definitions.push(definition.name.clone());
         }
         match definition.kind {
+            DefinitionKind::Function => Err(SqlError::unknown_relation(&definition.name)),
             DefinitionKind::Source => {
                 let name = &definition.name;
                 Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is a source, not a table"))
@@ -173,11 +180,11 @@ impl SessionNames {
                 Ok(Named::Table(self.topic_scan(self.shared.relation(definition)?, &readable)))
             }
             DefinitionKind::View => Ok(Named::View { select: CreateView::parse(&definition.text)?.select }),
-            DefinitionKind::MaterializedView if self.from_log || definition.created == UNCOMMITTED => {
+            DefinitionKind::MaterializedView if self.from_log || is_changed && changed.is_none() => {
                 Ok(Named::View { select: CreateView::parse(&definition.text)?.select })
             }
             DefinitionKind::MaterializedView => {
-                let Some(view) = self.shared.views.view(&definition.name) else {
+                let Some(view) = changed.or_else(|| self.shared.views.view(&definition.name)) else {
                     return Err(SqlError::new(
                         sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
                         format!("view \"{}\" is being started", definition.name),
@@ -240,6 +247,37 @@ impl Names for SessionNames {
             .map_err(|error| SqlError::new(sqlstate::UNDEFINED_TABLE, error.to_string()))?;
         self.uses.lock().topics = true;
         Ok(self.topic_scan(Arc::new(relation), &readable))
+    }
+
+    fn versions(&self, table: &dyn TableProvider) -> Option<Versions> {
+        let scan = table.downcast_ref::<TopicScan>()?;
+        let (relation, key) = scan.relation.versions()?;
+        Some(Versions { changes: Arc::new(TopicScan { relation: Arc::new(relation), ..scan.clone() }), key })
+    }
+
+    fn function(&self, name: &str) -> Result<Option<String>, SqlError> {
+        let found = self.definitions.get(&CreateFunction::definition_name(name));
+        let Some(function) = found.filter(|found| found.kind == DefinitionKind::Function) else { return Ok(None) };
+        self.read(Readable::View(function.name.clone()))?;
+
+        let mut uses = self.uses.lock();
+        if !uses.definitions.contains(&function.name) {
+            uses.definitions.push(function.name.clone());
+        }
+        Ok(Some(function.text.clone()))
+    }
+
+    fn late_rows(&self, table: &dyn TableProvider) -> Option<Arc<dyn TableProvider>> {
+        let scan = table.downcast_ref::<TopicScan>()?;
+        Some(Arc::new(TopicScan { relation: Arc::new(scan.relation.late_rows()?), ..scan.clone() }))
+    }
+
+    fn event_time(&self, table: &dyn TableProvider) -> Option<usize> {
+        table.downcast_ref::<TopicScan>()?.relation.event_time()
+    }
+
+    fn watermark_us(&self, table: &dyn TableProvider) -> Result<Option<i64>, SqlError> {
+        table.downcast_ref().map_or(Ok(None), TopicScan::watermark_us)
     }
 
     fn inside_view(&self) -> Option<Arc<dyn Names>> {

@@ -23,7 +23,7 @@ use daybook_text::sqlstate;
 
 use crate::error::{nearest, to_sql_error};
 use crate::subquery_order::Destination;
-use crate::{Named, QueryContext, STACK_BYTES, SqlError, parse};
+use crate::{Fold, Named, QueryContext, STACK_BYTES, SqlError, parse};
 
 /// Maximum nesting of views. Deeper nesting indicates a cycle or a mistake.
 const VIEW_DEPTH_MAX: usize = 32;
@@ -41,13 +41,15 @@ type RelationName = (Option<String>, String);
 
 pub(crate) struct Provider<'a> {
     context: &'a QueryContext,
+    /// The user-defined aggregates that the query calls.
+    folds: Vec<Fold>,
     /// Relations that were resolved for their column names. The planner takes them, so that a view is not planned twice.
     resolved: RefCell<HashMap<RelationName, Vec<Arc<dyn TableProvider>>>>,
 }
 
 impl<'a> Provider<'a> {
-    pub(crate) fn new(context: &'a QueryContext) -> Self {
-        Self { context, resolved: RefCell::default() }
+    pub(crate) fn new(context: &'a QueryContext, folds: Vec<Fold>) -> Self {
+        Self { context, folds, resolved: RefCell::default() }
     }
 
     pub(crate) fn column_names(&self, schema: Option<&str>, name: &str) -> Result<Vec<String>, SqlError> {
@@ -63,7 +65,11 @@ impl<'a> Provider<'a> {
     }
 
     fn relation(&self, schema: Option<&str>, name: &str) -> Result<Arc<dyn TableProvider>, SqlError> {
+        let is_late_rows = schema == Some(crate::time::LATE_ROWS_SCHEMA);
+        let schema = schema.filter(|_| !is_late_rows);
+
         match self.context.names().relation(schema, name)? {
+            Some(named) if is_late_rows => self.late_rows(name, &named),
             Some(Named::Table(table)) => self.in_session_zone(name, table),
             Some(Named::View { select }) => self.view(name, select),
             None => {
@@ -79,6 +85,16 @@ impl<'a> Provider<'a> {
                 })
             }
         }
+    }
+
+    fn late_rows(&self, name: &str, named: &Named) -> Result<Arc<dyn TableProvider>, SqlError> {
+        if let Named::Table(table) = named
+            && let Some(rows) = self.context.names().late_rows(&**table)
+        {
+            return self.in_session_zone(name, rows);
+        }
+        Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a table with a watermark"))
+            .with_hint("only a table that declares WATERMARK FOR has late rows"))
     }
 
     fn view(&self, name: &str, select: String) -> Result<Arc<dyn TableProvider>, SqlError> {
@@ -243,7 +259,10 @@ impl ContextProvider for Provider<'_> {
     }
 
     fn get_aggregate_meta(&self, name: &str) -> Option<Arc<AggregateUDF>> {
-        self.context.state().aggregate_functions().get(name).cloned()
+        match self.folds.iter().find(|fold| fold.0.name == name) {
+            Some(fold) => Some(Arc::new(fold.clone().into())),
+            None => self.context.state().aggregate_functions().get(name).cloned(),
+        }
     }
 
     fn get_window_meta(&self, name: &str) -> Option<Arc<WindowUDF>> {
