@@ -7,7 +7,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use daybook_types::{Offset, TimestampMs};
+use daybook_types::{Offset, ProducerId, TimestampMs};
 use serde::{Deserialize, Serialize};
 
 use crate::{BatchError, Record, records, verify};
@@ -20,6 +20,8 @@ pub struct DecodedRecords {
     pub expanded_bytes: usize,
     /// Follows the last of `records`.
     pub invalid: Option<InvalidRecords>,
+    /// The base offset of each batch, with its producer if it is transactional. Only readers of a cut fill this.
+    pub batches: Vec<(Offset, Option<ProducerId>)>,
 }
 
 /// Records that are stored as their producer sent them, but cannot be decoded.

@@ -105,7 +105,7 @@ impl fmt::Display for ShardId {
 }
 
 impl TopicId {
-    pub fn from_bytes(bytes: [u8; 16]) -> Self {
+    pub const fn from_bytes(bytes: [u8; 16]) -> Self {
         Self(Uuid::from_bytes(bytes))
     }
 

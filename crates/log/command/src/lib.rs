@@ -26,6 +26,7 @@ mod source;
 mod stage;
 mod status;
 mod subscription;
+mod time;
 mod topic;
 mod transaction;
 mod trim;
@@ -67,6 +68,7 @@ pub use source::{AdvanceRefusal, AdvanceSource, Advanced};
 pub use stage::{Stage, SyncLog, UnknownStage};
 pub use status::{Leadership, ShardStatus, StatusWatch};
 pub use subscription::{DeleteSubscription, PutSubscription, SubscriptionMustBe, SubscriptionRefusal};
+pub use time::{AdvanceWatermark, Tick, WatermarkId};
 pub use topic::{AlterTopicConfigs, CreatePartitions, CreateTopic, DeleteTopic, TopicRefusal};
 pub use transaction::{
     AddToTransaction, AppendToTransaction, CommitOffsetsInTransaction, EndTransaction, InitProducer, SweepTransaction,
@@ -125,4 +127,7 @@ declare::commands! {
     57 "request_scavenge" RequestScavenge -> ();
     58 "take_digest" TakeDigest -> ();
     64 "change_definitions" ChangeDefinitions -> Result<(), DefinitionRefusal>;
+    65 "tick" Tick -> ();
+    /// Whether the watermark has advanced.
+    66 "advance_watermark" AdvanceWatermark -> bool;
 }

@@ -200,6 +200,7 @@ impl VisibleRecords {
             return Ok(());
         }
 
+        found.batches.push((header.base_offset, is_transactional.then_some(producer)));
         found.add(batch, |offset| offset >= self.next && offset < self.to.end && is_new(offset))?;
         if let Some(invalid) = &mut found.invalid {
             invalid.offsets = invalid.offsets.start.max(self.next)..invalid.offsets.end.min(self.to.end);

@@ -50,7 +50,7 @@ impl ShardState {
             kind.restore(&mut self, kv)?;
         }
         let cuts = self.partitions.iter().map(|(id, partition)| (*id, partition.cut()));
-        *self.derived.steps.write() = Steps::new(self.applied, cuts);
+        *self.derived.steps.write() = Steps::new(self.applied, cuts).with_clock(self.clock);
         self.derived.set_applied(self.applied);
         Ok(self)
     }

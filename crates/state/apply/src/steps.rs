@@ -30,11 +30,11 @@ pub struct StepChanges {
 pub struct Steps {
     /// The oldest LSN for which cuts are available.
     from: Lsn,
-    /// The time of the last entry that changed a partition at or before `from`; none if that isn't known.
+    /// The clock at `from`; none if that isn't known.
     from_time: TimestampMs,
     /// The LSN up to which steps were noted.
     to: Lsn,
-    /// The entries after `from` that changed partitions.
+    /// The entries after `from` that changed partitions or the clock.
     steps: VecDeque<Step>,
     /// The partitions they changed, in the same order.
     changed: VecDeque<PartitionId>,
@@ -74,6 +74,10 @@ impl Steps {
         }
     }
 
+    pub(crate) fn with_clock(self, from_time: TimestampMs) -> Self {
+        Self { from_time, ..self }
+    }
+
     #[cfg(test)]
     pub(crate) fn with_steps_max(mut self, steps_max: usize) -> Self {
         self.steps_max = steps_max;
@@ -94,7 +98,7 @@ impl Steps {
             self.changed.push_back(id);
         }
         let changes = (self.changed.len() - before) as u32;
-        if changes > 0 {
+        if changes > 0 || time > self.steps.back().map_or(self.from_time, |last| last.time) {
             self.steps.push_back(Step { lsn, time, changes });
             while self.steps.len() > self.steps_max || self.changed.len() > CHANGES_MAX && self.steps.len() > 1 {
                 self.forget_oldest();
@@ -151,7 +155,15 @@ impl Steps {
         found.into_iter().map(step).collect()
     }
 
-    /// The time of the last entry at or before `lsn` that changed a partition.
+    /// The first LSN of the history at which the clock is at least `time`, with the clock there.
+    pub fn clock_reaches(&self, time: TimestampMs) -> Option<(Lsn, TimestampMs)> {
+        if self.from_time >= time {
+            return Some((self.from, self.from_time));
+        }
+        self.steps.get(self.steps.partition_point(|step| step.time < time)).map(|step| (step.lsn, step.time))
+    }
+
+    /// The clock at `lsn`.
     pub fn time_at(&self, lsn: Lsn) -> TimestampMs {
         match self.steps.partition_point(|step| step.lsn <= lsn) {
             0 => self.from_time,
@@ -161,7 +173,6 @@ impl Steps {
 
     /// The latest LSN whose entries were all proposed at `time` or before. `None` if that is no longer known.
     pub fn lsn_at_time(&self, time: TimestampMs) -> Option<Lsn> {
-        // The clock may have moved backwards, so stop at the first entry that is later than `time`.
         match self.steps.iter().position(|step| step.time > time) {
             None => Some(self.to),
             Some(0) if self.from_time == TimestampMs::NONE || self.from_time > time => None,

@@ -203,7 +203,7 @@ fn take_name<'a>(key: &mut &'a [u8]) -> Option<&'a str> {
     std::str::from_utf8(std::mem::take(key)).ok()
 }
 
-fn take_array<const N: usize>(key: &mut &[u8]) -> Option<[u8; N]> {
+pub(crate) fn take_array<const N: usize>(key: &mut &[u8]) -> Option<[u8; N]> {
     let (rest, last) = key.split_last_chunk()?;
     *key = rest;
     Some(*last)

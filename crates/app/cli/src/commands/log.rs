@@ -203,7 +203,10 @@ fn describe(command: &Command) -> String {
         Command::AlterTopicConfigs(alter) => format!("{name} id {} {:?}", alter.id, alter.changes),
         Command::CreatePartitions(create) => format!("{name} id {} total {}", create.id, create.total),
         Command::AllocateProducerId(_) | Command::SetDecoyKey(_) => name.to_owned(),
-        Command::SyncLog(_) | Command::RequestScavenge(_) | Command::TakeDigest(_) => name.to_owned(),
+        Command::SyncLog(_) | Command::RequestScavenge(_) | Command::TakeDigest(_) | Command::Tick(_) => {
+            name.to_owned()
+        }
+        Command::AdvanceWatermark(advance) => format!("{name} {} time_us={}", advance.table, advance.time_us),
         Command::CommitOffsets(commit) => {
             let offsets: Vec<String> =
                 commit.offsets.iter().map(|offset| format!("{}@{}", offset.partition, offset.offset)).collect();

@@ -46,7 +46,10 @@ fn committed_data_survives_reopening() {
 /// A tag is in every key on disk.
 #[test]
 fn tags_stay_as_they_are() {
-    assert_eq!(Space::ALL.map(Space::tag), [1, 2, 3, 4, 5, 6, 20, 21, 40, 7, 8, 9, 10, 11, 22, 14, 15, 16, 23, 24, 50]);
+    assert_eq!(
+        Space::ALL.map(Space::tag),
+        [1, 2, 3, 4, 5, 6, 20, 21, 40, 7, 8, 9, 10, 11, 22, 14, 15, 16, 23, 24, 50, 51, 52]
+    );
 }
 
 /// Keys at the edges of neighbouring spaces.

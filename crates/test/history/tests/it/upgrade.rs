@@ -39,11 +39,16 @@ fn every_old_command_encodes_to_the_same_bytes() {
     assert_eq!(names.len(), 34, "{names:?}");
 }
 
+/// The spaces that the old program had.
+fn old_spaces() -> impl Iterator<Item = Space> {
+    Space::ALL.into_iter().filter(|space| !matches!(space, Space::Watermarks | Space::History))
+}
+
 #[test]
 fn an_old_checkpoint_is_restored() {
     let dir = unpack();
     let (storage, state) = open(&dir.path().join("crashed"));
-    for space in Space::ALL {
+    for space in old_spaces() {
         assert!(!values(&storage.kv, space).is_empty(), "space {space}");
     }
     let state = state.derived();
@@ -77,11 +82,12 @@ async fn replaying_an_old_log_writes_the_checkpoint_that_the_old_program_wrote()
     start(storage, replayed.clone()).await.unwrap().stop().await;
 
     let (old_storage, old_state) = open(&old_root);
-    for space in Space::ALL {
+    for space in old_spaces() {
         let [new, old] = [&kv, &old_storage.kv].map(|kv| {
             let mut all = values(kv, space);
             // At its start, the old server appended a command that was refused. Its LSN and time are therefore later.
-            all.retain(|(key, _)| space != Space::Meta || !matches!(&key[..], b"raft" | b"state" | b"time"));
+            // It did not store the clock.
+            all.retain(|(key, _)| space != Space::Meta || !matches!(&key[..], b"raft" | b"state" | b"time" | b"clock"));
             all
         });
         assert_eq!(new, old, "space {space}");
