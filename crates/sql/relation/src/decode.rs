@@ -15,6 +15,7 @@ use crate::definition::TableDefinition;
 use crate::events::EventsDecoder;
 use crate::relation::RelationError;
 use crate::table::TableDecoder;
+use crate::watermark::Lateness;
 
 const FORMAT_VERSION: u8 = 1;
 /// Maximum bytes retained from the value of a rejected record.
@@ -85,12 +86,25 @@ impl Decoder {
         Ok(Self(Kind::Table(Box::new(TableDecoder::new(definition, schema)?))))
     }
 
+    pub(crate) fn with_lateness(mut self, lateness: Option<Lateness>) -> Self {
+        if let Kind::Table(table) = &mut self.0 {
+            table.lateness = lateness;
+        }
+        self
+    }
+
     pub(crate) fn events(shard: ShardClient) -> Self {
         Self(Kind::Events(Box::new(EventsDecoder::new(shard))))
     }
 
-    /// Like [`Self::decode`], and rejects the invalid records of the chunk.
+    /// Like [`Self::decode`], and rejects the invalid and the late records of the chunk.
     pub fn decode_chunk(&mut self, chunk: &DecodedRecords, partition: PartitionId) -> Result<Decoded, RelationError> {
+        if let Kind::Table(table) = &mut self.0
+            && let Some(lateness) = &mut table.lateness
+        {
+            lateness.begin_chunk(chunk, partition);
+        }
+
         let mut decoded = self.decode(&chunk.records, partition)?;
         decoded.rejected.extend(chunk.invalid.iter().map(|invalid| Rejected::of_invalid(invalid, partition)));
         Ok(decoded)
@@ -107,7 +121,7 @@ impl Decoder {
     /// Encodes the decoder's state for [`Self::restore`].
     pub fn encode(&self) -> Bytes {
         let remembered = match &self.0 {
-            Kind::Table(table) => table.remembered(),
+            Kind::Table(_) => Remembered::new(),
             Kind::Events(events) => events.remembered(),
         };
         daybook_codec::encode(FORMAT_VERSION, |out| {
@@ -123,15 +137,14 @@ impl Decoder {
         let remembered: Remembered = daybook_codec::decode(state, FORMAT_VERSION, |from| {
             Ok(from.list(|from| Ok((from.partition()?, from.i64()?)))?.into_iter().collect())
         })?;
-        match &mut self.0 {
-            Kind::Table(table) => table.remember(remembered),
-            Kind::Events(events) => events.remember(remembered),
+        if let Kind::Events(events) = &mut self.0 {
+            events.remember(remembered);
         }
         Ok(())
     }
 }
 
-/// One number per partition: the latest event time seen, or the position reached.
+/// The position that a decoder of events has reached in each partition.
 pub(crate) type Remembered = BTreeMap<PartitionId, i64>;
 
 impl Rejected {

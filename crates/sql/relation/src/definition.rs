@@ -5,9 +5,12 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 pub use daybook_format::Format;
 use daybook_format::{JsonPath, Payload, SchemaError};
-use daybook_shards::{DefinitionKind, Definitions};
+use daybook_shards::{Definition, DefinitionKind, Definitions};
 use daybook_text::SqlError;
+use daybook_types::Lsn;
 pub use daybook_value::PG_TYPE_KEY;
+
+use crate::versions::VersionRows;
 
 /// A table over a topic.
 #[derive(Clone, Debug, PartialEq)]
@@ -20,8 +23,14 @@ pub struct TableDefinition {
     pub format: Format,
     pub envelope: Envelope,
     pub watermark: Option<Watermark>,
+    /// The entry that created the table; 0 if it is not in the log.
+    pub created: Lsn,
+    /// If set, the relation has a row for each late record of the table.
+    pub is_late_rows: bool,
     /// `IF NOT EXISTS`.
     pub if_not_exists: bool,
+    /// If set, the relation has a row for each change of the table.
+    pub versions: Option<Box<VersionRows>>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -60,12 +69,14 @@ pub enum Envelope {
     Debezium,
 }
 
-/// Event time: rows that are older than the newest of their partition by more than the delay are late, and rejected.
+/// The `WATERMARK` clause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Watermark {
     /// Index of the column.
     pub column: usize,
     pub delay_us: i64,
+    /// The time without records after which a partition is idle, if declared.
+    pub idle_us: Option<i64>,
 }
 
 /// Whether one of the defined tables reads the last row of each key from `topic`.
@@ -89,6 +100,11 @@ pub(crate) fn payload_of(format: &Format) -> Result<Payload, SqlError> {
 }
 
 impl TableDefinition {
+    /// Parses a table of the log. Unlike [`Self::parse`], the result identifies its watermark.
+    pub fn of(definition: &Definition) -> Result<Self, SqlError> {
+        Ok(Self { created: definition.created, ..Self::parse(&definition.text)? })
+    }
+
     pub fn schema(&self) -> SchemaRef {
         Arc::new(Schema::new(self.columns.iter().map(Column::field).collect::<Vec<_>>()))
     }
@@ -100,7 +116,7 @@ impl TableDefinition {
 
     /// Whether the table is the last row of each key.
     pub fn is_keyed(&self) -> bool {
-        self.envelope != Envelope::Append
+        self.envelope != Envelope::Append && self.versions.is_none() && !self.is_late_rows
     }
 }
 

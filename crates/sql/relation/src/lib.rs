@@ -22,6 +22,7 @@ mod scan_report;
 mod table;
 mod upsert;
 mod value;
+mod versions;
 mod watermark;
 
 pub use daybook_format::{JsonPath, Step};

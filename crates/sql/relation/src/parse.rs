@@ -7,7 +7,7 @@
 //!          | FROM HEADER 'name' | FROM TIMESTAMP | FROM PARTITION | FROM OFFSET],
 //!     …
 //!     [, PRIMARY KEY (column, …)]
-//!     [, WATERMARK FOR column AS column - INTERVAL '5 seconds']
+//!     [, WATERMARK FOR column AS column - INTERVAL '5' SECOND [WITH (idle = '1 minute')]]
 //! ) FROM TOPIC topic
 //!   [FORMAT JSON | TEXT | BYTES | AVRO SCHEMA '…' | PROTOBUF SCHEMA '…' MESSAGE '…']
 //!   [ENVELOPE APPEND | NONE | UPSERT | DEBEZIUM]
@@ -16,9 +16,11 @@
 mod check;
 mod types;
 
-use datafusion::arrow::compute::kernels::cast_utils::parse_interval_month_day_nano;
 use daybook_format::JsonPath;
 use daybook_text::{SqlError, Token, TokenCursor, tokenize};
+use daybook_types::Lsn;
+use daybook_value::calendar::DAY_MICROS;
+use daybook_value::interval_of_text;
 
 use crate::definition::{Column, ColumnOrigin, Envelope, Format, TableDefinition, Watermark};
 
@@ -67,7 +69,10 @@ impl TableDefinition {
             columns: body.columns.into_iter().map(|(column, _)| column).collect(),
             format: format.as_ref().map_or(Format::Json, |(format, _)| format.clone()),
             envelope: envelope.map_or(Envelope::Append, |(envelope, _)| envelope),
+            created: Lsn(0),
+            is_late_rows: false,
             if_not_exists,
+            versions: None,
         };
         if omitted_at.is_some() {
             return Ok((definition, omitted_at));
@@ -82,7 +87,7 @@ impl TableDefinition {
 struct Body {
     columns: Vec<(Column, usize)>,
     keys: Vec<(String, usize)>,
-    watermark: Option<(String, i64, usize)>,
+    watermark: Option<(String, Watermark, usize)>,
 }
 
 impl Body {
@@ -134,13 +139,19 @@ impl Body {
         let mut delay_us = 0;
         if cursor.accept_token(&Token::Minus) {
             cursor.expect("INTERVAL")?;
-            let at = cursor.position();
-            delay_us = delay(&cursor.string()?).ok_or_else(|| {
-                SqlError::syntax("the delay of a watermark must be an interval of days, hours, minutes and seconds")
-                    .at(at)
-            })?;
+            delay_us = duration_us(cursor, "delay", 0)?;
         }
-        self.watermark = Some((column, delay_us, column_at));
+
+        let mut idle_us = None;
+        if cursor.accept(&["WITH"]) {
+            cursor.expect_token(&Token::LParen)?;
+            cursor.expect("IDLE")?;
+            cursor.expect_token(&Token::Eq)?;
+            idle_us = Some(duration_us(cursor, "idle time", 1)?);
+            cursor.expect_token(&Token::RParen)?;
+        }
+
+        self.watermark = Some((column, Watermark { column: 0, delay_us, idle_us }, column_at));
         Ok(())
     }
 
@@ -195,8 +206,8 @@ impl Body {
     }
 
     fn watermark(&self) -> Result<Option<Watermark>, SqlError> {
-        let Some((name, delay_us, at)) = &self.watermark else { return Ok(None) };
-        Ok(Some(Watermark { column: self.find(name, *at)?, delay_us: *delay_us }))
+        let Some((name, watermark, at)) = &self.watermark else { return Ok(None) };
+        Ok(Some(Watermark { column: self.find(name, *at)?, ..*watermark }))
     }
 
     fn find(&self, name: &str, at: usize) -> Result<usize, SqlError> {
@@ -309,10 +320,21 @@ fn read_envelope(cursor: &mut TokenCursor<'_>) -> Result<Envelope, SqlError> {
     }
 }
 
-/// Microseconds. Months have no fixed length.
-fn delay(text: &str) -> Option<i64> {
-    const DAY_NANOS: i64 = 86_400_000_000_000;
-    let interval = parse_interval_month_day_nano(text).ok().filter(|interval| interval.months == 0)?;
-    let nanos = i64::from(interval.days).checked_mul(DAY_NANOS)?.checked_add(interval.nanoseconds)?;
-    (nanos >= 0).then_some(nanos / 1000)
+/// Reads `'5 seconds'`, `'5' SECOND` or `'1:30' MINUTE TO SECOND`. Months have no fixed length.
+fn duration_us(cursor: &mut TokenCursor<'_>, what: &str, min_us: i64) -> Result<i64, SqlError> {
+    const FIELD_WORDS: [&str; 7] = ["year", "month", "day", "hour", "minute", "second", "to"];
+    let (at, text) = (cursor.position(), cursor.string()?);
+    let next_word = || FIELD_WORDS.into_iter().find(|word| cursor.accept_any(&[word, &format!("{word}s")]));
+    let fields = Vec::from_iter(std::iter::from_fn(next_word)).join(" ");
+
+    let interval = interval_of_text(&text, if fields.is_empty() { "second" } else { &fields }).ok();
+    let length = interval.filter(|interval| interval.months == 0).and_then(|interval| {
+        i64::from(interval.days).checked_mul(DAY_MICROS)?.checked_add(interval.nanoseconds / 1000)
+    });
+    length.filter(|length| *length >= min_us).ok_or_else(|| {
+        SqlError::syntax(format!(
+            "the {what} of a watermark must be a positive interval of days, hours, minutes and seconds"
+        ))
+        .at(at)
+    })
 }

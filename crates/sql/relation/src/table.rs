@@ -21,10 +21,11 @@ use daybook_value::Numeric;
 
 use crate::columns::{Builder, Cell, Mismatch};
 use crate::debezium::{Debezium, Operation};
-use crate::decode::{Change, Decoded, Rejected, Remembered};
+use crate::decode::{Change, Decoded, Rejected};
 use crate::definition::{Column, ColumnOrigin, Envelope, TableDefinition, payload_of};
 use crate::relation::RelationError;
-use crate::watermark::Late;
+use crate::versions::VersionRows;
+use crate::watermark::Lateness;
 
 /// The reason for a late record, which is valid but ignored.
 const LATE: &str = "late";
@@ -42,7 +43,10 @@ pub(crate) struct TableDecoder {
     value_slots: Vec<Slot>,
     key: WantedPaths,
     key_slots: Vec<Slot>,
-    late: Option<Late>,
+    pub lateness: Option<Lateness>,
+    /// Whether the output is the rows that are late, instead of the others.
+    is_late_rows: bool,
+    versions: Option<Box<VersionRows>>,
 }
 
 #[derive(Debug)]
@@ -172,18 +176,10 @@ impl TableDecoder {
             value_slots: vec![Slot::default(); slots],
             key,
             key_slots: vec![Slot::default(); keys],
-            late: definition.watermark.map(Late::new),
+            lateness: None,
+            is_late_rows: definition.is_late_rows,
+            versions: definition.versions.clone(),
         })
-    }
-
-    pub fn remembered(&self) -> Remembered {
-        self.late.as_ref().map(Late::remembered).unwrap_or_default()
-    }
-
-    pub fn remember(&mut self, remembered: Remembered) {
-        if let Some(late) = &mut self.late {
-            late.remember(remembered);
-        }
     }
 
     pub fn decode(&mut self, records: &[Record], partition: PartitionId) -> Result<Decoded, RelationError> {
@@ -191,7 +187,9 @@ impl TableDecoder {
         output.keep.reserve(records.len());
         output.offsets.reserve(records.len());
         for record in records {
-            if let Err(reason) = self.take(record, partition, &mut output) {
+            if let Err(reason) = self.take(record, partition, &mut output)
+                && !self.is_late_rows
+            {
                 if let Some(key) = &record.key
                     && !matches!(self.envelope, Enveloped::Append)
                     && reason != LATE
@@ -201,7 +199,12 @@ impl TableDecoder {
                 output.rejected.push(Rejected::new(record, partition, reason));
             }
         }
-        Ok(self.finish(output, records).map_err(|error| SqlError::syntax(error.to_string()))?)
+
+        let decoded = self.finish(output, records).and_then(|decoded| match &self.versions {
+            Some(versions) => versions.convert(decoded, partition),
+            None => Ok(decoded),
+        });
+        Ok(decoded.map_err(|error| SqlError::syntax(error.to_string()))?)
     }
 
     fn take(&mut self, record: &Record, partition: PartitionId, output: &mut Output) -> Result<(), Mismatch> {
@@ -320,7 +323,7 @@ impl TableDecoder {
         let is_event = matches!(self.envelope, Enveloped::Debezium { .. });
         let fatal = invalid.iter().find(|(index, _)| !is_event || !self.columns[*index].nullable);
         let mismatch = fatal.map(|(index, reason)| format!("column \"{}\": {reason}", self.columns[*index].name));
-        let mismatch = mismatch.or_else(|| self.is_late(partition).then(|| LATE.to_owned()));
+        let mismatch = mismatch.or_else(|| (self.is_late(record.offset) != self.is_late_rows).then(|| LATE.to_owned()));
         output.keep.push(mismatch.is_none());
         if let Some(reason) = mismatch {
             return Err(reason);
@@ -387,10 +390,10 @@ impl TableDecoder {
         invalid
     }
 
-    fn is_late(&mut self, partition: PartitionId) -> bool {
-        let Some(late) = &mut self.late else { return false };
-        let time = self.columns.get(late.column).and_then(|column| column.builder.last_micros());
-        time.is_some_and(|micros| late.is_late(partition, micros))
+    fn is_late(&self, offset: Offset) -> bool {
+        let Some(lateness) = &self.lateness else { return false };
+        let time = self.columns.get(lateness.column).and_then(|column| column.builder.last_micros());
+        time.is_some_and(|time_us| lateness.is_late(offset, time_us))
     }
 
     fn finish(&mut self, output: Output, records: &[Record]) -> Result<Decoded, ArrowError> {
@@ -401,6 +404,7 @@ impl TableDecoder {
         let lenient = Arc::new(nullable(&self.schema));
         let built = RecordBatch::try_new_with_options(lenient, arrays, &options)?;
         let changes = match &mut self.envelope {
+            _ if self.is_late_rows => None,
             Enveloped::Append => None,
             Enveloped::Upsert => Some(resolve(changes, records, |_| None)),
             Enveloped::Debezium { keys, .. } => {

@@ -1,37 +1,91 @@
-//! Event time: which rows are late.
+//! Event time: which rows are late (decision 80).
 //!
-//! A row is late if its time is more than the delay before the latest time seen in its partition. Rows with a null time
-//! are never late. Rows are processed in the order in which the partition's records become visible.
+//! A row is late if its time is before the watermark that was in force when its record became visible. That depends only on
+//! the log, and not on the order in which records are read. A row whose time is null is never late.
 
-use daybook_types::PartitionId;
+use daybook_record::DecodedRecords;
+use daybook_shards::{ShardClient, WatermarkId};
+use daybook_types::{Offset, PartitionId, TopicId};
 
-use crate::decode::Remembered;
-use crate::definition::Watermark;
+use crate::definition::{Column, Envelope, TableDefinition};
+use crate::relation::Relation;
 
+/// Judges the rows of one table.
 #[derive(Debug)]
-pub(crate) struct Late {
+pub(crate) struct Lateness {
     pub column: usize,
-    delay_us: i64,
-    latest: Remembered,
+    id: WatermarkId,
+    shard: ShardClient,
+    /// The base offset of each batch of the current chunk, and the time before which its rows are late.
+    limits: Vec<(Offset, Option<i64>)>,
 }
 
-impl Late {
-    pub fn new(watermark: Watermark) -> Self {
-        Self { column: watermark.column, delay_us: watermark.delay_us, latest: Remembered::new() }
+impl Lateness {
+    pub fn new(table: &TableDefinition, shard: &ShardClient) -> Option<Self> {
+        let id = table.watermark_id(TopicId::default())?;
+        Some(Self { column: table.watermark?.column, id, shard: shard.clone(), limits: Vec::new() })
     }
 
-    /// Records a row's time and returns whether the row is late.
-    pub fn is_late(&mut self, partition: PartitionId, micros: i64) -> bool {
-        let latest = self.latest.entry(partition).or_insert(micros);
-        *latest = micros.max(*latest);
-        micros < latest.saturating_sub(self.delay_us)
+    pub fn begin_chunk(&mut self, chunk: &DecodedRecords, partition: PartitionId) {
+        let id = WatermarkId { topic: partition.topic, ..self.id };
+        let times = self.shard.late_before_us(id, partition.index, chunk.batches.clone());
+        self.limits = chunk.batches.iter().map(|(base, _)| *base).zip(times).collect();
     }
 
-    pub fn remembered(&self) -> Remembered {
-        self.latest.clone()
+    pub fn is_late(&self, offset: Offset, time_us: i64) -> bool {
+        let batches = &self.limits[..self.limits.partition_point(|(base, _)| *base <= offset)];
+        batches.last().is_some_and(|(_, limit)| Some(time_us) < *limit)
+    }
+}
+
+impl TableDefinition {
+    /// Identifies the table's watermark in the log. The hash is FNV-1a, and is part of the disk format.
+    pub fn watermark_id(&self, topic: TopicId) -> Option<WatermarkId> {
+        let watermark = self.watermark?;
+        let text = format!(
+            "{} {} {}",
+            self.columns[watermark.column].name,
+            watermark.delay_us,
+            watermark.idle_us.unwrap_or(0)
+        );
+        let clause = text
+            .bytes()
+            .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3));
+        Some(WatermarkId { created: self.created, topic, clause })
     }
 
-    pub fn remember(&mut self, remembered: Remembered) {
-        self.latest = remembered;
+    /// A relation that has the event time of every row, late or not, and the index of that column. Other columns are not
+    /// decoded, unless the envelope needs them.
+    pub fn event_times(&self) -> Option<(Relation, usize)> {
+        let (mut table, column) = (Self { watermark: None, ..self.clone() }, self.watermark?.column);
+        table.columns = self.columns.iter().map(|column| Column { nullable: true, ..column.clone() }).collect();
+        if self.envelope == Envelope::Debezium {
+            return Some((Relation::table(table), column));
+        }
+
+        (table.columns, table.primary_key) = (vec![table.columns.swap_remove(column)], Vec::new());
+        Some((Relation::table(table), 0))
+    }
+}
+
+impl Relation {
+    /// The column in which new rows are never before the watermark. A keyed table has none, because it retracts old rows.
+    pub fn event_time(&self) -> Option<usize> {
+        let Self::Table { definition, .. } = self else { return None };
+        Some(definition.watermark.filter(|_| !definition.is_keyed() && !definition.is_late_rows)?.column)
+    }
+
+    /// Identifies the watermark of [`Self::event_time`].
+    pub fn watermark_id(&self, topic: TopicId) -> Option<WatermarkId> {
+        let Self::Table { definition, .. } = self else { return None };
+        self.event_time().and_then(|_| definition.watermark_id(topic))
+    }
+
+    /// The rows that a table omits because they are late. `None` if it has no watermark.
+    pub fn late_rows(&self) -> Option<Self> {
+        let Self::Table { definition, .. } = self else { return None };
+        definition
+            .watermark
+            .map(|_| Self::table(TableDefinition { is_late_rows: true, ..TableDefinition::clone(definition) }))
     }
 }

@@ -142,7 +142,7 @@ impl Shared {
         {
             return Ok(Arc::clone(relation));
         }
-        let table = TableDefinition::parse(&definition.text)?;
+        let table = TableDefinition::of(definition)?;
         let relation = Arc::new(Relation::table(table));
         relations.insert(definition.name.clone(), (definition.altered, Arc::clone(&relation)));
         let definitions = self.shard.definitions();

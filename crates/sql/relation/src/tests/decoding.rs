@@ -148,23 +148,6 @@ fn whole_values_are_texts_or_bytes() {
 }
 
 #[test]
-fn late_rows_are_rejected_by_partition_and_across_restarts() {
-    let sql = "CREATE TABLE t (at TIMESTAMP, WATERMARK FOR at AS at - INTERVAL '1 second') FROM TOPIC x";
-    let mut first = decoder(sql);
-    let at = |offset: i64, millis: i64| record(offset, None, Some(&format!("{{\"at\": {millis}}}")));
-    let decoded =
-        first.decode(&[at(0, 5000), at(1, 4000), at(2, 3999), at(3, 9000), at(4, 7999)], partition(0)).unwrap();
-    assert_eq!(decoded.offsets, [Offset(0), Offset(1), Offset(3)]);
-    assert_eq!(reasons(&decoded), [(2, "late"), (4, "late")]);
-    let decoded = first.decode(&[at(0, 1000), record(1, None, Some("{}"))], partition(1)).unwrap();
-    assert_eq!(decoded.offsets, [Offset(0), Offset(1)]);
-    let mut second = decoder(sql);
-    second.restore(first.encode()).unwrap();
-    assert_eq!(reasons(&second.decode(&[at(5, 7999)], partition(0)).unwrap()), [(5, "late")]);
-    assert!(second.restore(first.encode().slice(..7)).is_err());
-}
-
-#[test]
 fn jsonb_columns_are_normalized() {
     let decoded = decode("CREATE TABLE t (a JSONB) FROM TOPIC t", &[r#"{"a": [1e3,-0,1.50,"\ud800"]}"#]);
     assert_eq!(rows(&decoded), ["[1000, 0, 1.50, \"\u{fffd}\"]"]);

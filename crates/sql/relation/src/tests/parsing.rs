@@ -23,14 +23,14 @@ fn a_definition_says_where_columns_come_from() {
             at TIMESTAMPTZ FROM TIMESTAMP,
             p INT FROM PARTITION, o BIGINT FROM OFFSET,
             tags TEXT[], data JSONB, ordered TIMESTAMP,
-            WATERMARK FOR ordered AS ordered - INTERVAL '1 minute 5 seconds'
+            WATERMARK FOR ordered AS ordered - INTERVAL '1:05' MINUTE TO SECOND WITH (idle = '2 minutes')
         ) FROM TOPIC "Orders-v1" FORMAT JSON ENVELOPE UPSERT;"#,
     )
     .unwrap();
     assert!(table.if_not_exists);
     assert_eq!((table.name.as_str(), table.topic.as_str()), ("Orders", "Orders-v1"));
     assert_eq!((&table.format, table.envelope, table.key_columns()), (&Format::Json, Envelope::Upsert, Some(&[0][..])));
-    assert_eq!(table.watermark, Some(Watermark { column: 11, delay_us: 65_000_000 }));
+    assert_eq!(table.watermark, Some(Watermark { column: 11, delay_us: 65_000_000, idle_us: Some(120_000_000) }));
     let column = |index: usize| &table.columns[index];
     assert!(!column(0).nullable && !column(1).nullable && column(2).nullable);
     assert_eq!(column(0).place, ColumnOrigin::Value(JsonPath::field("id")));

@@ -1,0 +1,199 @@
+//! The leader reads the event times of each table that has a watermark, and proposes to advance it (decision 80).
+//!
+//! Nothing here is stored. A new leader begins with the last records, and can only delay a watermark by that.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use datafusion::arrow::array::AsArray;
+use datafusion::arrow::datatypes::TimestampMicrosecondType;
+use daybook_command::AdvanceWatermark;
+use daybook_relation::{Decoder, RelationError, TableDefinition, Watermark};
+use daybook_shards::{DefinitionKind, Definitions, PartitionCut, ShardClient, WatermarkId, is_new_error};
+use daybook_types::{Lsn, Offset, PartitionId, RulesVersion};
+use daybook_value::calendar::{DAY_MICROS, MINUTE_MICROS};
+
+use crate::ViewOptions;
+
+/// For a table that does not declare `idle`.
+const IDLE_DEFAULT_US: i64 = MINUTE_MICROS;
+/// A time that is further ahead of the clock is ignored. A local time without a zone is less far ahead.
+const IGNORED_AHEAD_US: i64 = DAY_MICROS;
+/// Any other time counts as at most this far ahead.
+const AHEAD_MAX_US: i64 = MINUTE_MICROS;
+/// Of a partition with more unread offsets than this, only the last `TAIL_OFFSETS` are read.
+const UNREAD_OFFSETS_MAX: i64 = 200_000;
+const TAIL_OFFSETS: i64 = 10_000;
+
+/// Runs until it is cancelled.
+pub(crate) async fn advance_while_leading(shard: ShardClient, options: ViewOptions) {
+    let mut tables = WatchedTables::default();
+    loop {
+        tokio::time::sleep(options.watermark_interval).await;
+        if !options.runs_views || tables.is_known_empty(&shard) {
+            continue;
+        }
+
+        let (reader, now_us) = (shard.clone(), options.clock.now_ms().saturating_mul(1000));
+        let round = tokio::task::spawn_blocking(move || (tables.read(&reader, now_us), tables));
+        let advances;
+        (advances, tables) = round.await.unwrap_or_default();
+
+        if !advances.is_empty()
+            && let Err(error) = shard.propose_all(advances).await
+        {
+            tracing::debug!(%error, "watermarks are not advanced in this round");
+        }
+    }
+}
+
+#[derive(Default)]
+struct WatchedTables {
+    definitions: Arc<Definitions>,
+    /// Those that have a watermark, with their names.
+    tables: Vec<(String, TableDefinition)>,
+    readers: BTreeMap<WatermarkId, TableReader>,
+}
+
+struct TableReader {
+    decoder: Decoder,
+    column: usize,
+    partitions: BTreeMap<PartitionId, PartitionTimes>,
+    /// All records that became visible from this LSN on were read, and none was late.
+    timely_from: Lsn,
+}
+
+struct PartitionTimes {
+    read: PartitionCut,
+    latest_us: Option<i64>,
+    /// When the partition was first seen, or last had a record or an open transaction.
+    active_at: Instant,
+}
+
+impl WatchedTables {
+    fn is_known_empty(&self, shard: &ShardClient) -> bool {
+        self.tables.is_empty() && Arc::ptr_eq(&self.definitions, &shard.definitions())
+    }
+
+    /// Reads the new records, and returns the watermarks that can advance.
+    fn read(&mut self, shard: &ShardClient, now_us: i64) -> Vec<AdvanceWatermark> {
+        let (definitions, catalog) = (shard.definitions(), shard.catalog());
+        if !Arc::ptr_eq(&definitions, &self.definitions) {
+            let tables = definitions
+                .of_kind(DefinitionKind::Table)
+                .filter_map(|table| Some((table.name.clone(), TableDefinition::of(table).ok()?)));
+            self.tables = tables.filter(|(_, table)| table.watermark.is_some()).collect();
+            self.definitions = definitions;
+        }
+
+        let mut previous = std::mem::take(&mut self.readers);
+        if shard.follows() || shard.rules() < RulesVersion::V4 {
+            return Vec::new();
+        }
+
+        let advances = self.tables.iter().filter_map(|(name, table)| {
+            let id = table.watermark_id(catalog.topic(&table.topic)?.id).filter(|id| !self.readers.contains_key(id))?;
+            let reader = previous.remove(&id).or_else(|| TableReader::new(table, shard))?;
+            self.readers.entry(id).or_insert(reader).advance(name, id, table.watermark?, shard, now_us)
+        });
+        advances.collect()
+    }
+}
+
+impl TableReader {
+    fn new(table: &TableDefinition, shard: &ShardClient) -> Option<Self> {
+        let (relation, column) = table.event_times()?;
+        Some(Self {
+            decoder: relation.decoder(shard).ok()?,
+            column,
+            partitions: BTreeMap::new(),
+            timely_from: shard.applied(),
+        })
+    }
+
+    fn advance(
+        &mut self,
+        name: &str,
+        id: WatermarkId,
+        clause: Watermark,
+        shard: &ShardClient,
+        now_us: i64,
+    ) -> Option<AdvanceWatermark> {
+        let (began, cut) = (Instant::now(), shard.cut_of(&[id.topic]));
+        let (current_us, _) = shard.watermark_at(id, cut.lsn);
+
+        for (partition, to) in cut.partitions() {
+            let earliest_us = self.read(partition, to, shard, now_us).unwrap_or_else(|error| {
+                if is_new_error(&format_args!("watermark of {name}")) {
+                    tracing::warn!(table = name, %error, "the watermark ignores records that cannot be read");
+                }
+                i64::MIN
+            });
+            if Some(earliest_us) < current_us {
+                self.timely_from = cut.lsn.next();
+            }
+        }
+
+        let partitions =
+            self.partitions.values().map(|times| (times.latest_us, began.saturating_duration_since(times.active_at)));
+        let time_us = watermark_us(clause, &Vec::from_iter(partitions), current_us, now_us)?;
+        Some(AdvanceWatermark { table: name.to_owned(), id, time_us, timely: self.timely_from..cut.lsn.next() })
+    }
+
+    /// Returns the earliest time of the new records, or `i64::MIN` if some were not read.
+    fn read(
+        &mut self,
+        partition: PartitionId,
+        to: &PartitionCut,
+        shard: &ShardClient,
+        now_us: i64,
+    ) -> Result<i64, RelationError> {
+        let unread = PartitionTimes { read: PartitionCut::default(), latest_us: None, active_at: Instant::now() };
+        let times = self.partitions.entry(partition).or_insert(unread);
+        let (mut from, mut earliest_us) = (std::mem::replace(&mut times.read, to.clone()), i64::MAX);
+        if from != *to || !to.open.is_empty() {
+            times.active_at = Instant::now();
+        }
+
+        if to.end.0 - from.end.0 > UNREAD_OFFSETS_MAX {
+            let start = shard.partition(partition).map_or(to.end, |ends| ends.start_offset);
+            (from, earliest_us) =
+                (PartitionCut { end: start.max(Offset(to.end.0 - TAIL_OFFSETS)), open: Vec::new() }, i64::MIN);
+        }
+
+        for records in shard.visible(partition, &from, to) {
+            let rows = self.decoder.decode_chunk(&records?, partition)?.rows;
+            for time_us in rows.column(self.column).as_primitive::<TimestampMicrosecondType>().iter().flatten() {
+                earliest_us = earliest_us.min(time_us);
+                if time_us <= now_us + IGNORED_AHEAD_US {
+                    times.latest_us = times.latest_us.max(Some(time_us.min(now_us + AHEAD_MAX_US)));
+                }
+            }
+        }
+        Ok(earliest_us)
+    }
+}
+
+/// The watermark, if it is above the current one. Each partition has its latest time, and how long it was inactive.
+fn watermark_us(
+    clause: Watermark,
+    partitions: &[(Option<i64>, Duration)],
+    current_us: Option<i64>,
+    now_us: i64,
+) -> Option<i64> {
+    let idle = Duration::from_micros(clause.idle_us.unwrap_or(IDLE_DEFAULT_US).unsigned_abs());
+    let active = partitions.iter().filter(|(_, inactive)| *inactive < idle);
+    let latest_of_all = partitions.iter().filter_map(|(latest_us, _)| *latest_us).max();
+
+    let reached_us = match active.map(|(latest_us, _)| *latest_us).min() {
+        Some(slowest_us) => slowest_us?,
+        // A table that never had a record waits, so that old records can still be loaded into it.
+        None if clause.idle_us.is_some() => latest_of_all.or(current_us).map(|_| now_us)?,
+        None => latest_of_all?,
+    };
+    reached_us.min(now_us).checked_sub(clause.delay_us).filter(|time_us| Some(*time_us) > current_us)
+}
