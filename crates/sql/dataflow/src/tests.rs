@@ -1,5 +1,6 @@
 //! Compares dataflows with DataFusion's batch result over the accumulated inputs.
 
+mod bounded_state;
 mod harness;
 mod operators;
 mod property;

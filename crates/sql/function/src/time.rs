@@ -202,9 +202,12 @@ fn made(row: &Row<'_>, zone: Zone) -> Answer {
     timestamp(zone.instant(midnight(made_date(row)?).saturating_add(made_time(row, 3)?)))
 }
 
+/// The functions that return the current time.
+pub const NOW_FUNCTIONS: [&str; 5] =
+    ["now", "current_timestamp", "clock_timestamp", "statement_timestamp", "transaction_timestamp"];
+
 pub(super) fn functions(session_zone: &str) -> Vec<Arc<ScalarUDF>> {
-    let names = ["now", "current_timestamp", "clock_timestamp", "statement_timestamp", "transaction_timestamp"];
-    names.into_iter().map(|name| now(name, session_zone)).collect()
+    NOW_FUNCTIONS.into_iter().map(|name| now(name, session_zone)).collect()
 }
 
 /// The time at which the statement started.

@@ -1,141 +1,182 @@
-//! Windows of event time: `tumble`, `tumble_end`, `hop`.
+//! Windows of event time with a fixed size: `tumble`, `tumble_end`, `hop`, `hop_end` and `cumulate`.
 //!
 //! Windows are aligned to 1970-01-01 00:00 UTC, or to a multiple of the size from there plus an offset; an interval's months have
-//! no fixed length, so a window is made of days and parts of days.
+//! no fixed length, so a window is made of days and parts of days. An infinite time is in no window.
 
 use std::sync::Arc;
 
-use datafusion::arrow::array::{
-    Array, ArrayRef, AsArray, IntervalMonthDayNanoArray, ListArray, PrimitiveArray, TimestampMicrosecondArray,
-};
+use datafusion::arrow::array::{Array, ArrayRef, AsArray, ListArray, TimestampMicrosecondArray};
 use datafusion::arrow::buffer::OffsetBuffer;
 use datafusion::arrow::compute::cast;
-use datafusion::arrow::datatypes::{
-    DataType, Field, FieldRef, Int64Type, IntervalMonthDayNanoType, TimeUnit, TimestampMicrosecondType,
+use datafusion::arrow::datatypes::{DataType, Field, FieldRef, TimeUnit, TimestampMicrosecondType};
+use datafusion::common::{Result, ScalarValue, plan_err};
+use datafusion::logical_expr::{
+    ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, Signature, TypeSignature, Volatility,
 };
-use datafusion::common::{Result, exec_err, plan_err};
-use datafusion::logical_expr::{ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, Signature, Volatility};
+use daybook_text::sqlstate;
+use daybook_value::calendar::{DAY_MICROS, TIMESTAMPS};
+use daybook_value::interval_of_text;
 
-use crate::Function;
-
-const DAY_MICROS: i64 = 86_400_000_000;
+use crate::{Function, external, failure, time_input_error};
 
 /// Maximum number of windows per row.
-const HOPS_MAX: i64 = 10_000;
+const WINDOWS_MAX: i64 = 10_000;
+/// About 10,000 years, so that the sum of a few lengths cannot overflow.
+const LENGTH_MAX_US: i64 = 3_650_000 * DAY_MICROS;
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
-    let signature = || {
-        Signature::one_of(
-            vec![datafusion::logical_expr::TypeSignature::Any(2), datafusion::logical_expr::TypeSignature::Any(3)],
-            Volatility::Immutable,
-        )
-    };
-    vec![
-        Function::new("tumble", signature(), |args, _| time_field(args), |args, _| tumble(&args, 0))
-            .aliased(&["tumble_start"])
-            .build(),
-        Function::new("tumble_end", signature(), |args, _| time_field(args), |args, _| tumble(&args, 1)).build(),
-        Function::new(
-            "hop",
-            signature(),
-            |args, _| {
-                let item = Field::new_list_field(time_field(args)?.data_type().clone(), true);
-                Ok(Arc::new(Field::new_list("hop", item, true)))
-            },
-            |args, _| hop(&args),
-        )
-        .build(),
-    ]
+    let with_offset = || Signature::one_of(vec![TypeSignature::Any(2), TypeSignature::Any(3)], Volatility::Immutable);
+    let exactly = |count| Signature::any(count, Volatility::Immutable);
+    let functions = [
+        Function::new("tumble", with_offset(), time_field, |args, _| one_each(&args, start)).aliased(&["tumble_start"]),
+        Function::new("tumble_end", with_offset(), time_field, |args, _| {
+            one_each(&args, |time, size, offset| start(time, size, offset).saturating_add(size))
+        }),
+        Function::new("hop", exactly(3), list_field, |args, _| several_each(&args, hop)),
+        Function::new("hop_end", exactly(2), time_field, |args, _| {
+            one_each(&args, |start, size, _| start.saturating_add(size))
+        }),
+        Function::new("cumulate", exactly(3), list_field, |args, _| several_each(&args, cumulate)),
+    ];
+    functions.map(Function::build).into()
 }
 
-/// The type of a window's bound: the time's, in microseconds.
-fn time_field(args: &ReturnFieldArgs<'_>) -> Result<FieldRef> {
-    let zone = match args.arg_fields[0].data_type() {
-        DataType::Timestamp(_, zone) => zone.clone(),
-        DataType::Date32 => None,
-        other => return plan_err!("a time window requires a timestamp, not {other}"),
+/// The microseconds of an interval without months, or of its text. `None` for NULL.
+pub fn fixed_length_us(value: &ScalarValue) -> Result<Option<i64>> {
+    let interval = match (value, value.try_as_str().flatten()) {
+        _ if value.is_null() => return Ok(None),
+        (ScalarValue::IntervalMonthDayNano(Some(interval)), _) => *interval,
+        (_, Some(text)) => {
+            interval_of_text(text, "second").map_err(|error| external(time_input_error(error, "interval", text)))?
+        }
+        _ => return invalid(format!("the length of a window must be an interval, not {value}")),
     };
-    Ok(Arc::new(Field::new("window", DataType::Timestamp(TimeUnit::Microsecond, zone), true)))
-}
-
-fn micros(value: &ColumnarValue, rows: usize) -> Result<(TimestampMicrosecondArray, Option<Arc<str>>)> {
-    let array = value.to_array(rows)?;
-    let zone = match array.data_type() {
-        DataType::Timestamp(_, zone) => zone.clone(),
-        _ => None,
-    };
-    let array = cast(&array, &DataType::Timestamp(TimeUnit::Microsecond, zone.clone()))?;
-    Ok((array.as_primitive::<TimestampMicrosecondType>().clone(), zone))
-}
-
-/// Interval arguments as microseconds.
-fn length(value: &ColumnarValue, rows: usize) -> Result<PrimitiveArray<Int64Type>> {
-    let array = value.to_array(rows)?;
-    let intervals = cast(&array, &DataType::Interval(datafusion::arrow::datatypes::IntervalUnit::MonthDayNano))?;
-    let intervals: &IntervalMonthDayNanoArray = intervals.as_primitive::<IntervalMonthDayNanoType>();
-    if intervals.iter().flatten().any(|interval| interval.months != 0) {
-        return exec_err!(
-            "a window cannot be measured in months, which differ in length; use days, or date_trunc('month', …)"
+    if interval.months != 0 {
+        return invalid(
+            "a window cannot be measured in months, which differ in length; use days, or date_trunc('month', …)",
         );
     }
-    let micros = |interval: datafusion::arrow::datatypes::IntervalMonthDayNano| {
-        i64::from(interval.days) * DAY_MICROS + interval.nanoseconds / 1000
-    };
-    Ok(intervals.unary(micros))
+
+    let length = i64::from(interval.days).saturating_mul(DAY_MICROS).saturating_add(interval.nanoseconds / 1000);
+    if length.saturating_abs() > LENGTH_MAX_US {
+        invalid("a window can be at most 10,000 years long")
+    } else {
+        Ok(Some(length))
+    }
 }
 
-fn tumble(args: &ScalarFunctionArgs, ends: i64) -> Result<ColumnarValue> {
-    let rows = args.number_rows;
-    let (times, zone) = micros(&args.args[0], rows)?;
-    let sizes = length(&args.args[1], rows)?;
-    let offsets = args.args.get(2).map(|offset| length(offset, rows)).transpose()?;
-    let windows = (0..rows).map(|row| {
-        if times.is_null(row) || sizes.is_null(row) {
-            return Ok(None);
+/// The type of a window's bound: the time's, in microseconds. Refuses a constant that is not a length.
+fn time_field(args: &ReturnFieldArgs<'_>, _: &str) -> Result<FieldRef> {
+    for length in args.scalar_arguments.iter().skip(1).flatten() {
+        fixed_length_us(length)?;
+    }
+
+    Ok(Arc::new(Field::new("window", bound_type(args.arg_fields[0].data_type())?, true)))
+}
+
+fn list_field(args: &ReturnFieldArgs<'_>, _: &str) -> Result<FieldRef> {
+    let item = Field::new_list_field(time_field(args, "")?.data_type().clone(), true);
+    Ok(Arc::new(Field::new_list("hop", item, true)))
+}
+
+fn bound_type(time: &DataType) -> Result<DataType> {
+    match time {
+        DataType::Timestamp(_, zone) => Ok(DataType::Timestamp(TimeUnit::Microsecond, zone.clone())),
+        DataType::Date32 => Ok(DataType::Timestamp(TimeUnit::Microsecond, None)),
+        other => plan_err!("a time window requires a timestamp, not {other}"),
+    }
+}
+
+/// Computes one bound from each time, size and offset.
+fn one_each(args: &ScalarFunctionArgs, bound: impl Fn(i64, i64, i64) -> i64) -> Result<ColumnarValue> {
+    let mut bounds = TimestampMicrosecondArray::builder(args.number_rows);
+    let data_type = for_each_row(args, |row| {
+        match row {
+            Some((time, size, offset)) => bounds.append_value(bound(time, positive(size)?, offset)),
+            None => bounds.append_null(),
         }
-        let size = positive(sizes.value(row))?;
-        let offset = offsets.as_ref().map_or(0, |offsets| offsets.value(row));
-        Ok(Some(start(times.value(row), size, offset) + ends * size))
-    });
-    let windows: TimestampMicrosecondArray = windows.collect::<Result<Vec<_>>>()?.into();
-    Ok(ColumnarValue::Array(Arc::new(windows.with_timezone_opt(zone))))
+        Ok(())
+    })?;
+    Ok(ColumnarValue::Array(Arc::new(bounds.finish().with_data_type(data_type))))
+}
+
+/// Computes a list of bounds from each time, step and size.
+fn several_each(
+    args: &ScalarFunctionArgs,
+    add: impl Fn(i64, i64, i64, &mut Vec<i64>) -> Result<()>,
+) -> Result<ColumnarValue> {
+    let (mut bounds, mut counts) = (Vec::new(), Vec::with_capacity(args.number_rows));
+    let data_type = for_each_row(args, |row| {
+        let before = bounds.len();
+        if let Some((time, step, size)) = row {
+            if positive(size)? / positive(step)? > WINDOWS_MAX {
+                return invalid(format!(
+                    "a row would be in more than {WINDOWS_MAX} windows: make the step longer or the window shorter"
+                ));
+            }
+            add(time, step, size, &mut bounds)?;
+        }
+        counts.push(bounds.len() - before);
+        Ok(())
+    })?;
+
+    let bounds: ArrayRef = Arc::new(TimestampMicrosecondArray::from(bounds).with_data_type(data_type.clone()));
+    let item = Arc::new(Field::new_list_field(data_type, true));
+    Ok(ColumnarValue::Array(Arc::new(ListArray::new(item, OffsetBuffer::from_lengths(counts), bounds, None))))
+}
+
+/// Visits the three arguments of each row, or `None` if it is in no window. Returns the type of the bounds.
+fn for_each_row(
+    args: &ScalarFunctionArgs,
+    mut visit: impl FnMut(Option<(i64, i64, i64)>) -> Result<()>,
+) -> Result<DataType> {
+    let rows = args.number_rows;
+    let lengths = |at: usize| -> Result<Vec<Option<i64>>> {
+        match args.args.get(at) {
+            None => Ok(vec![Some(0); rows]),
+            Some(ColumnarValue::Scalar(value)) => Ok(vec![fixed_length_us(value)?; rows]),
+            Some(ColumnarValue::Array(values)) => {
+                (0..rows).map(|row| fixed_length_us(&ScalarValue::try_from_array(values, row)?)).collect()
+            }
+        }
+    };
+    let times = cast(&args.args[0].to_array(rows)?, &bound_type(&args.args[0].data_type())?)?;
+
+    for ((time, first), second) in
+        times.as_primitive::<TimestampMicrosecondType>().iter().zip(lengths(1)?).zip(lengths(2)?)
+    {
+        visit(time.filter(|time| TIMESTAMPS.contains(time)).and_then(|time| Some((time, first?, second?))))?;
+    }
+    Ok(times.data_type().clone())
 }
 
 fn start(time: i64, size: i64, offset: i64) -> i64 {
-    time - (time - offset).rem_euclid(size)
+    time - time.saturating_sub(offset).rem_euclid(size)
 }
 
-fn positive(size: i64) -> Result<i64> {
-    if size > 0 { Ok(size) } else { exec_err!("the window length must be greater than zero") }
+/// The starts of all windows that the time is in, earliest first.
+fn hop(time: i64, slide: i64, size: i64, starts: &mut Vec<i64>) -> Result<()> {
+    let last = start(time, slide, 0);
+    let count = (last - (time - size) + slide - 1) / slide;
+    starts.extend((0..count).rev().map(|back| last - back * slide));
+    Ok(())
 }
 
-/// `hop(time, slide, size)`: the starts of all windows that the time is in, earliest first.
-fn hop(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
-    let rows = args.number_rows;
-    let (times, zone) = micros(&args.args[0], rows)?;
-    let slides = length(&args.args[1], rows)?;
-    let Some(size) = args.args.get(2) else { return exec_err!("hop takes a time, a slide and a size") };
-    let sizes = length(size, rows)?;
-    let mut starts: Vec<i64> = Vec::with_capacity(rows);
-    let mut lengths = Vec::with_capacity(rows);
-    for row in 0..rows {
-        let before = starts.len();
-        if !(times.is_null(row) || slides.is_null(row) || sizes.is_null(row)) {
-            let (slide, size) = (positive(slides.value(row))?, positive(sizes.value(row))?);
-            if size / slide > HOPS_MAX {
-                return exec_err!(
-                    "a row would be in more than {HOPS_MAX} windows: make the slide longer or the window shorter"
-                );
-            }
-            let time = times.value(row);
-            let last = start(time, slide, 0);
-            let count = (last - (time - size) + slide - 1) / slide;
-            starts.extend((0..count).rev().map(|back| last - back * slide));
-        }
-        lengths.push(starts.len() - before);
+/// The ends of all windows that the time is in, earliest first.
+fn cumulate(time: i64, step: i64, size: i64, ends: &mut Vec<i64>) -> Result<()> {
+    if size % step != 0 {
+        return invalid("the size of a cumulating window must be a multiple of its step");
     }
-    let starts = TimestampMicrosecondArray::from(starts).with_timezone_opt(zone);
-    let item = Arc::new(Field::new_list_field(starts.data_type().clone(), true));
-    let list: ArrayRef = Arc::new(ListArray::new(item, OffsetBuffer::from_lengths(lengths), Arc::new(starts), None));
-    Ok(ColumnarValue::Array(list))
+
+    let first = start(time, size, 0);
+    ends.extend(((time - first) / step + 1..=size / step).map(|steps| first.saturating_add(steps * step)));
+    Ok(())
+}
+
+pub(super) fn positive(size: i64) -> Result<i64> {
+    if size > 0 { Ok(size) } else { invalid("the window length must be greater than zero") }
+}
+
+fn invalid<T>(message: impl Into<String>) -> Result<T> {
+    Err(failure(sqlstate::INVALID_PARAMETER_VALUE, message.into()))
 }

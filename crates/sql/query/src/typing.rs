@@ -42,7 +42,7 @@ use crate::walk::plan::transform_expr;
 use expressions::{comparable, key, order_keys};
 use numbers::narrowed;
 pub(crate) use numbers::{element, is_untyped, with_element};
-pub(crate) use stand_in::{for_planner, source};
+pub(crate) use stand_in::{for_planner, original, source};
 
 /// Must run once, on a plan into which all views have been expanded.
 pub(crate) fn assign(plan: LogicalPlan, destination: Destination) -> Result<LogicalPlan> {
@@ -152,7 +152,7 @@ impl Typing {
     }
 
     fn scan(&mut self, scan: TableScan) -> Result<LogicalPlan> {
-        match stand_in::original(&*scan.source).or_else(|| self.work_table(&scan.source)) {
+        match original(&*scan.source).or_else(|| self.work_table(&scan.source)) {
             Some(source) => LogicalPlanBuilder::scan(scan.table_name, source, scan.projection)?.build(),
             None => Ok(LogicalPlan::TableScan(scan)),
         }

@@ -41,6 +41,8 @@ pub(crate) struct Planned {
     pub notices: Vec<SqlError>,
     /// Whether the plan can be reused.
     pub keep: bool,
+    /// Whether the plan can contain the value of `now()`.
+    pub reads_clock: bool,
     /// Replaces the plan if the query reads one key of a view.
     pub lookup: Option<KeyLookup>,
 }
@@ -149,7 +151,8 @@ pub(crate) fn plan(
         }
     };
     let uses = names.uses();
-    let keep = context.is_immutable(&plan) && !uses.system;
+    let reads_clock = !context.is_immutable(&plan);
+    let keep = !reads_clock && !uses.system;
     if !keep {
         refuse_misplaced_calls(&plan)?;
     }
@@ -166,7 +169,7 @@ pub(crate) fn plan(
     };
     let lookup = KeyLookup::compile(&plan, &parameters, &context);
     let notices = crate::omitted_records::of_uncaptured_tables(&uses.definitions, &names.definitions);
-    Ok(Planned { plan, schema, parameters, uses, notices, keep, lookup })
+    Ok(Planned { plan, schema, parameters, uses, notices, keep, reads_clock, lookup })
 }
 
 /// The planned columns with their final types, after coercion across all branches.

@@ -3,7 +3,7 @@
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
 
-use super::Operator;
+use super::{Operator, StepContext};
 use crate::{DataflowError, ZBatch};
 
 pub(crate) struct Constant {
@@ -12,7 +12,8 @@ pub(crate) struct Constant {
 }
 
 impl Operator for Constant {
-    fn step(&mut self, _inputs: &[&ZBatch], first: bool) -> Result<ZBatch, DataflowError> {
+    fn step(&mut self, _inputs: &[&ZBatch], context: &mut StepContext<'_>) -> Result<ZBatch, DataflowError> {
+        let first = context.first;
         let rows = if first { self.rows.clone() } else { Vec::new() };
         Ok(ZBatch::concat(&self.schema, rows.into_iter().map(ZBatch::inserts).collect())?)
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use datafusion::arrow::array::{ArrayRef, AsArray, Int64Array};
 use datafusion::arrow::datatypes::{ArrowPrimitiveType, Field, Int64Type, Schema, SchemaRef};
 
-use super::Operator;
+use super::{Operator, StepContext};
 use crate::batch_plan::SlotPlan;
 use crate::codec::batch_of;
 use crate::{DataflowError, ZBatch};
@@ -28,7 +28,7 @@ pub(crate) fn with_weight(schema: &Schema) -> SchemaRef {
 }
 
 impl Operator for FlatMap {
-    fn step(&mut self, inputs: &[&ZBatch], _first: bool) -> Result<ZBatch, DataflowError> {
+    fn step(&mut self, inputs: &[&ZBatch], _context: &mut StepContext<'_>) -> Result<ZBatch, DataflowError> {
         let input = inputs[0];
         let weights: ArrayRef = Arc::new(Int64Array::from(input.weights.clone()));
         let columns = input.rows.columns().iter().cloned().chain([weights]).collect();

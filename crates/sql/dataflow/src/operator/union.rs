@@ -2,7 +2,7 @@
 
 use datafusion::arrow::datatypes::SchemaRef;
 
-use super::Operator;
+use super::{Operator, StepContext};
 use crate::{DataflowError, ZBatch};
 
 pub(crate) struct Union {
@@ -10,7 +10,7 @@ pub(crate) struct Union {
 }
 
 impl Operator for Union {
-    fn step(&mut self, inputs: &[&ZBatch], _first: bool) -> Result<ZBatch, DataflowError> {
+    fn step(&mut self, inputs: &[&ZBatch], _context: &mut StepContext<'_>) -> Result<ZBatch, DataflowError> {
         Ok(ZBatch::concat(&self.schema, inputs.iter().copied().cloned().collect())?)
     }
 

@@ -121,7 +121,14 @@ fn refusal(sql: &str) -> String {
     let plan = runtime.block_on(context.state().create_logical_plan(sql)).expect("a plan");
     let source = |scan: &TableScan| {
         let at = TABLES.iter().position(|name| *name == scan.table_name.table())?;
-        Some(Source { id: SourceId(at), keyed: false, append_only: false, key: None })
+        Some(Source {
+            id: SourceId(at),
+            keyed: false,
+            append_only: false,
+            key: None,
+            event_time: None,
+            is_event_topic: false,
+        })
     };
     let compiled = optimize_for_maintenance(plan, &context.state())
         .and_then(|plan| compile(&plan, &context.state(), &source, StateTables::in_memory()));

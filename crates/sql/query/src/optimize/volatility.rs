@@ -21,7 +21,12 @@ pub(crate) fn refuse(plan: &LogicalPlan) -> Result<(), SqlError> {
             format!("\"{name}\" is not allowed in a materialized view"),
         )
         .with_detail("its value can change while the view's inputs stay the same")
-        .with_hint("use a column of the input (a time, an id), or call the function in the query that reads the view")),
+        .with_hint(if daybook_function::NOW_FUNCTIONS.contains(&&*name) {
+            "compare it with a column in WHERE or HAVING, as in at > now() - INTERVAL '1 hour', outside OR and without months; \
+             or call the function in the query that reads the view"
+        } else {
+            "use a column of the input (a time, an id), or call the function in the query that reads the view"
+        })),
         None => Ok(()),
     }
 }

@@ -141,6 +141,8 @@ fn times() {
         ("timestamp '2024-07-01 12:00' AT TIME ZONE 'Europe/Berlin'", "2024-07-01 10:00:00+00"),
         ("timestamp '2024-03-31 02:30' AT TIME ZONE 'Europe/Berlin'", "2024-03-31 01:30:00+00"),
         ("tumble(timestamp '2024-01-01 10:07', interval '5 minutes')", "2024-01-01 10:05:00"),
+        ("tumble(timestamp '2024-01-01 10:07', 'PT5M')", "2024-01-01 10:05:00"),
+        ("tumble(timestamp '2024-01-02 01:32', '1 day', '+6 hours')", "2024-01-01 06:00:00"),
         ("tumble_end(timestamp '2024-01-01 10:07', interval '5 minutes')", "2024-01-01 10:10:00"),
     ]);
     let hops = "SELECT hop(timestamp '2024-01-01 10:07', interval '5 minutes', interval '10 minutes')";

@@ -35,6 +35,6 @@ pub(crate) fn for_planner(field: &FieldRef) -> FieldRef {
 }
 
 /// The relation with its real types, if [`source`] has changed them.
-pub(super) fn original(source: &dyn TableSource) -> Option<Arc<dyn TableSource>> {
+pub(crate) fn original(source: &dyn TableSource) -> Option<Arc<dyn TableSource>> {
     (source as &dyn Any).downcast_ref::<Disguised>().map(|source| Arc::clone(&source.0))
 }

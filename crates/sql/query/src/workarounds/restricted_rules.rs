@@ -95,6 +95,9 @@ pub(crate) fn has_inner_join_of_nulls(plan: &LogicalPlan) -> bool {
 pub(crate) fn must_stay_above(plan: &LogicalPlan) -> bool {
     let LogicalPlan::Filter(filter) = plan else { return false };
     match &*filter.input {
+        _ if crate::time::emit::is_filter(plan) => true,
+        // A view would store each row until it expires, instead of each group.
+        LogicalPlan::Aggregate(_) if crate::time::clock::is_in(&filter.predicate) => true,
         LogicalPlan::Aggregate(aggregate) => matches!(aggregate.group_expr[..], [] | [Expr::GroupingSet(_)]),
         LogicalPlan::Extension(_) => true,
         input => must_stay_above(input),

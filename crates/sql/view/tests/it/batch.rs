@@ -8,7 +8,7 @@ use datafusion::catalog::TableProvider;
 use datafusion::physical_plan::collect;
 use daybook_query::{CreateView, Named, Names, QueryContext, SqlError};
 use daybook_relation::{Relation, RelationTable, TableDefinition};
-use daybook_shards::{Cut, DefinitionKind, ShardHandle};
+use daybook_shards::{Cut, DefinitionKind, ShardClient, ShardHandle};
 
 #[derive(Debug)]
 struct AsOf {
@@ -27,7 +27,7 @@ impl Names for AsOf {
         let definitions = self.shard.definitions();
         Ok(definitions.get(name).map(|definition| match definition.kind {
             DefinitionKind::Table => {
-                Named::Table(self.table(Relation::table(TableDefinition::parse(&definition.text).unwrap())))
+                Named::Table(self.table(Relation::table(TableDefinition::of(definition).unwrap())))
             }
             _ => Named::View { select: CreateView::parse(&definition.text).unwrap().select },
         }))
@@ -37,6 +37,20 @@ impl Names for AsOf {
         Ok(self.table(Relation::events(topic)))
     }
 
+    fn late_rows(&self, table: &dyn TableProvider) -> Option<Arc<dyn TableProvider>> {
+        Some(self.table(table.downcast_ref::<RelationTable>()?.relation().late_rows()?))
+    }
+
+    fn event_time(&self, table: &dyn TableProvider) -> Option<usize> {
+        table.downcast_ref::<RelationTable>()?.relation().event_time()
+    }
+
+    fn watermark_us(&self, table: &dyn TableProvider) -> Result<Option<i64>, SqlError> {
+        let relation = table.downcast_ref::<RelationTable>().unwrap().relation();
+        let id = relation.watermark_id(relation.topics(&self.shard.catalog()).unwrap()[0]).unwrap();
+        Ok(ShardClient::from(self.shard.clone()).watermark_at(id, self.cut.lsn).0)
+    }
+
     fn known(&self) -> Vec<String> {
         Vec::new()
     }
@@ -44,8 +58,8 @@ impl Names for AsOf {
 
 /// The rows of `select` over the log at `cut`, as sorted texts.
 pub async fn batch(shard: &ShardHandle, select: &str, cut: Cut) -> Vec<String> {
-    let context = QueryContext::new(Arc::new(AsOf { shard: shard.clone(), cut }));
-    let plan = context.optimized(select).unwrap();
+    let context = QueryContext::new(Arc::new(AsOf { shard: shard.clone(), cut: cut.clone() })).with_now(cut.time.0);
+    let plan = context.with_watermarks(&context.optimized(select).unwrap()).unwrap();
     let plan = context.state().query_planner().create_physical_plan(&plan, context.state()).await.unwrap();
     texts(&collect(plan, context.state().task_ctx()).await.unwrap())
 }

@@ -4,6 +4,7 @@
 
 mod batch;
 mod changelog;
+mod dependents;
 mod equal;
 mod follow;
 mod harness;
@@ -11,4 +12,5 @@ mod other_members;
 mod past;
 mod rebuild;
 mod restart;
+mod time;
 mod trouble;

@@ -1,0 +1,131 @@
+//! Conditions on the log's clock and on watermarks (decisions 79 and 80).
+//!
+//! Their values change while their arguments stay the same, so the optimizer must not evaluate them. They are calls of a
+//! [`TimeCondition`]. A view computes these with an operator, and a query replaces them once its position is known.
+
+pub(crate) mod clock;
+pub(crate) mod emit;
+
+use datafusion::arrow::datatypes::{DataType, TimeUnit};
+use datafusion::common::{DFSchema, Result, plan_err};
+use datafusion::logical_expr::{
+    ColumnarValue, Expr, ExprSchemable, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TableScan, Volatility,
+};
+use daybook_function::fixed_length_us;
+use daybook_value::calendar::{DAY_MICROS, HOUR_MICROS, MINUTE_MICROS, SECOND_MICROS};
+
+/// Stands for `EMIT ON WINDOW CLOSE` until the query has a plan.
+pub(crate) const EMIT_MARK: &str = "daybook_emit_on_window_close";
+/// `late_rows(t)` is the relation `t` of this schema.
+pub(crate) const LATE_ROWS_SCHEMA: &str = "daybook_late_rows";
+
+/// Compares a row's time with a time of the log. The row's time is the least sum of an argument and its offset.
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub struct TimeCondition {
+    pub kind: TimeConditionKind,
+    pub offsets_us: Vec<i64>,
+    signature: Signature,
+}
+
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub enum TimeConditionKind {
+    /// The clock is at or after the row's time.
+    ClockReached,
+    ClockBefore,
+    /// The watermarks of all these tables are at or after the row's time.
+    WindowClosed(Vec<TableScan>),
+}
+
+impl TimeCondition {
+    /// The condition that `expression` calls, with its arguments.
+    pub fn of(expression: &Expr) -> Option<(&Self, &[Expr])> {
+        let Expr::ScalarFunction(call) = expression else { return None };
+        Some((call.func.inner().downcast_ref()?, &call.args))
+    }
+
+    fn call(kind: TimeConditionKind, times: impl IntoIterator<Item = (Expr, i64)>) -> Expr {
+        let (arguments, offsets_us) = times.into_iter().unzip();
+        ScalarUDF::new_from_impl(Self { kind, offsets_us, signature: Signature::variadic_any(Volatility::Immutable) })
+            .call(arguments)
+    }
+}
+
+impl ScalarUDFImpl for TimeCondition {
+    fn name(&self) -> &str {
+        match self.kind {
+            TimeConditionKind::ClockReached => "clock_reached",
+            TimeConditionKind::ClockBefore => "clock_before",
+            TimeConditionKind::WindowClosed(_) => "window_closed",
+        }
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.signature
+    }
+
+    fn return_type(&self, _: &[DataType]) -> Result<DataType> {
+        Ok(DataType::Boolean)
+    }
+
+    fn invoke_with_args(&self, _: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        plan_err!("a materialized view can compare now() only with a time from its input")
+    }
+}
+
+/// A column and an offset whose sum is at most `time`, or at most each element if `time` is a list.
+pub fn lower_bound(time: &Expr, schema: &DFSchema) -> Option<(usize, i64)> {
+    let (inner, offset_us) = match time {
+        Expr::Column(column) => return Some((schema.maybe_index_of_column(column)?, 0)),
+        Expr::Alias(alias) => return lower_bound(&alias.expr, schema),
+        Expr::Cast(cast) if has_zone(&cast.expr.get_type(schema).ok()?)? == has_zone(cast.field.data_type())? => {
+            (&*cast.expr, 0)
+        }
+        Expr::ScalarFunction(call) => match (call.name(), &call.args[..]) {
+            ("tumble", [time, size, ..]) | ("hop", [time, _, size]) | ("date_bin", [size, time, ..]) => {
+                (time, 1 - constant_length_us(size)?)
+            }
+            ("tumble_end" | "cumulate", [time, ..]) => (time, 1),
+            ("daybook_range_key", [time]) => (time, 0),
+            ("hop_end", [start, size]) => (start, constant_length_us(size)?),
+            ("date_trunc", [unit, time]) => (time, 1 - unit_us(unit)?),
+            _ => plus_constant(time)?,
+        },
+        _ => return None,
+    };
+
+    let (column, inner_offset_us) = lower_bound(inner, schema)?;
+    has_zone(&inner.get_type(schema).ok()?)?;
+    Some((column, inner_offset_us.checked_add(offset_us)?))
+}
+
+/// The microseconds of a constant interval without months.
+pub fn constant_length_us(interval: &Expr) -> Option<i64> {
+    fixed_length_us(interval.as_literal()?).ok()?
+}
+
+/// Splits `time ± interval`.
+fn plus_constant(sum: &Expr) -> Option<(&Expr, i64)> {
+    let Expr::ScalarFunction(call) = sum else { return None };
+    match (call.name(), &call.args[..]) {
+        ("operator+", [interval @ Expr::Literal(..), time] | [time, interval]) => {
+            Some((time, constant_length_us(interval)?))
+        }
+        ("operator-", [time, interval]) => Some((time, -constant_length_us(interval)?)),
+        _ => None,
+    }
+}
+
+fn unit_us(unit: &Expr) -> Option<i64> {
+    match &*unit.as_literal()?.try_as_str()??.to_lowercase() {
+        "second" => Some(SECOND_MICROS),
+        "minute" => Some(MINUTE_MICROS),
+        "hour" => Some(HOUR_MICROS),
+        "day" => Some(DAY_MICROS),
+        _ => None,
+    }
+}
+
+/// `None` if the type is not a timestamp.
+fn has_zone(data_type: &DataType) -> Option<bool> {
+    if let DataType::Timestamp(TimeUnit::Microsecond, zone) = data_type { Some(zone.is_some()) } else { None }
+}

@@ -1,0 +1,98 @@
+//! Replaces the comparisons with `now()` in the filters of a materialized view. Its time zone is UTC, so days have a fixed length.
+
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::{DataType, TimeUnit};
+use datafusion::common::tree_node::Transformed;
+use datafusion::common::{DFSchema, JoinType, Result};
+use datafusion::logical_expr::utils::{conjunction, split_conjunction};
+use datafusion::logical_expr::{Between, BinaryExpr, Expr, ExprSchemable, Filter, LogicalPlan, Operator, cast};
+use daybook_function::NOW_FUNCTIONS;
+
+use super::TimeConditionKind::{ClockBefore, ClockReached};
+use super::{TimeCondition, has_zone, plus_constant};
+use crate::transform_plan;
+
+/// Other uses of `now()` remain, and are refused later.
+pub(crate) fn replace_comparisons(plan: LogicalPlan) -> Result<LogicalPlan> {
+    let replaced = transform_plan(plan, &mut |node| {
+        let LogicalPlan::Filter(mut filter) = node else { return Ok(Transformed::no(node)) };
+        let Some(predicate) = condition(&filter.predicate, filter.input.schema()) else {
+            return Ok(Transformed::no(LogicalPlan::Filter(filter)));
+        };
+
+        filter.predicate = predicate;
+        Ok(Transformed::yes(LogicalPlan::Filter(filter)))
+    });
+    Ok(replaced?.data)
+}
+
+/// The optimizer makes a condition on both sides of an inner join a part of the join. This puts it above the join again.
+pub(crate) fn lift_from_joins(plan: LogicalPlan) -> Result<LogicalPlan> {
+    let lifted = transform_plan(plan, &mut |node| {
+        let LogicalPlan::Join(mut join) = node else { return Ok(Transformed::no(node)) };
+        let terms = join.filter.iter().flat_map(split_conjunction).cloned();
+        let (on_time, others): (Vec<_>, Vec<_>) = terms.partition(|term| TimeCondition::of(term).is_some());
+        let Some(predicate) = conjunction(on_time).filter(|_| join.join_type == JoinType::Inner) else {
+            return Ok(Transformed::no(LogicalPlan::Join(join)));
+        };
+
+        join.filter = conjunction(others);
+        Ok(Transformed::yes(LogicalPlan::Filter(Filter::try_new(predicate, Arc::new(LogicalPlan::Join(join)))?)))
+    });
+    Ok(lifted?.data)
+}
+
+/// Whether a term of `predicate` is a condition on time.
+pub(crate) fn is_in(predicate: &Expr) -> bool {
+    split_conjunction(predicate).into_iter().any(|term| TimeCondition::of(term).is_some())
+}
+
+/// `None` if nothing is replaced.
+fn condition(predicate: &Expr, schema: &DFSchema) -> Option<Expr> {
+    match predicate {
+        Expr::BinaryExpr(BinaryExpr { left, op: Operator::And, right }) => {
+            match (condition(left, schema), condition(right, schema)) {
+                (None, None) => None,
+                (first, second) => {
+                    Some(first.unwrap_or_else(|| Expr::clone(left)).and(second.unwrap_or_else(|| Expr::clone(right))))
+                }
+            }
+        }
+        Expr::BinaryExpr(BinaryExpr { left, op, right }) => {
+            comparison(left, *op, right, schema).or_else(|| comparison(right, op.swap()?, left, schema))
+        }
+        Expr::Between(Between { expr, negated: false, low, high }) => {
+            let [value, low, high] = [expr, low, high].map(|operand| Expr::clone(operand));
+            condition(&value.clone().gt_eq(low).and(value.lt_eq(high)), schema)
+        }
+        _ => None,
+    }
+}
+
+fn comparison(clock: &Expr, operator: Operator, time: &Expr, schema: &DFSchema) -> Option<Expr> {
+    let offset_us = clock_offset_us(clock).filter(|_| time.any_column_refs())?;
+    let time = match time.get_type(schema).ok()? {
+        DataType::Date32 => cast(time.clone(), DataType::Timestamp(TimeUnit::Microsecond, None)),
+        other => has_zone(&other).map(|_| time.clone())?,
+    };
+
+    let (kind, later_us) = match operator {
+        Operator::GtEq => (ClockReached, 0_i64),
+        Operator::Gt => (ClockReached, 1),
+        Operator::Lt => (ClockBefore, 0),
+        Operator::LtEq => (ClockBefore, 1),
+        _ => return None,
+    };
+    Some(TimeCondition::call(kind, [(time, later_us.checked_sub(offset_us)?)]))
+}
+
+/// The constant by which `time` is after `now()`.
+fn clock_offset_us(time: &Expr) -> Option<i64> {
+    match time {
+        Expr::ScalarFunction(call) if NOW_FUNCTIONS.contains(&call.name()) => Some(0),
+        Expr::Alias(alias) => clock_offset_us(&alias.expr),
+        Expr::Cast(cast) => has_zone(cast.field.data_type()).and_then(|_| clock_offset_us(&cast.expr)),
+        _ => plus_constant(time).and_then(|(time, offset_us)| clock_offset_us(time)?.checked_add(offset_us)),
+    }
+}
