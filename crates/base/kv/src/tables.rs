@@ -5,6 +5,8 @@
 //! prefix their keys with a table number, so an empty table costs nothing. The mapping from names to numbers is stored
 //! under number 0.
 
+mod reclaim;
+
 use std::collections::HashMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
@@ -19,6 +21,7 @@ use crate::block_cache::BlockCache;
 use crate::error::is_damage;
 use crate::integrity::{Integrity, MARKER_PREFIX, table_files, verify_manifests};
 use crate::store::keyspace_options;
+use reclaim::Reclaim;
 
 /// Maximum key length: the engine stores key lengths in 16 bits, and two bytes are the table number.
 pub const TABLE_KEY_BYTES_MAX: usize = u16::MAX as usize - 2;
@@ -89,6 +92,8 @@ pub struct Tables {
 }
 
 struct Shared {
+    /// Dropped first, because it uses the database.
+    reclaim: std::sync::Mutex<Reclaim>,
     database: Database,
     keyspace: Keyspace,
     integrity: Arc<Integrity>,
@@ -114,8 +119,14 @@ impl Tables {
                 numbers.insert(name.to_owned(), u16::from_be_bytes(number));
             }
         }
-        let shared =
-            Shared { database, keyspace, integrity, dir: dir.to_owned(), numbers: std::sync::Mutex::new(numbers) };
+        let shared = Shared {
+            reclaim: Default::default(),
+            database,
+            keyspace,
+            integrity,
+            dir: dir.to_owned(),
+            numbers: std::sync::Mutex::new(numbers),
+        };
         Ok(Self { shared: Arc::new(shared) })
     }
 
@@ -139,6 +150,11 @@ impl Tables {
         Ok(Table { shared: Arc::clone(&self.shared), number })
     }
 
+    /// Whether [`Self::table`] has ever been called with this name in this directory.
+    pub fn has_table(&self, name: &str) -> bool {
+        self.shared.numbers.lock().unwrap_or_else(std::sync::PoisonError::into_inner).contains_key(name)
+    }
+
     /// Applies `batch` atomically; the last change of a key wins. If `durable`, the batch is on disk on return.
     /// Otherwise a power failure may lose the whole batch until a later durable commit.
     pub fn commit(&self, batch: TablesBatch, durable: bool) -> Result<(), TablesError> {
@@ -146,6 +162,8 @@ impl Tables {
         let mut ops = batch.ops;
         // Sorted keys make better use of the CPU cache. The sort is stable, so the last change of a key stays last.
         ops.sort_by(|a, b| a.0.cmp(&b.0));
+        let removals = ops.iter().filter(|(_, value)| value.is_none()).count();
+
         let mut writes = self.shared.database.batch().durability(Some(mode));
         for (key, value) in ops {
             match value {
@@ -153,7 +171,14 @@ impl Tables {
                 None => writes.remove(&self.shared.keyspace, key),
             }
         }
-        self.shared.integrity.commit(writes, &[&self.shared.keyspace]).map_err(|source| TablesError::Commit { source })
+        self.shared
+            .integrity
+            .commit(writes, &[&self.shared.keyspace])
+            .map_err(|source| TablesError::Commit { source })?;
+
+        let mut reclaim = self.shared.reclaim.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        reclaim.after_commit(&self.shared.keyspace, removals);
+        Ok(())
     }
 
     /// All entries as of this moment, for [`TablesBatch::put_exported`] in an empty directory. That directory must be
@@ -182,6 +207,16 @@ impl Tables {
     /// The first damage that a read or a scrub has found.
     pub fn damage(&self) -> Option<&str> {
         self.shared.integrity.damage()
+    }
+
+    /// The size of the committed writes that are still in memory.
+    pub fn buffered_bytes(&self) -> usize {
+        self.shared.database.write_buffer_size() as usize
+    }
+
+    /// Starts to move the buffered writes to a file, which frees their memory.
+    pub fn flush_buffer(&self) -> Result<(), TablesError> {
+        self.shared.keyspace.rotate_memtable().map(drop).map_err(|source| TablesError::Commit { source })
     }
 
     /// Bytes on disk.
