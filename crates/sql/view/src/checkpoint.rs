@@ -42,6 +42,9 @@ const MISSED: &[u8] = b"missed";
 /// Followed by the relation's id.
 const DECODER: &str = "decoder ";
 
+/// An empty file beside the store. The store takes a damaged journal for a torn one, and can then look new.
+const MARKER_FILE: &str = "checkpointed";
+
 const FORMAT_VERSION: u8 = 1;
 
 /// Checkpoint metadata other than the position.
@@ -72,6 +75,11 @@ impl<'a> Live<'a> {
         check_definition(runner, &meta)?;
         let found = read_meta(runner, &meta)?;
         let is_new = found.is_none();
+        if !is_new {
+            mark_checkpointed(runner);
+        } else if runner.dir.join(MARKER_FILE).exists() {
+            return Err(RunError::Rebuild("the stored state is damaged: its checkpoint is missing".to_owned()));
+        }
 
         let state = StateTables::stored(tables.clone());
         let dataflow = runner.compiled.dataflow(state).map_err(|error| match error {
@@ -216,6 +224,7 @@ impl<'a> Live<'a> {
             self.put_meta(&meta, progress, &mut batch).map_err(state_failed)?;
         }
         self.tables.commit(batch, true).map_err(state_failed)?;
+        mark_checkpointed(self.runner);
         if let Some(kept) = shared.kept.write().as_mut() {
             kept.result.committed();
             kept.indexes.committed();
@@ -282,6 +291,11 @@ fn open_tables(runner: &Runner) -> Result<Tables, RunError> {
         TablesError::Locked { .. } => RunError::Reopen(error.to_string()),
         error => RunError::Rebuild(error.to_string()),
     })
+}
+
+/// The checkpoint is valid without the marker, so a failure only leaves it to the next checkpoint.
+fn mark_checkpointed(runner: &Runner) {
+    let _ = std::fs::File::create_new(runner.dir.join(MARKER_FILE));
 }
 
 /// What the last checkpoint has read, also if its operator state is unusable. `None` if that is unknown.

@@ -84,6 +84,22 @@ async fn damaged_state_is_not_replaced_by_a_partial_result() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_view_that_lost_its_journal_is_not_taken_for_a_new_one() {
+    let damage = async |node: &Node| {
+        std::fs::File::options().write(true).open(state_dir(node).join("0.jnl")).unwrap().set_len(20).unwrap();
+    };
+    let node = counting(0).await.without_views(options(), damage).await;
+    assert_eq!(node.rows("seen").await, ["10"]);
+
+    trim(&node, 9).await;
+    let node = node.without_views(options(), damage).await;
+    assert!(node.stalled("seen").await.contains("its checkpoint is missing"));
+
+    let node = node.without_views(options(), async |_| {}).await;
+    assert!(node.stalled("seen").await.contains("its checkpoint is missing"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_crash_after_a_trim_loses_nothing_that_the_view_had_read() {
     let mut node = counting(0).await;
     for count in [10, 12] {
