@@ -57,3 +57,4 @@ pub use settings::QuerySettings;
 pub use time::{TimeCondition, TimeConditionKind, constant_length_us, lower_bound};
 pub use walk::ast::visit_expressions;
 pub use walk::plan::{transform_plan, visit_plan_expressions};
+pub use workarounds::guarded_calls::needs_guard;

@@ -18,6 +18,7 @@ use daybook_function::external;
 use crate::SqlError;
 use crate::correlated_subqueries::JoinUncorrelated;
 use crate::subquery_order::PastPlaceholders;
+use crate::time::clock::guards_a_term;
 use crate::workarounds::computed_lists::COMPUTED_LISTS;
 use crate::workarounds::dependencies::{DISTINCT_AS_AGGREGATE, WholeKeysOnly};
 use crate::workarounds::filter_constants::NormalizedFirst;
@@ -37,7 +38,7 @@ pub(crate) type Replacement<R> = (&'static str, fn(R) -> Vec<R>);
 
 /// The logical rules of DataFusion that do not run unchanged. A test checks that each name exists.
 pub(crate) const REPLACEMENTS: &[Replacement<Rule>] = &[
-    ("common_sub_expression_eliminate", |rule| vec![unless(has_dependent_window_calls, rule)]),
+    ("common_sub_expression_eliminate", |rule| vec![unless(has_dependent_window_calls, unless(guards_a_term, rule))]),
     ("decorrelate_predicate_subquery", |rule| vec![Arc::new(NULLABLE_OPERANDS), rule]),
     ("eliminate_cross_join", |rule| vec![unless(has_inner_join_of_nulls, rule)]),
     ("eliminate_duplicated_expr", |rule| vec![Arc::new(WholeKeysOnly), rule]),

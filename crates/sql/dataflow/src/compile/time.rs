@@ -7,7 +7,9 @@ use datafusion::arrow::datatypes::DataType;
 use datafusion::common::{DFSchema, DFSchemaRef};
 use datafusion::logical_expr::utils::{conjunction, split_conjunction};
 use datafusion::logical_expr::{Aggregate, Expr, ExprSchemable, Join, Projection, TableScan, Window};
-use daybook_query::{SESSION_END, SESSION_START, TimeCondition, TimeConditionKind, constant_length_us, lower_bound};
+use daybook_query::{
+    SESSION_END, SESSION_START, TimeCondition, TimeConditionKind, constant_length_us, lower_bound, needs_guard,
+};
 
 use super::window::call;
 use super::{Compiler, NodeDescription, NodeOperator, codec, list};
@@ -67,8 +69,11 @@ impl Compiler<'_> {
         if timed.is_empty() {
             return self.filter(predicate, schema, input);
         }
-        if let Some(others) = conjunction(others) {
-            input = self.filter(&others, schema, input)?;
+
+        // Terms that can fail come last, so that a row outside its time causes no error. The others reduce the state.
+        let (last, first): (Vec<_>, Vec<_>) = others.into_iter().partition(|term| needs_guard(term, schema));
+        if let Some(first) = conjunction(first) {
+            input = self.filter(&first, schema, input)?;
         }
 
         let mut on_clock = Vec::new();
@@ -85,7 +90,11 @@ impl Compiler<'_> {
                 _ => on_clock.push(term),
             }
         }
-        if on_clock.is_empty() { Ok(input) } else { self.time_filter(&on_clock, None, schema, input) }
+        if !on_clock.is_empty() {
+            input = self.time_filter(&on_clock, None, schema, input)?;
+        }
+
+        conjunction(last).map_or(Ok(input), |last| self.filter(&last, schema, input))
     }
 
     fn lowest_watermark(&self, tables: &[TableScan]) -> Result<ColumnWatermark, CompileError> {

@@ -11,7 +11,8 @@ use daybook_function::NOW_FUNCTIONS;
 
 use super::TimeConditionKind::{ClockBefore, ClockReached};
 use super::{TimeCondition, has_zone, plus_constant};
-use crate::transform_plan;
+use crate::typing::has_node;
+use crate::{needs_guard, transform_plan};
 
 /// Other uses of `now()` remain, and are refused later.
 pub(crate) fn replace_comparisons(plan: LogicalPlan) -> Result<LogicalPlan> {
@@ -46,6 +47,15 @@ pub(crate) fn lift_from_joins(plan: LogicalPlan) -> Result<LogicalPlan> {
 /// Whether a term of `predicate` is a condition on time.
 pub(crate) fn is_in(predicate: &Expr) -> bool {
     split_conjunction(predicate).into_iter().any(|term| TimeCondition::of(term).is_some())
+}
+
+/// Whether a condition on time protects a term that can fail. Common subexpressions must then stay in their filter.
+pub(crate) fn guards_a_term(plan: &LogicalPlan) -> bool {
+    has_node(plan, |node| {
+        let LogicalPlan::Filter(filter) = node else { return false };
+        let can_fail = |term: &Expr| TimeCondition::of(term).is_none() && needs_guard(term, filter.input.schema());
+        is_in(&filter.predicate) && split_conjunction(&filter.predicate).into_iter().any(can_fail)
+    })
 }
 
 /// `None` if nothing is replaced.

@@ -18,6 +18,7 @@ use datafusion::logical_expr::utils::{conjunction, merge_schema, split_binary};
 use datafusion::logical_expr::{Expr, ExprSchemable, Operator, case, lit};
 use daybook_value::NUMERIC;
 
+use crate::TimeCondition;
 use crate::walk::node_rule::{NodeRule, rewrite_matching};
 
 /// None of these fails if its first argument is NULL.
@@ -82,9 +83,14 @@ pub(crate) const GUARDED_CALLS: NodeRule = NodeRule("guarded_calls", |node| {
     })
 });
 
+/// Whether `expr` has a call that fails on some values, so that the conditions beside it must be applied first.
+pub fn needs_guard(expr: &Expr, schema: &DFSchema) -> bool {
+    has(expr, &|part| is_fallible(part, schema))
+}
+
 /// The value of `expr` matters only in rows for which all of `outer` are true.
 fn guard(expr: Expr, outer: &[Expr], schema: &DFSchema) -> Result<Transformed<Expr>> {
-    let can_fail = |expr: &Expr| has(expr, &|part| is_fallible(part, schema));
+    let can_fail = |expr: &Expr| needs_guard(expr, schema);
     if !can_fail(&expr) {
         return Ok(Transformed::no(expr));
     }
@@ -189,6 +195,7 @@ fn divides_constant_by_zero(expr: &Expr) -> bool {
 
 fn cannot_be_copied(expr: &Expr) -> bool {
     expr.is_volatile_node()
+        || TimeCondition::of(expr).is_some()
         || matches!(
             expr,
             Expr::Exists(_) | Expr::InSubquery(_) | Expr::ScalarSubquery(_) | Expr::OuterReferenceColumn(..)
