@@ -65,9 +65,9 @@ async fn events_know_their_stream_version_and_position() {
     assert_eq!(
         of_orders,
         [
-            "order-1|0|happened|{\"n\": 1}|{\"by\": \"me\"}|1970-01-01T00:00:01.500Z|0|id of order-1|order|[x]",
-            "order-1|1|happened|2|{\"by\": \"me\"}|1970-01-01T00:00:01.500Z|3|id of order-1|order|[x]",
-            "order-2|0|happened|{}|{\"by\": \"me\"}|1970-01-01T00:00:01.500Z|2|id of order-2|order|[x]",
+            "order-1|0|happened|{\"n\": 1}|{\"by\": \"me\"}|1970-01-01T00:00:01.500Z|0|id of order-1|order|[x]|∅",
+            "order-1|1|happened|2|{\"by\": \"me\"}|1970-01-01T00:00:01.500Z|3|id of order-1|order|[x]|∅",
+            "order-2|0|happened|{}|{\"by\": \"me\"}|1970-01-01T00:00:01.500Z|2|id of order-2|order|[x]|∅",
         ]
     );
     let all = "SELECT stream, data, position FROM t WHERE category = 'other'";
