@@ -102,7 +102,8 @@ impl<'a> Live<'a> {
             tracing::info!(view = %runner.shared.name, lsn = %position.lsn, "view resumes from its checkpoint");
         }
 
-        let key = ChangelogKey::new(codec.schema(), dataflow.unique_keys(), runner.definition.key.as_deref());
+        let key =
+            ChangelogKey::new(codec.schema(), dataflow.unique_keys(), dataflow.key(), runner.definition.key.as_deref());
         let key = key.map_err(|error| RunError::Stalled(format!("{error}; set the option to existing columns")))?;
         let changelog =
             runner.definition.topic.as_ref().map(|(topic, partitions)| Changelog::new(topic, *partitions, key));

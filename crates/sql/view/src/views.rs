@@ -161,7 +161,7 @@ impl Views {
         definitions: &Definitions,
     ) -> Result<(), SqlError> {
         let view = ViewDefinition::of(create, self.inner.options.retain)?;
-        ChangelogKey::new(&shape.schema, Default::default(), view.key.as_deref())?;
+        ChangelogKey::new(&shape.schema, Vec::new(), None, view.key.as_deref())?;
 
         let catalog = self.inner.shard.catalog();
         let mut topics = Vec::new();

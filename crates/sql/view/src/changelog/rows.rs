@@ -18,7 +18,7 @@ use crate::step::{Live, cannot_encode, state_failed};
 #[derive(Clone, Debug)]
 pub(crate) struct ChangelogKey {
     pub columns: Vec<usize>,
-    /// Whether different rows can have the same key. They are then found through an index.
+    /// Whether rows with the same key can have different storage keys. They are then found through an index.
     pub needs_index: bool,
 }
 
@@ -32,8 +32,13 @@ pub(super) struct LastRow {
 }
 
 impl ChangelogKey {
-    /// The `chosen` columns, or else the first `unique` ones, or else the whole row.
-    pub fn new(schema: &Schema, mut unique: Vec<Vec<usize>>, chosen: Option<&[String]>) -> Result<Self, SqlError> {
+    /// The `chosen` columns, or else the first `unique` ones, or else the whole row. The result is stored under `stored`.
+    pub fn new(
+        schema: &Schema,
+        mut unique: Vec<Vec<usize>>,
+        stored: Option<Vec<usize>>,
+        chosen: Option<&[String]>,
+    ) -> Result<Self, SqlError> {
         unique.push((0..schema.fields().len()).collect());
 
         let find = |name: &String| {
@@ -45,7 +50,9 @@ impl ChangelogKey {
             None => unique[0].clone(),
         };
 
-        let needs_index = !unique.iter().any(|key| key.iter().all(|column| columns.contains(column)));
+        // A primary key is not enforced, so rows can share even a `unique` key.
+        let needs_index =
+            !stored.iter().chain(unique.last()).any(|key| key.iter().all(|column| columns.contains(column)));
         Ok(Self { columns, needs_index })
     }
 }
@@ -84,7 +91,7 @@ impl Live<'_> {
         Ok(records.into_values().collect())
     }
 
-    /// At least the rows of the result whose keys occur in `changes`. The row of a unique key is itself among the changes.
+    /// At least the rows of the result whose keys occur in `changes`.
     fn current_rows(&self, key: &ChangelogKey, changes: &EncodedChanges) -> Result<crate::result::Rows, RunError> {
         let kept = self.runner.shared.kept.read();
         let kept = kept.as_ref().expect("the view is open while it is followed");

@@ -270,3 +270,27 @@ async fn a_large_step_is_written_in_small_batches() {
         assert!(node.shard.read(partition, offset, 1, true).unwrap().to_bytes().unwrap().len() <= 1_000_000);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_primary_key_stays_until_its_last_row_is_deleted() {
+    let node = Node::start(options()).await;
+    let items = node.topic("items", 1).await;
+    node.table(
+        "CREATE TABLE items (id BIGINT, n BIGINT, PRIMARY KEY (id)) FROM TOPIC items FORMAT JSON ENVELOPE UPSERT",
+    )
+    .await;
+    node.view(&with_topic(
+        "CREATE MATERIALIZED VIEW v AS SELECT a.id, a.n, b.n AS m FROM items a LEFT JOIN items b ON a.n = b.id",
+    ))
+    .await;
+    node.append(items, 0, &[("a", Some(r#"{"id":1,"n":7}"#)), ("b", Some(r#"{"id":1,"n":8}"#))]).await;
+    node.rows("v").await;
+
+    node.append(items, 0, &[("b", None)]).await;
+    node.rows("v").await;
+    let node = node.without_views(options(), async |_| {}).await;
+
+    let records = written(&node, "changes");
+    assert_eq!(records[0].0, r#"{"id":1}"#);
+    assert_eq!(table(&records), [r#"{"id":1,"n":7,"m":null}"#]);
+}
