@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use daybook_command::{AlterDefinition, CreateDefinition, DefinitionChange, DefinitionRefusal, DropDefinition};
-use daybook_query::{CreateView, SqlError};
+use daybook_query::{CreateFunction, CreateView, SqlError};
 use daybook_shards::{Definition, DefinitionKind, Definitions};
 use daybook_types::TimestampMs;
 use thiserror::Error;
@@ -85,8 +85,7 @@ impl Draft {
             let is_stalled = self.binding(&old).state().is_some_and(|state| self.views.needs_new_state(state));
             self.rebind(&old, &alter.text, !is_stalled)?;
         } else {
-            let select = |text: &str| CreateView::parse(text).map_or_else(|_| text.to_owned(), |view| view.select);
-            if select(&old.text) != select(&alter.text) {
+            if !has_same_meaning(&old.text, &alter.text) {
                 self.redefined.insert(alter.name.clone());
             }
             self.apply(DefinitionChange::Alter(alter))?;
@@ -255,4 +254,15 @@ impl Draft {
     fn planner(&self) -> Planner {
         self.views.planner(Arc::clone(&self.definitions))
     }
+}
+
+/// Whether two statements define the same thing, apart from `OR REPLACE`.
+fn has_same_meaning(old: &str, new: &str) -> bool {
+    if let (Ok(mut old), Ok(new)) = (CreateFunction::parse(old), CreateFunction::parse(new)) {
+        old.or_replace = new.or_replace;
+        return old == new;
+    }
+
+    let select = |text: &str| CreateView::parse(text).map_or_else(|_| text.to_owned(), |view| view.select);
+    select(old) == select(new)
 }

@@ -184,3 +184,24 @@ async fn an_index_is_used_until_it_is_dropped() {
     client.done("DROP INDEX spend_n_idx").await;
     assert_ne!(client.rows(&format!("EXPLAIN {query}")).await[0], "KeyLookup");
 }
+
+#[tokio::test]
+async fn repeating_a_function_keeps_the_state_of_its_views() {
+    let (node, topic, mut client) = Node::with_orders().await;
+    let function = "FUNCTION twice(n BIGINT) RETURNS BIGINT LANGUAGE SQL RETURN n * 2";
+    client.done(&format!("CREATE {function}")).await;
+    client.done("CREATE MATERIALIZED VIEW doubled AS SELECT max(twice(id)) FROM orders").await;
+    trim(&node, topic).await;
+
+    client.done(&format!("CREATE OR REPLACE {function}")).await;
+    assert_eq!(client.rows("SELECT * FROM doubled").await, ["6"]);
+}
+
+#[tokio::test]
+async fn a_rename_that_would_break_a_view_is_refused() {
+    let (_node, _, mut client) = Node::with_orders().await;
+    client.done("CREATE VIEW objects AS SELECT row_to_json(spend) FROM spend").await;
+
+    client.error("ALTER MATERIALIZED VIEW spend RENAME TO costs").await;
+    assert_eq!(client.rows("SELECT count(*) FROM objects").await, ["2"]);
+}

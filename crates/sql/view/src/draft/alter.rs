@@ -67,7 +67,7 @@ impl Draft {
         for name in vacated.keys() {
             self.definitions.check_vacated(name)?;
         }
-        self.refuse_errors(rewritten, &[sqlstate::UNDEFINED_TABLE])
+        self.refuse_errors(rewritten, &[sqlstate::UNDEFINED_TABLE, sqlstate::UNDEFINED_COLUMN])
     }
 
     /// `column` is a column definition of `CREATE TABLE`. Existing materialized views do not see it.
