@@ -39,7 +39,7 @@ impl Live<'_> {
         };
         let delay_ms = if shard.follows() { FOLLOWER_DELAY_MS } else { 0 };
 
-        let early_ms = u64::try_from(due.0 + delay_ms - self.runner.now().0).unwrap_or(0);
+        let early_ms = u64::try_from(due.0 + delay_ms - shard.now().0).unwrap_or(0);
         let wait = Duration::from_millis(early_ms).max(self.requested_tick.map(pause).unwrap_or_default());
         if !wait.is_zero() {
             return Some(wait.min(RETRY_PAUSE));

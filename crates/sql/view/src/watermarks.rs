@@ -38,8 +38,9 @@ pub(crate) async fn advance_while_leading(shard: ShardClient, options: ViewOptio
             continue;
         }
 
-        let (reader, now_us) = (shard.clone(), options.clock.now_ms().saturating_mul(1000));
-        let round = tokio::task::spawn_blocking(move || (tables.read(&reader, now_us), tables));
+        let reader = shard.clone();
+        let round =
+            tokio::task::spawn_blocking(move || (tables.read(&reader, reader.now().0.saturating_mul(1000)), tables));
         let advances;
         (advances, tables) = round.await.unwrap_or_default();
 

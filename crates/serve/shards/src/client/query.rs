@@ -73,6 +73,8 @@ queries! {
     CutsAfter pub fn cuts_after(lsn: Lsn, topics: Vec<TopicId>, max: usize) -> Option<Vec<Cut>> =
         shard.cuts_after(lsn, &topics, max);
 
+    /// The time that an entry would get now, even if the system clock is wrong.
+    Now pub fn now() -> TimestampMs = TimestampMs(shard.clock().now_ms());
     /// The first recent LSN at which the clock is at least `time`, with the clock there.
     ClockReaches pub fn clock_reaches(time: TimestampMs) -> Option<(Lsn, TimestampMs)> =
         shard.derived.inspect_steps(|steps| steps.clock_reaches(time));

@@ -110,7 +110,7 @@ impl SharePartition {
             Reset::Earliest => Ok(ends.start_offset),
             Reset::Latest => Ok(ends.end_offset),
             Reset::ByDuration(before_ms) => {
-                let at = wall_clock().0.saturating_sub(i64::try_from(before_ms).unwrap_or(i64::MAX));
+                let at = inner.shard.clock().now_ms().saturating_sub(i64::try_from(before_ms).unwrap_or(i64::MAX));
                 let (shard, partition) = (inner.shard.clone(), self.partition);
                 let look = move || shard.offset_for_timestamp(partition, TimestampMs(at.max(0)));
                 let found = tokio::task::spawn_blocking(look).await.map_err(|_| ShareError::Lost)??;
@@ -146,9 +146,4 @@ impl Inner {
         partitions.insert(key, Arc::clone(&made));
         Ok(made)
     }
-}
-
-fn wall_clock() -> TimestampMs {
-    let since_epoch = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
-    TimestampMs(i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX))
 }
