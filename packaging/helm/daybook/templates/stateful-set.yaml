@@ -79,12 +79,12 @@ spec:
             - { name: http, containerPort: 2113 }
             - { name: sql, containerPort: 5433 }
             - { name: cluster, containerPort: 2114 }
-          # The HTTP port opens when the node is a member and has read its directory.
+          # The HTTP port opens when the node is a member and has read its directory. A repair can first copy all data.
           startupProbe:
             httpGet: { path: /healthz, port: http, scheme: HTTPS }
             periodSeconds: 2
             timeoutSeconds: 5
-            failureThreshold: 300
+            failureThreshold: 43200
           # The port is also closed while a member restarts in place to install a snapshot.
           livenessProbe:
             httpGet: { path: /healthz, port: http, scheme: HTTPS }
