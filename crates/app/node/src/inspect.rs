@@ -289,6 +289,12 @@ pub(crate) fn appended_batches(command: &Command) -> Vec<(PartitionId, &Bytes)> 
         Command::AppendBatch(append) => vec![(append.partition, &append.batch)],
         Command::AppendToTransaction(append) => vec![(append.partition, &append.batch)],
         Command::AppendEvents(append) => of_events(append).collect(),
+        Command::CommitWrites(commit) => {
+            commit.batches.iter().map(|append| (append.partition, &append.batch)).collect()
+        }
+        Command::UpdateSink(update) => {
+            update.batches().iter().map(|append| (append.partition, &append.batch)).collect()
+        }
         Command::AdvanceSource(step) => {
             let records = step.batches.iter().map(|append| (append.partition, &append.batch));
             records.chain(step.events.iter().flat_map(of_events)).collect()

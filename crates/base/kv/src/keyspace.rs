@@ -47,10 +47,18 @@ pub enum Space {
     Watermarks,
     /// Earlier cuts of the log.
     History,
+    /// The schemas and subjects of the registry.
+    Schemas,
+    /// Where each partition ended when schemas were registered.
+    SchemaMarks,
+    /// The keys that the latest SQL transactions wrote, by partition.
+    RecentKeys,
+    /// The progress and the parked rows of sinks.
+    Sinks,
 }
 
 impl Space {
-    pub const ALL: [Self; 23] = [
+    pub const ALL: [Self; 27] = [
         Self::Meta,
         Self::Topics,
         Self::Partitions,
@@ -74,6 +82,10 @@ impl Space {
         Self::Access,
         Self::Watermarks,
         Self::History,
+        Self::Schemas,
+        Self::SchemaMarks,
+        Self::RecentKeys,
+        Self::Sinks,
     ];
 
     /// Spaces that grow with the number of events.
@@ -107,6 +119,10 @@ impl Space {
             Self::Access => 50,
             Self::Watermarks => 51,
             Self::History => 52,
+            Self::Schemas => 60,
+            Self::SchemaMarks => 61,
+            Self::RecentKeys => 55,
+            Self::Sinks => 70,
         }
     }
 }
@@ -137,6 +153,10 @@ impl fmt::Display for Space {
             Self::Access => "access",
             Self::Watermarks => "watermarks",
             Self::History => "history",
+            Self::Sinks => "sinks",
+            Self::Schemas => "schemas",
+            Self::SchemaMarks => "schema marks",
+            Self::RecentKeys => "recent keys",
         })
     }
 }

@@ -22,14 +22,17 @@ mod producer;
 mod proposal;
 mod rules;
 mod share;
+mod sink;
 mod source;
 mod stage;
 mod status;
+mod subject;
 mod subscription;
 mod time;
 mod topic;
 mod transaction;
 mod trim;
+mod writes;
 
 pub use access::{
     AccessRefusal, ApiToken, AppendAudit, AuditRefusal, DeleteUser, PutApiToken, PutUser, ScramMechanism,
@@ -64,9 +67,14 @@ pub use share::{
     AlterGroupConfigs, DeleteShareState, GroupConfigsRefusal, PutSharePartition, SharePartitionState, ShareRefusal,
     ShareRun,
 };
+pub use sink::{NeededRecords, SinkChange, SinkRefusal, UpdateSink};
 pub use source::{AdvanceRefusal, AdvanceSource, Advanced};
 pub use stage::{Stage, SyncLog, UnknownStage};
 pub use status::{Leadership, ShardStatus, StatusWatch};
+pub use subject::{
+    ChangeSubject, Compatibility, NewVersion, RegistryRevision, SubjectChange, SubjectMode, SubjectRefusal,
+    SubjectSettings, VersionAdded, read_schema, write_schema,
+};
 pub use subscription::{DeleteSubscription, PutSubscription, SubscriptionMustBe, SubscriptionRefusal};
 pub use time::{AdvanceWatermark, Tick, WatermarkId};
 pub use topic::{AlterTopicConfigs, CreatePartitions, CreateTopic, DeleteTopic, TopicRefusal};
@@ -75,6 +83,7 @@ pub use transaction::{
     TransactionRefusal, TransactionalProducer,
 };
 pub use trim::{TrimPartition, TrimRefusal};
+pub use writes::{CommitRefusal, CommitWrites, KeysUnchanged};
 
 // Every command: its tag on disk, its name in `daybook log dump`, its type, and the answer of apply.
 declare::commands! {
@@ -130,4 +139,7 @@ declare::commands! {
     65 "tick" Tick -> ();
     /// Whether the watermark has advanced.
     66 "advance_watermark" AdvanceWatermark -> bool;
+    75 "commit_writes" CommitWrites -> Result<(), CommitRefusal>;
+    80 "change_subject" ChangeSubject -> Result<Option<VersionAdded>, SubjectRefusal>;
+    90 "update_sink" UpdateSink -> Result<u64, SinkRefusal>;
 }

@@ -85,7 +85,10 @@ impl DiskSpace {
     /// Releases the reserve if the disk is full and `commands` free space. If it were released earlier, the program that
     /// fills the disk would take it.
     pub(crate) fn make_room_for(&mut self, commands: &[Command]) {
-        let frees = |command: &Command| matches!(command, Command::DeleteTopic(_) | Command::TrimPartition(_));
+        let frees = |command: &Command| match command {
+            Command::CommitWrites(commit) => commit.delete_topics.len() + commit.truncate_topics.len() > 0,
+            _ => matches!(command, Command::DeleteTopic(_) | Command::TrimPartition(_)),
+        };
         if self.is_full
             && commands.iter().any(frees)
             && self.measured.as_ref().is_some_and(|(_, reserve)| reserve.set_len(0).is_ok())
@@ -103,6 +106,8 @@ impl DiskSpace {
             | Command::AppendToTransaction(_)
             | Command::AdvanceSource(_)
             | Command::IndexRecords(_) => true,
+            Command::CommitWrites(commit) => !commit.batches.is_empty(),
+            Command::UpdateSink(update) => !update.batches().is_empty() || self.is_below(FREE_BYTES_MIN),
             Command::CommitOffsets(_) | Command::PutSharePartition(_) | Command::PutSubscription(_) => {
                 self.is_below(FREE_BYTES_MIN)
             }

@@ -12,8 +12,11 @@ use daybook_definition::{Definitions, Progress};
 use daybook_event_stream::StreamIndex;
 use daybook_partition::{PartitionLog, ProducerWindow};
 use daybook_segment::PartitionStore;
+use daybook_subject::Subjects;
 use daybook_transaction::Transactions;
-use daybook_types::{GroupId, LeaderEpoch, Lsn, Offset, PartitionId, ProducerId, RulesVersion};
+use daybook_types::{
+    GroupId, LeaderEpoch, Lsn, Offset, PartitionId, ProducerId, RegisteredSchema, RulesVersion, SchemaKey,
+};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -32,6 +35,11 @@ pub struct PartitionEnds {
 }
 
 impl ShardHandle {
+    /// The first record of a partition that a sink has not delivered yet.
+    pub fn needed_by_sinks(&self, partition: PartitionId) -> Option<Offset> {
+        self.derived.inspect_sinks(|all| all.needed_from(partition))
+    }
+
     /// The topics as they are now.
     pub fn catalog(&self) -> Arc<Catalog> {
         self.derived.catalog()
@@ -87,6 +95,16 @@ impl ShardHandle {
         if self.derived.applied().wait_for(|applied| *applied >= lsn).await.is_err() {
             std::future::pending::<()>().await;
         }
+    }
+
+    /// Calls `look` with the schema registry. Its changes are blocked meanwhile, so keep it short.
+    pub fn inspect_schemas<T>(&self, look: impl FnOnce(&Subjects) -> T) -> T {
+        self.derived.inspect_schemas(look)
+    }
+
+    /// A schema with its references. The result for an id or a GUID never changes, even if the schema is deleted.
+    pub fn schema(&self, key: SchemaKey) -> Option<RegisteredSchema> {
+        self.inspect_schemas(|all| all.registered(all.id_of(&key)?))
     }
 
     /// The current SQL definitions.

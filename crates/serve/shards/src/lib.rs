@@ -30,7 +30,7 @@ pub use daybook_apply::{CLOCK_TOPIC, Digest};
 pub use daybook_catalog::Members;
 pub use daybook_command::WatermarkId;
 pub use daybook_consumer_group::{ConfigsOfGroup, GroupOffsets, Membership, Memberships, SharePartitions};
-pub use daybook_definition::{Definition, DefinitionKind, Definitions, Progress};
+pub use daybook_definition::{Definition, DefinitionKind, Definitions, Progress, StoredParkedRow, StoredSink};
 pub use daybook_event_stream::{EventLocation, InMemory, Located, Order, StoreEpoch, Stream, StreamId, StreamIndex};
 pub use daybook_partition::{AbortedTransaction, PartitionCut, ProducerWindow};
 pub use daybook_segment::FileSlice;

@@ -43,6 +43,11 @@ impl Worker {
     fn start_kept(&self, id: PartitionId, limits: Limits, now: TimestampMs) -> Option<Offset> {
         let files = self.shard.files().get(id)?;
         let (start, stable) = self.shard.log(id)?.look(|tail| (tail.start, tail.stable));
-        start_kept(&files.segments(), start, stable, limits, now)
+        let segments = files.segments();
+
+        // The age limit waits for sinks. The size limit does not, because it protects the disk.
+        let delivered = self.shard.needed_by_sinks(id).map_or(stable, |needed| needed.min(stable));
+        let by_size = start_kept(&segments, start, stable, Limits { age_ms: None, ..limits }, now);
+        start_kept(&segments, start, delivered, limits, now).max(by_size)
     }
 }

@@ -33,6 +33,7 @@ impl ShardState {
     pub(crate) fn drop_definition(&mut self, drop: &DropDefinition) -> Result<Vec<String>, DefinitionRefusal> {
         let gone = self.change_definitions(|definitions| definitions.drop(drop))?;
         gone.iter().for_each(|name| self.derived.sources.write().forget(name));
+        gone.iter().for_each(|name| self.derived.sinks.write().forget(name));
         self.changed.definitions.extend(gone.iter().cloned());
         Ok(gone)
     }
@@ -43,6 +44,28 @@ impl ShardState {
         time: TimestampMs,
         all: &ChangeDefinitions,
     ) -> Result<(), DefinitionRefusal> {
+        let (after, gone) = self.definitions_after(at, time, all)?;
+
+        self.changed
+            .definitions
+            .extend(after.all().filter(|each| each.altered == at.lsn).map(|each| each.name.clone()));
+        self.derived.definitions.send_modify(|definitions| {
+            self.derived.note_change(Metadata::Definitions);
+            *definitions = Arc::new(after);
+        });
+        gone.iter().for_each(|name| self.derived.sources.write().forget(name));
+        gone.iter().for_each(|name| self.derived.sinks.write().forget(name));
+        self.changed.definitions.extend(gone);
+        Ok(())
+    }
+
+    /// The definitions after the changes, and the names that they free.
+    pub(crate) fn definitions_after(
+        &self,
+        at: EntryId,
+        time: TimestampMs,
+        all: &ChangeDefinitions,
+    ) -> Result<(Definitions, Vec<String>), DefinitionRefusal> {
         let (mut after, mut gone) = (Definitions::clone(&self.derived.definitions.borrow()), Vec::new());
         for (name, altered) in &all.expected {
             if after.get(name).is_none_or(|found| found.altered != *altered) {
@@ -58,16 +81,7 @@ impl ShardState {
             }
         }
 
-        self.changed
-            .definitions
-            .extend(after.all().filter(|each| each.altered == at.lsn).map(|each| each.name.clone()));
-        self.derived.definitions.send_modify(|definitions| {
-            self.derived.note_change(Metadata::Definitions);
-            *definitions = Arc::new(after);
-        });
-        gone.iter().for_each(|name| self.derived.sources.write().forget(name));
-        self.changed.definitions.extend(gone);
-        Ok(())
+        Ok((after, gone))
     }
 
     fn change_definitions<T>(

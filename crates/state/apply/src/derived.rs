@@ -11,9 +11,10 @@ use daybook_command::SharePartitionState;
 use daybook_consumer_group::{
     ConfigsOfGroup, GroupConfigs, GroupOffsets, Groups, Memberships, ShareGroups, SharePartitions, Subscriptions,
 };
-use daybook_definition::{Definitions, Progress, SourceProgress};
+use daybook_definition::{Definitions, Progress, SinkProgress, SourceProgress};
 use daybook_event_stream::StreamIndex;
 use daybook_partition::PartitionLog;
+use daybook_subject::Subjects;
 use daybook_transaction::Transactions;
 use daybook_types::{GroupId, LeaderEpoch, Lsn, PartitionId, RulesVersion, Term, TopicId};
 use hashbrown::HashMap;
@@ -23,6 +24,7 @@ use tokio::sync::watch;
 use crate::change_counters::{ChangeCounters, Metadata};
 use crate::digest::Digest;
 use crate::history::{History, Removal, Removals};
+use crate::kinds::schema_marks::SchemaMarks;
 use crate::steps::Steps;
 use crate::watermarks::Watermarks;
 
@@ -40,7 +42,10 @@ pub struct DerivedState {
     pub(crate) memberships: RwLock<Memberships>,
     pub(crate) transactions: RwLock<Transactions>,
     pub(crate) definitions: watch::Sender<Arc<Definitions>>,
+    pub(crate) schemas: RwLock<Subjects>,
+    pub(crate) schema_marks: RwLock<SchemaMarks>,
     pub(crate) sources: RwLock<SourceProgress>,
+    pub(crate) sinks: RwLock<SinkProgress>,
     pub(crate) watermarks: RwLock<Watermarks>,
     pub(crate) steps: RwLock<Steps>,
     pub(crate) history: RwLock<History>,
@@ -69,7 +74,10 @@ impl DerivedState {
             memberships: RwLock::default(),
             transactions: RwLock::default(),
             definitions: watch::Sender::default(),
+            schemas: RwLock::default(),
+            schema_marks: RwLock::default(),
             sources: RwLock::default(),
+            sinks: RwLock::default(),
             watermarks: RwLock::default(),
             steps: RwLock::new(Steps::new(Lsn(0), std::iter::empty())),
             history: RwLock::default(),
@@ -129,6 +137,11 @@ impl DerivedState {
         look(&self.transactions.read())
     }
 
+    /// Calls `look` with the schema registry. Its changes are blocked meanwhile, so keep it short.
+    pub fn inspect_schemas<T>(&self, look: impl FnOnce(&Subjects) -> T) -> T {
+        look(&self.schemas.read())
+    }
+
     /// The index of streams.
     pub fn streams(&self) -> &Arc<StreamIndex> {
         &self.streams
@@ -172,6 +185,11 @@ impl DerivedState {
     /// Watches the SQL definitions.
     pub fn definitions(&self) -> watch::Receiver<Arc<Definitions>> {
         self.definitions.subscribe()
+    }
+
+    /// Apply waits while `look` runs.
+    pub fn inspect_sinks<T>(&self, look: impl FnOnce(&SinkProgress) -> T) -> T {
+        look(&self.sinks.read())
     }
 
     /// The progress of a source; step 0 if it has none yet.

@@ -12,8 +12,12 @@ pub(crate) mod members;
 mod memberships;
 pub(crate) mod partitions;
 mod pending_offsets;
+pub(crate) mod recent_keys;
 mod rules_version;
+pub(crate) mod schema_marks;
+mod schemas;
 mod share_groups;
+mod sink_progress;
 mod source_progress;
 mod streams;
 mod subscriptions;
@@ -57,6 +61,10 @@ pub(crate) const KINDS: &[&dyn Kind] = &[
     &time::ClockKind,
     &time::WatermarksKind,
     &history::HistoryKind,
+    &sink_progress::SinkProgressKind,
+    &schemas::SchemasKind,
+    &schema_marks::SchemaMarksKind,
+    &recent_keys::RecentKeysKind,
 ];
 
 /// A part of the state that checkpoints store. Most kinds implement [`MapKind`] instead.

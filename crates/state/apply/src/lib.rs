@@ -15,6 +15,8 @@ mod events;
 mod history;
 mod kinds;
 mod offsets_topic;
+mod schemas;
+mod sinks;
 mod sources;
 mod state;
 mod steps;
@@ -22,6 +24,7 @@ mod stored;
 mod time;
 mod transactions;
 mod watermarks;
+mod writes;
 
 pub use change_counters::{CLOCK_TOPIC, ChangeCounters, Metadata};
 pub use checkpoint::RestoreError;

@@ -20,6 +20,7 @@ use hashbrown::HashMap;
 
 use crate::derived::DerivedState;
 use crate::events::{circumstances, facts_of, too_long_key};
+use crate::kinds::recent_keys::RecentKeys;
 
 /// Partitions of one topic. The protocols allow far fewer; this only keeps one command from exhausting the memory.
 const PARTITIONS_MAX: i32 = 100_000;
@@ -33,6 +34,7 @@ pub struct ShardState {
     /// The values are boxed, because all writers wait while the table grows.
     pub(crate) partitions: HashMap<PartitionId, Box<Partition>>,
     pub(crate) streams: EventStreams,
+    pub(crate) recent_keys: BTreeMap<PartitionId, RecentKeys>,
     pub(crate) counters: Counters,
     pub(crate) applied: Lsn,
     /// The latest time of an entry that changed a partition or was a tick.
@@ -59,6 +61,7 @@ pub(crate) struct Changed {
     pub removed: BTreeMap<PartitionId, Removed>,
     pub definitions: BTreeSet<String>,
     pub access: AccessChanges,
+    pub recent_keys: BTreeSet<PartitionId>,
     /// Partitions whose ends or transactions the current entry changed; may contain duplicates.
     pub step: Vec<PartitionId>,
 }
@@ -119,6 +122,7 @@ impl ShardState {
             derived: Arc::new(DerivedState::new(index)),
             partitions: HashMap::new(),
             streams,
+            recent_keys: BTreeMap::new(),
             counters: Counters::default(),
             applied: Lsn(0),
             clock: TimestampMs::NONE,
@@ -293,6 +297,9 @@ impl ShardState {
             Command::DropDefinition(drop) => Outcome::DropDefinition(self.drop_definition(drop)),
             Command::AlterDefinition(alter) => Outcome::AlterDefinition(self.alter_definition(at, alter)),
             Command::AdvanceSource(advance) => Outcome::AdvanceSource(self.advance_source(at, time, advance)?),
+            Command::CommitWrites(commit) => Outcome::CommitWrites(self.commit_writes(at, time, commit)),
+            Command::ChangeSubject(change) => Outcome::ChangeSubject(self.change_subject(at.lsn, time, change)),
+            Command::UpdateSink(update) => Outcome::UpdateSink(self.update_sink(at, time, update)?),
             Command::UpgradeRules(upgrade) => Outcome::UpgradeRules(self.upgrade_rules(*upgrade)?),
         })
     }
@@ -389,7 +396,7 @@ impl ShardState {
         }
     }
 
-    fn trim(&mut self, lsn: Lsn, trim: &TrimPartition) -> Result<Offset, TrimRefusal> {
+    pub(crate) fn trim(&mut self, lsn: Lsn, trim: &TrimPartition) -> Result<Offset, TrimRefusal> {
         let id = trim.partition;
         let (Some(topic), Some(partition)) =
             (self.derived.catalog.read().topic_by_id(id.topic).cloned(), self.partitions.get_mut(&id))
@@ -447,7 +454,7 @@ impl ShardState {
         Ok(Ok(()))
     }
 
-    fn check_partition_count(&self, asked: i32) -> Result<(), TopicRefusal> {
+    pub(crate) fn check_partition_count(&self, asked: i32) -> Result<(), TopicRefusal> {
         let allowed = if self.rules() >= RulesVersion::V4 { 1..=PARTITIONS_MAX } else { i32::MIN..=V3_PARTITIONS_MAX };
         if allowed.contains(&asked) { Ok(()) } else { Err(TopicRefusal::PartitionCount { asked, max: *allowed.end() }) }
     }
@@ -473,11 +480,12 @@ impl ShardState {
         }
     }
 
-    fn delete_partitions(&mut self, topic: &Topic) {
+    pub(crate) fn delete_partitions(&mut self, topic: &Topic) {
         let mut logs = self.derived.logs.write();
         for id in topic.partition_ids() {
             logs.remove(&id);
             self.changed.partitions.remove(&id);
+            self.changed.recent_keys.extend(self.recent_keys.remove(&id).map(|_| id));
             self.derived.steps.write().forget(id);
             if let Some(partition) = self.partitions.remove(&id) {
                 partition.close();

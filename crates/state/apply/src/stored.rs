@@ -189,6 +189,16 @@ impl Key for Offset {
     }
 }
 
+impl Key for u64 {
+    fn write(&self, out: &mut Writer) {
+        out.u64(*self);
+    }
+
+    fn take_last(key: &mut &[u8]) -> Option<Self> {
+        take_array(key).map(Self::from_be_bytes)
+    }
+}
+
 impl Key for u8 {
     fn write(&self, out: &mut Writer) {
         out.u8(*self);

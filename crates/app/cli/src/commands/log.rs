@@ -206,6 +206,7 @@ fn describe(command: &Command) -> String {
         Command::SyncLog(_) | Command::RequestScavenge(_) | Command::TakeDigest(_) | Command::Tick(_) => {
             name.to_owned()
         }
+        Command::UpdateSink(update) => format!("{name} {} {} batches", update.sink, update.batches().len()),
         Command::AdvanceWatermark(advance) => format!("{name} {} time_us={}", advance.table, advance.time_us),
         Command::CommitOffsets(commit) => {
             let offsets: Vec<String> =
@@ -268,6 +269,7 @@ fn describe(command: &Command) -> String {
         Command::CreateDefinition(create) => format!("{name} {} {}", create.kind, create.name),
         Command::PutMember(put) => format!("{name} node {}, version {}", put.0.node, put.0.version),
         Command::RemoveMember(remove) => format!("{name} node {}", remove.node),
+        Command::ChangeSubject(change) => format!("{name} {:?}", change.subject),
         Command::PutUser(put) => format!("{name} {:?}", put.name),
         Command::DeleteUser(delete) => format!("{name} {:?}", delete.name),
         Command::PutApiToken(put) => format!("{name} {}{}", put.id, if put.token.is_none() { " revoked" } else { "" }),
@@ -279,6 +281,13 @@ fn describe(command: &Command) -> String {
         Command::UpgradeRules(upgrade) => format!("{name} to version {}", upgrade.version),
         Command::AlterDefinition(alter) => format!("{name} {} {}", alter.kind, alter.name),
         Command::ChangeDefinitions(all) => format!("{name} changes {}", all.changes.len()),
+        Command::CommitWrites(commit) => format!(
+            "{name} batches {} topics created {} deleted {} truncated {}",
+            commit.batches.len(),
+            commit.create_topics.len(),
+            commit.delete_topics.len(),
+            commit.truncate_topics.len()
+        ),
         Command::AdvanceSource(advance) => {
             let (batches, events) = (advance.batches.len(), advance.events.len());
             format!("{name} {} step {} batches {batches} events {events}", advance.source, advance.step)

@@ -218,6 +218,22 @@ fn bytes_of_transactions_are_those_of_the_format() {
     let expected = [&group_bytes[..], &step_bytes, &progress_bytes, &end_bytes, &one, &batch_bytes, &[0; 4]].concat();
     assert_eq!(body(Command::AdvanceSource(advance)), (34, expected));
 
+    let commit = crate::CommitWrites {
+        conditions: vec![crate::KeysUnchanged {
+            topic: partition.topic,
+            checked_to: vec![Offset(256)],
+            hashes: vec![1],
+        }],
+        end: Some(EndTransaction { producer: producer.clone(), commits: true, bumps_epoch: false }),
+        truncate_topics: vec![partition.topic],
+        batches: vec![AppendBatch { partition, batch: Bytes::from_static(b"batch") }],
+        ..Default::default()
+    };
+    let topics = [&one[..], &partition_bytes[..16]].concat();
+    let conditions = [&topics[..], &one, &step_bytes, &one, &one].concat();
+    let expected = [&conditions[..], &end_bytes, &[0; 8], &topics, &one, &batch_bytes, &[0]].concat();
+    assert_eq!(body(commit.into()), (75, expected));
+
     let time_bytes = [0, 0, 0, 0, 0, 0, 1, 0];
     let timed_out = SweepTransaction::TimedOut { producer: producer.clone(), started: TimestampMs(256) };
     let expected = [&[0], &producer_bytes[..], &time_bytes].concat();
@@ -287,6 +303,18 @@ fn time_commands_have_the_documented_encoding() {
 }
 
 #[test]
+fn sink_commands_have_the_documented_encoding() {
+    let parked = vec![(3, Some(Bytes::from("r")))];
+    let change = crate::SinkChange::Advance { epoch: 2, progress: "p".into(), needed: None, parked };
+    let commands = vec![crate::UpdateSink { sink: "s".to_owned(), created: daybook_types::Lsn(1), change }.into()];
+
+    let bytes = written(commands.clone());
+    let (head, row) = (b"\x02\0\0\0\x02\0\0\0\x01p\0\0\0\0\x01", b"\x01\0\0\0\x01r");
+    assert!(bytes.ends_with(&[&b"s"[..], &1_u64.to_be_bytes(), head, &3_u64.to_be_bytes(), row].concat()));
+    assert_eq!(Entry::decode(bytes).unwrap().commands, commands);
+}
+
+#[test]
 fn member_commands_have_the_documented_encoding() {
     let (node, version) = (daybook_types::NodeId(3), "v".to_owned());
     let member =
@@ -303,6 +331,36 @@ fn upgrade_rules_has_the_documented_encoding() {
     let bytes = written(commands.clone());
     assert!(bytes.ends_with(&[35, 0, 0, 0, 4, 0, 0, 1, 2]));
     assert_eq!(Entry::decode(bytes).unwrap().commands, commands);
+}
+
+#[test]
+fn change_subject_has_the_documented_encoding() {
+    use daybook_types::{Schema, SchemaReference, SchemaType, SchemaVersion};
+
+    use crate::{ChangeSubject, NewVersion, RegistryRevision, SubjectChange, SubjectMode, SubjectSettings};
+
+    let version = SchemaVersion(2);
+    let references = vec![SchemaReference { name: "n".into(), subject: "r".into(), version }];
+    let schema = Schema { references, ..Schema::new(SchemaType::Protobuf, "t") }.into();
+    let cases: [(_, &[u8]); 3] = [
+        (
+            SubjectChange::Register(NewVersion { version, id: None, guid: uuid::Uuid::from_bytes([b'g'; 16]), schema }),
+            b"\x01\0\0\0\x02\0gggggggggggggggg\x03\0\0\0\x01t\0\0\0\0\x01\0\0\0\x01n\0\0\0\x01r\0\0\0\x02",
+        ),
+        (SubjectChange::Delete { versions: vec![version], is_permanent: true }, b"\x02\x01\0\0\0\x01\0\0\0\x02"),
+        (
+            SubjectChange::Configure(SubjectSettings { mode: Some(SubjectMode::Import), ..Default::default() }),
+            b"\x03\0\x01\x04\0\0",
+        ),
+    ];
+
+    for (change, body) in cases {
+        let commands = vec![ChangeSubject { subject: "s".into(), read_at: RegistryRevision(7), change }.into()];
+        let head = [80, 0, 0, 0, 13 + body.len() as u8, 0, 0, 0, 1, b's', 0, 0, 0, 0, 0, 0, 0, 7];
+        let bytes = written(commands.clone());
+        assert!(bytes.ends_with(&[&head, body].concat()), "{commands:?}");
+        assert_eq!(Entry::decode(bytes).unwrap().commands, commands);
+    }
 }
 
 #[test]

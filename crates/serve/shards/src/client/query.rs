@@ -7,11 +7,13 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
-use daybook_command::{CompactionBounds, Leadership, MemberId, WatermarkId};
+use daybook_command::{CompactionBounds, Leadership, MemberId, SubjectRefusal, WatermarkId};
+use daybook_definition::{StoredParkedRow, StoredSink};
 use daybook_record::{EXPANDED_BYTES_MAX, batches};
+use daybook_subject::SubjectState;
 use daybook_types::{
-    GroupId, Lsn, NodeId, Offset, PartitionId, PartitionIndex, Position, ProducerId, RulesVersion, StreamVersion,
-    TimestampMs, TopicId,
+    GroupId, Lsn, NodeId, Offset, PartitionId, PartitionIndex, Position, ProducerId, RegisteredSchema, RulesVersion,
+    Schema, SchemaId, SchemaKey, SchemaSource, StreamVersion, TimestampMs, TopicId,
 };
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -112,6 +114,24 @@ queries! {
     /// Up to `max` events of a partition at or after `from`, and the position at which to continue. `None` at the end.
     PartitionEvents pub fn partition_events(id: PartitionId, from: Position, max: usize)
         -> Result<Option<(Vec<Located>, Position)>, QueryError> = find_events(shard, id, from, max);
+
+    Schema pub fn schema(key: SchemaKey) -> Option<RegisteredSchema> = shard.schema(key);
+    /// The entry that first stored a schema.
+    SchemaLsn pub fn schema_lsn(id: SchemaId) -> Option<Lsn> = shard.inspect_schemas(|all| Some(all.schema(id)?.lsn));
+    /// The first offset that was written after the registration at `lsn`.
+    EndAtRegistration pub fn end_at_registration(partition: PartitionId, lsn: Lsn) -> Offset =
+        shard.derived.end_at_registration(partition, lsn);
+    /// Adds what a schema refers to. The schema itself need not be registered.
+    ResolveSchema pub fn resolve_schema(schema: Arc<Schema>) -> Result<SchemaSource, SubjectRefusal> =
+        shard.inspect_schemas(|all| all.resolve(schema));
+    /// A subject that does not exist has no versions.
+    Subject pub fn subject(name: String) -> SubjectState = shard.inspect_schemas(|all| all.state(&name));
+
+    /// The default for a sink that has not run yet.
+    Sink pub fn sink(name: String) -> StoredSink = shard.derived.inspect_sinks(|all| all.get(&name));
+    /// The parked rows of a sink, by id.
+    ParkedRows pub fn parked_rows(name: String) -> BTreeMap<u64, StoredParkedRow> =
+        shard.derived.inspect_sinks(|all| all.parked(&name));
 
     Groups pub fn groups() -> Vec<(GroupId, String)> = shard.groups();
     GroupOffsets pub fn group_offsets(group: GroupId) -> Option<GroupOffsets> = shard.group_offsets(&group);

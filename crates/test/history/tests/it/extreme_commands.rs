@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use daybook_apply::ShardState;
-use daybook_command::{Command, Entry, SyncLog};
+use daybook_command::{Command, CreateDefinition, DefinitionKind, Entry, SyncLog};
 use daybook_history::Journal;
 use daybook_shard::{Shard, ShardOptions, Storage, StorageOptions};
 use daybook_shards::ShardHandle;
@@ -57,6 +57,12 @@ async fn history(mut generator: Generator, never_accepted: &mut BTreeSet<&str>) 
         let shard = Shard::start(storage, machine, Arc::new(FixedClock(generator.i64(1))), options()).await.unwrap();
         let handle = handle.connected(shard.sender(), shard.status());
 
+        if start == 0 {
+            let sink =
+                CreateDefinition { kind: DefinitionKind::Sink, name: "sink".into(), text: "-".into(), uses: vec![] };
+            handle.propose(sink).await.unwrap().unwrap();
+            generator.sink_created = handle.definitions().get("sink").unwrap().created;
+        }
         if generator.flag() {
             generator.rules = RulesVersion::LATEST;
         }

@@ -1,7 +1,10 @@
 //! A partition's start offset advances, survives restarts and removes old files.
 
 use bytes::Bytes;
-use daybook_command::{Command, Outcome, TrimPartition, TrimRefusal};
+use daybook_command::{
+    Command, CreateDefinition, DefinitionKind, NeededRecords, Outcome, SinkChange, TrimPartition, TrimRefusal,
+    UpdateSink,
+};
 use daybook_record::Compression;
 use daybook_shards::ReadError;
 use daybook_types::{Offset, TimestampMs};
@@ -118,6 +121,28 @@ async fn age_and_size_move_the_start() {
     assert_eq!(log.read(kept).len(), 40 - kept.0 as usize);
     assert_eq!(retain(&log).await, 0);
     log.running.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_age_limit_waits_for_a_sink_and_the_size_limit_does_not() {
+    for (bytes, starts) in [("-1", 1..=13), ("15000", 14..=33)] {
+        let mut log = Log::open(1, &[DELETE, ("retention.ms", "1000"), ("retention.bytes", bytes)]).await;
+        fill(&mut log, 20).await;
+
+        let sink = CreateDefinition { kind: DefinitionKind::Sink, name: "s".into(), text: "-".into(), uses: vec![] };
+        propose(&log.running, sink.into()).await;
+        let created = log.running.shard.definitions().get("s").unwrap().created;
+        let needed = Some(NeededRecords { topic: partition().topic, from: vec![Offset(13)] });
+        let advance = SinkChange::Advance { epoch: 1, progress: Bytes::new(), needed, parked: vec![] };
+        for change in [SinkChange::Claim { epoch_min: 1 }, advance] {
+            propose(&log.running, UpdateSink { sink: "s".into(), created, change }.into()).await;
+        }
+
+        log = log.restart().await;
+        retain(&log).await;
+        assert!(starts.contains(&start(&log).0), "{}", start(&log));
+        log.running.stop().await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,7 +1,10 @@
 //! A random command of each kind.
 
 use daybook_command::*;
-use daybook_types::{Lsn, NodeId, Offset, Position, RulesVersion, StreamVersion, TopicName};
+use daybook_types::{
+    Lsn, NodeId, Offset, Position, RulesVersion, Schema, SchemaId, SchemaReference, SchemaType, SchemaVersion,
+    StreamVersion, TopicName,
+};
 
 use super::fields::Generator;
 
@@ -118,6 +121,12 @@ impl Generator {
             .into(),
             "delete_group_membership" => DeleteGroupMembership { group: self.group() }.into(),
             "expire_offsets" => ExpireOffsets { offsets: self.delete_offsets(), committed_until: self.time() }.into(),
+            "change_subject" => ChangeSubject {
+                subject: self.text(),
+                read_at: RegistryRevision(self.usually(u64::MAX, &[0, 1])),
+                change: self.subject_change(),
+            }
+            .into(),
             "put_member" => PutMember(self.member()).into(),
             "remove_member" => RemoveMember { node: self.member().node }.into(),
             "put_user" => PutUser {
@@ -142,14 +151,63 @@ impl Generator {
                 timely: Lsn(self.u64(1))..Lsn(self.u64(9)),
             }
             .into(),
+            "update_sink" => UpdateSink {
+                sink: "sink".to_owned(),
+                created: self.usually(self.sink_created, &[Lsn(0)]),
+                change: self.sink_change(),
+            }
+            .into(),
             "take_digest" => TakeDigest.into(),
             "change_definitions" => ChangeDefinitions {
                 expected: self.list(|this| (this.text(), Lsn(this.u64(1)))),
                 changes: self.list(Self::definition_change),
             }
             .into(),
+            "commit_writes" => self.commit_writes().into(),
             _ => panic!("add the command {name} to this list"),
         }
+    }
+
+    fn sink_change(&mut self) -> SinkChange {
+        let epoch = self.usually(1, &[0, u32::MAX]);
+        match self.pick(&[1, 2, 3, 4, 5, 6, 7]) {
+            1 => SinkChange::Claim { epoch_min: epoch },
+            2 => SinkChange::Advance {
+                epoch,
+                progress: self.bytes(),
+                needed: self
+                    .option(|this| NeededRecords { topic: this.topic(), from: this.list(|this| this.offset(1)) }),
+                parked: self.list(|this| (this.u64(1), this.option(Self::bytes))),
+            },
+            3 => SinkChange::Append { epoch, position: self.bytes(), batches: self.list(Self::append_batch) },
+            4 => SinkChange::Report { report: self.bytes() },
+            5 => SinkChange::Flush,
+            6 => SinkChange::Retry { id: self.option(|this| this.u64(1)) },
+            _ => SinkChange::Skip { id: self.option(|this| this.u64(1)) },
+        }
+    }
+
+    /// Most parts are usually absent, because any of them can cause a refusal.
+    fn commit_writes(&mut self) -> CommitWrites {
+        let mut commit = CommitWrites::default();
+        let parts =
+            ["append_batch", "create_topic", "delete_topic", "trim_partition", "end_transaction", "change_definitions"];
+        for name in self.list(|this| this.pick(&parts)) {
+            match self.command(name) {
+                Command::AppendBatch(append) => {
+                    let (checked_to, hashes) = (self.list(|this| this.offset(0)), self.list(|this| this.i32(1) as u32));
+                    commit.conditions.push(KeysUnchanged { topic: append.partition.topic, checked_to, hashes });
+                    commit.batches.push(append);
+                }
+                Command::CreateTopic(create) => commit.create_topics.push(create),
+                Command::DeleteTopic(delete) => commit.delete_topics.push(delete.id),
+                Command::TrimPartition(trim) => commit.truncate_topics.push(trim.partition.topic),
+                Command::EndTransaction(end) => commit.end = Some(end),
+                Command::ChangeDefinitions(changes) => commit.definitions = Some(changes),
+                other => unreachable!("{other:?}"),
+            }
+        }
+        commit
     }
 
     fn topic_name(&mut self) -> TopicName {
@@ -239,6 +297,38 @@ impl Generator {
             1 => DefinitionChange::Alter(self.alter_definition()),
             2 => DefinitionChange::Rename { name: self.text(), to: self.text() },
             _ => DefinitionChange::Drop(self.drop_definition()),
+        }
+    }
+
+    fn subject_change(&mut self) -> SubjectChange {
+        let version = |this: &mut Self| SchemaVersion(this.i32(1));
+        match self.pick(&[0, 1, 2, 3]) {
+            0 => SubjectChange::Delete { versions: self.list(version), is_permanent: self.flag() },
+            1 => SubjectChange::Configure(SubjectSettings {
+                compatibility: self.option(|this| this.pick(Compatibility::ALL)),
+                mode: self.option(|this| this.pick(SubjectMode::ALL)),
+                normalizes: self.option(Self::flag),
+                is_lenient: self.option(Self::flag),
+            }),
+            kind => {
+                let mut schema = Schema::new(self.pick(&SchemaType::ALL), self.text());
+                if kind == 3 {
+                    schema.annotations = self.option(Self::text);
+                    schema.references = self.list(|this| SchemaReference {
+                        name: this.text(),
+                        subject: this.text(),
+                        version: version(this),
+                    });
+                }
+
+                let id = self.option(|this| SchemaId(this.i32(1)));
+                SubjectChange::Register(NewVersion {
+                    version: version(self),
+                    id,
+                    guid: self.topic().0,
+                    schema: schema.into(),
+                })
+            }
         }
     }
 

@@ -32,6 +32,8 @@ pub struct Generator {
     producer: ProducerIdAllocated,
     /// The version that `UpgradeRules` requests. An unknown one stops apply by design.
     pub rules: RulesVersion,
+    /// The entry that created the sink named `sink`.
+    pub sink_created: daybook_types::Lsn,
 }
 
 impl Generator {
@@ -42,6 +44,7 @@ impl Generator {
             topics: Vec::new(),
             producer: ProducerIdAllocated { id: ProducerId(0), epoch: ProducerEpoch(0) },
             rules: RulesVersion::INITIAL,
+            sink_created: Default::default(),
         }
     }
 
