@@ -1,6 +1,7 @@
 //! The dataflow: its operators in topological order, and their state.
 
 mod failing_rows;
+mod stateless;
 
 use std::sync::Arc;
 
@@ -154,6 +155,14 @@ impl Dataflow {
         self.nodes.iter().filter_map(due_us).min()
     }
 
+    /// How far one step can move the clock towards `goal_us` if each operator may release about `rows` rows.
+    pub fn clock_limit_us(&mut self, goal_us: i64, rows: usize) -> Result<i64, DataflowError> {
+        self.nodes.iter_mut().try_fold(goal_us, |limit_us, running| match &mut running.node.operator {
+            NodeOperator::Source(_) => Ok(limit_us),
+            NodeOperator::Other(operator) => operator.clock_limit_us(limit_us, rows),
+        })
+    }
+
     /// Applies all `inputs` together and returns the change to the result. The change is consolidated: no row appears
     /// with both signs. The first step of a dataflow without state also returns the query's result for empty inputs.
     pub fn step(&mut self, inputs: Vec<(SourceId, Input)>) -> Result<ZBatch, DataflowError> {
@@ -166,7 +175,7 @@ impl Dataflow {
         }
         // A step that fails leaves some operators changed and some not.
         self.failed = true;
-        let change = self.run(inputs)?;
+        let change = self.run(inputs)?.consolidate(&self.codec)?;
         self.started = true;
         self.failed = false;
         Ok(change)
@@ -208,7 +217,7 @@ impl Dataflow {
 
         self.failures = failing_rows::collect(&mut self.nodes, &changes, &mut context)?;
         let Some(change) = changes.swap_remove(self.root) else { return Ok(ZBatch::empty(self.schema())) };
-        Ok(change.with_schema(&self.schema)?.consolidate(&self.codec)?)
+        Ok(change.with_schema(&self.schema)?)
     }
 
     /// Forgets the oldest deleted keys of a partition of a keyed source, while `is_final` accepts their offset and timestamp.

@@ -69,6 +69,11 @@ impl Window {
         }
     }
 
+    /// Records that nothing has changed between `oldest` and the first stored change. A sink can be anywhere in between.
+    pub fn extend_back_to(&mut self, oldest: Lsn) {
+        self.oldest = self.oldest.min(oldest);
+    }
+
     /// Changes that are not on disk yet.
     pub fn not_stored(&self) -> impl Iterator<Item = &Arc<Change>> {
         let last = self.stored.back().copied();

@@ -39,6 +39,7 @@ const TOPICS: &[u8] = b"topics";
 const REJECTED: &[u8] = b"rejected";
 const FAILURES: &[u8] = b"failures";
 const MISSED: &[u8] = b"missed";
+const OLDEST: &[u8] = b"oldest";
 /// Followed by the relation's id.
 const DECODER: &str = "decoder ";
 
@@ -105,8 +106,11 @@ impl<'a> Live<'a> {
         let key =
             ChangelogKey::new(codec.schema(), dataflow.unique_keys(), dataflow.key(), runner.definition.key.as_deref());
         let key = key.map_err(|error| RunError::Stalled(format!("{error}; set the option to existing columns")))?;
-        let changelog =
-            runner.definition.topic.as_ref().map(|(topic, partitions)| Changelog::new(topic, *partitions, key));
+        let changelog = runner
+            .definition
+            .topic
+            .as_ref()
+            .map(|(topic, partitions)| Changelog::new(topic, *partitions, key, runner.definition.format));
 
         let kept = Published {
             tables: tables.clone(),
@@ -214,6 +218,7 @@ impl<'a> Live<'a> {
             kept.failing.commit_into(&mut batch)?;
             let window = self.tables.table(WINDOW).map_err(state_failed)?;
             self.put_window(&window, kept, &mut batch)?;
+            batch.put(&meta, OLDEST, kept.window.oldest().0.to_be_bytes()).map_err(state_failed)?;
             let progress = Progress {
                 is_exact: self.is_exact,
                 was_exact: self.was_exact,
@@ -367,6 +372,10 @@ fn open_window(
     }
     let retain = runner.definition.retain;
     let mut window = Window::stored(changes, position.lsn, retain);
+    let oldest = tables.table(META).and_then(|meta| meta.get(OLDEST)).map_err(lost)?;
+    if let Some(oldest) = oldest.and_then(|mut bytes| bytes.try_get_u64().ok()) {
+        window.extend_back_to(Lsn(oldest));
+    }
     if !is_exact {
         window.restart(position.lsn);
     }

@@ -36,6 +36,8 @@ pub(crate) struct Shape {
     pub schema: SchemaRef,
     /// The columns that identify a row, if known.
     pub key: Option<Vec<usize>>,
+    /// Like `key`, but as the query expresses it, and known more often.
+    pub natural_key: Option<Vec<usize>>,
     pub operators: Vec<OperatorStatus>,
     /// Members can copy the state of a view from each other if this is equal.
     pub fingerprint: u64,
@@ -106,6 +108,7 @@ impl Compiled {
         Ok(Shape {
             schema: output_schema(&dataflow),
             key: dataflow.key(),
+            natural_key: dataflow.unique_keys().into_iter().next(),
             operators: dataflow.operators(),
             fingerprint,
             lineage: dataflow.fingerprint(),

@@ -261,6 +261,14 @@ impl Views {
         Ok(Box::new(futures::future::try_join_all(dumps).await?.into_iter().flatten()))
     }
 
+    pub(crate) fn shard(&self) -> &ShardClient {
+        &self.inner.shard
+    }
+
+    pub(crate) fn suspension(&self, id: u64) -> Option<String> {
+        self.inner.suspension(id)
+    }
+
     /// Checkpoints and stops all views.
     pub async fn close(self) {
         self.end(Stop::Close).await;

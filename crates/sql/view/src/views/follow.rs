@@ -22,6 +22,7 @@ use crate::error::ViewsError;
 use crate::links::{Links, Role, UpstreamLink};
 use crate::planner::Planner;
 use crate::shared::{Shared, Stop};
+use crate::sink_input::indexes_for_sinks;
 
 /// How long a replaced view remains for transactions, subscriptions and dependents that have not reached the switch.
 pub(crate) const REPLACED_KEPT: Duration = Duration::from_secs(60);
@@ -187,7 +188,9 @@ impl Set {
 
         let numbers =
             |columns: &Vec<String>| columns.iter().map(|column| shared.schema.index_of(column).ok()).collect();
-        let indexes = binding.indexes.values().filter_map(numbers).collect();
+        let of_sinks =
+            running.planned.iter().flat_map(|planned| indexes_for_sinks(&shared.name, &planned.shape, definitions));
+        let indexes = binding.indexes.values().filter_map(numbers).chain(of_sinks).collect();
 
         let old = self.replaced.iter().find(|(_, old)| Some(state_name(&old.dir)) == binding.replaces);
         let predecessor = old.map(|(_, old)| Arc::downgrade(&old.shared)).unwrap_or_default();

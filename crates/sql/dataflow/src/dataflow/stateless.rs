@@ -1,0 +1,33 @@
+//! Runs a query without state over single rows, and keeps track of which row each result comes from.
+
+use datafusion::arrow::array::RecordBatch;
+
+use super::{Dataflow, RunningNode};
+use crate::compile::NodeOperator;
+use crate::{DataflowError, Input, SourceId, ZBatch};
+
+impl Dataflow {
+    /// Whether each row of the result depends on exactly one row of the input.
+    pub fn is_stateless(&self) -> bool {
+        let maps_rows = |running: &RunningNode| match &running.node.operator {
+            NodeOperator::Source(_) => true,
+            NodeOperator::Other(operator) => !running.node.inputs.is_empty() && !operator.follows_time(),
+        };
+        self.nodes.iter().all(|running| running.node.append_only && running.states().is_empty() && maps_rows(running))
+    }
+
+    /// For a stateless query over one source. The weight of each result, and of each failure, is the number of its row in
+    /// `rows`, from 1. Results are in that order, and a row that has a failure has no results.
+    pub fn map_rows(&mut self, rows: RecordBatch) -> Result<ZBatch, DataflowError> {
+        let weights = (1..=rows.num_rows() as i64).collect();
+        let output = self.run(vec![(SourceId(0), Input::Changes(ZBatch { rows, weights }))])?;
+
+        let failed: hashbrown::HashSet<i64> = self.failures.iter().map(|failure| failure.weight).collect();
+        let mut order: Vec<_> =
+            (0..).zip(output.weights.iter().copied()).filter(|(_, row)| !failed.contains(row)).collect();
+        order.sort_by_key(|(_, row)| *row);
+
+        let (indices, weights) = order.into_iter().unzip();
+        Ok(output.take(indices, weights)?)
+    }
+}

@@ -1,0 +1,142 @@
+//! What a sink reads: the keys of a materialized view, or a query without state over records (decision 95).
+
+mod keyed_view;
+mod keys;
+mod record_query;
+
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::{Schema, SchemaRef};
+use daybook_command::{AlterDefinition, ChangeDefinitions};
+use daybook_query::{CreateView, SqlError};
+use daybook_shards::{DefinitionKind, Definitions};
+use daybook_sink::{SinkDefinition, SinkInput, SinkMode};
+use daybook_text::sqlstate;
+use daybook_types::TopicId;
+
+pub use self::keyed_view::{ChangedKeys, KeyRows, KeyedView};
+pub use self::keys::{RowKey, RowKeys};
+pub use self::record_query::{RecordQuery, RecordRows};
+use crate::binding::statement_of;
+use crate::compiled::Shape;
+use crate::{Draft, DraftError, Views};
+
+/// The rows of a sink.
+pub struct SinkPlan {
+    pub keys: RowKeys,
+    /// The topics from which the rows are computed.
+    pub topics: Vec<TopicId>,
+    pub feed: SinkFeed,
+}
+
+/// Where the rows of a sink come from.
+pub enum SinkFeed {
+    View(Box<KeyedView>),
+    /// A materialized view with this query, which must be created with the sink.
+    NewView(String),
+    /// The records of the only topic, as they are or through a query.
+    Records(Option<Box<RecordQuery>>),
+}
+
+impl Views {
+    /// Plans a sink whose input has the query `select`. The sink need not be in the log.
+    pub fn plan_sink(&self, sink: &SinkDefinition, select: String) -> Result<SinkPlan, SqlError> {
+        let planner = self.planner(self.shard().definitions());
+        if let Some(name) = view_of(sink, &planner.definitions) {
+            let shape = planner.shape_of(&name, false)?;
+            let keys = upsert_keys(sink, &shape)?;
+            let view = self.view(&name).ok_or_else(|| SqlError::unknown_relation(&name))?;
+            let feed = SinkFeed::View(Box::new(KeyedView::new(view, keys.clone())?));
+            return Ok(SinkPlan { keys, topics: self.topics_of(&shape)?, feed });
+        }
+
+        let (compiled, _) = planner.bind(&select)?;
+        let shape = compiled.shape()?;
+        let topics = self.topics_of(&shape)?;
+        let Some(query) = RecordQuery::of(self, sink, &compiled)?.filter(|_| sink.mode != Some(SinkMode::Upsert))
+        else {
+            return Ok(SinkPlan { keys: upsert_keys(sink, &shape)?, topics, feed: SinkFeed::NewView(select) });
+        };
+
+        let keys = RowKeys::named(&shape.schema, sink.key.as_deref().unwrap_or_default())?;
+        Ok(SinkPlan { keys, topics, feed: SinkFeed::Records(Some(Box::new(query))) })
+    }
+
+    /// If the table of a sink has gained columns, the change that builds the sink's own view again with them.
+    pub fn add_sink_columns(&self, sink: &SinkDefinition) -> Result<Option<ChangeDefinitions>, DraftError> {
+        let (definitions, name) = (self.shard().definitions(), sink.view_name());
+        let (SinkInput::Relation(_), Some(stored), Some(view)) =
+            (&sink.input, definitions.get(&name), self.view(&name))
+        else {
+            return Ok(None);
+        };
+
+        let text = statement_of(stored).to_owned();
+        let checked = self.check_with(&CreateView::parse(&text)?, Arc::clone(&definitions))?;
+        if view.shared.is_stopped() || checked.schema.fields().len() <= view.schema().fields().len() {
+            return Ok(None);
+        }
+        if let Some(cause) = self.rebuild_loss(&name, &|| false) {
+            return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, cause).into());
+        }
+
+        let mut draft = Draft::new(self.clone(), Arc::clone(&definitions));
+        draft.replace(AlterDefinition { kind: stored.kind, name, text, uses: checked.uses })?;
+        draft.finish()?;
+
+        let expected = draft.expected(&definitions)?.into_iter().collect();
+        Ok(Some(ChangeDefinitions { expected, changes: draft.changes().cloned().collect() }))
+    }
+
+    /// The materialized view that a sink reads, if any.
+    pub fn view_of_sink(&self, sink: &SinkDefinition) -> Option<crate::ViewHandle> {
+        self.view(&view_of(sink, &self.shard().definitions())?)
+    }
+
+    fn topics_of(&self, shape: &Shape) -> Result<Vec<TopicId>, SqlError> {
+        let catalog = self.shard().catalog();
+        let topics: Result<Vec<_>, _> = shape.all_inputs.iter().map(|input| input.topics(&catalog)).collect();
+        Ok(topics
+            .map_err(|error| SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, error.to_string()))?
+            .concat())
+    }
+}
+
+/// The indexes through which the sinks of the view `name` find the rows of a key.
+pub(crate) fn indexes_for_sinks(name: &str, shape: &Shape, definitions: &Definitions) -> Vec<Vec<usize>> {
+    let users = definitions.users(name).filter(|user| user.kind == DefinitionKind::Sink);
+    let sinks = users.filter_map(|sink| SinkDefinition::parse(&sink.text).ok());
+    let readers = sinks.filter(|sink| view_of(sink, definitions).as_deref() == Some(name));
+
+    let keys = readers.filter_map(|sink| upsert_keys(&sink, shape).ok());
+    keys.filter(|keys| !keys.include(shape.key.as_deref())).map(|keys| keys.columns().to_vec()).collect()
+}
+
+fn view_of(sink: &SinkDefinition, definitions: &Definitions) -> Option<String> {
+    let named = if let SinkInput::Relation(name) = &sink.input { Some(name.clone()) } else { None };
+    let is_view =
+        |name: &String| definitions.get(name).is_some_and(|found| found.kind == DefinitionKind::MaterializedView);
+    [sink.view_name()].into_iter().chain(named).find(is_view)
+}
+
+fn upsert_keys(sink: &SinkDefinition, shape: &Shape) -> Result<RowKeys, SqlError> {
+    if sink.mode == Some(SinkMode::Append) {
+        return Err(SqlError::unsupported(
+            "mode = 'append' needs a topic, an append-only table, or a query without state over one",
+        )
+        .with_hint("use upserts; or give a materialized view the option topic, and append FROM TOPIC"));
+    }
+
+    match (&sink.key, &shape.natural_key) {
+        (Some(names), _) => RowKeys::named(&shape.schema, names),
+        (None, Some(columns)) => RowKeys::new(&shape.schema, columns.clone()),
+        (None, None) => Err(SqlError::invalid_parameter("no columns are known to identify a row of the sink")
+            .with_hint("name them, as in key = 'shop, id'")),
+    }
+}
+
+fn nullable(schema: &Schema) -> SchemaRef {
+    Arc::new(Schema::new(Vec::from_iter(
+        schema.fields().iter().map(|field| field.as_ref().clone().with_nullable(true)),
+    )))
+}

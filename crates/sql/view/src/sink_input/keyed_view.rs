@@ -1,0 +1,191 @@
+//! Reads a view by the key of a sink: which keys have changed, and which row each of them has at an LSN.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use datafusion::arrow::array::RecordBatch;
+use datafusion::arrow::compute::interleave;
+use datafusion::arrow::error::ArrowError;
+use daybook_query::SqlError;
+use daybook_types::{Lsn, TimestampMs};
+use hashbrown::{HashMap, HashSet};
+
+use super::keys::{RowKey, RowKeys, batch_of};
+use crate::change_history::{Change, HistoryGap};
+use crate::links::Role;
+use crate::row_codec::RowCodec;
+use crate::shared::Published;
+use crate::{SnapshotError, ViewHandle};
+
+/// A lookup ends with the key that reaches this size.
+const LOOKUP_BYTES: usize = 8 * 1024 * 1024;
+
+/// All methods block. [`SnapshotError::NotYet`] means that the caller should wait for the view.
+pub struct KeyedView {
+    pub view: ViewHandle,
+    keys: RowKeys,
+    /// Its places are those of the result or of the index.
+    codec: RowCodec,
+    uses_index: bool,
+    copies: u64,
+}
+
+/// The keys that any step up to `lsn` has changed, even if a later one has changed them back.
+pub struct ChangedKeys {
+    pub lsn: Lsn,
+    pub keys: HashSet<RowKey>,
+    pub has_steps: bool,
+}
+
+/// One row for each of the first keys of a lookup.
+pub struct KeyRows {
+    pub rows: RecordBatch,
+    /// How many different rows have the key. With none, the other columns are NULL.
+    pub counts: Vec<usize>,
+}
+
+/// What a lookup copies while it holds the view's lock.
+#[derive(Default)]
+struct Found {
+    /// The current rows, with their multiplicities.
+    rows: HashMap<Box<[u8]>, i64>,
+    counts: Vec<usize>,
+    later: Vec<Arc<Change>>,
+}
+
+impl KeyedView {
+    pub(super) fn new(view: ViewHandle, keys: RowKeys) -> Result<Self, SqlError> {
+        let uses_index = !keys.include(view.key().as_deref());
+        let place = if uses_index { Some(keys.columns().to_vec()) } else { view.key() };
+        if super::nullable(&view.schema()) != *keys.schema() {
+            return Err(SqlError::new(
+                daybook_text::sqlstate::SERIALIZATION_FAILURE,
+                "the view was changed; try again",
+            ));
+        }
+
+        let codec = RowCodec::new(Arc::clone(keys.schema()), place)
+            .map_err(|error| SqlError::unsupported(error.to_string()))?;
+        Ok(Self { copies: view.shared.copies.load(Ordering::Acquire), view, keys, codec, uses_index })
+    }
+
+    /// Views with the same identity have the same keys and rows at the same LSN, on every member.
+    pub fn identity(&self) -> u64 {
+        let report = self.view.shared.about.lock().report;
+        let parts = [report.fingerprint, report.missed.checksum].into_iter();
+        let parts = parts.chain(self.keys.columns().iter().map(|column| *column as u64));
+        xxhash_rust::xxh3::xxh3_64(&Vec::from_iter(parts.flat_map(u64::to_be_bytes)))
+    }
+
+    /// The latest LSN at which keys can be looked up, which is at least `lsn_min`.
+    pub fn latest(&self, lsn_min: Lsn) -> Result<Lsn, SnapshotError> {
+        let shared = &self.view.shared;
+        self.readable(shared.kept.read().as_ref(), lsn_min.max(shared.named_since())).map(|kept| kept.lsn)
+    }
+
+    /// Makes the current state the one that later changes must continue.
+    pub fn restart(&mut self) {
+        self.copies = self.view.shared.copies.load(Ordering::Acquire);
+    }
+
+    /// The keys that have changed after `after`. The target may have rows of any LSN up to `sent`, so a step that skips
+    /// one of those is a gap too.
+    pub fn changed_keys(&self, after: Lsn, sent: Lsn) -> Result<ChangedKeys, SnapshotError> {
+        let shared = &self.view.shared;
+        let guard = shared.kept.read();
+        let kept = self.readable(guard.as_ref(), after.max(sent))?;
+        let (lsn, changes) = (kept.lsn, self.changes_after(kept, after)?);
+        drop(guard);
+
+        shared.check_failure(lsn)?;
+        if let Some(step) = changes.iter().find(|step| step.skips_lsns && step.after < sent) {
+            return Err(shared.gone(sent, HistoryGap::Skipped { before: step.after, after: step.lsn }));
+        }
+
+        let mut keys = HashSet::new();
+        for change in &changes {
+            keys.extend(self.keys.of(&change.batch.rows).map_err(|error| shared.unreadable(error))?);
+        }
+        Ok(ChangedKeys { lsn, keys, has_steps: !changes.is_empty() })
+    }
+
+    /// The rows at `at` of as many of the distinct `keys` as fit into a batch, and at least of the first.
+    pub fn rows(&self, at: Lsn, keys: &[RowKey]) -> Result<KeyRows, SnapshotError> {
+        let unreadable = |error| self.view.shared.unreadable(error);
+        let deleted = self.keys.to_rows(keys).map_err(unreadable)?;
+        let found = self.find(at, &deleted)?;
+        self.assemble(keys, &deleted, found).map_err(unreadable)
+    }
+
+    fn find(&self, at: Lsn, keys: &RecordBatch) -> Result<Found, SnapshotError> {
+        let shared = &self.view.shared;
+        let places = self.codec.encode(keys).map_err(|error| shared.unreadable(error))?;
+
+        let guard = shared.kept.read();
+        let kept = self.readable(guard.as_ref(), at)?;
+        let (mut found, mut bytes) = (Found { later: self.changes_after(kept, at)?, ..Found::default() }, 0);
+        while found.counts.len() < keys.num_rows() && bytes < LOOKUP_BYTES {
+            let place = places.place(found.counts.len());
+            let rows = if self.uses_index {
+                kept.indexes
+                    .rows(&kept.result, self.keys.columns(), &place)
+                    .map_err(|error| shared.unreadable(error))?
+            } else {
+                Some(kept.result.get(&place).map_err(|error| shared.unreadable(error))?.to_vec())
+            };
+
+            // An index does not return very many rows.
+            found.counts.push(if rows.is_some() { 0 } else { 2 });
+            found.rows.extend(rows.into_iter().flatten().inspect(|(row, _)| bytes += row.len()));
+        }
+        Ok(found)
+    }
+
+    fn assemble(&self, keys: &[RowKey], deleted: &RecordBatch, found: Found) -> Result<KeyRows, ArrowError> {
+        let Found { mut rows, mut counts, later } = found;
+        let wanted: HashMap<&[u8], usize> = keys.iter().map(|key| &**key).zip(0..counts.len()).collect();
+        for change in later {
+            let (encoded, keys) = (self.codec.encode(&change.batch.rows)?, self.keys.of(&change.batch.rows)?);
+            for row in (0..keys.len()).filter(|row| wanted.contains_key(&*keys[*row])) {
+                *rows.entry_ref(encoded.row(row)).or_default() -= change.batch.weights[row];
+            }
+        }
+
+        let present = self.codec.decode(rows.iter().filter(|(_, count)| **count > 0).map(|(row, _)| &**row))?;
+        let mut picked = Vec::from_iter((0..counts.len()).map(|key| (0, key)));
+        for (row, key) in self.keys.of(&present)?.iter().enumerate() {
+            if let Some(&key) = wanted.get(&**key) {
+                (picked[key], counts[key]) = ((1, row), counts[key] + 1);
+            }
+        }
+
+        let pairs = deleted.columns().iter().zip(present.columns());
+        let columns = pairs.map(|(deleted, present)| interleave(&[&**deleted, &**present], &picked));
+        Ok(KeyRows { rows: batch_of(self.keys.schema(), columns.collect::<Result<_, _>>()?, counts.len())?, counts })
+    }
+
+    fn readable<'k>(&self, kept: Option<&'k Published>, at: Lsn) -> Result<&'k Published, SnapshotError> {
+        let shared = &self.view.shared;
+        if let Role::Replaced { at, .. } = shared.links().role {
+            return Err(shared.replaced(at));
+        }
+        shared.readable(kept.filter(|kept| !self.uses_index || kept.indexes.is_complete(self.keys.columns())), at)
+    }
+
+    fn changes_after(&self, kept: &Published, lsn: Lsn) -> Result<Vec<Arc<Change>>, SnapshotError> {
+        let shared = &self.view.shared;
+        if lsn < shared.named_since() || shared.copies.load(Ordering::Acquire) != self.copies {
+            return Err(shared.gone(lsn, HistoryGap::Before { oldest: kept.lsn }));
+        }
+        Ok(kept.window.after(lsn).map_err(|gap| shared.gone(lsn, gap))?.cloned().collect())
+    }
+}
+
+impl ViewHandle {
+    /// The time of the first change after `lsn`, or `Some(None)` if there is none. `None` if that is no longer known.
+    pub fn first_change_after(&self, lsn: Lsn) -> Option<Option<TimestampMs>> {
+        let kept = self.shared.kept.read();
+        let mut changes = kept.as_ref()?.window.after(lsn).ok()?;
+        Some(changes.find(|change| !change.batch.is_empty()).map(|change| change.time))
+    }
+}

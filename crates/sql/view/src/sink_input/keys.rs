@@ -1,0 +1,89 @@
+//! The keys of a sink's rows as bytes.
+
+use std::sync::Arc;
+
+use datafusion::arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions, new_null_array};
+use datafusion::arrow::datatypes::{Schema, SchemaRef};
+use datafusion::arrow::error::ArrowError;
+use daybook_dataflow::with_one_zero;
+use daybook_query::SqlError;
+use daybook_text::sqlstate;
+
+use crate::row_codec::RowCodec;
+
+/// Equal keys have equal bytes.
+pub type RowKey = Box<[u8]>;
+
+/// The columns of a sink, and those of its key.
+#[derive(Clone)]
+pub struct RowKeys {
+    schema: SchemaRef,
+    columns: Vec<usize>,
+    codec: Arc<RowCodec>,
+}
+
+impl RowKeys {
+    pub fn named(schema: &Schema, names: &[String]) -> Result<Self, SqlError> {
+        let find = |name: &String| {
+            let message = format!("key: the input of the sink has no column \"{name}\"");
+            schema.index_of(name).map_err(|_| SqlError::new(sqlstate::UNDEFINED_COLUMN, message))
+        };
+        Self::new(schema, names.iter().map(find).collect::<Result<_, _>>()?)
+    }
+
+    pub(super) fn new(schema: &Schema, columns: Vec<usize>) -> Result<Self, SqlError> {
+        let mut names = hashbrown::HashSet::new();
+        if let Some(field) = schema.fields().iter().find(|field| !names.insert(field.name())) {
+            let message = format!("column \"{}\" specified more than once", field.name());
+            return Err(SqlError::new(sqlstate::DUPLICATE_COLUMN, message).with_hint("rename one with AS"));
+        }
+
+        let schema = super::nullable(schema);
+        let codec = schema.project(&columns).and_then(|key| RowCodec::new(Arc::new(key), None));
+        Ok(Self {
+            codec: Arc::new(codec.map_err(|error| SqlError::unsupported(format!("key: {error}")))?),
+            schema,
+            columns,
+        })
+    }
+
+    /// Every column is nullable.
+    pub fn schema(&self) -> &SchemaRef {
+        &self.schema
+    }
+
+    pub fn columns(&self) -> &[usize] {
+        &self.columns
+    }
+
+    /// The key of each row.
+    pub fn of(&self, rows: &RecordBatch) -> Result<Vec<RowKey>, ArrowError> {
+        let columns = self.columns.iter().map(|column| with_one_zero(rows.column(*column))).collect();
+        let encoded = self.codec.encode(&batch_of(self.codec.schema(), columns, rows.num_rows())?)?;
+        Ok((0..rows.num_rows()).map(|row| encoded.row(row).into()).collect())
+    }
+
+    /// Rows with these keys, and NULL in the other columns.
+    pub(super) fn to_rows(&self, keys: &[RowKey]) -> Result<RecordBatch, ArrowError> {
+        let values = self.codec.decode(keys.iter().map(|key| &**key))?;
+        let mut columns =
+            Vec::from_iter(self.schema.fields().iter().map(|field| new_null_array(field.data_type(), keys.len())));
+        for (column, values) in self.columns.iter().zip(values.columns()) {
+            columns[*column] = Arc::clone(values);
+        }
+        batch_of(&self.schema, columns, keys.len())
+    }
+
+    /// Whether a key determines the place at which a view with the key `stored` keeps its row.
+    pub(super) fn include(&self, stored: Option<&[usize]>) -> bool {
+        stored.is_some_and(|stored| stored.iter().all(|column| self.columns.contains(column)))
+    }
+}
+
+pub(super) fn batch_of(schema: &SchemaRef, columns: Vec<ArrayRef>, rows: usize) -> Result<RecordBatch, ArrowError> {
+    RecordBatch::try_new_with_options(
+        Arc::clone(schema),
+        columns,
+        &RecordBatchOptions::new().with_row_count(Some(rows)),
+    )
+}

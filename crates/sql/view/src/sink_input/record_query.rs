@@ -1,0 +1,90 @@
+//! A query without state over one topic. It has no stored result: the same records always give the same rows.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use datafusion::arrow::array::RecordBatch;
+use datafusion::arrow::datatypes::SchemaRef;
+use daybook_account::{Account, Owner};
+use daybook_dataflow::{Dataflow, StateTables};
+use daybook_query::SqlError;
+use daybook_record::DecodedRecords;
+use daybook_relation::{Decoder, Relation};
+use daybook_shards::ShardClient;
+use daybook_sink::SinkDefinition;
+use daybook_text::sqlstate;
+use daybook_types::{Offset, PartitionId};
+
+use super::keys::batch_of;
+use crate::Views;
+use crate::compiled::{Compiled, output_schema, refused};
+
+pub struct RecordQuery {
+    shard: ShardClient,
+    relation: Arc<Relation>,
+    decoder: Decoder,
+    dataflow: Dataflow,
+    schema: SchemaRef,
+    /// A query that ends the process is suspended, like that of a view.
+    account: Account,
+}
+
+/// The rows of some records, in the order of those records.
+pub struct RecordRows {
+    pub rows: RecordBatch,
+    /// For each row, its record.
+    pub offsets: Vec<Offset>,
+    /// The records that have no rows because the query fails over them: their values as JSON, and the error.
+    pub failures: BTreeMap<Offset, (String, String)>,
+}
+
+impl RecordQuery {
+    /// `None` if the query needs state, or does not read exactly one topic.
+    pub(super) fn of(views: &Views, sink: &SinkDefinition, compiled: &Compiled) -> Result<Option<Self>, SqlError> {
+        let ([relation], []) = (&compiled.inputs[..], &compiled.views[..]) else { return Ok(None) };
+        let dataflow = compiled.dataflow(StateTables::in_memory()).map_err(refused)?;
+        if relation.is_keyed() || !dataflow.is_stateless() || matches!(**relation, Relation::Events { topic: None, .. })
+        {
+            return Ok(None);
+        }
+
+        let id = sink.id.as_u64_pair().0.max(1);
+        if let Some(reason) = views.suspension(id) {
+            return Err(failed(reason));
+        }
+
+        Ok(Some(Self {
+            shard: views.shard().clone(),
+            relation: Arc::clone(relation),
+            decoder: relation.decoder(views.shard()).map_err(failed)?,
+            schema: super::nullable(&output_schema(&dataflow)),
+            dataflow,
+            account: Account::open(Owner::View { id, name: sink.view_name(), is_planning: false }),
+        }))
+    }
+
+    /// Unless `is_repeated`, the records must follow the earlier ones of their partition.
+    pub fn rows(
+        &mut self,
+        records: &DecodedRecords,
+        partition: PartitionId,
+        is_repeated: bool,
+    ) -> Result<RecordRows, SqlError> {
+        let mut fresh = is_repeated.then(|| self.relation.decoder(&self.shard)).transpose().map_err(failed)?;
+        let decoder = fresh.as_mut().unwrap_or(&mut self.decoder);
+        let decoded = self.account.run(|| decoder.decode_chunk(records, partition)).map_err(failed)?;
+        let output = self.account.run(|| self.dataflow.map_rows(decoded.rows)).map_err(failed)?;
+
+        let offset_of = |number: i64| decoded.offsets[number as usize - 1];
+        let failures = self.dataflow.take_failures().into_iter();
+        Ok(RecordRows {
+            rows: batch_of(&self.schema, output.rows.columns().to_vec(), output.len()).map_err(failed)?,
+            offsets: output.weights.into_iter().map(offset_of).collect(),
+            failures: failures.map(|failure| (offset_of(failure.weight), (failure.row, failure.message))).collect(),
+        })
+    }
+}
+
+fn failed(cause: impl ToString) -> SqlError {
+    SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, cause.to_string())
+}
