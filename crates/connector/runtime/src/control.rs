@@ -1,0 +1,209 @@
+//! Answers the statements about sinks. All except `VERIFY` use only the log, and so work on every member.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use daybook_command::SinkChange;
+use daybook_shards::{Definition, DefinitionKind, ShardClient, StoredSink};
+use daybook_sink::{ConnectorPolicy, ParkedRow, SinkControl, SinkDefinition, SinkState, SinkStatus, Verification};
+use daybook_sink_target::{SinkMode, TargetKind};
+use daybook_text::{SqlError, sqlstate};
+use daybook_types::{Lsn, TimestampMs};
+use daybook_view::{SinkFeed, Views};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::fault::Fault;
+use crate::parking::Parked;
+use crate::progress::{Progress, Report, SinkLog, from_json};
+use crate::runner::{Environment, connect};
+use crate::supervisor::Supervisor;
+use crate::topic_target;
+use crate::upserts::VerifyRequest;
+
+/// A caller that has waited this long asks for a commit. A sink does not store its progress over other entries otherwise.
+const FLUSH_DELAY: Duration = Duration::from_millis(25);
+/// The least time between two looks at the position.
+const WAIT_INTERVAL: Duration = Duration::from_millis(2);
+
+/// The sinks of a shard. Clones are cheap.
+#[derive(Clone)]
+pub struct Sinks(Arc<Supervisor>);
+
+impl Sinks {
+    /// Runs the defined sinks whenever this node leads. Each has its own directory in `scratch`.
+    pub fn start(
+        shard: ShardClient,
+        views: Views,
+        policy: ConnectorPolicy,
+        scratch: PathBuf,
+        kinds: &'static [TargetKind],
+    ) -> Self {
+        Self(Supervisor::start(Environment { shard, views, policy, scratch, kinds }))
+    }
+
+    /// Stops all sinks. What they have not committed is sent again at the next start.
+    pub async fn close(&self) {
+        self.0.close().await;
+    }
+
+    fn shard(&self) -> &ShardClient {
+        &self.0.environment.shard
+    }
+
+    fn definition(&self, name: &str) -> Result<Arc<Definition>, SqlError> {
+        let found = self.shard().definitions().get(name).filter(|found| found.kind == DefinitionKind::Sink).cloned();
+        found.ok_or_else(|| SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("sink \"{name}\" does not exist")))
+    }
+
+    fn log(&self, name: &str) -> Result<SinkLog, SqlError> {
+        Ok(SinkLog::new(self.shard().clone(), &*self.definition(name)?))
+    }
+
+    fn status(&self, definition: &Definition) -> Result<SinkStatus, SqlError> {
+        let (sink, stored) = (SinkDefinition::parse(&definition.text)?, self.shard().sink(definition.name.clone()));
+        let (progress, report): (Progress, Report) = (from_json(&stored.progress)?, from_json(&stored.report)?);
+
+        // If the first missing change is unknown, it is not older than the last commit.
+        let since = self.first_missing_change(&sink, &stored, &progress).unwrap_or(Some(TimestampMs::NONE));
+        let since = since.map(|time| if time.0 > 0 { time } else { progress.committed_at.max(definition.created_at) });
+        let own_lag_ms = since.map_or(0, |time| u64::try_from(self.shard().now().0 - time.0).unwrap_or(0));
+        let view_lag_ms = self.0.environment.views.view_of_sink(&sink).map_or(0, |view| view.status().lag_ms);
+
+        Ok(SinkStatus {
+            name: sink.name,
+            state: if sink.paused { SinkState::Paused } else { report.state },
+            lsn: progress.committed.map(|committed| committed.lsn),
+            lag_ms: Some(own_lag_ms.max(view_lag_ms)),
+            rows_written: progress.rows_written,
+            parked_rows: stored.parked_count,
+            last_error: report.error,
+        })
+    }
+
+    /// Its time, or `Some(None)` if the target lacks nothing. `None` if that is unknown.
+    fn first_missing_change(
+        &self,
+        sink: &SinkDefinition,
+        stored: &StoredSink,
+        progress: &Progress,
+    ) -> Option<Option<TimestampMs>> {
+        let committed = progress.committed.as_ref()?;
+        let Some(needed) = &stored.needed else {
+            return self.0.environment.views.view_of_sink(sink)?.first_change_after(committed.lsn);
+        };
+
+        let offsets = committed.offsets.iter().copied().chain(std::iter::repeat(0));
+        if self.shard().cut_of(&[needed.topic]).partitions().zip(offsets).all(|((_, cut), next)| next >= cut.end.0) {
+            return Some(None);
+        }
+        Some(self.shard().cuts_after(committed.lsn, vec![needed.topic], 1)?.first().map(|cut| cut.time))
+    }
+
+    /// A writer of upserts deletes the keys that it does not have.
+    fn refuse_second_writer(&self, sink: &SinkDefinition, mode: SinkMode) -> Result<(), SqlError> {
+        let (views, definitions) = (&self.0.environment.views, self.shard().definitions());
+        let sinks =
+            definitions.of_kind(DefinitionKind::Sink).filter_map(|other| SinkDefinition::parse(&other.text).ok());
+        let mut others = sinks.filter(|other| other.name != sink.name && other.written_topic() == sink.written_topic());
+
+        if others.any(|other| mode == SinkMode::Upsert || views.view_of_sink(&other).is_some())
+            || views.all().iter().any(|view| view.status().topic.as_deref() == sink.written_topic())
+        {
+            return Err(SqlError::invalid_parameter("another sink or a view already writes to this topic")
+                .with_hint("choose another topic; only sinks that append can share one"));
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl SinkControl for Sinks {
+    fn view_needed(&self, sink: &SinkDefinition) -> Result<Option<String>, SqlError> {
+        let feed = self.0.environment.plan(sink)?.feed;
+        Ok(if let SinkFeed::NewView(select) = feed { Some(select) } else { None })
+    }
+
+    async fn check(&self, sink: &SinkDefinition, _: bool) -> Result<Vec<String>, SqlError> {
+        let environment = &self.0.environment;
+        let options = sink.resolve(&environment.policy)?;
+        let ((kind, spec), inputs) = {
+            let plan = environment.plan(sink)?;
+            (environment.target_of(sink, &plan, &options)?, plan.topics)
+        };
+
+        let checked = if let Some(kind) = kind {
+            connect(kind, spec).await.map(drop).map_err(Fault::from)
+        } else {
+            self.refuse_second_writer(sink, spec.mode)?;
+            topic_target::prepare(self.shard(), &spec, &inputs).await.map(drop)
+        };
+        checked
+            .map_err(SqlError::from)
+            .map_err(|error| SqlError { message: options.redact(&error.message), ..error })?;
+        Ok(Vec::new())
+    }
+
+    fn statuses(&self) -> Result<Vec<SinkStatus>, SqlError> {
+        self.shard().definitions().of_kind(DefinitionKind::Sink).map(|sink| self.status(sink)).collect()
+    }
+
+    fn parked(&self, name: &str) -> Result<Vec<ParkedRow>, SqlError> {
+        let rows = self.shard().parked_rows(name.to_owned()).into_iter().map(|(id, stored)| {
+            let Parked { is_delete, lsn, time, shown, reason, .. } = Parked::decode(&stored.row)?;
+            let is_complete = serde_json::from_str::<serde::de::IgnoredAny>(&shown).is_ok();
+            let row = if is_complete { shown } else { serde_json::json!({ "beginning": shown }).to_string() };
+            Ok(ParkedRow { id, lsn, parked_at: time, is_delete, row, reason })
+        });
+        rows.collect()
+    }
+
+    async fn retry(&self, name: &str, id: Option<u64>) -> Result<u64, SqlError> {
+        Ok(self.log(name)?.update(SinkChange::Retry { id }).await?)
+    }
+
+    async fn skip(&self, name: &str, id: Option<u64>) -> Result<u64, SqlError> {
+        Ok(self.log(name)?.update(SinkChange::Skip { id }).await?)
+    }
+
+    async fn verify(&self, name: &str, repairs: bool) -> Result<Verification, SqlError> {
+        let sink = SinkDefinition::parse(&self.definition(name)?.text)?;
+        if self.0.environment.views.view_of_sink(&sink).is_none() {
+            return Err(SqlError::unsupported(format!("sink \"{name}\" appends, and only upserts can be verified")));
+        }
+
+        let stopped = || {
+            SqlError::new(
+                sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                format!("sink \"{name}\" is paused or was interrupted"),
+            )
+            .with_hint("try again when daybook.sinks shows it as running")
+        };
+        let (requests, (answer, answered)) = (self.0.requests_of(name).ok_or_else(stopped)?, oneshot::channel());
+        requests.send(VerifyRequest { repairs, answer }).await.map_err(|_| stopped())?;
+        answered.await.map_err(|_| stopped())?
+    }
+
+    async fn wait(&self, name: &str, lsn: Lsn) -> Result<(), SqlError> {
+        self.shard().wait_applied(lsn).await;
+        let started = Instant::now();
+
+        loop {
+            let (log, applied) = (self.log(name)?, self.shard().applied());
+            let stored = log.stored();
+            let progress: Progress = from_json(&stored.progress)?;
+            if stored.restored_ends.is_none() && progress.committed.is_some_and(|committed| committed.lsn >= lsn) {
+                return Ok(());
+            }
+
+            // A request that fails during a change of the leader is repeated.
+            if stored.flush_requested < lsn && started.elapsed() >= FLUSH_DELAY {
+                let _ = log.update(SinkChange::Flush).await;
+            }
+            sleep((started.elapsed() / 16).clamp(WAIT_INTERVAL, FLUSH_DELAY)).await;
+            let _ = timeout(FLUSH_DELAY, self.shard().wait_applied(applied.next())).await;
+        }
+    }
+}

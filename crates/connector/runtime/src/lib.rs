@@ -1,0 +1,25 @@
+//! Runs sinks on the leader: feeds, positions, retries, parking, verification and status (decisions 93 to 95).
+//!
+//! `supervisor` starts a `runner` for each sink, which connects again after every fault. During one connection, `upserts`
+//! or `appends` reads the input, and `writer` keeps the target and the log in step.
+//!
+//! Invariants: a row is sent only after the log durably says that rows of its LSN may be in the target. A refused row is in
+//! the log before the target's position passes it. No rows are queued: the input is read when the target is ready.
+
+mod appends;
+mod control;
+mod fault;
+mod parking;
+mod progress;
+mod records;
+mod runner;
+mod supervisor;
+mod target_rows;
+mod topic_target;
+mod upserts;
+mod writer;
+
+pub use control::Sinks;
+
+#[cfg(test)]
+mod tests;

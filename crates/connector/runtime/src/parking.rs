@@ -1,0 +1,184 @@
+//! The parked rows of a running sink.
+//!
+//! An upsert is parked as its key and an append as its offset, so a retry reads the row again, whatever its size and its
+//! columns are by then. A row that is sent again stays in the log until that write is committed.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+
+use bytes::Bytes;
+use daybook_shards::StoredParkedRow;
+use daybook_sink_target::{Origin, TargetError};
+use daybook_types::{Lsn, TimestampMs};
+use daybook_view::RowKey;
+use serde::{Deserialize, Serialize};
+
+use crate::fault::Fault;
+use crate::progress::unreadable;
+
+const FORMAT_VERSION: u8 = 1;
+const ROWS_MAX: usize = 10_000;
+const BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Of the shown row, and of the reason.
+const TEXT_BYTES_MAX: usize = 1024;
+/// The ordinal of a parked record whose rows are unknown.
+pub(crate) const WHOLE_RECORD: u32 = u32::MAX;
+pub(crate) const WAITING: &str = "it waits for an earlier parked row with the same key";
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) enum RowId {
+    Upsert(RowKey),
+    Append(Origin),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Parked {
+    pub row: RowId,
+    /// A hash of the key of an append whose order matters.
+    pub order_key: Option<u128>,
+    /// Whether the target has not seen it, because an earlier row with its key is parked.
+    pub is_waiting: bool,
+    pub is_delete: bool,
+    pub lsn: Lsn,
+    pub time: TimestampMs,
+    pub shown: String,
+    pub reason: String,
+}
+
+#[derive(Default)]
+pub(crate) struct Parking {
+    rows: BTreeMap<u64, Parked>,
+    ids: HashMap<RowId, u64>,
+    /// Those that were sent again since the last commit.
+    delivered: BTreeMap<u64, RowId>,
+    retried: BTreeSet<u64>,
+    /// What the log lacks.
+    changes: BTreeMap<u64, Option<Bytes>>,
+    bytes: usize,
+}
+
+impl Parked {
+    pub fn decode(bytes: &[u8]) -> Result<Self, Fault> {
+        match bytes {
+            [FORMAT_VERSION, rest @ ..] => postcard::from_bytes(rest).map_err(unreadable),
+            _ => Err(unreadable("a parked row has an unknown format")),
+        }
+    }
+
+    pub fn origin(&self) -> Option<Origin> {
+        if let RowId::Append(origin) = self.row { Some(origin) } else { None }
+    }
+
+    fn bytes(&self) -> usize {
+        self.shown.len() + self.reason.len() + if let RowId::Upsert(key) = &self.row { key.len() } else { 0 }
+    }
+}
+
+impl Parking {
+    pub fn restore(stored: BTreeMap<u64, StoredParkedRow>) -> Result<Self, Fault> {
+        let mut parking = Self::default();
+        for (id, StoredParkedRow { row, is_retried }) in stored {
+            parking.insert(id, Parked::decode(&row)?);
+            parking.retried.extend(is_retried.then_some(id));
+        }
+        Ok(parking)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
+    pub fn contains(&self, row: &RowId) -> bool {
+        self.ids.contains_key(row)
+    }
+
+    /// Includes the rows whose delivery is not committed yet.
+    pub fn origins(&self) -> impl Iterator<Item = Origin> {
+        self.ids.keys().filter_map(|row| if let RowId::Append(origin) = row { Some(*origin) } else { None })
+    }
+
+    /// The keys whose later appends must wait.
+    pub fn blocked_keys(&self) -> HashSet<u128> {
+        self.rows.values().filter_map(|parked| parked.order_key).collect()
+    }
+
+    /// A row that was parked before keeps its id.
+    pub fn park(&mut self, mut parked: Parked, last_id: &mut u64) -> Result<(), Fault> {
+        (parked.shown, parked.reason) = (shortened(&parked.shown), shortened(&parked.reason));
+        self.deliver(&parked.row);
+        if self.rows.len() >= ROWS_MAX || self.bytes + parked.bytes() > BYTES_MAX {
+            return Err(TargetError::Invalid(format!(
+                "too many rows would be parked (at most {ROWS_MAX} rows or {} MiB); correct the cause, then retry or skip \
+                 the parked rows. The next reason is: {}",
+                BYTES_MAX >> 20,
+                parked.reason
+            ))
+            .into());
+        }
+
+        let id = self.ids.get(&parked.row).copied().unwrap_or(*last_id + 1);
+        *last_id = id.max(*last_id);
+        let encoded = postcard::to_extend(&parked, vec![FORMAT_VERSION]).expect("a vector takes any value");
+        self.changes.insert(id, Some(encoded.into()));
+        self.delivered.remove(&id);
+        self.insert(id, parked);
+        Ok(())
+    }
+
+    /// The next commit removes the row, unless it is parked again.
+    pub fn deliver(&mut self, row: &RowId) {
+        if let Some((id, parked)) = self.ids.get(row).and_then(|id| self.rows.remove_entry(id)) {
+            self.bytes -= parked.bytes();
+            self.retried.remove(&id);
+            self.delivered.insert(id, parked.row);
+        }
+    }
+
+    pub fn deliver_where(&mut self, is_chosen: impl Fn(u64, &Parked) -> bool) {
+        let chosen = self.rows.iter().filter(|(id, parked)| is_chosen(**id, parked));
+        Vec::from_iter(chosen.map(|(_, parked)| parked.row.clone())).iter().for_each(|row| self.deliver(row));
+    }
+
+    pub fn delivered(&self) -> Vec<u64> {
+        self.delivered.keys().copied().collect()
+    }
+
+    pub fn remove_delivered(&mut self) {
+        for (id, row) in std::mem::take(&mut self.delivered) {
+            self.ids.remove(&row);
+            self.changes.insert(id, None);
+        }
+    }
+
+    /// The rows to send now, oldest first. Those behind a refused row follow only after it was accepted or skipped.
+    pub fn due(&self) -> Vec<RowId> {
+        let (mut due, mut blocked) = (Vec::new(), HashSet::new());
+        for (id, parked) in &self.rows {
+            if (parked.is_waiting || self.retried.contains(id))
+                && parked.order_key.is_none_or(|key| !blocked.contains(&key))
+            {
+                due.push(parked.row.clone());
+            }
+            blocked.extend(parked.order_key.filter(|_| !parked.is_waiting));
+        }
+        due
+    }
+
+    pub fn has_changes(&self) -> bool {
+        !self.changes.is_empty() || !self.delivered.is_empty()
+    }
+
+    pub fn take_changes(&mut self) -> Vec<(u64, Option<Bytes>)> {
+        std::mem::take(&mut self.changes).into_iter().collect()
+    }
+
+    fn insert(&mut self, id: u64, parked: Parked) {
+        self.bytes += parked.bytes();
+        self.ids.insert(parked.row.clone(), id);
+        self.rows.insert(id, parked);
+    }
+}
+
+pub(crate) fn shortened(text: &str) -> String {
+    let end = text.floor_char_boundary(TEXT_BYTES_MAX);
+    text[..end].replace('\0', "\\0") + if end < text.len() { "…" } else { "" }
+}

@@ -1,0 +1,150 @@
+//! What the log stores about a sink (`docs/formats/sinks.md`), and where a new connection continues.
+
+use bytes::Bytes;
+use daybook_command::{SinkChange, UpdateSink};
+use daybook_shards::{Definition, ShardClient, StoredSink};
+use daybook_sink::SinkState;
+use daybook_sink_target::{Epoch, SinkPosition, TargetError, WriteVersion};
+use daybook_types::{Lsn, Offset, TimestampMs};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::fault::Fault;
+
+/// Reads and changes the stored state of one sink.
+#[derive(Clone)]
+pub(crate) struct SinkLog {
+    pub shard: ShardClient,
+    pub name: String,
+    created: Lsn,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Progress {
+    /// The last epoch that may have written.
+    pub epoch: Epoch,
+    pub generation: u64,
+    /// What the rows of this generation come from.
+    pub basis: Option<Basis>,
+    /// The offsets at which this generation began.
+    pub start: Vec<i64>,
+    /// The last commit that is known to have succeeded, advanced over input that needed no write. `None` during a load.
+    pub committed: Option<SinkPosition>,
+    pub committed_at: TimestampMs,
+    /// The target has no row from after this LSN.
+    pub sent: Lsn,
+    /// Parked rows that are delivered if the commit with this version has succeeded.
+    pub delivering: Option<(WriteVersion, Vec<u64>)>,
+    pub last_parked_id: u64,
+    pub rows_written: u64,
+}
+
+/// If this changes, all rows are sent again.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Basis {
+    /// Identifies the view's result or the topic.
+    pub input: u64,
+    pub reloads: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Report {
+    pub state: SinkState,
+    pub error: Option<String>,
+}
+
+impl SinkLog {
+    pub fn new(shard: ShardClient, sink: &Definition) -> Self {
+        Self { shard, name: sink.name.clone(), created: sink.created }
+    }
+
+    pub fn stored(&self) -> StoredSink {
+        self.shard.sink(self.name.clone())
+    }
+
+    pub async fn update(&self, change: SinkChange) -> Result<u64, Fault> {
+        let applied = self.shard.propose(UpdateSink { sink: self.name.clone(), created: self.created, change }).await?;
+        self.shard.wait_applied(applied.lsn).await;
+        Ok(applied.answer?)
+    }
+
+    /// Returns false if the log already has this report.
+    pub async fn report(&self, state: SinkState, error: Option<String>) -> Result<bool, Fault> {
+        let report = to_json(&Report { state, error });
+        if self.stored().report == report {
+            return Ok(false);
+        }
+        self.update(SinkChange::Report { report }).await.map(|_| true)
+    }
+}
+
+impl Progress {
+    /// Where upserts continue if the target has the position `found`. `None` if it must be loaded.
+    pub fn resume_upserts(&self, found: Option<&SinkPosition>, is_restored: bool) -> Option<SinkPosition> {
+        let found =
+            found.filter(|found| found.generation == self.generation && !is_restored && !self.is_behind(found))?;
+        match &self.committed {
+            Some(committed) if committed.version > found.version => None,
+            Some(committed) if committed.version == found.version => Some(committed.clone()),
+            _ => Some(found.clone()),
+        }
+    }
+
+    /// Where appends continue. Begins a generation if offsets that the target has seen will be used again.
+    pub fn resume_appends(
+        &mut self,
+        found: Option<&SinkPosition>,
+        restored_ends: Option<&[Offset]>,
+        epoch: Epoch,
+    ) -> SinkPosition {
+        let mut position = match found {
+            Some(found) if found.generation >= self.generation => found.clone(),
+            Some(_) => SinkPosition { offsets: self.start.clone(), ..SinkPosition::default() },
+            None => SinkPosition::default(),
+        };
+        let committed = self.committed.clone().unwrap_or_default();
+        if committed.version == position.version {
+            position = committed.clone();
+        }
+
+        // If a copy of the data directory was started, it is unknown where the histories part.
+        let ends = match restored_ends {
+            Some(ends) => ends.iter().map(|end| end.0).collect(),
+            None if found.is_some_and(|found| found.generation >= self.generation && self.is_behind(found)) => {
+                committed.offsets
+            }
+            None => return position,
+        };
+        self.begin_generation(epoch);
+        self.start = position.offsets.iter().zip(ends).map(|(next, end)| end.min(*next)).collect();
+        SinkPosition { offsets: self.start.clone(), ..SinkPosition::default() }
+    }
+
+    /// The epoch makes the number higher than those of lost entries.
+    pub fn begin_generation(&mut self, epoch: Epoch) {
+        self.generation = (self.generation + 1).max(epoch.0.into());
+        (self.committed, self.start) = (None, Vec::new());
+    }
+
+    /// Whether the target has a commit that this log has never announced.
+    fn is_behind(&self, found: &SinkPosition) -> bool {
+        found.version.epoch() > self.epoch || found.generation > self.generation || found.lsn > self.sent
+    }
+}
+
+pub(crate) fn to_json(value: &impl Serialize) -> Bytes {
+    serde_json::to_vec(value).expect("plain values become JSON").into()
+}
+
+/// The default if nothing is stored.
+pub(crate) fn from_json<T: DeserializeOwned + Default>(bytes: &[u8]) -> Result<T, Fault> {
+    if bytes.is_empty() { Ok(T::default()) } else { serde_json::from_slice(bytes).map_err(unreadable) }
+}
+
+pub(crate) fn unreadable(cause: impl std::fmt::Display) -> Fault {
+    TargetError::Invalid(format!(
+        "the stored state of the sink can't be read: {cause}; drop the sink and create it again"
+    ))
+    .into()
+}

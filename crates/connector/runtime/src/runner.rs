@@ -1,0 +1,234 @@
+//! Runs one sink: plans it, connects and claims its target, and starts again after every fault.
+
+use std::convert::Infallible;
+use std::panic::AssertUnwindSafe;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use daybook_command::SinkChange;
+use daybook_shards::ShardClient;
+use daybook_sink::{ConnectorPolicy, SinkDefinition, SinkInput, SinkOptions, SinkState};
+use daybook_sink_target::{
+    Epoch, SinkMode, TLS_OPTIONS, Target, TargetError, TargetKind, TargetOptions, TargetSpec, record_schema,
+};
+use daybook_text::{SqlError, sqlstate};
+use daybook_view::{RowKeys, SinkFeed, SinkPlan, Views};
+use daybook_world::Backoff;
+use futures::FutureExt;
+use tokio::sync::mpsc;
+
+use crate::fault::Fault;
+use crate::parking::shortened;
+use crate::progress::SinkLog;
+use crate::supervisor::DefinitionVersions;
+use crate::topic_target::{self, TopicTarget};
+use crate::upserts::VerifyRequest;
+use crate::writer::Connection;
+use crate::{appends, upserts};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_secs(3);
+/// The least pause after a fault that someone must correct.
+const FAILED_PAUSE: Duration = Duration::from_secs(1);
+/// An epoch is at least the seconds since this time (2026), so it exceeds those of lost entries and of dropped sinks.
+const EPOCH_START_SECONDS: i64 = 1_767_225_600;
+const EPOCH_MAX: u32 = i32::MAX as u32;
+
+/// What all sinks of a node share.
+pub(crate) struct Environment {
+    pub shard: ShardClient,
+    pub views: Views,
+    pub policy: ConnectorPolicy,
+    pub scratch: PathBuf,
+    pub kinds: &'static [TargetKind],
+}
+
+pub(crate) struct Runner {
+    pub environment: Arc<Environment>,
+    pub sink: SinkDefinition,
+    pub versions: DefinitionVersions,
+    /// Fenced to one term.
+    pub log: SinkLog,
+    pub requests: mpsc::Receiver<VerifyRequest>,
+}
+
+impl Runner {
+    /// Blocks between its waits, so it needs a thread of its own.
+    pub async fn run(mut self) -> Infallible {
+        let (mut backoff, mut fenced_by) = (Backoff::new(PAUSE_MIN, PAUSE_MAX), Epoch(0));
+        loop {
+            let (started, mut options) = (Instant::now(), None);
+            let error: TargetError =
+                match AssertUnwindSafe(self.connect_and_write(fenced_by, &mut options)).catch_unwind().await {
+                    Ok(Err(fault)) => fault.into(),
+                    Err(_) => {
+                        TargetError::invalid("an internal error has stopped the sink; the server's log has the details")
+                    }
+                };
+
+            let (state, pause_min) = match error {
+                TargetError::Invalid(_) => (SinkState::Failed, FAILED_PAUSE),
+                TargetError::Unavailable(_) => (SinkState::Retrying, Duration::ZERO),
+                TargetError::Fenced(epoch) => {
+                    fenced_by = epoch;
+                    (SinkState::Retrying, Duration::ZERO)
+                }
+            };
+            let message = error.to_string();
+            self.report(state, shortened(&options.map_or_else(|| message.clone(), |options| options.redact(&message))))
+                .await;
+
+            if started.elapsed() > PAUSE_MAX {
+                backoff.reset();
+            }
+            tokio::time::sleep(backoff.next_pause().max(pause_min)).await;
+        }
+    }
+
+    async fn report(&mut self, state: SinkState, error: String) {
+        while let Ok(request) = self.requests.try_recv() {
+            let _ = request.answer.send(Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, &error)));
+        }
+
+        match self.log.report(state, Some(error.clone())).await {
+            Ok(false) => {}
+            _ if state == SinkState::Failed => tracing::error!(sink = self.sink.name, error, "sink has failed"),
+            _ => tracing::warn!(sink = self.sink.name, error, "sink will retry"),
+        }
+    }
+
+    async fn connect_and_write(
+        &mut self,
+        fenced_by: Epoch,
+        resolved: &mut Option<SinkOptions>,
+    ) -> Result<Infallible, Fault> {
+        let (environment, log) = (&self.environment, self.log.clone());
+        let options = resolved.insert(self.sink.resolve(&environment.policy)?).clone();
+        self.add_columns().await?;
+
+        let plan = environment.plan(&self.sink)?;
+        let (kind, spec) = environment.target_of(&self.sink, &plan, &options)?;
+        let scratch = spec.scratch_directory.clone();
+        let mut target = match kind {
+            Some(kind) => connect(kind, spec).await?,
+            None => Box::new(TopicTarget::connect(log.clone(), spec, &plan.topics).await?),
+        };
+
+        let epoch = self.next_epoch(fenced_by).await?;
+        let found = target.claim(epoch).await?;
+        if let Some(used) = found.as_ref().map(|found| found.version.epoch()).filter(|used| *used >= epoch) {
+            return Err(TargetError::Fenced(used).into());
+        }
+
+        let SinkDefinition { id: sink, reloads, .. } = self.sink;
+        let connection = Connection {
+            target,
+            log,
+            sink,
+            reloads,
+            versions: self.versions.clone(),
+            keys: plan.keys,
+            options,
+            epoch,
+            found,
+        };
+        match (plan.feed, &plan.topics[..]) {
+            (SinkFeed::View(view), _) => upserts::run(connection, *view, scratch, &mut self.requests).await,
+            (SinkFeed::Records(query), [topic]) => appends::run(connection, *topic, query).await,
+            _ => {
+                Err(TargetError::invalid("its input now needs stored state; drop the sink and create it again").into())
+            }
+        }
+    }
+
+    async fn add_columns(&self) -> Result<(), Fault> {
+        match self.environment.views.add_sink_columns(&self.sink) {
+            Ok(Some(change)) => self.log.shard.propose(change).await?.answer.map_err(TargetError::unavailable)?,
+            Ok(None) => {}
+            Err(error) => {
+                tracing::warn!(sink = self.sink.name, %error, "sink continues with the earlier columns of its table")
+            }
+        }
+        Ok(())
+    }
+
+    /// Only a node that still leads can outbid the epoch that it has seen in the target.
+    async fn next_epoch(&self, fenced_by: Epoch) -> Result<Epoch, Fault> {
+        if fenced_by.0 >= EPOCH_MAX / 4 * 3 {
+            return Err(
+                TargetError::invalid("the epoch in the target is damaged; delete the sink's position there").into()
+            );
+        }
+
+        let seconds = (self.log.shard.now().0 / 1000 - EPOCH_START_SECONDS).clamp(0, (EPOCH_MAX / 2).into());
+        let epoch_min = (fenced_by.0 + 1).max(seconds as u32);
+        Ok(Epoch(self.log.update(SinkChange::Claim { epoch_min }).await? as u32))
+    }
+}
+
+pub(crate) async fn connect(kind: &TargetKind, spec: TargetSpec) -> Result<Box<dyn Target>, TargetError> {
+    let connected = tokio::time::timeout(CONNECT_TIMEOUT, (kind.connect)(spec)).await;
+    connected.map_err(|_| TargetError::Unavailable(format!("the target has not answered for {CONNECT_TIMEOUT:?}")))?
+}
+
+impl Environment {
+    pub fn plan(&self, sink: &SinkDefinition) -> Result<SinkPlan, SqlError> {
+        let SinkInput::Topic(name) = &sink.input else {
+            return self.views.plan_sink(sink, sink.input.select().unwrap_or_default());
+        };
+        if sink.mode == Some(daybook_sink::SinkMode::Upsert) {
+            return Err(SqlError::unsupported("the records of a topic can only be appended")
+                .with_hint("for upserts, create a table with a key over the topic"));
+        }
+
+        let unknown = || SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("topic \"{name}\" does not exist"));
+        let topics = vec![self.shard.catalog().topic(name).ok_or_else(unknown)?.id];
+        let keys = RowKeys::named(&record_schema(), sink.key.as_deref().unwrap_or(&["key".to_owned()]))?;
+        Ok(SinkPlan { keys, topics, feed: SinkFeed::Records(None) })
+    }
+
+    /// The kind is `None` for a topic of this cluster.
+    pub fn target_of(
+        &self,
+        sink: &SinkDefinition,
+        plan: &SinkPlan,
+        options: &SinkOptions,
+    ) -> Result<(Option<&'static TargetKind>, TargetSpec), SqlError> {
+        let kind = self.kinds.iter().find(|kind| kind.names.contains(&&*sink.kind));
+        if kind.is_none() && sink.written_topic().is_none() {
+            let names = Vec::from_iter(self.kinds.iter().flat_map(|kind| kind.names).copied().chain(["topic"]));
+            return Err(SqlError::new(
+                sqlstate::UNDEFINED_OBJECT,
+                format!("\"{}\" is not a kind of target", sink.kind),
+            )
+            .with_hint(format!("the kinds are {}", names.join(", "))));
+        }
+
+        let known = kind
+            .map_or(topic_target::OPTIONS.to_vec(), |kind| [kind.options, kind.secret_options, TLS_OPTIONS].concat());
+        if let Some(name) = options.values().keys().find(|name| !known.contains(&name.as_str())) {
+            return Err(SqlError::invalid_parameter(format!("a sink into {} has no option \"{name}\"", sink.kind))
+                .with_hint(format!("the options are mode, key, {}", known.join(", "))));
+        }
+
+        let spec = TargetSpec {
+            id: sink.id,
+            name: sink.name.clone(),
+            mode: if matches!(plan.feed, SinkFeed::Records(_)) { SinkMode::Append } else { SinkMode::Upsert },
+            schema: Arc::clone(plan.keys.schema()),
+            key: plan.keys.columns().to_vec(),
+            is_records: matches!(plan.feed, SinkFeed::Records(None)),
+            options: TargetOptions(options.values().clone()),
+            files_directory: self.policy.directory.clone(),
+            may_use_aws_role: self.policy.may_use_aws_role,
+            scratch_directory: self.scratch_of(sink),
+        };
+        Ok((kind, spec))
+    }
+
+    pub fn scratch_of(&self, sink: &SinkDefinition) -> PathBuf {
+        self.scratch.join(sink.id.to_string())
+    }
+}

@@ -1,0 +1,6 @@
+mod appends;
+mod harness;
+mod memory_target;
+mod resume;
+mod topics;
+mod upserts;

@@ -1,0 +1,154 @@
+//! A target in memory that fails on request. Upserts are visible before their commit; appends are transactional.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use daybook_sink_target::{
+    Contents, Epoch, RefusedRow, SinkBatch, SinkPosition, StoredRow, Target, TargetError, TargetKind, TargetSpec,
+    WriteVersion,
+};
+use parking_lot::Mutex;
+
+pub const KINDS: &[TargetKind] = &[TargetKind {
+    names: &["memory"],
+    options: &["store", "interval"],
+    secret_options: &[],
+    connect: |spec| {
+        Box::pin(async {
+            let store = store(spec.options.required("store")?);
+            Ok(Box::new(Memory { store, spec, pending: Vec::new() }) as _)
+        })
+    },
+}];
+
+static STORES: Mutex<BTreeMap<String, Arc<Mutex<Store>>>> = Mutex::new(BTreeMap::new());
+
+#[derive(Default)]
+pub struct Store {
+    pub rows: BTreeMap<String, String>,
+    pub appended: Vec<String>,
+    pub epoch: Epoch,
+    pub position: Option<SinkPosition>,
+    pub loads: usize,
+    pub written: usize,
+    /// Rows that contain this text are refused.
+    pub refuses: Option<&'static str>,
+    pub is_down: bool,
+    /// The next commit takes the store down, before or after it has taken effect.
+    pub crash: Option<Crash>,
+    /// How many more batches are taken. Further ones wait.
+    pub batches_left: Option<usize>,
+    version: WriteVersion,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub enum Crash {
+    BeforeCommit,
+    AfterCommit,
+}
+
+struct Memory {
+    store: Arc<Mutex<Store>>,
+    spec: TargetSpec,
+    pending: Vec<String>,
+}
+
+pub fn store(name: &str) -> Arc<Mutex<Store>> {
+    Arc::clone(STORES.lock().entry(name.to_owned()).or_default())
+}
+
+impl Store {
+    fn check(&self) -> Result<(), TargetError> {
+        if self.is_down { Err(TargetError::unavailable("the store is down")) } else { Ok(()) }
+    }
+}
+
+impl Memory {
+    fn pairs(&self, batch: &SinkBatch) -> impl Iterator<Item = (String, String)> + use<> {
+        let (keys, values) = (batch.json_of(&self.spec.key).unwrap(), batch.json().unwrap());
+        (0..batch.deletes.len()).map(move |row| (keys.object(row).unwrap(), values.object(row).unwrap()))
+    }
+}
+
+#[async_trait]
+impl Target for Memory {
+    async fn claim(&mut self, epoch: Epoch) -> Result<Option<SinkPosition>, TargetError> {
+        let mut store = self.store.lock();
+        store.check()?;
+        store.epoch = epoch.max(store.epoch);
+        if store.epoch > epoch { Err(TargetError::Fenced(store.epoch)) } else { Ok(store.position.clone()) }
+    }
+
+    async fn write(&mut self, batch: &SinkBatch) -> Result<Vec<RefusedRow>, TargetError> {
+        super::harness::until(|| self.store.lock().batches_left != Some(0)).await;
+        let (mut store, mut refused) = (self.store.lock(), Vec::new());
+        store.check()?;
+        store.batches_left = store.batches_left.map(|left| left.saturating_sub(1));
+        assert!(std::mem::replace(&mut store.version, batch.version) < batch.version);
+
+        for (row, (key, value)) in self.pairs(batch).enumerate() {
+            store.written += 1;
+            if store.refuses.is_some_and(|text| value.contains(text)) {
+                refused.push(RefusedRow { row, reason: "not wanted".to_owned() });
+            } else if !batch.origins.is_empty() {
+                self.pending.push(value);
+            } else if batch.deletes[row] {
+                store.rows.remove(&key);
+            } else {
+                store.rows.insert(key, value);
+            }
+        }
+        Ok(refused)
+    }
+
+    async fn commit(&mut self, position: &SinkPosition) -> Result<(), TargetError> {
+        let mut store = self.store.lock();
+        store.check()?;
+        if store.crash != Some(Crash::BeforeCommit) {
+            store.appended.append(&mut self.pending);
+            store.position = Some(position.clone());
+        }
+        store.is_down = store.crash.take().is_some();
+        store.check()
+    }
+
+    async fn begin_load(&mut self, _: WriteVersion) -> Result<(), TargetError> {
+        self.store.lock().loads += 1;
+        Ok(())
+    }
+
+    fn contents(&mut self) -> Option<&mut dyn Contents> {
+        Some(self)
+    }
+
+    fn commit_interval(&self) -> Duration {
+        self.spec.options.duration("interval").unwrap().unwrap_or_default()
+    }
+
+    fn batch_rows_max(&self) -> usize {
+        10
+    }
+}
+
+#[async_trait]
+impl Contents for Memory {
+    async fn scan(&mut self, restart: bool) -> Result<Option<Vec<StoredRow>>, TargetError> {
+        Ok(restart.then(|| self.store.lock().rows.clone().into_iter().map(stored).collect()))
+    }
+
+    async fn expected(&mut self, batch: &SinkBatch) -> Result<Vec<Option<StoredRow>>, TargetError> {
+        Ok(self.pairs(batch).map(stored).map(Some).collect())
+    }
+
+    async fn remove(&mut self, ids: &[Bytes], _: WriteVersion) -> Result<(), TargetError> {
+        self.store.lock().rows.retain(|key, _| !ids.iter().any(|id| id == key));
+        Ok(())
+    }
+}
+
+fn stored((key, value): (String, String)) -> StoredRow {
+    StoredRow { id: key.into(), value: Some(value.into()) }
+}

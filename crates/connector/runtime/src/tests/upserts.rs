@@ -1,0 +1,176 @@
+//! Upserts through outages, crashes, refusals and changed definitions.
+
+use daybook_sink::{SinkControl, SinkState};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
+use super::harness::{Node, until};
+use super::memory_target::Crash;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_target_equals_its_query_after_random_faults() {
+    let (mut node, mut rng) = (Node::start().await, StdRng::seed_from_u64(1));
+    let query = "(SELECT v, count(*) AS n FROM t GROUP BY v)";
+    node.create_sink(query, "").await;
+
+    for step in 1..=60 {
+        let (id, value) = (rng.random_range(0..8), rng.random_range(0..6));
+        node.sql(&format!("DELETE FROM t WHERE id = {id}")).await;
+        node.sql(&format!("INSERT INTO t VALUES ({id}, '{value}')")).await;
+        match rng.random_range(0..10) {
+            0 => node.store.lock().crash = Some(Crash::BeforeCommit),
+            1 => node.store.lock().crash = Some(Crash::AfterCommit),
+            2 => node = node.crash(rng.random_range(1..20)).await,
+            3 => node.checkpoint_views().await,
+            _ => node.store.lock().is_down = false,
+        }
+
+        if step % 15 == 0 {
+            node.store.lock().crash = None;
+            node.store.lock().is_down = false;
+            node.assert_equals(&format!("{query} q")).await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_uncommitted_row_is_removed_although_its_changes_cancel() {
+    for (steps_behind_max, loads) in [(100, 1), (1, 2)] {
+        let mut node = Node::start().await;
+        node.create_sink("t", "").await;
+        node.assert_equals("t").await;
+        node.sql(r#"SELECT * FROM "(sink) s""#).await;
+        node.checkpoint_views().await;
+
+        node.store.lock().crash = Some(Crash::BeforeCommit);
+        node.sql("INSERT INTO t VALUES (1, 'a')").await;
+        until(|| node.sinks.statuses().unwrap()[0].state == SinkState::Retrying).await;
+        node.sql("DELETE FROM t WHERE id = 1").await;
+        assert_eq!(node.store.lock().rows.len(), 1);
+
+        let mut node = node.crash(steps_behind_max).await;
+        node.store.lock().is_down = false;
+        node.assert_equals("t").await;
+        assert_eq!(node.store.lock().loads, loads);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_the_history_has_ended_only_differences_are_written() {
+    let mut node = Node::start().await;
+    node.sql("INSERT INTO t SELECT n, 'a' FROM generate_series(1, 300) AS g(n)").await;
+    node.sql("CREATE MATERIALIZED VIEW m WITH (retain = '1 change') AS SELECT * FROM t").await;
+    node.create_sink("m", "").await;
+    node.assert_equals("m").await;
+
+    node.sql("ALTER SINK s PAUSE").await;
+    node.sql("DELETE FROM t WHERE id <= 5").await;
+    node.sql("UPDATE t SET v = 'b' WHERE id = 6").await;
+    assert_eq!(node.store.lock().rows.len(), 300);
+
+    node.sql("ALTER SINK s RESUME").await;
+    node.assert_equals("m").await;
+    let store = node.store.lock();
+    assert_eq!((store.loads, store.written), (2, 301));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_load_can_take_longer_than_the_history() {
+    let mut node = Node::start().await;
+    node.sql("INSERT INTO t SELECT n, 'a' FROM generate_series(1, 300) AS g(n)").await;
+    node.sql("CREATE MATERIALIZED VIEW m WITH (retain = '3 changes') AS SELECT * FROM t").await;
+    node.store.lock().batches_left = Some(0);
+    node.create_sink("m", "").await;
+
+    for id in 1..=8 {
+        node.store.lock().batches_left = Some(3);
+        until(|| node.store.lock().batches_left == Some(0)).await;
+        node.sql(&format!("UPDATE t SET id = -id WHERE id = {}", id * 30)).await;
+        node.sql("SELECT count(*) FROM m").await;
+    }
+
+    node.store.lock().batches_left = None;
+    node.assert_equals("m").await;
+    assert_eq!(node.store.lock().loads, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_row_is_parked_until_it_is_replaced_skipped_or_retried() {
+    let mut node = Node::start().await;
+    node.store.lock().refuses = Some("bad");
+    node.create_sink("t", "").await;
+    node.sql("INSERT INTO t VALUES (1, 'bad'), (2, 'bad'), (3, 'bad'), (4, 'a')").await;
+    assert_eq!(node.delivered().await, ["4|a"]);
+
+    let mut node = node.crash(100).await;
+    node.sql("UPDATE t SET v = 'b' WHERE id = 1").await;
+    assert_eq!(node.delivered().await, ["1|b", "4|a"]);
+    assert_eq!(node.parked_reasons(), ["not wanted"; 2]);
+
+    let first = node.sinks.parked("s").unwrap().remove(0);
+    assert_eq!(first.row, r#"{"id":2,"v":"bad"}"#);
+    node.store.lock().refuses = None;
+    node.sql(&format!("ALTER SINK s SKIP {}", first.id)).await;
+    node.sql("ALTER SINK s RETRY").await;
+    assert_eq!(node.delivered().await, ["1|b", "3|bad", "4|a"]);
+    assert!(node.parked_reasons().is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_with_several_rows_is_parked_until_one_remains() {
+    let mut node = Node::start().await;
+    node.sql("INSERT INTO t VALUES (1, 'a'), (2, 'a'), (3, 'b')").await;
+    node.create_sink("t", ", key = 'v'").await;
+    assert_eq!(node.delivered().await, ["3|b"]);
+    assert!(node.parked_reasons()[0].contains("several different rows"));
+
+    node.sql("DELETE FROM t WHERE id = 1").await;
+    node.assert_equals("t").await;
+    assert!(node.parked_reasons().is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn verify_finds_and_repairs_differences() {
+    let mut node = Node::start().await;
+    node.sql("INSERT INTO t VALUES (1, 'a'), (2, 'b'), (3, 'c')").await;
+    node.create_sink("t", "").await;
+    node.assert_equals("t").await;
+
+    node.store.lock().rows.pop_first();
+    node.store.lock().rows.extend([r#"{"id":2}"#, "other"].map(|key| (key.to_owned(), String::new())));
+    for (repairs, repaired) in [(false, 0), (true, 3)] {
+        let found = node.sinks.verify("s", repairs).await.unwrap();
+        assert_eq!((found.rows, found.missing, found.different, found.extra, found.repaired), (3, 1, 1, 1, repaired));
+    }
+    node.assert_equals("t").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_added_column_reaches_the_target() {
+    let mut node = Node::start().await;
+    node.sql("INSERT INTO t VALUES (1, 'a')").await;
+    node.create_sink("t", "").await;
+    node.assert_equals("t").await;
+
+    node.sql("ALTER TABLE t ADD COLUMN w int").await;
+    node.sql("INSERT INTO t VALUES (2, 'b', 7)").await;
+    assert_eq!(node.delivered().await, ["1|a|null", "2|b|7"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replaced_view_and_a_target_from_a_lost_history_are_loaded() {
+    let mut node = Node::start().await;
+    node.sql("INSERT INTO t VALUES (1, 'a'), (2, 'b')").await;
+    node.sql("CREATE MATERIALIZED VIEW m AS SELECT count(*) AS n FROM t").await;
+    node.create_sink("m", "").await;
+    assert_eq!(node.delivered().await, ["2"]);
+
+    node.sql("CREATE OR REPLACE MATERIALIZED VIEW m AS SELECT count(*) AS n, max(v) AS v FROM t").await;
+    assert_eq!(node.delivered().await, ["2|b"]);
+
+    node.store.lock().epoch.0 += 1_000_000;
+    node.store.lock().position.as_mut().unwrap().lsn.0 += 1000;
+    node.store.lock().rows.clear();
+    let mut node = node.crash(100).await;
+    assert_eq!(node.delivered().await, ["2|b"]);
+}

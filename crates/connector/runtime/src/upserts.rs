@@ -1,0 +1,162 @@
+//! Keeps a target equal to a view. Each round sends the rows, at one LSN, of the keys that have changed since the last.
+
+mod load;
+mod verify;
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use daybook_types::Lsn;
+use daybook_view::{ChangedKeys, KeyRows, KeyedView, RowKey, SnapshotError};
+use tokio::sync::mpsc;
+
+pub(crate) use self::verify::VerifyRequest;
+use crate::fault::Fault;
+use crate::parking::RowId;
+use crate::target_rows::{Comparison, TargetRows};
+use crate::writer::{Connection, Writer};
+
+/// How often a view that is being built is asked again.
+const VIEW_INTERVAL: Duration = Duration::from_millis(20);
+/// A lookup holds the lock of the view, and undoes all later changes.
+const LOOKUP_KEYS_MAX: usize = 16_384;
+const SHARED_KEY: &str = "several different rows have this key; correct them, or choose a key that identifies a row";
+
+struct Upserts {
+    writer: Writer,
+    view: KeyedView,
+    scratch: PathBuf,
+    /// During a load: the rows that the target had before, and that the load has not reached yet.
+    old_rows: Option<TargetRows>,
+}
+
+pub(crate) async fn run(
+    connection: Connection,
+    view: KeyedView,
+    scratch: PathBuf,
+    requests: &mut mpsc::Receiver<VerifyRequest>,
+) -> Result<Infallible, Fault> {
+    let applied = connection.log.shard.applied();
+    let mut progress = view.view.lsn();
+    when_readable(|| view.latest(applied)).await?;
+
+    let writer = Writer::resume(connection, view.identity(), None).await?;
+    let mut sink = Upserts { writer, view, scratch, old_rows: None };
+    if sink.writer.progress.committed.is_none() {
+        sink.load().await?;
+    }
+
+    let mut request = None;
+    loop {
+        progress.borrow_and_update();
+        let has_read = sink.round().await?;
+
+        if let Some(request) = request.take().or_else(|| requests.try_recv().ok()) {
+            sink.answer(request).await?;
+        } else if has_read {
+            sink.writer.pace().await;
+        } else {
+            let input = async {
+                tokio::select! {
+                    _ = progress.changed() => {}
+                    received = requests.recv() => request = received,
+                }
+            };
+            sink.writer.idle(input).await?;
+        }
+    }
+}
+
+impl Upserts {
+    /// Returns whether there was anything to read.
+    async fn round(&mut self) -> Result<bool, Fault> {
+        let changed = self.changed_keys().await;
+        if let Err(Fault::Gap(cause)) = &changed {
+            tracing::info!(sink = self.writer.connection.log.name, cause, "sink loads its target again");
+            self.writer.commit().await?;
+            return self.load().await.map(|()| true);
+        }
+
+        let mut changed = changed?;
+        self.writer.read_requests().await?;
+        for row in self.writer.parking.due() {
+            if let RowId::Upsert(key) = row {
+                changed.keys.insert(key);
+            }
+        }
+
+        let has_read = changed.has_steps || !changed.keys.is_empty();
+        self.send_changes(changed).await?;
+        if self.writer.is_awaited() {
+            // An idle view advances only on request.
+            self.view.view.lsn();
+        }
+        self.writer.end_round(has_read).await.map(|()| has_read)
+    }
+
+    async fn changed_keys(&self) -> Result<ChangedKeys, Fault> {
+        let Writer { position, progress, .. } = &self.writer;
+        let changed = when_readable(|| self.view.changed_keys(position.lsn, progress.sent)).await?;
+        if progress.basis.is_none_or(|basis| basis.input != self.view.identity()) {
+            return Err(Fault::Gap("the view was computed from other records".to_owned()));
+        }
+        Ok(changed)
+    }
+
+    async fn send_changes(&mut self, changed: ChangedKeys) -> Result<(), Fault> {
+        self.send(changed.keys.into_iter().collect(), changed.lsn, false).await?;
+        self.writer.position.lsn = changed.lsn;
+        Ok(())
+    }
+
+    /// With `is_load`, rows that the target already has are left out, and so are deleted keys.
+    async fn send(&mut self, mut keys: Vec<RowKey>, lsn: Lsn, is_load: bool) -> Result<(), Fault> {
+        // The order of the keys also suits the indexes of most targets.
+        keys.sort_unstable();
+        keys.dedup();
+
+        let mut rest = &keys[..];
+        while !rest.is_empty() {
+            let count = rest.len().min(LOOKUP_KEYS_MAX);
+            let found = when_readable(|| self.view.rows(lsn, &rest[..count])).await?;
+            let (sent, later) = rest.split_at(found.counts.len());
+            if !self.writer.parking.is_empty() {
+                let replaced = sent.iter().zip(&found.counts).filter(|(_, count)| !is_load || **count > 0);
+                replaced.for_each(|(key, _)| self.writer.parking.deliver(&RowId::Upsert(key.clone())));
+            }
+
+            self.write(found, lsn, is_load).await?;
+            rest = later;
+        }
+        Ok(())
+    }
+
+    async fn write(&mut self, KeyRows { rows, counts }: KeyRows, lsn: Lsn, is_load: bool) -> Result<(), Fault> {
+        let mut batch = self.writer.batch(rows, lsn);
+        batch.deletes = counts.iter().map(|count| *count == 0).collect();
+
+        let mut is_equal = vec![false; counts.len()];
+        if let (Some(old), Some(contents)) = (&mut self.old_rows, self.writer.connection.target.contents()) {
+            for (is_equal, row) in is_equal.iter_mut().zip(contents.expected(&batch).await?) {
+                *is_equal = row.map(|row| old.take(&row)).transpose()? == Some(Comparison::Equal);
+            }
+        }
+
+        // Deletes come first, because the target can take two keys for the same, such as 1.0 and 1.00.
+        let deletes = (0..counts.len()).filter(|row| counts[*row] == 0 && !is_load);
+        let upserts = (0..counts.len()).filter(|row| counts[*row] == 1 && !(is_load && is_equal[*row]));
+        let shared = (0..counts.len()).filter(|row| counts[*row] > 1).map(|row| (row, SHARED_KEY.to_owned()));
+        self.writer.write(&batch, &Vec::from_iter(deletes.chain(upserts)), BTreeMap::from_iter(shared)).await
+    }
+}
+
+async fn when_readable<T>(read: impl Fn() -> Result<T, SnapshotError>) -> Result<T, Fault> {
+    loop {
+        match read() {
+            Err(SnapshotError::NotYet { .. }) => tokio::time::sleep(VIEW_INTERVAL).await,
+            result => return Ok(result?),
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! Sends the whole contents of a view, and removes what else the target has.
+//!
+//! Changes are sent between the batches, so a load can take longer than the view keeps its history. At its commit the target
+//! equals the view at one LSN.
+
+use daybook_sink::SinkState;
+use daybook_sink_target::SinkPosition;
+
+use super::{Upserts, when_readable};
+use crate::fault::Fault;
+use crate::progress::Basis;
+use crate::target_rows::TargetRows;
+
+/// Stale rows that are removed with one call.
+const REMOVED_MAX: usize = 1024;
+
+impl Upserts {
+    /// There must be no uncommitted writes.
+    pub(super) async fn load(&mut self) -> Result<(), Fault> {
+        self.writer.report(SinkState::Loading).await?;
+        if let Some(contents) = self.writer.connection.target.contents() {
+            self.old_rows = Some(TargetRows::scan(contents, &self.scratch).await?).filter(|rows| !rows.was_empty());
+        }
+
+        self.view.restart();
+        let (view, writer) = (&self.view, &mut self.writer);
+        let snapshot = when_readable(|| view.view.scan(view.latest(writer.progress.sent)?)).await?;
+        if writer.progress.committed.is_some() {
+            writer.progress.begin_generation(writer.connection.epoch);
+        }
+        writer.progress.basis = Some(Basis { input: view.identity(), reloads: writer.connection.reloads });
+        (writer.position, writer.progress.sent) =
+            (SinkPosition { lsn: snapshot.lsn, ..Default::default() }, snapshot.lsn);
+        writer.parking.deliver_where(|_, _| true);
+        writer.save().await?;
+
+        let version = writer.next_version()?;
+        writer.connection.target.begin_load(version).await?;
+        writer.note_written(0);
+        for rows in snapshot {
+            let keys = self.writer.connection.keys.of(&rows?)?;
+            for keys in keys.chunks(self.writer.batch_rows_max()) {
+                self.send_changes(self.changed_keys().await?).await?;
+                self.send(keys.to_vec(), self.writer.position.lsn, true).await?;
+            }
+        }
+
+        self.remove_stale_rows().await?;
+        self.writer.connection.target.end_load(version).await?;
+        self.writer.commit().await?;
+        self.writer.report(SinkState::Running).await?;
+        self.writer.save().await
+    }
+
+    async fn remove_stale_rows(&mut self) -> Result<(), Fault> {
+        let Some(mut old_rows) = self.old_rows.take() else { return Ok(()) };
+        let mut stale = old_rows.remaining()?.peekable();
+
+        while stale.peek().is_some() {
+            let ids: Vec<_> = stale.by_ref().take(REMOVED_MAX).collect::<Result<_, _>>()?;
+            let version = self.writer.next_version()?;
+            if let Some(contents) = self.writer.connection.target.contents() {
+                contents.remove(&ids, version).await?;
+            }
+            self.writer.note_written(ids.len());
+        }
+        Ok(())
+    }
+}

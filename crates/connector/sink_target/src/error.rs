@@ -1,0 +1,44 @@
+//! Why a target cannot continue. A fault of one row is not an error, but a [`crate::RefusedRow`].
+
+use std::error::Error;
+use std::fmt::Display;
+
+use crate::Epoch;
+
+/// The texts are shown to users and must not contain secrets.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TargetError {
+    /// An outage, an overload or an unknown result. The sink retries soon.
+    #[error("{0}")]
+    Unavailable(String),
+    /// Someone must correct an option, a right or a type. The sink is shown as failed, and retries slowly.
+    #[error("{0}")]
+    Invalid(String),
+    /// A newer writer has claimed the target. `claim` must report its epoch; other calls may report the default.
+    #[error("a newer writer has claimed the target")]
+    Fenced(Epoch),
+}
+
+impl TargetError {
+    pub fn unavailable(cause: impl Display) -> Self {
+        Self::Unavailable(cause.to_string())
+    }
+
+    pub fn invalid(cause: impl Display) -> Self {
+        Self::Invalid(cause.to_string())
+    }
+}
+
+impl From<reqwest::Error> for TargetError {
+    fn from(error: reqwest::Error) -> Self {
+        let kind = if error.is_builder() { Self::Invalid } else { Self::Unavailable };
+        // A URL can contain a secret.
+        kind(with_causes(&error.without_url()))
+    }
+}
+
+/// The message of an error, followed by those of its causes.
+pub fn with_causes(error: &dyn Error) -> String {
+    let causes = std::iter::successors(error.source(), |cause| (*cause).source()).map(ToString::to_string);
+    causes.fold(error.to_string(), |text, cause| if text.contains(&cause) { text } else { format!("{text}: {cause}") })
+}

@@ -1,0 +1,159 @@
+//! The interface between the runtime of sinks and the systems to which they write (decision 93).
+//!
+//! ```text
+//! connect → claim → ( write* → commit )*
+//!                   ( [scan*] → begin_load → write* → [remove*] → end_load → commit )
+//! ```
+//!
+//! After any error the runtime drops the target and connects again, so a target never retries. It also connects again
+//! when columns or options change. It can drop a target in the middle of a call.
+
+mod batch;
+mod error;
+mod http;
+mod options;
+mod position;
+mod tls;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use arrow::datatypes::SchemaRef;
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use uuid::Uuid;
+
+pub use batch::{Origin, RefusedRow, SinkBatch, record_schema};
+pub use error::{TargetError, with_causes};
+pub use http::exchange;
+pub use options::TargetOptions;
+pub use position::{Epoch, SinkPosition, WriteVersion};
+pub use tls::TLS_OPTIONS;
+
+/// A connection that is being made.
+pub type Connecting = BoxFuture<'static, Result<Box<dyn Target>, TargetError>>;
+
+/// A kind of target, as in `INTO POSTGRES (…)`.
+#[derive(Clone, Copy, Debug)]
+pub struct TargetKind {
+    /// The name and its synonyms, in lower case.
+    pub names: &'static [&'static str],
+    /// The options besides `secret_options` and [`TLS_OPTIONS`].
+    pub options: &'static [&'static str],
+    /// The options whose values are never shown.
+    pub secret_options: &'static [&'static str],
+    /// Connects, checks the rights and the types, and creates a missing table or column. `CREATE SINK` also calls this, so
+    /// it must not change rows or disturb a running writer.
+    pub connect: fn(TargetSpec) -> Connecting,
+}
+
+/// What a sink writes, and where.
+#[derive(Clone, Debug)]
+pub struct TargetSpec {
+    /// Differs from that of an earlier sink with the same name.
+    pub id: Uuid,
+    pub name: String,
+    pub mode: SinkMode,
+    pub schema: SchemaRef,
+    /// For upserts, the columns that identify a row; without any, there is at most one row. For appends, the columns
+    /// whose rows must stay in order, if any. They can contain NULL.
+    pub key: Vec<usize>,
+    /// Whether the rows are the records of a topic, with the columns of [`record_schema`].
+    pub is_records: bool,
+    pub options: TargetOptions,
+    /// Local files must stay below this directory. `None` forbids them.
+    pub files_directory: Option<PathBuf>,
+    /// Whether S3 may be used with the server's own credentials.
+    pub may_use_aws_role: bool,
+    /// For caches of this sink on this member, until it is dropped. The target creates it if needed.
+    pub scratch_directory: PathBuf,
+}
+
+/// How rows change the target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SinkMode {
+    /// A row replaces or deletes the row with its key.
+    Upsert,
+    /// Every row is added.
+    Append,
+}
+
+/// One connection of a sink to its target.
+#[async_trait]
+pub trait Target: Send {
+    /// Makes the target refuse the writers of all lower epochs, and then returns the last committed position. Fails with
+    /// [`TargetError::Fenced`] if a higher epoch has claimed it. An epoch is repeated only if it has written nothing.
+    ///
+    /// Returns `None` if there is no position, or if the rows are known to be lost. The runtime then sends everything.
+    async fn claim(&mut self, epoch: Epoch) -> Result<Option<SinkPosition>, TargetError>;
+
+    /// Writes all rows except those that it returns. They may become visible before the commit if writing them again is
+    /// harmless. A later batch of the same commit can have the same keys.
+    async fn write(&mut self, batch: &SinkBatch) -> Result<Vec<RefusedRow>, TargetError>;
+
+    /// Makes the writes durable, and stores `position` with them or after them. There may be no writes.
+    async fn commit(&mut self, position: &SinkPosition) -> Result<(), TargetError>;
+
+    /// For upserts: the writes up to [`Self::end_load`] are the whole contents, and can be of any size. All earlier writes
+    /// have a version below `version`. An interrupted load starts again, so parts of it may become visible.
+    ///
+    /// Changes are sent in between, so keys repeat and are deleted. With [`Self::contents`], equal rows are left out.
+    async fn begin_load(&mut self, _version: WriteVersion) -> Result<(), TargetError> {
+        Ok(())
+    }
+
+    /// Removes the rows that the load did not write. If the target has [`Self::contents`], the runtime has done that.
+    async fn end_load(&mut self, _version: WriteVersion) -> Result<(), TargetError> {
+        Ok(())
+    }
+
+    /// Called about once a second while there is nothing to write or commit. An error makes the runtime connect again,
+    /// and so notice that the target has lost rows.
+    async fn check_idle(&mut self) -> Result<(), TargetError> {
+        Ok(())
+    }
+
+    /// `None` if the rows cannot be read back.
+    fn contents(&mut self) -> Option<&mut dyn Contents> {
+        None
+    }
+
+    /// If false, the runtime ignores the result of [`Self::claim`] and continues from the position in the log.
+    fn stores_position(&self) -> bool {
+        true
+    }
+
+    /// How long after its first write a commit is due. Asked after each write, so a full target can return zero.
+    fn commit_interval(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    /// The largest number of rows in a batch.
+    fn batch_rows_max(&self) -> usize {
+        16_384
+    }
+}
+
+/// Reads the rows of an upsert target, to verify them and to remove stale ones.
+#[async_trait]
+pub trait Contents: Send {
+    /// The next rows in any order, or `None` at the end. `restart` begins a new scan. If an id occurs again, its last
+    /// occurrence counts. No other method is called during a scan.
+    async fn scan(&mut self, restart: bool) -> Result<Option<Vec<StoredRow>>, TargetError>;
+
+    /// For each row, what a scan would return after it was written. `None` if the target cannot represent the row.
+    async fn expected(&mut self, batch: &SinkBatch) -> Result<Vec<Option<StoredRow>>, TargetError>;
+
+    /// Deletes rows that a scan has returned. A commit follows.
+    async fn remove(&mut self, ids: &[Bytes], version: WriteVersion) -> Result<(), TargetError>;
+}
+
+/// A row in a notation that the target chooses. Equal rows have equal bytes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoredRow {
+    /// Shown to the user as text.
+    pub id: Bytes,
+    /// `None` for a tombstone.
+    pub value: Option<Bytes>,
+}

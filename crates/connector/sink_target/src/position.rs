@@ -1,0 +1,55 @@
+//! What a target stores besides the rows: who may write, and how far the sink is.
+
+use daybook_types::Lsn;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::TargetError;
+
+/// The fencing token of one connection, below 2³¹. Only a leader can obtain one, and it is higher than all earlier ones,
+/// also after a restore.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Epoch(pub u32);
+
+/// Orders all writes of a sink: the epoch in the upper half, and a counter in the lower half. Below 2⁶³.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct WriteVersion(pub u64);
+
+/// How far a sink is. A target stores the text of [`Self::encode`] and need not interpret it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SinkPosition {
+    pub sink: Uuid,
+    pub generation: u64,
+    /// Differs for each commit.
+    pub version: WriteVersion,
+    /// Every change up to here is written or parked.
+    pub lsn: Lsn,
+    /// The next offset of each partition, if the sink reads records.
+    pub offsets: Vec<i64>,
+}
+
+impl WriteVersion {
+    /// The version before the first write of `epoch`.
+    pub fn start_of(epoch: Epoch) -> Self {
+        Self(u64::from(epoch.0) << 32)
+    }
+
+    pub fn epoch(self) -> Epoch {
+        Epoch((self.0 >> 32) as u32)
+    }
+}
+
+impl SinkPosition {
+    /// One line of JSON.
+    pub fn encode(&self) -> String {
+        serde_json::to_string(self).expect("a position has only numbers and strings")
+    }
+
+    pub fn decode(text: &str) -> Result<Self, TargetError> {
+        serde_json::from_str(text).map_err(|error| {
+            TargetError::Invalid(format!(
+                "the position in the target is damaged: {error}; delete it to send all rows again"
+            ))
+        })
+    }
+}
