@@ -1,0 +1,125 @@
+//! The connection to PostgreSQL, and the meaning of its errors. Statements are unnamed, as connection poolers require.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use daybook_sink_target::{TLS_OPTIONS, TargetError, TargetOptions, with_causes};
+use tokio::task::AbortHandle;
+use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
+use tokio_postgres::row::RowIndex;
+use tokio_postgres::types::{FromSqlOwned, ToSql, Type};
+use tokio_postgres::{Client, Config, Error, Row};
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+/// For each host.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+const SILENCE_MAX: Duration = Duration::from_secs(30);
+
+/// Dropping it closes the socket, also during a statement.
+pub(super) struct Connection {
+    pub client: Client,
+    task: AbortHandle,
+}
+
+impl Connection {
+    pub async fn open(options: &TargetOptions) -> Result<Self, TargetError> {
+        let config = config(options)?;
+        let connecting = tokio::time::timeout(SILENCE_MAX, config.connect(MakeRustlsConnect::new(options.tls()?)));
+        let connected = connecting.await.map_err(|_| TargetError::unavailable("PostgreSQL does not answer"))?;
+
+        let (client, connection) = connected.map_err(|error| match failure(error) {
+            TargetError::Unavailable(text) if text.contains("invalid peer certificate") => {
+                TargetError::Invalid(format!("{text}; set tls_ca_file, or add sslmode=disable to the connection"))
+            }
+            other => other,
+        })?;
+        Ok(Self { client, task: tokio::spawn(connection).abort_handle() })
+    }
+
+    /// Runs statements that have no parameters.
+    pub async fn run(&self, statements: &str) -> Result<(), TargetError> {
+        self.client.batch_execute(statements).await.map_err(failure)
+    }
+
+    pub async fn query(&self, statement: &str, texts: &[&str]) -> Result<Vec<Row>, TargetError> {
+        let parameters = Vec::from_iter(texts.iter().map(|text| (text as &(dyn ToSql + Sync), Type::TEXT)));
+        self.client.query_typed(statement, &parameters).await.map_err(failure)
+    }
+
+    pub async fn one(&self, statement: &str, texts: &[&str]) -> Result<Row, TargetError> {
+        let row = self.query(statement, texts).await?.pop();
+        row.ok_or_else(|| TargetError::Invalid(format!("PostgreSQL returned no row for: {statement}")))
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+pub(super) fn field<T: FromSqlOwned>(row: &Row, column: impl RowIndex + Display) -> Result<T, TargetError> {
+    row.try_get(column).map_err(|error| TargetError::Invalid(with_causes(&error)))
+}
+
+/// Whether a row causes the error: two keys are equal, a value is invalid or too large, or a constraint or trigger objects.
+pub(super) fn is_caused_by_row(error: &Error) -> bool {
+    has_code(error, &["21", "22", "23", "44", "54", "P0"])
+}
+
+pub(super) fn failure(error: Error) -> TargetError {
+    // Lost connections, a standby, deadlocks, resources, locks, shutdowns, I/O, and a table that was just dropped.
+    let temporary = ["08", "25", "40", "53", "55P03", "57", "58", "42P01"];
+    match error.code().is_none() || has_code(&error, &temporary) {
+        true => TargetError::Unavailable(message(&error)),
+        false => TargetError::Invalid(message(&error)),
+    }
+}
+
+/// Omits the detail, which can contain a whole row.
+pub(super) fn message(error: &Error) -> String {
+    match error.as_db_error() {
+        Some(error) => format!("PostgreSQL: {} (SQLSTATE {})", error.message(), error.code().code()),
+        None => format!("PostgreSQL: {}", with_causes(error)),
+    }
+}
+
+fn has_code(error: &Error, prefixes: &[&str]) -> bool {
+    error.code().is_some_and(|state| prefixes.iter().any(|prefix| state.code().starts_with(prefix)))
+}
+
+fn config(options: &TargetOptions) -> Result<Config, TargetError> {
+    let invalid = |cause: &str| TargetError::Invalid(format!("the option connection is invalid: {cause}"));
+
+    // The library leaves verification to the TLS settings, which always verify.
+    let text = options.required("connection")?;
+    let text = text.replace("sslmode=verify-full", "sslmode=require").replace("sslmode=verify-ca", "sslmode=require");
+    if text.contains("sslrootcert=") {
+        return Err(invalid("use the option tls_ca_file instead of sslrootcert"));
+    }
+
+    // The parser's message can quote a part of the password.
+    let mut config: Config = text.parse().map_err(|_| {
+        invalid("write postgresql://USER@HOST:PORT/DATABASE, with only the parameters in docs/sinks/postgres.md")
+    })?;
+    // A Unix socket would sign in as the operating system's user of this server.
+    if config.get_user().is_none() || config.get_hosts().iter().any(|host| !matches!(host, Host::Tcp(_))) {
+        return Err(invalid("it needs a user and a TCP host"));
+    }
+
+    if let Some(password) = options.get("password") {
+        config.password(password);
+    }
+    if TLS_OPTIONS.iter().any(|name| options.get(name).is_some()) {
+        config.ssl_mode(SslMode::Require);
+    }
+    if config.get_application_name().is_none() {
+        config.application_name("daybook sink");
+    }
+    if config.get_connect_timeout().is_none() {
+        config.connect_timeout(CONNECT_TIMEOUT);
+    }
+    config.target_session_attrs(TargetSessionAttrs::ReadWrite);
+    config.keepalives_idle(CONNECT_TIMEOUT).keepalives_interval(CONNECT_TIMEOUT).tcp_user_timeout(SILENCE_MAX);
+    Ok(config)
+}
