@@ -13,7 +13,7 @@ program=$PWD/target/debug/daybook
 # Installs the Debian package of each missing tool.
 step_packages() {
     local packages=() pair sudo=()
-    for pair in c++:g++ make cmake pkg-config kcat curl sslscan dpkg-shlibdeps:dpkg-dev javac:openjdk-17-jdk-headless mvn:maven node:nodejs npm; do
+    for pair in c++:g++ make cmake pkg-config kcat curl openssl sslscan dpkg-shlibdeps:dpkg-dev javac:openjdk-17-jdk-headless mvn:maven node:nodejs npm; do
         command -v "${pair%:*}" >/dev/null || packages+=("${pair#*:}")
     done
     python3 -c 'import ensurepip, venv' 2>/dev/null || packages+=(python3-venv)
@@ -47,7 +47,10 @@ step_tools() {
     echo "${packages[*]} $validator" >installed
 }
 
-step_install_clients() { RUSTC_WORKSPACE_WRAPPER='' tests/clients/run --prepare; }
+step_install_clients() {
+    RUSTC_WORKSPACE_WRAPPER='' tests/clients/run --prepare
+    tests/sinks/run --prepare
+}
 
 # A warning fails the step but not the build, so that the tests still run.
 step_build() {

@@ -1,0 +1,60 @@
+"""The Daybook under test: one node or three members, with a producer and SQL."""
+
+import json
+import subprocess
+
+import confluent_kafka
+import psycopg
+from members import BINARY, WAIT_SECONDS_MAX, Cluster, wait_until
+from values import text_rows
+
+
+class Daybook:
+    def __init__(self, directory, settings, size):
+        directory.mkdir()
+        self.directory, self.cluster = directory, Cluster(directory, settings, size)
+        # The member that receives statements and commands. In a cluster it is not the first leader.
+        self.member = self.cluster.members[-1]
+        self.connect_producer()
+
+    @property
+    def bootstrap(self):
+        return self.member.addresses["kafka"]
+
+    def connect_producer(self):
+        self.errors = []
+        self.producer = confluent_kafka.Producer({
+            "bootstrap.servers": self.bootstrap, "enable.idempotence": True, "log_level": 0, "reconnect.backoff.max.ms": 300,
+            "on_delivery": lambda error, _: error and self.errors.append(error)})
+
+    def send(self, topic, key, row):
+        """Queues a record. The row None deletes the key."""
+        self.producer.produce(topic, None if row is None else json.dumps(row), str(key))
+
+    def flush(self):
+        assert self.producer.flush(WAIT_SECONDS_MAX) == 0 and not self.errors, f"records were not written: {self.errors[:1]}"
+
+    def sql(self, statement):
+        """Returns the rows as dictionaries of texts."""
+        def connect():
+            try:
+                return psycopg.connect(f"postgresql://test@{self.member.addresses['sql']}/daybook", autocommit=True)
+            except psycopg.OperationalError:
+                return self.member.check()
+
+        with wait_until("a SQL connection", connect) as connection:
+            return text_rows(connection.execute(statement))
+
+    def command(self, *words, check=True, input=None):
+        addresses = {"DAYBOOK_BOOTSTRAP": self.bootstrap, "DAYBOOK_HTTP": self.member.addresses["http"], "DAYBOOK_SQL": self.member.addresses["sql"]}
+        ran = subprocess.run([BINARY, *words], env=self.member.environment | addresses, input=input, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX)
+        assert not (check and ran.returncode), f"daybook {words}: {ran.stdout}{ran.stderr}"
+        return ran
+
+    def restore(self, backup):
+        """Replaces the data of a single node."""
+        self.member.kill()
+        self.member.data = self.member.data.with_name(f"{self.member.data.name}-restored")
+        self.command("restore", backup, "--data", self.member.data)
+        self.cluster.settle()
+        self.connect_producer()

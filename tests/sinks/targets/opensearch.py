@@ -1,0 +1,190 @@
+"""OpenSearch. Its package has no security plugin, so a proxy provides TLS and sign-in. The proxy also injects overload."""
+
+import base64
+import contextlib
+import http.client
+import http.server
+import json
+import os
+import shutil
+import ssl
+import threading
+
+from members import wait_until
+from target import Secret, Target, conda, free_port
+
+CREDENTIALS = ["Basic " + base64.b64encode(b"writer:pass word").decode(), "ApiKey a-key", "Bearer a-token"]
+
+
+class OpenSearch(Target):
+    name, kind, verifies, kills_max = "opensearch", "OPENSEARCH", True, 30
+    parks = ("nan", "numeric_nan", "infinite_time")
+
+    def __init__(self, *arguments):
+        super().__init__(*arguments)
+        # For each of the next bulk requests, whether all of it is rejected, or only its first item.
+        self.overloads = []
+        self.last_bulk = None
+
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        tls.load_cert_chain(self.certificates / "server.pem", self.certificates / "server.key")
+        self.proxy = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Proxy)
+        self.proxy.socket, self.proxy.target = tls.wrap_socket(self.proxy.socket, server_side=True, do_handshake_on_connect=False), self
+        threading.Thread(target=self.proxy.serve_forever, daemon=True).start()
+
+    @classmethod
+    def install(cls):
+        cls.prefix = conda("opensearch=3.5")
+
+    def start(self):
+        home, config = self.prefix / "libexec" / "opensearch", self.directory / "config"
+        if not config.exists():
+            shutil.copytree(home / "config", config)
+            # Optimizing compilation and parallel collection cost more processor time than they save in this test.
+            lines = [line for line in (config / "jvm.options").read_text().splitlines() if not any(word in line for word in ("G1", "-Xm", "-Xlog", "Heap"))]
+            (config / "jvm.options").write_text("\n".join([*lines, "-Xms512m", "-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]))
+
+        settings = {"discovery.type": "single-node", "network.host": "127.0.0.1", "http.port": self.port, "transport.port": free_port(),
+                    "cluster.routing.allocation.disk.threshold_enabled": "false", "indices.breaker.total.use_real_memory": "false",
+                    "http.max_content_length": "800kb"} | {f"path.{name}": self.directory / name for name in ("data", "logs", "repo")}
+        environment = {"OPENSEARCH_JAVA_HOME": self.prefix / "lib" / "jvm", "OPENSEARCH_PATH_CONF": config, "OPENSEARCH_TMPDIR": self.directory}
+        # OpenSearch does not start as root.
+        as_user = ["unshare", "--map-user=65534"] if os.geteuid() == 0 else []
+        self.spawn(*as_user, home / "bin" / "opensearch", *(f"-E{name}={value}" for name, value in settings.items()), env=os.environ | environment)
+        wait_until("the indexes are open", lambda: self.forward("GET", "/_cluster/health?wait_for_status=yellow")[0] == 200)
+
+    def forward(self, method, path, body=None):
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.port, timeout=120)) as connection:
+            connection.request(method, path, body, {"Content-Type": "application/json"})
+            answer = connection.getresponse()
+            return answer.status, answer.read()
+
+    def request(self, method, path, body=None):
+        status, answer = self.forward(method, path, body and json.dumps(body))
+        assert status < 300, answer
+        return json.loads(answer, parse_float=str)
+
+    def options(self, table):
+        # Nothing listens at the first address.
+        return {"url": f"https://127.0.0.1:1, https://127.0.0.1:{self.proxy.server_port}", "index": table, "refresh": "true",
+                "user": "writer", "password": Secret("pass word"), "tls_ca_file": "ca.pem"}
+
+    def rows(self, table, key):
+        rows, request = [], {"size": 2000, "sort": ["_seq_no"]}
+        while hits := self.request("POST", f"/{table}/_search", request)["hits"]["hits"]:
+            rows += [hit["_source"] for hit in hits]
+            request["search_after"] = hits[-1]["sort"]
+        return rows
+
+    def damage(self, table):
+        self.request("DELETE", f"/{table}/_doc/1")
+        self.request("POST", f"/{table}/_update/2", {"doc": {"n": -1}})
+        self.request("PUT", f"/{table}/_doc/-5", {"id": -5})
+
+    def erase(self, table):
+        self.request("DELETE", f"/{table}")
+
+    def disown(self, table):
+        self.request("DELETE", f"/daybook-sinks/_doc/{table}")
+
+    def check_sign_in(self, test):
+        table = test.table()
+        test.refused("401", self, table, password=Secret("wrong"))
+        test.refused("certificate", self, table, tls_ca_file="other-ca.pem")
+        for option, secret in {"api_key": "a-key", "token": "a-token"}.items():
+            test.sink(self, table, name=f"by_{option}", user=None, password=None, **{option: Secret(secret)}).wait()
+
+    def check_overload(self, test):
+        table = test.table()
+        table.fill(range(20))
+        self.overloads = [True, False, True]
+        test.sink(self, table).compare()
+        assert not self.overloads
+
+    def check_limits(self, test):
+        """A long id and a large document are parked. Documents that are only too large together arrive."""
+        table = test.table(["id", "note", "words"])
+        table.put(1, note="x" * 513)
+        for id, size in {2: 900_000, 3: 500_000, 4: 500_000}.items():
+            table.put(id, note=str(id), words=["x" * size])
+        table.put(5, note="")
+        table.put(6)
+        test.sink(self, table, key=["note"]).parked_ids = {1, 2}
+        test.compare()
+
+        self.request("PUT", "/whole", {"mappings": {"properties": {"price": {"type": "long"}}}})
+        test.refused("fractions", self, test.table(["id", "price"]), name="whole")
+
+    def check_late_request(self, test):
+        """Requests of an earlier writer arrive after the index has forgotten the version of a deleted document."""
+        table = test.table()
+        sink, late = test.sink(self, table), []
+        self.request("PUT", f"/{sink.name}/_settings", {"index.gc_deletes": "0s"})
+        for change in (table.put, table.delete):
+            change(1)
+            sink.wait()
+            late.insert(0, self.last_bulk)
+
+        sink.alter("RELOAD")
+        sink.wait()
+        for path, body in late:
+            assert b'"error"' in self.forward("POST", path, body)[1]
+        assert self.forward("GET", f"/{sink.name}/_doc/1")[0] == 404
+
+    def check_older_snapshot(self, test):
+        table = test.table()
+        table.fill(range(10))
+        sink = test.sink(self, table)
+        sink.wait()
+        self.request("PUT", "/_snapshot/local", {"type": "fs", "settings": {"location": "local"}})
+        self.request("PUT", "/_snapshot/local/one?wait_for_completion=true", {"indices": sink.name})
+
+        table.change(40)
+        sink.wait()
+        self.request("POST", f"/{sink.name}/_close")
+        self.request("POST", "/_snapshot/local/one/_restore?wait_for_completion=true")
+        sink.wait_for_repair()
+
+    def check_data_stream(self, test):
+        """Rows that are sent again neither stop the sink nor appear twice."""
+        self.request("PUT", "/_index_template/events", {"index_patterns": ["events"], "data_stream": {"timestamp_field": {"name": "moment"}}})
+        self.request("PUT", "/_data_stream/events")
+        table = test.table(["id", "moment"], upserts=False)
+        sink, states = test.sink(self, table, name="events"), []
+        for id in range(3):
+            table.put(id, moment="2026-01-31T12:00:00Z")
+            sink.compare()
+            states.append(self.request("GET", "/daybook-sinks/_source/events"))
+            self.request("PUT", "/daybook-sinks/_doc/events", states[0])
+
+
+class Proxy(http.server.BaseHTTPRequestHandler):
+    protocol_version, disable_nagle_algorithm = "HTTP/1.1", True
+
+    def handle(self):
+        # If either side is killed, the connection closes.
+        with contextlib.suppress(OSError, http.client.HTTPException):
+            super().handle()
+
+    def do_GET(self):
+        status, answer = self.answer(self.server.target, self.rfile.read(int(self.headers.get("Content-Length", 0))))
+        self.send_response_only(status)
+        self.send_header("Content-Length", len(answer))
+        self.end_headers()
+        self.wfile.write(answer)
+
+    do_PUT = do_POST = do_DELETE = do_GET
+
+    def answer(self, target, body):
+        if self.headers["Authorization"] not in CREDENTIALS:
+            return 401, b"Unauthorized"
+        if "/_bulk" in self.path:
+            target.last_bulk = self.path, body
+        if "/_bulk" not in self.path or not target.overloads:
+            return target.forward(self.command, self.path, body)
+
+        rejected = {"status": 429, "error": {"type": "rejected_execution_exception"}}
+        if target.overloads.pop():
+            return 429, json.dumps(rejected).encode()
+        others = json.loads(target.forward("POST", self.path, body.split(b"\n", 2)[2])[1])["items"]
+        return 200, json.dumps({"items": [{"index": rejected}, *others]}).encode()

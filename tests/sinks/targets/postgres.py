@@ -1,0 +1,183 @@
+"""PostgreSQL with TLS and SCRAM. The sinks sign in as a user who may only create tables in one schema."""
+
+import os
+import pathlib
+import shutil
+import subprocess
+
+import psycopg
+from members import wait_until
+from runner import clients
+from target import Secret, Target
+from values import text_rows
+
+ACCESS = """host all admin 127.0.0.1/32 trust
+hostssl all client 127.0.0.1/32 cert
+hostssl all all 127.0.0.1/32 scram-sha-256
+"""
+# PostgreSQL accepts every value of Daybook, so each new table gets a constraint.
+CONSTRAIN = """CREATE FUNCTION constrain() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN
+    EXECUTE coalesce((SELECT format('ALTER TABLE %s ADD CHECK (n <> -13)', object_identity) FROM pg_event_trigger_ddl_commands()
+        JOIN pg_attribute ON attrelid = objid AND attname = 'n' AND atttypid = 'int'::regtype WHERE command_tag = 'CREATE TABLE'), 'SELECT');
+END $$; CREATE EVENT TRIGGER constrain ON ddl_command_end WHEN TAG IN ('CREATE TABLE') EXECUTE FUNCTION constrain()"""
+
+
+class Postgres(Target):
+    name, kind, verifies = "postgres", "POSTGRES", True
+    parks = ("forbidden",)
+
+    @classmethod
+    def install(cls):
+        clients.need_oracle()
+
+    def start(self):
+        programs = pathlib.Path(os.environ.get("DAYBOOK_POSTGRES") or max(pathlib.Path("/usr/lib/postgresql").glob("*/bin/postgres")).parent)
+        user = {"user": "postgres"} if os.geteuid() == 0 else {}
+        data = self.directory / "data"
+        if is_new := not data.exists():
+            files = [shutil.copy(self.certificates / name, self.directory) for name in ("ca.pem", "server.pem", "server.key")]
+            for path in [self.directory, *files] if user else []:
+                shutil.chown(path, "postgres")
+            subprocess.run([programs / "initdb", "--no-sync", "-E", "UTF8", "--locale=C", "-U", "admin", data], check=True, capture_output=True, cwd="/", **user)
+            (data / "pg_hba.conf").write_text(ACCESS)
+
+        # The sink must not depend on the server's time zone and formats.
+        settings = [f"port={self.port}", "listen_addresses=127.0.0.1", "unix_socket_directories=", "fsync=off", "wal_level=logical", "ssl=on", "ssl_ca_file=../ca.pem",
+                    "ssl_cert_file=../server.pem", "ssl_key_file=../server.key", "timezone=Asia/Tokyo", "datestyle=German", "extra_float_digits=0"]
+        self.spawn(programs / "postgres", "-D", data, *(f"--{setting}" for setting in settings), **user)
+        wait_until("PostgreSQL has recovered", lambda: subprocess.run([programs / "pg_isready", "-qh", "127.0.0.1", "-p", str(self.port)]).returncode == 0)
+        if is_new:
+            self.sql(CONSTRAIN)
+            self.sql("CREATE USER writer PASSWORD 'pass word'; CREATE USER client IN ROLE writer; GRANT CREATE ON SCHEMA public TO writer")
+
+    def sql(self, statements):
+        formats = "-c datestyle=ISO -c extra_float_digits=3"
+        with psycopg.connect(host="127.0.0.1", port=self.port, user="admin", dbname="postgres", options=formats, autocommit=True) as connection:
+            return text_rows(connection.execute(statements))
+
+    def url(self, user):
+        return f"postgresql://{user}@127.0.0.1:{self.port}/postgres?sslmode=verify-full"
+
+    def options(self, table):
+        return {"connection": self.url("writer"), "password": Secret("pass word"), "tls_ca_file": "ca.pem", "table": table}
+
+    def rows(self, table, key):
+        return self.sql(f"SELECT * FROM {table}")
+
+    def damage(self, table):
+        self.sql(f"DELETE FROM {table} WHERE id = 1; UPDATE {table} SET n = -1 WHERE id = 2; INSERT INTO {table} (id) VALUES (-5)")
+
+    def erase(self, table):
+        self.sql(f"DROP TABLE {table}")
+
+    def disown(self, table):
+        self.sql(f"DELETE FROM daybook_sinks WHERE table_name = '{table}'")
+
+    def create(self, table, columns, rights="SELECT, INSERT, UPDATE, DELETE"):
+        self.sql(f"CREATE TABLE {table} ({columns}); GRANT {rights} ON {table} TO writer")
+
+    def check_source_secrets(self, test):
+        """A source reads its connection and its password from files, as a sink does."""
+        self.sql("CREATE USER capturer SUPERUSER PASSWORD 'it''s'; CREATE TABLE upstream (id INT PRIMARY KEY); INSERT INTO upstream VALUES (1)")
+        (test.secrets / "source-url").write_text(self.url("capturer").replace("verify-full", "require"))
+        (test.secrets / "source-password").write_text("it's\n")
+
+        sql = test.daybook.sql
+        sql("CREATE SOURCE secured FROM POSTGRES (connection_file = 'source-url', password_file = 'source-password', tables = 'upstream')")
+        sql("CREATE TABLE upstream FROM SOURCE secured TABLE public.upstream")
+        wait_until("the captured row", lambda: sql("SELECT * FROM upstream"))
+        sql("DROP SOURCE secured")
+        assert not self.sql("SELECT * FROM pg_replication_slots WHERE slot_name = 'daybook_secured'")
+
+    def check_sign_in(self, test):
+        table = test.table()
+        table.fill([1])
+        test.refused("password", self, table, password=Secret("wrong"))
+        test.refused("certificate", self, table, tls_ca_file="other-ca.pem")
+
+        test.sink(self, table).compare()
+        test.sink(self, table, name="by_certificate", connection=self.url("client"), password=None,
+                  tls_certificate_file="client.pem", tls_key_file="client.key").compare()
+
+    def check_unsuitable_tables(self, test):
+        table = test.table()
+        for name, words, *definition in [
+            ("no_key", "unique index", "id bigint, n int, note text"),
+            ("wrong_type", "has the type", "id bigint PRIMARY KEY, n date, note text"),
+            ("required", "NOT NULL", "id bigint PRIMARY KEY, n int, note text, more int NOT NULL"),
+            ("no_column", "ADD COLUMN", "id bigint PRIMARY KEY, n int"),
+            ("no_delete", "permission denied", "id bigint PRIMARY KEY, n int, note text", "SELECT, INSERT, UPDATE"),
+        ]:
+            self.create(name, *definition)
+            test.refused(words, self, table, name=name)
+
+    def check_narrow_table(self, test):
+        """Nothing is rounded, truncated or replaced by a default. Parked rows arrive after the table is corrected."""
+        self.create("narrow", "id int PRIMARY KEY, n int DEFAULT 9 CONSTRAINT positive CHECK (n > 0), note varchar(3), price numeric(5, 1), own int DEFAULT 1")
+        table = test.table(["id", "n", "note", "price"])
+        sink = test.sink(self, table, name="narrow")
+        for id, row in {1: {"note": "abc", "price": "1.50"}, 2: {"n": -1}, 3: {"note": "abcd"}, 4: {"price": "1.55"}, 2**40: {}, 5: {}}.items():
+            table.put(id, **row)
+        sink.parked_ids = {2, 3, 4, 2**40}
+        sink.compare()
+
+        table.delete(2**40)
+        self.sql("ALTER TABLE narrow DROP CONSTRAINT positive, ALTER note TYPE text, ALTER price TYPE numeric")
+        test.daybook.command("sink", "retry", "narrow")
+        wait_until(sink.parked, lambda: not sink.parked())
+        sink.parked_ids = set()
+        sink.compare()
+
+        self.sql("ALTER TABLE narrow ALTER price TYPE numeric(9, 0)")
+        table.put(6, price="0.25")
+        sink.wait()
+        assert sink.parked() and not self.sql("SELECT * FROM narrow WHERE id = 6")
+
+    def check_null_keys(self, test):
+        self.create("with_null", "id bigint, n int, note text, UNIQUE NULLS NOT DISTINCT (id, note)")
+        table = test.table()
+        test.sink(self, table, key=["id", "note"], name="with_null")
+        strict = test.sink(self, table, key=["id", "note"])
+
+        for n, note in enumerate([None, None, "a"]):
+            table.put(1, n=n, note=note)
+            strict.parked_ids = set() if note else {1}
+            test.compare()
+
+    def check_fencing(self, test):
+        """A claim ends the open transaction of an earlier writer. A writer whose epoch is too low must claim again."""
+        table = test.table()
+        sink = test.sink(self, table, name="fenced")
+        sink.wait()
+        frozen = psycopg.connect(self.url("writer"), password="pass word", sslmode="require")
+        frozen.execute("SELECT FROM daybook_sinks WHERE table_name = 'fenced' FOR UPDATE")
+        sink.alter("RELOAD")
+        table.fill([1])
+        sink.compare()
+        frozen.close()
+
+        epoch = self.sql("UPDATE daybook_sinks SET epoch = epoch + 5 WHERE table_name = 'fenced' RETURNING epoch")[0]["epoch"]
+        table.fill([2])
+        sink.compare()
+        assert self.sql(f"SELECT 1 FROM daybook_sinks WHERE table_name = 'fenced' AND epoch > {epoch}")
+
+    def check_raw_records(self, test):
+        table = test.table()
+        test.daybook.producer.produce(table.name, b"\0\xff", headers={"trace": "a"})
+        test.daybook.flush()
+        test.daybook.sql(f"""CREATE SINK raw FROM TOPIC {table.name} INTO POSTGRES
+            (connection = '{self.url("writer")}', password = 'pass word', tls_ca_file = 'ca.pem')""")
+
+        rows = wait_until("the record", lambda: self.sql("SELECT key, value, headers[1] ->> 'name' AS header FROM raw"))
+        assert rows == [{"key": None, "value": "\\x00ff", "header": "trace"}], rows
+        test.daybook.sql("DROP SINK raw")
+
+    def check_single_row(self, test):
+        """A result without a key, in a table and a column whose names need quotes."""
+        table = test.table()
+        test.daybook.sql(f"""CREATE SINK single FROM (SELECT count(*) AS "it's ""n" FROM {table.name}) INTO POSTGRES
+            (connection = '{self.url("writer")}', password = 'pass word', tls_ca_file = 'ca.pem', table = 'public."One row"')""")
+        for count in (1, 2):
+            table.fill([count])
+            wait_until("the new count", lambda: self.rows('"One row"', []) == [{"it's \"n": str(count)}])
+        test.daybook.sql("DROP SINK single")
