@@ -9,6 +9,7 @@ mod fault;
 mod ident;
 mod position;
 mod rules_version;
+mod schema;
 mod time;
 mod uuid;
 
@@ -20,6 +21,9 @@ pub use ident::{
 };
 pub use position::{LeaderEpoch, Lsn, Offset, Position, StreamVersion, Term};
 pub use rules_version::{RulesVersion, UnsupportedRules};
+pub use schema::{
+    RegisteredSchema, Schema, SchemaId, SchemaKey, SchemaReference, SchemaSource, SchemaType, SchemaVersion,
+};
 pub use time::TimestampMs;
 pub use uuid::uuid_of_text;
 

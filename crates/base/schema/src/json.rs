@@ -1,0 +1,90 @@
+//! JSON Schemas (drafts 4 to 2020-12) as a graph of constraints, in which a `$ref` is an edge.
+
+mod compare;
+mod parse;
+mod references;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+
+pub(crate) use self::compare::compare;
+pub(crate) use self::parse::parse;
+
+type NodeId = usize;
+
+// Every graph starts with these two nodes.
+const ANYTHING: NodeId = 0;
+const NOTHING: NodeId = 1;
+
+/// The keywords that limit a number or a size: the type that each applies to, and whether it is an upper limit.
+const LIMITS: [(&str, &str, bool); 12] = [
+    ("maxLength", "string", true),
+    ("minLength", "string", false),
+    ("maximum", "number", true),
+    ("minimum", "number", false),
+    ("exclusiveMaximum", "number", true),
+    ("exclusiveMinimum", "number", false),
+    ("maxItems", "array", true),
+    ("minItems", "array", false),
+    ("maxContains", "array", true),
+    ("minContains", "array", false),
+    ("maxProperties", "object", true),
+    ("minProperties", "object", false),
+];
+
+pub(crate) struct Graph {
+    nodes: Vec<Node>,
+    root: NodeId,
+}
+
+enum Node {
+    /// Without parts, it accepts everything.
+    AllOf(Vec<NodeId>),
+    /// Without branches, it accepts nothing.
+    Union {
+        branches: Vec<NodeId>,
+        is_exclusive: bool,
+    },
+    Not(NodeId),
+    /// `enum` or `const`, as JSON texts.
+    Values(BTreeSet<String>),
+    Typed(Box<Typed>),
+}
+
+/// The constraints for the values of one type.
+#[derive(Default)]
+struct Typed {
+    name: &'static str,
+    limits: BTreeMap<&'static str, f64>,
+    pattern: Option<String>,
+    multiple_of: Option<f64>,
+    has_unique_items: bool,
+    /// Kafka Connect has described decimals with different types, which all have this mark.
+    is_connect_bytes: bool,
+
+    properties: BTreeMap<String, NodeId>,
+    pattern_properties: BTreeMap<String, NodeId>,
+    /// With whether the property has a default.
+    required: BTreeMap<String, bool>,
+    /// What an object must also satisfy if it has a property.
+    dependencies: BTreeMap<String, NodeId>,
+    first_items: Vec<NodeId>,
+    /// For all other properties or items.
+    others: NodeId,
+}
+
+/// `text` must be valid JSON.
+pub(crate) fn without_spaces(text: &str) -> String {
+    let (mut is_in_string, mut is_escaped) = (false, false);
+    let is_kept = |character: &char| {
+        is_in_string ^= *character == '"' && !is_escaped;
+        is_escaped = *character == '\\' && !is_escaped;
+        is_in_string || !character.is_ascii_whitespace()
+    };
+    text.chars().filter(is_kept).collect()
+}
+
+fn text_of<'j>(json: &'j Value, key: &str) -> Option<&'j str> {
+    json.get(key)?.as_str()
+}

@@ -1,0 +1,209 @@
+//! Builds the graph of a JSON Schema, and checks the form of its keywords. It does not recurse.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use daybook_types::SchemaSource;
+use serde_json::Value;
+
+use super::references::{Documents, Place};
+use super::{ANYTHING, Graph, LIMITS, NOTHING, Node, NodeId, Typed, text_of};
+
+/// Each type, and the keywords besides limits that imply it if `type` is missing.
+const TYPES: [(&str, &[&str]); 7] = [
+    (
+        "object",
+        &[
+            "properties",
+            "required",
+            "patternProperties",
+            "additionalProperties",
+            "unevaluatedProperties",
+            "dependencies",
+            "dependentRequired",
+            "dependentSchemas",
+        ],
+    ),
+    ("array", &["items", "prefixItems", "additionalItems", "unevaluatedItems", "uniqueItems"]),
+    ("string", &["pattern"]),
+    ("number", &["multipleOf"]),
+    ("integer", &[]),
+    ("boolean", &[]),
+    ("null", &[]),
+];
+
+/// Also returns the text with sorted keys.
+pub(crate) fn parse(source: &SchemaSource) -> Result<(Graph, String), String> {
+    let read = |text| serde_json::from_str::<Value>(text).map_err(|error| error.to_string());
+    let mut own = read(&source.schema.text)?;
+    own.sort_all_objects();
+    let others = source.dependencies.iter().map(|(name, schema)| Ok((name, read(&schema.text)?)));
+    let others = others.collect::<Result<Vec<_>, String>>()?;
+
+    let nodes = vec![Node::AllOf(Vec::new()), Node::Union { branches: Vec::new(), is_exclusive: false }];
+    let mut builder = Builder { nodes, ..Builder::default() };
+    builder.documents.add("", &own);
+    others.iter().for_each(|(name, document)| builder.documents.add(name, document));
+
+    let root = builder.node(Place { json: &own, document: &own })?;
+    while let Some((id, place)) = builder.pending.pop() {
+        builder.nodes[id] = Node::AllOf(builder.parts(place)?);
+    }
+    Ok((Graph { nodes: builder.nodes, root }, own.to_string()))
+}
+
+#[derive(Default)]
+struct Builder<'j> {
+    documents: Documents<'j>,
+    nodes: Vec<Node>,
+    ids: HashMap<*const Value, NodeId>,
+    /// Nodes that have an id, but no content yet.
+    pending: Vec<(NodeId, Place<'j>)>,
+}
+
+impl<'j> Builder<'j> {
+    fn node(&mut self, place: Place<'j>) -> Result<NodeId, String> {
+        match place.json {
+            Value::Bool(true) => Ok(ANYTHING),
+            Value::Bool(false) => Ok(NOTHING),
+            Value::Object(_) => Ok(*self.ids.entry(place.json).or_insert_with(|| {
+                self.pending.push((self.nodes.len(), place));
+                self.nodes.push(Node::AllOf(Vec::new()));
+                self.nodes.len() - 1
+            })),
+            other => Err(format!("a schema must be an object or a boolean, not {other}")),
+        }
+    }
+
+    /// The constraints of one subschema. A value must satisfy all of them.
+    fn parts(&mut self, place: Place<'j>) -> Result<Vec<NodeId>, String> {
+        let json = place.json;
+        let mut parts = self.list(place, "allOf")?;
+        if let Some(reference) = keyword(json, "$ref", Value::as_str)? {
+            let target = self.documents.find(reference, place);
+            parts.push(
+                self.node(target.ok_or_else(|| format!("{reference:?} is not defined, here or in a reference"))?)?,
+            );
+        }
+
+        let mut branches = Vec::new();
+        for name in types_of(json)? {
+            let typed = self.typed(place, name)?;
+            branches.push(self.push(Node::Typed(Box::new(typed))));
+        }
+        let unions = [(branches, false), (self.list(place, "anyOf")?, false), (self.list(place, "oneOf")?, true)];
+        for (branches, is_exclusive) in unions {
+            match branches.len() {
+                0 | 1 => parts.extend(branches),
+                _ => parts.push(self.push(Node::Union { branches, is_exclusive })),
+            }
+        }
+
+        let listed = keyword(json, "enum", Value::as_array)?.map(Vec::as_slice);
+        if let Some(values) = json.get("const").map(std::slice::from_ref).or(listed) {
+            parts.push(self.push(Node::Values(values.iter().map(Value::to_string).collect())));
+        }
+        if let Some(excluded) = json.get("not") {
+            let excluded = self.node(place.at(excluded))?;
+            parts.push(self.push(Node::Not(excluded)));
+        }
+        Ok(parts)
+    }
+
+    fn typed(&mut self, place: Place<'j>, name: &'static str) -> Result<Typed, String> {
+        let json = place.json;
+        let family = if name == "integer" { "number" } else { name };
+        let is_connect_bytes = text_of(json, "connect.type") == Some("bytes");
+        let mut typed = Typed { name, is_connect_bytes, limits: limits(json, family)?, ..Typed::default() };
+
+        match family {
+            "string" => typed.pattern = keyword(json, "pattern", Value::as_str)?.map(str::to_owned),
+            "number" => typed.multiple_of = keyword(json, "multipleOf", Value::as_f64)?,
+            "array" => {
+                let (first, others) =
+                    if json["items"].is_array() { ("items", "additionalItems") } else { ("prefixItems", "items") };
+                typed.first_items = self.list(place, first)?;
+                typed.others = self.first_of(place, &[others, "additionalItems", "unevaluatedItems"])?;
+                typed.has_unique_items = keyword(json, "uniqueItems", Value::as_bool)?.unwrap_or(false);
+            }
+            "object" => {
+                typed.properties = self.map(place, "properties")?;
+                typed.pattern_properties = self.map(place, "patternProperties")?;
+                typed.others = self.first_of(place, &["additionalProperties", "unevaluatedProperties"])?;
+                typed.required =
+                    keyword(json, "required", |names| required(names, &json["properties"]))?.unwrap_or_default();
+                typed.dependencies = self.dependencies(place)?;
+            }
+            _ => {}
+        }
+        Ok(typed)
+    }
+
+    fn dependencies(&mut self, place: Place<'j>) -> Result<BTreeMap<String, NodeId>, String> {
+        let mut all = BTreeMap::<_, Vec<_>>::new();
+        for key in ["dependencies", "dependentRequired", "dependentSchemas"] {
+            for (name, json) in keyword(place.json, key, Value::as_object)?.into_iter().flatten() {
+                all.entry(name.clone()).or_default().push(match required(json, &Value::Null) {
+                    Some(required) => {
+                        self.push(Node::Typed(Box::new(Typed { name: "object", required, ..Typed::default() })))
+                    }
+                    None => self.node(place.at(json))?,
+                });
+            }
+        }
+        Ok(all.into_iter().map(|(name, parts)| (name, self.push(Node::AllOf(parts)))).collect())
+    }
+
+    fn first_of(&mut self, place: Place<'j>, keys: &[&str]) -> Result<NodeId, String> {
+        keys.iter().find_map(|key| place.json.get(key)).map_or(Ok(ANYTHING), |json| self.node(place.at(json)))
+    }
+
+    fn list(&mut self, place: Place<'j>, key: &str) -> Result<Vec<NodeId>, String> {
+        keyword(place.json, key, Value::as_array)?.into_iter().flatten().map(|json| self.node(place.at(json))).collect()
+    }
+
+    fn map(&mut self, place: Place<'j>, key: &str) -> Result<BTreeMap<String, NodeId>, String> {
+        let members = keyword(place.json, key, Value::as_object)?.into_iter().flatten();
+        members.map(|(name, json)| Ok((name.clone(), self.node(place.at(json))?))).collect()
+    }
+
+    fn push(&mut self, node: Node) -> NodeId {
+        self.nodes.push(node);
+        self.nodes.len() - 1
+    }
+}
+
+fn types_of(json: &Value) -> Result<BTreeSet<&'static str>, String> {
+    let Some(declared) = json.get("type") else {
+        let by_keyword = TYPES.iter().filter(|(_, keys)| keys.iter().any(|key| json.get(key).is_some()));
+        let by_limit = LIMITS.iter().filter(|(key, ..)| json.get(key).is_some());
+        return Ok(by_keyword.map(|(name, _)| *name).chain(by_limit.map(|(_, name, _)| *name)).collect());
+    };
+
+    let known = |name: &Value| TYPES.iter().map(|(known, _)| *known).find(|known| name == known);
+    let names = declared.as_array().map_or(std::slice::from_ref(declared), Vec::as_slice);
+    names.iter().map(|name| known(name).ok_or_else(|| format!("{name} is not a type of JSON Schema"))).collect()
+}
+
+fn limits(json: &Value, family: &str) -> Result<BTreeMap<&'static str, f64>, String> {
+    let mut limits = BTreeMap::new();
+    for (key, _, is_upper) in LIMITS.into_iter().filter(|(_, of, _)| *of == family) {
+        let limit = match json[key] {
+            // In draft 4, these keywords modify `maximum` and `minimum`.
+            Value::Bool(is_set) if key.starts_with("exclusive") => {
+                json[if is_upper { "maximum" } else { "minimum" }].as_f64().filter(|_| is_set)
+            }
+            _ => keyword(json, key, Value::as_f64)?,
+        };
+        limits.extend(limit.map(|limit| (key, limit)));
+    }
+    Ok(limits)
+}
+
+fn required(names: &Value, properties: &Value) -> Option<BTreeMap<String, bool>> {
+    let entry = |name: &str| (name.to_owned(), properties[name].get("default").is_some());
+    names.as_array()?.iter().map(|name| name.as_str().map(entry)).collect()
+}
+
+fn keyword<'j, T>(json: &'j Value, key: &str, read: impl Fn(&'j Value) -> Option<T>) -> Result<Option<T>, String> {
+    json.get(key).map(|value| read(value).ok_or_else(|| format!("{key:?} cannot be {value}"))).transpose()
+}

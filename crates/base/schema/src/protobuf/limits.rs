@@ -1,0 +1,114 @@
+//! The limits that protect protox and prost-reflect. They recurse for each level of a definition or an option, and protox's lexer
+//! can recurse for each character of a token.
+
+use prost_reflect::prost_types::FileDescriptorProto;
+use prost_reflect::{DynamicMessage, Value};
+
+use crate::NAME_BYTES_MAX;
+
+const DEPTH_MAX: usize = 34;
+/// A longer string is split into adjacent strings, which mean the same.
+const STRING_PART_BYTES: usize = 256;
+/// Some checks of a message take quadratic time.
+const DECLARATIONS_MAX: usize = 50_000;
+
+/// Returns `text` without comments, indentation and long tokens. Line numbers do not change.
+pub(super) fn checked_text(text: &str) -> Result<String, String> {
+    let (mut out, mut rest) = (String::new(), text.trim_start_matches('\u{feff}'));
+    let (mut open, mut dots, mut declarations) = (Vec::new(), 0, 0);
+    let is_word = |character: char| character.is_ascii_alphanumeric() || character == '_';
+
+    while let Some(first) = rest.chars().next() {
+        let (length, is_blank) = match first {
+            '"' | '\'' => {
+                rest = copy_string(rest, first, &mut out).ok_or("a string has no end")?;
+                continue;
+            }
+            '/' if rest.starts_with("/*") => (rest[2..].find("*/").ok_or("a comment has no end")? + 4, true),
+            _ if first == '#' || rest.starts_with("//") => (rest.find('\n').unwrap_or(rest.len()), true),
+            _ if is_word(first) => (rest.find(|character| !is_word(character)).unwrap_or(rest.len()), false),
+            _ => (first.len_utf8(), first.is_whitespace()),
+        };
+        let token;
+        (token, rest) = rest.split_at(length);
+
+        if is_blank {
+            out.extend(token.matches('\n'));
+            out.extend((!out.ends_with([' ', '\n'])).then_some(' '));
+            continue;
+        }
+
+        match (open.last(), first) {
+            (_, '{' | '[' | '<') => open.push(first),
+            (Some('{'), '}') | (Some('['), ']') | (Some('<'), '>') => open.truncate(open.len() - 1),
+            (_, '.') => dots += 1,
+            (_, ';' | ',' | ':') => (dots, declarations) = (0, declarations + 1),
+            _ => {}
+        }
+        limit(open.len().max(dots), DEPTH_MAX, "levels in a definition or a name")?;
+        limit(token.len(), NAME_BYTES_MAX, "bytes in a name")?;
+        limit(declarations, DECLARATIONS_MAX, "declarations")?;
+        out.push_str(token);
+    }
+    Ok(out)
+}
+
+/// Returns the text after the string.
+fn copy_string<'t>(text: &'t str, quote: char, out: &mut String) -> Option<&'t str> {
+    /// `\U` and eight digits.
+    const ESCAPE_BYTES_MAX: usize = 10;
+    let (mut run_start, mut is_escaped) = (0, false);
+    out.push(quote);
+
+    for (at, character) in text.char_indices().skip(1).take_while(|(_, character)| !matches!(character, '\n' | '\0')) {
+        out.push(character);
+        if character == quote && !is_escaped {
+            return Some(&text[at + 1..]);
+        }
+
+        is_escaped = character == '\\' && !is_escaped;
+        if is_escaped {
+            run_start = at;
+        } else if at - run_start > STRING_PART_BYTES + ESCAPE_BYTES_MAX {
+            out.extend([quote, ' ', quote]);
+            run_start = at;
+        }
+    }
+    None
+}
+
+/// Refuses options in text form, which have not passed [`checked_text`]. A compiler leaves none in a descriptor.
+pub(super) fn check_descriptor(file: &DynamicMessage) -> Result<(), String> {
+    let (mut pending, mut declarations) = (vec![file], 0);
+    while let Some(message) = pending.pop() {
+        for (field, value) in message.fields() {
+            if field.name() == "uninterpreted_option" {
+                return Err("the descriptor has an uninterpreted option".to_owned());
+            }
+
+            declarations += value.as_list().map_or(0, <[_]>::len);
+            pending.extend(value.as_list().unwrap_or(std::slice::from_ref(value)).iter().filter_map(Value::as_message));
+        }
+    }
+    limit(declarations, DECLARATIONS_MAX, "declarations")
+}
+
+pub(super) fn check_file(file: &FileDescriptorProto) -> Result<(), String> {
+    if !matches!(file.syntax(), "" | "proto2" | "proto3") {
+        return Err(format!("the syntax {:?} is not supported; use proto2 or proto3", file.syntax()));
+    }
+
+    let longest_service = file.service.iter().map(|service| service.name().len()).max().unwrap_or(0);
+    let mut pending = vec![(file.package().len() + longest_service, 0, &file.message_type)];
+    while let Some((scope_bytes, depth, messages)) = pending.pop() {
+        limit(scope_bytes, NAME_BYTES_MAX, "bytes in a name")?;
+        limit(depth, DEPTH_MAX, "levels of messages")?;
+        pending
+            .extend(messages.iter().map(|inner| (scope_bytes + 1 + inner.name().len(), depth + 1, &inner.nested_type)));
+    }
+    Ok(())
+}
+
+fn limit(count: usize, max: usize, what: &str) -> Result<(), String> {
+    if count <= max { Ok(()) } else { Err(format!("it has more than {max} {what}")) }
+}
