@@ -245,14 +245,14 @@ fn copied(from: &mut Reader) -> Result<Bytes, DecodeError> {
     Ok(Bytes::copy_from_slice(&from.slice()?))
 }
 
-fn write_optional<T>(out: &mut Writer, value: Option<T>, write: impl FnOnce(T, &mut Writer)) {
+pub(crate) fn write_optional<T>(out: &mut Writer, value: Option<T>, write: impl FnOnce(T, &mut Writer)) {
     out.bool(value.is_some());
     if let Some(value) = value {
         write(value, out);
     }
 }
 
-fn read_optional<T>(
+pub(crate) fn read_optional<T>(
     from: &mut Reader,
     read: impl FnOnce(&mut Reader) -> Result<T, DecodeError>,
 ) -> Result<Option<T>, DecodeError> {

@@ -95,6 +95,9 @@ coded! {
         User = 7 "user",
         Category = 100 "category",
         View = 101 "view",
+        Subject = 110 "subject",
+        Sink = 120 "sink",
+        Secret = 121 "secret",
     }
 }
 

@@ -41,7 +41,7 @@ fn every_old_command_encodes_to_the_same_bytes() {
 
 /// The spaces that the old program had.
 fn old_spaces() -> impl Iterator<Item = Space> {
-    Space::ALL.into_iter().filter(|space| !matches!(space, Space::Watermarks | Space::History | Space::Sinks))
+    Space::ALL.into_iter().filter(|space| space.tag() <= Space::Access.tag())
 }
 
 #[test]

@@ -1,0 +1,36 @@
+//! The schemas and subjects of the registry.
+
+use std::hash::Hash;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use daybook_kv::{Space, Store};
+use daybook_state_machine::CheckpointContent;
+
+use super::Kind;
+use crate::RestoreError;
+use crate::digest::KindHasher;
+use crate::state::ShardState;
+use crate::stored::{put_or_remove, scan};
+
+pub(super) struct SchemasKind;
+
+impl Kind for SchemasKind {
+    fn name(&self) -> &'static str {
+        "schemas"
+    }
+
+    fn restore(&self, state: &mut ShardState, kv: &Arc<Store>) -> Result<(), RestoreError> {
+        scan(kv, Space::Schemas, |key: Bytes, value| state.derived.schemas.write().restore(key, value))
+    }
+
+    fn checkpoint(&self, state: &mut ShardState, content: &mut CheckpointContent) {
+        let changes = state.derived.schemas.write().take_changes();
+        content.ops.extend(changes.into_iter().map(|(key, value)| put_or_remove(Space::Schemas, &key, value)));
+    }
+
+    fn digest(&self, state: &ShardState, out: &mut KindHasher) {
+        let pairs = state.derived.schemas.read().encode_lazily();
+        out.defer(move |out| pairs.for_each(|pair| pair.hash(out)));
+    }
+}
