@@ -140,6 +140,20 @@ impl Identity {
         self.decide(|state| self.rules_allow(state, operation, names))
     }
 
+    /// The rules for a topic also apply to the subjects of its keys and values. A client that may write may also read, as
+    /// serializers do, unless a rule for the subject denies it.
+    pub fn allows_subject(&self, operation: Operation, subject: &str) -> bool {
+        let topic = subject.strip_suffix("-value").or_else(|| subject.strip_suffix("-key"));
+        let names: Vec<_> = topic.map(Resource::topic).into_iter().chain([Resource::subject(subject)]).collect();
+
+        self.decide(|state| {
+            let decision = state.acl_index().decide(self.query(operation, ResourceType::Subject), subject);
+            let follows_write = operation == Operation::Read && decision != Some(Permission::Deny);
+            self.rules_allow(state, operation, &names)
+                || (follows_write && self.rules_allow(state, Operation::Write, &names))
+        })
+    }
+
     /// Answers `question` for `user`, as if it had signed in from this client's address. Requires DESCRIBE on the cluster.
     pub fn ask_about(&self, user: &str, question: impl FnOnce(&Identity) -> bool) -> Result<bool, Denied> {
         self.authorize(Operation::Describe, Resource::CLUSTER)?;
@@ -173,6 +187,14 @@ impl Identity {
 
     pub fn authorize(&self, operation: Operation, resource: Resource<'_>) -> Result<(), Denied> {
         if self.allows(operation, resource) { Ok(()) } else { Err(self.deny(operation, resource)) }
+    }
+
+    pub fn authorize_subject(&self, operation: Operation, subject: &str) -> Result<(), Denied> {
+        if self.allows_subject(operation, subject) {
+            Ok(())
+        } else {
+            Err(self.deny(operation, Resource::subject(subject)))
+        }
     }
 
     pub fn authorize_stream(&self, operation: Operation, category: &str, topic: &str) -> Result<(), Denied> {

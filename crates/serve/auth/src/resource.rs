@@ -36,6 +36,19 @@ impl<'a> Resource<'a> {
         Self { resource_type: ResourceType::View, name }
     }
 
+    pub fn subject(name: &'a str) -> Self {
+        Self { resource_type: ResourceType::Subject, name }
+    }
+
+    pub fn sink(name: &'a str) -> Self {
+        Self { resource_type: ResourceType::Sink, name }
+    }
+
+    /// An environment variable or a file that an option of a sink names.
+    pub fn secret(name: &'a str) -> Self {
+        Self { resource_type: ResourceType::Secret, name }
+    }
+
     pub fn user(name: &'a str) -> Self {
         Self { resource_type: ResourceType::User, name }
     }
@@ -66,7 +79,9 @@ impl<'a> Resource<'a> {
             ResourceType::DelegationToken => &[Describe],
             ResourceType::User => &[CreateTokens, DescribeTokens],
             ResourceType::Category => &[Read, Write, Create, Delete, Alter, Describe],
-            ResourceType::View => &[Read, Create, Delete, Alter, Describe],
+            ResourceType::Subject => &[Read, Write, Delete, AlterConfigs],
+            ResourceType::Secret => &[Read],
+            ResourceType::View | ResourceType::Sink => &[Read, Create, Delete, Alter, Describe],
         }
     }
 }

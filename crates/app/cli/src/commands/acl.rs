@@ -75,6 +75,15 @@ struct Resources {
     /// A SQL table or view, or * for all.
     #[arg(long, value_name = "NAME")]
     view: Vec<String>,
+    /// A subject of the schema registry, or * for all.
+    #[arg(long, value_name = "NAME")]
+    subject: Vec<String>,
+    /// A sink, or * for all.
+    #[arg(long, value_name = "NAME")]
+    sink: Vec<String>,
+    /// An environment variable or a file that sinks use as a secret, or * for all.
+    #[arg(long, value_name = "NAME")]
+    secret: Vec<String>,
     /// The cluster.
     #[arg(long)]
     cluster: bool,
@@ -110,13 +119,17 @@ pub fn run(session: &Session, arguments: AclArguments) -> anyhow::Result<()> {
 
 impl RuleArguments {
     fn send(self, client: &Client, path: &str, permission: Permission) -> anyhow::Result<Vec<AclDocument>> {
-        let Resources { topic, group, transactional_id, category, view, cluster } = &self.resources;
+        let Resources { topic, group, transactional_id, category, view, sink, secret, subject, cluster } =
+            &self.resources;
         let named = [
             (ResourceType::Topic, topic),
             (ResourceType::Group, group),
             (ResourceType::TransactionalId, transactional_id),
             (ResourceType::Category, category),
             (ResourceType::View, view),
+            (ResourceType::Sink, sink),
+            (ResourceType::Secret, secret),
+            (ResourceType::Subject, subject),
         ];
         let resources = named
             .into_iter()

@@ -2,15 +2,18 @@
 
 use daybook_auth::{Operation, PatternType, Resource, ResourceType};
 use daybook_query::{CreateFunction, SqlError};
-use daybook_text::{Token, TokenCursor, sqlstate};
+use daybook_text::{PUBLIC, Token, TokenCursor, sqlstate};
 
-const TYPES: [(&[&str], ResourceType); 7] = [
+const TYPES: &[(&[&str], ResourceType)] = &[
     (&["TABLE"], ResourceType::View),
     (&["VIEW"], ResourceType::View),
     (&["MATERIALIZED", "VIEW"], ResourceType::View),
     (&["TOPIC"], ResourceType::Topic),
+    (&["SINK"], ResourceType::Sink),
+    (&["SECRET"], ResourceType::Secret),
     (&["GROUP"], ResourceType::Group),
     (&["CATEGORY"], ResourceType::Category),
+    (&["SUBJECT"], ResourceType::Subject),
     (&["TRANSACTIONAL", "ID"], ResourceType::TransactionalId),
 ];
 
@@ -20,8 +23,9 @@ pub(crate) struct Grant {
     pub operations: Vec<Operation>,
     pub resource_type: ResourceType,
     pub pattern: PatternType,
-    /// `None` means the tables and views that exist.
+    /// `None` means the tables and views that exist in `schemas`.
     pub names: Option<Vec<String>>,
+    pub schemas: Vec<String>,
     /// `*` is PUBLIC.
     pub users: Vec<String>,
 }
@@ -29,18 +33,31 @@ pub(crate) struct Grant {
 impl Grant {
     pub fn parse(mut words: TokenCursor<'_>) -> Result<Self, SqlError> {
         let revokes = !words.accept(&["GRANT"]) && words.accept(&["REVOKE"]);
-        let privileges = list(&mut words, |words| words.identifier())?;
+        let mut privileges = list(&mut words, |words| words.identifier())?;
         words.accept(&["PRIVILEGES"]);
         words.expect("ON")?;
+        let mut schemas = Vec::new();
         let (resource_type, pattern, names) = if words.accept(&["CLUSTER"]) {
             (ResourceType::Cluster, PatternType::Literal, Some(vec![Resource::CLUSTER.name.to_owned()]))
         } else if words.accept(&["FUNCTION"]) {
             (ResourceType::View, PatternType::Literal, Some(list(&mut words, CreateFunction::parse_reference)?))
         } else if words.accept(&["ALL", "TABLES"]) {
-            words.expect_all(&["IN", "SCHEMA", "PUBLIC"])?;
+            words.expect_all(&["IN", "SCHEMA"])?;
+            schemas = list(&mut words, |words| words.identifier())?;
             (ResourceType::View, PatternType::Literal, None)
+        } else if words.accept(&["SCHEMA"]) {
+            schemas = list(&mut words, |words| words.identifier())?;
+            privileges = on_schemas(&privileges, &schemas, revokes)?;
+            (
+                ResourceType::View,
+                PatternType::Prefixed,
+                Some(schemas.iter().map(|schema| format!("{schema}.")).collect()),
+            )
         } else {
-            let named = TYPES.iter().find(|(keywords, _)| words.accept(keywords));
+            let named = TYPES.iter().find(|(keywords, _)| {
+                // A table can have one of these words as its name.
+                !["TO", "FROM"].iter().any(|next| words.sees(&[keywords[0], next])) && words.accept(keywords)
+            });
             let pattern = if words.accept(&["PREFIX"]) { PatternType::Prefixed } else { PatternType::Literal };
             let resource_type = named.map_or(ResourceType::View, |(_, resource_type)| *resource_type);
             let names = list(&mut words, |words| match words.peek_string() {
@@ -63,8 +80,24 @@ impl Grant {
                 .with_hint("ALTER ON CLUSTER lets a user grant any privilege"));
         }
         words.expect_end()?;
-        Ok(Self { revokes, operations, resource_type, pattern, names, users })
+        Ok(Self { revokes, operations, resource_type, pattern, names, schemas, users })
     }
+}
+
+/// As in PostgreSQL, a privilege on a schema gives no access to its tables. Every user has USAGE.
+fn on_schemas(privileges: &[String], schemas: &[String], revokes: bool) -> Result<Vec<String>, SqlError> {
+    let has_prefixes = schemas.iter().all(|schema| schema != PUBLIC);
+    let rules = privileges.iter().filter_map(|privilege| match &**privilege {
+        "usage" if !revokes => None,
+        "create" if has_prefixes => Some(Ok("create".to_owned())),
+        "all" if has_prefixes && !revokes => Some(Ok("create".to_owned())),
+        other => {
+            let message = format!("the privilege {} cannot be changed for this schema", other.to_uppercase());
+            Some(Err(SqlError::new(sqlstate::INVALID_GRANT_OPERATION, message)
+                .with_hint("use ON ALL TABLES IN SCHEMA, or a prefix of names, as in ON TABLE PREFIX 'sales.'")))
+        }
+    });
+    rules.collect()
 }
 
 /// An identifier or a string.
@@ -97,7 +130,7 @@ fn operation(privilege: &str, resource_type: ResourceType) -> Result<Operation, 
     let valid = Resource { resource_type, name: "" }.operations();
     operation.filter(|operation| *operation == Operation::All || valid.contains(operation)).ok_or_else(|| {
         let names = match is_relation {
-            true => "SELECT, CREATE, ALTER, DROP, DESCRIBE".to_owned(),
+            true => "INSERT ON TOPIC to allow writes; or SELECT, CREATE, ALTER, DROP, DESCRIBE".to_owned(),
             false => valid.iter().map(|operation| operation.name()).collect::<Vec<_>>().join(", "),
         };
         SqlError::new(
