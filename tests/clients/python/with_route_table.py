@@ -19,11 +19,12 @@ NOTHING, SIGN_IN, ADMINISTRATOR = "nothing", "sign-in", "administrator"
 READ, WRITE, DELETE, DESCRIBE = ((f"{operation} --category routes",) for operation in ["read", "write", "delete", "describe"])
 ALL, MONITOR, OPERATE = ("read --category $all",), ("describe --cluster",), ("alter --cluster",)
 CONSUME, CONFIGURE, DROP = ((*READ, f"{operation} --group routes") for operation in ["read", "alter-configs", "delete"])
+LOOK_UP, REGISTER, RETIRE, SET_UP = ((f"{operation} --subject routes",) for operation in ["read", "write", "delete", "alter-configs"])
 
 EVENTS = [{"type": "t", "data": 1}]
 RULES = [{"principal": "User:routes", "permission": "allow", "operation": "read", "resource_type": "topic", "pattern": "literal",
           "name": "routes", "host": "*"}]
-VALUES = {"stream": "routes-1", "version": "0", "node": "99"}
+VALUES = {"stream": "routes-1", "version": "0", "node": "99", "name": "routes", "subject": "routes", "schema": "1", "namespace": "-", "topic": "routes"}
 
 # Method, path with any query, need, and body.
 ROUTES = [
@@ -50,6 +51,18 @@ ROUTES = [
     ("GET", "/all?category=routes", READ),
     ("POST", "/query", ALL, {"items": []}),
     ("GET", "/sql/subscribe?query=SUBSCRIBE+routes_view", ("read --view routes_view",)),
+    ("POST", "/subjects/{subject}/versions", REGISTER, {"schema": '"int"'}),
+    *(("GET", path, SIGN_IN) for path in ["/schemas", "/schemas/types", "/subjects", "/config", "/mode", "/contexts",
+                                          "/associations/resources/{namespace}/{topic}"]),
+    *(("GET", "/schemas/ids/{schema}" + part, LOOK_UP) for part in ["", "/schema", "/subjects", "/versions"]),
+    *(("GET", "/subjects/{subject}/versions" + part, LOOK_UP) for part in ["", "/{version}", "/{version}/schema", "/{version}/referencedby"]),
+    *(("GET", path, LOOK_UP) for path in ["/schemas/guids/{schema}", "/subjects/{subject}/metadata", "/config/{subject}", "/mode/{subject}"]),
+    ("POST", "/subjects/{subject}", LOOK_UP),
+    *(("POST", "/compatibility/subjects/{subject}/versions" + part, LOOK_UP) for part in ["", "/{version}"]),
+    *(("DELETE", "/subjects/{subject}" + part, RETIRE) for part in ["", "/versions/{version}"]),
+    *((method, path + part, need) for method in ["PUT", "DELETE"] for path in ["/config", "/mode"]
+      for part, need in [("", ("alter-configs --cluster",)), ("/{subject}", SET_UP)]),
+    ("GET", "/sinks/{name}/wait", ("describe --sink routes",)),
     ("GET", "/users", MONITOR),
     ("POST", "/users", OPERATE, {"name": "routes", "password": "first"}),
     ("POST", "/users/alter", OPERATE, {"name": "routes", "password": "second"}),
@@ -144,6 +157,7 @@ def check(server, what, need, ask):
     elif isinstance(need, tuple):
         # The closest permissions that are not enough.
         weaker = {READ: [WRITE], WRITE: [READ], DELETE: [WRITE], ALL: [READ], OPERATE: [MONITOR],
+                  REGISTER: [LOOK_UP], RETIRE: [REGISTER], SET_UP: [REGISTER],
                   CONSUME: [READ, CONSUME[1:]], CONFIGURE: [CONSUME], DROP: [CONFIGURE]}.get(need, [])
         expected |= {user_with(server, rules): 403 for rules in weaker} | {user_with(server, need): "served"}
     for number, (user, want) in enumerate(expected.items()):

@@ -13,15 +13,15 @@ use daybook_group_coordinator::{GroupService, MigrationPolicy};
 use daybook_kafka_api::Coordinators;
 use daybook_member::{Ending, LocalMember, Port};
 use daybook_persistent_subscription::{SubscriptionService, Subscriptions};
-use daybook_settings::{GroupMigration, Settings, SourceSettings, WalSync};
+use daybook_settings::{GroupMigration, Settings, WalSync};
 use daybook_shards::{ServiceHandle, Services};
 use daybook_share_coordinator::ShareService;
-use daybook_source::SourceDefinition;
 use daybook_upkeep::{Cleaner, TransactionTimeout};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+use crate::connector_settings::{connector_policy, defined_sources};
 use crate::declare_sources::DeclareSources;
 use crate::event_routes;
 use crate::node_metrics::NodeMetrics;
@@ -86,7 +86,8 @@ impl Node {
         let kafka = member.bind(Port::Kafka, bind_kafka).await?;
         let http = bind_http(settings, &member).await?;
         let subscriptions = services.add(SubscriptionService(store.clone()));
-        let sources = Sources::new(store.clone(), settings.node.run_sources).context("can't start the sources")?;
+        let sources = Sources::new(store.clone(), settings.node.run_sources, connector_policy(settings))
+            .context("can't start the sources")?;
         let defined = defined_sources(settings)?;
         if store.shard().members().len() == 1 {
             Sources::declare(shards.of_metadata(), defined).await?;
@@ -111,6 +112,7 @@ impl Node {
         let routes = operator_routes(settings, &member, Some(addresses), move || node_metrics.render())
             .merge(event_routes::routes(store, subscriptions.clone(), &stopped))
             .merge(daybook_admin_api::access::routes())
+            .merge(daybook_registry_api::routes(member.engine().shards().of_metadata().clone()))
             .merge(sql_process.routes());
 
         services.add(sources);
@@ -229,17 +231,6 @@ pub(crate) async fn keep_up_metrics(metrics: PrometheusHandle, mut stopped: watc
             () = tokio::time::sleep(METRICS_UPKEEP) => metrics.run_upkeep(),
         }
     }
-}
-
-/// The sources defined in the configuration file.
-fn defined_sources(settings: &Settings) -> anyhow::Result<Vec<SourceDefinition>> {
-    let define = |source: &SourceSettings| {
-        let options = source.options.iter().map(|option| (option.name.as_str(), option.value.clone()));
-        SourceDefinition::from_options(&source.name, options).map_err(|error| {
-            anyhow::Error::new(error).context(format!("[source.{}] in the configuration", source.name))
-        })
-    };
-    settings.sources.iter().map(define).collect()
 }
 
 fn wal_sync_name(sync: WalSync) -> &'static str {

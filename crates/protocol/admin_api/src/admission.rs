@@ -79,12 +79,12 @@ impl Admission {
             self.early_requests.send_modify(|started| *started += 1);
         }
         let is_grpc = is_grpc(request.headers());
-        self.admit(request).await.unwrap_or_else(|refusal| refusal.into_response(is_grpc))
+        let rule = rule_of(request.method(), request.uri().path());
+        self.admit(request, rule).await.unwrap_or_else(|refusal| refusal.into_response(is_grpc, rule))
     }
 
-    async fn admit(&self, mut request: Request) -> Result<Response, HttpRefusal> {
+    async fn admit(&self, mut request: Request, rule: RouteRule) -> Result<Response, HttpRefusal> {
         check_origin(&request)?;
-        let rule = rule_of(request.method(), request.uri().path());
         if rule == RouteRule::Public {
             return self.serve_public(request).await;
         }
@@ -97,7 +97,7 @@ impl Admission {
             self.site.hosts.check(&request)?;
         }
         let action = match rule {
-            RouteRule::Public | RouteRule::SignedIn | RouteRule::ByHandler => None,
+            RouteRule::Public | RouteRule::SignedIn | RouteRule::ByHandler | RouteRule::Registry => None,
             RouteRule::Cluster(operation, action) => caller.authorize(operation, Resource::CLUSTER).map(|()| action)?,
             RouteRule::Administrator(action) => {
                 let route = format!("{:.16} {:.200}", request.method().as_str(), request.uri().path());

@@ -8,6 +8,7 @@ use thiserror::Error;
 use tonic::{Code, Status};
 
 use crate::not_found::PROBLEM;
+use crate::route_rules::RouteRule;
 
 #[derive(Debug, Error)]
 pub(crate) enum HttpRefusal {
@@ -26,7 +27,7 @@ pub(crate) enum HttpRefusal {
 }
 
 impl HttpRefusal {
-    pub fn into_response(self, is_grpc: bool) -> Response {
+    pub fn into_response(self, is_grpc: bool, rule: RouteRule) -> Response {
         let (status, code, kind) = match self {
             Self::ForeignOrigin => (StatusCode::FORBIDDEN, Code::PermissionDenied, "foreign-origin"),
             Self::ForeignHost => (StatusCode::FORBIDDEN, Code::PermissionDenied, "foreign-host"),
@@ -44,7 +45,11 @@ impl HttpRefusal {
             // KurrentDB's clients recognize a denial by this header.
             return (matches!(self, Self::Denied(_)).then_some([("exception", kind)]), response).into_response();
         }
-        let document = json!({ "type": format!("urn:daybook:problem:{kind}"), "title": self.to_string(), "status": status.as_u16() });
+        let mut document = json!({ "type": format!("urn:daybook:problem:{kind}"), "title": self.to_string(), "status": status.as_u16() });
+        if rule == RouteRule::Registry {
+            (document["error_code"], document["message"]) = (status.as_u16().into(), self.to_string().into());
+        }
+
         let mut response = (status, [(header::CONTENT_TYPE, PROBLEM)], document.to_string()).into_response();
         if status == StatusCode::UNAUTHORIZED {
             for challenge in [r#"Basic realm="daybook", charset="UTF-8""#, r#"Bearer realm="daybook""#] {

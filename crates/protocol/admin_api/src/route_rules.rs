@@ -3,7 +3,7 @@
 use axum::http::Method;
 use daybook_auth::Operation::{self, Alter, Describe};
 
-use RouteRule::{Administrator, ByHandler, Cluster, Public, SignedIn};
+use RouteRule::{Administrator, ByHandler, Cluster, Public, Registry, SignedIn};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RouteRule {
@@ -12,6 +12,8 @@ pub(crate) enum RouteRule {
     SignedIn,
     /// The client must be signed in, and the handler checks the resources that the request names.
     ByHandler,
+    /// Like `ByHandler`. A refusal also has the fields that clients of the schema registry read.
+    Registry,
     /// The operation on the cluster, and the action in the audit topic if the route changes something.
     Cluster(Operation, Option<&'static str>),
     /// With the action in the audit topic.
@@ -30,6 +32,7 @@ const ROUTES: &[(&str, &[&str], RouteRule)] = &[
     ("/query", &["POST"], ByHandler),
     ("/categories", &["GET"], ByHandler),
     ("/sql/subscribe", &["GET"], ByHandler),
+    ("/sinks/*/wait", &["GET"], ByHandler),
     ("/users", &["GET", "POST"], ByHandler),
     ("/users/alter", &["POST"], ByHandler),
     ("/users/delete", &["POST"], ByHandler),
@@ -54,6 +57,9 @@ const ROUTES: &[(&str, &[&str], RouteRule)] = &[
     ("/backup/pin-stale", &["POST"], Administrator(Some("backup"))),
     ("/backup/read", &["POST"], Administrator(None)),
 ];
+
+/// The first segments of the schema registry's paths.
+const REGISTRY: &[&str] = &["schemas", "subjects", "compatibility", "config", "mode", "contexts", "associations"];
 
 const PERSISTENT: &str = "/event_store.client.persistent_subscriptions.PersistentSubscriptions";
 const OPERATIONS: &str = "/event_store.client.operations.Operations";
@@ -86,7 +92,9 @@ pub(crate) fn rule_of(method: &Method, path: &str) -> RouteRule {
         .iter()
         .find(|(listed, calls, _)| *listed == service && calls.contains(&call))
         .or_else(|| ROUTES.iter().find(|(pattern, methods, _)| methods.contains(&method) && matches(pattern, path)))
-        .map_or(Administrator(None), |(.., rule)| *rule)
+        .map(|(.., rule)| *rule)
+        .or_else(|| REGISTRY.contains(&path.split('/').nth(1)?).then_some(Registry))
+        .unwrap_or(Administrator(None))
 }
 
 fn matches(pattern: &str, path: &str) -> bool {

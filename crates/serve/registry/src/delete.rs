@@ -1,0 +1,42 @@
+//! Soft and permanent deletion. After a soft deletion, clients can still fetch the schema by its id.
+
+use daybook_command::SubjectChange;
+use daybook_types::SchemaVersion;
+
+use crate::{Registry, RegistryError, WhichVersion, retained_records};
+
+#[derive(Clone, Copy, Debug)]
+pub struct Deletion {
+    /// `None` means all versions.
+    pub version: Option<WhichVersion>,
+    pub is_permanent: bool,
+    /// Whether to delete a schema that retained records may need.
+    pub is_forced: bool,
+}
+
+impl Registry {
+    /// Returns the deleted versions.
+    pub async fn delete(&self, subject: &str, deletion: Deletion) -> Result<Vec<SchemaVersion>, RegistryError> {
+        let Deletion { version, is_permanent, is_forced } = deletion;
+        let changed = self.change(subject, move |subject| {
+            let mut chosen = match version {
+                Some(which) => vec![subject.version(which, is_permanent || which != WhichVersion::Latest)?],
+                None => subject.versions(true)?,
+            };
+            subject.check_writable()?;
+
+            let version = version.map(|_| chosen[0].version);
+            match (is_permanent, chosen.iter().all(|each| each.is_deleted)) {
+                (true, false) => return Err(RegistryError::NotDeleted { version }),
+                (false, true) => return Err(RegistryError::AlreadyDeleted { version }),
+                (false, false) => chosen.retain(|each| !each.is_deleted),
+                (true, true) if is_forced => {}
+                (true, true) => retained_records::check_unused(subject, &chosen)?,
+            }
+
+            let versions: Vec<_> = chosen.iter().map(|each| each.version).collect();
+            Ok((versions.clone(), Some(SubjectChange::Delete { versions, is_permanent })))
+        });
+        Ok(changed.await?.0)
+    }
+}

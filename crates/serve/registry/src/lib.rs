@@ -1,0 +1,140 @@
+//! The operations of the schema registry, on any member and in any process. Callers check rights.
+//!
+//! Each change reads its subject, decides, and proposes a command that apply refuses if the subject has changed meanwhile. It then
+//! starts again.
+
+mod delete;
+mod error;
+mod register;
+mod retained_records;
+
+use std::sync::Arc;
+
+use daybook_command::{ChangeSubject, ProposeError, SubjectChange, SubjectRefusal, SubjectSettings, VersionAdded};
+use daybook_shards::ShardClient;
+use daybook_subject::{SubjectState, SubjectVersion};
+use daybook_types::{RulesVersion, SchemaVersion};
+use tokio::sync::Semaphore;
+
+pub use delete::Deletion;
+pub use error::RegistryError;
+pub use register::{Registered, Registration};
+
+/// An attempt fails only because another change has succeeded.
+const ATTEMPTS_MAX: usize = 100;
+
+/// Limits the processors and the memory that parsing and comparing can take.
+static THREADS: Semaphore = Semaphore::const_new(2);
+
+/// Clones are cheap.
+#[derive(Clone, Debug)]
+pub struct Registry {
+    shard: ShardClient,
+}
+
+/// How a request names a version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WhichVersion {
+    Latest,
+    Number(SchemaVersion),
+}
+
+/// A subject at one time, for one decision.
+pub struct SubjectReader {
+    shard: ShardClient,
+    name: String,
+    pub state: SubjectState,
+}
+
+impl Registry {
+    pub fn new(shard: ShardClient) -> Self {
+        Self { shard }
+    }
+
+    /// Sees every change that any member has confirmed.
+    pub async fn subject(&self, name: &str) -> Result<SubjectReader, RegistryError> {
+        self.shard.catch_up().await?;
+        Ok(SubjectReader {
+            shard: self.shard.clone(),
+            name: name.to_owned(),
+            state: self.shard.subject(name.to_owned()),
+        })
+    }
+
+    /// Replaces the subject's own settings. Returns its state before that.
+    pub async fn configure(
+        &self,
+        subject: &str,
+        decide: impl Fn(&SubjectReader) -> Result<SubjectSettings, RegistryError> + Send + Sync + 'static,
+    ) -> Result<SubjectState, RegistryError> {
+        let changed = self.change(subject, move |subject| {
+            Ok((subject.state.clone(), Some(SubjectChange::Configure(decide(subject)?))))
+        });
+        Ok(changed.await?.0)
+    }
+
+    async fn change<T: Send + 'static>(
+        &self,
+        name: &str,
+        decide: impl Fn(&SubjectReader) -> Result<(T, Option<SubjectChange>), RegistryError> + Send + Sync + 'static,
+    ) -> Result<(T, Option<VersionAdded>), RegistryError> {
+        let decide = Arc::new(decide);
+        for _ in 0..ATTEMPTS_MAX {
+            let (subject, decide) = (self.subject(name).await?, Arc::clone(&decide));
+            let read_at = subject.state.read_at;
+            let (result, change) = on_schema_thread(move || decide(&subject)).await?;
+            let Some(change) = change else { return Ok((result, None)) };
+
+            if self.shard.rules() < RulesVersion::V4 {
+                return Err(RegistryError::NotUpgraded);
+            }
+            match self.shard.propose(ChangeSubject { subject: name.to_owned(), read_at, change }).await?.answer {
+                Err(SubjectRefusal::Outdated) => {}
+                answer => return Ok((result, answer?)),
+            }
+        }
+        Err(SubjectRefusal::Outdated.into())
+    }
+}
+
+impl SubjectReader {
+    /// At least one, in ascending order.
+    pub fn versions(&self, includes_deleted: bool) -> Result<Vec<SubjectVersion>, RegistryError> {
+        let versions: Vec<_> = self.state.visible(includes_deleted).collect();
+        if versions.is_empty() {
+            Err(RegistryError::UnknownSubject { subject: self.name.clone() })
+        } else {
+            Ok(versions)
+        }
+    }
+
+    pub fn version(&self, which: WhichVersion, includes_deleted: bool) -> Result<SubjectVersion, RegistryError> {
+        let versions = self.versions(includes_deleted)?;
+        let WhichVersion::Number(version) = which else { return Ok(versions[versions.len() - 1]) };
+        versions.into_iter().find(|each| each.version == version).ok_or(RegistryError::UnknownVersion { version })
+    }
+
+    pub fn check_writable(&self) -> Result<(), RegistryError> {
+        use daybook_command::SubjectMode::{ReadOnly, ReadOnlyOverride};
+        if matches!(self.state.settings.mode(), ReadOnly | ReadOnlyOverride) {
+            Err(RegistryError::ReadOnly)
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// Runs work that parses or compares schemas.
+pub async fn on_schema_thread<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, RegistryError> + Send + 'static,
+) -> Result<T, RegistryError> {
+    let permit = THREADS.acquire().await;
+    // The threads of views may block, and have no runtime.
+    let Ok(runtime) = tokio::runtime::Handle::try_current() else { return work() };
+
+    let task = runtime.spawn_blocking(move || {
+        let _permit = permit;
+        work()
+    });
+    task.await.map_err(|_| ProposeError::Closed)?
+}
