@@ -12,11 +12,14 @@ use crate::commands::completions::CompletionsArguments;
 use crate::commands::config::ConfigArguments;
 use crate::commands::consume::ConsumeArguments;
 use crate::commands::group::GroupArguments;
+use crate::commands::load::LoadArguments;
 use crate::commands::log::LogArguments;
 use crate::commands::man_pages::ManPagesArguments;
 use crate::commands::produce::ProduceArguments;
 use crate::commands::restore::RestoreArguments;
+use crate::commands::schema::SchemaArguments;
 use crate::commands::serve::ServeArguments;
+use crate::commands::sink::SinkArguments;
 use crate::commands::sql::SqlArguments;
 use crate::commands::stream::StreamArguments;
 use crate::commands::token::TokenArguments;
@@ -70,6 +73,8 @@ pub enum Command {
     Acl(AclArguments),
     /// Create, list, describe, alter and delete topics.
     Topic(TopicArguments),
+    /// Register, list, show, check and delete schemas.
+    Schema(SchemaArguments),
     /// Write lines as records.
     Produce(ProduceArguments),
     /// Read records.
@@ -82,6 +87,10 @@ pub enum Command {
     Category(CategoryArguments),
     /// Run SQL interactively, from the command line or from a file.
     Sql(SqlArguments),
+    /// Load CSV, JSON or Parquet files into a table.
+    Load(LoadArguments),
+    /// List sinks, handle their parked rows, verify their targets and wait for them.
+    Sink(SinkArguments),
     /// Back up a running server to a directory, or update that backup.
     Backup(BackupArguments),
     /// Create a data directory from a backup or a bucket.

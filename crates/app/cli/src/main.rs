@@ -10,6 +10,7 @@ mod commands;
 mod credentials;
 mod output;
 mod progress;
+mod registry_client;
 mod session;
 mod standard_error;
 #[cfg(test)]
@@ -64,6 +65,7 @@ fn run(arguments: Arguments) -> anyhow::Result<()> {
         Command::User(arguments) => commands::user::run(&session, arguments),
         Command::Token(arguments) => commands::token::run(&session, arguments),
         Command::Acl(arguments) => commands::acl::run(&session, arguments),
+        Command::Schema(arguments) => commands::schema::run(&session, arguments),
         Command::Config(arguments) => commands::config::run(&session, &arguments),
         Command::Bench(arguments) => bench::run(&session, &arguments),
         Command::Backup(arguments) => commands::backup::backup(&session, &arguments),
@@ -71,7 +73,9 @@ fn run(arguments: Arguments) -> anyhow::Result<()> {
         Command::Log(arguments) => commands::log::run(&session, &arguments),
         Command::Stream(arguments) => commands::stream::run(&session, arguments),
         Command::Category(arguments) => commands::category::run(&session, &arguments),
+        Command::Sink(arguments) => commands::sink::run(&session, arguments),
         Command::Sql(arguments) => commands::sql::run(&session, &arguments),
+        Command::Load(arguments) => commands::load::run(&session, &arguments),
         Command::Completions(arguments) => commands::completions::run(&arguments),
         Command::ManPages(arguments) => commands::man_pages::run(&arguments),
         Command::Topic(arguments) => session::block_on(commands::topic::run(&session, arguments)),
@@ -84,5 +88,6 @@ fn run(arguments: Arguments) -> anyhow::Result<()> {
 fn is_closed_pipe(error: &anyhow::Error) -> bool {
     let io = error.chain().find_map(|cause| cause.downcast_ref::<std::io::Error>());
     io.is_some_and(|io| io.kind() == std::io::ErrorKind::BrokenPipe)
+        && !error.is::<commands::sql::ConnectionLost>()
         && !error.chain().any(|cause| cause.is::<daybook_kafka_client::WireError>())
 }

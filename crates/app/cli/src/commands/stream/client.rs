@@ -73,6 +73,13 @@ impl HttpError {
         }
     }
 
+    /// The schema registry has Confluent's form of errors.
+    fn of_registry(status: StatusCode, document: &[u8]) -> Option<Self> {
+        let document: serde_json::Value = serde_json::from_slice(document).ok()?;
+        let (kind, title) = (document.get("error_code")?.to_string(), document["message"].as_str()?.to_owned());
+        Some(Self::Problem { status: status.as_u16(), kind, title, detail: String::new() })
+    }
+
     /// Parses a problem document.
     pub fn of_document(document: &[u8]) -> Option<Self> {
         let ProblemDocument { kind, title, status, detail } = serde_json::from_slice(document).ok()?;
@@ -157,7 +164,7 @@ impl Client {
         }
         let body = response.body_mut().read_to_vec().map_err(|source| self.unreachable(source))?;
         let foreign = HttpError::Foreign { address: self.address.clone(), status: status.as_u16() };
-        Err(HttpError::of_document(&body).unwrap_or(foreign))
+        Err(HttpError::of_document(&body).or_else(|| HttpError::of_registry(status, &body)).unwrap_or(foreign))
     }
 
     fn unreachable(&self, source: ureq::Error) -> HttpError {
