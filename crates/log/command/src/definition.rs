@@ -22,6 +22,10 @@ pub enum DefinitionKind {
     Source,
     /// A function or an aggregate. Its name ends with `()`.
     Function,
+    /// Another system that receives the rows of a view, table or topic.
+    Sink,
+    /// A group of tables, views and functions. Its name ends with `.`, and is the prefix of their names.
+    Schema,
 }
 
 /// Stores `text` under an unused name.
@@ -91,7 +95,8 @@ pub enum DefinitionRefusal {
 }
 
 impl DefinitionKind {
-    pub const ALL: [Self; 5] = [Self::Table, Self::View, Self::MaterializedView, Self::Source, Self::Function];
+    pub const ALL: [Self; 7] =
+        [Self::Table, Self::View, Self::MaterializedView, Self::Source, Self::Function, Self::Sink, Self::Schema];
 
     pub fn tag(self) -> u8 {
         match self {
@@ -100,6 +105,8 @@ impl DefinitionKind {
             Self::MaterializedView => 3,
             Self::Source => 4,
             Self::Function => 5,
+            Self::Sink => 6,
+            Self::Schema => 7,
         }
     }
 
@@ -120,6 +127,8 @@ impl fmt::Display for DefinitionKind {
             Self::MaterializedView => "materialized view",
             Self::Source => "source",
             Self::Function => "function",
+            Self::Sink => "sink",
+            Self::Schema => "schema",
         })
     }
 }

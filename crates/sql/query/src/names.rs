@@ -15,13 +15,18 @@ pub trait Names: Debug + Send + Sync {
     /// `events('topic')`, or `events()` over all event topics.
     fn events(&self, topic: Option<&str>) -> Result<Arc<dyn TableProvider>, SqlError>;
 
+    /// `records('topic')`.
+    fn records(&self, _topic: &str) -> Result<Arc<dyn TableProvider>, SqlError> {
+        Err(SqlError::unknown_relation("records"))
+    }
+
     /// The versions of a table that [`Self::relation`] has returned. `None` if it has no primary key.
     fn versions(&self, _table: &dyn TableProvider) -> Option<Versions> {
         None
     }
 
     /// The statement that defines the function or aggregate `name`, if a user has defined it.
-    fn function(&self, _name: &str) -> Result<Option<String>, SqlError> {
+    fn function(&self, _schema: Option<&str>, _name: &str) -> Result<Option<String>, SqlError> {
         Ok(None)
     }
 

@@ -11,7 +11,6 @@ pub struct QuerySettings {
     pub batch_rows: usize,
     pub user: String,
     pub database: String,
-    pub search_path: String,
 }
 
 impl Default for QuerySettings {
@@ -22,7 +21,6 @@ impl Default for QuerySettings {
             batch_rows: 8192,
             user: "daybook".to_owned(),
             database: "daybook".to_owned(),
-            search_path: "public".to_owned(),
         }
     }
 }

@@ -14,7 +14,7 @@ use datafusion::sql::sqlparser::ast::{
     SelectItem, SetExpr, Value,
 };
 use daybook_function::Fold;
-use daybook_text::sqlstate;
+use daybook_text::{SYSTEM_SCHEMAS, sqlstate};
 
 use crate::parse::create_function::{Body, CreateFunction, invalid};
 use crate::rewrite::{check_copied, folded};
@@ -37,8 +37,10 @@ pub(crate) fn definition_of(call: &Function, names: &dyn Names) -> Result<Option
     let parts: Vec<_> = call.name.0.iter().filter_map(|part| part.as_ident()).map(folded).collect();
     match &parts[..] {
         _ if !call.within_group.is_empty() || !matches!(call.args, FunctionArguments::List(_)) => Ok(None),
-        [name] => names.function(name),
-        [schema, name] if schema == "public" => names.function(name),
+        [name] => names.function(None, name),
+        [schema, name] | [_, schema, name] if !SYSTEM_SCHEMAS.contains(&&**schema) => {
+            names.function(Some(schema), name)
+        }
         _ => Ok(None),
     }
 }
@@ -209,7 +211,7 @@ fn parameter_of(part: &Expr, function: &CreateFunction) -> Result<Option<usize>,
     let found = match part {
         Expr::Identifier(name) => named(name),
         Expr::CompoundIdentifier(parts) => match &parts[..] {
-            [qualifier, name] if folded(qualifier) == function.name => named(name),
+            [qualifier, name] if folded(qualifier) == function.name_in_schema() => named(name),
             _ => None,
         },
         Expr::Value(value) => {

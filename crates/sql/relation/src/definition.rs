@@ -1,15 +1,17 @@
 //! The parsed form of `CREATE TABLE … FROM TOPIC`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 pub use daybook_format::Format;
-use daybook_format::{JsonPath, Payload, SchemaError};
+use daybook_format::JsonPath;
 use daybook_shards::{Definition, DefinitionKind, Definitions};
 use daybook_text::SqlError;
 use daybook_types::Lsn;
 pub use daybook_value::PG_TYPE_KEY;
 
+use crate::records::RecordPart;
 use crate::versions::VersionRows;
 
 /// A table over a topic.
@@ -17,10 +19,14 @@ use crate::versions::VersionRows;
 pub struct TableDefinition {
     pub name: String,
     pub topic: String,
+    /// Set for a table without `FROM TOPIC`, whose topic is created and deleted with it.
+    pub own_topic: Option<Box<OwnTopic>>,
     pub columns: Vec<Column>,
     /// The primary key, if declared, as indexes into `columns`.
     pub primary_key: Vec<usize>,
     pub format: Format,
+    /// Without it, a key is text or bytes, and JSON for the columns that have a path.
+    pub key_format: Option<Box<Format>>,
     pub envelope: Envelope,
     pub watermark: Option<Watermark>,
     /// The entry that created the table; 0 if it is not in the log.
@@ -41,6 +47,19 @@ pub struct Column {
     pub pg_type: Option<&'static str>,
     pub nullable: bool,
     pub place: ColumnOrigin,
+    /// The expression after `DEFAULT`. Only writes with SQL use it.
+    pub default: Option<String>,
+    /// The length of a `varchar`, or the decimal places of a time. Only writes with SQL use it.
+    pub modifier: Option<u32>,
+}
+
+/// The `WITH` clause of a table without `FROM TOPIC`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OwnTopic {
+    /// Whether the statement names the topic. A stored statement always does.
+    pub is_named: bool,
+    pub partitions: i32,
+    pub configs: BTreeMap<String, String>,
 }
 
 /// The part of a record that a column is read from.
@@ -50,12 +69,14 @@ pub enum ColumnOrigin {
     Value(JsonPath),
     /// In the value, at whichever of the paths occurs last. For a field that was renamed.
     AnyValue(Vec<JsonPath>),
-    /// In the key: the whole of it, or at the path if it is JSON.
+    /// In the key: the whole of it, or at the path if it has fields.
     Key(Option<JsonPath>),
     Header(String),
     Timestamp,
     Partition,
     Offset,
+    /// A part of the record as text, whatever its bytes are.
+    Printed(RecordPart),
 }
 
 /// How a record changes the table.
@@ -86,19 +107,6 @@ pub fn has_keyed_table(definitions: &Definitions, topic: &str) -> bool {
     tables.any(|table| table.topic == topic && table.is_keyed())
 }
 
-/// The reader for values of `format`. Fails if the format's schema is invalid.
-pub(crate) fn payload_of(format: &Format) -> Result<Payload, SqlError> {
-    Payload::new(format).map_err(|cause| {
-        let error = SqlError::syntax(cause.to_string());
-        match cause {
-            SchemaError::UnknownMessage { defined, .. } => {
-                error.with_hint(format!("The schema defines {}.", defined.join(", ")))
-            }
-            SchemaError::Avro(_) | SchemaError::Protobuf(_) => error,
-        }
-    })
-}
-
 impl TableDefinition {
     /// Parses a table of the log. Unlike [`Self::parse`], the result identifies its watermark.
     pub fn of(definition: &Definition) -> Result<Self, SqlError> {
@@ -112,6 +120,23 @@ impl TableDefinition {
     /// The columns that identify a row, if known.
     pub fn key_columns(&self) -> Option<&[usize]> {
         (!self.primary_key.is_empty()).then_some(&self.primary_key[..])
+    }
+
+    /// Whether a column has its JSON values as strings. That keeps the spelling of `json`, and distinguishes NULL from
+    /// `null` in an array.
+    pub fn stores_json_as_text(&self, column: usize) -> bool {
+        fn has_json(data_type: &DataType) -> bool {
+            let DataType::List(item) = data_type else { return false };
+            item.metadata().get(PG_TYPE_KEY).is_some_and(|name| name.starts_with("json")) || has_json(item.data_type())
+        }
+
+        let column = &self.columns[column];
+        self.has_own_json() && (column.pg_type == Some("json") || has_json(&column.data_type))
+    }
+
+    /// If so, `null` is a value of `jsonb`, and NULL is a missing field.
+    pub(crate) fn has_own_json(&self) -> bool {
+        self.own_topic.is_some() && self.format == Format::Json
     }
 
     /// Whether the table is the last row of each key.

@@ -15,26 +15,34 @@ mod events;
 mod infer;
 mod jsonb;
 mod parse;
+mod reader;
+mod record_encoder;
+mod records;
 mod rejected_rows;
 mod relation;
 mod scan;
 mod scan_report;
+mod subject;
 mod table;
+mod uncommitted;
 mod upsert;
-mod value;
 mod versions;
 mod watermark;
 
-pub use daybook_format::{JsonPath, Step};
+pub use daybook_format::{JsonPath, Step, schema_type_of_option};
 pub use decode::{Change, Decoded, Decoder, Rejected};
 pub use definition::{
-    Column, ColumnOrigin, Envelope, Format, PG_TYPE_KEY, TableDefinition, Watermark, has_keyed_table,
+    Column, ColumnOrigin, Envelope, Format, OwnTopic, PG_TYPE_KEY, TableDefinition, Watermark, has_keyed_table,
 };
 pub use infer::{Inferred, TableWithoutColumns};
+pub use record_encoder::{RecordEncoder, schema_text};
+pub use records::RecordPart;
 pub use rejected_rows::RejectedRowCounter;
 pub use relation::{Relation, RelationError, RelationId};
 pub use scan::RelationTable;
 pub use scan_report::{RecordCounts, ScanReport};
+pub use subject::with_schema_ids;
+pub use uncommitted::{UNCOMMITTED_OFFSET, Uncommitted};
 
 #[cfg(test)]
 mod tests;

@@ -1,19 +1,21 @@
-//! Reads `CREATE TABLE … FROM TOPIC`.
+//! Reads `CREATE TABLE`.
 //!
 //! ```sql
 //! CREATE TABLE [IF NOT EXISTS] name (
-//!     column type [NOT NULL] [PRIMARY KEY]
+//!     column type [NOT NULL] [DEFAULT expression] [PRIMARY KEY]
 //!         [PATH '$.a.b[0]' [OR '$.c' …] | FROM KEY ['$.path']
 //!          | FROM HEADER 'name' | FROM TIMESTAMP | FROM PARTITION | FROM OFFSET],
 //!     …
 //!     [, PRIMARY KEY (column, …)]
 //!     [, WATERMARK FOR column AS column - INTERVAL '5' SECOND [WITH (idle = '1 minute')]]
-//! ) FROM TOPIC topic
-//!   [FORMAT JSON | TEXT | BYTES | AVRO SCHEMA '…' | PROTOBUF SCHEMA '…' MESSAGE '…']
+//! ) [FROM TOPIC topic | WITH (topic = '…', partitions = 1, config = value, …)]
+//!   [KEY FORMAT format] [FORMAT format]
 //!   [ENVELOPE APPEND | NONE | UPSERT | DEBEZIUM]
 //! ```
 
 mod check;
+mod format;
+mod own_topic;
 mod types;
 
 use daybook_format::JsonPath;
@@ -22,6 +24,8 @@ use daybook_types::Lsn;
 use daybook_value::calendar::DAY_MICROS;
 use daybook_value::interval_of_text;
 
+use self::format::read_format;
+pub(crate) use self::format::with_format;
 use crate::definition::{Column, ColumnOrigin, Envelope, Format, TableDefinition, Watermark};
 
 /// More than any table needs; PostgreSQL has this limit too.
@@ -40,19 +44,28 @@ impl TableDefinition {
         let mut cursor = TokenCursor::new(sql, &tokens);
         cursor.expect_all(&["CREATE", "TABLE"])?;
         let if_not_exists = cursor.accept(&["IF", "NOT", "EXISTS"]);
-        let name = table_name(&mut cursor)?;
+        let name = cursor.relation_name()?;
         let mut body = Body::default();
         let omitted_at = (may_omit_columns && cursor.sees(&["FROM"])).then(|| cursor.byte());
         if omitted_at.is_none() {
             body.read(&mut cursor)?;
         }
-        cursor.expect_all(&["FROM", "TOPIC"])?;
-        let topic = topic(&mut cursor)?;
+        let (topic, own_topic) = if cursor.accept(&["FROM"]) {
+            cursor.expect("TOPIC")?;
+            (topic(&mut cursor)?, None)
+        } else {
+            own_topic::read(&mut cursor, &name)?
+        };
+        let implied = if own_topic.is_some() && !body.keys.is_empty() { Envelope::Upsert } else { Envelope::Append };
+
         let (mut format, mut envelope) = (None, None);
+        let mut key_format = None;
         loop {
             let at = cursor.position();
             if format.is_none() && cursor.accept(&["FORMAT"]) {
                 format = Some((read_format(&mut cursor)?, at));
+            } else if key_format.is_none() && cursor.accept(&["KEY", "FORMAT"]) {
+                key_format = Some(read_format(&mut cursor)?);
             } else if envelope.is_none() && cursor.accept(&["ENVELOPE"]) {
                 envelope = Some((read_envelope(&mut cursor)?, at));
             } else {
@@ -64,11 +77,13 @@ impl TableDefinition {
         let definition = Self {
             name,
             topic,
+            own_topic,
             primary_key: body.primary_key()?,
             watermark: body.watermark()?,
             columns: body.columns.into_iter().map(|(column, _)| column).collect(),
             format: format.as_ref().map_or(Format::Json, |(format, _)| format.clone()),
-            envelope: envelope.map_or(Envelope::Append, |(envelope, _)| envelope),
+            envelope: envelope.map_or(implied, |(envelope, _)| envelope),
+            key_format: key_format.filter(|format| !format.is_whole()).map(Box::new),
             created: Lsn(0),
             is_late_rows: false,
             if_not_exists,
@@ -95,6 +110,7 @@ impl Body {
         cursor.expect_token(&Token::LParen)?;
         loop {
             let at = cursor.position();
+            own_topic::table_constraint(cursor)?;
             if cursor.accept(&["PRIMARY", "KEY"]) {
                 self.read_key(cursor, at)?;
             } else if cursor.accept(&["WATERMARK", "FOR"]) {
@@ -165,13 +181,24 @@ impl Body {
             return Err(SqlError::syntax(format!("a table can have at most {COLUMNS_MAX} columns")).at(at));
         }
         let type_at = cursor.position();
-        let (data_type, pg_type) = types::column_type(&cursor.data_type()?).map_err(|error| error.at(type_at))?;
-        let mut column =
-            Column { name, data_type, pg_type, nullable: true, place: ColumnOrigin::Value(JsonPath::default()) };
+        let sql_type = cursor.data_type()?;
+        let (data_type, pg_type) = types::column_type(&sql_type).map_err(|error| error.at(type_at))?;
+        let mut column = Column {
+            name,
+            data_type,
+            pg_type,
+            nullable: true,
+            place: ColumnOrigin::Value(JsonPath::default()),
+            default: None,
+            modifier: types::modifier(&sql_type),
+        };
         let mut place = None;
         loop {
             let option_at = cursor.position();
-            if cursor.accept(&["NOT", "NULL"]) {
+            own_topic::column_constraint(cursor)?;
+            if cursor.accept(&["DEFAULT"]) {
+                column.default = Some(own_topic::default(cursor)?);
+            } else if cursor.accept(&["NOT", "NULL"]) {
                 column.nullable = false;
             } else if cursor.accept(&["NULL"]) {
                 column.nullable = true;
@@ -214,19 +241,6 @@ impl Body {
         let found = self.columns.iter().position(|(column, _)| column.name == name);
         found.ok_or_else(|| SqlError::syntax(format!("column \"{name}\" is not defined")).at(at))
     }
-}
-
-fn table_name(cursor: &mut TokenCursor<'_>) -> Result<String, SqlError> {
-    let at = cursor.position();
-    let first = cursor.identifier()?;
-    if !cursor.accept_token(&Token::Period) {
-        return Ok(first);
-    }
-    if first != "public" {
-        let error = SqlError::syntax(format!("the schema \"{first}\" does not exist, or can't be written to"));
-        return Err(error.with_hint("Tables are in the schema public.").at(at));
-    }
-    cursor.identifier()
 }
 
 /// A topic's name may have dots: `orders.v1`. Dashes and capitals need quotes.
@@ -280,31 +294,6 @@ fn path(cursor: &mut TokenCursor<'_>) -> Result<JsonPath, SqlError> {
     JsonPath::parse(&cursor.string()?).map_err(|what| {
         SqlError::syntax(what).with_hint("A path looks like $.customer.addresses[0].\"zip code\"").at(at)
     })
-}
-
-fn read_format(cursor: &mut TokenCursor<'_>) -> Result<Format, SqlError> {
-    let at = cursor.position();
-    if cursor.accept(&["JSON"]) {
-        return Ok(Format::Json);
-    }
-    if cursor.accept(&["TEXT"]) {
-        return Ok(Format::Text);
-    }
-    if cursor.accept(&["BYTES"]) {
-        return Ok(Format::Bytes);
-    }
-    if cursor.accept(&["AVRO"]) {
-        cursor.expect("SCHEMA")?;
-        return Ok(Format::Avro { schema: cursor.string()? });
-    }
-    if cursor.accept(&["PROTOBUF"]) {
-        cursor.expect("SCHEMA")?;
-        let schema = cursor.string()?;
-        cursor.expect("MESSAGE")?;
-        return Ok(Format::Protobuf { schema, message: cursor.string()? });
-    }
-    Err(SqlError::syntax("the format must be JSON, TEXT, BYTES, AVRO SCHEMA '…' or PROTOBUF SCHEMA '…' MESSAGE '…'")
-        .at(at))
 }
 
 fn read_envelope(cursor: &mut TokenCursor<'_>) -> Result<Envelope, SqlError> {

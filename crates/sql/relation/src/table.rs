@@ -12,9 +12,9 @@ use datafusion::arrow::compute::filter_record_batch;
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::arrow::error::ArrowError;
 use datafusion::arrow::row::{RowConverter, SortField};
-use daybook_format::Payload;
 use daybook_format::json::{self, Slot, WantedPaths};
 use daybook_record::Record;
+use daybook_shards::ShardClient;
 use daybook_text::SqlError;
 use daybook_types::{Offset, PartitionId};
 use daybook_value::Numeric;
@@ -22,7 +22,9 @@ use daybook_value::Numeric;
 use crate::columns::{Builder, Cell, Mismatch};
 use crate::debezium::{Debezium, Operation};
 use crate::decode::{Change, Decoded, Rejected};
-use crate::definition::{Column, ColumnOrigin, Envelope, TableDefinition, payload_of};
+use crate::definition::{Column, ColumnOrigin, Envelope, TableDefinition};
+use crate::reader::Reader;
+use crate::records::RecordPart;
 use crate::relation::RelationError;
 use crate::versions::VersionRows;
 use crate::watermark::Lateness;
@@ -36,13 +38,15 @@ const SHOWN_KEY_BYTES_MAX: usize = 100;
 pub(crate) struct TableDecoder {
     schema: SchemaRef,
     columns: Vec<ColumnBuilder>,
-    payload: Payload,
+    pub value_reader: Reader,
+    key_reader: Option<Reader>,
     envelope: Enveloped,
     /// The paths to extract from values and keys, and the slots that they fill.
     value: WantedPaths,
     value_slots: Vec<Slot>,
     key: WantedPaths,
     key_slots: Vec<Slot>,
+    key_text: String,
     pub lateness: Option<Lateness>,
     /// Whether the output is the rows that are late, instead of the others.
     is_late_rows: bool,
@@ -61,6 +65,10 @@ struct ColumnBuilder {
 #[derive(Debug)]
 enum Source {
     Value(usize),
+    /// See `TableDefinition::stores_json_as_text`.
+    JsonText(usize),
+    /// See `TableDefinition::has_own_json`.
+    Jsonb(usize),
     WholeValue,
     Key(usize),
     WholeKey,
@@ -68,6 +76,7 @@ enum Source {
     Timestamp,
     Partition,
     Offset,
+    Printed(RecordPart),
 }
 
 #[derive(Debug)]
@@ -117,25 +126,30 @@ enum KeyFrom {
 }
 
 impl TableDecoder {
-    pub fn new(definition: &TableDefinition, schema: SchemaRef) -> Result<Self, SqlError> {
-        let payload = payload_of(&definition.format)?;
+    pub fn new(definition: &TableDefinition, shard: &ShardClient) -> Result<Self, SqlError> {
+        let (schema, reader) = (definition.schema(), |format| Reader::new(format, definition.created, shard));
         let (mut value, mut key) = (WantedPaths::default(), WantedPaths::default());
         let (mut values, mut keys) = (Vec::new(), 0);
         let mut columns = Vec::new();
         for (index, column) in definition.columns.iter().enumerate() {
             let source = match &column.place {
-                ColumnOrigin::Value(_) if payload.is_whole() => Source::WholeValue,
+                ColumnOrigin::Value(_) if definition.format.is_whole() => Source::WholeValue,
                 ColumnOrigin::Value(path) => {
                     values.push((index, std::slice::from_ref(path)));
-                    Source::Value(values.len() - 1)
+                    match values.len() - 1 {
+                        slot if definition.stores_json_as_text(index) => Source::JsonText(slot),
+                        slot if definition.has_own_json() && column.pg_type == Some("jsonb") => Source::Jsonb(slot),
+                        slot => Source::Value(slot),
+                    }
                 }
                 ColumnOrigin::AnyValue(paths) => {
                     values.push((index, &paths[..]));
                     Source::Value(values.len() - 1)
                 }
-                ColumnOrigin::Key(None) => Source::WholeKey,
-                ColumnOrigin::Key(Some(path)) => {
-                    key.add(path, keys);
+                ColumnOrigin::Key(None) if definition.key_format.is_none() => Source::WholeKey,
+                ColumnOrigin::Key(path) => {
+                    let path = path.clone().unwrap_or_default();
+                    key.add(&path, keys);
                     if definition.envelope == Envelope::Debezium {
                         key.add(&path.below("payload"), keys);
                     }
@@ -146,6 +160,7 @@ impl TableDecoder {
                 ColumnOrigin::Timestamp => Source::Timestamp,
                 ColumnOrigin::Partition => Source::Partition,
                 ColumnOrigin::Offset => Source::Offset,
+                ColumnOrigin::Printed(part) => Source::Printed(*part),
             };
             columns.push(ColumnBuilder::new(column, source)?);
         }
@@ -170,12 +185,14 @@ impl TableDecoder {
         Ok(Self {
             schema,
             columns,
-            payload,
+            value_reader: reader(&definition.format)?,
+            key_reader: definition.key_format.as_deref().map(reader).transpose()?,
             envelope,
             value,
             value_slots: vec![Slot::default(); slots],
             key,
             key_slots: vec![Slot::default(); keys],
+            key_text: String::new(),
             lateness: None,
             is_late_rows: definition.is_late_rows,
             versions: definition.versions.clone(),
@@ -217,8 +234,8 @@ impl TableDecoder {
             output.change(KeyFrom::Record(key.clone()), None, record.offset);
             return Ok(());
         }
-        let text = self.read_value(record)?;
-        self.read_key(record)?;
+        let text = self.read_value(record, partition)?;
+        self.read_key(record, partition)?;
         let first = 0;
         self.push(record, partition, text.as_deref(), first, output)?;
         if let Some(key) = key {
@@ -236,8 +253,8 @@ impl TableDecoder {
             }
             return Ok(());
         }
-        let text = self.read_value(record)?.ok_or("the record has no value")?;
-        self.read_key(record)?;
+        let text = self.read_value(record, partition)?.ok_or("the record has no value")?;
+        self.read_key(record, partition)?;
         let Enveloped::Debezium { debezium, keys } = &mut self.envelope else { return Ok(()) };
         debezium.learn_schema(&text, &self.value_slots);
         let operation = debezium.operation(&text, &self.value_slots)?;
@@ -292,20 +309,26 @@ impl TableDecoder {
     }
 
     /// Fills the slots of the value. Returns `None` if the value is missing or the format is unstructured.
-    fn read_value<'r>(&mut self, record: &'r Record) -> Result<Option<Cow<'r, str>>, Mismatch> {
+    fn read_value<'r>(&mut self, record: &'r Record, partition: PartitionId) -> Result<Option<Cow<'r, str>>, Mismatch> {
         let Some(value) = &record.value else { return Ok(None) };
-        self.payload.extract(value, &self.value, &mut self.value_slots)
+        let (payload, value) = self.value_reader.open(value, partition, record.offset)?;
+        payload.extract(value, &self.value, &mut self.value_slots)
     }
 
-    fn read_key(&mut self, record: &Record) -> Result<(), Mismatch> {
-        if self.key_slots.is_empty() {
-            return Ok(());
-        }
+    fn read_key(&mut self, record: &Record, partition: PartitionId) -> Result<(), Mismatch> {
         self.key_slots.fill(Slot::default());
-        let Some(key) = &record.key else { return Ok(()) };
-        let text = std::str::from_utf8(key).map_err(|_| "the key is not valid UTF-8")?;
-        json::scan(text, &self.key, &mut self.key_slots)
-            .map_err(|fault| format!("the key is not valid JSON at byte {}", fault.at))
+        let Some(key) = record.key.as_ref().filter(|_| !self.key_slots.is_empty()) else { return Ok(()) };
+
+        let Some(reader) = &mut self.key_reader else {
+            std::str::from_utf8(key).map_err(|_| "the key is not valid UTF-8")?.clone_into(&mut self.key_text);
+            return json::scan(&self.key_text, &self.key, &mut self.key_slots)
+                .map_err(|fault| format!("the key is not valid JSON at byte {}", fault.at));
+        };
+
+        let opened = reader.open(key, partition, record.offset);
+        let text = opened.and_then(|(payload, key)| payload.extract(key, &self.key, &mut self.key_slots));
+        self.key_text = text.map_err(|reason| format!("key: {reason}"))?.unwrap_or_default().into_owned();
+        Ok(())
     }
 
     /// Builds a row and keeps it unless it is invalid or late. Returns whether all its values are valid.
@@ -354,6 +377,7 @@ impl TableDecoder {
             _ => None,
         };
         for (index, column) in self.columns.iter_mut().enumerate() {
+            let printed;
             let cell = match &column.source {
                 Source::Value(index) => match (text, self.value_slots.get(first + index)) {
                     (Some(text), Some(slot)) => match typed {
@@ -364,23 +388,32 @@ impl TableDecoder {
                     },
                     _ => Cell::Null,
                 },
+                Source::Jsonb(slot) if text.is_some() && self.value_slots[*slot].kind == json::Kind::Null => {
+                    Cell::Bytes(b"null")
+                }
+                Source::Jsonb(slot) | Source::JsonText(slot) => {
+                    text.map_or(Cell::Null, |text| Cell::of(text, self.value_slots[*slot]))
+                }
                 Source::WholeValue => record.value.as_deref().map_or(Cell::Null, Cell::Bytes),
-                Source::Key(slot) => match record.key.as_deref().map(std::str::from_utf8) {
-                    Some(Ok(text)) => Cell::of(text, self.key_slots[*slot]),
-                    _ => Cell::Null,
-                },
+                Source::Key(slot) => Cell::of(&self.key_text, self.key_slots[*slot]),
                 Source::WholeKey => record.key.as_deref().map_or(Cell::Null, Cell::Bytes),
                 Source::Header(name) => header(record, name).map_or(Cell::Null, Cell::Bytes),
                 Source::Timestamp => Cell::Millis(record.timestamp.0),
                 Source::Partition => Cell::Integer(partition.index.0.into()),
                 Source::Offset => Cell::Integer(record.offset.0),
+                Source::Printed(part) => {
+                    printed = part.of(record);
+                    printed.as_deref().map_or(Cell::Null, |text| Cell::Bytes(text.as_bytes()))
+                }
             };
             let pushed = match cell {
                 Cell::Null if !column.nullable => {
                     column.builder.push_null();
                     Err("the value is null".to_owned())
                 }
-                cell if typed.is_some() => column.builder.push_captured(&cell),
+                cell if typed.is_some() || matches!(column.source, Source::JsonText(_)) => {
+                    column.builder.push_captured(&cell)
+                }
                 cell => column.builder.push(&cell),
             };
             if let Err(reason) = pushed {

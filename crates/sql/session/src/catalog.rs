@@ -6,6 +6,7 @@ mod definitions;
 mod information_schema;
 pub(crate) mod pg;
 mod relations;
+pub(crate) mod sinks;
 mod sources;
 mod streams;
 mod system_table;
@@ -19,18 +20,21 @@ use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::catalog::TableProvider;
 use daybook_query::{Named, SqlError};
 
-pub(crate) use relations::{RelationInfo, RelationKind, relations};
+pub(crate) use definitions::shown;
+pub(crate) use relations::{RelationInfo, RelationKind, relation, relations, schemas};
 
 use crate::names::SessionNames;
 
 /// The relations of the schema `daybook`.
-pub(crate) const DAYBOOK: [&str; 12] = [
+pub(crate) const DAYBOOK: [&str; 14] = [
     "acls",
     "consumer_groups",
     "definitions",
     "errors",
     "indexes",
+    "parked_rows",
     "partitions",
+    "sinks",
     "source_tables",
     "sources",
     "streams",
@@ -62,6 +66,8 @@ fn daybook_table(names: &SessionNames, name: &str) -> Result<Option<Arc<dyn Tabl
         "indexes" => Arc::new(views::indexes(names)),
         "watermarks" => Arc::new(watermarks::watermarks(privileges)),
         "errors" => Arc::new(views::errors(names)),
+        "sinks" => Arc::new(sinks::sinks(names)),
+        "parked_rows" => Arc::new(sinks::parked_rows(names)),
         "sources" => Arc::new(sources::sources(privileges)),
         "source_tables" => Arc::new(sources::tables(privileges)),
         "definitions" => Arc::new(definitions::definitions(privileges)),

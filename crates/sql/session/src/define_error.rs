@@ -4,6 +4,8 @@ use daybook_command::{DefinitionKind, DefinitionRefusal, ProposeError};
 use daybook_query::SqlError;
 use daybook_text::sqlstate;
 
+use crate::search_path::unknown_schema;
+
 pub(crate) fn refusal(refusal: &DefinitionRefusal) -> SqlError {
     let message = refusal.to_string();
     match refusal {
@@ -13,6 +15,16 @@ pub(crate) fn refusal(refusal: &DefinitionRefusal) -> SqlError {
         }
         DefinitionRefusal::Unknown { name } if name.ends_with("()") => {
             SqlError::new(sqlstate::UNDEFINED_FUNCTION, message)
+        }
+        DefinitionRefusal::Exists { kind: DefinitionKind::Schema, name } => SqlError::new(
+            sqlstate::DUPLICATE_SCHEMA,
+            format!("schema \"{}\" already exists", name.trim_end_matches('.')),
+        ),
+        DefinitionRefusal::Unknown { name } if name.ends_with('.') => unknown_schema(name.trim_end_matches('.')),
+        DefinitionRefusal::Used { name, by } if name.ends_with('.') => {
+            let message = format!("schema \"{}\" is not empty", name.trim_end_matches('.'));
+            SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
+                .with_hint(format!("drop {} first, or use CASCADE", by.join(", ")))
         }
         DefinitionRefusal::Exists { .. } => {
             SqlError::new(sqlstate::DUPLICATE_TABLE, message).with_hint("DROP it first, or choose another name")

@@ -9,11 +9,15 @@ mod grant;
 pub(crate) mod pending;
 mod query;
 mod replace;
+mod schema;
 mod setting;
+mod show;
+mod sink;
 mod source;
 mod subscribe;
 mod transaction;
 mod view_selection;
+pub(crate) mod write;
 
 use std::sync::Arc;
 
@@ -21,6 +25,7 @@ use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use datafusion::scalar::ScalarValue;
 use daybook_text::sqlstate;
 
+use self::write::Work;
 use crate::session::Session;
 use crate::statement::{CursorStatement, Kind, SettingStatement};
 use crate::{Answer, Described, SqlError, Statement};
@@ -42,8 +47,11 @@ impl Session {
                 let schema = Some(subscribe::schema(&planned.schema));
                 Described { parameters: planned.parameters.clone(), schema }
             }
+            Kind::Sink(sink) => crate::catalog::sinks::describe(&sink.action),
+            Kind::Write(write) => self.describe_write(write, given)?,
             Kind::Explain { .. } | Kind::ExplainView(_) => texts(&["QUERY PLAN"]),
             Kind::Setting(SettingStatement::Show(name)) => texts(&[setting::shown_name(name)]),
+            Kind::Show(show) => texts(show.columns()),
             Kind::Setting(SettingStatement::ShowAll) => texts(&["name", "setting", "description"]),
             Kind::Cursor(CursorStatement::Fetch { name, moves_only: false, .. }) => {
                 Described { parameters: vec![], schema: Some(self.cursor(name)?.schema()) }
@@ -58,6 +66,18 @@ impl Session {
             }
             _ => Described { parameters: vec![], schema: None },
         })
+    }
+
+    pub(crate) async fn execute_qualified(
+        &mut self,
+        statement: &Statement,
+        parameters: &[ScalarValue],
+    ) -> Result<Answer, SqlError> {
+        let qualified = self.qualified(statement)?;
+        let answer = self.execute_kind(qualified.as_ref().unwrap_or(statement), parameters).await;
+
+        // A position would refer to a text that the client did not send.
+        answer.map_err(|error| SqlError { position: error.position.filter(|_| qualified.is_none()), ..error })
     }
 
     pub(crate) async fn execute_kind(
@@ -75,14 +95,23 @@ impl Session {
             }
             Kind::ExplainView(name) => self.explain_view(name),
             Kind::Copy(copy) => self.copy(&statement.kind, copy, parameters).await,
+            Kind::Write(write) => Box::pin(self.write(Work::Rows(write, parameters))).await,
+            Kind::Truncate(names) => Box::pin(self.write(Work::Truncate(names))).await,
+            Kind::CopyIn(write, format) => Box::pin(self.start_copy(write, format)).await,
+            Kind::CreateTable if write::has_own_topic(&statement.text) => {
+                Box::pin(self.write(Work::CreateTable(&statement.text))).await
+            }
             Kind::CreateTable => self.create_table(&statement.text).await,
             Kind::TableOfSource(table) => self.create_table_of_source(table).await,
+            Kind::Sink(sink) => self.sink(sink, parameters).await,
             Kind::Source(source) => self.source(source).await,
             Kind::CreateView(view) => self.create_view(&statement.text, view).await,
             Kind::Drop(drop) => self.drop_definitions(drop).await,
             Kind::Alter(alter) => self.alter_relation(alter).await,
             Kind::DropIndex { if_exists, name } => self.drop_index(name, *if_exists).await,
             Kind::CreateFunction(function) => self.create_function(&statement.text, function).await,
+            Kind::CreateSchema { if_not_exists, name } => self.create_schema(name, *if_not_exists).await,
+            Kind::Show(show) => self.show(show),
             Kind::Refresh(name) => self.refresh(name),
             Kind::Grant(grant) => self.grant(grant).await,
             Kind::SetRole(role) => self.set_role(role),

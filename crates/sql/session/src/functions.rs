@@ -44,6 +44,8 @@ enum Kind {
     ViewDefinition(Arc<SessionNames>),
     /// Whether a relation can be named without its schema.
     Visible(Arc<SessionNames>),
+    /// The first schema of the search path, or with an argument all of them.
+    SearchPath(Arc<SessionNames>),
     PrettySize,
     RoleName(Arc<SessionNames>),
     HasPrivilege(Arc<SessionNames>, has_privilege::Object),
@@ -65,6 +67,13 @@ pub(crate) fn of_session(process: i32, names: &Arc<SessionNames>) -> Vec<Arc<Sca
         function("pg_get_indexdef", &[1, 3], DataType::Utf8, Kind::KeyDefinition(Arc::clone(names))),
         function("pg_get_constraintdef", &[1, 2], DataType::Utf8, Kind::KeyDefinition(Arc::clone(names))),
         function("pg_table_is_visible", &[1], DataType::Boolean, Kind::Visible(Arc::clone(names))),
+        function("current_schema", &[0], DataType::Utf8, Kind::SearchPath(Arc::clone(names))),
+        function(
+            "current_schemas",
+            &[1],
+            DataType::new_list(DataType::Utf8, true),
+            Kind::SearchPath(Arc::clone(names)),
+        ),
         function("pg_size_pretty", &[1], DataType::Utf8, Kind::PrettySize),
         function("pg_encoding_to_char", &[1], DataType::Utf8, Kind::EncodingName),
         function("pg_get_userbyid", &[1], DataType::Utf8, Kind::RoleName(Arc::clone(names))),
@@ -209,14 +218,17 @@ impl ScalarUDFImpl for SessionFunction {
                 let name = |number: Option<i32>| Some(if number? == 6 { "UTF8" } else { "" });
                 Arc::new(encodings.as_primitive::<Int32Type>().iter().map(name).collect::<StringArray>())
             }
+            Kind::SearchPath(names) => {
+                return Ok(ColumnarValue::Scalar(current_schemas(&names.now(), args.args.first())));
+            }
             Kind::Visible(names) => {
+                let path = names.now().search_path();
                 let relations = relations(&names.now());
                 let oids = Oids::of(&relations);
                 let visible = |oid: Option<i32>| {
                     let oid = oid?;
-                    Some(
-                        !relations.iter().any(|relation| relation.schema_name != "public" && oids.get(relation) == oid),
-                    )
+                    let found = relations.iter().find(|relation| oids.get(relation) == oid);
+                    Some(found.is_none_or(|relation| path.is_visible(&relation.schema_name, &relation.name)))
                 };
                 let numbers = array(0, &DataType::Int32)?;
                 Arc::new(numbers.as_primitive::<Int32Type>().iter().map(visible).collect::<BooleanArray>())
@@ -292,6 +304,18 @@ impl ScalarUDFImpl for SessionFunction {
     }
 }
 
+fn current_schemas(names: &SessionNames, includes_implicit: Option<&ColumnarValue>) -> ScalarValue {
+    let mut schemas = names.search_path().schemas;
+    let Some(flag) = includes_implicit else { return ScalarValue::Utf8(schemas.into_iter().next()) };
+
+    let implicit = "pg_catalog".to_owned();
+    if matches!(flag, ColumnarValue::Scalar(ScalarValue::Boolean(Some(true)))) && !schemas.contains(&implicit) {
+        schemas.insert(0, implicit);
+    }
+    let schemas: Vec<_> = schemas.into_iter().map(ScalarValue::from).collect();
+    ScalarValue::List(ScalarValue::new_list_nullable(&schemas, &DataType::Utf8))
+}
+
 /// `column` starts at 1; 0 requests the whole definition.
 fn key_definition(relation: &RelationInfo, is_index: bool, column: usize) -> String {
     let names: Vec<_> = relation.key.iter().map(|at| relation.columns.field(*at).name().as_str()).collect();
@@ -321,6 +345,7 @@ fn external(error: SqlError) -> DataFusionError {
 }
 
 fn relation(array: &ArrayRef, names: &SessionNames, must: bool) -> Result<ArrayRef> {
+    let path = names.now().search_path();
     let relations = relations(&names.now());
     let oids = Oids::of(&relations);
     if !is_text(array.data_type()) {
@@ -330,8 +355,8 @@ fn relation(array: &ArrayRef, names: &SessionNames, must: bool) -> Result<ArrayR
             let found = relations.iter().find(|relation| oids.get(relation) == oid);
             Some(found.map_or_else(
                 || oid.to_string(),
-                |relation| match relation.schema_name {
-                    "public" => relation.name.clone(),
+                |relation| match &relation.schema_name {
+                    schema if path.is_visible(schema, &relation.name) => relation.name.clone(),
                     schema => format!("{schema}.{}", relation.name),
                 },
             ))
@@ -345,8 +370,9 @@ fn relation(array: &ArrayRef, names: &SessionNames, must: bool) -> Result<ArrayR
             return Ok(Some(number));
         }
         let mut parts = text.rsplit('.').map(|part| part.trim_matches('"'));
-        let (name, schema) = (parts.next().unwrap_or_default(), parts.next().unwrap_or("public"));
-        let found = relations.iter().find(|relation| relation.schema_name == schema && relation.name == name);
+        let (name, schema) = (parts.next().unwrap_or_default(), parts.next());
+        let is_in = |own: &str| schema.map_or_else(|| path.is_visible(own, name), |schema| schema == own);
+        let found = relations.iter().find(|relation| relation.name == name && is_in(&relation.schema_name));
         match found {
             Some(relation) => Ok(Some(oids.get(relation))),
             // The OIDs of the catalog relations themselves are never referenced.

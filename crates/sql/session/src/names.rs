@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use datafusion::catalog::TableProvider;
 use daybook_auth::Operation;
-use daybook_query::{CreateFunction, CreateView, Extras, Named, Names, QueryContext, SqlError, Versions};
+use daybook_query::{CreateView, Extras, Named, Names, QueryContext, SqlError, Versions};
 use daybook_relation::Relation;
 use daybook_shards::{Definition, DefinitionKind, Definitions};
-use daybook_text::sqlstate;
+use daybook_text::{SYSTEM_SCHEMAS, sqlstate};
 use daybook_view::ViewHandle;
 use parking_lot::Mutex;
 
@@ -17,6 +17,7 @@ use crate::execute::pending::UNCOMMITTED;
 use crate::privileges::{INSUFFICIENT_PRIVILEGE, Privileges, Readable};
 use crate::read_at::ReadAt;
 use crate::relations::{TopicScan, ViewScan};
+use crate::search_path::SearchPath;
 use crate::settings::Settings;
 
 /// Resolves names and records which ones were used. Created once per plan.
@@ -30,6 +31,8 @@ pub(crate) struct SessionNames {
     /// Whether materialized views resolve to their queries instead of their stored results.
     from_log: bool,
     is_inside_view: bool,
+    /// Whether the text is already qualified, so that the session's search path does not apply.
+    is_qualified: bool,
     uses: Arc<Mutex<Uses>>,
 }
 
@@ -65,6 +68,7 @@ impl SessionNames {
             settings,
             from_log: false,
             is_inside_view: false,
+            is_qualified: false,
             uses: Arc::default(),
         }
     }
@@ -80,6 +84,14 @@ impl SessionNames {
         Self::new(self.privileges.clone(), definitions, Arc::clone(&self.at), Arc::clone(&self.settings))
     }
 
+    pub fn search_path(&self) -> SearchPath {
+        let definitions = Arc::clone(&self.definitions);
+        if self.is_inside_view || self.is_qualified {
+            return SearchPath::public(definitions);
+        }
+        SearchPath::new(&self.settings, definitions)
+    }
+
     pub fn uses(&self) -> Uses {
         self.uses.lock().clone()
     }
@@ -92,7 +104,7 @@ impl SessionNames {
     /// What a view with this SELECT reads. Materialized views are planned with their own resolver, which checks nothing, so
     /// this must succeed first.
     pub fn uses_of(self, select: &str) -> Result<Uses, SqlError> {
-        let names = Arc::new(self.rebuilt());
+        let names = Arc::new(Self { is_qualified: true, ..self.rebuilt() });
         let extras = Extras { functions: crate::functions::of_session(0, &names), types: None };
         let runtime = Arc::clone(&names.shared.runtime);
         let context = QueryContext::with_settings(Arc::clone(&names) as _, Default::default(), runtime, extras);
@@ -166,7 +178,11 @@ impl SessionNames {
             uses.definitions.push(definition.name.clone());
         }
         match definition.kind {
-            DefinitionKind::Function => Err(SqlError::unknown_relation(&definition.name)),
+            DefinitionKind::Schema | DefinitionKind::Function => Err(SqlError::unknown_relation(&definition.name)),
+            DefinitionKind::Sink => Err(SqlError::new(
+                sqlstate::WRONG_OBJECT_TYPE,
+                format!("\"{}\" is a sink, not a table", definition.name),
+            )),
             DefinitionKind::Source => {
                 let name = &definition.name;
                 Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is a source, not a table"))
@@ -210,53 +226,82 @@ impl SessionNames {
 
     fn topic_scan(&self, relation: Arc<Relation>, readable: &Readable) -> Arc<dyn TableProvider> {
         let reports_size = self.privileges.allows(Operation::Describe, readable);
-        Arc::new(TopicScan { relation, reports_size, shard: self.shared.shard.clone(), at: Arc::clone(&self.at) })
+        let lookup = crate::table_lookup::TableLookup::new(&relation, &self.shared, &self.at);
+        Arc::new(TopicScan {
+            relation,
+            reports_size,
+            lookup,
+            shard: self.shared.shard.clone(),
+            at: Arc::clone(&self.at),
+        })
     }
 
-    fn system(&self, schema: &str, name: &str) -> Result<Option<Named>, SqlError> {
-        let found = catalog::table(self, schema, name)?;
-        if found.is_some() {
-            self.uses.lock().system = true;
+    /// A relation of a system schema, with the name of that schema.
+    pub fn system(&self, schema: Option<&str>, name: &str) -> Result<Option<(String, Named)>, SqlError> {
+        let schemas = match schema {
+            Some(schema) => vec![schema.to_owned()],
+            None if name.starts_with("pg_") => vec!["pg_catalog".to_owned()],
+            None => self.search_path().schemas,
+        };
+
+        for schema in schemas {
+            if let Some(found) = catalog::table(self, &schema, name)? {
+                self.uses.lock().system = true;
+                return Ok(Some((schema, found)));
+            }
         }
-        Ok(found)
+        Ok(None)
+    }
+
+    fn topic_function(&self, relation: Relation, readable: &Readable) -> Result<Arc<dyn TableProvider>, SqlError> {
+        self.read(readable.clone())?;
+        relation
+            .topics(&self.shared.shard.catalog())
+            .map_err(|error| SqlError::new(sqlstate::UNDEFINED_TABLE, error.to_string()))?;
+
+        self.uses.lock().topics = true;
+        Ok(self.topic_scan(Arc::new(relation), readable))
     }
 }
 
 impl Names for SessionNames {
     fn relation(&self, schema: Option<&str>, name: &str) -> Result<Option<Named>, SqlError> {
-        match schema {
-            None => match self.definitions.get(name).cloned() {
-                Some(definition) => self.defined(&definition).map(Some),
-                None if name.starts_with("pg_") => self.system("pg_catalog", name),
-                None => self.missing(name),
-            },
-            Some("public") => match self.definitions.get(name).cloned() {
-                Some(definition) => self.defined(&definition).map(Some),
-                None => self.missing(name),
-            },
-            Some(schema) => self.system(schema, name),
+        if let Some(rows) = crate::execute::write::written_relation(&self.at, schema, name) {
+            return Ok(Some(Named::Table(rows)));
+        }
+
+        let is_system = schema.map_or(name.starts_with("pg_"), |schema| SYSTEM_SCHEMAS.contains(&schema));
+        let stored = self.search_path().resolve(schema, name);
+        if let Some(definition) = self.definitions.get(&stored).filter(|_| !is_system) {
+            return self.defined(definition).map(Some);
+        }
+
+        match self.system(schema, name)? {
+            None if !is_system => self.missing(&stored),
+            found => Ok(found.map(|(_, named)| named)),
         }
     }
 
     fn events(&self, topic: Option<&str>) -> Result<Arc<dyn TableProvider>, SqlError> {
         let readable = topic.map_or(Readable::AllEvents, |topic| Readable::Topic(topic.to_owned()));
-        self.read(readable.clone())?;
-        let relation = Relation::events(topic);
-        relation
-            .topics(&self.shared.shard.catalog())
-            .map_err(|error| SqlError::new(sqlstate::UNDEFINED_TABLE, error.to_string()))?;
-        self.uses.lock().topics = true;
-        Ok(self.topic_scan(Arc::new(relation), &readable))
+        self.topic_function(Relation::events(topic), &readable)
+    }
+
+    fn records(&self, topic: &str) -> Result<Arc<dyn TableProvider>, SqlError> {
+        self.topic_function(Relation::records(topic)?, &Readable::Topic(topic.to_owned()))
     }
 
     fn versions(&self, table: &dyn TableProvider) -> Option<Versions> {
         let scan = table.downcast_ref::<TopicScan>()?;
         let (relation, key) = scan.relation.versions()?;
-        Some(Versions { changes: Arc::new(TopicScan { relation: Arc::new(relation), ..scan.clone() }), key })
+        Some(Versions {
+            changes: Arc::new(TopicScan { relation: Arc::new(relation), lookup: None, ..scan.clone() }),
+            key,
+        })
     }
 
-    fn function(&self, name: &str) -> Result<Option<String>, SqlError> {
-        let found = self.definitions.get(&CreateFunction::definition_name(name));
+    fn function(&self, schema: Option<&str>, name: &str) -> Result<Option<String>, SqlError> {
+        let found = self.definitions.get(&self.search_path().resolve_function(schema, name));
         let Some(function) = found.filter(|found| found.kind == DefinitionKind::Function) else { return Ok(None) };
         self.read(Readable::View(function.name.clone()))?;
 
@@ -269,7 +314,7 @@ impl Names for SessionNames {
 
     fn late_rows(&self, table: &dyn TableProvider) -> Option<Arc<dyn TableProvider>> {
         let scan = table.downcast_ref::<TopicScan>()?;
-        Some(Arc::new(TopicScan { relation: Arc::new(scan.relation.late_rows()?), ..scan.clone() }))
+        Some(Arc::new(TopicScan { relation: Arc::new(scan.relation.late_rows()?), lookup: None, ..scan.clone() }))
     }
 
     fn event_time(&self, table: &dyn TableProvider) -> Option<usize> {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use datafusion::arrow::datatypes::DataType;
 use datafusion::scalar::ScalarValue;
-use daybook_auth::Identity;
+use daybook_auth::{Identity, Operation};
 use daybook_query::{Extras, QueryContext};
 use daybook_shards::{Cut, Definitions};
 use daybook_text::sqlstate;
@@ -22,7 +22,7 @@ use crate::plan::Plans;
 use crate::privileges::{Privileges, Readable};
 use crate::read_at::ReadAt;
 use crate::settings::Settings;
-use crate::statement::Kind;
+use crate::statement::{Kind, Modes};
 use crate::{Answer, Described, Notices, SqlError, Statement, TransactionState};
 
 /// The settings, prepared statements and cursors of one connection.
@@ -42,6 +42,10 @@ pub struct Session {
     pub(crate) transaction: Transaction,
     /// The LSN of the last result.
     pub(crate) last_lsn: Option<Lsn>,
+    /// See [`Self::set_pipelined`].
+    pub(crate) is_pipelined: bool,
+    /// Remains set if a statement is interrupted while it commits rows.
+    pub(crate) is_committing: bool,
 }
 
 /// An open transaction.
@@ -54,12 +58,26 @@ pub(crate) struct Transaction {
     pub reads_history: bool,
     /// Settings as they were before SET LOCAL.
     pub outer_settings: Option<Settings>,
-    /// Each with the number of changes that were pending when it was set.
-    /// The last number is the length of `inputs` at that point.
-    pub savepoints: Vec<(String, usize, usize)>,
+    pub savepoints: Vec<Savepoint>,
+    pub modes: Modes,
+    /// Whether a write began it, instead of BEGIN.
+    pub is_implicit: bool,
+    /// The value of `now()` from the first write on.
+    pub now_ms: Option<i64>,
+    /// The rights on topics that its writes need, which COMMIT checks again.
+    pub rights: Vec<(Operation, String)>,
     pub pending: Vec<Pending>,
     /// What its tables and views read. No administrator can see or drop them yet, so each statement checks this again.
     pub inputs: Vec<Readable>,
+}
+
+/// How much of each part of a transaction a rollback keeps.
+#[derive(Debug)]
+pub(crate) struct Savepoint {
+    pub name: String,
+    pub pending: usize,
+    pub inputs: usize,
+    pub writes: daybook_write::Savepoint,
 }
 
 impl Transaction {
@@ -70,6 +88,10 @@ impl Transaction {
             reads_history: false,
             outer_settings: None,
             savepoints: vec![],
+            modes: Modes::default(),
+            is_implicit: false,
+            now_ms: None,
+            rights: vec![],
             pending: vec![],
             inputs: vec![],
         }
@@ -104,6 +126,8 @@ impl Session {
             cursors: BTreeMap::new(),
             transaction: Transaction::idle(),
             last_lsn: None,
+            is_pipelined: false,
+            is_committing: false,
         }
     }
 
@@ -115,7 +139,7 @@ impl Session {
                 sqlstate::PROGRAM_LIMIT_EXCEEDED,
                 format!("the query text has {} bytes, but the limit is {max}", text.len()),
             );
-            return Err(error.with_hint("pass large values as parameters; load data by writing to the topic"));
+            return Err(error.with_hint("pass large values as parameters; load data with COPY"));
         }
 
         // The text is not shown yet, because it can contain a password.
@@ -144,14 +168,18 @@ impl Session {
             )
             .with_hint("end the transaction with ROLLBACK"));
         }
+        if !matches!(&*statement.kind, Kind::Write(_) | Kind::Truncate(_) | Kind::CopyIn(..)) && !ends {
+            self.end_pipeline().await?;
+        }
+
         self.at.notices.set_level(self.settings.client_min_messages());
         let running = self.start_statement(statement).inspect_err(|_| self.fail())?;
         self.catch_up(&statement.kind).await.inspect_err(|_| self.fail())?;
 
-        let answer = running.run(pin!(self.execute_kind(statement, &parameters))).await;
+        let answer = running.run(pin!(self.execute_qualified(statement, &parameters))).await;
         let answer = answer.map(|answer| running.continue_in(answer, Some(self.backend())));
         answer.map_err(|error| {
-            self.fail();
+            let error = self.fail_with(error);
             self.privileges.redact(error, &[]).moved_by(statement.offset)
         })
     }
@@ -168,6 +196,9 @@ impl Session {
 
     /// Notifies the session that a row stream failed after it was returned.
     pub fn fail(&mut self) {
+        if self.transaction.is_implicit {
+            self.end(false);
+        }
         if self.transaction.state == TransactionState::Open {
             self.transaction.state = TransactionState::Failed;
         }

@@ -110,9 +110,9 @@ const ROWS: &[Row] = &[
     reported("integer_datetimes", "on", Kind::Fixed, "Times are stored as integer microseconds."),
     reported("is_superuser", "off", Kind::Fixed, "Always off; pg_roles shows whether the user is an administrator."),
     reported("in_hot_standby", "off", Kind::Fixed, "Whether this server is a follower in a cluster."),
-    reported("default_transaction_read_only", "off", Kind::Boolean, "Transactions are always read-only."),
+    reported("default_transaction_read_only", "off", Kind::Boolean, "Whether new transactions refuse to write rows."),
     reported("scram_iterations", "4096", Kind::Fixed, "Reported for client compatibility."),
-    reported("search_path", "\"$user\", public", Kind::Text, "Tables and views belong to the schema public."),
+    reported("search_path", "\"$user\", public", Kind::Text, "The schemas in which names are looked up."),
     reported("server_encoding", "UTF8", Kind::Fixed, "Text is encoded as UTF-8."),
     reported("server_version", "16.0", Kind::Fixed, "The PostgreSQL version that this server emulates."),
     reported("session_authorization", "", Kind::Fixed, "The name of the session user."),
@@ -158,7 +158,7 @@ const ROWS: &[Row] = &[
     ),
     row("synchronize_seqscans", "on", Kind::Boolean, "Accepted for client compatibility."),
     row("transaction_isolation", "repeatable read", Kind::Text, "Every transaction reads one state of the log."),
-    row("transaction_read_only", "off", Kind::Boolean, "Transactions are always read-only."),
+    row("transaction_read_only", "off", Kind::Boolean, "On for a follower, so that clients can find the leader."),
     row("ssl_renegotiation_limit", "0", Kind::Text, "Accepted for client compatibility."),
 ];
 
@@ -298,7 +298,6 @@ impl Settings {
             batch_rows: batch_rows.unwrap_or(defaults.batch_rows),
             user: user.to_owned(),
             database: database.to_owned(),
-            search_path: self.values.get("search_path").cloned().unwrap_or_default(),
             ..defaults
         }
     }

@@ -7,9 +7,11 @@ mod define;
 mod grant;
 mod query;
 mod setting;
+mod show;
 mod source;
 mod subscribe;
 mod transaction;
+pub(crate) mod write;
 
 #[cfg(test)]
 mod tests;
@@ -17,6 +19,7 @@ mod tests;
 use std::sync::Arc;
 
 use daybook_query::{CreateFunction, CreateView, SqlError};
+use daybook_sink::SinkStatement;
 use daybook_source::SourceStatement;
 use daybook_text::{SpannedToken, Token, TokenCursor, is_keyword, sqlstate, tokenize};
 
@@ -27,9 +30,11 @@ pub(crate) use define::{Drop, DropKind};
 pub(crate) use grant::Grant;
 pub(crate) use query::QueryStatement;
 pub(crate) use setting::SettingStatement;
+pub(crate) use show::{Show, Shown};
 pub(crate) use source::TableOfSource;
 pub(crate) use subscribe::{Subscribe, SubscribeOptions};
-pub(crate) use transaction::TransactionStatement;
+pub(crate) use transaction::{Modes, TransactionStatement};
+use write::{TableName, Write};
 
 /// Maximum statements per query text.
 const STATEMENTS_MAX: usize = 10_000;
@@ -56,9 +61,13 @@ pub(crate) enum Kind {
     },
     ExplainView(String),
     Copy(CopyOut),
+    CopyIn(Box<Write>, crate::CopyFormat),
+    Write(Box<Write>),
+    Truncate(Vec<TableName>),
     CreateTable,
     TableOfSource(TableOfSource),
     Source(SourceStatement),
+    Sink(SinkStatement),
     CreateView(CreateView),
     CreateFunction(Box<CreateFunction>),
     Drop(Drop),
@@ -67,6 +76,11 @@ pub(crate) enum Kind {
         if_exists: bool,
         name: String,
     },
+    CreateSchema {
+        if_not_exists: bool,
+        name: String,
+    },
+    Show(Show),
     Refresh(String),
     Grant(Grant),
     /// SET ROLE or SET SESSION AUTHORIZATION.
@@ -144,11 +158,18 @@ fn parse(words: TokenCursor<'_>) -> Result<Kind, SqlError> {
         // A parenthesized SELECT, or an error that sqlparser will report.
         return Ok(Kind::Query(QueryStatement::parse(words)?));
     };
+    if let Some(sink) = SinkStatement::read(words.clone())? {
+        return Ok(Kind::Sink(sink));
+    }
+
     match word.value.to_ascii_uppercase().as_str() {
+        "INSERT" | "UPDATE" | "DELETE" => Ok(Kind::Write(Box::new(Write::parse(words)?))),
+        "WITH" if Write::follows_with(words.clone()) => Ok(Kind::Write(Box::new(Write::parse(words)?))),
+        "TRUNCATE" => write::truncate(words).map(Kind::Truncate),
         "SELECT" | "VALUES" | "WITH" | "TABLE" => Ok(Kind::Query(QueryStatement::parse(words)?)),
         "SUBSCRIBE" => Ok(Kind::Subscribe(Subscribe::parse(words)?)),
         "EXPLAIN" => explain(words),
-        "COPY" => Ok(Kind::Copy(CopyOut::parse(words)?)),
+        "COPY" => copy::parse(words),
         "CREATE" => define::create(words),
         "DROP" | "ALTER" if words.remaining().get(1).is_some_and(|word| is_keyword(&word.token, "SOURCE")) => {
             source::parse(&words)
@@ -158,7 +179,9 @@ fn parse(words: TokenCursor<'_>) -> Result<Kind, SqlError> {
         "ALTER" => Alter::parse(words).map(Kind::Alter),
         "REFRESH" => define::refresh(words),
         "GRANT" | "REVOKE" => Ok(Kind::Grant(Grant::parse(words)?)),
-        "SET" | "SHOW" | "RESET" => setting::parse(words),
+        "SET" | "RESET" => setting::parse(words),
+        "SHOW" => show::parse(words),
+        "DESCRIBE" | "DESC" => show::describe(words),
         "BEGIN" | "START" | "COMMIT" | "END" | "ROLLBACK" | "ABORT" | "SAVEPOINT" | "RELEASE" => {
             Ok(Kind::Transaction(TransactionStatement::parse(words)?))
         }
@@ -177,15 +200,7 @@ fn parse(words: TokenCursor<'_>) -> Result<Kind, SqlError> {
 fn refused(verb: &str, words: &TokenCursor<'_>) -> SqlError {
     let unsupported = |what: &str, hint: &str| SqlError::unsupported(what).with_hint(hint).at_byte(words.text, 0);
     match verb {
-        "INSERT" | "UPDATE" | "DELETE" | "MERGE" | "TRUNCATE" => {
-            SqlError::new(sqlstate::READ_ONLY_SQL_TRANSACTION, format!("{verb}: tables are read-only"))
-                .with_detail("a table shows the records of its topic, and a view is computed from its tables")
-                .with_hint(
-                    "write to the topic with a Kafka client or the event API; use the returned token to make the next \
-                 SELECT wait for the write",
-                )
-                .at_byte(words.text, 0)
-        }
+        "MERGE" => unsupported("MERGE is not supported", "use INSERT … ON CONFLICT"),
         "LISTEN" | "NOTIFY" => {
             unsupported("LISTEN and NOTIFY are not supported", "SUBSCRIBE (SELECT …) streams the changes of a query")
         }
@@ -257,8 +272,8 @@ fn prepare(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
     let shift = words.byte();
     let statement = Statement::of(words.text, words.remaining())?;
     match *statement.kind {
-        Kind::Query(_) | Kind::Subscribe(_) => Ok(Kind::Prepare { name, statement }),
-        _ => Err(SqlError::syntax("PREPARE requires a SELECT").at_byte(words.text, shift)),
+        Kind::Query(_) | Kind::Write(_) | Kind::Subscribe(_) => Ok(Kind::Prepare { name, statement }),
+        _ => Err(SqlError::syntax("PREPARE requires SELECT, INSERT, UPDATE or DELETE").at_byte(words.text, shift)),
     }
 }
 

@@ -7,7 +7,7 @@ use sqlparser::dialect::PostgreSqlDialect;
 use sqlparser::parser::Parser;
 use sqlparser::tokenizer::Token;
 
-use crate::{SpannedToken, SqlError, is_keyword, sqlstate};
+use crate::{SpannedToken, SqlError, is_keyword, sqlstate, stored_name};
 
 /// A cursor over the tokens of one statement.
 #[derive(Clone, Debug)]
@@ -113,25 +113,29 @@ impl<'a> TokenCursor<'a> {
         }
     }
 
-    /// A relation name, optionally qualified with the schema `public`.
+    /// The [`stored_name`] of a relation. Without a schema, it is in `public`.
     pub fn relation_name(&mut self) -> Result<String, SqlError> {
+        self.qualified_name().map(|(schema, name)| stored_name(schema.as_deref(), &name))
+    }
+
+    /// Reads `[[database.]schema.]name`, and returns the schema and the name.
+    pub fn qualified_name(&mut self) -> Result<(Option<String>, String), SqlError> {
         let start = self.byte();
-        let mut parts = vec![self.identifier()?];
+        let (mut qualifiers, mut name) = (Vec::new(), self.identifier()?);
         while self.accept_token(&Token::Period) {
-            parts.push(self.identifier()?);
+            qualifiers.push(std::mem::replace(&mut name, self.identifier()?));
         }
-        match parts.as_slice() {
-            [name] => Ok(name.clone()),
-            [schema, name] if schema == "public" => Ok(name.clone()),
-            [database, schema, name] if database == "daybook" && schema == "public" => Ok(name.clone()),
-            [.., schema, _] => Err(SqlError::new(
-                sqlstate::INVALID_SCHEMA_NAME,
-                format!("cannot create objects in schema \"{schema}\""),
-            )
-            .with_hint("tables and views belong to the schema public")
-            .at_byte(self.text, start)),
-            [] => Err(self.unexpected("a name")),
+
+        let schema = qualifiers.pop();
+        if qualifiers.is_empty() || qualifiers == ["daybook"] {
+            return Ok((schema, name));
         }
+        Err(SqlError::new(
+            sqlstate::INVALID_SCHEMA_NAME,
+            format!("database \"{}\" does not exist", qualifiers.join(".")),
+        )
+        .with_hint("the only database is daybook")
+        .at_byte(self.text, start))
     }
 
     /// A dotted name, such as a setting name.

@@ -1,4 +1,25 @@
-//! Quoting of identifiers.
+//! Quoting of identifiers, and names with a schema (decision 87).
+
+/// The schema that always exists.
+pub const PUBLIC: &str = "public";
+/// The schemas of the catalogs, in which nothing can be created.
+pub const SYSTEM_SCHEMAS: [&str; 3] = ["daybook", "information_schema", "pg_catalog"];
+
+/// The name in definitions, access rules and messages: `orders` in the schema `public`, otherwise `sales.orders`.
+pub fn stored_name(schema: Option<&str>, name: &str) -> String {
+    match schema {
+        None | Some(PUBLIC) => name.to_owned(),
+        Some(schema) => format!("{schema}.{name}"),
+    }
+}
+
+/// Formats a schema and a name for a stored statement, where `public` is the default.
+pub fn written_name((schema, name): (&str, &str)) -> String {
+    match schema {
+        PUBLIC => quote_identifier(name),
+        _ => format!("{}.{}", quote_identifier(schema), quote_identifier(name)),
+    }
+}
 
 /// Formats an identifier, with quotes if needed.
 pub fn quoted(name: &str) -> String {

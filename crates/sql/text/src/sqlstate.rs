@@ -16,6 +16,7 @@ pub const INVALID_GRANT_OPERATION: &str = "0LP01";
 pub const CARDINALITY_VIOLATION: &str = "21000";
 
 pub const DATA_EXCEPTION: &str = "22000";
+pub const STRING_DATA_RIGHT_TRUNCATION: &str = "22001";
 pub const NUMERIC_VALUE_OUT_OF_RANGE: &str = "22003";
 pub const NULL_VALUE_NOT_ALLOWED: &str = "22004";
 pub const INVALID_DATETIME_FORMAT: &str = "22007";
@@ -43,7 +44,10 @@ pub const SQL_JSON_NUMBER_NOT_FOUND: &str = "2203B";
 pub const SQL_JSON_OBJECT_NOT_FOUND: &str = "2203C";
 pub const INVALID_TEXT_REPRESENTATION: &str = "22P02";
 pub const INVALID_BINARY_REPRESENTATION: &str = "22P03";
+pub const BAD_COPY_FILE_FORMAT: &str = "22P04";
 pub const UNTRANSLATABLE_CHARACTER: &str = "22P05";
+pub const NOT_NULL_VIOLATION: &str = "23502";
+pub const UNIQUE_VIOLATION: &str = "23505";
 
 pub const ACTIVE_SQL_TRANSACTION: &str = "25001";
 pub const READ_ONLY_SQL_TRANSACTION: &str = "25006";
@@ -84,6 +88,7 @@ pub const UNDEFINED_TABLE: &str = "42P01";
 pub const UNDEFINED_PARAMETER: &str = "42P02";
 pub const DUPLICATE_CURSOR: &str = "42P03";
 pub const DUPLICATE_PREPARED_STATEMENT: &str = "42P05";
+pub const DUPLICATE_SCHEMA: &str = "42P06";
 pub const DUPLICATE_TABLE: &str = "42P07";
 pub const INVALID_COLUMN_REFERENCE: &str = "42P10";
 pub const INVALID_FUNCTION_DEFINITION: &str = "42P13";

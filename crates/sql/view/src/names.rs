@@ -15,7 +15,7 @@ use datafusion::physical_plan::ExecutionPlan;
 use daybook_query::{CreateFunction, CreateView, Named, Names, SqlError, Versions};
 use daybook_relation::{Relation, RelationId, TableDefinition};
 use daybook_shards::{DefinitionKind, Definitions};
-use daybook_text::sqlstate;
+use daybook_text::{SYSTEM_SCHEMAS, sqlstate, stored_name};
 use parking_lot::Mutex;
 
 use crate::binding::{Binding, BoundInput, Content};
@@ -138,13 +138,15 @@ impl DefinedNames {
 
 impl Names for DefinedNames {
     fn relation(&self, schema: Option<&str>, name: &str) -> Result<Option<Named>, SqlError> {
-        if schema.is_some_and(|schema| schema != "public") {
+        if schema.is_some_and(|schema| SYSTEM_SCHEMAS.contains(&schema)) {
             return Err(SqlError::unsupported(format!(
                 "a materialized view cannot read \"{}.{name}\"",
                 schema.unwrap_or_default()
             ))
             .with_hint("it can read tables over topics, events('topic') and other views"));
         }
+
+        let name = &*stored_name(schema, name);
         let Some(definition) = self.definitions.get(name) else { return Ok(None) };
         self.asked.lock().definitions.insert(name.to_owned());
         match definition.kind {
@@ -154,7 +156,11 @@ impl Names for DefinedNames {
                 })?;
                 Ok(Some(Named::Table(self.input(Relation::table(table)))))
             }
-            DefinitionKind::Function => Ok(None),
+            DefinitionKind::Schema | DefinitionKind::Function => Ok(None),
+            DefinitionKind::Sink => Err(SqlError::new(
+                sqlstate::WRONG_OBJECT_TYPE,
+                format!("\"{}\" is a sink, not a table", definition.name),
+            )),
             DefinitionKind::Source => {
                 Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is a source, not a table"))
                     .with_hint(format!("define a table with CREATE TABLE … FROM SOURCE {name} TABLE …")))
@@ -169,8 +175,12 @@ impl Names for DefinedNames {
         Ok(self.input(if self.hides_occurred { events.without_occurred() } else { events }))
     }
 
-    fn function(&self, name: &str) -> Result<Option<String>, SqlError> {
-        let found = self.definitions.get(&CreateFunction::definition_name(name));
+    fn records(&self, topic: &str) -> Result<Arc<dyn TableProvider>, SqlError> {
+        Ok(self.input(Relation::records(topic)?))
+    }
+
+    fn function(&self, schema: Option<&str>, name: &str) -> Result<Option<String>, SqlError> {
+        let found = self.definitions.get(&CreateFunction::definition_name(&stored_name(schema, name)));
         let function = found.filter(|found| found.kind == DefinitionKind::Function);
 
         self.asked.lock().definitions.extend(function.map(|function| function.name.clone()));

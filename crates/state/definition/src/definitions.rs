@@ -35,6 +35,24 @@ impl Definitions {
         self.all().filter(move |definition| definition.kind == kind)
     }
 
+    /// Whether `CREATE SCHEMA` has defined `schema`.
+    pub fn has_schema(&self, schema: &str) -> bool {
+        self.get(&format!("{schema}.")).is_some_and(|found| found.kind == DefinitionKind::Schema)
+    }
+
+    /// The schema of a table, view or function, and its name there. A name in `public` can also contain a period.
+    pub fn split_name<'n>(&self, name: &'n str) -> (&'n str, &'n str) {
+        name.split_once('.').filter(|(schema, _)| self.has_schema(schema)).unwrap_or(("public", name))
+    }
+
+    /// The tables, views and functions whose names begin with `prefix`.
+    pub fn members<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a Arc<Definition>> {
+        use DefinitionKind::{Function, MaterializedView, Table, View};
+        self.all().filter(move |each| {
+            each.name.starts_with(prefix) && matches!(each.kind, Table | View | MaterializedView | Function)
+        })
+    }
+
     /// The definitions that depend directly on `name`.
     pub fn users<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Arc<Definition>> {
         self.all().filter(move |definition| definition.uses.iter().any(|used| used == name))
@@ -153,7 +171,7 @@ impl Definitions {
         }
     }
 
-    /// The definitions that depend on `name`, directly or indirectly.
+    /// The definitions that depend on `name`, directly or indirectly. The members of a schema depend on it.
     pub fn dependents(&self, name: &str) -> BTreeSet<String> {
         let mut users: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for definition in self.all() {
@@ -161,6 +179,10 @@ impl Definitions {
                 users.entry(used.as_str()).or_default().push(definition.name.as_str());
             }
         }
+        if self.get(name).is_some_and(|found| found.kind == DefinitionKind::Schema) {
+            users.entry(name).or_default().extend(self.members(name).map(|member| member.name.as_str()));
+        }
+
         let mut found = BTreeSet::new();
         let mut ahead = vec![name];
         while let Some(next) = ahead.pop() {

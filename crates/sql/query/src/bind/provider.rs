@@ -59,14 +59,15 @@ impl<'a> Provider<'a> {
         Ok(names)
     }
 
-    /// The columns of `events(…)`, if the query may read events.
-    pub(crate) fn event_column_names(&self, topic: Option<&str>) -> Option<Vec<String>> {
-        self.context.names().events(topic).ok().map(|events| field_names(&*events))
+    /// The columns of `events(…)` or `records(…)`, if the query may read the topic.
+    pub(crate) fn topic_column_names(&self, function: &str, topic: Option<&str>) -> Option<Vec<String>> {
+        self.topic_rows(function, topic).ok().map(|rows| field_names(&*rows))
     }
 
     fn relation(&self, schema: Option<&str>, name: &str) -> Result<Arc<dyn TableProvider>, SqlError> {
-        let is_late_rows = schema == Some(crate::time::LATE_ROWS_SCHEMA);
-        let schema = schema.filter(|_| !is_late_rows);
+        let late_schema = schema.and_then(|schema| schema.strip_prefix(crate::time::LATE_ROWS_SCHEMA));
+        let late_schema = late_schema.filter(|rest| rest.is_empty() || rest.starts_with('.'));
+        let (is_late_rows, schema) = late_schema.map_or((false, schema), |rest| (true, rest.strip_prefix('.')));
 
         match self.context.names().relation(schema, name)? {
             Some(named) if is_late_rows => self.late_rows(name, &named),
@@ -80,7 +81,7 @@ impl<'a> Provider<'a> {
                 Err(match nearest(name, &known) {
                     Some(near) => error.with_hint(format!("perhaps you meant \"{near}\"")),
                     None => error.with_hint(
-                        "define a table with CREATE TABLE … FROM TOPIC, or read an event topic with events('topic')",
+                        "define a table with CREATE TABLE … FROM TOPIC, or read a topic with records('topic')",
                     ),
                 })
             }
@@ -154,14 +155,13 @@ impl<'a> Provider<'a> {
         args.into_iter().map(|arg| simplifier.coerce(arg, &schema).and_then(|arg| simplifier.simplify(arg))).collect()
     }
 
-    fn events(&self, args: &[Expr]) -> Result<Arc<dyn TableProvider>> {
-        let topic = match args {
-            [] => None,
-            [Expr::Literal(ScalarValue::Utf8(Some(topic)), _)] => Some(topic.as_str()),
-            _ => return plan_err!("events() takes the name of an event topic as a string, or no argument"),
+    fn topic_rows(&self, function: &str, topic: Option<&str>) -> Result<Arc<dyn TableProvider>> {
+        let rows = match (function, topic) {
+            ("events", _) => self.context.names().events(topic),
+            (_, Some(topic)) => self.context.names().records(topic),
+            (_, None) => return plan_err!("records() takes the name of a topic as a string constant"),
         };
-        let events = self.context.names().events(topic).map_err(external)?;
-        self.in_session_zone("events", events).map_err(external)
+        rows.and_then(|rows| self.in_session_zone(function, rows)).map_err(external)
     }
 }
 
@@ -201,12 +201,16 @@ impl ContextProvider for Provider<'_> {
     }
 
     fn get_table_function_source(&self, name: &str, args: Vec<Expr>) -> Result<Arc<dyn TableSource>> {
-        if name == "events" {
-            if !args.iter().all(is_fixed_text) {
-                return plan_err!("events() takes the name of an event topic as a string constant, or no argument");
-            }
-            return Ok(provider_as_source(self.events(&self.simplified(args)?)?));
+        if matches!(name, "events" | "records") {
+            let args = args.iter().all(is_fixed_text).then(|| self.simplified(args)).transpose()?;
+            let topic = match args.as_deref() {
+                Some([]) => None,
+                Some([Expr::Literal(ScalarValue::Utf8(Some(topic)), _)]) => Some(topic.as_str()),
+                _ => return plan_err!("{name}() takes the name of a topic as a string constant"),
+            };
+            return Ok(provider_as_source(self.topic_rows(name, topic)?));
         }
+
         let state = self.context.state();
         if let Some(function) = state.table_functions().get(name) {
             let args = self.simplified(args)?;
@@ -223,10 +227,11 @@ impl ContextProvider for Provider<'_> {
         }
         let Some(function) = state.scalar_functions().get(name) else {
             return Err(external(
-                SqlError::new(sqlstate::UNDEFINED_FUNCTION, format!("function {name} is not a table function")).with_hint(
-                    "the table functions are events('topic'), generate_series(from, to[, step]) and range(from, to[, \
-                 step])",
-                ),
+                SqlError::new(sqlstate::UNDEFINED_FUNCTION, format!("function {name} is not a table function"))
+                    .with_hint(
+                        "the table functions are records('topic'), events('topic'), generate_series(from, to[, step]) \
+                     and range(from, to[, step])",
+                    ),
             ));
         };
         // A single row with the function's value.

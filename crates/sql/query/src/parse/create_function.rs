@@ -59,6 +59,10 @@ impl CreateFunction {
         Ok(Self { name, or_replace, parameters, returns, body })
     }
 
+    pub(crate) fn name_in_schema(&self) -> &str {
+        self.name.split_once('.').map_or(&self.name, |(_, name)| name)
+    }
+
     /// The name under which a function is stored and authorized, so that a table can have the same name.
     pub fn definition_name(function: &str) -> String {
         format!("{function}()")

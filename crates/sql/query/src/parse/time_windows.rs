@@ -11,6 +11,7 @@ use daybook_text::is_keyword;
 
 use super::parse_query;
 use crate::SqlError;
+use crate::rewrite::folded;
 use crate::time::{EMIT_MARK, LATE_ROWS_SCHEMA};
 use crate::walk::ast::{Pass, walk};
 
@@ -114,7 +115,8 @@ fn expand_function(factor: &mut TableFactor) -> Result<(), SqlError> {
 
     let selects = match table {
         Some(table) if name == "late_rows" && others.is_empty() => {
-            *factor = derived(parse_query(&format!("SELECT * FROM {LATE_ROWS_SCHEMA}.{table} AS t"))?, outer_alias);
+            let schema = late_rows_schema(source);
+            *factor = derived(parse_query(&format!("SELECT * FROM {schema}.{table} AS t"))?, outer_alias);
             return Ok(());
         }
         _ => selects(&name, others).ok_or_else(misused)?,
@@ -178,11 +180,16 @@ fn is_named(name: &ObjectName, wanted: &str) -> bool {
 fn table_name(source: &Expr) -> Option<&Ident> {
     match source {
         Expr::Identifier(name) => Some(name),
-        Expr::CompoundIdentifier(parts) if parts.len() == 2 && parts[0].value.eq_ignore_ascii_case("public") => {
-            parts.last()
-        }
+        Expr::CompoundIdentifier(parts) => parts.last(),
         _ => None,
     }
+}
+
+/// [`LATE_ROWS_SCHEMA`], followed by the schema of the table if the query names one.
+fn late_rows_schema(table: &Expr) -> Ident {
+    let schema = if let Expr::CompoundIdentifier(parts) = table { parts.iter().nth_back(1) } else { None };
+    let suffix = schema.map(|schema| format!(".{}", folded(schema))).unwrap_or_default();
+    Ident::with_quote('"', format!("{LATE_ROWS_SCHEMA}{suffix}"))
 }
 
 fn value(argument: &FunctionArg) -> Option<&Expr> {

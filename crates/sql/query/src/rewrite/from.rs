@@ -122,7 +122,7 @@ fn name_series(factor: &mut TableFactor) {
     };
     let own = name.0.last().map(ToString::to_string).unwrap_or_default().to_lowercase();
     let is_row_function = own != "generate_series" && is_row_function(name);
-    if is_row_function || matches!(&*own, "events" | "range") {
+    if is_row_function || matches!(&*own, "events" | "records" | "range") {
         return;
     }
     let column = alias.as_ref().map_or_else(|| Ident::new(&own), |alias| alias.name.clone());

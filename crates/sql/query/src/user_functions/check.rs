@@ -45,10 +45,10 @@ impl CreateFunction {
 
     /// A function with a built-in name would change the queries of other users.
     fn check_name(&self, context: &QueryContext) -> Result<(), SqlError> {
-        let (name, built_in) = (&self.name, context.with_names(Arc::new(TextColumns::new(1))));
+        let (name, built_in) = (self.name_in_schema(), context.with_names(Arc::new(TextColumns::new(1))));
         let is_plain = name.starts_with(|c: char| c.is_ascii_lowercase())
             && name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_');
-        let written = if is_plain { name.clone() } else { quote_identifier(name) };
+        let written = if is_plain { name.to_owned() } else { quote_identifier(name) };
 
         let is_unknown = |count| {
             let planned = built_in.plan(&format!("SELECT {written}({}) FROM t", vec!["c0"; count].join(", ")));

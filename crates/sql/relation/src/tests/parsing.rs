@@ -71,7 +71,6 @@ fn a_refusal_names_the_place() {
             Some(28)
         )
     );
-    assert_eq!(refusal("CREATE TABLE t (a INT)"), ("syntax error at end of input: expected FROM".into(), Some(23)));
     assert_eq!(
         refusal("CREATE TABLE t (a INT, a INT) FROM TOPIC x"),
         ("column \"a\" is defined twice".into(), Some(24))
@@ -88,7 +87,7 @@ fn a_refusal_names_the_place() {
         refusal("CREATE TABLE t (a INT PATH 'a.b') FROM TOPIC x"),
         ("the path \"a.b\" does not begin with $".into(), Some(28))
     );
-    assert_eq!(refusal("CREATE TABLE s.t (a INT) FROM TOPIC x").1, Some(14));
+    assert_eq!(refusal("CREATE TABLE d.s.t (a INT) FROM TOPIC x").1, Some(14));
     for (sql, what) in [
         ("CREATE TABLE t (a INT PRIMARY KEY) FROM TOPIC x", "cannot have a PRIMARY KEY"),
         ("CREATE TABLE t (a INT, WATERMARK FOR a AS a) FROM TOPIC x", "must be a TIMESTAMP"),

@@ -3,14 +3,16 @@
 use std::sync::Arc;
 
 use daybook_shards::{Definition, DefinitionKind};
+use daybook_sink::SinkDefinition;
 use daybook_source::SourceDefinition;
 
 use super::system_table::{SystemTable, bigint, moment, number, text, texts, time};
 use crate::privileges::Privileges;
 
-/// A source's text may hold a password.
-fn shown(definition: &Definition) -> String {
+/// The text of a source or a sink may hold a password.
+pub(crate) fn shown(definition: &Definition) -> String {
     match definition.kind {
+        DefinitionKind::Sink => SinkDefinition::parse(&definition.text).map(|sink| sink.shown()).unwrap_or_default(),
         DefinitionKind::Source => {
             SourceDefinition::parse(&definition.text).map(|source| source.shown()).unwrap_or_default()
         }

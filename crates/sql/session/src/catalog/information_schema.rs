@@ -13,7 +13,6 @@ use super::{RelationKind, relations};
 use crate::names::SessionNames;
 
 const DATABASE: &str = "daybook";
-const SCHEMAS: [&str; 4] = ["public", "daybook", "information_schema", "pg_catalog"];
 
 /// Relations that are always empty.
 const EMPTY: [(&str, &[&str]); 9] = [
@@ -95,7 +94,7 @@ pub(super) fn table(names: &SessionNames, name: &str) -> Result<Option<Arc<dyn T
         "tables" => Arc::new(tables(names)),
         "columns" => Arc::new(columns(names)),
         "views" => Arc::new(views(names)),
-        "schemata" => Arc::new(schemata()),
+        "schemata" => Arc::new(schemata(names)),
         "table_constraints" => Arc::new(table_constraints(names)),
         "key_column_usage" => Arc::new(key_column_usage(names)),
         _ => match EMPTY.iter().find(|(known, _)| *known == name) {
@@ -131,12 +130,12 @@ fn tables(names: &SessionNames) -> SystemTable {
             };
             vec![
                 texts(DATABASE),
-                texts(relation.schema_name),
+                texts(&relation.schema_name),
                 texts(relation.name.clone()),
                 texts(kind),
                 none(),
                 none(),
-                texts("NO"),
+                texts(if relation.kind == RelationKind::Table { "YES" } else { "NO" }),
                 texts("NO"),
                 none(),
             ]
@@ -200,7 +199,7 @@ fn column_row(relation: &RelationInfo, at: usize, field: &Field) -> Row {
     let is_time = matches!(field.data_type(), DataType::Timestamp(..) | DataType::Time64(_) | DataType::Interval(_));
     vec![
         texts(DATABASE),
-        texts(relation.schema_name),
+        texts(&relation.schema_name),
         texts(relation.name.clone()),
         texts(field.name().clone()),
         number(i32::try_from(at + 1).ok()),
@@ -291,7 +290,7 @@ fn views(names: &SessionNames) -> SystemTable {
         let rows = views.map(|view| {
             vec![
                 texts(DATABASE),
-                texts(view.schema_name),
+                texts(&view.schema_name),
                 texts(view.name.clone()),
                 ScalarValue::Utf8(view.select.clone()),
                 texts("NONE"),
@@ -303,11 +302,12 @@ fn views(names: &SessionNames) -> SystemTable {
     })
 }
 
-fn schemata() -> SystemTable {
+fn schemata(names: &SessionNames) -> SystemTable {
     let fields = ["catalog_name", "schema_name", "schema_owner", "default_character_set_name", "sql_path"];
-    SystemTable::new(fields.iter().map(|name| text(name)).collect(), || {
-        let row = |name: &&str| vec![texts(DATABASE), texts(*name), texts(super::pg::OWNER_NAME), none(), none()];
-        Ok(SCHEMAS.iter().map(row).collect())
+    let schemas = super::schemas(names);
+    SystemTable::new(fields.iter().map(|name| text(name)).collect(), move || {
+        let row = |name: &String| vec![texts(DATABASE), texts(name), texts(super::pg::OWNER_NAME), none(), none()];
+        Ok(schemas.iter().map(row).collect())
     })
 }
 
@@ -330,10 +330,10 @@ fn table_constraints(names: &SessionNames) -> SystemTable {
         let rows = keyed.map(|relation| {
             vec![
                 texts(DATABASE),
-                texts(relation.schema_name),
+                texts(&relation.schema_name),
                 texts(format!("{}_pkey", relation.name)),
                 texts(DATABASE),
-                texts(relation.schema_name),
+                texts(&relation.schema_name),
                 texts(relation.name.clone()),
                 texts("PRIMARY KEY"),
                 texts("NO"),
@@ -364,10 +364,10 @@ fn key_column_usage(names: &SessionNames) -> SystemTable {
             for (at, column) in relation.key.iter().enumerate() {
                 rows.push(vec![
                     texts(DATABASE),
-                    texts(relation.schema_name),
+                    texts(&relation.schema_name),
                     texts(format!("{}_pkey", relation.name)),
                     texts(DATABASE),
-                    texts(relation.schema_name),
+                    texts(&relation.schema_name),
                     texts(relation.name.clone()),
                     texts(relation.columns.field(*column).name().clone()),
                     ScalarValue::Int32(i32::try_from(at + 1).ok()),

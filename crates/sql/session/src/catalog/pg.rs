@@ -19,7 +19,7 @@ use daybook_query::SqlError;
 use crate::names::SessionNames;
 
 pub(crate) use empty_queries::{fill, nothing};
-pub(crate) use oids::{Oids, SCHEMAS, pg_type};
+pub(crate) use oids::{Oids, pg_type, schema_oid};
 pub(crate) use roles::{OWNER_NAME, Role};
 pub(crate) use types::{type_name, type_oid};
 
@@ -28,7 +28,7 @@ pub(super) fn table(names: &SessionNames, name: &str) -> Result<Option<Arc<dyn T
     Ok(Some(match name {
         "pg_class" => Arc::new(class::pg_class(names)),
         "pg_attribute" => Arc::new(attribute::pg_attribute(names)),
-        "pg_namespace" => Arc::new(small::pg_namespace()),
+        "pg_namespace" => Arc::new(small::pg_namespace(names)),
         "pg_database" => Arc::new(small::pg_database(names)),
         "pg_tables" => Arc::new(class::pg_tables(names)),
         "pg_views" => Arc::new(class::pg_views(names)),

@@ -1,10 +1,13 @@
 //! Every relation with its columns: what information_schema and pg_catalog show.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{Schema, SchemaRef};
+use daybook_auth::{Operation, Resource};
 use daybook_query::{CreateView, Named, Names, QueryContext, SqlError};
 use daybook_shards::{Definition, DefinitionKind};
+use daybook_text::{PUBLIC, SYSTEM_SCHEMAS, stored_name};
 
 use super::{DAYBOOK, daybook_schema};
 use crate::names::SessionNames;
@@ -21,7 +24,7 @@ pub(crate) enum RelationKind {
 /// A relation as the catalogs show it.
 #[derive(Clone, Debug)]
 pub(crate) struct RelationInfo {
-    pub schema_name: &'static str,
+    pub schema_name: String,
     pub name: String,
     pub kind: RelationKind,
     pub columns: SchemaRef,
@@ -31,21 +34,54 @@ pub(crate) struct RelationInfo {
     pub select: Option<String>,
 }
 
-/// The relations of the schemas `public` and `daybook`. A relation whose columns cannot be determined (its underlying
+/// The relations that users have defined, and those of `daybook`. A relation whose columns cannot be determined (its underlying
 /// table is gone) is listed without columns.
 pub(crate) fn relations(names: &SessionNames) -> Vec<RelationInfo> {
     let visible = names.definitions.all().filter(|definition| names.privileges.sees(definition));
-    let named = visible.filter(|definition| daybook_view::future_name_of(definition).is_none());
-    let public = named.filter_map(|definition| defined(names, definition));
+    let named = visible.filter(|definition| {
+        daybook_view::future_name_of(definition).is_none() && daybook_sink::sink_of_view(&definition.name).is_none()
+    });
+    let of_users = named.filter_map(|definition| defined(names, definition));
     let daybook = DAYBOOK.iter().map(|name| RelationInfo {
-        schema_name: "daybook",
+        schema_name: "daybook".to_owned(),
         name: (*name).to_owned(),
         kind: RelationKind::System,
         columns: daybook_schema(names, name).ok().flatten().unwrap_or_else(|| Arc::new(Schema::empty())),
         key: vec![],
         select: None,
     });
-    public.chain(daybook).collect()
+    of_users.chain(daybook).collect()
+}
+
+/// One relation, also of a system schema.
+pub(crate) fn relation(names: &SessionNames, schema: Option<&str>, name: &str) -> Result<RelationInfo, SqlError> {
+    let found = match names.definitions.get(&names.search_path().resolve(schema, name)) {
+        Some(definition) => names.privileges.sees(definition).then(|| defined(names, definition)).flatten(),
+        None => match names.system(schema, name)? {
+            Some((schema_name, Named::Table(table))) => {
+                let (name, kind, columns) = (name.to_owned(), RelationKind::System, table.schema());
+                Some(RelationInfo { schema_name, name, kind, columns, key: vec![], select: None })
+            }
+            _ => None,
+        },
+    };
+    found.ok_or_else(|| {
+        SqlError::unknown_relation(&stored_name(schema, name))
+            .with_hint("SHOW TABLES and SHOW VIEWS list the relations")
+    })
+}
+
+/// A user sees the schemas in which it may describe or create something.
+pub(crate) fn schemas(names: &SessionNames) -> BTreeSet<String> {
+    let may_create = |schema: &Definition| {
+        schema.kind == DefinitionKind::Schema
+            && names.privileges.identity.allows(Operation::Create, Resource::view(&schema.name))
+    };
+
+    let visible =
+        names.definitions.all().filter(|definition| names.privileges.sees(definition) || may_create(definition));
+    let schemas = visible.map(|definition| names.definitions.split_name(&definition.name).0);
+    schemas.chain([PUBLIC]).chain(SYSTEM_SCHEMAS).map(str::to_owned).collect()
 }
 
 /// Returns `None` for a source, which is not a relation.
@@ -54,7 +90,9 @@ fn defined(names: &SessionNames, definition: &Definition) -> Option<RelationInfo
         DefinitionKind::Table => RelationKind::Table,
         DefinitionKind::View => RelationKind::View,
         DefinitionKind::MaterializedView => RelationKind::MaterializedView,
-        DefinitionKind::Source | DefinitionKind::Function => return None,
+        DefinitionKind::Source | DefinitionKind::Sink | DefinitionKind::Function | DefinitionKind::Schema => {
+            return None;
+        }
     };
     let select = match definition.kind {
         DefinitionKind::Table => None,
@@ -70,10 +108,15 @@ fn defined(names: &SessionNames, definition: &Definition) -> Option<RelationInfo
         DefinitionKind::MaterializedView => {
             names.shared.views.view(&definition.name).and_then(|view| view.key()).unwrap_or_default()
         }
-        DefinitionKind::View | DefinitionKind::Source | DefinitionKind::Function => vec![],
+        DefinitionKind::View
+        | DefinitionKind::Source
+        | DefinitionKind::Sink
+        | DefinitionKind::Function
+        | DefinitionKind::Schema => vec![],
     };
     let columns = columns(names, definition).unwrap_or_else(|_| Arc::new(Schema::empty()));
-    Some(RelationInfo { schema_name: "public", name: definition.name.clone(), kind, columns, key, select })
+    let (schema, name) = names.definitions.split_name(&definition.name);
+    Some(RelationInfo { schema_name: schema.to_owned(), name: name.to_owned(), kind, columns, key, select })
 }
 
 fn columns(names: &SessionNames, definition: &Definition) -> Result<SchemaRef, SqlError> {

@@ -7,7 +7,7 @@ use daybook_relation::{TableDefinition, TableWithoutColumns};
 use daybook_shards::Definitions;
 use daybook_text::sqlstate;
 
-use crate::privileges::{INSUFFICIENT_PRIVILEGE, Readable, permission_denied};
+use crate::privileges::{INSUFFICIENT_PRIVILEGE, Readable, permission_denied, resource_of};
 use crate::session::Session;
 use crate::statement::Kind;
 use crate::{Statement, TransactionState};
@@ -24,6 +24,9 @@ impl Session {
             privileges.authorize_reads(&self.transaction.inputs)?;
         }
         match &*statement.kind {
+            // They are checked when the topic is known.
+            Kind::Write(_) | Kind::Truncate(_) | Kind::CopyIn(..) => Ok(()),
+            Kind::CreateTable if super::write::has_own_topic(&statement.text) => Ok(()),
             Kind::CreateTable => self.authorize_table(&statement.text),
             Kind::CreateView(view) => {
                 privileges.authorize(Operation::Create, Resource::view(&view.name))?;
@@ -51,12 +54,15 @@ impl Session {
             Kind::Alter(alter) => self.authorize_alter(alter),
             // It is checked when the view of the index is known.
             Kind::DropIndex { .. } => Ok(()),
+            // Tools send CREATE SCHEMA IF NOT EXISTS before each run, so it is checked only if it has an effect.
+            Kind::CreateSchema { .. } => Ok(()),
             Kind::Refresh(name) => privileges.authorize(Operation::Describe, Resource::view(name)),
             // A source connects to any address with the server's files and environment, and writes to any topic.
             Kind::Source(_) | Kind::TableOfSource(_) => privileges
                 .identity
                 .authorize_administrator("using sources")
                 .map_err(|denied| permission_denied(&denied)),
+            Kind::Sink(sink) => self.authorize_sink(sink),
             Kind::Grant(_) => privileges.authorize(Operation::Alter, Resource::CLUSTER),
             Kind::Query(_)
             | Kind::Subscribe(_)
@@ -64,6 +70,7 @@ impl Session {
             | Kind::Cursor(_)
             | Kind::Prepare { .. }
             | Kind::Execute { .. }
+            | Kind::Show(_)
             | Kind::Empty
             | Kind::Setting(_)
             | Kind::SetRole(_)
@@ -106,15 +113,16 @@ impl Session {
         let Some(kind) = trial.get(name).map(|found| found.kind) else { return Ok(()) };
         let dropped = Definitions::drop(&mut trial, &DropDefinition { kind, name: name.to_owned(), cascade: true });
         let identity = &self.privileges.identity;
-        for view in dropped.iter().flatten().map(|name| Resource::view(name)) {
+        for view in dropped.iter().flatten().filter_map(|name| definitions.get(name)).map(|found| resource_of(found)) {
             if cascade && identity.authorize(Operation::Delete, view).is_err() {
-                let message = format!("permission denied: \"{name}\" is used by a view that this user may not drop");
+                let message =
+                    format!("permission denied: \"{name}\" is used by a view or sink that this user may not drop");
                 return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, message));
             }
             if !cascade && !identity.allows(Operation::Describe, view) {
                 return Err(SqlError::new(
                     sqlstate::DEPENDENT_OBJECTS_STILL_EXIST,
-                    format!("\"{name}\" is used by a view of another user; ask an administrator"),
+                    format!("\"{name}\" is used by a view or sink of another user; ask an administrator"),
                 ));
             }
         }

@@ -8,7 +8,7 @@ use daybook_command::{
     Proposable, ProposeError, Stage,
 };
 use daybook_query::{CreateView, SqlError};
-use daybook_relation::{Inferred, Relation, TableDefinition, TableWithoutColumns};
+use daybook_relation::{Inferred, Relation, TableDefinition, TableWithoutColumns, with_schema_ids};
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
 
@@ -23,6 +23,7 @@ use crate::{Answer, TransactionState};
 
 impl Session {
     pub(super) async fn create_table(&mut self, text: &str) -> Result<Answer, SqlError> {
+        let text = &with_schema_ids(text, &self.shared.shard)?;
         let Some(table) = TableWithoutColumns::parse(text)? else { return self.define_table(text, None).await };
         let TableDefinition { name, if_not_exists, .. } = table.definition();
         let shard = self.shared.shard.clone();
@@ -81,7 +82,7 @@ impl Session {
     }
 
     /// Plans a view's SELECT and returns the definitions that it depends on, directly or indirectly.
-    fn check_select(&mut self, select: &str) -> Result<Vec<String>, SqlError> {
+    pub(super) fn check_select(&mut self, select: &str) -> Result<Vec<String>, SqlError> {
         let context = self.context();
         let names = Arc::new(self.names());
         let query = QueryStatement::from_text(select)?;
@@ -155,6 +156,7 @@ impl Session {
         let kind = match drop.kind {
             DropKind::Table => DefinitionKind::Table,
             DropKind::Function | DropKind::Aggregate => DefinitionKind::Function,
+            DropKind::Schema => self.check_dropped_schemas(&drop.names).map(|()| DefinitionKind::Schema)?,
             DropKind::View => DefinitionKind::View,
             DropKind::MaterializedView => DefinitionKind::MaterializedView,
         };
@@ -169,6 +171,7 @@ impl Session {
                     }
                 }
                 Err(DefinitionRefusal::Unknown { .. }) if drop.if_exists => {
+                    let name = name.trim_end_matches('.');
                     notices.push(format!("{} \"{name}\" does not exist, skipping", drop.kind.words().to_lowercase()));
                 }
                 Err(error) => return Err(refusal(&error)),
@@ -209,7 +212,8 @@ impl Session {
                 Err(error) => Some(error),
             };
             for (action, name) in actions {
-                identity.audit_change(&action, Resource::view(&name), error);
+                let resource = if action.ends_with("_sink") { Resource::sink(&name) } else { Resource::view(&name) };
+                identity.audit_change(&action, resource, error);
             }
             applied
         });
@@ -245,7 +249,7 @@ impl Session {
 }
 
 /// The text of a definition is not recorded, because that of a source can contain a password.
-fn actions_and_names(command: Command) -> Vec<(String, String)> {
+pub(super) fn actions_and_names(command: Command) -> Vec<(String, String)> {
     let (action, name) = match command {
         Command::CreateDefinition(create) => (format!("create {}", create.kind), create.name),
         Command::AlterDefinition(alter) => (format!("alter {}", alter.kind), alter.name),
@@ -266,12 +270,18 @@ fn actions_and_names(command: Command) -> Vec<(String, String)> {
     vec![(action.replace(' ', "_"), name)]
 }
 
-fn skipped(tag: &str, name: &str) -> Answer {
+pub(super) fn skipped(tag: &str, name: &str) -> Answer {
     Answer::Done { tag: tag.to_owned(), notice: Some(format!("relation \"{name}\" already exists, skipping")) }
 }
 
 pub(super) fn refuse_system_name(name: &str) -> Result<(), SqlError> {
-    if name.starts_with("pg_") {
+    if daybook_sink::sink_of_view(name).is_some() {
+        return Err(SqlError::new(
+            sqlstate::RESERVED_NAME,
+            format!("the name \"{name}\" is reserved for the view of a sink"),
+        ));
+    }
+    if name.splitn(2, '.').any(|part| part.starts_with("pg_")) {
         return Err(SqlError::new(sqlstate::RESERVED_NAME, format!("unacceptable name \"{name}\""))
             .with_detail("the prefix pg_ is reserved for system objects"));
     }

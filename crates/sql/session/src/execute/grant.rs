@@ -10,6 +10,7 @@ use daybook_text::sqlstate;
 use crate::define_error::propose;
 use crate::execute::done;
 use crate::privileges::permission_denied;
+use crate::search_path::{schema_exists, unknown_schema};
 use crate::session::Session;
 use crate::statement::Grant;
 use crate::{Answer, TransactionState};
@@ -27,9 +28,20 @@ impl Session {
         // Also with stale reads: REVOKE must find the rules that another member has just created.
         self.shared.shard.catch_up().await.map_err(|error| propose(&error))?;
         let definitions = self.shared.shard.definitions();
+        if let Some(schema) = grant.schemas.iter().find(|schema| !schema_exists(&definitions, schema)) {
+            return Err(unknown_schema(schema));
+        }
+
         let relations = definitions
             .all()
-            .filter(|each| !matches!(each.kind, DefinitionKind::Source | DefinitionKind::Function))
+            .filter(|each| {
+                !matches!(
+                    each.kind,
+                    DefinitionKind::Source | DefinitionKind::Sink | DefinitionKind::Function | DefinitionKind::Schema
+                )
+            })
+            .filter(|each| grant.schemas.iter().any(|schema| schema == definitions.split_name(&each.name).0))
+            .filter(|each| daybook_sink::sink_of_view(&each.name).is_none())
             .map(|each| &each.name);
         let names: BTreeSet<&String> =
             grant.names.as_ref().map_or_else(|| relations.collect(), |names| names.iter().collect());

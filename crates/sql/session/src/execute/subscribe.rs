@@ -58,13 +58,14 @@ impl Session {
         let (view, selection, temporary) = match selected {
             Some((view, selection)) => (view, selection.skipping(self.settings.skips_errors()), None),
             None => {
+                let select = self.search_path().qualify_query(&subscribe.select)?;
                 if !self.privileges.identity.is_administrator() {
                     let mut names = self.names();
                     // A temporary view does not see the definitions of an open transaction.
                     names.definitions = self.shared.shard.definitions();
-                    uses = names.uses_of(&subscribe.select)?;
+                    uses = names.uses_of(&select)?;
                 }
-                let temporary = self.shared.views.temporary(&subscribe.select, self.settings.skips_errors())?;
+                let temporary = self.shared.views.temporary(&select, self.settings.skips_errors())?;
                 (ViewHandle::clone(&temporary), Selection::default(), Some(temporary))
             }
         };

@@ -13,7 +13,7 @@ use daybook_query::SqlError;
 use daybook_text::{TokenCursor, tokenize};
 
 use super::{external, is_text};
-use crate::catalog::pg::{Oids, Role, SCHEMAS};
+use crate::catalog::pg::{Oids, Role, schema_oid};
 use crate::catalog::{self, relations};
 use crate::names::SessionNames;
 use crate::privileges::{Privileges, permission_denied};
@@ -58,7 +58,7 @@ pub(super) fn call(names: &SessionNames, object: Object, args: &ScalarFunctionAr
     let answer = |row: Vec<&str>| {
         let name = match (&objects, object) {
             (Some(by_oid), _) => by_oid.get(row[object_at]).cloned().unwrap_or_default(),
-            (None, Object::Relation | Object::Column) => parse_name(row[object_at]).unwrap_or_default(),
+            (None, Object::Relation | Object::Column) => parse_name(names, row[object_at]).unwrap_or_default(),
             (None, _) => row[object_at].to_owned(),
         };
         let has_any = |user: &Identity| {
@@ -89,10 +89,19 @@ fn has(names: &SessionNames, user: &Identity, object: Object, name: &str, privil
         _ if user.is_administrator() => true,
         // A user is a member only of its own role.
         (Object::Role, _) => name == user.name() && matches!(privilege, "MEMBER" | "USAGE" | "SET"),
-        (Object::Schema, _) if !SCHEMAS.iter().any(|(schema, _)| *schema == name) => false,
+        (Object::Schema, _) if !catalog::schemas(names).contains(name) => false,
         _ if privilege.ends_with("WITH GRANT OPTION") => user.allows(Operation::Alter, Resource::CLUSTER),
+        (Object::Schema, "CREATE") if names.definitions.has_schema(name) => {
+            user.allows(Operation::Create, Resource::view(&format!("{name}.")))
+        }
         (Object::Schema | Object::Database, "CREATE") => user.allows_any(Operation::Create, ResourceType::View),
         (Object::Schema, "USAGE") | (Object::Database, "CONNECT") | (Object::Function, "EXECUTE") => true,
+        (Object::Relation | Object::Column, "INSERT" | "UPDATE" | "DELETE") => {
+            let found = names.definitions.get(name.strip_prefix("public.").unwrap_or(name));
+            let table =
+                found.filter(|found| names.privileges.sees(found)).map(|found| names.privileges.readable(found));
+            matches!(table, Some(crate::privileges::Readable::Table { topic, .. }) if user.allows(Operation::Write, Resource::topic(&topic)))
+        }
         (Object::Relation | Object::Column, "SELECT") => {
             match names.definitions.get(name.strip_prefix("public.").unwrap_or(name)) {
                 Some(definition) if names.privileges.sees(definition) => {
@@ -119,12 +128,17 @@ fn names_by_oid(names: &SessionNames, object: Object) -> HashMap<String, String>
                 .map(|each| (oids.get(each).to_string(), format!("{}.{}", each.schema_name, each.name)))
                 .collect()
         }
-        Object::Schema => SCHEMAS.iter().map(|(name, oid)| (oid.to_string(), (*name).to_owned())).collect(),
+        Object::Schema => {
+            catalog::schemas(names).into_iter().map(|name| (schema_oid(&name).to_string(), name)).collect()
+        }
         Object::Role => [(Role::of_session(names).oid.to_string(), names.privileges.identity.name().to_owned())].into(),
         Object::Database | Object::Function => HashMap::new(),
     }
 }
 
-fn parse_name(text: &str) -> Result<String, SqlError> {
-    TokenCursor::new(text, &tokenize(text)?).dotted()
+/// A view can hide rows with these functions, so its reader's search path must not redirect a name that exists in `public`.
+fn parse_name(names: &SessionNames, text: &str) -> Result<String, SqlError> {
+    let name = TokenCursor::new(text, &tokenize(text)?).dotted()?;
+    let is_complete = name.contains('.') || name.starts_with("pg_") || names.definitions.get(&name).is_some();
+    Ok(if is_complete { name } else { names.search_path().resolve(None, &name) })
 }

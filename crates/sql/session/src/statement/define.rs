@@ -6,7 +6,7 @@ use daybook_text::{Token, TokenCursor, is_keyword};
 use super::Kind;
 use super::source::{self, TableOfSource};
 
-/// `DROP TABLE | [MATERIALIZED] VIEW | FUNCTION | AGGREGATE [IF EXISTS] names [CASCADE | RESTRICT]`.
+/// `DROP TABLE | [MATERIALIZED] VIEW | FUNCTION | AGGREGATE | SCHEMA [IF EXISTS] names [CASCADE | RESTRICT]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Drop {
     pub kind: DropKind,
@@ -22,6 +22,7 @@ pub(crate) enum DropKind {
     MaterializedView,
     Function,
     Aggregate,
+    Schema,
 }
 
 impl DropKind {
@@ -32,6 +33,7 @@ impl DropKind {
             Self::MaterializedView => "MATERIALIZED VIEW",
             Self::Function => "FUNCTION",
             Self::Aggregate => "AGGREGATE",
+            Self::Schema => "SCHEMA",
         }
     }
 }
@@ -49,6 +51,10 @@ pub(crate) fn create(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
     if !or_replace && words.accept(&["INDEX"]) {
         return super::Alter::parse_index(words).map(Kind::Alter);
     }
+    if !or_replace && words.accept(&["SCHEMA"]) {
+        let (if_not_exists, name) = (words.accept(&["IF", "NOT", "EXISTS"]), words.identifier()?);
+        return words.expect_end().map(|()| Kind::CreateSchema { if_not_exists, name });
+    }
     if words.sees(&["SOURCE"]) {
         return source::parse(&whole);
     }
@@ -60,10 +66,10 @@ pub(crate) fn create(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
     let hint = match what.as_str() {
         "TEMP" | "TEMPORARY" | "UNLOGGED" => "use CREATE VIEW or a WITH clause instead of a temporary table",
         "INDEX" | "UNIQUE" => "use CREATE INDEX on a materialized view; a view cannot refuse duplicates",
-        "SCHEMA" | "DATABASE" => "there is one database, daybook, with the schema public",
+        "DATABASE" => "there is one database, daybook; use CREATE SCHEMA",
         "USER" | "ROLE" => "run `daybook user create`, then use GRANT",
-        "SINK" => "WITH (topic = '…') writes a view's changes to a topic",
-        _ => "use CREATE TABLE … FROM TOPIC, CREATE VIEW, CREATE MATERIALIZED VIEW or CREATE SOURCE",
+        "SINK" => "use CREATE SINK without OR REPLACE, or ALTER SINK … SET",
+        _ => "use CREATE TABLE, CREATE VIEW, CREATE MATERIALIZED VIEW or CREATE SOURCE",
     };
     Err(SqlError::unsupported(format!("CREATE {what} is not supported")).with_hint(hint).at_byte(words.text, at))
 }
@@ -96,22 +102,11 @@ fn table(words: TokenCursor<'_>, or_replace: bool) -> Result<Kind, SqlError> {
             .windows(2)
             .any(|pair| is_keyword(&pair[0].token, keywords[0]) && is_keyword(&pair[1].token, keywords[1]))
     };
-    if has(["FROM", "TOPIC"]) {
-        return Ok(Kind::CreateTable);
-    }
-    if has(["FROM", "SOURCE"]) {
+    let is_query = crate::statement::write::until(&mut words.clone(), &[&["AS"]]).len() < words.remaining().len();
+    if has(["FROM", "SOURCE"]) && !is_query {
         return Ok(Kind::TableOfSource(TableOfSource::parse(words)?));
     }
-    if has(["AS", "SELECT"]) || has(["AS", "WITH"]) {
-        return unsupported(
-            "CREATE TABLE … AS is not supported",
-            "CREATE MATERIALIZED VIEW name AS SELECT … keeps the result up to date",
-        );
-    }
-    unsupported(
-        "a table must be defined over a topic",
-        "CREATE TABLE name (column TYPE, …) FROM TOPIC topic FORMAT JSON ENVELOPE APPEND | UPSERT | DEBEZIUM",
-    )
+    Ok(Kind::CreateTable)
 }
 
 impl Drop {
@@ -127,12 +122,15 @@ impl Drop {
             DropKind::Function
         } else if words.accept(&["AGGREGATE"]) {
             DropKind::Aggregate
+        } else if words.accept(&["SCHEMA"]) {
+            DropKind::Schema
         } else {
-            return Err(words.unexpected("TABLE, VIEW, MATERIALIZED VIEW, FUNCTION or AGGREGATE"));
+            return Err(words.unexpected("TABLE, VIEW, MATERIALIZED VIEW, SCHEMA, FUNCTION or AGGREGATE"));
         };
         let if_exists = words.accept(&["IF", "EXISTS"]);
         let name = |words: &mut TokenCursor<'_>| match kind {
             DropKind::Function | DropKind::Aggregate => CreateFunction::parse_reference(words),
+            DropKind::Schema => words.identifier().map(|schema| schema + "."),
             _ => words.relation_name(),
         };
 

@@ -1,9 +1,9 @@
 //! SET, SHOW and RESET.
 
 use daybook_query::SqlError;
-use daybook_text::{Token, TokenCursor};
+use daybook_text::{Token, TokenCursor, quoted};
 
-use super::Kind;
+use super::{Kind, Modes, TransactionStatement};
 
 /// A statement about settings or other session state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,7 +59,13 @@ fn name(words: &mut TokenCursor<'_>) -> Result<String, SqlError> {
 }
 
 fn set(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
-    if words.accept(&["SESSION", "CHARACTERISTICS"]) || words.sees(&["TRANSACTION"]) || words.sees(&["CONSTRAINTS"]) {
+    if words.accept(&["SESSION", "CHARACTERISTICS", "AS", "TRANSACTION"]) {
+        return Ok(Kind::Transaction(TransactionStatement::SetDefault(Modes::parse(words)?)));
+    }
+    if words.accept(&["TRANSACTION"]) && !words.sees(&["SNAPSHOT"]) {
+        return Ok(Kind::Transaction(TransactionStatement::Set(Modes::parse(words)?)));
+    }
+    if words.sees(&["SNAPSHOT"]) || words.sees(&["CONSTRAINTS"]) {
         return Ok(Kind::Nothing { tag: "SET" });
     }
     if words.accept(&["SESSION", "AUTHORIZATION"]) || words.accept(&["ROLE"]) {
@@ -74,6 +80,12 @@ fn set(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
         let value = Some(words.value()?);
         return Ok(Kind::Setting(SettingStatement::Set { name: "client_encoding".to_owned(), value, local }));
     }
+    if words.accept(&["SCHEMA"]) || words.accept(&["search_path"]) {
+        let _ = words.accept(&["TO"]) || words.accept_token(&Token::Eq);
+        let value = if words.accept(&["DEFAULT"]) { None } else { Some(schemas(&mut words)?) };
+        words.expect_end()?;
+        return Ok(Kind::Setting(SettingStatement::Set { name: "search_path".to_owned(), value, local }));
+    }
     let is_zone = words.sees(&["TIME", "ZONE"]);
     let name = name(&mut words)?;
     if !(is_zone || words.accept_token(&Token::Eq) || words.accept(&["TO"])) {
@@ -82,6 +94,16 @@ fn set(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
     let value = value(&mut words)?;
     words.expect_end()?;
     Ok(Kind::Setting(SettingStatement::Set { name, value, local }))
+}
+
+/// A string can also contain the whole list, as it does in the parameters of a connection.
+fn schemas(words: &mut TokenCursor<'_>) -> Result<String, SqlError> {
+    let mut schemas = Vec::new();
+    while schemas.is_empty() || words.accept_token(&Token::Comma) {
+        let is_list = words.peek_string().is_some_and(|text| text.contains([',', '"']));
+        schemas.push(if is_list { words.string()? } else { quoted(&super::grant::name(words)?) });
+    }
+    Ok(schemas.join(", "))
 }
 
 fn value(words: &mut TokenCursor<'_>) -> Result<Option<String>, SqlError> {

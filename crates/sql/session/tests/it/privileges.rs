@@ -45,8 +45,28 @@ const NEEDS: &[(&str, &[&str])] = &[
     ("SELECT * FROM large JOIN orders USING (id)", &["SELECT ON large", "SELECT ON orders"]),
     ("SELECT (SELECT max(id) FROM orders) FROM large", &["SELECT ON large", "SELECT ON orders"]),
     ("SELECT * FROM events('account')", &["READ ON CATEGORY account"]),
+    ("SELECT * FROM records('orders')", &["READ ON TOPIC orders"]),
+    ("CREATE MATERIALIZED VIEW raw AS SELECT key FROM records('orders')", &["CREATE ON raw", "READ ON TOPIC orders"]),
+    ("CREATE SCHEMA team", &["CREATE ON PREFIX 'team.'"]),
+    ("SET search_path = team; CREATE VIEW one AS SELECT 1", &["CREATE ON SCHEMA team"]),
+    ("SET search_path = team; SELECT * FROM one", &["SELECT ON ALL TABLES IN SCHEMA team"]),
+    ("DROP SCHEMA team CASCADE", &["DROP ON 'team.'", "DROP ON team.one"]),
     ("SELECT * FROM events()", &["READ ON TOPIC '*'"]),
     ("COPY orders TO STDOUT", &["SELECT ON orders"]),
+    (
+        "CREATE TABLE notes (id int PRIMARY KEY, a int)",
+        &["CREATE ON notes", "CREATE ON TOPIC notes", "READ ON TOPIC notes", "INSERT ON TOPIC notes"],
+    ),
+    ("INSERT INTO notes VALUES (1) RETURNING id", &["INSERT ON TOPIC notes"]),
+    ("COPY notes FROM STDIN", &["INSERT ON TOPIC notes"]),
+    ("INSERT INTO notes SELECT id + 1 FROM orders", &["INSERT ON TOPIC notes", "SELECT ON orders"]),
+    (
+        "INSERT INTO notes VALUES (1) ON CONFLICT (id) DO UPDATE SET a = 1",
+        &["INSERT ON TOPIC notes", "SELECT ON notes"],
+    ),
+    ("UPDATE notes SET a = 2 WHERE id = 1", &["INSERT ON TOPIC notes", "SELECT ON notes"]),
+    ("TRUNCATE notes", &["INSERT ON TOPIC notes", "SELECT ON notes"]),
+    ("DROP TABLE notes", &["DROP ON notes", "DELETE ON TOPIC notes"]),
     ("BEGIN; DECLARE c CURSOR FOR SELECT * FROM orders; FETCH c", &["SELECT ON orders"]),
     ("PREPARE p AS SELECT * FROM orders; EXECUTE p", &["SELECT ON orders"]),
     ("PREPARE p AS SELECT $1::bigint; EXECUTE p((SELECT count(*) FROM orders))", &["SELECT ON orders"]),
@@ -424,5 +444,20 @@ async fn changing_a_view_needs_the_rights_for_its_effects() {
     ] {
         let error = user(&node, "bob").error(change).await;
         assert!(error.sqlstate == "42501" && !error.message.contains("hidden"), "{change}: {error:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn show_and_describe_hide_what_the_user_may_not_describe() {
+    let (node, _, mut admin) = secured().await;
+    admin.done("CREATE SCHEMA hidden; CREATE SCHEMA team; SET search_path = team; CREATE VIEW large AS SELECT 1").await;
+    admin.done("GRANT USAGE ON SCHEMA team TO ann; GRANT SELECT ON large TO ann").await;
+
+    let mut ann = user(&node, "ann");
+    assert_eq!(ann.rows("SHOW VIEWS").await, ["team|large|view"]);
+    assert_eq!(ann.rows("SHOW SCHEMAS").await, ["daybook", "information_schema", "pg_catalog", "public", "team"]);
+    assert!(ann.rows("SHOW TABLES").await.is_empty() && ann.rows("SHOW TOPICS").await.is_empty());
+    for statement in ["SHOW CREATE large", "DESCRIBE orders"] {
+        assert_eq!(ann.error(statement).await.sqlstate, "42P01");
     }
 }

@@ -27,7 +27,7 @@ impl Draft {
             table.extends.get_or_insert(old.altered.0);
             self.store(&*self.get(to)?, table.text(to), vec![])?;
         } else if old.uses.iter().all(|used| self.definitions.get(used).is_some()) {
-            self.store(&*self.get(to)?, with_name(&old.text, to)?, old.uses.clone())?;
+            self.store(&*self.get(to)?, with_name(&old.text, to, &self.definitions)?, old.uses.clone())?;
         }
 
         self.vacated.values_mut().filter(|current| *current == name).for_each(|current| to.clone_into(current));
@@ -51,9 +51,9 @@ impl Draft {
                 continue;
             }
 
-            let mut text = with_name(statement_of(&view), &view.name)?;
+            let mut text = with_name(statement_of(&view), &view.name, &self.definitions)?;
             if is_user {
-                text = with_references(&text, &vacated)?;
+                text = with_references(&text, &vacated, &self.definitions)?;
                 rewritten.push(view.name.clone());
             }
             if view.kind == DefinitionKind::MaterializedView {
@@ -64,6 +64,7 @@ impl Draft {
             self.store(&view, text, view.uses.iter().map(current).collect())?;
         }
 
+        self.follow_renames_in_sinks(&vacated)?;
         for name in vacated.keys() {
             self.definitions.check_vacated(name)?;
         }
@@ -80,8 +81,10 @@ impl Draft {
 
         let text = with_column(&old.text, column)?;
         let (before, mut after) = (TableDefinition::parse(&old.text)?, TableDefinition::parse(&text)?);
-        if after.columns.pop().is_none_or(|added| !added.nullable) || after != before {
-            let error = SqlError::unsupported("only a column that allows NULL and is not part of the key can be added");
+        if after.columns.pop().is_none_or(|added| !added.nullable || added.default.is_some()) || after != before {
+            let error = SqlError::unsupported(
+                "only a column that allows NULL, has no DEFAULT and is not part of the key can be added",
+            );
             return Err(error.with_hint("for other changes, create a second table over the same topic").into());
         }
         self.store(&old, text, vec![])?;
@@ -89,6 +92,17 @@ impl Draft {
         let plain = self.definitions.users(name).filter(|view| view.kind == DefinitionKind::View);
         let plain = plain.map(|view| view.name.clone()).collect();
         self.refuse_errors(plain, &[sqlstate::AMBIGUOUS_COLUMN, sqlstate::SYNTAX_ERROR, sqlstate::GROUPING_ERROR])
+    }
+
+    /// Gives the views of a table without a key new states, because its topic cannot express the removal of a row.
+    pub fn truncate(&mut self, name: &str) -> Result<(), DraftError> {
+        let Definition { kind, name, text, uses, .. } =
+            Definition::clone(&*self.prepare_kind(name, DefinitionKind::Table)?);
+        self.redefined.insert(name.clone());
+
+        // With this change, a view that is created before the commit is a conflict.
+        self.apply(DefinitionChange::Alter(daybook_command::AlterDefinition { kind, name, text, uses }))?;
+        self.update_valid_dependents()
     }
 
     /// Changes options of a materialized view. `None` removes one.

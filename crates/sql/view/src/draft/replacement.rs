@@ -87,8 +87,9 @@ impl Draft {
                 DefinitionChange::Rename { name, .. } => (name, &[][..], true),
             };
             let users = current.users(name).filter(|user| has_users && future_name_of(user).is_none());
+            let schema = self.base.get(&format!("{}.", self.base.split_name(name).0)).map(|schema| &schema.name);
 
-            for other in uses.iter().chain([name]).chain(users.map(|user| &user.name)) {
+            for other in uses.iter().chain([name]).chain(schema).chain(users.map(|user| &user.name)) {
                 if self.base.get(other) != current.get(other) {
                     return Err(DefinitionRefusal::Changed {
                         name: if uses.contains(other) { other } else { name }.clone(),

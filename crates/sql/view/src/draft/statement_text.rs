@@ -5,15 +5,14 @@ use std::ops::Range;
 
 use datafusion::sql::sqlparser::keywords::{Keyword, RESERVED_FOR_TABLE_ALIAS};
 use daybook_query::SqlError;
-use daybook_text::{SpannedToken, Token, TokenCursor, is_keyword, quote_identifier, tokenize};
-
-/// The keywords that end a `FROM` clause.
-const AFTER_FROM: [&str; 9] = ["SELECT", "WHERE", "GROUP", "HAVING", "WINDOW", "ORDER", "LIMIT", "OFFSET", "VALUES"];
-/// The table functions whose first argument is a relation.
-const TABLE_FUNCTIONS: [&str; 5] = ["TUMBLE", "HOP", "CUMULATE", "SESSION", "LATE_ROWS"];
+use daybook_shards::Definitions;
+use daybook_text::{
+    Reference, SpannedToken, Token, TokenCursor, quote_identifier, relation_references, stored_name, tokenize,
+    with_queries, written_name,
+};
 
 /// The `CREATE` statement with another name.
-pub(super) fn with_name(text: &str, name: &str) -> Result<String, SqlError> {
+pub(super) fn with_name(text: &str, name: &str, definitions: &Definitions) -> Result<String, SqlError> {
     let tokens = tokenize(text)?;
     let mut words = at_name(text, &tokens);
 
@@ -21,7 +20,7 @@ pub(super) fn with_name(text: &str, name: &str) -> Result<String, SqlError> {
     if words.relation_name()? == name {
         return Ok(text.to_owned());
     }
-    Ok(replaced(text, start..words.byte(), &format!("{} ", quote_identifier(name))))
+    Ok(replaced(text, start..words.byte(), &format!("{} ", written_name(definitions.split_name(name)))))
 }
 
 /// The `CREATE TABLE` statement with one more column.
@@ -58,83 +57,30 @@ pub(super) fn with_options(text: &str, changes: &BTreeMap<String, Option<String>
     Ok(replaced(text, start..words.byte(), &if list.is_empty() { " ".to_owned() } else { format!("WITH ({list}) ") }))
 }
 
-/// The statement with new names for the relations that it reads. An unqualified name that a `WITH` clause defines is left
-/// unchanged, so the caller must check that the result can be planned.
-pub(super) fn with_references(text: &str, new_names: &BTreeMap<String, String>) -> Result<String, SqlError> {
+/// The statement with new names for the relations that it reads. The caller must check that the result can be planned.
+pub(super) fn with_references(
+    text: &str,
+    new_names: &BTreeMap<String, String>,
+    definitions: &Definitions,
+) -> Result<String, SqlError> {
     let tokens = tokenize(text)?;
-    let mut edited = text.to_owned();
+    let (mut edited, queries) = (text.to_owned(), with_queries(text, &tokens));
 
-    for (at, is_argument) in relation_positions(&tokens).into_iter().rev() {
-        let mut words = TokenCursor::new(text, &tokens[at..]);
-        let Some((old, new)) = words.relation_name().ok().and_then(|name| new_names.get_key_value(&name)) else {
-            continue;
-        };
-        let last = tokens.len() - words.remaining().len() - 1;
-        if words.accept_token(&Token::LParen) || last == at && defines_query(text, &tokens, old) {
-            continue;
-        }
+    for Reference { schema, name: old, tokens: range, is_argument } in relation_references(text, &tokens).iter().rev() {
+        let Some(new) = new_names.get(&stored_name(schema.as_deref(), old)) else { continue };
 
         // The old name remains as an alias if columns are qualified with it.
-        let has_alias = matches!(words.peek().map(|next| &next.token), Some(Token::Word(word))
+        let has_alias = matches!(tokens.get(range.end).map(|next| &next.token), Some(Token::Word(word))
             if word.keyword == Keyword::FOR || !RESERVED_FOR_TABLE_ALIAS.contains(&word.keyword));
         let is_qualifier = after_each(text, &tokens, old).any(|mut words| words.accept_token(&Token::Period));
         let needs_alias = is_qualifier && !has_alias && !is_argument;
 
         let alias = if needs_alias { format!(" AS {}", quote_identifier(old)) } else { String::new() };
-        let schema = if defines_query(text, &tokens, new) { "public." } else { "" };
-        edited.replace_range(tokens[at].start..tokens[last].end, &format!("{schema}{}{alias}", quote_identifier(new)));
+        let schema = if queries.contains_key(new) { "public." } else { "" };
+        let name = written_name(definitions.split_name(new));
+        edited.replace_range(tokens[range.start].start..tokens[range.end - 1].end, &format!("{schema}{name}{alias}"));
     }
     Ok(edited)
-}
-
-/// The tokens at which the name of a relation can begin, and whether it is an argument of a table function.
-fn relation_positions(tokens: &[SpannedToken]) -> Vec<(usize, bool)> {
-    #[derive(Clone, Copy, PartialEq)]
-    enum Clause {
-        /// Here `FROM` belongs to a function such as `extract`.
-        Expression,
-        Query,
-        From,
-    }
-
-    let (mut clause, mut outer) = (Clause::Expression, Vec::new());
-    let mut positions: Vec<(usize, bool)> = Vec::new();
-    for (at, SpannedToken { token, .. }) in tokens.iter().enumerate().skip(1) {
-        let follows = |keyword: &str| is_keyword(&tokens[at - 1].token, keyword);
-        let relation_at = positions.last().map(|(position, _)| *position);
-
-        match token {
-            Token::LParen => {
-                let is_join = relation_at == Some(at);
-                if is_join || relation_at == Some(at - 1) && TABLE_FUNCTIONS.into_iter().any(follows) {
-                    positions.push((at + 1, !is_join));
-                }
-                outer.push(std::mem::replace(&mut clause, if is_join { Clause::From } else { Clause::Expression }));
-            }
-            Token::LBracket => outer.push(std::mem::replace(&mut clause, Clause::Expression)),
-            Token::RParen | Token::RBracket => clause = outer.pop().unwrap_or(Clause::Expression),
-            Token::Comma if clause == Clause::From => positions.push((at + 1, false)),
-            _ if tokens[at - 1].token == Token::Period => {}
-            _ if is_keyword(token, "TABLE") => positions.push((at + 1, true)),
-            _ if is_keyword(token, "JOIN")
-                || is_keyword(token, "FROM") && clause == Clause::Query && !follows("DISTINCT") =>
-            {
-                clause = Clause::From;
-                positions.push((at + 1, false));
-            }
-            _ if AFTER_FROM.iter().any(|keyword| is_keyword(token, keyword)) => clause = Clause::Query,
-            _ => {}
-        }
-    }
-    positions
-}
-
-/// Whether the text has `name [(columns)] AS (`.
-fn defines_query(text: &str, tokens: &[SpannedToken], name: &str) -> bool {
-    after_each(text, tokens, name).any(|mut words| {
-        let _ = words.parenthesized();
-        words.accept(&["AS"]) && (words.accept_any(&["NOT", "MATERIALIZED"]) || words.accept_token(&Token::LParen))
-    })
 }
 
 /// A cursor after each occurrence of the identifier `name`.

@@ -151,11 +151,14 @@ impl Resolver<'_> {
     fn lateral(&mut self, factor: &mut TableFactor) -> Result<ColumnNames, SqlError> {
         match factor {
             TableFactor::Derived { subquery, .. } => self.query(subquery),
-            TableFactor::Table { name, args: Some(arguments), .. } if last(name).as_deref() == Some("events") => {
+            TableFactor::Table { name, args: Some(arguments), .. }
+                if matches!(last(name).as_deref(), Some("events" | "records")) =>
+            {
+                let columns = |topic: Option<&str>| self.provider.topic_column_names(&last(name)?, topic);
                 Ok(match &arguments.args[..] {
-                    [] => self.provider.event_column_names(None),
+                    [] => columns(None),
                     [FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Value(topic)))] => {
-                        topic.clone().into_string().and_then(|topic| self.provider.event_column_names(Some(&topic)))
+                        topic.clone().into_string().and_then(|topic| columns(Some(&topic)))
                     }
                     _ => None,
                 })

@@ -97,7 +97,7 @@ fn class_row(relation: &RelationInfo, oids: &Oids) -> Row {
     vec![
         int(oids.get(relation)),
         texts(relation.name.clone()),
-        int(schema_oid(relation.schema_name)),
+        int(schema_oid(&relation.schema_name)),
         int(0),
         int(0),
         int(OWNER),
@@ -147,7 +147,7 @@ pub(super) fn pg_tables(names: &SessionNames) -> SystemTable {
     SystemTable::new(fields, move || {
         let rows = relations.iter().map(|table| {
             vec![
-                texts(table.schema_name),
+                texts(&table.schema_name),
                 texts(table.name.clone()),
                 texts(owner.clone()),
                 ScalarValue::Utf8(None),
@@ -172,7 +172,7 @@ pub(super) fn pg_views(names: &SessionNames) -> SystemTable {
     SystemTable::new(fields, move || {
         let rows = views.iter().map(|view| {
             vec![
-                texts(view.schema_name),
+                texts(&view.schema_name),
                 texts(view.name.clone()),
                 texts(owner.clone()),
                 ScalarValue::Utf8(view.select.clone()),
@@ -197,7 +197,7 @@ pub(super) fn pg_matviews(names: &SessionNames) -> SystemTable {
     SystemTable::new(fields, move || {
         let rows = views.iter().map(|view| {
             vec![
-                texts(view.schema_name),
+                texts(&view.schema_name),
                 texts(view.name.clone()),
                 texts(owner.clone()),
                 ScalarValue::Utf8(None),
@@ -309,7 +309,7 @@ fn constraint_row(relation: &RelationInfo, oid: i32, of: i32) -> Result<Row, Sql
     Ok(vec![
         int(oid),
         texts(key_name(relation)),
-        int(schema_oid(relation.schema_name)),
+        int(schema_oid(&relation.schema_name)),
         texts("p"),
         flag(false),
         flag(false),

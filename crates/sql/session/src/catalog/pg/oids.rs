@@ -16,26 +16,26 @@ pub(crate) const PUBLIC: i32 = 2200;
 const DAYBOOK: i32 = 16_380;
 const INFORMATION_SCHEMA: i32 = 13_000;
 
-pub(crate) const SCHEMAS: [(&str, i32); 4] =
+const SCHEMAS: [(&str, i32); 4] =
     [("pg_catalog", PG_CATALOG), ("public", PUBLIC), ("daybook", DAYBOOK), ("information_schema", INFORMATION_SCHEMA)];
 
 pub(crate) fn schema_oid(name: &str) -> i32 {
-    SCHEMAS.iter().find(|(known, _)| *known == name).map_or(PUBLIC, |(_, oid)| *oid)
+    SCHEMAS.iter().find(|(known, _)| *known == name).map_or_else(|| hashed(name, "").cast_signed(), |(_, oid)| *oid)
 }
 
 /// Relation OIDs, derived from names so that they stay stable when other relations are created or dropped.
 pub(crate) struct Oids {
-    by_name: HashMap<(&'static str, String), i32>,
+    by_name: HashMap<(String, String), i32>,
 }
 
 impl Oids {
     pub fn of(relations: &[RelationInfo]) -> Self {
         let mut taken: BTreeMap<u32, ()> = BTreeMap::new();
         let mut by_name = HashMap::new();
-        let names = relations.iter().map(|relation| (relation.schema_name, relation.name.clone()));
+        let names = relations.iter().map(|relation| (relation.schema_name.clone(), relation.name.clone()));
         let keyed = relations.iter().filter(|relation| !relation.key.is_empty());
-        for (schema, name) in names.chain(keyed.map(|relation| (relation.schema_name, key_name(relation)))) {
-            let mut oid = hashed(schema, &name);
+        for (schema, name) in names.chain(keyed.map(|relation| (relation.schema_name.clone(), key_name(relation)))) {
+            let mut oid = hashed(&schema, &name);
             while taken.insert(oid, ()).is_some() {
                 oid = if oid == i32::MAX.unsigned_abs() { FIRST } else { oid + 1 };
             }
@@ -45,13 +45,13 @@ impl Oids {
     }
 
     pub fn get(&self, relation: &RelationInfo) -> i32 {
-        self.by_name.get(&(relation.schema_name, relation.name.clone())).copied().unwrap_or(0)
+        self.by_name.get(&(relation.schema_name.clone(), relation.name.clone())).copied().unwrap_or(0)
     }
 
     /// The OID of the relation's primary key, used for both the constraint and the index.
     pub fn key_of(&self, relation: &RelationInfo) -> Option<i32> {
         let name = (!relation.key.is_empty()).then(|| key_name(relation))?;
-        self.by_name.get(&(relation.schema_name, name)).copied()
+        self.by_name.get(&(relation.schema_name.clone(), name)).copied()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use datafusion::scalar::ScalarValue;
 
-use super::oids::{SCHEMAS, int, name, oid};
+use super::oids::{int, name, oid, schema_oid};
 use super::roles::{OWNER, Role};
 use crate::catalog::system_table::{SystemTable, boolean, integer, list, text, texts};
 use crate::names::SessionNames;
@@ -13,10 +13,11 @@ fn flag(value: bool) -> ScalarValue {
     ScalarValue::Boolean(Some(value))
 }
 
-pub(super) fn pg_namespace() -> SystemTable {
-    SystemTable::new(vec![oid("oid"), name("nspname"), oid("nspowner"), list("nspacl")], || {
-        let row = |(name, oid): &(&str, i32)| vec![int(*oid), texts(*name), int(OWNER), ScalarValue::Utf8(None)];
-        Ok(SCHEMAS.iter().map(row).collect())
+pub(super) fn pg_namespace(names: &SessionNames) -> SystemTable {
+    let schemas = crate::catalog::schemas(names);
+    SystemTable::new(vec![oid("oid"), name("nspname"), oid("nspowner"), list("nspacl")], move || {
+        let row = |name: &String| vec![int(schema_oid(name)), texts(name), int(OWNER), ScalarValue::Utf8(None)];
+        Ok(schemas.iter().map(row).collect())
     })
 }
 

@@ -1,0 +1,61 @@
+//! `records('topic')`: one row for each record of any topic. No key, value or header is invalid.
+
+use std::borrow::Cow;
+use std::fmt::Write;
+
+use daybook_record::Record;
+use daybook_text::SqlError;
+use serde_json::Value;
+
+use crate::{ColumnOrigin, Relation, TableDefinition};
+
+const TABLE: &str = "CREATE TABLE records (
+    partition INT NOT NULL FROM PARTITION, offset BIGINT NOT NULL FROM OFFSET, timestamp TIMESTAMPTZ FROM TIMESTAMP,
+    key TEXT FROM KEY, value TEXT FROM KEY, headers JSONB FROM KEY, key_bytes BYTEA FROM KEY, value_bytes BYTEA
+) FROM TOPIC records FORMAT BYTES";
+/// The columns whose origin `CREATE TABLE` cannot express.
+const PRINTED: [(usize, RecordPart); 3] = [(3, RecordPart::Key), (4, RecordPart::Value), (5, RecordPart::Headers)];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RecordPart {
+    Key,
+    Value,
+    /// A JSON object. Of several headers with one name, it has the last.
+    Headers,
+}
+
+impl Relation {
+    pub fn records(topic: &str) -> Result<Self, SqlError> {
+        let mut table = TableDefinition::parse(TABLE)?;
+        (table.name, table.topic) = (format!("records('{topic}')"), topic.to_owned());
+
+        for (column, part) in PRINTED {
+            table.columns[column].place = ColumnOrigin::Printed(part);
+        }
+        Ok(Self::table(table))
+    }
+}
+
+impl RecordPart {
+    pub(crate) fn of(self, record: &Record) -> Option<Cow<'_, str>> {
+        match self {
+            Self::Key => record.key.as_deref().map(printed),
+            Self::Value => record.value.as_deref().map(printed),
+            Self::Headers => {
+                let headers = record.headers.iter().map(|(name, value)| (printed(name), value.as_deref().map(printed)));
+                Some(Value::from_iter(headers).to_string().into())
+            }
+        }
+    }
+}
+
+/// Bytes that a `text` cannot contain are shown like a `bytea`.
+fn printed(bytes: &[u8]) -> Cow<'_, str> {
+    if let Some(text) = std::str::from_utf8(bytes).ok().filter(|text| !text.contains('\0')) {
+        return text.into();
+    }
+
+    let mut text = String::from("\\x");
+    bytes.iter().for_each(|byte| _ = write!(text, "{byte:02x}"));
+    text.into()
+}

@@ -1,0 +1,62 @@
+//! CREATE SCHEMA and DROP SCHEMA. The schema `sales` is the definition `sales.` (decision 87).
+
+use daybook_auth::{Operation, Resource};
+use daybook_command::{CreateDefinition, DefinitionKind, DefinitionRefusal};
+use daybook_query::SqlError;
+use daybook_text::{PUBLIC, SYSTEM_SCHEMAS, quoted, sqlstate};
+use daybook_types::RulesVersion;
+
+use super::define::refuse_system_name;
+use crate::Answer;
+use crate::define_error::refusal;
+use crate::search_path::schema_exists;
+use crate::session::Session;
+
+const TAG: &str = "CREATE SCHEMA";
+
+impl Session {
+    pub(super) async fn create_schema(&mut self, schema: &str, if_not_exists: bool) -> Result<Answer, SqlError> {
+        let (kind, name, definitions) = (DefinitionKind::Schema, format!("{schema}."), self.definitions());
+        if schema_exists(&definitions, schema) {
+            let error = refusal(&DefinitionRefusal::Exists { kind, name });
+            let notice = Some(format!("{}, skipping", error.message));
+            return if if_not_exists { Ok(Answer::Done { tag: TAG.to_owned(), notice }) } else { Err(error) };
+        }
+
+        self.privileges.authorize(Operation::Create, Resource::view(&name))?;
+        self.require_schemas()?;
+        refuse_system_name(schema)?;
+
+        let invalid = SqlError::new(sqlstate::INVALID_SCHEMA_NAME, format!("unacceptable schema name \"{schema}\""));
+        // The planner uses schemas such as `daybook_late_rows` internally.
+        if schema.is_empty() || schema.contains('.') || schema.starts_with("daybook_") {
+            return Err(invalid.with_hint("choose a name that has no period and does not begin with daybook_"));
+        }
+        if definitions.members(&name).next().is_some() {
+            return Err(
+                invalid.with_hint(format!("first rename the objects in public whose names begin with \"{name}\""))
+            );
+        }
+
+        let create = CreateDefinition { kind, name, text: format!("{TAG} {}", quoted(schema)), uses: vec![] };
+        self.create(create, if_not_exists, TAG, None).await
+    }
+
+    pub(super) fn check_dropped_schemas(&self, names: &[String]) -> Result<(), SqlError> {
+        let mut schemas = names.iter().map(|name| name.trim_end_matches('.'));
+        if let Some(schema) = schemas.find(|schema| *schema == PUBLIC || SYSTEM_SCHEMAS.contains(schema)) {
+            let message = format!("cannot drop schema \"{schema}\", because the system requires it");
+            return Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message));
+        }
+        self.require_schemas()
+    }
+
+    /// An older member could not read the command.
+    fn require_schemas(&self) -> Result<(), SqlError> {
+        if self.shared.shard.rules() >= RulesVersion::V4 {
+            return Ok(());
+        }
+        let message = "schemas cannot be created or dropped before all members are upgraded";
+        Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message))
+    }
+}

@@ -1,0 +1,114 @@
+//! Finds the schema of a name that has none (decision 87).
+//!
+//! Only the text that a client sends depends on `search_path`. In a stored statement, such a name is always in `public`.
+
+mod qualify;
+
+use std::sync::Arc;
+
+use daybook_query::{CreateFunction, SqlError};
+use daybook_shards::Definitions;
+use daybook_text::{PUBLIC, SYSTEM_SCHEMAS, sqlstate, stored_name};
+
+use crate::session::Session;
+use crate::settings::Settings;
+
+/// The schemas of the setting that exist, in order.
+#[derive(Clone, Debug)]
+pub(crate) struct SearchPath {
+    pub schemas: Vec<String>,
+    definitions: Arc<Definitions>,
+}
+
+impl Session {
+    pub(crate) fn search_path(&self) -> SearchPath {
+        SearchPath::new(&self.settings, self.definitions())
+    }
+}
+
+impl SearchPath {
+    pub fn new(settings: &Settings, definitions: Arc<Definitions>) -> Self {
+        let user = settings.get("session_authorization").unwrap_or_default();
+        let existing = |schema: String| match &*schema {
+            // The default user has the name of a system schema.
+            "$user" => definitions.has_schema(user).then(|| user.to_owned()),
+            _ => schema_exists(&definitions, &schema).then_some(schema),
+        };
+
+        let schemas = items(settings.get("search_path").unwrap_or_default()).filter_map(existing).collect();
+        Self { schemas, definitions }
+    }
+
+    /// The path of stored statements.
+    pub fn public(definitions: Arc<Definitions>) -> Self {
+        Self { schemas: vec![PUBLIC.to_owned()], definitions }
+    }
+
+    /// The stored name of a relation. If it does not exist, no definition has the returned name.
+    pub fn resolve(&self, schema: Option<&str>, name: &str) -> String {
+        stored_name(schema.or_else(|| Some(self.schema_of(name))), name)
+    }
+
+    /// The name of a function's definition. Functions in `public` are found with any path.
+    pub fn resolve_function(&self, schema: Option<&str>, name: &str) -> String {
+        CreateFunction::definition_name(&stored_name(schema.or_else(|| self.schema_of_function(name)), name))
+    }
+
+    /// Whether `name` alone refers to the relation with that name in `schema`.
+    pub fn is_visible(&self, schema: &str, name: &str) -> bool {
+        let found = self.first_with(name, |stored| self.definitions.get(stored).is_some());
+        found.map_or_else(|| self.schemas.iter().any(|listed| listed == schema), |found| found == schema)
+    }
+
+    fn schema_of(&self, name: &str) -> &str {
+        self.first_with(name, |stored| self.definitions.get(stored).is_some())
+            .unwrap_or_else(|| self.schema_of_missing())
+    }
+
+    fn schema_of_function(&self, name: &str) -> Option<&str> {
+        self.first_with(&CreateFunction::definition_name(name), |stored| self.definitions.get(stored).is_some())
+    }
+
+    fn first_with(&self, name: &str, exists: impl Fn(&str) -> bool) -> Option<&str> {
+        // A stored name in quotes already contains its schema.
+        if self.definitions.split_name(name).0 != PUBLIC {
+            return Some(PUBLIC);
+        }
+        self.schemas.iter().map(String::as_str).find(|schema| exists(&stored_name(Some(schema), name)))
+    }
+
+    /// A name that was not found must not reach a schema outside the path.
+    fn schema_of_missing(&self) -> &str {
+        self.schema_for_new().unwrap_or("pg_catalog")
+    }
+
+    fn schema_for_new(&self) -> Result<&str, SqlError> {
+        self.schemas.iter().map(String::as_str).find(|schema| !SYSTEM_SCHEMAS.contains(schema)).ok_or_else(|| {
+            SqlError::new(sqlstate::INVALID_SCHEMA_NAME, "no schema has been selected to create in")
+                .with_hint("qualify the name, or SET search_path to a schema that exists")
+        })
+    }
+}
+
+pub(crate) fn schema_exists(definitions: &Definitions, schema: &str) -> bool {
+    schema == PUBLIC || SYSTEM_SCHEMAS.contains(&schema) || definitions.has_schema(schema)
+}
+
+pub(crate) fn unknown_schema(schema: &str) -> SqlError {
+    SqlError::new(sqlstate::INVALID_SCHEMA_NAME, format!("schema \"{schema}\" does not exist"))
+        .with_hint("SHOW SCHEMAS lists the schemas, and CREATE SCHEMA adds one")
+}
+
+/// The identifiers in the value of the setting.
+fn items(setting: &str) -> impl Iterator<Item = String> {
+    let mut is_quoted = false;
+    let items = setting.split(move |character| {
+        is_quoted ^= character == '"';
+        character == ',' && !is_quoted
+    });
+
+    items.map(str::trim).map(|item| match item.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
+        Some(name) => name.replace("\"\"", "\""),
+        None => item.to_lowercase(),
+    })
+}
