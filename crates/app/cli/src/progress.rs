@@ -47,6 +47,11 @@ impl ProgressDisplay {
         }
     }
 
+    /// Never moves back.
+    pub fn advance_to(&mut self, position: u64) {
+        self.advance(position.saturating_sub(self.bar.position()));
+    }
+
     pub fn finish(&self) {
         self.bar.finish_and_clear();
     }

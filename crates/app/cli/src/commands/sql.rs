@@ -3,6 +3,7 @@
 mod client;
 mod interrupt;
 mod meta;
+mod parquet;
 mod print;
 mod shell;
 mod split;
@@ -12,16 +13,15 @@ mod terminal;
 use std::io::{self, IsTerminal, Read};
 use std::path::PathBuf;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use clap::Args;
 
 use crate::arguments::SQL_VARIABLE;
 use crate::session::Session;
-use client::{Client, ServerError};
-use print::Printer;
+use print::{OutputFormat, Printer};
 use split::Splitter;
 
-pub use client::Unreachable;
+pub use client::{Client, ConnectionLost, ServerError, Unreachable};
 
 #[derive(Debug, Args)]
 pub struct SqlArguments {
@@ -36,6 +36,10 @@ pub struct SqlArguments {
     /// Run the statements in a file and exit; `-` is standard input; may be repeated.
     #[arg(short = 'f', long = "file", value_name = "FILE")]
     files: Vec<PathBuf>,
+
+    /// How to write the results to standard output.
+    #[arg(long, value_enum)]
+    format: Option<OutputFormat>,
 
     /// Read as of this LSN, or this time (2026-01-31 12:00:00Z): added to every SELECT and SUBSCRIBE.
     #[arg(long, value_name = "LSN|TIME")]
@@ -55,10 +59,16 @@ pub(crate) struct SqlSession {
 }
 
 pub fn run(session: &Session, arguments: &SqlArguments) -> anyhow::Result<()> {
+    let format = arguments.format.unwrap_or(if session.is_json { OutputFormat::Json } else { OutputFormat::Table });
+    ensure!(
+        format != OutputFormat::Parquet || !io::stdout().is_terminal(),
+        "Parquet is a binary format; redirect the output, as in `> result.parquet`"
+    );
+
     let client = Client::connect(&arguments.sql, &session.credentials)?;
     interrupt::install(client.canceller());
     let as_of = arguments.as_of.as_deref().map(as_of_clause);
-    let mut work = SqlSession { client, printer: Printer::new(session.is_json), as_of };
+    let mut work = SqlSession { client, printer: Printer::new(format), as_of };
     if work.as_of.is_some() {
         work.run_quietly("SET daybook.rebuild = on")?;
     }

@@ -19,6 +19,7 @@ use crate::credentials::Credentials;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const READ_BYTES: usize = 64 * 1024;
+const COPY_MESSAGE_BYTES: usize = 128 * 1024;
 const DEFAULT_USER: &str = "daybook";
 const DATABASE: &str = "daybook";
 
@@ -126,11 +127,20 @@ impl Client {
 
     /// Runs `text` and prints the results. Returns the last error, if any.
     pub fn query(&mut self, text: &str, printer: &mut Printer) -> anyhow::Result<()> {
+        self.exchange(text, None, printer).map(drop)
+    }
+
+    /// Runs `text` and returns the tag of its last statement. `COPY FROM STDIN` reads `rows`.
+    pub fn execute(&mut self, text: &str, rows: Option<&[u8]>) -> anyhow::Result<String> {
+        self.exchange(text, rows, &mut Printer::silent())
+    }
+
+    fn exchange(&mut self, text: &str, rows: Option<&[u8]>, printer: &mut Printer) -> anyhow::Result<String> {
         let mut request = BytesMut::new();
         frontend::query(text, &mut request)?;
         self.socket.write_all(&request).context(ConnectionLost)?;
         let _running = interrupt::running();
-        let mut result = Ok(());
+        let mut result = Ok(String::new());
         loop {
             if self.input.is_empty() {
                 printer.pause()?;
@@ -139,20 +149,20 @@ impl Client {
                 Message::RowDescription(body) => {
                     let fields =
                         body.fields().map(|field| Ok((field.name().to_owned(), field.type_oid()))).collect()?;
-                    printer.begin(fields);
+                    let modifiers: Vec<_> = body.fields().map(|field| Ok(field.type_modifier())).collect()?;
+                    printer.begin(fields, &modifiers)?;
                 }
                 Message::DataRow(body) => {
                     let buffer = body.buffer();
                     let cells = body.ranges().map(|range| Ok(range.map(|range| &buffer[range]))).collect::<Vec<_>>()?;
                     printer.row(&cells)?;
                 }
-                Message::CommandComplete(body) => printer.complete(body.tag()?)?,
-                Message::CopyData(body) => printer.raw(body.data())?,
-                Message::CopyInResponse(_) => {
-                    let mut refusal = BytesMut::new();
-                    frontend::copy_fail("this client does not support sending rows", &mut refusal)?;
-                    self.socket.write_all(&refusal)?;
+                Message::CommandComplete(body) => {
+                    printer.complete(body.tag()?)?;
+                    result = result.and(Ok(body.tag()?.to_owned()));
                 }
+                Message::CopyData(body) => printer.raw(body.data())?,
+                Message::CopyInResponse(_) => self.send_rows(rows).context(ConnectionLost)?,
                 Message::NoticeResponse(body) => printer.notice(&server_error(body.fields(), text)?),
                 Message::ErrorResponse(body) => {
                     printer.abandon()?;
@@ -172,6 +182,21 @@ impl Client {
             Shown::Rows(rows) => Ok(rows),
             Shown::Nothing => Ok(Vec::new()),
         }
+    }
+
+    fn send_rows(&mut self, rows: Option<&[u8]>) -> io::Result<()> {
+        let mut request = BytesMut::new();
+        for part in rows.unwrap_or_default().chunks(COPY_MESSAGE_BYTES) {
+            frontend::CopyData::new(part)?.write(&mut request);
+            self.socket.write_all(&request)?;
+            request.clear();
+        }
+
+        match rows {
+            Some(_) => frontend::copy_done(&mut request),
+            None => frontend::copy_fail("`daybook sql` does not send rows; use `daybook load`", &mut request)?,
+        }
+        self.socket.write_all(&request)
     }
 
     fn sign_in(&mut self, password: &str, binding: Option<Vec<u8>>, offers_binding: bool) -> anyhow::Result<()> {

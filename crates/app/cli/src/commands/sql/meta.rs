@@ -10,11 +10,15 @@ const HELP: &str = "\
   \\d            tables, views and materialized views
   \\d NAME       columns of a relation
   \\dt \\dv \\dm   tables, views, materialized views
+  \\dn           schemas
   \\x            one line per column, on or off
   \\timing       time of each statement, on or off
   \\i FILE       run a file
   \\q            quit
 A statement ends with a semicolon. Ctrl-C cancels it.";
+
+const RELATIONS: &str = "SELECT table_schema AS schema, table_name AS name, lower(table_type) AS kind \
+    FROM information_schema.tables WHERE table_schema <> 'daybook' ORDER BY 1, 2";
 
 /// `Break`: the shell ends.
 pub fn run(work: &mut SqlSession, command: &str) -> anyhow::Result<ControlFlow<()>> {
@@ -30,11 +34,12 @@ pub fn run(work: &mut SqlSession, command: &str) -> anyhow::Result<ControlFlow<(
             let text = std::fs::read_to_string(path).with_context(|| format!("can't read {path}"))?;
             work.run_script(&text)?;
         }
-        ("d", "") => relations(work, &[])?,
-        ("dt", _) => relations(work, &["BASE TABLE"])?,
-        ("dv", _) => relations(work, &["VIEW"])?,
-        ("dm", _) => relations(work, &["MATERIALIZED VIEW"])?,
-        ("d", name) => columns(work, name)?,
+        ("d", "") => show(work, RELATIONS)?,
+        ("dn", _) => show(work, "SHOW SCHEMAS")?,
+        ("dt", _) => show(work, "SHOW TABLES")?,
+        ("dv", _) => show(work, "SHOW VIEWS")?,
+        ("dm", _) => show(work, "SHOW MATERIALIZED VIEWS")?,
+        ("d", name) => show(work, &format!("DESCRIBE {name}"))?,
         _ => bail!("unknown command \\{word}; \\? lists the commands"),
     }
     Ok(ControlFlow::Continue(()))
@@ -45,30 +50,6 @@ fn toggle(what: &str, flag: &mut bool) {
     println!("{what} is {}.", if *flag { "on" } else { "off" });
 }
 
-fn relations(work: &mut SqlSession, types: &[&str]) -> anyhow::Result<()> {
-    let condition = match types {
-        [] => "table_schema = 'public'".to_owned(),
-        types => format!("table_schema = 'public' AND table_type IN ('{}')", types.join("', '")),
-    };
-    let text = format!(
-        "SELECT table_name AS \"Name\", lower(table_type) AS \"Type\" FROM information_schema.tables \
-         WHERE {condition} ORDER BY 1"
-    );
-    work.client.query(&text, &mut work.printer)
-}
-
-fn columns(work: &mut SqlSession, name: &str) -> anyhow::Result<()> {
-    let (schema, table) = name.split_once('.').unwrap_or(("public", name));
-    let quoted = |text: &str| text.trim_matches('"').replace('\'', "''");
-    let (schema, table) = (quoted(schema), quoted(table));
-    let condition = format!("table_schema = '{schema}' AND table_name = '{table}'");
-    let found = work.client.rows(&format!("SELECT 1 FROM information_schema.columns WHERE {condition} LIMIT 1"))?;
-    if found.is_empty() {
-        bail!("relation {schema}.{table} does not exist; \\d lists the relations");
-    }
-    let text = format!(
-        "SELECT column_name AS \"Column\", data_type AS \"Type\", is_nullable AS \"Nullable\" \
-         FROM information_schema.columns WHERE {condition} ORDER BY ordinal_position"
-    );
-    work.client.query(&text, &mut work.printer)
+fn show(work: &mut SqlSession, text: &str) -> anyhow::Result<()> {
+    work.client.query(text, &mut work.printer)
 }

@@ -3,7 +3,10 @@
 use std::io::{self, BufWriter, Stdout, Write};
 use std::time::Instant;
 
+use clap::ValueEnum;
+
 use super::client::ServerError;
+use super::parquet::ParquetOutput;
 use super::table::Columns;
 
 /// Maximum rows used to compute column widths. Further rows start a new table, so that memory stays bounded.
@@ -17,6 +20,18 @@ const BOOL: u32 = 16;
 const JSON: [u32; 2] = [114, 3802];
 const NUMBERS: [u32; 7] = [20, 21, 23, 26, 700, 701, 1700];
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum OutputFormat {
+    /// Aligned columns.
+    Table,
+    /// With a header. NULL is an empty field, and the empty text is "".
+    Csv,
+    /// One object per line.
+    Json,
+    /// The result of one query.
+    Parquet,
+}
+
 #[derive(Debug)]
 pub struct Printer {
     mode: Mode,
@@ -24,6 +39,8 @@ pub struct Printer {
     pub is_timing: bool,
     out: BufWriter<Stdout>,
     table: Option<Table>,
+    /// Stays set after its result has ended.
+    parquet: Option<ParquetOutput>,
     started: Instant,
     shown: Shown,
 }
@@ -33,6 +50,8 @@ enum Mode {
     Table,
     /// One JSON object per row, each on its own line.
     Json,
+    Csv,
+    Parquet,
     Collect,
     Silent,
 }
@@ -57,8 +76,13 @@ struct Table {
 }
 
 impl Printer {
-    pub fn new(is_json: bool) -> Self {
-        Self::of(if is_json { Mode::Json } else { Mode::Table })
+    pub fn new(format: OutputFormat) -> Self {
+        Self::of(match format {
+            OutputFormat::Table => Mode::Table,
+            OutputFormat::Csv => Mode::Csv,
+            OutputFormat::Json => Mode::Json,
+            OutputFormat::Parquet => Mode::Parquet,
+        })
     }
 
     pub fn silent() -> Self {
@@ -76,6 +100,7 @@ impl Printer {
             is_timing: false,
             out: BufWriter::new(io::stdout()),
             table: None,
+            parquet: None,
             started: Instant::now(),
             shown: Shown::Nothing,
         }
@@ -85,11 +110,22 @@ impl Printer {
         self.shown
     }
 
-    pub fn begin(&mut self, fields: Vec<(String, u32)>) {
+    pub fn begin(&mut self, fields: Vec<(String, u32)>, modifiers: &[i32]) -> anyhow::Result<()> {
+        anyhow::ensure!(
+            self.parquet.is_none(),
+            "a Parquet file has the result of only one query; run each query separately"
+        );
+        match self.mode {
+            Mode::Csv => write_csv(&mut self.out, fields.iter().map(|(name, _)| Some(name.as_str())))?,
+            Mode::Parquet => self.parquet = Some(ParquetOutput::new(&fields, modifiers)?),
+            _ => {}
+        }
+
         let columns = Columns::new(&fields);
         let is_live = columns.names().first().is_some_and(|name| name == LIVE_COLUMN);
         let oids = fields.into_iter().map(|(_, oid)| oid).collect();
         self.table = Some(Table { columns, oids, waiting: Vec::new(), widths: None, count: 0, is_live });
+        Ok(())
     }
 
     pub fn row(&mut self, cells: &[Option<&[u8]>]) -> io::Result<()> {
@@ -99,6 +135,14 @@ impl Printer {
         table.count += 1;
         match self.mode {
             Mode::Json => writeln!(self.out, "{}", object(table, &cells)),
+            Mode::Csv => write_csv(
+                &mut self.out,
+                cells.iter().zip(&table.oids).map(|(cell, oid)| match cell.as_deref() {
+                    Some(flag) if *oid == BOOL => Some(if flag == "t" { "true" } else { "false" }),
+                    other => other,
+                }),
+            ),
+            Mode::Parquet => self.parquet.as_mut().map_or(Ok(()), |file| file.push(cells).map_err(io::Error::other)),
             Mode::Table if self.is_expanded => write!(self.out, "{}", table.columns.expanded(&cells, table.count)),
             Mode::Table => {
                 table.waiting.push(cells);
@@ -142,7 +186,9 @@ impl Printer {
                 writeln!(self.out, "Time: {:.3} ms", self.started.elapsed().as_secs_f64() * 1000.0)?;
             }
         }
-        self.table = None;
+        if let (Some(_), Some(file)) = (self.table.take(), &mut self.parquet) {
+            file.finish().map_err(io::Error::other)?;
+        }
         self.out.flush()
     }
 
@@ -194,6 +240,20 @@ impl Table {
         self.widths = Some(widths);
         Ok(())
     }
+}
+
+fn write_csv<'a>(out: &mut impl Write, cells: impl Iterator<Item = Option<&'a str>>) -> io::Result<()> {
+    for (at, cell) in cells.enumerate() {
+        out.write_all(if at == 0 { b"" } else { b"," })?;
+        match cell {
+            // `\.` ends the input of PostgreSQL's COPY.
+            Some(text) if matches!(text, "" | "\\.") || text.contains([',', '"', '\n', '\r']) => {
+                write!(out, "\"{}\"", text.replace('"', "\"\""))?;
+            }
+            plain => out.write_all(plain.unwrap_or_default().as_bytes())?,
+        }
+    }
+    writeln!(out)
 }
 
 /// Formats numbers, booleans and JSON as JSON values, and everything else as strings.
