@@ -64,6 +64,7 @@ async fn write_and_read(
 
 fn load(bench: &AllBench, record_bytes: u32, partitions: u16, connections: u16) -> Load {
     Load {
+        schema_id: None,
         record_bytes,
         partitions,
         connections,

@@ -55,6 +55,10 @@ pub struct Load {
     /// Bytes of a record's value; it has no key.
     #[arg(long, default_value_t = 1024, value_parser = clap::value_parser!(u32).range(16..=1_000_000))]
     pub record_bytes: u32,
+
+    /// Begin each value with the registry prefix for this schema.
+    #[arg(long, value_name = "ID")]
+    pub schema_id: Option<u32>,
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=10_000))]
     pub partitions: u16,
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=10_000))]

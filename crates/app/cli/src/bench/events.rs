@@ -80,6 +80,7 @@ fn batch() -> BatchBuilder {
 /// Describes the workload for the report.
 fn load(bench: &EventsBench, connections: u16, events: u32, batch_bytes: usize) -> Load {
     Load {
+        schema_id: None,
         record_bytes: bench.event_bytes,
         partitions: 1,
         connections,

@@ -32,10 +32,13 @@ impl Pool {
     pub fn of(load: &Load, records_per_batch: u32) -> anyhow::Result<Self> {
         let mut letters = Letters { state: 0x9e37_79b9_7f4a_7c15 };
         let now = now();
+        let prefix = load.schema_id.map(|id| [&[0], &id.to_be_bytes()[..]].concat()).unwrap_or_default();
         let batch = |_| {
             let mut builder = BatchBuilder::new(load.compression);
             for _ in 0..records_per_batch {
-                builder.push(now, None, Some(&letters.take(load.record_bytes as usize)), &[]);
+                let mut value = letters.take(load.record_bytes as usize);
+                value.iter_mut().zip(&prefix).for_each(|(byte, of_prefix)| *byte = *of_prefix);
+                builder.push(now, None, Some(&value), &[]);
             }
             builder.build().context("building a batch")
         };
