@@ -178,6 +178,22 @@ impl BatchBuilder {
     }
 }
 
+/// Makes a batch without a producer part of that producer's transaction. Returns the sequence of the next batch.
+pub fn join_transaction(
+    batch: &mut [u8],
+    id: ProducerId,
+    epoch: ProducerEpoch,
+    base_sequence: i32,
+) -> Result<i32, BatchError> {
+    let plain = BatchHeader::read(batch)?;
+    let attributes = plain.attributes.with_transactional(true);
+    let header = BatchHeader { attributes, producer_id: id, producer_epoch: epoch, base_sequence, ..plain };
+
+    batch[..HEADER_BYTES].copy_from_slice(&header.to_bytes());
+    set_crc(batch);
+    Ok(crate::sequence_plus(header.last_sequence(), 1))
+}
+
 fn nullable_bytes(piece: Option<&[u8]>) -> usize {
     piece.map_or(1, |piece| varint::bytes_of(piece.len() as i64) + piece.len())
 }

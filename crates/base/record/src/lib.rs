@@ -27,8 +27,10 @@ mod timestamp;
 mod transaction_marker;
 mod varint;
 
-pub use builder::BatchBuilder;
-pub use check::{Batches, CheckedRecords, CrcCheck, WITHOUT_KEY_MAX, batches, check, check_records, verify};
+pub use builder::{BatchBuilder, join_transaction};
+pub use check::{
+    Batches, CheckedRecords, CrcCheck, WITHOUT_KEY_MAX, batches, check, check_records, check_records_with_heads, verify,
+};
 pub use compression::Compression;
 pub use decode::{DecodedRecords, InvalidRecords, decode};
 pub use error::{BatchError, RecordFault};
@@ -39,6 +41,7 @@ pub use header::{
 };
 pub use partitioner::partition_of_key;
 pub use record::{Record, RecordHeader, Records, records, records_for_apply, records_within};
+pub use record_reader::Head;
 pub use timestamp::{
     latest_record, latest_record_from, offset_for_timestamp, with_log_append_time, with_max_timestamp,
 };

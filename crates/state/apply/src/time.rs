@@ -28,8 +28,8 @@ impl ShardState {
     /// Forgets the watermarks of the tables and topics that `commands` have removed.
     pub(crate) fn forget_watermarks(&self, commands: &[Command]) {
         use Command::{ChangeDefinitions, DeleteTopic, DropDefinition};
-        if !commands.iter().any(|command| matches!(command, DropDefinition(_) | ChangeDefinitions(_) | DeleteTopic(_)))
-        {
+        let removes = |command| matches!(command, &DropDefinition(_) | &ChangeDefinitions(_) | &DeleteTopic(_));
+        if !commands.iter().any(|command| removes(command) || commits_definitions(command)) {
             return;
         }
 
@@ -46,4 +46,9 @@ impl ShardState {
 pub(crate) fn is_tick(command: &Command) -> bool {
     use Command::{AlterDefinition, ChangeDefinitions, CreateDefinition, Tick, UpgradeRules};
     matches!(command, Tick(_) | CreateDefinition(_) | AlterDefinition(_) | ChangeDefinitions(_) | UpgradeRules(_))
+        || commits_definitions(command)
+}
+
+fn commits_definitions(command: &Command) -> bool {
+    matches!(command, Command::CommitWrites(commit) if commit.definitions.is_some())
 }

@@ -1,0 +1,89 @@
+//! The hashes of the keys that the latest SQL transactions wrote to a partition. With them, apply accepts concurrent
+//! transactions with different keys without reading records.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use daybook_codec::DecodeError;
+use daybook_kv::Space;
+use daybook_types::{Offset, PartitionId};
+
+use super::MapKind;
+use crate::state::ShardState;
+
+/// Enough for the transactions that are in flight at one time. It is a rule of apply.
+const HASHES_MAX: usize = 1024;
+const FORMAT_VERSION: u8 = 1;
+
+/// Includes the key of every record from `start` up to `end`.
+#[derive(Debug, Default)]
+pub(crate) struct RecentKeys {
+    start: Offset,
+    end: Offset,
+    /// Each with the end of the partition after its transaction, ascending by that.
+    hashes: VecDeque<(Offset, u32)>,
+}
+
+impl RecentKeys {
+    /// Includes the keys of all records from `start` up to the partition's `end`. `None` if some are unknown.
+    pub fn between(&self, start: Offset, end: Offset) -> Option<impl Iterator<Item = u32>> {
+        let later = self.hashes.iter().rev().take_while(move |(offset, _)| *offset > start);
+        (end == self.end && (self.start..=end).contains(&start)).then(|| later.map(|(_, hash)| *hash))
+    }
+
+    /// Adds a transaction that has appended the records from `start` up to `end`.
+    pub fn push(&mut self, start: Offset, end: Offset, hashes: &[u32]) {
+        if hashes.is_empty() || hashes.len() > HASHES_MAX {
+            return;
+        }
+        if start != self.end {
+            *self = Self { start, ..Self::default() };
+        }
+
+        self.end = end;
+        self.hashes.extend(hashes.iter().map(|hash| (end, *hash)));
+        let excess = self.hashes.len().saturating_sub(HASHES_MAX);
+        self.start = self.hashes.drain(..excess).next_back().map_or(self.start, |(offset, _)| offset);
+    }
+
+    fn encode(&self) -> Bytes {
+        daybook_codec::encode(FORMAT_VERSION, |out| {
+            out.i64(self.start.0);
+            out.i64(self.end.0);
+            out.count(self.hashes.len());
+            for (offset, hash) in &self.hashes {
+                out.i64(offset.0);
+                out.u32(*hash);
+            }
+        })
+    }
+
+    fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
+        daybook_codec::decode(bytes, FORMAT_VERSION, |from| {
+            let (start, end) = (Offset(from.i64()?), Offset(from.i64()?));
+            Ok(Self { start, end, hashes: from.list(|from| Ok((Offset(from.i64()?), from.u32()?)))?.into() })
+        })
+    }
+}
+
+pub(super) struct RecentKeysKind;
+
+impl MapKind for RecentKeysKind {
+    const NAME: &'static str = "recent keys";
+    const SPACE: Space = Space::RecentKeys;
+    type Key = PartitionId;
+
+    fn restore_value(state: &mut ShardState, partition: Self::Key, value: Bytes) -> Result<(), DecodeError> {
+        state.recent_keys.insert(partition, RecentKeys::decode(value)?);
+        Ok(())
+    }
+
+    fn take_changes(state: &mut ShardState) -> Vec<(Self::Key, Option<Bytes>)> {
+        let changed = std::mem::take(&mut state.changed.recent_keys).into_iter();
+        changed.map(|partition| (partition, state.recent_keys.get(&partition).map(RecentKeys::encode))).collect()
+    }
+
+    fn for_each(state: &ShardState, mut visit: impl FnMut(Self::Key, Bytes)) {
+        state.recent_keys.iter().for_each(|(partition, keys)| visit(*partition, keys.encode()));
+    }
+}

@@ -1,0 +1,181 @@
+//! Commits a SQL transaction. Everything that can be refused is checked before the first change.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use daybook_catalog::{Catalog, Topic};
+use daybook_command::{
+    AppendRefusal, CommitRefusal, CommitWrites, CreateTopic, DeleteTopic, KeysUnchanged, TopicRefusal, TrimPartition,
+};
+use daybook_record::BatchHeader;
+use daybook_state_machine::EntryId;
+use daybook_types::{PartitionId, RulesVersion, TimestampMs, TopicId};
+
+use crate::events::circumstances;
+use crate::state::ShardState;
+
+impl ShardState {
+    pub(crate) fn commit_writes(
+        &mut self,
+        at: EntryId,
+        time: TimestampMs,
+        commit: &CommitWrites,
+    ) -> Result<(), CommitRefusal> {
+        if let Some(definitions) = &commit.definitions {
+            self.definitions_after(at, time, definitions)?;
+        }
+        let catalog = self.catalog_after(commit)?;
+        commit.conditions.iter().try_for_each(|condition| self.check_keys(&catalog, condition))?;
+        let trims = self.truncations(&catalog, commit)?;
+        check_batches(&catalog, commit)?;
+
+        // This is the last step that can refuse.
+        if let Some(end) = &commit.end {
+            self.end_transaction(at, time, end)?;
+        }
+
+        self.change_topics(at, time, commit)?;
+        trims.iter().for_each(|trim| _ = self.trim(at.lsn, trim));
+        self.append_rows(at, time, &catalog, commit)?;
+
+        // Last, because a view starts as soon as it is defined.
+        if let Some(definitions) = &commit.definitions {
+            self.change_all_definitions(at, time, definitions)?;
+        }
+        Ok(())
+    }
+
+    fn catalog_after(&self, commit: &CommitWrites) -> Result<Arc<Catalog>, CommitRefusal> {
+        let mut catalog = self.derived.catalog();
+        for id in &commit.delete_topics {
+            writable(&catalog, *id)?;
+            Arc::make_mut(&mut catalog).delete(DeleteTopic { id: *id })?;
+        }
+
+        for create in &commit.create_topics {
+            self.check_partition_count(create.partitions)?;
+            let is_other = catalog.topic_by_id(create.id).is_some()
+                && writable(&catalog, create.id)?.partitions != create.partitions;
+            if is_other || catalog.is_reserved(create.name.as_str()) || commit.delete_topics.contains(&create.id) {
+                return Err(CommitRefusal::NotWritable { topic: create.id });
+            }
+
+            create_or_rename(Arc::make_mut(&mut catalog), self.rules(), create)?;
+            writable(&catalog, create.id)?;
+        }
+        Ok(catalog)
+    }
+
+    fn check_keys(&self, catalog: &Catalog, condition: &KeysUnchanged) -> Result<(), CommitRefusal> {
+        let topic = writable(catalog, condition.topic)?;
+        let unchecked = || CommitRefusal::Unchecked { topic: topic.id };
+
+        let mut later = BTreeSet::new();
+        for (index, id) in topic.partition_ids().enumerate() {
+            let checked_to = condition.checked_to.get(index).copied().unwrap_or_default();
+            let end = self.partitions.get(&id).map_or(checked_to, |partition| partition.stored().end);
+            if end != checked_to {
+                let recent = self.recent_keys.get(&id).filter(|_| !condition.hashes.is_empty());
+                later.extend(recent.and_then(|recent| recent.between(checked_to, end)).ok_or_else(unchecked)?);
+            }
+        }
+
+        if condition.hashes.iter().any(|hash| later.contains(hash)) { Err(unchecked()) } else { Ok(()) }
+    }
+
+    /// A truncation must not remove a part of another transaction.
+    fn truncations(&self, catalog: &Catalog, commit: &CommitWrites) -> Result<Vec<TrimPartition>, CommitRefusal> {
+        let (producer, mut trims) = (commit.end.as_ref().map(|end| end.producer.id), Vec::new());
+        for topic in BTreeSet::from_iter(&commit.truncate_topics) {
+            let topic = writable(catalog, *topic)?;
+            if !topic.settings.cleanup_delete {
+                return Err(CommitRefusal::NotWritable { topic: topic.id });
+            }
+
+            for partition in topic.partition_ids() {
+                let cut = self.partitions.get(&partition).map(|found| found.cut()).unwrap_or_default();
+                let to = match cut.open[..] {
+                    [] => cut.end,
+                    [(open, first)] if Some(open) == producer => first,
+                    _ => return Err(CommitRefusal::Unchecked { topic: topic.id }),
+                };
+                trims.push(TrimPartition { partition, to: Some(to) });
+            }
+        }
+        Ok(trims)
+    }
+
+    fn change_topics(&mut self, at: EntryId, time: TimestampMs, commit: &CommitWrites) -> Result<(), TopicRefusal> {
+        for id in &commit.delete_topics {
+            let topic = self.change_catalog(|catalog| catalog.delete(DeleteTopic { id: *id }))?;
+            self.delete_partitions(&topic);
+            self.publish_offsets(at, time, Some(&topic));
+        }
+
+        for create in &commit.create_topics {
+            let (rules, is_new) = (self.rules(), self.derived.catalog.read().topic_by_id(create.id).is_none());
+            let topic = self.change_catalog(|catalog| create_or_rename(catalog, rules, create))?;
+            if is_new {
+                self.create_partitions(topic.partition_ids());
+            }
+        }
+        Ok(())
+    }
+
+    fn append_rows(
+        &mut self,
+        at: EntryId,
+        time: TimestampMs,
+        catalog: &Catalog,
+        commit: &CommitWrites,
+    ) -> Result<(), CommitRefusal> {
+        let mut ranges = BTreeMap::<PartitionId, _>::new();
+        for append in &commit.batches {
+            let (id, topic) = (append.partition, writable(catalog, append.partition.topic)?);
+            let partition = self.partitions.get_mut(&id).ok_or(AppendRefusal::UnknownPartition { partition: id })?;
+            let (appended, _) = partition.append(&append.batch, circumstances(at, time, topic))?;
+            partition.log().wake();
+            ranges.entry(id).or_insert(appended.base_offset..appended.next_offset).end = appended.next_offset;
+        }
+
+        for (id, range) in ranges {
+            self.changed.append(id);
+            if let Some(condition) = commit.conditions.iter().find(|condition| condition.topic == id.topic) {
+                self.recent_keys.entry(id).or_default().push(range.start, range.end, &condition.hashes);
+                self.changed.recent_keys.insert(id);
+            }
+        }
+        Ok(())
+    }
+}
+
+fn check_batches(catalog: &Catalog, commit: &CommitWrites) -> Result<(), CommitRefusal> {
+    for append in &commit.batches {
+        let partition = append.partition;
+        let topic = writable(catalog, partition.topic)?;
+        topic.partition(partition.index.0).ok_or(AppendRefusal::UnknownPartition { partition })?;
+
+        let header = BatchHeader::read(&append.batch).map_err(|_| AppendRefusal::DamagedBatch)?;
+        if header.has_producer_id() || header.is_transactional() || header.batch_bytes != append.batch.len() {
+            return Err(AppendRefusal::DamagedBatch.into());
+        }
+    }
+    Ok(())
+}
+
+fn writable(catalog: &Catalog, id: TopicId) -> Result<&Arc<Topic>, CommitRefusal> {
+    let topic = catalog.topic_by_id(id).ok_or(TopicRefusal::Unknown { id })?;
+    if topic.settings.internal || topic.settings.streams {
+        return Err(CommitRefusal::NotWritable { topic: id });
+    }
+    Ok(topic)
+}
+
+fn create_or_rename(
+    catalog: &mut Catalog,
+    rules: RulesVersion,
+    create: &CreateTopic,
+) -> Result<Arc<Topic>, TopicRefusal> {
+    let _ = catalog.delete(DeleteTopic { id: create.id });
+    catalog.create_under(rules, create)
+}
