@@ -51,6 +51,7 @@ public final class Jdbc {
         SCENARIOS.put("fetch_size", Jdbc::fetchSize);
         SCENARIOS.put("metadata", Jdbc::metadata);
         SCENARIOS.put("copy", Jdbc::copy);
+        SCENARIOS.put("batches", Jdbc::batches);
         SCENARIOS.put("refusals", Jdbc::refusals);
         SCENARIOS.put("views", Jdbc::views);
         SCENARIOS.put("subscribe", Jdbc::subscribe);
@@ -263,6 +264,36 @@ public final class Jdbc {
             }
         }
         return all;
+    }
+
+    private void batches() throws Exception {
+        for (String rewrites : List.of("false", "true")) {
+            try (Connection db = open("reWriteBatchedInserts", rewrites)) {
+                run(db, "CREATE TABLE " + name + " (id BIGINT PRIMARY KEY, note TEXT, amount DECIMAL(18,2), at TIMESTAMP)");
+                PreparedStatement insert = db.prepareStatement("INSERT INTO " + name + " VALUES (?, ?, ?, ?)");
+                for (int id = 0; id < 500; id++) {
+                    insert.setInt(1, id);
+                    insert.setString(2, id % 2 == 0 ? null : "odd");
+                    insert.setBigDecimal(3, new BigDecimal("1.005"));
+                    insert.setTimestamp(4, Timestamp.valueOf("2024-02-29 12:00:00.5"));
+                    insert.addBatch();
+                }
+                equal(500, insert.executeBatch().length, "the results of the batch");
+
+                db.setAutoCommit(false);
+                PreparedStatement update = db.prepareStatement("UPDATE " + name + " SET amount = amount + ? WHERE id = ?");
+                for (long id : new long[] {1, 1, 500}) {
+                    update.setBigDecimal(1, new BigDecimal("0.25"));
+                    update.setLong(2, id);
+                    update.addBatch();
+                }
+                equal("[1, 1, 0]", java.util.Arrays.toString(update.executeBatch()), "the updated rows");
+                db.setAutoCommit(true);
+
+                equal("505.50 250 2024-02-29 12:00:00.5", one(db, "SELECT concat_ws(' ', sum(amount), count(note), max(at)) FROM " + name), "the rows");
+                run(db, "DROP TABLE " + name);
+            }
+        }
     }
 
     private void copy() throws Exception {

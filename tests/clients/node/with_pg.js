@@ -128,7 +128,7 @@ const scenarios = {
     equal("15", error.position, "its place");
     await refused("42601", "a mistake", () => db.query("SELEC 1"));
     await refused("22P02", "a wrong parameter", () => db.query("SELECT $1::int", ["x"]));
-    await refused("25006", "a write", () => db.query("INSERT INTO t VALUES (1)"));
+    await refused("42P01", "a write to a missing table", () => db.query("INSERT INTO t VALUES (1)"));
     equal([{ one: 1 }], (await db.query("SELECT 1::int AS one")).rows, "the connection goes on");
     const [first, second] = await db.query("SELECT 1::int AS a; SELECT 2::int AS b");
     equal([[{ a: 1 }], [{ b: 2 }]], [first.rows, second.rows], "two statements in one text");

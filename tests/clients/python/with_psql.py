@@ -96,4 +96,29 @@ def interrupt(store):
     that("canceling statement due to user request" in errors, f"want its cancellation, got {errors}")
 
 
+@scenario
+def four_statements(store):
+    name = store.name
+    text = f"""CREATE TABLE {name} (id int PRIMARY KEY, product text, amount numeric);
+               CREATE MATERIALIZED VIEW revenue_{name} AS SELECT product, sum(amount) FROM {name} GROUP BY product;
+               INSERT INTO {name} VALUES (1, 'tea', 4.50), (2, 'cake', 3.00), (3, 'tea', 2.25);
+               SELECT * FROM revenue_{name} ORDER BY product"""
+    equal("cake|3.00\ntea|6.75\n", store.psql("-Atqc", text), "the example of the README")
+    equal('1|{"id":1,"product":"tea","amount":4.50}\n', store.psql("-Atc", f"SELECT key, value FROM records('{name}') LIMIT 1"), "a record")
+
+
+@scenario
+def copy_from(store):
+    name = store.name
+    store.psql("-c", f"CREATE TABLE {name} (id int PRIMARY KEY, note text, n int DEFAULT 2)")
+    copy = f"\\copy {name} (id, note) FROM pstdin CSV HEADER"
+    lines = "id,note\n" + "".join(f'{number},"a, b"\n' for number in range(30000))
+    for last, message in [("x,y\n", "line 30002, column id"), ("7,y\n", "line 30002: Key (id)=(7)"), ("1\n", "line 30002")]:
+        answer = store.psql("-c", copy, text=lines + last, status=1)
+        that(message in answer, answer)
+
+    equal("COPY 30000\n", store.psql("-c", copy, text=lines), "the failed attempts left no rows")
+    equal("60000|a, b\n", store.psql("-Atc", f"SELECT sum(n), min(note) FROM {name}"), "the rows")
+
+
 main(Store)

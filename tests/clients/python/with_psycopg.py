@@ -1,5 +1,6 @@
 """psycopg 3 against the SQL listener: both protocols, text and binary, cursors on both sides, COPY, cancelling."""
 
+import contextlib
 import datetime
 import decimal
 import threading
@@ -8,6 +9,7 @@ import uuid
 import psycopg
 from psycopg import errors
 from psycopg.rows import dict_row
+from psycopg.types.json import Jsonb
 
 from scenario import Wrong, equal, main, scenario, that
 from sql_orders import ORDERS, Orders
@@ -124,7 +126,7 @@ def copy(store):
 def refusals(store):
     cases = [
         ("SELEC 1", errors.SyntaxError), ("SELECT * FROM nowhere_at_all", errors.UndefinedTable), ("SELECT nothing", errors.UndefinedColumn),
-        ("SELECT no_function(1)", errors.UndefinedFunction), ("SELECT 1/0", errors.DivisionByZero), ("INSERT INTO t VALUES (1)", errors.ReadOnlySqlTransaction),
+        ("SELECT no_function(1)", errors.UndefinedFunction), ("SELECT 1/0", errors.DivisionByZero), ("INSERT INTO t VALUES (1)", errors.UndefinedTable),
         ("SELECT 'x'::int", errors.InvalidTextRepresentation), ("SET TimeZone = 'Nowhere/At all'", errors.InvalidParameterValue),
         ("CREATE MATERIALIZED VIEW reserved WITH (topic = '__consumer_offsets') AS SELECT 1 AS n", errors.InvalidParameterValue),
     ]
@@ -219,6 +221,40 @@ def binary_copy(store):
         with store.db.cursor().copy(f"COPY (SELECT 7::int, NULL::date, 'ü' WHERE {condition}) TO STDOUT (FORMAT binary)") as copy:
             copy.set_types(["int4", "date", "text"])
             equal(rows, list(copy.rows()), f"rows where {condition}")
+
+
+@scenario
+def written_values(store):
+    db, name = store.db, store.name
+    numbers = [("0::numeric", decimal.Decimal("1" * 50 + ".50")), ("ARRAY[0.00]", [decimal.Decimal("1.25"), None])]
+    columns, row = zip(*VALUES, *numbers, ("''::bytea", b"\0\\"), ("'a'", 'a\tb\r\n\\.,"'), ("'a'", ""))
+    db.execute(f"CREATE TABLE {name} AS SELECT {', '.join(f'{text} AS c{at}' for at, text in enumerate(columns))} WITH NO DATA")
+    parameters = [Jsonb(value) if isinstance(value, dict) else value for value in row]
+    for placeholder in ["%t", "%b"]:
+        inserted = db.execute(f"INSERT INTO {name} VALUES ({', '.join([placeholder] * len(row))}) RETURNING *", parameters)
+        equal([row], inserted.fetchall(), f"parameters as {placeholder}")
+
+    for options in ["FORMAT text", "FORMAT csv, HEADER, DELIMITER ';', NULL 'none'", "FORMAT binary"]:
+        with db.cursor().copy(f"COPY {name} TO STDOUT ({options})") as copy:
+            data = b"".join(map(bytes, copy))
+        with db.cursor().copy(f"COPY {name} FROM STDIN ({options})") as copy:
+            copy.write(data)
+    equal([row] * 16, db.execute(f"SELECT * FROM {name}").fetchall(), "the rows after three copies")
+
+
+@scenario
+def failed_writes(store):
+    db, name = store.db, store.name
+    db.execute(f"CREATE TABLE {name} (id int PRIMARY KEY)")
+    with contextlib.suppress(errors.UniqueViolation):
+        db.execute(f"INSERT INTO {name} VALUES (1); INSERT INTO {name} VALUES (1)")
+    with contextlib.suppress(InterruptedError, errors.QueryCanceled), db.cursor().copy(f"COPY {name} FROM STDIN") as copy:
+        copy.write("2\n")
+        raise InterruptedError
+
+    db.cursor().executemany(f"INSERT INTO {name} VALUES (%s)", [[3], [4]])
+    with store.connect() as other:
+        equal([(3,), (4,)], other.execute(f"SELECT id FROM {name} ORDER BY id").fetchall(), "only the last request")
 
 
 main(Store)

@@ -58,6 +58,13 @@ def data_frames(store):
     with adbc_driver_postgresql.dbapi.connect(store.uri) as db:
         same_orders(pandas.read_sql(store.select, db).values, "ADBC")
 
+    frame, written = pandas.read_sql(store.select, engine), f"written_{store.name}"
+    frame.loc[3, ["customer", "amount"]] = None
+    frame.to_sql(written, engine)
+    frame[:700].to_sql(written, engine, if_exists="replace", index=False, method="multi")
+    frame[700:].to_sql(written, engine, if_exists="append", index=False)
+    pandas.testing.assert_frame_equal(frame, pandas.read_sql(f"SELECT * FROM {written} ORDER BY id", engine))
+
 
 def binary_copy(store):
     import polars
@@ -134,10 +141,18 @@ def models(store):
         (store.directory / name).write_text(json.dumps(content))
     (store.directory / "models" / f"{spend}.sql").write_text(
         "{{ config(materialized='materialized_view') }} SELECT customer, count(*) AS n FROM {{ ref('%s') }} GROUP BY 1" % paid)
-    # The second build replaces the view below the materialized view.
+    seed = f"seed_{store.name}"
+    (store.directory / "seeds").mkdir()
+    for kind in ["table", "materialized_view"]:
+        (store.directory / "models" / f"{kind[0]}_{seed}.sql").write_text(
+            "{{ config(materialized='%s') }} SELECT sum(n) AS n FROM {{ ref('%s') }}" % (kind, seed))
+
+    # The second build replaces the view below the materialized view, and the rows of the seed.
     for condition, count in [("paid", 500), ("paid AND id <= 100", 50)]:
         (store.directory / "models" / f"{paid}.sql").write_text(f"SELECT * FROM {store.name} WHERE {condition}")
+        (store.directory / "seeds" / f"{seed}.csv").write_text(f"name,n,day,rate\nO'Neil,{count},2024-02-29,0.5\n,,,\n")
         store.run("dbt", "build")
+        equal([(count, count)], store.db.execute(f"SELECT * FROM t_{seed}, m_{seed}").fetchall(), "the models of the seed")
         equal((count,), store.db.execute(f"SELECT sum(n) FROM {spend}").fetchone(), f"the models with {condition}")
     store.run("dbt", "docs", "generate")
     catalog = json.loads((store.directory / "target" / "catalog.json").read_text())

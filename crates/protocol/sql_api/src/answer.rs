@@ -43,10 +43,15 @@ where
 
     /// Sends a result that does not produce portal rows.
     pub(crate) async fn answer_without_rows(&mut self, answer: Answer) -> Result<(), Failure> {
+        let answer = match answer {
+            Answer::CopyIn(mut copy) => Box::pin(self.receive_copy(&mut copy)).await?,
+            other => other,
+        };
+
         match answer {
             Answer::CopyOut { schema, rows, format } => {
                 let zone = Zone::named(self.session.time_zone());
-                let count = copy_out::send(&mut self.guard, &mut self.output, &schema, rows, format, zone).await?;
+                let count = copy_out::send(&mut self.guard, &mut self.output, &schema, rows, &format, zone).await?;
                 self.meter.rows.increment(count as u64);
                 self.complete(format!("COPY {count}"))
             }
@@ -59,7 +64,7 @@ where
                 }
                 self.complete(tag)
             }
-            Answer::Empty | Answer::Rows { .. } | Answer::Changes { .. } => {
+            Answer::Empty | Answer::CopyIn(_) | Answer::Rows { .. } | Answer::Changes { .. } => {
                 self.output.push(&PgWireBackendMessage::EmptyQueryResponse(EmptyQueryResponse::new()))
             }
         }

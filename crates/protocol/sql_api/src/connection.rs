@@ -242,6 +242,11 @@ where
             Message::Terminate(_) => return Err(End::Terminated.into()),
             Message::Sync(_) => {
                 self.is_skipping = false;
+                match self.end_pipeline().await {
+                    Err(Failure::Statement(error)) => self.failed(&error)?,
+                    ended => ended?,
+                }
+
                 if self.session.transaction_state() == TransactionState::Idle {
                     self.portals.clear();
                 }
@@ -276,13 +281,20 @@ where
         }
     }
 
+    pub(crate) async fn end_pipeline(&mut self) -> Result<(), Failure> {
+        if self.session.transaction_state() == TransactionState::Open {
+            self.guard.begin();
+            self.guard.run(self.session.end_pipeline()).await??;
+        }
+        Ok(())
+    }
+
     fn failed(&mut self, error: &SqlError) -> Result<(), Failure> {
         self.guard.check_terminated()?;
 
         self.meter.errors.increment(1);
         // Any error also fails the open transaction.
-        self.session.fail();
-        self.output.push(&error_response::error(error))
+        self.output.push(&error_response::error(&self.session.fail_with(error.clone())))
     }
 
     fn ready(&mut self) -> Result<(), Failure> {

@@ -3,7 +3,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::execution::SendableRecordBatchStream;
-use daybook_session::CopyFormat;
+use daybook_session::{CopyFormat, CopyLines, CsvQuoting};
 use daybook_value::{Cells, EncodeError, Zone, put_sized, write_binary, write_text};
 use pgwire::messages::PgWireBackendMessage;
 use pgwire::messages::copy::{CopyData, CopyDone, CopyOutResponse};
@@ -16,7 +16,7 @@ use crate::portal::next_batch;
 use crate::termination::Failure;
 
 /// The signature, no flags and an empty header extension.
-const BINARY_HEADER: &[u8] = b"PGCOPY\n\xff\r\n\0\0\0\0\0\0\0\0\0";
+pub(crate) const BINARY_HEADER: &[u8] = b"PGCOPY\n\xff\r\n\0\0\0\0\0\0\0\0\0";
 
 /// Returns the number of rows sent.
 pub async fn send<R, W>(
@@ -24,7 +24,7 @@ pub async fn send<R, W>(
     output: &mut Output<W>,
     schema: &SchemaRef,
     mut stream: SendableRecordBatchStream,
-    format: CopyFormat,
+    format: &CopyFormat,
     zone: Zone,
 ) -> Result<usize, Failure>
 where
@@ -32,16 +32,16 @@ where
     W: AsyncWrite + Unpin,
 {
     let columns = schema.fields().len();
-    let is_binary = format == CopyFormat::Binary;
+    let is_binary = *format == CopyFormat::Binary;
     let head = CopyOutResponse::new(is_binary.into(), columns as i16, vec![is_binary.into(); columns]);
     output.push(&PgWireBackendMessage::CopyOutResponse(head))?;
-    if let CopyFormat::Csv { header: true, delimiter } = format {
+    if let CopyFormat::Lines(lines @ CopyLines { header: true, .. }) = format {
         let mut line = BytesMut::new();
         for (at, field) in schema.fields().iter().enumerate() {
             if at > 0 {
-                line.put_u8(delimiter);
+                line.put_u8(lines.delimiter);
             }
-            put_csv(&mut line, field.name().as_bytes(), delimiter);
+            put_field(&mut line, field.name().as_bytes(), lines);
         }
         push_line(output, line)?;
     }
@@ -51,11 +51,11 @@ where
     while let Some(batch) = next_batch(&mut stream, guard, output).await? {
         let rows = RowEncoder::new(&batch)?;
         for row in 0..rows.rows() {
-            if is_binary {
+            if let CopyFormat::Lines(lines) = format {
+                push_line(output, line(rows.columns(), row, lines, zone)?)?;
+            } else {
                 put_tuple(&mut binary, rows.columns(), row, zone)?;
                 push_data(output, binary.split())?;
-            } else {
-                push_line(output, line(rows.columns(), row, format, zone)?)?;
             }
             count += 1;
             if output.is_full() {
@@ -92,34 +92,30 @@ fn put_tuple(out: &mut BytesMut, columns: &[Cells], row: usize, zone: Zone) -> R
     Ok(())
 }
 
-fn line(columns: &[Cells], row: usize, format: CopyFormat, zone: Zone) -> Result<BytesMut, EncodeError> {
-    let mut line = BytesMut::new();
-    let mut cell = BytesMut::new();
+fn line(columns: &[Cells], row: usize, format: &CopyLines, zone: Zone) -> Result<BytesMut, EncodeError> {
+    let (mut line, mut cell) = (BytesMut::new(), BytesMut::new());
     for (at, cells) in columns.iter().enumerate() {
-        if at > 0 {
-            line.put_u8(match format {
-                CopyFormat::Text | CopyFormat::Binary => b'\t',
-                CopyFormat::Csv { delimiter, .. } => delimiter,
-            });
-        }
+        line.put_bytes(format.delimiter, usize::from(at > 0));
         if cells.is_null(row) {
-            // In CSV, NULL is an empty field and an empty string is quoted.
-            if format == CopyFormat::Text {
-                line.put_slice(b"\\N");
-            }
+            line.put_slice(format.null.as_bytes());
             continue;
         }
+
         cell.clear();
         write_text(&mut cell, cells, row, zone)?;
-        match format {
-            CopyFormat::Text | CopyFormat::Binary => put_escaped(&mut line, &cell),
-            CopyFormat::Csv { delimiter, .. } => put_csv(&mut line, &cell, delimiter),
-        }
+        put_field(&mut line, &cell, format);
     }
     Ok(line)
 }
 
-pub(crate) fn put_escaped(line: &mut BytesMut, cell: &[u8]) {
+pub(crate) fn put_field(line: &mut BytesMut, cell: &[u8], format: &CopyLines) {
+    match format.csv {
+        Some(quoting) => put_csv(line, cell, format, quoting),
+        None => put_escaped(line, cell, format.delimiter),
+    }
+}
+
+fn put_escaped(line: &mut BytesMut, cell: &[u8], delimiter: u8) {
     for byte in cell {
         match byte {
             b'\\' => line.put_slice(b"\\\\"),
@@ -129,23 +125,25 @@ pub(crate) fn put_escaped(line: &mut BytesMut, cell: &[u8]) {
             0x08 => line.put_slice(b"\\b"),
             0x0b => line.put_slice(b"\\v"),
             0x0c => line.put_slice(b"\\f"),
+            byte if *byte == delimiter => line.put_slice(&[b'\\', delimiter]),
             byte => line.put_u8(*byte),
         }
     }
 }
 
-pub(crate) fn put_csv(line: &mut BytesMut, cell: &[u8], delimiter: u8) {
-    let is_special = |byte: &u8| *byte == delimiter || matches!(byte, b'"' | b'\n' | b'\r');
-    if !cell.is_empty() && cell != b"\\." && !cell.iter().any(is_special) {
+fn put_csv(line: &mut BytesMut, cell: &[u8], format: &CopyLines, CsvQuoting { quote, escape }: CsvQuoting) {
+    let is_special = |byte: &u8| [format.delimiter, quote, b'\n', b'\r'].contains(byte);
+    if cell != format.null.as_bytes() && cell != b"\\." && !cell.iter().any(is_special) {
         line.put_slice(cell);
         return;
     }
-    line.put_u8(b'"');
+
+    line.put_u8(quote);
     for byte in cell {
-        if *byte == b'"' {
-            line.put_u8(b'"');
+        if [quote, escape].contains(byte) {
+            line.put_u8(escape);
         }
         line.put_u8(*byte);
     }
-    line.put_u8(b'"');
+    line.put_u8(quote);
 }

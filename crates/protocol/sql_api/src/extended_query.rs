@@ -139,6 +139,7 @@ where
             PortalState::Ready => {
                 self.meter.statements.increment(1);
                 portal.state = PortalState::Done;
+                self.session.set_pipelined(!self.guard.input.is_sync_next());
                 let parameters = std::mem::take(&mut portal.parameters);
                 let answer = self
                     .guard

@@ -66,6 +66,16 @@ impl<R: AsyncRead + Unpin> Input<R> {
         }
     }
 
+    /// Whether the next message, apart from Flush, has arrived and is Sync.
+    pub fn is_sync_next(&self) -> bool {
+        self.buffer.strip_prefix(b"H\0\0\0\x04").unwrap_or(&self.buffer).starts_with(b"S")
+    }
+
+    /// Makes room for reading this many bytes at once.
+    pub fn reserve(&mut self, bytes: usize) {
+        self.buffer.reserve(bytes);
+    }
+
     /// Reads the length field at byte `before`. The length includes the field itself.
     fn length(&self, before: usize, bytes_max: usize) -> Result<Option<usize>, End> {
         let Some(bytes) = self.buffer.get(before..before + 4) else { return Ok(None) };

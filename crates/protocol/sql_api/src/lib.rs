@@ -12,6 +12,7 @@
 mod answer;
 mod cancel;
 mod connection;
+mod copy_in;
 mod copy_out;
 mod data_row;
 mod encryption;
@@ -30,6 +31,7 @@ mod row_description;
 mod server;
 mod sign_in;
 mod simple_query;
+pub mod sink_wait;
 mod startup;
 pub mod subscribe;
 mod termination;

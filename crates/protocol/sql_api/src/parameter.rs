@@ -37,6 +37,15 @@ pub fn decode(bound: Bound<'_>, wanted: &DataType, time_zone: &str) -> Result<Sc
     let Some(bytes) = bound.bytes else {
         return Ok(ScalarValue::try_from(wanted).unwrap_or(ScalarValue::Null));
     };
+    if *wanted == daybook_value::NUMERIC {
+        return decimal::any_numeric(bound.format, bytes);
+    }
+    if bound.format == Format::Binary
+        && matches!(wanted, DataType::List(item) if *item.data_type() == daybook_value::NUMERIC)
+    {
+        return array::any_numerics(bytes);
+    }
+
     let value = match bound.format {
         Format::Text => text::decode(bound.pg_type, utf8(bytes)?, time_zone)?,
         Format::Binary => binary::decode(bound.pg_type, bytes, time_zone)?,

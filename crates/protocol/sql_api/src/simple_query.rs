@@ -20,7 +20,8 @@ where
         if statements.is_empty() {
             return self.output.push(&PgWireBackendMessage::EmptyQueryResponse(EmptyQueryResponse::new()));
         }
-        for statement in &statements {
+        for (at, statement) in statements.iter().enumerate() {
+            self.session.set_pipelined(at + 1 < statements.len());
             self.meter.statements.increment(1);
             self.guard.begin();
             let answer =
@@ -28,6 +29,6 @@ where
             self.answer_simple(answer).await?;
             self.report_settings()?;
         }
-        Ok(())
+        self.end_pipeline().await
     }
 }

@@ -18,6 +18,7 @@ use crate::watermark::Lateness;
 
 /// A table over a topic, or the events of event topics.
 #[derive(Clone, Debug, PartialEq)]
+#[allow(clippy::large_enum_variant, reason = "relations are shared through an Arc")]
 pub enum Relation {
     Table {
         definition: TableDefinition,
@@ -134,7 +135,7 @@ impl Relation {
     pub fn decoder(&self, shard: &ShardClient) -> Result<Decoder, RelationError> {
         match self {
             Self::Table { definition, .. } => {
-                Ok(Decoder::table(definition, definition.schema())?.with_lateness(Lateness::new(definition, shard)))
+                Ok(Decoder::table(definition, shard)?.with_lateness(Lateness::new(definition, shard)))
             }
             Self::Events { .. } => Ok(Decoder::events(shard.clone())),
         }

@@ -17,14 +17,15 @@ use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
 use daybook_account::inherit;
 use daybook_event::StreamName;
 use daybook_shards::{Cut, PartitionCut, ShardClient};
-use daybook_types::{PartitionId, PartitionIndex, TopicId};
+use daybook_types::{PartitionId, PartitionIndex, TimestampMs, TopicId};
 use tokio::sync::mpsc::Sender;
 
-use crate::decode::{Decoded, Decoder};
+use crate::decode::{Change, Decoded, Decoder};
 use crate::events;
 use crate::rejected_rows::RejectedRows;
 use crate::relation::{Relation, RelationError, RelationId};
 use crate::scan_report::{RecordCounts, ScanReport};
+use crate::uncommitted::{UNCOMMITTED_OFFSET, Uncommitted};
 use crate::upsert::LastRows;
 
 /// Batches buffered ahead of the consumer.
@@ -43,17 +44,23 @@ pub struct RelationTable {
     report: Arc<ScanReport>,
     /// The only stream that is read.
     stream: Option<String>,
+    uncommitted: Option<Arc<dyn Uncommitted>>,
 }
 
 impl RelationTable {
     /// The cut must cover the relation's topics.
     pub fn new(relation: Arc<Relation>, shard: ShardClient, cut: Cut) -> Self {
-        Self { relation, shard, cut, report: Arc::default(), stream: None }
+        Self { relation, shard, cut, report: Arc::default(), stream: None, uncommitted: None }
     }
 
     /// Counts the records that scans omit in `report`.
     pub fn with_report(self, report: Arc<ScanReport>) -> Self {
         Self { report, ..self }
+    }
+
+    /// Adds the writes of the reader's transaction.
+    pub fn with_uncommitted(self, uncommitted: Option<Arc<dyn Uncommitted>>) -> Self {
+        Self { uncommitted, ..self }
     }
 
     /// Only the events of one stream, read through the index. Returns `None` for a table, and if the index does not
@@ -96,9 +103,10 @@ impl RelationTable {
 
     /// Its partitions, spread over at most `max` scans.
     fn shares(&self, max: usize) -> Result<Vec<Vec<(PartitionId, PartitionCut)>>, RelationError> {
-        let topics = self.relation.topics(&self.shard.catalog())?;
+        let hides_log = self.uncommitted.as_ref().is_some_and(|uncommitted| uncommitted.hides_log());
+        let topics = if hides_log { Vec::new() } else { self.relation.topics(&self.shard.catalog())? };
         let partitions = topics.iter().flat_map(|topic| self.cut.of_topic(*topic));
-        let mut shares = Vec::new();
+        let mut shares = vec![Vec::new(); usize::from(self.uncommitted.is_some())];
         for (index, (id, cut)) in partitions.enumerate() {
             if shares.len() < max.max(1) {
                 shares.push(Vec::new());
@@ -134,7 +142,11 @@ impl TableProvider for RelationTable {
         let threads = state.config().target_partitions().max(1);
         // A key or stream can occur in any partition, so one scan must see them all.
         let shares = self
-            .shares(if self.relation.is_keyed() || self.stream.is_some() { 1 } else { threads })
+            .shares(if self.relation.is_keyed() || self.stream.is_some() || self.uncommitted.is_some() {
+                1
+            } else {
+                threads
+            })
             .map_err(external)?;
         if shares.is_empty() {
             return Ok(Arc::new(EmptyExec::new(schema)));
@@ -224,7 +236,37 @@ impl Scan {
                 }
             }
         }
+
+        for decoded in self.decode_uncommitted()? {
+            if out.blocking_send(self.project(decoded?.rows)).is_err() {
+                break;
+            }
+        }
         Ok(())
+    }
+
+    fn decode_uncommitted(&self) -> Result<impl Iterator<Item = Result<Decoded, DataFusionError>>, DataFusionError> {
+        let RelationTable { relation, shard, uncommitted, .. } = &self.table;
+        let mut decoder = uncommitted.as_ref().map(|_| relation.decoder(shard)).transpose().map_err(external)?;
+
+        Ok((0..).map_while(move |number| {
+            let (batch, decoder) = (uncommitted.as_ref()?.batch(number)?, decoder.as_mut()?);
+            Some(batch.map_err(external).and_then(|(partition, mut records)| {
+                records.iter_mut().for_each(|record| record.offset.0 += UNCOMMITTED_OFFSET.0);
+                decoder.decode(&records, partition).map_err(external)
+            }))
+        }))
+    }
+
+    /// The uncommitted changes as one more partition, which supersedes all others.
+    fn last_uncommitted_rows(&self) -> Result<LastRows, DataFusionError> {
+        let mut last = LastRows::new(true);
+        for decoded in self.decode_uncommitted()? {
+            let Decoded { rows, changes, .. } = decoded?;
+            let latest = |change| Change { time: TimestampMs(i64::MAX), kept: Vec::new(), ..change };
+            last.add(self.project(rows)?, changes.into_iter().flatten().map(latest).collect())?;
+        }
+        Ok(last)
     }
 
     fn send_last_rows(&self, out: &Output) -> Result<(), DataFusionError> {
@@ -233,7 +275,7 @@ impl Scan {
             share.iter().map(|(partition, cut)| self.last_rows(&mut decoder, *partition, cut, out)).collect()
         };
         let mut partitions = std::thread::scope(|scope| -> Result<_, DataFusionError> {
-            let mut shares = self.partitions.chunks(self.partitions.len().div_ceil(self.threads));
+            let mut shares = self.partitions.chunks(self.partitions.len().div_ceil(self.threads).max(1));
             let first = shares.next().unwrap_or_default();
             let start = |share| {
                 std::thread::Builder::new().name("scan".to_owned()).spawn_scoped(scope, inherit(move || read(share)))
@@ -245,7 +287,13 @@ impl Scan {
             }
             Ok(partitions)
         })?;
-        self.table.report.set_superseded(LastRows::resolve(&mut partitions));
+        if self.table.uncommitted.is_some() {
+            partitions.push(self.last_uncommitted_rows()?);
+            LastRows::resolve(&mut partitions);
+        } else {
+            self.table.report.set_superseded(LastRows::resolve(&mut partitions));
+        }
+
         for rows in partitions.into_iter().flat_map(LastRows::finish) {
             if out.blocking_send(Ok(rows?)).is_err() {
                 break;

@@ -15,6 +15,8 @@ pub enum Answer {
     Changes { schema: SchemaRef, rows: SendableRecordBatchStream },
     /// Rows for `COPY … TO STDOUT`.
     CopyOut { schema: SchemaRef, rows: SendableRecordBatchStream, format: CopyFormat },
+    /// `COPY … FROM STDIN` waits for its rows.
+    CopyIn(Box<crate::CopyIn>),
     /// No rows. `notice` is an informational message.
     Done { tag: String, notice: Option<String> },
     /// The statement contained only whitespace and comments.
@@ -28,6 +30,9 @@ pub enum RowsTag {
     Show,
     Explain,
     Fetch,
+    Insert,
+    Update,
+    Delete,
 }
 
 impl RowsTag {
@@ -38,21 +43,35 @@ impl RowsTag {
             Self::Show => "SHOW".to_owned(),
             Self::Explain => "EXPLAIN".to_owned(),
             Self::Fetch => format!("FETCH {rows}"),
+            Self::Insert => format!("INSERT 0 {rows}"),
+            Self::Update => format!("UPDATE {rows}"),
+            Self::Delete => format!("DELETE {rows}"),
         }
     }
 }
 
-/// How `COPY … TO STDOUT` writes rows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// How COPY represents rows.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CopyFormat {
-    /// PostgreSQL's text format: tabs, `\N`, backslashes.
-    Text,
+    Lines(CopyLines),
     /// A signature, and then each value with its length, in the binary format of its type.
     Binary,
-    Csv {
-        header: bool,
-        delimiter: u8,
-    },
+}
+
+/// The options of the formats `text` and `csv`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CopyLines {
+    pub header: bool,
+    pub delimiter: u8,
+    pub null: String,
+    /// `None` for the text format, which escapes with backslashes.
+    pub csv: Option<CsvQuoting>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CsvQuoting {
+    pub quote: u8,
+    pub escape: u8,
 }
 
 /// The description of a statement, available before execution.
@@ -82,6 +101,7 @@ impl fmt::Debug for Answer {
                 f.debug_struct("CopyOut").field("schema", schema).field("format", format).finish()
             }
             Self::Done { tag, notice } => f.debug_struct("Done").field("tag", tag).field("notice", notice).finish(),
+            Self::CopyIn(copy) => copy.fmt(f),
             Self::Empty => f.write_str("Empty"),
         }
     }

@@ -12,6 +12,7 @@ use daybook_auth::{Access, Identity};
 use daybook_query::SqlError;
 use daybook_relation::{RejectedRowCounter, Relation, TableDefinition};
 use daybook_shards::{Definition, ShardClient};
+use daybook_sink::SinkControl;
 use daybook_source::SourceControl;
 use daybook_types::Lsn;
 use daybook_view::Views;
@@ -29,6 +30,7 @@ pub struct SqlParts {
     pub views: Views,
     /// The service that runs sources, if any.
     pub sources: Option<Arc<dyn SourceControl>>,
+    pub sinks: Option<Arc<dyn SinkControl>>,
     pub options: SqlOptions,
 }
 
@@ -47,6 +49,8 @@ pub struct SqlOptions {
     pub statements_per_user_max: usize,
     /// The subscriptions of such a user. They do not count as statements.
     pub subscriptions_per_user_max: usize,
+    /// Where large transactions keep their records until they commit.
+    pub temporary_directory: std::path::PathBuf,
 }
 
 impl Default for SqlOptions {
@@ -58,6 +62,7 @@ impl Default for SqlOptions {
             query_threads: std::thread::available_parallelism().map_or(1, usize::from).min(8),
             statements_per_user_max: 100,
             subscriptions_per_user_max: 500,
+            temporary_directory: std::env::temp_dir(),
         }
     }
 }
@@ -74,6 +79,7 @@ pub(crate) struct Shared {
     pub access: Access,
     pub views: Views,
     pub sources: Option<Arc<dyn SourceControl>>,
+    pub sinks: Option<Arc<dyn SinkControl>>,
     pub options: SqlOptions,
     pub runtime: Arc<RuntimeEnv>,
     /// Parsed tables by name, each with the entry that last changed it.
@@ -81,6 +87,7 @@ pub(crate) struct Shared {
     /// For `daybook.source_tables`: by the name of a table and the entry that last changed it.
     pub rejected_rows: Mutex<HashMap<(String, Lsn), RejectedRowCounter>>,
     pub backends: Backends,
+    pub key_indexes: daybook_write::KeyIndexes,
     next_process: AtomicI32,
 }
 
@@ -89,7 +96,7 @@ impl Sql {
         // It fails only if another engine of this process has set it.
         let _ = set_join_set_tracer(&InheritAccount);
 
-        let SqlParts { shard, access, views, sources, options } = parts;
+        let SqlParts { shard, access, views, sources, sinks, options } = parts;
         let runtime = RuntimeEnvBuilder::new()
             .with_memory_pool(Arc::new(FairSpillPool::new(options.memory_bytes_max)))
             .build_arc()
@@ -99,11 +106,13 @@ impl Sql {
             access,
             views,
             sources,
+            sinks,
             options,
             runtime,
             relations: Mutex::default(),
             rejected_rows: Mutex::default(),
             backends: Backends::default(),
+            key_indexes: Default::default(),
             next_process: AtomicI32::new(1),
         };
         Self { shared: Arc::new(shared) }

@@ -1,13 +1,16 @@
 //! The one position in the log at which all scans of a statement read, and what the scans report.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use daybook_relation::{Relation, ScanReport};
 use daybook_shards::{Cut, Definitions, ShardClient};
 use daybook_types::Lsn;
+use daybook_write::Writes;
 use parking_lot::Mutex;
 
 use crate::cursor::Declaration;
+use crate::execute::write::WrittenRows;
 use crate::notices::Notices;
 use crate::omitted_records::Reports;
 
@@ -19,6 +22,12 @@ pub(crate) struct ReadAt {
     /// The relations whose scans were planned since the position was set.
     pub scanned: Mutex<Vec<Arc<Relation>>>,
     pub notices: Notices,
+    /// The rows that the open transaction has written.
+    pub writes: Mutex<Option<Writes>>,
+    /// Set during a statement that writes.
+    pub written: Mutex<Option<WrittenRows>>,
+    /// Whether the query has AS OF, and so does not see `writes`.
+    pub is_as_of: AtomicBool,
     /// All definitions, if the open transaction has changed any.
     pub uncommitted: Mutex<Option<Arc<Definitions>>>,
     pub cursors: Mutex<Vec<Arc<Declaration>>>,

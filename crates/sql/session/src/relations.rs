@@ -2,6 +2,7 @@
 //! session's.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
 use datafusion::arrow::array::RecordBatch;
@@ -24,6 +25,7 @@ use daybook_view::{Snapshot, SnapshotError, ViewHandle};
 use parking_lot::Mutex;
 
 use crate::read_at::ReadAt;
+use crate::table_lookup::TableLookup;
 
 /// A scan of fewer records takes about as long as a lookup, and is not reported.
 const REPORTED_SCAN_RECORDS_MIN: u64 = 1000;
@@ -34,6 +36,7 @@ pub(crate) struct TopicScan {
     pub relation: Arc<Relation>,
     /// Whether the user may learn the number of records.
     pub reports_size: bool,
+    pub lookup: Option<TableLookup>,
     pub shard: ShardClient,
     pub at: Arc<ReadAt>,
 }
@@ -110,6 +113,9 @@ impl TableProvider for TopicScan {
     fn supports_filters_pushdown(&self, filters: &[&Expr]) -> Result<Vec<TableProviderFilterPushDown>> {
         let support = |filter: &&Expr| match self.compared_key(filter) {
             Some(_) => TableProviderFilterPushDown::Inexact,
+            None if self.lookup.as_ref().is_some_and(|lookup| lookup.can_use(filter)) => {
+                TableProviderFilterPushDown::Inexact
+            }
             None => TableProviderFilterPushDown::Unsupported,
         };
         Ok(filters.iter().map(support).collect())
@@ -122,7 +128,20 @@ impl TableProvider for TopicScan {
         filters: &[Expr],
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
+        let mut uncommitted = None;
+        if let Relation::Table { definition, .. } = &*self.relation
+            && !self.at.is_as_of.load(Ordering::Relaxed)
+        {
+            if let Some(lookup) = &self.lookup
+                && let Some(rows) = lookup.rows(state, filters).await?
+            {
+                return Ok(MemorySourceConfig::try_new_exec(&[vec![rows]], self.schema(), projection.cloned())?);
+            }
+            uncommitted = self.at.writes.lock().as_ref().and_then(|writes| writes.uncommitted(&definition.topic));
+        }
+
         let table = RelationTable::new(Arc::clone(&self.relation), self.shard.clone(), self.at.cut())
+            .with_uncommitted(uncommitted)
             .with_report(self.at.report(&self.relation));
         let stream = filters.iter().find_map(|filter| table.of_stream(fixed(filter, "stream")?.try_as_str()??));
         if stream.is_none()

@@ -23,7 +23,8 @@ impl Session {
         }
         self.note_role();
         let reads = !matches!(kind, Kind::Empty | Kind::Setting(_) | Kind::Transaction(_) | Kind::Nothing { .. });
-        if !reads || self.settings.stale_reads() || self.transaction.snapshot.is_some() {
+        let continues_writing = matches!(kind, Kind::Write(_)) && self.transaction.now_ms.is_some();
+        if !reads || continues_writing || self.settings.stale_reads() || self.transaction.snapshot.is_some() {
             return Ok(());
         }
         self.shared.shard.catch_up().await.map_err(|error| {

@@ -33,6 +33,7 @@ pub(crate) struct InheritAccount;
 impl Session {
     pub(crate) fn start_statement(&self, statement: &Statement) -> Result<Arc<RunningStatement>, SqlError> {
         let running = self.start_work(match &*statement.kind {
+            Kind::Sink(sink) if sink.has_options() => "<a statement about a sink, which can contain a password>".into(),
             Kind::Source(_) => "<a statement about a source, which can contain a password>".into(),
             _ => Arc::clone(&statement.text),
         });
@@ -92,7 +93,7 @@ impl RunningStatement {
                 self.account.set_timeout(None);
                 Answer::Changes { schema, rows: self.rows(rows, backend) }
             }
-            Answer::Done { .. } | Answer::Empty => answer,
+            Answer::CopyIn(_) | Answer::Done { .. } | Answer::Empty => answer,
         }
     }
 

@@ -1,10 +1,9 @@
 //! Dates and times: days and microseconds as PostgreSQL prints them (ISO), and its own epoch.
 
-use std::fmt::Write;
-
 use bytes::{BufMut, BytesMut};
 
 use crate::calendar::civil;
+use crate::number::write_padded;
 use crate::{EncodeError, Zone};
 
 /// Days and microseconds from 1970-01-01 to 2000-01-01, the epoch of PostgreSQL's binary format.
@@ -44,28 +43,31 @@ pub(crate) fn write_timestamp(out: &mut BytesMut, micros: i64, zone: Option<Zone
 
 pub(crate) fn write_time(out: &mut BytesMut, micros: i64) {
     let seconds = micros / MICROS_PER_SECOND;
-    print(out, format_args!("{:02}:{:02}:{:02}", seconds / 3600, seconds / 60 % 60, seconds % 60));
+    write_padded(out, seconds / 3600, 2);
+    write_part(out, b':', seconds / 60 % 60);
+    write_part(out, b':', seconds % 60);
     write_fraction(out, micros % MICROS_PER_SECOND);
 }
 
 /// Writes fractional seconds without trailing zeros, or nothing if the fraction is zero.
 pub(crate) fn write_fraction(out: &mut BytesMut, micros: i64) {
     if micros != 0 {
-        let digits = format!("{micros:06}");
         out.put_u8(b'.');
-        out.put_slice(digits.trim_end_matches('0').as_bytes());
+        write_padded(out, micros, 6);
+        out.truncate(out.len() - out.iter().rev().take_while(|digit| **digit == b'0').count());
     }
 }
 
 /// Omits the offset's minutes and seconds if they are zero; `with_minutes` forces the minutes.
 fn write_offset(out: &mut BytesMut, offset: i64, with_minutes: bool) {
-    let (sign, seconds) = if offset < 0 { ('-', -offset) } else { ('+', offset) };
-    print(out, format_args!("{sign}{:02}", seconds / 3600));
+    let (sign, seconds) = if offset < 0 { (b'-', -offset) } else { (b'+', offset) };
+    out.put_u8(sign);
+    write_padded(out, seconds / 3600, 2);
     if seconds % 3600 != 0 || with_minutes {
-        print(out, format_args!(":{:02}", seconds / 60 % 60));
+        write_part(out, b':', seconds / 60 % 60);
     }
     if seconds % 60 != 0 {
-        print(out, format_args!(":{:02}", seconds % 60));
+        write_part(out, b':', seconds % 60);
     }
 }
 
@@ -124,7 +126,9 @@ impl CivilDate {
     /// There is no year 0: the one before year 1 is 1 BC.
     fn write(self, out: &mut BytesMut) {
         let year = if self.year > 0 { self.year } else { 1 - self.year };
-        print(out, format_args!("{year:04}-{:02}-{:02}", self.month, self.day));
+        write_padded(out, year, 4);
+        write_part(out, b'-', self.month);
+        write_part(out, b'-', self.day);
     }
 
     fn write_era(self, out: &mut BytesMut) {
@@ -134,6 +138,8 @@ impl CivilDate {
     }
 }
 
-fn print(out: &mut BytesMut, arguments: std::fmt::Arguments<'_>) {
-    out.write_fmt(arguments).expect("a buffer grows");
+/// Writes a separator and a number below 100.
+fn write_part(out: &mut BytesMut, separator: u8, number: i64) {
+    let number = number.unsigned_abs() as u8;
+    out.extend_from_slice(&[separator, b'0' + number / 10, b'0' + number % 10]);
 }

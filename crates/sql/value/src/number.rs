@@ -13,6 +13,27 @@ const SMALL_EXPONENT: i32 = -4;
 const GROUP: usize = 4;
 const NEGATIVE: u16 = 0x4000;
 
+/// Writes an integer, with leading zeros up to `width`.
+#[inline]
+pub(crate) fn write_padded(out: &mut BytesMut, number: i64, width: usize) {
+    let mut buffer = itoa::Buffer::new();
+    let digits = buffer.format(number);
+    (digits.len()..width).for_each(|_| out.put_u8(b'0'));
+    out.extend_from_slice(digits.as_bytes());
+}
+
+pub(crate) fn write_decimal(out: &mut BytesMut, unscaled: i128, scale: i8) {
+    let (Ok(size), Ok(places @ 1..=18)) = (i64::try_from(unscaled.unsigned_abs()), u32::try_from(scale)) else {
+        return Digits::new(itoa::Buffer::new().format(unscaled), scale).write_text(out);
+    };
+
+    let unit = 10_i64.pow(places);
+    out.put_bytes(b'-', usize::from(unscaled < 0));
+    write_padded(out, size / unit, 1);
+    out.put_u8(b'.');
+    write_padded(out, size % unit, places as usize);
+}
+
 pub(crate) fn write_float8(out: &mut BytesMut, value: f64) {
     if !write_special(out, value) {
         write_shortest(out, &format!("{value:e}"), FLOAT8_EXPONENT);

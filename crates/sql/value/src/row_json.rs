@@ -7,7 +7,7 @@ mod tests;
 use arrow::array::RecordBatch;
 use bytes::{BufMut, BytesMut};
 
-use crate::datetime::write_timestamp;
+use crate::datetime::{write_date, write_timestamp};
 use crate::{Cells, EncodeError, Zone, write_json_string, write_text};
 
 /// The notation of floats, dates, times and intervals.
@@ -79,7 +79,8 @@ pub fn write_json(out: &mut BytesMut, cells: &Cells, row: usize, zone: Zone) -> 
             write_text(out, cells, row, zone)?;
         }
         Cells::Json(texts) | Cells::Jsonb(texts) => write_raw_json(out, texts.value(row)),
-        Cells::Text(texts) => write_json_string(out, texts.value(row)),
+        Cells::Text(texts) | Cells::UuidText(texts) => write_json_string(out, texts.value(row)),
+        Cells::Date(days) => quoted(out, |out| write_date(out, days.value(row))),
         Cells::Timestamp(moments) => quoted(out, |out| write_timestamp(out, moments.value(row), None, b'T')),
         Cells::TimestampTz(moments) => quoted(out, |out| write_timestamp(out, moments.value(row), Some(zone), b'T')),
         Cells::Array(lists, items, _) => {

@@ -8,7 +8,7 @@ use bytes::{BufMut, BytesMut};
 use crate::array::write_array_text;
 use crate::datetime::{write_date, write_time, write_timestamp};
 use crate::interval::write_interval;
-use crate::number::{Digits, write_float4, write_float8};
+use crate::number::{Digits, write_decimal, write_float4, write_float8, write_padded};
 use crate::pg_type::is_record;
 use crate::row_json::write_json;
 use crate::{Cells, EncodeError, Zone};
@@ -20,12 +20,12 @@ pub fn write_text(out: &mut BytesMut, cells: &Cells, row: usize, zone: Zone) -> 
     match cells {
         Cells::Null => {}
         Cells::Bool(cells) => out.put_u8(if cells.value(row) { b't' } else { b'f' }),
-        Cells::Int2(cells) => print(out, cells.value(row)),
-        Cells::Int4(cells) => print(out, cells.value(row)),
-        Cells::Int8(cells) | Cells::Oid(cells) => print(out, cells.value(row)),
+        Cells::Int2(cells) => write_padded(out, cells.value(row).into(), 1),
+        Cells::Int4(cells) => write_padded(out, cells.value(row).into(), 1),
+        Cells::Int8(cells) | Cells::Oid(cells) => write_padded(out, cells.value(row), 1),
         Cells::Float4(cells) => write_float4(out, cells.value(row)),
         Cells::Float8(cells) => write_float8(out, cells.value(row)),
-        Cells::Numeric(cells) => Digits::new(&cells.value(row).to_string(), cells.scale()).write_text(out),
+        Cells::Numeric(cells) => write_decimal(out, cells.value(row), cells.scale()),
         Cells::AnyNumeric(cells) => cells[row].iter().for_each(|number| print(out, number)),
         Cells::LongNumeric(cells) => Digits::new(&cells.value(row).to_string(), cells.scale()).write_text(out),
         Cells::Text(cells) | Cells::Json(cells) | Cells::Jsonb(cells) | Cells::UuidText(cells) => {

@@ -166,6 +166,15 @@ impl Views {
         let catalog = self.inner.shard.catalog();
         let mut topics = Vec::new();
         for input in &shape.all_inputs {
+            // The entry that creates the table also creates its topic.
+            if let daybook_relation::Relation::Table { definition, .. } = &**input
+                && definition.own_topic.is_some()
+                && definition.created == crate::UNCOMMITTED
+                && view.topic.as_ref().is_none_or(|(topic, _)| *topic != definition.topic)
+            {
+                continue;
+            }
+
             topics.extend(
                 input
                     .topics(&catalog)

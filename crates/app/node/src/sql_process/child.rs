@@ -11,11 +11,13 @@ use axum::Router;
 use daybook_account::ProcessLimits;
 use daybook_auth::Access;
 use daybook_ipc::{Channel, Link, SharedCounters};
-use daybook_session::{STACK_BYTES, Sql, SqlOptions, SqlParts};
+use daybook_runtime::Sinks;
+use daybook_session::{STACK_BYTES, Sql, SqlError, SqlOptions, SqlParts};
 use daybook_settings::Settings;
 use daybook_shard::Storage;
 use daybook_shards::ShardClient;
-use daybook_sql_api::{Options, Server, subscribe};
+use daybook_sink::{SinkControl, SinkDefinition};
+use daybook_sql_api::{Options, Server, sink_wait, subscribe};
 use daybook_view::{ViewOptions, Views};
 use daybook_world::spawn_detached;
 use metrics_exporter_prometheus::PrometheusHandle;
@@ -27,9 +29,13 @@ use tokio::task::JoinSet;
 
 use super::messages::{Start, ToChild, ToNode, send_pages};
 use super::node_services::NodeClient;
+use super::sinks::{MemberSinks, declare};
 use super::{VIEWS_DIR, http};
+use crate::connector_settings::connector_policy;
 use crate::node::{install_metrics, keep_up_metrics};
 
+/// The temporary files of sinks, in the data directory.
+const SINKS_DIR: &str = "sink-scratch";
 /// More threads than cores: a long computation occupies one or two threads, and other queries must still be served.
 const THREADS: usize = 16;
 /// These threads run no statements, so that they can always serve connections.
@@ -49,6 +55,7 @@ struct Requests {
     runtime: Handle,
     metrics: PrometheusHandle,
     views: Views,
+    sinks: Option<Sinks>,
     access: Access,
     routes: Router,
     stop: watch::Sender<bool>,
@@ -126,12 +133,28 @@ async fn serve(
     report_views(views.clone(), Arc::clone(&link))?;
     scrub_views(views.clone(), settings);
 
+    let (policy, scratch) = (connector_policy(settings), settings.data.join(SINKS_DIR));
+    let start_sinks = || Sinks::start(shard.clone(), views.clone(), policy, scratch, daybook_sinks::KINDS);
+    let sinks = settings.node.run_sinks.then(start_sinks);
+    let control =
+        sinks.clone().map(|local| Arc::new(MemberSinks { local, shard: shard.clone(), node: node.clone() }) as _);
+
     // The node queues the audit records, so that a client cannot remove them by ending this process.
     let audit_link = Arc::clone(&link);
     let audit = move |event| audit_link.call(&ToNode::Audit(event)).unwrap_or_else(|error| node_lost(error));
     let access = Access::auditing_to(shard.clone(), start.access, audit);
     let options = sql_options(settings, start.memory_bytes_max);
-    let sql = Sql::new(SqlParts { shard, access: access.clone(), views: views.clone(), sources: Some(node), options });
+    let sql = Sql::new(SqlParts {
+        shard: shard.clone(),
+        access: access.clone(),
+        views: views.clone(),
+        sources: Some(node),
+        sinks: control,
+        options,
+    });
+    for sink in start.sinks.iter().filter(|_| sinks.is_some()) {
+        tokio::spawn(declare(sql.clone(), shard.clone(), SinkDefinition::parse(sink)?));
+    }
 
     let mut tls_tasks = JoinSet::new();
     let transport = daybook_member::client_transport(settings, &mut tls_tasks)?;
@@ -139,14 +162,26 @@ async fn serve(
     let mut stopped = stopping.clone();
     let server = tokio::spawn(server.run(async move { drop(stopped.wait_for(|stopped| *stopped).await) }));
 
-    let routes = subscribe::routes(sql, listener_options(settings), stopping.clone());
-    let requests = Requests { runtime: Handle::current(), metrics, views: views.clone(), access, routes, stop };
+    let routes =
+        subscribe::routes(sql.clone(), listener_options(settings), stopping.clone()).merge(sink_wait::routes(sql));
+    let requests = Requests {
+        runtime: Handle::current(),
+        metrics,
+        views: views.clone(),
+        sinks: sinks.clone(),
+        access,
+        routes,
+        stop,
+    };
     let closed = || node_lost(io::ErrorKind::UnexpectedEof.into());
     spawn_detached("node", move || link.serve("node", move |channel| requests.answer(channel), closed))?;
 
     drop(stopping.wait_for(|stopping| *stopping).await);
     if tokio::time::timeout(GRACE, server).await.is_err() {
         tracing::warn!("shutting down with queries still running");
+    }
+    if let Some(sinks) = sinks {
+        sinks.close().await;
     }
     views.close().await;
     Ok(())
@@ -155,7 +190,16 @@ async fn serve(
 impl Requests {
     fn answer(&self, mut channel: Channel) -> io::Result<()> {
         match channel.receive()? {
-            ToChild::Metrics => channel.send(&(self.metrics.render() + &crate::node_metrics::of_views(&self.views)))?,
+            ToChild::Metrics => {
+                let sinks = self.sinks.as_ref().and_then(|sinks| sinks.statuses().ok()).unwrap_or_default();
+                channel
+                    .send(&(self.metrics.render() + &crate::node_metrics::of_views_and_sinks(&self.views, &sinks)))?;
+            }
+            ToChild::VerifySink { name, repair } => {
+                let sinks =
+                    self.sinks.as_ref().ok_or_else(|| SqlError::unsupported("the leader was started without sinks"));
+                channel.send(&sinks.and_then(|sinks| self.runtime.block_on(sinks.verify(&name, repair))))?;
+            }
             ToChild::Dump(only) => {
                 let dump = self.runtime.block_on(self.views.dump(only.as_deref()));
                 channel.send(&dump.as_ref().map(|_| ()))?;
@@ -237,6 +281,7 @@ fn sql_options(settings: &Settings, process_bytes_max: u64) -> SqlOptions {
         memory_bytes_max: sql.memory_bytes_max.0.min(process_bytes_max / 8) as usize,
         statements_per_user_max: sql.statements_per_user_max as usize,
         subscriptions_per_user_max: sql.subscriptions_per_user_max as usize,
+        temporary_directory: settings.data.clone(),
         ..SqlOptions::default()
     }
 }

@@ -83,6 +83,23 @@ pub(super) fn array_of_binary(
     bytes: &[u8],
     time_zone: &str,
 ) -> Result<ScalarValue, SqlError> {
+    let items = binary_items(pg_type, bytes, |item| super::binary::decode(element, item, time_zone))?;
+    list(element, items, time_zone)
+}
+
+/// A binary array in which each number has its own scale.
+pub(super) fn any_numerics(bytes: &[u8]) -> Result<ScalarValue, SqlError> {
+    let items =
+        binary_items(&Type::NUMERIC_ARRAY, bytes, |item| super::decimal::any_numeric(super::Format::Binary, item))?;
+    let items: Vec<_> = items.into_iter().map(|item| item.unwrap_or(ScalarValue::LargeBinary(None))).collect();
+    Ok(ScalarValue::List(ScalarValue::new_list(&items, &NUMERIC, true)))
+}
+
+fn binary_items(
+    pg_type: &Type,
+    bytes: &[u8],
+    decode: impl Fn(&[u8]) -> Result<ScalarValue, SqlError>,
+) -> Result<Vec<Option<ScalarValue>>, SqlError> {
     let invalid = || invalid_binary(pg_type);
     let mut rest = bytes;
     let mut word = || -> Option<i32> {
@@ -93,7 +110,7 @@ pub(super) fn array_of_binary(
     let dimensions = word().ok_or_else(invalid)?;
     let (_has_null, _element_oid) = (word().ok_or_else(invalid)?, word().ok_or_else(invalid)?);
     if dimensions == 0 {
-        return list(element, Vec::new(), time_zone);
+        return Ok(Vec::new());
     }
     if dimensions != 1 {
         return Err(unsupported(pg_type));
@@ -110,11 +127,11 @@ pub(super) fn array_of_binary(
             Ok(size) => {
                 let (item, after) = rest.split_at_checked(size).ok_or_else(invalid)?;
                 rest = after;
-                Some(super::binary::decode(element, item, time_zone)?)
+                Some(decode(item)?)
             }
         });
     }
-    if rest.is_empty() { list(element, items, time_zone) } else { Err(invalid()) }
+    if rest.is_empty() { Ok(items) } else { Err(invalid()) }
 }
 
 fn list(element: &Type, mut items: Vec<Option<ScalarValue>>, time_zone: &str) -> Result<ScalarValue, SqlError> {

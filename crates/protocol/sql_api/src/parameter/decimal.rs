@@ -4,11 +4,26 @@ use datafusion::arrow::datatypes::DataType;
 use datafusion::scalar::ScalarValue;
 use daybook_session::SqlError;
 use daybook_text::sqlstate;
+use daybook_value::{Numeric, decimal_text};
+use postgres_types::Type;
 
 use super::OUT_OF_RANGE;
+use crate::data_row::Format;
 
 /// The number of decimal digits that always fit in 128 bits.
 const PRECISION_MAX: u8 = 38;
+
+/// Decodes a `numeric` of any size, including NaN and the infinities.
+pub(super) fn any_numeric(format: Format, bytes: &[u8]) -> Result<ScalarValue, SqlError> {
+    let text = match format {
+        Format::Text => super::utf8(bytes)?.trim().to_owned(),
+        Format::Binary => decimal_text(bytes).ok_or_else(|| super::invalid_binary(&Type::NUMERIC))?,
+    };
+
+    let number: Numeric = text.parse().map_err(|_| super::invalid_text(&Type::NUMERIC, &text))?;
+    let encoded = number.encode().map_err(|error| SqlError::new(error.sqlstate(), error.to_string()))?;
+    Ok(ScalarValue::LargeBinary(Some(encoded)))
+}
 
 /// Parses a decimal with the scale given by its text. An exponent is allowed.
 pub(super) fn parse_decimal(text: &str) -> Result<ScalarValue, SqlError> {

@@ -3,10 +3,32 @@
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, Field, IntervalUnit, TimeUnit};
-use datafusion::sql::sqlparser::ast::{ArrayElemTypeDef, DataType as SqlType, ExactNumberInfo, TimezoneInfo};
+use datafusion::sql::sqlparser::ast::{
+    ArrayElemTypeDef, CharacterLength, DataType as SqlType, ExactNumberInfo, TimezoneInfo,
+};
 use daybook_text::SqlError;
 
-use crate::definition::PG_TYPE_KEY;
+use crate::definition::{Column, PG_TYPE_KEY};
+
+impl Column {
+    /// Whether a cast to `sql` does nothing that an assignment to this column would not do.
+    pub fn has_type(&self, sql: &SqlType) -> bool {
+        modifier(sql).is_none()
+            && column_type(sql).is_ok_and(|(data_type, pg_type)| data_type == self.data_type && pg_type == self.pg_type)
+    }
+}
+
+pub(super) fn modifier(sql: &SqlType) -> Option<u32> {
+    match sql {
+        SqlType::Varchar(length) | SqlType::CharacterVarying(length) | SqlType::CharVarying(length) => match length {
+            Some(CharacterLength::IntegerLength { length, .. }) => u32::try_from(*length).ok(),
+            _ => None,
+        },
+        SqlType::Time(places, _) | SqlType::Timestamp(places, _) => u32::try_from((*places)?).ok(),
+        SqlType::Array(ArrayElemTypeDef::SquareBracket(element, _)) => modifier(element),
+        _ => None,
+    }
+}
 
 /// The Arrow type, and the PostgreSQL type if the Arrow type does not determine it.
 pub(super) fn column_type(sql: &SqlType) -> Result<(DataType, Option<&'static str>), SqlError> {
@@ -54,6 +76,8 @@ pub(super) fn column_type(sql: &SqlType) -> Result<(DataType, Option<&'static st
                 "float4" => plain(DataType::Float32),
                 "float8" => plain(DataType::Float64),
                 "timestamptz" => timestamp(Some("UTC")),
+                "serial" | "smallserial" | "bigserial" => Err(SqlError::unsupported("sequences are not supported")
+                    .with_hint("use uuid DEFAULT gen_random_uuid(), or let the client choose the key")),
                 _ => Err(unknown(sql)),
             }
         }

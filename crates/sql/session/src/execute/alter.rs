@@ -26,6 +26,7 @@ impl Session {
             return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is a {}", found.kind)));
         }
 
+        refuse_system_name(name)?;
         let name = name.clone();
         let change = match alter.action.clone() {
             AlterAction::Rename { to } => refuse_system_name(&to).map(|()| Change::Rename { name, to })?,
@@ -38,6 +39,11 @@ impl Session {
                 Change::AddColumn { name, definition }
             }
             AlterAction::CreateIndex { if_not_exists, index, columns } => {
+                // Tools such as pandas create indexes on the tables that they write.
+                if found.kind == DefinitionKind::Table && super::write::has_own_topic(&found.text) {
+                    return skip_if(true, tag, SqlError::unsupported("a table is indexed only by its primary key"));
+                }
+
                 refuse_index_without_result(&found)?;
                 let index = index.unwrap_or_else(|| format!("{name}_{}_idx", columns.join("_")));
                 if self.draft().view_of_index(&index).is_some() {

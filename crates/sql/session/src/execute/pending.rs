@@ -17,6 +17,7 @@ use daybook_types::{Lsn, RulesVersion, TimestampMs};
 pub(crate) use daybook_view::UNCOMMITTED;
 use daybook_view::{Draft, DraftError};
 
+use super::write::RowChanges;
 use crate::TransactionState;
 use crate::define_error::refusal;
 use crate::session::Session;
@@ -37,6 +38,7 @@ pub(crate) enum Change {
     SetOptions { name: String, options: BTreeMap<String, Option<String>> },
     CreateIndex { name: String, index: String, columns: Vec<String> },
     DropIndex { name: String, index: String },
+    Truncate { name: String },
 }
 
 /// The names of the definitions that a change dropped.
@@ -52,6 +54,7 @@ impl Change {
             Self::AddColumn { name, definition } => draft.add_column(name, definition)?,
             Self::SetOptions { name, options } => draft.set_options(name, options)?,
             Self::CreateIndex { name, index, columns } => draft.create_index(name, index, columns)?,
+            Self::Truncate { name } => draft.truncate(name)?,
             Self::DropIndex { name, index } => draft.drop_index(name, index)?,
         }
         Ok(vec![])
@@ -69,13 +72,17 @@ pub(crate) struct Pending {
 impl Session {
     /// Proposes the change, or keeps it for COMMIT if a transaction is open.
     pub(super) async fn change(&mut self, change: Change) -> Result<Outcome, SqlError> {
+        let drops_rows = matches!(&change, Change::Drop(drop) if self.may_drop_topics(drop));
+        if drops_rows {
+            self.check_modes()?;
+        }
         if self.transaction.state != TransactionState::Idle {
             return self.defer(change);
         }
 
         let applied = match change {
             Change::Create(create) => self.propose_until_stage(create).await?.map(without_names),
-            Change::Drop(drop) => self.propose_until_stage(drop).await?,
+            Change::Drop(drop) if !drops_rows => self.propose_until_stage(drop).await?,
             other => {
                 let (outcome, pending) = (self.defer(other)?, self.take_pending(0));
                 return self.commit_pending(pending).await.map(|()| outcome);
@@ -134,12 +141,23 @@ impl Session {
 
     /// Writes the changes of a transaction that has ended. If they replace materialized views, these are built first.
     pub(super) async fn commit_pending(&mut self, pending: Vec<Pending>) -> Result<(), SqlError> {
-        let Some(mut draft) = pending.last().map(|last| last.draft.clone()) else { return Ok(()) };
+        self.commit_changes(pending, RowChanges::default()).await
+    }
+
+    /// The same, together with its rows.
+    pub(super) async fn commit_changes(&mut self, pending: Vec<Pending>, mut rows: RowChanges) -> Result<(), SqlError> {
+        let Some(mut draft) = pending.last().map(|last| last.draft.clone()) else {
+            return self.commit_rows(rows, None).await;
+        };
         draft.finish().map_err(|error| self.draft_error(error))?;
         let mut expected = self.validate(&pending, &draft)?;
 
         let (replacements, mut building) = (draft.replacements(), None);
-        if !replacements.is_empty() {
+        self.add_topic_changes(&draft, &mut rows)?;
+        if rows.replaces_topics() {
+            // Their input exists only after the commit, so they are built then.
+            self.refuse_loss(&replacements).await?;
+        } else if !replacements.is_empty() {
             let building = building.insert(self.build(replacements).await?);
             expected = self.validate(&pending, &draft)?;
             expected.extend(building.expected());
@@ -148,6 +166,12 @@ impl Session {
 
         let command =
             ChangeDefinitions { expected: expected.into_iter().collect(), changes: draft.changes().cloned().collect() };
+        if !rows.is_empty() {
+            self.commit_rows(rows, Some(command)).await?;
+            building.iter_mut().for_each(|building| building.replacements.clear());
+            return Ok(());
+        }
+
         let applied = match building {
             Some(_) => Some(self.propose(command).await?),
             None => self.propose_until_stage(command).await?,
@@ -215,7 +239,7 @@ impl Session {
                 | Change::SetOptions { name, .. }
                 | Change::CreateIndex { name, .. }
                 | Change::DropIndex { name, .. } => authorize(Operation::Alter, name)?,
-                Change::Drop(_) => {}
+                Change::Drop(_) | Change::Truncate { .. } => {}
             }
         }
         Ok(())

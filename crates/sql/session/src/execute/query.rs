@@ -51,6 +51,13 @@ impl Session {
         query: &QueryStatement,
         parameters: &[ScalarValue],
     ) -> Result<Answer, SqlError> {
+        if !query.query.locks.is_empty() {
+            let warning = SqlError::new(sqlstate::WARNING, "FOR UPDATE and FOR SHARE do not lock rows");
+            self.at
+                .notices
+                .push(warning.with_hint("update the rows, so that a concurrent change of them is a conflict"));
+        }
+
         let (schema, rows) = self.rows(kind, query, parameters).await?;
         Ok(Answer::Rows { schema, rows, tag: RowsTag::Select })
     }
@@ -62,7 +69,7 @@ impl Session {
         parameters: &[ScalarValue],
     ) -> Result<Answer, SqlError> {
         let (schema, rows) = self.rows(kind, &copy.query, parameters).await?;
-        Ok(Answer::CopyOut { schema, rows, format: copy.format })
+        Ok(Answer::CopyOut { schema, rows, format: copy.format.clone() })
     }
 
     /// The plan of `query`, which is (a part of) the statement `kind`.
@@ -78,6 +85,7 @@ impl Session {
             return Ok(planned);
         }
         let context = self.context().with_timeout(self.settings.statement_timeout());
+        let context = self.transaction.now_ms.map(|now_ms| context.with_now(now_ms)).unwrap_or(context);
         let names = Arc::new(self.names());
         let planned = Arc::new(plan(&context, &names, query, given)?);
         if planned.keep {
@@ -218,6 +226,7 @@ impl Session {
                 None => find(&self.shared.shard, &planned.uses, wanted, wait_limit, attempt).await?,
             };
             self.at.set(cut.clone());
+            self.at.is_as_of.store(is_as_of, std::sync::atomic::Ordering::Relaxed);
             let skipped = self.settings.skips_errors().then(|| notices.clone());
             match positioned(context, skipped, planned, parameters, cut.lsn).await {
                 Err(error) if matches!(error.sqlstate, NOT_YET | PASSED) => {

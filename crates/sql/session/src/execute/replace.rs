@@ -50,7 +50,7 @@ impl Session {
         Ok(building)
     }
 
-    async fn refuse_loss(&mut self, replacements: &[Replacement]) -> Result<(), SqlError> {
+    pub(super) async fn refuse_loss(&mut self, replacements: &[Replacement]) -> Result<(), SqlError> {
         for name in replacements.iter().filter_map(|replacement| replacement.discards.as_ref()) {
             let is_allowed = self.settings.allows_data_loss();
             if is_allowed && self.privileges.identity.allows(Operation::Delete, Resource::view(name)) {
@@ -114,11 +114,17 @@ impl Session {
     }
 
     pub(super) fn sees_view(&self, name: &str) -> bool {
-        self.privileges.identity.allows(Operation::Describe, Resource::view(name))
+        let definitions = self.definitions();
+        let resource =
+            definitions.get(name).map_or(Resource::view(name), |found| crate::privileges::resource_of(found));
+        self.privileges.identity.allows(Operation::Describe, resource)
     }
 
     pub(super) fn view_in_message(&self, name: &str) -> String {
-        if self.sees_view(name) { format!("view \"{name}\"") } else { "a view of another user".to_owned() }
+        let is_sink =
+            self.definitions().get(name).is_some_and(|found| found.kind == daybook_shards::DefinitionKind::Sink);
+        let kind = if is_sink { "sink" } else { "view" };
+        if self.sees_view(name) { format!("{kind} \"{name}\"") } else { format!("a {kind} of another user") }
     }
 }
 

@@ -1,10 +1,14 @@
-//! `COPY (query) TO STDOUT` and `COPY name [(columns)] TO STDOUT`.
+//! `COPY (query) TO STDOUT`, and `COPY name [(columns)] TO STDOUT | FROM STDIN`.
+
+use std::collections::BTreeMap;
 
 use daybook_query::SqlError;
-use daybook_text::{Token, TokenCursor, sqlstate};
+use daybook_text::{Token, TokenCursor};
 
+use super::Kind;
 use super::query::QueryStatement;
-use crate::CopyFormat;
+use super::write::{ConflictAction, InsertSource, OnConflict, Write, WriteAction, column_names};
+use crate::{CopyFormat, CopyLines, CsvQuoting};
 
 /// Rows to be written out.
 #[derive(Debug)]
@@ -13,111 +17,123 @@ pub(crate) struct CopyOut {
     pub format: CopyFormat,
 }
 
-impl CopyOut {
-    pub fn parse(mut words: TokenCursor<'_>) -> Result<Self, SqlError> {
-        words.expect("COPY")?;
-        let query = if words.peek().is_some_and(|word| word.token == Token::LParen) {
-            let (text, shift) = words.parenthesized()?;
-            let before = words.text[..shift].chars().count();
-            QueryStatement::from_text(text).map_err(|error| error.moved_by(before))?
-        } else {
-            let start = words.byte();
-            words.dotted()?;
-            let name = words.text[start..words.byte()].trim();
-            let columns = if words.peek().is_some_and(|word| word.token == Token::LParen) {
-                words.parenthesized()?.0
-            } else {
-                "*"
-            };
-            QueryStatement::from_text(&format!("SELECT {columns} FROM {name}"))?
-        };
-        if words.sees(&["FROM"]) {
-            return Err(SqlError::new(sqlstate::READ_ONLY_SQL_TRANSACTION, "COPY … FROM: tables are read-only")
-                .with_hint("write to the topic with a Kafka client"));
-        }
-        words.expect("TO")?;
-        words.expect("STDOUT")?;
-        let format = format(&mut words)?;
-        words.expect_end()?;
-        Ok(Self { query, format })
+/// The options that are not used yet.
+struct Options(BTreeMap<String, String>);
+
+pub(super) fn parse(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
+    words.expect("COPY")?;
+    if words.peek().is_some_and(|word| word.token == Token::LParen) {
+        let (text, shift) = words.parenthesized()?;
+        let before = words.text[..shift].chars().count();
+        return copy_out(QueryStatement::from_text(text).map_err(|error| error.moved_by(before))?, words);
     }
+
+    let (start, table) = (words.byte(), words.qualified_name()?);
+    let (name, columns) = (&words.text[start..words.byte()], column_names(&mut words));
+    if !words.accept(&["FROM"]) {
+        let columns =
+            columns.map(|names| names.iter().map(|name| daybook_text::quoted(name)).collect::<Vec<_>>().join(", "));
+        return copy_out(
+            QueryStatement::from_text(&format!("SELECT {} FROM {name}", columns.as_deref().unwrap_or("*")))?,
+            words,
+        );
+    }
+
+    let mut options = Options::parse(words, "STDIN")?;
+    let action = match options.choice("on_conflict", &["error", "ignore", "replace"])? {
+        "ignore" => ConflictAction::Ignore,
+        "replace" => ConflictAction::Replace,
+        _ => ConflictAction::Fail,
+    };
+    let conflict = OnConflict { action, ..OnConflict::default() };
+    let write = Write::new(table, WriteAction::Insert { columns, source: InsertSource::Copy, conflict });
+    Ok(Kind::CopyIn(Box::new(write), options.into_format()?))
 }
 
-fn format(words: &mut TokenCursor<'_>) -> Result<CopyFormat, SqlError> {
-    words.accept(&["WITH"]);
-    let mut options = Options { csv: false, binary: false, header: false, delimiter: None };
-    if words.accept_token(&Token::LParen) {
-        loop {
-            options.take(words)?;
-            if !words.accept_token(&Token::Comma) {
-                break;
-            }
-        }
-        words.expect_token(&Token::RParen)?;
-    } else {
-        // The older way: WITH CSV HEADER.
-        while !words.is_end() {
-            options.take(words)?;
-        }
-    }
-    match options {
-        Options { binary: true, csv: false, header: false, delimiter: None } => Ok(CopyFormat::Binary),
-        Options { binary: true, .. } => Err(SqlError::syntax("FORMAT binary cannot be combined with other options")),
-        Options { csv: true, header, delimiter, .. } => {
-            Ok(CopyFormat::Csv { header, delimiter: delimiter.unwrap_or(b',') })
-        }
-        Options { header: false, delimiter: None | Some(b'\t'), .. } => Ok(CopyFormat::Text),
-        _ => Err(SqlError::unsupported("a header or another delimiter needs FORMAT csv")),
-    }
-}
-
-struct Options {
-    csv: bool,
-    binary: bool,
-    header: bool,
-    delimiter: Option<u8>,
+fn copy_out(query: QueryStatement, mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
+    words.expect("TO")?;
+    Ok(Kind::Copy(CopyOut { query, format: Options::parse(words, "STDOUT")?.into_format()? }))
 }
 
 impl Options {
-    fn take(&mut self, words: &mut TokenCursor<'_>) -> Result<(), SqlError> {
-        let start = words.byte();
-        let name = words.identifier()?;
-        match name.as_str() {
-            "format" => match words.value()?.to_ascii_lowercase().as_str() {
-                "csv" => self.csv = true,
-                "binary" => self.binary = true,
-                "text" => self.csv = false,
-                other => {
-                    let error = SqlError::unsupported(format!("COPY does not support the format \"{other}\""));
-                    return Err(error
-                        .with_hint("the supported formats are text, csv and binary")
-                        .at_byte(words.text, start));
+    /// Reads `(FORMAT csv, HEADER)`, or the older `CSV HEADER`.
+    fn parse(mut words: TokenCursor<'_>, stream: &str) -> Result<Self, SqlError> {
+        words.expect(stream).map_err(|error| error.with_hint("the server does not open files; use \\copy in psql"))?;
+        words.accept(&["WITH"]);
+
+        let (is_list, mut options) = (words.accept_token(&Token::LParen), BTreeMap::new());
+        while if is_list { options.is_empty() || words.accept_token(&Token::Comma) } else { !words.is_end() } {
+            let name = words.identifier()?;
+            words.accept(&["AS"]);
+            let (name, value) = match &*name {
+                "csv" | "binary" => ("format".to_owned(), name),
+                "header" | "freeze" => {
+                    (name, is_list.then(|| words.value().ok()).flatten().unwrap_or("true".to_owned()))
                 }
-            },
-            "csv" => self.csv = true,
-            "binary" => self.binary = true,
-            "header" => {
-                self.header = !(words.accept(&["FALSE"]) || words.accept(&["OFF"])) && {
-                    let _ = words.accept_any(&["TRUE", "ON"]);
-                    true
+                "delimiters" => ("delimiter".to_owned(), words.value()?),
+                "format" | "delimiter" | "null" | "quote" | "escape" | "encoding" | "on_conflict" => {
+                    (name, words.value()?)
                 }
-            }
-            "delimiter" | "delimiters" => {
-                words.accept(&["AS"]);
-                match words.value()?.as_bytes() {
-                    [byte] => self.delimiter = Some(*byte),
-                    _ => {
-                        return Err(SqlError::invalid_parameter("the delimiter must be a single byte")
-                            .at_byte(words.text, start));
-                    }
-                }
-            }
-            "encoding" => drop(words.value()?),
-            other => {
-                let error = SqlError::unsupported(format!("COPY does not support the option \"{other}\""));
-                return Err(error.with_hint("the options are FORMAT, HEADER and DELIMITER").at_byte(words.text, start));
+                other => return Err(unsupported(other)),
+            };
+            if options.insert(name, value).is_some() {
+                return Err(SqlError::syntax("conflicting or redundant options"));
             }
         }
-        Ok(())
+
+        if is_list {
+            words.expect_token(&Token::RParen)?;
+        }
+        words.expect_end().map(|()| Self(options))
     }
+
+    fn into_format(mut self) -> Result<CopyFormat, SqlError> {
+        self.0.remove("freeze");
+        self.choice("encoding", &["utf8", "utf-8", "unicode"])?;
+        let format = match self.choice("format", &["text", "csv", "binary"])? {
+            "binary" => CopyFormat::Binary,
+            name => CopyFormat::Lines(self.lines(name == "csv")?),
+        };
+        self.0.keys().next().map_or(Ok(format), |name| Err(unsupported(name)))
+    }
+
+    fn lines(&mut self, is_csv: bool) -> Result<CopyLines, SqlError> {
+        let header = matches!(self.choice("header", &["false", "off", "0", "true", "on", "1"])?, "true" | "on" | "1");
+        let delimiter = self.byte("delimiter", if is_csv { b',' } else { b'\t' })?;
+        let null = self.0.remove("null").unwrap_or(if is_csv { "" } else { "\\N" }.to_owned());
+        let quote = is_csv.then(|| self.byte("quote", b'"')).transpose()?;
+        let csv =
+            quote.map(|quote| self.byte("escape", quote).map(|escape| CsvQuoting { quote, escape })).transpose()?;
+
+        let is_special = |byte: u8| matches!(byte, b'\n' | b'\r') || Some(byte) == quote;
+        let is_escape = !is_csv && matches!(delimiter, b'\\' | b'.' | b'a'..=b'z' | b'0'..=b'9');
+        if is_escape || is_special(delimiter) || null.bytes().any(|byte| is_special(byte) || byte == delimiter) {
+            return Err(SqlError::invalid_parameter("with this DELIMITER, QUOTE and NULL, a line would be ambiguous"));
+        }
+        Ok(CopyLines { header, delimiter, null, csv })
+    }
+
+    /// The first of `choices` is the default.
+    fn choice(&mut self, name: &str, choices: &[&'static str]) -> Result<&'static str, SqlError> {
+        let Some(value) = self.0.remove(name) else { return Ok(choices[0]) };
+        choices.iter().copied().find(|choice| choice.eq_ignore_ascii_case(&value)).ok_or_else(|| {
+            SqlError::unsupported(format!("COPY does not support the {name} \"{value}\""))
+                .with_hint(format!("use one of: {}", choices.join(", ")))
+        })
+    }
+
+    fn byte(&mut self, name: &str, default: u8) -> Result<u8, SqlError> {
+        match self.0.remove(name).as_deref().map(str::as_bytes) {
+            None => Ok(default),
+            Some([byte]) if !matches!(byte, b'\n' | b'\r') => Ok(*byte),
+            Some(_) => {
+                Err(SqlError::invalid_parameter(format!("the {name} must be a single byte, and not a line break")))
+            }
+        }
+    }
+}
+
+fn unsupported(option: &str) -> SqlError {
+    SqlError::unsupported(format!("this COPY does not support the option \"{option}\""))
+        .with_hint("text and csv have HEADER, DELIMITER and NULL, and csv also has QUOTE and ESCAPE")
 }

@@ -71,18 +71,13 @@ fn syntax_errors_have_positions() {
 }
 
 #[test]
-fn writes_are_refused_with_a_hint() {
-    for text in
-        ["INSERT INTO t VALUES (1)", "UPDATE t SET a = 1", "DELETE FROM t", "TRUNCATE t", "MERGE INTO t USING u"]
-    {
-        let error = error(text);
-        assert_eq!(error.sqlstate, "25006", "{text}");
-        assert!(error.hint.is_some_and(|hint| hint.contains("write to the topic")), "{text}");
-    }
-    assert_eq!(error("COPY t FROM STDIN").sqlstate, "25006");
-    for text in
-        ["CREATE TABLE t (a INT)", "CREATE TABLE t AS SELECT 1", "CREATE UNIQUE INDEX ON t (a)", "ALTER TABLE t DROP b"]
-    {
+fn unsupported_statements_have_a_hint() {
+    for text in [
+        "MERGE INTO t USING u",
+        "COPY t FROM STDIN (ENCODING 'latin1')",
+        "CREATE UNIQUE INDEX ON t (a)",
+        "ALTER TABLE t DROP b",
+    ] {
         let error = error(text);
         assert_eq!(error.sqlstate, "0A000", "{text}");
         assert!(error.hint.is_some(), "{text}");
@@ -131,8 +126,11 @@ fn settings_transactions_cursors_and_copies() {
         }
     }
     for (text, wanted) in [
-        ("BEGIN ISOLATION LEVEL SERIALIZABLE, READ ONLY", TransactionStatement::Begin),
-        ("START TRANSACTION", TransactionStatement::Begin),
+        (
+            "BEGIN ISOLATION LEVEL SERIALIZABLE, READ ONLY",
+            TransactionStatement::Begin(super::Modes { is_read_only: Some(true), is_serializable: Some(true) }),
+        ),
+        ("START TRANSACTION", TransactionStatement::Begin(Default::default())),
         ("COMMIT AND CHAIN", TransactionStatement::Commit { chain: true }),
         ("ROLLBACK TO SAVEPOINT a", TransactionStatement::RollbackTo("a".to_owned())),
     ] {
@@ -148,10 +146,15 @@ fn settings_transactions_cursors_and_copies() {
     assert_eq!(fetch("FETCH c"), ("c".to_owned(), super::Count::Rows(1)));
     assert_eq!(fetch("FETCH FORWARD 5 FROM \"C\""), ("C".to_owned(), super::Count::Rows(5)));
     assert_eq!(fetch("FETCH ALL IN c"), ("c".to_owned(), super::Count::All));
+
+    let lines = |header, delimiter, null: &str, csv| {
+        CopyFormat::Lines(crate::CopyLines { header, delimiter, null: null.into(), csv })
+    };
+    let csv = Some(crate::CsvQuoting { quote: b'"', escape: b'"' });
     for (text, wanted) in [
-        ("COPY (SELECT 1) TO STDOUT", CopyFormat::Text),
-        ("COPY t (a, b) TO STDOUT (FORMAT csv, HEADER)", CopyFormat::Csv { header: true, delimiter: b',' }),
-        ("COPY t TO STDOUT WITH CSV DELIMITER ';'", CopyFormat::Csv { header: false, delimiter: b';' }),
+        ("COPY (SELECT 1) TO STDOUT", lines(false, b'\t', "\\N", None)),
+        ("COPY t (a, b) TO STDOUT (FORMAT csv, HEADER)", lines(true, b',', "", csv)),
+        ("COPY t TO STDOUT WITH CSV DELIMITER ';'", lines(false, b';', "", csv)),
     ] {
         match &*one(text).kind {
             Kind::Copy(copy) => assert_eq!(copy.format, wanted, "{text}"),

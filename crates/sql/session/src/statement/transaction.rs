@@ -6,9 +6,17 @@ use daybook_text::TokenCursor;
 /// A statement about the session's transaction: a snapshot at one LSN.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum TransactionStatement {
-    Begin,
-    Commit { chain: bool },
-    Rollback { chain: bool },
+    Begin(Modes),
+    /// `SET TRANSACTION`.
+    Set(Modes),
+    /// `SET SESSION CHARACTERISTICS AS TRANSACTION`.
+    SetDefault(Modes),
+    Commit {
+        chain: bool,
+    },
+    Rollback {
+        chain: bool,
+    },
     Savepoint(String),
     Release(String),
     RollbackTo(String),
@@ -25,7 +33,7 @@ impl TransactionStatement {
         }
         if words.accept_any(&["BEGIN", "START"]) {
             let _ = words.accept_any(&["TRANSACTION", "WORK"]);
-            return begin(words);
+            return Modes::parse(words).map(Self::Begin);
         }
         let commits = words.accept_any(&["COMMIT", "END"]);
         if !commits {
@@ -48,27 +56,27 @@ impl TransactionStatement {
     }
 }
 
-/// All transaction modes are accepted: every transaction reads one snapshot, which satisfies any isolation level.
-fn begin(mut words: TokenCursor<'_>) -> Result<TransactionStatement, SqlError> {
-    while let Some(word) = words.peek() {
-        let known = [
-            "ISOLATION",
-            "LEVEL",
-            "SERIALIZABLE",
-            "REPEATABLE",
-            "READ",
-            "COMMITTED",
-            "UNCOMMITTED",
-            "WRITE",
-            "ONLY",
-            "DEFERRABLE",
-            "NOT",
-            ",",
-        ];
-        if !known.contains(&word.token.to_string().to_ascii_uppercase().as_str()) {
-            return Err(words.unexpected("ISOLATION LEVEL, READ ONLY or READ WRITE"));
+/// The modes that matter for writes. `None` means the default of the session.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Modes {
+    pub is_read_only: Option<bool>,
+    pub is_serializable: Option<bool>,
+}
+
+impl Modes {
+    pub fn parse(mut words: TokenCursor<'_>) -> Result<Self, SqlError> {
+        let mut modes = Self::default();
+        while let Some(word) = words.peek() {
+            match word.token.to_string().to_ascii_uppercase().as_str() {
+                "ONLY" => modes.is_read_only = Some(true),
+                "WRITE" => modes.is_read_only = Some(false),
+                "SERIALIZABLE" => modes.is_serializable = Some(true),
+                "REPEATABLE" | "COMMITTED" | "UNCOMMITTED" => modes.is_serializable = Some(false),
+                "ISOLATION" | "LEVEL" | "READ" | "DEFERRABLE" | "NOT" | "," => {}
+                _ => return Err(words.unexpected("ISOLATION LEVEL, READ ONLY or READ WRITE")),
+            }
+            words.advance();
         }
-        words.advance();
+        Ok(modes)
     }
-    Ok(TransactionStatement::Begin)
 }

@@ -107,7 +107,9 @@ async fn columns_keep_the_names_and_types_clients_expect() {
 async fn copies_are_rows_with_a_format() {
     let (_node, _topic, mut client) = Node::with_orders().await;
     match client.answer("COPY (SELECT id FROM orders) TO STDOUT (FORMAT csv, HEADER)", &[]).await.unwrap() {
-        Answer::CopyOut { format, .. } => assert_eq!(format, CopyFormat::Csv { header: true, delimiter: b',' }),
+        Answer::CopyOut { format, .. } => {
+            assert!(matches!(format, CopyFormat::Lines(lines) if lines.header && lines.csv.is_some()))
+        }
         other => panic!("{other:?}"),
     }
     let mut rows = client.rows("COPY orders (id, customer) TO STDOUT").await;
@@ -124,7 +126,7 @@ async fn mistakes_have_codes_places_and_hints() {
         ("SELECT 1 / 0", "22012", None),
         ("CREATE MATERIALIZED VIEW v AS SELECT 1 / 0.0 AS a FROM orders WHERE customer = 'absent'", "22012", None),
         ("SUBSCRIBE (SELECT 1 / 0.0 AS a FROM spend WHERE n = 99)", "22012", None),
-        ("INSERT INTO orders VALUES (1)", "25006", Some(1)),
+        ("INSERT INTO orders VALUES (1)", "23505", None),
         ("SELECT * FROM events('nothing')", "42P01", None),
     ] {
         let error = client.error(text).await;

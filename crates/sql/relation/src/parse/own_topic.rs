@@ -1,0 +1,89 @@
+//! The clauses for tables that SQL writes to: the options of the topic, defaults and constraints.
+
+use std::collections::BTreeMap;
+
+use daybook_text::{SqlError, Token, TokenCursor, is_keyword};
+
+use crate::definition::OwnTopic;
+
+/// The commit of a transaction names each partition of its topics.
+const PARTITIONS_MAX: i32 = 1000;
+/// Leaves room for a number within the limit of Kafka.
+const DERIVED_NAME_BYTES_MAX: usize = 240;
+const AFTER_DEFAULT: [&str; 9] =
+    ["NOT", "NULL", "PRIMARY", "CONSTRAINT", "CHECK", "UNIQUE", "REFERENCES", "FROM", "PATH"];
+
+/// Reads the optional `WITH (…)`, and returns the name of the topic too.
+pub(super) fn read(cursor: &mut TokenCursor<'_>, table: &str) -> Result<(String, Option<Box<OwnTopic>>), SqlError> {
+    let (at, mut configs) = (cursor.position(), BTreeMap::new());
+    if cursor.accept(&["WITH"]) {
+        cursor.expect_token(&Token::LParen)?;
+        while configs.is_empty() || cursor.accept_token(&Token::Comma) {
+            let name = cursor.dotted()?;
+            cursor.expect_token(&Token::Eq)?;
+            configs.insert(name, cursor.value()?);
+        }
+        cursor.expect_token(&Token::RParen)?;
+    }
+
+    let Ok(partitions @ 1..=PARTITIONS_MAX) = configs.remove("partitions").map_or(Ok(1), |count| count.parse()) else {
+        return Err(
+            SqlError::invalid_parameter(format!("partitions must be a number from 1 to {PARTITIONS_MAX}")).at(at)
+        );
+    };
+
+    let legal = |c: char| if c.is_ascii_alphanumeric() || matches!(c, '.' | '-') { c } else { '_' };
+    let named = configs.remove("topic");
+    let topic = OwnTopic { is_named: named.is_some(), partitions, configs };
+    let name = named.unwrap_or_else(|| table.chars().map(legal).take(DERIVED_NAME_BYTES_MAX).collect());
+    Ok((name, Some(Box::new(topic))))
+}
+
+/// Reads the text of the expression after `DEFAULT`.
+pub(super) fn default(cursor: &mut TokenCursor<'_>) -> Result<String, SqlError> {
+    let (start, mut end, mut depth) = (cursor.byte(), None, 0_usize);
+    while let Some(word) = cursor.peek() {
+        let is_any = |keywords: &[&str]| keywords.iter().any(|keyword| is_keyword(&word.token, keyword));
+        match word.token {
+            Token::Comma | Token::RParen | Token::RBracket if depth == 0 => break,
+            Token::LParen | Token::LBracket => depth += 1,
+            Token::RParen | Token::RBracket => depth -= 1,
+            _ if depth == 0 && end.is_some() && is_any(&AFTER_DEFAULT) => break,
+            // It would run with the rights of the user who inserts.
+            _ if is_any(&["SELECT", "TABLE"]) || matches!(word.token, Token::Placeholder(_)) => {
+                return Err(
+                    SqlError::unsupported("DEFAULT cannot have a subquery or a parameter").at(cursor.position())
+                );
+            }
+            _ => {}
+        }
+        end = cursor.advance().map(|word| word.end);
+    }
+    Ok(cursor.text[start..end.ok_or_else(|| cursor.unexpected("an expression"))?].to_owned())
+}
+
+/// Skips the name of a constraint in the list of columns, and refuses the kinds that are not enforced.
+pub(super) fn table_constraint(cursor: &mut TokenCursor<'_>) -> Result<(), SqlError> {
+    // These words are also valid names of columns.
+    let mut kind = cursor.clone();
+    if kind.accept(&["CONSTRAINT"]) {
+        kind.advance();
+    }
+
+    let is_known =
+        kind.accept_any(&["CHECK", "UNIQUE"]) || kind.accept_any(&["PRIMARY", "FOREIGN"]) && kind.accept(&["KEY"]);
+    if is_known && kind.accept_token(&Token::LParen) { column_constraint(cursor) } else { Ok(()) }
+}
+
+/// The same after the type of a column.
+pub(super) fn column_constraint(cursor: &mut TokenCursor<'_>) -> Result<(), SqlError> {
+    if cursor.accept(&["CONSTRAINT"]) {
+        cursor.identifier()?;
+    }
+
+    let kinds = ["CHECK", "UNIQUE", "REFERENCES", "FOREIGN", "GENERATED"];
+    let Some(kind) = kinds.into_iter().find(|kind| cursor.sees(&[kind])) else { return Ok(()) };
+    Err(SqlError::unsupported(format!("{kind} is not supported in CREATE TABLE"))
+        .with_hint("a table can have NOT NULL, DEFAULT and a PRIMARY KEY")
+        .at(cursor.position()))
+}

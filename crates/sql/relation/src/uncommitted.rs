@@ -1,0 +1,19 @@
+//! The records that an open SQL transaction has written, which only its own scans see.
+
+use std::fmt::Debug;
+
+use daybook_record::Record;
+use daybook_text::SqlError;
+use daybook_types::{Offset, PartitionId};
+
+/// Records that are not in the log are decoded with offsets from here on, as if they followed all others.
+pub const UNCOMMITTED_OFFSET: Offset = Offset(1 << 62);
+
+/// The uncommitted records of one topic.
+pub trait Uncommitted: Debug + Send + Sync {
+    /// Whether the transaction has created or truncated the topic.
+    fn hides_log(&self) -> bool;
+
+    /// The records of a batch, with offsets from 0. `None` after the last batch. Blocks.
+    fn batch(&self, number: usize) -> Option<Result<(PartitionId, Vec<Record>), SqlError>>;
+}

@@ -1,0 +1,185 @@
+//! Statements that write rows (`docs/writing.md`). Each runs in a transaction, which is implicit unless BEGIN came first.
+
+mod commit;
+mod copy_in;
+mod create_table;
+mod plan;
+mod rows;
+mod written_rows;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use datafusion::scalar::ScalarValue;
+use daybook_auth::{Operation, Resource};
+use daybook_relation::Relation;
+use daybook_shards::{Cut, DefinitionKind};
+use daybook_text::sqlstate;
+use daybook_types::RulesVersion;
+use daybook_write::{Table, Writes};
+
+pub(super) use self::commit::RowChanges;
+pub use self::copy_in::CopyIn;
+pub(super) use self::create_table::has_own_topic;
+pub(crate) use self::plan::WritePlan;
+pub(crate) use self::written_rows::{WrittenRows, written_relation};
+use super::done;
+use super::pending::Change;
+use crate::define_error::refusal;
+use crate::names::Uses;
+use crate::position::{WaitLimit, find};
+use crate::session::Session;
+use crate::statement::Modes;
+use crate::statement::write::{Modification, TableName, Write, WriteAction};
+use crate::{Answer, SqlError, TransactionState};
+
+/// The longest pause before a statement runs again after a conflict.
+const BACKOFF_MS_MAX: u64 = 32;
+
+#[derive(Clone, Copy)]
+pub(super) enum Work<'a> {
+    Rows(&'a Write, &'a [ScalarValue]),
+    Truncate(&'a [TableName]),
+    CreateTable(&'a str),
+}
+
+impl Session {
+    /// A statement that is a transaction by itself runs again after a conflict, because the client has seen none of it.
+    pub(super) async fn write(&mut self, work: Work<'_>) -> Result<Answer, SqlError> {
+        let (is_first, started) = (self.transaction.state == TransactionState::Idle, Instant::now());
+        let mut backoff_ms = 1;
+        loop {
+            match self.write_once(work).await {
+                Err(error)
+                    if is_first
+                        && error.sqlstate == sqlstate::SERIALIZATION_FAILURE
+                        && started.elapsed() < self.settings.wait() => {}
+                result => return result,
+            }
+
+            self.end(false);
+            tokio::time::sleep(Duration::from_millis(uuid::Uuid::new_v4().as_u64_pair().1 % backoff_ms)).await;
+            backoff_ms = BACKOFF_MS_MAX.min(backoff_ms * 2);
+        }
+    }
+
+    async fn write_once(&mut self, work: Work<'_>) -> Result<Answer, SqlError> {
+        self.begin_write()?;
+        let answer = match work {
+            Work::Rows(write, parameters) => self.write_rows(write, parameters).await?.into_answer(),
+            Work::Truncate(names) => self.truncate(names).await?,
+            Work::CreateTable(text) => self.create_table_and_topic(text).await?,
+        };
+
+        if !self.is_pipelined || matches!(work, Work::CreateTable(_)) {
+            self.commit_implicit().await?;
+        }
+        Ok(answer)
+    }
+
+    fn begin_write(&mut self) -> Result<(), SqlError> {
+        self.check_modes()?;
+        if self.transaction.now_ms.is_none() && self.shared.shard.rules() < RulesVersion::V4 {
+            let message = "SQL cannot write while a member runs an older version of Daybook";
+            return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                .with_hint("finish the upgrade first"));
+        }
+
+        if self.transaction.state == TransactionState::Idle {
+            self.begin(Modes::default());
+            self.transaction.is_implicit = true;
+        }
+        self.transaction.now_ms.get_or_insert_with(|| self.shared.shard.now().0);
+        Ok(())
+    }
+
+    pub(super) fn check_modes(&self) -> Result<(), SqlError> {
+        let is = |name: &str, value: &str| self.settings.get(name).unwrap_or_default().eq_ignore_ascii_case(value);
+        let Modes { is_read_only, is_serializable } = self.transaction.modes;
+        let is_set = is("transaction_read_only", "on") && !self.settings.is_standby();
+        if is_read_only.unwrap_or_else(|| is_set || is("default_transaction_read_only", "on"))
+            || self.transaction.reads_history
+        {
+            return Err(SqlError::new(sqlstate::READ_ONLY_SQL_TRANSACTION, "cannot write in a read-only transaction")
+                .with_hint("use a transaction that is not READ ONLY and does not begin with AS OF"));
+        }
+
+        let levels = ["default_transaction_isolation", "transaction_isolation"];
+        if is_serializable.unwrap_or_else(|| levels.iter().any(|name| is(name, "serializable"))) {
+            return Err(SqlError::unsupported("a SERIALIZABLE transaction cannot write")
+                .with_hint("use REPEATABLE READ, and update the rows that must not change before the commit"));
+        }
+        Ok(())
+    }
+
+    async fn truncate(&mut self, names: &[TableName]) -> Result<Answer, SqlError> {
+        for name in names {
+            let table = self.target(name, None)?;
+            if table.definition.is_keyed() {
+                self.write_rows(&Write::new(name.clone(), WriteAction::Modify(Modification::default())), &[]).await?;
+                continue;
+            }
+
+            // As for Kafka's DeleteRecords.
+            self.require(Operation::Delete, &table.definition.topic)?;
+            self.with_writes(|writes| writes.truncate(&table))?;
+            let change = Change::Truncate { name: table.definition.name.clone() };
+            self.change(change).await?.map_err(|error| refusal(&error))?;
+        }
+        Ok(done("TRUNCATE TABLE"))
+    }
+
+    /// The table with this name, if the user may write to it. Returns `known` if that is still its definition.
+    fn target(&self, (schema, name): &TableName, known: Option<&Arc<Table>>) -> Result<Arc<Table>, SqlError> {
+        let name = self.search_path().resolve(schema.as_deref(), name);
+        let Some(found) = self.definitions().get(&name).filter(|found| self.privileges.sees(found)).cloned() else {
+            self.privileges.authorize(Operation::Describe, Resource::view(&name))?;
+            return Err(SqlError::unknown_relation(&name));
+        };
+
+        let relation = (found.kind == DefinitionKind::Table).then(|| self.shared.relation(&found)).transpose()?;
+        let Some(Relation::Table { definition, .. }) = relation.as_deref() else {
+            return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("cannot change {} \"{name}\"", found.kind))
+                .with_hint("write to a table"));
+        };
+        self.privileges.authorize(Operation::Write, Resource::topic(&definition.topic))?;
+
+        match known.filter(|known| known.definition == *definition) {
+            Some(known) => Ok(Arc::clone(known)),
+            None if daybook_source::CapturedTable::parse(&found.text).is_some() => Err(SqlError::new(
+                sqlstate::WRONG_OBJECT_TYPE,
+                format!("cannot change table \"{name}\", which follows a source"),
+            )
+            .with_hint("write to the upstream database")),
+            None => Table::new(definition, &self.shared.shard).map(Arc::new),
+        }
+    }
+
+    /// Checks a right on a topic now, and again at the commit.
+    fn require(&mut self, operation: Operation, topic: &str) -> Result<(), SqlError> {
+        self.privileges.authorize(operation, Resource::topic(topic))?;
+        let right = (operation, topic.to_owned());
+        if !self.transaction.rights.contains(&right) {
+            self.transaction.rights.push(right);
+        }
+        Ok(())
+    }
+
+    /// The position of the transaction, which the first call or query chooses.
+    async fn snapshot(&mut self) -> Result<Cut, SqlError> {
+        if let Some(cut) = &self.transaction.snapshot {
+            return Ok(cut.clone());
+        }
+
+        let (wanted, notices) = (self.wanted(None, &[]).await?, self.notices());
+        let limit = WaitLimit::new(self.settings.wait(), &notices);
+        find(&self.shared.shard, &Uses::default(), wanted, limit, 0).await?;
+        Ok(self.transaction.snapshot.insert(self.shared.shard.cut()).clone())
+    }
+
+    fn with_writes<T>(&self, change: impl FnOnce(&mut Writes) -> T) -> T {
+        change(
+            self.at.writes.lock().get_or_insert_with(|| Writes::new(self.shared.options.temporary_directory.clone())),
+        )
+    }
+}

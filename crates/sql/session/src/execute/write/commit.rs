@@ -1,0 +1,190 @@
+//! Ends a transaction: its rows, its definitions and the topics of its tables change at one LSN.
+
+use std::collections::BTreeSet;
+use std::pin::pin;
+use std::sync::Arc;
+
+use daybook_auth::{Operation, Resource};
+use daybook_command::{ChangeDefinitions, DropDefinition};
+use daybook_relation::TableDefinition;
+use daybook_shards::{Cut, Definition, DefinitionKind, Definitions};
+use daybook_text::sqlstate;
+use daybook_types::TopicId;
+use daybook_view::{Draft, UNCOMMITTED};
+use daybook_write::{Commit, CommitError, Writes};
+
+use crate::SqlError;
+use crate::define_error::{propose, refusal};
+use crate::execute::define::actions_and_names;
+use crate::session::Session;
+
+/// What a transaction changes besides definitions.
+#[derive(Default)]
+pub(crate) struct RowChanges {
+    writes: Option<Writes>,
+    snapshot: Option<Cut>,
+    created: BTreeSet<String>,
+    deleted: Vec<(String, TopicId)>,
+}
+
+impl RowChanges {
+    pub fn is_empty(&self) -> bool {
+        self.writes.is_none() && self.deleted.is_empty()
+    }
+
+    pub fn replaces_topics(&self) -> bool {
+        self.writes.as_ref().is_some_and(Writes::replaces_topics)
+    }
+}
+
+impl Session {
+    /// Says whether more statements of the same request follow the next one. Consecutive writes then share a
+    /// transaction, and the caller must call [`Self::end_pipeline`] after the request.
+    pub fn set_pipelined(&mut self, is_pipelined: bool) {
+        self.is_pipelined = is_pipelined;
+    }
+
+    /// Commits the writes that waited for further statements.
+    pub async fn end_pipeline(&mut self) -> Result<(), SqlError> {
+        if !self.transaction.is_implicit {
+            return Ok(());
+        }
+
+        let committed = self.start_work("COMMIT".into()).run(pin!(self.commit_implicit())).await;
+        committed.map_err(|error| self.fail_with(error))
+    }
+
+    /// Like [`Self::fail`], and returns the error for the client. A commit continues after an interruption.
+    pub fn fail_with(&mut self, error: SqlError) -> SqlError {
+        self.fail();
+        if !std::mem::take(&mut self.is_committing) {
+            return error;
+        }
+
+        SqlError::new(sqlstate::TRANSACTION_RESOLUTION_UNKNOWN, "the commit was interrupted, and can still succeed")
+            .with_detail(error.message)
+            .with_hint("read the rows before you run the transaction again")
+    }
+
+    pub(super) async fn commit_implicit(&mut self) -> Result<(), SqlError> {
+        if self.transaction.is_implicit { Box::pin(self.commit()).await } else { Ok(()) }
+    }
+
+    /// The transaction ends even if this fails.
+    pub(in crate::execute) async fn commit(&mut self) -> Result<(), SqlError> {
+        let pending = self.take_pending(0);
+        let (inputs, rights) =
+            (std::mem::take(&mut self.transaction.inputs), std::mem::take(&mut self.transaction.rights));
+        let writes = self.at.writes.lock().take();
+        let rows = RowChanges { writes, snapshot: self.transaction.snapshot.take(), ..RowChanges::default() };
+        self.end(false);
+
+        self.privileges.authorize_reads(&inputs)?;
+        rights
+            .iter()
+            .try_for_each(|(operation, topic)| self.privileges.authorize(*operation, Resource::topic(topic)))?;
+        self.commit_changes(pending, rows).await
+    }
+
+    pub(in crate::execute) async fn commit_rows(
+        &mut self,
+        rows: RowChanges,
+        definitions: Option<ChangeDefinitions>,
+    ) -> Result<(), SqlError> {
+        if rows.is_empty() {
+            return Ok(());
+        }
+
+        let mut actions: Vec<_> =
+            definitions.iter().flat_map(|changes| actions_and_names(changes.clone().into())).collect();
+        actions.extend(rows.deleted.iter().map(|(name, _)| ("delete_topic".to_owned(), name.clone())));
+        actions.extend(rows.created.iter().map(|name| ("create_topic".to_owned(), name.clone())));
+        let commit = Commit {
+            shard: self.shared.shard.acknowledging(self.settings.stage()),
+            snapshot: rows.snapshot.unwrap_or_else(Cut::empty),
+            definitions,
+            deleted: rows.deleted.into_iter().map(|(_, id)| id).collect(),
+            created: rows.created,
+            wait: self.settings.wait(),
+        };
+
+        // In its own task, so that a client cannot avoid the audit records by cancelling.
+        let identity = self.privileges.identity.clone();
+        let task = tokio::spawn(async move {
+            let committed = commit.run(rows.writes.unwrap_or_else(|| Writes::new(Default::default()))).await;
+            for (action, name) in actions {
+                identity.audit_change(
+                    &action,
+                    audited(&action, &name),
+                    committed.as_ref().err().map(|error| error as _),
+                );
+            }
+            committed
+        });
+
+        self.is_committing = true;
+        let committed = task.await.map_err(|error| SqlError::internal(error.to_string()))?;
+        if let Ok(Some(lsn)) = committed {
+            self.saw(lsn).await;
+        }
+        self.is_committing = false;
+
+        committed.map(drop).map_err(|error| match error {
+            CommitError::Sql(error) => error,
+            CommitError::Propose(error) => propose(&error),
+            CommitError::Definition(error) => refusal(&error),
+        })
+    }
+
+    pub(in crate::execute) fn may_drop_topics(&self, drop: &DropDefinition) -> bool {
+        drop.kind == DefinitionKind::Schema || self.definitions().get(&drop.name).and_then(own_topic).is_some()
+    }
+
+    /// Adds the topics of the tables that `draft` creates and drops.
+    pub(in crate::execute) fn add_topic_changes(&self, draft: &Draft, rows: &mut RowChanges) -> Result<(), SqlError> {
+        // Other sessions can have defined tables since the draft began.
+        let before = self.shared.shard.definitions();
+        let mut after = Definitions::clone(&before);
+        for change in draft.changes() {
+            after.change(change, UNCOMMITTED, Default::default()).map_err(|error| refusal(&error))?;
+        }
+        rows.created = after.all().filter(|table| table.created == UNCOMMITTED).filter_map(own_topic).collect();
+
+        let catalog = self.shared.shard.catalog();
+        for name in freed_topics(&before, &after) {
+            if let Some(topic) = catalog.topic(&name).filter(|topic| !topic.settings.streams) {
+                self.privileges.authorize(Operation::Delete, Resource::topic(&name))?;
+                rows.deleted.push((name, topic.id));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The topics of the dropped tables, except those that another table still reads.
+pub(super) fn freed_topics(before: &Definitions, after: &Definitions) -> BTreeSet<String> {
+    let changed = before.all().filter(|old| after.get(&old.name).is_none_or(|new| new.altered != old.altered));
+    let mut freed: BTreeSet<_> = changed.filter_map(own_topic).collect();
+    for table in after.of_kind(DefinitionKind::Table) {
+        if !freed.is_empty()
+            && let Ok(table) = TableDefinition::of(table)
+            && (table.created != UNCOMMITTED || table.own_topic.is_none())
+        {
+            freed.remove(&table.topic);
+        }
+    }
+    freed
+}
+
+pub(super) fn own_topic(definition: &Arc<Definition>) -> Option<String> {
+    let table = TableDefinition::of(Some(definition).filter(|found| found.kind == DefinitionKind::Table)?).ok()?;
+    table.own_topic.map(|_| table.topic)
+}
+
+fn audited<'n>(action: &str, name: &'n str) -> Resource<'n> {
+    match action.rsplit('_').next() {
+        Some("topic") => Resource::topic(name),
+        Some("sink") => Resource::sink(name),
+        _ => Resource::view(name),
+    }
+}

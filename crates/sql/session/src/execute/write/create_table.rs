@@ -1,0 +1,178 @@
+//! `CREATE TABLE` without `FROM TOPIC`, and `CREATE TABLE … AS`. The commit creates the topic together with the table.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use daybook_auth::{Operation, Resource};
+use daybook_catalog::{Topic, topic_config};
+use daybook_command::{CreateDefinition, DefinitionKind, DefinitionRefusal};
+use daybook_relation::{OwnTopic, TableDefinition};
+use daybook_text::{Token, TokenCursor, quote_identifier, sqlstate, tokenize};
+use daybook_types::{TopicId, TopicName};
+use daybook_write::{ROW_BYTES_MAX, assign, type_name};
+
+use super::commit::{freed_topics, own_topic};
+use super::plan::Query;
+use crate::define_error::refusal;
+use crate::execute::define::{refuse_system_name, skipped};
+use crate::execute::done;
+use crate::privileges::Readable;
+use crate::session::Session;
+use crate::statement::write::{InsertSource, OnConflict, Write, WriteAction, column_names, until};
+use crate::{Answer, RowsTag, SqlError};
+
+const TAG: &str = "CREATE TABLE";
+
+/// Whether a `CREATE TABLE` statement names neither a topic to read nor a source.
+pub(crate) fn has_own_topic(text: &str) -> bool {
+    let tokens = tokenize(text).unwrap_or_default();
+    let mut words = TokenCursor::new(text, &tokens);
+    until(&mut words, &[&["FROM"], &["AS"]]);
+    !words.sees(&["FROM"])
+}
+
+impl Session {
+    pub(super) async fn create_table_and_topic(&mut self, text: &str) -> Result<Answer, SqlError> {
+        let tokens = tokenize(text)?;
+        let mut words = TokenCursor::new(text, &tokens);
+        let (if_not_exists, name) = read_name(&mut words)?;
+        self.privileges.authorize(Operation::Create, Resource::view(&name))?;
+        refuse_system_name(&name)?;
+        match self.definitions().get(&name).map(|found| found.kind) {
+            Some(DefinitionKind::Table) if if_not_exists => return Ok(skipped(TAG, &name)),
+            Some(kind) => return Err(refusal(&DefinitionRefusal::Exists { kind, name })),
+            None => {}
+        }
+
+        let (head, names, options_at) =
+            (&text[..words.byte()], column_names(&mut words).unwrap_or_default(), words.byte());
+        until(&mut words, &[&["AS"]]);
+        let options = &text[options_at..words.byte()];
+        if !words.accept(&["AS"]) {
+            return self.define_with_topic(text).await.map(|()| done(TAG));
+        }
+
+        let query_at = words.byte();
+        words.accept(&["WITH"]);
+        until(&mut words, &[&["WITH", "DATA"], &["WITH", "NO", "DATA"]]);
+        let query = text[query_at..words.byte()].to_owned();
+        let columns = self.columns_of(&query, &names)?;
+        self.define_with_topic(format!("{head}({columns}) {options}").trim_end())
+            .await
+            .map_err(super::plan::without_position)?;
+        if words.sees(&["WITH", "NO"]) {
+            return Ok(done("CREATE TABLE AS"));
+        }
+
+        let run = self.write_rows(&insert(name, InsertSource::Query(query)), &[]).await?;
+        Ok(done(&RowsTag::Select.complete(run.count)))
+    }
+
+    /// The list of columns for the result of a query. The first ones get `names`.
+    fn columns_of(&mut self, query: &str, names: &[String]) -> Result<String, SqlError> {
+        let planned = self.plan_part(&Query::new(query)?, &[])?;
+        if names.len() > planned.schema.fields().len() {
+            return Err(SqlError::syntax("the table has more names than the query has columns"));
+        }
+
+        let columns = planned.schema.fields().iter().enumerate().map(|(at, field)| {
+            // The precision that the planner has derived must not limit later rows.
+            let kind: String = type_name(field).split(['(', ')']).step_by(2).collect();
+            format!("{} {kind}", quote_identifier(names.get(at).unwrap_or(field.name())))
+        });
+        Ok(columns.collect::<Vec<_>>().join(", "))
+    }
+
+    async fn define_with_topic(&mut self, text: &str) -> Result<(), SqlError> {
+        let table = TableDefinition::parse(text)?;
+        let options =
+            table.own_topic.as_deref().ok_or_else(|| SqlError::syntax("FROM TOPIC cannot be combined with AS"))?;
+        let topic = self.choose_topic(&table, options)?;
+        let configs = configs(&table, options)?;
+
+        let text = if options.is_named { text.to_owned() } else { with_topic(text, topic.as_str())? };
+        let create = CreateDefinition { kind: DefinitionKind::Table, name: table.name.clone(), text, uses: vec![] };
+        self.create(create, false, TAG, None).await?;
+        let topic = Topic::new(TopicId(uuid::Uuid::new_v4()), topic, options.partitions, configs);
+        self.with_writes(|writes| writes.create_topic(topic));
+
+        // A table that cannot be written, or an invalid default, is reported now.
+        let run = self.start_run(&insert(table.name, InsertSource::Copy), &[]).await?;
+        for (values, column) in self.with_defaults(&run, &[], &[], 1).await?.iter().zip(&table.columns) {
+            assign(values, column, run.zone)?;
+        }
+        Ok(())
+    }
+
+    /// A renamed table keeps its topic. A new table with the former name then gets a topic with a number.
+    fn choose_topic(&mut self, table: &TableDefinition, options: &OwnTopic) -> Result<TopicName, SqlError> {
+        let (definitions, catalog) = (self.definitions(), self.shared.shard.catalog());
+        let owned: BTreeSet<_> =
+            definitions.all().filter(|other| other.text.contains(&table.topic)).filter_map(own_topic).collect();
+        let mut names =
+            [table.topic.clone()].into_iter().chain((2..).map(|number: usize| format!("{}_{number}", table.topic)));
+        let name = names.find(|name| options.is_named || !owned.contains(name)).unwrap_or_default();
+
+        self.require(Operation::Create, &name)?;
+        self.authorize_inputs(vec![Readable::Topic(name.clone())])?;
+        let exists = catalog.topic(&name).is_some() && !freed_topics(self.draft().base(), &definitions).contains(&name);
+        if exists || owned.contains(&name) || catalog.is_reserved(&name) {
+            let hint =
+                format!("add FROM TOPIC '{name}' to use its records, or WITH (topic = '…') to create another topic");
+            return Err(
+                SqlError::new(sqlstate::DUPLICATE_TABLE, format!("topic \"{name}\" already exists")).with_hint(hint)
+            );
+        }
+
+        if name != table.name && !options.is_named {
+            let notice = format!("the topic of table \"{}\" is \"{name}\"", table.name);
+            self.at.notices.push(SqlError::new(sqlstate::SUCCESSFUL_COMPLETION, notice));
+        }
+        TopicName::new(&name).map_err(|error| SqlError::invalid_parameter(error.to_string()))
+    }
+}
+
+/// The defaults of the brokers must not remove rows, so these are set on the topic.
+fn configs(table: &TableDefinition, options: &OwnTopic) -> Result<BTreeMap<String, String>, SqlError> {
+    let defaults = [
+        ("cleanup.policy", if table.is_keyed() { "compact" } else { "delete" }),
+        ("retention.ms", "-1"),
+        ("retention.bytes", "-1"),
+        ("max.message.bytes", &ROW_BYTES_MAX.to_string()),
+    ];
+    let defaults = defaults.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let configs: BTreeMap<_, _> = defaults.chain(options.configs.clone()).collect();
+
+    let checked = configs.iter().try_for_each(|(name, value)| topic_config::check(name, value));
+    checked.and_then(|()| topic_config::check_together(&configs)).map_err(|error| {
+        SqlError::invalid_parameter(error.to_string())
+            .with_hint("the options are topic, partitions, and the configs of a topic")
+    })?;
+    Ok(configs)
+}
+
+/// The statement with the option `topic`.
+fn with_topic(text: &str, topic: &str) -> Result<String, SqlError> {
+    let tokens = tokenize(text)?;
+    let mut words = TokenCursor::new(text, &tokens);
+    read_name(&mut words)?;
+    let (columns, start) = words.parenthesized()?;
+
+    let (at, option) = if words.accept(&["WITH"]) && words.accept_token(&Token::LParen) {
+        (words.byte(), format!("topic = '{topic}', "))
+    } else {
+        (start + columns.len() + 1, format!(" WITH (topic = '{topic}')"))
+    };
+    Ok([&text[..at], &option, &text[at..]].concat())
+}
+
+fn read_name(words: &mut TokenCursor<'_>) -> Result<(bool, String), SqlError> {
+    words.expect_all(&["CREATE", "TABLE"])?;
+    Ok((words.accept(&["IF", "NOT", "EXISTS"]), words.relation_name()?))
+}
+
+fn insert(table: String, source: InsertSource) -> Write {
+    Write::new(
+        (Some("public".to_owned()), table),
+        WriteAction::Insert { columns: None, source, conflict: OnConflict::default() },
+    )
+}

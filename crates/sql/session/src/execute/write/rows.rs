@@ -1,0 +1,339 @@
+//! Computes the rows of a write batch by batch, checks their keys, and adds their records to the transaction.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use datafusion::arrow::array::{Array, ArrayRef, BooleanArray, RecordBatch, StringArray, StringBuilder};
+use datafusion::arrow::compute::{concat_batches, filter_record_batch};
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
+use datafusion::scalar::ScalarValue;
+use daybook_auth::Operation;
+use daybook_query::to_sql_error;
+use daybook_relation::RecordEncoder;
+use daybook_text::sqlstate;
+use daybook_types::TimestampMs;
+use daybook_value::Zone;
+use daybook_write::{Encoded, Found, KeyHash, RowError, assign, assigned_text};
+use futures::TryStreamExt;
+
+use super::plan::{Changes, ColumnDefault, Operand, Query, Source, WritePlan, inserted_columns, without_position};
+use super::written_rows::Scope;
+use crate::execute::done;
+use crate::execute::query::Rows;
+use crate::running_statement::check_interruption;
+use crate::session::Session;
+use crate::statement::write::{ConflictAction, Write};
+use crate::table_lookup::TableLookup;
+use crate::{Answer, SqlError};
+
+/// One execution of a statement.
+pub(super) struct Run {
+    pub plan: Arc<WritePlan>,
+    pub format: RecordEncoder,
+    pub zone: Zone,
+    /// The number of affected rows.
+    pub count: usize,
+    parameters: Vec<ScalarValue>,
+    scope: Scope,
+    /// The keys that must not be changed a second time.
+    affected: HashSet<KeyHash>,
+    returned: Option<(SchemaRef, Vec<RecordBatch>)>,
+}
+
+impl Run {
+    pub fn into_answer(self) -> Answer {
+        let tag = self.plan.tag;
+        let Some((schema, batches)) = self.returned else { return done(&tag.complete(self.count)) };
+        let rows =
+            RecordBatchStreamAdapter::new(Arc::clone(&schema), futures::stream::iter(batches.into_iter().map(Ok)));
+        Answer::Rows { schema, rows: Box::pin(rows), tag }
+    }
+
+    fn parameter(&self, index: usize, count: usize) -> Result<ArrayRef, SqlError> {
+        let missing = || SqlError::new(sqlstate::UNDEFINED_PARAMETER, format!("there is no parameter ${}", index + 1));
+        self.parameters.get(index).ok_or_else(missing)?.to_array_of_size(count).map_err(to_sql_error)
+    }
+}
+
+impl Session {
+    pub(super) async fn write_rows(&mut self, write: &Write, parameters: &[ScalarValue]) -> Result<Run, SqlError> {
+        let mut run = self.start_run(write, parameters).await?;
+        let plan = Arc::clone(&run.plan);
+        match &plan.source {
+            Source::Values(rows, queries) => self.insert_values(&mut run, rows, queries).await?,
+            Source::Changes(changes) => self.change_rows(&mut run, changes).await?,
+            Source::Query(query) => {
+                let (schema, mut rows) = self.query_part(query, parameters).await?;
+                let columns = inserted_columns(&plan.table, plan.columns.as_deref(), schema.fields().len())?;
+                while let Some(batch) = rows.try_next().await.map_err(to_sql_error)? {
+                    self.insert_columns(&mut run, &columns, batch.columns(), batch.num_rows()).await?;
+                }
+            }
+            Source::Copy => {}
+        }
+        Ok(run)
+    }
+
+    pub(super) async fn start_run(&mut self, write: &Write, parameters: &[ScalarValue]) -> Result<Run, SqlError> {
+        let plan = self.write_plan(write)?;
+        self.require(Operation::Write, &plan.table.definition.topic)?;
+        let format = RecordEncoder::of_table(&self.shared.shard, &plan.table.definition).await?;
+        let scope = Scope::open(&self.at, &plan.table);
+
+        let given: Vec<_> =
+            parameters.iter().map(|value| Some(value.data_type()).filter(|kind| !kind.is_null())).collect();
+        let returning = plan.returning.as_ref().map(|query| self.plan_part(query, &given)).transpose()?;
+        let returned = returning.map(|planned| (Arc::clone(&planned.schema), Vec::new()));
+
+        let (zone, parameters) = (Zone::named(self.time_zone()), parameters.to_vec());
+        Ok(Run { plan, format, zone, count: 0, parameters, scope, affected: HashSet::new(), returned })
+    }
+
+    async fn insert_values(&mut self, run: &mut Run, rows: &[Vec<Operand>], queries: &[Query]) -> Result<(), SqlError> {
+        let mut computed = Vec::new();
+        for query in queries {
+            computed.extend_from_slice(self.collect_part(query, &run.parameters, 1).await?.columns());
+        }
+
+        let plan = Arc::clone(&run.plan);
+        let columns = inserted_columns(&plan.table, plan.columns.as_deref(), rows.first().map_or(0, Vec::len))?;
+        let mut arrays: Vec<ArrayRef> = Vec::new();
+        for (place, at) in columns.iter().enumerate() {
+            let has_default = rows.iter().any(|row| matches!(row[place], Operand::Default));
+            let defaults = self.defaults(run, *at, if has_default { rows.len() } else { 0 }).await?;
+
+            // Each value can have another type.
+            let mut texts = StringBuilder::with_capacity(rows.len(), 0);
+            for (number, row) in rows.iter().enumerate() {
+                let value = match &row[place] {
+                    Operand::Constant(text) => {
+                        texts.append_option(text.as_ref());
+                        continue;
+                    }
+                    Operand::Default => defaults.slice(number, 1),
+                    Operand::Parameter(index) => run.parameter(*index, 1)?,
+                    Operand::Computed(index) => Arc::clone(&computed[*index]),
+                };
+                texts.extend(&assigned_text(&value, &plan.table.definition.columns[*at], run.zone)?);
+            }
+            arrays.push(Arc::new(texts.finish()));
+        }
+        self.insert_columns(run, &columns, &arrays, rows.len()).await
+    }
+
+    async fn insert_columns(
+        &mut self,
+        run: &mut Run,
+        columns: &[usize],
+        values: &[ArrayRef],
+        count: usize,
+    ) -> Result<(), SqlError> {
+        let values = self.with_defaults(run, columns, values, count).await?;
+        let rows = run.plan.table.rows(&values, run.zone)?;
+        let records = run.plan.table.encode(&rows, &run.format)?;
+        Ok(self.insert(run, &rows, &records).await?)
+    }
+
+    /// One array for each column of the table, from the `values` of some `columns`.
+    pub(super) async fn with_defaults(
+        &mut self,
+        run: &Run,
+        columns: &[usize],
+        values: &[ArrayRef],
+        count: usize,
+    ) -> Result<Vec<ArrayRef>, SqlError> {
+        let mut all = Vec::new();
+        for at in 0..run.plan.defaults.len() {
+            all.push(match columns.iter().position(|column| *column == at) {
+                Some(place) => Arc::clone(&values[place]),
+                None => self.defaults(run, at, count).await?,
+            });
+        }
+        Ok(all)
+    }
+
+    async fn defaults(&mut self, run: &Run, at: usize, count: usize) -> Result<ArrayRef, SqlError> {
+        match &run.plan.defaults[at] {
+            ColumnDefault::Constant(text) => Ok(repeated(text.as_deref(), count)),
+            ColumnDefault::Query(_) if count == 0 => Ok(repeated(None, 0)),
+            ColumnDefault::Query(query) => {
+                run.scope.set(|written| written.defaults = count);
+                Ok(Arc::clone(self.collect_part(query, &[], count).await?.column(0)))
+            }
+        }
+    }
+
+    pub(super) async fn insert(
+        &mut self,
+        run: &mut Run,
+        rows: &RecordBatch,
+        records: &Encoded,
+    ) -> Result<(), RowError> {
+        let (plan, mut is_new) = (Arc::clone(&run.plan), vec![true; rows.num_rows()]);
+        if !plan.table.definition.is_keyed() || matches!(plan.conflict, ConflictAction::Replace) {
+            self.report(run, rows).await?;
+            return self.push(run, records, &is_new).await;
+        }
+
+        let found = self.find_rows(run, records.hashes.clone()).await?;
+        let mut in_batch = HashSet::with_capacity(rows.num_rows());
+        for (row, key) in records.hashes.iter().enumerate() {
+            let is_repeated = !in_batch.insert(*key);
+            is_new[row] = !is_repeated && !found.exists[row];
+            match plan.conflict {
+                ConflictAction::Fail if !is_new[row] => return Err(plan.table.duplicate_key(rows, row)),
+                ConflictAction::Update(_) if is_repeated || run.affected.contains(key) => {
+                    let message = "ON CONFLICT DO UPDATE command cannot affect row a second time";
+                    return Err(SqlError::new(sqlstate::CARDINALITY_VIOLATION, message)
+                        .with_hint("insert each key once")
+                        .into());
+                }
+                ConflictAction::Update(_) if is_new[row] => _ = run.affected.insert(*key),
+                _ => {}
+            }
+        }
+
+        self.report(run, &selected(rows, &is_new)?).await?;
+        self.push(run, records, &is_new).await?;
+        if let ConflictAction::Update(changes) = &plan.conflict
+            && found.rows.num_rows() > 0
+        {
+            run.scope.set(|written| (written.existing, written.proposed) = (found.rows, rows.clone()));
+            self.change_rows(run, changes).await?;
+        }
+        Ok(())
+    }
+
+    async fn change_rows(&mut self, run: &mut Run, changes: &Changes) -> Result<(), SqlError> {
+        let table = Arc::clone(&run.plan.table);
+        let (_, mut rows) = self.query_part(&changes.query, &run.parameters).await?;
+        self.check_columns(run)?;
+        // Fails if the table has rows that their keys do not identify.
+        self.find_rows(run, Vec::new()).await?;
+
+        while let Some(batch) = rows.try_next().await.map_err(to_sql_error)? {
+            // A join can return a row several times.
+            let is_first: Vec<_> =
+                table.deletions(&batch)?.hashes.iter().map(|key| run.affected.insert(*key)).collect();
+            let batch = selected(&batch, &is_first)?;
+            let (old_keys, count) = (table.deletions(&batch)?, batch.num_rows());
+
+            let mut values = batch.columns()[..table.definition.columns.len()].to_vec();
+            for (at, operand) in &changes.assignments {
+                let assigned = match operand {
+                    Operand::Default => self.defaults(run, *at, count).await?,
+                    Operand::Constant(text) => repeated(text.as_deref(), count),
+                    Operand::Parameter(index) => run.parameter(*index, count)?,
+                    Operand::Computed(index) => Arc::clone(batch.column(*index)),
+                };
+                values[*at] = assign(&assigned, &table.definition.columns[*at], run.zone)?;
+            }
+
+            let rows = table.typed_rows(values)?;
+            self.report(run, &rows).await?;
+            if changes.assignments.is_empty() {
+                self.push(run, &old_keys, &vec![true; count]).await?;
+            } else {
+                self.replace_rows(run, &old_keys, &rows).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// With a definition from before the snapshot, an update would remove the values of a new column.
+    fn check_columns(&self, run: &Run) -> Result<(), SqlError> {
+        let table = &run.plan.table;
+        let name = (Some("public".to_owned()), table.definition.name.clone());
+        if Arc::ptr_eq(&self.target(&name, Some(table))?, table) {
+            return Ok(());
+        }
+        Err(crate::define_error::refusal(&daybook_command::DefinitionRefusal::Changed { name: name.1 }))
+    }
+
+    /// A row whose key changes is deleted and inserted.
+    async fn replace_rows(&mut self, run: &Run, old_keys: &Encoded, rows: &RecordBatch) -> Result<(), RowError> {
+        let table = &run.plan.table;
+        if table.definition.own_topic.is_none() {
+            let old = self.find_rows(run, old_keys.hashes.clone()).await?;
+            table.check_replaceable(&old.records)?;
+        }
+
+        let records = table.encode(rows, &run.format)?;
+        let is_moved: Vec<_> = old_keys.hashes.iter().zip(&records.hashes).map(|(old, new)| old != new).collect();
+        if is_moved.contains(&true) {
+            self.push(run, old_keys, &is_moved).await?;
+            let (found, mut seen) = (self.find_rows(run, records.hashes.clone()).await?, HashSet::new());
+            let is_taken = |row: &usize| is_moved[*row] && (found.exists[*row] || !seen.insert(records.hashes[*row]));
+            if let Some(row) = (0..rows.num_rows()).find(is_taken) {
+                return Err(table.duplicate_key(rows, row));
+            }
+        }
+        self.push(run, &records, &vec![true; rows.num_rows()]).await
+    }
+
+    async fn push(&mut self, run: &Run, records: &Encoded, is_included: &[bool]) -> Result<(), RowError> {
+        check_interruption()?;
+        if run.plan.table.definition.is_keyed() {
+            self.snapshot().await?;
+        }
+
+        let rows: Vec<_> = (0..is_included.len()).filter(|row| is_included[*row]).collect();
+        let time = TimestampMs(self.transaction.now_ms.unwrap_or_default());
+        self.with_writes(|writes| writes.push(&run.plan.table, records, &rows, time))
+    }
+
+    /// Counts the rows, and computes RETURNING.
+    async fn report(&mut self, run: &mut Run, rows: &RecordBatch) -> Result<(), SqlError> {
+        run.count += rows.num_rows();
+        if let (Some(query), Some((_, batches)), 1..) = (&run.plan.returning, &mut run.returned, rows.num_rows()) {
+            run.scope.set(|written| written.proposed = rows.clone());
+            batches.push(self.collect_part(query, &run.parameters, rows.num_rows()).await?);
+        }
+        Ok(())
+    }
+
+    async fn find_rows(&mut self, run: &Run, keys: Vec<KeyHash>) -> Result<Found, SqlError> {
+        let lookup = TableLookup {
+            table: Arc::clone(&run.plan.table),
+            shared: Arc::clone(&self.shared),
+            at: Arc::clone(&self.at),
+        };
+        lookup.find(self.snapshot().await?, keys).await
+    }
+
+    async fn query_part(&mut self, query: &Query, parameters: &[ScalarValue]) -> Result<Rows, SqlError> {
+        // Otherwise the earlier position would become that of the transaction.
+        if query.statement.as_of.is_some() {
+            self.snapshot().await?;
+        }
+        Box::pin(self.rows(&query.kind, &query.statement, parameters)).await.map_err(without_position)
+    }
+
+    /// The result of a query that must have `count` rows.
+    async fn collect_part(
+        &mut self,
+        query: &Query,
+        parameters: &[ScalarValue],
+        count: usize,
+    ) -> Result<RecordBatch, SqlError> {
+        let (schema, rows) = self.query_part(query, parameters).await?;
+        let batches: Vec<_> = rows.try_collect().await.map_err(to_sql_error)?;
+        let rows = concat_batches(&schema, &batches).map_err(to_sql_error)?;
+        if rows.num_rows() != count {
+            return Err(SqlError::unsupported(
+                "VALUES, DEFAULT and RETURNING cannot have aggregates or functions that return sets",
+            )
+            .with_hint("use INSERT … SELECT, or a separate query"));
+        }
+        Ok(rows)
+    }
+}
+
+fn repeated(text: Option<&str>, count: usize) -> ArrayRef {
+    Arc::new(StringArray::from_iter(std::iter::repeat_n(text, count)))
+}
+
+fn selected(rows: &RecordBatch, is_included: &[bool]) -> Result<RecordBatch, SqlError> {
+    filter_record_batch(rows, &BooleanArray::from(is_included.to_vec())).map_err(to_sql_error)
+}

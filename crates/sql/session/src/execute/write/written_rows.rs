@@ -1,0 +1,100 @@
+//! The relations through which `RETURNING`, `ON CONFLICT` and `DEFAULT` read the rows that are being written.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use datafusion::arrow::array::{BooleanArray, RecordBatch};
+use datafusion::arrow::buffer::BooleanBuffer;
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::catalog::{Session, TableProvider};
+use datafusion::common::{Result, internal_datafusion_err};
+use datafusion::datasource::TableType;
+use datafusion::datasource::memory::MemorySourceConfig;
+use datafusion::logical_expr::Expr;
+use datafusion::physical_plan::ExecutionPlan;
+use daybook_write::Table;
+
+use crate::read_at::ReadAt;
+
+/// Each field except `table` is a relation in the schema `pg_write`.
+#[derive(Debug)]
+pub(crate) struct WrittenRows {
+    pub table: Arc<Table>,
+    pub existing: RecordBatch,
+    pub proposed: RecordBatch,
+    /// The number of rows that need a default.
+    pub defaults: usize,
+}
+
+/// The relations exist until this value is dropped.
+#[derive(Debug)]
+pub(super) struct Scope(Arc<ReadAt>);
+
+#[derive(Debug)]
+struct WrittenScan {
+    name: String,
+    schema: SchemaRef,
+    at: Arc<ReadAt>,
+}
+
+pub(crate) fn written_relation(at: &Arc<ReadAt>, schema: Option<&str>, name: &str) -> Option<Arc<dyn TableProvider>> {
+    schema.filter(|schema| *schema == "pg_write")?;
+    Some(Arc::new(WrittenScan { name: name.to_owned(), schema: rows(at, name)?.schema(), at: Arc::clone(at) }))
+}
+
+fn rows(at: &ReadAt, name: &str) -> Option<RecordBatch> {
+    let written = at.written.lock();
+    let written = written.as_ref()?;
+    match name {
+        "existing" => Some(written.existing.clone()),
+        "proposed" => Some(written.proposed.clone()),
+        "defaults" => {
+            let column = BooleanArray::from(BooleanBuffer::new_unset(written.defaults));
+            RecordBatch::try_from_iter([("pg_row", Arc::new(column) as _)]).ok()
+        }
+        _ => None,
+    }
+}
+
+impl Scope {
+    pub fn open(at: &Arc<ReadAt>, table: &Arc<Table>) -> Self {
+        let empty = RecordBatch::new_empty(Arc::clone(table.relation.schema()));
+        *at.written.lock() =
+            Some(WrittenRows { table: Arc::clone(table), existing: empty.clone(), proposed: empty, defaults: 0 });
+        Self(Arc::clone(at))
+    }
+
+    pub fn set(&self, change: impl FnOnce(&mut WrittenRows)) {
+        if let Some(written) = &mut *self.0.written.lock() {
+            change(written);
+        }
+    }
+}
+
+impl Drop for Scope {
+    fn drop(&mut self) {
+        *self.0.written.lock() = None;
+    }
+}
+
+#[async_trait]
+impl TableProvider for WrittenScan {
+    fn schema(&self) -> SchemaRef {
+        Arc::clone(&self.schema)
+    }
+
+    fn table_type(&self) -> TableType {
+        TableType::Temporary
+    }
+
+    async fn scan(
+        &self,
+        _state: &dyn Session,
+        projection: Option<&Vec<usize>>,
+        _filters: &[Expr],
+        _limit: Option<usize>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let rows = rows(&self.at, &self.name).ok_or_else(|| internal_datafusion_err!("the write has ended"))?;
+        Ok(MemorySourceConfig::try_new_exec(&[vec![rows]], self.schema(), projection.cloned())?)
+    }
+}

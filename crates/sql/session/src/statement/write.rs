@@ -1,0 +1,333 @@
+//! INSERT, UPDATE, DELETE and TRUNCATE. Their expressions remain text, and become parts of queries later.
+
+use std::sync::Arc;
+
+use datafusion::sql::sqlparser::ast::DataType as SqlType;
+use daybook_query::SqlError;
+use daybook_text::{SpannedToken, Token, TokenCursor, is_keyword, quoted, tokenize};
+use parking_lot::Mutex;
+
+use crate::execute::write::WritePlan;
+
+const VERBS: [&str; 3] = ["INSERT", "UPDATE", "DELETE"];
+const AFTER_SOURCE: &[&[&str]] = &[&["ON", "CONFLICT"], &["RETURNING"]];
+
+/// A name with its optional schema.
+pub(crate) type TableName = (Option<String>, String);
+
+#[derive(Debug)]
+pub(crate) struct Write {
+    /// The `WITH` clause, or nothing.
+    pub with: String,
+    pub table: TableName,
+    /// Quoted.
+    pub alias: String,
+    pub action: WriteAction,
+    pub returning: Option<String>,
+    /// The index of the parameter at each of their occurrences, ascending.
+    pub parameters: Vec<usize>,
+    /// Kept for the next execution.
+    pub plan: Mutex<Option<Arc<WritePlan>>>,
+}
+
+#[derive(Debug)]
+pub(crate) enum WriteAction {
+    Insert { columns: Option<Vec<String>>, source: InsertSource, conflict: OnConflict },
+    Modify(Modification),
+}
+
+#[derive(Debug)]
+pub(crate) enum InsertSource {
+    Values(Vec<Vec<Value>>),
+    Query(String),
+    Copy,
+}
+
+/// Without assignments, it deletes the rows.
+#[derive(Debug, Default)]
+pub(crate) struct Modification {
+    pub assignments: Vec<(String, Value)>,
+    pub from: Option<String>,
+    pub condition: Option<String>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct OnConflict {
+    pub columns: Option<Vec<String>>,
+    pub constraint: Option<String>,
+    pub action: ConflictAction<Modification>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) enum ConflictAction<T> {
+    #[default]
+    Fail,
+    Ignore,
+    /// The last row of each key remains.
+    Replace,
+    Update(T),
+}
+
+/// An expression that is assigned to a column.
+#[derive(Debug)]
+pub(crate) struct Value {
+    pub text: String,
+    pub form: Form,
+    /// The type after `::`, which applies to `form`.
+    pub cast: Option<Box<SqlType>>,
+}
+
+/// Most values need no query.
+#[derive(Debug)]
+pub(crate) enum Form {
+    Default,
+    Null,
+    String(String),
+    Number(String),
+    Boolean(bool),
+    Parameter(usize),
+    Other,
+}
+
+impl Write {
+    pub fn new(table: TableName, action: WriteAction) -> Self {
+        let alias = quoted(&table.1);
+        Self {
+            with: String::new(),
+            table,
+            alias,
+            action,
+            returning: None,
+            parameters: Vec::new(),
+            plan: Mutex::default(),
+        }
+    }
+
+    /// Whether a statement that begins with `WITH` writes.
+    pub fn follows_with(mut words: TokenCursor<'_>) -> bool {
+        let skipped = until(&mut words, &[&["INSERT"], &["UPDATE"], &["DELETE"], &["SELECT"]]);
+        skipped.last().is_some_and(|last| last.token == Token::RParen) && words.accept_any(&VERBS)
+    }
+
+    pub fn parse(mut words: TokenCursor<'_>) -> Result<Self, SqlError> {
+        let parameters = parameters_in(words.remaining());
+        until(&mut words, &[&["INSERT"], &["UPDATE"], &["DELETE"]]);
+        let with = words.text[..words.byte()].to_owned();
+
+        let verb = words.identifier()?;
+        words.expect_all(match &*verb {
+            "insert" => &["INTO"],
+            "delete" => &["FROM"],
+            _ => &[],
+        })?;
+        words.accept(&["ONLY"]);
+        let table = words.qualified_name()?;
+
+        let is_clause = words.is_end() || words.clone().accept_any(&["SET", "USING", "WHERE", "RETURNING"]);
+        let has_alias = words.accept(&["AS"]) || verb != "insert" && !is_clause;
+        let alias = quoted(&if has_alias { words.identifier()? } else { table.1.clone() });
+
+        let action = match &*verb {
+            "insert" => insert(&mut words)?,
+            "update" => WriteAction::Modify(update(&mut words)?),
+            _ => WriteAction::Modify(modification(&mut words, Vec::new(), "USING")?),
+        };
+        let returning = clause(&mut words, "RETURNING", &[&["FROM"]])?;
+        words.expect_end()?;
+        Ok(Self { with, alias, returning, parameters, ..Self::new(table, action) })
+    }
+}
+
+impl Value {
+    pub fn of_text(text: &str) -> Result<Self, SqlError> {
+        Self::parse(&mut TokenCursor::new(text, &tokenize(text)?), &[])
+    }
+
+    fn parse(words: &mut TokenCursor<'_>, ends: &[&[&str]]) -> Result<Self, SqlError> {
+        let mut tokens =
+            take(words, |words| sees_token(words, &Token::Comma) || ends.iter().any(|end| words.sees(end)));
+        let text = text_of(words, tokens)?;
+        if let [first, inner @ .., last] = tokens
+            && (&first.token, &last.token) == (&Token::LParen, &Token::RParen)
+        {
+            tokens = inner;
+        }
+
+        let mut words = TokenCursor::new(words.text, tokens);
+        let (is_negative, string) = (words.accept_token(&Token::Minus), words.peek_string());
+        let form = match words.advance().map(|word| &word.token) {
+            Some(Token::Number(digits, false)) if digits.parse::<f64>().is_ok() => {
+                Form::Number(if is_negative { format!("-{digits}") } else { digits.clone() })
+            }
+            _ if is_negative => Form::Other,
+            Some(token @ Token::Placeholder(_)) => parameter(token).map_or(Form::Other, Form::Parameter),
+            Some(token) if is_keyword(token, "DEFAULT") => Form::Default,
+            Some(token) if is_keyword(token, "NULL") => Form::Null,
+            Some(token) if is_keyword(token, "TRUE") => Form::Boolean(true),
+            Some(token) if is_keyword(token, "FALSE") => Form::Boolean(false),
+            _ => string.map_or(Form::Other, |text| Form::String(text.to_owned())),
+        };
+
+        match words.accept_token(&Token::DoubleColon).then(|| words.data_type().map(Box::new)).transpose() {
+            Ok(cast) if words.is_end() => Ok(Self { text, form, cast }),
+            _ => Ok(Self { text, form: Form::Other, cast: None }),
+        }
+    }
+}
+
+/// `TRUNCATE [TABLE] names`. The other clauses concern sequences and foreign keys, which do not exist.
+pub(super) fn truncate(mut words: TokenCursor<'_>) -> Result<Vec<TableName>, SqlError> {
+    words.expect("TRUNCATE")?;
+    words.accept(&["TABLE"]);
+    let names = list(&mut words, |words| {
+        words.accept(&["ONLY"]);
+        words.qualified_name()
+    })?;
+
+    let _ = words.accept(&["RESTART", "IDENTITY"]) || words.accept(&["CONTINUE", "IDENTITY"]);
+    words.accept_any(&["CASCADE", "RESTRICT"]);
+    words.expect_end().map(|()| names)
+}
+
+/// A list of names in parentheses, if one follows.
+pub(crate) fn column_names(words: &mut TokenCursor<'_>) -> Option<Vec<String>> {
+    let mut rest = words.clone();
+    let names = parenthesized(&mut rest, |words| words.identifier()).ok()?;
+    *words = rest;
+    Some(names)
+}
+
+pub(crate) fn parameters_in(tokens: &[SpannedToken]) -> Vec<usize> {
+    let mut indexes: Vec<_> = tokens.iter().filter_map(|word| parameter(&word.token)).collect();
+    indexes.sort_unstable();
+    indexes
+}
+
+/// Takes the tokens before the first of `ends` that is outside of parentheses.
+pub(crate) fn until<'a>(words: &mut TokenCursor<'a>, ends: &[&[&str]]) -> &'a [SpannedToken] {
+    take(words, |words| ends.iter().any(|end| words.sees(end)))
+}
+
+fn insert(words: &mut TokenCursor<'_>) -> Result<WriteAction, SqlError> {
+    let columns = column_names(words);
+    let tokens = until(words, AFTER_SOURCE);
+
+    let mut source = TokenCursor::new(words.text, tokens);
+    let rows = if source.accept(&["VALUES"]) {
+        Some(list(&mut source, |words| parenthesized(words, |words| Value::parse(words, &[])))?)
+    } else {
+        source.accept(&["DEFAULT", "VALUES"]).then(|| vec![Vec::new()])
+    };
+    let source = match rows.filter(|_| source.is_end()) {
+        Some(rows) => InsertSource::Values(rows),
+        None => InsertSource::Query(text_of(words, tokens)?),
+    };
+
+    let conflict = if words.accept(&["ON", "CONFLICT"]) { on_conflict(words)? } else { OnConflict::default() };
+    Ok(WriteAction::Insert { columns, source, conflict })
+}
+
+fn on_conflict(words: &mut TokenCursor<'_>) -> Result<OnConflict, SqlError> {
+    let columns = column_names(words);
+    let constraint = words.accept(&["ON", "CONSTRAINT"]).then(|| words.identifier()).transpose()?;
+    if words.accept(&["DO", "NOTHING"]) {
+        return Ok(OnConflict { columns, constraint, action: ConflictAction::Ignore });
+    }
+
+    words.expect_all(&["DO", "UPDATE"])?;
+    if columns.is_none() && constraint.is_none() {
+        return Err(
+            SqlError::syntax("ON CONFLICT DO UPDATE must name the key").with_hint("write ON CONFLICT (column, …)")
+        );
+    }
+    Ok(OnConflict { columns, constraint, action: ConflictAction::Update(update(words)?) })
+}
+
+fn update(words: &mut TokenCursor<'_>) -> Result<Modification, SqlError> {
+    words.expect("SET")?;
+    let assignments = list(words, |words| {
+        let Some(names) = column_names(words) else {
+            let name = words.identifier()?;
+            words.expect_token(&Token::Eq)?;
+            return Ok(vec![(name, Value::parse(words, &[&["FROM"], &["WHERE"], &["RETURNING"]])?)]);
+        };
+
+        words.expect_token(&Token::Eq)?;
+        words.accept(&["ROW"]);
+        if words.remaining().get(1).is_some_and(|word| is_keyword(&word.token, "SELECT")) {
+            return Err(SqlError::unsupported("SET (…) = (SELECT …) is not supported").with_hint("use UPDATE … FROM"));
+        }
+        match parenthesized(words, |words| Value::parse(words, &[]))? {
+            values if values.len() == names.len() => Ok(names.into_iter().zip(values).collect()),
+            _ => Err(SqlError::syntax("number of columns does not match number of values")),
+        }
+    })?;
+    modification(words, assignments.into_iter().flatten().collect(), "FROM")
+}
+
+fn modification(
+    words: &mut TokenCursor<'_>,
+    assignments: Vec<(String, Value)>,
+    from: &str,
+) -> Result<Modification, SqlError> {
+    let from = clause(words, from, &[&["WHERE"], &["RETURNING"]])?;
+    Ok(Modification { assignments, from, condition: clause(words, "WHERE", &[&["RETURNING"]])? })
+}
+
+fn clause(words: &mut TokenCursor<'_>, keyword: &str, ends: &[&[&str]]) -> Result<Option<String>, SqlError> {
+    let tokens = words.accept(&[keyword]).then(|| until(words, ends));
+    tokens.map(|tokens| text_of(words, tokens)).transpose()
+}
+
+/// Also stops at a parenthesis that it has not opened.
+fn take<'a>(words: &mut TokenCursor<'a>, is_end: impl Fn(&TokenCursor<'a>) -> bool) -> &'a [SpannedToken] {
+    let (all, mut depth, mut continues) = (words.remaining(), 0_usize, false);
+    while let Some(word) = words.peek().filter(|_| depth > 0 || continues || !is_end(words)) {
+        match word.token {
+            Token::LParen | Token::LBracket => depth += 1,
+            Token::RParen | Token::RBracket if depth == 0 => break,
+            Token::RParen | Token::RBracket => depth -= 1,
+            _ => {}
+        }
+
+        // A keyword does not begin a clause in `t.from` or `IS DISTINCT FROM`.
+        continues = word.token == Token::Period || is_keyword(&word.token, "DISTINCT");
+        words.advance();
+    }
+    &all[..all.len() - words.remaining().len()]
+}
+
+fn text_of(words: &TokenCursor<'_>, tokens: &[SpannedToken]) -> Result<String, SqlError> {
+    let (first, last) =
+        tokens.first().zip(tokens.last()).ok_or_else(|| words.unexpected("an expression or a query"))?;
+    Ok(words.text[first.start..last.end].to_owned())
+}
+
+fn parenthesized<T>(
+    words: &mut TokenCursor<'_>,
+    item: impl Fn(&mut TokenCursor<'_>) -> Result<T, SqlError>,
+) -> Result<Vec<T>, SqlError> {
+    words.expect_token(&Token::LParen)?;
+    let items = list(words, item)?;
+    words.expect_token(&Token::RParen).map(|()| items)
+}
+
+fn list<T>(
+    words: &mut TokenCursor<'_>,
+    item: impl Fn(&mut TokenCursor<'_>) -> Result<T, SqlError>,
+) -> Result<Vec<T>, SqlError> {
+    let mut items = vec![item(words)?];
+    while words.accept_token(&Token::Comma) {
+        items.push(item(words)?);
+    }
+    Ok(items)
+}
+
+fn sees_token(words: &TokenCursor<'_>, token: &Token) -> bool {
+    words.peek().is_some_and(|word| word.token == *token)
+}
+
+fn parameter(token: &Token) -> Option<usize> {
+    let Token::Placeholder(name) = token else { return None };
+    usize::from(name.strip_prefix('$')?.parse::<u16>().ok()?).checked_sub(1)
+}

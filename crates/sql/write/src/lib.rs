@@ -1,0 +1,31 @@
+//! Turns the rows that SQL statements write into records, and commits them (decisions 85 and 86).
+//!
+//! A [`Table`] converts values and encodes rows. [`Writes`] keeps the records of one transaction outside the log, finds
+//! rows through the [`KeyIndexes`], and commits. This crate plans no queries and checks no rights.
+
+mod assign;
+mod buffer;
+mod commit;
+mod error;
+mod input;
+mod key_index;
+mod key_map;
+mod staging;
+mod table;
+mod writes;
+
+pub use assign::{assign, assigned_text, type_name};
+pub use commit::Commit;
+pub use error::{CommitError, RowError};
+pub use key_index::KeyIndexes;
+pub use key_map::KeyHash;
+pub use table::{Encoded, Table};
+pub use writes::{Found, ROW_BYTES_MAX, Savepoint, Writes};
+
+/// Runs work that blocks or computes for long, in the account of the current statement. It starts at once.
+pub fn in_background<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, daybook_text::SqlError> + Send + 'static,
+) -> impl Future<Output = Result<T, daybook_text::SqlError>> + Send + Sync {
+    let task = tokio::task::spawn_blocking(daybook_account::inherit(work));
+    async { task.await.map_err(error::internal)? }
+}

@@ -1,0 +1,353 @@
+//! Encodes the rows of a table as records (decision 86).
+//!
+//! A value is a JSON object. A key is the text of its only column, or a JSON object. Equal keys have equal bytes, and
+//! those bytes must never change between releases.
+
+use std::borrow::Cow;
+use std::collections::HashSet;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use datafusion::arrow::array::{Array, ArrayRef, RecordBatch};
+use datafusion::arrow::datatypes::DataType;
+use daybook_record::Record;
+use daybook_relation::{
+    Column, ColumnOrigin, Decoded, Decoder, Envelope, Format, JsonPath, RecordEncoder, Relation, TableDefinition,
+    UNCOMMITTED_OFFSET,
+};
+use daybook_shards::ShardClient;
+use daybook_text::{SqlError, sqlstate};
+use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
+use daybook_value::{Cells, EncodeError, Json, Numeric, Zone, write_json, write_json_string, write_text};
+
+use crate::assign::{assign, assigned_text, type_name};
+use crate::error::{RowError, internal, unreadable};
+use crate::key_map::KeyHash;
+
+/// A table whose rows can be turned into records.
+#[derive(Debug)]
+pub struct Table {
+    pub definition: TableDefinition,
+    pub relation: Arc<Relation>,
+    pub(crate) shard: ShardClient,
+    /// The columns in the key of a record.
+    pub key: Vec<usize>,
+    is_key_object: bool,
+    /// `"name":` for each column.
+    labels: Vec<String>,
+}
+
+/// The records of some rows.
+#[derive(Debug, Default)]
+pub struct Encoded {
+    /// Empty if the records have no keys.
+    pub hashes: Vec<KeyHash>,
+    keys: Pieces,
+    /// Empty for deletions.
+    values: Pieces,
+}
+
+#[derive(Debug, Default)]
+struct Pieces {
+    bytes: Bytes,
+    ranges: Vec<Range<usize>>,
+}
+
+impl Table {
+    pub fn new(definition: &TableDefinition, shard: &ShardClient) -> Result<Self, SqlError> {
+        let columns = &definition.columns;
+        let in_key: Vec<_> =
+            (0..columns.len()).filter(|at| matches!(columns[*at].place, ColumnOrigin::Key(_))).collect();
+        let has_key_path = columns.iter().any(|column| matches!(column.place, ColumnOrigin::Key(Some(_))));
+        let key = if in_key.is_empty() { definition.primary_key.clone() } else { in_key };
+        if let Some(cause) = obstacle(definition, &key) {
+            return Err(SqlError::unsupported(format!("SQL cannot write to table \"{}\": {cause}", definition.name))
+                .with_hint("define the table without that, or write to a topic with a Kafka client"));
+        }
+
+        let label = |column: &Column| {
+            let mut label = String::new();
+            write_json_string(&mut label, &column.name);
+            label + ":"
+        };
+        Ok(Self {
+            definition: definition.clone(),
+            relation: Arc::new(Relation::table(definition.clone())),
+            shard: shard.clone(),
+            is_key_object: has_key_path || key.len() > 1,
+            key,
+            labels: columns.iter().map(label).collect(),
+        })
+    }
+
+    /// Converts one array per column to the table's types, and checks NOT NULL.
+    pub fn rows(&self, values: &[ArrayRef], zone: Zone) -> Result<RecordBatch, RowError> {
+        let arrays = values.iter().zip(&self.definition.columns).map(|(values, column)| assign(values, column, zone));
+        self.typed_rows(arrays.collect::<Result<_, _>>()?)
+    }
+
+    /// The same for arrays that have the table's types.
+    pub fn typed_rows(&self, arrays: Vec<ArrayRef>) -> Result<RecordBatch, RowError> {
+        for (array, column) in arrays.iter().zip(&self.definition.columns) {
+            let nulls = array.nulls().filter(|_| !column.nullable);
+            if let Some(row) = nulls.and_then(|nulls| nulls.iter().position(|is_valid| !is_valid)) {
+                let (column, table) = (&column.name, &self.definition.name);
+                let message =
+                    format!("null value in column \"{column}\" of relation \"{table}\" violates not-null constraint");
+                return Err(RowError::new(row, SqlError::new(sqlstate::NOT_NULL_VIOLATION, message)));
+            }
+        }
+        Ok(RecordBatch::try_new(Arc::clone(self.relation.schema()), arrays).map_err(internal)?)
+    }
+
+    pub fn encode(&self, rows: &RecordBatch, format: &RecordEncoder) -> Result<Encoded, RowError> {
+        let columns = &self.definition.columns;
+        let in_value = (0..columns.len()).filter(|at| matches!(columns[*at].place, ColumnOrigin::Value(_)));
+        let cells =
+            in_value.map(|at| Ok((at, self.cells(at, rows.column(at))?))).collect::<Result<Vec<_>, SqlError>>()?;
+
+        let values = Pieces::build(rows.num_rows(), |out, row| {
+            let start = out.len();
+            self.write_object(out, &cells, row).map_err(internal)?;
+            if let Cow::Owned(value) = format.value(&out[start..])? {
+                out.truncate(start);
+                out.extend_from_slice(&value);
+            }
+            Ok(())
+        })?;
+
+        let encoded = Encoded { values, ..self.deletions(rows)? };
+        let is_complex =
+            |column: &Column| column.data_type.is_nested() || matches!(column.pg_type, Some("json" | "jsonb"));
+        if self.definition.format != Format::Json || columns.iter().any(is_complex) {
+            self.verify(rows, &encoded)?;
+        }
+        Ok(encoded)
+    }
+
+    /// The records that delete `rows`.
+    pub fn deletions(&self, rows: &RecordBatch) -> Result<Encoded, SqlError> {
+        self.keys(&self.key.iter().map(|at| Arc::clone(rows.column(*at))).collect::<Vec<_>>())
+    }
+
+    /// Records without values, from one array per column of the key.
+    pub fn keys(&self, values: &[ArrayRef]) -> Result<Encoded, SqlError> {
+        let cells = self.key.iter().zip(values).map(|(at, values)| Ok((*at, canonical(self.cells(*at, values)?))));
+        let cells = cells.collect::<Result<Vec<_>, SqlError>>()?;
+
+        let keys = Pieces::build(values.first().map_or(0, |values| values.len()), |out, row| {
+            match &cells[0].1 {
+                _ if self.is_key_object => self.write_object(out, &cells, row).map_err(internal)?,
+                only if only.is_null(row) => {
+                    return Err(SqlError::new(
+                        sqlstate::NOT_NULL_VIOLATION,
+                        "the column that is the record's key cannot be null",
+                    ));
+                }
+                Cells::Bytea(values) => out.extend_from_slice(values.value(row)),
+                only => write_text(out, only, row, Zone::UTC).map_err(internal)?,
+            }
+            Ok(())
+        })?;
+
+        let hashes = keys.ranges.iter().map(|range| KeyHash::of(&keys.bytes[range.clone()])).collect();
+        Ok(Encoded { hashes, keys, values: Pieces::default() })
+    }
+
+    pub fn constraint_name(&self) -> String {
+        format!("{}_pkey", self.definition.name.rsplit('.').next().unwrap_or_default())
+    }
+
+    pub fn duplicate_key(&self, rows: &RecordBatch, row: usize) -> RowError {
+        let name = |at: &usize| self.definition.columns[*at].name.clone();
+        let names: Vec<_> = self.key.iter().map(name).collect();
+        let values: Vec<_> = self.key.iter().filter_map(|at| self.text(rows, *at, row)).collect();
+
+        let message = format!("duplicate key value violates unique constraint \"{}\"", self.constraint_name());
+        let detail = format!("Key ({})=({}) already exists.", names.join(", "), values.join(", "));
+        RowError::new(row, SqlError::new(sqlstate::UNIQUE_VIOLATION, message).with_detail(detail))
+    }
+
+    /// A new record has only the declared columns, so it must not replace one that has other fields.
+    pub fn check_replaceable(&self, records: &[Record]) -> Result<(), SqlError> {
+        let (mut decoder, partition) = self.decoder()?;
+        let is_declared =
+            |name: &str| self.definition.columns.iter().any(|column| column.name.eq_ignore_ascii_case(name));
+        let is_complete = |json: String| Json::members(&json).iter().flatten().all(|(name, _)| is_declared(name));
+        if records.iter().filter_map(|record| decoder.value_json(record, partition)).all(is_complete) {
+            return Ok(());
+        }
+
+        let message =
+            format!("the update would remove fields that table \"{}\" does not declare", self.definition.name);
+        Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+            .with_hint("add them with ALTER TABLE … ADD COLUMN"))
+    }
+
+    /// The records must have ascending offsets from [`UNCOMMITTED_OFFSET`].
+    pub(crate) fn decode(&self, records: &[Record]) -> Result<Decoded, SqlError> {
+        let (mut decoder, partition) = self.decoder()?;
+        decoder.decode(records, partition).map_err(unreadable)
+    }
+
+    fn decoder(&self) -> Result<(Decoder, PartitionId), SqlError> {
+        let topic =
+            self.shard.catalog().topic(&self.definition.topic).map_or(TopicId(uuid::Uuid::nil()), |topic| topic.id);
+        Ok((self.relation.decoder(&self.shard).map_err(unreadable)?, PartitionId { topic, index: PartitionIndex(0) }))
+    }
+
+    /// Fails unless the table reads `rows` from the records. A schema can have narrower types than the table, and
+    /// decoders limit the depth of a value.
+    fn verify(&self, rows: &RecordBatch, encoded: &Encoded) -> Result<(), RowError> {
+        let lost = |row: usize, cause: &str| {
+            let message = format!("the format of table \"{}\" cannot store the row: {cause}", self.definition.name);
+            RowError::new(row, SqlError::new(sqlstate::DATA_EXCEPTION, message))
+        };
+
+        let decoded = self.decode(&(0..rows.num_rows()).map(|row| encoded.record(row)).collect::<Vec<_>>())?;
+        if let Some(rejected) = decoded.rejected.first() {
+            return Err(lost((rejected.offset.0 - UNCOMMITTED_OFFSET.0) as usize, &rejected.reason));
+        }
+
+        for at in (0..rows.num_columns()).filter(|at| rows.column(*at) != decoded.rows.column(*at)) {
+            if let Some(row) =
+                (0..rows.num_rows()).find(|row| self.text(rows, at, *row) != self.text(&decoded.rows, at, *row))
+            {
+                return Err(lost(
+                    row,
+                    &format!("column \"{}\" would have another value", self.definition.columns[at].name),
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn text(&self, rows: &RecordBatch, at: usize, row: usize) -> Option<String> {
+        let texts = assigned_text(&rows.column(at).slice(row, 1), &self.definition.columns[at], Zone::UTC).ok()?;
+        texts.iter().next()?.map(str::to_owned)
+    }
+
+    fn cells(&self, at: usize, values: &ArrayRef) -> Result<Cells, SqlError> {
+        fn as_strings(cells: Cells) -> Cells {
+            match cells {
+                Cells::Json(texts) | Cells::Jsonb(texts) => Cells::Text(texts),
+                Cells::Array(lists, items, kind) => Cells::Array(lists, Box::new(as_strings(*items)), kind),
+                other => other,
+            }
+        }
+
+        let cells = Cells::of(self.relation.schema().field(at), values).map_err(internal)?;
+        Ok(if self.definition.stores_json_as_text(at) { as_strings(cells) } else { cells })
+    }
+
+    fn write_object(&self, out: &mut BytesMut, columns: &[(usize, Cells)], row: usize) -> Result<(), EncodeError> {
+        out.put_u8(b'{');
+        let start = out.len();
+        for (at, cells) in columns {
+            // `null` is a value of this type.
+            if matches!(cells, Cells::Jsonb(values) if values.is_null(row)) {
+                continue;
+            }
+
+            if out.len() > start {
+                out.extend_from_slice(b",");
+            }
+            out.extend_from_slice(self.labels[*at].as_bytes());
+            match cells {
+                Cells::Float8(values) if values.is_valid(row) && values.value(row).is_finite() => {
+                    out.extend_from_slice(ryu::Buffer::new().format_finite(values.value(row)).as_bytes());
+                }
+                _ => write_json(out, cells, row, Zone::UTC)?,
+            }
+        }
+        out.put_u8(b'}');
+        Ok(())
+    }
+}
+
+impl Encoded {
+    pub(crate) fn key(&self, row: usize) -> Option<&[u8]> {
+        self.keys.get(row)
+    }
+
+    pub(crate) fn value(&self, row: usize) -> Option<&[u8]> {
+        self.values.get(row)
+    }
+
+    fn record(&self, row: usize) -> Record {
+        Record {
+            offset: Offset(UNCOMMITTED_OFFSET.0 + row as i64),
+            timestamp: TimestampMs::NONE,
+            key: self.key(row).map(|key| self.keys.bytes.slice_ref(key)),
+            value: self.value(row).map(|value| self.values.bytes.slice_ref(value)),
+            headers: Vec::new(),
+        }
+    }
+}
+
+impl Pieces {
+    fn build(rows: usize, write: impl Fn(&mut BytesMut, usize) -> Result<(), SqlError>) -> Result<Self, RowError> {
+        let (mut out, mut ranges) = (BytesMut::new(), Vec::with_capacity(rows));
+        for row in 0..rows {
+            let start = out.len();
+            write(&mut out, row).map_err(|error| RowError::new(row, error))?;
+            ranges.push(start..out.len());
+        }
+        Ok(Self { bytes: out.freeze(), ranges })
+    }
+
+    fn get(&self, row: usize) -> Option<&[u8]> {
+        self.ranges.get(row).map(|range| &self.bytes[range.clone()])
+    }
+}
+
+/// 1.0 and 1.00 are the same key, and so are 0 and -0.
+fn canonical(cells: Cells) -> Cells {
+    match cells {
+        Cells::AnyNumeric(values) => {
+            Cells::AnyNumeric(values.iter().map(|value| value.as_ref().map(Numeric::trimmed)).collect())
+        }
+        Cells::Float4(values) => Cells::Float4(values.unary(|value| value + 0.0)),
+        Cells::Float8(values) => Cells::Float8(values.unary(|value| value + 0.0)),
+        other => other,
+    }
+}
+
+/// Why a row does not determine its record.
+fn obstacle(table: &TableDefinition, key: &[usize]) -> Option<String> {
+    let is_plain = |column: &&Column| match &column.place {
+        ColumnOrigin::Value(path) | ColumnOrigin::Key(Some(path)) => *path == JsonPath::field(&column.name),
+        ColumnOrigin::Key(None) => key.len() == 1,
+        _ => false,
+    };
+    if let Some(column) = table.columns.iter().find(|column| !is_plain(column)) {
+        return Some(format!("column \"{}\" is neither the key nor a field with the same name", column.name));
+    }
+
+    // Fields are matched without regard to case.
+    let mut names = HashSet::new();
+    if let Some(column) = table.columns.iter().find(|column| !names.insert(column.name.to_ascii_lowercase())) {
+        return Some(format!("the name of column \"{}\" differs from another one only in case", column.name));
+    }
+
+    let has_many_forms = |column: &&Column| {
+        matches!(column.data_type, DataType::List(_) | DataType::Interval(_))
+            || matches!(column.pg_type, Some("json" | "jsonb"))
+    };
+    if let Some(column) = key.iter().map(|at| &table.columns[*at]).find(has_many_forms) {
+        return Some(format!("its key has a column of type {}", type_name(&column.field())));
+    }
+
+    let is_primary = key.len() == table.primary_key.len() && key.iter().all(|at| table.primary_key.contains(at));
+    let cause = match table.envelope {
+        _ if table.key_format.is_some() => "it has a KEY FORMAT",
+        Envelope::Debezium => "its records are the change events of another database",
+        Envelope::Upsert if key.is_empty() || !is_primary => {
+            "the key of its records is not declared as its PRIMARY KEY"
+        }
+        Envelope::Upsert if table.watermark.is_some() => "it has both a PRIMARY KEY and a WATERMARK",
+        Envelope::Upsert | Envelope::Append => return None,
+    };
+    Some(cause.to_owned())
+}

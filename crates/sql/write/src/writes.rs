@@ -1,0 +1,312 @@
+//! What one transaction has written. Nothing reaches the log before its commit, so a rollback only drops this value.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use datafusion::arrow::array::RecordBatch;
+use daybook_catalog::Topic;
+use daybook_record::{BatchBuilder, Compression, Record, partition_of_key};
+use daybook_relation::{RelationError, UNCOMMITTED_OFFSET, Uncommitted};
+use daybook_shards::Cut;
+use daybook_text::{SqlError, sqlstate};
+use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
+use parking_lot::Mutex;
+
+use crate::buffer::Buffer;
+use crate::error::{RowError, internal};
+use crate::key_map::KeyMap;
+use crate::{Encoded, KeyHash, KeyIndexes, Table};
+
+/// A lookup by key reads a whole batch.
+pub(crate) const BATCH_BYTES: usize = 64 * 1024;
+/// More than the header of a batch and the lengths of one record.
+const OVERHEAD_BYTES: usize = 96;
+/// Keeps an entry of the log small enough for other members, whatever the topic allows.
+pub const ROW_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// The temporary file shares its disk with the log.
+const TRANSACTION_BYTES_MAX: usize = 16 << 30;
+
+#[derive(Debug)]
+pub struct Writes {
+    pub(crate) buffer: Arc<Mutex<Buffer>>,
+    /// Of several with the same name, the last one counts. The others remain for a rollback to a savepoint.
+    pub(crate) topics: Vec<TopicWrites>,
+}
+
+#[derive(Debug)]
+pub(crate) struct TopicWrites {
+    pub topic: Arc<Topic>,
+    pub start: Start,
+    pub batches: Vec<(PartitionIndex, Range<usize>)>,
+    /// The last record of each key: the number of its batch, and its number in that batch.
+    pub keys: KeyMap<(u32, u32)>,
+    /// Whether a concurrent write to one of the keys is a conflict.
+    pub is_keyed: bool,
+}
+
+/// What precedes the records of the transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Start {
+    Existing,
+    Truncated,
+    Created,
+}
+
+/// The default is the start of the transaction.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Savepoint {
+    topics: usize,
+    bytes: usize,
+}
+
+/// The rows that some keys have.
+#[derive(Debug)]
+pub struct Found {
+    /// For each key, whether it has a row.
+    pub exists: Vec<bool>,
+    /// In the order of the keys.
+    pub rows: RecordBatch,
+    pub records: Vec<Record>,
+}
+
+impl Writes {
+    /// `directory` is for the temporary file.
+    pub fn new(directory: PathBuf) -> Self {
+        Self { buffer: Arc::new(Mutex::new(Buffer::new(directory))), topics: Vec::new() }
+    }
+
+    pub fn create_topic(&mut self, topic: Topic) {
+        self.begin(Arc::new(topic), Start::Created);
+    }
+
+    /// Removes all rows of a table without a key.
+    pub fn truncate(&mut self, table: &Table) -> Result<(), SqlError> {
+        let before = self.open(table)?;
+        let (topic, is_new) = (Arc::clone(&before.topic), before.start == Start::Created);
+        self.begin(topic, if is_new { Start::Created } else { Start::Truncated });
+        Ok(())
+    }
+
+    /// Appends the given `rows` of `records`.
+    pub fn push(
+        &mut self,
+        table: &Table,
+        records: &Encoded,
+        rows: &[usize],
+        time: TimestampMs,
+    ) -> Result<(), RowError> {
+        let buffer = Arc::clone(&self.buffer);
+        let (mut buffer, writes) = (buffer.lock(), self.open(table)?);
+        if buffer.end() > TRANSACTION_BYTES_MAX {
+            let message = format!("a transaction can write at most {TRANSACTION_BYTES_MAX} bytes");
+            return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message).with_hint("COMMIT more often").into());
+        }
+
+        // Records without keys stay together, and so in order.
+        let count = writes.topic.partitions;
+        let shared =
+            writes.batches.first().map_or_else(|| partition_of_key(&time.0.to_be_bytes(), count), |(first, _)| *first);
+        let mut by_partition = BTreeMap::<_, Vec<_>>::new();
+        for row in rows {
+            let partition = records.key(*row).filter(|_| count > 1).map_or(shared, |key| partition_of_key(key, count));
+            by_partition.entry(partition).or_default().push(*row);
+        }
+
+        writes.is_keyed |= table.definition.is_keyed();
+        for (partition, rows) in by_partition {
+            let mut rest = &rows[..];
+            while !rest.is_empty() {
+                rest = &rest[writes.push_batch(&mut buffer, partition, records, rest, time)?..];
+            }
+        }
+        Ok(())
+    }
+
+    /// Looks up keys at `snapshot`, with the changes of this transaction. Blocks.
+    pub fn find(
+        &self,
+        table: &Table,
+        indexes: &KeyIndexes,
+        snapshot: &Cut,
+        keys: &[KeyHash],
+    ) -> Result<Found, SqlError> {
+        let writes = self.of_topic(&table.definition.topic);
+        let (mut by_batch, mut others) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+        for (number, key) in keys.iter().enumerate() {
+            match writes.and_then(|writes| Some((writes, writes.keys.get(key)?))) {
+                Some((writes, (batch, record))) => {
+                    let range = &writes.batches[*batch as usize].1;
+                    by_batch.entry((range.start, range.end)).or_default().push((number, *record as usize));
+                }
+                None => others.push((number, *key)),
+            }
+        }
+
+        let mut found = match writes {
+            Some(writes) if writes.start != Start::Existing => Vec::new(),
+            Some(writes) => indexes.records(table, writes.topic.id, snapshot, &others)?,
+            None => indexes.records(table, topic_of(table)?.id, snapshot, &others)?,
+        };
+        for ((start, end), wanted) in by_batch {
+            let records = self.buffer.lock().records(&(start..end))?;
+            for (number, at) in wanted {
+                let copy = |bytes: &Option<bytes::Bytes>| bytes.as_deref().map(bytes::Bytes::copy_from_slice);
+                found.push((
+                    number,
+                    Record { key: copy(&records[at].key), value: copy(&records[at].value), ..records[at].clone() },
+                ));
+            }
+        }
+
+        found.sort_unstable_by_key(|(number, _)| *number);
+        Found::decode(table, keys.len(), found)
+    }
+
+    /// What a scan of `topic` must add to the log. Later writes do not change it.
+    pub fn uncommitted(&self, topic: &str) -> Option<Arc<dyn Uncommitted>> {
+        let writes = self.of_topic(topic)?;
+        let (buffer, batches) = (Arc::clone(&self.buffer), writes.batches.clone());
+        Some(Arc::new(Overlay { buffer, topic: writes.topic.id, start: writes.start, batches }))
+    }
+
+    pub fn savepoint(&self) -> Savepoint {
+        Savepoint { topics: self.topics.len(), bytes: self.buffer.lock().end() }
+    }
+
+    pub fn roll_back(&mut self, to: Savepoint) -> Result<(), SqlError> {
+        self.topics.truncate(to.topics);
+        for writes in &mut self.topics {
+            let kept = writes.batches.partition_point(|(_, range)| range.start < to.bytes);
+            if kept < writes.batches.len() && !writes.keys.is_empty() {
+                writes.keys = keys_of(&self.buffer.lock(), &writes.batches[..kept])?;
+            }
+            writes.batches.truncate(kept);
+        }
+        Ok(())
+    }
+
+    /// Whether the commit creates or truncates a topic.
+    pub fn replaces_topics(&self) -> bool {
+        self.topics.iter().any(|writes| writes.start != Start::Existing)
+    }
+
+    fn of_topic(&self, name: &str) -> Option<&TopicWrites> {
+        self.topics.iter().rfind(|writes| writes.topic.name.as_str() == name)
+    }
+
+    fn open(&mut self, table: &Table) -> Result<&mut TopicWrites, SqlError> {
+        let known = self.topics.iter().rposition(|writes| writes.topic.name.as_str() == table.definition.topic);
+        let at = known.unwrap_or(self.topics.len());
+        if known.is_none() {
+            self.begin(topic_of(table)?, Start::Existing);
+        }
+
+        let writes = &mut self.topics[at];
+        let cause = match &writes.topic.settings {
+            settings if settings.internal => "is internal",
+            settings if settings.streams => "is an event topic; append with an event client",
+            settings if settings.is_compacted() && table.key.is_empty() => {
+                "is compacted; use a table with a PRIMARY KEY"
+            }
+            _ => return Ok(writes),
+        };
+        Err(SqlError::unsupported(format!("SQL cannot write to topic \"{}\", which {cause}", table.definition.topic)))
+    }
+
+    fn begin(&mut self, topic: Arc<Topic>, start: Start) {
+        self.topics.push(TopicWrites { topic, start, batches: Vec::new(), keys: KeyMap::default(), is_keyed: false });
+    }
+}
+
+impl TopicWrites {
+    /// Stores a batch of the first `rows`, and returns their number.
+    fn push_batch(
+        &mut self,
+        buffer: &mut Buffer,
+        partition: PartitionIndex,
+        records: &Encoded,
+        rows: &[usize],
+        time: TimestampMs,
+    ) -> Result<usize, RowError> {
+        let bytes_max = self.topic.settings.max_message_bytes.min(ROW_BYTES_MAX);
+        let mut batch = BatchBuilder::new(Compression::None).capacity(BATCH_BYTES.min(rows.len() * 256));
+        for row in rows {
+            let (key, value) = (records.key(*row), records.value(*row));
+            let bytes = key.map_or(0, <[u8]>::len) + value.map_or(0, <[u8]>::len) + OVERHEAD_BYTES;
+            if bytes > bytes_max {
+                let message = format!("a row has {bytes} bytes, but topic \"{}\" accepts {bytes_max}", self.topic.name);
+                let hint = format!("the limit is its config max.message.bytes, and at most {ROW_BYTES_MAX}");
+                return Err(RowError::new(
+                    *row,
+                    SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message).with_hint(hint),
+                ));
+            }
+            if !batch.is_empty() && batch.bytes() + bytes > bytes_max.min(BATCH_BYTES) {
+                break;
+            }
+            batch.push(time, key, value, &[]);
+        }
+
+        let (count, number) = (batch.len(), self.batches.len() as u32);
+        self.batches.push((partition, buffer.push(&batch.build().map_err(internal)?)?));
+        let hashes = rows[..count].iter().filter_map(|row| records.hashes.get(*row));
+        self.keys.extend(hashes.zip(0..).map(|(hash, record)| (*hash, (number, record))));
+        Ok(count)
+    }
+}
+
+impl Found {
+    fn decode(table: &Table, keys: usize, found: Vec<(usize, Record)>) -> Result<Self, SqlError> {
+        let numbered = |(number, record)| Record { offset: Offset(UNCOMMITTED_OFFSET.0 + number as i64), ..record };
+        let (records, mut exists): (Vec<_>, _) = (found.into_iter().map(numbered).collect(), vec![false; keys]);
+        if records.is_empty() {
+            return Ok(Self { exists, rows: RecordBatch::new_empty(Arc::clone(table.relation.schema())), records });
+        }
+
+        let decoded = table.decode(&records)?;
+        decoded.offsets.iter().for_each(|offset| exists[(offset.0 - UNCOMMITTED_OFFSET.0) as usize] = true);
+        Ok(Self { exists, rows: decoded.rows, records })
+    }
+}
+
+#[derive(Debug)]
+struct Overlay {
+    buffer: Arc<Mutex<Buffer>>,
+    topic: TopicId,
+    start: Start,
+    batches: Vec<(PartitionIndex, Range<usize>)>,
+}
+
+impl Uncommitted for Overlay {
+    fn hides_log(&self) -> bool {
+        self.start != Start::Existing
+    }
+
+    fn batch(&self, number: usize) -> Option<Result<(PartitionId, Vec<Record>), SqlError>> {
+        let (index, range) = self.batches.get(number)?;
+        Some(
+            self.buffer
+                .lock()
+                .records(range)
+                .map(|records| (PartitionId { topic: self.topic, index: *index }, records)),
+        )
+    }
+}
+
+fn keys_of(buffer: &Buffer, batches: &[(PartitionIndex, Range<usize>)]) -> Result<KeyMap<(u32, u32)>, SqlError> {
+    let mut keys = KeyMap::default();
+    for ((_, range), batch) in batches.iter().zip(0..) {
+        let records = buffer.records(range)?.into_iter().zip(0..);
+        keys.extend(records.filter_map(|(record, number)| Some((KeyHash::of(&record.key?), (batch, number)))));
+    }
+    Ok(keys)
+}
+
+fn topic_of(table: &Table) -> Result<Arc<Topic>, SqlError> {
+    let topic = &table.definition.topic;
+    let missing =
+        || SqlError::new(sqlstate::UNDEFINED_TABLE, RelationError::UnknownTopic { topic: topic.clone() }.to_string());
+    table.shard.catalog().topic(topic).cloned().ok_or_else(missing)
+}
