@@ -26,7 +26,9 @@ macro_rules! settings {
             $( $(#[doc = $root_doc])+ pub $root: $root_type, )+
             $( $(#[doc = $section_doc])+ pub $section: $section_type, )+
             /// The change capture sources defined in the file.
-            pub sources: Vec<SourceSettings>,
+            pub sources: Vec<ConnectorSettings>,
+            /// The sinks defined in the file.
+            pub defined_sinks: Vec<ConnectorSettings>,
             /// One for each key, in the order of the table.
             pub(crate) entries: Vec<Entry>,
         }
@@ -67,7 +69,7 @@ macro_rules! settings {
                 $( let $section = $section_type {
                     $( $key: <$type as SettingValue>::read(values.next()?)?, )+
                 }; )+
-                Some(Self { $( $root, )+ $( $section, )+ sources: Vec::new(), entries })
+                Some(Self { $( $root, )+ $( $section, )+ sources: Vec::new(), defined_sinks: Vec::new(), entries })
             }
         }
     };
@@ -98,6 +100,9 @@ settings! {
         /// Whether this node connects to the databases of sources. Disable it for a restored copy, which would otherwise
         /// take over the replication slots of the original.
         run_sources: bool = "true";
+        /// Whether this node connects to the targets of sinks. Disable it for a restored copy, which would otherwise
+        /// overwrite the targets of the original.
+        run_sinks: bool = "true";
         /// Whether this node maintains materialized views. If not, they keep their state and can be dropped, but not read.
         run_views: bool = "true";
     }
@@ -388,6 +393,24 @@ settings! {
         jwt_user_claim: String = "sub";
     }
 
+    /// Where sources and sinks may read secrets.
+    secrets: SecretSettings {
+        /// Directory of the files that options such as password_file can name. Empty: no file is allowed.
+        directory: Option<PathBuf> = "";
+        /// Environment variables that options such as password_env can name, separated by commas. A name that ends
+        /// with * is a prefix.
+        environment: Option<String> = "";
+    }
+
+    /// All sinks. A section [sink.NAME] defines one.
+    sinks: SinkSettings {
+        /// Directory below which sinks may write local files. Empty: they may not.
+        directory: Option<PathBuf> = "";
+        /// Whether a sink without an access key uses this server's AWS role or AWS_ variables for S3. Every user who may
+        /// create a sink can then write to the buckets of that role.
+        use_aws_role: bool = "false";
+    }
+
     /// Diagnostic logging to standard error.
     log: LogSettings {
         /// Log filter: a level, or a list of target=level.
@@ -395,15 +418,15 @@ settings! {
     }
 }
 
-/// A `[source.NAME]` section of the file, with the same options as `CREATE SOURCE`.
+/// A `[source.NAME]` or `[sink.NAME]` section of the file, with the same options as the `CREATE` statement.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SourceSettings {
+pub struct ConnectorSettings {
     pub name: String,
-    pub options: Vec<SourceOption>,
+    pub options: Vec<ConnectorOption>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SourceOption {
+pub struct ConnectorOption {
     pub name: String,
     pub value: String,
     /// Its location.

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use crate::error::SettingsError;
 use crate::file::{self, Form};
 use crate::key::{ENVIRONMENT_PREFIX, Entry, KeyInfo, Source};
-use crate::keys::{KEYS, Settings, SourceOption, SourceSettings};
+use crate::keys::{ConnectorOption, ConnectorSettings, KEYS, Settings};
 use crate::kubernetes::is_service_link;
 use crate::secret::without_secret;
 
@@ -74,13 +74,14 @@ impl Layers {
     /// The effective settings.
     pub fn resolve_settings(&self) -> Result<Settings, SettingsError> {
         let mut entries: Vec<Entry> = KEYS.iter().map(default_entry).collect();
-        let mut sources = BTreeMap::new();
+        let (mut sources, mut sinks) = (BTreeMap::new(), BTreeMap::new());
         if let Some((path, text)) = &self.file {
             for found in file::read(path, text)? {
                 let source = Source::File { path: path.clone(), line: found.line };
-                if let Some((name, option)) = source_option(&found.key) {
-                    let options: &mut Vec<_> = sources.entry(name.to_owned()).or_default();
-                    options.push(SourceOption { name: option.to_owned(), value: found.value, source });
+                if let Some((kind @ ("source" | "sink"), name, option)) = connector_option(&found.key) {
+                    let sections = if kind == "source" { &mut sources } else { &mut sinks };
+                    let options: &mut Vec<_> = sections.entry(name.to_owned()).or_default();
+                    options.push(ConnectorOption { name: option.to_owned(), value: found.value, source });
                     continue;
                 }
                 set(&mut entries, &found.key, &found.value, found.form, source)?;
@@ -100,7 +101,8 @@ impl Layers {
         }
         let mut settings =
             Settings::from_entries(entries).expect("every entry was accepted by its key when it was set");
-        settings.sources = sources.into_iter().map(|(name, options)| SourceSettings { name, options }).collect();
+        settings.sources = sources.into_iter().map(|(name, options)| ConnectorSettings { name, options }).collect();
+        settings.defined_sinks = sinks.into_iter().map(|(name, options)| ConnectorSettings { name, options }).collect();
         settings.entries.iter_mut().for_each(|entry| entry.value = without_secret(entry.key, &entry.value));
         check_together(&settings)?;
         Ok(settings)
@@ -114,9 +116,10 @@ impl Layers {
     }
 }
 
-/// The name and the option of a key `source.NAME.OPTION`. A name may have dots, an option has none.
-fn source_option(key: &str) -> Option<(&str, &str)> {
-    key.strip_prefix("source.")?.rsplit_once('.')
+/// The parts of a key `KIND.NAME.OPTION`. A name may have dots, an option has none.
+fn connector_option(key: &str) -> Option<(&str, &str, &str)> {
+    let (kind, rest) = key.split_once('.')?;
+    rest.rsplit_once('.').map(|(name, option)| (kind, name, option))
 }
 
 fn default_entry(key: &KeyInfo) -> Entry {

@@ -23,8 +23,8 @@ pub use bucket::{BucketUrl, Endpoint, SigningText};
 pub use error::SettingsError;
 pub use key::{ENVIRONMENT_PREFIX, Entry, KeyInfo, Source};
 pub use keys::{
-    CheckpointSettings, GroupSettings, HttpSettings, KafkaSettings, LogSettings, NodeSettings, ScrubSettings, Settings,
-    ShardSettings, SourceOption, SourceSettings, SqlSettings, TierSettings, WalSettings,
+    CheckpointSettings, ConnectorOption, ConnectorSettings, GroupSettings, HttpSettings, KafkaSettings, LogSettings,
+    NodeSettings, ScrubSettings, Settings, ShardSettings, SqlSettings, TierSettings, WalSettings,
 };
 pub use layers::Layers;
 pub use secret::{ClusterSecret, JoinToken, Password};

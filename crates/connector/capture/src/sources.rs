@@ -10,7 +10,9 @@ use daybook_command::{AlterDefinition, CreateDefinition};
 use daybook_event_store::EventStore;
 use daybook_postgres::CaptureError;
 use daybook_shards::{Definition, DefinitionKind, Service, ShardHandle, StopSignal};
-use daybook_source::{SourceControl, SourceDefinition, SourceState, SourceStatus, SqlError, TableName, UpstreamTable};
+use daybook_source::{
+    ConnectorPolicy, SourceControl, SourceDefinition, SourceState, SourceStatus, SqlError, TableName, UpstreamTable,
+};
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
 use tokio::runtime::{Handle, Runtime};
@@ -39,6 +41,7 @@ pub struct Sources {
 struct Inner {
     store: EventStore,
     is_enabled: bool,
+    policy: ConnectorPolicy,
     running: watch::Sender<BTreeMap<String, Running>>,
     handle: Handle,
     /// `None` only while it is dropped.
@@ -62,7 +65,7 @@ impl fmt::Debug for Sources {
 impl Sources {
     /// Starts the threads for sources. The sources themselves run as a [`Service`]. Unless `is_enabled`, no source
     /// runs and no statement connects to an upstream database.
-    pub fn new(store: EventStore, is_enabled: bool) -> std::io::Result<Self> {
+    pub fn new(store: EventStore, is_enabled: bool, policy: ConnectorPolicy) -> std::io::Result<Self> {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(THREADS)
             .enable_all()
@@ -71,6 +74,7 @@ impl Sources {
         let inner = Inner {
             store,
             is_enabled,
+            policy,
             running: watch::Sender::default(),
             handle: runtime.handle().clone(),
             runtime: Some(runtime),
@@ -177,7 +181,7 @@ impl Inner {
 
     fn begin(&self, store: &EventStore, definition: &Definition) {
         let source = match SourceDefinition::parse(&definition.text) {
-            Ok(source) => Arc::new(source),
+            Ok(source) => Arc::new(source.with_policy(&self.policy)),
             Err(error) => {
                 error!(source = definition.name, %error, "cannot read the stored definition of the source");
                 return;
@@ -232,13 +236,13 @@ impl Inner {
 #[async_trait]
 impl SourceControl for Sources {
     async fn examine(&self, source: &SourceDefinition, is_new: bool) -> Result<Vec<String>, SqlError> {
-        let source = source.clone();
+        let source = source.with_policy(&self.inner.policy);
         Ok(self.inner.blocking(move || daybook_postgres::examine(&source, is_new)).await?.warnings)
     }
 
     async fn table(&self, source: &SourceDefinition, name: &TableName) -> Result<UpstreamTable, SqlError> {
         let shard = self.inner.store.shard();
-        let (definition, progress) = (source.clone(), shard.source_progress(&source.name).body);
+        let (definition, progress) = (source.with_policy(&self.inner.policy), shard.source_progress(&source.name).body);
         let tables = self.inner.blocking(move || daybook_postgres::upstream_tables(&definition, &progress)).await?;
         let table = tables.into_iter().find(|table| table.name == *name);
         let table = table.ok_or_else(|| error_of(format!("table {name} does not exist in the database"), None))?;
@@ -254,7 +258,7 @@ impl SourceControl for Sources {
         let mut running = self.inner.running.subscribe();
         let ended = running.wait_for(|all| !all.contains_key(&source.name));
         let _ = tokio::time::timeout(STOP_TIMEOUT, ended).await;
-        let source = source.clone();
+        let source = source.with_policy(&self.inner.policy);
         self.inner.blocking(move || daybook_postgres::drop_upstream(&source)).await
     }
 

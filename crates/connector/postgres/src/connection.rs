@@ -4,7 +4,7 @@
 
 use std::fmt::Write;
 
-use daybook_source::SourceDefinition;
+use daybook_source::{ConnectorOptions, SourceDefinition};
 use pg_walstream::{PgReplicationConnection, PgResult};
 
 use crate::CaptureError;
@@ -43,7 +43,12 @@ impl std::fmt::Debug for Connection {
 
 impl Connection {
     pub fn open(source: &SourceDefinition, purpose: Purpose) -> Result<Self, CaptureError> {
-        let inner = PgReplicationConnection::connect(&conninfo(source, purpose)?)?;
+        let options = source
+            .resolve()
+            .map_err(|error| CaptureError { remedy: error.hint, ..CaptureError::new(error.message) })?;
+        let inner = PgReplicationConnection::connect(&conninfo(&options, purpose)).map_err(CaptureError::from);
+        let inner = inner.map_err(|error| CaptureError { what: options.redact(&error.what), ..error })?;
+
         let mut connection = Self { inner };
         for setting in SETTINGS {
             connection.query(&format!("SET {setting}"))?;
@@ -79,17 +84,10 @@ impl Connection {
 
 /// The complete connection string. Default timeouts come before the user's parameters, so that the user can override
 /// them; other additions come after.
-fn conninfo(source: &SourceDefinition, purpose: Purpose) -> Result<String, CaptureError> {
-    let given = source.connection.trim();
+fn conninfo(options: &ConnectorOptions, purpose: Purpose) -> String {
+    let given = options.text("connection").unwrap_or_default().trim();
     let before = [("connect_timeout", "10"), ("tcp_user_timeout", "60000")];
-    let mut after = Vec::new();
-    if let Some(name) = &source.password_env {
-        let password = std::env::var(name).map_err(|_| {
-            CaptureError::new(format!("the environment variable {name}, which holds the password, is not set"))
-                .remedy(format!("Start the server with {name} set, or change password_env."))
-        })?;
-        after.push(("password", password));
-    }
+    let mut after = Vec::from_iter(options.text("password").map(|password| ("password", password.to_owned())));
     if purpose == Purpose::Replication {
         after.push(("replication", "database".to_owned()));
     }
@@ -120,7 +118,7 @@ fn conninfo(source: &SourceDefinition, purpose: Purpose) -> Result<String, Captu
         text.push_str(given);
         after.iter().for_each(|(name, value)| text.push_str(&format!(" {name}='{}'", value.replace('\'', "''"))));
     }
-    Ok(text)
+    text
 }
 
 fn percent_encoded(value: &str) -> String {

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use daybook_text::{Token, quote_identifier, sqlstate, tokenize};
+use daybook_types::SchemaType;
 use serde::{Deserialize, Serialize};
 
 use crate::{SourceColumn, SqlError, TableName, UpstreamTable};
@@ -28,6 +29,9 @@ pub struct CapturedTable {
     /// If the latest changes do not affect existing views: the LSN of the definition before them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub extends: Option<u64>,
+    /// That of the source.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub format: Option<SchemaType>,
     topic: String,
     columns: Vec<CapturedColumn>,
     /// Dropped columns that views still name.
@@ -82,6 +86,7 @@ impl CapturedTable {
             oid: table.oid,
             is_missing: false,
             extends: None,
+            format: None,
             topic: table.topic.clone(),
             columns,
             dropped: BTreeSet::new(),
@@ -103,10 +108,11 @@ impl CapturedTable {
             parts.push(format!("PRIMARY KEY ({})", key.join(", ")));
         }
         format!(
-            "CREATE TABLE {} ({}) FROM TOPIC {} FORMAT JSON ENVELOPE DEBEZIUM{MARKER}{}",
+            "CREATE TABLE {} ({}) FROM TOPIC {} FORMAT {} ENVELOPE DEBEZIUM{MARKER}{}",
             quote_identifier(name),
             parts.join(", "),
             quote_identifier(&self.topic),
+            self.format.map_or("JSON".to_owned(), |format| format!("{format} USING REGISTRY")),
             serde_json::to_string(self).expect("plain values become JSON")
         )
     }

@@ -1,25 +1,21 @@
 //! A source definition with all options resolved.
 
-use std::fmt::Write;
-
+use daybook_format::schema_type_of_option;
+use daybook_options::{ConnectorOptions, ConnectorPolicy, SecretReference, shown_option, written_options};
 use daybook_text::quoted;
+use daybook_types::SchemaType;
 
-use crate::options::Options;
+use crate::options::known;
 use crate::selection::list;
 use crate::{ColumnName, SqlError, TableName, TableSelection};
 
 /// The longest name of a slot or a publication, in bytes (PostgreSQL's `NAMEDATALEN` less one).
 const PG_NAME_BYTES_MAX: usize = 63;
-const SECRETS: [&str; 1] = ["connection"];
 
 /// A PostgreSQL database whose changes are captured into the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourceDefinition {
     pub name: String,
-    /// A libpq connection string: a URI or `key=value` pairs.
-    pub connection: String,
-    /// The environment variable that holds the password, so that it is not stored in the log.
-    pub password_env: Option<String>,
     /// Empty: only the outbox.
     pub tables: Vec<TableSelection>,
     /// Columns whose values are masked. Only the presence of a value is captured.
@@ -48,11 +44,14 @@ pub struct SourceDefinition {
     pub tombstones: bool,
     /// Whether each record includes its schema, like Kafka Connect's JSON converter with `schemas.enable`.
     pub schemas: bool,
+    /// The language of the schemas that are registered for values. `None` is plain JSON.
+    pub format: Option<SchemaType>,
     pub skip: SkippedOperations,
     pub paused: bool,
     /// Tables to copy again, with one entry per request.
     pub copied_again: Vec<TableName>,
-    options: Options,
+    options: ConnectorOptions,
+    policy: ConnectorPolicy,
 }
 
 /// An outbox table and its columns.
@@ -89,19 +88,19 @@ pub struct SkippedOperations {
 impl SourceDefinition {
     /// Builds a definition from named options, as in the configuration file. Missing options take their defaults.
     pub fn from_options<'a>(name: &str, given: impl IntoIterator<Item = (&'a str, String)>) -> Result<Self, SqlError> {
-        let mut options = Options::default();
+        let mut options = ConnectorOptions::default();
         for (option, value) in given {
-            options.set(option, value)?;
+            options.insert(known(option)?, value);
         }
         Self::of(name, options)
     }
 
-    pub(crate) fn of(name: &str, options: Options) -> Result<Self, SqlError> {
+    pub(crate) fn of(name: &str, options: ConnectorOptions) -> Result<Self, SqlError> {
         let own_name = pg_name(name);
-        let connection = options.text("connection").ok_or_else(|| {
-            SqlError::invalid_parameter("a source needs a connection")
-                .with_hint("connection = 'postgresql://user@host:5432/database?sslmode=require'")
-        })?;
+        if SecretReference::forms_of("connection").iter().all(|form| options.text(form).is_none()) {
+            return Err(SqlError::invalid_parameter("a source needs a connection")
+                .with_hint("connection = 'postgresql://user@host:5432/database?sslmode=require'"));
+        }
         let outbox = outbox(&options)?;
         let outbox_messages = options.text("outbox_messages").map(str::to_owned);
         let only_outbox = !options.contains("tables") && (outbox.is_some() || outbox_messages.is_some());
@@ -120,10 +119,16 @@ impl SourceDefinition {
                 return Err(SqlError::invalid_parameter(format!("snapshot must be initial or never, not '{other}'")));
             }
         };
+
+        let format = schema_type_of_option(&options.text_or("format", "json")).map_err(SqlError::invalid_parameter)?;
+        if format.is_some() && options.flag("schemas", false)? {
+            return Err(SqlError::invalid_parameter(
+                "the option schemas needs format = 'json'; other formats use the registry",
+            ));
+        }
+
         Ok(Self {
             name: name.to_owned(),
-            connection: connection.to_owned(),
-            password_env: options.text("password_env").map(str::to_owned),
             tables,
             mask: mask.map_err(|error| option_error("mask", error))?,
             outbox,
@@ -141,11 +146,23 @@ impl SourceDefinition {
             wal_retained_warning_bytes: options.number("wal_retained_warning_bytes", 1 << 30, 0, u64::MAX)?,
             tombstones: options.flag("tombstones", true)?,
             schemas: options.flag("schemas", false)?,
+            format,
             skip: skipped(&options.text_or("skip", ""))?,
             paused: options.flag("paused", false)?,
             copied_again: copied_again.map_err(|error| option_error("copied_again", error))?,
             options,
+            policy: ConnectorPolicy::default(),
         })
+    }
+
+    /// Returns a copy that may read the secrets that `policy` allows.
+    pub fn with_policy(&self, policy: &ConnectorPolicy) -> Self {
+        Self { policy: policy.clone(), ..self.clone() }
+    }
+
+    /// The options with the current values of their secrets: `connection`, a libpq connection string, and `password`.
+    pub fn resolve(&self) -> Result<ConnectorOptions, SqlError> {
+        self.options.resolve(&self.policy)
     }
 
     /// The CREATE SOURCE statement, which `SourceStatement::parse` can read back.
@@ -190,28 +207,17 @@ impl SourceDefinition {
     /// Returns a copy with an option changed, or reset to its default.
     pub(crate) fn with(&self, option: &str, value: Option<String>) -> Result<Self, SqlError> {
         let mut options = self.options.clone();
-        match value {
-            Some(value) => options.set(option, value)?,
-            None => options.remove(option),
+        options.remove(option);
+        if let Some(value) = value {
+            options.insert(known(option)?, value);
         }
         Self::of(&self.name, options)
     }
 
     fn written(&self, value_of: impl Fn(&str, &str) -> String) -> String {
-        let mut text = format!("CREATE SOURCE {} FROM POSTGRES (", quoted(&self.name));
-        for (index, (name, value)) in self.options.all().enumerate() {
-            let comma = if index == 0 { "" } else { ", " };
-            let value = value_of(name, value).replace('\'', "''");
-            write!(text, "{comma}{name} = '{value}'").expect("a String takes all");
-        }
-        text.push(')');
-        text
+        let options = written_options(self.options.all().map(|(name, value)| (name, value_of(name, value))));
+        format!("CREATE SOURCE {} FROM POSTGRES {options}", quoted(&self.name))
     }
-}
-
-/// An option's value for display, with secrets hidden.
-pub fn shown_option(name: &str, value: &str) -> String {
-    if SECRETS.contains(&name) { without_password(value) } else { value.to_owned() }
 }
 
 fn legal_topic(name: &str) -> String {
@@ -226,7 +232,7 @@ fn option_error(name: &str, error: SqlError) -> SqlError {
     }
 }
 
-fn outbox(options: &Options) -> Result<Option<Outbox>, SqlError> {
+fn outbox(options: &ConnectorOptions) -> Result<Option<Outbox>, SqlError> {
     let Some(table) = options.text("outbox") else { return Ok(None) };
     Ok(Some(Outbox {
         table: TableName::parse(table).map_err(|error| option_error("outbox", error))?,
@@ -270,37 +276,4 @@ fn slot(name: String) -> Result<String, SqlError> {
 fn pg_name(source: &str) -> String {
     let legal = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '_' };
     format!("daybook_{source}").chars().map(legal).take(PG_NAME_BYTES_MAX).collect()
-}
-
-/// Replaces the password in a URI or a `password=` pair with asterisks.
-fn without_password(connection: &str) -> String {
-    const STARS: &str = "****";
-    let is_url = connection.split_once("://").is_some_and(|(scheme, _)| !scheme.contains('='));
-    let (mut shown, mut rest) = (String::new(), connection);
-    while let Some((before, after)) = rest.split_once("password") {
-        shown.extend([before, "password"]);
-        rest = after;
-        if let Some(value) = after.trim_start().strip_prefix('=').map(str::trim_start) {
-            shown.extend(["=", STARS]);
-            rest = &value[if is_url { value.find('&') } else { end_of_value(value) }.unwrap_or(value.len())..];
-        }
-    }
-    shown.push_str(rest);
-    let without_user_password = || {
-        let (scheme, rest) = shown.split_once("://")?;
-        let (user, rest) = rest.rsplit_once('@')?;
-        Some(format!("{scheme}://{}:{STARS}@{rest}", user.split_once(':')?.0))
-    };
-    without_user_password().unwrap_or(shown)
-}
-
-/// In libpq's `key=value` form: the first space that is neither quoted nor escaped.
-fn end_of_value(value: &str) -> Option<usize> {
-    let (mut is_quoted, mut is_escaped) = (false, false);
-    value.find(|c: char| {
-        let ends = c.is_whitespace() && !is_quoted && !is_escaped;
-        is_quoted ^= c == '\'' && !is_escaped;
-        is_escaped = c == '\\' && !is_escaped;
-        ends
-    })
 }

@@ -1,6 +1,6 @@
 //! Source definitions: statements, options and table selection.
 //!
-//! Pure: no connection is made here. A definition is kept in the log as the text that `SourceDefinition::text` writes, and read back from it.
+//! No connection is made here. A definition is kept in the log as the text that `SourceDefinition::text` writes, and read back from it.
 
 mod captured_table;
 mod control;
@@ -12,8 +12,9 @@ mod status;
 
 pub use captured_table::{CapturedTable, TableUsage};
 pub use control::{SourceColumn, SourceControl, UpstreamTable};
+pub use daybook_options::{ConnectorOptions, ConnectorPolicy, shown_option};
 pub use daybook_text::{SqlError, quote_identifier};
-pub use definition::{Outbox, SkippedOperations, SnapshotMode, SourceDefinition, shown_option};
+pub use definition::{Outbox, SkippedOperations, SnapshotMode, SourceDefinition};
 pub use selection::{ColumnName, TableName, TableSelection};
 pub use statement::{Alteration, SourceStatement};
 pub use status::{CopyingRows, SourceState, SourceStatus, SourceTable};

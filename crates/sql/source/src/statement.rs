@@ -10,9 +10,10 @@
 //! DROP SOURCE [IF EXISTS] name;
 //! ```
 
+use daybook_options::{ConnectorOptions, read_options};
 use daybook_text::{Token, TokenCursor, quoted, sqlstate, tokenize};
 
-use crate::options::Options;
+use crate::options::known;
 use crate::{SourceDefinition, SqlError, TableName, TableSelection};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,7 +102,7 @@ impl SourceDefinition {
             Alteration::Set(options) => {
                 let mut altered = self.clone();
                 for (option, value) in options {
-                    if ["slot", "outbox_messages", "snapshot"].contains(&option.as_str()) {
+                    if ["slot", "outbox_messages", "snapshot", "format"].contains(&option.as_str()) {
                         let what = format!("{option} can't be changed after the source is created");
                         return Err(SqlError::invalid_parameter(what).with_hint("Drop the source and create it again."));
                     }
@@ -123,12 +124,9 @@ fn create(cursor: &mut TokenCursor<'_>) -> Result<SourceStatement, SqlError> {
     if !cursor.accept(&["POSTGRES"]) && !cursor.accept(&["POSTGRESQL"]) {
         return Err(SqlError::invalid_parameter("only sources FROM POSTGRES are supported").at(at));
     }
-    let mut options = Options::default();
+    let mut options = ConnectorOptions::default();
     for (name, value, at) in read_options(cursor)? {
-        if options.contains(&name) {
-            return Err(SqlError::invalid_parameter(format!("the option {name} is given twice")).at(at));
-        }
-        options.set(&name, value).map_err(|error| error.at(at))?;
+        options.insert(known(&name).map_err(|error| error.at(at))?, value);
     }
     let definition = Box::new(SourceDefinition::of(&name, options).map_err(|error| error.at(at))?);
     Ok(SourceStatement::Create { definition, if_not_exists })
@@ -151,21 +149,4 @@ fn alteration(cursor: &mut TokenCursor<'_>) -> Result<Alteration, SqlError> {
     } else {
         Err(cursor.unexpected("ADD TABLE, DROP TABLE, COPY TABLE, SET, PAUSE or RESUME"))
     }
-}
-
-/// Returns the name, value and position of each option.
-fn read_options(cursor: &mut TokenCursor<'_>) -> Result<Vec<(String, String, usize)>, SqlError> {
-    let mut options = Vec::new();
-    cursor.expect_token(&Token::LParen)?;
-    while !cursor.accept_token(&Token::RParen) {
-        let at = cursor.position();
-        let name = cursor.identifier()?;
-        cursor.accept_token(&Token::Eq);
-        options.push((name, cursor.literal()?, at));
-        if !cursor.accept_token(&Token::Comma) {
-            cursor.expect_token(&Token::RParen)?;
-            break;
-        }
-    }
-    Ok(options)
 }

@@ -37,7 +37,7 @@ fn displayed_definitions_hide_passwords() {
     assert!(parse(SHOP).shown().contains("postgresql://ann:****@db:5432/shop?sslmode=require"));
     for (connection, shown) in [
         ("host=db password=s3cret user=ann", "host=db password=**** user=ann"),
-        (r"host=db password = 'it\'s s3cret' user=ann", "host=db password=**** user=ann"),
+        (r"host=db password = 'it\'s s3cret' user=ann", "host=db password = **** user=ann"),
         ("postgresql://db/shop?user=ann&password=s3cret&x=1", "postgresql://db/shop?user=ann&password=****&x=1"),
         ("host=db user=ann", "host=db user=ann"),
     ] {

@@ -4,7 +4,7 @@ use super::{Purpose, conninfo, literal};
 
 fn of(connection: &str) -> String {
     let source = SourceDefinition::from_options("s", [("connection", connection.to_owned())]).expect("it is legal");
-    conninfo(&source, Purpose::Replication).expect("no password is asked for")
+    conninfo(&source.resolve().expect("no secret is used"), Purpose::Replication)
 }
 
 #[test]

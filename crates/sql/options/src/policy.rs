@@ -1,0 +1,117 @@
+//! What the configuration of a node allows sources and sinks to use on its machine.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use daybook_text::{SqlError, sqlstate};
+
+/// Enough for a bundle of all public certificate authorities.
+const SECRET_BYTES_MAX: u64 = 1 << 20;
+
+/// `Default` allows nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ConnectorPolicy {
+    /// `secrets.environment`: names, or prefixes that end with `*`.
+    pub secret_variables: Vec<String>,
+    /// `secrets.directory`
+    pub secrets_directory: Option<PathBuf>,
+    /// `sinks.directory`, for the files that sinks write.
+    pub directory: Option<PathBuf>,
+    /// `sinks.use_aws_role`
+    pub may_use_aws_role: bool,
+}
+
+/// An option `X_env` or `X_file`, which says where the value of `X` is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SecretReference<'a> {
+    /// `X`
+    pub option: &'a str,
+    /// The name of the variable or file.
+    pub name: &'a str,
+    is_file: bool,
+}
+
+impl<'a> SecretReference<'a> {
+    pub fn of(option: &'a str, name: &'a str) -> Option<Self> {
+        let (option, suffix) = option.rsplit_once('_')?;
+        matches!(suffix, "env" | "file").then_some(Self { option, name, is_file: suffix == "file" })
+    }
+
+    /// The names under which the same option can be given.
+    pub fn forms_of(option: &str) -> [String; 3] {
+        let option = SecretReference::of(option, "").map_or(option, |reference| reference.option);
+        ["", "_env", "_file"].map(|suffix| format!("{option}{suffix}"))
+    }
+}
+
+impl ConnectorPolicy {
+    pub(crate) fn read(&self, secret: SecretReference<'_>) -> Result<String, SqlError> {
+        let value = if secret.is_file { self.read_file(secret.name) } else { self.read_variable(secret.name) }?;
+
+        // An empty value would count as a missing option, and so turn off signing or sign-in.
+        if value.is_empty() {
+            let message = format!("the secret {} is empty, but must hold the option {}", secret.name, secret.option);
+            return Err(SqlError::invalid_parameter(message));
+        }
+        Ok(value)
+    }
+
+    fn read_variable(&self, name: &str) -> Result<String, SqlError> {
+        let matches =
+            |allowed: &String| allowed.strip_suffix('*').map_or(allowed == name, |start| name.starts_with(start));
+
+        // These variables hold the settings of the node, including its own secrets.
+        if name.starts_with("DAYBOOK_") || !self.secret_variables.iter().any(matches) {
+            return Err(denied(format!(
+                "the configuration does not allow the environment variable {name} as a secret"
+            ))
+            .with_hint("add it to secrets.environment on every member; its name must not start with DAYBOOK_"));
+        }
+
+        std::env::var(name).map_err(|_| {
+            SqlError::invalid_parameter(format!("the environment variable {name} is not set, or is not UTF-8"))
+                .with_hint(format!("start every member with {name} set"))
+        })
+    }
+
+    fn read_file(&self, name: &str) -> Result<String, SqlError> {
+        let path =
+            self.secrets_directory.as_deref().and_then(|directory| path_inside(directory, name)).ok_or_else(|| {
+                denied(format!("the configuration does not allow the file {name} as a secret"))
+                    .with_hint("set secrets.directory on every member, and name a file inside it")
+            })?;
+
+        let text = read_small_file(&path).map_err(|error| {
+            SqlError::invalid_parameter(format!("cannot read the secret file {name}: {error}"))
+                .with_hint("every member needs the file in its secrets.directory")
+        })?;
+        Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+    }
+}
+
+fn read_small_file(path: &Path) -> io::Result<String> {
+    let metadata = path.metadata()?;
+    if !metadata.is_file() || metadata.len() > SECRET_BYTES_MAX {
+        return Err(io::Error::other(format!("it is not a regular file of at most {SECRET_BYTES_MAX} bytes")));
+    }
+
+    let mut text = String::new();
+    File::open(path)?.take(SECRET_BYTES_MAX).read_to_string(&mut text)?;
+    Ok(text)
+}
+
+/// A file has only one valid relative name, because access rules use that name.
+fn path_inside(directory: &Path, name: &str) -> Option<PathBuf> {
+    let path = directory.join(name);
+    let relative = Path::new(name).strip_prefix(directory).ok().and_then(Path::to_str).unwrap_or(name);
+    let is_plain = relative.split('/').all(|part| !part.is_empty() && !part.starts_with('.'));
+
+    // Symbolic links are followed if they stay inside: Kubernetes provides secrets through them.
+    let resolved = path.canonicalize().ok().zip(directory.canonicalize().ok());
+    (is_plain && resolved.is_none_or(|(file, directory)| file.starts_with(directory))).then_some(path)
+}
+
+fn denied(message: String) -> SqlError {
+    SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message)
+}
