@@ -34,8 +34,8 @@ const KEPT: [Kept; 4] = [
         places: &[
             "crates/protocol/kafka_api/src/wire.rs",
             "crates/protocol/kafka_api/src/wire/",
-            "crates/protocol/kafka_client/src/connection.rs",
-            "crates/protocol/kafka_client/src/connection/",
+            "crates/connector/kafka_client/src/connection.rs",
+            "crates/connector/kafka_client/src/connection/",
         ],
     },
 ];

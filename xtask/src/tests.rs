@@ -230,7 +230,7 @@ fn every_format_has_a_page_that_names_its_file() {
         ("docs/formats/index.md", ""),
         ("docs/formats/segment.md", ""),
         ("crates/log/command/src/entry.rs", format),
-        ("crates/protocol/kafka_client/src/connection.rs", of_the_wire),
+        ("crates/connector/kafka_client/src/connection.rs", of_the_wire),
         ("crates/state/apply/src/checkpoint.rs", format),
     ]));
     expect(

@@ -32,6 +32,11 @@ impl ClientTls {
         Ok(Self::new(roots, own.transpose()?))
     }
 
+    /// For a client that opens its own connections.
+    pub fn into_config(self) -> Arc<ClientConfig> {
+        self.0
+    }
+
     /// Performs the handshake on a socket that is connected to `address` (`HOST:PORT`). The caller limits the time.
     pub async fn connect(&self, address: &str, tcp: TcpStream) -> io::Result<Stream> {
         let socket = BufReader::with_capacity(TLS_READ_BYTES, tcp);

@@ -9,17 +9,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use daybook_listen::{ClientTls, Stream};
 /// Kafka's messages as structs. No other module names the library they come from, and callers don't see them.
 pub(crate) use kafka_protocol::{ResponseError, messages, protocol};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
+use tokio_rustls::rustls::ClientConfig;
 
 use self::messages::{ApiVersionsRequest, ApiVersionsResponse, ResponseHeader};
 use self::protocol::{Decodable, HeaderVersion, Request, StrBytes};
 use crate::error::{KafkaCode, WireError};
 use crate::sasl::SaslCredentials;
+use crate::stream::{Stream, open};
 use crate::versions::VersionTable;
 
 /// How a connection behaves.
@@ -32,7 +32,7 @@ pub struct WireOptions {
     pub answer_timeout_ms: u64,
     /// The maximum size of a response.
     pub answer_bytes_max: usize,
-    pub tls: Option<ClientTls>,
+    pub tls: Option<Arc<ClientConfig>>,
     pub sasl: Option<SaslCredentials>,
 }
 
@@ -366,15 +366,6 @@ pub(crate) fn api_name<R>() -> &'static str {
     let path = std::any::type_name::<R>();
     let name = path.rsplit("::").next().unwrap_or(path);
     name.strip_suffix("Request").unwrap_or(name)
-}
-
-async fn open(address: &Arc<str>, tls: Option<&ClientTls>) -> Result<Stream, WireError> {
-    let failed = |source| WireError::Connect { address: address.clone(), source };
-    let tcp = TcpStream::connect(&**address).await.map_err(failed)?;
-    // Requests are written whole, so waiting to gather more only delays them.
-    tcp.set_nodelay(true).map_err(failed)?;
-    let Some(tls) = tls else { return Ok(Stream::Plain(tcp)) };
-    tls.connect(address, tcp).await.map_err(|source| WireError::Tls { address: address.clone(), source })
 }
 
 async fn write_all_vectored(stream: &mut Stream, mut slices: &mut [IoSlice<'_>]) -> std::io::Result<()> {

@@ -1,4 +1,4 @@
-//! A small Kafka client for the command line and the benchmarks. It works with any Kafka broker.
+//! A small Kafka client for sinks, the command line and the benchmarks. It works with any Kafka broker.
 //!
 //! [`Wire`] is one connection: it negotiates versions, signs in, pipelines requests, and returns responses in order.
 //! It has one owner and uses no queue or task. Producing sends prebuilt batches in one vectored write; fetching returns
@@ -7,9 +7,10 @@
 //!
 //! The message structs come from a library and are not exposed: callers see topics, offsets and codes.
 //!
-//! Not here: group membership, transactions.
+//! Not here: group membership.
 
 mod cluster;
+mod committed;
 mod configs;
 mod connection;
 mod error;
@@ -19,10 +20,13 @@ mod metadata;
 mod offsets;
 mod produce;
 mod retry;
+mod rights;
 mod sasl;
+mod stream;
 #[cfg(test)]
 mod tests;
 mod topics;
+mod transaction;
 mod versions;
 
 pub use cluster::{Cluster, ClusterOptions};
@@ -37,4 +41,5 @@ pub use offsets::{CommittedOffset, FoundOffset, OffsetQuery, TopicPartition};
 pub use produce::{Acks, PartitionBatch, ProducedPartition, ProducerIdentity};
 pub use sasl::{SaslCredentials, SaslMechanism};
 pub use topics::NewTopic;
+pub use transaction::TransactionalProducer;
 pub use versions::VersionTable;

@@ -20,6 +20,7 @@ impl KafkaCode {
     pub const UNSUPPORTED_VERSION: Self = Self(35);
     pub const TOPIC_ALREADY_EXISTS: Self = Self(36);
     pub const DUPLICATE_SEQUENCE_NUMBER: Self = Self(46);
+    pub const OPERATION_NOT_ATTEMPTED: Self = Self(55);
     pub const KAFKA_STORAGE_ERROR: Self = Self(56);
     pub const GROUP_ID_NOT_FOUND: Self = Self(69);
 
@@ -31,6 +32,11 @@ impl KafkaCode {
     /// Whether an access rule refused the request: for a topic, a group, the cluster or a transactional id.
     pub fn is_denial(self) -> bool {
         matches!(self.0, 29..=31 | 53)
+    }
+
+    /// Whether the broker has refused a batch for its size, or for the timestamp or content of a record.
+    pub fn is_about_records(self) -> bool {
+        matches!(self.0, 10 | 18 | 32 | 87)
     }
 
     /// Whether Kafka says the same request may succeed later.
@@ -46,6 +52,8 @@ impl KafkaCode {
             47 | 90 | 74 => FaultKind::Fenced,
             // CORRUPT_MESSAGE. Kafka lists it as retriable, but its consumers stop.
             2 => FaultKind::Corrupt,
+            // CONCURRENT_TRANSACTIONS
+            51 => FaultKind::RetryLater,
             _ if self.is_retriable() => FaultKind::RetryLater,
             _ => FaultKind::Reject,
         }
@@ -140,6 +148,10 @@ pub enum ClientError {
     NoLeader { topic: String, partition: PartitionIndex },
     #[error("group {group}: {code}{}", because(.message))]
     Group { group: String, code: KafkaCode, message: Option<String> },
+    #[error("transactional id {id}: {code}")]
+    Transaction { id: String, code: KafkaCode },
+    #[error("partition {partition} of topic {topic} has an invalid batch: {source}")]
+    Batch { topic: String, partition: PartitionIndex, source: daybook_record::BatchError },
     #[error("{api}: {code}")]
     Request { api: &'static str, code: KafkaCode },
     #[error("the response to {api} does not include {what}")]
@@ -157,6 +169,7 @@ impl ClientError {
             Self::Topic { code, .. }
             | Self::Partition { code, .. }
             | Self::Group { code, .. }
+            | Self::Transaction { code, .. }
             | Self::Request { code, .. } => Some(*code),
             _ => None,
         }
@@ -173,10 +186,11 @@ impl ClientError {
             Self::NoBroker { last: WireError::SignIn { .. }, .. } => FaultKind::Reject,
             Self::NoBroker { .. } | Self::NoLeader { .. } => FaultKind::RetryLater,
             Self::Address { .. } | Self::NoPartition { .. } => FaultKind::Reject,
-            Self::Incomplete { .. } => FaultKind::Corrupt,
+            Self::Incomplete { .. } | Self::Batch { .. } => FaultKind::Corrupt,
             Self::Topic { code, .. }
             | Self::Partition { code, .. }
             | Self::Group { code, .. }
+            | Self::Transaction { code, .. }
             | Self::Request { code, .. } => code.kind(),
         }
     }

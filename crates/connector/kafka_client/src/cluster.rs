@@ -40,6 +40,13 @@ const CREATION_TIMEOUT_MS: u64 = 3_000;
 /// How long to wait for another broker to take over from one that cannot write.
 const FAILOVER_TIMEOUT_MS: u64 = 10_000;
 
+/// The key type of FindCoordinator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CoordinatorOf {
+    Group = 0,
+    Transaction = 1,
+}
+
 #[derive(Debug)]
 pub struct Cluster {
     pub(crate) options: ClusterOptions,
@@ -303,9 +310,20 @@ impl Cluster {
         node: NodeId,
         request: &R,
     ) -> Result<R::Response, ClientError> {
+        self.call_node_up_to(node, request, i16::MAX).await
+    }
+
+    pub(crate) async fn call_node_up_to<R: Request>(
+        &mut self,
+        node: NodeId,
+        request: &R,
+        newest: i16,
+    ) -> Result<R::Response, ClientError> {
         loop {
             let was_kept = self.wires.contains_key(&node);
-            let answer = self.wire_to(node).await?.call(request).await;
+            let wire = self.wire_to(node).await?;
+            let version = wire.version_up_to::<R>(newest)?;
+            let answer = wire.call_version(request, version).await;
             match self.keep_or_drop(node, answer) {
                 Err(ClientError::Wire(WireError::Closed { .. } | WireError::Write { .. } | WireError::Read { .. }))
                     if was_kept => {}
@@ -392,12 +410,19 @@ impl Cluster {
         if let Some(node) = self.coordinators.get(group) {
             return Ok(*node);
         }
-        let key = StrBytes::from_string(group.to_owned());
+
+        let found = self.find_coordinator(CoordinatorOf::Group, group).await?;
+        self.coordinators.insert(group.to_owned(), found);
+        Ok(found)
+    }
+
+    pub(crate) async fn find_coordinator(&mut self, of: CoordinatorOf, name: &str) -> Result<NodeId, ClientError> {
+        let key = StrBytes::from_string(name.to_owned());
         let mut retry = Retry::new(self.options.retry_timeout_ms);
         loop {
             // Which of the two forms is sent depends on the version, and a field the version lacks is refused.
             let wire_version = self.version_of_any::<FindCoordinatorRequest>().await?;
-            let request = FindCoordinatorRequest::default().with_key_type(0);
+            let request = FindCoordinatorRequest::default().with_key_type(of as i8);
             let request = if wire_version >= 4 {
                 request.with_coordinator_keys(vec![key.clone()])
             } else {
@@ -413,13 +438,15 @@ impl Cluster {
                     if self.view.broker(found).is_none() {
                         self.refresh(Some(&[]), false).await?;
                     }
-                    self.coordinators.insert(group.to_owned(), found);
                     return Ok(found);
                 }
                 (Err(code), _) if code.is_retriable() && retry.back_off().await => {}
-                (Err(code), _) => return Err(ClientError::Group { group: group.to_owned(), code, message: None }),
+                (Err(code), _) if of == CoordinatorOf::Transaction => {
+                    return Err(ClientError::Transaction { id: name.to_owned(), code });
+                }
+                (Err(code), _) => return Err(ClientError::Group { group: name.to_owned(), code, message: None }),
                 (Ok(()), None) => {
-                    return Err(ClientError::Incomplete { api: "FindCoordinator", what: format!("node of {group}") });
+                    return Err(ClientError::Incomplete { api: "FindCoordinator", what: format!("node of {name}") });
                 }
             }
         }

@@ -1,0 +1,207 @@
+//! A transactional producer (KIP-98). It adds partitions explicitly, which brokers accept before and after KIP-890.
+//!
+//! It has no abort: after an error, drop it and start a new one with the same id. That aborts the open transaction.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use daybook_record::{BatchBuilder, sequence_plus};
+use daybook_types::{NodeId, PartitionIndex, ProducerEpoch, ProducerId};
+
+use crate::cluster::{Cluster, CoordinatorOf};
+use crate::connection::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use crate::connection::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use crate::connection::messages::{
+    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, EndTxnRequest, InitProducerIdRequest, ProduceRequest,
+    TopicName, TransactionalId,
+};
+use crate::connection::protocol::Request;
+use crate::retry::Retry;
+use crate::topics::text;
+use crate::{ClientError, KafkaCode, ProducerIdentity, TopicPartition};
+
+/// With later versions, a broker expects the protocol of KIP-890.
+const PRODUCE_VERSION_MAX: i16 = 11;
+const COORDINATOR_VERSION_MAX: i16 = 3;
+
+/// For each batch, whether it was written.
+type Outcomes = BTreeMap<PartitionIndex, Result<(), ClientError>>;
+
+/// The only producer that may use a transactional id. A transaction begins with its first batch.
+#[derive(Debug)]
+pub struct TransactionalProducer {
+    coordinator: Coordinator,
+    identity: ProducerIdentity,
+    next_sequences: BTreeMap<TopicPartition, i32>,
+    in_transaction: BTreeSet<TopicPartition>,
+}
+
+#[derive(Debug)]
+struct Coordinator {
+    id: TransactionalId,
+    node: NodeId,
+}
+
+impl TransactionalProducer {
+    /// Fences all earlier producers with this id, and waits until their last transaction has ended.
+    pub async fn start(cluster: &mut Cluster, id: &str, timeout_ms: i32) -> Result<Self, ClientError> {
+        let node = cluster.find_coordinator(CoordinatorOf::Transaction, id).await?;
+        let mut coordinator = Coordinator { id: TransactionalId(text(id)), node };
+
+        let request = InitProducerIdRequest::default()
+            .with_transactional_id(Some(coordinator.id.clone()))
+            .with_transaction_timeout_ms(timeout_ms);
+        let answer = coordinator.call(cluster, &request, |answer| answer.error_code).await?;
+
+        let identity =
+            ProducerIdentity { id: ProducerId(answer.producer_id.0), epoch: ProducerEpoch(answer.producer_epoch) };
+        Ok(Self { coordinator, identity, next_sequences: BTreeMap::new(), in_transaction: BTreeSet::new() })
+    }
+
+    /// Writes one batch to each of some partitions. Returns the batches that were refused because of their records; the
+    /// transaction continues without them.
+    pub async fn send(
+        &mut self,
+        cluster: &mut Cluster,
+        topic: &str,
+        batches: BTreeMap<PartitionIndex, BatchBuilder>,
+    ) -> Result<BTreeMap<PartitionIndex, ClientError>, ClientError> {
+        self.add_partitions(cluster, topic, batches.keys().copied().collect()).await?;
+
+        let mut unsent = BTreeMap::new();
+        for (partition, batch) in batches {
+            let sequence = self.next_sequences.get(&TopicPartition::new(topic, partition)).copied().unwrap_or(0);
+            let next_sequence = sequence_plus(sequence, batch.len() as i32);
+            let built = batch.producer(self.identity.id, self.identity.epoch, sequence).transactional(true).build();
+            let built = built.map_err(|source| ClientError::Batch { topic: topic.to_owned(), partition, source })?;
+            unsent.insert(partition, (built, next_sequence));
+        }
+
+        let (mut refused, mut retry) = (BTreeMap::new(), Retry::new(cluster.options.retry_timeout_ms));
+        loop {
+            let mut temporary = None;
+            for (partition, outcome) in self.produce(cluster, topic, &unsent).await? {
+                let Some(batch) = unsent.remove(&partition) else { continue };
+                match outcome {
+                    Ok(()) => _ = self.next_sequences.insert(TopicPartition::new(topic, partition), batch.1),
+                    Err(error) if error.code().is_some_and(KafkaCode::is_about_records) => {
+                        _ = refused.insert(partition, error)
+                    }
+                    Err(error) if error.may_pass() => {
+                        unsent.insert(partition, batch);
+                        temporary = Some(error);
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+            if unsent.is_empty() {
+                return Ok(refused);
+            }
+
+            if !retry.back_off().await {
+                return Err(
+                    temporary.unwrap_or(ClientError::Incomplete { api: "Produce", what: format!("topic {topic}") })
+                );
+            }
+            cluster.forget_topic(topic);
+        }
+    }
+
+    /// Does nothing if no batch was sent. After an error, the transaction may still have been committed.
+    pub async fn commit(&mut self, cluster: &mut Cluster) -> Result<(), ClientError> {
+        if std::mem::take(&mut self.in_transaction).is_empty() {
+            return Ok(());
+        }
+
+        let request = EndTxnRequest::default()
+            .with_transactional_id(self.coordinator.id.clone())
+            .with_producer_id(self.identity.id.0.into())
+            .with_producer_epoch(self.identity.epoch.0)
+            .with_committed(true);
+        self.coordinator.call(cluster, &request, |answer| answer.error_code).await.map(drop)
+    }
+
+    async fn add_partitions(
+        &mut self,
+        cluster: &mut Cluster,
+        topic: &str,
+        mut partitions: Vec<PartitionIndex>,
+    ) -> Result<(), ClientError> {
+        partitions.retain(|partition| self.in_transaction.insert(TopicPartition::new(topic, *partition)));
+        if partitions.is_empty() {
+            return Ok(());
+        }
+
+        let added = AddPartitionsToTxnTopic::default()
+            .with_name(TopicName(text(topic)))
+            .with_partitions(partitions.iter().map(|partition| partition.0).collect());
+        let request = AddPartitionsToTxnRequest::default()
+            .with_v3_and_below_transactional_id(self.coordinator.id.clone())
+            .with_v3_and_below_producer_id(self.identity.id.0.into())
+            .with_v3_and_below_producer_epoch(self.identity.epoch.0)
+            .with_v3_and_below_topics(vec![added]);
+        self.coordinator.call(cluster, &request, first_cause).await.map(drop)
+    }
+
+    /// Sends one request to each leader.
+    async fn produce(
+        &self,
+        cluster: &mut Cluster,
+        topic: &str,
+        batches: &BTreeMap<PartitionIndex, (Bytes, i32)>,
+    ) -> Result<Outcomes, ClientError> {
+        let mut by_leader = BTreeMap::<NodeId, Vec<_>>::new();
+        for (partition, (batch, _)) in batches {
+            let data = PartitionProduceData::default().with_index(partition.0).with_records(Some(batch.clone()));
+            by_leader.entry(cluster.leader(topic, *partition).await?).or_default().push(data);
+        }
+
+        let mut outcomes = Outcomes::new();
+        for (leader, data) in by_leader {
+            let request = ProduceRequest::default()
+                .with_transactional_id(Some(self.coordinator.id.clone()))
+                .with_acks(-1)
+                .with_timeout_ms(cluster.options.request_timeout_ms)
+                .with_topic_data(vec![
+                    TopicProduceData::default().with_name(TopicName(text(topic))).with_partition_data(data),
+                ]);
+            let answer = cluster.call_node_up_to(leader, &request, PRODUCE_VERSION_MAX).await?;
+
+            for row in answer.responses.into_iter().flat_map(|topic| topic.partition_responses) {
+                let partition = PartitionIndex(row.index);
+                let of_record = row.record_errors.into_iter().find_map(|record| record.batch_index_error_message);
+                let message = of_record.or(row.error_message).map(|message| message.to_string());
+                let error = |code| ClientError::Partition { topic: topic.to_owned(), partition, code, message };
+                outcomes.insert(partition, KafkaCode::check(row.error_code).map_err(error));
+            }
+        }
+        Ok(outcomes)
+    }
+}
+
+impl Coordinator {
+    async fn call<R: Request>(
+        &mut self,
+        cluster: &mut Cluster,
+        request: &R,
+        code_of: fn(&R::Response) -> i16,
+    ) -> Result<R::Response, ClientError> {
+        let mut retry = Retry::new(cluster.options.retry_timeout_ms);
+        loop {
+            let answer = cluster.call_node_up_to(self.node, request, COORDINATOR_VERSION_MAX).await?;
+            let Err(code) = KafkaCode::check(code_of(&answer)) else { return Ok(answer) };
+
+            let error = ClientError::Transaction { id: self.id.to_string(), code };
+            if !error.may_pass() || !retry.back_off().await {
+                return Err(error);
+            }
+            self.node = cluster.find_coordinator(CoordinatorOf::Transaction, &self.id).await?;
+        }
+    }
+}
+
+fn first_cause(answer: &AddPartitionsToTxnResponse) -> i16 {
+    let partitions = answer.results_by_topic_v3_and_below.iter().flat_map(|topic| &topic.results_by_partition);
+    let errors = partitions.map(|partition| partition.partition_error_code).filter(|code| *code != 0);
+    errors.min_by_key(|code| *code == KafkaCode::OPERATION_NOT_ATTEMPTED.0).unwrap_or(0)
+}
