@@ -1,0 +1,100 @@
+//! Sends records in order. A batch that the broker refuses is halved until the record that causes it is found.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use daybook_record::{BatchBuilder, Compression, Record};
+use daybook_sink_target::{RefusedRow, TargetError};
+use daybook_types::PartitionIndex;
+
+use super::records::OutgoingRecord;
+use super::{Kafka, failure, not_claimed};
+
+/// Half of Kafka's default limit, because the last record of a batch can exceed this size.
+const BATCH_BYTES: usize = 512 * 1024;
+/// By default, a broker closes the connection without an answer if a request exceeds 100 MiB.
+const RECORD_BYTES_MAX: usize = 64 << 20;
+
+/// The unsent records of a partition, each with the index of its row.
+struct Queue {
+    records: VecDeque<(usize, Record)>,
+    /// The limit for the next batch, or the length of the batch in flight.
+    batch_records: usize,
+}
+
+impl Kafka {
+    pub(super) async fn send(&mut self, records: Vec<OutgoingRecord>) -> Result<Vec<RefusedRow>, TargetError> {
+        let (mut queues, mut refused) = (BTreeMap::<PartitionIndex, Queue>::new(), Vec::new());
+        for (row, OutgoingRecord { partition, record }) in records.into_iter().enumerate() {
+            match record.and_then(check_size) {
+                Ok(record) => queues.entry(partition).or_insert_with(Queue::new).records.push_back((row, record)),
+                Err(reason) => refused.push(RefusedRow { row, reason }),
+            }
+        }
+
+        let producer = self.producer.as_mut().ok_or_else(not_claimed)?;
+        while !queues.is_empty() {
+            let batches =
+                queues.iter_mut().map(|(partition, queue)| (*partition, queue.next_batch(self.compression))).collect();
+            let errors = producer.send(&mut self.cluster, &self.topic.name, batches).await.map_err(failure)?;
+
+            for (partition, queue) in &mut queues {
+                match errors.get(partition) {
+                    None => queue.acknowledge(),
+                    Some(_) if queue.batch_records > 1 => queue.batch_records /= 2,
+                    Some(error) => queue.refuse_first(error.to_string(), !self.spec.key.is_empty(), &mut refused),
+                }
+            }
+            queues.retain(|_, queue| !queue.records.is_empty());
+        }
+
+        if self.is_loading {
+            producer.commit(&mut self.cluster).await.map_err(failure)?;
+        }
+        refused.sort_by_key(|refused| refused.row);
+        Ok(refused)
+    }
+}
+
+impl Queue {
+    fn new() -> Self {
+        Self { records: VecDeque::new(), batch_records: usize::MAX }
+    }
+
+    fn next_batch(&mut self, compression: Compression) -> BatchBuilder {
+        let mut batch = BatchBuilder::new(compression);
+        for (_, record) in self.records.iter().take(self.batch_records) {
+            if batch.push_record(record).bytes() >= BATCH_BYTES {
+                break;
+            }
+        }
+
+        self.batch_records = batch.len();
+        batch
+    }
+
+    fn acknowledge(&mut self) {
+        self.records.drain(..self.batch_records);
+        self.batch_records *= 2;
+    }
+
+    fn refuse_first(&mut self, reason: String, keeps_key_order: bool, refused: &mut Vec<RefusedRow>) {
+        let Some((row, first)) = self.records.pop_front() else { return };
+        refused.push(RefusedRow { row, reason });
+
+        self.records.retain(|(row, later)| {
+            let waits = keeps_key_order && first.key.is_some() && later.key == first.key;
+            refused.extend(
+                waits.then(|| RefusedRow { row: *row, reason: "an earlier row with this key is parked".to_owned() }),
+            );
+            !waits
+        });
+    }
+}
+
+fn check_size(record: Record) -> Result<Record, String> {
+    let bytes: usize = record.key.iter().chain(&record.value).map(|part| part.len()).sum();
+    if bytes > RECORD_BYTES_MAX {
+        return Err(format!("the record has {bytes} bytes, but the limit is {RECORD_BYTES_MAX}"));
+    }
+    Ok(record)
+}

@@ -1,0 +1,161 @@
+"""A webhook receiver over TLS. The library of Standard Webhooks verifies every request."""
+
+import base64
+import collections
+import http.server
+import json
+import os
+import socket
+import ssl
+import sys
+import threading
+import unittest.mock
+
+import standardwebhooks
+from control import ControlChecks
+from members import wait_until
+from side_effects import GuideChecks
+from target import Secret, Target
+
+BODY_BYTES_MAX = 500_000
+
+
+class Webhook(ControlChecks, GuideChecks, Target):
+    name = kind = "webhook"
+    parks = ("large_text",)
+
+    def __init__(self, *arguments):
+        super().__init__(*arguments)
+        self.secret, self.server = new_secret(), None
+        # By path: the accepted messages by id, in the order of their first arrival.
+        self.accepted = collections.defaultdict(dict)
+        # Returns the status for a message with a valid signature.
+        self.answer = lambda id, event: 200
+
+    def start(self):
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(self.certificates / "server.pem", self.certificates / "server.key")
+        self.server = Server(("127.0.0.1", self.port), Handler)
+        self.server.target = self
+        self.server.socket = context.wrap_socket(self.server.socket, server_side=True, do_handshake_on_connect=False)
+        threading.Thread(target=self.server.serve_forever, args=(0.05,), daemon=True).start()
+
+    def kill(self):
+        server, self.server = self.server, None
+        if server:
+            server.shutdown()
+            server.server_close()
+
+    def options(self, table):
+        return {"url": f"https://127.0.0.1:{self.port}/{table}", "secret": Secret(self.secret), "authorization": Secret("Bearer sesame"),
+                "tls_ca_file": "ca.pem"}
+
+    def rows(self, table, key):
+        events = list(self.accepted[f"/{table}"].values())
+        if not key:
+            return [event["data"] for event in events if event["type"] == "row.appended"]
+
+        loaded = max((event["version"] for event in events if event["type"] == "load.completed"), default="")
+        changes = sorted((event for event in events if "key" in event and event["version"] >= loaded), key=lambda event: event["version"])
+        latest = {repr(event["key"]): event for event in changes}
+        return [event["data"] for event in latest.values() if event["type"] == "row.upserted"]
+
+    def receive(self, path, headers, body):
+        try:
+            standardwebhooks.Webhook(self.secret).verify(body, dict(headers))
+        except standardwebhooks.WebhookVerificationError:
+            return 401
+        if headers["authorization"] != "Bearer sesame":
+            return 403
+
+        # The library rounds decimal numbers.
+        event = json.loads(body, parse_float=str)
+        status = 413 if len(body) > BODY_BYTES_MAX else self.answer(headers["webhook-id"], event)
+        if status == 200:
+            self.accepted[path].setdefault(headers["webhook-id"], event)
+        return status
+
+    def check_signatures(self, test):
+        """A wrong secret or certificate is refused. A new secret is used without a statement, also beside another one."""
+        table = test.table()
+        test.refused("401", self, table, secret=new_secret())
+        test.refused("403", self, table, authorization=None)
+        test.refused("base64", self, table, secret="whsec_c2hvcnQ=")
+        test.refused("certificate", self, table, tls_ca_file="other-ca.pem")
+
+        sink = test.sink(self, table)
+        sink.compare()
+        self.secret = new_secret()
+        (test.secrets / f"{sink.name}.secret").write_text(f"{new_secret()} {self.secret}\n")
+        table.fill([1])
+        sink.compare()
+
+    def check_temporary_errors(self, test):
+        """Each message fails once. It comes again with the same id, before the next one of its partition."""
+        attempts = []
+
+        def fail_once(id, event):
+            if "data" not in event:
+                return 200
+            attempts.append((id, event["data"]["n"]))
+            return [200, 429, 200, 503][len(attempts) % 4]
+
+        table = test.table(upserts=False)
+        table.fill([1] * 6)
+        with self.answering(fail_once):
+            test.sink(self, table).compare()
+        assert attempts[::2] == attempts[1::2] and [n for _, n in attempts[::2]] == [1, 2, 3, 4, 5, 6], attempts
+
+    def check_cancelled_changes(self, test):
+        """The receiver has applied a change whose answer was lost. The row then returns to its earlier value."""
+        def lose_answer(id, event):
+            if "data" in event:
+                lost[id] = event
+            return 404
+
+        table, lost = test.table(), {}
+        table.put(1, n=1)
+        sink = test.sink(self, table)
+        sink.compare()
+
+        with self.answering(lose_answer):
+            table.put(1, n=2)
+            test.daybook.flush()
+            wait_until(sink.status, lambda: lost and sink.status()["state"] == "failed")
+            self.accepted[f"/{sink.name}"] |= lost
+            table.put(1, n=1)
+            test.daybook.flush()
+            test.daybook.member.kill()
+        test.daybook.cluster.settle()
+        sink.compare()
+
+    def answering(self, answer):
+        return unittest.mock.patch.object(self, "answer", answer)
+
+
+class Server(http.server.ThreadingHTTPServer):
+    request_queue_size = socket.SOMAXCONN
+
+    def handle_error(self, request, address):
+        if not isinstance(sys.exception(), OSError):
+            super().handle_error(request, address)
+
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
+
+    def do_POST(self):
+        body, target = self.rfile.read(int(self.headers["content-length"])), self.server.target
+        status = target.receive(self.path, self.headers, body)
+
+        # After a kill, each open connection has applied one more message, whose answer is lost.
+        self.close_connection = target.server is not self.server
+        if not self.close_connection:
+            self.send_response_only(status)
+            self.send_header("content-length", "0")
+            self.end_headers()
+
+
+def new_secret():
+    return f"whsec_{base64.b64encode(os.urandom(32)).decode()}"
