@@ -11,7 +11,7 @@ mod tier;
 mod transports;
 
 pub use daybook::{NODE_FILE, SHARD};
-pub use daybook_cluster_api::{ClusterStatus, MemberRole, MemberRow, starting};
+pub use daybook_cluster_api::{ClusterStatus, LeaderSinks, MemberRole, MemberRow, SinkVerifier, starting};
 pub use daybook_membership::voters_of;
 pub use local_member::{Ending, LocalMember, join_token};
 pub use ports::Port;

@@ -12,7 +12,8 @@ use anyhow::{Context, bail};
 use axum::Router;
 use daybook::{DataDir, DataDirLock, Daybook, Identity, MEMBER_FILE, SHARD, TierConnection, incoming_snapshot_dir};
 use daybook_cluster_api::{
-    Cluster, FirstStart, Joined, Local, MemberRole, Repairs, SendRate, SnapshotTarget, ViewFetcher, bootstrap, join,
+    Cluster, FirstStart, Joined, LeaderSinks, Local, MemberRole, Repairs, SendRate, SinkVerifier, SnapshotTarget,
+    ViewFetcher, bootstrap, join,
 };
 use daybook_command::{Listeners, Member, MemberId, MemberInfo, MemberStatus, Role, ShardStatus};
 use daybook_listen::Transport;
@@ -137,6 +138,7 @@ impl LocalMember {
             repairs: Repairs::new(engine.index()),
             reports: Default::default(),
             views: Default::default(),
+            sinks: Default::default(),
         });
 
         let mut services = Services::new(local.shard.clone());
@@ -205,6 +207,12 @@ impl LocalMember {
             tier.share_views(views.clone());
         }
         let _ = self.cluster.local.views.set(views);
+    }
+
+    /// Makes the sinks of this member available to the others, and returns those of the leader.
+    pub fn share_sinks(&self, sinks: Arc<dyn SinkVerifier>) -> LeaderSinks {
+        let _ = self.cluster.local.sinks.set(sinks);
+        LeaderSinks(Arc::downgrade(&self.cluster.local))
     }
 
     /// `None` before [`Self::share_views`].

@@ -2,6 +2,7 @@
 
 mod access;
 mod backup_routes;
+mod connector_settings;
 mod declare_sources;
 mod event_routes;
 pub mod export;

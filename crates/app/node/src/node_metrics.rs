@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use daybook_shards::{DefinitionKind, ShardHandle, Shards};
+use daybook_sink::{SinkState, SinkStatus};
 use daybook_view::{ViewState, ViewStatus, Views};
 use metrics::{counter, gauge};
 use metrics_exporter_prometheus::formatting::sanitize_label_value;
@@ -85,10 +86,13 @@ impl NodeMetrics {
     }
 }
 
-/// The series of all views, in the SQL process.
-pub(crate) fn of_views(views: &Views) -> String {
+/// The series of all views and sinks, in the SQL process.
+pub(crate) fn of_views_and_sinks(views: &Views, sinks: &[SinkStatus]) -> String {
     let current = PrometheusBuilder::new().build_recorder();
-    metrics::with_local_recorder(&current, || views.all().iter().for_each(|view| measure_view(&view.status())));
+    metrics::with_local_recorder(&current, || {
+        views.all().iter().for_each(|view| measure_view(&view.status()));
+        sinks.iter().for_each(measure_sink);
+    });
     current.handle().render()
 }
 
@@ -109,6 +113,17 @@ fn merge(text: &str) -> String {
 
 fn series_of(line: &str) -> &str {
     line.rsplit_once(' ').map_or(line, |(series, _)| series)
+}
+
+fn measure_sink(status: &SinkStatus) {
+    let labels = [("sink", status.name.clone())];
+    if let Some(lag_ms) = status.lag_ms {
+        gauge!("daybook_sink_lag_seconds", &labels).set(lag_ms as f64 / 1000.0);
+    }
+    gauge!("daybook_sink_parked_rows", &labels).set(status.parked_rows as f64);
+    gauge!("daybook_sink_failing", &labels)
+        .set(f64::from(matches!(status.state, SinkState::Retrying | SinkState::Failed)));
+    counter!("daybook_sink_rows_total", &labels).absolute(status.rows_written);
 }
 
 fn measure_view(status: &ViewStatus) {

@@ -8,6 +8,7 @@ mod http;
 mod memory_limit;
 mod messages;
 mod node_services;
+mod sinks;
 mod supervisor;
 
 use std::io;
@@ -19,11 +20,13 @@ use std::time::Duration;
 use anyhow::Context;
 use async_trait::async_trait;
 use daybook_auth::Access;
-use daybook_ipc::{Channel, Link, SharedCounters};
-use daybook_member::{LocalMember, Port};
+use daybook_ipc::{Channel, Link, SharedCounters, receive_async, send_async};
+use daybook_member::{LocalMember, Port, SinkVerifier};
 use daybook_remote_shard::ShardServer;
+use daybook_session::SqlError;
 use daybook_settings::Settings;
 use daybook_shards::ViewReport;
+use daybook_sink::Verification;
 use daybook_source::SourceControl;
 use daybook_view::{DumpPages, ViewStates};
 use parking_lot::Mutex;
@@ -72,12 +75,17 @@ impl SqlProcess {
             access,
             sources,
             other_members: member.view_fetcher(),
+            leader: member.share_sinks(Arc::new(process.clone())),
             view_reports: Arc::clone(&process.view_reports),
         };
         let shard = member.engine().shards().of_metadata().clone();
         let supervisor = Supervisor {
             program: program.to_owned(),
-            start: Start::new(settings, crate::access::options(settings)?),
+            start: Start::new(
+                settings,
+                crate::access::options(settings)?,
+                &crate::connector_settings::defined_sinks(settings)?,
+            ),
             listener,
             shard: Arc::new(ShardServer::new(shard).context("can't share memory with the SQL process")?),
             counters: SharedCounters::create(2)?,
@@ -126,6 +134,18 @@ impl ViewStates for SqlProcess {
 
         let (begun, channel) = begin.await.map_err(|error| unavailable(&error))?;
         begun.map(|()| Box::new(receive_pages(channel)) as DumpPages)
+    }
+}
+
+#[async_trait]
+impl SinkVerifier for SqlProcess {
+    async fn verify(&self, name: String, repair: bool) -> Result<Verification, SqlError> {
+        let answer = async {
+            let mut socket = self.open_channel().await?.into_async()?;
+            send_async(&mut socket, &ToChild::VerifySink { name, repair }).await?;
+            receive_async(&mut socket).await
+        };
+        answer.await.unwrap_or_else(|error| Err(SqlError::internal(unavailable(&error))))
     }
 }
 

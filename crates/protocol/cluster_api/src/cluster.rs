@@ -42,6 +42,7 @@ pub struct Local {
     pub store: EventStore,
     /// Set when the views have started.
     pub views: OnceLock<Arc<dyn ViewStates>>,
+    pub sinks: OnceLock<Arc<dyn crate::SinkVerifier>>,
     pub repairs: Repairs,
     pub reports: Mutex<ReceivedReports>,
 }
@@ -180,6 +181,7 @@ impl Host for Cluster {
                 request::Kind::Snapshot(_) => self.local.send_snapshot(stream).await,
                 request::Kind::Reports(_) => self.local.answer_reports(stream).await,
                 request::Kind::Batches(range) => self.local.send_batches(stream, range).await,
+                request::Kind::VerifySink(sink) => self.local.verify_sink(stream, sink).await,
                 request::Kind::View(name) => self.local.send_view(stream, &name).await,
                 request::Kind::Messages(_) | request::Kind::Identify(_) => Ok(()),
             };

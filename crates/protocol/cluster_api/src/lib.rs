@@ -14,6 +14,7 @@ mod routes;
 mod send_rate;
 mod snapshot;
 mod status;
+mod verify_sink;
 mod view_copies;
 mod without_leader;
 
@@ -25,4 +26,5 @@ pub use routes::{routes, starting};
 pub use send_rate::SendRate;
 pub use snapshot::SnapshotTarget;
 pub use status::{ClusterStatus, MemberRole, MemberRow};
+pub use verify_sink::{LeaderSinks, SinkVerifier};
 pub use view_copies::ViewFetcher;

@@ -32,8 +32,8 @@ use crate::termination::sql_error;
 
 /// The columns before the result's own: `daybook_lsn`, `daybook_diff`, `daybook_progress`.
 const OWN_COLUMNS: usize = 3;
-const APPLICATION: &str = "http";
-const DATABASE: &str = "daybook";
+pub(crate) const APPLICATION: &str = "http";
+pub(crate) const DATABASE: &str = "daybook";
 
 #[derive(Clone)]
 struct Api {
@@ -157,7 +157,7 @@ fn statement(parameters: &HashMap<String, String>, headers: &HeaderMap) -> Resul
     })
 }
 
-async fn run(session: &mut Session, text: &str) -> Result<Answer, SqlError> {
+pub(crate) async fn run(session: &mut Session, text: &str) -> Result<Answer, SqlError> {
     let mut statements = session.parse(text)?;
     match (statements.pop(), statements.is_empty()) {
         (Some(statement), true) => session.execute(&statement, Vec::new()).await,
@@ -179,14 +179,14 @@ fn respond(body: mpsc::Receiver<Bytes>, client: TerminateOnDrop) -> Response {
     (head, Body::from_stream(chunks)).into_response()
 }
 
-fn refusal(error: &SqlError) -> Response {
+pub(crate) fn refusal(error: &SqlError) -> Response {
     let status = match error.sqlstate {
         sqlstate::TOO_MANY_CONNECTIONS | sqlstate::ADMIN_SHUTDOWN => StatusCode::SERVICE_UNAVAILABLE,
         sqlstate::CONFIGURATION_LIMIT_EXCEEDED => StatusCode::TOO_MANY_REQUESTS,
         sqlstate::QUERY_CANCELED => StatusCode::REQUEST_TIMEOUT,
         sqlstate::INVALID_AUTHORIZATION_SPECIFICATION => StatusCode::UNAUTHORIZED,
         sqlstate::INSUFFICIENT_PRIVILEGE => StatusCode::FORBIDDEN,
-        sqlstate::UNDEFINED_TABLE => StatusCode::NOT_FOUND,
+        sqlstate::UNDEFINED_TABLE | sqlstate::UNDEFINED_OBJECT => StatusCode::NOT_FOUND,
         state if state.starts_with("XX") => StatusCode::INTERNAL_SERVER_ERROR,
         _ => StatusCode::BAD_REQUEST,
     };

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use datafusion::common::DataFusionError;
 use datafusion::execution::SendableRecordBatchStream;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
-use daybook_auth::{Denied, Identity, Operation, Resource};
+use daybook_auth::{Denied, Identity, Operation, Resource, ResourceType};
 use daybook_query::{SqlError, to_sql_error};
 use daybook_relation::Relation;
 use daybook_shards::{Definition, DefinitionKind, Definitions};
@@ -67,6 +67,11 @@ impl Privileges {
 
     /// Whether catalogs and hints may show the definition.
     pub fn sees(&self, definition: &Definition) -> bool {
+        let resource = resource_of(definition);
+        if resource.resource_type == ResourceType::Sink {
+            return self.identity.allows(Operation::Describe, resource);
+        }
+
         self.identity.is_administrator()
             || (definition.kind != DefinitionKind::Source
                 && self.allows(Operation::Describe, &self.readable(definition)))
@@ -206,6 +211,14 @@ impl Privileges {
         let has_streams = self.shared.shard.catalog().topic(topic).is_some_and(|topic| topic.settings.streams);
         let category = if has_streams && !topic.starts_with('_') { Resource::category(topic) } else { alias };
         self.identity.allows_either(operation, &[alias, Resource::topic(topic), category])
+    }
+}
+
+/// The view that belongs to a sink is covered by the rules of that sink.
+pub(crate) fn resource_of(definition: &Definition) -> Resource<'_> {
+    match definition.kind {
+        DefinitionKind::Sink => Resource::sink(&definition.name),
+        _ => daybook_sink::sink_of_view(&definition.name).map_or(Resource::view(&definition.name), Resource::sink),
     }
 }
 

@@ -5,6 +5,7 @@
 
 mod alter;
 mod replacement;
+mod sinks;
 mod statement_text;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -157,6 +158,9 @@ impl Draft {
     }
 
     fn update_dependent(&mut self, view: &Definition) -> Result<(), DraftError> {
+        if view.kind == DefinitionKind::Sink {
+            return self.update_sink(view);
+        }
         if view.kind != DefinitionKind::MaterializedView {
             // It has no state, so it may be invalid until it is replaced too.
             return self.uses_of(view).map_or(Ok(()), |uses| self.store(view, view.text.clone(), uses));

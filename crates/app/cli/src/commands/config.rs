@@ -56,6 +56,10 @@ pub struct SettingFlags {
     #[arg(long)]
     without_sources: bool,
 
+    /// Does not connect to the targets of sinks; for a restored copy [key: node.run_sinks].
+    #[arg(long)]
+    without_sinks: bool,
+
     /// Does not run materialized views, so that a harmful one can be dropped [key: node.run_views].
     #[arg(long)]
     without_views: bool,
@@ -126,6 +130,7 @@ impl SettingFlags {
             ("cluster.listen", "--cluster", self.cluster.as_deref()),
             ("cluster.join", "--join", self.join.as_deref()),
             ("node.run_views", "--without-views", self.without_views.then_some("false")),
+            ("node.run_sinks", "--without-sinks", self.without_sinks.then_some("false")),
             ("node.run_sources", "--without-sources", self.without_sources.then_some("false")),
         ];
         let sets = self.sets.iter().map(|Pair { key, value }| (key.as_str(), value.clone(), "--set"));
@@ -181,9 +186,12 @@ pub fn run(session: &Session, arguments: &ConfigArguments) -> anyhow::Result<()>
         value: entry.value.clone(),
         source: entry.source.to_string(),
     });
-    let options = settings.sources.iter().flat_map(|source| source.options.iter().map(|option| (&source.name, option)));
-    let rows = rows.chain(options.map(|(name, option)| ValueRow {
-        key: format!("source.{name}.{}", option.name),
+    let sections = settings.sources.iter().map(|source| ("source", source));
+    let sections = sections.chain(settings.defined_sinks.iter().map(|sink| ("sink", sink)));
+    let options =
+        sections.flat_map(|(kind, section)| section.options.iter().map(move |option| (kind, &section.name, option)));
+    let rows = rows.chain(options.map(|(kind, name, option)| ValueRow {
+        key: format!("{kind}.{name}.{}", option.name),
         value: shown_option(&option.name, &option.value),
         source: option.source.to_string(),
     }));

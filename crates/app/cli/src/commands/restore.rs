@@ -113,7 +113,7 @@ fn report(session: &Session, arguments: &RestoreArguments, origin: &Origin, tier
     let node = if arguments.node_id == 1 { String::new() } else { format!(" --set node.id={}", arguments.node_id) };
     let result = format!(
         "verified and restored to {data}\n\
-         start it with `daybook serve --data {data}{node}`{tier}; add --without-sources if the original is still running"
+         start it with `daybook serve --data {data}{node}`{tier}; add --without-sources and --without-sinks if the original is still running"
     );
     print(session, origin, json!({ "node_id": arguments.node_id }), &result)
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::http::{HeaderMap, Request, StatusCode, Uri};
 use axum::response::Response;
-use axum::routing::get;
+use axum::routing::{MethodRouter, get};
 use axum::{Extension, Router};
 use bytes::Bytes;
 use daybook_auth::{Access, Identity};
@@ -27,6 +27,11 @@ const UNANSWERED_REQUESTS_MAX: usize = 128;
 impl SqlProcess {
     /// The router has no fallback, so it can be merged with others.
     pub fn routes(&self) -> Router {
+        Router::new().route("/sql/subscribe", self.forwarding()).route("/sinks/{name}/wait", self.forwarding())
+    }
+
+    /// Each route has its own limit, so that clients that wait for a sink do not delay subscriptions.
+    fn forwarding(&self) -> MethodRouter {
         let (process, unanswered) = (self.clone(), Arc::new(Semaphore::new(UNANSWERED_REQUESTS_MAX)));
         let forward = move |Extension(identity): Extension<Identity>, uri: Uri, headers: HeaderMap| async move {
             let last_event_id = headers.get(LAST_EVENT_ID).map(|id| id.as_bytes().to_vec());
@@ -42,7 +47,7 @@ impl SqlProcess {
                 )
             })
         };
-        Router::new().route("/sql/subscribe", get(forward))
+        get(forward)
     }
 
     async fn forward(&self, request: HttpGet) -> io::Result<Response> {

@@ -11,18 +11,22 @@ use daybook_auth::{AccessOptions, AuditEvent, SignedIn};
 use daybook_ipc::Channel;
 use daybook_settings::{Layers, Settings, SettingsError};
 use daybook_shards::ViewReport;
+use daybook_sink::SinkDefinition;
 use daybook_source::TableName;
 use daybook_types::NodeId;
 use serde::{Deserialize, Serialize};
 
 /// The settings that the child uses. None of them is a secret.
-const SETTINGS: [&str; 8] = ["data", "node.run_views", "sql.", "tls.", "listen.", "log.", "memory.", "scrub."];
+const SETTINGS: [&str; 10] =
+    ["data", "node.run_", "secrets.", "sinks.", "sql.", "tls.", "listen.", "log.", "memory.", "scrub."];
 
 /// The configuration of a child. It does not read the configuration file, which can have changed since the node started.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Start {
     settings: Vec<(String, String)>,
     pub access: AccessOptions,
+    /// The statements of the sinks in the configuration file.
+    pub sinks: Vec<String>,
     pub memory_bytes_max: u64,
     /// As in [`daybook_view::ViewOptions::suspended`].
     pub suspended_views: BTreeMap<u64, String>,
@@ -36,6 +40,8 @@ pub(super) enum ToChild {
     Dump(Option<String>),
     /// [`HttpHead`], then the body as `Option<Bytes>` until `None`.
     Http(HttpGet),
+    /// `Result<Verification, SqlError>`
+    VerifySink { name: String, repair: bool },
     /// No answer; the process ends.
     Stop,
 }
@@ -49,6 +55,11 @@ pub(super) enum ToNode {
     ViewReports(Vec<(String, ViewReport)>),
     /// Pages.
     FetchView(NodeId, String),
+    /// `Result<Verification, SqlError>`
+    VerifySinkOnLeader {
+        name: String,
+        repair: bool,
+    },
     /// This and the following have the answers of [`daybook_source::SourceControl`].
     ExamineSource {
         source: String,
@@ -82,11 +93,12 @@ pub(super) struct HttpHead {
 type Page = Result<Bytes, String>;
 
 impl Start {
-    pub fn new(settings: &Settings, access: AccessOptions) -> Self {
+    pub fn new(settings: &Settings, access: AccessOptions, sinks: &[SinkDefinition]) -> Self {
         let used = settings.entries().iter().filter(|entry| SETTINGS.iter().any(|key| entry.key.starts_with(key)));
         Self {
             settings: used.map(|entry| (entry.key.to_owned(), entry.value.clone())).collect(),
             access,
+            sinks: sinks.iter().map(SinkDefinition::text).collect(),
             memory_bytes_max: super::memory_limit::configured(settings),
             suspended_views: BTreeMap::new(),
         }

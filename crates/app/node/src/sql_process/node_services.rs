@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use daybook_auth::Access;
 use daybook_ipc::{Channel, Link};
+use daybook_member::LeaderSinks;
 use daybook_session::SqlError;
 use daybook_shards::ViewReport;
 use daybook_source::{SourceControl, SourceDefinition, SourceStatus, TableName, UpstreamTable};
@@ -25,6 +26,7 @@ pub(super) struct NodeServices {
     pub access: Access,
     pub sources: Arc<dyn SourceControl>,
     pub other_members: Arc<dyn OtherMembers>,
+    pub leader: LeaderSinks,
     pub view_reports: Arc<Mutex<Vec<(String, ViewReport)>>>,
 }
 
@@ -55,6 +57,9 @@ impl NodeServices {
                 let mut pages = self.other_members.fetch(node, name);
                 send_pages(channel, std::iter::from_fn(|| pages.blocking_recv()))
             }
+            ToNode::VerifySinkOnLeader { name, repair } => {
+                channel.send(&runtime.block_on(self.leader.verify(name, repair)))
+            }
             ToNode::ExamineSource { source, is_new } => {
                 channel.send(&runtime.block_on(sources.examine(&parse(source)?, is_new)))
             }
@@ -70,7 +75,7 @@ impl NodeServices {
 }
 
 impl NodeClient {
-    async fn call<A: DeserializeOwned + Send + 'static>(&self, request: ToNode) -> Result<A, SqlError> {
+    pub async fn call<A: DeserializeOwned + Send + 'static>(&self, request: ToNode) -> Result<A, SqlError> {
         let link = Arc::clone(&self.0);
         let answer = async { tokio::task::spawn_blocking(move || link.call(&request)).await? };
         answer.await.map_err(|error: io::Error| SqlError::internal(format!("the node did not answer: {error}")))?

@@ -52,6 +52,7 @@ impl TestServer {
             access,
             views,
             sources: None,
+            sinks: None,
             options: SqlOptions::default(),
         });
         let (stop, stopping) = watch::channel(false);

@@ -43,7 +43,7 @@ impl Node {
         let views = Views::start(log.handle().into(), log.dir().join("views"), views).await.unwrap();
         let options = SqlOptions { wait_max: Duration::from_secs(60), query_threads: 1, ..SqlOptions::default() };
         let access = Access::new(log.handle(), AccessOptions { audit: true, ..AccessOptions::default() });
-        let sql = Sql::new(SqlParts { shard: log.handle().into(), access, views, sources: None, options });
+        let sql = Sql::new(SqlParts { shard: log.handle().into(), access, views, sources: None, sinks: None, options });
         Self { shard: log.handle(), sql, _log: log }
     }
 

@@ -1,0 +1,209 @@
+//! `daybook sink`: inspects and repairs sinks. Each subcommand is one SQL statement, so it works on every member.
+
+use anyhow::{Context, ensure};
+use clap::{Args, Subcommand};
+use daybook_source::quote_identifier;
+use serde_json::{Map, Value, json};
+
+use super::sql::Client;
+use crate::arguments::SQL_VARIABLE;
+use crate::output::{Column, Table, counted, print_json, print_line};
+use crate::session::Session;
+
+/// Longer values are cut in a table. `--json` shows them in full.
+const CELL_CHARS_MAX: usize = 200;
+
+#[derive(Debug, Args)]
+pub struct SinkArguments {
+    /// SQL address of the server, HOST:PORT.
+    #[arg(long, global = true, value_name = "ADDR", env = SQL_VARIABLE, default_value = "127.0.0.1:5433")]
+    sql: String,
+
+    #[command(subcommand)]
+    command: SinkCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum SinkCommand {
+    /// List the sinks with their state, position, lag and last error.
+    List,
+    /// List the rows that the target has refused.
+    Parked {
+        /// Name of the sink.
+        name: String,
+    },
+    /// Send parked rows again.
+    Retry {
+        /// Name of the sink.
+        name: String,
+        /// Only this parked row.
+        id: Option<u64>,
+    },
+    /// Discard parked rows. The target does not receive them.
+    Skip {
+        /// Name of the sink.
+        name: String,
+        /// The parked row.
+        #[arg(required_unless_present = "all", conflicts_with = "all")]
+        id: Option<u64>,
+        /// All parked rows.
+        #[arg(long)]
+        all: bool,
+    },
+    /// Compare the target with the input of the sink. Fails if differences remain.
+    Verify {
+        /// Name of the sink.
+        name: String,
+        /// Also correct the target.
+        #[arg(long)]
+        repair: bool,
+    },
+    /// Wait until a write has reached the target.
+    Wait {
+        /// Name of the sink.
+        name: String,
+        /// Token of the write. The default is the last write so far.
+        #[arg(long)]
+        token: Option<String>,
+        /// Fail after this time.
+        #[arg(long, value_name = "MS", default_value_t = 60_000)]
+        timeout_ms: u32,
+    },
+}
+
+/// Values by the names of their columns, in lower case.
+type Row = Map<String, Value>;
+
+pub fn run(session: &Session, arguments: SinkArguments) -> anyhow::Result<()> {
+    let client = &mut Client::connect(&arguments.sql, &session.credentials)?;
+    match arguments.command {
+        SinkCommand::List => list(session, client),
+        SinkCommand::Parked { name } => parked(session, client, &name),
+        SinkCommand::Retry { name, id } => resolve(session, client, &name, ("RETRY", "retrying"), id),
+        SinkCommand::Skip { name, id, all: _ } => resolve(session, client, &name, ("SKIP", "skipped"), id),
+        SinkCommand::Verify { name, repair } => verify(session, client, &name, repair),
+        SinkCommand::Wait { name, token, timeout_ms } => wait(session, client, &name, token.as_deref(), timeout_ms),
+    }
+}
+
+fn list(session: &Session, client: &mut Client) -> anyhow::Result<()> {
+    let mut columns = Vec::from(["NAME", "INPUT", "TARGET", "STATE"].map(Column::Text));
+    columns.extend(["LSN", "LAG_MS", "ROWS_WRITTEN", "PARKED_ROWS"].map(Column::Number));
+    columns.push(Column::Text("LAST_ERROR"));
+
+    print(session, &columns, &select(client, &columns, "daybook.sinks ORDER BY name")?)
+}
+
+fn parked(session: &Session, client: &mut Client, name: &str) -> anyhow::Result<()> {
+    let found = select(client, &[Column::Text("NAME")], &format!("daybook.sinks WHERE name = {}", literal(name)))?;
+    ensure!(!found.is_empty(), "sink \"{name}\" does not exist; `daybook sink list` shows the sinks");
+
+    let mut columns = Vec::from(["ID", "LSN"].map(Column::Number));
+    columns.extend(["PARKED_AT", "OPERATION", "DATA", "REASON"].map(Column::Text));
+    let from = format!("daybook.parked_rows WHERE sink = {} ORDER BY id", literal(name));
+    print(session, &columns, &select(client, &columns, &from)?)
+}
+
+fn resolve(
+    session: &Session,
+    client: &mut Client,
+    name: &str,
+    (keyword, verb): (&str, &str),
+    id: Option<u64>,
+) -> anyhow::Result<()> {
+    let rows = id.map_or("ALL".to_owned(), |id| id.to_string());
+    let tag = client.execute(&format!("ALTER SINK {} {keyword} {rows}", quote_identifier(name)), None)?;
+    let count: u64 = tag.trim_start_matches(keyword).trim().parse().context("the server did not report a count")?;
+    ensure!(
+        count > 0 || id.is_none(),
+        "the parked row {rows} does not exist; `daybook sink parked {name}` shows the ids"
+    );
+
+    match session.is_json {
+        true => print_json(&json!({ verb: count })),
+        false => print_line(&format!("{verb} {}", counted(count, "parked row"))),
+    }
+}
+
+fn verify(session: &Session, client: &mut Client, name: &str, repair: bool) -> anyhow::Result<()> {
+    let mut columns = Vec::from(["LSN", "ROWS", "MISSING", "DIFFERENT", "EXTRA", "REPAIRED"].map(Column::Number));
+    columns.push(Column::Text("EXAMPLES"));
+    let statement = format!("VERIFY SINK {}{}", quote_identifier(name), if repair { " REPAIR" } else { "" });
+    let found = query(client, &columns, &statement)?.pop().context("the server returned no result")?;
+
+    if session.is_json {
+        print_json(&found)?;
+    } else {
+        print(session, &columns[..columns.len() - 1], std::slice::from_ref(&found))?;
+        found.get("examples").and_then(Value::as_str).map_or(Ok(()), print_line)?;
+    }
+
+    let count = |column| number(&found, column);
+    let remaining = (count("missing") + count("different") + count("extra")).saturating_sub(count("repaired"));
+    let next_step =
+        if repair { format!("see `daybook sink parked {name}`") } else { "--repair corrects it".to_owned() };
+    ensure!(remaining == 0, "the target differs in {}; {next_step}", counted(remaining, "row"));
+    Ok(())
+}
+
+fn wait(
+    session: &Session,
+    client: &mut Client,
+    name: &str,
+    token: Option<&str>,
+    timeout_ms: u32,
+) -> anyhow::Result<()> {
+    let token = token.map(|token| format!(" TOKEN {}", literal(token))).unwrap_or_default();
+    let statement = format!("WAIT FOR SINK {}{token} TIMEOUT {timeout_ms}", quote_identifier(name));
+    let columns = ["LSN", "PARKED_ROWS"].map(Column::Number);
+    let reached = query(client, &columns, &statement)?.pop().context("the server returned no result")?;
+
+    if session.is_json {
+        return print_json(&reached);
+    }
+    let parked = counted(number(&reached, "parked_rows"), "parked row");
+    print_line(&format!("sink {name} has reached LSN {}, with {parked}", number(&reached, "lsn")))
+}
+
+fn select(client: &mut Client, columns: &[Column], from: &str) -> anyhow::Result<Vec<Row>> {
+    let names = Vec::from_iter(columns.iter().map(name_of)).join(", ");
+    query(client, columns, &format!("SELECT {names} FROM {from}"))
+}
+
+fn query(client: &mut Client, columns: &[Column], statement: &str) -> anyhow::Result<Vec<Row>> {
+    let field = |(column, cell): (&Column, Option<String>)| match column {
+        Column::Number(_) => (name_of(column), json!(cell.and_then(|text| text.parse::<u64>().ok()))),
+        Column::Text(_) => (name_of(column), json!(cell)),
+    };
+    Ok(client.rows(statement)?.into_iter().map(|row| columns.iter().zip(row).map(field).collect()).collect())
+}
+
+fn print(session: &Session, columns: &[Column], rows: &[Row]) -> anyhow::Result<()> {
+    if session.is_json {
+        return print_json(&rows);
+    }
+
+    let mut table = Table::new(columns);
+    for row in rows {
+        table.row(columns.iter().map(|column| match row.get(&name_of(column)) {
+            Some(Value::String(text)) => {
+                console::truncate_str(&text.replace(char::is_control, " "), CELL_CHARS_MAX, "…").into_owned()
+            }
+            Some(Value::Number(number)) => number.to_string(),
+            _ => "-".to_owned(),
+        }));
+    }
+    table.print()
+}
+
+fn name_of((Column::Text(title) | Column::Number(title)): &Column) -> String {
+    title.to_ascii_lowercase()
+}
+
+fn number(row: &Row, column: &str) -> u64 {
+    row.get(column).and_then(Value::as_u64).unwrap_or_default()
+}
+
+fn literal(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}

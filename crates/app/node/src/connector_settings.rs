@@ -1,0 +1,41 @@
+//! What the configuration says about sources and sinks.
+
+use std::path::PathBuf;
+
+use anyhow::Context;
+use daybook_settings::{ConnectorSettings, Settings};
+use daybook_sink::{ConnectorPolicy, SinkDefinition};
+use daybook_source::SourceDefinition;
+
+pub(crate) fn connector_policy(settings: &Settings) -> ConnectorPolicy {
+    let absolute = |path: &Option<PathBuf>| std::path::absolute(path.as_ref()?).ok();
+    let variables = settings.secrets.environment.iter().flat_map(|names| names.split(','));
+
+    ConnectorPolicy {
+        secret_variables: variables.map(|name| name.trim().to_owned()).collect(),
+        secrets_directory: absolute(&settings.secrets.directory),
+        directory: absolute(&settings.sinks.directory),
+        may_use_aws_role: settings.sinks.use_aws_role,
+    }
+}
+
+/// The sources defined in the configuration file.
+pub(crate) fn defined_sources(settings: &Settings) -> anyhow::Result<Vec<SourceDefinition>> {
+    let define = |source: &ConnectorSettings| {
+        let options = source.options.iter().map(|option| (option.name.as_str(), option.value.clone()));
+        SourceDefinition::from_options(&source.name, options).map_err(|error| {
+            anyhow::Error::new(error).context(format!("[source.{}] in the configuration", source.name))
+        })
+    };
+    settings.sources.iter().map(define).collect()
+}
+
+/// The sinks defined in the configuration file.
+pub(crate) fn defined_sinks(settings: &Settings) -> anyhow::Result<Vec<SinkDefinition>> {
+    let define = |sink: &ConnectorSettings| {
+        let options = sink.options.iter().map(|option| (option.name.clone(), option.value.clone()));
+        SinkDefinition::from_options(&sink.name, options.collect())
+            .with_context(|| format!("[sink.{}] in the configuration", sink.name))
+    };
+    settings.defined_sinks.iter().map(define).collect()
+}

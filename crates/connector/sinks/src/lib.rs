@@ -1,0 +1,28 @@
+//! The systems to which a sink can write. Each has one module, which implements [`daybook_sink_target::Target`].
+
+mod clickhouse;
+mod files;
+mod iceberg;
+mod kafka;
+mod lake;
+mod webhook;
+
+mod opensearch;
+mod ownership;
+mod postgres;
+mod redis;
+mod row_text;
+
+use daybook_sink_target::TargetKind;
+
+/// All targets outside this node.
+pub const KINDS: &[TargetKind] = &[
+    postgres::KIND,
+    opensearch::KIND,
+    redis::KIND,
+    kafka::KIND,
+    webhook::KIND,
+    files::KIND,
+    iceberg::KIND,
+    clickhouse::KIND,
+];

@@ -1,0 +1,137 @@
+//! `daybook.sinks`, `daybook.parked_rows`, and the results of `WAIT FOR SINK` and `VERIFY SINK`.
+//!
+//! Errors and parked rows contain values of the input, so they need READ on the sink.
+
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::{Schema, SchemaRef};
+use datafusion::scalar::ScalarValue;
+use daybook_auth::{Operation, Resource};
+use daybook_query::{SqlError, to_sql_error};
+use daybook_shards::DefinitionKind;
+use daybook_sink::{SinkAction, SinkDefinition, SinkStatus, Verification, WaitToken};
+use daybook_types::Lsn;
+
+use super::system_table::{Row, SystemTable, batch, bigint, moment, number, text, texts, time};
+use crate::names::SessionNames;
+use crate::{Answer, Described, RowsTag, output};
+
+pub(super) fn sinks(names: &SessionNames) -> SystemTable {
+    let mut fields = Vec::from(["name", "input", "target", "state"].map(text));
+    fields.extend(["lsn", "lag_ms", "rows_written", "parked_rows"].map(bigint));
+    fields.push(text("last_error"));
+
+    let names = names.unchecked();
+    SystemTable::new(fields, move || {
+        let statuses = names.shared.sinks.as_ref().map(|control| control.statuses()).transpose()?;
+        let definitions = names.shared.shard.definitions();
+        let visible = definitions.of_kind(DefinitionKind::Sink).filter(|sink| names.privileges.sees(sink));
+
+        visible.map(|sink| Ok(row_of(&names, SinkDefinition::parse(&sink.text)?, statuses.as_deref()))).collect()
+    })
+}
+
+pub(super) fn parked_rows(names: &SessionNames) -> SystemTable {
+    let fields = vec![
+        text("sink"),
+        bigint("id"),
+        bigint("lsn"),
+        time("parked_at"),
+        text("operation"),
+        text("data"),
+        text("reason"),
+    ];
+
+    let names = names.unchecked();
+    SystemTable::new(fields, move || {
+        let Some(control) = &names.shared.sinks else { return Ok(vec![]) };
+        let definitions = names.shared.shard.definitions();
+
+        let mut rows = Vec::new();
+        for sink in definitions.of_kind(DefinitionKind::Sink) {
+            if !sees_values(&names, &SinkDefinition::parse(&sink.text)?) {
+                continue;
+            }
+
+            rows.extend(control.parked(&sink.name)?.into_iter().map(|parked| {
+                vec![
+                    texts(&sink.name),
+                    number(parked.id),
+                    number(parked.lsn.0),
+                    moment(parked.parked_at.0),
+                    texts(if parked.is_delete { "delete" } else { "write" }),
+                    texts(parked.row),
+                    texts(parked.reason),
+                ]
+            }));
+        }
+        Ok(rows)
+    })
+}
+
+pub(crate) fn describe(action: &SinkAction) -> Described {
+    let has_parameter = matches!(action, SinkAction::Wait { token: WaitToken::Parameter, .. });
+    let schema = match action {
+        SinkAction::Wait { .. } => Some(wait_schema()),
+        SinkAction::Verify { .. } => Some(verify_schema()),
+        _ => None,
+    };
+    Described { parameters: Vec::from_iter(has_parameter.then(|| Arc::new(text("$1")))), schema }
+}
+
+pub(crate) fn waited(lsn: Lsn, parked_rows: u64) -> Result<Answer, SqlError> {
+    one_row(&wait_schema(), vec![number(lsn.0), number(parked_rows)])
+}
+
+pub(crate) fn verified(found: &Verification) -> Result<Answer, SqlError> {
+    let mut row =
+        Vec::from([found.lsn.0, found.rows, found.missing, found.different, found.extra, found.repaired].map(number));
+    row.push(ScalarValue::Utf8((!found.examples.is_empty()).then(|| found.examples.join("\n"))));
+    one_row(&verify_schema(), row)
+}
+
+fn wait_schema() -> SchemaRef {
+    Arc::new(Schema::new(vec![bigint("lsn"), bigint("parked_rows")]))
+}
+
+fn verify_schema() -> SchemaRef {
+    let counts = ["lsn", "rows", "missing", "different", "extra", "repaired"].map(bigint);
+    Arc::new(Schema::new(Vec::from_iter(counts.into_iter().chain([text("examples")]))))
+}
+
+fn one_row(schema: &SchemaRef, row: Row) -> Result<Answer, SqlError> {
+    let (schema, rows) = output::one(batch(schema, vec![row]).map_err(to_sql_error)?);
+    Ok(Answer::Rows { schema, rows, tag: RowsTag::Select })
+}
+
+/// `statuses` is `None` on a node that runs no sinks.
+fn row_of(names: &SessionNames, sink: SinkDefinition, statuses: Option<&[SinkStatus]>) -> Row {
+    let status = statuses.into_iter().flatten().find(|status| status.name == sink.name).cloned().unwrap_or_default();
+    let optional = |value: Option<u64>| value.map_or(ScalarValue::Int64(None), number);
+    let shown =
+        |error| if sees_values(names, &sink) { error } else { "<needs READ on the sink and its input>".to_owned() };
+
+    vec![
+        texts(&sink.name),
+        texts(sink.input.to_string()),
+        texts(&sink.kind),
+        texts(statuses.map_or("disabled", |_| status.state.name())),
+        optional(status.lsn.map(|lsn| lsn.0)),
+        optional(status.lag_ms),
+        number(status.rows_written),
+        number(status.parked_rows),
+        ScalarValue::Utf8(status.last_error.map(shown)),
+    ]
+}
+
+/// If the query of appends fails over a row, that row is parked with columns that a view may not show.
+fn sees_values(names: &SessionNames, sink: &SinkDefinition) -> bool {
+    let privileges = &names.privileges;
+    let reads_inputs = |select: String| {
+        names.unchecked().uses_of(&select).is_ok_and(|uses| privileges.first_denied(&uses.view_inputs).is_none())
+    };
+
+    privileges.identity.is_administrator()
+        || privileges.identity.allows(Operation::Read, Resource::sink(&sink.name))
+            && (names.shared.views.view_of_sink(sink).is_some() || sink.input.select().is_none_or(reads_inputs))
+}

@@ -1,0 +1,266 @@
+//! Sink statements: checked against the target, then stored in the log like other definitions (decision 96).
+//!
+//! A sink and the materialized view that belongs to it are created in one entry, and dropped in one entry.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use datafusion::scalar::ScalarValue;
+use daybook_auth::{Operation, Resource};
+use daybook_command::{
+    AlterDefinition, ChangeDefinitions, CreateDefinition, DefinitionChange, DefinitionKind, DefinitionRefusal,
+    DropDefinition,
+};
+use daybook_query::{CreateView, SqlError};
+use daybook_shards::Definition;
+use daybook_sink::{
+    SinkAction, SinkAlteration, SinkControl, SinkDefinition, SinkInput, SinkStatement, SinkStatus, WaitToken,
+};
+use daybook_text::{quote_identifier, sqlstate};
+use daybook_types::{Lsn, RulesVersion};
+
+use super::define::refuse_system_name;
+use super::done;
+use crate::Answer;
+use crate::catalog::sinks::{verified, waited};
+use crate::define_error::{propose, refusal};
+use crate::position::token_lsn;
+use crate::privileges::{Readable, permission_denied};
+use crate::session::Session;
+
+impl Session {
+    /// Creates a sink of the configuration file, or gives the existing one its options. A paused sink stays paused.
+    /// Returns warnings.
+    pub async fn declare_sink(&mut self, sink: &SinkDefinition) -> Result<Vec<String>, SqlError> {
+        self.shared.shard.catch_up().await.map_err(|error| propose(&error))?;
+        if self.definitions().get(&sink.name).is_none() {
+            return self.create_sink(sink).await;
+        }
+
+        let (stored, old) = self.defined_sink(&sink.name)?;
+        let new = old.with_options_of(SinkDefinition { paused: old.paused || sink.paused, ..sink.clone() })?;
+        if new == old { Ok(vec![]) } else { self.alter_sink(&stored, &new, true).await }
+    }
+
+    pub(super) async fn sink(
+        &mut self,
+        statement: &SinkStatement,
+        parameters: &[ScalarValue],
+    ) -> Result<Answer, SqlError> {
+        let SinkStatement { name, action } = statement;
+        if !matches!(action, SinkAction::Wait { .. } | SinkAction::Verify { repair: false }) {
+            self.refuse_in_transaction("a statement that changes a sink")?;
+        }
+
+        let existing = self.definitions().get(name).map(|found| found.kind);
+        match action {
+            SinkAction::Create { if_not_exists: true, .. } if existing == Some(DefinitionKind::Sink) => {
+                Ok(with_notices("CREATE SINK", &[format!("sink \"{name}\" already exists, skipping")]))
+            }
+            SinkAction::Create { definition, .. } => {
+                Ok(with_notices("CREATE SINK", &self.create_sink(definition).await?))
+            }
+            SinkAction::Alter(alteration) => {
+                let (stored, old) = self.defined_sink(name)?;
+                let has_new_options = matches!(alteration, SinkAlteration::Set(_) | SinkAlteration::Reset(_));
+                Ok(with_notices(
+                    "ALTER SINK",
+                    &self.alter_sink(&stored, &old.altered(alteration)?, has_new_options).await?,
+                ))
+            }
+            SinkAction::Drop { if_exists: true } if existing.is_none() => {
+                Ok(with_notices("DROP SINK", &[format!("sink \"{name}\" does not exist, skipping")]))
+            }
+            SinkAction::Drop { .. } => self.drop_sink(name).await.map(|()| done("DROP SINK")),
+            SinkAction::Retry(id) => {
+                let control = self.audited_control("retry_parked_rows", name)?;
+                Ok(done(&format!("RETRY {}", control.retry(name, *id).await?)))
+            }
+            SinkAction::Skip(id) => {
+                let control = self.audited_control("skip_parked_rows", name)?;
+                Ok(done(&format!("SKIP {}", control.skip(name, *id).await?)))
+            }
+            SinkAction::Verify { repair } => {
+                let control = self.audited_control(if *repair { "repair_sink" } else { "verify_sink" }, name)?;
+                verified(&control.verify(name, *repair).await?)
+            }
+            SinkAction::Wait { token, timeout } => {
+                let lsn = self.awaited_lsn(token, parameters)?;
+                self.wait_for_sink(name, lsn, timeout.unwrap_or(self.settings.wait())).await
+            }
+        }
+    }
+
+    /// The rights on the sink itself. `check_sink` adds those that depend on its definition.
+    pub(super) fn authorize_sink(&self, statement: &SinkStatement) -> Result<(), SqlError> {
+        let needed: &[Operation] = match statement.action {
+            SinkAction::Create { .. } => &[Operation::Create],
+            SinkAction::Alter(_) | SinkAction::Retry(_) | SinkAction::Skip(_) => &[Operation::Alter],
+            SinkAction::Drop { .. } => &[Operation::Delete],
+            SinkAction::Verify { repair: false } => &[Operation::Read],
+            SinkAction::Verify { repair: true } => &[Operation::Read, Operation::Alter],
+            SinkAction::Wait { .. } => &[Operation::Describe],
+        };
+        needed.iter().try_for_each(|operation| self.privileges.authorize(*operation, Resource::sink(&statement.name)))
+    }
+
+    async fn create_sink(&mut self, sink: &SinkDefinition) -> Result<Vec<String>, SqlError> {
+        let (sink, definitions) = (sink.with_new_id(), self.definitions());
+        refuse_system_name(&sink.name)?;
+        if let Some(found) = definitions.get(&sink.name) {
+            return Err(refusal(&DefinitionRefusal::Exists { kind: found.kind, name: sink.name }));
+        }
+        if self.shared.shard.rules() < RulesVersion::V4 {
+            let message = "a sink cannot be created while a member runs an older version of Daybook";
+            return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                .with_hint("finish the upgrade first"));
+        }
+
+        let mut uses = self.check_sink(&sink)?;
+        let view = self.view_of_sink(&sink).map_err(without_position)?;
+        let warnings = self.sink_control()?.check(&sink, true).await.map_err(without_position)?;
+
+        let expected = uses.iter().filter_map(|name| Some((name.clone(), definitions.get(name)?.altered))).collect();
+        uses.extend(view.as_ref().map(|view| view.name.clone()));
+        let create = CreateDefinition { kind: DefinitionKind::Sink, name: sink.name.clone(), text: sink.text(), uses };
+        self.change_sink(expected, view.into_iter().chain([create]).map(DefinitionChange::Create).collect()).await?;
+        Ok(warnings)
+    }
+
+    /// New options can direct rows and secrets to another place, so they need the same rights as a new sink.
+    async fn alter_sink(
+        &mut self,
+        stored: &Definition,
+        sink: &SinkDefinition,
+        has_new_options: bool,
+    ) -> Result<Vec<String>, SqlError> {
+        let mut warnings = Vec::new();
+        if has_new_options {
+            self.check_sink(sink)?;
+            warnings = self.sink_control()?.check(sink, false).await.map_err(without_position)?;
+        }
+
+        let alter = AlterDefinition {
+            kind: stored.kind,
+            name: sink.name.clone(),
+            text: sink.text(),
+            uses: stored.uses.clone(),
+        };
+        self.change_sink(vec![(sink.name.clone(), stored.altered)], vec![DefinitionChange::Alter(alter)]).await?;
+        Ok(warnings)
+    }
+
+    /// The target keeps its rows.
+    async fn drop_sink(&mut self, name: &str) -> Result<(), SqlError> {
+        let (stored, sink) = self.defined_sink(name)?;
+        let drop = |kind, name| DefinitionChange::Drop(DropDefinition { kind, name, cascade: false });
+
+        let mut changes = vec![drop(DefinitionKind::Sink, name.to_owned())];
+        if stored.uses.contains(&sink.view_name()) {
+            changes.push(drop(DefinitionKind::MaterializedView, sink.view_name()));
+        }
+        self.change_sink(vec![(sink.name, stored.altered)], changes).await
+    }
+
+    /// Checks the rights for what the sink reads and writes. Returns the definitions that it depends on.
+    fn check_sink(&mut self, sink: &SinkDefinition) -> Result<Vec<String>, SqlError> {
+        let privileges = &self.privileges;
+        privileges.authorize(Operation::Create, Resource::sink(&sink.name))?;
+        for secret in sink.secrets() {
+            privileges.authorize(Operation::Read, Resource::secret(secret.name))?;
+            // It would avoid a rule that denies the relative name.
+            if secret.name.starts_with('/') {
+                let allowed = privileges.identity.authorize_administrator("naming a secret by an absolute path");
+                allowed.map_err(|denied| permission_denied(&denied))?;
+            }
+        }
+
+        if let Some(topic) = sink.written_topic() {
+            privileges.authorize(Operation::Write, Resource::topic(topic))?;
+            privileges.authorize(Operation::Create, Resource::topic(topic))?;
+        }
+
+        if let SinkInput::Topic(topic) = &sink.input {
+            privileges.authorize_reads(&[Readable::Topic(topic.clone())])?;
+        }
+        sink.input.select().map_or(Ok(vec![]), |select| self.check_select(&select).map_err(without_position))
+    }
+
+    fn view_of_sink(&self, sink: &SinkDefinition) -> Result<Option<CreateDefinition>, SqlError> {
+        let Some(select) = self.sink_control()?.view_needed(sink)? else { return Ok(None) };
+        let name = sink.view_name();
+        let statement = format!("CREATE MATERIALIZED VIEW {} AS {select}", quote_identifier(&name));
+
+        let checked = self.shared.views.check_with(&CreateView::parse(&statement)?, self.definitions())?;
+        let text = checked.text(&statement);
+        Ok(Some(CreateDefinition { kind: DefinitionKind::MaterializedView, name, text, uses: checked.uses }))
+    }
+
+    async fn change_sink(
+        &mut self,
+        expected: Vec<(String, Lsn)>,
+        changes: Vec<DefinitionChange>,
+    ) -> Result<(), SqlError> {
+        let (lsn, outcome) = self.propose(ChangeDefinitions { expected, changes }).await?;
+        self.saw(lsn).await;
+        outcome.map(drop).map_err(|error| refusal(&error))
+    }
+
+    fn awaited_lsn(&self, token: &WaitToken, parameters: &[ScalarValue]) -> Result<Lsn, SqlError> {
+        let token = match token {
+            WaitToken::Latest => return Ok(self.shared.shard.applied()),
+            WaitToken::Literal(token) => token.as_str(),
+            WaitToken::Parameter => parameters.first().and_then(|value| value.try_as_str()?).unwrap_or_default(),
+        };
+        token_lsn(&self.shared.shard, token)
+    }
+
+    async fn wait_for_sink(&mut self, name: &str, lsn: Lsn, timeout: Duration) -> Result<Answer, SqlError> {
+        self.defined_sink(name)?;
+        let control = self.sink_control()?;
+        let reached = tokio::time::timeout(timeout, control.wait(name, lsn)).await;
+
+        let status: SinkStatus = control.statuses()?.into_iter().find(|status| status.name == name).unwrap_or_default();
+        reached.map_err(|_| {
+            let message = format!("sink \"{name}\" has not reached LSN {lsn} after {} ms", timeout.as_millis());
+            SqlError::new(sqlstate::QUERY_CANCELED, message)
+                .with_detail(format!("its state is {}", status.state.name()))
+                .with_hint("daybook.sinks shows its position and its last error")
+        })??;
+        waited(lsn, status.parked_rows)
+    }
+
+    fn defined_sink(&self, name: &str) -> Result<(Arc<Definition>, SinkDefinition), SqlError> {
+        match self.definitions().get(name) {
+            Some(found) if found.kind == DefinitionKind::Sink => {
+                Ok((Arc::clone(found), SinkDefinition::parse(&found.text)?))
+            }
+            Some(found) => {
+                Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is a {}, not a sink", found.kind)))
+            }
+            None => Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("sink \"{name}\" does not exist"))),
+        }
+    }
+
+    /// The request is recorded before it runs, because the client can cancel the statement.
+    fn audited_control(&self, action: &str, name: &str) -> Result<Arc<dyn SinkControl>, SqlError> {
+        self.defined_sink(name)?;
+        self.sink_control().inspect(|_| self.privileges.identity.audit_change(action, Resource::sink(name), None))
+    }
+
+    fn sink_control(&self) -> Result<Arc<dyn SinkControl>, SqlError> {
+        self.shared.sinks.clone().ok_or_else(|| {
+            SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, "this node was started without sinks")
+                .with_hint("start it without --without-sinks, and with node.run_sinks = true")
+        })
+    }
+}
+
+fn with_notices(tag: &str, notices: &[String]) -> Answer {
+    Answer::Done { tag: tag.to_owned(), notice: (!notices.is_empty()).then(|| notices.join("; ")) }
+}
+
+/// A position would refer to a text that the client did not send.
+fn without_position(error: SqlError) -> SqlError {
+    SqlError { position: None, ..error }
+}

@@ -1,0 +1,244 @@
+//! A sink as the log stores it: its statement, followed by `ID '…' RELOADS n`. A user cannot write that clause.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use daybook_options::{shown_option, written_options};
+use daybook_text::{SqlError, Token, TokenCursor, quote_identifier, quoted, tokenize};
+use uuid::Uuid;
+
+use crate::statement::{read_definition, read_input};
+use crate::{ConnectorPolicy, SecretReference, SinkAlteration, SinkOptions};
+
+/// At the start of the name, so that access rules for the prefixes of other views do not match it.
+const VIEW_PREFIX: &str = "(sink) ";
+/// Targets use the name in their own identifiers. This is PostgreSQL's limit.
+const NAME_BYTES_MAX: usize = 63;
+
+/// What a sink reads, and where it writes. `Debug` hides secrets.
+#[derive(Clone, PartialEq, Eq)]
+pub struct SinkDefinition {
+    /// Differs from that of an earlier sink with the same name. Nil until [`Self::with_new_id`].
+    pub id: Uuid,
+    pub name: String,
+    pub input: SinkInput,
+    /// The kind of target, in lower case.
+    pub kind: String,
+    pub mode: Option<SinkMode>,
+    pub key: Option<Vec<String>>,
+    pub paused: bool,
+    /// The number of `RELOAD` statements so far.
+    pub reloads: u64,
+    /// The options of the target.
+    pub options: BTreeMap<String, String>,
+}
+
+/// The `FROM` clause.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SinkInput {
+    Relation(String),
+    Topic(String),
+    Query(String),
+}
+
+/// The option `mode`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SinkMode {
+    Upsert,
+    Append,
+}
+
+/// The reverse of [`SinkDefinition::view_name`].
+pub fn sink_of_view(view: &str) -> Option<&str> {
+    view.strip_prefix(VIEW_PREFIX)
+}
+
+impl SinkDefinition {
+    /// Parses the output of [`Self::text`].
+    pub fn parse(text: &str) -> Result<Self, SqlError> {
+        let tokens = tokenize(text)?;
+        let mut words = TokenCursor::new(text, &tokens);
+        words.expect_all(&["CREATE", "SINK"])?;
+        let mut sink = read_definition(&mut words)?;
+
+        if words.accept(&["ID"]) {
+            sink.id = words.string()?.parse().map_err(|_| words.unexpected("a UUID"))?;
+            words.expect("RELOADS")?;
+            sink.reloads = words.literal()?.parse().map_err(|_| words.unexpected("a number"))?;
+        }
+        words.expect_end().map(|()| sink)
+    }
+
+    /// Reads a section of the configuration file, where `from` and `into` are options.
+    pub fn from_options(name: &str, mut options: BTreeMap<String, String>) -> Result<Self, SqlError> {
+        let (Some(from), Some(into)) = (options.remove("from"), options.remove("into")) else {
+            return Err(SqlError::invalid_parameter("a sink needs the keys from and into")
+                .with_hint(r#"for example, from = "totals" and into = "postgres""#));
+        };
+
+        let tokens = tokenize(&from)?;
+        let mut words = TokenCursor::new(&from, &tokens);
+        let input = read_input(&mut words)?;
+        words.expect_end()?;
+        Self::new(name.to_owned(), input, &into, options)
+    }
+
+    pub(crate) fn new(
+        name: String,
+        input: SinkInput,
+        kind: &str,
+        mut options: BTreeMap<String, String>,
+    ) -> Result<Self, SqlError> {
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
+        if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.bytes().all(is_allowed) {
+            return Err(SqlError::invalid_parameter(format!("\"{name}\" is not a valid name for a sink"))
+                .with_hint(format!("use at most {NAME_BYTES_MAX} ASCII letters, digits, underscores and hyphens")));
+        }
+
+        let mode = match options.remove("mode").map(|mode| mode.to_ascii_lowercase()).as_deref() {
+            None => None,
+            Some("upsert") => Some(SinkMode::Upsert),
+            Some("append") => Some(SinkMode::Append),
+            Some(other) => {
+                return Err(SqlError::invalid_parameter(format!("mode must be upsert or append, not '{other}'")));
+            }
+        };
+        let invalid_key = |_| SqlError::invalid_parameter("key must list distinct columns, as in key = 'shop, id'");
+        let key = options.remove("key").map(|key| read_key(&key).map_err(invalid_key)).transpose()?;
+        let paused = SinkOptions::from_iter(options.remove_entry("paused")).flag("paused", false)?;
+
+        let kind = kind.to_ascii_lowercase();
+        let sink = Self { id: Uuid::nil(), name, input, kind, mode, key, paused, reloads: 0, options };
+        // The right to write the topic is checked before any secret is read.
+        if sink.kind == "topic" && sink.secrets().next().is_some() {
+            return Err(SqlError::invalid_parameter("a sink INTO TOPIC uses no secrets; give its options directly"));
+        }
+        Ok(sink)
+    }
+
+    pub fn with_new_id(&self) -> Self {
+        Self { id: Uuid::new_v4(), ..self.clone() }
+    }
+
+    pub fn altered(&self, alteration: &SinkAlteration) -> Result<Self, SqlError> {
+        let mut options = SinkOptions::from_iter(self.all_options());
+        match alteration {
+            SinkAlteration::Pause => return Ok(Self { paused: true, ..self.clone() }),
+            SinkAlteration::Resume => return Ok(Self { paused: false, ..self.clone() }),
+            SinkAlteration::Reload => return Ok(Self { reloads: self.reloads.wrapping_add(1), ..self.clone() }),
+            SinkAlteration::Set(changed) => {
+                changed.all().for_each(|(name, _)| _ = options.remove(name));
+                changed.all().for_each(|(name, value)| options.insert(name, value.to_owned()));
+            }
+            SinkAlteration::Reset(names) => {
+                if let Some(name) = names.iter().find(|name| !options.remove(name)) {
+                    return Err(SqlError::invalid_parameter(format!(
+                        "the option {name} of sink \"{}\" is not set",
+                        self.name
+                    )));
+                }
+            }
+        }
+        self.with_options_of(Self::new(self.name.clone(), self.input.clone(), &self.kind, options.values().clone())?)
+    }
+
+    /// Fails if `other` describes other rows, because the target has the earlier ones.
+    pub fn with_options_of(&self, other: Self) -> Result<Self, SqlError> {
+        if (&self.input, &self.kind, self.mode, &self.key) != (&other.input, &other.kind, other.mode, &other.key) {
+            let message =
+                format!("the input, kind of target, mode and key of sink \"{}\" cannot be changed", self.name);
+            return Err(SqlError::invalid_parameter(message).with_hint("drop the sink and create it again"));
+        }
+        Ok(Self { id: self.id, reloads: self.reloads, ..other })
+    }
+
+    /// The options of the target, with the current values of their secrets.
+    pub fn resolve(&self, policy: &ConnectorPolicy) -> Result<SinkOptions, SqlError> {
+        SinkOptions::from_iter(&self.options).resolve(policy)
+    }
+
+    pub fn secrets(&self) -> impl Iterator<Item = SecretReference<'_>> {
+        self.options.iter().filter_map(|(name, value)| SecretReference::of(name, value))
+    }
+
+    /// The topic of this cluster that the sink writes.
+    pub fn written_topic(&self) -> Option<&str> {
+        (self.kind == "topic").then(|| self.options.get("topic").unwrap_or(&self.name).as_str())
+    }
+
+    /// The name of the materialized view that belongs to the sink, if it has one.
+    pub fn view_name(&self) -> String {
+        format!("{VIEW_PREFIX}{}", self.name)
+    }
+
+    /// The stored form. It contains the secrets that the user has written into the statement.
+    pub fn text(&self) -> String {
+        format!("{} ID '{}' RELOADS {}", self.written(|_, value| value.to_owned()), self.id, self.reloads)
+    }
+
+    /// The statement for display, with secrets hidden.
+    pub fn shown(&self) -> String {
+        self.written(shown_option)
+    }
+
+    fn written(&self, value_of: impl Fn(&str, &str) -> String) -> String {
+        let options = self.all_options();
+        let options = written_options(options.iter().map(|(name, value)| (name.as_str(), value_of(name, value))));
+        let is_word = !self.kind.is_empty() && self.kind.bytes().all(|byte| byte.is_ascii_lowercase());
+        let kind = if is_word { self.kind.to_ascii_uppercase() } else { quote_identifier(&self.kind) };
+        format!("CREATE SINK {} FROM {} INTO {kind} {options}", quoted(&self.name), self.input)
+    }
+
+    fn all_options(&self) -> BTreeMap<String, String> {
+        let list = |key: &Vec<String>| Vec::from_iter(key.iter().map(|column| quoted(column))).join(", ");
+        let own = [
+            ("mode", self.mode.map(|mode| if mode == SinkMode::Upsert { "upsert" } else { "append" }.to_owned())),
+            ("key", self.key.as_ref().map(list)),
+            ("paused", self.paused.then(|| "true".to_owned())),
+        ];
+        own.into_iter()
+            .filter_map(|(name, value)| Some((name.to_owned(), value?)))
+            .chain(self.options.clone())
+            .collect()
+    }
+}
+
+impl SinkInput {
+    /// The query that returns the rows. `None` for the records of a topic.
+    pub fn select(&self) -> Option<String> {
+        match self {
+            Self::Relation(name) => Some(format!("SELECT * FROM {}", quote_identifier(name))),
+            Self::Query(select) => Some(select.clone()),
+            Self::Topic(_) => None,
+        }
+    }
+}
+
+impl fmt::Display for SinkInput {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Relation(name) => f.write_str(&quoted(name)),
+            Self::Topic(name) => write!(f, "TOPIC '{}'", name.replace('\'', "''")),
+            Self::Query(select) => write!(f, "({select})"),
+        }
+    }
+}
+
+impl fmt::Debug for SinkDefinition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.shown())
+    }
+}
+
+fn read_key(text: &str) -> Result<Vec<String>, SqlError> {
+    let tokens = tokenize(text)?;
+    let (mut words, mut columns) = (TokenCursor::new(text, &tokens), Vec::new());
+    while columns.is_empty() || words.accept_token(&Token::Comma) {
+        let column = words.identifier()?;
+        if columns.contains(&column) {
+            return Err(words.unexpected("another column"));
+        }
+        columns.push(column);
+    }
+    words.expect_end().map(|()| columns)
+}

@@ -1,0 +1,15 @@
+//! Sink definitions, their statements, and the interface through which SQL reaches the running sinks (decision 96).
+//!
+//! No connection is made here, and the options of a target are not interpreted.
+
+mod control;
+mod definition;
+mod statement;
+
+pub use control::{ParkedRow, SinkControl, SinkState, SinkStatus, Verification};
+pub use daybook_options::{ConnectorOptions as SinkOptions, ConnectorPolicy, SecretReference};
+pub use definition::{SinkDefinition, SinkInput, SinkMode, sink_of_view};
+pub use statement::{SinkAction, SinkAlteration, SinkStatement, WaitToken};
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,168 @@
+//! Reads the statements about sinks.
+//!
+//! ```sql
+//! CREATE SINK [IF NOT EXISTS] name FROM relation | TOPIC t | (query) INTO kind (option = value, …);
+//! ALTER SINK name PAUSE | RESUME | RELOAD | SET (option = value, …) | RESET (option, …);
+//! ALTER SINK name RETRY [id | ALL] | SKIP id | SKIP ALL;
+//! DROP SINK [IF EXISTS] name;
+//! VERIFY SINK name [REPAIR];
+//! WAIT FOR SINK name [TOKEN 'token' | TOKEN $1] [TIMEOUT milliseconds];
+//! ```
+
+use std::str::FromStr;
+use std::time::Duration;
+
+use daybook_options::read_options;
+use daybook_text::{SqlError, Token, TokenCursor};
+
+use crate::{SinkDefinition, SinkInput, SinkOptions};
+
+/// A statement about the sink `name`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SinkStatement {
+    pub name: String,
+    pub action: SinkAction,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SinkAction {
+    Create {
+        definition: Box<SinkDefinition>,
+        if_not_exists: bool,
+    },
+    Alter(SinkAlteration),
+    Drop {
+        if_exists: bool,
+    },
+    /// The id of a parked row, or `None` for all.
+    Retry(Option<u64>),
+    Skip(Option<u64>),
+    Verify {
+        repair: bool,
+    },
+    Wait {
+        token: WaitToken,
+        timeout: Option<Duration>,
+    },
+}
+
+/// A change to the stored definition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SinkAlteration {
+    Pause,
+    Resume,
+    Reload,
+    Set(SinkOptions),
+    Reset(Vec<String>),
+}
+
+/// The write for which `WAIT FOR SINK` waits.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum WaitToken {
+    /// The last one before the statement.
+    Latest,
+    Literal(String),
+    /// `$1`
+    Parameter,
+}
+
+impl SinkStatement {
+    /// Returns `None` if the words begin another kind of statement.
+    pub fn read(mut words: TokenCursor<'_>) -> Result<Option<Self>, SqlError> {
+        let (name, action) = if words.accept(&["CREATE", "SINK"]) {
+            let if_not_exists = words.accept(&["IF", "NOT", "EXISTS"]);
+            let definition = Box::new(read_definition(&mut words)?);
+            (definition.name.clone(), SinkAction::Create { definition, if_not_exists })
+        } else if words.accept(&["ALTER", "SINK"]) {
+            (words.identifier()?, read_alteration(&mut words)?)
+        } else if words.accept(&["DROP", "SINK"]) {
+            let if_exists = words.accept(&["IF", "EXISTS"]);
+            (words.identifier()?, SinkAction::Drop { if_exists })
+        } else if words.accept(&["VERIFY", "SINK"]) {
+            (words.identifier()?, SinkAction::Verify { repair: words.accept(&["REPAIR"]) })
+        } else if words.accept(&["WAIT", "FOR", "SINK"]) {
+            (words.identifier()?, read_wait(&mut words)?)
+        } else {
+            return Ok(None);
+        };
+
+        words.expect_end()?;
+        Ok(Some(Self { name, action }))
+    }
+
+    /// Whether the text of the statement can contain a secret.
+    pub fn has_options(&self) -> bool {
+        matches!(self.action, SinkAction::Create { .. } | SinkAction::Alter(SinkAlteration::Set(_)))
+    }
+}
+
+pub(crate) fn read_definition(words: &mut TokenCursor<'_>) -> Result<SinkDefinition, SqlError> {
+    let name = words.identifier()?;
+    words.expect("FROM")?;
+    let input = read_input(words)?;
+    words.expect("INTO")?;
+    let kind = words.identifier()?;
+
+    let options = read_options(words)?.into_iter().map(|(name, value, _)| (name, value));
+    SinkDefinition::new(name, input, &kind, options.collect())
+}
+
+pub(crate) fn read_input(words: &mut TokenCursor<'_>) -> Result<SinkInput, SqlError> {
+    if words.peek().is_some_and(|word| word.token == Token::LParen) {
+        return Ok(SinkInput::Query(words.parenthesized()?.0.to_owned()));
+    }
+    if !words.sees(&["TOPIC", "INTO"]) && words.accept(&["TOPIC"]) {
+        return if words.peek_string().is_some() { words.string() } else { words.dotted() }.map(SinkInput::Topic);
+    }
+    words.relation_name().map(SinkInput::Relation)
+}
+
+fn read_alteration(words: &mut TokenCursor<'_>) -> Result<SinkAction, SqlError> {
+    let alteration = if words.accept(&["PAUSE"]) {
+        SinkAlteration::Pause
+    } else if words.accept(&["RESUME"]) {
+        SinkAlteration::Resume
+    } else if words.accept(&["RELOAD"]) {
+        SinkAlteration::Reload
+    } else if words.accept(&["SET"]) {
+        SinkAlteration::Set(read_options(words)?.into_iter().map(|(name, value, _)| (name, value)).collect())
+    } else if words.accept(&["RESET"]) {
+        SinkAlteration::Reset(read_names(words)?)
+    } else if words.accept(&["RETRY"]) {
+        return if words.is_end() { Ok(None) } else { read_parked_row(words) }.map(SinkAction::Retry);
+    } else if words.accept(&["SKIP"]) {
+        return read_parked_row(words).map(SinkAction::Skip);
+    } else {
+        return Err(words.unexpected("PAUSE, RESUME, RELOAD, SET, RESET, RETRY or SKIP"));
+    };
+    Ok(SinkAction::Alter(alteration))
+}
+
+fn read_wait(words: &mut TokenCursor<'_>) -> Result<SinkAction, SqlError> {
+    let token = match words.accept(&["TOKEN"]) {
+        false => WaitToken::Latest,
+        true if words.accept_token(&Token::Placeholder("$1".to_owned())) => WaitToken::Parameter,
+        true => WaitToken::Literal(words.string()?),
+    };
+
+    let timeout_ms = words.accept(&["TIMEOUT"]).then(|| read_number::<u32>(words, "milliseconds")).transpose()?;
+    Ok(SinkAction::Wait { token, timeout: timeout_ms.map(|ms| Duration::from_millis(ms.into())) })
+}
+
+fn read_names(words: &mut TokenCursor<'_>) -> Result<Vec<String>, SqlError> {
+    words.expect_token(&Token::LParen)?;
+    let mut names = vec![words.identifier()?];
+    while words.accept_token(&Token::Comma) {
+        names.push(words.identifier()?);
+    }
+    words.expect_token(&Token::RParen).map(|()| names)
+}
+
+fn read_parked_row(words: &mut TokenCursor<'_>) -> Result<Option<u64>, SqlError> {
+    (!words.accept(&["ALL"])).then(|| read_number(words, "the id of a parked row, or ALL")).transpose()
+}
+
+fn read_number<T: FromStr>(words: &mut TokenCursor<'_>, expected: &str) -> Result<T, SqlError> {
+    let error = words.unexpected(expected);
+    words.literal().ok().and_then(|text| text.parse().ok()).ok_or(error)
+}

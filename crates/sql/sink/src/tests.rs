@@ -1,0 +1,61 @@
+//! Statements and stored definitions.
+
+use daybook_text::{SqlError, TokenCursor, quote_identifier, tokenize};
+use proptest::prelude::*;
+
+use crate::{SinkAction, SinkDefinition, SinkInput, SinkStatement};
+
+fn action(text: &str) -> Result<SinkAction, SqlError> {
+    Ok(SinkStatement::read(TokenCursor::new(text, &tokenize(text)?))?.unwrap().action)
+}
+
+fn altered(sink: &SinkDefinition, change: &str) -> Result<SinkDefinition, SqlError> {
+    let SinkAction::Alter(alteration) = action(&format!("ALTER SINK s {change}"))? else { panic!("{change}") };
+    sink.altered(&alteration)
+}
+
+#[test]
+fn an_alteration_keeps_the_id_and_replaces_every_form_of_an_option() {
+    let sink = SinkDefinition::parse("CREATE SINK s FROM v INTO redis (key = 'A, \"B\"', password = 'sesame')");
+    let sink = sink.unwrap().with_new_id();
+    assert_eq!(format!("{sink:?}"), "CREATE SINK s FROM v INTO REDIS (key = 'a, \"B\"', password = '****')");
+
+    let changes = ["RELOAD", "PAUSE", "SET (password_env = 'P', prefix = 'p')", "RESET (prefix)"];
+    let changed = changes.iter().fold(sink.clone(), |sink, change| altered(&sink, change).unwrap());
+    let options = [("password_env".to_owned(), "P".to_owned())].into();
+    assert_eq!(changed, SinkDefinition { reloads: 1, paused: true, options, ..sink.clone() });
+
+    for refused in ["SET (key = 'a')", "SET (mode = append)", "RESET (key)", "RESET (other)"] {
+        assert!(altered(&sink, refused).is_err(), "{refused}");
+    }
+}
+
+#[test]
+fn invalid_statements_are_refused_without_quoting_a_secret() {
+    let stored = SinkDefinition::parse("CREATE SINK s FROM v INTO redis ()").unwrap().text();
+    for (text, expected) in [
+        (stored.as_str(), "at or near \"ID\""),
+        ("CREATE SINK s FROM v INTO redis (url = 'x' 'sesame')", "list of options"),
+        ("CREATE SINK s FROM v INTO redis (password 'sesame', password 'x')", "given twice"),
+        ("CREATE SINK s FROM v INTO redis (key = 'a, a')", "distinct columns"),
+        ("CREATE SINK s FROM v INTO TOPIC (topic_env = 'T')", "uses no secrets"),
+        ("CREATE SINK \"../s\" FROM v INTO redis ()", "not a valid name"),
+        ("ALTER SINK s SKIP", "or ALL"),
+        ("WAIT FOR SINK s TIMEOUT 99999999999999999", "milliseconds"),
+    ] {
+        let message = action(text).unwrap_err().to_string();
+        assert!(message.contains(expected) && !message.contains("sesame"), "{text}: {message}");
+    }
+}
+
+proptest! {
+    #[test]
+    fn a_definition_is_read_back_from_its_text(word in "[a-zA-Z '\"\\\\)é-]{1,8}|topic|into", form in 0..3_usize) {
+        let query = SinkInput::Query(format!("SELECT ({}) -- )\n", quote_identifier(&word)));
+        let input = [SinkInput::Relation(word.clone()), SinkInput::Topic(word.clone()), query][form].clone();
+        let options = [(format!("x{word}"), word.clone()), ("key".to_owned(), quote_identifier(&word))];
+
+        let sink = SinkDefinition::new("a-B".to_owned(), input, &word, options.into()).unwrap().with_new_id();
+        prop_assert_eq!(SinkDefinition::parse(&sink.text()), Ok(sink));
+    }
+}
