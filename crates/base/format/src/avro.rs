@@ -1,19 +1,22 @@
-//! Reads values in Avro's binary encoding.
+//! Reads and writes values in Avro's binary encoding.
 //!
 //! The given schema is used as the writer schema. Fields are found by name.
-//! A five-byte schema registry prefix is skipped if present.
 
 mod read;
 mod reduce;
+mod resolve;
 mod schema;
+mod write;
 
 use schema::Schema;
 
 use crate::extract::{Extractor, Target};
+use crate::input::Input;
 use crate::schema_error::{SchemaError, refuse_on_panic};
+use crate::shape::Shape;
 
-/// A zero byte and a four-byte schema id.
-const REGISTRY_PREFIX_BYTES: usize = 5;
+/// An attribute of a field in a derived schema: its strings contain JSON.
+pub(crate) const JSON_ATTRIBUTE: &str = "daybook.json";
 
 #[derive(Debug)]
 pub struct Avro {
@@ -28,16 +31,20 @@ impl Avro {
 
     /// The error describes the mismatch with the schema.
     pub(crate) fn read(&self, value: &[u8], to: Target<'_>, out: &mut Extractor<'_>) -> Result<(), String> {
-        if value.first() == Some(&0)
-            && let Some(rest) = value.get(REGISTRY_PREFIX_BYTES..)
-        {
-            match read::value(&self.schema, rest, to, out) {
-                Ok(()) => return Ok(()),
-                Err(_) => out.restart(),
-            }
-        }
-        read::value(&self.schema, value, to, out)
+        read::value(&self.schema, self.schema.root, value, to, out)
             .map_err(|what| format!("the value does not match the Avro schema: {what}"))
+    }
+
+    pub(crate) fn write(&self, input: Input<'_>, out: &mut Vec<u8>) -> Result<(), String> {
+        write::Writer::new(&self.schema, input.json().len(), out).value(self.schema.root, input)
+    }
+
+    pub(crate) fn resolve(&mut self, reader: &Self) {
+        resolve::resolve(&mut self.schema, &reader.schema);
+    }
+
+    pub(crate) fn shape(&self) -> Shape {
+        self.schema.shape(self.schema.root, 0)
     }
 }
 

@@ -58,13 +58,6 @@ impl<'s> Extractor<'s> {
         Self { text: String::new(), is_object: false, slots, size: 0, size_max }
     }
 
-    /// Discards what was read.
-    pub fn restart(&mut self) {
-        self.slots.fill(Slot::default());
-        self.text.clear();
-        (self.is_object, self.size) = (false, 0);
-    }
-
     pub fn is_too_large(&self) -> bool {
         self.size > self.size_max
     }
@@ -94,6 +87,21 @@ impl<'s> Extractor<'s> {
         match to {
             Target::Json => write_json_string(&mut self.text, value),
             _ => self.word(to, Kind::Plain, value),
+        }
+    }
+
+    /// A part that is stored as JSON text.
+    pub fn json(&mut self, to: Target<'_>, text: &str) -> Result<(), Mismatch> {
+        const INVALID: &str = "the text is not valid JSON";
+        self.size += text.len();
+
+        let start = self.text.len();
+        if !matches!(to, Target::Skip) {
+            self.text.push_str(text);
+        }
+        match to {
+            Target::Slots(wanted) => json::scan_from(&self.text, start, wanted, self.slots).map_err(|_| INVALID.into()),
+            _ => json::whole(text).map(drop).ok_or_else(|| INVALID.into()),
         }
     }
 

@@ -1,21 +1,31 @@
-//! Decoders for record values in JSON, Avro and Protobuf. Safe on arbitrary values and schemas.
+//! Decoders and encoders for record values in JSON, Avro and Protobuf. Safe on arbitrary values and schemas.
 //!
 //! A [`Payload`] reads the values of one [`Format`]. It extracts the parts at given paths, or converts a whole value to JSON.
+//! A [`Codec`] reads and writes the values of one registered schema.
 //! This crate does not depend on SQL types, Arrow or the log, and it opens no files.
 
 mod avro;
+mod codec;
+mod derive;
 mod extract;
+mod input;
 pub mod json;
+mod json_schema;
 mod path;
 mod payload;
 mod protobuf;
 mod schema_error;
+mod shape;
 pub mod text;
 mod typed;
+pub mod value;
 
+pub use codec::{Codec, schema_type_of_option, split_prefix};
+pub use derive::{derive_schema, is_derived};
 pub use path::{JsonPath, Step};
-pub use payload::{Format, Mismatch, Payload};
+pub use payload::{Format, Mismatch, Payload, RegistryFormat};
 pub use schema_error::SchemaError;
+pub use shape::{NamedShape, Shape};
 pub use typed::Typed;
 
 /// The longest name in a schema. The schema libraries copy the name of a scope for each item in it.

@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use daybook_types::{SchemaId, SchemaType};
+
 use crate::avro::Avro;
 use crate::extract::{Extractor, Target};
 use crate::json::{self, Slot, WantedPaths};
@@ -16,21 +18,43 @@ pub enum Format {
     Text,
     /// The whole value is bytes.
     Bytes,
-    /// Avro's binary encoding with this schema. The five-byte schema registry prefix is optional.
+    /// Avro's binary encoding with this schema.
     Avro {
         schema: String,
+        /// The id in the prefix of every value, which another registry has assigned. `None`: values have no prefix.
+        id: Option<SchemaId>,
     },
     /// A message of this `.proto` file.
     Protobuf {
         schema: String,
         message: String,
+        id: Option<SchemaId>,
     },
+    /// Every value has a prefix with the id of its schema in the registry.
+    Registry(RegistryFormat),
+}
+
+impl Format {
+    /// Whether one column takes a value as it is.
+    pub fn is_whole(&self) -> bool {
+        matches!(self, Self::Text | Self::Bytes)
+    }
+}
+
+/// How to read values whose schemas are in the registry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RegistryFormat {
+    pub schema_type: SchemaType,
+    /// The schema that supplies the names of renamed fields, and the defaults of missing ones.
+    pub reader: Option<SchemaId>,
+    /// The Protobuf message that every value must be.
+    pub message: Option<String>,
 }
 
 /// Why a value cannot be read.
 pub type Mismatch = String;
 
-/// A reader for the values of one format.
+/// A reader for the values of one schema, without their prefix.
 #[derive(Debug)]
 pub enum Payload {
     Json,
@@ -41,17 +65,15 @@ pub enum Payload {
 }
 
 impl Payload {
-    pub fn new(format: &Format) -> Result<Self, SchemaError> {
-        match format {
-            Format::Json => Ok(Self::Json),
-            Format::Text | Format::Bytes => Ok(Self::Whole),
-            Format::Avro { schema } => Ok(Self::Avro(Avro::new(schema)?)),
-            Format::Protobuf { schema, message } => Ok(Self::Protobuf(Protobuf::new(schema, message)?)),
-        }
+    pub fn avro(schema: &str) -> Result<Self, SchemaError> {
+        Avro::new(schema).map(Self::Avro)
     }
 
-    pub fn is_whole(&self) -> bool {
-        matches!(self, Self::Whole)
+    /// `has_indexes` says whether each value begins with the indexes of its message, as it does after a prefix.
+    pub fn protobuf(schema: &str, message: &str, has_indexes: bool) -> Result<Self, SchemaError> {
+        let mut protobuf = Protobuf::new(schema, message)?;
+        protobuf.has_indexes = has_indexes;
+        Ok(Self::Protobuf(protobuf))
     }
 
     /// Fills the slots, and returns the text that they refer to; `None` if the value is taken whole.

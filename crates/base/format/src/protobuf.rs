@@ -1,56 +1,90 @@
-//! Reads values in the binary encoding of Protocol Buffers.
-//!
-//! Field names come from the `.proto` text. A value may have a schema registry prefix: a zero byte, a four-byte schema
-//! id and the message's index in its file.
+//! Reads and writes values in the binary encoding of Protocol Buffers. Field names come from the `.proto` text.
 
 mod compile;
 mod read;
 mod reduce;
 mod schema;
-mod wire;
+pub(crate) mod wire;
+mod write;
 
+use daybook_types::SchemaSource;
 use schema::{MessageId, Schema};
-use wire::Wire;
+use wire::{Wire, put_zigzag, zigzag};
 
 use crate::extract::{Extractor, Target};
+use crate::input::Input;
 use crate::schema_error::{SchemaError, refuse_on_panic};
-
-/// A zero byte and a four-byte schema id.
-const REGISTRY_PREFIX_BYTES: usize = 5;
+use crate::shape::Shape;
 
 #[derive(Debug)]
 pub struct Protobuf {
     schema: Schema,
     message: MessageId,
+    /// Whether each value begins with the indexes of its message in the file.
+    pub(crate) has_indexes: bool,
+    /// Whether these may name another message.
+    reads_any_message: bool,
 }
 
 impl Protobuf {
     pub(crate) fn new(schema: &str, message: &str) -> Result<Self, SchemaError> {
         let schema = refuse_on_panic(|| compile::compile(schema)).map_err(SchemaError::Protobuf)?;
+        Ok(Self { message: schema.find(message)?, schema, has_indexes: false, reads_any_message: false })
+    }
 
-        let message = schema.find(message).ok_or_else(|| SchemaError::UnknownMessage {
-            name: message.to_owned(),
-            defined: schema.messages().map(str::to_owned).collect(),
-        })?;
-        Ok(Self { schema, message })
+    pub(crate) fn registered(source: &SchemaSource, name: Option<&str>) -> Result<Self, SchemaError> {
+        let file = daybook_schema::protobuf_file(source).map_err(|error| error.to_string());
+        let schema = file.and_then(|file| compile::convert(&file, None)).map_err(SchemaError::Protobuf)?;
+
+        let message = match name {
+            Some(name) => schema.find(name)?,
+            None => schema.at(&[0]).ok_or_else(|| SchemaError::Protobuf("it has no message".to_owned()))?,
+        };
+        Ok(Self { schema, message, has_indexes: true, reads_any_message: name.is_none() })
     }
 
     /// The error describes the mismatch with the schema.
     pub(crate) fn read(&self, value: &[u8], to: Target<'_>, out: &mut Extractor<'_>) -> Result<(), String> {
-        // No message begins with a byte 0: no field has the number 0.
-        let bytes = if value.first() == Some(&0) { without_prefix(value).unwrap_or(value) } else { value };
-        read::message(&self.schema, self.message, bytes, to, out)
+        let mut wire = Wire::new(value);
+        let message = if self.has_indexes { self.read_indexes(&mut wire) } else { Ok(self.message) };
+
+        message
+            .and_then(|message| read::message(&self.schema, message, wire.rest(), to, out))
             .map_err(|what| format!("the value does not match the Protobuf message: {what}"))
     }
-}
 
-fn without_prefix(value: &[u8]) -> Option<&[u8]> {
-    let mut wire = Wire::new(value.get(REGISTRY_PREFIX_BYTES..)?);
-    let count = wire::zigzag(wire.varint().ok()?);
-    for _ in 0..count {
-        wire.varint().ok()?;
+    pub(crate) fn write(&self, input: Input<'_>, out: &mut Vec<u8>) -> Result<(), String> {
+        match &self.schema.messages[self.message].indexes[..] {
+            _ if !self.has_indexes => {}
+            [0] => out.push(0),
+            indexes => [indexes.len() as i64].iter().chain(indexes).for_each(|number| put_zigzag(out, *number)),
+        }
+        write::message(&self.schema, self.message, input, 0, out)
     }
-    Some(wire.rest())
+
+    pub(crate) fn resolve(&mut self, reader: &Self) {
+        self.schema.resolve(&reader.schema);
+    }
+
+    pub(crate) fn shape(&self) -> Shape {
+        self.schema.shape(&schema::Kind::Message(self.message), 0)
+    }
+
+    /// A count and the indexes. The count 0 stands for the first message.
+    fn read_indexes(&self, wire: &mut Wire<'_>) -> Result<MessageId, String> {
+        let found = match zigzag(wire.varint()?) {
+            0 => self.schema.at(&[0]),
+            count if (1..=reduce::DEPTH_MAX as i64).contains(&count) => {
+                self.schema.at(&(0..count).map(|_| wire.varint().map(zigzag)).collect::<Result<Vec<_>, _>>()?)
+            }
+            _ => None,
+        };
+
+        match found.ok_or("its prefix names a message that the schema does not have")? {
+            message if message == self.message || self.reads_any_message => Ok(message),
+            other => Err(format!("it is a {}", self.schema.messages[other].name)),
+        }
+    }
 }
 
 #[cfg(test)]

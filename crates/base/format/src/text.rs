@@ -4,7 +4,7 @@ use daybook_types::calendar::{DAY_MICROS, SECOND_MICROS, civil};
 use num_bigint::BigInt;
 
 /// The size of the widest decimal type.
-const DECIMAL_BYTES_MAX: usize = 32;
+pub(crate) const DECIMAL_BYTES_MAX: usize = 32;
 
 /// The decimal digits of a big-endian number in two's complement, of at most 32 bytes.
 pub fn digits(bytes: &[u8]) -> Option<String> {

@@ -2,12 +2,14 @@
 
 use std::fmt;
 
-use daybook_types::calendar::DAY_MICROS;
+use daybook_types::calendar::{DAY_MICROS, civil};
 
 use crate::text;
 
 /// The years 1 to 9999 in days since 1970. Other dates are validated as text.
 const USUAL_DAYS: std::ops::Range<i64> = -719_162..2_932_897;
+const DATE_MIN: i64 = i32::MIN as i64;
+const DATE_MAX: i64 = i32::MAX as i64;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Typed {
@@ -64,11 +66,21 @@ impl fmt::Display for Typed {
             Self::Float(value) => value.fmt(f),
             Self::Double(value) => value.fmt(f),
             Self::Decimal { digits, scale } => f.write_str(&text::decimal_text(&digits.to_string(), scale.into())),
-            Self::Date(days) => f.write_str(&text::date_text(days)),
+            Self::Date(DATE_MAX) | Self::Timestamp { micros: i64::MAX, .. } => f.write_str("infinity"),
+            Self::Date(DATE_MIN) | Self::Timestamp { micros: i64::MIN, .. } => f.write_str("-infinity"),
+            Self::Date(days) => write_date(f, days, ""),
             Self::Time(micros) => f.write_str(&text::time_text(micros)),
             Self::Timestamp { micros, is_utc } => {
-                write!(f, "{}{}", text::timestamp_text(micros), if is_utc { "Z" } else { "" })
+                let time = text::time_text(micros.rem_euclid(DAY_MICROS));
+                write_date(f, micros.div_euclid(DAY_MICROS), &format!("T{time}{}", if is_utc { "Z" } else { "" }))
             }
         }
     }
+}
+
+fn write_date(f: &mut fmt::Formatter<'_>, days: i64, time: &str) -> fmt::Result {
+    let (year, month, day) = civil(days);
+    let (year, era) = if year > 0 { (year, "") } else { (1 - year, " BC") };
+
+    write!(f, "{year:04}-{month:02}-{day:02}{time}{era}")
 }

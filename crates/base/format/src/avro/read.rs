@@ -1,20 +1,22 @@
 //! Visits the parts of one Avro value.
 
-use super::schema::{Integer, Raw, Schema, Type, TypeId};
+use daybook_types::calendar::DAY_MICROS;
+
+use super::schema::{Field, Integer, Raw, Record, Schema, Type, TypeId};
 use crate::extract::{Extractor, Target};
 use crate::json::Kind;
 use crate::text;
 use crate::typed::Typed;
 
 /// The maximum nesting depth of a value.
-const DEPTH_MAX: usize = 120;
+pub(super) const DEPTH_MAX: usize = 120;
 
 type Visited = Result<(), String>;
 
 /// Reads exactly one value, which must use all of `bytes`.
-pub(super) fn value(schema: &Schema, bytes: &[u8], to: Target<'_>, out: &mut Extractor<'_>) -> Visited {
+pub(super) fn value(schema: &Schema, id: TypeId, bytes: &[u8], to: Target<'_>, out: &mut Extractor<'_>) -> Visited {
     let mut reader = Reader { schema, rest: bytes, out, depth: 0 };
-    reader.value(schema.root, to)?;
+    reader.value(id, to)?;
     if reader.rest.is_empty() { Ok(()) } else { Err(format!("{} bytes are left over", reader.rest.len())) }
 }
 
@@ -51,10 +53,11 @@ impl<'a> Reader<'a, '_> {
             }
             Type::Bytes(meaning) => self.sized().and_then(|bytes| self.raw(bytes, *meaning, to))?,
             Type::Fixed { size, raw } => self.take(*size).and_then(|bytes| self.raw(bytes, *raw, to))?,
-            Type::String => {
+            Type::String | Type::Uuid => {
                 let text = self.string()?;
                 self.out.string(to, text);
             }
+            Type::Json => self.string().and_then(|text| self.out.json(to, text))?,
             Type::Enum(symbols) => {
                 let index = usize::try_from(self.long()?).ok();
                 let symbol = index.and_then(|index| symbols.get(index)).ok_or("an enum index is out of range")?;
@@ -65,7 +68,7 @@ impl<'a> Reader<'a, '_> {
                 let branch = *index.and_then(|index| branches.get(index)).ok_or("a union index is out of range")?;
                 self.value(branch, to)?;
             }
-            Type::Record(fields) => self.record(fields, to)?,
+            Type::Record(record) => self.record(record, to)?,
             Type::Array(items) => self.blocks(Kind::Array, *items, to)?,
             Type::Map(values) => self.blocks(Kind::Object, *values, to)?,
         }
@@ -73,12 +76,16 @@ impl<'a> Reader<'a, '_> {
         Ok(())
     }
 
-    fn record(&mut self, fields: &[(String, TypeId)], to: Target<'_>) -> Visited {
+    fn record(&mut self, record: &Record, to: Target<'_>) -> Visited {
         let mut object = self.out.open(to, Kind::Object);
-        for (name, id) in fields {
+        for Field { name, id, .. } in &record.fields {
             let to = self.out.field(&mut object, name);
             self.value(*id, to)
                 .map_err(|what| if what.contains(": ") { what } else { format!("field \"{name}\": {what}") })?;
+        }
+        for (name, json) in &record.defaults {
+            let to = self.out.field(&mut object, name);
+            self.out.json(to, json)?;
         }
         self.out.close(object)
     }
@@ -112,11 +119,11 @@ impl<'a> Reader<'a, '_> {
     fn integer(&mut self, meaning: Integer) -> Result<Typed, String> {
         let number = self.long()?;
         Ok(match meaning {
-            Integer::Number => Typed::Integer(number),
+            Integer::Int | Integer::Long => Typed::Integer(number),
             Integer::Date => Typed::Date(number),
             Integer::Time { per_second } => {
                 let micros = number.checked_mul(1_000_000 / per_second).ok_or("a time of day is out of range")?;
-                Typed::Time(micros.rem_euclid(86_400_000_000))
+                Typed::Time(if micros == DAY_MICROS { micros } else { micros.rem_euclid(DAY_MICROS) })
             }
             Integer::Timestamp { per_second, is_utc } => {
                 let micros = i64::try_from(i128::from(number) * 1_000_000 / i128::from(per_second));
@@ -128,12 +135,12 @@ impl<'a> Reader<'a, '_> {
     fn raw(&mut self, bytes: &[u8], meaning: Raw, to: Target<'_>) -> Visited {
         match meaning {
             Raw::Bytes => self.out.hexadecimal(to, "\\x", bytes),
-            Raw::Decimal { scale: scale @ 0..=38 } if bytes.len() <= size_of::<i64>() => {
+            Raw::Decimal { scale: scale @ 0..=38, .. } if bytes.len() <= size_of::<i64>() => {
                 let sign = -i64::from(bytes.first().is_some_and(|first| *first >= 0x80));
                 let digits = bytes.iter().fold(sign, |digits, byte| digits << 8 | i64::from(*byte));
                 self.out.typed(to, Typed::Decimal { digits, scale: scale as i8 });
             }
-            Raw::Decimal { scale } => {
+            Raw::Decimal { scale, .. } => {
                 let digits = if bytes.is_empty() { Some("0".to_owned()) } else { text::digits(bytes) };
                 self.out.string(to, &text::decimal_text(&digits.ok_or("a decimal has too many digits")?, scale));
             }

@@ -1,18 +1,22 @@
 //! Reduces the JSON of a schema to what decoding needs, before apache-avro parses it.
 //!
 //! The library evaluates defaults recursively without a limit, and copies a type for each of its aliases. So it receives
-//! neither. Some forms that writers use are also replaced by equivalent forms that the library understands.
+//! those of fields under other names. Some forms that writers use are also replaced by equivalent forms that the
+//! library understands.
 
 use std::collections::HashSet;
 
 use serde_json::{Map, Value};
 
+use super::JSON_ATTRIBUTE;
 use crate::NAME_BYTES_MAX;
 
 /// Deeper schemas are refused.
 pub(super) const DEPTH_MAX: usize = 64;
 /// An attribute that marks a `fixed` as a UUID. The library drops that logical type unless the size is 16.
 pub(super) const UUID_ATTRIBUTE: &str = "uuid";
+pub(super) const DEFAULT_ATTRIBUTE: &str = "daybook.default";
+pub(super) const ALIASES_ATTRIBUTE: &str = "daybook.aliases";
 
 pub(super) fn reduce(json: &mut Value) -> Result<(), String> {
     Reducer::default().any(json, "", 0)
@@ -44,12 +48,14 @@ impl Reducer {
         let (attributes, inner): (&[&str], _) = match text(object, "type") {
             Some("record" | "error") => (&["name", "namespace", "fields"], None),
             Some("enum") => (&["name", "namespace", "symbols"], None),
-            Some("fixed") => (&["name", "namespace", "size", "logicalType", "scale"], None),
-            Some("int" | "long" | "bytes") => (&["logicalType", "scale"], None),
+            Some("fixed") => (&["name", "namespace", "size", "logicalType", "precision", "scale"], None),
+            Some("int" | "long" | "bytes") => (&["logicalType", "precision", "scale"], None),
+            Some("string") if text(object, "logicalType") == Some("uuid") => (&["logicalType"], None),
             Some("array") => (&["items"], Some("items")),
             Some("map") => (&["values"], Some("values")),
             _ => (&[], Some("type")),
         };
+        use_logical_type(object);
         object.retain(|key, _| key == "type" || attributes.contains(&key.as_str()));
         use_standard_form(object);
 
@@ -68,7 +74,10 @@ impl Reducer {
         let space = space.to_owned();
         let fields = object.get_mut("fields").and_then(Value::as_array_mut);
         for field in fields.into_iter().flatten().filter_map(Value::as_object_mut) {
-            field.retain(|key, _| key == "name" || key == "type");
+            let renamed = [(DEFAULT_ATTRIBUTE, field.remove("default")), (ALIASES_ATTRIBUTE, field.remove("aliases"))];
+            field.retain(|key, _| ["name", "type", JSON_ATTRIBUTE].contains(&key.as_str()));
+            field.extend(renamed.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))));
+
             self.any(field.get_mut("type").ok_or("a field has no \"type\"")?, &space, depth + 1)?;
         }
         Ok(())
@@ -77,6 +86,20 @@ impl Reducer {
     fn is_defined(&self, space: &str, name: &str) -> bool {
         self.defined.contains(&format!("{space}.{name}"))
     }
+}
+
+/// Debezium has its own names for times.
+fn use_logical_type(object: &mut Map<String, Value>) {
+    let logical = match text(object, "connect.name").and_then(|name| name.strip_prefix("io.debezium.time.")) {
+        Some("Date") => "date",
+        Some("Time") => "time-millis",
+        Some("MicroTime") => "time-micros",
+        Some("Timestamp") => "local-timestamp-millis",
+        Some("MicroTimestamp") => "local-timestamp-micros",
+        Some("NanoTimestamp") => "local-timestamp-nanos",
+        _ => return,
+    };
+    object.entry("logicalType").or_insert(logical.into());
 }
 
 /// The library ignores a logical type with the wrong precision or integer width, although the encoding is the same.
@@ -94,7 +117,8 @@ fn use_standard_form(object: &mut Map<String, Value>) {
         (_, Some("decimal")) => {
             let scale = object.get("scale").and_then(Value::as_i64).unwrap_or(0).max(0);
             object.insert("scale".into(), scale.into());
-            object.insert("precision".into(), scale.max(1).into())
+            let precision = object.get("precision").and_then(Value::as_i64).unwrap_or(0);
+            object.insert("precision".into(), precision.max(scale).max(1).into())
         }
         (_, None) => object.remove("logicalType"),
         _ => None,

@@ -1,17 +1,20 @@
-//! Avro schemas, parsed by apache-avro and converted to the form that the value reader uses.
+//! Avro schemas, parsed by apache-avro and converted to the form that the reader and the writer use.
 
 use std::collections::HashMap;
 
 use apache_avro::Schema as Declared;
-use apache_avro::schema::{DecimalSchema, FixedSchema, InnerDecimalSchema, Name, UuidSchema};
+use apache_avro::schema::{DecimalSchema, FixedSchema, InnerDecimalSchema, Name, RecordField, UuidSchema};
 use serde_json::Value;
 
-use super::reduce::{UUID_ATTRIBUTE, reduce};
+use super::JSON_ATTRIBUTE;
+use super::reduce::{ALIASES_ATTRIBUTE, DEFAULT_ATTRIBUTE, UUID_ATTRIBUTE, reduce};
+use crate::derive::column_name;
+use crate::shape::{FIELDS_MAX, RECORD_DEPTH_MAX, Shape};
 
 /// All types of a schema. Types refer to each other by number, since records may contain themselves.
 #[derive(Debug)]
 pub(super) struct Schema {
-    types: Vec<Type>,
+    pub types: Vec<Type>,
     pub root: TypeId,
 }
 
@@ -27,21 +30,44 @@ pub(super) enum Type {
     Double,
     Bytes(Raw),
     String,
+    /// A string that contains a UUID.
+    Uuid,
+    /// A string that contains JSON.
+    Json,
     Fixed {
         size: usize,
         raw: Raw,
     },
     Enum(Vec<String>),
-    Record(Vec<(String, TypeId)>),
+    Record(Record),
     Array(TypeId),
     Map(TypeId),
     Union(Vec<TypeId>),
 }
 
+#[derive(Debug)]
+pub(super) struct Record {
+    /// With its namespace.
+    pub name: String,
+    pub fields: Vec<Field>,
+    /// The fields that only the reader's schema has, with their values as JSON.
+    pub defaults: Vec<(String, String)>,
+}
+
+#[derive(Debug)]
+pub(super) struct Field {
+    pub name: String,
+    pub id: TypeId,
+    pub aliases: Vec<String>,
+    /// JSON, as the schema has it.
+    pub default: Option<String>,
+}
+
 /// The logical type of an integer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Integer {
-    Number,
+    Int,
+    Long,
     Date,
     /// A time of day, with this many units per second.
     Time {
@@ -58,7 +84,7 @@ pub(super) enum Integer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Raw {
     Bytes,
-    Decimal { scale: i64 },
+    Decimal { precision: usize, scale: i64 },
     Uuid,
     Duration,
 }
@@ -77,12 +103,53 @@ impl Schema {
     pub fn get(&self, id: TypeId) -> &Type {
         &self.types[id]
     }
+
+    /// `depth` counts the records around the type.
+    pub fn shape(&self, id: TypeId, depth: usize) -> Shape {
+        match self.get(id) {
+            Type::Boolean => Shape::Boolean,
+            Type::Integer(Integer::Int) => Shape::Int,
+            Type::Integer(Integer::Long) => Shape::Long,
+            Type::Integer(Integer::Date) => Shape::Date,
+            Type::Integer(Integer::Time { .. }) => Shape::Time,
+            Type::Integer(Integer::Timestamp { is_utc: true, .. }) => Shape::TimestampTz,
+            Type::Integer(Integer::Timestamp { .. }) => Shape::Timestamp,
+            Type::Float => Shape::Float,
+            Type::Double => Shape::Double,
+            Type::Null | Type::String | Type::Enum(_) => Shape::Text,
+            Type::Uuid => Shape::Uuid,
+            Type::Bytes(raw) | Type::Fixed { raw, .. } => match *raw {
+                Raw::Bytes => Shape::Bytes,
+                Raw::Decimal { precision: precision @ ..=76, scale } => {
+                    Shape::Decimal { precision: precision as u8, scale: scale as u8 }
+                }
+                Raw::Decimal { .. } => Shape::Numeric,
+                Raw::Uuid => Shape::Uuid,
+                Raw::Duration => Shape::Interval,
+            },
+            Type::Array(items) => Shape::List(Box::new(self.shape(*items, RECORD_DEPTH_MAX))),
+            Type::Union(branches) => {
+                let mut others = branches.iter().filter(|branch| !matches!(self.get(**branch), Type::Null));
+                match (others.next(), others.next()) {
+                    (Some(only), None) => self.shape(*only, depth),
+                    _ => Shape::Json,
+                }
+            }
+            Type::Record(record) if depth < RECORD_DEPTH_MAX => {
+                let fields = record.fields.iter().take(FIELDS_MAX);
+                Shape::Record(fields.map(|field| (field.name.clone(), self.shape(field.id, depth + 1))).collect())
+            }
+            Type::Json | Type::Map(_) | Type::Record(_) => Shape::Json,
+        }
+    }
 }
 
 #[derive(Default)]
 struct Converter {
     types: Vec<Type>,
     names: HashMap<Name, TypeId>,
+    /// Whether the strings of the current field contain JSON.
+    is_json: bool,
 }
 
 impl Converter {
@@ -100,6 +167,22 @@ impl Converter {
         Ok(id)
     }
 
+    fn field(&mut self, record: &str, field: &RecordField) -> Result<Field, String> {
+        let attribute = |name: &str| field.custom_attributes.get(name);
+        let aliases = attribute(ALIASES_ATTRIBUTE).and_then(Value::as_array).into_iter().flatten();
+
+        self.is_json = attribute(JSON_ATTRIBUTE).is_some();
+        let id = self.add(&field.schema)?;
+        self.is_json = false;
+
+        Ok(Field {
+            name: column_name(record, &field.name),
+            id,
+            aliases: aliases.filter_map(Value::as_str).map(str::to_owned).collect(),
+            default: attribute(DEFAULT_ATTRIBUTE).map(Value::to_string),
+        })
+    }
+
     fn convert(&mut self, declared: &Declared) -> Result<Type, String> {
         let timestamp = |per_second, is_utc| Type::Integer(Integer::Timestamp { per_second, is_utc });
         let fixed = |inner: &FixedSchema, raw| Type::Fixed { size: inner.size, raw };
@@ -107,18 +190,21 @@ impl Converter {
         Ok(match declared {
             Declared::Null => Type::Null,
             Declared::Boolean => Type::Boolean,
-            Declared::Int | Declared::Long => Type::Integer(Integer::Number),
+            Declared::Int => Type::Integer(Integer::Int),
+            Declared::Long => Type::Integer(Integer::Long),
             Declared::Float => Type::Float,
             Declared::Double => Type::Double,
-            Declared::String | Declared::Uuid(UuidSchema::String) => Type::String,
+            Declared::String if self.is_json => Type::Json,
+            Declared::String => Type::String,
+            Declared::Uuid(UuidSchema::String) => Type::Uuid,
             Declared::Bytes | Declared::BigDecimal => Type::Bytes(Raw::Bytes),
             Declared::Fixed(inner) if inner.attributes.contains_key(UUID_ATTRIBUTE) => fixed(inner, Raw::Uuid),
             Declared::Fixed(inner) => fixed(inner, Raw::Bytes),
             Declared::Duration(inner) => fixed(inner, Raw::Duration),
             Declared::Uuid(UuidSchema::Fixed(inner)) => fixed(inner, Raw::Uuid),
             Declared::Uuid(UuidSchema::Bytes) => Type::Bytes(Raw::Uuid),
-            Declared::Decimal(DecimalSchema { scale, inner, .. }) => {
-                let raw = Raw::Decimal { scale: *scale as i64 };
+            Declared::Decimal(DecimalSchema { precision, scale, inner }) => {
+                let raw = Raw::Decimal { precision: precision.get(), scale: *scale as i64 };
                 match inner {
                     InnerDecimalSchema::Bytes => Type::Bytes(raw),
                     InnerDecimalSchema::Fixed(inner) => fixed(inner, raw),
@@ -140,8 +226,9 @@ impl Converter {
                 Type::Union(union.variants().iter().map(|branch| self.add(branch)).collect::<Result<_, _>>()?)
             }
             Declared::Record(record) => {
-                let fields = record.fields.iter().map(|field| Ok((field.name.clone(), self.add(&field.schema)?)));
-                Type::Record(fields.collect::<Result<_, String>>()?)
+                let name = record.name.to_string();
+                let fields = record.fields.iter().map(|field| self.field(&name, field)).collect::<Result<_, _>>()?;
+                Type::Record(Record { name, fields, defaults: Vec::new() })
             }
             Declared::Ref { .. } => unreachable!("`add` resolves references"),
         })

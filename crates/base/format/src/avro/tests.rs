@@ -20,8 +20,6 @@ const JSON: &str = r#"{"id":-7,"customer":"a\"b","amount":"-2.00","at":"1970-01-
 fn every_type_is_written_as_json() {
     let avro = Avro::new(SCHEMA).unwrap();
     assert_eq!(avro.to_json(&order()).unwrap(), JSON);
-    let registered = [vec![0, 0, 0, 0, 9], order()].concat();
-    assert_eq!(avro.to_json(&registered).unwrap(), JSON);
     let nested = [&order()[..order().len() - 1], &long(1), &order()].concat();
     assert_eq!(avro.to_json(&nested).unwrap(), JSON.replace("null}", &format!("{JSON}}}")));
 }

@@ -5,11 +5,14 @@
 use std::collections::{HashMap, HashSet};
 
 use prost_reflect::prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorProto};
-use prost_reflect::{DescriptorPool, EnumDescriptor, FieldDescriptor, Kind as Declared, MessageDescriptor};
+use prost_reflect::{
+    Cardinality, DescriptorPool, EnumDescriptor, FieldDescriptor, FileDescriptor, Kind as Declared, MessageDescriptor,
+};
 
 use super::reduce::reduce;
 use super::schema::{Field, Kind, Message, Scalar, Schema};
 use crate::NAME_BYTES_MAX;
+use crate::derive::{JSON_MESSAGE, NAMESPACE, column_name};
 
 const FILE_NAME: &str = "schema";
 /// The types in `google.protobuf` that a schema can use without defining them.
@@ -31,12 +34,24 @@ pub(super) fn compile(text: &str) -> Result<Schema, String> {
     let reduced = reduce(text)?;
     let file = protox::file::File::from_source(FILE_NAME, &reduced.text).map_err(|error| syntax_error(&error))?;
     let pool = resolve(file.into())?;
+    convert(&pool.get_file_by_name(FILE_NAME).ok_or("the schema is empty")?, Some(reduced.is_proto3))
+}
 
-    let messages: Vec<_> = pool.all_messages().filter(|message| is_own(message) && !message.is_map_entry()).collect();
+/// `is_proto3` replaces the syntax that the file declares.
+pub(super) fn convert(file: &FileDescriptor, is_proto3: Option<bool>) -> Result<Schema, String> {
+    let pool = file.parent_pool();
+    let is_plain = |message: &MessageDescriptor| {
+        !message.is_map_entry()
+            && !is_json_text(message)
+            && (message.parent_file() == *file || well_known(message).is_none())
+    };
+    let mut messages: Vec<_> = pool.all_messages().filter(is_plain).collect();
+    messages.sort_by_key(|message| message.parent_file() != *file);
+
     let enums: Vec<_> = pool.all_enums().collect();
     let message_kinds = messages.iter().enumerate().map(|(id, message)| (message.full_name(), Kind::Message(id)));
     let enum_kinds = enums.iter().enumerate().map(|(id, declared)| (declared.full_name(), Kind::Enum(id)));
-    let types = Types { by_name: message_kinds.chain(enum_kinds).collect(), is_proto3: reduced.is_proto3 };
+    let types = Types { by_name: message_kinds.chain(enum_kinds).collect(), file, is_proto3 };
 
     Ok(Schema {
         messages: messages.iter().map(|message| types.message(message)).collect::<Result<_, _>>()?,
@@ -104,8 +119,13 @@ fn prepare(
     Ok(())
 }
 
-fn is_own(message: &MessageDescriptor) -> bool {
-    message.parent_file().name() == FILE_NAME
+fn well_known(message: &MessageDescriptor) -> Option<Kind> {
+    let name = message.full_name().strip_prefix("google.protobuf.")?;
+    WELL_KNOWN.into_iter().find_map(|(known, kind)| (known == name).then_some(kind))
+}
+
+fn is_json_text(message: &MessageDescriptor) -> bool {
+    message.name() == JSON_MESSAGE && message.package_name().starts_with(NAMESPACE)
 }
 
 fn symbols(declared: &EnumDescriptor) -> HashMap<i32, String> {
@@ -114,7 +134,8 @@ fn symbols(declared: &EnumDescriptor) -> HashMap<i32, String> {
 
 struct Types<'p> {
     by_name: HashMap<&'p str, Kind>,
-    is_proto3: bool,
+    file: &'p FileDescriptor,
+    is_proto3: Option<bool>,
 }
 
 impl Types<'_> {
@@ -125,7 +146,10 @@ impl Types<'_> {
             self.field(&field).ok_or_else(|| format!("the type of field \"{}\" is not supported", field.full_name()))
         });
 
-        Ok(Message { name: message.full_name().to_owned(), fields: fields.collect::<Result<_, _>>()? })
+        // A path alternates between the kind of a definition and its index.
+        let path = if message.parent_file() == *self.file { message.path() } else { &[] };
+        let indexes = path.iter().skip(1).step_by(2).map(|index| i64::from(*index)).collect();
+        Ok(Message { name: message.full_name().to_owned(), indexes, fields: fields.collect::<Result<_, _>>()? })
     }
 
     fn field(&self, field: &FieldDescriptor) -> Option<Field> {
@@ -138,17 +162,28 @@ impl Types<'_> {
         };
 
         // An `optional` field is in a oneof of its own.
-        let has_presence = !self.is_proto3 || field.containing_oneof().is_some() || field.kind().as_message().is_some();
-        let is_repeated = field.is_list() || field.is_map();
-        Some(Field { name: field.name().to_owned(), number: field.number(), kind, is_repeated, has_presence })
+        let has_presence = match self.is_proto3 {
+            Some(is_proto3) => !is_proto3 || field.containing_oneof().is_some() || field.kind().as_message().is_some(),
+            None => field.supports_presence(),
+        };
+
+        Some(Field {
+            name: column_name(field.full_name(), field.name()),
+            number: field.number(),
+            kind,
+            is_repeated: field.is_list() || field.is_map(),
+            has_presence,
+            is_required: field.cardinality() == Cardinality::Required,
+            oneof: field.field_descriptor_proto().oneof_index,
+        })
     }
 
     fn kind(&self, field: &FieldDescriptor) -> Option<Kind> {
         let scalar = match field.kind() {
             Declared::Enum(declared) => return self.by_name.get(declared.full_name()).cloned(),
-            Declared::Message(message) if is_own(&message) => return self.by_name.get(message.full_name()).cloned(),
+            Declared::Message(message) if is_json_text(&message) => return Some(Kind::Json),
             Declared::Message(message) => {
-                return WELL_KNOWN.into_iter().find_map(|(name, kind)| (name == message.name()).then_some(kind));
+                return self.by_name.get(message.full_name()).cloned().or_else(|| well_known(&message));
             }
             Declared::Double => Scalar::Double,
             Declared::Float => Scalar::Float,

@@ -10,7 +10,7 @@ use crate::text;
 use crate::typed::Typed;
 
 /// The maximum nesting depth of messages.
-const DEPTH_MAX: usize = 100;
+pub(super) const DEPTH_MAX: usize = 100;
 
 type Visited = Result<(), String>;
 /// The occurrences of one field in their order, each with the field's number.
@@ -125,7 +125,7 @@ impl Reader<'_, '_> {
             }
             Kind::Timestamp => {
                 let [seconds, nanos] = first_fields::<2>(message()?)?.map(number);
-                let micros = seconds.checked_mul(1_000_000).and_then(|micros| micros.checked_add(nanos / 1000));
+                let micros = i64::try_from(i128::from(seconds) * 1_000_000 + i128::from(nanos / 1000)).ok();
                 let micros = micros.ok_or("a timestamp is out of range")?;
                 self.out.typed(to, Typed::Timestamp { micros, is_utc: true });
             }
@@ -137,6 +137,10 @@ impl Reader<'_, '_> {
             Kind::Wrapper(scalar) => {
                 let [value] = first_fields::<1>(message()?)?;
                 self.scalar(*scalar, &value.unwrap_or_else(|| zero(&Kind::Scalar(*scalar))), to)?;
+            }
+            Kind::Json => {
+                let [text] = first_fields::<1>(message()?)?;
+                self.out.json(to, string(text.as_ref().and_then(bytes_of).unwrap_or(b"null"))?)?;
             }
             Kind::Map { .. } => return Err("the type is not supported".to_owned()),
         }
@@ -204,7 +208,7 @@ fn bytes_of<'a>(raw: &Raw<'a>) -> Option<&'a [u8]> {
 }
 
 /// The default value of an absent field.
-fn zero(kind: &Kind) -> Raw<'static> {
+pub(super) fn zero(kind: &Kind) -> Raw<'static> {
     packed_as(kind).unwrap_or(Raw::Bytes(&[]))
 }
 

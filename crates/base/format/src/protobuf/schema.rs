@@ -1,9 +1,13 @@
-//! The messages and enums of a `.proto` text, in the form that the value reader uses.
+//! The messages and enums of a `.proto` text, in the form that the reader and the writer use.
 
 use std::collections::HashMap;
 
+use crate::schema_error::SchemaError;
+use crate::shape::{FIELDS_MAX, RECORD_DEPTH_MAX, Shape};
+
 #[derive(Debug)]
 pub(super) struct Schema {
+    /// Those of the file itself come before the imported ones.
     pub messages: Vec<Message>,
     pub enums: Vec<HashMap<i32, String>>,
 }
@@ -13,11 +17,13 @@ pub(super) type MessageId = usize;
 #[derive(Debug)]
 pub(super) struct Message {
     pub name: String,
+    /// Its position among the messages of the file, and of each message around it. Empty if it is imported.
+    pub indexes: Vec<i64>,
     /// In declaration order.
     pub fields: Vec<Field>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Field {
     pub name: String,
     pub number: u32,
@@ -25,6 +31,8 @@ pub(super) struct Field {
     pub is_repeated: bool,
     /// Whether an absent field is null instead of zero.
     pub has_presence: bool,
+    pub is_required: bool,
+    pub oneof: Option<i32>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +48,8 @@ pub(super) enum Kind {
     Timestamp,
     Duration,
     Wrapper(Scalar),
+    /// The message of derived schemas that wraps JSON text.
+    Json,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,12 +72,69 @@ pub(super) enum Scalar {
 }
 
 impl Schema {
-    pub fn find(&self, name: &str) -> Option<MessageId> {
-        let is_it = |message: &Message| message.name == name || message.name.ends_with(&format!(".{name}"));
-        self.messages.iter().position(|message| message.name == name).or_else(|| self.messages.iter().position(is_it))
+    /// The message of the file itself that has this full name, or else this name.
+    pub fn find(&self, name: &str) -> Result<MessageId, SchemaError> {
+        let own =
+            || self.messages.iter().take_while(|message| !message.indexes.is_empty()).map(|message| &message.name);
+        let suffix = format!(".{name}");
+
+        let found = own().position(|full| full == name).or_else(|| own().position(|full| full.ends_with(&suffix)));
+        found.ok_or_else(|| SchemaError::UnknownMessage { name: name.to_owned(), defined: own().cloned().collect() })
     }
 
-    pub fn messages(&self) -> impl Iterator<Item = &str> {
-        self.messages.iter().map(|message| message.name.as_str())
+    pub fn at(&self, indexes: &[i64]) -> Option<MessageId> {
+        self.messages.iter().position(|message| message.indexes == indexes)
+    }
+
+    /// A field is identified by its number. One that the writer does not have is absent, and so has its zero value.
+    pub fn resolve(&mut self, reader: &Self) {
+        let by_name: HashMap<_, _> = reader.messages.iter().map(|message| (&message.name, message)).collect();
+        let first_enum = self.enums.len();
+        self.enums.extend(reader.enums.iter().cloned());
+
+        for written in &mut self.messages {
+            let mut missing = Vec::new();
+            for wanted in by_name.get(&written.name).into_iter().flat_map(|message| &message.fields) {
+                match (written.fields.iter_mut().find(|field| field.number == wanted.number), &wanted.kind) {
+                    (Some(field), _) => field.name.clone_from(&wanted.name),
+                    (None, Kind::Scalar(_)) => missing.push(wanted.clone()),
+                    (None, Kind::Enum(id)) => {
+                        missing.push(Field { kind: Kind::Enum(first_enum + id), ..wanted.clone() })
+                    }
+                    (None, _) => {}
+                }
+            }
+
+            missing.retain(|wanted| written.fields.iter().all(|field| field.name != wanted.name));
+            written.fields.extend(missing);
+        }
+    }
+
+    /// `depth` counts the messages around the type.
+    pub fn shape(&self, kind: &Kind, depth: usize) -> Shape {
+        let of_field = |field: &Field| match field.is_repeated {
+            true => (field.name.clone(), Shape::List(Box::new(self.shape(&field.kind, RECORD_DEPTH_MAX)))),
+            false => (field.name.clone(), self.shape(&field.kind, depth + 1)),
+        };
+
+        match kind {
+            Kind::Scalar(scalar) | Kind::Wrapper(scalar) => match scalar {
+                Scalar::Double => Shape::Double,
+                Scalar::Float => Shape::Float,
+                Scalar::Int32 | Scalar::SInt32 | Scalar::SFixed32 => Shape::Int,
+                Scalar::Int64 | Scalar::SInt64 | Scalar::SFixed64 | Scalar::UInt32 | Scalar::Fixed32 => Shape::Long,
+                Scalar::UInt64 | Scalar::Fixed64 => Shape::Decimal { precision: 20, scale: 0 },
+                Scalar::Bool => Shape::Boolean,
+                Scalar::String => Shape::Text,
+                Scalar::Bytes => Shape::Bytes,
+            },
+            Kind::Enum(_) => Shape::Text,
+            Kind::Timestamp => Shape::TimestampTz,
+            Kind::Duration => Shape::Interval,
+            Kind::Message(id) if depth < RECORD_DEPTH_MAX => {
+                Shape::Record(self.messages[*id].fields.iter().take(FIELDS_MAX).map(of_field).collect())
+            }
+            Kind::Message(_) | Kind::Map { .. } | Kind::Json => Shape::Json,
+        }
     }
 }

@@ -36,10 +36,6 @@ fn every_type_is_written_as_json() {
         r#""maybe":0,"other":{},"took":"PT3.000000000S","hash":1}"#
     );
     assert_eq!(protobuf.to_json(&bytes).as_deref(), Ok(expected));
-    let registered = [&[0, 0, 0, 0, 9, 0][..], &bytes].concat();
-    assert_eq!(protobuf.to_json(&registered).as_deref(), Ok(expected));
-    let registered = [&[0, 0, 0, 0, 9, 4, 2, 4][..], &bytes].concat();
-    assert_eq!(protobuf.to_json(&registered).as_deref(), Ok(expected));
     // An absent field is zero, or null if the field tracks presence.
     let nothing = concat!(
         r#"{"id":0,"customer":null,"state":"NEW","lines":[],"counts":{},"at":null,"numbers":[],"cash":null,"card":null,"#,

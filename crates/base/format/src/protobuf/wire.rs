@@ -73,3 +73,35 @@ impl<'a> Wire<'a> {
 pub(super) fn zigzag(value: u64) -> i64 {
     (value >> 1) as i64 ^ -((value & 1) as i64)
 }
+
+pub(super) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
+    while value >= 0x80 {
+        out.push(value as u8 | 0x80);
+        value >>= 7;
+    }
+    out.push(value as u8);
+}
+
+/// Avro writes its integers in the same way.
+pub(crate) fn put_zigzag(out: &mut Vec<u8>, value: i64) {
+    put_varint(out, to_zigzag(value));
+}
+
+pub(super) fn to_zigzag(value: i64) -> u64 {
+    (value << 1 ^ value >> 63) as u64
+}
+
+pub(super) fn put_field(out: &mut Vec<u8>, number: u32, raw: Raw<'_>) {
+    let (wire_type, varint, bytes): (u64, _, &[u8]) = match &raw {
+        Raw::Varint(value) => (0, Some(*value), &[]),
+        Raw::Fixed64(bytes) => (1, None, bytes),
+        Raw::Bytes(bytes) => (2, Some(bytes.len() as u64), bytes),
+        Raw::Fixed32(bytes) => (5, None, bytes),
+    };
+
+    put_varint(out, u64::from(number) << 3 | wire_type);
+    if let Some(varint) = varint {
+        put_varint(out, varint);
+    }
+    out.extend_from_slice(bytes);
+}

@@ -1,9 +1,9 @@
-use daybook_format::text::{date_text, decimal_text, digits, timestamp_text};
+use crate::text::{date_text, decimal_text, digits, timestamp_text};
 use proptest::prelude::*;
 
 use super::{
-    boolean, bytes, date, decimal128, decimal256, float, integer, iso_interval, long_decimal, millis, short_decimal,
-    time, timestamp,
+    boolean, bytes, date, decimal128, float, integer, iso_interval, long_decimal, millis, short_decimal, time,
+    timestamp, unscaled,
 };
 
 const DAY: i64 = 86_400_000_000;
@@ -40,7 +40,7 @@ fn decimals_keep_their_digits_and_round_half_away_from_zero() {
     assert_eq!(decimal128("0e500", 3, 1), Some(0));
     assert_eq!(decimal128("1e500", 3, 1), None);
     assert_eq!(decimal128("1e-9223372036854775807", 3, 1), Some(0));
-    assert_eq!(decimal256("-1.5", 50, 3).map(|value| value.to_string()), Some("-1500".to_owned()));
+    assert_eq!(unscaled("-1.5", 50, 3), Some("-01500".to_owned()));
 }
 
 #[test]
@@ -124,7 +124,7 @@ proptest! {
 
     #[test]
     fn no_text_makes_a_reader_fail(text in ".*") {
-        let _ = (integer(&text), float(&text), decimal128(&text, 10, 2), decimal256(&text, 70, 2), boolean(&text));
+        let _ = (integer(&text), float(&text), decimal128(&text, 10, 2), unscaled(&text, 70, 2), boolean(&text));
         let _ = (iso_interval(&text), iso_interval(&format!("P{text}")));
         let _ = (date(&text), time(&text), timestamp(&text), millis(&text), bytes(&text));
     }

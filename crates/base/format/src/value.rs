@@ -1,9 +1,8 @@
-//! Parses text into SQL values. Numbers are parsed from their digits, without intermediate rounding.
+//! Parses text into numbers, times and bytes. Numbers are parsed from their digits, without intermediate rounding.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE};
-use datafusion::arrow::datatypes::i256;
-use daybook_value::calendar::{days_of_month, days_since_1970};
+use daybook_types::calendar::{days_of_month, days_since_1970};
 
 const MICROS_PER_SECOND: i64 = 1_000_000;
 const SECONDS_PER_DAY: i64 = 86_400;
@@ -84,7 +83,7 @@ fn increment(digits: &mut Vec<u8>) {
 }
 
 /// A whole number; `5.0` and `5e3` are whole too.
-pub(crate) fn integer(text: &str) -> Option<i64> {
+pub fn integer(text: &str) -> Option<i64> {
     if let Ok(value) = text.parse() {
         return Some(value);
     }
@@ -94,7 +93,7 @@ pub(crate) fn integer(text: &str) -> Option<i64> {
     i64::try_from(if is_negative { -value } else { value }).ok()
 }
 
-pub(crate) fn float(text: &str) -> Option<f64> {
+pub fn float(text: &str) -> Option<f64> {
     // A value too large for a float is invalid, not infinity.
     if let Some(value) = text.parse().ok().filter(|value: &f64| value.is_finite()) {
         return Some(value);
@@ -108,19 +107,19 @@ pub(crate) fn float(text: &str) -> Option<f64> {
 }
 
 /// Parsed directly, because a conversion from a double would round twice.
-pub(crate) fn real(text: &str) -> Option<f32> {
+pub fn real(text: &str) -> Option<f32> {
     text.parse().ok().filter(|value: &f32| value.is_finite() || float(text).is_some_and(|value| !value.is_finite()))
 }
 
 /// Whether a number changes if it is rounded to `scale` decimal places.
-pub(crate) fn needs_rounding(text: &str, scale: i8) -> bool {
+pub fn needs_rounding(text: &str, scale: i8) -> bool {
     let places = text.split_once('.').map_or(0, |(_, fraction)| fraction.len());
     (places as i64 > scale.into() || text.contains(['e', 'E']))
         && Digits::read(text).is_some_and(|digits| !digits.fits_scale(scale.into()))
 }
 
 /// A decimal of at most 38 digits.
-pub(crate) fn decimal128(text: &str, precision: u8, scale: i8) -> Option<i128> {
+pub fn decimal128(text: &str, precision: u8, scale: i8) -> Option<i128> {
     short_decimal(text, precision, scale).or_else(|| long_decimal(text, precision, scale))
 }
 
@@ -158,20 +157,17 @@ fn long_decimal(text: &str, precision: u8, scale: i8) -> Option<i128> {
     Some(if is_negative { -value } else { value })
 }
 
-/// A decimal of at most 76 digits.
-pub(crate) fn decimal256(text: &str, precision: u8, scale: i8) -> Option<i256> {
-    let (is_negative, digits) = Digits::read(text)?.at_scale(scale.into())?;
-    if digits.len() > precision.into() {
-        return None;
-    }
-    let ten = i256::from(10);
-    let add = |value: i256, digit: &u8| value.checked_mul(ten)?.checked_add(i256::from(i32::from(*digit)));
-    let value = digits.iter().try_fold(i256::ZERO, add)?;
-    Some(if is_negative { value.wrapping_neg() } else { value })
+/// A decimal of any precision, as the text of the integer `value × 10^scale`.
+pub fn unscaled(text: &str, precision: usize, scale: i64) -> Option<String> {
+    let (is_negative, digits) = Digits::read(text)?.at_scale(scale)?;
+    let start = if is_negative { "-0" } else { "0" };
+
+    (digits.len() <= precision)
+        .then(|| start.chars().chain(digits.iter().map(|digit| char::from(b'0' + digit))).collect())
 }
 
 /// Parses a boolean in any spelling that PostgreSQL accepts.
-pub(crate) fn boolean(text: &str) -> Option<bool> {
+pub fn boolean(text: &str) -> Option<bool> {
     match text.trim().to_ascii_lowercase().as_str() {
         "t" | "true" | "y" | "yes" | "on" | "1" => Some(true),
         "f" | "false" | "n" | "no" | "off" | "0" => Some(false),
@@ -180,7 +176,7 @@ pub(crate) fn boolean(text: &str) -> Option<bool> {
 }
 
 /// Parses a date such as `2024-02-29` into days since 1970. Ignores a trailing time.
-pub(crate) fn date(text: &str) -> Option<i32> {
+pub fn date(text: &str) -> Option<i32> {
     match text {
         "infinity" => return Some(i32::MAX),
         "-infinity" => return Some(i32::MIN),
@@ -198,7 +194,7 @@ pub(crate) fn date(text: &str) -> Option<i32> {
 }
 
 /// Parses a time such as `13:30:00.5` into microseconds since midnight.
-pub(crate) fn time(text: &str) -> Option<i64> {
+pub fn time(text: &str) -> Option<i64> {
     let mut reader = TimeReader::new(text);
     let micros = reader.time()?;
     reader.at_end()?;
@@ -206,7 +202,7 @@ pub(crate) fn time(text: &str) -> Option<i64> {
 }
 
 /// Parses an ISO 8601 timestamp into its local time in microseconds since 1970 and its UTC offset, if given.
-pub(crate) fn timestamp(text: &str) -> Option<(i64, Option<i64>)> {
+pub fn timestamp(text: &str) -> Option<(i64, Option<i64>)> {
     match text {
         "infinity" => return Some((i64::MAX, None)),
         "-infinity" => return Some((i64::MIN, None)),
@@ -227,7 +223,7 @@ pub(crate) fn timestamp(text: &str) -> Option<(i64, Option<i64>)> {
 }
 
 /// Months, days and nanoseconds of a duration in ISO 8601: `P1Y2M3W4DT5H6M7.5S`.
-pub(crate) fn iso_interval(text: &str) -> Option<(i32, i32, i64)> {
+pub fn iso_interval(text: &str) -> Option<(i32, i32, i64)> {
     const SECOND_NANOS: i64 = 1_000_000_000;
     let (sign, text) = text.strip_prefix('-').map_or((1, text), |text| (-1, text));
     let mut rest = text.strip_prefix('P').filter(|rest| !rest.is_empty() && !rest.ends_with('T'))?;
@@ -254,11 +250,39 @@ pub(crate) fn iso_interval(text: &str) -> Option<(i32, i32, i64)> {
         }
         rest = after;
     }
-    Some((i32::try_from(sign * months).ok()?, i32::try_from(sign * days).ok()?, sign * nanos))
+    let signed = |part: i64| part.checked_mul(sign);
+    Some((signed(months)?.try_into().ok()?, signed(days)?.try_into().ok()?, signed(nanos)?))
+}
+
+/// Months, days and microseconds of a duration in ISO 8601, or as PostgreSQL and the Avro decoder write it.
+pub(crate) fn duration(text: &str) -> Option<(i64, i64, i64)> {
+    if let Some((months, days, nanos)) = iso_interval(text) {
+        return Some((months.into(), days.into(), nanos / 1000));
+    }
+
+    let micros_of = |seconds: &str| decimal128(seconds, 18, 6);
+    let (mut words, mut months, mut days, mut micros) = (text.split(' '), 0_i128, 0_i128, 0_i128);
+    while let Some(number) = words.next() {
+        let whole = || number.parse::<i64>().ok().map(i128::from);
+        match words.next().map(|unit| unit.trim_end_matches('s')) {
+            Some("year") => months += whole()? * 12,
+            Some("mon" | "month") => months += whole()?,
+            Some("day") => days += whole()?,
+            Some("second") => micros += micros_of(number)?,
+            Some(_) => return None,
+            None => {
+                let (hours, rest) = number.split_once(':')?;
+                let (minutes, seconds) = rest.split_once(':')?;
+                let length = (micros_of(hours)?.abs() * 60 + micros_of(minutes)?) * 60 + micros_of(seconds)?;
+                micros += if number.starts_with('-') { -length } else { length };
+            }
+        }
+    }
+    Some((months.try_into().ok()?, days.try_into().ok()?, micros.try_into().ok()?))
 }
 
 /// Microseconds of a number of milliseconds, which may have a fraction.
-pub(crate) fn millis(text: &str) -> Option<i64> {
+pub fn millis(text: &str) -> Option<i64> {
     if let Ok(millis) = text.parse::<i64>() {
         return millis.checked_mul(1000);
     }
@@ -268,7 +292,7 @@ pub(crate) fn millis(text: &str) -> Option<i64> {
 }
 
 /// Bytes: `\x` and hexadecimal digits as PostgreSQL writes them, or base64 as Kafka's converters do.
-pub(crate) fn bytes(text: &str) -> Option<Vec<u8>> {
+pub fn bytes(text: &str) -> Option<Vec<u8>> {
     if let Some(digits) = text.strip_prefix("\\x") {
         let digit = |byte: u8| char::from(byte).to_digit(16).map(|digit| digit as u8);
         let pair = |pair: &[u8]| match pair {

@@ -1,0 +1,59 @@
+//! Adapts the schema of a writer to that of a reader ("Schema Resolution" in Avro's specification).
+//!
+//! Only names and defaults are resolved, because columns convert the types. The aliases of both schemas count, since
+//! the reader's schema is usually the older one.
+
+use std::collections::{HashMap, HashSet};
+
+use super::read;
+use super::schema::{Field, Record, Schema, Type};
+use super::write::Writer;
+use crate::extract::{Extractor, Target};
+
+pub(super) fn resolve(writer: &mut Schema, reader: &Schema) {
+    let mut records = HashMap::new();
+    for known in &reader.types {
+        if let Type::Record(record) = known {
+            records.entry(short_name(&record.name)).or_insert(record);
+            records.insert(record.name.as_str(), record);
+        }
+    }
+
+    for written in &mut writer.types {
+        if let Type::Record(record) = written
+            && let Some(wanted) = records.get(record.name.as_str()).or(records.get(short_name(&record.name))).copied()
+        {
+            resolve_record(record, wanted, reader);
+        }
+    }
+}
+
+fn resolve_record(written: &mut Record, wanted: &Record, reader: &Schema) {
+    let names = |record: &Record| record.fields.iter().map(|field| field.name.clone()).collect::<HashSet<_>>();
+    let (written_names, wanted_names) = (names(written), names(wanted));
+
+    for missing in wanted.fields.iter().filter(|field| !written_names.contains(&field.name)) {
+        let is_renamed = |field: &&mut Field| {
+            (missing.aliases.contains(&field.name) || field.aliases.contains(&missing.name))
+                && !wanted_names.contains(&field.name)
+        };
+        match written.fields.iter_mut().find(is_renamed) {
+            Some(field) => field.name.clone_from(&missing.name),
+            None => written.defaults.extend(default_json(missing, reader).map(|json| (missing.name.clone(), json))),
+        }
+    }
+}
+
+/// A valid default, in the notation of decoded values.
+fn default_json(field: &Field, schema: &Schema) -> Option<String> {
+    let (default, mut bytes) = (field.default.as_ref()?, Vec::new());
+    Writer::new(schema, default.len(), &mut bytes).default_value(field.id, default).ok()?;
+
+    let mut out = Extractor::new(&mut [], bytes.len());
+    read::value(schema, field.id, &bytes, Target::Json, &mut out).ok()?;
+    Some(out.text)
+}
+
+fn short_name(name: &str) -> &str {
+    name.rsplit_once('.').map_or(name, |(_, name)| name)
+}
