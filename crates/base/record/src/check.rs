@@ -5,7 +5,7 @@ use daybook_types::TimestampMs;
 
 use crate::expansion::Expansion;
 use crate::header::{CRC_FROM, crc_of};
-use crate::record_reader::{self, Memory, Skim, Source};
+use crate::record_reader::{self, Head, Heads, Memory, Skim, Source};
 use crate::timestamp::record_timestamp;
 use crate::{BatchError, BatchHeader, HEADER_BYTES, RecordFault, compression};
 
@@ -106,14 +106,42 @@ pub fn check_records(batch: &[u8], bytes_max: usize) -> Result<CheckedRecords, B
     let body = batch.get(HEADER_BYTES..).unwrap_or_default();
     match header.compression() {
         // Without the indirection of a boxed stream: this is a produce request's usual case.
-        crate::Compression::None => walk_all(Memory::new(body, 0, |_| ()), &header, bytes_max),
+        crate::Compression::None => walk_all(Memory::new(body, 0, |_| ()), &header, bytes_max, |_, _| ()),
+        codec => walk_all(
+            Skim::new(compression::reader(codec, body, bytes_max)?, codec, bytes_max),
+            &header,
+            bytes_max,
+            |_, _| (),
+        ),
+    }
+}
+
+/// Like [`check_records`], and calls `each` with the index of every record and the heads of its key and value.
+pub fn check_records_with_heads(
+    batch: &[u8],
+    bytes_max: usize,
+    each: impl FnMut(i32, [Option<Head>; 2]),
+) -> Result<CheckedRecords, BatchError> {
+    let header = BatchHeader::read(batch)?;
+    let body = batch.get(HEADER_BYTES..).unwrap_or_default();
+    match header.compression() {
+        crate::Compression::None => {
+            walk_all(Memory::new(body, 0, |piece| piece.first_chunk().copied()), &header, bytes_max, each)
+        }
         codec => {
-            walk_all(Skim::new(compression::reader(codec, body, bytes_max)?, codec, bytes_max), &header, bytes_max)
+            // The outer buffer avoids a dynamic call for each byte.
+            let stream = std::io::BufReader::new(compression::reader(codec, body, bytes_max)?);
+            walk_all(Heads(Skim::new(stream, codec, bytes_max)), &header, bytes_max, each)
         }
     }
 }
 
-fn walk_all(mut source: impl Source, header: &BatchHeader, bytes_max: usize) -> Result<CheckedRecords, BatchError> {
+fn walk_all<S: Source>(
+    mut source: S,
+    header: &BatchHeader,
+    bytes_max: usize,
+    mut each: impl FnMut(i32, [Option<S::Piece>; 2]),
+) -> Result<CheckedRecords, BatchError> {
     let mut expansion = Expansion::new(bytes_max);
     let mut without_key = Vec::new();
     let mut largest_record_bytes = 0;
@@ -133,6 +161,7 @@ fn walk_all(mut source: impl Source, header: &BatchHeader, bytes_max: usize) -> 
         has_headers |= !record.headers.is_empty();
         let at = record_timestamp(header, record.timestamp_delta);
         timestamps = Some(timestamps.map_or((at, at), |(min, max)| (min.min(at), max.max(at))));
+        each(index, [record.key, record.value]);
     }
     record_reader::end(&mut source, header.record_count)?;
 

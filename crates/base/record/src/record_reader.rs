@@ -145,6 +145,36 @@ impl<R: BufRead> Source for Skim<R> {
     }
 }
 
+/// The first bytes of a key or value, if it has that many: enough for the prefix of a schema registry.
+pub type Head = Option<[u8; HEAD_BYTES]>;
+const HEAD_BYTES: usize = 5;
+
+/// Keeps the head of each part of another source.
+pub(crate) struct Heads<S>(pub S);
+
+impl<S: Source> Source for Heads<S> {
+    type Piece = Head;
+
+    fn byte(&mut self) -> Result<Option<u8>, BatchError> {
+        self.0.byte()
+    }
+
+    fn piece(&mut self, bytes: usize) -> Result<Option<Head>, BatchError> {
+        let Some(rest) = bytes.checked_sub(HEAD_BYTES) else { return Ok(self.0.piece(bytes)?.map(|_| None)) };
+
+        let mut head = [0; HEAD_BYTES];
+        for place in &mut head {
+            let Some(byte) = self.0.byte()? else { return Ok(None) };
+            *place = byte;
+        }
+        Ok(self.0.piece(rest)?.map(|_| Some(head)))
+    }
+
+    fn consumed(&self) -> usize {
+        self.0.consumed()
+    }
+}
+
 /// Number of headers to preallocate for.
 const HEADERS_EXPECTED: i32 = 16;
 

@@ -14,7 +14,7 @@ pub use catalog::Catalog;
 pub use dynamic_configs::DynamicConfigs;
 pub use internal_topic::{AUDIT_TOPIC, OFFSETS_TOPIC, create_audit_topic};
 pub use members::Members;
-pub use settings::{RetentionIsOwn, TimestampKind, TopicSettings};
+pub use settings::{RetentionIsOwn, SchemaSettings, TimestampKind, TopicSettings};
 pub use topic::Topic;
 pub use topic_config::{ConfigKind, ConfigRefusal, Definition};
 

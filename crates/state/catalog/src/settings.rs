@@ -21,6 +21,38 @@ pub struct RetentionIsOwn {
     pub bytes: bool,
 }
 
+/// Which registered schemas the keys or the values of a topic have.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SchemaSettings {
+    /// `key` or `value`.
+    pub part: &'static str,
+    /// Whether records with any other schema are refused.
+    pub validates: bool,
+    /// Replaces the default subject. A `*` at its end stands for any text.
+    pub subject: Option<String>,
+}
+
+impl SchemaSettings {
+    pub fn of(part: &'static str, configs: &BTreeMap<String, String>) -> Self {
+        let config = |name: &str| configs.get(&format!("daybook.{part}.schema.{name}")).map(|value| value.trim());
+        Self {
+            part,
+            validates: config("validation").is_some_and(|value| value.eq_ignore_ascii_case("true")),
+            subject: config("subject").filter(|subject| !subject.is_empty()).map(str::to_owned),
+        }
+    }
+
+    pub fn subject_of(&self, topic: &str) -> String {
+        self.subject.clone().unwrap_or_else(|| format!("{topic}-{}", self.part))
+    }
+
+    /// Whether [`Self::subject_of`] stands for `subject`.
+    pub fn matches(&self, topic: &str, subject: &str) -> bool {
+        let pattern = self.subject_of(topic);
+        pattern.strip_suffix('*').map_or(pattern == subject, |prefix| subject.starts_with(prefix))
+    }
+}
+
 /// Effective settings of a topic: overrides over defaults. Units as in the names; -1 for "no limit" where Kafka has it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TopicSettings {
@@ -55,6 +87,8 @@ pub struct TopicSettings {
     pub streams: bool,
     /// Only apply writes to the topic, and its configs and partitions cannot be changed.
     pub internal: bool,
+    pub key_schema: SchemaSettings,
+    pub value_schema: SchemaSettings,
 }
 
 impl TopicSettings {
@@ -107,7 +141,13 @@ impl TopicSettings {
             // Not inherited from brokers, because the stream index is updated only when the topic itself changes.
             streams: configs.get("daybook.streams").is_some_and(|value| value.trim().eq_ignore_ascii_case("true")),
             internal: configs.contains_key(INTERNAL_CONFIG),
+            key_schema: SchemaSettings::of("key", configs),
+            value_schema: SchemaSettings::of("value", configs),
         }
+    }
+
+    pub fn validates_schemas(&self) -> bool {
+        self.key_schema.validates || self.value_schema.validates
     }
 
     /// Whether only the latest record of each key is kept. In an event topic, the stream settings decide instead.

@@ -56,6 +56,8 @@ pub enum ConfigRefusal {
     Value { name: String, value: String, accepted: String },
     #[error("conflict topic config setting min.compaction.lag.ms ({min}) > max.compaction.lag.ms ({max})")]
     Lags { min: i64, max: i64 },
+    #[error("an event topic cannot validate schema ids; remove daybook.streams or the validation")]
+    ValidatedEvents,
 }
 
 /// All topic configs, by name.
@@ -75,6 +77,11 @@ pub fn check(name: &str, value: &str) -> Result<(), ConfigRefusal> {
 
 /// Checks that a topic's configs are consistent with each other.
 pub fn check_together(configs: &BTreeMap<String, String>) -> Result<(), ConfigRefusal> {
+    let settings = crate::TopicSettings::of(configs, &BTreeMap::new());
+    if settings.streams && settings.validates_schemas() {
+        return Err(ConfigRefusal::ValidatedEvents);
+    }
+
     let number = |name: &str| {
         let default = definition(name).map_or("", |definition| definition.default);
         configs.get(name).map_or(default, String::as_str).trim().parse::<i64>().unwrap_or_default()
@@ -153,8 +160,16 @@ definitions! {
         "Compression of the stored batches; they are kept as the producer compressed them.";
     "compression.zstd.level" = "3", Int, Accepts::Whole(-131_072, 22), "compression.zstd.level", false,
         "Level for zstd compression by the broker; Daybook keeps batches as the producer compressed them.";
+    "daybook.key.schema.subject" = "", String, Accepts::AnyText, "daybook.key.schema.subject", true,
+        "The subject with the schemas of keys, instead of TOPIC-key. A * at its end stands for any text.";
+    "daybook.key.schema.validation" = "false", Boolean, Accepts::Boolean, "daybook.key.schema.validation", true,
+        "Whether a key is refused unless it begins with the id of a schema of its subject.";
     "daybook.streams" = "false", Boolean, Accepts::Boolean, "daybook.streams", true,
         "Whether every key is an indexed stream that can be read separately and appended to conditionally.";
+    "daybook.value.schema.subject" = "", String, Accepts::AnyText, "daybook.value.schema.subject", true,
+        "The subject with the schemas of values, instead of TOPIC-value. A * at its end stands for any text.";
+    "daybook.value.schema.validation" = "false", Boolean, Accepts::Boolean, "daybook.value.schema.validation", true,
+        "Whether a value is refused unless it begins with the id of a schema of its subject.";
     "delete.retention.ms" = "86400000", Long, Accepts::Whole(0, i64::MAX), "log.cleaner.delete.retention.ms", true,
         "How long a compacted topic keeps a tombstone after its first compaction, so that readers see the deletion.";
     "errors.deadletterqueue.group.enable" = "false", Boolean, Accepts::Boolean, "errors.deadletterqueue.group.enable", false,

@@ -77,7 +77,11 @@ const FIXED: &[&str] = &[
     "controller.socket.timeout.ms",
     "cordoned.log.dirs",
     "create.topic.policy.class.name",
+    "daybook.key.schema.subject",
+    "daybook.key.schema.validation",
     "daybook.streams",
+    "daybook.value.schema.subject",
+    "daybook.value.schema.validation",
     "default.replication.factor",
     "delegation.token.expiry.check.interval.ms",
     "delegation.token.expiry.time.ms",
@@ -332,7 +336,8 @@ const FIXED: &[&str] = &[
 fn is_default_of_topics(definition: &Definition) -> bool {
     !definition.synonym.starts_with("remote.")
         && !definition.name.ends_with(".throttled.replicas")
-        && !matches!(definition.name, "daybook.streams" | "errors.deadletterqueue.group.enable")
+        && !definition.name.starts_with("daybook.")
+        && definition.name != "errors.deadletterqueue.group.enable"
 }
 
 /// Everything that can be set while the server runs.

@@ -5,6 +5,7 @@
 
 mod check;
 mod checker;
+mod schema_ids;
 pub(super) mod stage;
 mod streams;
 
@@ -16,11 +17,11 @@ use daybook_command::{
     Stage, TransactionRefusal,
 };
 use daybook_shards::ShardHandle;
-use daybook_types::TransactionalId;
+use daybook_types::{TimestampMs, TransactionalId};
 use uuid::Uuid;
 
 use crate::answer::Answer;
-use crate::broker::{Broker, Caller, now};
+use crate::broker::{Broker, Caller};
 use crate::cluster::{Cluster, check_leads, leading};
 use crate::error_code::{self, ErrorCode};
 use crate::frame::Head;
@@ -114,7 +115,7 @@ pub(crate) async fn begin(
     let mut replicas = None;
     // Only acks=1 allows an early answer. A mirror copies the headers of records, and must keep its own guarantee.
     let mut stage = if request.acks == 1 { Stage::Accepted } else { Stage::Applied };
-    let now = now();
+    let now = TimestampMs(shard.clock().record_time_ms());
 
     let joins = caller.version >= JOINS_FROM;
     let (mut commands, mut parts) = (Vec::new(), EntryParts::default());
@@ -138,9 +139,10 @@ pub(crate) async fn begin(
                 (Some(error), _) => Err(error.into()),
                 (None, Err(error)) => Err((*error).into()),
                 (None, Ok(topic)) => match topic.partition(data.index) {
-                    Some(partition) => {
-                        checker.check(&catalog, topic, data.records, caller, now).await.map(|batch| (partition, batch))
-                    }
+                    Some(partition) => checker
+                        .check(shard, &catalog, topic, data.records, caller, now)
+                        .await
+                        .map(|batch| (partition, batch)),
                     None => Err(ErrorCode::UnknownTopicOrPartition.into()),
                 },
             };

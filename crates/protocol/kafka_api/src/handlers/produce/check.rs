@@ -9,10 +9,12 @@ use daybook_command::{AppendRefusal, Stage};
 use daybook_event::{BatchFactsFault, Facts, INDEX_ENTRIES_MAX};
 use daybook_record::{
     BatchHeader, CheckedRecords, Compression, EXPANDED_BYTES_MAX, Records, TimestampType, batches, check_records,
-    with_max_timestamp,
+    check_records_with_heads, with_max_timestamp,
 };
+use daybook_shards::ShardHandle;
 use daybook_types::TimestampMs;
 
+use super::schema_ids::SchemaIds;
 use super::{stage, streams};
 use crate::broker::Caller;
 use crate::error_code::{self, ErrorCode};
@@ -60,6 +62,7 @@ pub(super) struct CheckedBatch {
 
 /// `bytes_max` is the budget after expansion.
 pub(super) fn check(
+    shard: &ShardHandle,
     catalog: &Catalog,
     topic: &Topic,
     records: Bytes,
@@ -91,7 +94,7 @@ pub(super) fn check(
     }
 
     let bytes_max = if settings.streams { bytes_max.min(EVENTS_EXPANDED_BYTES_MAX) } else { bytes_max };
-    let (batch, header, inspected) = look_at_records(settings, batch, header, bytes_max)?;
+    let (batch, header, inspected) = look_at_records(shard, topic, batch, header, bytes_max)?;
     let has_headers = inspected.as_ref().is_some_and(|records| records.has_headers);
     let mut expanded_bytes = inspected.map_or(0, |records| records.expanded_bytes);
 
@@ -135,29 +138,40 @@ pub(super) fn needs_records(settings: &TopicSettings, header: &BatchHeader) -> b
 
 /// Uncompressed batches are always inspected: it costs about 20 ns per record and detects a wrong
 /// record count in the header. Decompression costs far more, so compressed batches are inspected only for a compacted
-/// topic, where each record needs a key, for a topic that limits the size of records, or if the maximum timestamp is
-/// invalid: some clients leave it unset, and lookups by time depend on it.
+/// topic, where each record needs a key, for a topic that limits the size or the schemas of records, or if the maximum
+/// timestamp is invalid: some clients leave it unset, and lookups by time depend on it.
 fn is_inspected(settings: &TopicSettings, header: &BatchHeader) -> bool {
     header.compression() == Compression::None
         || settings.cleanup_compact
+        || settings.validates_schemas()
         || settings.max_decompressed_message_bytes < EXPANDED_BYTES_MAX
         || header.max_timestamp < header.base_timestamp
 }
 
 /// Inspects the records if that is needed, and corrects the largest timestamp.
 fn look_at_records(
-    settings: &TopicSettings,
+    shard: &ShardHandle,
+    topic: &Topic,
     batch: Bytes,
     header: BatchHeader,
     bytes_max: usize,
 ) -> Result<(Bytes, BatchHeader, Option<CheckedRecords>), Refusal> {
+    let settings = &topic.settings;
     if !is_inspected(settings, &header) {
         return Ok((batch, header, None));
     }
 
-    let checked = check_records(&batch, bytes_max)
-        .map_err(|fault| Refusal::new(error_code::of_batch(&fault), fault.to_string()))?;
+    let mut ids = SchemaIds::new(shard, topic);
+    let checked = match settings.validates_schemas() {
+        true => check_records_with_heads(&batch, bytes_max, |record, heads| ids.check(record, heads)),
+        false => check_records(&batch, bytes_max),
+    };
+    let checked = checked.map_err(|fault| Refusal::new(error_code::of_batch(&fault), fault.to_string()))?;
     let CheckedRecords { max_timestamp, largest_record_bytes, .. } = checked;
+
+    if let Some(refusal) = ids.refusal {
+        return Err(refusal);
+    }
 
     let is_compressed = header.compression() != Compression::None;
     let record_bytes_max = settings.max_decompressed_message_bytes;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use daybook_catalog::{Catalog, Topic};
 use daybook_record::{BatchHeader, Compression, EXPANDED_BYTES_MAX};
-use daybook_shards::{INLINE_BYTES_MAX, on_decoding_thread};
+use daybook_shards::{INLINE_BYTES_MAX, ShardHandle, on_decoding_thread};
 use daybook_types::TimestampMs;
 
 use super::check::{CheckedBatch, Refusal, check, needs_records};
@@ -30,6 +30,7 @@ pub(crate) struct BatchChecker {
 impl BatchChecker {
     pub(super) async fn check(
         &mut self,
+        shard: &ShardHandle,
         catalog: &Arc<Catalog>,
         topic: &Arc<Topic>,
         records: Option<Bytes>,
@@ -48,11 +49,11 @@ impl BatchChecker {
         let can_block = super::streams::can_block(&caller.identity, catalog, topic);
         if !can_block && !is_decompressed && stored_bytes <= STORED_BYTES_MAX {
             self.inline_bytes += stored_bytes;
-            return check(catalog, topic, records, caller, now, EXPANDED_BYTES_MAX);
+            return check(shard, catalog, topic, records, caller, now, EXPANDED_BYTES_MAX);
         }
 
         if !can_block && stored_bytes <= COMPRESSED_BYTES_MAX {
-            let checked = check(catalog, topic, records.clone(), caller, now, INLINE_BYTES_MAX);
+            let checked = check(shard, catalog, topic, records.clone(), caller, now, INLINE_BYTES_MAX);
             // Starting a decompressor is work too, even for an empty batch.
             self.inline_bytes +=
                 checked.as_ref().map_or(INLINE_BYTES_MAX, |batch| batch.expanded_bytes.max(COMPRESSED_BYTES_MAX));
@@ -61,10 +62,10 @@ impl BatchChecker {
             }
         }
 
-        let (catalog, topic, caller) = (Arc::clone(catalog), Arc::clone(topic), caller.clone());
+        let (shard, catalog, topic, caller) = (shard.clone(), Arc::clone(catalog), Arc::clone(topic), caller.clone());
         let checking = on_decoding_thread(move || {
             let begun = Instant::now();
-            (check(&catalog, &topic, records, &caller, now, EXPANDED_BYTES_MAX), begun.elapsed())
+            (check(&shard, &catalog, &topic, records, &caller, now, EXPANDED_BYTES_MAX), begun.elapsed())
         });
         let (checked, time) = checking.await.ok_or(ErrorCode::UnknownServerError)?;
         self.thread_time += time;
