@@ -11,16 +11,15 @@ use datafusion::arrow::array::{
 };
 use datafusion::arrow::buffer::{OffsetBuffer, ScalarBuffer};
 use datafusion::arrow::compute::take;
-use datafusion::arrow::datatypes::{DataType, FieldRef, IntervalMonthDayNano, IntervalUnit, TimeUnit};
+use datafusion::arrow::datatypes::{DataType, FieldRef, IntervalMonthDayNano, IntervalUnit, TimeUnit, i256};
 use datafusion::arrow::error::ArrowError;
-use daybook_format::Typed;
 use daybook_format::json::{self, Kind, Slot};
+use daybook_format::{Typed, value};
 use daybook_types::uuid_of_text;
 use daybook_value::write_json_string;
 use daybook_value::{NUMERIC, Numeric};
 
 use crate::jsonb;
-use crate::value;
 
 /// Maximum characters of an invalid value shown in an error.
 const SHOWN_CHARACTERS_MAX: usize = 80;
@@ -316,7 +315,9 @@ impl Builder {
                 builder.append_value(value.ok_or_else(|| mismatch(&format!("numeric({precision},{scale})")))?);
             }
             Self::Decimal256(builder, precision, scale) => {
-                let value = cell.digits().and_then(|digits| value::decimal256(&digits, *precision, *scale));
+                let value =
+                    cell.digits().and_then(|digits| value::unscaled(&digits, (*precision).into(), (*scale).into()));
+                let value = value.and_then(|digits| i256::from_string(&digits));
                 builder.append_value(value.ok_or_else(|| mismatch(&format!("numeric({precision},{scale})")))?);
             }
             Self::Numeric(builder) => {

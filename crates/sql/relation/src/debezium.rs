@@ -17,6 +17,8 @@ const OTHERS: usize = 4;
 
 /// The placeholder for a large value that an update did not change.
 const UNAVAILABLE: &str = "__debezium_unavailable_value";
+/// The same in a binary field of Avro or Protobuf, as their decoders show it.
+const UNAVAILABLE_BYTES: &str = "\\x5f5f646562657a69756d5f756e617661696c61626c655f76616c7565";
 
 #[derive(Debug)]
 pub(crate) struct Debezium {
@@ -111,7 +113,7 @@ impl Debezium {
     pub fn is_unchanged(text: &str, slot: Slot) -> bool {
         match slot.kind {
             Kind::Missing => true,
-            Kind::Plain => slot.of(text) == UNAVAILABLE,
+            Kind::Plain => [UNAVAILABLE, UNAVAILABLE_BYTES].contains(&slot.of(text)),
             // An array has the placeholder as its only element.
             Kind::Array => slot.of(text).trim_matches(['[', ']', ' ', '"']) == UNAVAILABLE,
             _ => false,
@@ -182,6 +184,6 @@ fn variable_decimal(object: &str) -> Option<String> {
 
 /// The text of a decimal, given its scale and its base64-encoded big-endian two's complement value.
 fn decimal(base64: &str, scale: i64) -> Option<String> {
-    let bytes = crate::value::bytes(base64)?;
+    let bytes = daybook_format::value::bytes(base64)?;
     daybook_format::text::digits(&bytes).map(|digits| format!("{digits}e{}", -scale))
 }

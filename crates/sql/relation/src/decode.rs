@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;
-use datafusion::arrow::datatypes::SchemaRef;
 use daybook_codec::DecodeError;
 use daybook_record::{DecodedRecords, InvalidRecords, Record};
 use daybook_shards::ShardClient;
@@ -82,8 +81,8 @@ pub struct Rejected {
 }
 
 impl Decoder {
-    pub(crate) fn table(definition: &TableDefinition, schema: SchemaRef) -> Result<Self, SqlError> {
-        Ok(Self(Kind::Table(Box::new(TableDecoder::new(definition, schema)?))))
+    pub(crate) fn table(definition: &TableDefinition, shard: &ShardClient) -> Result<Self, SqlError> {
+        Ok(Self(Kind::Table(Box::new(TableDecoder::new(definition, shard)?))))
     }
 
     pub(crate) fn with_lateness(mut self, lateness: Option<Lateness>) -> Self {
@@ -116,6 +115,12 @@ impl Decoder {
             Kind::Table(table) => table.decode(records, partition),
             Kind::Events(events) => events.decode(records, partition),
         }
+    }
+
+    /// The value of a table's record as JSON, with the fields that the table does not declare.
+    pub fn value_json(&mut self, record: &Record, partition: PartitionId) -> Option<String> {
+        let Kind::Table(table) = &mut self.0 else { return None };
+        table.value_reader.json_of(record, partition).map(Into::into)
     }
 
     /// Encodes the decoder's state for [`Self::restore`].

@@ -1,17 +1,20 @@
-//! Infers the columns of `CREATE TABLE name FROM TOPIC topic` from the oldest and the newest records.
+//! Infers the columns of `CREATE TABLE name FROM TOPIC topic` from its schemas, or else from the oldest and the newest records.
 //!
 //! The result is a statement with an explicit column list. That statement is stored, so later data cannot change it.
+
+mod from_schemas;
 
 use datafusion::arrow::datatypes::{DataType, TimeUnit};
 use daybook_format::json::{self, Kind, Slot};
 use daybook_record::Record;
 use daybook_shards::{PartitionCut, ShardClient, VisibleError};
 use daybook_text::{SqlError, quoted, sqlstate};
-use daybook_types::{Offset, TopicId};
+use daybook_types::{Lsn, Offset, PartitionId, TopicId};
 
 use crate::columns::{Builder, Cell};
-use crate::definition::{Envelope, Format, TableDefinition, payload_of};
+use crate::definition::{Envelope, Format, TableDefinition};
 use crate::parse::COLUMNS_MAX;
+use crate::reader::Reader;
 
 /// The size of the sample, which is divided among both ends of all partitions.
 const SAMPLE_RECORDS: usize = 10_000;
@@ -50,9 +53,10 @@ impl TableWithoutColumns {
 
     /// Blocks while it reads the topic. Fails if the topic does not exist or the sample has no record with fields.
     pub fn infer(&self, shard: &ShardClient) -> Result<Inferred, SqlError> {
-        let (columns, records) = match self.definition.format {
-            Format::Text => (vec!["value TEXT".to_owned()], 0),
-            Format::Bytes => (vec!["value BYTEA".to_owned()], 0),
+        let (columns, records) = match (from_schemas::columns(&self.definition, shard)?, &self.definition.format) {
+            (Some(columns), _) => (columns, 0),
+            (_, Format::Text) => (vec!["value TEXT".to_owned()], 0),
+            (_, Format::Bytes) => (vec!["value BYTEA".to_owned()], 0),
             _ => self.sample(shard).map(|fields| (fields.columns(), fields.records))?,
         };
         let (before, after) = self.text.split_at(self.list_at);
@@ -62,7 +66,9 @@ impl TableWithoutColumns {
     fn sample(&self, shard: &ShardClient) -> Result<Fields, SqlError> {
         let TableDefinition { name, topic, format, envelope, .. } = &self.definition;
         let fail = |sqlstate, cause: &str| {
-            SqlError::new(sqlstate, format!("cannot infer columns from topic \"{topic}\": {cause}"))
+            let no_schema =
+                if matches!(format, Format::Registry(_)) { "its subject has no schema with fields, and " } else { "" };
+            SqlError::new(sqlstate, format!("cannot infer columns from topic \"{topic}\": {no_schema}{cause}"))
                 .with_hint(format!("list the columns: CREATE TABLE {} (id BIGINT, …) FROM TOPIC …", quoted(name)))
         };
         let id = shard
@@ -70,10 +76,10 @@ impl TableWithoutColumns {
             .topic(topic)
             .map(|topic| topic.id)
             .ok_or_else(|| fail(sqlstate::UNDEFINED_TABLE, "it does not exist"))?;
-        let payload = payload_of(format)?;
+        let mut reader = Reader::new(format, Lsn(0), shard)?;
         let mut fields = Fields::default();
-        let read = for_each_sampled(shard, id, |record| {
-            if let Some(Ok(Some(text))) = record.value.as_deref().map(|value| payload.to_json(value))
+        let read = for_each_sampled(shard, id, |record, partition| {
+            if let Some(text) = reader.json_of(record, partition)
                 && let Some(row) = row(&text, *envelope)
             {
                 fields.add(&text, row);
@@ -95,7 +101,11 @@ impl TableWithoutColumns {
 }
 
 /// Returns the number of records in the sample.
-fn for_each_sampled(shard: &ShardClient, topic: TopicId, mut each: impl FnMut(&Record)) -> Result<usize, VisibleError> {
+fn for_each_sampled(
+    shard: &ShardClient,
+    topic: TopicId,
+    mut each: impl FnMut(&Record, PartitionId),
+) -> Result<usize, VisibleError> {
     let cut = shard.cut_of(&[topic]);
     let per_end = SAMPLE_RECORDS.div_ceil(2 * cut.partitions().count().max(1));
     let mut read = 0;
@@ -112,7 +122,7 @@ fn for_each_sampled(shard: &ShardClient, topic: TopicId, mut each: impl FnMut(&R
                     Ok(chunk) => chunk.records,
                 };
                 for record in records.iter().take(limit - read) {
-                    each(record);
+                    each(record, partition);
                     (next, read) = (record.offset.next(), read + 1);
                 }
                 if read == limit {
@@ -157,19 +167,17 @@ impl Fields {
         }
     }
 
-    /// Names are in lower case, so that queries need no quotes, unless that makes them ambiguous.
     fn columns(&self) -> Vec<String> {
-        let column = |(name, found): &(String, FieldType)| {
-            let lower = name.to_lowercase();
-            let matches = self
-                .types
-                .iter()
-                .map(|(other, _)| other)
-                .filter(|other| json::eq_ignore_case(&lower, other.as_bytes()));
-            format!("{} {}", quoted(if matches.eq([name]) { &lower } else { name }), found.sql())
-        };
-        self.types.iter().map(column).collect()
+        let names = || self.types.iter().map(|(name, _)| name);
+        self.types.iter().map(|(name, found)| format!("{} {}", column_name(name, names()), found.sql())).collect()
     }
+}
+
+/// Names are in lower case, so that queries need no quotes, unless that makes them ambiguous among `all`.
+fn column_name<'n>(field: &str, all: impl Iterator<Item = &'n String>) -> String {
+    let lower = field.to_lowercase();
+    let matches = all.filter(|other| json::eq_ignore_case(&lower, other.as_bytes()));
+    quoted(if matches.eq([field]) { &lower } else { field })
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -7,4 +7,5 @@ mod formats;
 mod keys;
 mod log;
 mod parsing;
+mod registry;
 mod scanning;

@@ -4,7 +4,8 @@ use datafusion::arrow::datatypes::DataType;
 use daybook_format::JsonPath;
 use daybook_text::SqlError;
 
-use crate::definition::{Column, ColumnOrigin, Envelope, Format, TableDefinition, payload_of};
+use crate::definition::{Column, ColumnOrigin, Envelope, Format, TableDefinition};
+use crate::reader::payload_of;
 
 pub(super) fn check(mut definition: TableDefinition) -> Result<TableDefinition, SqlError> {
     if definition.envelope == Envelope::Append && !definition.primary_key.is_empty() {
@@ -22,8 +23,10 @@ pub(super) fn check(mut definition: TableDefinition) -> Result<TableDefinition, 
         check_place(column)?;
     }
     // Fails if the format's schema is invalid.
-    let payload = payload_of(&definition.format)?;
-    if payload.is_whole() {
+    for format in definition.key_format.as_deref().into_iter().chain([&definition.format]) {
+        payload_of(format)?;
+    }
+    if definition.format.is_whole() {
         check_whole(&mut definition)?;
     }
     Ok(definition)

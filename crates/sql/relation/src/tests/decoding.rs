@@ -14,8 +14,7 @@ pub fn partition(index: i32) -> PartitionId {
 
 pub fn decoder(sql: &str) -> Decoder {
     let definition = TableDefinition::parse(sql).unwrap();
-    let schema = definition.schema();
-    Decoder::table(&definition, schema).unwrap()
+    Decoder::table(&definition, &super::log::Log::new(&[]).shard).unwrap()
 }
 
 pub fn record(offset: i64, key: Option<&str>, value: Option<&str>) -> Record {

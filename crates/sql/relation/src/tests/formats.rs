@@ -9,14 +9,15 @@ use daybook_record::Record;
 use proptest::prelude::*;
 
 use crate::columns::{Builder, Cell};
+use crate::reader::payload_of;
 use crate::tests::decoding::{decoder, partition, reasons, record, rows};
 use crate::tests::examples::{avro, protobuf};
-use crate::{Format, JsonPath, TableDefinition};
+use crate::{JsonPath, TableDefinition};
 
 /// Decodes `value` and its JSON, and returns the rows that both give.
 fn same_as_json(columns: &str, format: &str, envelope: &str, value: &[u8]) -> Vec<String> {
     let table = |format: &str| format!("CREATE TABLE t ({columns}) FROM TOPIC t FORMAT {format} ENVELOPE {envelope}");
-    let payload = Payload::new(&TableDefinition::parse(&table(format)).unwrap().format).unwrap();
+    let payload = payload_of(&TableDefinition::parse(&table(format)).unwrap().format).unwrap();
     let json = record(0, Some("k"), payload.to_json(value).unwrap().as_deref());
     let binary = Record { value: Some(value.to_vec().into()), ..json.clone() };
     let [expected, found] = [("JSON", json), (format, binary)]
@@ -59,7 +60,7 @@ fn only_wanted_strings_become_text() {
     for (slot, name) in ["id", "amount", "at", "rate", "customer"].into_iter().enumerate() {
         wanted.add(&JsonPath::field(name), slot);
     }
-    let payload = Payload::new(&Format::Avro { schema: avro::SCHEMA.to_owned() }).unwrap();
+    let payload = Payload::avro(avro::SCHEMA).unwrap();
     assert_eq!(payload.extract(&avro::order(), &wanted, &mut slots).unwrap().unwrap(), "a\"b");
 }
 

@@ -81,7 +81,7 @@ impl Log {
         Ok(rows)
     }
 
-    fn apply(&mut self, command: Command) -> Outcome {
+    pub fn apply(&mut self, command: Command) -> Outcome {
         self.lsn += 1;
         let entry = Entry { time: TimestampMs(self.lsn as i64), commands: vec![command] };
         self.state.apply(EntryId { term: Term(1), lsn: Lsn(self.lsn) }, &entry).unwrap().remove(0)

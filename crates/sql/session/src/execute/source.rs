@@ -139,7 +139,9 @@ impl Session {
             return Err(error.with_hint(format!("ALTER SOURCE {} ADD TABLE {table}", source.name)));
         }
         let upstream = self.source_control()?.table(&source, table).await?;
-        let text = CapturedTable::new(&source.name, &upstream, types)?.text(name);
+        let mut captured = CapturedTable::new(&source.name, &upstream, types)?;
+        captured.format = source.format;
+        let text = captured.text(name);
         // A position would refer to the generated statement.
         TableDefinition::parse(&text).map_err(|error| SqlError { position: None, ..error })?;
         let create = CreateDefinition { kind: DefinitionKind::Table, name: name.clone(), text, uses: vec![] };

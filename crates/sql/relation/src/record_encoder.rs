@@ -1,0 +1,196 @@
+//! Converts the JSON of rows into the format of their topic, and registers schemas for them (decision 92).
+//!
+//! Only the topic's default subject is changed, because the right to write a topic includes no others.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::{DataType, Field, Fields};
+use daybook_catalog::SchemaSettings;
+use daybook_format::json::eq_ignore_case;
+use daybook_format::{Codec, Format, NamedShape, RegistryFormat, Shape, derive_schema, is_derived};
+use daybook_registry::Registry;
+use daybook_shards::ShardClient;
+use daybook_text::{SqlError, sqlstate};
+use daybook_types::{Schema, SchemaId, SchemaKey, SchemaType};
+use daybook_value::PG_TYPE_KEY;
+
+use crate::definition::{ColumnOrigin, TableDefinition};
+use crate::reader::{invalid_schema, payload_of};
+use crate::subject::{Part, codec_of, reader_of, schema_of};
+
+/// Encodes values. The default leaves them as JSON. Keys are never encoded, so that no new schema changes their bytes.
+#[derive(Clone, Debug, Default)]
+pub struct RecordEncoder(Option<Arc<Codec>>);
+
+impl RecordEncoder {
+    /// Writes the values that `table` reads.
+    pub async fn of_table(shard: &ShardClient, table: &TableDefinition) -> Result<Self, SqlError> {
+        let in_value = table.columns.iter().filter(|column| matches!(column.place, ColumnOrigin::Value(_)));
+        let fields: Vec<_> = in_value.map(|column| (column.name.clone(), shape_of(&column.field()))).collect();
+
+        Target { shard, topic: &table.topic, fields: &fields, owns_schema: table.own_topic.is_some() }
+            .encoder(&table.format)
+            .await
+    }
+
+    /// Writes values with these columns. `None` is plain JSON.
+    pub async fn of_rows(
+        shard: &ShardClient,
+        topic: &str,
+        schema_type: Option<SchemaType>,
+        columns: &Fields,
+    ) -> Result<Self, SqlError> {
+        Self::of_shapes(shard, topic, schema_type, &shapes_of(columns)).await
+    }
+
+    /// Like [`Self::of_rows`].
+    pub async fn of_shapes(
+        shard: &ShardClient,
+        topic: &str,
+        schema_type: Option<SchemaType>,
+        fields: &[NamedShape],
+    ) -> Result<Self, SqlError> {
+        let registry = |schema_type| Format::Registry(RegistryFormat { schema_type, reader: None, message: None });
+        Target { shard, topic, fields, owns_schema: true }.encoder(&schema_type.map_or(Format::Json, registry)).await
+    }
+
+    /// Writes values with a schema that has this id in another registry.
+    pub fn with_schema(schema_type: SchemaType, text: &str, id: SchemaId) -> Result<Self, SqlError> {
+        let codec = Codec::new(id, &Schema::new(schema_type, text).into(), None).map_err(invalid_schema)?;
+        Ok(Self(Some(Arc::new(codec))))
+    }
+
+    /// `json` is in the notation of `to_json`.
+    pub fn value<'j>(&self, json: &'j [u8]) -> Result<Cow<'j, [u8]>, SqlError> {
+        let Some(codec) = &self.0 else { return Ok(json.into()) };
+        codec.encode(json).map(Cow::Owned).map_err(|cause| {
+            SqlError::new(sqlstate::DATA_EXCEPTION, format!("the row does not fit the topic's schema: {cause}"))
+        })
+    }
+}
+
+/// The schema for values with these columns. `previous` is the text of the version that it follows.
+pub fn schema_text(schema_type: SchemaType, topic: &str, columns: &Fields, previous: Option<&str>) -> String {
+    let previous = previous.map(|text| Schema::new(schema_type, text).into());
+    derive_schema(schema_type, topic, &shapes_of(columns), previous.as_ref()).text
+}
+
+struct Target<'a> {
+    shard: &'a ShardClient,
+    topic: &'a str,
+    fields: &'a [NamedShape],
+    /// Whether a derived schema must have exactly these fields. A table over another topic may omit some.
+    owns_schema: bool,
+}
+
+impl Target<'_> {
+    async fn encoder(&self, format: &Format) -> Result<RecordEncoder, SqlError> {
+        self.allow_unregistered(Part::Key)?;
+        if !matches!(format, Format::Registry(_)) {
+            self.allow_unregistered(Part::Value)?;
+        }
+
+        let codec = match format {
+            Format::Registry(format) => Some(self.registered(format).await?),
+            Format::Avro { id, .. } | Format::Protobuf { id, .. } => Some(Codec::of_payload(*id, payload_of(format)?)),
+            Format::Json | Format::Text | Format::Bytes => None,
+        };
+        Ok(RecordEncoder(codec.map(Arc::new)))
+    }
+
+    fn allow_unregistered(&self, part: Part) -> Result<(), SqlError> {
+        let SchemaSettings { part: name, validates: true, .. } = part.settings(self.shard, self.topic) else {
+            return Ok(());
+        };
+
+        let remedy =
+            if part == Part::Key { "write with a serializer" } else { "choose a format that uses the registry" };
+        let message = format!("topic \"{}\" accepts only {name}s with a registered schema", self.topic);
+        Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+            .with_hint(format!("{remedy}, or remove the config daybook.{name}.schema.validation")))
+    }
+
+    /// A schema that a user has registered is never replaced.
+    async fn registered(&self, format: &RegistryFormat) -> Result<Codec, SqlError> {
+        let settings = Part::Value.settings(self.shard, self.topic);
+        let subject = settings.subject_of(self.topic);
+        let latest = self.shard.schema(SchemaKey::Latest(subject.clone()));
+
+        let is_chosen = settings.subject.is_some() || format.message.is_some();
+        let is_fixed = is_chosen || latest.as_ref().is_some_and(|latest| !is_derived(&latest.source.schema));
+        match &latest {
+            Some(latest) if is_fixed => return codec_of(latest, format, reader_of(format, self.shard)?.as_ref()),
+            None if is_fixed => {
+                let error =
+                    SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("the subject \"{subject}\" has no schema"));
+                return Err(error.with_hint("register one with: daybook schema register"));
+            }
+            _ => {}
+        }
+
+        let schema =
+            derive_schema(format.schema_type, self.topic, self.fields, latest.as_ref().map(|latest| &latest.source));
+        if let Some(latest) = latest.filter(|latest| latest.source.schema.schema_type == format.schema_type) {
+            let codec = codec_of(&latest, format, None)?;
+            let is_sufficient = match self.owns_schema {
+                true => {
+                    Codec::new(latest.id, &schema.clone().into(), None).is_ok_and(|new| new.shape() == codec.shape())
+                }
+                false => has_all(&codec.shape(), self.fields),
+            };
+            if is_sufficient {
+                return Ok(codec);
+            }
+        }
+
+        let registered = Registry::new(self.shard.clone()).register(&subject, schema).await.map_err(|cause| {
+            let message = format!("cannot register a schema in the subject \"{subject}\": {cause}");
+            match cause.is_temporary() {
+                true => SqlError::new(sqlstate::SERIALIZATION_FAILURE, message),
+                false => SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(
+                    "change the subject's level or mode, or delete its versions with: daybook schema delete",
+                ),
+            }
+        })?;
+        codec_of(&schema_of(registered.id, self.shard)?, format, None)
+    }
+}
+
+fn has_all(shape: &Shape, fields: &[NamedShape]) -> bool {
+    let Shape::Record(known) = shape else { return false };
+    fields.iter().all(|(name, _)| known.iter().any(|(known, _)| eq_ignore_case(known, name.as_bytes())))
+}
+
+fn shapes_of(columns: &Fields) -> Vec<NamedShape> {
+    columns.iter().map(|column| (column.name().clone(), shape_of(column))).collect()
+}
+
+fn shape_of(field: &Field) -> Shape {
+    match field.data_type() {
+        numeric if *numeric == daybook_value::NUMERIC => Shape::Numeric,
+        DataType::Boolean => Shape::Boolean,
+        DataType::Int8 | DataType::Int16 | DataType::Int32 | DataType::UInt8 | DataType::UInt16 => Shape::Int,
+        DataType::Int64 | DataType::UInt32 | DataType::UInt64 => Shape::Long,
+        DataType::Float32 => Shape::Float,
+        DataType::Float64 => Shape::Double,
+        DataType::Decimal128(precision, scale) | DataType::Decimal256(precision, scale) => {
+            u8::try_from(*scale).map_or(Shape::Numeric, |scale| Shape::Decimal { precision: *precision, scale })
+        }
+        DataType::Null | DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View => {
+            match field.metadata().get(PG_TYPE_KEY).map(String::as_str) {
+                Some("uuid") => Shape::Uuid,
+                Some("json" | "jsonb") => Shape::Json,
+                _ => Shape::Text,
+            }
+        }
+        DataType::Binary | DataType::BinaryView | DataType::FixedSizeBinary(_) => Shape::Bytes,
+        DataType::Date32 => Shape::Date,
+        DataType::Time64(_) => Shape::Time,
+        DataType::Timestamp(_, None) => Shape::Timestamp,
+        DataType::Timestamp(_, Some(_)) => Shape::TimestampTz,
+        DataType::Interval(_) | DataType::Duration(_) => Shape::Interval,
+        DataType::List(item) | DataType::LargeList(item) => Shape::List(Box::new(shape_of(item))),
+        _ => Shape::Json,
+    }
+}
