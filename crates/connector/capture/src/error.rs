@@ -3,6 +3,7 @@
 use daybook_command::{AdvanceRefusal, AppendRefusal, ProposeError, TransactionRefusal};
 use daybook_event_store::AppendError;
 use daybook_postgres::CaptureError;
+use daybook_text::SqlError;
 use daybook_types::IllegalName;
 use thiserror::Error;
 
@@ -24,6 +25,10 @@ pub(crate) enum SourceTaskError {
     TopicName(#[from] IllegalName),
     #[error("invalid event: {0}")]
     Event(#[from] AppendError),
+    #[error(transparent)]
+    Schema(SqlError),
+    #[error("topic {topic}: {cause}")]
+    Encode { topic: String, cause: Box<SqlError> },
     #[error("a change exceeds the maximum record size")]
     TooLarge,
     #[error("internal error: the task that waits for the log ended unexpectedly")]

@@ -48,6 +48,9 @@ impl Task {
             let logged = match &ended {
                 SourceTaskError::Capture(error) => error.for_log(),
                 SourceTaskError::Event(_) => "an event cannot be appended; daybook.sources has the reason".to_owned(),
+                SourceTaskError::Encode { .. } => {
+                    "a row does not fit its schema; daybook.sources has the reason".to_owned()
+                }
                 other => other.to_string(),
             };
             let (reason, remedy, stops) = match ended {

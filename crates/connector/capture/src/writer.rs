@@ -1,5 +1,6 @@
 //! Converts the steps of a capture into log commands.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
@@ -10,8 +11,10 @@ use daybook_command::{
     InitProducer, Pending, ProducerIdAllocated, TransactionalProducer,
 };
 use daybook_event_store::{Append, EventStore, Expected, NewEvent, StreamAppend};
+use daybook_format::NamedShape;
 use daybook_postgres::{OutboxEvent, Record, Step};
 use daybook_record::{BatchBuilder, Compression, partition_of_key};
+use daybook_relation::RecordEncoder;
 use daybook_shards::ShardHandle;
 use daybook_source::SourceDefinition;
 use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs, TopicId, TopicName, TransactionalId};
@@ -38,6 +41,8 @@ pub(crate) struct Writer {
     is_open: bool,
     /// Topics to which this writer has written records.
     written: HashSet<TopicId>,
+    /// For each topic, the fields of its last change event and their encoder.
+    encoders: BTreeMap<TopicId, (Arc<[NamedShape]>, RecordEncoder)>,
 }
 
 impl Writer {
@@ -57,6 +62,7 @@ impl Writer {
             sequences: HashMap::new(),
             is_open: false,
             written: HashSet::new(),
+            encoders: BTreeMap::new(),
         })
     }
 
@@ -144,6 +150,8 @@ impl Writer {
             if record.is_beginning && !self.has_records(topic) {
                 continue;
             }
+
+            let value = self.encode(topic.id, record).await?;
             let chosen = match &record.key {
                 _ if record.is_for_all => 0..topic.partitions,
                 Some(key) => {
@@ -162,7 +170,7 @@ impl Writer {
                     ),
                     None => BatchBuilder::new(Compression::None),
                 });
-                let (key, value) = (record.key.as_deref(), record.value.as_deref());
+                let (key, value) = (record.key.as_deref(), value.as_deref());
                 batch.push(TimestampMs(record.time_ms), key, value, &[]);
                 if producer.is_some() {
                     let next = self.sequences.entry(id).or_default();
@@ -180,6 +188,32 @@ impl Writer {
         }
         self.written.extend(done.iter().map(|(partition, _)| partition.topic));
         Ok(done)
+    }
+
+    /// The record's value in the format of the source. New columns register a new schema.
+    async fn encode<'r>(
+        &mut self,
+        topic: TopicId,
+        record: &'r Record,
+    ) -> Result<Option<Cow<'r, [u8]>>, SourceTaskError> {
+        let (Some(value), Some(fields)) = (&record.value, &record.fields) else {
+            return Ok(record.value.as_deref().map(Cow::from));
+        };
+
+        match self.encoders.get_mut(&topic) {
+            Some((known, _)) if Arc::ptr_eq(known, fields) => {}
+            Some((known, _)) if known == fields => *known = Arc::clone(fields),
+            _ => {
+                let shard = self.store.shard().clone().into();
+                let encoder = RecordEncoder::of_shapes(&shard, &record.topic, self.source.format, fields).await;
+                self.encoders.insert(topic, (Arc::clone(fields), encoder.map_err(SourceTaskError::Schema)?));
+            }
+        }
+
+        let encoded = self.encoders[&topic].1.value(value);
+        encoded
+            .map(Some)
+            .map_err(|cause| SourceTaskError::Encode { topic: record.topic.to_string(), cause: cause.into() })
     }
 
     /// Whether a topic has records, or will have once pending steps are applied.

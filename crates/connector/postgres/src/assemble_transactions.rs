@@ -442,7 +442,8 @@ impl Assembly {
                 let time_ms = self.open.as_ref().map_or(0, |open| open.committed_us / 1000);
                 let value = Some(Bytes::copy_from_slice(content));
                 let topic = topic.into();
-                let record = Record { topic, key: None, value, time_ms, is_for_all: false, is_beginning: false };
+                let record =
+                    Record { topic, key: None, value, fields: None, time_ms, is_for_all: false, is_beginning: false };
                 if self.is_between() { self.whole.push(record) } else { self.part.push(record) }
             }
         }

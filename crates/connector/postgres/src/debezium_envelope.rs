@@ -79,6 +79,7 @@ impl Envelope {
             topic: Arc::clone(&table.topic),
             key: has_key.then_some(key),
             value: Some(value),
+            fields: Some(Arc::clone(&table.event_fields)),
             time_ms: place.committed_us.div_euclid(1000),
             is_for_all: operation == Operation::Truncate,
             is_beginning: false,
@@ -95,10 +96,10 @@ impl Envelope {
         out: &mut Vec<u8>,
     ) {
         out.extend(table.value_schema.iter().flatten());
-        for (label, row) in [(&b"{\"before\":"[..], before), (b",\"after\":", after)] {
+        for (label, row, is_after) in [(&b"{\"before\":"[..], before, false), (b",\"after\":", after, true)] {
             out.extend_from_slice(label);
             match row {
-                Some(row) => table.row(row, out),
+                Some(row) => table.row(row, is_after, out),
                 None => out.extend_from_slice(b"null"),
             }
         }

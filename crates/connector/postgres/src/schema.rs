@@ -1,8 +1,28 @@
-//! The wrapper of a record that includes its schema, in the format of Kafka Connect's JSON converter and Debezium.
+//! The schemas of change events: for the registry, and as the wrapper that Kafka Connect's JSON converter writes.
 
+use daybook_format::{NamedShape, Shape as Registered};
 use serde_json::{Value, json};
 
 use crate::value_to_json::Shape;
+
+/// The type and the name of each field, and whether it is optional.
+const SOURCE: [(&str, &str, bool); 14] = [
+    ("string", "version", false),
+    ("string", "connector", false),
+    ("string", "name", false),
+    ("int64", "ts_ms", false),
+    ("string", "snapshot", true),
+    ("string", "db", false),
+    ("string", "sequence", true),
+    ("int64", "ts_us", true),
+    ("int64", "ts_ns", true),
+    ("string", "schema", false),
+    ("string", "table", false),
+    ("int64", "txId", true),
+    ("int64", "lsn", true),
+    ("int64", "xmin", true),
+];
+const TRANSACTION: [(&str, &str); 3] = [("string", "id"), ("int64", "total_order"), ("int64", "data_collection_order")];
 
 pub(crate) struct Field {
     pub name: String,
@@ -20,25 +40,8 @@ pub(crate) fn value(topic: &str, fields: Vec<Field>) -> Vec<u8> {
     let fields: Vec<_> = fields.iter().map(|field| described(&field.shape, Some(&field.name), true)).collect();
     let row = |field: &str| json!({ "type": "struct", "fields": fields, "optional": true, "name": format!("{topic}.Value"), "field": field });
     let plain = |kind: &str, field: &str, optional: bool| json!({ "type": kind, "optional": optional, "field": field });
-    let source = [
-        ("string", "version", false),
-        ("string", "connector", false),
-        ("string", "name", false),
-        ("int64", "ts_ms", false),
-        ("string", "snapshot", true),
-        ("string", "db", false),
-        ("string", "sequence", true),
-        ("int64", "ts_us", true),
-        ("int64", "ts_ns", true),
-        ("string", "schema", false),
-        ("string", "table", false),
-        ("int64", "txId", true),
-        ("int64", "lsn", true),
-        ("int64", "xmin", true),
-    ];
-    let source: Vec<_> = source.iter().map(|(kind, field, optional)| plain(kind, field, *optional)).collect();
-    let transaction = [("string", "id"), ("int64", "total_order"), ("int64", "data_collection_order")];
-    let transaction: Vec<_> = transaction.iter().map(|(kind, field)| plain(kind, field, false)).collect();
+    let source: Vec<_> = SOURCE.iter().map(|(kind, field, optional)| plain(kind, field, *optional)).collect();
+    let transaction: Vec<_> = TRANSACTION.iter().map(|(kind, field)| plain(kind, field, false)).collect();
     opened(&json!({
         "type": "struct",
         "fields": [
@@ -61,6 +64,34 @@ pub(crate) fn value(topic: &str, fields: Vec<Field>) -> Vec<u8> {
         "name": format!("{topic}.Envelope"),
         "version": 2,
     }))
+}
+
+/// The fields of a change event, with types that hold every value of PostgreSQL.
+pub(crate) fn event_fields(columns: impl Iterator<Item = Field>) -> Vec<NamedShape> {
+    let registered = |shape| match shape {
+        Shape::Boolean => Registered::Boolean,
+        Shape::Integer(..=32) => Registered::Int,
+        Shape::Integer(_) => Registered::Long,
+        Shape::Float(32) => Registered::Float,
+        Shape::Float(_) => Registered::Double,
+        Shape::Bytes => Registered::Bytes,
+        Shape::Timestamp | Shape::TimestampTz | Shape::Text => Registered::Text,
+        // The values of one column can differ in their dimensions and bounds.
+        Shape::Array { .. } => Registered::Json,
+    };
+    let row = Registered::Record(columns.map(|column| (column.name, registered(column.shape))).collect());
+
+    let plain = |kind, name: &str| (name.to_owned(), if kind == "int64" { Registered::Long } else { Registered::Text });
+    vec![
+        ("before".to_owned(), row.clone()),
+        ("after".to_owned(), row),
+        ("source".to_owned(), Registered::Record(SOURCE.map(|(kind, name, _)| plain(kind, name)).into())),
+        ("transaction".to_owned(), Registered::Record(TRANSACTION.map(|(kind, name)| plain(kind, name)).into())),
+        plain("string", "op"),
+        plain("int64", "ts_ms"),
+        plain("int64", "ts_us"),
+        plain("int64", "ts_ns"),
+    ]
 }
 
 fn opened(schema: &Value) -> Vec<u8> {

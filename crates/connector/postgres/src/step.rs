@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use daybook_event::StreamName;
+use daybook_format::NamedShape;
 
 /// Records and events that must be stored atomically with their progress.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -39,6 +40,8 @@ pub struct Record {
     pub key: Option<Bytes>,
     /// `None`: a tombstone.
     pub value: Option<Bytes>,
+    /// The fields of the value, if it is a change event.
+    pub fields: Option<Arc<[NamedShape]>>,
     /// When the change was committed.
     pub time_ms: i64,
     /// The record applies to all keys, so it is written to every partition.

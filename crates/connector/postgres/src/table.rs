@@ -3,7 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use daybook_format::NamedShape;
 use daybook_source::{ColumnName, SourceDefinition, TableName};
+use daybook_types::SchemaType;
 
 use crate::catalog::CatalogTable;
 use crate::extent::Extent;
@@ -12,6 +16,8 @@ use crate::value_to_json::{Shape, Types, string};
 
 /// The replacement for masked text.
 const MASK: &[u8] = b"****";
+/// Debezium's placeholder for a large value that an update did not change.
+const UNAVAILABLE: &[u8] = b"__debezium_unavailable_value";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Value<'a> {
@@ -39,7 +45,10 @@ pub(crate) struct Table {
     /// The wrappers of the key and the value if schemas are included.
     pub key_schema: Option<Vec<u8>>,
     pub value_schema: Option<Vec<u8>>,
+    pub event_fields: Arc<[NamedShape]>,
     has_key: bool,
+    /// Whether the format cannot omit a field.
+    uses_placeholders: bool,
 }
 
 #[derive(Debug)]
@@ -86,7 +95,20 @@ impl Table {
             ),
             false => (None, None),
         };
-        Self { oid, name, topic: topic.into(), columns, key_schema, value_schema, has_key }
+
+        let event_fields = schema::event_fields(columns.iter().filter(|column| column.is_taken).map(field)).into();
+        let uses_placeholders = source.format.is_some_and(|format| format != SchemaType::Json);
+        Self {
+            oid,
+            name,
+            topic: topic.into(),
+            columns,
+            key_schema,
+            value_schema,
+            event_fields,
+            has_key,
+            uses_placeholders,
+        }
     }
 
     /// Builds the table from its catalog definition.
@@ -106,21 +128,21 @@ impl Table {
             return false;
         }
         out.extend(self.key_schema.iter().flatten());
-        self.object(row, |column| column.is_key, out);
+        self.object(row, |column| column.is_key, false, out);
         if self.key_schema.is_some() {
             out.push(b'}');
         }
         true
     }
 
-    pub fn row(&self, row: &[Value<'_>], out: &mut Vec<u8>) {
-        self.object(row, |column| column.is_taken, out);
+    pub fn row(&self, row: &[Value<'_>], is_after: bool, out: &mut Vec<u8>) {
+        self.object(row, |column| column.is_taken, is_after && self.uses_placeholders, out);
     }
 
-    fn object(&self, row: &[Value<'_>], takes: impl Fn(&Column) -> bool, out: &mut Vec<u8>) {
+    fn object(&self, row: &[Value<'_>], takes: impl Fn(&Column) -> bool, marks_absent: bool, out: &mut Vec<u8>) {
         let before = out.len();
         for (column, value) in self.columns.iter().zip(row).filter(|(column, _)| takes(column)) {
-            if *value == Value::Absent {
+            if *value == Value::Absent && !marks_absent {
                 continue;
             }
             out.push(b',');
@@ -128,6 +150,8 @@ impl Table {
             match value {
                 Value::Text(_) if column.is_masked && column.shape == Shape::Text => string(MASK, out),
                 Value::Text(text) if !column.is_masked => column.shape.write(text, out),
+                Value::Absent if column.shape == Shape::Bytes => string(STANDARD.encode(UNAVAILABLE).as_bytes(), out),
+                Value::Absent => string(UNAVAILABLE, out),
                 _ => out.extend_from_slice(b"null"),
             }
         }

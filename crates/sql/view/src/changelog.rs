@@ -12,7 +12,7 @@ mod writer;
 
 use daybook_query::{CreateView, SqlError};
 use daybook_shards::{DefinitionKind, Definitions};
-use daybook_types::Lsn;
+use daybook_types::{Lsn, SchemaType};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::binding::{future_name_of, statement_of};
@@ -28,14 +28,15 @@ pub(crate) struct Changelog {
     topic: String,
     partitions: i32,
     key: ChangelogKey,
+    format: Option<SchemaType>,
     /// `None` while this node does not lead.
     writer: Option<Writer>,
 }
 
 impl Changelog {
     /// `partitions` applies if the topic has to be created.
-    pub fn new(topic: &str, partitions: i32, key: ChangelogKey) -> Self {
-        Self { topic: topic.to_owned(), partitions, key, writer: None }
+    pub fn new(topic: &str, partitions: i32, key: ChangelogKey, format: Option<SchemaType>) -> Self {
+        Self { topic: topic.to_owned(), partitions, key, format, writer: None }
     }
 
     /// The columns on which the view must keep an index.
@@ -58,7 +59,7 @@ impl Live<'_> {
         let may_write = self.runner.shared.may_write_changelog();
         let term = self.runner.shard.leads().filter(|_| may_write).map(|leadership| leadership.term);
         if term != changelog.writer.as_ref().map(|writer| writer.term) {
-            let start = |term| Writer::start(&self.runner.shard, term, &changelog.topic, changelog.partitions);
+            let start = |term| Writer::start(&self.runner.shard, term, changelog, self.codec.schema().fields());
             changelog.writer = term.map(start).transpose()?.flatten();
         }
 
@@ -106,7 +107,7 @@ impl Live<'_> {
         };
 
         match changes {
-            Some(changes) => self.last_rows(key, changes)?.into_iter().try_for_each(|row| writer.push(row))?,
+            Some(changes) => self.last_rows(key, writer, changes)?.into_iter().try_for_each(|row| writer.push(row))?,
             None => self.reconcile(writer, key)?,
         }
         writer.finish()
@@ -124,6 +125,7 @@ impl Live<'_> {
         let plan = (self.dataflow.fingerprint() ^ self.runner.compiled.definition_hash) as u64;
         let parts = [self.runner.version.0, plan, self.missed.checksum];
         let parts = parts.into_iter().chain(key.columns.iter().map(|column| *column as u64));
+        let parts = parts.chain(self.runner.definition.format.map(|format| u64::MAX - format as u64));
         xxh3_64(&Vec::from_iter(parts.flat_map(u64::to_be_bytes)))
     }
 }

@@ -1,7 +1,9 @@
 //! The maintenance options of `CREATE MATERIALIZED VIEW`.
 
 use daybook_query::{CreateView, SqlError};
+use daybook_relation::schema_type_of_option;
 use daybook_text::{Token, TokenCursor, tokenize};
+use daybook_types::SchemaType;
 
 use crate::Retain;
 
@@ -20,6 +22,8 @@ pub struct ViewDefinition {
     pub topic: Option<(String, i32)>,
     /// The columns of the changelog's key, if the user has chosen them.
     pub key: Option<Vec<String>>,
+    /// The language of the changelog's schema. `None` is plain JSON.
+    pub format: Option<SchemaType>,
     /// Whether the view stays readable while it has failing rows.
     pub skips_errors: bool,
 }
@@ -38,6 +42,7 @@ impl ViewDefinition {
                 "retain" => view.retain = retain.parse(value).map_err(SqlError::invalid_parameter)?,
                 "topic" => view.topic = Some((value.clone(), 0)),
                 "key" => view.key = Some(column_names(value).map_err(|error| SqlError { position: None, ..error })?),
+                "format" => view.format = schema_type_of_option(value).map_err(SqlError::invalid_parameter)?,
                 "on_error" => {
                     view.skips_errors = value.eq_ignore_ascii_case("skip");
                     if !view.skips_errors && !value.eq_ignore_ascii_case("fail") {
@@ -56,15 +61,17 @@ impl ViewDefinition {
                 }
                 other => {
                     return Err(SqlError::invalid_parameter(format!("materialized views have no option \"{other}\""))
-                        .with_hint("the options are retain, on_error, topic, key, partitions and security_barrier"));
+                        .with_hint(
+                            "the options are retain, on_error, topic, key, format, partitions and security_barrier",
+                        ));
                 }
             }
         }
         match &mut view.topic {
             Some((_, number)) => *number = partitions,
-            None if create.options.contains_key("partitions") || view.key.is_some() => {
+            None if create.options.contains_key("partitions") || view.key.is_some() || view.format.is_some() => {
                 return Err(SqlError::invalid_parameter(
-                    "the options key and partitions apply to a changelog topic and require the option topic",
+                    "the options key, format and partitions apply to a changelog topic and require the option topic",
                 ));
             }
             None => {}

@@ -1,5 +1,6 @@
 //! `daybook consume`: reads records without joining a group.
 
+mod decode;
 pub(crate) mod format;
 pub(crate) mod positions;
 
@@ -12,6 +13,7 @@ use daybook_kafka_client::{Cluster, FetchLimits, TopicPartition};
 use daybook_record::{Record, batches, records, verify};
 use daybook_types::{Offset, PartitionIndex, TimestampMs};
 
+use self::decode::{DecodeArguments, RecordDecoder};
 pub(crate) use self::format::Format;
 use self::positions::Start;
 use crate::progress::{ProgressDisplay, Unit};
@@ -49,6 +51,8 @@ pub struct ConsumeArguments {
     /// milliseconds, %K and %S lengths of key and value, %% percent; \n, \t and \xHH.
     #[arg(long, default_value = r"%s\n", value_parser = format::parse, conflicts_with = "json")]
     format: Format,
+    #[command(flatten)]
+    decoding: DecodeArguments,
 }
 
 pub async fn run(session: &Session, arguments: ConsumeArguments) -> anyhow::Result<()> {
@@ -72,7 +76,8 @@ pub async fn run(session: &Session, arguments: ConsumeArguments) -> anyhow::Resu
         rest: arguments.count.unwrap_or(u64::MAX),
         progress: ProgressDisplay::new(Unit::Records, total),
     };
-    let mut reader = Reader { cluster, positions, ends, printer };
+    let decoder = RecordDecoder::new(session, &arguments.topic, &arguments.decoding)?;
+    let mut reader = Reader { cluster, positions, ends, decoder, printer };
     // After an interrupt, the printed records count as read.
     tokio::select! {
         result = reader.run() => result?,
@@ -103,6 +108,7 @@ struct Reader {
     positions: BTreeMap<TopicPartition, Offset>,
     /// The offset at which to stop in each partition; `None` when following.
     ends: Option<BTreeMap<TopicPartition, Offset>>,
+    decoder: RecordDecoder,
     printer: Printer,
 }
 
@@ -139,13 +145,14 @@ impl Reader {
             if !header.is_control() {
                 verify(&batch).with_context(place)?;
                 for record in records(&batch).with_context(place)? {
-                    let record = record.with_context(place)?;
+                    let mut record = record.with_context(place)?;
                     if record.offset < *position {
                         continue;
                     }
                     if record.offset >= end || self.printer.rest == 0 {
                         return Ok(());
                     }
+                    self.decoder.decode(&mut record).with_context(place)?;
                     self.printer.print(partition, &record)?;
                     *position = record.offset.next();
                 }

@@ -1,5 +1,6 @@
 //! `daybook produce`: each line of the input is a record.
 
+mod encode;
 pub(crate) mod lines;
 mod writer;
 
@@ -14,6 +15,7 @@ use daybook_record::Compression;
 use daybook_types::PartitionIndex;
 use serde::Serialize;
 
+use self::encode::{EncodeArguments, LineEncoder};
 use self::lines::Lines;
 use self::writer::{PartitionEnd, RecordWriter, WriterOptions};
 use crate::output::{counted, print_json, print_line};
@@ -50,6 +52,8 @@ pub struct ProduceArguments {
     /// Send a batch when it has this many bytes or 10,000 records, and whenever the input pauses.
     #[arg(long, default_value = "512KiB", value_name = "BYTES", value_parser = values::byte_size)]
     batch_bytes: u64,
+    #[command(flatten)]
+    encoding: EncodeArguments,
 }
 
 #[derive(Serialize)]
@@ -63,6 +67,7 @@ struct Summary {
 
 pub async fn run(session: &Session, arguments: ProduceArguments) -> anyhow::Result<()> {
     let started = Instant::now();
+    let mut encoder = LineEncoder::new(session, &arguments.topic, &arguments.encoding).context(NOTHING_WRITTEN)?;
     let mut cluster = session.connect_with_retries().await?;
     let topic = cluster.topic(&arguments.topic, true).await.context(NOTHING_WRITTEN)?;
     let options = WriterOptions {
@@ -85,7 +90,10 @@ pub async fn run(session: &Session, arguments: ProduceArguments) -> anyhow::Resu
             for line in &chunk.lines {
                 let (key, value) = split(line, arguments.key_separator.as_deref());
                 let value = (!(arguments.empty_is_null && value.is_empty())).then_some(value);
-                writer.write(key, value).await?;
+                match encoder.encode(key, value) {
+                    Ok([key, value]) => writer.write(key.as_deref(), value.as_deref()).await?,
+                    Err(error) => return writer.flush().await.and(Err(error)),
+                }
             }
             bytes += chunk.bytes;
             progress.advance(chunk.bytes);

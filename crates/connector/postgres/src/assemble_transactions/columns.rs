@@ -120,6 +120,7 @@ impl Assembly {
             topic: self.source.description_topic().into(),
             key: Some(json!({ "schema": schema, "table": name }).to_string().into()),
             value: Some(value.to_string().into()),
+            fields: None,
             time_ms,
             is_for_all: false,
             is_beginning: false,

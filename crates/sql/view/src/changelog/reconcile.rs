@@ -34,10 +34,10 @@ impl Live<'_> {
             }
 
             let rows = self.codec.combine(vec![ZBatch::inserts(rows.map_err(blocked)?)]).map_err(cannot_encode)?;
-            for row in self.last_rows(key, &rows)? {
+            for row in self.last_rows(key, writer, &rows)? {
                 let written = keys.remove(&(writer.partition_of(&row.key), row.key.clone()));
                 let is_first = row.count == 1 || repeated.insert(xxh3_128(&row.key));
-                if is_first && written != Some(hash(row.value.as_bytes(), row.count)) {
+                if is_first && written != Some(hash(&row.value, row.count)) {
                     writer.push(row)?;
                 }
             }

@@ -8,8 +8,9 @@ use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::Schema;
 use daybook_query::SqlError;
 use daybook_text::sqlstate;
-use daybook_value::{JsonRows, JsonStyle};
+use daybook_value::{JsonRows, JsonStyle, Zone};
 
+use super::writer::Writer;
 use crate::row_codec::{EncodedChanges, RowCodec};
 use crate::runner::RunError;
 use crate::step::{Live, cannot_encode, state_failed};
@@ -26,7 +27,7 @@ pub(crate) struct ChangelogKey {
 pub(super) struct LastRow {
     pub key: Bytes,
     /// The greatest, if rows with this key differ.
-    pub value: String,
+    pub value: Vec<u8>,
     /// The number of rows with this key; 0 means deleted.
     pub count: i64,
 }
@@ -59,13 +60,18 @@ impl ChangelogKey {
 
 impl LastRow {
     pub fn tombstone(key: Bytes) -> Self {
-        Self { key, value: String::new(), count: 0 }
+        Self { key, value: Vec::new(), count: 0 }
     }
 }
 
 impl Live<'_> {
     /// The current record of each key that occurs in `changes`.
-    pub(super) fn last_rows(&self, key: &ChangelogKey, changes: &EncodedChanges) -> Result<Vec<LastRow>, RunError> {
+    pub(super) fn last_rows(
+        &self,
+        key: &ChangelogKey,
+        writer: &Writer,
+        changes: &EncodedChanges,
+    ) -> Result<Vec<LastRow>, RunError> {
         if changes.batch.is_empty() {
             return Ok(Vec::new());
         }
@@ -81,10 +87,13 @@ impl Live<'_> {
 
         let current = self.current_rows(key, changes)?;
         let rows = self.codec.decode(current.iter().map(|(row, _)| &**row)).map_err(cannot_encode)?;
-        let (keys, values) = (json(&rows, &key.columns)?, json(&rows, &Vec::from_iter(0..rows.num_columns()))?);
+        let style = self.runner.definition.format.map_or(JsonStyle::Changelog, |_| JsonStyle::Postgres(Zone::UTC));
+        let values = JsonRows::new(&rows, &Vec::from_iter(0..rows.num_columns()), style).map_err(cannot_encode)?;
+        let keys = json(&rows, &key.columns)?;
         for (index, (_, count)) in current.iter().enumerate() {
             if let Some(record) = records.get_mut(keys.object(index).map_err(cannot_encode)?.as_bytes()) {
-                record.value = values.object(index).map_err(cannot_encode)?.max(std::mem::take(&mut record.value));
+                let value = writer.encode(values.object(index).map_err(cannot_encode)?)?;
+                record.value = value.max(std::mem::take(&mut record.value));
                 record.count += count;
             }
         }

@@ -3,16 +3,20 @@
 //! The last record of a state has a header with the sum of the topic's end offsets. If that is still their sum, nothing
 //! was written later, and so the topic has exactly that state.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use bytes::Bytes;
+use datafusion::arrow::datatypes::Fields;
 use daybook_command::{AppendBatch, AppendRefusal, CreateTopic, ProposeError, TopicRefusal};
 use daybook_record::{BatchBuilder, Compression, Record, RecordHeader, batches, decode, partition_of_key};
+use daybook_relation::RecordEncoder;
 use daybook_shards::{QueryError, ShardClient};
 use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, Term, TimestampMs, TopicId, TopicName};
 use futures::executor::block_on;
 
+use super::Changelog;
 use super::rows::LastRow;
 use crate::runner::RunError;
 
@@ -40,6 +44,7 @@ pub(super) struct Writer {
     pub has_ended: bool,
     /// Fenced to `term`.
     shard: ShardClient,
+    encoder: RecordEncoder,
     name: String,
     partitions: i32,
     /// The sum of the end offsets.
@@ -59,10 +64,19 @@ pub(super) struct TopicState {
 
 impl Writer {
     /// Creates the topic if needed, and finds its state. `None` if the term has ended.
-    pub fn start(shard: &ShardClient, term: Term, name: &str, partitions: i32) -> Result<Option<Self>, RunError> {
-        let shard = shard.fenced(term);
-        let Some((topic, lsn)) = make_topic(&shard, name, partitions)? else { return Ok(None) };
+    pub fn start(
+        shard: &ShardClient,
+        term: Term,
+        changelog: &Changelog,
+        columns: &Fields,
+    ) -> Result<Option<Self>, RunError> {
+        let (shard, name) = (shard.fenced(term), changelog.topic.as_str());
+        let Some((topic, lsn)) = make_topic(&shard, name, changelog.partitions)? else { return Ok(None) };
         let partitions = shard.catalog().topic_by_id(topic).ok_or_else(|| deleted(name))?.partitions;
+        let encoder = match block_on(RecordEncoder::of_rows(&shard, name, changelog.format, columns)) {
+            Err(_) if shard.leads().is_none_or(|leadership| leadership.term != term) => return Ok(None),
+            encoder => encoder.map_err(not_proposed)?,
+        };
 
         let cut = shard.cut_of(&[topic]);
         let records = cut.partitions().map(|(_, cut)| cut.end.0).sum();
@@ -80,6 +94,7 @@ impl Writer {
             state,
             has_ended: false,
             shard,
+            encoder,
             name,
             partitions,
             records,
@@ -93,6 +108,13 @@ impl Writer {
     pub fn begin(&mut self, state: TopicState, time: TimestampMs) -> TopicState {
         self.time = time;
         std::mem::replace(&mut self.state, state)
+    }
+
+    pub fn encode(&self, json: String) -> Result<Vec<u8>, RunError> {
+        Ok(match self.encoder.value(json.as_bytes()).map_err(not_proposed)? {
+            Cow::Owned(encoded) => encoded,
+            Cow::Borrowed(_) => json.into_bytes(),
+        })
     }
 
     pub fn partition_of(&self, key: &[u8]) -> PartitionIndex {
@@ -161,7 +183,7 @@ impl Writer {
                 full.extend(open.remove_entry(index));
             }
             let batch = open.entry(*index).or_insert_with(|| BatchBuilder::new(Compression::None));
-            batch.push(self.time, Some(&row.key[..]), (row.count > 0).then_some(row.value.as_bytes()), &headers);
+            batch.push(self.time, Some(&row.key[..]), (row.count > 0).then_some(&row.value[..]), &headers);
         }
 
         let command = |(index, batch): (PartitionIndex, BatchBuilder)| {
@@ -230,7 +252,7 @@ pub(super) fn unreadable(cause: impl Display) -> RunError {
     RunError::Blocked(format!("its changelog topic can't be read: {cause}"))
 }
 
-fn not_proposed(error: ProposeError) -> RunError {
+fn not_proposed(error: impl Display) -> RunError {
     RunError::Blocked(format!("its changelog topic can't be written: {error}"))
 }
 

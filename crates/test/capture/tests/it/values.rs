@@ -66,7 +66,33 @@ const REJECTED: &str = "SELECT rejected_rows FROM daybook.source_tables";
 #[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
 async fn extreme_values_arrive_copied_and_changed_and_in_arrays() {
-    let types: Vec<Vec<&str>> = VALUES.lines().map(|line| line.split(" | ").collect()).collect();
+    check_extreme_values(VALUES, "json").await;
+}
+
+#[requires(postgres)]
+#[tokio::test(flavor = "multi_thread")]
+async fn registered_formats_keep_extreme_and_unchanged_values_and_follow_columns() {
+    for format in ["avro", "protobuf", "json_schema"] {
+        let pair = check_extreme_values(&VALUES.replace(" | __debezium_unavailable_value", ""), format).await;
+        rows(&pair.here, "CREATE TABLE changes FROM TOPIC changes ENVELOPE UPSERT").await;
+        pair.expect("SELECT count(*), min(id) FROM changes", &["7|11"]).await;
+
+        rows(&pair.here, "DROP MATERIALIZED VIEW v").await;
+        pair.change(
+            r#"ALTER TABLE t DROP v0, ADD "a b" text, ADD b bytea, ADD c text[];
+               ALTER TABLE t ALTER "a b" SET STORAGE EXTERNAL, ALTER b SET STORAGE EXTERNAL, ALTER c SET STORAGE EXTERNAL;
+               UPDATE t SET "a b" = x, b = x::bytea, c = ARRAY[x] FROM repeat('x', 9000) x"#,
+        )
+        .await;
+        for change in ["SELECT", "UPDATE t SET v1 = 5"] {
+            pair.change(change).await;
+            pair.agree(r#"SELECT id, v1, "a b", b, c FROM t"#).await;
+        }
+    }
+}
+
+async fn check_extreme_values(values: &str, format: &str) -> Pair {
+    let types: Vec<Vec<&str>> = values.lines().map(|line| line.split(" | ").collect()).collect();
     let columns = types.iter().enumerate().map(|(at, line)| format!("v{at} {0}, a{at} {0}[]", line[0]));
     let row = |id: usize| {
         let values = types.iter().map(|line| match line.get(id) {
@@ -81,9 +107,13 @@ async fn extreme_values_arrive_copied_and_changed_and_in_arrays() {
         columns.collect::<Vec<_>>().join(", "),
         (1..=7).map(row).collect::<Vec<_>>().join(", ")
     );
-    let pair = Pair::start(&setup, "").await;
+    let pair = Pair::start(&setup, &format!(", format = '{format}'")).await;
     rows(&pair.here, "CREATE TABLE t FROM SOURCE shop TABLE t").await;
-    rows(&pair.here, "CREATE MATERIALIZED VIEW v WITH (topic = 'changes') AS SELECT * FROM t").await;
+    rows(
+        &pair.here,
+        &format!("CREATE MATERIALIZED VIEW v WITH (topic = 'changes', format = '{format}') AS SELECT * FROM t"),
+    )
+    .await;
     for change in ["SELECT", "UPDATE t SET id = id + 10"] {
         pair.change(change).await;
         let expected = rows(&pair.there, "SELECT * FROM t ORDER BY id").await.join("|");
@@ -100,6 +130,7 @@ async fn extreme_values_arrive_copied_and_changed_and_in_arrays() {
         .filter(|(_, line)| ["time", "date", "interval"].iter().any(|name| line[0].starts_with(name)));
     let texts: Vec<_> = times.map(|(at, _)| format!("v{at}::text, a{at}::text")).collect();
     pair.agree(&format!("SELECT {} FROM t", texts.join(", "))).await;
+    pair
 }
 
 #[requires(postgres)]
