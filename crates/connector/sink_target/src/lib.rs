@@ -41,7 +41,7 @@ pub struct TargetKind {
     pub names: &'static [&'static str],
     /// The options besides `secret_options` and [`TLS_OPTIONS`].
     pub options: &'static [&'static str],
-    /// The options whose values are never shown.
+    /// The options that hold secrets. They are hidden by a word in their names (`crates/sql/options/src/hide.rs`).
     pub secret_options: &'static [&'static str],
     /// Connects, checks the rights and the types, and creates a missing table or column. `CREATE SINK` also calls this, so
     /// it must not change rows or disturb a running writer.
