@@ -199,7 +199,7 @@ fn from_environment(options: &BucketOptions) -> AmazonS3Builder {
 }
 
 /// After its message, an S3 error can repeat the signed request with the session token, so that part is omitted.
-fn describe(error: &(dyn Error + 'static)) -> String {
+pub fn describe(error: &(dyn Error + 'static)) -> String {
     let text = iter::successors(Some(error), |&error| error.source()).last().unwrap_or(error).to_string();
     let element = |name: &str| Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0.to_owned());
     element("Code").map(|code| format!("{code}: {}", element("Message").unwrap_or_default())).unwrap_or(text)

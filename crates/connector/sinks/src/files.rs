@@ -1,0 +1,159 @@
+//! `INTO FILES`: Parquet or JSON Lines, in a local directory or in S3. See docs/sinks/files.md.
+//!
+//! Files never change, so upserts are written as a log of changes. [`commits`] makes each row appear exactly once.
+
+mod commits;
+#[cfg(test)]
+mod tests;
+
+use std::io::{BufWriter, Write};
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, AsArray, Int64Array, LargeStringBuilder, RecordBatch, StringArray, new_null_array};
+use arrow::datatypes::{DataType, Field, SchemaBuilder, SchemaRef};
+use daybook_sink_target::{
+    Epoch, RefusedRow, SinkBatch, SinkMode, SinkPosition, TargetError, TargetKind, TargetSpec, WriteVersion,
+};
+use daybook_value::{JsonRows, JsonStyle, Zone};
+
+use self::commits::Commits;
+use crate::lake::blocking::{self, BlockingTarget, Requests};
+use crate::lake::columns::{self, Refusals};
+use crate::lake::parquet_file::ParquetWriter;
+use crate::lake::partitioning::{self, Partition, Partitioning};
+use crate::lake::spool::Spool;
+use crate::lake::storage::Storage;
+use crate::lake::{Result, scratch_failed, temporary_file};
+use crate::ownership::check_owner;
+
+pub(crate) const KIND: TargetKind = TargetKind {
+    names: &["files"],
+    options: &["path", "format", "partition_by", "commit_interval", "endpoint", "region", "access_key_id", "overwrite"],
+    secret_options: &["secret_access_key", "session_token"],
+    connect: blocking::connect::<Files>,
+};
+
+const CHANGE_COLUMNS: [(&str, DataType); 2] = [("_daybook_op", DataType::Utf8), ("_daybook_version", DataType::Int64)];
+
+struct Files {
+    spec: TargetSpec,
+    /// For upserts, with [`CHANGE_COLUMNS`].
+    schema: SchemaRef,
+    is_json: bool,
+    partitioning: Option<Partitioning>,
+    spool: Spool,
+    commits: Commits,
+}
+
+impl BlockingTarget for Files {
+    fn connect(spec: TargetSpec, requests: Requests) -> Result<Self> {
+        let mut schema = SchemaBuilder::from(spec.schema.fields());
+        for (name, data_type) in CHANGE_COLUMNS.into_iter().filter(|_| spec.mode == SinkMode::Upsert) {
+            if spec.schema.column_with_name(name).is_some() {
+                return Err(TargetError::Invalid(format!("the column name {name} is reserved; rename the column")));
+            }
+            schema.push(Field::new(name, data_type, true));
+        }
+
+        let path = spec.options.required("path")?.trim_end_matches('/');
+        let commits = Commits::open(Storage::connect(path, &spec, &spec.options, &requests)?, path)?;
+        requests.wait(check_owner(&spec, path, commits.owner()?.as_deref(), async { Ok(false) }))??;
+
+        Ok(Self {
+            schema: Arc::new(schema.finish()),
+            is_json: spec.options.choice("format", &["parquet", "json"])? == "json",
+            partitioning: Partitioning::of_option(&spec)?,
+            spool: Spool::new(&spec.scratch_directory)?,
+            commits,
+            spec,
+        })
+    }
+
+    fn claim(&mut self, epoch: Epoch) -> Result<Option<SinkPosition>> {
+        self.commits.claim(&self.spec.name, epoch)
+    }
+
+    fn begin_load(&mut self, version: WriteVersion) -> Result<()> {
+        let nulls = self.spec.schema.fields().iter().map(|field| new_null_array(field.data_type(), 1));
+        let reset = self.changes(nulls.collect(), vec!["reset"], version)?;
+        self.push(&reset).map(drop)
+    }
+
+    fn write(&mut self, batch: &SinkBatch) -> Result<Vec<RefusedRow>> {
+        let mut rows = columns::without_deleted_values(batch, &self.spec.key)?;
+        if self.spec.mode == SinkMode::Upsert {
+            let operations = batch.deletes.iter().map(|&is_delete| if is_delete { "delete" } else { "upsert" });
+            rows = self.changes(rows.columns().to_vec(), operations.collect(), batch.version)?;
+        }
+
+        Ok(columns::refused_rows(batch, self.push(&rows)?))
+    }
+
+    fn commit(&mut self, position: &SinkPosition) -> Result<()> {
+        self.store_files()?;
+        self.commits.commit(position)
+    }
+}
+
+impl Files {
+    fn changes(&self, mut columns: Vec<ArrayRef>, operations: Vec<&str>, version: WriteVersion) -> Result<RecordBatch> {
+        let versions = Int64Array::from_value(version.0 as i64, operations.len());
+        columns.extend([Arc::new(StringArray::from(operations)) as ArrayRef, Arc::new(versions)]);
+        RecordBatch::try_new(Arc::clone(&self.schema), columns).map_err(TargetError::invalid)
+    }
+
+    fn push(&mut self, rows: &RecordBatch) -> Result<Refusals> {
+        let (converted, refusals) = if self.is_json { json_lines(rows)? } else { columns::convert(rows)? };
+        let partitions = partitioning::split(self.partitioning.as_ref(), rows, |row| !refusals.contains_key(&row))?;
+        for (partition, indexes) in partitions {
+            self.spool.push(partition, &columns::select(&converted, &indexes)?)?;
+        }
+
+        if self.spool.is_full() {
+            self.store_files()?;
+        }
+        Ok(refusals)
+    }
+
+    fn store_files(&mut self) -> Result<()> {
+        for partition in self.spool.partitions() {
+            let directory = self.partitioning.as_ref().map(|by| by.directory(partition));
+            let url = self.commits.add_file(directory, if self.is_json { "jsonl" } else { "parquet" });
+            if self.is_json { self.store_json(partition, &url) } else { self.store_parquet(partition, &url) }?;
+        }
+        self.spool.clear()
+    }
+
+    fn store_parquet(&self, partition: Partition, url: &str) -> Result<()> {
+        let mut writer = ParquetWriter::new(&columns::stored_schema(&self.schema)?, &self.spec.scratch_directory)?;
+        self.spool.batches(partition).try_for_each(|rows| writer.write(&rows?))?;
+        writer.store(&self.commits.storage, url).map(drop)
+    }
+
+    fn store_json(&self, partition: Partition, url: &str) -> Result<()> {
+        let mut file = BufWriter::new(temporary_file(&self.spec.scratch_directory)?);
+        for lines in self.spool.batches(partition) {
+            for line in lines?.column(0).as_string::<i64>().iter().flatten() {
+                writeln!(file, "{line}").map_err(scratch_failed)?;
+            }
+        }
+
+        self.commits.storage.put(url, file.into_inner().map_err(scratch_failed)?).map(drop)
+    }
+}
+
+/// One column with the text of each row.
+fn json_lines(rows: &RecordBatch) -> Result<(RecordBatch, Refusals)> {
+    let objects = JsonRows::new(rows, &Vec::from_iter(0..rows.num_columns()), JsonStyle::Postgres(Zone::named("UTC")));
+    let objects = objects.map_err(TargetError::invalid)?;
+
+    let (mut lines, mut refusals) = (LargeStringBuilder::new(), Refusals::new());
+    for row in 0..rows.num_rows() {
+        let object = objects.object(row).map_err(|error| refusals.insert(row, error.to_string()));
+        // A value of the type json can have line breaks between its tokens.
+        lines.append_option(object.ok().map(|text| text.replace(['\n', '\r'], " ")));
+    }
+
+    let lines = RecordBatch::try_from_iter([("line", Arc::new(lines.finish()) as ArrayRef)]);
+    Ok((lines.map_err(TargetError::invalid)?, refusals))
+}

@@ -1,0 +1,38 @@
+//! What the targets that write files have in common: storage, column types, partitions and Parquet.
+//!
+//! All of this code blocks. [`blocking`] runs it outside the threads of the asynchronous runtime.
+
+pub(crate) mod blocking;
+pub(crate) mod columns;
+pub(crate) mod parquet_file;
+pub(crate) mod partitioning;
+pub(crate) mod s3;
+pub(crate) mod spool;
+pub(crate) mod storage;
+#[cfg(test)]
+mod tests;
+
+use std::fmt::Display;
+use std::fs::File;
+use std::path::Path;
+use std::time::Duration;
+
+use daybook_sink_target::TargetError;
+
+pub(crate) type Result<T> = std::result::Result<T, TargetError>;
+
+/// Each commit creates files, and many small files make readers slow.
+pub(crate) const COMMIT_INTERVAL_DEFAULT: Duration = Duration::from_secs(60);
+
+/// A file without a name, which the operating system removes even after a crash.
+pub(crate) fn temporary_file(directory: &Path) -> Result<File> {
+    std::fs::create_dir_all(directory).and_then(|()| tempfile::tempfile_in(directory)).map_err(scratch_failed)
+}
+
+pub(crate) fn scratch_failed(cause: impl Display) -> TargetError {
+    TargetError::Unavailable(format!("cannot use a temporary file: {cause}; check the disk of the data directory"))
+}
+
+pub(crate) fn unreadable(url: &str, cause: impl Display) -> TargetError {
+    TargetError::Invalid(format!("cannot read {url}: {cause}; restore the file, or give the sink a new target"))
+}

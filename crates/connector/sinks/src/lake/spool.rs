@@ -1,0 +1,64 @@
+//! Collects the rows of the next files in one temporary file.
+//!
+//! The files are then encoded one at a time, so their number affects neither the memory nor the open descriptors.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{Seek, SeekFrom};
+use std::path::Path;
+
+use arrow::array::RecordBatch;
+use arrow::ipc::reader::StreamReader;
+use arrow::ipc::writer::StreamWriter;
+
+use super::partitioning::Partition;
+use super::{Result, scratch_failed, temporary_file};
+
+/// Before compression. This also limits the size of a file.
+const SPOOL_BYTES_MAX: u64 = 512 << 20;
+
+pub(crate) struct Spool {
+    file: File,
+    bytes: u64,
+    /// Where the batches of each partition start.
+    starts: BTreeMap<Partition, Vec<u64>>,
+}
+
+impl Spool {
+    pub(crate) fn new(directory: &Path) -> Result<Self> {
+        Ok(Self { file: temporary_file(directory)?, bytes: 0, starts: BTreeMap::new() })
+    }
+
+    pub(crate) fn push(&mut self, partition: Partition, rows: &RecordBatch) -> Result<()> {
+        let start = self.file.seek(SeekFrom::End(0)).map_err(scratch_failed)?;
+        self.starts.entry(partition).or_default().push(start);
+
+        let mut writer = StreamWriter::try_new_buffered(&self.file, rows.schema_ref()).map_err(scratch_failed)?;
+        writer.write(rows).and_then(|()| writer.flush()).map_err(scratch_failed)?;
+        self.bytes = (&self.file).stream_position().map_err(scratch_failed)?;
+        Ok(())
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.bytes >= SPOOL_BYTES_MAX
+    }
+
+    pub(crate) fn partitions(&self) -> impl Iterator<Item = Partition> {
+        self.starts.keys().copied()
+    }
+
+    /// In the order in which they were pushed.
+    pub(crate) fn batches(&self, partition: Partition) -> impl Iterator<Item = Result<RecordBatch>> {
+        self.starts.get(&partition).into_iter().flatten().map(|&start| {
+            (&self.file).seek(SeekFrom::Start(start)).map_err(scratch_failed)?;
+            let mut reader = StreamReader::try_new_buffered(&self.file, None).map_err(scratch_failed)?;
+            reader.next().ok_or_else(|| scratch_failed("it is truncated"))?.map_err(scratch_failed)
+        })
+    }
+
+    pub(crate) fn clear(&mut self) -> Result<()> {
+        self.starts.clear();
+        self.bytes = 0;
+        self.file.set_len(0).map_err(scratch_failed)
+    }
+}

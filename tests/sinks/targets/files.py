@@ -1,0 +1,137 @@
+"""Parquet and JSON files in a directory and in SeaweedFS. The reader lists the files and ignores the sink's manifests."""
+
+import json
+import os
+import random
+
+import pyarrow.fs
+import pyarrow.parquet
+from members import wait_until
+from target import ROOT, Secret, Target, conda, free_port
+
+ACCESS_KEY, SECRET_KEY = "writer", "secret-of-the-test-bucket"
+
+
+class Parquet(Target):
+    name, kind, format, suffix = "parquet", "FILES", "parquet", ".parquet"
+    parks = ("infinite_time",)
+
+    def settings(self):
+        return {"sinks.directory": self.directory.parent}
+
+    def start(self):
+        (self.directory / "files").mkdir(exist_ok=True)
+        self.link("files")
+
+    def kill(self):
+        """Makes the directory unavailable."""
+        self.link("missing")
+
+    def link(self, name):
+        (self.directory / "next").symlink_to(name)
+        (self.directory / "next").replace(self.directory / "link")
+
+    def options(self, table):
+        return {"path": f"{self.name}/link/{table}", "format": self.format, "commit_interval": "200 ms"}
+
+    def location(self):
+        return pyarrow.fs.LocalFileSystem(), self.directory / "files"
+
+    def files(self, table):
+        """The rows of each file, by its path."""
+        system, root = self.location()
+        paths = [file.path for file in system.get_file_info(pyarrow.fs.FileSelector(f"{root}/{table}", recursive=True))]
+        return {path: self.decode(system.open_input_file(path)) for path in paths if path.endswith(self.suffix)}
+
+    def decode(self, file):
+        return pyarrow.parquet.ParquetFile(file).read().to_pylist()
+
+    def rows(self, table, key):
+        rows = [row for rows in self.files(table).values() for row in rows]
+        if not key:
+            return rows
+
+        start = max((row["_daybook_version"] for row in rows if row["_daybook_op"] == "reset"), default=0)
+        changes = [row for row in rows if row["_daybook_version"] >= start and row["_daybook_op"] != "reset"]
+        last = {tuple(row[column] for column in key): row for row in sorted(changes, key=lambda row: row["_daybook_version"])}
+        return [row for row in last.values() if row["_daybook_op"] == "upsert"]
+
+    def check_partitions(self, test):
+        table = test.table(["id", "moment"], upserts=False)
+        for id, moment in enumerate(["2026-01-31T23:30:00-02:00", "2026-01-31T12:00:00Z", None]):
+            table.put(id, moment=moment)
+        test.refused("timestamp column", self, table, partition_by="day(id)")
+        sink = test.sink(self, table, partition_by="day(moment)")
+        sink.compare()
+
+        found = {path.split("/")[-2]: [row["id"] for row in rows] for path, rows in self.files(sink.name).items()}
+        assert found == {"moment_day=2026-02-01": [0], "moment_day=2026-01-31": [1], "moment_day=__HIVE_DEFAULT_PARTITION__": [2]}, found
+        test.refused("belongs to", self, table, name="second", **self.options(sink.name))
+
+
+class Json(Parquet):
+    name, format, suffix, parks = "json", "json", ".jsonl", ()
+
+    def decode(self, file):
+        return [json.loads(line, parse_float=str) for line in file.read().splitlines()]
+
+
+class SeaweedFs(Target):
+    """An S3 server with the bucket `lake`. Sinks use its TLS port."""
+
+    def __init__(self, *arguments):
+        super().__init__(*arguments)
+        self.ports = {f"{part}.port{protocol}": free_port() for part in ("s3", "filer", "volume", "master") for protocol in ("", ".grpc")}
+        self.plain_endpoint = f"http://127.0.0.1:{self.ports['s3.port']}"
+        self.system = pyarrow.fs.S3FileSystem(access_key=ACCESS_KEY, secret_key=SECRET_KEY, region="us-east-1", endpoint_override=self.plain_endpoint, request_timeout=60)
+
+    @classmethod
+    def install(cls):
+        of_ci = ROOT / "target/tools/bin/weed"
+        return of_ci if of_ci.exists() else conda("seaweedfs=4.18") / "bin/weed"
+
+    def start(self):
+        flags = self.ports | {"dir": ".", "ip": "127.0.0.1", "ip.bind": "127.0.0.1", "master.peers": "none", "master.telemetry": "false",
+                              "volume.max": 100, "volume.minFreeSpace": 0, "s3.port.iceberg": 0, "s3.port.https": self.port,
+                              "s3.cert.file": self.certificates / "server.pem", "s3.key.file": self.certificates / "server.key"}
+        environment = {"PATH": os.environ["PATH"], "AWS_ACCESS_KEY_ID": ACCESS_KEY, "AWS_SECRET_ACCESS_KEY": SECRET_KEY, "WEED_MASTER_VOLUME_GROWTH_COPY_1": "1"}
+        self.spawn(self.install(), "-logtostderr", "server", "-s3", *(f"-{name}={value}" for name, value in flags.items()), env=environment)
+        wait_until("SeaweedFS stores an object", self.stores, 300)
+
+    def stores(self):
+        try:
+            with self.system.open_output_stream("lake/ready") as file:
+                file.write(b"yes")
+        except OSError:
+            return False
+        return True
+
+
+class ParquetInS3(SeaweedFs, Parquet):
+    # SeaweedFS delays writes for 15 seconds after each start.
+    name, long_only, kills_max = "parquet-s3", True, 3
+    kill = Target.kill
+
+    def options(self, table):
+        return super().options(table) | {"path": f"s3://lake/{table}", "endpoint": f"https://127.0.0.1:{self.port}", "tls_ca_file": "ca.pem",
+                                         "access_key_id": ACCESS_KEY, "secret_access_key": Secret(SECRET_KEY)}
+
+    def location(self):
+        return self.system, "lake"
+
+    def check_sign_in(self, test):
+        table = test.table()
+        test.refused("signature", self, table, secret_access_key=Secret("wrong"))
+        test.refused("certificate", self, table, tls_ca_file="other-ca.pem")
+
+    def check_large_file(self, test):
+        """The file is uploaded in several parts."""
+        table = test.table()
+        for id in range(25):
+            table.put(id, note=random.randbytes(400_000).hex())
+        test.daybook.flush()
+        test.daybook.sql(f"SELECT count(*) FROM {table.view}")
+
+        sink = test.sink(self, table)
+        sink.compare()
+        assert max(file.size for file in self.system.get_file_info(list(self.files(sink.name)))) > 8 << 20
