@@ -1,0 +1,210 @@
+//! `INTO ICEBERG`: a table of format version 2 in a REST catalog. See docs/sinks/iceberg.md and decision 99.
+//!
+//! One commit of the catalog adds the files and stores the position. An update adds the new row and deletes the old one by
+//! its position, which [`key_index`] finds.
+
+mod catalog;
+mod data_file;
+mod definition;
+mod deletes;
+mod expire;
+mod key_index;
+mod live_files;
+mod manifest;
+mod merge;
+mod metadata;
+mod schema;
+mod snapshot;
+mod table;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::time::Duration;
+
+use daybook_sink_target::{
+    Epoch, RefusedRow, SinkBatch, SinkMode, SinkPosition, TargetError, TargetKind, TargetSpec, WriteVersion,
+};
+
+use self::data_file::{DataFile, FileId};
+use self::deletes::Positions;
+use self::key_index::{KeyIndex, Location};
+use self::snapshot::Change;
+use self::table::Table;
+use crate::lake::blocking::{self, BlockingTarget, Requests};
+use crate::lake::parquet_file::ParquetWriter;
+use crate::lake::partitioning::{self, Partition, Partitioning};
+use crate::lake::spool::Spool;
+use crate::lake::{Result, columns};
+
+pub(crate) const KIND: TargetKind = TargetKind {
+    names: &["iceberg"],
+    options: &[
+        "catalog",
+        "warehouse",
+        "table",
+        "location",
+        "partition_by",
+        "commit_interval",
+        "snapshot_retention",
+        "client_id",
+        "oauth_url",
+        "scope",
+        "endpoint",
+        "region",
+        "access_key_id",
+        "overwrite",
+    ],
+    secret_options: &["token", "client_secret", "secret_access_key", "session_token"],
+    connect: blocking::connect::<Iceberg>,
+};
+
+/// The catalog writes the list of all snapshots again in each commit.
+const SNAPSHOT_RETENTION_DEFAULT: Duration = Duration::from_secs(24 * 3600);
+
+struct Iceberg {
+    table: Table,
+    partitioning: Option<Partitioning>,
+    snapshot_retention: Duration,
+    /// For upserts, from the first write.
+    index: Option<KeyIndex>,
+    spool: Spool,
+    pending: Pending,
+}
+
+/// What the next commit contains.
+#[derive(Default)]
+struct Pending {
+    is_load: bool,
+    /// The URL and the number of rows of each file in the spool.
+    spooled: BTreeMap<Partition, (String, u64)>,
+    stored: Vec<DataFile>,
+    /// Of the spooled and the stored files.
+    ids: HashSet<FileId>,
+    deletes: HashMap<FileId, Positions>,
+}
+
+impl BlockingTarget for Iceberg {
+    fn connect(spec: TargetSpec, requests: Requests) -> Result<Self> {
+        let snapshot_retention = spec.options.duration("snapshot_retention")?.unwrap_or(SNAPSHOT_RETENTION_DEFAULT);
+        let spool = Spool::new(&spec.scratch_directory)?;
+        let table = Table::open(spec, requests)?;
+
+        let partitioning = table.metadata.partitioning()?;
+        Ok(Self { table, partitioning, snapshot_retention, index: None, spool, pending: Pending::default() })
+    }
+
+    fn claim(&mut self, epoch: Epoch) -> Result<Option<SinkPosition>> {
+        self.table.claim(epoch)?;
+        // A sink that fails repeatedly adds a snapshot with each claim.
+        expire::expire_snapshots(&mut self.table, self.snapshot_retention)?;
+        Ok(self.table.state.position.clone())
+    }
+
+    fn begin_load(&mut self, version: WriteVersion) -> Result<()> {
+        self.spool.clear()?;
+        self.pending = Pending { is_load: true, ..Pending::default() };
+        self.table.state.load = version;
+        self.index = None;
+        Ok(())
+    }
+
+    fn write(&mut self, batch: &SinkBatch) -> Result<Vec<RefusedRow>> {
+        self.open_index()?;
+        let (rows, mut refusals) = columns::convert(&columns::without_deleted_values(batch, &self.table.spec.key)?)?;
+        schema::refuse_nulls(&rows, &self.table.schema, &batch.deletes, &mut refusals);
+
+        let is_added = |row: usize| !batch.deletes[row] && !refusals.contains_key(&row);
+        let mut locations = vec![None; rows.num_rows()];
+        for (partition, indexes) in partitioning::split(self.partitioning.as_ref(), &rows, is_added)? {
+            let (url, count) = self.pending.spooled.entry(partition).or_insert_with(|| (self.table.new_data_url(), 0));
+            let file = FileId::of(url);
+            for (&row, position) in indexes.iter().zip(*count..) {
+                locations[row] = Some(Location { file, position });
+            }
+
+            *count += indexes.len() as u64;
+            self.pending.ids.insert(file);
+            self.spool.push(partition, &columns::select(&rows, &indexes)?)?;
+        }
+
+        if let Some(index) = &self.index {
+            let changes = locations.into_iter().enumerate().filter(|(row, _)| !refusals.contains_key(row));
+            for old in index.replace(&rows, changes, &self.pending.ids)? {
+                self.pending.deletes.entry(old.file).or_default().insert(old.position);
+            }
+        }
+
+        if self.spool.is_full() {
+            self.store_files()?;
+        }
+        Ok(columns::refused_rows(batch, refusals))
+    }
+
+    fn commit(&mut self, position: &SinkPosition) -> Result<()> {
+        self.store_files()?;
+        self.table.state.position = Some(position.clone());
+        let Pending { is_load, stored, ids, deletes, .. } = std::mem::take(&mut self.pending);
+
+        let removed = if is_load { self.table.files.all().map(DataFile::id).collect() } else { HashSet::new() };
+        let mut change = Change { added: stored, removed, keeps_rows: false };
+        deletes::write_files(&mut self.table, deletes, &mut change)?;
+        if change.added.is_empty() && change.removed.is_empty() {
+            return self.table.commit_state();
+        }
+
+        self.table.commit(change)?;
+        if let Some(index) = &mut self.index {
+            index.follow(&self.table, &ids)?;
+        }
+
+        merge::merge_files(&mut self.table, self.index.as_mut())?;
+        expire::expire_snapshots(&mut self.table, self.snapshot_retention)
+    }
+
+    fn check_idle(&mut self) -> Result<()> {
+        self.refresh()?;
+        expire::expire_snapshots(&mut self.table, self.snapshot_retention)
+    }
+}
+
+impl Iceberg {
+    fn open_index(&mut self) -> Result<()> {
+        if self.index.is_some() || self.table.spec.mode == SinkMode::Append {
+            return Ok(());
+        }
+
+        self.index = Some(KeyIndex::open(&self.table)?);
+        self.refresh()
+    }
+
+    /// Follows the commits of other programs, and renews the credentials that the catalog has issued.
+    fn refresh(&mut self) -> Result<()> {
+        self.table.refresh()?;
+        if self.pending.is_load {
+            return Ok(());
+        }
+
+        let exists = |file| self.pending.ids.contains(file) || self.table.files.data.contains_key(file);
+        if !self.pending.deletes.keys().all(exists) {
+            return Err(TargetError::unavailable(
+                "another program has rewritten files of the table during this commit",
+            ));
+        }
+        self.index.as_mut().map_or(Ok(()), |index| index.follow(&self.table, &HashSet::new()))
+    }
+
+    fn store_files(&mut self) -> Result<()> {
+        self.refresh()?;
+
+        let table = &self.table;
+        for (partition, (url, _)) in std::mem::take(&mut self.pending.spooled) {
+            let mut writer = ParquetWriter::new(&table.schema, &table.spec.scratch_directory)?;
+            for rows in self.spool.batches(partition) {
+                writer.write(&schema::by_name(&rows?, &table.schema)?)?;
+            }
+            self.pending.stored.push(DataFile::store(writer, table, url, (table.metadata.default_spec_id, partition))?);
+        }
+        self.spool.clear()
+    }
+}

@@ -1,0 +1,129 @@
+//! The parts of a table's metadata that the sink reads ("Table Metadata" in the Iceberg specification).
+
+use std::collections::{BTreeMap, HashMap};
+
+use daybook_sink_target::TargetError;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::schema::TableSchema;
+use crate::lake::Result;
+use crate::lake::partitioning::{Partitioning, Period};
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+pub(super) struct Metadata {
+    pub format_version: u8,
+    pub table_uuid: String,
+    location: String,
+    pub last_sequence_number: i64,
+    pub last_updated_ms: i64,
+    pub last_column_id: i32,
+    pub last_partition_id: i32,
+    pub current_schema_id: i32,
+    pub schemas: Vec<TableSchema>,
+    pub default_spec_id: i32,
+    pub partition_specs: Vec<PartitionSpec>,
+    pub properties: BTreeMap<String, String>,
+    current_snapshot_id: Option<i64>,
+    pub snapshots: Vec<Snapshot>,
+    /// Branches and tags.
+    pub refs: BTreeMap<String, Value>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) struct PartitionSpec {
+    pub spec_id: i32,
+    pub fields: Vec<PartitionField>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) struct PartitionField {
+    pub name: String,
+    pub transform: String,
+    pub source_id: i32,
+    pub field_id: i32,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+pub(super) struct Snapshot {
+    pub snapshot_id: i64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub parent_snapshot_id: Option<i64>,
+    pub sequence_number: i64,
+    pub timestamp_ms: i64,
+    pub manifest_list: String,
+    pub summary: BTreeMap<String, String>,
+    pub schema_id: Option<i32>,
+}
+
+impl Metadata {
+    pub(super) fn directory(&self) -> &str {
+        self.location.trim_end_matches('/')
+    }
+
+    /// Whether a file is in the table's directory. Others were imported, and may also belong to another table.
+    pub(super) fn owns(&self, url: &str) -> bool {
+        url.strip_prefix(self.directory()).is_some_and(|rest| rest.starts_with('/'))
+    }
+
+    pub(super) fn current_id(&self) -> Option<i64> {
+        self.current_snapshot_id.filter(|&id| id != -1)
+    }
+
+    pub(super) fn snapshot(&self, id: i64) -> Option<&Snapshot> {
+        self.snapshots.iter().find(|snapshot| snapshot.snapshot_id == id)
+    }
+
+    pub(super) fn current(&self) -> Result<Option<&Snapshot>> {
+        self.current_id().map(|id| self.snapshot(id).ok_or_else(|| incomplete("current snapshot"))).transpose()
+    }
+
+    /// The current snapshot and its ancestors, newest first.
+    pub(super) fn history(&self) -> impl Iterator<Item = &Snapshot> {
+        let mut by_id: HashMap<_, _> =
+            self.snapshots.iter().map(|snapshot| (Some(snapshot.snapshot_id), snapshot)).collect();
+        std::iter::successors(by_id.remove(&self.current_id()), move |child| by_id.remove(&child.parent_snapshot_id))
+    }
+
+    pub(super) fn is_referenced(&self, snapshot: &Snapshot) -> bool {
+        let id = snapshot.snapshot_id;
+        self.current_id() == Some(id) || self.refs.values().any(|reference| reference["snapshot-id"] == id)
+    }
+
+    pub(super) fn schema(&self) -> Result<&TableSchema> {
+        self.schemas
+            .iter()
+            .find(|schema| schema.schema_id == self.current_schema_id)
+            .ok_or_else(|| incomplete("schema"))
+    }
+
+    /// Fails unless the spec is empty or has one transform of a time.
+    pub(super) fn partition_field(&self, spec_id: i32) -> Result<Option<&PartitionField>> {
+        let spec = self.partition_specs.iter().find(|spec| spec.spec_id == spec_id);
+        match &spec.ok_or_else(|| incomplete("partition spec"))?.fields[..] {
+            [] => Ok(None),
+            [field] if Period::named(&field.transform).is_some() => Ok(Some(field)),
+            _ => Err(unsupported_partitioning()),
+        }
+    }
+
+    pub(super) fn partitioning(&self) -> Result<Option<Partitioning>> {
+        let Some(field) = self.partition_field(self.default_spec_id)? else { return Ok(None) };
+        let column = self.schema()?.fields.iter().find(|column| column.id == field.source_id);
+
+        let (period, column) = Period::named(&field.transform).zip(column).ok_or_else(unsupported_partitioning)?;
+        Ok(Some(Partitioning { period, column: column.name.clone() }))
+    }
+}
+
+fn incomplete(part: &str) -> TargetError {
+    TargetError::Invalid(format!("the table's metadata lacks its {part}; check the catalog"))
+}
+
+fn unsupported_partitioning() -> TargetError {
+    TargetError::invalid("a sink can partition only by the year, month, day or hour of one column; use another table")
+}

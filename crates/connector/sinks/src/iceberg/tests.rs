@@ -1,0 +1,94 @@
+//! The decisions that need no catalog. tests/sinks has the real catalog and the readers.
+
+use std::sync::Arc;
+
+use apache_avro::types::Value;
+use arrow::datatypes::{DataType, Field, Schema};
+use serde_json::json;
+
+use super::data_file::{Content, DataFile};
+use super::manifest::{self, Entry, Manifest, Status};
+use super::metadata::Metadata;
+use super::schema::TableSchema;
+use super::{expire, merge};
+
+fn file(day: i32, bytes: u64) -> DataFile {
+    let (url, partition) = (format!("s3://lake/{}", uuid::Uuid::new_v4()), (0, Some(day)));
+    DataFile { content: Content::Data, url, partition, rows: 9000, bytes, deletes_from: None, metrics: Value::Null }
+}
+
+/// Has the snapshots 1 to 5 from the times 10 to 50. Snapshot 2 has a tag.
+fn metadata() -> Metadata {
+    let snapshot = |id: i64| json!({"snapshot-id": id, "parent-snapshot-id": id - 1, "sequence-number": id, "timestamp-ms": id * 10});
+    let day = json!({"name": "at_day", "transform": "day", "source-id": 1, "field-id": 1000});
+    let metadata = json!({
+        "schemas": [TableSchema::empty()],
+        "partition-specs": [{"spec-id": 0, "fields": [day]}],
+        "snapshots": Vec::from_iter((1..=5).map(snapshot)),
+        "current-snapshot-id": 5,
+        "refs": {"audit": {"snapshot-id": 2}},
+    });
+    serde_json::from_value(metadata).unwrap()
+}
+
+#[test]
+fn manifests_round_trip_without_their_deleted_entries() {
+    let metadata = metadata();
+    let kept = Entry {
+        status: Status::Existing,
+        snapshot_id: 3,
+        sequence_number: 2,
+        file_sequence_number: 3,
+        file: file(-7, 1 << 40),
+    };
+    let entries = vec![Entry { status: Status::Deleted, ..kept.clone() }, kept.clone()];
+    let snapshot = &metadata.snapshots[4];
+    let (written, bytes) = Manifest::encode("m".to_owned(), (Content::Data, 0), entries, &metadata, snapshot).unwrap();
+
+    let listed = manifest::decode_list("l", &manifest::encode_list(snapshot, vec![written]).unwrap()).unwrap();
+    let mut read: Vec<_> = listed[0].decode(&bytes).unwrap().map(Result::unwrap).collect();
+    read[0].file.metrics = Value::Null;
+    assert_eq!(read, [kept]);
+}
+
+#[test]
+fn a_snapshot_is_kept_for_the_retention_after_it_was_last_current() {
+    let mut metadata = metadata();
+    let ids = |metadata: &Metadata, cutoff| {
+        Vec::from_iter(expire::expired(metadata, cutoff).iter().map(|old| old.snapshot_id))
+    };
+    assert!(ids(&metadata, 19).is_empty());
+    assert_eq!(ids(&metadata, 45), [1, 3]);
+    assert_eq!(ids(&metadata, 999), [1, 3, 4]);
+
+    metadata.properties.insert("gc.enabled".to_owned(), "false".to_owned());
+    assert!(ids(&metadata, 999).is_empty());
+}
+
+#[test]
+fn merges_take_similar_files_of_one_partition_up_to_a_limit() {
+    let sizes = |kinds: &[(usize, i32, u64, u64)]| {
+        let files =
+            kinds.iter().flat_map(|&(count, day, bytes, deleted)| vec![(Arc::new(file(day, bytes)), deleted); count]);
+        Vec::from_iter(merge::plan(files).iter().map(Vec::len))
+    };
+    assert!(sizes(&[(7, 1, 100, 0), (7, 2, 100, 0), (7, 1, 1 << 20, 0), (20, 1, 64 << 20, 2999)]).is_empty());
+    assert_eq!(sizes(&[(9, 1, 100, 0), (1, 1, 64 << 20, 3000)]), [9, 1]);
+    assert_eq!(sizes(&[(100, 1, 16 << 20, 0), (8, 2, 100, 0)]), [16]);
+}
+
+#[test]
+fn columns_are_added_and_widened_but_keep_their_ids() {
+    let columns = |name: &str, data_type| Schema::new(vec![Field::new(name, data_type, true)]);
+    let (mut schema, mut last_id) = (TableSchema::empty(), 0);
+    for (name, data_type) in
+        [("a", DataType::Int32), ("b", DataType::Utf8), ("a", DataType::Int64), ("a", DataType::Int32)]
+    {
+        schema = schema.evolved(&columns(name, data_type), &mut last_id).unwrap();
+    }
+
+    let column =
+        |id: i32, name: &str, data_type: &str| json!({"id": id, "name": name, "required": false, "type": data_type});
+    assert_eq!(json!(schema.fields), json!([column(1, "a", "long"), column(2, "b", "string")]));
+    assert!(schema.evolved(&columns("a", DataType::Float64), &mut last_id).is_err());
+}
