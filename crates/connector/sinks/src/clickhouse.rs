@@ -1,0 +1,183 @@
+//! `INTO CLICKHOUSE`: a `ReplacingMergeTree`, over HTTP. See docs/sinks/clickhouse.md and decision 100.
+//!
+//! Every row has a key and a version, so a repeated or late insert does not change what `FINAL` returns. The position is
+//! stored after the rows, and in the same way.
+
+mod client;
+mod row_binary;
+mod table;
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::{BufMut, BytesMut};
+use daybook_sink_target::{
+    Epoch, RefusedRow, SinkBatch, SinkMode, SinkPosition, Target, TargetError, TargetKind, TargetSpec, WriteVersion,
+};
+use daybook_value::Cells;
+
+use self::client::{Client, literal};
+use self::table::{DELETED, Table, VERSION};
+
+pub(crate) const KIND: TargetKind = TargetKind {
+    names: &["clickhouse"],
+    options: &["url", "database", "table", "user", "commit_interval", "overwrite"],
+    secret_options: &["password"],
+    connect: |spec| Box::pin(ClickHouse::connect(spec)),
+};
+
+/// Each insert creates a part, which ClickHouse must merge.
+const COMMIT_INTERVAL_DEFAULT: Duration = Duration::from_secs(1);
+const BUFFER_BYTES_MAX: usize = 8 << 20;
+
+struct ClickHouse {
+    spec: TargetSpec,
+    client: Client,
+    table: Table,
+    commit_interval: Duration,
+    epoch: Epoch,
+    /// Encoded rows that are not yet sent.
+    buffer: BytesMut,
+}
+
+#[async_trait]
+impl Target for ClickHouse {
+    async fn claim(&mut self, epoch: Epoch) -> Result<Option<SinkPosition>, TargetError> {
+        self.epoch = epoch;
+        let position = self.check_claim().await?;
+        self.store_position(WriteVersion::start_of(epoch), &position).await?;
+
+        (!position.is_empty()).then(|| SinkPosition::decode(&position)).transpose()
+    }
+
+    async fn write(&mut self, batch: &SinkBatch) -> Result<Vec<RefusedRow>, TargetError> {
+        let (cells, mut refused, mut starts) = (batch.cells()?, Vec::new(), Vec::new());
+        for row in 0..batch.rows.num_rows() {
+            let start = self.buffer.len();
+            match self.encode(batch, &cells, row) {
+                Ok(()) => starts.push((row, start)),
+                Err(reason) => {
+                    self.buffer.truncate(start);
+                    // A key that cannot be stored is not in the table, so its delete is complete.
+                    refused.extend((!batch.deletes[row]).then_some(RefusedRow { row, reason }));
+                }
+            }
+        }
+
+        if self.table.has_constraints {
+            refused.extend(self.flush_valid_rows(&starts).await?);
+            refused.sort_by_key(|refused| refused.row);
+        } else if self.buffer.len() >= BUFFER_BYTES_MAX {
+            self.flush().await?;
+        }
+        Ok(refused)
+    }
+
+    async fn commit(&mut self, position: &SinkPosition) -> Result<(), TargetError> {
+        self.flush().await?;
+        self.table.check_exists(&self.client).await?;
+        self.store_position(position.version, &position.encode()).await
+    }
+
+    async fn end_load(&mut self, version: WriteVersion) -> Result<(), TargetError> {
+        self.flush().await?;
+
+        // These deletes are older than the load, so they cannot hide its rows. Of equal versions, the last insert counts.
+        let (table, before) = (&self.table.name, version.0.saturating_sub(1));
+        let key: String = self.table.key.iter().map(|name| format!("{name}, ")).collect();
+        let statement = format!(
+            "INSERT INTO {table} ({key}{VERSION}, {DELETED}) SELECT {key}{before}, 1 FROM {table} FINAL WHERE {VERSION} <= {before}"
+        );
+        self.client.execute_long(statement).await
+    }
+
+    fn commit_interval(&self) -> Duration {
+        self.commit_interval
+    }
+}
+
+impl ClickHouse {
+    async fn connect(spec: TargetSpec) -> Result<Box<dyn Target>, TargetError> {
+        let commit_interval = spec.options.duration("commit_interval")?.unwrap_or(COMMIT_INTERVAL_DEFAULT);
+        let client = Client::new(&spec.options)?;
+        let table = Table::prepare(&client, &spec).await?;
+
+        // An insert without rows checks the right to insert.
+        client.insert(&table, &[]).await?;
+        Ok(Box::new(Self { spec, client, table, commit_interval, epoch: Epoch::default(), buffer: BytesMut::new() }))
+    }
+
+    fn encode(&mut self, batch: &SinkBatch, cells: &[Cells], row: usize) -> Result<(), String> {
+        let out = &mut self.buffer;
+        for (at, (encoding, cells)) in self.table.encodings.iter().zip(cells).enumerate() {
+            if batch.deletes[row] && !self.spec.key.contains(&at) {
+                encoding.write_default(out);
+            } else if let Err(cause) = encoding.write(out, cells, row) {
+                return Err(format!("column {}: {cause}", self.spec.schema.field(at).name()));
+            }
+        }
+
+        out.put_u64_le(batch.version.0);
+        out.put_u8(batch.deletes[row].into());
+        if self.spec.mode == SinkMode::Append {
+            let origin = batch.origins[row];
+            row_binary::write_uuid(out, self.spec.id);
+            out.put_u64_le(batch.generation);
+            out.put_i64_le(origin.partition.0.into());
+            out.put_i64_le(origin.offset.0);
+            out.put_u32_le(origin.ordinal);
+        }
+        Ok(())
+    }
+
+    async fn flush(&mut self) -> Result<(), TargetError> {
+        self.check_claim().await?;
+
+        let rows = std::mem::take(&mut self.buffer);
+        if rows.is_empty() {
+            return Ok(());
+        }
+        // The next connection finds the new constraint, and parks the row.
+        self.client
+            .insert(&self.table, &rows)
+            .await?
+            .map_or(Ok(()), |violation| Err(TargetError::Unavailable(violation)))
+    }
+
+    /// Halves each refused insert until it finds the rows that violate a constraint.
+    async fn flush_valid_rows(&mut self, starts: &[(usize, usize)]) -> Result<Vec<RefusedRow>, TargetError> {
+        let buffer = std::mem::take(&mut self.buffer);
+        let (mut waiting, mut refused) = (vec![(starts, buffer.len())], Vec::new());
+
+        while let Some((rows @ &[(row, start), ..], end)) = waiting.pop() {
+            self.check_claim().await?;
+            match self.client.insert(&self.table, &buffer[start..end]).await? {
+                None => {}
+                Some(reason) if rows.len() == 1 => refused.push(RefusedRow { row, reason }),
+                Some(_) => {
+                    let (first, second) = rows.split_at(rows.len() / 2);
+                    waiting.extend([(second, end), (first, second[0].1)]);
+                }
+            }
+        }
+        Ok(refused)
+    }
+
+    /// Returns the stored position, or an empty text.
+    async fn check_claim(&self) -> Result<String, TargetError> {
+        let Table { positions, target, uuid, .. } = &self.table;
+        let query =
+            format!("SELECT version, if(uuid = {uuid}, position, '') FROM {positions} FINAL WHERE target = {target}");
+        let (version, position): (WriteVersion, String) = self.client.select(query).await?.pop().unwrap_or_default();
+
+        if version.epoch() > self.epoch { Err(TargetError::Fenced(version.epoch())) } else { Ok(position) }
+    }
+
+    async fn store_position(&self, version: WriteVersion, position: &str) -> Result<(), TargetError> {
+        let Table { positions, target, uuid, .. } = &self.table;
+        let values = format!("{target}, {uuid}, {}, {}, {}", literal(&self.spec.name), version.0, literal(position));
+        self.client
+            .execute(format!("INSERT INTO {positions} (target, uuid, sink, version, position) VALUES ({values})"))
+            .await
+    }
+}
