@@ -44,6 +44,8 @@ class Test:
                 target.kill()
 
     def run_scenario(self, name, function, targets, members):
+        if not (self.options.long or self.options.only):
+            targets = [target for target in targets if name in (target.short_scenarios or [name])]
         if not targets or name not in (self.options.scenario or [name]):
             return
         self.scenario, self.targets, self.sinks, begin = name, targets, [], time.monotonic()

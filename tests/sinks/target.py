@@ -21,6 +21,8 @@ class Target:
     name = kind = None
     # Only the long form runs it, unless --only selects it.
     long_only = False
+    # If set, the same holds for all scenarios except these.
+    short_scenarios = None
     # The modes that it supports.
     upserts = appends = True
     # Whether `daybook sink verify` supports it. Then it also has `damage`, `erase` and `disown`.

@@ -144,6 +144,8 @@ class Valkey(Target):
 
 class ValkeyCluster(Valkey):
     name, format, size = "valkey-cluster", "hash", 2
+    # In a development build, it is expensive to claim all slots.
+    short_scenarios = ("fencing", "older_snapshot", "types", "verify")
 
     def start(self):
         is_new = not (self.directory / f"{self.port}.nodes").exists()
