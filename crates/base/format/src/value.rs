@@ -168,11 +168,12 @@ pub fn unscaled(text: &str, precision: usize, scale: i64) -> Option<String> {
 
 /// Parses a boolean in any spelling that PostgreSQL accepts.
 pub fn boolean(text: &str) -> Option<bool> {
-    match text.trim().to_ascii_lowercase().as_str() {
+    let of_lowercase = |text: &str| match text {
         "t" | "true" | "y" | "yes" | "on" | "1" => Some(true),
         "f" | "false" | "n" | "no" | "off" | "0" => Some(false),
         _ => None,
-    }
+    };
+    of_lowercase(text).or_else(|| of_lowercase(&text.trim().to_ascii_lowercase()))
 }
 
 /// Parses a date such as `2024-02-29` into days since 1970. Ignores a trailing time.

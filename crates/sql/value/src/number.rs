@@ -23,15 +23,17 @@ pub(crate) fn write_padded(out: &mut BytesMut, number: i64, width: usize) {
 }
 
 pub(crate) fn write_decimal(out: &mut BytesMut, unscaled: i128, scale: i8) {
-    let (Ok(size), Ok(places @ 1..=18)) = (i64::try_from(unscaled.unsigned_abs()), u32::try_from(scale)) else {
+    let (Ok(size), Ok(places @ 0..=18)) = (i64::try_from(unscaled.unsigned_abs()), u32::try_from(scale)) else {
         return Digits::new(itoa::Buffer::new().format(unscaled), scale).write_text(out);
     };
 
     let unit = 10_i64.pow(places);
     out.put_bytes(b'-', usize::from(unscaled < 0));
     write_padded(out, size / unit, 1);
-    out.put_u8(b'.');
-    write_padded(out, size % unit, places as usize);
+    if places > 0 {
+        out.put_u8(b'.');
+        write_padded(out, size % unit, places as usize);
+    }
 }
 
 pub(crate) fn write_float8(out: &mut BytesMut, value: f64) {

@@ -11,7 +11,7 @@ use crate::interval::write_interval;
 use crate::number::{Digits, write_decimal, write_float4, write_float8, write_padded};
 use crate::pg_type::is_record;
 use crate::row_json::write_json;
-use crate::{Cells, EncodeError, Zone};
+use crate::{Cells, EncodeError, Numeric, Zone};
 
 const HEX: &[u8; 16] = b"0123456789abcdef";
 
@@ -26,7 +26,7 @@ pub fn write_text(out: &mut BytesMut, cells: &Cells, row: usize, zone: Zone) -> 
         Cells::Float4(cells) => write_float4(out, cells.value(row)),
         Cells::Float8(cells) => write_float8(out, cells.value(row)),
         Cells::Numeric(cells) => write_decimal(out, cells.value(row), cells.scale()),
-        Cells::AnyNumeric(cells) => cells[row].iter().for_each(|number| print(out, number)),
+        Cells::AnyNumeric(cells) => cells[row].iter().for_each(|number| write_numeric(out, number)),
         Cells::LongNumeric(cells) => Digits::new(&cells.value(row).to_string(), cells.scale()).write_text(out),
         Cells::Text(cells) | Cells::Json(cells) | Cells::Jsonb(cells) | Cells::UuidText(cells) => {
             out.put_slice(cells.value(row).as_bytes());
@@ -92,6 +92,11 @@ fn put_hex(out: &mut BytesMut, byte: u8) {
     out.put_slice(&[HEX[usize::from(byte >> 4)], HEX[usize::from(byte & 15)]]);
 }
 
-fn print(out: &mut BytesMut, number: impl std::fmt::Display) {
+fn write_numeric(out: &mut BytesMut, number: &Numeric) {
+    if let Numeric::Finite(digits, scale @ 0..=18) = number
+        && let Ok(digits) = i64::try_from(digits)
+    {
+        return write_decimal(out, digits.into(), *scale as i8);
+    }
     write!(out, "{number}").expect("a buffer grows");
 }

@@ -5,7 +5,8 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use datafusion::arrow::array::{
-    Array, ArrayRef, BinaryArray, BooleanArray, LargeBinaryArray, ListArray, PrimitiveArray, StringArray, StringBuilder,
+    Array, ArrayRef, BinaryArray, BooleanArray, LargeBinaryBuilder, ListArray, PrimitiveArray, StringArray,
+    StringBuilder,
 };
 use datafusion::arrow::buffer::OffsetBuffer;
 use datafusion::arrow::datatypes::{
@@ -58,9 +59,7 @@ impl<'a> Input<'a> {
             DataType::Decimal256(precision, scale) => self.primitive::<Decimal256Type>(|text| {
                 number(text, |text| i256::from_string(&value::unscaled(text, (*precision).into(), (*scale).into())?))
             }),
-            DataType::LargeBinary => self.collect::<LargeBinaryArray, _>(|text| {
-                number(text, |text| text.parse::<Numeric>().ok()?.encode().ok())
-            }),
+            DataType::LargeBinary => self.numerics(),
             DataType::Binary => self.collect::<BinaryArray, _>(|text| bytea_of_text(text).ok_or(SYNTAX)),
             DataType::Date32 => self.primitive::<Date32Type>(date),
             DataType::Time64(_) => self.primitive::<Time64MicrosecondType>(|text| {
@@ -75,6 +74,15 @@ impl<'a> Input<'a> {
             DataType::List(item) => self.lists(item),
             _ => self.strings(),
         }
+    }
+
+    fn numerics(self) -> Result<ArrayRef, RowError> {
+        let (mut values, mut bytes) = (LargeBinaryBuilder::with_capacity(self.texts.len(), 0), Vec::new());
+        for (row, text) in self.texts.iter().enumerate() {
+            let encoded = text.map(|text| Numeric::encode_text_into(text, &mut bytes)).transpose();
+            values.append_option(encoded.map_err(|error| self.invalid(row, error.sqlstate()))?.map(|()| &bytes));
+        }
+        Ok(Arc::new(values.finish()))
     }
 
     fn strings(self) -> Result<ArrayRef, RowError> {

@@ -25,6 +25,8 @@ use crate::assign::{assign, assigned_text, type_name};
 use crate::error::{RowError, internal, unreadable};
 use crate::key_map::KeyHash;
 
+const RESERVED_BYTES_MAX: usize = 1024 * 1024;
+
 /// A table whose rows can be turned into records.
 #[derive(Debug)]
 pub struct Table {
@@ -34,7 +36,7 @@ pub struct Table {
     /// The columns in the key of a record.
     pub key: Vec<usize>,
     is_key_object: bool,
-    /// `"name":` for each column.
+    /// `,"name":` for each column.
     labels: Vec<String>,
 }
 
@@ -67,7 +69,7 @@ impl Table {
         }
 
         let label = |column: &Column| {
-            let mut label = String::new();
+            let mut label = String::from(",");
             write_json_string(&mut label, &column.name);
             label + ":"
         };
@@ -250,10 +252,8 @@ impl Table {
                 continue;
             }
 
-            if out.len() > start {
-                out.extend_from_slice(b",");
-            }
-            out.extend_from_slice(self.labels[*at].as_bytes());
+            let is_first = out.len() == start;
+            out.extend_from_slice(&self.labels[*at].as_bytes()[usize::from(is_first)..]);
             match cells {
                 Cells::Float8(values) if values.is_valid(row) && values.value(row).is_finite() => {
                     out.extend_from_slice(ryu::Buffer::new().format_finite(values.value(row)).as_bytes());
@@ -293,6 +293,11 @@ impl Pieces {
             let start = out.len();
             write(&mut out, row).map_err(|error| RowError::new(row, error))?;
             ranges.push(start..out.len());
+
+            // Most rows are about as long as the first, and growing would copy them.
+            if row == 0 {
+                out.reserve(RESERVED_BYTES_MAX.min(out.len() * (rows - 1) * 5 / 4));
+            }
         }
         Ok(Self { bytes: out.freeze(), ranges })
     }

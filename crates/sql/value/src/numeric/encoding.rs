@@ -19,6 +19,7 @@ const ZERO: u8 = 2;
 const POSITIVE: u8 = 3;
 const INFINITY: u8 = 4;
 const NOT_A_NUMBER: u8 = 5;
+const DIGITS_AT: usize = 5;
 
 impl Numeric {
     /// Fails if the number has more than 131,072 digits before the point.
@@ -30,7 +31,6 @@ impl Numeric {
 
     /// Like [`Self::encode`], but replaces the contents of `bytes`.
     pub fn encode_into(&self, bytes: &mut Vec<u8>) -> Result<()> {
-        const DIGITS_AT: usize = 5;
         bytes.clear();
         match (self, self.sign()) {
             (NaN, _) => bytes.push(NOT_A_NUMBER),
@@ -43,21 +43,35 @@ impl Numeric {
                     Ok(small) => write!(bytes, "{small}"),
                     Err(_) => write!(bytes, "{}", digits.magnitude()),
                 };
-                let whole = (bytes.len() - DIGITS_AT) as i32 - *scale;
-                if whole > WHOLE_MAX {
-                    return Err(NumericError::Overflow);
-                }
-                bytes[1..DIGITS_AT].copy_from_slice(&(whole ^ i32::MIN).to_be_bytes());
-                while bytes.last() == Some(&b'0') {
-                    bytes.pop();
-                }
-                bytes.push(0);
-                if sign < 0 {
-                    bytes[1..].iter_mut().for_each(|byte| *byte = !*byte);
-                }
+                finish_magnitude(bytes, *scale)?;
             }
         }
         bytes.extend_from_slice(&(self.scale().unwrap_or(0) as u16).to_be_bytes());
+        Ok(())
+    }
+
+    /// Parses and encodes. The digits of a text such as `-12.50` are copied without a conversion.
+    pub fn encode_text_into(text: &str, bytes: &mut Vec<u8>) -> Result<()> {
+        let (class, unsigned) = text.strip_prefix('-').map_or((POSITIVE, text), |rest| (NEGATIVE, rest));
+        bytes.clear();
+        bytes.extend_from_slice(&[class; DIGITS_AT]);
+
+        let (mut scale, mut is_plain) = (None, text.len() <= SCALE_MAX as usize);
+        for (at, byte) in unsigned.bytes().enumerate() {
+            match byte {
+                b'0' if bytes.len() == DIGITS_AT => {}
+                b'0'..=b'9' => bytes.push(byte),
+                b'.' if scale.is_none() => scale = Some(unsigned.len() - at - 1),
+                _ => is_plain = false,
+            }
+        }
+        if !is_plain || bytes.len() == DIGITS_AT {
+            return text.parse::<Self>()?.encode_into(bytes);
+        }
+
+        let scale = scale.unwrap_or(0) as u16;
+        finish_magnitude(bytes, scale.into())?;
+        bytes.extend_from_slice(&scale.to_be_bytes());
         Ok(())
     }
 
@@ -70,6 +84,25 @@ impl Numeric {
     pub fn key(bytes: &[u8]) -> &[u8] {
         &bytes[..bytes.len().saturating_sub(2)]
     }
+}
+
+/// `bytes` has the class, room for the number of whole digits, and all digits from the first that is not zero.
+fn finish_magnitude(bytes: &mut Vec<u8>, scale: i32) -> Result<()> {
+    let whole = (bytes.len() - DIGITS_AT) as i32 - scale;
+    if whole > WHOLE_MAX {
+        return Err(NumericError::Overflow);
+    }
+    bytes[1..DIGITS_AT].copy_from_slice(&(whole ^ i32::MIN).to_be_bytes());
+
+    while bytes.last() == Some(&b'0') {
+        bytes.pop();
+    }
+    bytes.push(0);
+
+    if bytes[0] == NEGATIVE {
+        bytes[1..].iter_mut().for_each(|byte| *byte = !*byte);
+    }
+    Ok(())
 }
 
 fn decoded(bytes: &[u8]) -> Option<Numeric> {

@@ -26,6 +26,22 @@ fn the_encoding_keeps_the_text_and_the_order() {
 }
 
 #[test]
+fn the_fast_paths_for_text_agree_with_the_general_ones() {
+    let others = "0 -0.0 007.10 .5 5. -.050 +1 1e3 . - 1.2.3 --1 -9223372036854775808 0.0000000000000000001 1e-200";
+    for text in ASCENDING.split(' ').chain(others.split(' ')).chain(["", " 1 "]) {
+        let mut bytes = vec![7];
+        let direct = Numeric::encode_text_into(text, &mut bytes).map(|()| bytes);
+        assert_eq!(direct, text.parse::<Numeric>().and_then(|number| number.encode()), "{text}");
+
+        if direct.is_ok() {
+            let (cells, mut out) = (crate::Cells::AnyNumeric(vec![Some(number(text))]), bytes::BytesMut::new());
+            crate::write_text(&mut out, &cells, 0, crate::Zone::UTC).unwrap();
+            assert_eq!(out, number(text).to_string());
+        }
+    }
+}
+
+#[test]
 fn damaged_encodings_do_not_panic() {
     let whole = encoded("-10.50");
     for at in 0..whole.len() {
