@@ -7,69 +7,71 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
+use bytes::Bytes;
 use daybook_record::Record;
 use daybook_text::{SqlError, sqlstate};
 
+use crate::commit::ENTRY_BYTES_MAX;
 use crate::error::unreadable;
-
-const MEMORY_BYTES_MAX: usize = 1024 * 1024;
+use crate::writes::BATCH_BYTES;
 
 /// Only grows, so a range stays valid for a cursor after a rollback to a savepoint.
 #[derive(Debug)]
 pub(crate) struct Buffer {
     directory: PathBuf,
+    /// The batches that fit in one entry of the log, each with its start.
+    first: Vec<(usize, Bytes)>,
+    /// The later batches, each at its range.
     file: Option<File>,
-    file_bytes: usize,
-    /// The bytes after those in the file.
-    tail: Vec<u8>,
+    end: usize,
 }
 
 impl Buffer {
     pub fn new(directory: PathBuf) -> Self {
-        Self { directory, file: None, file_bytes: 0, tail: Vec::new() }
+        Self { directory, first: Vec::new(), file: None, end: 0 }
     }
 
     pub fn end(&self) -> usize {
-        self.file_bytes + self.tail.len()
+        self.end
     }
 
-    pub fn push(&mut self, batch: &[u8]) -> Result<Range<usize>, SqlError> {
-        if self.tail.len() >= MEMORY_BYTES_MAX {
-            self.spill().map_err(failed)?;
+    pub fn push(&mut self, batch: Bytes) -> Result<Range<usize>, SqlError> {
+        let range = self.end..self.end + batch.len();
+        if range.end > ENTRY_BYTES_MAX {
+            self.spill(&batch).map_err(failed)?;
+        } else {
+            // A small batch can have a much larger allocation.
+            let kept = if batch.len() < BATCH_BYTES / 2 { Bytes::copy_from_slice(&batch) } else { batch };
+            self.first.push((range.start, kept));
         }
 
-        let start = self.end();
-        self.tail.extend_from_slice(batch);
-        Ok(start..self.end())
+        self.end = range.end;
+        Ok(range)
     }
 
     /// `range` must come from [`Self::push`].
-    pub fn batch(&self, range: &Range<usize>) -> Result<Vec<u8>, SqlError> {
-        let Some(file) = self.file.as_ref().filter(|_| range.start < self.file_bytes) else {
-            return Ok(self.tail[range.start - self.file_bytes..][..range.len()].to_vec());
+    pub fn batch(&self, range: &Range<usize>) -> Result<Bytes, SqlError> {
+        let Some(file) = self.file.as_ref().filter(|_| range.end > ENTRY_BYTES_MAX) else {
+            return Ok(self.first[self.first.partition_point(|(start, _)| *start < range.start)].1.clone());
         };
 
         let mut batch = vec![0; range.len()];
         file.read_exact_at(&mut batch, range.start as u64).map_err(failed)?;
         daybook_record::verify(&batch).map_err(unreadable)?;
-        Ok(batch)
+        Ok(batch.into())
     }
 
     pub fn records(&self, range: &Range<usize>) -> Result<Vec<Record>, SqlError> {
-        let batch = self.batch(range)?.into();
+        let batch = self.batch(range)?;
         daybook_record::records(&batch).and_then(Iterator::collect).map_err(unreadable)
     }
 
-    fn spill(&mut self) -> io::Result<()> {
+    fn spill(&mut self, batch: &[u8]) -> io::Result<()> {
         let file = match &mut self.file {
             Some(file) => file,
             none => none.insert(tempfile::tempfile_in(&self.directory)?),
         };
-
-        file.write_all_at(&self.tail, self.file_bytes as u64)?;
-        self.file_bytes += self.tail.len();
-        self.tail.clear();
-        Ok(())
+        file.write_all_at(batch, self.end as u64)
     }
 }
 

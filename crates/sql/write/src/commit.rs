@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use daybook_catalog::Topic;
 use daybook_command::{
     AppendBatch, ChangeDefinitions, CommitRefusal, CommitWrites, CreateTopic, KeysUnchanged, TopicRefusal,
@@ -21,7 +22,7 @@ use crate::writes::{BATCH_BYTES, Start, TopicWrites};
 use crate::{KeyHash, Writes, in_background};
 
 /// A larger transaction is written in several entries.
-const ENTRY_BYTES_MAX: usize = 8 * 1024 * 1024;
+pub(crate) const ENTRY_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Bounds what repeated attempts add to the log.
 const ATTEMPTS_MAX: u32 = 32;
 /// With more keys, the first attempt requires that there is no concurrent write at all. That keeps the entry small.
@@ -61,7 +62,7 @@ impl Commit {
             checked = self.check(&writes, checked).await?;
         } else {
             writes.for_each_batch(|partition, batch| {
-                command.batches.push(AppendBatch { partition, batch: batch.into() });
+                command.batches.push(AppendBatch { partition, batch });
                 Ok(())
             })?;
         }
@@ -132,9 +133,9 @@ impl Writes {
     /// Visits the batches in order. Small ones, such as those of single statements, are combined.
     pub(crate) fn for_each_batch(
         &self,
-        mut visit: impl FnMut(PartitionId, Vec<u8>) -> Result<(), SqlError>,
+        mut visit: impl FnMut(PartitionId, Bytes) -> Result<(), SqlError>,
     ) -> Result<(), SqlError> {
-        let built = |batch: BatchBuilder| batch.build().map(Vec::from).map_err(internal);
+        let built = |batch: BatchBuilder| batch.build().map_err(internal);
         for TopicWrites { topic, batches, .. } in &self.topics {
             let half_bytes = topic.settings.max_message_bytes.min(BATCH_BYTES) / 2;
             let mut open = BTreeMap::<PartitionId, BatchBuilder>::new();
@@ -160,7 +161,7 @@ impl Writes {
 
     /// The topics in which another transaction can have written the same keys.
     fn contested(&self) -> impl Iterator<Item = &TopicWrites> {
-        self.topics.iter().filter(|writes| writes.is_keyed && writes.start != Start::Created)
+        self.topics.iter().filter(|writes| writes.is_contested && writes.start != Start::Created)
     }
 
     fn conditions(&self, checked: &Cut, hashes_max: usize) -> Vec<KeysUnchanged> {
@@ -168,7 +169,12 @@ impl Writes {
         let condition = |writes: &TopicWrites| KeysUnchanged {
             topic: writes.topic.id,
             checked_to: checked.of_topic(writes.topic.id).map(|(_, cut)| cut.end).collect(),
-            hashes: writes.keys.keys().take_while(|_| has_hashes).map(|key| key.short()).collect(),
+            hashes: writes
+                .keys
+                .keys()
+                .take_while(|_| has_hashes && writes.start == Start::Existing)
+                .map(|key| key.short())
+                .collect(),
         };
         self.contested().map(condition).collect()
     }
@@ -185,7 +191,8 @@ impl TopicWrites {
                 })?;
 
                 let mut keys = chunk.records.iter().filter_map(|record| record.key.as_deref());
-                if keys.any(|key| self.keys.get(&KeyHash::of(key)).is_some()) {
+                let is_removed = self.start == Start::Truncated && !chunk.records.is_empty();
+                if is_removed || keys.any(|key| self.keys.get(&KeyHash::of(key)).is_some()) {
                     return Err(conflict());
                 }
             }

@@ -10,12 +10,11 @@ use daybook_relation::{Relation, TableDefinition};
 use daybook_shards::{Cut, PartitionCut, PickedRecord, ShardClient};
 use daybook_text::{SqlError, sqlstate};
 use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, TopicId};
-use hashbrown::HashSet;
 use parking_lot::Mutex;
 
 use crate::Table;
 use crate::error::{check_interruption, conflict, unreadable};
-use crate::key_map::{KeyHash, KeyMap};
+use crate::key_map::{KeyHash, KeyMap, KeySet};
 
 /// Beyond these limits, the least recently used indexes are removed. The one in use always remains.
 const INDEXES_MAX: usize = 256;
@@ -34,7 +33,7 @@ struct KeyIndex {
     cut: Option<Cut>,
     last: KeyMap<Place>,
     /// Keys whose last record has a row with another primary key.
-    mismatched: HashSet<KeyHash>,
+    mismatched: KeySet,
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -1,6 +1,7 @@
 //! The hashes of keys, and a map for millions of them.
 
-use hashbrown::HashMap;
+use hashbrown::HashTable;
+use hashbrown::hash_table::Entry;
 
 const PARTS: usize = 32;
 
@@ -8,9 +9,18 @@ const PARTS: usize = 32;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct KeyHash([u64; 2]);
 
+pub type KeySet = hashbrown::HashSet<KeyHash>;
+
 /// Its parts grow separately, so it never needs memory for a copy of all entries.
 #[derive(Debug)]
-pub(crate) struct KeyMap<V>([HashMap<KeyHash, V>; PARTS]);
+pub(crate) struct KeyMap<V>([Part<V>; PARTS]);
+
+/// Half of a hash table can be empty, so it has only the indexes of the entries.
+#[derive(Debug)]
+struct Part<V> {
+    indexes: HashTable<u32>,
+    entries: Vec<(KeyHash, V)>,
+}
 
 impl KeyHash {
     pub(crate) fn of(key: &[u8]) -> Self {
@@ -30,11 +40,20 @@ impl KeyHash {
 
 impl<V> KeyMap<V> {
     pub fn get(&self, key: &KeyHash) -> Option<&V> {
-        self.0[key.part()].get(key)
+        let Part { indexes, entries } = &self.0[key.part()];
+        indexes.find(key.0[0], |at| entries[*at as usize].0 == *key).map(|at| &entries[*at as usize].1)
     }
 
     pub fn insert(&mut self, key: KeyHash, value: V) {
-        self.0[key.part()].insert(key, value);
+        let Part { indexes, entries } = &mut self.0[key.part()];
+        let key_at = |at: &u32| entries[*at as usize].0;
+        match indexes.entry(key.0[0], |at| key_at(at) == key, |at| key_at(at).0[0]) {
+            Entry::Occupied(at) => entries[*at.get() as usize].1 = value,
+            Entry::Vacant(place) => {
+                place.insert(entries.len() as u32);
+                entries.push((key, value));
+            }
+        }
     }
 
     pub fn extend(&mut self, entries: impl Iterator<Item = (KeyHash, V)>) {
@@ -42,20 +61,20 @@ impl<V> KeyMap<V> {
     }
 
     pub fn keys(&self) -> impl Iterator<Item = &KeyHash> {
-        self.0.iter().flat_map(HashMap::keys)
+        self.0.iter().flat_map(|part| &part.entries).map(|(key, _)| key)
     }
 
     pub fn len(&self) -> usize {
-        self.0.iter().map(HashMap::len).sum()
+        self.0.iter().map(|part| part.entries.len()).sum()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.0.iter().all(HashMap::is_empty)
+        self.0.iter().all(|part| part.entries.is_empty())
     }
 }
 
 impl<V> Default for KeyMap<V> {
     fn default() -> Self {
-        Self(Default::default())
+        Self(std::array::from_fn(|_| Part { indexes: HashTable::new(), entries: Vec::new() }))
     }
 }

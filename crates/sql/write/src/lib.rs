@@ -18,7 +18,7 @@ pub use assign::{assign, assigned_text, type_name};
 pub use commit::Commit;
 pub use error::{CommitError, RowError};
 pub use key_index::KeyIndexes;
-pub use key_map::KeyHash;
+pub use key_map::{KeyHash, KeySet};
 pub use table::{Encoded, Table};
 pub use writes::{Found, ROW_BYTES_MAX, Savepoint, Writes};
 

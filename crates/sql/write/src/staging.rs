@@ -95,13 +95,13 @@ fn send_parts(
     parts: &mpsc::Sender<Vec<AppendToTransaction>>,
 ) -> Result<(), SqlError> {
     let (mut part, mut bytes, mut sequences) = (Vec::new(), 0, BTreeMap::new());
-    writes.for_each_batch(|partition, mut batch| {
+    writes.for_each_batch(|partition, batch| {
         if bytes >= PART_BYTES {
             parts.blocking_send(std::mem::take(&mut part)).map_err(internal)?;
             bytes = 0;
         }
 
-        let sequence = sequences.entry(partition).or_default();
+        let (mut batch, sequence) = (Vec::from(batch), sequences.entry(partition).or_default());
         *sequence = join_transaction(&mut batch, producer.id, producer.epoch, *sequence).map_err(internal)?;
         bytes += batch.len();
         let transactional_id = producer.transactional_id.clone();

@@ -42,8 +42,8 @@ pub(crate) struct TopicWrites {
     pub batches: Vec<(PartitionIndex, Range<usize>)>,
     /// The last record of each key: the number of its batch, and its number in that batch.
     pub keys: KeyMap<(u32, u32)>,
-    /// Whether a concurrent write to one of the keys is a conflict.
-    pub is_keyed: bool,
+    /// Whether a concurrent write to one of the keys is a conflict. After a truncation, any write is one.
+    pub is_contested: bool,
 }
 
 /// What precedes the records of the transaction.
@@ -81,11 +81,12 @@ impl Writes {
         self.begin(Arc::new(topic), Start::Created);
     }
 
-    /// Removes all rows of a table without a key.
-    pub fn truncate(&mut self, table: &Table) -> Result<(), SqlError> {
+    /// Removes all rows of a table without a key. If `has_snapshot`, the commit fails rather than remove later rows.
+    pub fn truncate(&mut self, table: &Table, has_snapshot: bool) -> Result<(), SqlError> {
         let before = self.open(table)?;
         let (topic, is_new) = (Arc::clone(&before.topic), before.start == Start::Created);
         self.begin(topic, if is_new { Start::Created } else { Start::Truncated });
+        self.open(table)?.is_contested = has_snapshot;
         Ok(())
     }
 
@@ -114,7 +115,7 @@ impl Writes {
             by_partition.entry(partition).or_default().push(*row);
         }
 
-        writes.is_keyed |= table.definition.is_keyed();
+        writes.is_contested |= table.definition.is_keyed();
         for (partition, rows) in by_partition {
             let mut rest = &rows[..];
             while !rest.is_empty() {
@@ -216,7 +217,13 @@ impl Writes {
     }
 
     fn begin(&mut self, topic: Arc<Topic>, start: Start) {
-        self.topics.push(TopicWrites { topic, start, batches: Vec::new(), keys: KeyMap::default(), is_keyed: false });
+        self.topics.push(TopicWrites {
+            topic,
+            start,
+            batches: Vec::new(),
+            keys: KeyMap::default(),
+            is_contested: false,
+        });
     }
 }
 
@@ -250,7 +257,7 @@ impl TopicWrites {
         }
 
         let (count, number) = (batch.len(), self.batches.len() as u32);
-        self.batches.push((partition, buffer.push(&batch.build().map_err(internal)?)?));
+        self.batches.push((partition, buffer.push(batch.build().map_err(internal)?)?));
         let hashes = rows[..count].iter().filter_map(|row| records.hashes.get(*row));
         self.keys.extend(hashes.zip(0..).map(|(hash, record)| (*hash, (number, record))));
         Ok(count)

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use datafusion::scalar::ScalarValue;
 use daybook_auth::{Operation, Resource};
-use daybook_relation::Relation;
+use daybook_relation::{Relation, TableDefinition};
 use daybook_shards::{Cut, DefinitionKind};
 use daybook_text::sqlstate;
 use daybook_types::RulesVersion;
@@ -122,11 +122,22 @@ impl Session {
 
             // As for Kafka's DeleteRecords.
             self.require(Operation::Delete, &table.definition.topic)?;
-            self.with_writes(|writes| writes.truncate(&table))?;
-            let change = Change::Truncate { name: table.definition.name.clone() };
-            self.change(change).await?.map_err(|error| refusal(&error))?;
+            if !self.transaction.is_implicit {
+                self.snapshot().await?;
+            }
+            self.with_writes(|writes| writes.truncate(&table, self.transaction.snapshot.is_some()))?;
+
+            for name in self.tables_of_topic(&table.definition.topic) {
+                self.change(Change::Truncate { name }).await?.map_err(|error| refusal(&error))?;
+            }
         }
         Ok(done("TRUNCATE TABLE"))
+    }
+
+    fn tables_of_topic(&self, topic: &str) -> Vec<String> {
+        let definitions = self.definitions();
+        let tables = definitions.of_kind(DefinitionKind::Table).filter_map(|table| TableDefinition::of(table).ok());
+        tables.filter(|table| table.topic == topic).map(|table| table.name).collect()
     }
 
     /// The table with this name, if the user may write to it. Returns `known` if that is still its definition.

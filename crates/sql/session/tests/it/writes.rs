@@ -71,6 +71,41 @@ async fn only_transactions_that_write_the_same_key_conflict() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn truncate_does_not_remove_rows_that_its_transaction_has_not_seen() {
+    let script = "
+        CREATE TABLE inbox AS SELECT 1 AS n; CREATE TABLE archive (n int) => CREATE TABLE
+        BEGIN; INSERT INTO archive SELECT * FROM inbox => INSERT 0 1
+        B: INSERT INTO inbox VALUES (2) => INSERT 0 1
+        TRUNCATE inbox; COMMIT => 40001
+        BEGIN; TRUNCATE inbox => TRUNCATE TABLE
+        B: INSERT INTO inbox VALUES (3) => INSERT 0 1
+        COMMIT => 40001
+        BEGIN; INSERT INTO archive SELECT * FROM inbox; TRUNCATE inbox; COMMIT; SELECT * FROM archive => 1; 2; 3
+        SELECT count(*) FROM inbox => 0";
+    run(&Node::start().await, script).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn writes_take_account_of_other_tables_over_the_topic() {
+    let script = r#"
+        CREATE TABLE log AS SELECT 1 AS n; CREATE TABLE second (n int) FROM TOPIC log => CREATE TABLE
+        CREATE MATERIALIZED VIEW total AS SELECT count(*) FROM second; SELECT * FROM total => 1
+        TRUNCATE log; SELECT * FROM total => 0
+        CREATE TABLE wide (id int PRIMARY KEY, n int, "é""x" int) FROM TOPIC t ENVELOPE UPSERT => CREATE TABLE
+        INSERT INTO wide VALUES (3, 0, 7); UPDATE t SET n = 1 WHERE id = 3 => 55000
+        ALTER TABLE t ADD COLUMN "é""x" int; UPDATE t SET n = 1 WHERE id = 3 RETURNING * => 3|1|7"#;
+    run(&with_counters().await.0, script).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_table_does_not_hide_the_input_of_its_query() {
+    let script = "
+        CREATE SCHEMA dev; SET search_path = dev, public; CREATE TABLE t AS SELECT * FROM t => SELECT 2
+        SELECT * FROM dev.t => 1|0; 2|0";
+    run(&with_counters().await.0, script).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn concurrent_increments_are_all_counted() {
     let (node, _) = with_counters().await;
     let writers = (0..6).map(|writer| {

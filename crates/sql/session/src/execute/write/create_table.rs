@@ -12,6 +12,7 @@ use daybook_write::{ROW_BYTES_MAX, assign, type_name};
 
 use super::commit::{freed_topics, own_topic};
 use super::plan::Query;
+use super::rows::Run;
 use crate::define_error::refusal;
 use crate::execute::define::{refuse_system_name, skipped};
 use crate::execute::done;
@@ -48,28 +49,27 @@ impl Session {
         until(&mut words, &[&["AS"]]);
         let options = &text[options_at..words.byte()];
         if !words.accept(&["AS"]) {
-            return self.define_with_topic(text).await.map(|()| done(TAG));
+            return self.define_with_topic(text).await.map(|_| done(TAG));
         }
 
         let query_at = words.byte();
         words.accept(&["WITH"]);
         until(&mut words, &[&["WITH", "DATA"], &["WITH", "NO", "DATA"]]);
-        let query = text[query_at..words.byte()].to_owned();
-        let columns = self.columns_of(&query, &names)?;
-        self.define_with_topic(format!("{head}({columns}) {options}").trim_end())
-            .await
-            .map_err(super::plan::without_position)?;
-        if words.sees(&["WITH", "NO"]) {
-            return Ok(done("CREATE TABLE AS"));
-        }
+        let query = Query::new(&text[query_at..words.byte()])?;
+        let definition = format!("{head}({}) {options}", self.columns_of(&query, &names)?);
 
-        let run = self.write_rows(&insert(name, InsertSource::Query(query)), &[]).await?;
+        // The query begins first, because the new table can hide one of its inputs in the search path.
+        let result = if words.sees(&["WITH", "NO"]) { None } else { Some(self.query_part(&query, &[]).await?) };
+        let mut run = self.define_with_topic(definition.trim_end()).await.map_err(super::plan::without_position)?;
+        let Some(result) = result else { return Ok(done("CREATE TABLE AS")) };
+
+        self.insert_result(&mut run, result).await?;
         Ok(done(&RowsTag::Select.complete(run.count)))
     }
 
     /// The list of columns for the result of a query. The first ones get `names`.
-    fn columns_of(&mut self, query: &str, names: &[String]) -> Result<String, SqlError> {
-        let planned = self.plan_part(&Query::new(query)?, &[])?;
+    fn columns_of(&mut self, query: &Query, names: &[String]) -> Result<String, SqlError> {
+        let planned = self.plan_part(query, &[])?;
         if names.len() > planned.schema.fields().len() {
             return Err(SqlError::syntax("the table has more names than the query has columns"));
         }
@@ -82,7 +82,8 @@ impl Session {
         Ok(columns.collect::<Vec<_>>().join(", "))
     }
 
-    async fn define_with_topic(&mut self, text: &str) -> Result<(), SqlError> {
+    /// Returns an insert into the new table.
+    async fn define_with_topic(&mut self, text: &str) -> Result<Run, SqlError> {
         let table = TableDefinition::parse(text)?;
         let options =
             table.own_topic.as_deref().ok_or_else(|| SqlError::syntax("FROM TOPIC cannot be combined with AS"))?;
@@ -96,11 +97,11 @@ impl Session {
         self.with_writes(|writes| writes.create_topic(topic));
 
         // A table that cannot be written, or an invalid default, is reported now.
-        let run = self.start_run(&insert(table.name, InsertSource::Copy), &[]).await?;
+        let run = self.start_run(&insert(table.name), &[]).await?;
         for (values, column) in self.with_defaults(&run, &[], &[], 1).await?.iter().zip(&table.columns) {
             assign(values, column, run.zone)?;
         }
-        Ok(())
+        Ok(run)
     }
 
     /// A renamed table keeps its topic. A new table with the former name then gets a topic with a number.
@@ -170,9 +171,9 @@ fn read_name(words: &mut TokenCursor<'_>) -> Result<(bool, String), SqlError> {
     Ok((words.accept(&["IF", "NOT", "EXISTS"]), words.relation_name()?))
 }
 
-fn insert(table: String, source: InsertSource) -> Write {
+fn insert(table: String) -> Write {
     Write::new(
         (Some("public".to_owned()), table),
-        WriteAction::Insert { columns: None, source, conflict: OnConflict::default() },
+        WriteAction::Insert { columns: None, source: InsertSource::Copy, conflict: OnConflict::default() },
     )
 }

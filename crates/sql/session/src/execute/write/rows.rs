@@ -1,6 +1,5 @@
 //! Computes the rows of a write batch by batch, checks their keys, and adds their records to the transaction.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use datafusion::arrow::array::{Array, ArrayRef, BooleanArray, RecordBatch, StringArray, StringBuilder};
@@ -10,11 +9,11 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::scalar::ScalarValue;
 use daybook_auth::Operation;
 use daybook_query::to_sql_error;
-use daybook_relation::RecordEncoder;
+use daybook_relation::{Format, RecordEncoder};
 use daybook_text::sqlstate;
 use daybook_types::TimestampMs;
 use daybook_value::Zone;
-use daybook_write::{Encoded, Found, KeyHash, RowError, assign, assigned_text};
+use daybook_write::{Encoded, Found, KeyHash, KeySet, RowError, assign, assigned_text};
 use futures::TryStreamExt;
 
 use super::plan::{Changes, ColumnDefault, Operand, Query, Source, WritePlan, inserted_columns, without_position};
@@ -37,7 +36,7 @@ pub(super) struct Run {
     parameters: Vec<ScalarValue>,
     scope: Scope,
     /// The keys that must not be changed a second time.
-    affected: HashSet<KeyHash>,
+    affected: KeySet,
     returned: Option<(SchemaRef, Vec<RecordBatch>)>,
 }
 
@@ -64,11 +63,8 @@ impl Session {
             Source::Values(rows, queries) => self.insert_values(&mut run, rows, queries).await?,
             Source::Changes(changes) => self.change_rows(&mut run, changes).await?,
             Source::Query(query) => {
-                let (schema, mut rows) = self.query_part(query, parameters).await?;
-                let columns = inserted_columns(&plan.table, plan.columns.as_deref(), schema.fields().len())?;
-                while let Some(batch) = rows.try_next().await.map_err(to_sql_error)? {
-                    self.insert_columns(&mut run, &columns, batch.columns(), batch.num_rows()).await?;
-                }
+                let result = self.query_part(query, parameters).await?;
+                self.insert_result(&mut run, result).await?;
             }
             Source::Copy => {}
         }
@@ -78,7 +74,9 @@ impl Session {
     pub(super) async fn start_run(&mut self, write: &Write, parameters: &[ScalarValue]) -> Result<Run, SqlError> {
         let plan = self.write_plan(write)?;
         self.require(Operation::Write, &plan.table.definition.topic)?;
-        let format = RecordEncoder::of_table(&self.shared.shard, &plan.table.definition).await?;
+        let privileges = &self.privileges;
+        let may_register = |subject: &str| privileges.authorize_subject(Operation::Write, subject);
+        let format = RecordEncoder::of_table(&self.shared.shard, &plan.table.definition, &may_register).await?;
         let scope = Scope::open(&self.at, &plan.table);
 
         let given: Vec<_> =
@@ -87,7 +85,15 @@ impl Session {
         let returned = returning.map(|planned| (Arc::clone(&planned.schema), Vec::new()));
 
         let (zone, parameters) = (Zone::named(self.time_zone()), parameters.to_vec());
-        Ok(Run { plan, format, zone, count: 0, parameters, scope, affected: HashSet::new(), returned })
+        Ok(Run { plan, format, zone, count: 0, parameters, scope, affected: KeySet::new(), returned })
+    }
+
+    pub(super) async fn insert_result(&mut self, run: &mut Run, (schema, mut rows): Rows) -> Result<(), SqlError> {
+        let columns = inserted_columns(&run.plan.table, run.plan.columns.as_deref(), schema.fields().len())?;
+        while let Some(batch) = rows.try_next().await.map_err(to_sql_error)? {
+            self.insert_columns(run, &columns, batch.columns(), batch.num_rows()).await?;
+        }
+        Ok(())
     }
 
     async fn insert_values(&mut self, run: &mut Run, rows: &[Vec<Operand>], queries: &[Query]) -> Result<(), SqlError> {
@@ -177,7 +183,7 @@ impl Session {
         }
 
         let found = self.find_rows(run, records.hashes.clone()).await?;
-        let mut in_batch = HashSet::with_capacity(rows.num_rows());
+        let mut in_batch = KeySet::with_capacity(rows.num_rows());
         for (row, key) in records.hashes.iter().enumerate() {
             let is_repeated = !in_batch.insert(*key);
             is_new[row] = !is_repeated && !found.exists[row];
@@ -254,7 +260,8 @@ impl Session {
     /// A row whose key changes is deleted and inserted.
     async fn replace_rows(&mut self, run: &Run, old_keys: &Encoded, rows: &RecordBatch) -> Result<(), RowError> {
         let table = &run.plan.table;
-        if table.definition.own_topic.is_none() {
+        // Only a schema that is derived from the columns has no other fields.
+        if table.definition.own_topic.is_none() || table.definition.format == Format::Json {
             let old = self.find_rows(run, old_keys.hashes.clone()).await?;
             table.check_replaceable(&old.records)?;
         }
@@ -263,7 +270,7 @@ impl Session {
         let is_moved: Vec<_> = old_keys.hashes.iter().zip(&records.hashes).map(|(old, new)| old != new).collect();
         if is_moved.contains(&true) {
             self.push(run, old_keys, &is_moved).await?;
-            let (found, mut seen) = (self.find_rows(run, records.hashes.clone()).await?, HashSet::new());
+            let (found, mut seen) = (self.find_rows(run, records.hashes.clone()).await?, KeySet::new());
             let is_taken = |row: &usize| is_moved[*row] && (found.exists[*row] || !seen.insert(records.hashes[*row]));
             if let Some(row) = (0..rows.num_rows()).find(is_taken) {
                 return Err(table.duplicate_key(rows, row));
@@ -302,7 +309,7 @@ impl Session {
         lookup.find(self.snapshot().await?, keys).await
     }
 
-    async fn query_part(&mut self, query: &Query, parameters: &[ScalarValue]) -> Result<Rows, SqlError> {
+    pub(super) async fn query_part(&mut self, query: &Query, parameters: &[ScalarValue]) -> Result<Rows, SqlError> {
         // Otherwise the earlier position would become that of the transaction.
         if query.statement.as_of.is_some() {
             self.snapshot().await?;
