@@ -17,6 +17,11 @@ pub trait Clock: Send + Sync + fmt::Debug + 'static {
         Some(self.now_ms())
     }
 
+    /// The timestamp for a new record. While the time is in doubt it is the later one, so that no record expires early.
+    fn record_time_ms(&self) -> i64 {
+        self.now_ms()
+    }
+
     /// Milliseconds since an arbitrary moment, including time in which the machine was suspended. Setting the system clock
     /// does not change it. The default is for a clock that is never set.
     fn elapsed_ms(&self) -> i64 {

@@ -174,6 +174,13 @@ impl Clock for ShardClock {
         (basis == Basis::Majority || (basis == Basis::Alone && system_ms == time_ms)).then_some(time_ms)
     }
 
+    fn record_time_ms(&self) -> i64 {
+        match self.read() {
+            (_, time_ms, Basis::Majority) => time_ms,
+            (system_ms, time_ms, _) => system_ms.max(time_ms),
+        }
+    }
+
     fn elapsed_ms(&self) -> i64 {
         self.system.elapsed_ms()
     }

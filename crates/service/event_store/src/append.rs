@@ -294,7 +294,7 @@ impl EventStore {
             let topic = topic.expect("every stream of a payload is among the checks");
             PartitionId { topic: topic.id, index: partition_of_key(key, topic.partitions) }
         };
-        let batches = gather(payloads, self.now(), place)?;
+        let batches = gather(payloads, TimestampMs(self.shard.clock().record_time_ms()), place)?;
         let bytes: usize = batches.iter().map(|batch| batch.batch.len()).sum();
         if bytes > APPEND_BYTES_MAX {
             return Err(AppendError::TooLarge { bytes, bytes_max: APPEND_BYTES_MAX });

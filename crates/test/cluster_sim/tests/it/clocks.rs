@@ -71,6 +71,7 @@ fn a_single_node_pauses_retention_until_a_jump_is_undone_or_has_lasted() {
             for wait_ms in [0, 100_000] {
                 sleep_ms(wait_ms).await;
                 assert_eq!(retention_error(&node), None);
+                assert_eq!((node.up().shard.clock().record_time_ms() - true_time_ms() - error_ms.max(0)) / 1000, 0);
                 cluster.progress().await;
             }
             node.set_clock_error(0);
