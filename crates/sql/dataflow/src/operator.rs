@@ -45,6 +45,11 @@ pub(crate) trait Operator: Send {
         None
     }
 
+    /// The latest value of the clock, up to `goal_us`, before which at most `rows` stored rows are due.
+    fn clock_limit_us(&mut self, goal_us: i64, _rows: usize) -> Result<i64, DataflowError> {
+        Ok(goal_us)
+    }
+
     /// The expressions that are evaluated over each row of an input. Rows over which one fails are removed from it.
     fn row_expressions(&self, _input: usize) -> Vec<Arc<dyn PhysicalExpr>> {
         Vec::new()

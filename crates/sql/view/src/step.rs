@@ -168,7 +168,7 @@ impl Live<'_> {
             self.measure(goal.cut, &mut step);
         }
 
-        self.set_clock(goal.cut);
+        self.set_clock(goal, &mut step)?;
         self.read_upstreams(goal, &mut step)?;
         for (partition, from, to) in &changed {
             self.read_partition(goal, *partition, from, to, &mut step)?;

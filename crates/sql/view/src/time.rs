@@ -10,7 +10,7 @@ use daybook_shards::Cut;
 use daybook_types::{Lsn, RulesVersion, TimestampMs};
 
 use crate::runner::{RunError, park_on};
-use crate::step::{Goal, Live};
+use crate::step::{Goal, Live, Step, step_failed};
 
 /// The minimum time between two ticks that one view requests.
 const TICK_PAUSE: Duration = Duration::from_millis(100);
@@ -71,9 +71,22 @@ impl Live<'_> {
     }
 
     /// Call it before the records of a step are read, so that those that have already expired are not stored.
-    pub fn set_clock(&mut self, cut: &Cut) {
-        let clock_us = &mut self.dataflow.times_mut().clock_us;
-        *clock_us = cut.time.0.saturating_mul(1000).max(*clock_us);
+    ///
+    /// After a long stop, the whole state can be due. The clock then moves in parts, which limits the memory.
+    pub fn set_clock(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
+        let (goal_us, rows) = (goal.cut.time.0.saturating_mul(1000), self.runner.options.chunk_records);
+        loop {
+            let limit_us = self.dataflow.clock_limit_us(goal_us, rows).map_err(step_failed)?;
+            let clock_us = &mut self.dataflow.times_mut().clock_us;
+            *clock_us = limit_us.max(*clock_us);
+            if limit_us == goal_us {
+                return Ok(());
+            }
+
+            self.is_dirty = true;
+            self.step_dataflow(goal, step)?;
+            self.publish_if_large(goal, step)?;
+        }
     }
 
     /// Call it after all records of a step are read. Returns whether the dataflow must run even without input.

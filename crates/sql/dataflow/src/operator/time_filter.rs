@@ -59,6 +59,19 @@ impl Operator for TimeFilter {
         self.watermark.is_none().then(|| self.next_us.unwrap_or(i64::MAX))
     }
 
+    fn clock_limit_us(&mut self, goal_us: i64, rows: usize) -> Result<i64, DataflowError> {
+        if self.due_us().is_none_or(|due_us| due_us >= goal_us) {
+            return Ok(goal_us);
+        }
+
+        let (mut seen, mut last_us) = (0, goal_us);
+        self.future.ascend(&[], &[], |stored| {
+            (seen, last_us) = (seen + 1, split_time(stored.row).0);
+            seen <= rows && last_us < goal_us
+        })?;
+        Ok(if seen > rows { last_us.min(goal_us) } else { goal_us })
+    }
+
     fn row_expressions(&self, _input: usize) -> Vec<Arc<dyn PhysicalExpr>> {
         self.bounds.iter().flat_map(|bound| &bound.times).cloned().collect()
     }

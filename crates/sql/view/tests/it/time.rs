@@ -145,6 +145,10 @@ async fn rows_enter_and_leave_at_the_lsn_that_moves_the_clock() {
         node.append(other, 0, &[("", None)]).await;
     }
 
+    // One tick makes more rows due than a chunk has.
+    let rows = Vec::from_iter((0..20).map(|n| row(0, 100 + n, node.shard.cut().time.0 + 200 + n)));
+    node.append(topic, 0, &Vec::from_iter(rows.iter().map(|row| ("last", Some(row.as_str()))))).await;
+
     // Only ticks move the clock now.
     until("quiet", async || node.rows("quiet").await.len() == 3).await;
     for (name, _) in views {
