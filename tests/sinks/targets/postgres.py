@@ -6,6 +6,7 @@ import shutil
 import subprocess
 
 import psycopg
+from control import refuses
 from members import wait_until
 from runner import clients
 from target import Secret, Target
@@ -102,7 +103,7 @@ class Postgres(Target):
     def check_unsuitable_tables(self, test):
         table = test.table()
         for name, words, *definition in [
-            ("no_key", "unique index", "id bigint, n int, note text"),
+            ("no_key", 'unique index on ("id")', "id bigint, n int, note text"),
             ("wrong_type", "has the type", "id bigint PRIMARY KEY, n date, note text"),
             ("required", "NOT NULL", "id bigint PRIMARY KEY, n int, note text, more int NOT NULL"),
             ("no_column", "ADD COLUMN", "id bigint PRIMARY KEY, n int"),
@@ -110,6 +111,36 @@ class Postgres(Target):
         ]:
             self.create(name, *definition)
             test.refused(words, self, table, name=name)
+
+        self.sql("CREATE SCHEMA team AUTHORIZATION writer; CREATE TABLE team.daybook_sinks (table_name text PRIMARY KEY, epoch bigint)")
+        test.refused("daybook_sinks TO writer", self, table, table="team.t")
+        test.refused("correct the option table", self, table, table="missing.t")
+
+    def check_dropped_column(self, test):
+        table = test.table()
+        table.fill([1, 2])
+        sink = test.sink(self, table)
+        sink.wait()
+
+        self.sql(f"ALTER TABLE {sink.name} DROP COLUMN note")
+        table.fill([3])
+        sink.compare()
+
+    def check_used_table(self, test):
+        """A timeout names the row that blocks the load. A sink with `overwrite` does not take its table back from a successor."""
+        self.create("used", "id bigint PRIMARY KEY, n int, note text")
+        self.sql("INSERT INTO used VALUES (76), (77), (78); CREATE TABLE child (id bigint REFERENCES used); INSERT INTO child VALUES (77)")
+        table = test.table()
+        table.fill([1])
+        first = test.sink(self, table, name="used", overwrite="true")
+        wait_until(first.status, lambda: '["77"]' in refuses(test.daybook.sql, "WAIT FOR SINK used TIMEOUT 50", "has not reached"))
+        self.sql("DROP TABLE child")
+        first.compare()
+
+        first.alter("PAUSE")
+        test.sink(self, table, name="successor", table="used", overwrite="true").wait()
+        first.alter("RESUME")
+        wait_until(first.status, lambda: "belongs to the sink successor" in str(first.status()))
 
     def check_narrow_table(self, test):
         """Nothing is rounded, truncated or replaced by a default. Parked rows arrive after the table is corrected."""

@@ -12,6 +12,7 @@ import threading
 import unittest.mock
 
 import standardwebhooks
+from conformance import Sink
 from control import ControlChecks
 from members import wait_until
 from side_effects import GuideChecks
@@ -105,6 +106,29 @@ class Webhook(ControlChecks, GuideChecks, Target):
         with self.answering(fail_once):
             test.sink(self, table).compare()
         assert attempts[::2] == attempts[1::2] and [n for _, n in attempts[::2]] == [1, 2, 3, 4, 5, 6], attempts
+
+    def check_rows_behind_a_refusal(self, test):
+        """In one batch, a refused row delays only its key, and only until it is skipped. NULL is not a key."""
+        def refuse_negative(id, event):
+            if "data" in event:
+                sent.append(event["data"]["n"])
+            return 422 if event.get("data", {}).get("n", 0) < 0 else 200
+
+        table, sent = test.table(upserts=False), []
+        for n, note in [(-1, "a"), (1, "a"), (-2, None), (2, None)]:
+            table.put(1, n=n, note=note)
+
+        sink = Sink(test, self, table, [], None)
+        test.sinks.append(sink)
+        with self.answering(refuse_negative):
+            sink.create(key="note")
+            sink.wait()
+            assert set(sent) == {-1, -2, 2}, sent
+
+            for row in sink.parked():
+                if "422" in row["reason"]:
+                    sink.alter(f"SKIP {row['id']}")
+            wait_until("the row that has waited", lambda: 1 in sent)
 
     def check_cancelled_changes(self, test):
         """The receiver has applied a change whose answer was lost. The row then returns to its earlier value."""

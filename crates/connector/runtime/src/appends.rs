@@ -7,12 +7,12 @@ use std::time::Duration;
 use arrow::array::{BooleanArray, RecordBatch};
 use arrow::compute::{concat_batches, filter_record_batch};
 use daybook_shards::{Cut, ShardClient};
-use daybook_sink_target::{Origin, SinkBatch, TargetError};
+use daybook_sink_target::{Origin, RefusedRow, SinkBatch, TargetError};
 use daybook_types::{Lsn, Offset, PartitionId, TopicId};
 use daybook_view::{RecordQuery, RecordRows};
 
 use crate::fault::Fault;
-use crate::parking::{Parked, RowId, WAITING, WHOLE_RECORD};
+use crate::parking::{Parked, RowId, WHOLE_RECORD};
 use crate::records::{self, Chunk, stable_end};
 use crate::writer::{Connection, Writer};
 
@@ -92,7 +92,8 @@ impl Appends {
                 continue;
             }
 
-            let chunk = records::read(&self.shard, partition, next..end)?;
+            // A fault repeats the whole round, so a slow target must not get many batches in one.
+            let chunk = records::read(&self.shard, partition, next..end, rows_max)?;
             let found = self.rows_of(&chunk, partition, next, false)?;
             for (offset, (shown, reason)) in found.failures {
                 self.park(
@@ -145,7 +146,8 @@ impl Appends {
 
         let partition = PartitionId { topic: self.topic, index: first.partition };
         due.retain(|origin| origin.partition == first.partition);
-        let chunk = records::read(&self.shard, partition, first.offset..due.last().unwrap_or(&first).offset.next())?;
+        let offsets = first.offset..due.last().unwrap_or(&first).offset.next();
+        let chunk = records::read(&self.shard, partition, offsets, self.writer.batch_rows_max())?;
         let found = self.rows_of(&chunk, partition, first.offset, true)?;
 
         for origin in due.iter().filter(|origin| origin.offset < chunk.next) {
@@ -213,7 +215,7 @@ impl Appends {
             let (waiting, chosen): (Vec<_>, Vec<_>) =
                 (0..origins.len()).partition(|row| keys[*row].is_some_and(|key| blocked.contains(&key)));
             self.writer
-                .write(&batch, &chosen, waiting.into_iter().map(|row| (row, WAITING.to_owned())).collect())
+                .write(&batch, &chosen, waiting.into_iter().map(|row| (row, RefusedRow::WAITING.to_owned())).collect())
                 .await?;
         }
         Ok(())

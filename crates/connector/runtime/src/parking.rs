@@ -22,7 +22,6 @@ const BYTES_MAX: usize = 16 * 1024 * 1024;
 const TEXT_BYTES_MAX: usize = 1024;
 /// The ordinal of a parked record whose rows are unknown.
 pub(crate) const WHOLE_RECORD: u32 = u32::MAX;
-pub(crate) const WAITING: &str = "it waits for an earlier parked row with the same key";
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) enum RowId {

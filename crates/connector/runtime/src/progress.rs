@@ -43,7 +43,7 @@ pub(crate) struct Progress {
 /// If this changes, all rows are sent again.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Basis {
-    /// Identifies the view's result or the topic.
+    /// Identifies the view's result and its format, or the topic.
     pub input: u64,
     pub reloads: u64,
 }

@@ -41,8 +41,13 @@ pub(crate) fn stable_end(cut: &PartitionCut) -> Offset {
     cut.open.first().map_or(cut.end, |(_, first)| *first)
 }
 
-/// `offsets` must not be empty.
-pub(crate) fn read(shard: &ShardClient, partition: PartitionId, offsets: Range<Offset>) -> Result<Chunk, QueryError> {
+/// `offsets` must not be empty, and `records_max` must not be 0.
+pub(crate) fn read(
+    shard: &ShardClient,
+    partition: PartitionId,
+    offsets: Range<Offset>,
+    records_max: usize,
+) -> Result<Chunk, QueryError> {
     let mut chunk = Chunk { records: DecodedRecords::default(), next: offsets.end, is_trimmed: false };
     let fetched = match shard.batches(partition, offsets.clone()) {
         Err(QueryError::OffsetOutOfRange { start, .. }) if start > offsets.start => {
@@ -64,6 +69,11 @@ pub(crate) fn read(shard: &ShardClient, partition: PartitionId, offsets: Range<O
 
         chunk.records.batches.push((header.base_offset, header.is_transactional().then_some(header.producer_id)));
         chunk.records.add(&bytes, |offset| offsets.contains(&offset))?;
+        if let Some(surplus) = chunk.records.records.get(records_max).filter(|_| chunk.records.invalid.is_none()) {
+            chunk.next = surplus.offset;
+            chunk.records.records.truncate(records_max);
+            break;
+        }
         if chunk.records.expanded_bytes >= CHUNK_BYTES || chunk.records.invalid.is_some() {
             chunk.next = header.next_offset().min(offsets.end);
             break;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use daybook_command::SinkChange;
-use daybook_shards::ShardClient;
+use daybook_shards::{DefinitionKind, ShardClient};
 use daybook_sink::{ConnectorPolicy, SinkDefinition, SinkInput, SinkOptions, SinkState};
 use daybook_sink_target::{
     Epoch, SinkMode, TLS_OPTIONS, Target, TargetError, TargetKind, TargetOptions, TargetSpec, record_schema,
@@ -32,6 +32,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 /// The least pause after a fault that someone must correct.
 const FAILED_PAUSE: Duration = Duration::from_secs(1);
+/// If such faults follow the claim, each attempt can repeat a load. The pause then grows up to this.
+const FAILED_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// An epoch is at least the seconds since this time (2026), so it exceeds those of lost entries and of dropped sinks.
 const EPOCH_START_SECONDS: i64 = 1_767_225_600;
 const EPOCH_MAX: u32 = i32::MAX as u32;
@@ -58,8 +60,9 @@ impl Runner {
     /// Blocks between its waits, so it needs a thread of its own.
     pub async fn run(mut self) -> Infallible {
         let (mut backoff, mut fenced_by) = (Backoff::new(PAUSE_MIN, PAUSE_MAX), Epoch(0));
+        let mut failed_claims = 0;
         loop {
-            let (started, mut options) = (Instant::now(), None);
+            let (started, epoch, mut options) = (Instant::now(), self.log.stored().epoch, None);
             let error: TargetError =
                 match AssertUnwindSafe(self.connect_and_write(fenced_by, &mut options)).catch_unwind().await {
                     Ok(Err(fault)) => fault.into(),
@@ -68,7 +71,14 @@ impl Runner {
                     }
                 };
 
+            if started.elapsed() > FAILED_PAUSE_MAX {
+                failed_claims = 0;
+            }
             let (state, pause_min) = match error {
+                TargetError::Invalid(_) if self.log.stored().epoch != epoch => {
+                    failed_claims += 1;
+                    (SinkState::Failed, (FAILED_PAUSE * failed_claims).min(FAILED_PAUSE_MAX))
+                }
                 TargetError::Invalid(_) => (SinkState::Failed, FAILED_PAUSE),
                 TargetError::Unavailable(_) => (SinkState::Retrying, Duration::ZERO),
                 TargetError::Fenced(epoch) => {
@@ -109,6 +119,11 @@ impl Runner {
         self.add_columns().await?;
 
         let plan = environment.plan(&self.sink)?;
+        // Some targets keep each claim, such as Iceberg as a snapshot.
+        if let SinkFeed::View(view) = &plan.feed {
+            upserts::check_view(view, log.shard.applied()).await?;
+        }
+
         let (kind, spec) = environment.target_of(&self.sink, &plan, &options)?;
         let scratch = spec.scratch_directory.clone();
         let mut target = match kind {
@@ -223,6 +238,7 @@ impl Environment {
             options: TargetOptions(options.values().clone()),
             files_directory: self.policy.directory.clone(),
             may_use_aws_role: self.policy.may_use_aws_role,
+            active_sinks: self.active_sinks(),
             scratch_directory: self.scratch_of(sink),
         };
         Ok((kind, spec))
@@ -230,5 +246,11 @@ impl Environment {
 
     pub fn scratch_of(&self, sink: &SinkDefinition) -> PathBuf {
         self.scratch.join(sink.id.to_string())
+    }
+
+    fn active_sinks(&self) -> Vec<String> {
+        let definitions = self.shard.definitions();
+        let sinks = definitions.of_kind(DefinitionKind::Sink).filter_map(|sink| SinkDefinition::parse(&sink.text).ok());
+        sinks.filter(|sink| !sink.paused).map(|sink| sink.name).collect()
     }
 }

@@ -11,7 +11,7 @@ use daybook_relation::RecordEncoder;
 use daybook_shards::ShardClient;
 use daybook_sink_target::{
     Contents, Epoch, RefusedRow, SinkBatch, SinkMode, SinkPosition, StoredRow, Target, TargetError, TargetSpec,
-    WriteVersion,
+    WriteVersion, check_owner,
 };
 use daybook_types::{Offset, PartitionId, PartitionIndex, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
@@ -20,7 +20,7 @@ use crate::fault::Fault;
 use crate::progress::{SinkLog, from_json, to_json};
 use crate::records::{self, NewRecord, stable_end};
 
-pub(crate) const OPTIONS: &[&str] = &["topic", "partitions", "format"];
+pub(crate) const OPTIONS: &[&str] = &["topic", "partitions", "format", "overwrite"];
 
 const PARTITIONS_MAX: i32 = 1000;
 /// Below the default of `max.partition.fetch.bytes`. A larger record gets a batch of its own.
@@ -77,10 +77,20 @@ pub(crate) async fn prepare(
         Some(topic) if topic.settings.is_compacted() && spec.mode == SinkMode::Append && spec.key.is_empty() => {
             return refused("is compacted, and the sink has no key");
         }
-        Some(_) => {}
+        Some(topic) => protect_records(shard, spec, topic.id).await?,
         None => create(shard, spec).await?,
     }
     Ok(RecordEncoder::of_rows(shard, name, format, spec.schema.fields()).await?)
+}
+
+/// The position is read last, because a running sink stores it together with its first records.
+async fn protect_records(shard: &ShardClient, spec: &TargetSpec, topic: TopicId) -> Result<(), Fault> {
+    let is_filled = |partition| shard.partition(partition).into_iter().any(|ends| ends.start_offset < ends.end_offset);
+    let has_records = shard.cut_of(&[topic]).partitions().any(|(partition, _)| is_filled(partition));
+
+    let stored: Option<StoredPosition> = from_json(&shard.sink(spec.name.clone()).position)?;
+    let owner = stored.is_some_and(|stored| stored.topic == topic).then_some(spec.name.as_str());
+    Ok(check_owner(spec, &format!("topic \"{}\"", name_of(spec)), owner, async { Ok(has_records) }).await?)
 }
 
 async fn create(shard: &ShardClient, spec: &TargetSpec) -> Result<(), Fault> {
@@ -261,7 +271,8 @@ impl Contents for TopicTarget {
             return Ok(None);
         };
 
-        let chunk = records::read(&self.log.shard, *partition, offsets.clone()).map_err(TargetError::unavailable)?;
+        let chunk = records::read(&self.log.shard, *partition, offsets.clone(), usize::MAX)
+            .map_err(TargetError::unavailable)?;
         offsets.start = chunk.next;
 
         // A tombstone of this sink would not reach a key that another writer has put into another partition.

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use daybook_types::Lsn;
-use daybook_view::{ChangedKeys, KeyRows, KeyedView, RowKey, SnapshotError};
+use daybook_view::{ChangedKeys, KeyRows, KeyedView, LaterKeys, RowKey, SnapshotError};
 use tokio::sync::mpsc;
 
 pub(crate) use self::verify::VerifyRequest;
@@ -21,7 +21,7 @@ use crate::writer::{Connection, Writer};
 /// How often a view that is being built is asked again.
 const VIEW_INTERVAL: Duration = Duration::from_millis(20);
 /// A lookup holds the lock of the view, and undoes all later changes.
-const LOOKUP_KEYS_MAX: usize = 16_384;
+const LOOKUP_KEYS_MAX: usize = if cfg!(test) { 50 } else { 16_384 };
 const SHARED_KEY: &str = "several different rows have this key; correct them, or choose a key that identifies a row";
 
 struct Upserts {
@@ -32,17 +32,21 @@ struct Upserts {
     old_rows: Option<TargetRows>,
 }
 
+/// Waits until the view has reached `lsn`, and fails if it has failing rows.
+pub(crate) async fn check_view(view: &KeyedView, lsn: Lsn) -> Result<(), Fault> {
+    // An idle view advances only on request.
+    let _progress = view.view.lsn();
+    when_readable(|| view.changed_keys(view.latest(lsn)?, lsn)).await.map(drop)
+}
+
 pub(crate) async fn run(
     connection: Connection,
     view: KeyedView,
     scratch: PathBuf,
     requests: &mut mpsc::Receiver<VerifyRequest>,
 ) -> Result<Infallible, Fault> {
-    let applied = connection.log.shard.applied();
-    let mut progress = view.view.lsn();
-    when_readable(|| view.latest(applied)).await?;
-
-    let writer = Writer::resume(connection, view.identity(), None).await?;
+    let (mut progress, input) = (view.view.lsn(), input_of(&view, &connection));
+    let writer = Writer::resume(connection, input, None).await?;
     let mut sink = Upserts { writer, view, scratch, old_rows: None };
     if sink.writer.progress.committed.is_none() {
         sink.load().await?;
@@ -99,7 +103,7 @@ impl Upserts {
     async fn changed_keys(&self) -> Result<ChangedKeys, Fault> {
         let Writer { position, progress, .. } = &self.writer;
         let changed = when_readable(|| self.view.changed_keys(position.lsn, progress.sent)).await?;
-        if progress.basis.is_none_or(|basis| basis.input != self.view.identity()) {
+        if progress.basis.is_none_or(|basis| basis.input != input_of(&self.view, &self.writer.connection)) {
             return Err(Fault::Gap("the view was computed from other records".to_owned()));
         }
         Ok(changed)
@@ -117,10 +121,10 @@ impl Upserts {
         keys.sort_unstable();
         keys.dedup();
 
-        let mut rest = &keys[..];
+        let (mut rest, mut later_keys) = (&keys[..], LaterKeys::default());
         while !rest.is_empty() {
             let count = rest.len().min(LOOKUP_KEYS_MAX);
-            let found = when_readable(|| self.view.rows(lsn, &rest[..count])).await?;
+            let found = when_readable(|| self.view.rows(lsn, &rest[..count], &mut later_keys)).await?;
             let (sent, later) = rest.split_at(found.counts.len());
             if !self.writer.parking.is_empty() {
                 let replaced = sent.iter().zip(&found.counts).filter(|(_, count)| !is_load || **count > 0);
@@ -152,7 +156,15 @@ impl Upserts {
     }
 }
 
-async fn when_readable<T>(read: impl Fn() -> Result<T, SnapshotError>) -> Result<T, Fault> {
+/// Includes the option `format`, because unchanged rows would otherwise keep the earlier one.
+fn input_of(view: &KeyedView, connection: &Connection) -> u64 {
+    xxhash_rust::xxh3::xxh3_64_with_seed(
+        connection.options.text("format").unwrap_or_default().as_bytes(),
+        view.identity(),
+    )
+}
+
+async fn when_readable<T>(mut read: impl FnMut() -> Result<T, SnapshotError>) -> Result<T, Fault> {
     loop {
         match read() {
             Err(SnapshotError::NotYet { .. }) => tokio::time::sleep(VIEW_INTERVAL).await,

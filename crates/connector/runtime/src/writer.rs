@@ -9,14 +9,14 @@ use arrow::array::{RecordBatch, UInt32Array};
 use arrow::compute::take_record_batch;
 use daybook_command::{NeededRecords, SinkChange};
 use daybook_sink::{SinkOptions, SinkState};
-use daybook_sink_target::{Epoch, Origin, SinkBatch, SinkPosition, Target, TargetError, WriteVersion};
+use daybook_sink_target::{Epoch, Origin, RefusedRow, SinkBatch, SinkPosition, Target, TargetError, WriteVersion};
 use daybook_types::{Lsn, Offset, TopicId};
 use daybook_view::RowKeys;
 use tokio::time::{Instant, sleep, sleep_until};
 use uuid::Uuid;
 
 use crate::fault::Fault;
-use crate::parking::{Parked, Parking, RowId, WAITING};
+use crate::parking::{Parked, Parking, RowId};
 use crate::progress::{Basis, Progress, SinkLog, from_json, to_json};
 use crate::supervisor::DefinitionVersions;
 
@@ -206,7 +206,7 @@ impl Writer {
             let parked = Parked {
                 row: batch.origins.get(row).map_or(RowId::Upsert(key), |origin| RowId::Append(*origin)),
                 order_key: order_keys[row],
-                is_waiting: reason == WAITING,
+                is_waiting: reason == RefusedRow::WAITING,
                 is_delete: batch.deletes[row],
                 lsn: batch.lsn,
                 time,

@@ -44,6 +44,11 @@ pub struct RefusedRow {
     pub reason: String,
 }
 
+impl RefusedRow {
+    /// The reason for an append that was not sent. The runtime sends it when the earlier row is delivered or skipped.
+    pub const WAITING: &str = "it waits for an earlier parked row with the same key";
+}
+
 impl SinkBatch {
     /// The columns with their PostgreSQL types.
     pub fn cells(&self) -> Result<Vec<Cells>, TargetError> {

@@ -12,6 +12,7 @@ mod batch;
 mod error;
 mod http;
 mod options;
+mod ownership;
 mod position;
 mod tls;
 
@@ -28,6 +29,7 @@ pub use batch::{Origin, RefusedRow, SinkBatch, record_schema};
 pub use error::{TargetError, with_causes};
 pub use http::exchange;
 pub use options::TargetOptions;
+pub use ownership::check_owner;
 pub use position::{Epoch, SinkPosition, WriteVersion};
 pub use tls::TLS_OPTIONS;
 
@@ -66,6 +68,8 @@ pub struct TargetSpec {
     pub files_directory: Option<PathBuf>,
     /// Whether S3 may be used with the server's own credentials.
     pub may_use_aws_role: bool,
+    /// The names of the sinks of this cluster that are not paused.
+    pub active_sinks: Vec<String>,
     /// For caches of this sink on this member, until it is dropped. The target creates it if needed.
     pub scratch_directory: PathBuf,
 }

@@ -13,6 +13,7 @@ use arrow::array::{ArrayRef, AsArray, Int64Array, LargeStringBuilder, RecordBatc
 use arrow::datatypes::{DataType, Field, SchemaBuilder, SchemaRef};
 use daybook_sink_target::{
     Epoch, RefusedRow, SinkBatch, SinkMode, SinkPosition, TargetError, TargetKind, TargetSpec, WriteVersion,
+    check_owner,
 };
 use daybook_value::{JsonRows, JsonStyle, Zone};
 
@@ -24,7 +25,6 @@ use crate::lake::partitioning::{self, Partition, Partitioning};
 use crate::lake::spool::Spool;
 use crate::lake::storage::Storage;
 use crate::lake::{Result, scratch_failed, temporary_file};
-use crate::ownership::check_owner;
 
 pub(crate) const KIND: TargetKind = TargetKind {
     names: &["files"],

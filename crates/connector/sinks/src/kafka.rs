@@ -18,13 +18,12 @@ use daybook_record::{BatchBuilder, Compression};
 use daybook_relation::RecordEncoder;
 use daybook_sink_target::{
     Contents, Epoch, RefusedRow, SinkBatch, SinkMode, SinkPosition, StoredRow, Target, TargetError, TargetKind,
-    TargetSpec, WriteVersion,
+    TargetSpec, WriteVersion, check_owner,
 };
 use daybook_types::{FaultKind, Offset, PartitionIndex};
 
 use self::position::StoredPosition;
 use self::records::{OutgoingRecord, now, records_of};
-use crate::ownership::check_owner;
 
 pub(crate) const KIND: TargetKind = TargetKind {
     names: &["kafka"],

@@ -8,7 +8,6 @@ mod lake;
 mod webhook;
 
 mod opensearch;
-mod ownership;
 mod postgres;
 mod redis;
 mod row_text;

@@ -62,10 +62,10 @@ async fn connect(spec: TargetSpec) -> Result<Box<dyn Target>, TargetError> {
     // A failed check leaves nothing behind. The timeout is short, because readers queue behind a waiting ALTER TABLE.
     connection.run("BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = '3s'").await?;
     let table = Table::prepare(&connection, &spec).await?;
-    let statements = Statements::new(&table, &spec);
-    TextRows::new(table.columns.len()).explain(&connection, &statements.insert).await?;
+    let (statements, key) = (Statements::new(&table, &spec), table.key(&spec));
+    TextRows::new(table.columns.len()).explain(&connection, &statements.insert, &key).await?;
     if spec.mode == SinkMode::Upsert {
-        TextRows::new(spec.key.len()).explain(&connection, &statements.delete).await?;
+        TextRows::new(spec.key.len()).explain(&connection, &statements.delete, &key).await?;
     }
     connection.run("COMMIT").await?;
 
@@ -177,8 +177,9 @@ impl Contents for PostgresTarget {
         let mut keys = TextRows::of_ids(ids, self.spec.key.len())?;
         self.delete(&mut keys).await?;
 
-        keys.refused.first().map_or(Ok(()), |RefusedRow { reason, .. }| {
-            Err(TargetError::Invalid(format!("a row that is not in the view cannot be deleted: {reason}")))
+        keys.refused.first().map_or(Ok(()), |RefusedRow { row, reason }| {
+            let key = ids.get(*row).map(|id| String::from_utf8_lossy(id)).unwrap_or_default();
+            Err(TargetError::Invalid(format!("the row {key:.200} is not in the view, but cannot be deleted: {reason}")))
         })
     }
 }

@@ -15,13 +15,12 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use daybook_sink_target::{
     Contents, Epoch, RefusedRow, SinkBatch, SinkMode, SinkPosition, StoredRow, Target, TargetError, TargetKind,
-    TargetSpec, WriteVersion,
+    TargetSpec, WriteVersion, check_owner,
 };
 
 use self::layout::{Command, Layout};
 use self::nodes::{Nodes, parsed};
 use self::slots::Slot;
-use crate::ownership::check_owner;
 
 pub(crate) const KIND: TargetKind = TargetKind {
     names: &["redis", "valkey"],

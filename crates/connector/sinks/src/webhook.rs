@@ -10,8 +10,9 @@ use std::num::NonZeroU8;
 
 use async_trait::async_trait;
 use daybook_sink_target::{
-    Epoch, RefusedRow, SinkBatch, SinkMode, SinkPosition, Target, TargetError, TargetKind, TargetSpec, WriteVersion,
+    Epoch, RefusedRow, SinkBatch, SinkPosition, Target, TargetError, TargetKind, TargetSpec, WriteVersion,
 };
+use daybook_types::PartitionIndex;
 use daybook_value::{EncodeError, JsonRows};
 use futures::{StreamExt, TryStreamExt, stream};
 use uuid::Uuid;
@@ -38,6 +39,13 @@ struct Webhook {
 /// Rows that must arrive in order, each with its index in the batch.
 type Sequence = Vec<(usize, Result<Message, String>)>;
 
+/// What the rows of a sequence have in common. A refused row delays only those with its key.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum SequenceId {
+    Key(String),
+    Partition(PartitionIndex),
+}
+
 async fn connect(spec: TargetSpec) -> Result<Box<dyn Target>, TargetError> {
     let concurrency =
         spec.options.parsed::<NonZeroU8>("concurrency")?.map_or(DEFAULT_CONCURRENCY, |count| count.get().into());
@@ -55,7 +63,7 @@ impl Target for Webhook {
     }
 
     async fn write(&mut self, batch: &SinkBatch) -> Result<Vec<RefusedRow>, TargetError> {
-        let sending = Vec::from_iter(self.sequences(batch)?.into_values().map(|rows| self.send_in_order(rows)));
+        let sending = Vec::from_iter(self.sequences(batch)?.into_iter().map(|(id, rows)| self.send_in_order(id, rows)));
         let mut refused = stream::iter(sending).buffer_unordered(self.concurrency).try_concat().await?;
 
         refused.sort_by_key(|refused| refused.row);
@@ -82,14 +90,15 @@ impl Target for Webhook {
 
 impl Webhook {
     /// By key or, without one, by the partition that the rows come from.
-    fn sequences(&self, batch: &SinkBatch) -> Result<BTreeMap<String, Sequence>, TargetError> {
+    fn sequences(&self, batch: &SinkBatch) -> Result<BTreeMap<SequenceId, Sequence>, TargetError> {
         let (keys, rows) = (batch.json_of(&self.spec.key)?, batch.json()?);
 
         let mut sequences = BTreeMap::<_, Sequence>::new();
         for row in 0..batch.rows.num_rows() {
-            let sequence = match batch.origins.get(row).filter(|_| self.spec.key.is_empty()) {
-                Some(origin) => origin.partition.to_string(),
-                None => keys.object(row).unwrap_or_default(),
+            let has_key = self.spec.key.iter().any(|column| batch.rows.column(*column).is_valid(row));
+            let sequence = match batch.origins.get(row).filter(|_| !has_key) {
+                Some(origin) => SequenceId::Partition(origin.partition),
+                None => SequenceId::Key(keys.object(row).unwrap_or_default()),
             };
             let message = self.change(batch, &keys, &rows, row).map_err(|error| error.to_string());
             sequences.entry(sequence).or_default().push((row, message));
@@ -118,14 +127,14 @@ impl Webhook {
         }
     }
 
-    async fn send_in_order(&self, rows: Sequence) -> Result<Vec<RefusedRow>, TargetError> {
-        let shares_key = self.spec.mode == SinkMode::Append && !self.spec.key.is_empty();
+    async fn send_in_order(&self, id: SequenceId, rows: Sequence) -> Result<Vec<RefusedRow>, TargetError> {
+        let shares_key = matches!(id, SequenceId::Key(_));
 
         let mut refused = Vec::new();
         for (row, message) in rows {
             let reason = match message {
                 Err(reason) => Some(reason),
-                Ok(_) if shares_key && !refused.is_empty() => Some("an earlier row with this key is parked".to_owned()),
+                Ok(_) if shares_key && !refused.is_empty() => Some(RefusedRow::WAITING.to_owned()),
                 Ok(message) => self.endpoint.deliver(&message).await?,
             };
             refused.extend(reason.map(|reason| RefusedRow { row, reason }));

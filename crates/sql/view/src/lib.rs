@@ -64,7 +64,9 @@ pub use options::ViewOptions;
 pub use other_members::OtherMembers;
 pub use rejected::{RejectedRecord, RejectedSummary};
 pub use retain::Retain;
-pub use sink_input::{ChangedKeys, KeyRows, KeyedView, RecordQuery, RecordRows, RowKey, RowKeys, SinkFeed, SinkPlan};
+pub use sink_input::{
+    ChangedKeys, KeyRows, KeyedView, LaterKeys, RecordQuery, RecordRows, RowKey, RowKeys, SinkFeed, SinkPlan,
+};
 pub use snapshot::Snapshot;
 pub use status::{ViewState, ViewStatus};
 pub use subscription::{Subscription, SubscriptionEvent};

@@ -14,7 +14,7 @@ use daybook_sink::{SinkDefinition, SinkInput, SinkMode};
 use daybook_text::sqlstate;
 use daybook_types::TopicId;
 
-pub use self::keyed_view::{ChangedKeys, KeyRows, KeyedView};
+pub use self::keyed_view::{ChangedKeys, KeyRows, KeyedView, LaterKeys};
 pub use self::keys::{RowKey, RowKeys};
 pub use self::record_query::{RecordQuery, RecordRows};
 use crate::binding::statement_of;

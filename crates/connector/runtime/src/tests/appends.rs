@@ -1,11 +1,11 @@
 //! Appends arrive once and in order.
 
 use daybook_command::TrimPartition;
+use daybook_sink_target::RefusedRow;
 use daybook_types::Offset;
 
 use super::harness::{Node, until};
 use super::memory_target::Crash;
-use crate::parking::WAITING;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn equal_rows_arrive_once_each_whichever_way_a_commit_fails() {
@@ -33,7 +33,7 @@ async fn later_rows_of_a_parked_key_wait_and_their_records_are_kept() {
     node.sql("INSERT INTO e VALUES (1, 'b'), (2, 'c'), (1, 'd')").await;
     node.sql("ALTER SINK s RETRY").await;
     assert_eq!(node.delivered().await, ["1|a", "2|c"]);
-    assert_eq!(node.parked_reasons(), ["not wanted", WAITING, WAITING]);
+    assert_eq!(node.parked_reasons(), ["not wanted", RefusedRow::WAITING, RefusedRow::WAITING]);
     assert_eq!(node.log.handle().needed_by_sinks(node.partition("e")), Some(Offset(1)));
 
     node.store.lock().refuses = None;
@@ -69,4 +69,18 @@ async fn failing_and_deleted_records_are_parked() {
 
     let reasons = node.parked_reasons();
     assert!(reasons[0].contains("division by zero") && reasons[1].contains("from offset 3 to 3"), "{reasons:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slow_target_commits_a_backlog_in_parts() {
+    let mut node = Node::start().await;
+    node.sql("INSERT INTO e SELECT n, 'a' FROM generate_series(1, 55) AS g(n)").await;
+    node.store.lock().batches_left = Some(2);
+    node.create_sink("(SELECT id FROM e)", "").await;
+    until(|| node.store.lock().appended.len() == 20).await;
+
+    let mut node = node.crash(100).await;
+    node.store.lock().batches_left = None;
+    assert_eq!(node.delivered().await, Vec::from_iter((1..=55).map(|id| id.to_string())));
+    assert_eq!(node.store.lock().written, 55);
 }

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 
 pub const KINDS: &[TargetKind] = &[TargetKind {
     names: &["memory"],
-    options: &["store", "interval"],
+    options: &["store", "interval", "format"],
     secret_options: &[],
     connect: |spec| {
         Box::pin(async {

@@ -12,7 +12,7 @@ fn records(node: &Node, topic: &str) -> Vec<String> {
 
     let (mut found, mut next, end) = (Vec::new(), Offset(0), shard.partition(partition).unwrap().end_offset);
     while next < end {
-        let chunk = crate::records::read(&shard, partition, next..end).unwrap();
+        let chunk = crate::records::read(&shard, partition, next..end, usize::MAX).unwrap();
         found.extend(chunk.records.records.into_iter().map(|record| text(record.key) + "=" + &text(record.value)));
         next = chunk.next;
     }
@@ -77,4 +77,19 @@ async fn sinks_that_cannot_work_are_refused() {
         let error = node.try_sql(&format!("CREATE SINK s FROM {rest}")).await.unwrap_err();
         assert!(error.message.contains(expected), "{rest}: {error}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn upserts_delete_the_keys_of_another_writer_only_on_request() {
+    let mut node = Node::start().await;
+    node.sql("CREATE TABLE other (id int PRIMARY KEY)").await;
+    node.sql("INSERT INTO other VALUES (7)").await;
+
+    let error = node.try_sql("CREATE SINK s FROM t INTO TOPIC (topic = 'other')").await.unwrap_err();
+    assert!(error.message.contains("would delete"), "{error}");
+
+    node.sql("CREATE SINK s FROM t INTO TOPIC (topic = 'other', overwrite = 'true')").await;
+    node.sql("WAIT FOR SINK s").await;
+    assert_eq!(records(&node, "other")[1..], ["7="]);
+    node.sql("ALTER SINK s RESET (overwrite)").await;
 }

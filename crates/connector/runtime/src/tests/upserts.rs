@@ -174,3 +174,51 @@ async fn a_replaced_view_and_a_target_from_a_lost_history_are_loaded() {
     let mut node = node.crash(100).await;
     assert_eq!(node.delivered().await, ["2|b"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_format_loads_again_unlike_other_options() {
+    let mut node = Node::start().await;
+    node.create_sink("t", "").await;
+    node.delivered().await;
+
+    for (option, loads) in [("interval = '1 ms'", 1), ("format = 'hash'", 2)] {
+        node.sql(&format!("ALTER SINK s SET ({option})")).await;
+        node.delivered().await;
+        assert_eq!(node.store.lock().loads, loads);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_target_is_not_claimed_while_its_view_fails() {
+    let mut node = Node::start().await;
+    node.sql("INSERT INTO t VALUES (0, 'a'), (2, 'b')").await;
+    node.create_sink("(SELECT id, 6 / id AS n FROM t)", ", key = 'id'").await;
+    until(|| node.sinks.statuses().unwrap()[0].state == SinkState::Failed).await;
+    assert_eq!(node.store.lock().epoch.0, 0);
+
+    node.sql("DELETE FROM t WHERE id = 0").await;
+    assert_eq!(node.delivered().await, ["2|3"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_round_of_several_lookups_ignores_later_changes() {
+    let mut node = Node::start().await;
+    node.create_sink("t", "").await;
+    node.delivered().await;
+    node.store.lock().batches_left = Some(0);
+    node.store.lock().crash = Some(Crash::AfterCommit);
+    node.sql("INSERT INTO t SELECT n, 'a' FROM generate_series(1, 300) AS g(n)").await;
+
+    for change in ["UPDATE t SET v = 'b' WHERE id % 2 = 0", "DELETE FROM t WHERE id % 3 = 0"] {
+        node.store.lock().batches_left = Some(8);
+        until(|| node.store.lock().batches_left == Some(0)).await;
+        node.sql(change).await;
+        node.sql(r#"SELECT count(*) FROM "(sink) s""#).await;
+    }
+    node.store.lock().batches_left = None;
+    until(|| node.store.lock().is_down).await;
+    assert_eq!(node.store.lock().rows.values().filter(|row| row.contains(r#""a""#)).count(), 300);
+
+    node.store.lock().is_down = false;
+    node.assert_equals("t").await;
+}

@@ -6,7 +6,7 @@
 use daybook_sink::SinkState;
 use daybook_sink_target::SinkPosition;
 
-use super::{Upserts, when_readable};
+use super::{Upserts, input_of, when_readable};
 use crate::fault::Fault;
 use crate::progress::Basis;
 use crate::target_rows::TargetRows;
@@ -28,7 +28,8 @@ impl Upserts {
         if writer.progress.committed.is_some() {
             writer.progress.begin_generation(writer.connection.epoch);
         }
-        writer.progress.basis = Some(Basis { input: view.identity(), reloads: writer.connection.reloads });
+        writer.progress.basis =
+            Some(Basis { input: input_of(view, &writer.connection), reloads: writer.connection.reloads });
         (writer.position, writer.progress.sent) =
             (SinkPosition { lsn: snapshot.lsn, ..Default::default() }, snapshot.lsn);
         writer.parking.deliver_where(|_, _| true);

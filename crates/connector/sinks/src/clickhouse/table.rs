@@ -2,13 +2,12 @@
 
 use arrow::array::new_empty_array;
 use bytes::BytesMut;
-use daybook_sink_target::{SinkMode, TargetError, TargetSpec};
+use daybook_sink_target::{SinkMode, TargetError, TargetSpec, check_owner};
 use daybook_value::Cells;
 use serde::Deserialize;
 
 use super::client::{Client, identifier, literal};
 use super::row_binary::{self, Encoding};
-use crate::ownership::check_owner;
 
 pub(super) const VERSION: &str = "_daybook_version";
 pub(super) const DELETED: &str = "_daybook_deleted";

@@ -32,6 +32,7 @@ async fn connect(root: &Path, path: &str) -> Result<Box<dyn Target>> {
         options: [("path", path), ("format", "json")].into_iter().collect(),
         files_directory: Some(root.join("allowed")),
         may_use_aws_role: false,
+        active_sinks: Vec::new(),
         scratch_directory: root.join("scratch"),
     };
     (KIND.connect)(spec).await

@@ -1,6 +1,6 @@
 //! Creates the table, and adapts the columns and the partitioning of an existing one.
 
-use daybook_sink_target::{TargetError, TargetSpec};
+use daybook_sink_target::{TargetError, TargetSpec, check_owner};
 use serde_json::{Value, json};
 
 use super::catalog::{Catalog, LoadedTable};
@@ -10,7 +10,6 @@ use super::table::OWNER_PROPERTY;
 use crate::lake::blocking::Requests;
 use crate::lake::partitioning::Partitioning;
 use crate::lake::{Result, columns};
-use crate::ownership::check_owner;
 
 const FIRST_PARTITION_FIELD_ID: i32 = 1000;
 /// In an update, this id refers to the schema or the spec that the same request adds.

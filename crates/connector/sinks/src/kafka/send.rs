@@ -83,9 +83,7 @@ impl Queue {
 
         self.records.retain(|(row, later)| {
             let waits = keeps_key_order && first.key.is_some() && later.key == first.key;
-            refused.extend(
-                waits.then(|| RefusedRow { row: *row, reason: "an earlier row with this key is parked".to_owned() }),
-            );
+            refused.extend(waits.then(|| RefusedRow { row: *row, reason: RefusedRow::WAITING.to_owned() }));
             !waits
         });
     }

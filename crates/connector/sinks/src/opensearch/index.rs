@@ -1,14 +1,13 @@
 //! The index: its creation, its mapping, and the aliases of its writers.
 
 use arrow::datatypes::Field;
-use daybook_sink_target::{Epoch, SinkMode, TargetError, TargetSpec};
+use daybook_sink_target::{Epoch, SinkMode, TargetError, TargetSpec, check_owner};
 use daybook_value::type_of_field;
 use reqwest::Method;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::client::{Client, Shards};
-use crate::ownership::check_owner;
 
 const INTEGER_TYPES: [&str; 5] = ["byte", "short", "integer", "long", "unsigned_long"];
 

@@ -14,6 +14,8 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 /// For each host.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const SILENCE_MAX: Duration = Duration::from_secs(30);
+/// TCP does not notice a frozen server or proxy, because its kernel still answers.
+const STATEMENT_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Dropping it closes the socket, also during a statement.
 pub(super) struct Connection {
@@ -38,12 +40,12 @@ impl Connection {
 
     /// Runs statements that have no parameters.
     pub async fn run(&self, statements: &str) -> Result<(), TargetError> {
-        self.client.batch_execute(statements).await.map_err(failure)
+        with_timeout(self.client.batch_execute(statements)).await?.map_err(failure)
     }
 
     pub async fn query(&self, statement: &str, texts: &[&str]) -> Result<Vec<Row>, TargetError> {
         let parameters = Vec::from_iter(texts.iter().map(|text| (text as &(dyn ToSql + Sync), Type::TEXT)));
-        self.client.query_typed(statement, &parameters).await.map_err(failure)
+        with_timeout(self.client.query_typed(statement, &parameters)).await?.map_err(failure)
     }
 
     pub async fn one(&self, statement: &str, texts: &[&str]) -> Result<Row, TargetError> {
@@ -56,6 +58,11 @@ impl Drop for Connection {
     fn drop(&mut self) {
         self.task.abort();
     }
+}
+
+pub(super) async fn with_timeout<T>(statement: impl Future<Output = T>) -> Result<T, TargetError> {
+    let answer = tokio::time::timeout(STATEMENT_TIMEOUT, statement).await;
+    answer.map_err(|_| TargetError::Unavailable(format!("PostgreSQL has not answered for {STATEMENT_TIMEOUT:?}")))
 }
 
 pub(super) fn field<T: FromSqlOwned>(row: &Row, column: impl RowIndex + Display) -> Result<T, TargetError> {

@@ -9,7 +9,7 @@ use tokio_postgres::Row;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{ToSql, Type};
 
-use super::connection::{Connection, failure, field, is_caused_by_row, message};
+use super::connection::{Connection, failure, field, is_caused_by_row, message, with_timeout};
 use crate::row_text::RowText;
 
 /// Some columns of some rows of a batch.
@@ -90,7 +90,7 @@ impl TextRows {
         let mut parts = Vec::from_iter((!self.rows.is_empty()).then_some(&self.rows[..]));
         while let Some(part) = parts.pop() {
             connection.run("SAVEPOINT part").await?;
-            let error = match self.send(connection, statement, part).await {
+            let error = match with_timeout(self.send(connection, statement, part)).await? {
                 Ok(found) => {
                     connection.run("RELEASE part").await?;
                     for result in found {
@@ -113,11 +113,13 @@ impl TextRows {
     }
 
     /// Lets PostgreSQL check the rights, columns and unique index that `statement` needs, without running it.
-    pub async fn explain(&self, connection: &Connection, statement: &str) -> Result<(), TargetError> {
+    pub async fn explain(&self, connection: &Connection, statement: &str, key: &str) -> Result<(), TargetError> {
         match self.send(connection, &format!("EXPLAIN {statement}"), &[]).await {
-            Err(error) if error.code() == Some(&SqlState::INVALID_COLUMN_REFERENCE) => Err(TargetError::invalid(
-                "the table has no primary key or unique index on the key of the sink; add one, or change the option key",
-            )),
+            Err(error) if error.code() == Some(&SqlState::INVALID_COLUMN_REFERENCE) => {
+                Err(TargetError::Invalid(format!(
+                    "the table has no primary key or unique index on ({key}), the key of the sink; add one, or drop the table so that the sink creates it"
+                )))
+            }
             other => other.map(drop).map_err(failure),
         }
     }

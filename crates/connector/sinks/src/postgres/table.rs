@@ -1,11 +1,10 @@
 //! Finds or creates the table, adds missing columns, and checks its types. Only what is missing needs the right to create it.
 
-use daybook_sink_target::{SinkMode, TargetError, TargetSpec};
+use daybook_sink_target::{SinkMode, TargetError, TargetSpec, check_owner};
 use daybook_value::{type_modifier, type_of_field};
 use serde_json::json;
 
 use super::connection::{Connection, field};
-use crate::ownership::check_owner;
 
 /// PostgreSQL truncates longer names.
 const NAME_BYTES_MAX: usize = 63;
@@ -64,8 +63,7 @@ impl Table {
 
         if !exists(connection, qualified).await? {
             if spec.mode == SinkMode::Upsert && !spec.key.is_empty() {
-                let key = Vec::from_iter(spec.key.iter().map(|at| table.columns[*at].quoted.as_str()));
-                missing.push(format!("PRIMARY KEY ({})", key.join(", ")));
+                missing.push(format!("PRIMARY KEY ({})", table.key(spec)));
             }
             connection.run(&format!("CREATE TABLE {qualified} ({})", missing.join(", "))).await?;
             let reset = format!("UPDATE {positions} SET sink = $2, position = '' WHERE table_name = $1");
@@ -77,11 +75,21 @@ impl Table {
         let owner: Option<String> = owners.first().map(|row| field(row, 0)).transpose()?;
         check_owner(spec, &format!("the table {qualified}"), owner.as_deref(), table.has_rows(connection)).await?;
 
-        for column in missing {
+        for column in &missing {
             let add = format!("ALTER TABLE {qualified} ADD COLUMN IF NOT EXISTS {column}");
             connection.run(&add).await.map_err(|error| ask_owner(error, &add))?;
         }
+
+        // If the column was dropped from the table, the view is unchanged, and nothing else would cause a load.
+        if spec.mode == SinkMode::Upsert && !missing.is_empty() {
+            connection.query(&format!("UPDATE {positions} SET position = '' WHERE table_name = $1"), &[name]).await?;
+        }
         table.with_constraints(connection, spec).await
+    }
+
+    /// The columns of the sink's key, as a list in SQL.
+    pub fn key(&self, spec: &TargetSpec) -> String {
+        Vec::from_iter(spec.key.iter().map(|at| self.columns[*at].quoted.as_str())).join(", ")
     }
 
     pub async fn has_rows(&self, connection: &Connection) -> Result<bool, TargetError> {
@@ -97,6 +105,12 @@ impl Table {
         };
 
         let schema = quoted(&schema)?;
+        if field(&connection.one("SELECT to_regnamespace($1) IS NULL", &[&schema]).await?, 0)? {
+            return Err(TargetError::Invalid(format!(
+                "the schema {schema} does not exist in PostgreSQL; create it, or correct the option table"
+            )));
+        }
+
         let (qualified, positions) = (format!("{schema}.{}", quoted(&name)?), format!("{schema}.daybook_sinks"));
         Ok(Self { name, qualified, positions, columns: Vec::new(), allows_null_keys: false, shape: String::new() })
     }
@@ -113,7 +127,9 @@ impl Table {
         }
 
         let upsert = format!("INSERT INTO {positions} DEFAULT VALUES ON CONFLICT (table_name) DO UPDATE SET epoch = 0");
-        connection.run(&format!("EXPLAIN {upsert}")).await
+        let user: String = field(&connection.one("SELECT quote_ident(current_user)", &[]).await?, 0)?;
+        let grant = format!("GRANT SELECT, INSERT, UPDATE ON {positions} TO {user}");
+        connection.run(&format!("EXPLAIN {upsert}")).await.map_err(|error| ask_owner(error, &grant))
     }
 
     /// Returns the definitions of the columns that the table lacks.

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use datafusion::arrow::array::RecordBatch;
-use datafusion::arrow::compute::interleave;
+use datafusion::arrow::array::{RecordBatch, UInt32Array};
+use datafusion::arrow::compute::{interleave, take_record_batch};
 use datafusion::arrow::error::ArrowError;
 use daybook_query::SqlError;
 use daybook_types::{Lsn, TimestampMs};
 use hashbrown::{HashMap, HashSet};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::keys::{RowKey, RowKeys, batch_of};
 use crate::change_history::{Change, HistoryGap};
@@ -44,6 +45,10 @@ pub struct KeyRows {
     pub counts: Vec<usize>,
 }
 
+/// The changes after the LSN of a lookup, with a hash of each row's key. The next lookup need not encode them again.
+#[derive(Default)]
+pub struct LaterKeys(Vec<(Arc<Change>, Vec<u64>)>);
+
 /// What a lookup copies while it holds the view's lock.
 #[derive(Default)]
 struct Found {
@@ -74,7 +79,7 @@ impl KeyedView {
         let report = self.view.shared.about.lock().report;
         let parts = [report.fingerprint, report.missed.checksum].into_iter();
         let parts = parts.chain(self.keys.columns().iter().map(|column| *column as u64));
-        xxhash_rust::xxh3::xxh3_64(&Vec::from_iter(parts.flat_map(u64::to_be_bytes)))
+        xxh3_64(&Vec::from_iter(parts.flat_map(u64::to_be_bytes)))
     }
 
     /// The latest LSN at which keys can be looked up, which is at least `lsn_min`.
@@ -110,11 +115,12 @@ impl KeyedView {
     }
 
     /// The rows at `at` of as many of the distinct `keys` as fit into a batch, and at least of the first.
-    pub fn rows(&self, at: Lsn, keys: &[RowKey]) -> Result<KeyRows, SnapshotError> {
+    pub fn rows(&self, at: Lsn, keys: &[RowKey], later: &mut LaterKeys) -> Result<KeyRows, SnapshotError> {
         let unreadable = |error| self.view.shared.unreadable(error);
         let deleted = self.keys.to_rows(keys).map_err(unreadable)?;
         let found = self.find(at, &deleted)?;
-        self.assemble(keys, &deleted, found).map_err(unreadable)
+        later.update(&found.later, &self.keys).map_err(unreadable)?;
+        self.assemble(keys, &deleted, found, later).map_err(unreadable)
     }
 
     fn find(&self, at: Lsn, keys: &RecordBatch) -> Result<Found, SnapshotError> {
@@ -141,13 +147,28 @@ impl KeyedView {
         Ok(found)
     }
 
-    fn assemble(&self, keys: &[RowKey], deleted: &RecordBatch, found: Found) -> Result<KeyRows, ArrowError> {
-        let Found { mut rows, mut counts, later } = found;
+    fn assemble(
+        &self,
+        keys: &[RowKey],
+        deleted: &RecordBatch,
+        found: Found,
+        later: &LaterKeys,
+    ) -> Result<KeyRows, ArrowError> {
+        let Found { mut rows, mut counts, .. } = found;
         let wanted: HashMap<&[u8], usize> = keys.iter().map(|key| &**key).zip(0..counts.len()).collect();
-        for change in later {
-            let (encoded, keys) = (self.codec.encode(&change.batch.rows)?, self.keys.of(&change.batch.rows)?);
-            for row in (0..keys.len()).filter(|row| wanted.contains_key(&*keys[*row])) {
-                *rows.entry_ref(encoded.row(row)).or_default() -= change.batch.weights[row];
+
+        // A row that only shares the hash of a wanted key is ignored below.
+        let hashes: HashSet<u64> = wanted.keys().map(|key| xxh3_64(key)).collect();
+        for (change, of_rows) in &later.0 {
+            let undone = Vec::from_iter((0..of_rows.len()).filter(|row| hashes.contains(&of_rows[*row])));
+            if undone.is_empty() {
+                continue;
+            }
+
+            let indexes = UInt32Array::from_iter_values(undone.iter().map(|row| *row as u32));
+            let encoded = self.codec.encode(&take_record_batch(&change.batch.rows, &indexes)?)?;
+            for (at, row) in undone.into_iter().enumerate() {
+                *rows.entry_ref(encoded.row(at)).or_default() -= change.batch.weights[row];
             }
         }
 
@@ -178,6 +199,19 @@ impl KeyedView {
             return Err(shared.gone(lsn, HistoryGap::Before { oldest: kept.lsn }));
         }
         Ok(kept.window.after(lsn).map_err(|gap| shared.gone(lsn, gap))?.cloned().collect())
+    }
+}
+
+impl LaterKeys {
+    fn update(&mut self, changes: &[Arc<Change>], keys: &RowKeys) -> Result<(), ArrowError> {
+        let known = self.0.iter().zip(changes).take_while(|((old, _), new)| Arc::ptr_eq(old, new)).count();
+        self.0.truncate(known);
+
+        for change in &changes[known..] {
+            let hashes = keys.of(&change.batch.rows)?.iter().map(|key| xxh3_64(key)).collect();
+            self.0.push((Arc::clone(change), hashes));
+        }
+        Ok(())
     }
 }
 

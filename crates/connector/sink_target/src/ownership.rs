@@ -3,22 +3,29 @@
 //! A load removes every row that is not in the view, so a wrong name in `CREATE SINK` could empty a table. The owner is a
 //! sink's name and not its id, so that a sink can be dropped and created again.
 
-use daybook_sink_target::{SinkMode, TargetError, TargetSpec};
+use crate::{SinkMode, TargetError, TargetSpec};
 
 /// Fails if `place` belongs to another sink, or has rows of unknown origin. `has_rows` is awaited only if it matters.
-pub(crate) async fn check_owner(
+pub async fn check_owner(
     spec: &TargetSpec,
     place: &str,
     owner: Option<&str>,
     has_rows: impl Future<Output = Result<bool, TargetError>>,
 ) -> Result<(), TargetError> {
+    // The option stays in the definition, so two sinks that have it would take the place from each other endlessly.
+    if let Some(owner) = spec.active_sinks.iter().find(|name| Some(name.as_str()) == owner && **name != spec.name) {
+        return Err(TargetError::Invalid(format!(
+            "{place} belongs to the sink {owner}; choose another name, or drop or pause that sink and set overwrite = 'true'"
+        )));
+    }
+
     if spec.options.parsed("overwrite")? == Some(true) {
         return Ok(());
     }
 
     match owner {
         Some(owner) if owner != spec.name => Err(TargetError::Invalid(format!(
-            "{place} belongs to the sink {owner}; choose another name, or drop that sink and set overwrite = 'true'"
+            "{place} belongs to the sink {owner}, which does not run here; choose another name, or set overwrite = 'true'"
         ))),
         None if spec.mode == SinkMode::Upsert && has_rows.await? => Err(TargetError::Invalid(format!(
             "{place} has data that this sink would delete; choose another name, or set overwrite = 'true'"
