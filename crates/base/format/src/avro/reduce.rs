@@ -1,8 +1,8 @@
 //! Reduces the JSON of a schema to what decoding needs, before apache-avro parses it.
 //!
 //! The library evaluates defaults recursively without a limit, and copies a type for each of its aliases. So it receives
-//! those of fields under other names. Some forms that writers use are also replaced by equivalent forms that the
-//! library understands.
+//! those of fields and records under other names. Some forms that writers use are also replaced by equivalent forms that
+//! the library understands.
 
 use std::collections::HashSet;
 
@@ -46,7 +46,7 @@ impl Reducer {
 
     fn object(&mut self, object: &mut Map<String, Value>, space: &str, depth: usize) -> Result<(), String> {
         let (attributes, inner): (&[&str], _) = match text(object, "type") {
-            Some("record" | "error") => (&["name", "namespace", "fields"], None),
+            Some("record" | "error") => (&["name", "namespace", "fields", "aliases"], None),
             Some("enum") => (&["name", "namespace", "symbols"], None),
             Some("fixed") => (&["name", "namespace", "size", "logicalType", "precision", "scale"], None),
             Some("int" | "long" | "bytes") => (&["logicalType", "precision", "scale"], None),
@@ -58,6 +58,9 @@ impl Reducer {
         use_logical_type(object);
         object.retain(|key, _| key == "type" || attributes.contains(&key.as_str()));
         use_standard_form(object);
+        if let Some(aliases) = object.remove("aliases") {
+            object.insert(ALIASES_ATTRIBUTE.to_owned(), aliases);
+        }
 
         if let Some(inner) = inner.and_then(|key| object.get_mut(key)) {
             let depth = depth + usize::from(!inner.is_string());

@@ -14,15 +14,17 @@ pub(super) fn resolve(writer: &mut Schema, reader: &Schema) {
     let mut records = HashMap::new();
     for known in &reader.types {
         if let Type::Record(record) = known {
-            records.entry(short_name(&record.name)).or_insert(record);
+            for name in names_of(record) {
+                records.entry(name).or_insert(record);
+            }
             records.insert(record.name.as_str(), record);
         }
     }
 
     for written in &mut writer.types {
-        if let Type::Record(record) = written
-            && let Some(wanted) = records.get(record.name.as_str()).or(records.get(short_name(&record.name))).copied()
-        {
+        let Type::Record(record) = written else { continue };
+        let wanted = names_of(record).find_map(|name| records.get(name).copied());
+        if let Some(wanted) = wanted {
             resolve_record(record, wanted, reader);
         }
     }
@@ -52,6 +54,11 @@ fn default_json(field: &Field, schema: &Schema) -> Option<String> {
     let mut out = Extractor::new(&mut [], bytes.len());
     read::value(schema, field.id, &bytes, Target::Json, &mut out).ok()?;
     Some(out.text)
+}
+
+/// Its name and then its aliases, each with and without the namespace.
+fn names_of(record: &Record) -> impl Iterator<Item = &str> {
+    [&record.name].into_iter().chain(&record.aliases).flat_map(|name| [name.as_str(), short_name(name)])
 }
 
 fn short_name(name: &str) -> &str {

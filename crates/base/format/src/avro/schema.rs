@@ -49,6 +49,7 @@ pub(super) enum Type {
 pub(super) struct Record {
     /// With its namespace.
     pub name: String,
+    pub aliases: Vec<String>,
     pub fields: Vec<Field>,
     /// The fields that only the reader's schema has, with their values as JSON.
     pub defaults: Vec<(String, String)>,
@@ -169,7 +170,6 @@ impl Converter {
 
     fn field(&mut self, record: &str, field: &RecordField) -> Result<Field, String> {
         let attribute = |name: &str| field.custom_attributes.get(name);
-        let aliases = attribute(ALIASES_ATTRIBUTE).and_then(Value::as_array).into_iter().flatten();
 
         self.is_json = attribute(JSON_ATTRIBUTE).is_some();
         let id = self.add(&field.schema)?;
@@ -178,7 +178,7 @@ impl Converter {
         Ok(Field {
             name: column_name(record, &field.name),
             id,
-            aliases: aliases.filter_map(Value::as_str).map(str::to_owned).collect(),
+            aliases: strings(attribute(ALIASES_ATTRIBUTE)),
             default: attribute(DEFAULT_ATTRIBUTE).map(Value::to_string),
         })
     }
@@ -228,9 +228,14 @@ impl Converter {
             Declared::Record(record) => {
                 let name = record.name.to_string();
                 let fields = record.fields.iter().map(|field| self.field(&name, field)).collect::<Result<_, _>>()?;
-                Type::Record(Record { name, fields, defaults: Vec::new() })
+                let aliases = strings(record.attributes.get(ALIASES_ATTRIBUTE));
+                Type::Record(Record { name, aliases, fields, defaults: Vec::new() })
             }
             Declared::Ref { .. } => unreachable!("`add` resolves references"),
         })
     }
+}
+
+fn strings(list: Option<&Value>) -> Vec<String> {
+    list.and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect()
 }

@@ -152,7 +152,7 @@ impl<'a> Writer<'a> {
     }
 }
 
-const DISTANCE_MAX: u8 = 2;
+const DISTANCE_MAX: u8 = 3;
 
 /// How much a branch of a union could change the value. `None` if it cannot accept it.
 fn distance(branch: &Type, input: Input<'_>) -> Option<u8> {
@@ -160,7 +160,8 @@ fn distance(branch: &Type, input: Input<'_>) -> Option<u8> {
         (Type::Null, Kind::Null) => 0,
         (Type::Null, _) | (_, Kind::Null) => return None,
         (Type::Integer(Integer::Int | Integer::Long), Kind::Number) => 0,
-        (Type::Float | Type::Double, Kind::Number) => 1,
+        (Type::Double, Kind::Number) => 1,
+        (Type::Float, Kind::Number) => 2,
         (_, Kind::Number) | (Type::Integer(Integer::Int | Integer::Long) | Type::Float | Type::Double, _) => {
             DISTANCE_MAX
         }

@@ -110,6 +110,27 @@ fn a_reader_supplies_names_and_defaults() {
 }
 
 #[test]
+fn a_renamed_record_is_found_by_an_alias_in_either_schema() {
+    let old = || record(r#"{"name": "price", "type": "int"}"#);
+    let new = || {
+        let text = r#"{"type": "record", "name": "shop.Sale", "aliases": ["R"], "fields": [
+            {"name": "cost", "aliases": ["price"], "type": "int"}]}"#;
+        codec(Avro, text)
+    };
+
+    for (mut writer, reader, expected) in [(old(), new(), r#"{"cost":40}"#), (new(), old(), r#"{"price":40}"#)] {
+        writer.resolve(&reader);
+        assert_eq!(decode(&writer, &[0, 0, 0, 0, 7, 80]).unwrap(), expected);
+    }
+}
+
+#[test]
+fn a_union_prefers_a_double_to_a_float() {
+    assert_eq!(round_trip(&codec(Avro, r#"["float", "double"]"#), "1234567.891"), "1234567.891");
+    assert_eq!(round_trip(&codec(Avro, r#"["string", "float"]"#), "1.5"), "1.5");
+}
+
+#[test]
 fn the_prefix_selects_the_message() {
     let text = "syntax = \"proto3\"; message A { int32 a = 1; } message B { message C { int32 c = 1; } }";
     let of = |name| Codec::new(SchemaId(7), &Schema::new(Protobuf, text).into(), name).unwrap();
