@@ -41,7 +41,7 @@ pub use rejected_rows::RejectedRowCounter;
 pub use relation::{Relation, RelationError, RelationId};
 pub use scan::RelationTable;
 pub use scan_report::{RecordCounts, ScanReport};
-pub use subject::with_schema_ids;
+pub use subject::{subjects_of, with_schema_ids};
 pub use uncommitted::{UNCOMMITTED_OFFSET, Uncommitted};
 
 #[cfg(test)]

@@ -19,22 +19,29 @@ use crate::definition::{ColumnOrigin, TableDefinition};
 use crate::reader::{invalid_schema, payload_of};
 use crate::subject::{Part, codec_of, reader_of, schema_of};
 
+/// Fails if the writer may not register a schema in this subject.
+type MayRegister<'a> = &'a (dyn Fn(&str) -> Result<(), SqlError> + Sync);
+
 /// Encodes values. The default leaves them as JSON. Keys are never encoded, so that no new schema changes their bytes.
 #[derive(Clone, Debug, Default)]
 pub struct RecordEncoder(Option<Arc<Codec>>);
 
 impl RecordEncoder {
     /// Writes the values that `table` reads.
-    pub async fn of_table(shard: &ShardClient, table: &TableDefinition) -> Result<Self, SqlError> {
+    pub async fn of_table(
+        shard: &ShardClient,
+        table: &TableDefinition,
+        may_register: MayRegister<'_>,
+    ) -> Result<Self, SqlError> {
         let in_value = table.columns.iter().filter(|column| matches!(column.place, ColumnOrigin::Value(_)));
         let fields: Vec<_> = in_value.map(|column| (column.name.clone(), shape_of(&column.field()))).collect();
 
-        Target { shard, topic: &table.topic, fields: &fields, owns_schema: table.own_topic.is_some() }
+        Target { shard, topic: &table.topic, fields: &fields, owns_schema: table.own_topic.is_some(), may_register }
             .encoder(&table.format)
             .await
     }
 
-    /// Writes values with these columns. `None` is plain JSON.
+    /// Writes values with these columns. `None` is plain JSON. Rights were checked when the writer was defined.
     pub async fn of_rows(
         shard: &ShardClient,
         topic: &str,
@@ -52,7 +59,9 @@ impl RecordEncoder {
         fields: &[NamedShape],
     ) -> Result<Self, SqlError> {
         let registry = |schema_type| Format::Registry(RegistryFormat { schema_type, reader: None, message: None });
-        Target { shard, topic, fields, owns_schema: true }.encoder(&schema_type.map_or(Format::Json, registry)).await
+        Target { shard, topic, fields, owns_schema: true, may_register: &|_| Ok(()) }
+            .encoder(&schema_type.map_or(Format::Json, registry))
+            .await
     }
 
     /// Writes values with a schema that has this id in another registry.
@@ -82,6 +91,7 @@ struct Target<'a> {
     fields: &'a [NamedShape],
     /// Whether a derived schema must have exactly these fields. A table over another topic may omit some.
     owns_schema: bool,
+    may_register: MayRegister<'a>,
 }
 
 impl Target<'_> {
@@ -144,6 +154,7 @@ impl Target<'_> {
             }
         }
 
+        (self.may_register)(&subject)?;
         let registered = Registry::new(self.shard.clone()).register(&subject, schema).await.map_err(|cause| {
             let message = format!("cannot register a schema in the subject \"{subject}\": {cause}");
             match cause.is_temporary() {

@@ -31,6 +31,17 @@ impl Part {
     }
 }
 
+/// The subjects that [`with_schema_ids`] reads for this table.
+pub fn subjects_of(table: &TableDefinition, shard: &ShardClient) -> Vec<String> {
+    let formats = [(Part::Key, table.key_format.as_deref()), (Part::Value, Some(&table.format))];
+    let used = formats.into_iter().filter(|(_, format)| match format {
+        Some(Format::Registry(_)) => true,
+        Some(Format::Json) => table.columns.is_empty(),
+        _ => false,
+    });
+    used.map(|(part, _)| part.settings(shard, &table.topic).subject_of(&table.topic)).collect()
+}
+
 /// Adds the ids of the subjects' latest schemas to a `CREATE TABLE` statement, so that later versions cannot change its
 /// rows. A statement without columns also takes its format from the subject, instead of plain JSON.
 pub fn with_schema_ids(text: &str, shard: &ShardClient) -> Result<String, SqlError> {

@@ -10,7 +10,7 @@ use datafusion::execution::SendableRecordBatchStream;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use daybook_auth::{Denied, Identity, Operation, Resource, ResourceType};
 use daybook_query::{SqlError, to_sql_error};
-use daybook_relation::Relation;
+use daybook_relation::{Relation, schema_type_of_option};
 use daybook_shards::{Definition, DefinitionKind, Definitions};
 use daybook_text::sqlstate;
 use daybook_types::PartitionId;
@@ -91,6 +91,22 @@ impl Privileges {
 
     pub fn authorize(&self, operation: Operation, resource: Resource<'_>) -> Result<(), SqlError> {
         self.identity.authorize(operation, resource).map_err(|denied| permission_denied(&denied))
+    }
+
+    pub fn authorize_subject(&self, operation: Operation, subject: &str) -> Result<(), SqlError> {
+        self.identity.authorize_subject(operation, subject).map_err(|denied| permission_denied(&denied))
+    }
+
+    /// For a view or sink that writes to `topic` with the option `format`. The topic and its schema may exist now, but the
+    /// writer creates them again after a deletion.
+    pub fn authorize_output(&self, topic: &str, format: Option<&str>) -> Result<(), SqlError> {
+        self.authorize(Operation::Write, Resource::topic(topic))?;
+        self.authorize(Operation::Create, Resource::topic(topic))?;
+
+        match format.map(schema_type_of_option) {
+            Some(Ok(Some(_))) => self.authorize_subject(Operation::Write, &format!("{topic}-value")),
+            _ => Ok(()),
+        }
     }
 
     pub fn authorize_reads(&self, reads: &[Readable]) -> Result<(), SqlError> {

@@ -3,7 +3,7 @@
 use daybook_auth::{Operation, Resource};
 use daybook_command::DropDefinition;
 use daybook_query::{CreateFunction, CreateView, SqlError};
-use daybook_relation::{TableDefinition, TableWithoutColumns};
+use daybook_relation::{TableDefinition, TableWithoutColumns, subjects_of};
 use daybook_shards::Definitions;
 use daybook_text::sqlstate;
 
@@ -85,7 +85,10 @@ impl Session {
             None => TableDefinition::parse(text)?,
         };
         self.privileges.authorize(Operation::Create, Resource::view(&table.name))?;
-        self.authorize_inputs(vec![Readable::Topic(table.topic)])
+        self.authorize_inputs(vec![Readable::Topic(table.topic.clone())])?;
+
+        let subjects = subjects_of(&table, &self.shared.shard);
+        subjects.iter().try_for_each(|subject| self.privileges.authorize_subject(Operation::Read, subject))
     }
 
     pub(super) fn authorize_inputs(&mut self, mut inputs: Vec<Readable>) -> Result<(), SqlError> {
@@ -101,9 +104,7 @@ impl Session {
         let uses = self.names().uses_of(&view.select).map_err(|error| SqlError { position: None, ..error })?;
         self.authorize_inputs(uses.reads)?;
         let Some(topic) = view.options.get("topic") else { return Ok(()) };
-        self.privileges.authorize(Operation::Write, Resource::topic(topic))?;
-        // Also if the topic exists: the view creates it again after a deletion.
-        self.privileges.authorize(Operation::Create, Resource::topic(topic))
+        self.privileges.authorize_output(topic, view.options.get("format").map(String::as_str))
     }
 
     /// The usual errors list the dependent views, whose names the user may not be allowed to see.

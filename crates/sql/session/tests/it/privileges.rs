@@ -1,6 +1,6 @@
 //! What an anonymous, an unprivileged and a privileged user get from each kind of statement.
 
-use daybook_auth::{Identity, Origin, PutUser};
+use daybook_auth::{Acl, Identity, Operation, Origin, PatternType, Permission, PutUser, ResourceType};
 use daybook_session::{Answer, to_sql_error};
 use daybook_types::TopicId;
 use futures::StreamExt;
@@ -459,5 +459,46 @@ async fn show_and_describe_hide_what_the_user_may_not_describe() {
     assert!(ann.rows("SHOW TABLES").await.is_empty() && ann.rows("SHOW TOPICS").await.is_empty());
     for statement in ["SHOW CREATE large", "DESCRIBE orders"] {
         assert_eq!(ann.error(statement).await.sqlstate, "42P01");
+    }
+}
+
+#[tokio::test]
+async fn the_rules_of_subjects_apply() {
+    let (node, _, mut admin) = secured().await;
+    node.topic_with("ann_other", 1, vec![("daybook.value.schema.subject".to_owned(), "pay-value".to_owned())]).await;
+    for statement in [
+        "CREATE TABLE pay (salary int) FORMAT AVRO",
+        "CREATE TABLE ann_known (a int) FORMAT AVRO",
+        "GRANT ALL ON PREFIX ann_ TO ann",
+        "GRANT ALL ON TOPIC PREFIX ann_ TO ann",
+    ] {
+        admin.done(statement).await;
+    }
+
+    let denial = Acl {
+        resource_type: ResourceType::Subject,
+        pattern: PatternType::Prefixed,
+        name: "ann_".to_owned(),
+        principal: "User:ann".to_owned(),
+        host: "*".to_owned(),
+        operation: Operation::Write,
+        permission: Permission::Deny,
+    };
+    node.sql.access().internal().create_acls(vec![denial.clone()]).await.unwrap();
+    assert_eq!(outcome(user(&node, "ann"), "INSERT INTO ann_known VALUES (1)").await, "ok");
+
+    let statements = [
+        "CREATE TABLE ann_other FROM TOPIC ann_other",
+        "CREATE TABLE ann_new (a int) FORMAT AVRO",
+        "CREATE MATERIALIZED VIEW ann_m WITH (topic = 'ann_m', format = 'avro') AS SELECT a, count(*) FROM ann_known GROUP BY a",
+    ];
+    for statement in statements {
+        assert_eq!(outcome(user(&node, "ann"), statement).await, "42501", "{statement}");
+    }
+
+    node.sql.access().internal().delete_acls(vec![denial]).await.unwrap();
+    admin.done("GRANT READ ON SUBJECT 'pay-value' TO ann").await;
+    for statement in statements {
+        assert_eq!(outcome(user(&node, "ann"), statement).await, "ok", "{statement}");
     }
 }
