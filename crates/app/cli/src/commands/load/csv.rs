@@ -49,7 +49,7 @@ impl CsvRows {
                 first.value(column).filter(|_| !arguments.no_header).map_or(&[][..], |(_, name)| name.trim_ascii());
             let name = str::from_utf8(name).context("the header is not UTF-8; convert the file with iconv")?;
             ensure!(
-                rows.names.iter().all(|other| other != name),
+                rows.names.iter().all(|other| !other.eq_ignore_ascii_case(name)),
                 "the header has \"{name}\" twice; rename one of them"
             );
             rows.names.push(if name.is_empty() { format!("column{}", column + 1) } else { name.to_owned() });

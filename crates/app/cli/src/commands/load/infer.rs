@@ -59,11 +59,11 @@ pub fn columns(input: &Input, needs_types: bool) -> anyhow::Result<Vec<FileColum
         .collect())
 }
 
-/// The columns of a table for all inputs. Names are in lower case, unless two of them differ only in case.
+/// The columns of a table for all inputs. Names are in lower case, unless that makes two columns equal.
 pub fn merge(inputs: &[Vec<FileColumn>]) -> anyhow::Result<Vec<FileColumn>> {
     let mut merged: Vec<FileColumn> = Vec::new();
     for column in inputs.iter().flatten() {
-        match merged.iter_mut().find(|known| known.name == column.name) {
+        match merged.iter_mut().find(|known| known.name.eq_ignore_ascii_case(&column.name)) {
             Some(known) => {
                 let types = known.sql_type.as_deref().into_iter().chain(column.sql_type.as_deref());
                 known.sql_type = types.reduce(common_type).map(str::to_owned);

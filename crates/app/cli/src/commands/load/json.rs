@@ -95,6 +95,11 @@ impl JsonRows {
         Ok(())
     }
 
+    /// As in a table, names that differ only in case are the same.
+    fn column_of(&self, name: &str) -> Option<usize> {
+        self.columns.get(name).copied().or_else(|| self.names.iter().position(|known| known.eq_ignore_ascii_case(name)))
+    }
+
     fn split_object(&mut self, row: &mut Row) -> anyhow::Result<()> {
         let text = str::from_utf8(&self.object).map_err(|_| anyhow!("the text is not UTF-8"))?;
         let members = serde_json::Deserializer::from_str(text).deserialize_map(Members).map_err(invalid)?;
@@ -102,8 +107,7 @@ impl JsonRows {
         for (at, (JsonText(name), value)) in members.into_iter().enumerate() {
             // Most objects have their fields in the same order.
             let is_in_order = self.names.get(at).is_some_and(|known| *known == name);
-            let column =
-                is_in_order.then_some(at).or_else(|| self.columns.get(&*name).copied()).unwrap_or(self.names.len());
+            let column = is_in_order.then_some(at).or_else(|| self.column_of(&name)).unwrap_or(self.names.len());
             if column == self.names.len() {
                 ensure!(column < COLUMNS_MAX, "the objects have more than {COLUMNS_MAX} different fields");
                 self.columns.insert(name.to_string(), column);
@@ -112,6 +116,7 @@ impl JsonRows {
 
             row.append(name.as_bytes());
             row.fields.resize(self.names.len(), None);
+            ensure!(row.fields[column].is_none(), "the object has \"{name}\" twice; rename one of them");
             row.fields[column] = match value.get() {
                 "null" => None,
                 string if string.starts_with('"') => {

@@ -3,12 +3,12 @@
 use std::fs::File;
 use std::ops::Range;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use arrow::datatypes::{DataType, Field};
 use bytes::BytesMut;
 use daybook_value::{Cells, PG_TYPE_KEY, Zone, type_of_field, write_json, write_text};
 use parquet::arrow::arrow_reader::{ArrowReaderOptions, ParquetRecordBatchReader, ParquetRecordBatchReaderBuilder};
-use parquet::basic::LogicalType;
+use parquet::basic::{Compression, LogicalType};
 use postgres_types::Type;
 
 use super::row::{Notation, Row, RowReader};
@@ -35,6 +35,14 @@ impl ParquetRows {
         // The writer's Arrow schema can have types that have another meaning in Daybook.
         let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
         let builder = ParquetRecordBatchReaderBuilder::try_new_with_options(file, options)?;
+
+        for column in builder.metadata().row_groups().iter().flat_map(|group| group.columns()) {
+            use Compression::{GZIP, SNAPPY, UNCOMPRESSED, ZSTD};
+            ensure!(
+                matches!(column.compression(), UNCOMPRESSED | SNAPPY | GZIP(_) | ZSTD(_)),
+                "its compression is not supported; write the file with Snappy, gzip or zstd"
+            );
+        }
 
         let declared = builder.schema().fields().iter().zip(builder.parquet_schema().root_schema().get_fields());
         let fields: Vec<_> =

@@ -21,13 +21,14 @@ fn converted(bytes: &[u8]) -> anyhow::Result<(String, String)> {
     Ok((columns.join(", "), String::from_utf8_lossy(&text).replace('\t', "|")))
 }
 
-const VALID: [(&str, &str, &str); 7] = [
+const VALID: [(&str, &str, &str); 8] = [
     (
         "\u{feff}Id;\"a,b,c\";\r\n1;\"\";\r\n\r\n2;\"x\"\"\r\ny\";5\" \\",
         "id BIGINT, a,b,c TEXT, column3 TEXT",
         "1||\\N\n2|x\"\\r\\ny|5\" \\\\\n",
     ),
-    ("a\tA\r1\t\r", "a BIGINT, A ?", "1|\\N\n"),
+    ("a\tB\r1\t\r", "a BIGINT, b ?", "1|\\N\n"),
+    ("{\"ID\":1}{\"Id\":2}", "id BIGINT", "1\n2\n"),
     ("a\n1\n\n2\n", "a BIGINT", "1\n\\N\n2\n"),
     ("a,b\n", "a ?, b ?", ""),
     (
@@ -75,12 +76,20 @@ fn a_column_has_the_type_of_all_its_values() {
 }
 
 #[test]
+fn files_can_spell_a_name_in_different_case() {
+    let file = |name: &str| vec![infer::FileColumn { name: name.to_owned(), sql_type: None }];
+    let merged = infer::merge(&[file("ID"), file("Id")]).unwrap();
+    assert_eq!(Vec::from_iter(merged.into_iter().map(|column| column.name)), ["id"]);
+}
+
+#[test]
 fn an_invalid_row_is_reported_with_its_line() {
     for (text, expected) in [
         ("a,b\n\"1\n\",2\n\n3\n", "line 5: expected 2 fields"),
         ("a,b\n1,\"2\n3,4\n", "line 2: a quote is not closed"),
         ("a,b\n1,\"2\"3\n", "line 2: text follows a closing quote"),
-        ("a,a\n", "the header has \"a\" twice"),
+        ("A,a\n", "the header has \"a\" twice"),
+        ("{\"A\":1,\"a\":2}", "line 1: the object has \"a\" twice"),
         ("{\"a\":1}\n{\"a\":2\n{\"a\":3}\n", "line 2: the object is not closed"),
         ("{\n\"a\":1}\n{\"a\":x}", "line 3: invalid JSON"),
         ("[{\"a\":1},\n7]", "line 2: expected a JSON object"),
