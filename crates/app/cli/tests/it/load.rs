@@ -34,6 +34,10 @@ fn a_result_is_loaded_again_from_each_format() {
             assert!(shown.contains(part), "{shown}");
         }
         assert_eq!(shown.contains("TEXT[]") && shown.contains("BYTEA"), format == "parquet");
+
+        // A JSON array is loaded as `jsonb`.
+        let (array, json) = (r#"{""x\"""",NULL,""NULL""}"#, r#"[""x\"""", null, ""NULL""]"#);
+        let expected = expected.replace(array, if format == "json" { json } else { array });
         assert_eq!(csv(&server, &format!("SELECT * FROM from_{format} ORDER BY id")), expected, "{format}");
     }
 

@@ -179,7 +179,7 @@ fn bytes_of_hex(text: &str) -> Option<Vec<u8>> {
 }
 
 /// Splits an array as the server writes it. `None` if it has more than one dimension.
-fn elements(text: &str) -> Option<Texts> {
+pub fn elements(text: &str) -> Option<Texts> {
     let (mut items, mut item) = (Vec::new(), String::new());
     let (mut is_in_quotes, mut was_quoted) = (false, false);
 

@@ -4,9 +4,10 @@ use std::io::{self, BufWriter, Stdout, Write};
 use std::time::Instant;
 
 use clap::ValueEnum;
+use postgres_types::{Kind, Type};
 
 use super::client::ServerError;
-use super::parquet::ParquetOutput;
+use super::parquet::{ParquetOutput, elements};
 use super::table::Columns;
 
 /// Maximum rows used to compute column widths. Further rows start a new table, so that memory stays bounded.
@@ -256,22 +257,34 @@ fn write_csv<'a>(out: &mut impl Write, cells: impl Iterator<Item = Option<&'a st
     writeln!(out)
 }
 
-/// Formats numbers, booleans and JSON as JSON values, and everything else as strings.
 fn object(table: &Table, cells: &[Option<String>]) -> String {
     let members = table.columns.names().iter().zip(&table.oids).zip(cells).map(|((name, oid), cell)| {
-        let value = match cell.as_deref() {
-            None => "null".to_owned(),
-            Some("t") if *oid == BOOL => "true".to_owned(),
-            Some("f") if *oid == BOOL => "false".to_owned(),
-            Some(text)
-                if NUMBERS.contains(oid) && text.bytes().all(|byte| !byte.is_ascii_alphabetic() || byte == b'e') =>
-            {
-                text.to_owned()
-            }
-            Some(text) if JSON.contains(oid) => text.replace(['\n', '\r'], " "),
-            Some(text) => serde_json::Value::from(text).to_string(),
-        };
-        format!("{}:{value}", serde_json::Value::from(name.as_str()))
+        format!("{}:{}", serde_json::Value::from(name.as_str()), json_value(*oid, cell.as_deref()))
     });
     format!("{{{}}}", members.collect::<Vec<_>>().join(","))
+}
+
+/// Formats numbers, booleans, arrays and JSON as JSON values, and everything else as strings.
+fn json_value(oid: u32, cell: Option<&str>) -> String {
+    match cell {
+        None => "null".to_owned(),
+        Some("t") if oid == BOOL => "true".to_owned(),
+        Some("f") if oid == BOOL => "false".to_owned(),
+        Some(text)
+            if NUMBERS.contains(&oid) && text.bytes().all(|byte| !byte.is_ascii_alphabetic() || byte == b'e') =>
+        {
+            text.to_owned()
+        }
+        Some(text) if JSON.contains(&oid) => text.replace(['\n', '\r'], " "),
+        Some(text) => json_array(oid, text).unwrap_or_else(|| serde_json::Value::from(text).to_string()),
+    }
+}
+
+/// `None` unless the value is an array with one dimension.
+fn json_array(oid: u32, text: &str) -> Option<String> {
+    let pg_type = Type::from_oid(oid)?;
+    let Kind::Array(element) = pg_type.kind() else { return None };
+
+    let items: Vec<_> = elements(text)?.iter().map(|item| json_value(element.oid(), item.as_deref())).collect();
+    Some(format!("[{}]", items.join(",")))
 }
