@@ -23,7 +23,8 @@ class ControlChecks:
 
         sql("CREATE SINK IF NOT EXISTS summed FROM missing INTO WEBHOOK (); DROP SINK second; DROP SINK IF EXISTS second")
         assert not sql("SELECT name FROM daybook.definitions WHERE name LIKE '%second'")
-        refuses(sql, f"DROP MATERIALIZED VIEW {table.view}", sink.name)
+        assert "(sink)" not in refuses(sql, f"DROP MATERIALIZED VIEW {table.view}", sink.name) + str(sql("SHOW VIEWS"))
+        refuses(sql, f"CREATE SINK {table.view} FROM {table.view} INTO TOPIC", "its own name")
         refuses(sql, f"CREATE OR REPLACE MATERIALIZED VIEW {table.view} AS SELECT n FROM {table.name}", "invalid")
         refuses(sql, 'ALTER MATERIALIZED VIEW "(sink) summed" RENAME TO other', "reserved")
         refuses(sql, "ALTER SINK summed SET (key = 'n')", "cannot be changed")
@@ -172,6 +173,7 @@ def refuses(execute, statement, words):
         execute(statement)
     except psycopg.Error as error:
         assert words in str(error), f"{statement}: {error}"
+        return str(error)
     else:
         raise AssertionError(f"{statement} has succeeded")
 

@@ -167,7 +167,8 @@ def ownership(test):
 
     def take_over(sink):
         target = sink.target
-        test.refused("belongs to", target, table, name="second", **target.options(sink.name), **target.options_of_mode(sink.name, sink.key))
+        for overwrite in (None, "true"):
+            test.refused("belongs to", target, table, name="second", overwrite=overwrite, **target.options(sink.name), **target.options_of_mode(sink.name, sink.key))
 
         test.daybook.sql(f"DROP SINK {sink.name}")
         target.damage(sink.name)

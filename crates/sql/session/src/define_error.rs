@@ -32,7 +32,12 @@ pub(crate) fn refusal(refusal: &DefinitionRefusal) -> SqlError {
         DefinitionRefusal::Unknown { .. } => SqlError::new(sqlstate::UNDEFINED_TABLE, message),
         DefinitionRefusal::OtherKind { kind, name } => SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message)
             .with_hint(format!("DROP {} {name}", kind.to_string().to_uppercase())),
-        DefinitionRefusal::Used { .. } => SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message),
+        DefinitionRefusal::Used { name, by } => {
+            // The view of a sink is dropped with the sink, which is also listed.
+            let by = by.iter().filter(|user| daybook_sink::sink_of_view(user).is_none()).cloned().collect();
+            let shown = DefinitionRefusal::Used { name: name.clone(), by };
+            SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, shown.to_string())
+        }
         DefinitionRefusal::Circular { .. } => SqlError::new(sqlstate::INVALID_OBJECT_DEFINITION, message),
         DefinitionRefusal::Changed { .. } => SqlError::new(sqlstate::SERIALIZATION_FAILURE, message)
             .with_hint("the transaction was rolled back; run it again"),

@@ -1,7 +1,7 @@
 //! Reads the statements about sinks.
 //!
 //! ```sql
-//! CREATE SINK [IF NOT EXISTS] name FROM relation | TOPIC t | (query) INTO kind (option = value, …);
+//! CREATE SINK [IF NOT EXISTS] name FROM relation | TOPIC t | (query) INTO kind [(option = value, …)];
 //! ALTER SINK name PAUSE | RESUME | RELOAD | SET (option = value, …) | RESET (option, …);
 //! ALTER SINK name RETRY [id | ALL] | SKIP id | SKIP ALL;
 //! DROP SINK [IF EXISTS] name;
@@ -98,12 +98,15 @@ impl SinkStatement {
 
 pub(crate) fn read_definition(words: &mut TokenCursor<'_>) -> Result<SinkDefinition, SqlError> {
     let name = words.identifier()?;
-    words.expect("FROM")?;
+    words.expect("FROM").map_err(|error| error.with_hint("write CREATE SINK name FROM …; the name has no schema"))?;
     let input = read_input(words)?;
-    words.expect("INTO")?;
+    words.expect("INTO").map_err(|error| error.with_hint("write FROM name, FROM TOPIC name, or FROM (SELECT …)"))?;
     let kind = words.identifier()?;
 
-    let options = read_options(words)?.into_iter().map(|(name, value, _)| (name, value));
+    let with_form =
+        |error: SqlError| error.with_hint("write INTO kind (option = 'value', …), as in INTO TOPIC (topic = 't')");
+    let options = if words.is_end() { Vec::new() } else { read_options(words).map_err(with_form)? };
+    let options = options.into_iter().map(|(name, value, _)| (name, value));
     SinkDefinition::new(name, input, &kind, options.collect())
 }
 

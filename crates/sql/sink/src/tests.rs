@@ -48,6 +48,14 @@ fn invalid_statements_are_refused_without_quoting_a_secret() {
     }
 }
 
+#[test]
+fn the_list_of_options_is_optional() {
+    assert_eq!(
+        action("CREATE SINK s FROM v INTO TOPIC").unwrap(),
+        action("CREATE SINK s FROM v INTO TOPIC ()").unwrap()
+    );
+}
+
 proptest! {
     #[test]
     fn a_definition_is_read_back_from_its_text(word in "[a-zA-Z '\"\\\\)é-]{1,8}|topic|into", form in 0..3_usize) {

@@ -90,6 +90,10 @@ pub(crate) fn verified(found: &Verification) -> Result<Answer, SqlError> {
     one_row(&verify_schema(), row)
 }
 
+pub(crate) fn shown_error(names: &SessionNames, sink: &SinkDefinition, error: String) -> String {
+    if sees_values(names, sink) { error } else { "<needs READ on the sink and its input>".to_owned() }
+}
+
 fn wait_schema() -> SchemaRef {
     Arc::new(Schema::new(vec![bigint("lsn"), bigint("parked_rows")]))
 }
@@ -108,8 +112,6 @@ fn one_row(schema: &SchemaRef, row: Row) -> Result<Answer, SqlError> {
 fn row_of(names: &SessionNames, sink: SinkDefinition, statuses: Option<&[SinkStatus]>) -> Row {
     let status = statuses.into_iter().flatten().find(|status| status.name == sink.name).cloned().unwrap_or_default();
     let optional = |value: Option<u64>| value.map_or(ScalarValue::Int64(None), number);
-    let shown =
-        |error| if sees_values(names, &sink) { error } else { "<needs READ on the sink and its input>".to_owned() };
 
     vec![
         texts(&sink.name),
@@ -120,7 +122,7 @@ fn row_of(names: &SessionNames, sink: SinkDefinition, statuses: Option<&[SinkSta
         optional(status.lag_ms),
         number(status.rows_written),
         number(status.parked_rows),
-        ScalarValue::Utf8(status.last_error.map(shown)),
+        ScalarValue::Utf8(status.last_error.map(|error| shown_error(names, &sink, error))),
     ]
 }
 

@@ -44,7 +44,9 @@ impl Session {
         let mut rows = Vec::new();
         for found in definitions.all().filter(|found| self.privileges.sees(found)) {
             let (schema, name) = definitions.split_name(&found.name);
-            if only.is_none_or(|only| only == schema) && daybook_view::future_name_of(found).is_none() {
+            let is_internal =
+                daybook_view::future_name_of(found).is_some() || daybook_sink::sink_of_view(&found.name).is_some();
+            if only.is_none_or(|only| only == schema) && !is_internal {
                 rows.extend(detail(found).map(|detail| vec![schema.to_owned(), name.to_owned(), detail]));
             }
         }

@@ -22,7 +22,7 @@ use daybook_types::{Lsn, RulesVersion};
 use super::define::refuse_system_name;
 use super::done;
 use crate::Answer;
-use crate::catalog::sinks::{verified, waited};
+use crate::catalog::sinks::{shown_error, verified, waited};
 use crate::define_error::{propose, refusal};
 use crate::position::token_lsn;
 use crate::privileges::{Readable, permission_denied};
@@ -108,7 +108,11 @@ impl Session {
         let (sink, definitions) = (sink.with_new_id(), self.definitions());
         refuse_system_name(&sink.name)?;
         if let Some(found) = definitions.get(&sink.name) {
-            return Err(refusal(&DefinitionRefusal::Exists { kind: found.kind, name: sink.name }));
+            let hint = match found.kind {
+                DefinitionKind::Sink => "use ALTER SINK … SET, or choose another name",
+                _ => "give the sink its own name, and name its target with an option such as table",
+            };
+            return Err(refusal(&DefinitionRefusal::Exists { kind: found.kind, name: sink.name }).with_hint(hint));
         }
         if self.shared.shard.rules() < RulesVersion::V4 {
             let message = "a sink cannot be created while a member runs an older version of Daybook";
@@ -176,8 +180,7 @@ impl Session {
         }
 
         if let Some(topic) = sink.written_topic() {
-            privileges.authorize(Operation::Write, Resource::topic(topic))?;
-            privileges.authorize(Operation::Create, Resource::topic(topic))?;
+            privileges.authorize_output(topic, sink.options.get("format").map(String::as_str))?;
         }
 
         if let SinkInput::Topic(topic) = &sink.input {
@@ -216,16 +219,17 @@ impl Session {
     }
 
     async fn wait_for_sink(&mut self, name: &str, lsn: Lsn, timeout: Duration) -> Result<Answer, SqlError> {
-        self.defined_sink(name)?;
+        let (_, sink) = self.defined_sink(name)?;
         let control = self.sink_control()?;
         let reached = tokio::time::timeout(timeout, control.wait(name, lsn)).await;
 
         let status: SinkStatus = control.statuses()?.into_iter().find(|status| status.name == name).unwrap_or_default();
         reached.map_err(|_| {
             let message = format!("sink \"{name}\" has not reached LSN {lsn} after {} ms", timeout.as_millis());
+            let cause = status.last_error.map(|error| format!(": {}", shown_error(&self.names(), &sink, error)));
             SqlError::new(sqlstate::QUERY_CANCELED, message)
-                .with_detail(format!("its state is {}", status.state.name()))
-                .with_hint("daybook.sinks shows its position and its last error")
+                .with_detail(format!("its state is {}{}", status.state.name(), cause.unwrap_or_default()))
+                .with_hint("daybook.sinks shows its position and its lag")
         })??;
         waited(lsn, status.parked_rows)
     }
