@@ -25,6 +25,8 @@ pub fn check() -> Vec<Finding> {
 fn cargo_tree(selection: &[&str]) -> Result<String, String> {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.args(["tree", "--prefix=none", "--format={p}|{f}|"]).args(selection).current_dir(crate::root());
+    // Without a target, cargo shows a package once if build scripts use it with the same features.
+    cargo.arg("--target=host-tuple");
     // A setting that unifies features would hide every difference.
     cargo.env_remove("CARGO_RESOLVER_FEATURE_UNIFICATION");
 
