@@ -37,10 +37,9 @@ impl ParquetRows {
         let builder = ParquetRecordBatchReaderBuilder::try_new_with_options(file, options)?;
 
         for column in builder.metadata().row_groups().iter().flat_map(|group| group.columns()) {
-            use Compression::{GZIP, SNAPPY, UNCOMPRESSED, ZSTD};
             ensure!(
-                matches!(column.compression(), UNCOMPRESSED | SNAPPY | GZIP(_) | ZSTD(_)),
-                "its compression is not supported; write the file with Snappy, gzip or zstd"
+                !matches!(column.compression(), Compression::BROTLI(_) | Compression::LZO),
+                "its compression is not supported; write the file with Snappy, LZ4, gzip or zstd"
             );
         }
 
