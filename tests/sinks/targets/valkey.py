@@ -96,6 +96,26 @@ class Valkey(Target):
         test.refused("certificate", self, table, tls_ca_file="other-ca.pem")
         test.refused("may not run", self, table, prefix="forbidden:")
 
+    def check_nested_prefixes(self, test):
+        """No sink gets keys that the load of another one would delete."""
+        table, events = test.table(), test.table(upserts=False)
+        table.fill([1])
+        test.sink(self, events, stream="app:{user}").wait()
+        first = test.sink(self, table, prefix="app:{user}:")
+        first.wait()
+
+        for overwrite in (None, "true"):
+            for prefix in ("app:{user}:stats:", "app:{us"):
+                test.refused("overlaps", self, table, name="nested", prefix=prefix, overwrite=overwrite)
+            test.refused("overlaps", self, events, name="nested", stream="app:{user}:events", overwrite=overwrite)
+
+        first.alter("PAUSE")
+        test.sink(self, table, name="nested", prefix="app:{user}:stats:", overwrite="true").wait()
+        first.alter("RELOAD")
+        first.alter("RESUME")
+        wait_until(first.status, lambda: "overlaps" in (first.status()["last_error"] or ""))
+        assert self.command("EXISTS", "app:{user}:stats:1")
+
     def check_fencing(self, test):
         """A writer whose epoch is too low must claim again. With a hash tag, a cluster has only one state key too."""
         table = test.table()

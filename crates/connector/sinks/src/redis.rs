@@ -6,6 +6,7 @@
 
 mod layout;
 mod nodes;
+mod owners;
 mod slots;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,7 +35,7 @@ const SCRIPT_ROWS_MAX: usize = 1024;
 const SCAN_KEYS: usize = 512;
 
 struct RedisTarget {
-    name: String,
+    spec: TargetSpec,
     layout: Layout,
     nodes: Nodes,
     epoch: Epoch,
@@ -57,7 +58,7 @@ async fn connect(spec: TargetSpec) -> Result<Box<dyn Target>, TargetError> {
     let nodes = Nodes::connect(&spec.options).await?;
     let slots = if nodes.is_cluster { layout.slots() } else { 0..=0 };
     let mut target = RedisTarget {
-        name: spec.name.clone(),
+        spec: spec.clone(),
         epoch: Epoch::default(),
         writes: slots.clone().map(|slot| (slot, 0)).collect(),
         home: *slots.start(),
@@ -76,6 +77,7 @@ async fn connect(spec: TargetSpec) -> Result<Box<dyn Target>, TargetError> {
     }));
     let owner = target.nodes.run::<Option<String>>(checks).await?.into_iter().flatten().next();
 
+    owners::check_overlaps(&target.nodes, &spec, &target.layout).await?;
     let place = target.layout.to_string();
     check_owner(&spec, &place, owner.as_deref(), async { Ok(target.scan(true).await?.is_some()) }).await?;
     if spec.mode == SinkMode::Append {
@@ -91,11 +93,12 @@ impl Target for RedisTarget {
         self.epoch = epoch;
         let claims = Vec::from_iter(self.writes.keys().map(|slot| {
             let mut script = self.script(*slot, &[], "claim");
-            script.arg(&self.name);
+            script.arg(&self.spec.name);
             (*slot, script)
         }));
         let counts: Vec<u64> = self.nodes.run(claims).await?;
         self.writes.values_mut().zip(counts).for_each(|(writes, count)| *writes = count);
+        owners::register(&self.nodes, &self.spec, &self.layout).await?;
 
         let key = self.state_key(self.home);
         let read = vec![(self.home, cmd("HGETALL").arg(&key).clone())];

@@ -13,7 +13,7 @@ use super::nodes::parsed;
 use super::slots::{self, SLOTS, Slot};
 use crate::row_text::RowText;
 
-const STATE_PREFIX: &str = "daybook:sink:";
+pub(super) const STATE_PREFIX: &str = "daybook:sink:";
 
 pub(super) struct Layout {
     pub mode: SinkMode,
@@ -50,6 +50,9 @@ impl Layout {
         }
 
         let name = options.get(option).map_or(default, str::to_owned);
+        if name.is_empty() {
+            return Err(TargetError::Invalid(format!("the option {option} must not be empty")));
+        }
         if name.starts_with(STATE_PREFIX) || (spec.mode == SinkMode::Upsert && STATE_PREFIX.starts_with(&name)) {
             return Err(TargetError::Invalid(format!(
                 "the {option} '{name}' overlaps the keys {STATE_PREFIX}*, which store positions; choose another"
