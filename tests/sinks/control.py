@@ -80,6 +80,27 @@ class ControlChecks:
             assert not sink.differences()
             assert connection.execute(f"WAIT FOR SINK {sink.name} TOKEN %s", [token]).fetchall() == [(reached["lsn"], 0)]
 
+    def check_status(self, test):
+        """An input has its name as in other catalogs, and a failed sink has a lag even without new rows."""
+        def status():
+            return sql("SELECT * FROM daybook.sinks WHERE name = 'watched'")[0]
+
+        sql, secret = test.daybook.sql, test.secrets / "watched"
+        secret.write_text(self.secret)
+        for statement in ("CREATE SCHEMA shop", "CREATE TABLE shop.notes (n INT)", "INSERT INTO shop.notes VALUES (1)",
+                          f"CREATE SINK watched FROM shop.notes {self.into('watched')}", "ALTER SINK watched SET (secret_file = 'watched')",
+                          "WAIT FOR SINK watched TIMEOUT 120000"):
+            sql(statement)
+        assert (status()["input"], status()["lag_ms"]) == ("shop.notes", "0"), status()
+
+        secret.unlink()
+        sql("ALTER SINK watched PAUSE; ALTER SINK watched RESUME")
+        wait_until(status, lambda: status()["state"] == "failed" and status()["lag_ms"] != "0")
+
+        secret.write_text(self.secret)
+        wait_until(status, lambda: status()["lag_ms"] == "0")
+        sql("DROP SINK watched")
+
     def check_configuration(self, test):
         """A sink of the file waits for its input, and keeps its position when its options change."""
         daybook = Daybook(test.directory / "configured", {"secrets.directory": test.secrets, "secrets.environment": "HOOK_*"}, 1)

@@ -69,6 +69,8 @@ impl Sinks {
         // If the first missing change is unknown, it is not older than the last commit.
         let since = self.first_missing_change(&sink, &stored, &progress).unwrap_or(Some(TimestampMs::NONE));
         let since = since.map(|time| if time.0 > 0 { time } else { progress.committed_at.max(definition.created_at) });
+        // After a failure, the target can also lack rows that were committed.
+        let since = since.into_iter().chain(report.failed_at).min();
         let own_lag_ms = since.map_or(0, |time| u64::try_from(self.shard().now().0 - time.0).unwrap_or(0));
         let view_lag_ms = self.0.environment.views.view_of_sink(&sink).map_or(0, |view| view.status().lag_ms);
 

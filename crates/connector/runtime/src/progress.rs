@@ -52,6 +52,8 @@ pub(crate) struct Basis {
 pub(crate) struct Report {
     pub state: SinkState,
     pub error: Option<String>,
+    /// Since when the state is `Failed`.
+    pub failed_at: Option<TimestampMs>,
 }
 
 impl SinkLog {
@@ -71,8 +73,12 @@ impl SinkLog {
 
     /// Returns false if the log already has this report.
     pub async fn report(&self, state: SinkState, error: Option<String>) -> Result<bool, Fault> {
-        let report = to_json(&Report { state, error });
-        if self.stored().report == report {
+        let stored = self.stored().report;
+        let earlier = from_json::<Report>(&stored).unwrap_or_default().failed_at;
+        let failed_at = (state == SinkState::Failed).then(|| earlier.unwrap_or_else(|| self.shard.now()));
+
+        let report = to_json(&Report { state, error, failed_at });
+        if stored == report {
             return Ok(false);
         }
         self.update(SinkChange::Report { report }).await.map(|_| true)

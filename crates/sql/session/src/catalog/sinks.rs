@@ -9,7 +9,7 @@ use datafusion::scalar::ScalarValue;
 use daybook_auth::{Operation, Resource};
 use daybook_query::{SqlError, to_sql_error};
 use daybook_shards::DefinitionKind;
-use daybook_sink::{SinkAction, SinkDefinition, SinkStatus, Verification, WaitToken};
+use daybook_sink::{SinkAction, SinkDefinition, SinkInput, SinkStatus, Verification, WaitToken};
 use daybook_types::Lsn;
 
 use super::system_table::{Row, SystemTable, batch, bigint, moment, number, text, texts, time};
@@ -112,10 +112,14 @@ fn one_row(schema: &SchemaRef, row: Row) -> Result<Answer, SqlError> {
 fn row_of(names: &SessionNames, sink: SinkDefinition, statuses: Option<&[SinkStatus]>) -> Row {
     let status = statuses.into_iter().flatten().find(|status| status.name == sink.name).cloned().unwrap_or_default();
     let optional = |value: Option<u64>| value.map_or(ScalarValue::Int64(None), number);
+    let input = match &sink.input {
+        SinkInput::Relation(name) => name.clone(),
+        other => other.to_string(),
+    };
 
     vec![
         texts(&sink.name),
-        texts(sink.input.to_string()),
+        texts(input),
         texts(&sink.kind),
         texts(statuses.map_or("disabled", |_| status.state.name())),
         optional(status.lsn.map(|lsn| lsn.0)),
