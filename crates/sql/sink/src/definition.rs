@@ -14,6 +14,22 @@ use crate::{ConnectorPolicy, SecretReference, SinkAlteration, SinkOptions};
 const VIEW_PREFIX: &str = "(sink) ";
 /// Targets use the name in their own identifiers. This is PostgreSQL's limit.
 const NAME_BYTES_MAX: usize = 63;
+/// The options of any target that decide who receives its secrets, or who can read them on the way.
+const ADDRESS_OPTIONS: [&str; 13] = [
+    "brokers",
+    "catalog",
+    "connection",
+    "endpoint",
+    "location",
+    "oauth_url",
+    "path",
+    "region",
+    "registry_url",
+    "sasl_mechanism",
+    "tls",
+    "tls_ca",
+    "url",
+];
 
 /// What a sink reads, and where it writes. `Debug` hides secrets.
 #[derive(Clone, PartialEq, Eq)]
@@ -139,7 +155,31 @@ impl SinkDefinition {
                 }
             }
         }
+
+        self.refuse_redirected_secrets(options.values(), alteration)?;
         self.with_options_of(Self::new(self.name.clone(), self.input.clone(), &self.kind, options.values().clone())?)
+    }
+
+    /// No right protects a secret that is in the statement, so only a user who knows it may send it to another address.
+    fn refuse_redirected_secrets(
+        &self,
+        options: &BTreeMap<String, String>,
+        alteration: &SinkAlteration,
+    ) -> Result<(), SqlError> {
+        let mut addresses = ADDRESS_OPTIONS.into_iter().flat_map(SecretReference::forms_of);
+        let Some(address) = addresses.find(|name| options.get(name) != self.options.get(name)) else { return Ok(()) };
+
+        let is_given = |name: &str| matches!(alteration, SinkAlteration::Set(given) if given.contains(name));
+        let kept = options.iter().filter(|(name, value)| !is_given(name) && shown_option(name, value) != **value);
+        let kept = Vec::from_iter(kept.map(|(name, _)| name.as_str())).join(", ");
+        if kept.is_empty() {
+            return Ok(());
+        }
+
+        Err(SqlError::invalid_parameter(format!(
+            "a change of {address} needs these options with secrets again: {kept}"
+        ))
+        .with_hint("give them in the same SET, or first replace them with OPTION_file or OPTION_env"))
     }
 
     /// Fails if `other` describes other rows, because the target has the earlier ones.

@@ -31,6 +31,21 @@ fn an_alteration_keeps_the_id_and_replaces_every_form_of_an_option() {
 }
 
 #[test]
+fn a_new_address_needs_the_stored_secrets_again() {
+    let text = "CREATE SINK s FROM v INTO kafka (brokers = 'a', tls = 'true', password = 'sesame', token_env = 'T')";
+    let sink = SinkDefinition::parse(text).unwrap();
+
+    for refused in ["SET (brokers = 'b')", "SET (brokers_env = 'B')", "SET (registry_url = 'b')", "RESET (tls)"] {
+        assert!(altered(&sink, refused).unwrap_err().message.ends_with("again: password"), "{refused}");
+    }
+    for allowed in
+        ["brokers = 'a', topic = 't'", "brokers = 'b', password = 'sesame'", "brokers = 'b', password_env = 'P'"]
+    {
+        altered(&sink, &format!("SET ({allowed})")).unwrap();
+    }
+}
+
+#[test]
 fn invalid_statements_are_refused_without_quoting_a_secret() {
     let stored = SinkDefinition::parse("CREATE SINK s FROM v INTO redis ()").unwrap().text();
     for (text, expected) in [
