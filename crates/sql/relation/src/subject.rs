@@ -11,6 +11,7 @@ use daybook_types::{RegisteredSchema, SchemaId, SchemaKey};
 use crate::definition::TableDefinition;
 use crate::parse::with_format;
 use crate::reader::invalid_schema;
+use crate::renamed_fields::refuse_renamed_fields;
 
 /// A part of a record that has a format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,6 +72,9 @@ pub fn with_schema_ids(text: &str, shard: &ShardClient) -> Result<String, SqlErr
             text = with_format(&text, part, &format)?;
         }
     }
+
+    let (table, _) = TableDefinition::read(&text, true)?;
+    refuse_renamed_fields(&table, &table.columns, shard)?;
     Ok(text)
 }
 

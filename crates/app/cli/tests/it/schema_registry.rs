@@ -33,3 +33,41 @@ fn a_schema_is_registered_checked_and_kept_while_records_need_it() {
     server.run(&["schema", "delete", "orders-value", "--permanent", "--force"]);
     assert!(server.fail(&["schema", "show", "--id", "1"]).contains("Schema not found"));
 }
+
+#[test]
+fn a_column_with_another_name_of_a_field_needs_a_path() {
+    let (data, files) = (dir(), dir());
+    let server = Server::start(data.path());
+    let run = |text: &str| server.run(&["sql", "--sql", &server.sql, "--format", "csv", "-c", text]);
+    let fail = |text: &str| server.fail(&["sql", "--sql", &server.sql, "-c", text]);
+
+    let record = |fields: &str| format!(r#"{{"type": "record", "name": "R", "fields": [{fields}]}}"#);
+    let avro = [
+        r#"{"name": "price", "type": "int"}"#,
+        r#"{"name": "n", "type": "int", "default": 0}, {"name": "cost", "aliases": ["price"], "type": "int"}"#,
+    ];
+    let message = |fields: &str| format!("syntax = \"proto3\"; message R {{ {fields} }}");
+    let protobuf = ["int32 price = 1;", "int32 n = 2; int32 cost = 1;"];
+
+    for (name, format, [old, new]) in [("avsc", "AVRO", avro.map(record)), ("proto", "PROTOBUF", protobuf.map(message))]
+    {
+        let write = |schema: &str, row: &str| {
+            let path = files.path().join(format!("schema.{name}"));
+            std::fs::write(&path, schema).expect("the file is written");
+            server.run(&["schema", "register", &format!("{name}-value"), &path.display().to_string()]);
+            server.run_with(&["produce", name, "--encode"], row.as_bytes());
+        };
+        server.run(&["topic", "create", name]);
+        write(&old, r#"{"price": 1}"#);
+        run(&format!("CREATE TABLE {name} FROM TOPIC {name}"));
+        write(&new, r#"{"cost": 2, "n": 3}"#);
+
+        assert!(fail(&format!("ALTER TABLE {name} ADD COLUMN cost INT")).contains("PATH '$.price'"));
+        assert!(
+            fail(&format!("CREATE TABLE t (price INT) FROM TOPIC {name} FORMAT {format}")).contains("PATH '$.cost'")
+        );
+
+        run(&format!("ALTER TABLE {name} ADD COLUMN cost INT PATH '$.price'; ALTER TABLE {name} ADD COLUMN n INT"));
+        assert_eq!(run(&format!("SELECT * FROM {name} ORDER BY 1")), "price,cost,n\n1,1,\n2,2,3\n");
+    }
+}

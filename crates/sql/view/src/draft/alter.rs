@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use daybook_command::{DefinitionChange, DefinitionRefusal};
 use daybook_query::{CreateView, SqlError};
-use daybook_relation::TableDefinition;
+use daybook_relation::{TableDefinition, refuse_renamed_fields};
 use daybook_shards::{Definition, DefinitionKind};
 use daybook_text::sqlstate;
 
@@ -81,12 +81,14 @@ impl Draft {
 
         let text = with_column(&old.text, column)?;
         let (before, mut after) = (TableDefinition::parse(&old.text)?, TableDefinition::parse(&text)?);
-        if after.columns.pop().is_none_or(|added| !added.nullable || added.default.is_some()) || after != before {
+        let added = after.columns.pop();
+        if added.as_ref().is_none_or(|added| !added.nullable || added.default.is_some()) || after != before {
             let error = SqlError::unsupported(
                 "only a column that allows NULL, has no DEFAULT and is not part of the key can be added",
             );
             return Err(error.with_hint("for other changes, create a second table over the same topic").into());
         }
+        refuse_renamed_fields(&before, added.as_slice(), self.views.shard())?;
         self.store(&old, text, vec![])?;
 
         let plain = self.definitions.users(name).filter(|view| view.kind == DefinitionKind::View);
