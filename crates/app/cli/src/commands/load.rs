@@ -95,8 +95,11 @@ pub fn run(session: &Session, arguments: &LoadArguments) -> anyhow::Result<()> {
     arguments.target.check(&target)?;
 
     let progress = (!arguments.atomic).then(|| ProgressTable::open(&mut client, &target)).transpose()?;
-    if let Some(progress) = progress.as_ref().filter(|_| arguments.again) {
-        progress.forget(&mut client, &inputs)?;
+    if let Some(progress) = &progress {
+        progress.forget_if_emptied(&mut client, &target, &inputs)?;
+        if arguments.again {
+            progress.forget(&mut client, &inputs)?;
+        }
     }
 
     let mut load = Load { client, target, progress, loaded_rows: 0, skipped_rows: 0 };

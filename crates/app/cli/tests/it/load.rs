@@ -86,3 +86,20 @@ fn a_load_continues_without_duplicates() {
     csv(&server, "DROP TABLE notes");
     assert!(run("id\n72\n73\n", &[]).unwrap().contains("Loaded 2 rows"));
 }
+
+#[test]
+fn an_emptied_table_is_loaded_again() {
+    let data = dir();
+    let server = Server::start(data.path());
+    csv(&server, "CREATE TABLE plain (id INT); CREATE TABLE keyed (id INT PRIMARY KEY)");
+
+    for (table, statement) in [("plain", "TRUNCATE"), ("keyed", "DELETE FROM")] {
+        for _ in 0..2 {
+            for (file, rows) in [("id\n1\n2", 2), ("id\n3\n4", 2), ("id\n1\n2", 0)] {
+                let shown = load(&server, &["--table", table], file.as_bytes()).unwrap();
+                assert!(shown.contains(&format!("Loaded {rows} rows")), "{shown}");
+            }
+            csv(&server, &format!("{statement} {table}"));
+        }
+    }
+}

@@ -10,7 +10,7 @@ use super::row::{Notation, Row};
 use crate::commands::sql::ServerError;
 
 /// The estimated size of the records of a chunk. The server commits up to 8 MiB with one entry of the log.
-const CHUNK_BYTES: usize = 6 * 1024 * 1024;
+const CHUNK_BYTES: usize = 3 * 1024 * 1024;
 /// What a record adds to its row: framing and key, and for each field its quotes and separators.
 const RECORD_BYTES: usize = 24;
 const FIELD_BYTES: usize = 5;

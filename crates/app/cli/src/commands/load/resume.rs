@@ -50,12 +50,23 @@ impl ProgressTable {
     }
 
     pub fn forget(&self, client: &mut Client, inputs: &[Input]) -> anyhow::Result<()> {
-        let (name, id, files) =
-            (&self.name, literal(&self.topic_id), Vec::from_iter(inputs.iter().map(path_literal)).join(", "));
-        client
-            .execute(&format!("DELETE FROM {name} WHERE topic_id = {id} AND file IN ({files})"), None)
-            .map(drop)
-            .map_err(with_advice)
+        client.execute(&format!("DELETE FROM {}", self.rows_of(inputs)), None).map(drop).map_err(with_advice)
+    }
+
+    /// Forgets all files of a table that has no rows. That can need a scan, so it is tested only if an input is known.
+    pub fn forget_if_emptied(&self, client: &mut Client, target: &Target, inputs: &[Input]) -> anyhow::Result<()> {
+        if client.rows(&format!("SELECT id FROM {}", self.rows_of(inputs))).map_err(with_advice)?.is_empty() {
+            return Ok(());
+        }
+
+        // One statement sees either both the rows and the progress of another command, or neither.
+        let (name, id, table) = (&self.name, literal(&self.topic_id), &target.written);
+        let delete = format!("DELETE FROM {name} WHERE topic_id = {id} AND NOT EXISTS (SELECT 1 FROM {table} LIMIT 1)");
+        match client.execute(&delete, None) {
+            // A load does not need the right to read its table.
+            Err(error) if has_code(&error, sqlstate::INSUFFICIENT_PRIVILEGE) => Ok(()),
+            result => result.map(drop),
+        }
     }
 
     /// A file with another first row is a new file, even if it has the path of an earlier one.
@@ -71,6 +82,12 @@ impl ProgressTable {
             None => Prefix::default(),
         };
         Ok(FileProgress { stored, table: self.clone(), id, file })
+    }
+
+    /// The table and the condition for the progress of these files.
+    fn rows_of(&self, inputs: &[Input]) -> String {
+        let files = Vec::from_iter(inputs.iter().map(path_literal)).join(", ");
+        format!("{} WHERE topic_id = {} AND file IN ({files})", self.name, literal(&self.topic_id))
     }
 }
 

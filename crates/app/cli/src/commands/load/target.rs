@@ -31,7 +31,7 @@ pub struct Target {
     pub schema: String,
     pub topic: String,
     /// The name for statements.
-    written: String,
+    pub written: String,
     columns: Vec<TableColumn>,
 }
 
