@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::fault::Fault;
 
-const MEMORY_BYTES_MAX: usize = if cfg!(test) { 16 * 1024 } else { 16 * 1024 * 1024 };
+const MEMORY_BYTES_MAX: usize = if cfg!(test) { 16 * 1024 } else { 64 * 1024 * 1024 };
 /// The approximate memory overhead per entry.
 const ENTRY_OVERHEAD_BYTES: usize = 96;
 const DIGEST_BYTES: usize = 16;

@@ -38,11 +38,20 @@ impl Upserts {
         let version = writer.next_version()?;
         writer.connection.target.begin_load(version).await?;
         writer.note_written(0);
+        let mut has_changed = false;
         for rows in snapshot {
-            let keys = self.writer.connection.keys.of(&rows?)?;
-            for keys in keys.chunks(self.writer.batch_rows_max()) {
-                self.send_changes(self.changed_keys().await?).await?;
-                self.send(keys.to_vec(), self.writer.position.lsn, true).await?;
+            let (rows, rows_max) = (rows?, self.writer.batch_rows_max());
+            for first in (0..rows.num_rows()).step_by(rows_max) {
+                let changed = self.changed_keys().await?;
+                has_changed |= !changed.keys.is_empty();
+                self.send_changes(changed).await?;
+
+                // Until the view changes, the scanned rows are current and need no lookup.
+                let (rows, lsn) = (rows.slice(first, rows_max.min(rows.num_rows() - first)), self.writer.position.lsn);
+                match self.view.scanned(&rows).filter(|_| !has_changed) {
+                    Some(found) => self.write(found, lsn, true).await?,
+                    None => self.send(self.writer.connection.keys.of(&rows)?, lsn, true).await?,
+                }
             }
         }
 

@@ -123,6 +123,18 @@ impl KeyedView {
         self.assemble(keys, &deleted, found, later).map_err(unreadable)
     }
 
+    /// What a lookup of these scanned rows would return at the LSN of the scan. `None` if rows can share a key,
+    /// or are too large for one batch.
+    pub fn scanned(&self, rows: &RecordBatch) -> Option<KeyRows> {
+        if self.uses_index {
+            return None;
+        }
+
+        let rows = batch_of(self.keys.schema(), rows.columns().to_vec(), rows.num_rows()).ok()?;
+        let is_small = rows.get_array_memory_size() <= LOOKUP_BYTES;
+        is_small.then(|| KeyRows { counts: vec![1; rows.num_rows()], rows })
+    }
+
     fn find(&self, at: Lsn, keys: &RecordBatch) -> Result<Found, SnapshotError> {
         let shared = &self.view.shared;
         let places = self.codec.encode(keys).map_err(|error| shared.unreadable(error))?;
