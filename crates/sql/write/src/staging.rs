@@ -20,7 +20,7 @@ use crate::error::{CommitError, internal};
 use crate::{Writes, in_background};
 
 /// Other writers wait for at most one such entry.
-const PART_BYTES: usize = 4 * 1024 * 1024;
+const PART_BYTES: usize = 1024 * 1024;
 /// After a crash, consumers of committed records wait for this time, plus the time for the size.
 const TIMEOUT_MS_MIN: usize = 60_000;
 const BYTES_PER_MS_MIN: usize = 2000;
