@@ -9,12 +9,14 @@ import functools
 import json
 import os
 import pathlib
+import re
 import signal
 import socket
 import struct
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 import urllib.request
 import uuid
@@ -412,6 +414,61 @@ def aborted_transactions_are_forgotten(cluster):
     eventually("three compactions", lambda: equal(1, aborted(), "aborted transactions") or passes() >= 3)
     cluster.settle()
     eventually("no aborted transaction", lambda: aborted() == 0)
+
+
+@scenario
+def sql_increments(cluster):
+    """Clients of all members increment one row while the leader dies. No increment is lost, and none is applied twice."""
+    leader, *followers = cluster.settle()
+    equal("", leader.sql("CREATE TABLE counters (id INT PRIMARY KEY, n INT)", "INSERT INTO counters VALUES (1, 0)"), "errors")
+    returned, unknown, done = {member: [] for member in cluster.members}, [], threading.Event()
+
+    def increment(member):
+        while member.is_ready and not done.is_set():
+            answer = member.sql(r"\set VERBOSITY sqlstate", "UPDATE counters SET n = n + 1 WHERE id = 1 RETURNING n")
+            if answer.isdigit():
+                returned[member].append(int(answer))
+            elif answer.split() != ["ERROR:", "40001"]:
+                unknown.append(answer)
+
+    def wait_for_increments(writers):
+        wanted = {member: len(returned[member]) + 5 for member in writers}
+        eventually(lambda: f"increments: {unknown[-3:]}", lambda: all(len(returned[member]) >= wanted[member] for member in writers))
+
+    with futures.ThreadPoolExecutor(6) as pool:
+        clients = pool.map(increment, cluster.members * 2)
+        try:
+            wait_for_increments(cluster.members)
+            leader.kill()
+            wait_for_increments(followers)
+        finally:
+            done.set()
+        list(clients)
+
+    values = sorted(value for of_member in returned.values() for value in of_member)
+    equal(sorted(set(values)), values, "the returned values")
+    for member in cluster.settle():
+        total = int(member.sql("SELECT n FROM counters"))
+        that(values[-1] <= total <= len(values) + len(unknown), f"member {member.node} has {total} after {values} and {unknown}")
+
+
+@scenario
+def interrupted_copy(cluster):
+    """The leader dies when it has written the first part of a large COPY. The table then has all rows or none."""
+    leader, *_ = cluster.settle()
+    equal("", leader.sql("CREATE TABLE copied (note TEXT)"), "errors")
+    rows, file = 3000, pathlib.Path(cluster.directory.name, "copied.txt")
+    file.write_text("".join(f"{os.urandom(5000).hex()}\n" for _ in range(rows)))
+
+    with futures.ThreadPoolExecutor(1) as pool:
+        copy = pool.submit(leader.sql, rf"\copy copied FROM '{file}'")
+        eventually("the first records", lambda: re.search(r'daybook_topic_records_total\{topic="copied"\} [1-9]', leader.get("/metrics")))
+        leader.kill()
+
+    equal("", cluster.settle()[0].sql("INSERT INTO copied VALUES (NULL)"), "errors of a later write")
+    counts = {member.sql("SELECT count(note), count(*) FROM copied") for member in cluster.members}
+    error = copy.result()
+    that(counts == {f"{rows}|{rows + 1}"} or (error and counts == {"0|1"}), f"the counts are {counts} after {error!r}")
 
 
 def idle_producer_after_a_long_outage(cluster):
