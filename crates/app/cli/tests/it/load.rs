@@ -61,7 +61,7 @@ fn a_load_continues_without_duplicates() {
     };
     let counts = || csv(&server, "SELECT count(*) AS n, count(DISTINCT id) AS ids FROM notes").replace("n,ids\n", "");
 
-    // Two chunks. Each row has two lines.
+    // Three chunks. Each row has two lines.
     let rows: String = (1..=70).map(|id| format!("{id},\"\n{}\"\n", "x".repeat(100_000))).collect();
     let (valid, invalid) = (format!("id,note\n{rows}71,\n"), format!("id,note\n{rows}wrong,\n"));
     csv(&server, "CREATE TABLE notes (id INT, note TEXT)");
@@ -69,7 +69,7 @@ fn a_load_continues_without_duplicates() {
     run(&invalid, &["--atomic"]).unwrap_err();
     assert_eq!(counts(), "0,0\n");
     let error = run(&invalid, &[]).unwrap_err();
-    assert!(error.contains("notes.csv: line 142, column id") && error.contains("Stopped after 63 rows"), "{error}");
+    assert!(error.contains("notes.csv: line 142, column id") && error.contains("Stopped after 64 rows"), "{error}");
     assert!(run(&valid.replace("\n2,", "\n0,"), &[]).unwrap_err().contains("have changed since"));
 
     std::fs::write(&path, &valid).unwrap();
