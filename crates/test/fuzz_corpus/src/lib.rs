@@ -7,6 +7,7 @@ mod consensus_message;
 mod entry;
 mod kafka_request;
 mod record_batch;
+mod registry;
 mod sasl;
 mod stored;
 mod wal_segment;
@@ -15,6 +16,7 @@ pub use consensus_message::consensus_message;
 pub use entry::entry;
 pub use kafka_request::kafka_request;
 pub use record_batch::record_batch;
+pub use registry::{registry_schema, registry_value};
 pub use sasl::sasl;
 pub use stored::{StoredKind, stored};
 pub use wal_segment::wal_segment;
@@ -35,11 +37,13 @@ impl DecodeOutcome {
 /// A fuzz target: its name, which is that of its corpus, and its function.
 pub type Target = (&'static str, fn(&[u8]) -> DecodeOutcome);
 
-pub const TARGETS: [Target; 7] = [
+pub const TARGETS: [Target; 9] = [
     ("consensus_message", consensus_message),
     ("entry", entry),
     ("kafka_request", kafka_request),
     ("record_batch", record_batch),
+    ("registry_schema", registry_schema),
+    ("registry_value", registry_value),
     ("sasl", sasl),
     ("stored", stored),
     ("wal_segment", wal_segment),

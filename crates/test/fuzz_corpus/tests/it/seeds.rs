@@ -2,6 +2,7 @@
 
 mod consensus;
 mod log;
+mod registry;
 mod request;
 mod sasl;
 
@@ -22,6 +23,7 @@ impl Seed {
 pub fn all() -> Vec<Seed> {
     [
         consensus::seeds(),
+        registry::seeds(),
         request::seeds(),
         sasl::seeds(),
         log::record_batches(),

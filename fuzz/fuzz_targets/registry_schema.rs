@@ -1,0 +1,6 @@
+//! Fuzzes `daybook_fuzz_corpus::registry_schema`.
+#![no_main]
+
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
+    daybook_fuzz_corpus::registry_schema(bytes);
+});
