@@ -48,7 +48,7 @@ fn committed_data_survives_reopening() {
 fn tags_stay_as_they_are() {
     assert_eq!(
         Space::ALL.map(Space::tag),
-        [1, 2, 3, 4, 5, 6, 20, 21, 40, 7, 8, 9, 10, 11, 22, 14, 15, 16, 23, 24, 50, 51, 52]
+        [1, 2, 3, 4, 5, 6, 20, 21, 40, 7, 8, 9, 10, 11, 22, 14, 15, 16, 23, 24, 50, 51, 52, 60, 61, 55, 70]
     );
 }
 
