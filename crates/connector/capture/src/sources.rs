@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use daybook_command::{AlterDefinition, ChangeDefinitions, CreateDefinition, DefinitionChange};
 use daybook_event_store::EventStore;
-use daybook_lifecycle::Supervisor;
+use daybook_lifecycle::{Supervisor, block_on};
 use daybook_shards::{Definition, DefinitionKind, ShardHandle, StopSignal};
 use daybook_source::{
     ConnectorPolicy, DatabaseSource, Promotion, SourceControl, SourceDefinition, SourceKind, SourceState, SourceStatus,
@@ -136,7 +136,7 @@ impl Sources {
 
         let (mut answer, answered) = oneshot::channel();
         self.threads.handle.spawn_blocking(move || {
-            Handle::current().block_on(async {
+            block_on(async {
                 let done = tokio::select! {
                     done = work(upstream, context.clone()) => done,
                     () = answer.closed() => return,

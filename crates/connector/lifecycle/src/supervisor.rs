@@ -148,7 +148,7 @@ impl<C: Connectors> Supervisor<C> {
         let previous = previous.map(|run| run.ended.clone());
 
         self.runtime.spawn_blocking(move || {
-            Handle::current().block_on(async {
+            crate::block_on(async {
                 all_ended(previous).await;
                 tokio::select! {
                     biased;

@@ -1,0 +1,22 @@
+//! A source never connected again if its pause ended while it was querying its upstream.
+
+use std::time::Duration;
+
+use tokio::runtime::{Handle, Runtime};
+use tokio::sync::oneshot;
+use tokio::task::{block_in_place, yield_now};
+
+#[test]
+fn a_wake_up_during_a_nested_call_is_not_lost() {
+    let (runtime, (done, ended)) = (Runtime::new().unwrap(), std::sync::mpsc::channel());
+    let (end_pause, pause) = oneshot::channel();
+    let query = async {
+        end_pause.send(()).unwrap();
+        block_in_place(|| Handle::current().block_on(yield_now()));
+    };
+    runtime.spawn_blocking(move || done.send(super::block_on(futures::future::join(pause, query))));
+
+    let result = ended.recv_timeout(Duration::from_secs(30));
+    daybook_world::drop_in_background(runtime);
+    assert_eq!(result, Ok((Ok(()), ())));
+}
