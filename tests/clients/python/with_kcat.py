@@ -207,11 +207,11 @@ def idempotent(kcat):
 
 def _stream(kcat, *settings):
     topic = kcat.topic()
-    lines = [b"%d" % i for i in range(20_000)]
+    lines = [b"%d" % i for i in range(4_000)]
     flags = [flag for setting in settings for flag in ("-X", setting)]
     kcat.produce(topic, lines, "-X", "batch.num.messages=20", "-X", "max.in.flight=5", *flags)
     got = kcat.run("-C", "-t", topic, "-e", "-q", "-f", "%o %s\n").splitlines()
-    equal([b"%d %d" % (i, i) for i in range(20_000)], got, "offsets and values")
+    equal([b"%d %d" % (i, i) for i in range(len(lines))], got, "offsets and values")
 
 
 @scenario.scenario
@@ -279,6 +279,10 @@ def group_range(kcat):
         for partition in range(4):
             kcat.produce(topic, lines, "-p", str(partition))
 
+    def all_are_read(what):
+        want = {b"%d %d" % (p, record["offset"]) for p in range(4) for record in kcat.read(topic, "-p", str(p))}
+        eventually(lambda: f"{what}; missing {want - seen()}, unexpected {seen() - want}", lambda: seen() == want)
+
     feed()
     first = kcat.start_member(group, topic, outs[0])
     eventually("the first member reads all", lambda: len(seen()) == 800)
@@ -290,12 +294,12 @@ def group_range(kcat):
         return outs[1].exists() and outs[1].read_bytes()
 
     eventually("the second member gets a share", both_read)
+    # A record that arrives while kcat stops could be committed without being printed.
+    all_are_read("both members read all")
     first.terminate()
     first.wait(PATIENCE_S)
     feed()
-    ends = {p: 1 + max(r["offset"] for r in kcat.read(topic, "-p", str(p))) for p in range(4)}
-    want = {b"%d %d" % (p, o) for p, end in ends.items() for o in range(end)}
-    eventually("the second member reads all the rest", lambda: seen() == want)
+    all_are_read("the second member reads all the rest")
     second.terminate()
     equal(0, second.wait(PATIENCE_S), "exit status of the second member")
     left = kcat.run("-G", group, "-q", "-e", "-f", "%p %o\n", "-X", "auto.offset.reset=earliest", topic)

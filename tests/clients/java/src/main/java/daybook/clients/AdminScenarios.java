@@ -4,11 +4,11 @@ import static daybook.clients.Session.bytes;
 
 import java.util.ArrayList;
 import java.util.Arrays;
-import java.util.Collection;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
+import java.util.stream.Stream;
 import org.apache.kafka.clients.admin.AlterConfigOp;
 import org.apache.kafka.clients.admin.AlterConfigOp.OpType;
 import org.apache.kafka.clients.admin.AlterConfigsOptions;
@@ -234,19 +234,24 @@ final class AdminScenarios {
     }
 
     private static void logDirs(Session session) throws Exception {
-        int node = session.admin.describeCluster().nodes().get().iterator().next().id();
         String topic = session.topic(2);
         session.send(session.producer(), List.of(new ProducerRecord<>(topic, 1, null, Session.noise(50_000, 1))));
+        Check.eventually("the record is stored", () -> leadingReplica(session, topic, 1).size() > 0);
+
+        Check.equal(0L, leadingReplica(session, topic, 0).size(), "bytes of an empty partition");
+        ReplicaInfo replica = leadingReplica(session, topic, 1);
+        Check.that(50_000 < replica.size() && replica.size() < 51_000, "bytes of one that has 50,000: " + replica.size());
+        Check.that(!replica.isFuture(), "it isn't moving");
+    }
+
+    private static ReplicaInfo leadingReplica(Session session, String topic, int partition) throws Exception {
+        int node = session.describe(topic, partition).leader().id();
         var directories = session.admin.describeLogDirs(List.of(node)).allDescriptions().get().get(node);
         Check.equal(1, directories.size(), "directories");
         var directory = directories.values().iterator().next();
         Check.that(directory.error() == null, "the directory is sound");
         Check.that(directory.totalBytes().getAsLong() > 0 && directory.usableBytes().getAsLong() > 0, "it has room");
-        Map<TopicPartition, ReplicaInfo> replicas = directory.replicaInfos();
-        Check.equal(0L, replicas.get(new TopicPartition(topic, 0)).size(), "bytes of an empty partition");
-        long size = replicas.get(new TopicPartition(topic, 1)).size();
-        Check.that(50_000 < size && size < 51_000, "bytes of one that has 50,000: " + size);
-        Check.that(!replicas.get(new TopicPartition(topic, 1)).isFuture(), "it isn't moving");
+        return directory.replicaInfos().get(new TopicPartition(topic, partition));
     }
 
     private static void describePages(Session session) throws Exception {
@@ -255,9 +260,9 @@ final class AdminScenarios {
                 new DescribeTopicsOptions().partitionSizeLimitPerResponse(3)).allTopicNames().get().get(topic);
         Check.equal(List.of(0, 1, 2, 3, 4, 5, 6),
                 found.partitions().stream().map(partition -> partition.partition()).toList(), "partitions, of three pages");
-        int nodes = session.nodes().size();
+        int replicas = session.replicationFactor();
         Check.that(found.partitions().stream().allMatch(partition -> partition.leader() != null
-                && partition.replicas().size() == nodes && partition.isr().contains(partition.leader())), "each with its leader");
+                && partition.replicas().size() == replicas && partition.isr().contains(partition.leader())), "each with its leader");
         Check.fails(UnknownTopicOrPartitionException.class, "a topic that isn't there", () -> session.admin
                 .describeTopics(TopicCollection.ofTopicNames(List.of(session.name()))).allTopicNames().get());
     }
@@ -276,14 +281,15 @@ final class AdminScenarios {
     private static void reassignments(Session session) throws Exception {
         int node = session.admin.describeCluster().nodes().get().iterator().next().id();
         var partition = new TopicPartition(session.topic(1), 0);
+        var replicas = session.describe(partition.topic(), 0).replicas().stream().map(replica -> replica.id()).toList();
         session.admin.alterPartitionReassignments(
-                Map.of(partition, Optional.of(new NewPartitionReassignment(session.nodes())))).all().get();
+                Map.of(partition, Optional.of(new NewPartitionReassignment(replicas)))).all().get();
         Check.equal(Map.of(), session.admin.listPartitionReassignments().reassignments().get(), "under way");
         Check.fails(NoReassignmentInProgressException.class, "nothing to cancel", () -> session.admin
                 .alterPartitionReassignments(Map.of(partition, Optional.empty())).all().get());
         Check.fails(InvalidReplicaAssignmentException.class, "a broker that isn't there", () -> session.admin
                 .alterPartitionReassignments(
-                        Map.of(partition, Optional.of(new NewPartitionReassignment(List.of(node + 5))))).all().get());
+                        Map.of(partition, Optional.of(new NewPartitionReassignment(List.of(node + 1000))))).all().get());
         Check.fails(UnknownTopicOrPartitionException.class, "a topic that isn't there", () -> session.admin
                 .alterPartitionReassignments(Map.of(new TopicPartition(session.name(), 0),
                         Optional.of(new NewPartitionReassignment(List.of(node))))).all().get());
@@ -293,8 +299,9 @@ final class AdminScenarios {
         int node = session.admin.describeCluster().controller().get().id();
         var quorum = session.admin.describeMetadataQuorum().quorumInfo().get();
         Check.equal(node, quorum.leaderId(), "leader");
-        Collection<Integer> voters = quorum.voters().stream().map(voter -> voter.replicaId()).sorted().toList();
-        Check.equal(session.nodes(), voters, "voters");
+        var members = Stream.concat(quorum.voters().stream(), quorum.observers().stream());
+        Check.equal(session.nodes(), members.map(member -> member.replicaId()).sorted().toList(), "voters and observers");
+        Check.that(quorum.voters().size() >= session.replicationFactor(), "voters: " + quorum.voters());
         Check.that(quorum.highWatermark() > 0, "high watermark: " + quorum.highWatermark());
     }
 

@@ -94,11 +94,12 @@ final class AdminToolScenarios {
     private static void logDirs(Session session) throws Exception {
         String topic = session.topic(1);
         session.fill(topic, 0, 10);
-        String described = tool(session, "LogDirsCommand", "--describe", "--topic-list", topic);
+        String[] describe = {"--describe", "--topic-list", topic};
+        Check.eventually("each replica has a size", () -> !tool(session, "LogDirsCommand", describe).contains("\"size\":0"));
+        String described = tool(session, "LogDirsCommand", describe);
         contains("\"partition\":\"" + topic + "-0\"", described);
         contains("\"offsetLag\":0", described);
         contains("\"error\":null", described);
-        Check.that(!described.contains("\"size\":0"), "it has a size: " + described);
     }
 
     private static void elections(Session session) throws Exception {
@@ -110,8 +111,7 @@ final class AdminToolScenarios {
 
     private static void reassignments(Session session) throws Exception {
         String topic = session.topic(1);
-        var replicas = session.admin.describeTopics(List.of(topic)).allTopicNames().get().get(topic).partitions().get(0)
-                .replicas().stream().map(node -> node.id()).toList();
+        var replicas = session.describe(topic, 0).replicas().stream().map(node -> node.id()).toList();
         Path plan = Files.createTempFile("reassignment", ".json");
         try {
             Files.writeString(plan, "{\"version\":1,\"partitions\":[{\"topic\":\"" + topic
@@ -130,7 +130,8 @@ final class AdminToolScenarios {
     private static void quorum(Session session) throws Exception {
         String status = tool(session, "MetadataQuorumCommand", "describe", "--status");
         contains("LeaderId:               " + node(session), status);
-        contains("MaxFollowerLag:         0", status);
+        Check.eventually("no follower lags",
+                () -> tool(session, "MetadataQuorumCommand", "describe", "--status").contains("MaxFollowerLag:         0"));
     }
 
     private static String[] with(String[] of, String... more) {

@@ -15,6 +15,7 @@ import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.consumer.SubscriptionPattern;
 import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.errors.RebalanceInProgressException;
 
 /**
  * A group member on its own thread. It commits when partitions are revoked and when it leaves, so every record is read
@@ -67,16 +68,25 @@ final class Member implements AutoCloseable, ConsumerRebalanceListener {
 
     private void read() {
         try {
-            while (!stop) {
+            while (!stop || !tryCommit()) {
                 for (ConsumerRecord<byte[], byte[]> record : consumer.poll(Duration.ofMillis(50))) {
                     seen.merge(Session.partition(record) + "@" + record.offset(), 1, Integer::sum);
                 }
             }
-            consumer.commitSync();
         } catch (Throwable thrown) {
             failure = thrown;
         } finally {
             consumer.close(leaving);
+        }
+    }
+
+    /** False if the member must first complete a rebalance, for example because another has just left. */
+    private boolean tryCommit() {
+        try {
+            consumer.commitSync();
+            return true;
+        } catch (RebalanceInProgressException rebalancing) {
+            return false;
         }
     }
 

@@ -18,6 +18,7 @@ import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.clients.producer.RecordMetadata;
 import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.TopicPartitionInfo;
 import org.apache.kafka.common.errors.TopicExistsException;
 import org.apache.kafka.common.errors.UnknownTopicOrPartitionException;
 import org.apache.kafka.common.protocol.ApiKeys;
@@ -69,9 +70,18 @@ final class Session implements AutoCloseable {
         return topic;
     }
 
-    /** The ids of all brokers, in ascending order. Each has a replica of every partition. */
+    /** The ids of all brokers, in ascending order. */
     List<Integer> nodes() throws Exception {
         return admin.describeCluster().nodes().get().stream().map(node -> node.id()).sorted().toList();
+    }
+
+    /** The number of replicas of each partition. A cluster of more than three members has data shards. */
+    int replicationFactor() throws Exception {
+        return Math.min(nodes().size(), 3);
+    }
+
+    TopicPartitionInfo describe(String topic, int partition) throws Exception {
+        return admin.describeTopics(List.of(topic)).allTopicNames().get().get(topic).partitions().get(partition);
     }
 
     /** Returns when the topic can be described: Kafka's brokers may learn of it a moment after it was created. */

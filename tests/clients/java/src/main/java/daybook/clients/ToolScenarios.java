@@ -66,7 +66,7 @@ final class ToolScenarios {
         Check.eventually("it is listed",
                 () -> tool(session, "TopicCommand", "--list").lines().anyMatch(line -> line.equals(name)));
         String described = tool(session, "TopicCommand", "--describe", "--topic", name);
-        Check.that(described.contains("PartitionCount: 3\tReplicationFactor: " + session.nodes().size()), "describe: " + described);
+        Check.that(described.contains("PartitionCount: 3\tReplicationFactor: " + session.replicationFactor()), "describe: " + described);
         Check.that(described.contains("retention.ms=60000"), "describe shows what was set: " + described);
         Check.equal(4L, described.lines().count(), "lines of the description: one and three");
         Check.equal("", tool(session, "TopicCommand", "--describe", "--unavailable-partitions").strip(), "unavailable");

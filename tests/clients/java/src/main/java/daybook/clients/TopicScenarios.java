@@ -51,9 +51,9 @@ final class TopicScenarios {
 
     private static void topics(Session session) throws Exception {
         String name = session.name();
-        var created = session.admin.createTopics(List.of(new NewTopic(name, 3, (short) session.nodes().size())));
+        var created = session.admin.createTopics(List.of(new NewTopic(name, 3, (short) session.replicationFactor())));
         Check.equal(3, created.numPartitions(name).get(), "partitions in the answer");
-        Check.equal(session.nodes().size(), created.replicationFactor(name).get(), "replication factor in the answer");
+        Check.equal(session.replicationFactor(), created.replicationFactor(name).get(), "replication factor in the answer");
         Check.eventually("it is listed", () -> session.admin.listTopics().names().get().contains(name));
         Uuid id = created.topicId(name).get();
         Check.that(!id.equals(Uuid.ZERO_UUID), "a topic has an id");
@@ -77,8 +77,9 @@ final class TopicScenarios {
         Check.equal(id, description.topicId(), "id in the description");
         Check.equal(List.of(0, 1, 2), description.partitions().stream().map(p -> p.partition()).toList(), "partitions");
         for (var partition : description.partitions()) {
-            Check.equal(node, partition.leader().id(), "leader");
-            Check.equal(session.nodes(), partition.replicas().stream().map(n -> n.id()).sorted().toList(), "replicas");
+            var replicas = partition.replicas().stream().map(n -> n.id()).distinct().toList();
+            Check.equal(replicas.get(0), partition.leader().id(), "leader");
+            Check.that(replicas.size() == session.replicationFactor() && session.nodes().containsAll(replicas), "replicas: " + replicas);
             Check.that(partition.isr().contains(partition.leader()) && partition.replicas().containsAll(partition.isr()), "in-sync replicas");
         }
         var byId = session.admin.describeTopics(TopicCollection.ofTopicIds(List.of(id))).topicIdValues().get(id).get();

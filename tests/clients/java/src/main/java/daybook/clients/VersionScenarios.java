@@ -154,7 +154,26 @@ final class VersionScenarios {
                 answers[0] = wire.call(api, (short) version, request);
                 return Collections.disjoint(answers[0].errorCounts().keySet(), LATER);
             });
-            AbstractResponse response = answers[0];
+            return checked(answers[0], wanted);
+        }
+
+        /** Like {@link #expect}, at the leader of the topic's first partition. */
+        AbstractResponse expectAtLeader(String topic, ApiKeys api, short version, ApiMessage request, Errors... wanted) throws Exception {
+            var answers = new AbstractResponse[1];
+            Check.eventually("the leader answers", () -> {
+                var leader = session.describe(topic, 0).leader();
+                if (leader == null) {
+                    return false;
+                }
+                try (var direct = new Wire(leader.host() + ":" + leader.port())) {
+                    answers[0] = direct.call(api, version, request);
+                }
+                return !answers[0].errorCounts().containsKey(Errors.NOT_LEADER_OR_FOLLOWER);
+            });
+            return checked(answers[0], wanted);
+        }
+
+        private static AbstractResponse checked(AbstractResponse response, Errors... wanted) {
             Set<Errors> got = new HashSet<>(response.errorCounts().keySet());
             if (got.size() > 1) {
                 got.remove(Errors.NONE);
@@ -273,9 +292,10 @@ final class VersionScenarios {
         topic.setPartitionData(List.of(new ProduceRequestData.PartitionProduceData().setIndex(0).setRecords(records)));
         var request = new ProduceRequestData().setAcks((short) -1).setTimeoutMs(10_000);
         request.topicData().add(topic);
-        var response = (ProduceResponse) calls.expect(ApiKeys.PRODUCE, version, request, wrong
-                ? new Errors[] {version >= 13 ? Errors.UNKNOWN_TOPIC_ID : Errors.UNKNOWN_TOPIC_OR_PARTITION} : new Errors[0]);
-        if (!wrong) {
+        if (wrong) {
+            calls.expect(ApiKeys.PRODUCE, version, request, version >= 13 ? Errors.UNKNOWN_TOPIC_ID : Errors.UNKNOWN_TOPIC_OR_PARTITION);
+        } else {
+            var response = (ProduceResponse) calls.expectAtLeader(name, ApiKeys.PRODUCE, version, request);
             long offset = response.data().responses().iterator().next().partitionResponses().get(0).baseOffset();
             Check.equal(0L, offset, "offset");
             Check.equal(List.of("value"), Session.values(calls.session.readAll(name)), "what was written");
@@ -296,12 +316,13 @@ final class VersionScenarios {
         if (version < 15) {
             request.setReplicaId(-1);
         }
-        if (!wrong) {
+        if (wrong) {
+            calls.expect(ApiKeys.FETCH, version, request, version >= 13 ? Errors.UNKNOWN_TOPIC_ID : Errors.UNKNOWN_TOPIC_OR_PARTITION);
+        } else {
             calls.session.fill(name, 0, 3);
-        }
-        var response = (FetchResponse) calls.expect(ApiKeys.FETCH, version, request, wrong
-                ? new Errors[] {version >= 13 ? Errors.UNKNOWN_TOPIC_ID : Errors.UNKNOWN_TOPIC_OR_PARTITION} : new Errors[0]);
-        if (!wrong) {
+            // A record of a spread topic can be fetched one commit after its answer.
+            calls.session.readAll(name);
+            var response = (FetchResponse) calls.expectAtLeader(name, ApiKeys.FETCH, version, request);
             var partition = response.data().responses().get(0).partitions().get(0);
             Check.equal(3L, partition.highWatermark(), "high watermark");
             var values = new ArrayList<String>();
@@ -312,7 +333,7 @@ final class VersionScenarios {
             });
             Check.equal(List.of("1", "2"), values, "records");
             topic.partitions().get(0).setFetchOffset(99);
-            calls.expect(ApiKeys.FETCH, version, request, Errors.OFFSET_OUT_OF_RANGE);
+            calls.expectAtLeader(name, ApiKeys.FETCH, version, request, Errors.OFFSET_OUT_OF_RANGE);
         }
     }
 
