@@ -20,6 +20,8 @@ DOWN_SECONDS = 5
 
 
 class BalancedCluster:
+    undisturbed = NEEDING_ONE_LEADER
+
     def __init__(self, kill_seconds, **settings):
         self.directory = tempfile.TemporaryDirectory(prefix="daybook-clients-")
         self.cluster = Cluster(self.directory.name, {"group.initial_rebalance_delay_ms": 0} | settings)
@@ -69,8 +71,8 @@ class BalancedCluster:
 
     def run_client(self, client, wanted, run):
         """Returns the results of `run(names, classify)` for all scenarios, after repeating the interrupted ones."""
-        special = [name for name in wanted if (client, name) in NEEDING_ONE_LEADER]
-        self.with_one_leader += [f"{client} {name}: {NEEDING_ONE_LEADER[client, name]}" for name in special]
+        special = [name for name in wanted if (client, name) in self.undisturbed]
+        self.with_one_leader += [f"{client} {name}: {self.undisturbed[client, name]}" for name in special]
         results = self.run_with_repeats(client, [name for name in wanted if name not in special], run)
         if special:
             with self.changing:
@@ -103,10 +105,7 @@ class BalancedCluster:
     def restart(self):
         with self.changing:
             self.cluster.settle()[0].kill()
-            self.recover()
-
-    def recover(self):
-        self.cluster.settle()
+            self.cluster.settle()
 
     def conclude(self):
         print(f"{len(self.kills)} members were killed; {self.survived} scenarios passed although a member was down")

@@ -35,6 +35,8 @@ class DataShardCampaign(Campaign):
 
         shards = self.cluster.shards()
         self.shard = self.rng.choice([row for row in shards if row["moving"]] or shards)
+        # During an election, the preferred leader is killed instead.
+        self.shard["leader"] = self.shard["leader"] or self.shard["wanted"][0]
         self.faults_in_moves += self.shard["moving"]
         return voters
 

@@ -18,6 +18,12 @@ NEEDING_ONE_LEADER = {
     ("streams", "streams_protocol"): "each new leader restarts the 45 s after which a member that failed to leave is removed",
 }
 
+# These compare the brokers or replicas in several answers. With --resize, they run between two changes.
+NEEDING_FIXED_MEMBERS = {
+    **{("java", name): "it compares replicas or brokers" for name in ("topics", "broker_configs", "log_dirs", "describe_pages", "reassignments", "quorum")},
+    **{("tools", name): "it compares replicas or brokers" for name in ("api_versions", "topics", "compatibility", "log_dirs", "reassignments")},
+}
+
 # How the other libraries tell their caller that a connection or a leader is gone.
 LOST_CONNECTION = re.compile("|".join([
     r"ECONNREFUSED|ECONNRESET|EPIPE|[Cc]onnection ?([Rr]efused|[Rr]eset|[Dd]ropped|[Cc]losed|terminated|[Ee]rror)|[Bb]roken pipe|\bEOF(Exception)?\b",

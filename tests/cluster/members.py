@@ -16,6 +16,10 @@ import urllib.request
 BINARY = os.environ.get("DAYBOOK_BIN", pathlib.Path(__file__).resolve().parents[2] / "target" / "debug" / "daybook")
 # Detects a hang. It is not a performance requirement.
 WAIT_SECONDS_MAX = 120
+# A member receives its replicas one after the other.
+MOVES_SECONDS_MAX = 5 * WAIT_SECONDS_MAX
+# For the status, the leader asks every member, so frequent requests would slow the moves.
+MOVE_POLL_SECONDS = 1
 # Below the ports of outgoing connections, one of which could take the port of a member while that member is down.
 PORTS = iter(random.sample(range(10_000, 32_000), 22_000))
 
@@ -28,13 +32,13 @@ def free_address():
     raise RuntimeError("no port is free")
 
 
-def wait_until(what, look, seconds_max=WAIT_SECONDS_MAX):
+def wait_until(what, look, seconds_max=WAIT_SECONDS_MAX, pause_seconds=0.1):
     """Polls until `look` returns a true value, and returns it. `what` is a text, or a function that returns one."""
     deadline = time.monotonic() + seconds_max
     while not (seen := look()):
         if time.monotonic() > deadline:
             raise TimeoutError(f"not within {seconds_max} s: {what() if callable(what) else what}")
-        time.sleep(0.1)
+        time.sleep(pause_seconds)
     return seen
 
 
@@ -138,7 +142,8 @@ class Cluster:
     def remove(self, member):
         """Returns when the member is empty and its process has ended."""
         self.begin_removal(member)
-        wait_until(lambda: f"the removal of member {member.node}: {self.status()}", lambda: self.settle() and member in self.removed)
+        wait_until(lambda: f"the removal of member {member.node}: {self.status()}", lambda: self.settle() and member in self.removed,
+                   MOVES_SECONDS_MAX, MOVE_POLL_SECONDS)
 
     def begin_removal(self, member):
         """`settle` ends its process once the cluster has removed it."""
@@ -165,7 +170,7 @@ class Cluster:
             replicas, leaders = [node for row in rows for node in row["wanted"]], [row["leader"] for row in rows]
             return not self.leaving and all(map(is_settled, rows)) and is_even(replicas) and is_even(leaders) and rows
 
-        return wait_until(lambda: f"balanced data shards: {self.status()}", shards)
+        return wait_until(lambda: f"balanced data shards: {self.status()}", shards, MOVES_SECONDS_MAX, MOVE_POLL_SECONDS)
 
     def shards(self):
         return [row for row in wait_until("the status of the leader", self.status)["shards"] if not row["abandoned"]]
@@ -199,7 +204,7 @@ class Cluster:
             if len(voters) >= voters_min and all(member.node in roles for member in self.members):
                 return sorted(self.members, key=lambda member: (member.node != status["leader"], member not in voters))
 
-        return wait_until(lambda: f"ready members: {self.members[0].status()}", settled)
+        return wait_until(lambda: f"ready members: {self.members[0].status()}", settled, pause_seconds=0.25)
 
     def end_removed(self, status):
         listed = {row["node"] for row in status["members"]}

@@ -6,6 +6,7 @@ Beside the scenarios, two producers feed views and a sink. All their topics are 
 import contextlib
 import functools
 import json
+import logging
 import math
 import random
 import time
@@ -14,21 +15,27 @@ import traceback
 import psycopg
 
 from behind_balancer import BalancedCluster
+from interruptions import NEEDING_FIXED_MEMBERS, NEEDING_ONE_LEADER
 from judges import require, same
 from members import WAIT_SECONDS_MAX
 from workloads import Idempotent, Reader, Transactional, create_topic, sql
 
 SHARDS = 6
-STEP_SECONDS = 0.5
+STEP_SECONDS = 1
 PAUSE_SECONDS = 5
+# Six members and the clients share one machine, so a member can wait long for a processor.
+SETTINGS = {"cluster.election_timeout_ms": 3000}
 
 
 class ResizingCluster(BalancedCluster):
+    undisturbed = NEEDING_ONE_LEADER | NEEDING_FIXED_MEMBERS
+
     def __init__(self, **settings):
         self.cycles, self.view_reads, self.is_resizing = 0, 0, True
-        super().__init__(0, **settings)
+        super().__init__(0, **settings, **SETTINGS)
 
     def prepare(self, kill_seconds):
+        logging.basicConfig(filename=f"{self.directory.name}/clients.log")
         self.cluster.create_shards(SHARDS)
         self.numbers, self.transfers = self.producers = Idempotent(self.cluster), Transactional(self.cluster)
         create_topic(self.cluster, "copied")
@@ -64,6 +71,13 @@ class ResizingCluster(BalancedCluster):
                 print(f"the data shards are balanced over {len(self.cluster.members)} members", flush=True)
                 return result
 
+    def restart(self):
+        """Kills all members, because any of them can lead the partitions of the scenario."""
+        with self.changing:
+            for member in self.cluster.members:
+                member.kill()
+            self.recover()
+
     def recover(self):
         self.cluster.balanced()
         self.back_at = time.monotonic()
@@ -79,7 +93,7 @@ class ResizingCluster(BalancedCluster):
         try:
             rows = sql(member, "SELECT records, total FROM transfers_view")
         except psycopg.OperationalError:
-            # The member was removed, or a scenario has killed the leader.
+            # The member was removed, or a scenario has killed it.
             return
 
         require(sum(records for records, _ in rows) >= committed, f"the view on member {member.node} lacks some of {committed} records: {rows}")
@@ -107,3 +121,4 @@ class ResizingCluster(BalancedCluster):
             yield
         except Exception:
             self.wrong.append(traceback.format_exc())
+            print("FAILED beside the scenarios:", self.wrong[-1], flush=True)
