@@ -21,8 +21,9 @@ class Proof:
         self.kills, self.down = 0, []
 
     def steps(self):
+        earlier = [self.restore_an_earlier_lsn] if self.options.long else []
         return [self.write_the_data, self.find_it_in_each_place, self.check_the_dry_run, self.erase, self.wait_for_the_members,
-                self.check_what_remains, self.restore_an_earlier_lsn, self.clean_the_bucket, self.find_it_nowhere, self.restore_an_old_backup,
+                self.check_what_remains, *earlier, self.clean_the_bucket, self.find_it_nowhere, self.restore_an_old_backup,
                 self.restore_the_cleaned_bucket]
 
     def write_the_data(self):
@@ -32,9 +33,12 @@ class Proof:
         if self.options.shards:
             self.cluster.create_shards(self.options.shards)
 
+        # The log in the bucket begins there.
+        for shard in range(self.options.shards + 1):
+            wait_until("the first restore point", lambda: any(f"shard-{shard}/references/point-" in name for name in self.bucket.names()))
+
         self.application = Application(self.cluster, self.postgres, self.daybook)
         self.application.create()
-        wait_until("the first restore point", lambda: any("shard-0/references/point-" in name for name in self.bucket.names()))
         self.application.fill()
 
     def find_it_in_each_place(self):
@@ -54,6 +58,7 @@ class Proof:
             wait_until("a segment that is only in the bucket", lambda: any(not path.with_suffix("").exists() for path in member.data.rglob("*.seg.chunks")))
 
         self.require({"/log/": ERASED, f"{spread}/chunks/": ["archived"]}, self.bucket.objects)
+        wait_until("the upload of the log", lambda: self.daybook("restore", self.bucket.url, "--list", *self.bucket.flags)[-1]["last_lsn"] >= self.lsn_before)
         assert {label for label, _ in self.search(self.bucket.url)} == set(MARKERS)
 
     def check_the_dry_run(self):
@@ -73,7 +78,7 @@ class Proof:
 
         for erasure in ERASURES:
             leader = self.leader()
-            sign = self.sign_of_step(erasure.topic, leader) if self.options.kills else None
+            sign = self.sign_of_step(erasure.topic, leader) if self.options.long else None
             before = sign and sign()
             self.daybook("erase", "--topic", erasure.topic, *erasure.flags)
             if sign:
@@ -140,7 +145,7 @@ class Proof:
             self.cluster.settle()
         else:
             lsn = self.daybook("erase", "--topic=archive", "--offset=0:1", "--now")["erasure"]["lsn"]
-            if self.options.kills:
+            if self.options.long:
                 self.kill_when(self.leader(), lambda: any(f"shard-0/erased/{lsn:020}-point" in name for name in self.bucket.names()), "a clean restore point")
             assert self.daybook("erase", f"--show={lsn}", "--wait")["complete"]
         self.wait_for(lambda place: True)
@@ -170,7 +175,7 @@ class Proof:
         assert answer["erasures"] >= len(ERASURES) and not any("erasures" in warning for warning in answer["warnings"]), answer
 
         member.spawn()
-        if self.options.kills and name != "latest":
+        if self.options.long and name != "latest":
             wait_until("a rewritten segment", lambda: any(member.data.glob("shard-*/partitions/*/*.*.seg")), pause_seconds=SIGN_PAUSE_SECONDS)
             member.kill()
             self.kills += 1

@@ -190,6 +190,21 @@ def audited(server):
 
 
 @scenario
+def erasure_is_audited_without_selectors(server):
+    stream = f"{server.name}-lovelace"
+    server.json("admin", "POST", f"/streams/{stream}", [{"type": "t", "data": 1, "tags": ["lovelace"]}], 201)
+    answers = [server.json("admin", "POST", "/erasures", {"topic": server.name} | body, status)
+               for body, status in [({"tags": ["lovelace"]}, 422), ({"keys": [stream], "dry_run": True}, 200), ({"keys": [stream]}, 200)]]
+
+    def recorded():
+        records = map(json.loads, kcat(server, "-C", "-e", "-t", "_audit").splitlines())
+        return [record for record in records if record["resource"] == server.name and "eras" in record["action"]]
+
+    eventually(recorded, lambda: [(record["action"], record["result"]) for record in recorded()] == [("erase", "failed"), ("plan_erasure", "ok"), ("erase", "ok")])
+    that("lovelace" not in repr([answers, recorded()]), "a selector is shown")
+
+
+@scenario
 def command_line(server):
     server.daybook("stream", "append", f"{server.name}-1", "--type", "t", input="41\n")
     token = server.daybook("token", "create", server.user(f"read --category {server.name}"), "--expires", "1h")
