@@ -98,17 +98,22 @@ fn row(id: ShardId, info: &ShardInfo, descriptions: &Descriptions) -> ShardRow {
         (replica.leads == Some(report.term.0)).then_some((report.leader.node, replica))
     });
 
+    // Without a leader, the report is not updated.
+    let in_sync = report.iter().flat_map(|report| &report.in_sync).filter(|node| replica_on(**node).is_ok());
+    // An absent replica is the cause, if the others wait for a leader.
+    let absent = wanted().filter(|node| replica_on(*node).is_err());
+
     ShardRow {
         id: id.0,
         leader: leader.map(|(node, _)| node.0),
         voters: report.map_or_else(Vec::new, |report| numbers(&report.voters)),
-        in_sync: report.map_or_else(Vec::new, |report| numbers(&report.in_sync)),
+        in_sync: in_sync.map(|node| node.0).collect(),
         wanted: wanted().map(|node| node.0).collect(),
         moving: is_moving(info),
         abandoned: info.is_abandoned,
         partitions: 0,
         bytes: leader.map(|(_, replica)| replica.partitions.iter().map(|size| size.bytes).sum()),
         copied_bytes: wanted().flat_map(replica_on).map(|replica| replica.copied_bytes).max().unwrap_or(0),
-        problem: wanted().find_map(problem_on),
+        problem: absent.chain(wanted()).find_map(problem_on),
     }
 }

@@ -131,8 +131,13 @@ fn print_status(status: &ClusterStatus) -> anyhow::Result<()> {
     let (all, ready) = (voters().count(), voters().filter(|member| member.problem.is_none()).count());
     let outlook = match ready.checked_sub(all / 2 + 1) {
         None => format!("writes need {}", all / 2 + 1),
-        Some(0) => "writes stop if one of them fails".to_owned(),
-        Some(spare) => format!("{spare} can fail"),
+        Some(spare) => match shards::weakest(status) {
+            Some((None, shard)) => format!("data shard {shard} takes no writes"),
+            _ if spare == 0 => "writes stop if one of them fails".to_owned(),
+            Some((Some(0), shard)) => format!("data shard {shard} stops if one of its replicas fails"),
+            Some((Some(of_shard), _)) => format!("{} can fail", spare.min(of_shard)),
+            None => format!("{spare} can fail"),
+        },
     };
     print_line(&format!("\n{ready} of {all} voters ready; {outlook}"))?;
     if status.members.iter().map(|member| member.rules_max).min().flatten() > Some(status.rules) {

@@ -21,12 +21,20 @@ fn wait_for_shards(member: &Server) {
     });
 }
 
+/// In `text`, one space separates the columns.
+fn wait_for_status(member: &Server, text: &str) {
+    eventually(text, WAIT_MAX, || {
+        let status = operate(member, "status")?;
+        if Vec::from_iter(status.split_whitespace()).join(" ").contains(text) { Ok(()) } else { Err(status) }
+    });
+}
+
 fn wait_for_log(member: &Server, text: &str) {
     eventually(text, WAIT_MAX, || if member.log().contains(text) { Ok(()) } else { Err(member.log()) });
 }
 
 fn assert_bytes(member: &Server, bytes: usize) {
-    let rows = eventually("a query", WAIT_MAX, || sql(member, "SELECT sum(octet_length(value)) FROM topic('large')"));
+    let rows = eventually("a query", WAIT_MAX, || sql(member, "SELECT sum(octet_length(value)) FROM records('large')"));
     assert!(rows.split_whitespace().any(|word| word == bytes.to_string()), "{rows}");
 }
 
@@ -78,6 +86,30 @@ fn a_replica_catches_up_and_is_repaired_without_a_restart_of_its_member() {
     assert_bytes(cluster.member(fourth), 8_000_000);
     assert!(!cluster.launch(fourth).data().join("shard-1").exists());
     cluster.terminate();
+}
+
+#[test]
+fn a_shard_without_a_majority_is_reported_and_can_be_abandoned() {
+    let root = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start(launch(root.path()), 5);
+    operate(cluster.member(1), "shards 1").unwrap();
+    run_at(cluster.member(1), "topic create large").unwrap();
+    write_megabyte(cluster.member(1)).unwrap();
+    wait_for_status(cluster.member(1), "5 of 5 voters ready; 1 can fail");
+
+    drop(cluster.take(2).kill());
+    drop(cluster.take(3).kill());
+    let member = cluster.member(4);
+    wait_for_status(member, "data shard 1 takes no writes");
+    wait_for_status(member, "1 - 1,2,3 1 1 - node 2: unreachable");
+
+    assert!(operate(member, "abandon 1").unwrap_err().contains("nothing was changed"));
+    let report = eventually("the loss", WAIT_MAX, || operate(member, "abandon 1 --accept-loss"));
+    assert!(report.contains("lost: topic large partition 0, offsets 0 to 9"), "{report}");
+
+    wait_for_status(member, "1,4,5 1,4,5 1 0 B ready");
+    produce(member, "large", "next").unwrap();
+    assert_eq!(run_at(member, "consume large --format %o:%s").unwrap(), "10:next");
 }
 
 #[test]

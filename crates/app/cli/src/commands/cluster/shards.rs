@@ -119,6 +119,12 @@ pub(super) fn print_shards(status: &ClusterStatus) -> anyhow::Result<()> {
         .try_for_each(|line| print_line(&format!("\n{line}")))
 }
 
+/// The fewest failures that a shard survives (`None` if it is down), and the id of that shard.
+pub(super) fn weakest(status: &ClusterStatus) -> Option<(Option<usize>, u32)> {
+    let spare = |shard: &ShardRow| shard.leader.and(shard.in_sync.len().checked_sub(shard.voters.len() / 2 + 1));
+    used(status).map(|shard| (spare(shard), shard.id)).min()
+}
+
 /// Polls until `remaining` returns `None`. The member at `server` may be the one that leaves, so the others in `known`
 /// are asked if it does not answer.
 fn wait(
