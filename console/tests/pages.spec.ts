@@ -90,7 +90,7 @@ test("data shards show their replicas, problems and moves", async ({ page }) => 
   const shard = { leader: 1, voters: nodes, in_sync: nodes, wanted: nodes, partitions: 4, bytes: 8e9, copied_bytes: 0 };
   const shards = [
     { ...shard, id: 1 },
-    { ...shard, id: 2, leader: 2, moving: true, wanted: [2, 1, 4], copied_bytes: 2e9 },
+    { ...shard, id: 2, leader: 2, moving: true, wanted: [2, 1, 4], copied_bytes: 2e9, problem: "node 4: catching up" },
     { ...shard, id: 3, in_sync: [1, 3], problem: "a replica is behind" },
     { ...shard, id: 4, abandoned: true },
   ];
@@ -99,7 +99,7 @@ test("data shards show their replicas, problems and moves", async ({ page }) => 
   await open(page, "members");
   await expect(rows(page, "Data shards")).toHaveText([
     /Ready.*Node 1 leads/,
-    /Node 3 to node 4.*25%/,
+    /Moving.*Node 3 to node 4.*25%/,
     /Degraded.*Node 2 is behind/,
   ]);
   await expect(rows(page, "Members").nth(2)).toContainText("Leaving");

@@ -42,8 +42,10 @@ export function Shards({ shards }: { shards: Shard[] }) {
   );
 }
 
-function health({ leader, problem, moving }: Shard) {
-  const working = problem ? "degraded" : moving ? "moving" : "ready";
+function health({ leader, problem, moving, voters, in_sync }: Shard) {
+  // The new replica of a move is not ready, but the shard does not depend on it yet.
+  const isDegraded = in_sync.length < voters.length || (problem && !moving);
+  const working = isDegraded ? "degraded" : moving ? "moving" : "ready";
   return (
     <>
       <Status word={leader == null ? "not ready" : working} />
