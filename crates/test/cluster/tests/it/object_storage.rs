@@ -450,6 +450,10 @@ fn a_data_shard_moves_while_chunks_are_collected_and_is_restored_with_shard_0() 
     assert_eq!(consume(cluster.member(second), "lines"), Ok(Vec::from_iter(0..30)));
     wait_lsn(cluster.member(second), "tier_restore_point_lsn");
 
+    run(&format!("backup {} --http {}", site.path("backup"), cluster.member(second).http())).unwrap();
+    run(&format!("restore {} --data {}", site.path("backup"), site.path("copy"))).unwrap();
+    assert_eq!(consume(&site.without_bucket("copy").start().unwrap(), "lines"), Ok(Vec::from_iter(0..30)));
+
     // These records are only in the logs.
     cluster.terminate();
     let rarely = cluster.launch(second).clone().set("tier.restore_point_interval_ms", "3600000");
@@ -466,4 +470,9 @@ fn a_data_shard_moves_while_chunks_are_collected_and_is_restored_with_shard_0() 
     parts[last_write..].iter().for_each(|(key, _)| site.s3.delete(key));
     assert!(site.restore("--keep-in-bucket", "earlier").unwrap().contains("lacks those of data shard 1"));
     assert_eq!(consume(&site.launch("earlier").start().unwrap(), "lines"), Ok(Vec::from_iter(0..30)));
+
+    site.offline("cluster recover --accept-loss", "cluster/member-2").unwrap();
+    let recovered = site.launch("cluster/member-2").start().unwrap();
+    assert_eq!(consume(&recovered, "lines"), Ok(Vec::from_iter(0..31)));
+    wait_lsn(&recovered, "tier_restore_point_lsn");
 }
