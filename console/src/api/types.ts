@@ -22,7 +22,8 @@ export type Session = Get<"/session">;
 export type User = Get<"/users">[number];
 export type Rule = Get<"/acls">[number];
 export type Token = Get<"/tokens">[number];
-export type Cluster = Get<"/cluster">;
+/** Only older servers omit the two lists. */
+export type Cluster = Get<"/cluster"> & Required<Pick<Get<"/cluster">, "shards" | "draining">>;
 export type Shard = Cluster["shards"][number];
 export type Member = Cluster["members"][number];
 
