@@ -20,8 +20,6 @@ DOWN_SECONDS = 5
 
 
 class BalancedCluster:
-    undisturbed = NEEDING_ONE_LEADER
-
     def __init__(self, kill_seconds, **settings):
         self.directory = tempfile.TemporaryDirectory(prefix="daybook-clients-")
         self.cluster = Cluster(self.directory.name, {"group.initial_rebalance_delay_ms": 0} | settings)
@@ -71,8 +69,8 @@ class BalancedCluster:
 
     def run_client(self, client, wanted, run):
         """Returns the results of `run(names, classify)` for all scenarios, after repeating the interrupted ones."""
-        special = [name for name in wanted if (client, name) in self.undisturbed]
-        self.with_one_leader += [f"{client} {name}: {self.undisturbed[client, name]}" for name in special]
+        special = [name for name in wanted if self.why_undisturbed(client, name)]
+        self.with_one_leader += [f"{client} {name}: {self.why_undisturbed(client, name)}" for name in special]
         results = self.run_with_repeats(client, [name for name in wanted if name not in special], run)
         if special:
             with self.changing:
@@ -80,6 +78,9 @@ class BalancedCluster:
             results |= self.run_with_repeats(client, special, run)
             self.spares_leader = False
         return results
+
+    def why_undisturbed(self, client, name):
+        return NEEDING_ONE_LEADER.get((client, name))
 
     def run_with_repeats(self, client, wanted, run, attempt=1):
         interrupted = []

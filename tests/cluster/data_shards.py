@@ -7,7 +7,7 @@ import time
 
 from campaign import FAULTS, Campaign
 from judges import require
-from members import WAIT_SECONDS_MAX, wait_until
+from members import MOVES_SECONDS_MAX, WAIT_SECONDS_MAX, wait_until
 from network import between
 from workloads import PARTITIONS
 
@@ -17,6 +17,8 @@ STAYING = 2
 MOVE_SECONDS = 0.8
 # The error codes after which a consumer keeps its position: none, LEADER_NOT_AVAILABLE, NOT_LEADER_OR_FOLLOWER and OFFSET_NOT_AVAILABLE.
 KEEPING_POSITION = (0, 5, 6, 78)
+# A member without a leader closes its connections, so that clients ask another.
+CLOSED = "closed"
 
 
 class DataShardCampaign(Campaign):
@@ -28,7 +30,7 @@ class DataShardCampaign(Campaign):
 
     def voters(self):
         """Also starts moves, unless some are in progress, and chooses the shard for the next fault."""
-        wait_until(lambda: f"a move: {self.cluster.status()}", self.keep_moving)
+        wait_until(lambda: f"a move: {self.cluster.status()}", self.keep_moving, MOVES_SECONDS_MAX)
         voters = super().voters()
         if self.faults_in_moves:
             time.sleep(self.rng.uniform(0, MOVE_SECONDS))
@@ -96,12 +98,12 @@ class DataShardCampaign(Campaign):
 
             offsets = wait_until("new records in all partitions", acknowledged)
             codes = list(pool.map(lambda partition: fetch_error(behind, numbers.topic, partition, offsets[partition] + 1), offsets))
-        require(set(codes) <= set(KEEPING_POSITION), f"member {behind.node} answered the fetches after {offsets} with {codes}")
+        require(set(codes) <= {CLOSED, *KEEPING_POSITION}, f"member {behind.node} answered the fetches after {offsets} with {codes}")
         self.kill(behind, role="after a cut or pause")
 
 
 def fetch_error(member, topic, partition, offset):
-    """Sends Fetch version 11, the first that a follower serves, and returns the error code of the partition."""
+    """Sends Fetch version 11, the first that a follower serves, and returns the error code of the partition, or `CLOSED`."""
     name = topic.encode()
     header, limits = struct.pack(">hhih", 1, 11, 0, 0), struct.pack(">iiiibii", -1, 0, 0, 1024, 0, 0, -1)
     topics = struct.pack(f">ih{len(name)}siiiqqi", 1, len(name), name, 1, partition, -1, offset, -1, 1024)
@@ -109,7 +111,14 @@ def fetch_error(member, topic, partition, offset):
     answer = struct.Struct(f">{24 + len(name) + 4}xih")
 
     with socket.create_connection(member.addresses["kafka"].split(":"), WAIT_SECONDS_MAX) as connection:
-        connection.sendall(struct.pack(">i", len(request)) + request)
-        answered, code = answer.unpack(connection.makefile("rb").read(answer.size))
+        try:
+            connection.sendall(struct.pack(">i", len(request)) + request)
+            received = connection.makefile("rb").read(answer.size)
+        except ConnectionError:
+            return CLOSED
+    if not received:
+        return CLOSED
+
+    answered, code = answer.unpack(received)
     require(answered == partition, f"the answer is for partition {answered}, not {partition}")
     return code

@@ -20,8 +20,8 @@ NEEDING_ONE_LEADER = {
 
 # These compare the brokers or replicas in several answers. With --resize, they run between two changes.
 NEEDING_FIXED_MEMBERS = {
-    **{("java", name): "it compares replicas or brokers" for name in ("topics", "broker_configs", "log_dirs", "describe_pages", "reassignments", "quorum")},
-    **{("tools", name): "it compares replicas or brokers" for name in ("api_versions", "topics", "compatibility", "log_dirs", "reassignments")},
+    "java": ("topics", "broker_configs", "log_dirs", "describe_pages", "reassignments", "quorum"),
+    "tools": ("api_versions", "topics", "compatibility", "log_dirs", "reassignments"),
 }
 
 # How the other libraries tell their caller that a connection or a leader is gone.

@@ -15,7 +15,7 @@ import traceback
 import psycopg
 
 from behind_balancer import BalancedCluster
-from interruptions import NEEDING_FIXED_MEMBERS, NEEDING_ONE_LEADER
+from interruptions import NEEDING_FIXED_MEMBERS
 from judges import require, same
 from members import WAIT_SECONDS_MAX
 from workloads import Idempotent, Reader, Transactional, create_topic, sql
@@ -28,8 +28,6 @@ SETTINGS = {"cluster.election_timeout_ms": 3000}
 
 
 class ResizingCluster(BalancedCluster):
-    undisturbed = NEEDING_ONE_LEADER | NEEDING_FIXED_MEMBERS
-
     def __init__(self, **settings):
         self.cycles, self.view_reads, self.is_resizing = 0, 0, True
         super().__init__(0, **settings, **SETTINGS)
@@ -70,6 +68,15 @@ class ResizingCluster(BalancedCluster):
                 self.recover()
                 print(f"the data shards are balanced over {len(self.cluster.members)} members", flush=True)
                 return result
+
+    def why_undisturbed(self, client, name):
+        if name.endswith("restart") or (client, name) in (("java", "share_continues"), ("streams", "join")):
+            return "its restart would wait for the end of a change, and its transactions would time out"
+        if (client, name) == ("kafkajs", "many_topics"):
+            return "KafkaJS loses records if a leader changes during a send to several brokers; see docs/kafka.md"
+        if name in NEEDING_FIXED_MEMBERS.get(client, ()):
+            return "it compares replicas or brokers"
+        return super().why_undisturbed(client, name)
 
     def restart(self):
         """Kills all members, because any of them can lead the partitions of the scenario."""

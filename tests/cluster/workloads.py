@@ -30,8 +30,10 @@ ACCOUNTS = 20
 
 
 def kafka_config(cluster):
+    # After it has lost all brokers and bootstrapped again, librdkafka 2.16 can wait permanently for its old group coordinator.
+    # A consumer has also stopped fetching at that point.
     return {"bootstrap.servers": cluster.addresses("kafka"), "logger": logging.getLogger("librdkafka"), "error_cb": logging.info,
-            "reconnect.backoff.max.ms": 200, "retry.backoff.max.ms": 200}
+            "reconnect.backoff.max.ms": 200, "retry.backoff.max.ms": 200, "metadata.recovery.strategy": "none"}
 
 
 def create_topic(cluster, name):
@@ -130,8 +132,7 @@ class Transactional(Produced):
     """Each transaction writes amounts with the sum 0 to three partitions, and commits an offset. One in four is aborted."""
 
     def __init__(self, cluster):
-        # After it has lost all brokers and bootstrapped again, librdkafka 2.16 can wait permanently for its old group coordinator.
-        super().__init__(cluster, "transfers", {"metadata.recovery.strategy": "none", "transactional.id": "transfers", "transaction.timeout.ms": 600_000})
+        super().__init__(cluster, "transfers", {"transactional.id": "transfers", "transaction.timeout.ms": 600_000})
         self.group = ck.Consumer(kafka_config(cluster) | {"group.id": "transfers"})
         self.producer.init_transactions(WAIT_SECONDS_MAX)
         self.committed_offset = None
