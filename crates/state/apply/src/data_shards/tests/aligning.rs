@@ -7,8 +7,8 @@ use crate::MismatchKind;
 
 /// Partition 0 of each topic is in the first shard. The transaction `a` aborts, and `b` commits.
 const STEPS: [fn(&mut Cluster); 18] = [
-    |cluster| _ = cluster.main.apply(create(1, &[SPREAD])).unwrap(),
-    |cluster| _ = cluster.main.apply(create(2, &[SPREAD])).unwrap(),
+    |cluster| cluster.main.apply(create(1, &[SPREAD])).unwrap(),
+    |cluster| cluster.main.apply(create(2, &[SPREAD])).unwrap(),
     |cluster| _ = cluster.data[0].apply(plain(partition(1, 0))),
     |cluster| stage_in_transaction(cluster, "a"),
     |cluster| stage_in_transaction(cluster, "b"),
@@ -19,7 +19,7 @@ const STEPS: [fn(&mut Cluster); 18] = [
     |cluster| _ = cluster.order(FIRST),
     |cluster| end(cluster, "b", true),
     |cluster| cluster.place(FIRST),
-    |cluster| _ = cluster.main.apply(DeleteTopic { id: topic(2) }).unwrap(),
+    |cluster| cluster.main.apply(DeleteTopic { id: topic(2) }).unwrap(),
     |cluster| cluster.main.apply(CreatePartitions { id: topic(1), total: 4 }).unwrap(),
     |cluster| _ = cluster.main.apply(TrimPartition { partition: partition(1, 0), to: Some(Offset(1)) }).unwrap(),
     |cluster| _ = cluster.main.apply(direct(plain(partition(1, 0)))),
