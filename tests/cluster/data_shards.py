@@ -93,7 +93,7 @@ class DataShardCampaign(Campaign):
             sent = len(numbers.promised)
 
             def acknowledged():
-                offsets = {partition: numbers.offsets[value] for partition, value in numbers.promised[sent + 5:] if value in numbers.offsets}
+                offsets = {partition: numbers.offsets[value] for partition, value in numbers.promised[sent + 5:] if numbers.offsets.get(value) is not None}
                 return len(offsets) == PARTITIONS and offsets
 
             offsets = wait_until("new records in all partitions", acknowledged)

@@ -86,7 +86,7 @@ class Produced:
         self.cluster, self.topic, self.producer = cluster, topic, ck.Producer(kafka_config(cluster) | config)
         self.readers = [Reader(cluster, topic), Reader(cluster, topic, **{"client.rack": "rack-2"})]
         self.steps = [self.step, *(reader.poll for reader in self.readers)]
-        self.sent, self.offsets, self.promised = 0, {}, []
+        self.sent, self.offsets, self.promised, self.without_offset = 0, {}, [], 0
 
     def send(self, partition, amount):
         self.sent += 1
@@ -101,18 +101,23 @@ class Produced:
     def progress(self):
         return len(self.readers[0].records)
 
-    def expected(self):
-        return [(partition, self.offsets.get(value), value) for partition, value in sorted(self.promised, key=lambda record: record[0])]
+    def compare(self, what, records):
+        # If a batch has an unknown result and the next one succeeds, librdkafka reports the first as delivered, without offsets.
+        for _, offset, value in records:
+            if value in self.offsets and self.offsets[value] is None:
+                self.offsets[value] = offset
+                self.without_offset += 1
+        same(what, [(partition, self.offsets.get(value), value) for partition, value in sorted(self.promised, key=lambda record: record[0])], records)
 
     def finish(self):
         require(self.producer.flush(WAIT_SECONDS_MAX) == 0, f"records for {self.topic} were not answered")
         for reader in self.readers:
-            same(f"{self.topic} as consumed during the faults", self.expected(), reader.read(len(self.promised)))
+            self.compare(f"{self.topic} as consumed during the faults", reader.read(len(self.promised)))
 
     def judge(self, member):
-        same(self.topic, self.expected(), Reader(self.cluster, self.topic).read())
+        self.compare(self.topic, Reader(self.cluster, self.topic).read())
         same(f"the view of {self.topic}", [(len(self.promised),)], sql(member, f"SELECT sum(records)::bigint FROM {self.topic}_view"))
-        return f"{len(self.promised)} records consumed once, {self.sent - len(self.promised)} aborted"
+        return f"{len(self.promised)} records consumed once, {self.sent - len(self.promised)} aborted, {self.without_offset} acknowledged without an offset"
 
 
 class Idempotent(Produced):
