@@ -73,7 +73,8 @@ def generated_requests(server):
              "--checks=not_a_server_error,content_type_conformance,response_schema_conformance", "--phases=fuzzing",
              "--suppress-health-check=all", "--no-shrink", "--request-timeout=60", *amount]
     done = subprocess.run(words, cwd=server.directory.name, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
-    that(done.returncode == 0, done.stdout)
+    # Only the end of a message is shown, and the warnings would hide the failures.
+    that(done.returncode == 0, done.stdout.split("= WARNINGS =")[0])
     that("panicked" not in server.log.read_text(), server.log.read_text()[-4000:])
 
 
