@@ -41,6 +41,7 @@ struct PinnedCheckpoint {
     #[serde(skip_serializing_if = "Option::is_none")]
     pin: Option<u64>,
     /// The pin of each shard, by its id.
+    #[schema(value_type = BTreeMap<String, u64>)]
     pins: BTreeMap<u32, u64>,
     cluster_id: String,
     lsn: u64,
