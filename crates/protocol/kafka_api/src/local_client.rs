@@ -58,7 +58,8 @@ impl LocalClient {
         let request = handlers::decode(&head, body).map_err(failed)?;
         let mut waiting = produce::begin_inline(broker, &caller, request).await;
         waiting.propose(broker).await;
-        Ok(produce::answer(broker, &head, waiting.outcome().await, 0).map_err(failed)?.unwrap_or_default())
+        let answer = produce::answer(broker, &head, waiting.outcome().await, &mut produce::Pipeline::default(), 0);
+        Ok(answer.map_err(failed)?.unwrap_or_default())
     }
 }
 

@@ -58,6 +58,7 @@ pub(crate) struct Session {
     frames: FrameReader,
     placement: placement::Placement,
     checker: BatchChecker,
+    pipeline: produce::Pipeline,
     sasl: Sasl,
     /// Set while the connection is not signed in.
     sign_in_limits: Option<sign_in::SignInLimits>,
@@ -98,6 +99,7 @@ impl Session {
             frames,
             placement: placement::Placement::default(),
             checker: BatchChecker::default(),
+            pipeline: produce::Pipeline::default(),
             in_flight,
             in_flight_bytes: 0,
             active: Instant::now(),
@@ -295,7 +297,8 @@ impl Session {
             if let Some(InFlight { head, busy, bytes, read_at, .. }) = self.in_flight.pop_front() {
                 let throttle_ms = self.throttle_produce(&head, bytes, busy);
                 self.mute(throttle_ms);
-                if let Some(Answer { pieces: more, .. }) = produce::answer(&self.broker, &head, produced, throttle_ms)?
+                if let Some(Answer { pieces: more, .. }) =
+                    produce::answer(&self.broker, &head, produced, &mut self.pipeline, throttle_ms)?
                 {
                     pieces.extend(more);
                 }

@@ -5,6 +5,7 @@
 
 mod check;
 mod checker;
+mod pipeline;
 mod schema_ids;
 mod spread;
 pub(super) mod stage;
@@ -29,6 +30,7 @@ use crate::handlers::RequestError;
 use crate::handlers::entry_parts::EntryParts;
 use crate::handlers::produce::check::{CheckedBatch, Refusal};
 pub(crate) use crate::handlers::produce::checker::BatchChecker;
+pub(crate) use crate::handlers::produce::pipeline::Pipeline;
 use crate::handlers::produce::spread::SpreadWrites;
 use crate::session::End;
 use crate::topic_ref::TopicRef;
@@ -336,6 +338,7 @@ pub(crate) fn answer(
     broker: &Broker,
     head: &Head,
     produced: Produced,
+    pipeline: &mut Pipeline,
     throttle_ms: u32,
 ) -> Result<Option<Answer>, End> {
     let Produced { acks, topics, mut spread, earlier, applied } = produced;
@@ -346,6 +349,7 @@ pub(crate) fn answer(
         Acknowledged::Applied(applied) => Some(applied.answer.into_iter()),
     });
 
+    pipeline.next_request();
     let (mut first_error, mut hints) = (None, LeaderHints::new(broker));
     let mut responses = Vec::with_capacity(topics.len());
     for TopicSlots { topic, partitions: slots } in topics {
@@ -359,6 +363,7 @@ pub(crate) fn answer(
                 (_, Err(error)) => Err(failed(error)),
             });
             let result = outcome.and_then(|outcome| outcome.transpose().map_err(|refusal| refused(version, &refusal)));
+            let result = result.map_err(|refusal| pipeline.adapt(refusal));
             let error = result.as_ref().err().map(|refusal| refusal.error);
             first_error = first_error.or(error);
 

@@ -16,6 +16,7 @@ use crate::harness::{Node, batch, batch_at, now, options, produce_request, text,
 const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
 const CORRUPT_MESSAGE: i16 = 2;
 const MESSAGE_TOO_LARGE: i16 = 10;
+const NOT_ENOUGH_REPLICAS: i16 = 19;
 const INVALID_REQUIRED_ACKS: i16 = 21;
 const INVALID_TIMESTAMP: i16 = 32;
 const INVALID_REQUEST: i16 = 42;
@@ -340,4 +341,23 @@ async fn a_connection_loses_no_request_when_it_changes_threads() {
     }
     node.stop().await;
     assert!(client.is_closed().await);
+}
+
+#[tokio::test]
+async fn a_gap_behind_a_refused_request_does_not_make_the_producer_raise_its_epoch() {
+    let node = Node::start(options()).await;
+    let (replica, mut client) = (node.log.add_data_shard(daybook_types::ShardId(1)).await, node.connect().await);
+    client.create_topic("t", 1, &[]).await;
+    assert_eq!(client.produce("t", 0, numbered(7, 0)).await.error_code, 0);
+
+    replica.log.step_down().await;
+    assert_eq!(client.produce("t", 0, numbered(7, 1)).await.error_code, crate::spread_topics::NOT_LEADER_OR_FOLLOWER);
+    replica.log.campaign().await;
+    replica.report().await;
+
+    for sequence in 2..6 {
+        assert_eq!(client.produce("t", 0, numbered(7, sequence)).await.error_code, NOT_ENOUGH_REPLICAS);
+    }
+    assert_eq!(client.produce("t", 0, numbered(7, 6)).await.error_code, OUT_OF_ORDER_SEQUENCE_NUMBER);
+    assert_eq!(client.produce("t", 0, numbered(7, 1)).await.base_offset, 1);
 }
