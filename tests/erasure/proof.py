@@ -160,7 +160,14 @@ class Proof:
 
     def restore_an_old_backup(self):
         backup = self.directory / "backup"
-        assert "--erasures" in self.daybook("restore", backup, "--data", self.directory / "unused")["warnings"][0]
+        (self.directory / "unerased").mkdir()
+        member = Member(self.directory / "unerased", 1, SETTINGS | {"node.run_sources": "false", "node.run_sinks": "false"}, BINARY)
+        assert "--erasures" in self.daybook("restore", backup, "--data", member.data)["warnings"][0]
+        member.spawn()
+        member.wait_ready()
+        assert "was not replaced" in self.run("erase", "--export", self.directory / "erasures", member=member, status=1).stderr
+        member.kill()
+
         self.check_restored("from-backup", backup, "--erasures", self.directory / "erasures")
 
     def restore_the_cleaned_bucket(self):

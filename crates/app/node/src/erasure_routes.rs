@@ -136,7 +136,8 @@ impl ErasureApi {
             daybook_erasure::plan(&self.shard, Request { topic, selectors, fields }).await.map_err(problem)?;
 
         let topics = plan.erasure.rules.iter().map(|rule| rule.topic).collect();
-        let views = self.sql.plan_erasure(ErasureRequest { topics, rebuild: rebuild.clone(), keep }).await;
+        let fields = plan.erasure.rules.iter().flat_map(|rule| rule.fields.clone()).collect();
+        let views = self.sql.plan_erasure(ErasureRequest { topics, fields, rebuild: rebuild.clone(), keep }).await;
         let views = views.map_err(Problem::unavailable)?;
         if !views.refusals.is_empty() {
             return Err(Problem::change_refused(views.refusals.join("\n")));

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use daybook_codec::{DecodeError, Reader, Writer};
-use daybook_types::{Lsn, Offset, TimestampMs, TopicId};
+use daybook_record::Record;
+use daybook_types::{Lsn, Offset, PartitionIndex, TimestampMs, TopicId};
 use uuid::Uuid;
 
 use crate::selector::SelectorHash;
@@ -37,6 +38,8 @@ pub struct Erasure {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ErasureRule {
     pub topic: TopicId,
+    /// The topic for which the hashes were made.
+    pub salt: TopicId,
     /// For reports, also after the topic is deleted.
     pub topic_name: String,
     /// If not empty, the selectors name records of that topic, and the rule erases their dead letters.
@@ -105,6 +108,7 @@ impl ErasureRule {
         let (kinds, hashes) = (Vec::from_iter(kinds), Vec::from_iter(hashes));
         Self {
             topic,
+            salt: topic,
             topic_name: topic_name.to_owned(),
             letters_of: letters_of.to_owned(),
             kinds,
@@ -113,13 +117,41 @@ impl ErasureRule {
         }
     }
 
+    /// The rule for all of an earlier topic with the same name, in which offsets name other records.
+    pub fn for_predecessor(&self, topic: TopicId) -> Self {
+        let kinds = self.kinds.iter().filter(|kind| **kind != SelectorKind::Offset).cloned().collect();
+        Self { topic, kinds, ends: Vec::new(), ..self.clone() }
+    }
+
+    /// The position in `hashes` of one of the rule's selectors.
+    pub fn position_of(&self, selector: &Selector) -> Option<usize> {
+        let (kind, value) = selector.kind_and_value();
+        self.position(&kind, &value)
+    }
+
+    /// The positions in `hashes` of the selectors that name `record`.
+    pub fn positions_for(&self, index: PartitionIndex, record: &Record) -> Vec<usize> {
+        let mut found = Vec::new();
+        for kind in &self.kinds {
+            kind.each_value(index, record, !self.letters_of.is_empty(), |value| {
+                found.extend(self.position(kind, value))
+            });
+        }
+        found
+    }
+
     /// The fields, for reports.
     pub fn field_paths(&self) -> Vec<String> {
         self.fields.iter().map(|steps| format!("$.{}", steps.join("."))).collect()
     }
 
+    fn position(&self, kind: &SelectorKind, value: &[u8]) -> Option<usize> {
+        self.hashes.binary_search(&kind.hash(self.salt, &self.letters_of, value)).ok()
+    }
+
     fn write(&self, out: &mut Writer) {
         out.topic(self.topic);
+        out.topic(self.salt);
         out.text(&self.topic_name);
         out.text(&self.letters_of);
         write_list(out, &self.kinds, SelectorKind::write);
@@ -131,6 +163,7 @@ impl ErasureRule {
     fn read(from: &mut Reader) -> Result<Self, DecodeError> {
         Ok(Self {
             topic: from.topic()?,
+            salt: from.topic()?,
             topic_name: from.text()?,
             letters_of: from.text()?,
             kinds: from.list(SelectorKind::read)?,

@@ -24,8 +24,8 @@ struct TopicRules {
     last: Lsn,
     /// The highest of all rules.
     ends: Vec<Offset>,
-    /// Each with [`ErasureRule::letters_of`].
-    kinds: BTreeSet<(String, SelectorKind)>,
+    /// Each with [`ErasureRule::salt`] and [`ErasureRule::letters_of`].
+    kinds: BTreeSet<(TopicId, String, SelectorKind)>,
     /// Each with the numbers of its erasure and its rule.
     hashes: BTreeSet<(SelectorHash, usize, usize)>,
 }
@@ -39,7 +39,7 @@ impl Erasures {
             topic.last = erasure.lsn;
             topic.ends.resize(topic.ends.len().max(rule.ends.len()), Offset(0));
             topic.ends.iter_mut().zip(&rule.ends).for_each(|(highest, end)| *highest = Offset::max(*highest, *end));
-            topic.kinds.extend(rule.kinds.iter().map(|kind| (rule.letters_of.clone(), kind.clone())));
+            topic.kinds.extend(rule.kinds.iter().map(|kind| (rule.salt, rule.letters_of.clone(), kind.clone())));
             topic.hashes.extend(rule.hashes.iter().map(|hash| (*hash, number, rule_number)));
         }
 
@@ -104,14 +104,14 @@ impl Erasures {
         let (mut rules, is_below) = (Vec::new(), |ends: &[Offset]| record.offset < end_in(ends, partition));
         let Some(topic) = self.topics.get(&partition.topic).filter(|topic| is_below(&topic.ends)) else { return rules };
 
-        for (letters_of, kind) in &topic.kinds {
+        for (salt, letters_of, kind) in &topic.kinds {
             let is_letter = !letters_of.is_empty();
             if is_letter && letter_origin(record) != Some(letters_of.as_bytes()) {
                 continue;
             }
 
             kind.each_value(partition.index, record, is_letter, |value| {
-                let hash = kind.hash(partition.topic, letters_of, value);
+                let hash = kind.hash(*salt, letters_of, value);
                 let found = topic.hashes.range((hash, 0, 0)..(hash, usize::MAX, 0));
                 let found = found.map(|(_, erasure, rule)| &self.all[*erasure].rules[*rule]);
                 rules.extend(found.filter(|rule| is_below(&rule.ends)));

@@ -18,7 +18,7 @@ const NULL: &[u8] = b"null";
 pub struct NotJson;
 
 /// `None` if each field is missing or already null. In an array, a step that is a number selects that element, and any
-/// other step applies to all elements.
+/// other step applies to all elements. Case is ignored, because tables read a column from any spelling of its name.
 pub fn with_null_fields(value: &[u8], paths: &[&[String]]) -> Result<Option<Bytes>, NotJson> {
     let at = if value.first() == Some(&0) { SCHEMA_PREFIX_BYTES } else { 0 };
     let mut scan = Scan { text: value, at, found: Vec::new() };
@@ -66,8 +66,8 @@ impl Scan<'_> {
         while !matches!(self.next_token(), Some(b'}' | b']')) {
             let below: Vec<&[String]> = if first == Some(b'{') {
                 let range = self.skip_value()?;
-                let name = serde_json::from_slice::<String>(&self.text[range]).ok();
-                paths.iter().filter(|path| path.first() == name.as_ref()).map(|path| &path[1..]).collect()
+                let name = serde_json::from_slice::<String>(&self.text[range]).ok().map(|name| name.to_lowercase());
+                paths.iter().filter(|path| Some(path[0].to_lowercase()) == name).map(|path| &path[1..]).collect()
             } else {
                 paths.iter().filter_map(|path| within_element(path, index)).collect()
             };

@@ -85,6 +85,11 @@ fn only_the_named_fields_change() {
     assert!(nulled(&("[".repeat(50_000) + &"]".repeat(50_000)), "a").unwrap().contains("null"));
 }
 
+#[test]
+fn every_spelling_of_a_field_becomes_null() {
+    assert_eq!(nulled(r#"{"Öl":1,"öL":2,"ol":3}"#, "ÖL").unwrap(), r#"{"Öl":null,"öL":null,"ol":3}"#);
+}
+
 /// The expected value was computed with Python's hashlib, from the description of the format.
 #[test]
 fn the_hash_of_a_selector_never_changes() {

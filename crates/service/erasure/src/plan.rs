@@ -16,6 +16,7 @@ use crate::scan::{Matches, has_keyed_state, scan};
 /// The selectors of one request.
 pub const SELECTORS_MAX: usize = 10_000;
 const FIELDS_MAX: usize = 100;
+const UNUSED_SELECTORS_SHOWN: usize = 20;
 
 /// Erases the records of a topic that any of the selectors names.
 #[derive(Clone, Debug, Default)]
@@ -70,7 +71,7 @@ pub async fn plan(shard: &ShardHandle, request: Request) -> Result<Plan, EraseEr
         return Err(EraseRefusal::Rules.into());
     }
 
-    let mut selectors = request.selectors;
+    let mut selectors = request.selectors.clone();
     if topic.settings.streams && fields.is_empty() {
         let metadata = |key: &Bytes| Selector::Key([METADATA_PREFIX.as_bytes(), &key[..]].concat().into());
         selectors.extend(Vec::from_iter(keys(&selectors).map(metadata)));
@@ -81,6 +82,7 @@ pub async fn plan(shard: &ShardHandle, request: Request) -> Result<Plan, EraseEr
     check_matches(topic, &matches).map_err(EraseError::Invalid)?;
 
     let mut plan = Plan { warnings: warnings(topic, &request.fields, &matches), ..Plan::default() };
+    plan.warnings.extend(unused_selectors(&request.selectors, &rule, &matches));
     plan.erasure.id = Uuid::new_v4();
     plan.add(shard, topic, rule, &matches)?;
 
@@ -102,9 +104,15 @@ pub async fn plan(shard: &ShardHandle, request: Request) -> Result<Plan, EraseEr
 pub async fn reapply(shard: &ShardHandle, erasures: Vec<Erasure>) -> Result<usize, EraseError> {
     shard.catch_up().await?;
     let (catalog, mut count) = (shard.catalog(), 0);
-    for erasure in erasures {
+    for mut erasure in erasures {
         if erasure.parent.is_some() || shard.erasures().get(erasure.id).is_some() {
             continue;
+        }
+
+        // A topic that was deleted and created again since the backup has another id.
+        for rule in erasure.rules.clone().iter().filter(|rule| catalog.topic_by_id(rule.topic).is_none()) {
+            let earlier = catalog.topic(&rule.topic_name).filter(|topic| !erasure.concerns(topic.id));
+            erasure.rules.extend(earlier.map(|topic| rule.for_predecessor(topic.id)));
         }
 
         let mut tombstones = Vec::new();
@@ -169,7 +177,7 @@ fn check(topic: &Topic, Request { selectors, fields, .. }: &Request) -> Result<V
 }
 
 fn steps_of(field: &str) -> Result<Vec<String>, String> {
-    let steps = JsonPath::parse(field)?.steps;
+    let steps = JsonPath::parse(&field.trim_start().replace("[*]", ""))?.steps;
     if !(1..=FIELD_STEPS_MAX).contains(&steps.len()) {
         return Err(format!("the path {field:?} must have 1 to {FIELD_STEPS_MAX} steps, as in $.name"));
     }
@@ -212,6 +220,17 @@ fn warnings(topic: &Topic, fields: &[String], matches: &Matches) -> Vec<String> 
         warnings.push(format!("the source {source} mirrors this topic; erase the records at its origin too"));
     }
     warnings
+}
+
+/// A mistyped key must not look like an erased person.
+fn unused_selectors(selectors: &[Selector], rule: &ErasureRule, matches: &Matches) -> Option<String> {
+    let is_used = |selector| rule.position_of(selector).is_some_and(|at| matches.used_selectors.contains(&at));
+    let unused = (1..).zip(selectors).filter(|(_, selector)| !is_used(selector));
+    let numbers = Vec::from_iter(unused.map(|(number, _)| u32::to_string(&number)));
+
+    let shown = numbers.chunks(UNUSED_SELECTORS_SHOWN).next()?.join(", ");
+    let more = if numbers.len() > UNUSED_SELECTORS_SHOWN { ", …" } else { "" };
+    Some(format!("no record matches {} of {} selectors: number {shown}{more}", numbers.len(), selectors.len()))
 }
 
 fn keys(selectors: &[Selector]) -> impl Iterator<Item = &Bytes> {

@@ -25,6 +25,8 @@ pub(crate) struct Matches {
     pub keys: BTreeMap<PartitionId, BTreeSet<Vec<u8>>>,
     /// The numbers of the fields that have a value in some record.
     pub used_fields: BTreeSet<usize>,
+    /// The positions in the rule of the selectors that name some record.
+    pub used_selectors: BTreeSet<usize>,
     pub not_json: Option<(PartitionIndex, Offset)>,
     /// A record that may be removed only together with the others of its key.
     pub part_of_key: Option<(PartitionIndex, Offset)>,
@@ -109,6 +111,7 @@ impl Scan {
         if self.selected.rules_for(partition, record).is_empty() {
             return;
         }
+        self.matches.used_selectors.extend(self.rule.positions_for(partition.index, record));
 
         let (at, removes) = (Some((partition.index, record.offset)), self.rule.fields.is_empty());
         let mut is_changed = removes;

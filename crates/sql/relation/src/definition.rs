@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 pub use daybook_format::Format;
-use daybook_format::JsonPath;
+use daybook_format::{JsonPath, Step};
 use daybook_shards::{Definition, DefinitionKind, Definitions};
 use daybook_text::SqlError;
 use daybook_types::Lsn;
@@ -122,6 +122,31 @@ impl TableDefinition {
     /// The columns that identify a row, if known.
     pub fn key_columns(&self) -> Option<&[usize]> {
         (!self.primary_key.is_empty()).then_some(&self.primary_key[..])
+    }
+
+    /// A NOT NULL column that is read from the path `steps` of the value, or from below it. Case is ignored.
+    pub fn column_requiring(&self, steps: &[String]) -> Option<&Column> {
+        let steps = match self.envelope {
+            Envelope::Debezium => steps.splitn(2, |step| step.eq_ignore_ascii_case("after")).nth(1)?,
+            _ => steps,
+        };
+        let is_within = |path: &JsonPath| {
+            let mut steps = steps.iter().map(|step| step.to_lowercase()).peekable();
+            let has_prefix = path.steps.iter().all(|own| match own {
+                Step::Field(name) => steps.next().is_none_or(|step| step == name.to_lowercase()),
+                // A name applies to all elements.
+                Step::Element(index) => {
+                    steps.next_if(|step| step.parse::<usize>().is_ok()).is_none_or(|step| step == index.to_string())
+                }
+            });
+            has_prefix && steps.next().is_none()
+        };
+
+        self.columns.iter().filter(|column| !column.nullable).find(|column| match &column.place {
+            ColumnOrigin::Value(path) => is_within(path),
+            ColumnOrigin::AnyValue(paths) => paths.iter().any(is_within),
+            _ => false,
+        })
     }
 
     /// Whether a column has its JSON values as strings. That keeps the spelling of `json`, and distinguishes NULL from

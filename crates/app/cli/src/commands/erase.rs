@@ -1,12 +1,12 @@
 //! `daybook erase`: removes the data of people, shows how far that is, and exports the erasures for a restore.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use clap::{ArgGroup, Args};
 use daybook_node::{EraseAnswer, EraseRequest, ErasureReport, ExportedErasures, HeaderSelector, OffsetSelector};
 use serde_json::json;
@@ -212,7 +212,19 @@ fn list(session: &Session, client: &Client) -> anyhow::Result<()> {
 
 fn export(session: &Session, client: &Client, path: &Path) -> anyhow::Result<()> {
     let bytes = client.post_bytes(&format!("{PATH}/export"), &[])?;
-    let count = ExportedErasures::decode(bytes.clone().into()).context("can't read the answer")?.erasures.len();
+    let erasures = ExportedErasures::decode(bytes.clone().into()).context("can't read the answer")?.erasures;
+    let (count, ids) = (erasures.len(), BTreeSet::from_iter(erasures.iter().map(|erasure| erasure.id)));
+
+    if path.is_file()
+        && let Ok(Ok(earlier)) = fs::read(path).map(|bytes| ExportedErasures::decode(bytes.into()))
+    {
+        ensure!(
+            earlier.erasures.iter().all(|erasure| ids.contains(&erasure.id)),
+            "{} has erasures that this server lacks, and was not replaced; if the server was restored without \
+             --erasures, restore it again with that flag, and otherwise export to another file",
+            path.display()
+        );
+    }
     replace_file(path, &bytes).with_context(|| format!("can't write {}", path.display()))?;
 
     match session.is_json {

@@ -92,8 +92,8 @@ fn read_erasures(
 
     if file.cluster_id != cluster_id {
         warnings.push(format!(
-            "warning: the erasures are from cluster {}, and the data is from {cluster_id}; they have an effect only if \
-             one of them was restored or recovered from the other",
+            "warning: the erasures are from cluster {}, and the data is from {cluster_id}; they will apply to \
+             its topics of the same names, so check that this is the right file",
             file.cluster_id
         ));
     }

@@ -8,7 +8,7 @@ use daybook_command::AppendBatch;
 use daybook_erasure::{EraseError, Plan, Request, Selector, reapply};
 use daybook_record::{BatchBuilder, Compression, Record, batches, decode};
 use daybook_shards::{Erasure, ErasureRule, PartitionCut, PlaceState, ShardClient, ShardHandle};
-use daybook_types::{Offset, PartitionId, TimestampMs, TopicName};
+use daybook_types::{Offset, PartitionId, TimestampMs, TopicId, TopicName};
 
 use crate::{PATIENCE, append, data_of};
 
@@ -164,5 +164,24 @@ async fn a_rule_from_a_longer_log_ends_at_the_restored_end_and_applies_once() {
     assert_eq!(Vec::from_iter(before.0.iter().map(|record| record.value.clone())), [None, Some("later".into())]);
     until(|| shard.erased_to() > Lsn(0)).await;
     assert_eq!(visible(shard, id), before);
+    daybook.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_keys_of_a_later_topic_with_the_same_name_are_erased_in_a_restored_one() {
+    let directory = tempfile::tempdir().unwrap();
+    let daybook = open(directory.path()).await;
+    let shard = daybook.store().shard();
+    let id = create(shard, "delete").await;
+    produce(shard, id, Compression::None, &[("bob", "stays"), ("ada", "goes")]).await;
+
+    let selectors = vec![Selector::Offset(id.index, Offset(0)), Selector::Key("ada".into())];
+    let rule = ErasureRule { ends: vec![Offset(1)], ..ErasureRule::new(TopicId::default(), "t", &selectors) };
+    reapply(shard, vec![Erasure { rules: vec![rule], ..Erasure::default() }]).await.unwrap();
+    until(|| shard.erased_to() > Lsn(0)).await;
+    assert_eq!(Vec::from_iter(stored(shard, id).into_iter().map(|record| record.value)), [Some("stays".into())]);
+
+    let again = daybook_erasure::plan(shard, Request { topic: "t".into(), selectors, fields: Vec::new() }).await;
+    assert_eq!(again.unwrap().warnings, ["no record matches 1 of 2 selectors: number 2"]);
     daybook.close().await;
 }

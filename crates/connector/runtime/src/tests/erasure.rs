@@ -15,7 +15,8 @@ const SECRET: &str = "Ada-1815";
 
 fn plan(node: &Node, topic: &str, rebuild: &[&str], keep: &[&str]) -> ErasurePlan {
     let [rebuild, keep] = [rebuild, keep].map(|names| Vec::from_iter(names.iter().map(ToString::to_string)));
-    node.views.plan_erasure(&ErasureRequest { topics: vec![node.partition(topic).topic], rebuild, keep }).unwrap()
+    let topics = vec![node.partition(topic).topic];
+    node.views.plan_erasure(&ErasureRequest { topics, fields: Vec::new(), rebuild, keep }).unwrap()
 }
 
 async fn erase(node: &Node, topic: &str, offset: i64, choices: Erasure) -> Lsn {
@@ -186,4 +187,18 @@ async fn an_erased_key_leaves_the_key_index_temporary_views_and_a_resumed_sink()
     assert_eq!(node.store.lock().rows.len(), 1);
     node.sql("INSERT INTO t VALUES (1, 'new')").await;
     assert_eq!(node.delivered().await, ["1|new", "2|Bob"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_field_that_a_table_requires_cannot_become_null() {
+    let mut node = Node::start().await;
+    node.sql("CREATE TABLE strict (city TEXT NOT NULL PATH '$.homes[1].city', note TEXT) FROM TOPIC e").await;
+    node.sql("CREATE TABLE changes (id INT PRIMARY KEY) FROM TOPIC e ENVELOPE DEBEZIUM").await;
+
+    let refusals = |path: &str| {
+        let (topics, fields) = (vec![node.partition("e").topic], vec![path.split('.').map(str::to_owned).collect()]);
+        node.views.plan_erasure(&ErasureRequest { topics, fields, ..Default::default() }).unwrap().refusals.len()
+    };
+    assert_eq!(["homes", "Homes.city", "homes.1.city", "after.id"].map(refusals), [1; 4]);
+    assert_eq!(["note", "homes.0.city", "homes.street", "homes.city.name", "after.note"].map(refusals), [0; 5]);
 }

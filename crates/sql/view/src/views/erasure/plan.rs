@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 
 use daybook_query::SqlError;
+use daybook_relation::TableDefinition;
+use daybook_shards::DefinitionKind;
 use daybook_types::TopicId;
 use serde::{Deserialize, Serialize};
 
@@ -13,6 +15,8 @@ use crate::Views;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ErasureRequest {
     pub topics: Vec<TopicId>,
+    /// The steps of each path that becomes null.
+    pub fields: Vec<Vec<String>>,
     /// The views that may lose what removed records have contributed.
     pub rebuild: Vec<String>,
     /// The views that keep their state, with the erased records.
@@ -35,6 +39,7 @@ impl Views {
     pub fn plan_erasure(&self, request: &ErasureRequest) -> Result<ErasurePlan, SqlError> {
         let survey = self.survey().ok_or_else(|| SqlError::internal("the server is stopping; try again"))?;
         let mut plan = check_names(&survey, request);
+        plan.refusals.extend(required_columns(&survey, request));
         let (mut views, mut outputs) = (Vec::from_iter(survey.named_views()), self.outputs(&survey));
         let (mut rebuilt, mut rewritten) = (BTreeSet::<&String>::new(), BTreeSet::<TopicId>::new());
 
@@ -56,8 +61,10 @@ impl Views {
                 plan.steps.push((format!("view {name}"), step.to_owned()));
             } else if let Some(output) = output.map(|at| outputs.remove(at)) {
                 let remains = self.foreign_records(&output).or(output.remains);
+                let wait = if output.topic.is_some() { ", and its tombstones for delete.retention.ms" } else { "" };
                 rewritten.extend(output.topic.filter(|_| remains.is_none()).map(|(topic, _)| topic));
-                plan.steps.push((output.place, remains.unwrap_or_else(|| "keeps only the current rows".to_owned())));
+                plan.steps
+                    .push((output.place, remains.unwrap_or_else(|| format!("keeps only the current rows{wait}"))));
             } else {
                 break;
             }
@@ -100,4 +107,19 @@ fn check_names(survey: &Survey, request: &ErasureRequest) -> ErasurePlan {
     let both = request.keep.iter().filter(|name| request.rebuild.contains(name));
     let both = both.map(|name| format!("view \"{name}\" cannot be both rebuilt and kept"));
     ErasurePlan { refusals: unknown.chain(both).collect(), ..ErasurePlan::default() }
+}
+
+/// A table would reject the changed records, and so lose their other columns too.
+fn required_columns(survey: &Survey, request: &ErasureRequest) -> Vec<String> {
+    let refusal = |table: TableDefinition| {
+        survey.catalog.topic(&table.topic).filter(|topic| request.topics.contains(&topic.id))?;
+        let column = request.fields.iter().find_map(|steps| table.column_requiring(steps))?;
+        Some(format!(
+            "table \"{}\" would lose whole rows, because its column \"{}\" is NOT NULL; define it without that, or erase \
+             whole records and write them again without the data",
+            table.name, column.name
+        ))
+    };
+    let tables = survey.definitions.of_kind(DefinitionKind::Table);
+    tables.filter_map(|table| refusal(TableDefinition::of(table).ok()?)).collect()
 }

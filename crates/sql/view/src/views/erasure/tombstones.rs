@@ -47,7 +47,11 @@ impl Views {
 
             if !places.iter().any(|earlier| earlier.topics == [rule.topic]) {
                 let name = format!("tombstones of topic {}", topic.name);
-                let reason = format!("consumers have {retention_ms} ms to read them (delete.retention.ms)");
+                let reason = format!(
+                    "consumers have {retention_ms} ms to read them; to wait less, run `daybook topic alter {} --config \
+                     delete.retention.ms=MS`",
+                    topic.name
+                );
                 places.push(place(name, vec![rule.topic], before(erasure.lsn), &reason));
             }
         }
