@@ -1,11 +1,14 @@
-//! The oldest data that must open. `fixtures/README.md` describes it.
+//! Data of earlier programs, which must open. `fixtures/README.md` describes it.
 
 use std::path::Path;
 use std::process::Command;
 
-/// Creates the directories `crashed`, `recovered`, `no-checkpoint` and `backup` in `root`.
-pub fn unpack_oldest_data(root: &Path) {
-    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/data-38a0b2be.tar.gz");
-    let status = Command::new("tar").args(["-xmzf", archive]).current_dir(root).status().expect("tar is installed");
+/// The programs that have a fixture, oldest first.
+pub const FIXTURES: [&str; 2] = ["38a0b2be", "0.1.0"];
+
+/// Creates the data directories that `program`, one of [`FIXTURES`], wrote, in `root`.
+pub fn unpack_fixture(program: &str, root: &Path) {
+    let archive = format!("{}/fixtures/data-{program}.tar.gz", env!("CARGO_MANIFEST_DIR"));
+    let status = Command::new("tar").args(["-xmzf", &archive]).current_dir(root).status().expect("tar is installed");
     assert!(status.success(), "cannot unpack {archive}");
 }

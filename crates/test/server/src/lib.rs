@@ -19,7 +19,7 @@ mod wait;
 
 pub use binary::binary;
 pub use cluster::Cluster;
-pub use fixture::unpack_oldest_data;
+pub use fixture::{FIXTURES, unpack_fixture};
 pub use http::{HttpAnswer, http_get, http_post};
 pub use launch::Launch;
 pub use ports::reserved_port;

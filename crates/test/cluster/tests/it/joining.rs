@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use daybook_test_server::{Cluster, eventually, http_get, unpack_oldest_data};
+use daybook_test_server::{Cluster, FIXTURES, eventually, http_get, unpack_fixture};
 use rustix::process::Signal;
 
 use crate::client::{Ledger, WAIT_MAX, assert_refused, daybook, launch, operate};
@@ -11,7 +11,7 @@ use crate::client::{Ledger, WAIT_MAX, assert_refused, daybook, launch, operate};
 #[test]
 fn the_oldest_supported_directory_is_upgraded_and_becomes_the_first_member() {
     let root = tempfile::tempdir().unwrap();
-    unpack_oldest_data(root.path());
+    unpack_fixture(FIXTURES[0], root.path());
     fs::rename(root.path().join("no-checkpoint"), root.path().join("member-1")).unwrap();
     let identity = fs::read_to_string(root.path().join("member-1/node.toml")).unwrap();
     let cluster_id = identity.split('"').nth(1).unwrap();

@@ -14,6 +14,7 @@ use daybook_kv::{Space, Store};
 use daybook_shard::{Shard, ShardOptions, StartShardError, Storage, StorageOptions, record_kind};
 use daybook_shards::ShardHandle;
 use daybook_state_machine::StateMachine;
+use daybook_test_server::{FIXTURES, unpack_fixture};
 use daybook_types::{GroupId, Lsn, NodeId, Offset, RulesVersion, ShardId, UnsupportedRules};
 use daybook_wal::Wal;
 use daybook_world::{Clock, Disk, RealClock, RealDisk};
@@ -23,10 +24,16 @@ const SHARD: &str = "shard-0";
 
 #[test]
 fn every_old_command_encodes_to_the_same_bytes() {
-    let dir = unpack();
-    let root = dir.path().join("crashed");
-    let checkpoint = *open(&root).1.derived().applied().borrow();
-    let (wal, _) = Wal::open(disk(&root), &Storage::wal_dir(Path::new(SHARD)), wal_options()).unwrap();
+    for program in FIXTURES {
+        let names = reencode_commands(&unpack_from(program).path().join("crashed"));
+        assert!(names.len() >= 34, "{program}: {names:?}");
+    }
+}
+
+/// Checks the commands after the checkpoint, and returns their names.
+fn reencode_commands(root: &Path) -> BTreeSet<&'static str> {
+    let checkpoint = *open(root).1.derived().applied().borrow();
+    let (wal, _) = Wal::open(disk(root), &Storage::wal_dir(Path::new(SHARD)), wal_options()).unwrap();
     let end: Lsn = wal.last().unwrap().1.next();
     let mut names = BTreeSet::new();
     for record in wal.read(checkpoint.next(), end, 1 << 20).unwrap() {
@@ -36,7 +43,7 @@ fn every_old_command_encodes_to_the_same_bytes() {
             names.extend(entry.commands.iter().map(|command| command.name()));
         }
     }
-    assert_eq!(names.len(), 34, "{names:?}");
+    names
 }
 
 /// The spaces that the old program had.
@@ -112,9 +119,14 @@ async fn a_log_that_requires_newer_rules_does_not_start() {
     assert!(message.contains(&expected.to_string()), "{message}");
 }
 
+/// The oldest fixture.
 pub fn unpack() -> TempDir {
+    unpack_from(FIXTURES[0])
+}
+
+fn unpack_from(program: &str) -> TempDir {
     let dir = TempDir::new().unwrap();
-    daybook_test_server::unpack_oldest_data(dir.path());
+    unpack_fixture(program, dir.path());
     dir
 }
 

@@ -1,4 +1,4 @@
-//! The views of the oldest supported data keep their results and continue, although their input was trimmed.
+//! The views of earlier programs keep their results and continue, although their input was trimmed.
 //!
 //! `crates/test/server/fixtures/README.md` describes the data.
 
@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use daybook_test_server::{Launch, binary, unpack_oldest_data};
+use daybook_test_server::{FIXTURES, Launch, binary, unpack_fixture};
 
 use crate::database::{Database, Line};
 
@@ -18,27 +18,59 @@ type Rows = Vec<Vec<Option<String>>>;
 
 #[tokio::test]
 async fn views_continue_after_a_crash() {
-    let root = tempfile::tempdir().unwrap();
-    unpack_oldest_data(root.path());
-    check(&root.path().join("crashed")).await;
+    for program in FIXTURES {
+        let root = tempfile::tempdir().unwrap();
+        unpack_fixture(program, root.path());
+        check(&root.path().join("crashed")).await;
+    }
 }
 
 #[tokio::test]
 async fn views_continue_after_a_clean_stop() {
-    let root = tempfile::tempdir().unwrap();
-    unpack_oldest_data(root.path());
-    check(&root.path().join("recovered")).await;
+    for program in FIXTURES {
+        let root = tempfile::tempdir().unwrap();
+        unpack_fixture(program, root.path());
+        check(&root.path().join("recovered")).await;
+    }
 }
 
 #[tokio::test]
 async fn views_continue_from_a_backup() {
-    let root = tempfile::tempdir().unwrap();
-    unpack_oldest_data(root.path());
-    let restore = ["restore", "backup", "--data", "restored"];
-    let output = Command::new(binary()).args(restore).current_dir(&root).output().unwrap();
-    assert!(output.status.success(), "{output:?}");
+    for program in FIXTURES {
+        let root = tempfile::tempdir().unwrap();
+        unpack_fixture(program, root.path());
+        let restore = ["restore", "backup", "--data", "restored"];
+        let output = Command::new(binary()).args(restore).current_dir(&root).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
 
-    check(&root.path().join("restored")).await;
+        check(&root.path().join("restored")).await;
+    }
+}
+
+#[tokio::test]
+async fn a_data_shard_a_written_table_and_a_sink_continue_after_a_crash() {
+    for program in &FIXTURES[1..] {
+        let root = tempfile::tempdir().unwrap();
+        unpack_fixture(program, root.path());
+        let server = Launch::on(&root.path().join("sharded")).start().unwrap();
+        let database = Database::connect(&server).await;
+
+        database.rows("UPDATE prices SET amount = amount + 1").await.unwrap();
+        let sale = Line { key: None, value: Some(r#"{"item":2,"buyer":"new"}"#.to_owned()), partition: None };
+        database.produce("sales", &[sale]).await;
+
+        let expected = [
+            ("SELECT coalesce(buyer, 'erased') FROM sales", "buyer 2,buyer 2,erased,new"),
+            ("SELECT amount FROM revenue", "126,44"),
+            ("SELECT item FROM revenue WHERE amount = 44", "1"),
+            ("SELECT item FROM sold_items", "1,1,2,2,2"),
+            ("SELECT DISTINCT topic FROM daybook.erasures", "sales"),
+        ];
+        for (query, values) in expected {
+            let rows = values.split(',').map(|value| vec![Some(value.to_owned())]).collect();
+            wait_for_rows(&database, &format!("({query}) result"), &rows).await;
+        }
+    }
 }
 
 /// The first two starts read the old state, because the first ends in a crash. The third reads what this program stored.
