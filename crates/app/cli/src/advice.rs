@@ -84,7 +84,8 @@ fn for_http(error: &HttpError) -> Option<&'static str> {
 fn for_wire(error: &WireError) -> Option<&'static str> {
     match error {
         WireError::Connect { .. } | WireError::ConnectTimeout { .. } => Some(
-            "is a server running there? start one with `daybook serve`, or set the address with --bootstrap HOST:PORT",
+            "is a server running there? start one with `daybook serve`, or set the address with --bootstrap HOST:PORT; \
+             in a cluster, `daybook cluster status` shows which members and data shards are down",
         ),
         WireError::FrameLength { .. } | WireError::Malformed { .. } => {
             Some("check that --bootstrap is the address of a Kafka listener; if it uses TLS, add --ca FILE or --tls")
@@ -105,6 +106,9 @@ fn for_code(code: KafkaCode) -> Option<&'static str> {
         _ if code.is_denial() => Some("ask an administrator to grant access with `daybook acl allow`"),
         KafkaCode::UNKNOWN_TOPIC_OR_PARTITION => {
             Some("`daybook topic list` shows the existing topics, `daybook topic create` creates one")
+        }
+        KafkaCode::LEADER_NOT_AVAILABLE => {
+            Some("`daybook cluster status` shows which members and data shards are down")
         }
         // COORDINATOR_NOT_AVAILABLE, KAFKA_STORAGE_ERROR.
         KafkaCode(15 | 56) => {

@@ -75,7 +75,7 @@ pub enum Refusal {
     OldMember { node: NodeId, program: String, rules: RulesVersion },
     #[error("node {node} is not a member; `daybook cluster status` lists the members")]
     NotMember { node: NodeId },
-    #[error("the number of data shards can only grow, and cannot be {count}; choose one from {min} to {max}")]
+    #[error("the number of data shards cannot be {count}; it can only grow from {min}, up to {max}")]
     ShardCount { count: u32, min: usize, max: usize },
     #[error("data shard {shard} does not exist or was abandoned; `daybook cluster status` lists the shards")]
     NotShard { shard: ShardId },

@@ -144,9 +144,11 @@ async fn create(session: &Session, cluster: &mut Cluster, arguments: CreateArgum
             Err(error) if arguments.if_not_exists && error.code() == Some(KafkaCode::TOPIC_ALREADY_EXISTS) => "exists",
             Err(error) => return fail_after(session, &outcomes, error),
         };
-        if outcome == "created" {
-            // The next command should find a leader for every partition.
-            wait_for_leaders(cluster, &name).await?;
+        // The next command should find a leader for every partition.
+        if outcome == "created"
+            && let Err(error) = wait_for_leaders(cluster, &name).await
+        {
+            crate::standard_error::write(format!("warning: some partitions of {name} take no writes yet: {error}\n"));
         }
         outcomes.push(Outcome { topic: name, outcome });
     }
@@ -234,9 +236,18 @@ struct ConfigRow {
 async fn describe(session: &Session, cluster: &mut Cluster, arguments: &DescribeArguments) -> anyhow::Result<()> {
     let topic = cluster.topic(&arguments.topic, false).await?;
     let partitions = partition_rows(cluster, &topic).await?;
-    let configs = cluster.topic_configs(&topic.name).await?;
-    let is_shown =
-        |config: &ConfigEntry| arguments.all_configs || session.is_json || config.origin == ConfigOrigin::Topic;
+    let configs = match cluster.topic_configs(&topic.name).await {
+        Err(error) if !arguments.all_configs && error.code().is_some_and(KafkaCode::is_denial) => {
+            crate::standard_error::write("warning: the configs are not shown, because you lack DESCRIBE_CONFIGS\n");
+            Vec::new()
+        }
+        configs => configs?,
+    };
+    // The server reports this as a default.
+    let is_spread = |config: &ConfigEntry| config.name == "daybook.spread" && config.value.as_deref() == Some("true");
+    let is_shown = |config: &ConfigEntry| {
+        arguments.all_configs || session.is_json || config.origin == ConfigOrigin::Topic || is_spread(config)
+    };
     let configs = configs.into_iter().filter(is_shown).map(config_row).collect();
     let description =
         Description { topic: topic.name, id: topic.id.to_string(), internal: topic.is_internal, partitions, configs };

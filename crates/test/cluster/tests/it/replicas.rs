@@ -110,6 +110,7 @@ fn a_shard_without_a_majority_is_reported_and_can_be_abandoned() {
     wait_for_status(member, "1,4,5 1,4,5 1 0 B ready");
     produce(member, "large", "next").unwrap();
     assert_eq!(run_at(member, "consume large --format %o:%s").unwrap(), "10:next");
+    assert!(run_at(member, "topic describe large").unwrap().contains("daybook.spread"));
 }
 
 #[test]

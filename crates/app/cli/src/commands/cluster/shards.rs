@@ -16,6 +16,7 @@ use crate::output::Column::{Number, Text};
 use crate::output::{Table, counted, print_line};
 use crate::session::Session;
 
+const REPLICAS: usize = 3;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The shortest time between two lines of progress.
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
@@ -69,10 +70,11 @@ pub(super) fn abandon(client: &Client, id: u32, accept_loss: bool) -> anyhow::Re
     let shard = status.shards.iter().find(|shard| shard.id == id);
     let shard =
         shard.with_context(|| format!("data shard {id} does not exist; `daybook cluster status` lists them"))?;
+    ensure!(shard.leader.is_none(), "data shard {id} is not lost; to remove records, delete their topic");
     ensure!(
         accept_loss,
-        "nothing was changed, because all records of {} would be lost; start a majority of the nodes {}, or repeat with \
-         --accept-loss",
+        "nothing was changed, because all records of {} would be lost, including those from before their topic was \
+         spread; start a majority of the nodes {}, or run `daybook backup --allow-stale` and repeat with --accept-loss",
         counted(shard.partitions.into(), "partition"),
         nodes(&shard.voters)
     );
@@ -106,7 +108,7 @@ pub(super) fn print_shards(status: &ClusterStatus) -> anyhow::Result<()> {
             nodes(&shard.in_sync),
             shard.partitions.to_string(),
             cell(shard.bytes.map(HumanBytes)),
-            state_text(shard),
+            state_text(status, shard),
         ]);
     }
 
@@ -164,13 +166,19 @@ fn draining_text(status: &ClusterStatus, node: u32) -> Option<String> {
     let stored: Vec<_> =
         used(status).filter(|shard| shard.voters.contains(&node) || shard.wanted.contains(&node)).collect();
     let text = format!("node {node} is being removed, and still stores {}", counted(stored.len() as u64, "replica"));
+    if stored.iter().all(|shard| !shard.moving)
+        && let Some(other) = status.members.iter().find(|member| member.node != node && member.problem.is_some())
+    {
+        return Some(format!("{text}; node {} is not ready to take one: start it, or add a member", other.node));
+    }
+
     Some(match stored.iter().filter(|shard| shard.moving || shard.problem.is_some()).max_by_key(|shard| shard.moving) {
-        Some(shard) => format!("{text}; shard {}: {}", shard.id, state_text(shard)),
+        Some(shard) => format!("{text}; shard {}: {}", shard.id, state_text(status, shard)),
         None => text,
     })
 }
 
-fn state_text(shard: &ShardRow) -> String {
+fn state_text(status: &ClusterStatus, shard: &ShardRow) -> String {
     let moving = shard.moving.then(|| match shard.bytes.filter(|_| shard.copied_bytes > 0) {
         Some(bytes) => format!(
             "moving to {}, {} of {} copied",
@@ -184,6 +192,9 @@ fn state_text(shard: &ShardRow) -> String {
     match (shard.problem.clone(), moving) {
         _ if shard.abandoned => "abandoned".to_owned(),
         (Some(problem), Some(moving)) => format!("{problem}; {moving}"),
+        (None, None) if shard.voters.len() < REPLICAS && status.members.len() >= REPLICAS + status.draining.len() => {
+            format!("{} of {REPLICAS} replicas; waiting for more", shard.voters.len())
+        }
         (problem, moving) => problem.or(moving).unwrap_or_else(|| "ready".to_owned()),
     }
 }
