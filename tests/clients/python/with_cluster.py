@@ -56,8 +56,8 @@ class Cluster(members.Cluster):
     lacks = {}
 
     def __init__(self):
-        self.directory, self.network = tempfile.TemporaryDirectory(prefix="daybook-cluster-"), Network()
-        super().__init__(self.directory.name, SETTINGS, prepare=self.network.attach)
+        self.temporary, self.network = tempfile.TemporaryDirectory(prefix="daybook-cluster-"), Network()
+        super().__init__(self.temporary.name, SETTINGS, prepare=self.network.attach)
         self.config = {"bootstrap.servers": self.addresses("kafka"), "log_level": 2, "error_cb": lambda error: None,
                        "reconnect.backoff.max.ms": 200}
 
@@ -457,7 +457,7 @@ def interrupted_copy(cluster):
     """The leader dies when it has written the first part of a large COPY. The table then has all rows or none."""
     leader, *_ = cluster.settle()
     equal("", leader.sql("CREATE TABLE copied (note TEXT)"), "errors")
-    rows, file = 3000, pathlib.Path(cluster.directory.name, "copied.txt")
+    rows, file = 3000, pathlib.Path(cluster.directory, "copied.txt")
     file.write_text("".join(f"{os.urandom(5000).hex()}\n" for _ in range(rows)))
 
     with futures.ThreadPoolExecutor(1) as pool:

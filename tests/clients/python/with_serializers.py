@@ -36,8 +36,8 @@ class Cluster(members.Cluster):
     lacks = {}
 
     def __init__(self):
-        self.directory = tempfile.TemporaryDirectory(prefix="daybook-serializers-")
-        super().__init__(self.directory.name, {})
+        self.temporary = tempfile.TemporaryDirectory(prefix="daybook-serializers-")
+        super().__init__(self.temporary.name, {})
         self.config = {"bootstrap.servers": self.addresses("kafka"), "log_level": 2, "error_cb": lambda error: None}
 
     def command(self, *words, text=""):
