@@ -288,7 +288,10 @@ def always_brokers(cluster):
 def share_fetch_redirected(cluster):
     """The Java share consumer stays with a former leader until that reports an error for the partition."""
     leader, follower, _ = cluster.settle()
-    topic = uuid.uuid4().bytes
+    cluster.create("redirected")
+    # In version 10 of Metadata, the id of a topic follows its name.
+    topic = leader.call(3, 10, bytes(6)).partition(b"redirected")[2][:16]
+    equal(16, len(topic), "bytes of the topic id")
 
     def fetch(epoch):
         return follower.call(78, 1, b"\0\2g\2m" + struct.pack(">6i", epoch, 0, 1, 1000, 10, 10) + b"\2" + topic + b"\2" + bytes(4) + b"\1\0\0\1\0")
