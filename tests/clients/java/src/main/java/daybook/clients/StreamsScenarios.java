@@ -49,7 +49,9 @@ final class StreamsScenarios {
         try {
             for (int port = 1; port <= 2; port++) {
                 instances.add(StreamsApp.start(StreamsApp.wordCount(lines, counts), session.bootstrap, group,
-                        directory(session).toString(), "group.protocol", "streams", "application.server", "instance:" + port));
+                        directory(session).toString(), "group.protocol", "streams", "application.server", "instance:" + port,
+                        // The restart of a cluster can exceed the default of 10 s. An instance would then be fenced, and join again.
+                        "producer.transaction.timeout.ms", "60000"));
                 countMore.run();
             }
             Check.eventually("each instance knows that both have four active tasks and two standbys", () -> instances.stream().allMatch(
