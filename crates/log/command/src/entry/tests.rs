@@ -460,6 +460,7 @@ fn an_erasure_has_the_documented_bytes() {
 
     let rule = ErasureRule {
         topic: daybook_types::TopicId::from_bytes([0xaa; 16]),
+        salt: daybook_types::TopicId::from_bytes([0xaa; 16]),
         topic_name: "t".into(),
         letters_of: "o".into(),
         kinds: vec![SelectorKind::Header("h".into())],
@@ -468,6 +469,6 @@ fn an_erasure_has_the_documented_bytes() {
         ends: vec![daybook_types::Offset(7)],
     };
     let erasure = Erasure { id: rule.topic.0, user: "u".into(), rules: vec![rule], ..Erasure::default() };
-    let fields = "1:1 T 1:0 8:0 8:0 4:1 u 4:0 4:0 1:0 4:1 T 4:1 t 4:1 o 4:1 1:1 4:1 h 4:1 T 4:1 4:1 4:1 f 4:1 8:7";
+    let fields = "1:1 T 1:0 8:0 8:0 4:1 u 4:0 4:0 1:0 4:1 T T 4:1 t 4:1 o 4:1 1:1 4:1 h 4:1 T 4:1 4:1 4:1 f 4:1 8:7";
     data_shards::check(crate::Erase(erasure), 130, fields);
 }
