@@ -70,7 +70,11 @@ pub(super) fn abandon(client: &Client, id: u32, accept_loss: bool) -> anyhow::Re
     let shard = status.shards.iter().find(|shard| shard.id == id);
     let shard =
         shard.with_context(|| format!("data shard {id} does not exist; `daybook cluster status` lists them"))?;
-    ensure!(shard.leader.is_none(), "data shard {id} is not lost; to remove records, delete their topic");
+    // With the flag, the server decides this.
+    ensure!(
+        accept_loss || shard.leader.is_none(),
+        "data shard {id} is not lost; to remove records, delete their topic"
+    );
     ensure!(
         accept_loss,
         "nothing was changed, because all records of {} would be lost, including those from before their topic was \
@@ -166,7 +170,8 @@ fn draining_text(status: &ClusterStatus, node: u32) -> Option<String> {
     let stored: Vec<_> =
         used(status).filter(|shard| shard.voters.contains(&node) || shard.wanted.contains(&node)).collect();
     let text = format!("node {node} is being removed, and still stores {}", counted(stored.len() as u64, "replica"));
-    if stored.iter().all(|shard| !shard.moving)
+    if !stored.is_empty()
+        && stored.iter().all(|shard| !shard.moving)
         && let Some(other) = status.members.iter().find(|member| member.node != node && member.problem.is_some())
     {
         return Some(format!("{text}; node {} is not ready to take one: start it, or add a member", other.node));
