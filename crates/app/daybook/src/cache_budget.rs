@@ -12,6 +12,8 @@ pub(crate) struct CacheBudget {
     pub view_block_bytes: u64,
     /// Blocks of the indexes of segments.
     pub segment_index_bytes: u64,
+    /// Entries of the index store that are not in table files yet. This is in addition to the shares of the caches.
+    pub memtable_bytes: u64,
 }
 
 impl CacheBudget {
@@ -23,6 +25,7 @@ impl CacheBudget {
             block_bytes: percent(10),
             view_block_bytes: percent(5),
             segment_index_bytes: percent(5),
+            memtable_bytes: percent(10),
         }
     }
 }

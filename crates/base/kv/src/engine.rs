@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
-use fjall::{Database, Keyspace, OwnedWriteBatch, PersistMode, Readable as _};
+use fjall::{AbstractTree as _, Database, Keyspace, OwnedWriteBatch, PersistMode, Readable as _};
 
 use crate::engine_key::{EngineKey, KeyRange};
 use crate::generations::Generations;
@@ -26,6 +26,8 @@ pub(crate) struct Files {
     pub keys: Keyspace,
     /// The stream index. It is large, so its tables must not be merged repeatedly with those of the small spaces.
     pub events: Keyspace,
+    /// Of `keys` and of `events`.
+    pub memtable_bytes_max: [u64; 2],
     pub integrity: Arc<Integrity>,
     pub dir: PathBuf,
 }
@@ -131,7 +133,19 @@ impl Files {
             }
         }
 
-        self.integrity.commit(batch, &self.keyspaces())
+        self.commit_batch(batch)
+    }
+
+    /// Also starts to move each full memtable to a table.
+    pub fn commit_batch(&self, batch: OwnedWriteBatch) -> fjall::Result<()> {
+        self.integrity.commit(batch, &self.keyspaces())?;
+
+        for (keyspace, bytes_max) in self.keyspaces().into_iter().zip(self.memtable_bytes_max) {
+            if keyspace.tree.active_memtable().size() > bytes_max {
+                keyspace.rotate_memtable()?;
+            }
+        }
+        Ok(())
     }
 
     fn value(&self, space: Space, value: fjall::Result<Option<fjall::Slice>>) -> Result<Option<Bytes>, KvError> {

@@ -161,7 +161,7 @@ impl Generations {
                 break;
             }
         }
-        next.integrity.commit(batch, &next.keyspaces()).map(|()| bytes)
+        next.commit_batch(batch).map(|()| bytes)
     }
 
     /// Returns whether none is left.

@@ -27,24 +27,21 @@ const WORKERS: usize = 1;
 const JOURNAL_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// Every space has a handful of tables at most; the rest of the process needs its descriptors for sockets and segments.
 const FILES_OPEN_MAX: usize = 64;
+/// Of both keyspaces together.
+const MEMTABLE_BYTES_MAX: u64 = 20 * 1024 * 1024;
 
 /// How much memory a store takes.
 #[derive(Clone, Debug)]
 pub struct Options {
     pub cache: BlockCache,
-    /// Writes gathered in memory before they go to a table. Fixed when the store is made.
+    /// Writes gathered in memory before they go to tables. Four fifths are for the stream index. More than the default
+    /// has no effect.
     pub memtable_bytes_max: u64,
-    /// The same for the stream index.
-    pub events_memtable_bytes_max: u64,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self {
-            cache: BlockCache::default(),
-            memtable_bytes_max: 4 * 1024 * 1024,
-            events_memtable_bytes_max: 16 * 1024 * 1024,
-        }
+        Self { cache: BlockCache::default(), memtable_bytes_max: MEMTABLE_BYTES_MAX }
     }
 }
 
@@ -243,10 +240,18 @@ pub(crate) fn open(dir: &Path, options: Options) -> fjall::Result<Files> {
         .max_cached_files(Some(FILES_OPEN_MAX))
         .into_config();
     let database = options.cache.open(config)?;
-    let keys = database.keyspace(KEYSPACE, || keyspace_options(options.memtable_bytes_max))?;
-    let events = database.keyspace(EVENTS_KEYSPACE, || keyspace_options(options.events_memtable_bytes_max))?;
+    // The engine stores these limits permanently. `Files::commit` enforces lower ones.
+    let [keys_bytes, events_bytes] = memtable_shares(MEMTABLE_BYTES_MAX);
+    let keys = database.keyspace(KEYSPACE, || keyspace_options(keys_bytes))?;
+    let events = database.keyspace(EVENTS_KEYSPACE, || keyspace_options(events_bytes))?;
     let integrity = Integrity::open(&[&keys, &events])?.into();
-    Ok(Files { database, keys, events, integrity, dir: dir.to_owned() })
+    let memtable_bytes_max = memtable_shares(options.memtable_bytes_max);
+    Ok(Files { database, keys, events, memtable_bytes_max, integrity, dir: dir.to_owned() })
+}
+
+/// In the order of [`Files::keyspaces`].
+fn memtable_shares(bytes: u64) -> [u64; 2] {
+    [bytes / 5, bytes / 5 * 4]
 }
 
 /// Table filters and indexes are partitioned on all levels. Unpartitioned, they would exceed the cache with millions of

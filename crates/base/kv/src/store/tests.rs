@@ -4,10 +4,12 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use daybook_types::FaultKind;
+use fjall::AbstractTree as _;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use tempfile::TempDir;
 
+use crate::engine::Engine;
 use crate::{KvError, ORDERED_KEY_BYTES_MAX, Op, Options, Space, Store, WHOLE_VALUE_BYTES_MAX};
 
 fn open(dir: &Path) -> Store {
@@ -101,6 +103,23 @@ fn a_scan_reads_a_snapshot() {
         .unwrap();
     let values: Vec<_> = scan.map(|entry| entry.unwrap().1).collect();
     assert_eq!(values, ["old", "old"]);
+}
+
+#[test]
+fn a_lower_memtable_limit_applies_to_an_existing_store() {
+    let dir = TempDir::new().unwrap();
+    drop(open(dir.path()));
+    let store = Store::open(dir.path(), Options { memtable_bytes_max: 100_000, ..Options::default() }).unwrap();
+    let Engine::Files(generations) = &store.engine else { unreachable!() };
+
+    for key in 0..40_u8 {
+        let put = |space| Op::Put { space, key: vec![key].into(), value: vec![key; 5_000].into() };
+        store.commit(vec![put(Space::Groups), put(Space::Streams)]).unwrap();
+
+        let sizes = generations.current().keyspaces().map(|keyspace| keyspace.tree.active_memtable().size());
+        assert!(sizes.iter().sum::<u64>() <= 100_000, "{sizes:?}");
+    }
+    assert_eq!(store.scan(Space::Streams, &[]).count(), 40);
 }
 
 #[test]
