@@ -96,6 +96,7 @@ impl PartitionFiles {
             Some(pending) => pending,
             none => none.insert(Box::new(self.begin()?)),
         };
+        let write_bytes_max = bytes_per_sync.unwrap_or(u64::MAX).min(BYTES_PER_WRITE_MAX);
         let mut left = batches;
         while let Some(first) = left.first() {
             let last = pending.segments.last();
@@ -107,7 +108,7 @@ impl PartitionFiles {
                 pending.aged_segments += usize::from(is_aged);
                 self.begin_segment(pending, first.header.base_offset)?;
             }
-            let gain = take(&mut left, pending, roll);
+            let gain = take(&mut left, pending, roll, write_bytes_max);
             self.write(pending, gain, bytes_per_sync)?;
         }
         Ok(())
@@ -286,7 +287,12 @@ impl Unsynced {
 }
 
 /// Takes from `left` the batches that fit in the last segment; an empty segment takes at least one.
-fn take<'a>(left: &mut &'a [StampedBatch], pending: &mut UnpublishedAppends, roll: Roll) -> SegmentAppend<'a> {
+fn take<'a>(
+    left: &mut &'a [StampedBatch],
+    pending: &mut UnpublishedAppends,
+    roll: Roll,
+    write_bytes_max: u64,
+) -> SegmentAppend<'a> {
     let mut ends = *pending.segments.last().expect("append has created a segment");
     let begin = ends.data_bytes;
     let mut gain = SegmentAppend { batches: Vec::new(), entries: Vec::new(), ends };
@@ -297,7 +303,7 @@ fn take<'a>(left: &mut &'a [StampedBatch], pending: &mut UnpublishedAppends, rol
         if ends.data_bytes == 0 {
             pending.first_timestamp = Some(header.max_timestamp);
         }
-        let is_full = !gain.batches.is_empty() && ends.data_bytes - begin >= BYTES_PER_WRITE_MAX;
+        let is_full = !gain.batches.is_empty() && ends.data_bytes - begin >= write_bytes_max;
         if !fits || is_full || gain.batches.len() == BATCHES_PER_WRITE_MAX {
             break;
         }

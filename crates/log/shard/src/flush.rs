@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use daybook_consensus::BudgetShare;
 use daybook_segment::{PartitionFiles, PartitionStore};
 use daybook_state_machine::PartitionAppend;
 use daybook_types::{Lsn, PartitionId};
@@ -15,8 +16,10 @@ use daybook_world::DiskError;
 use parking_lot::Mutex;
 
 /// Where writers wait for syncs of the WAL, a partition is synced after this many bytes, so that they do not wait behind a
-/// whole checkpoint.
+/// whole checkpoint. Shards that share a budget divide it, because they sync to one disk at the same time.
 const BYTES_PER_SYNC: u64 = 2 * 1024 * 1024;
+/// Smaller syncs would mostly write the metadata of the file system.
+const BYTES_PER_SYNC_MIN: u64 = 128 * 1024;
 
 pub(crate) type Partitions = BTreeMap<PartitionId, Arc<PartitionFiles>>;
 
@@ -24,6 +27,7 @@ pub(crate) type Partitions = BTreeMap<PartitionId, Arc<PartitionFiles>>;
 pub(crate) struct Flusher {
     pub files: Arc<PartitionStore>,
     policy: SyncPolicy,
+    share: BudgetShare,
     state: Mutex<State>,
 }
 
@@ -37,8 +41,8 @@ struct State {
 }
 
 impl Flusher {
-    pub fn new(files: Arc<PartitionStore>, policy: SyncPolicy) -> Arc<Self> {
-        Arc::new(Self { files, policy, state: Mutex::default() })
+    pub fn new(files: Arc<PartitionStore>, policy: SyncPolicy, share: BudgetShare) -> Arc<Self> {
+        Arc::new(Self { files, policy, share, state: Mutex::default() })
     }
 
     /// No flush may begin from the start of a checkpoint until it has noted the ends of the files.
@@ -75,7 +79,7 @@ impl Flusher {
             let next = files.next_offset();
             let batches = &batches[batches.partition_point(|batch| Some(batch.header.base_offset) < next)..];
 
-            files.append_syncing(batches, roll, (self.policy == SyncPolicy::Always).then_some(BYTES_PER_SYNC))?;
+            files.append_syncing(batches, roll, self.bytes_per_sync())?;
             files.publish_appends();
             on_written();
 
@@ -90,5 +94,10 @@ impl Flusher {
     /// The partitions that were appended to since the last call, and the bytes of those records.
     pub fn take_touched(&self) -> (Partitions, u64) {
         std::mem::take(&mut self.state.lock().touched)
+    }
+
+    fn bytes_per_sync(&self) -> Option<u64> {
+        let bytes = (BYTES_PER_SYNC / self.share.shards() as u64).max(BYTES_PER_SYNC_MIN);
+        (self.policy == SyncPolicy::Always).then_some(bytes)
     }
 }

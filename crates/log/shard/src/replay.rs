@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use daybook_command::{Command, CompactedTo, Decision, Entry};
-use daybook_consensus::{ApplyTarget, RaftMeta, record_kind};
+use daybook_consensus::{ApplyTarget, BudgetShare, RaftMeta, record_kind};
 use daybook_kv::{Space, Store};
 use daybook_state_machine::{EntryId, StateMachine};
 use daybook_types::TimestampMs;
@@ -36,7 +36,7 @@ impl Replay {
         machine: Box<dyn StateMachine>,
     ) -> Result<Self, OpenStorageError> {
         let (files, log_time) = (Arc::new(Storage::open_partitions(disk, dir, &kv)?), LogTime::restore(&kv)?);
-        let flusher = Flusher::new(files, SyncPolicy::Os);
+        let flusher = Flusher::new(files, SyncPolicy::Os, BudgetShare::default());
         let applier = Applier {
             machine,
             kv,

@@ -226,7 +226,8 @@ async fn begin(
     let (sender, inbox) = ProposalSender::new(options.in_flight_bytes_max);
     let Storage { kv, files, wal, space, archived, witness, raft_meta, log_time } = storage;
     let clock = Arc::new(ShardClock::new(clock, log_time.get()));
-    let (flusher, checkpoint_bytes) = (Flusher::new(files, wal.sync_policy()), options.checkpoint_wal_bytes);
+    let checkpoint_bytes = options.checkpoint_wal_bytes;
+    let flusher = Flusher::new(files, wal.sync_policy(), cluster.share.clone());
     // A repair takes partition files as proof that there was a checkpoint.
     flusher.set_paused(raft_meta.is_none());
 

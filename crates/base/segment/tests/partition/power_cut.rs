@@ -4,14 +4,14 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use daybook_segment::{FileEnds, PartitionStore};
+use daybook_segment::{FileEnds, PartitionStore, Roll};
 use daybook_sim::fault_disk::{FaultDisk, FaultPoint};
 use daybook_types::Offset;
 use daybook_world::Disk;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use crate::fixture::{ROLL, open, partition, read_all, stamped, stored};
+use crate::fixture::{ROLL, add, open, partition, read_all, stamped, stored};
 
 /// What a checkpoint does to one partition.
 #[derive(Clone, Debug)]
@@ -93,6 +93,18 @@ proptest! {
         slot.1.extend(batches);
         restored(&disk.power_cut(seed), &committed)?;
     }
+}
+
+#[test]
+fn a_long_append_is_synced_in_parts() {
+    let disk = FaultDisk::new();
+    let files = open(&(Arc::new(disk.clone()) as Arc<dyn Disk>)).get_or_create(partition(0));
+    add(&files, &[stored(0, 1, 1_000, 0)]);
+    let given: Vec<_> = (1..=40).map(|base| stamped(&stored(base, 1, 1_000, base))).collect();
+
+    let before = disk.syncs();
+    files.append_syncing(&given, Roll { segment_bytes: 1_000_000, ..ROLL }, Some(4_000)).unwrap();
+    assert_eq!(disk.syncs() - before, 10);
 }
 
 fn batches(committed: &Committed, checkpoint: &Checkpoint) -> Vec<Bytes> {
