@@ -10,6 +10,9 @@ use thiserror::Error;
 use crate::declare::Body;
 use crate::{AppendBatch, MemberId, PutSharePartition};
 
+/// Replicas of a data shard, if the cluster has as many members.
+pub const REPLICAS: usize = 3;
+
 /// Creates a data shard, or changes which nodes should hold it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlanShard {

@@ -48,7 +48,9 @@ pub use acl::{Acl, AlterAcls, Operation, PatternType, Permission, ResourceType};
 pub use append::{AppendBatch, AppendRefusal, Appended};
 pub use compaction::{CompactedTo, CompactionBounds, CompactionRefusal};
 pub use config::{AlterConfigs, ConfigResource, ConfigsRefusal, ResourceKind};
-pub use data_shards::{AbandonShard, DrainMember, LostOffsets, PlanShard, PutSpreadShare, ReportShard, ShardRefusal};
+pub use data_shards::{
+    AbandonShard, DrainMember, LostOffsets, PlanShard, PutSpreadShare, REPLICAS, ReportShard, ShardRefusal,
+};
 pub use daybook_codec::DecodeError;
 pub use decision::{Decision, Stamp};
 pub use declare::Proposable;

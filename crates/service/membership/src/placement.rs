@@ -6,11 +6,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use daybook_command::PlanShard;
+use daybook_command::{PlanShard, REPLICAS};
 use daybook_types::{NodeId, ShardId};
-
-/// Replicas of a shard, if the cluster has as many members.
-const REPLICAS: usize = 3;
 
 /// The members and the data shards. A node that is not listed was removed.
 #[derive(Clone, Debug, Default)]

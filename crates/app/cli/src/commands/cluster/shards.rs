@@ -5,6 +5,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
+use daybook_command::REPLICAS;
 use daybook_member::{ClusterStatus, ShardRow};
 use indicatif::HumanBytes;
 use serde::Deserialize;
@@ -16,7 +17,6 @@ use crate::output::Column::{Number, Text};
 use crate::output::{Table, counted, print_line};
 use crate::session::Session;
 
-const REPLICAS: usize = 3;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The shortest time between two lines of progress.
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
