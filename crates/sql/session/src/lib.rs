@@ -11,6 +11,7 @@ mod cursor;
 mod define_error;
 mod engine;
 mod execute;
+mod forward_scan;
 mod functions;
 mod interruptible_plan;
 mod key_lookup;

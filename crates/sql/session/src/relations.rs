@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use async_trait::async_trait;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::catalog::{Session, TableProvider};
@@ -24,6 +23,7 @@ use daybook_types::Lsn;
 use daybook_view::{Snapshot, SnapshotError, ViewHandle};
 use parking_lot::Mutex;
 
+use crate::forward_scan::forward_scan;
 use crate::read_at::ReadAt;
 use crate::table_lookup::TableLookup;
 
@@ -100,7 +100,6 @@ fn without_cast(expr: &Expr) -> &Expr {
     if let Expr::Cast(cast) = expr { &cast.expr } else { expr }
 }
 
-#[async_trait]
 impl TableProvider for TopicScan {
     fn schema(&self) -> SchemaRef {
         Arc::clone(self.relation.schema())
@@ -121,7 +120,11 @@ impl TableProvider for TopicScan {
         Ok(filters.iter().map(support).collect())
     }
 
-    async fn scan(
+    forward_scan!(TopicScan);
+}
+
+impl TopicScan {
+    async fn plan_scan(
         &self,
         state: &dyn Session,
         projection: Option<&Vec<usize>>,
@@ -198,7 +201,6 @@ fn fixed(filter: &Expr, name: &str) -> Option<ScalarValue> {
     }
 }
 
-#[async_trait]
 impl TableProvider for ViewScan {
     fn schema(&self) -> SchemaRef {
         self.view.schema()
@@ -213,7 +215,11 @@ impl TableProvider for ViewScan {
         Ok(vec![TableProviderFilterPushDown::Inexact; filters.len()])
     }
 
-    async fn scan(
+    forward_scan!(ViewScan);
+}
+
+impl ViewScan {
+    async fn plan_scan(
         &self,
         _state: &dyn Session,
         projection: Option<&Vec<usize>>,

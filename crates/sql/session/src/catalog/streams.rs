@@ -3,7 +3,6 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use datafusion::catalog::{Session, TableProvider};
@@ -23,6 +22,7 @@ use daybook_types::TopicId;
 
 use super::system_table::{batch, bigint, boolean, number, text, texts};
 use crate::engine::Shared;
+use crate::forward_scan::forward_scan;
 use crate::privileges::Privileges;
 
 /// Streams per page.
@@ -77,7 +77,6 @@ impl std::fmt::Debug for Streams {
     }
 }
 
-#[async_trait]
 impl TableProvider for Streams {
     fn schema(&self) -> SchemaRef {
         Arc::clone(&self.schema)
@@ -95,7 +94,11 @@ impl TableProvider for Streams {
         Ok(filters.iter().map(pushed).collect())
     }
 
-    async fn scan(
+    forward_scan!(Streams);
+}
+
+impl Streams {
+    async fn plan_scan(
         &self,
         _state: &dyn Session,
         projection: Option<&Vec<usize>>,
