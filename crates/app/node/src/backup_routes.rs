@@ -22,7 +22,7 @@ use daybook_world::{Clock, RealClock};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use self::data_shards::PinnedShard;
+use self::data_shards::PinnedShards;
 
 #[derive(Clone)]
 struct Sender {
@@ -43,6 +43,8 @@ struct PinnedCheckpoint {
     /// The pin of each shard, by its id.
     #[schema(value_type = BTreeMap<String, u64>)]
     pins: BTreeMap<u32, u64>,
+    /// The data shards of which no replica can be read. Only a stale checkpoint can have any.
+    omitted_shards: Vec<u32>,
     cluster_id: String,
     lsn: u64,
     time_ms: i64,
@@ -69,7 +71,7 @@ async fn pin_current(State(sender): State<Sender>) -> Result<Json<PinnedCheckpoi
     };
     sender.shard.read_barrier().await.map_err(|error| stale(&error))?;
     let shards = data_shards::pin_all(&sender.local, &sender.shard, false).await.map_err(unreadable)?;
-    if !shards.is_empty() {
+    if !shards.pinned.is_empty() {
         // This member must have all decisions that the pinned replicas have placed.
         sender.shard.read_barrier().await.map_err(|error| stale(&error))?;
     }
@@ -102,10 +104,11 @@ async fn pin(
     sender: Sender,
     lsn: Lsn,
     views: Option<Result<DumpPages, String>>,
-    shards: Vec<PinnedShard>,
+    shards: PinnedShards,
 ) -> Result<Json<PinnedCheckpoint>, Problem> {
     let Sender { shard, pins, cluster_id, .. } = sender;
     let has_views = views.as_ref().map(Result::is_ok);
+    let omitted_shards: Vec<_> = shards.omitted.iter().map(|shard| shard.0).collect();
     let (pin, mut all) = blocking(move || {
         let pin = pins.pin(())?;
         match views {
@@ -123,11 +126,19 @@ async fn pin(
     })
     .await?;
 
-    let only_pin = all.is_empty().then_some(pin.0);
+    let only_pin = (all.is_empty() && omitted_shards.is_empty()).then_some(pin.0);
     all.insert(daybook::SHARD.0, pin.0);
     let time_ms = RealClock.now_ms();
     tracing::info!(lsn = lsn.0, "pinned a checkpoint for a backup");
-    Ok(Json(PinnedCheckpoint { pin: only_pin, pins: all, cluster_id, lsn: lsn.0, time_ms, views: has_views }))
+    Ok(Json(PinnedCheckpoint {
+        pin: only_pin,
+        pins: all,
+        omitted_shards,
+        cluster_id,
+        lsn: lsn.0,
+        time_ms,
+        views: has_views,
+    }))
 }
 
 async fn read(State(sender): State<Sender>, request: Bytes) -> Result<Bytes, Problem> {

@@ -48,6 +48,8 @@ pub struct BackupPins {
     pub has_views: bool,
     /// Those of [`crate::Pins::attach_data_shard`].
     pub data_shards: Vec<(ShardId, PinId)>,
+    /// The data shards that the sender cannot read.
+    pub omitted_shards: Vec<ShardId>,
 }
 
 /// The complete checkpoint of a backup directory. It cannot be updated while this value exists.
@@ -72,7 +74,8 @@ struct Manifest {
 
 impl Backup {
     /// Replaces the backup in `dir` with the pinned checkpoint, and releases the pin. Refuses a directory with other
-    /// files, with a backup of another cluster, or with a later backup. After an error the previous backup is intact.
+    /// files, with a backup of another cluster, with a later backup, or with an omitted shard. After an error the previous
+    /// backup is intact.
     pub fn update(
         dir: &Path,
         origin: &Origin,
@@ -84,7 +87,7 @@ impl Backup {
         let earlier = complete_checkpoints(dir)?;
         let previous = earlier.last().map(|(_, path)| path.as_path());
         if let Some(previous) = previous {
-            Manifest::read(previous)?.origin.check_successor(origin, dir)?;
+            Manifest::read(previous)?.check_successor(origin, pins, dir)?;
         }
 
         let incoming = dir.join(INCOMING_DIR);
@@ -202,21 +205,22 @@ impl Backup {
     }
 }
 
-impl Origin {
-    /// A scheduled backup must not replace good data with that of a server that has lost its own.
-    fn check_successor(self, next: &Self, dir: &Path) -> Result<(), SnapshotError> {
-        let dir = dir.to_owned();
-        if self.cluster_id != next.cluster_id {
-            return Err(SnapshotError::OtherCluster { dir, found: self.cluster_id, expected: next.cluster_id.clone() });
-        }
-        if self.lsn > next.lsn {
-            return Err(SnapshotError::Newer { dir, found: self.lsn.0, offered: next.lsn.0 });
-        }
-        Ok(())
-    }
-}
-
 impl Manifest {
+    /// A scheduled backup must not replace good data with that of a server that has lost its own.
+    fn check_successor(self, next: &Origin, pins: &BackupPins, dir: &Path) -> Result<(), SnapshotError> {
+        let (Origin { cluster_id, lsn, .. }, dir) = (self.origin, dir.to_owned());
+        if cluster_id != next.cluster_id {
+            return Err(SnapshotError::OtherCluster { dir, found: cluster_id, expected: next.cluster_id.clone() });
+        }
+        if lsn > next.lsn {
+            return Err(SnapshotError::Newer { dir, found: lsn.0, offered: next.lsn.0 });
+        }
+        match self.data_shards.into_iter().find(|shard| pins.omitted_shards.contains(shard)) {
+            Some(shard) => Err(SnapshotError::OmittedShard { dir, shard: shard.0 }),
+            None => Ok(()),
+        }
+    }
+
     /// Copies the index store and the partitions of one shard. `attachment` is the hash of that file.
     fn receive(
         receiver: &mut Receiver<'_>,

@@ -40,6 +40,8 @@ pub enum SnapshotError {
     OtherCluster { dir: PathBuf, found: String, expected: String },
     #[error("{} is a backup at LSN {found}, but the server is only at LSN {offered}; use another directory", dir.display())]
     Newer { dir: PathBuf, found: u64, offered: u64 },
+    #[error("{} has data shard {shard}, which the server cannot read now; use another directory", dir.display())]
+    OmittedShard { dir: PathBuf, shard: u32 },
 }
 
 /// Adds the operation and the path to an I/O error.

@@ -23,7 +23,8 @@ pub struct BackupArguments {
     /// Only compare the backup in the directory with its checksums. This needs no server.
     #[arg(long)]
     verify: bool,
-    /// Accept that the latest writes may be missing, for a server that cannot write or has no quorum.
+    /// Accept that the latest writes may be missing, for a server that cannot write or has no quorum. Omit the data
+    /// shards of which no replica can be read.
     #[arg(long, conflicts_with = "verify")]
     allow_stale: bool,
     #[command(flatten)]
@@ -36,6 +37,8 @@ struct Pinned {
     pin: Option<u64>,
     #[serde(default)]
     pins: BTreeMap<u32, u64>,
+    #[serde(default)]
+    omitted_shards: Vec<u32>,
     cluster_id: String,
     lsn: u64,
     time_ms: i64,
@@ -58,6 +61,7 @@ pub fn backup(session: &Session, arguments: &BackupArguments) -> anyhow::Result<
         main: PinId(pinned.pins.remove(&0).or(pinned.pin).context("the server has not pinned shard 0")?),
         has_views: pinned.views == Some(true),
         data_shards: pinned.pins.iter().map(|(shard, pin)| (ShardId(*shard), PinId(*pin))).collect(),
+        omitted_shards: pinned.omitted_shards.iter().copied().map(ShardId).collect(),
     };
 
     let transferred = with_progress(|progress| {
@@ -77,13 +81,21 @@ pub fn backup(session: &Session, arguments: &BackupArguments) -> anyhow::Result<
     if arguments.allow_stale {
         result.push_str("\nlater writes can be missing; for the last member of a cluster, `daybook cluster recover` keeps its whole log");
     }
+    for shard in &pinned.omitted_shards {
+        result.push_str(&format!("\ndata shard {shard} is not included, because none of its replicas can be read"));
+    }
     if pinned.views == Some(false) {
         result.push_str("\nmaterialized views are not included; a restore rebuilds them from the remaining records");
     }
     print(
         session,
         &origin,
-        json!({ "bytes_copied": received, "bytes_unchanged": reused, "views": pinned.views }),
+        json!({
+            "bytes_copied": received,
+            "bytes_unchanged": reused,
+            "views": pinned.views,
+            "omitted_shards": pinned.omitted_shards,
+        }),
         &result,
     )
 }

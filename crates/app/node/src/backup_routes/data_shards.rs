@@ -8,13 +8,13 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{bail, ensure};
 use bytes::Bytes;
 use daybook_member::{Local, ShardPin};
 use daybook_shards::ShardHandle;
 use daybook_snapshot::{DataPin, PinId, Pins};
 use daybook_types::{Lsn, ShardId};
-use futures::future::try_join_all;
+use futures::future::join_all;
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, oneshot};
 use tokio::time::{Instant, sleep, timeout};
@@ -38,29 +38,47 @@ pub(super) struct PinnedShard {
     _held: oneshot::Sender<()>,
 }
 
-/// Pins the shards that have data.
-pub(super) async fn pin_all(local: &Local, main: &ShardHandle, allows_stale: bool) -> anyhow::Result<Vec<PinnedShard>> {
-    let pin = |shard| async move {
-        let pin = local.pin_shard(shard).await.with_context(|| {
-            format!("can't read data shard {shard}; `daybook cluster status` shows the members that store it")
-        })?;
+/// The data shards that have data.
+#[derive(Default)]
+pub(super) struct PinnedShards {
+    pub pinned: Vec<PinnedShard>,
+    /// No replica of these can be read. Empty unless the backup may be stale.
+    pub omitted: Vec<ShardId>,
+}
 
+pub(super) async fn pin_all(local: &Local, main: &ShardHandle, allows_stale: bool) -> anyhow::Result<PinnedShards> {
+    let pin = |shard| async move {
+        let pin = local.pin_shard(shard).await?;
         let (id, first) = (pin.pin(), pin.lsn().next());
         let (pin, (held, dropped)) = (Arc::new(Mutex::new(pin)), oneshot::channel());
         tokio::spawn(hold(id, Arc::clone(&pin), dropped));
+
         let log = Mutex::new(first..first);
-        anyhow::Ok(PinnedShard { shard, id, pin, log, allows_stale, runtime: Handle::current(), _held: held })
+        io::Result::Ok(PinnedShard { shard, id, pin, log, allows_stale, runtime: Handle::current(), _held: held })
     };
 
     let map = main.shard_map().borrow().clone();
     let formed: Vec<_> =
         map.shards.iter().filter(|(_, info)| info.is_formed && !info.is_abandoned).map(|(id, _)| *id).collect();
-    try_join_all(formed.into_iter().map(pin)).await
+    let results = join_all(formed.iter().copied().map(pin)).await;
+
+    let mut shards = PinnedShards::default();
+    for (shard, result) in formed.into_iter().zip(results) {
+        match result {
+            Ok(pinned) => shards.pinned.push(pinned),
+            Err(error) if allows_stale => {
+                tracing::warn!(shard = shard.0, %error, "the backup does not include a data shard");
+                shards.omitted.push(shard);
+            }
+            Err(error) => bail!("{error}; start a member that stores it, or omit it with --allow-stale"),
+        }
+    }
+    Ok(shards)
 }
 
 /// Adds `shards` to `main_pin`. The present positions are not before those in that checkpoint, so the logs end there.
 pub(super) fn attach(
-    shards: Vec<PinnedShard>,
+    PinnedShards { pinned: shards, omitted }: PinnedShards,
     main: &ShardHandle,
     pins: &Pins,
     main_pin: PinId,
@@ -68,7 +86,7 @@ pub(super) fn attach(
     let positions = daybook_tier::positions_of(main);
     for shard in positions.keys() {
         ensure!(
-            shards.iter().any(|pinned| pinned.shard == *shard),
+            omitted.contains(shard) || shards.iter().any(|pinned| pinned.shard == *shard),
             "data shard {shard} was created meanwhile; try again"
         );
     }

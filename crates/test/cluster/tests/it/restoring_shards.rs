@@ -113,6 +113,38 @@ fn a_backup_taken_during_transactions_restores_each_of_them_completely_or_not_at
 }
 
 #[test]
+fn a_stale_backup_omits_a_lost_shard_and_keeps_the_records_from_before_spreading() {
+    let root = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start(launch(&root.path().join("old")), 3);
+    cluster.add();
+    run_at(cluster.member(1), "topic create pairs --partitions 2").unwrap();
+    write_pair(cluster.member(1), 0);
+    operate(cluster.member(1), "shards 2").unwrap();
+    run_at(cluster.member(1), "topic alter pairs --config daybook.spread=true").unwrap();
+    write_pair(cluster.member(1), 1);
+
+    let survivor = (1..=4).find(|node| !cluster.launch(*node).data().join("shard-1").exists()).unwrap();
+    let http = cluster.member(survivor).http().to_owned();
+    let [complete, stale] = ["complete", "stale"].map(|name| root.path().join(name).display().to_string());
+    daybook(&["backup", &complete, "--http", &http]).unwrap();
+    (1..=4).filter(|node| *node != survivor).for_each(|node| drop(cluster.take(node).kill()));
+
+    let refusal = daybook(&["backup", &complete, "--allow-stale", "--http", &http]).unwrap_err();
+    assert!(refusal.contains("has data shard 1"), "{refusal}");
+    let report = daybook(&["backup", &stale, "--allow-stale", "--http", &http]).unwrap();
+    assert!(report.contains("data shard 1 is not included") && !report.contains("data shard 2"), "{report}");
+    drop(cluster);
+
+    let new = root.path().join("new");
+    let report = on(&new.join("member-1"), &format!("restore {stale}")).unwrap();
+    assert!(report.contains("lost: topic pairs partition 0, offsets 1 to 1"), "{report}");
+
+    let cluster = Cluster::start(launch(&new), 1);
+    write_pair(cluster.member(1), 2);
+    assert_eq!(read(cluster.member(1)), [vec![0, 2], vec![0, 1, 2]]);
+}
+
+#[test]
 fn a_recovery_and_a_repair_keep_the_remaining_records_and_report_the_others() {
     let root = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(launch(root.path()), 3);
