@@ -91,6 +91,8 @@ impl Options {
         if shard != crate::SHARD {
             wal.segment_bytes = (segment_bytes / REPLICA_DIVISOR).max(segment_bytes.min(MIB));
             wal.first_segment_bytes /= REPLICA_DIVISOR;
+            // Under equal load, all replicas would fill a spare with zeros at the same time, and delay each other's fsyncs.
+            wal.spare_segments_max = 0;
             kv.memtable_bytes_max /= REPLICA_DIVISOR;
         }
         StorageOptions { wal, kv }
