@@ -78,7 +78,8 @@ main({
   async ldes_follow(server) {
     await publish(server);
     await skipTo(server, LEAF_POSITIONS, 2);
-    const reader = (await open(server, { polling: true, pollInterval: 50 })).stream().getReader();
+    // The client's polls can overlap. Two parallel requests for one page then both emit its new member.
+    const reader = (await open(server, { polling: true, pollInterval: 50, concurrentFetches: 1 })).stream().getReader();
     server.close = () => reader.cancel();
 
     for (const number of range(0, 4)) {
