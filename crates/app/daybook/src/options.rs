@@ -86,7 +86,8 @@ impl Options {
     pub(crate) fn storage(&self, shard: ShardId, cache: BlockCache) -> StorageOptions {
         let segment_bytes = self.wal_segment_bytes;
         let mut wal = daybook_wal::Options { segment_bytes, sync: self.sync, ..Default::default() };
-        let mut kv = daybook_kv::Options { cache, memtable_bytes_max: self.budget().memtable_bytes };
+        let mut kv = daybook_kv::Options { cache, ..Default::default() };
+        kv.memtable_bytes_max = kv.memtable_bytes_max.min(self.budget().memtable_bytes);
 
         if shard != crate::SHARD {
             wal.segment_bytes = (segment_bytes / REPLICA_DIVISOR).max(segment_bytes.min(MIB));
