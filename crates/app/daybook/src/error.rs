@@ -6,7 +6,7 @@ use daybook_apply::RestoreError;
 use daybook_command::ProposeError;
 use daybook_kv::KvError;
 use daybook_shard::{OpenStorageError, StartShardError};
-use daybook_types::{FaultKind, UnsupportedRules};
+use daybook_types::FaultKind;
 use daybook_world::DiskError;
 use thiserror::Error;
 
@@ -24,8 +24,6 @@ pub enum OpenError {
     Storage { path: PathBuf, source: OpenStorageError },
     #[error("can't read the checkpoint in {}: {source}", path.display())]
     Checkpoint { path: PathBuf, source: RestoreError },
-    #[error("can't replay the log in {}: {source}", path.display())]
-    LogRules { path: PathBuf, source: UnsupportedRules },
     #[error(transparent)]
     Start(#[from] StartShardError),
     #[error("cannot upgrade the apply rules: {0}")]

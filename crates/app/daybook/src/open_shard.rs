@@ -9,7 +9,7 @@ use daybook_segment::PartitionStore;
 use daybook_shard::{BudgetShare, ClusterOptions, DiskSpace, Shard, Storage};
 use daybook_shards::ShardHandle;
 use daybook_snapshot::Pins;
-use daybook_types::{Lsn, ShardId};
+use daybook_types::ShardId;
 use daybook_wal::Wal;
 use daybook_world::{Disk, RealClock, RealDisk};
 use tokio::task::spawn_blocking;
@@ -17,7 +17,6 @@ use tokio::task::spawn_blocking;
 use crate::data_dir::{DataDir, SHARD};
 use crate::error::OpenError;
 use crate::options::{Options, TierConnection};
-use crate::upgrade::check_log_rules;
 
 const RELEASE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -118,7 +117,7 @@ async fn drop_last<T: Send + Sync + 'static>(mut shared: Arc<T>) {
     }
 }
 
-/// Checks the rules version first, because recovery changes the WAL and the partition files.
+/// Restores the checkpoint first, so that unsupported rules are refused before recovery changes the WAL and the partition files.
 fn open_storage(
     data: &DataDir,
     id: ShardId,
@@ -141,9 +140,6 @@ fn open_storage(
 
     let kv = Arc::new(Storage::open_index(&disk, &data.path, &dir, options.kv).map_err(cannot_open)?);
     let state = ShardState::restore(&kv).map_err(|source| OpenError::Checkpoint { path: path(), source })?;
-    if *state.derived().applied().borrow() == Lsn(0) {
-        check_log_rules(&*disk, id).map_err(|source| OpenError::LogRules { path: path(), source })?;
-    }
 
     if let Some(device) = &budget.options.wal_dir {
         data.move_wal(id, device)?;

@@ -37,9 +37,6 @@ struct Sender {
 
 #[derive(Serialize, ToSchema)]
 struct PinnedCheckpoint {
-    /// Absent if there are data shards, so that an older client does not copy shard 0 alone.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pin: Option<u64>,
     /// The pin of each shard, by its id.
     #[schema(value_type = BTreeMap<String, u64>)]
     pins: BTreeMap<u32, u64>,
@@ -126,19 +123,10 @@ async fn pin(
     })
     .await?;
 
-    let only_pin = (all.is_empty() && omitted_shards.is_empty()).then_some(pin.0);
     all.insert(daybook::SHARD.0, pin.0);
     let time_ms = RealClock.now_ms();
     tracing::info!(lsn = lsn.0, "pinned a checkpoint for a backup");
-    Ok(Json(PinnedCheckpoint {
-        pin: only_pin,
-        pins: all,
-        omitted_shards,
-        cluster_id,
-        lsn: lsn.0,
-        time_ms,
-        views: has_views,
-    }))
+    Ok(Json(PinnedCheckpoint { pins: all, omitted_shards, cluster_id, lsn: lsn.0, time_ms, views: has_views }))
 }
 
 async fn read(State(sender): State<Sender>, request: Bytes) -> Result<Bytes, Problem> {

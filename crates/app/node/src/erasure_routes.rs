@@ -257,7 +257,6 @@ fn problem(error: EraseError) -> Problem {
     match error {
         EraseError::UnknownTopic { .. } => Problem::not_found("unknown-topic", detail),
         EraseError::Invalid(_) => Problem::unprocessable(detail),
-        EraseError::Refused(_) => Problem::change_refused(detail),
         EraseError::Read(_) => Problem::unavailable(detail),
         EraseError::Propose(error) => error.into(),
     }

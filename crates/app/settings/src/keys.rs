@@ -126,7 +126,7 @@ settings! {
         /// Milliseconds between two comparisons of the members' states.
         compare_interval_ms: u64 = "600000" in 500 ..= 31536000000;
         /// The highest version of the apply rules to which this node lets its log be upgraded. If empty, the newest.
-        rules_max: Option<u32> = "" in 3 ..= 4294967295;
+        rules_max: Option<u32> = "" in 5 ..= 4294967295;
         /// Milliseconds after which an unreachable voter is replaced by a learner that has caught up, if there is one.
         replace_after_ms: u64 = "1800000" in 1000 ..= 9223372036854775807;
         /// Bytes of log kept for members that are behind. A member that is further behind pulls a snapshot.

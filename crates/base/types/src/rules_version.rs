@@ -24,12 +24,10 @@ pub enum UnsupportedRules {
 }
 
 impl RulesVersion {
-    /// The rules with which every log starts. Lower versions were never released, and are refused.
-    pub const INITIAL: Self = Self(3);
-    /// The rules of release 0.1. Decision 18 lists what they change.
-    pub const V4: Self = Self(4);
+    /// The rules of release 0.1, with which every log starts. Lower versions were never released, and are refused.
+    pub const INITIAL: Self = Self(5);
     /// The newest rules that this program implements.
-    pub const LATEST: Self = Self::V4;
+    pub const LATEST: Self = Self::INITIAL;
 }
 
 impl fmt::Display for RulesVersion {

@@ -25,10 +25,8 @@ pub fn read_durable(path: &Path) -> io::Result<String> {
         return Ok(text);
     }
 
-    // Earlier programs wrote one copy without a checksum.
     let [_, copy] = durable_copies(path);
     match fs::read_to_string(path) {
-        Ok(text) if !text.starts_with(HEAD) && !copy.exists() => Ok(text),
         Err(error) if error.kind() != ErrorKind::NotFound || !copy.exists() => Err(error),
         _ => Err(io::Error::new(
             ErrorKind::InvalidData,

@@ -8,7 +8,7 @@ use daybook_event_store::EventStore;
 use daybook_lifecycle::{Attempts, Connectors, DefinitionVersions};
 use daybook_shards::{Definition, DefinitionKind, ShardHandle};
 use daybook_source::{Alteration, ConnectorPolicy, Promotion, SourceDefinition, SourceKind, SourceState, SourceStatus};
-use daybook_types::{Lsn, RulesVersion, Term};
+use daybook_types::{Lsn, Term};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::{error, info, warn};
@@ -51,10 +51,6 @@ impl Environment {
                 "this node was started without sources",
                 "Start it without --without-sources, and with node.run_sources = true.",
             ));
-        }
-        if kind != SourceKind::Postgres && self.store.shard().rules() < RulesVersion::V4 {
-            return Err(CaptureError::new(format!("a member runs a version without sources FROM {kind}"))
-                .remedy("Finish the upgrade first."));
         }
         Ok((self.upstream_of)(kind))
     }

@@ -16,7 +16,7 @@ use daybook_format::NamedShape;
 use daybook_record::{BatchBuilder, Compression, PARTIAL_HEADER, partition_of_key};
 use daybook_relation::RecordEncoder;
 use daybook_source::DatabaseSource;
-use daybook_types::{Offset, PartitionId, PartitionIndex, RulesVersion, TimestampMs, TopicId, TransactionalId};
+use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs, TopicId, TransactionalId};
 
 use crate::stored_events::StoredEvents;
 use crate::{CapturedTopics, OutboxEvent, Record, Step};
@@ -159,7 +159,7 @@ impl Writer {
 
         let shard = self.context.shard();
         match &self.topics {
-            Some(topics) if self.topics != self.proposed_topics && shard.rules() >= RulesVersion::V4 => {
+            Some(topics) if self.topics != self.proposed_topics => {
                 self.proposed_topics = Some(Arc::clone(topics));
                 let named = |wanted| {
                     topics

@@ -186,8 +186,7 @@ impl<'a> Import<'a> {
     async fn topic_of(&self, stream: &StreamName) -> Result<Arc<Topic>, CaptureError> {
         let SourceContext { source, store, .. } = self.context;
         let configs = [("daybook.streams", "true"), ("retention.ms", "-1"), (MIRROR_CONFIG, &source.name)];
-        let topic =
-            store.shard().ensure_topic(&store.topic_of(stream), partitions(source.options())?, &configs).await?;
+        let topic = store.shard().ensure_topic(&stream.topic(), partitions(source.options())?, &configs).await?;
 
         if !topic.is_mirror_of(&source.name) {
             let what = format!("topic {} already exists and does not belong to this source", topic.name);

@@ -106,7 +106,7 @@ async fn after_link(
     let (mut links, catalog) = (client.read_backwards(stream, version).await?, context.shard().catalog());
     while let Some(link) = links.next().await? {
         let Some((stream, version)) = target_of(&link.content.data) else { continue };
-        let topic = catalog.topic(context.store.topic_of(&stream).as_str());
+        let topic = catalog.topic(stream.topic().as_str());
         let Some(topic) = topic.filter(|topic| topic.is_mirror_of(&context.source.name)) else { continue };
 
         let found = context.shard().streams().places(topic.id, stream.as_str().as_bytes(), version, version.next());

@@ -9,7 +9,6 @@ use daybook_capture::{CaptureError, SourceContext, Upstream};
 use daybook_kafka_client::Cluster;
 use daybook_sink_target::TargetOptions;
 use daybook_source::Promotion;
-use daybook_types::RulesVersion;
 use tokio::sync::{Mutex, Notify};
 use tokio::time::{sleep, timeout};
 
@@ -137,10 +136,6 @@ impl Mirror<'_> {
 }
 
 fn configure(context: &SourceContext) -> Result<(MirrorOptions, Option<SchemaMirror<'_>>), CaptureError> {
-    if context.shard().rules() < RulesVersion::V4 {
-        return Err(CaptureError::new("a mirror needs an upgraded cluster").remedy("Run `daybook cluster upgrade`."));
-    }
-
     let given = TargetOptions(context.source.resolve()?.values().clone());
     Ok((MirrorOptions::of(&given).map_err(failed)?, SchemaMirror::of(context, &given)?))
 }

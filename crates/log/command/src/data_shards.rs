@@ -1,4 +1,4 @@
-//! The commands with which the main shard records its data shards (decision 118). They need version 4 of the rules.
+//! The commands with which the main shard records its data shards (decision 118).
 
 use std::ops::Range;
 
@@ -64,8 +64,6 @@ pub struct PutSpreadShare {
 /// Why a command about a data shard had no effect.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ShardRefusal {
-    #[error("data shards need version 4 of the apply rules; upgrade all members first")]
-    Rules,
     #[error("the data shard does not exist or was abandoned; see daybook cluster status")]
     Unknown,
     #[error("the data shard has a newer plan or leader; try again")]

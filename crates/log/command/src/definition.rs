@@ -56,7 +56,7 @@ pub struct DropDefinition {
     pub cascade: bool,
 }
 
-/// Makes all changes in order, or none of them. Requires version 3 of the rules.
+/// Makes all changes in order, or none of them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChangeDefinitions {
     /// The definitions that must exist, each with the LSN of its last change.

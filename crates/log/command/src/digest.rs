@@ -4,7 +4,7 @@ use daybook_codec::{DecodeError, Reader, Writer};
 
 use crate::declare::Body;
 
-/// Every member computes the digest of its state. The state does not change. Needs version 3 of the rules.
+/// Every member computes the digest of its state. The state does not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TakeDigest;
 

@@ -2,20 +2,12 @@
 
 use daybook_codec::{DecodeError, Reader, Writer};
 use daybook_erasure_rule::Erasure;
-use serde::{Deserialize, Serialize};
-use thiserror::Error;
 
 use crate::declare::Body;
 
 /// Stores an erasure, unless one with its id exists. Each member then removes the bytes at its own pace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Erase(pub Erasure);
-
-#[derive(Clone, Copy, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
-pub enum EraseRefusal {
-    #[error("erasing needs rules version 4; upgrade all members, then run `daybook cluster upgrade`")]
-    Rules,
-}
 
 impl Body for Erase {
     fn bytes(&self) -> usize {

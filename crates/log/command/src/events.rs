@@ -41,7 +41,7 @@ pub enum ExpectedVersion {
     /// The version of its last event.
     Exact(StreamVersion),
     /// The first new event gets this version, which must not be used yet. After a gap, earlier events count as truncated.
-    /// Ids are not compared. Needs rules version 4.
+    /// Ids are not compared.
     Imported(StreamVersion),
 }
 

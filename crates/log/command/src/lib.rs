@@ -60,7 +60,7 @@ pub use definition::{
 };
 pub use digest::TakeDigest;
 pub use entry::Entry;
-pub use erase::{Erase, EraseRefusal};
+pub use erase::Erase;
 pub use events::{
     ActualVersion, AppendCondition, AppendEvents, EventBatch, EventsAppended, EventsRefusal, ExpectedVersion,
     IndexRecords, StreamCheck, StreamConflict, StreamSpan, TermQuery,
@@ -169,5 +169,5 @@ declare::commands! {
     126 "abandon_shard" AbandonShard -> Result<LostOffsets, ShardRefusal>;
     127 "put_spread_share" PutSpreadShare -> Result<Result<(), ShareRefusal>, ShardRefusal>;
     /// The LSN at which the erasure was first applied.
-    130 "erase" Erase -> Result<daybook_types::Lsn, EraseRefusal>;
+    130 "erase" Erase -> daybook_types::Lsn;
 }

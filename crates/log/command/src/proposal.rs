@@ -59,7 +59,7 @@ pub struct Terms {
     pub replicas: usize,
     /// Whether [`Pending::reached`] can return at [`Stage::Written`]. It then never returns earlier.
     pub reports_written: bool,
-    /// Whether a quorum must fsync the entry under any sync policy. Needs version 3 of the rules.
+    /// Whether a quorum must fsync the entry under any sync policy.
     pub syncs: bool,
     /// [`Pending::reached`] does not return before this stage, whichever one the caller asks for.
     pub lowest: Option<Stage>,

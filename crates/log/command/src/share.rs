@@ -19,7 +19,7 @@ pub struct PutSharePartition {
 }
 
 /// Appends undeliverable records to a dead-letter topic (KIP-1191) and stores the state in which they are finished.
-/// Applied completely or not at all. Requires version 4 of the rules.
+/// Applied completely or not at all.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WriteDeadLetters {
     pub put: PutSharePartition,

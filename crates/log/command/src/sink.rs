@@ -1,4 +1,4 @@
-//! Changes to the progress and the parked rows of a sink (decision 94). They need version 4 of the rules.
+//! Changes to the progress and the parked rows of a sink (decision 94).
 
 use bytes::Bytes;
 use daybook_codec::{DecodeError, Reader, Writer};

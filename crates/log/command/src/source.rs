@@ -25,7 +25,7 @@ pub struct AdvanceSource {
     pub events: Vec<AppendEvents>,
 }
 
-/// A step at which the copy of a table begins or ends. Needs rules version 4.
+/// A step at which the copy of a table begins or ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AdvanceCopies {
     /// The topics that have all rows of their tables from this step on.

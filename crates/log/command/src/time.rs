@@ -1,4 +1,4 @@
-//! The commands that advance the log's clock and the watermarks of tables. Both need version 4 of the rules.
+//! The commands that advance the log's clock and the watermarks of tables.
 
 use std::ops::Range;
 

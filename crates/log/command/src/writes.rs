@@ -11,7 +11,7 @@ use crate::{
     TransactionRefusal,
 };
 
-/// Applied completely or not at all, in the order of its fields. Requires version 4 of the rules.
+/// Applied completely or not at all, in the order of its fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CommitWrites {
     pub conditions: Vec<KeysUnchanged>,

@@ -44,7 +44,7 @@ impl From<RegistryError> for ApiError {
             NotDeleted { .. } => 40407,
             Incompatible { .. } => 40901,
             Invalid(_) | NotNextVersion { .. } | Refused(SubjectRefusal::UnknownReference { .. }) => INVALID_SCHEMA,
-            InUse { .. } | ReadOnly | IdAndMode | NotUpgraded => NOT_PERMITTED,
+            InUse { .. } | ReadOnly | IdAndMode => NOT_PERMITTED,
             Refused(SubjectRefusal::IdUnavailable { .. } | SubjectRefusal::VersionUnavailable { .. }) => NOT_PERMITTED,
             Refused(SubjectRefusal::Referenced { .. }) => 42206,
             Refused(SubjectRefusal::InvalidName { .. }) => 42208,

@@ -6,16 +6,13 @@ use axum::body::{Body, to_bytes};
 use axum::http::Request;
 use axum::{Extension, Router};
 use daybook_auth::{Access, AccessOptions, Acl, Operation, Origin, Permission, PutUser, Resource};
-use daybook_command::UpgradeRules;
 use daybook_test_shard::TestShard;
-use daybook_types::RulesVersion;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tower::ServiceExt;
 
 async fn start() -> (TestShard, Router) {
     let shard = TestShard::start().await;
-    shard.handle().propose(UpgradeRules { version: RulesVersion::V4 }).await.unwrap().unwrap();
     let api = unrestricted(&shard);
     (shard, api)
 }

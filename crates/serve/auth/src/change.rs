@@ -2,10 +2,9 @@
 
 use bytes::Bytes;
 use daybook_command::{
-    AccessRefusal, Acl, AlterAcls, DeleteUser, Operation, Proposable, ProposeError, PutUser, ResourceType,
-    ScramVerifier, SecretBytes, SetDecoyKey,
+    AccessRefusal, Acl, AlterAcls, DeleteUser, Operation, Proposable, ProposeError, PutUser, ScramVerifier,
+    SecretBytes, SetDecoyKey,
 };
-use daybook_types::RulesVersion;
 use thiserror::Error;
 
 use crate::access::{USER_NAME_BYTES_MAX, is_user_name, random};
@@ -89,16 +88,6 @@ impl Identity {
         if count > ACL_CHANGES_MAX {
             let reason =
                 format!("this request changes {count} rules, the maximum is {ACL_CHANGES_MAX}; split the request");
-            return Err(AccessRefusal::Invalid { reason }.into());
-        }
-
-        // A member with an older program could not read the entry.
-        let new_types = [ResourceType::Subject, ResourceType::Sink, ResourceType::Secret];
-        let has_new_type = remove.iter().chain(&create).any(|acl| new_types.contains(&acl.resource_type));
-        if has_new_type && self.access().0.shard.rules() < RulesVersion::V4 {
-            let reason =
-                "rules for subjects, sinks and secrets need an upgraded cluster; run `daybook cluster upgrade`"
-                    .to_owned();
             return Err(AccessRefusal::Invalid { reason }.into());
         }
 

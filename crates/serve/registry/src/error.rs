@@ -33,8 +33,6 @@ pub enum RegistryError {
     ReadOnly,
     #[error("a schema must be registered with an id in the mode IMPORT, and without one in other modes")]
     IdAndMode,
-    #[error("the schema registry needs an upgraded cluster; run `daybook cluster upgrade`")]
-    NotUpgraded,
 
     #[error(transparent)]
     Invalid(#[from] InvalidSchema),

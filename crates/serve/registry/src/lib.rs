@@ -13,7 +13,7 @@ use std::sync::Arc;
 use daybook_command::{ChangeSubject, ProposeError, SubjectChange, SubjectRefusal, SubjectSettings, VersionAdded};
 use daybook_shards::ShardClient;
 use daybook_subject::{SubjectState, SubjectVersion};
-use daybook_types::{RulesVersion, SchemaVersion};
+use daybook_types::SchemaVersion;
 use tokio::sync::Semaphore;
 
 pub use delete::Deletion;
@@ -85,9 +85,6 @@ impl Registry {
             let (result, change) = on_schema_thread(move || decide(&subject)).await?;
             let Some(change) = change else { return Ok((result, None)) };
 
-            if self.shard.rules() < RulesVersion::V4 {
-                return Err(RegistryError::NotUpgraded);
-            }
             match self.shard.propose(ChangeSubject { subject: name.to_owned(), read_at, change }).await?.answer {
                 Err(SubjectRefusal::Outdated) => {}
                 answer => return Ok((result, answer?)),

@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use daybook_catalog::Topic;
-use daybook_command::{Command, Erase, EraseRefusal, Outcome, ProposeError, Stage};
+use daybook_command::{Command, Erase, Outcome, ProposeError, Stage};
 use daybook_erasure_rule::{Erasure, ErasureRule, FIELD_STEPS_MAX, Selector};
 use daybook_event::METADATA_PREFIX;
 use daybook_format::{JsonPath, Step};
 use daybook_shards::{QueryError, ShardHandle};
-use daybook_types::{Lsn, RulesVersion};
+use daybook_types::Lsn;
 use thiserror::Error;
 use uuid::Uuid;
 
@@ -53,8 +53,6 @@ pub enum EraseError {
     #[error("{0}")]
     Invalid(String),
     #[error(transparent)]
-    Refused(#[from] EraseRefusal),
-    #[error(transparent)]
     Read(#[from] QueryError),
     #[error(transparent)]
     Propose(#[from] ProposeError),
@@ -67,9 +65,6 @@ pub async fn plan(shard: &ShardHandle, request: Request) -> Result<Plan, EraseEr
     let topic =
         catalog.topic(&request.topic).ok_or_else(|| EraseError::UnknownTopic { topic: request.topic.clone() })?;
     let fields = check(topic, &request).map_err(EraseError::Invalid)?;
-    if shard.rules() < RulesVersion::V4 {
-        return Err(EraseRefusal::Rules.into());
-    }
 
     let mut selectors = request.selectors.clone();
     if topic.settings.streams && fields.is_empty() {
@@ -132,14 +127,9 @@ pub async fn reapply(shard: &ShardHandle, erasures: Vec<Erasure>) -> Result<usiz
 impl Plan {
     /// Returns the LSN of the erasure. It also covers the records that were written since the plan was made.
     pub async fn commit(self, shard: &ShardHandle) -> Result<Lsn, EraseError> {
-        // Otherwise the tombstones would be appended without the erasure.
-        if shard.rules() < RulesVersion::V4 {
-            return Err(EraseRefusal::Rules.into());
-        }
-
         let commands = [vec![Command::from(Erase(self.erasure))], self.tombstones].concat();
         match shard.acknowledging(Stage::Durable).propose_all(commands).await?.into_iter().next() {
-            Some(Outcome::Erase(answer)) => Ok(answer?),
+            Some(Outcome::Erase(lsn)) => Ok(lsn),
             _ => Err(ProposeError::Unknown.into()),
         }
     }

@@ -275,7 +275,7 @@ impl EventStore {
         let mut streams = Vec::with_capacity(checks.len());
         let mut topics: Vec<Arc<Topic>> = Vec::with_capacity(checks.len());
         for (name, expected) in checks {
-            let topic = self.ensure_topic_of(name).await?;
+            let topic = self.event_topic(&name.topic()).await?;
             let name = Bytes::copy_from_slice(name.as_str().as_bytes());
             streams.push(StreamCheck { topic: topic.id, name, expected: expected.to_command() });
             topics.push(topic);
@@ -395,7 +395,7 @@ impl EventStore {
     /// fail.
     fn check_topics(&self, checks: &[(StreamName, Expected)]) -> Result<(), AppendError> {
         let catalog = self.shard.catalog();
-        if checks.iter().any(|(stream, _)| catalog.topic(self.topic_of(stream).as_str()).is_some()) {
+        if checks.iter().any(|(stream, _)| catalog.topic(stream.topic().as_str()).is_some()) {
             return Ok(());
         }
         let failing = checks.iter().filter(|(_, expected)| !matches!(expected, Expected::Any | Expected::NoStream));

@@ -76,7 +76,7 @@ impl EventStore {
     pub fn with_names<T>(&self, scope: EventScope<'_>, decide: impl FnOnce(&str, &str) -> T) -> T {
         match scope {
             EventScope::Stream(stream) => {
-                let topic = self.topic_of(stream);
+                let topic = stream.topic();
                 decide(category_in(topic.as_str(), Some(stream)), topic.as_str())
             }
             EventScope::Category(STANDALONE_TOPIC) => decide(STANDALONE_TOPIC, STANDALONE_TOPIC),

@@ -190,7 +190,7 @@ impl EventStore {
         if topic.is_none_or(|topic| topic.is_ready()) {
             return ReadError::NoStream { stream };
         }
-        ReadError::Indexing { topic: self.topic_of(&stream).to_string(), stream }
+        ReadError::Indexing { topic: stream.topic().to_string(), stream }
     }
 
     /// Starts a page with the events up to the first one that is not cached. Does not block.

@@ -177,7 +177,7 @@ impl Subscription {
     fn appearance(&self) -> Change {
         let Follow::Stream { name, .. } = &self.follow else { return Change::Of(self.end()) };
         let catalog = self.store.shard.catalog();
-        let Some(topic) = catalog.topic(self.store.topic_of(name).as_str()) else { return Change::Of(self.end()) };
+        let Some(topic) = catalog.topic(name.topic().as_str()) else { return Change::Of(self.end()) };
         let index = partition_of_key(name.partition_key(), topic.partitions);
         Change::In(self.store.shard.watch(&[PartitionId { topic: topic.id, index }]))
     }

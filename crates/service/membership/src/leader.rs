@@ -12,7 +12,7 @@ use daybook_command::{
 };
 use daybook_shard::ShardControl;
 use daybook_shards::{Service, ShardHandle, StopSignal};
-use daybook_types::NodeId;
+use daybook_types::{NodeId, RulesVersion};
 use tokio::sync::{Mutex, watch};
 
 use crate::balance::create_shards;
@@ -255,11 +255,9 @@ impl Leader {
     }
 
     async fn upgrade(&self) -> Result<(), ChangeError> {
-        let (infos, current) = (self.shard.member_infos(), self.shard.rules());
-        let version = infos.iter().map(|info| info.rules_max).max().unwrap_or(current);
-        if let Some(MemberInfo { node, version: program, .. }) = infos.iter().find(|info| info.rules_max < version) {
-            return Err(Refused(Refusal::OldMember { node: *node, program: program.clone(), rules: version }));
-        }
+        let current = self.shard.rules();
+        let version =
+            rules_of_all(&Vec::from_iter(self.shard.member_infos().iter())).map_err(Refused)?.unwrap_or(current);
 
         if current < version {
             self.shard
@@ -272,7 +270,19 @@ impl Leader {
     }
 }
 
+/// The newest rules that a member supports, or `None` without members. Fails if another member does not support them yet.
+fn rules_of_all(members: &[&MemberInfo]) -> Result<Option<RulesVersion>, Refusal> {
+    let Some(rules) = members.iter().map(|member| member.rules_max).max() else { return Ok(None) };
+    match members.iter().find(|member| member.rules_max < rules) {
+        Some(old) => Err(Refusal::OldMember { node: old.node, program: old.version.clone(), rules }),
+        None => Ok(Some(rules)),
+    }
+}
+
 fn is_loopback(address: &str) -> bool {
     address.starts_with("localhost:")
         || address.parse().is_ok_and(|address: std::net::SocketAddr| address.ip().is_loopback())
 }
+
+#[cfg(test)]
+mod tests;

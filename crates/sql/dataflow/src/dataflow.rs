@@ -81,7 +81,7 @@ pub fn compile(
 ) -> Result<Dataflow, CompileError> {
     let about = state.tables.as_ref().map(|tables| tables.table(ABOUT)).transpose()?;
     let kept = about.as_ref().map(|about| about.get(PLAN)).transpose()?.flatten();
-    let stored = kept.clone().map(|bytes| StateLayout::decode(bytes, plan)).transpose()?.flatten();
+    let stored = kept.map(StateLayout::decode).transpose()?;
 
     let table_numbers = stored.as_ref().map_or(&[][..], |stored| &stored.table_numbers);
     let CompiledOperators { nodes, root, layout } = compile_plan(plan, session, sources, &state, table_numbers)?;
@@ -102,7 +102,7 @@ pub fn compile(
         layout,
         times: Times::default(),
         memory_bytes_max: state.memory_bytes_max,
-        started: kept.is_some(),
+        started: stored.is_some(),
         layout_committed: stored.is_some(),
         committed: false,
         failed: false,

@@ -1,16 +1,12 @@
 //! Identifies the stored state of a dataflow, and names its tables (`docs/formats/view-state.md`).
 
 use bytes::{Buf, Bytes};
-use datafusion::logical_expr::LogicalPlan;
-use xxhash_rust::xxh3::xxh3_128;
 
 use crate::CompileError;
 use crate::lineage::Digest;
 
 /// The version of the encodings of operator state. State of another version is not used.
 const STATE_VERSION: u8 = 2;
-/// The oldest supported directories have the same encodings, and identify them by the text of the plan.
-const PLAN_TEXT_VERSION: u8 = 1;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct StateLayout {
@@ -29,15 +25,12 @@ impl StateLayout {
         out
     }
 
-    /// `None` if the state was stored by exactly `plan`, and so has the layout that a new dataflow gets.
-    pub fn decode(mut bytes: Bytes, plan: &LogicalPlan) -> Result<Option<Self>, CompileError> {
-        let plan_text_hash = || xxh3_128(plan.display_indent_schema().to_string().as_bytes());
+    pub fn decode(mut bytes: Bytes) -> Result<Self, CompileError> {
         match (bytes.try_get_u8(), bytes.try_get_u128()) {
             (Ok(STATE_VERSION), Ok(fingerprint)) => {
                 let table_numbers = std::iter::from_fn(|| bytes.try_get_u32().ok()).collect();
-                Ok(Some(Self { fingerprint: Digest(fingerprint), table_numbers }))
+                Ok(Self { fingerprint: Digest(fingerprint), table_numbers })
             }
-            (Ok(PLAN_TEXT_VERSION), Ok(hash)) if hash == plan_text_hash() => Ok(None),
             _ => Err(CompileError::StateOfAnotherPlan),
         }
     }

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use datafusion::arrow::datatypes::{Schema, SchemaRef};
+use datafusion::arrow::datatypes::SchemaRef;
 use daybook_catalog::Catalog;
 use daybook_codec::DecodeError;
 use daybook_shards::{QueryError, ShardClient, VisibleError};
@@ -70,15 +70,6 @@ impl Relation {
     /// The events of one event topic (`events('order')`), or of all (`events()`).
     pub fn events(topic: Option<&str>) -> Self {
         Self::Events { topic: topic.map(str::to_owned), schema: events::schema() }
-    }
-
-    /// Hides the last column of events from the planner. The decoder still returns it.
-    pub fn without_occurred(mut self) -> Self {
-        if let Self::Events { schema, .. } = &mut self {
-            let fields: Vec<_> = schema.fields().iter().filter(|field| field.name() != "occurred").cloned().collect();
-            *schema = Arc::new(Schema::new(fields));
-        }
-        self
     }
 
     pub fn id(&self) -> RelationId {

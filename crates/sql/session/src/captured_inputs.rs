@@ -10,7 +10,7 @@ use daybook_query::SqlError;
 use daybook_shards::Definitions;
 use daybook_source::{CapturedTable, SourceState, SourceStatus};
 use daybook_text::sqlstate;
-use daybook_types::{Lsn, RulesVersion};
+use daybook_types::Lsn;
 use parking_lot::Mutex;
 
 use crate::engine::Shared;
@@ -89,8 +89,6 @@ fn problem(shared: &Shared, table: &CapturedTable, is_complete: bool) -> Option<
 
     let status = shared.source_statuses.get(shared, &source.name, source.altered);
     let is_running = matches!(status.state, SourceState::Copying | SourceState::Streaming);
-    // With earlier rules, the log does not record copies.
-    let is_complete = is_complete && !(status.state == SourceState::Copying && shared.shard.rules() < RulesVersion::V4);
     Some(match (is_complete, is_running) {
         (false, true) => "is incomplete: its source has not copied all rows yet".to_owned(),
         (false, false) => format!("is incomplete: its source has not copied all rows, and is {}", status.state.name()),

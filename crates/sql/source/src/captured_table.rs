@@ -36,9 +36,6 @@ pub struct CapturedTable {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub format: Option<SchemaType>,
     pub topic: String,
-    /// False if the table is older than `COMPARED AS`, until its source has described it again.
-    #[serde(default)]
-    has_comparisons: bool,
     columns: Vec<CapturedColumn>,
     /// Dropped columns that views still name.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -61,9 +58,6 @@ struct CapturedColumn {
     /// Materialized views defined at or before this LSN do not see the column.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     added_after: Option<u64>,
-    /// Materialized views defined at or before this LSN compare it as plain text.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    compared_after: Option<u64>,
 }
 
 /// The definitions around a table at the time when it changes.
@@ -96,7 +90,6 @@ impl CapturedTable {
             is_missing: false,
             extends: None,
             format: None,
-            has_comparisons: true,
             topic: table.topic.clone(),
             columns,
             dropped: BTreeSet::new(),
@@ -136,11 +129,8 @@ impl CapturedTable {
     pub fn as_of(mut self, lsn: u64) -> Self {
         self.columns.retain(|column| column.added_after.is_none_or(|after| lsn > after));
 
-        for CapturedColumn { upstream: SourceColumn { sql_type, .. }, compared_after, .. } in &mut self.columns {
-            if compared_after.is_some_and(|after| lsn <= after) {
-                sql_type.truncate(sql_type.find(COMPARED).unwrap_or(sql_type.len()));
-            }
-            *sql_type = without_labels(sql_type);
+        for column in &mut self.columns {
+            column.upstream.sql_type = without_labels(&column.upstream.sql_type);
         }
         self
     }
@@ -156,9 +146,9 @@ impl CapturedTable {
 
     /// The table with the current upstream columns, or `None` if it already has them.
     pub fn follow(&self, table: &UpstreamTable, usage: &TableUsage<'_>) -> Option<Self> {
-        let mut next = Self { has_comparisons: true, ..self.clone() };
+        let mut next = self.clone();
         for (column, new) in next.columns.iter_mut().zip(&table.columns) {
-            column.follow_comparison(&new.sql_type, (!self.has_comparisons).then_some(usage.latest));
+            column.follow_labels(&new.sql_type);
         }
         if next == *self {
             return self.follow_columns(table, usage);
@@ -212,15 +202,12 @@ impl CapturedColumn {
         Self { upstream: upstream.clone(), ..Self::default() }
     }
 
-    /// Takes the type `new` if existing views do not see the difference. `upgraded` is set for a table without comparisons.
-    fn follow_comparison(&mut self, new: &str, upgraded: Option<u64>) {
+    /// Takes the type `new` if only the labels of an enum differ, because existing views do not see them.
+    fn follow_labels(&mut self, new: &str) {
         let known = &mut self.upstream.sql_type;
-        if upgraded.is_some() && new.split_once(COMPARED).is_some_and(|(plain, _)| plain == known) {
-            self.compared_after = upgraded;
-        } else if without_labels(known) != without_labels(new) {
-            return;
+        if without_labels(known) == without_labels(new) {
+            new.clone_into(known);
         }
-        new.clone_into(known);
     }
 
     fn follow(&self, new: &SourceColumn, table: &UpstreamTable, used: &BTreeSet<String>) -> Self {
@@ -232,7 +219,6 @@ impl CapturedColumn {
             declared: self.declared.clone(),
             aliases: former.iter().filter(|name| used.contains(*name)).cloned().collect(),
             former,
-            compared_after: self.compared_after,
             added_after: self.added_after.filter(|_| !new.is_key && new.name == self.upstream.name),
         }
     }

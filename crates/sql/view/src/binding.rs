@@ -5,12 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use daybook_query::{CreateView, SqlError};
+use daybook_query::SqlError;
 use daybook_shards::{Definition, DefinitionKind, Definitions};
 use daybook_types::Lsn;
 use serde::{Deserialize, Serialize};
 
-use crate::dependencies::{captured, captured_version, dependencies};
+use crate::dependencies::{captured, captured_version};
 
 /// The LSN of a definition that is not in the log yet.
 pub const UNCOMMITTED: Lsn = Lsn(u64::MAX);
@@ -24,8 +24,6 @@ pub(crate) struct Binding {
     pub select: String,
     /// By the name that `select` uses.
     pub inputs: BTreeMap<String, BoundInput>,
-    /// Whether the view is older than the column `occurred` of `events()`.
-    pub hides_occurred: bool,
     /// The columns of each index.
     pub indexes: BTreeMap<String, Vec<String>>,
     /// The state that the view had before it was last replaced.
@@ -83,8 +81,9 @@ pub fn future_name_of(definition: &Definition) -> Option<String> {
 
 impl Binding {
     /// The binding of a materialized view. It has an origin unless its state is not in the log yet.
-    pub fn of(view: &Definition, definitions: &Definitions) -> Self {
-        let Some((_, mut binding)) = split(view) else { return Self::of_unbound(view, definitions) };
+    pub fn of(view: &Definition) -> Self {
+        // Without a binding the query is empty, so the view stalls.
+        let mut binding = split(view).map(|(_, binding)| binding).unwrap_or_default();
 
         // A statement cannot contain the LSN of its own entry. Each later change stores these values first.
         if view.altered != UNCOMMITTED {
@@ -92,21 +91,6 @@ impl Binding {
             binding.switched = binding.replaces.as_ref().map(|_| binding.switched.unwrap_or(view.altered));
         }
         binding
-    }
-
-    /// The views of the oldest supported data contain the queries of the materialized views that they name.
-    fn of_unbound(view: &Definition, definitions: &Definitions) -> Self {
-        let used = dependencies(&view.uses, definitions);
-        let queries = used.iter().filter(|used| used.kind != DefinitionKind::Table);
-        let lsn = queries.map(|used| used.altered).fold(view.altered, Lsn::max);
-
-        Self {
-            origin: Some(Origin { lsn, ..Origin::new(&view.name, view.created) }),
-            select: CreateView::parse(&view.text).map(|view| view.select).unwrap_or_default(),
-            inputs: used.into_iter().map(|used| (used.name.clone(), BoundInput::statement(used))).collect(),
-            hides_occurred: true,
-            ..Self::default()
-        }
     }
 
     /// The text to store for `statement`.

@@ -83,7 +83,7 @@ impl Draft {
     pub fn replace(&mut self, alter: AlterDefinition) -> Result<(), DraftError> {
         let old = self.prepare(&alter.name)?;
         if old.kind == DefinitionKind::MaterializedView && alter.kind == old.kind {
-            let is_stalled = self.binding(&old).state().is_some_and(|state| self.views.needs_new_state(state));
+            let is_stalled = Binding::of(&old).state().is_some_and(|state| self.views.needs_new_state(state));
             self.rebind(&old, &alter.text, !is_stalled)?;
         } else {
             if !has_same_meaning(&old.text, &alter.text) {
@@ -118,7 +118,7 @@ impl Draft {
         let affected = before.dependents(name).into_iter().chain([name.to_owned()]);
         for view in affected.filter_map(|name| before.get(&name)) {
             if view.kind == DefinitionKind::MaterializedView && future_name_of(view).is_none() {
-                let binding = self.binding(view);
+                let binding = Binding::of(view);
                 self.store(view, binding.text(statement_of(view)), view.uses.clone())?;
             }
         }
@@ -166,7 +166,7 @@ impl Draft {
             return self.uses_of(view).map_or(Ok(()), |uses| self.store(view, view.text.clone(), uses));
         }
 
-        let binding = self.binding(view);
+        let binding = Binding::of(view);
         let mut redefined = view.uses.iter().filter(|used| self.redefined.contains(*used));
         if redefined.all(|used| binding.results().any(|result| result == used)) && self.running_plan(&binding).is_some()
         {
@@ -179,7 +179,7 @@ impl Draft {
     fn rebind(&mut self, view: &Definition, statement: &str, may_keep_state: bool) -> Result<(), DraftError> {
         let create = CreateView::parse(statement)?;
         let checked = self.views.check_with(&create, Arc::clone(&self.definitions))?;
-        let (old, new) = (self.binding(view), checked.binding);
+        let (old, new) = (Binding::of(view), checked.binding);
 
         if may_keep_state && self.has_same_plan(view, &old, &new)? {
             return self.store(view, old.text(statement), checked.uses);
@@ -249,10 +249,6 @@ impl Draft {
 
     fn get(&self, name: &str) -> Result<Arc<Definition>, DraftError> {
         Ok(Arc::clone(self.definitions.get(name).ok_or_else(|| DefinitionRefusal::Unknown { name: name.to_owned() })?))
-    }
-
-    fn binding(&self, view: &Definition) -> Binding {
-        Binding::of(view, &self.base)
     }
 
     fn planner(&self) -> Planner {

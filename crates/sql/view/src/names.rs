@@ -31,7 +31,6 @@ pub(crate) struct DefinedNames {
     /// Empty for a new view.
     bound: BTreeMap<String, BoundInput>,
     definitions: Arc<Definitions>,
-    hides_occurred: bool,
     asked: Mutex<Asked>,
 }
 
@@ -58,24 +57,12 @@ pub(crate) struct Input {
 
 impl DefinedNames {
     pub fn current(planner: Planner) -> Self {
-        Self {
-            definitions: Arc::clone(&planner.definitions),
-            planner,
-            bound: BTreeMap::new(),
-            hides_occurred: false,
-            asked: Mutex::default(),
-        }
+        Self { definitions: Arc::clone(&planner.definitions), planner, bound: BTreeMap::new(), asked: Mutex::default() }
     }
 
     pub fn bound(planner: Planner, binding: &Binding) -> Self {
         let definitions = Arc::new(binding.visible(&planner.definitions));
-        Self {
-            definitions,
-            planner,
-            bound: binding.inputs.clone(),
-            hides_occurred: binding.hides_occurred,
-            asked: Mutex::default(),
-        }
+        Self { definitions, planner, bound: binding.inputs.clone(), asked: Mutex::default() }
     }
 
     /// The meaning of the names that were used so far.
@@ -172,7 +159,7 @@ impl Names for DefinedNames {
 
     fn events(&self, topic: Option<&str>) -> Result<Arc<dyn TableProvider>, SqlError> {
         let events = Relation::events(topic);
-        Ok(self.input(if self.hides_occurred { events.without_occurred() } else { events }))
+        Ok(self.input(events))
     }
 
     fn records(&self, topic: &str) -> Result<Arc<dyn TableProvider>, SqlError> {

@@ -63,7 +63,7 @@ impl Planner {
             refuse_replacement(view)?;
         }
 
-        let binding = Binding::of(view, &self.definitions);
+        let binding = Binding::of(view);
         let known = self.running_shape(&binding).cloned().or_else(|| self.planned.lock().get(name).cloned());
         if let Some(shape) = known {
             return Ok(shape);

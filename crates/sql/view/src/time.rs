@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use daybook_command::Tick;
 use daybook_dataflow::SourceId;
 use daybook_shards::Cut;
-use daybook_types::{Lsn, RulesVersion, TimestampMs};
+use daybook_types::{Lsn, TimestampMs};
 
 use crate::runner::{RunError, park_on};
 use crate::step::{Goal, Live, Step, step_failed};
@@ -46,10 +46,8 @@ impl Live<'_> {
         }
 
         self.requested_tick = Some(RequestedTick { at: Instant::now(), due });
-        if shard.rules() >= RulesVersion::V4 {
-            // After a failure the row is still due, so the request is repeated.
-            let _ = park_on(std::pin::pin!(shard.propose(Tick)), Instant::now() + TICK_PAUSE);
-        }
+        // After a failure the row is still due, so the request is repeated.
+        let _ = park_on(std::pin::pin!(shard.propose(Tick)), Instant::now() + TICK_PAUSE);
         Some(TICK_PAUSE)
     }
 

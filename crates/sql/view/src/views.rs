@@ -133,7 +133,6 @@ impl Views {
         let starting = Arc::clone(&inner);
         let started = tokio::task::spawn_blocking(move || {
             starting.prepare_dir()?;
-            starting.rename_unbound_state()?;
             starting.follow_definitions();
             starting.remove_orphaned_state()
         });

@@ -14,7 +14,7 @@ use datafusion::arrow::datatypes::TimestampMicrosecondType;
 use daybook_command::AdvanceWatermark;
 use daybook_relation::{Decoder, RelationError, TableDefinition, Watermark};
 use daybook_shards::{DefinitionKind, Definitions, PartitionCut, ShardClient, WatermarkId, is_new_error};
-use daybook_types::{Lsn, Offset, PartitionId, RulesVersion};
+use daybook_types::{Lsn, Offset, PartitionId};
 use daybook_value::calendar::{DAY_MICROS, MINUTE_MICROS};
 
 use crate::ViewOptions;
@@ -92,7 +92,7 @@ impl WatchedTables {
         }
 
         let mut previous = std::mem::take(&mut self.readers);
-        if shard.follows() || shard.rules() < RulesVersion::V4 {
+        if shard.follows() {
             return Vec::new();
         }
 

@@ -2,7 +2,7 @@
 
 use daybook_apply::ShardState;
 use daybook_catalog::SPREAD_CONFIG;
-use daybook_command::{Command, CreateTopic, Entry, OrderBatches, Outcome, PlanShard, StagedHeader, UpgradeRules};
+use daybook_command::{Command, CreateTopic, Entry, OrderBatches, Outcome, PlanShard, StagedHeader};
 use daybook_record::{BatchBuilder, Compression, HEADER_BYTES};
 use daybook_state_machine::{EntryId, StateMachine};
 use daybook_types::*;
@@ -40,7 +40,6 @@ fn order(bencher: divan::Bencher<'_, '_>, headers_per_entry: u64) {
 fn setup() -> Vec<Command> {
     let (name, configs) = (TopicName::new("t").expect("is valid"), vec![(SPREAD_CONFIG.into(), "true".into())]);
     vec![
-        UpgradeRules { version: RulesVersion::V4 }.into(),
         PlanShard { shard: SHARD, generation: 0, nodes: vec![NodeId(1)] }.into(),
         CreateTopic { id: TopicId::default(), name, partitions: PARTITIONS as i32, configs }.into(),
     ]

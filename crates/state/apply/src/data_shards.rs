@@ -18,7 +18,7 @@ use daybook_command::{
 use daybook_kv::KvError;
 use daybook_partition::{DecisionQueue, OrderProgress, Placement};
 use daybook_state_machine::EntryId;
-use daybook_types::{DecisionNumber, NodeId, PartitionId, RulesVersion, ShardId, TimestampMs};
+use daybook_types::{DecisionNumber, NodeId, PartitionId, ShardId, TimestampMs};
 use tokio::sync::watch;
 
 pub use self::align::{Mismatch, MismatchKind};
@@ -70,10 +70,6 @@ impl DerivedState {
 
 impl ShardState {
     pub(crate) fn plan_shard(&mut self, plan: &PlanShard) -> Result<(), ShardRefusal> {
-        if self.rules() < RulesVersion::V4 {
-            return Err(ShardRefusal::Rules);
-        }
-
         let mut map = self.derived.copy_shard_map();
         map.plan(plan, &mut self.counters.last_incarnation)?;
 

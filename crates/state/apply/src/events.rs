@@ -9,19 +9,14 @@ use daybook_kv::KvError;
 use daybook_partition::{AppendContext, Partition, TransactionOutcome};
 use daybook_record::{BatchHeader, records_for_apply};
 use daybook_state_machine::EntryId;
-use daybook_types::{Offset, RulesVersion, TimestampMs};
+use daybook_types::{Offset, TimestampMs};
 
 use crate::derived::leader_epoch;
 use crate::state::ShardState;
 
-/// Rules version 3 indexes records after the end of their partition. Below this offset, no sum in the index overflows.
-const V3_INDEXED_END: Offset = Offset(i64::MAX - (1 << 32));
-
-/// The facts of a batch that has no offsets yet. Under rules version 3, a base offset near the maximum, which the
-/// producer chooses, gives several records the same distance from the first.
-pub(crate) fn facts_of(batch: &Bytes, rules: RulesVersion) -> Result<Vec<(i64, Facts)>, BatchFactsFault> {
-    let records = records_for_apply(batch)?;
-    Facts::of_records(if rules >= RulesVersion::V4 { records.based_at(Offset(0)) } else { records })
+/// The facts of a batch that has no offsets yet. The base offset that its producer has chosen is ignored.
+pub(crate) fn facts_of(batch: &Bytes) -> Result<Vec<(i64, Facts)>, BatchFactsFault> {
+    Facts::of_records(records_for_apply(batch)?.based_at(Offset(0)))
 }
 
 /// The length of the first key that is too long to name a stream.
@@ -67,8 +62,8 @@ impl ShardState {
                 Some(found) if !found.is_ready() => return Ok(Err(EventsRefusal::Indexing { topic })),
                 Some(_) => {}
             }
-            let Ok(facts) = facts_of(&batch.batch, self.rules()) else { return Ok(Err(EventsRefusal::DamagedBatch)) };
-            let may_fail_later = self.rules() >= RulesVersion::V4 && !is_always_appended(&batch.batch);
+            let Ok(facts) = facts_of(&batch.batch) else { return Ok(Err(EventsRefusal::DamagedBatch)) };
+            let may_fail_later = !is_always_appended(&batch.batch);
             if may_fail_later || too_long_key(&facts).is_some() {
                 return Ok(Err(EventsRefusal::DamagedBatch));
             }
@@ -142,7 +137,7 @@ impl ShardState {
             && counts(partition, &header)
         {
             let base = header.base_offset;
-            let offsets = index.from..if self.rules() >= RulesVersion::V4 { end } else { V3_INDEXED_END };
+            let offsets = index.from..end;
             let due: Vec<(i64, Facts)> =
                 facts.into_iter().filter(|(delta, _)| offsets.contains(&base.plus(*delta))).collect();
             self.streams.index_batches(&[BatchToIndex { topic: id.topic, partition: id.index, base, facts: &due }])?;

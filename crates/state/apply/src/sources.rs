@@ -3,7 +3,7 @@
 use daybook_command::{AdvanceCopies, AdvanceRefusal, AdvanceSource, Advanced, DefinitionKind, TopicRefusal};
 use daybook_kv::KvError;
 use daybook_state_machine::EntryId;
-use daybook_types::{RulesVersion, TimestampMs, TopicId};
+use daybook_types::{TimestampMs, TopicId};
 
 use crate::state::ShardState;
 
@@ -50,7 +50,7 @@ impl ShardState {
     /// Refuses a topic that its source would create again after a deletion, with only the later changes.
     pub(crate) fn check_not_captured(&self, id: TopicId) -> Result<(), TopicRefusal> {
         let catalog = self.derived.catalog();
-        let Some(topic) = catalog.topic_by_id(id).filter(|_| self.rules() >= RulesVersion::V4) else { return Ok(()) };
+        let Some(topic) = catalog.topic_by_id(id) else { return Ok(()) };
 
         // Only an import of events is affected, because a mirror of Kafka copies a deleted topic again.
         let exists = |source: &&str| self.derived.definitions.borrow().get(source).is_some();

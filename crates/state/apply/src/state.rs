@@ -26,8 +26,6 @@ use crate::kinds::recent_keys::RecentKeys;
 
 /// Partitions of one topic. The protocols allow far fewer; this only keeps one command from exhausting the memory.
 const PARTITIONS_MAX: i32 = 100_000;
-/// The same under rules version 3, where it must not refuse a topic that was created without this check.
-const V3_PARTITIONS_MAX: i32 = 10_000_000;
 
 /// All state of a shard.
 #[derive(Debug)]
@@ -378,14 +376,11 @@ impl ShardState {
             Ok(Some(answer)) => return Ok(Ok(answer)),
             Err(refusal) => return Ok(Err(refusal)),
         }
-        let Ok(facts) = facts_of(&append.batch, self.derived.rules()) else {
+        let Ok(facts) = facts_of(&append.batch) else {
             return Ok(Err(AppendRefusal::DamagedBatch));
         };
 
-        // Version 3 accepts any key while the index is being built.
-        if let Some(bytes) = too_long_key(&facts)
-            && (self.derived.rules() >= RulesVersion::V4 || self.streams.pending(id.topic, id.index).is_none())
-        {
+        if let Some(bytes) = too_long_key(&facts) {
             return Ok(Err(AppendRefusal::KeyTooLong { bytes, max: STREAM_KEY_BYTES_MAX }));
         }
         if let Err(refusal) = self.streams.check_expectations(id.topic, &facts)? {
@@ -491,15 +486,14 @@ impl ShardState {
         }
 
         self.set_rules(requested)?;
-        if requested >= RulesVersion::V4 {
-            self.streams.separate_terms();
-        }
         Ok(Ok(()))
     }
 
     pub(crate) fn check_partition_count(&self, asked: i32) -> Result<(), TopicRefusal> {
-        let allowed = if self.rules() >= RulesVersion::V4 { 1..=PARTITIONS_MAX } else { i32::MIN..=V3_PARTITIONS_MAX };
-        if allowed.contains(&asked) { Ok(()) } else { Err(TopicRefusal::PartitionCount { asked, max: *allowed.end() }) }
+        if !(1..=PARTITIONS_MAX).contains(&asked) {
+            return Err(TopicRefusal::PartitionCount { asked, max: PARTITIONS_MAX });
+        }
+        Ok(())
     }
 
     pub(crate) fn change_catalog(

@@ -44,8 +44,8 @@ impl ShardState {
 
 /// Whether a command advances the clock without changing a partition. A new view must not begin at an old time.
 pub(crate) fn is_tick(command: &Command) -> bool {
-    use Command::{AlterDefinition, ChangeDefinitions, CreateDefinition, Tick, UpgradeRules};
-    matches!(command, Tick(_) | CreateDefinition(_) | AlterDefinition(_) | ChangeDefinitions(_) | UpgradeRules(_))
+    use Command::{AlterDefinition, ChangeDefinitions, CreateDefinition, Tick};
+    matches!(command, Tick(_) | CreateDefinition(_) | AlterDefinition(_) | ChangeDefinitions(_))
         || commits_definitions(command)
 }
 

@@ -19,9 +19,9 @@ impl ShardState {
         create: &CreateTopic,
     ) -> Result<(), TopicRefusal> {
         self.check_partition_count(create.partitions)?;
-        let (rules, is_spread) = (self.rules(), self.creates_spread(create)?);
+        let is_spread = self.creates_spread(create)?;
 
-        let topic = self.change_catalog(|catalog| catalog.create_under(rules, create))?;
+        let topic = self.change_catalog(|catalog| catalog.create(create))?;
         self.create_partitions(topic.partition_ids());
 
         if is_spread {

@@ -9,7 +9,7 @@ use daybook_command::{
 };
 use daybook_record::BatchHeader;
 use daybook_state_machine::EntryId;
-use daybook_types::{PartitionId, RulesVersion, TimestampMs, TopicId};
+use daybook_types::{PartitionId, TimestampMs, TopicId};
 
 use crate::events::circumstances;
 use crate::state::ShardState;
@@ -61,7 +61,7 @@ impl ShardState {
                 return Err(CommitRefusal::NotWritable { topic: create.id });
             }
 
-            create_or_rename(Arc::make_mut(&mut catalog), self.rules(), create)?;
+            create_or_rename(Arc::make_mut(&mut catalog), create)?;
             writable(&catalog, create.id)?;
             self.creates_spread(create)?;
         }
@@ -113,10 +113,10 @@ impl ShardState {
         }
 
         for create in &commit.create_topics {
-            let (rules, is_new) = (self.rules(), self.derived.catalog.read().topic_by_id(create.id).is_none());
+            let is_new = self.derived.catalog.read().topic_by_id(create.id).is_none();
             let is_spread = self.is_spread(create.id) || self.creates_spread(create) == Ok(true);
 
-            let topic = self.change_catalog(|catalog| create_or_rename(catalog, rules, create))?;
+            let topic = self.change_catalog(|catalog| create_or_rename(catalog, create))?;
             if is_new {
                 self.create_partitions(topic.partition_ids());
             }
@@ -177,11 +177,7 @@ fn writable(catalog: &Catalog, id: TopicId) -> Result<&Arc<Topic>, CommitRefusal
     Ok(topic)
 }
 
-pub(crate) fn create_or_rename(
-    catalog: &mut Catalog,
-    rules: RulesVersion,
-    create: &CreateTopic,
-) -> Result<Arc<Topic>, TopicRefusal> {
+pub(crate) fn create_or_rename(catalog: &mut Catalog, create: &CreateTopic) -> Result<Arc<Topic>, TopicRefusal> {
     let _ = catalog.delete(DeleteTopic { id: create.id });
-    catalog.create_under(rules, create)
+    catalog.create(create)
 }

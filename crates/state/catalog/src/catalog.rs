@@ -6,7 +6,7 @@ use std::sync::Arc;
 use daybook_command::{
     AlterConfigs, AlterTopicConfigs, ConfigsRefusal, CreatePartitions, CreateTopic, DeleteTopic, TopicRefusal,
 };
-use daybook_types::{RulesVersion, TopicId, TopicName};
+use daybook_types::{TopicId, TopicName};
 
 use crate::dynamic_configs::DynamicConfigs;
 use crate::internal_topic::{AUDIT_RETENTION, AUDIT_TOPIC, RESERVED_NAMES, offsets_topic_configs};
@@ -101,12 +101,6 @@ impl Catalog {
         Ok(self.put(Topic::new(command.id, command.name.clone(), command.partitions, configs)))
     }
 
-    /// Like [`Self::create`], with the effects of newer rules.
-    pub fn create_under(&mut self, rules: RulesVersion, command: &CreateTopic) -> Result<Arc<Topic>, TopicRefusal> {
-        let topic = self.create(command)?;
-        Ok(self.put(Topic { excludes_standalone: rules >= RulesVersion::V4, ..Topic::clone(&topic) }))
-    }
-
     pub fn delete(&mut self, command: DeleteTopic) -> Result<Arc<Topic>, TopicRefusal> {
         let topic = self.by_id.remove(&command.id).ok_or(TopicRefusal::Unknown { id: command.id })?;
         self.by_name.remove(&topic.name);
@@ -135,7 +129,7 @@ impl Catalog {
         if altered.settings.streams && !topic.settings.streams && is_in_transaction() {
             return Err(TopicRefusal::OpenTransaction { id: topic.id });
         }
-        Ok(self.put(Topic { excludes_standalone: topic.excludes_standalone, ..altered }))
+        Ok(self.put(altered))
     }
 
     /// The topic as it was before and as it is now.
@@ -156,7 +150,7 @@ impl Catalog {
         }
         let before = match self.by_id.get(&wanted.id).filter(|topic| topic.is_mirror_of(source)) {
             Some(topic) => Arc::clone(topic),
-            None => self.create_under(RulesVersion::V4, &CreateTopic { configs: Vec::new(), ..wanted.clone() })?,
+            None => self.create(&CreateTopic { configs: Vec::new(), ..wanted.clone() })?,
         };
 
         let mut topic = Topic { partitions: before.partitions.max(wanted.partitions), ..Topic::clone(&before) };

@@ -83,9 +83,8 @@ proptest! {
         name in "[a-zA-Z0-9._-]{3,20}",
         partitions in 1..1000i32,
         configs in proptest::collection::btree_map(".{0,10}", ".{0,10}", 0..5),
-        excludes_standalone: bool,
     ) {
-        let topic = Topic { excludes_standalone, ..Topic::new(id(7), TopicName::new(&name).unwrap(), partitions, configs) };
+        let topic = Topic::new(id(7), TopicName::new(&name).unwrap(), partitions, configs);
         prop_assert_eq!(Topic::decode(id(7), topic.encode()).unwrap(), topic);
     }
 

@@ -15,7 +15,6 @@ pub const MIRROR_CONFIG: &str = "daybook.mirror.source";
 /// Setting it to `true` moves the later records of a topic to data shards.
 pub const SPREAD_CONFIG: &str = "daybook.spread";
 
-/// Version 2 has the fields of version 1, and means `excludes_standalone`.
 const FORMAT_VERSION: u8 = 2;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -27,15 +26,12 @@ pub struct Topic {
     pub configs: BTreeMap<String, String>,
     /// The effective settings, including defaults from broker configs.
     pub settings: TopicSettings,
-    /// Whether the standalone streams of the category with this name are stored elsewhere. True for topics that were created
-    /// under rules version 4 or later. It never changes, so that no stream moves (decision 66).
-    pub excludes_standalone: bool,
 }
 
 impl Topic {
     pub fn new(id: TopicId, name: TopicName, partitions: i32, configs: BTreeMap<String, String>) -> Self {
         let settings = TopicSettings::of(&configs, &BTreeMap::new());
-        Self { id, name, partitions, configs, settings, excludes_standalone: false }
+        Self { id, name, partitions, configs, settings }
     }
 
     pub fn partition(&self, index: i32) -> Option<PartitionId> {
@@ -73,8 +69,7 @@ impl Topic {
     }
 
     pub fn encode(&self) -> Bytes {
-        let version = if self.excludes_standalone { 2 } else { 1 };
-        daybook_codec::encode(version, |out| {
+        daybook_codec::encode(FORMAT_VERSION, |out| {
             out.text(self.name.as_str());
             out.i32(self.partitions);
             write_configs(out, &self.configs);
@@ -82,10 +77,9 @@ impl Topic {
     }
 
     pub fn decode(id: TopicId, bytes: Bytes) -> Result<Self, DecodeError> {
-        let excludes_standalone = bytes.first() == Some(&2);
         daybook_codec::decode(bytes, FORMAT_VERSION, |from| {
             let name = TopicName::new(&from.text()?).map_err(|_| DecodeError::Malformed)?;
-            Ok(Self { excludes_standalone, ..Self::new(id, name, from.i32()?, read_configs(from)?) })
+            Ok(Self::new(id, name, from.i32()?, read_configs(from)?))
         })
     }
 }

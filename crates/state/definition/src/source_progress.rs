@@ -63,9 +63,7 @@ impl SourceProgress {
     /// Follows the [`Self::advance`] of the step at `lsn` that names the complete topics.
     pub fn set_complete(&mut self, source: &str, topics: &[String], copying: &[String], lsn: Lsn) {
         let Some(progress) = self.by_name.get_mut(source) else { return };
-        // It is unknown when the copies of an upgraded source ended.
-        let since = if progress.complete.is_none() && progress.step > 1 { Lsn(0) } else { lsn };
-        Arc::make_mut(progress.complete.get_or_insert_default()).set(topics, copying, since);
+        Arc::make_mut(progress.complete.get_or_insert_default()).set(topics, copying, lsn);
     }
 
     /// Applies a step that was checked and leaves the body unchanged.

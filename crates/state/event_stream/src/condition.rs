@@ -67,7 +67,7 @@ impl StreamIndex {
     /// Finds an event without a stream by the hash of its id.
     pub fn position_of_id(&self, id: u64) -> Result<Option<Position>, KvError> {
         let end = *self.end.borrow();
-        Ok(self.positions_of(IndexTerm::of_id(id), end, Order::Descending, 1)?.first().copied())
+        Ok(self.term_positions(IndexTerm::of_id(id).0, end, Order::Descending, 1)?.first().copied())
     }
 }
 
@@ -97,7 +97,7 @@ impl<'a> Cursor<'a> {
                 self.head = None;
                 return Ok(());
             };
-            let block = self.index.positions_of(self.term, next, self.order, BLOCK)?;
+            let block = self.index.term_positions(self.term.0, next, self.order, BLOCK)?;
             self.next = block.last().and_then(|last| self.after(*last));
             self.block = block.into_iter();
         }

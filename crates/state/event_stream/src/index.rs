@@ -1,7 +1,7 @@
 //! The half of the index that readers share.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use daybook_kv::{KvError, Space, Store};
 use daybook_types::{Offset, PartitionId, PartitionIndex, Position, StreamVersion, TopicId};
@@ -56,8 +56,6 @@ pub struct StreamIndex {
     pub(crate) building: watch::Sender<bool>,
     /// Event topics whose keys were all removed by a checkpoint.
     pub(crate) swept: Mutex<Vec<TopicNumber>>,
-    /// Position of the first event whose terms include their kind.
-    pub(crate) separated_from: OnceLock<Position>,
 }
 
 #[derive(Debug)]
@@ -93,7 +91,6 @@ impl StreamIndex {
             topics: RwLock::new(topics),
             end: watch::Sender::new(end),
             swept: Mutex::default(),
-            separated_from: OnceLock::new(),
         }
     }
 

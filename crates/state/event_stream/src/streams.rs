@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use daybook_codec::{DecodeError, Reader};
+use daybook_codec::DecodeError;
 use daybook_command::{
     ActualVersion, AppendEvents, AppendRefusal, EventsAppended, EventsRefusal, ExpectedVersion, StreamConflict,
     StreamSpan,
@@ -25,8 +25,6 @@ use crate::topics::{EventTopic, EventTopics, TopicNumber};
 
 const COUNTERS_KEY: &[u8] = b"events";
 const COUNTERS_FORMAT_VERSION: u8 = 1;
-const TERMS_KEY: &[u8] = b"terms";
-const TERMS_FORMAT_VERSION: u8 = 1;
 /// Keys of a dropped topic that one checkpoint removes.
 const SWEPT_KEYS_MAX: usize = 200_000;
 
@@ -119,13 +117,7 @@ impl EventStreams {
             None => Default::default(),
         };
 
-        let streams = Self::new(Some(Arc::clone(kv)), topics, counters, dropped);
-        if let Some(bytes) = kv.get(Space::Meta, TERMS_KEY)? {
-            let from =
-                daybook_codec::decode(bytes, TERMS_FORMAT_VERSION, Reader::u64).or(Err(RestoreError::Counters))?;
-            streams.index.separated_from.get_or_init(|| Position(from));
-        }
-        Ok(streams)
+        Ok(Self::new(Some(Arc::clone(kv)), topics, counters, dropped))
     }
 
     fn new(kv: Option<Arc<Store>>, topics: EventTopics, counters: Counters, dropped: BTreeSet<TopicNumber>) -> Self {
@@ -142,14 +134,6 @@ impl EventStreams {
     pub fn digest(&self) -> [u64; 4] {
         let Counters { next_position, next_stream, next_topic, contents } = self.counters;
         [next_position.0, next_stream, next_topic.into(), contents]
-    }
-
-    /// Indexes all further events with the terms of rules version 4. Only the first call has an effect.
-    pub fn separate_terms(&mut self) {
-        let from = self.counters.next_position;
-        if self.index.separated_from.set(from).is_ok() {
-            self.chain(&[from.0]);
-        }
     }
 
     /// Gives a topic an index. `partitions`: where its records begin and end now; they are indexed later, by `advance`.
@@ -406,7 +390,7 @@ impl EventStreams {
         } else {
             self.chain(&[position.0, offset.0 as u64, partition.0 as u64, fact.id]);
             if fact.id != 0 {
-                memory.active.terms.entry(self.index.hash_of(IndexTerm::of_id(fact.id))).or_default().push(position);
+                memory.active.terms.entry(IndexTerm::of_id(fact.id).0).or_default().push(position);
             }
         }
 
@@ -417,10 +401,10 @@ impl EventStreams {
         }
 
         if let Some(name) = &fact.event_type {
-            memory.active.terms.entry(self.index.hash_of(IndexTerm::of_type(name))).or_default().push(position);
+            memory.active.terms.entry(IndexTerm::of_type(name).0).or_default().push(position);
         }
         for tag in &fact.tags {
-            let positions = memory.active.terms.entry(self.index.hash_of(IndexTerm::of_tag(tag))).or_default();
+            let positions = memory.active.terms.entry(IndexTerm::of_tag(tag).0).or_default();
             if positions.last() != Some(&position) {
                 positions.push(position);
             }
@@ -485,10 +469,6 @@ impl EventStreams {
 
         let value = encode_counters(self.counters, &self.dropped);
         ops.push(Op::Put { space: Space::Meta, key: Bytes::from_static(COUNTERS_KEY), value });
-        if let Some(from) = self.index.separated_from.get() {
-            let value = daybook_codec::encode(TERMS_FORMAT_VERSION, |out| out.u64(from.0));
-            ops.push(Op::Put { space: Space::Meta, key: Bytes::from_static(TERMS_KEY), value });
-        }
 
         let mut memory = self.index.memory.write();
         let generation = (!memory.active.is_empty()).then(|| {

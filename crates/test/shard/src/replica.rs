@@ -1,8 +1,8 @@
 //! A data shard with one replica, in the same process as its main shard.
 
-use daybook_command::{PlanShard, ReportShard, UpgradeRules};
+use daybook_command::{PlanShard, ReportShard};
 use daybook_shards::{Relay, Replica, Services, ShardHandle};
-use daybook_types::{RulesVersion, ShardId};
+use daybook_types::ShardId;
 
 use crate::TestShard;
 
@@ -14,10 +14,9 @@ pub struct TestReplica {
 }
 
 impl TestShard {
-    /// Also upgrades the rules. Topics with `daybook.spread=true` then use the new shard.
+    /// Adds a data shard, which topics with `daybook.spread=true` then use.
     pub async fn add_data_shard(&self, id: ShardId) -> TestReplica {
         let main = self.handle();
-        main.propose(UpgradeRules { version: RulesVersion::LATEST }).await.expect("it leads").expect("no downgrade");
         let plan = PlanShard { shard: id, generation: 0, nodes: vec![main.node()] };
         main.propose(plan).await.expect("it leads").expect("the shard is new");
 

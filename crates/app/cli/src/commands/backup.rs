@@ -33,11 +33,7 @@ pub struct BackupArguments {
 
 #[derive(Deserialize)]
 struct Pinned {
-    /// That of shard 0, from a server that knows no other shards.
-    pin: Option<u64>,
-    #[serde(default)]
     pins: BTreeMap<u32, u64>,
-    #[serde(default)]
     omitted_shards: Vec<u32>,
     cluster_id: String,
     lsn: u64,
@@ -58,7 +54,7 @@ pub fn backup(session: &Session, arguments: &BackupArguments) -> anyhow::Result<
         client.post(if arguments.allow_stale { "/backup/pin-stale" } else { "/backup/pin" }, "")?;
     let origin = Origin { cluster_id: pinned.cluster_id, lsn: Lsn(pinned.lsn), time: TimestampMs(pinned.time_ms) };
     let pins = BackupPins {
-        main: PinId(pinned.pins.remove(&0).or(pinned.pin).context("the server has not pinned shard 0")?),
+        main: PinId(pinned.pins.remove(&0).context("the server has not pinned shard 0")?),
         has_views: pinned.views == Some(true),
         data_shards: pinned.pins.iter().map(|(shard, pin)| (ShardId(*shard), PinId(*pin))).collect(),
         omitted_shards: pinned.omitted_shards.iter().copied().map(ShardId).collect(),

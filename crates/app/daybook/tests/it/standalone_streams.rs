@@ -1,16 +1,11 @@
 //! Streams whose name has no `-` between a category and an id.
 
-use daybook::{AllFrom, Daybook, Direction, Expected, Filter, Options, StreamVersion};
-use daybook_command::{AlterTopicConfigs, CreatePartitions, UpgradeRules};
-use daybook_types::RulesVersion;
+use daybook::{AllFrom, Daybook, Direction, Filter};
+use daybook_command::{AlterTopicConfigs, CreatePartitions};
 
-use crate::{append, data_of, one};
+use crate::{append, data_of};
 
 const CART: &str = "cart_4f48e5cb-b652-435c-998e-6e4c11a1d6a8";
-
-fn old_rules() -> Options {
-    Options { rules_max: RulesVersion::INITIAL.0, ..Options::default() }
-}
 
 /// The numbers of streams and events.
 async fn size_of_category(daybook: &Daybook, category: &str) -> (usize, usize) {
@@ -52,34 +47,5 @@ async fn a_later_topic_of_the_category_does_not_move_a_stream() {
     append(&daybook, "Account17", "second").await;
     assert_eq!(data_of(&daybook, "Account17").await, ["first", "second"]);
     assert_eq!(size_of_category(&daybook, "Account17").await, (2, 3));
-    daybook.close().await;
-}
-
-#[tokio::test]
-async fn a_stream_from_before_the_upgrade_stays_in_its_topic() {
-    let directory = tempfile::tempdir().unwrap();
-    let daybook = Daybook::open_with(directory.path(), old_rules()).await.unwrap();
-    append(&daybook, CART, "old").await;
-    daybook.close().await;
-
-    let daybook = Daybook::open(directory.path()).await.unwrap();
-    daybook.append(one(CART, Expected::Exact(StreamVersion(0)), "new")).await.unwrap();
-    assert_eq!(data_of(&daybook, CART).await, ["old", "new"]);
-    assert_eq!(daybook.store().categories(), ["cart_4f48e5cb"]);
-    daybook.close().await;
-}
-
-#[tokio::test]
-async fn an_append_that_is_concurrent_with_the_upgrade_does_not_split_its_stream() {
-    let directory = tempfile::tempdir().unwrap();
-    let daybook = Daybook::open_with(directory.path(), old_rules()).await.unwrap();
-
-    // The upgrade is queued, so the append sees the old rules and creates its topic under the new ones.
-    let upgrade = daybook.store().shard().submit(UpgradeRules { version: RulesVersion::V4 }).await.unwrap();
-    append(&daybook, "Account17", "during").await;
-    upgrade.await.unwrap().answer.unwrap();
-
-    append(&daybook, "Account17", "after").await;
-    assert_eq!(data_of(&daybook, "Account17").await, ["during", "after"]);
     daybook.close().await;
 }

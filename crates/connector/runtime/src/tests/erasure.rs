@@ -24,7 +24,7 @@ async fn erase(node: &Node, topic: &str, offset: i64, choices: Erasure) -> Lsn {
     let rules = vec![ErasureRule::new(node.partition(topic).topic, topic, &[selector])];
     let erase = Erase(Erasure { id: uuid::Uuid::new_v4(), rules, ..choices });
 
-    let lsn = node.log.handle().propose(erase).await.unwrap().unwrap();
+    let lsn = node.log.handle().propose(erase).await.unwrap();
     node.log.handle().wait_applied(lsn).await;
     lsn
 }

@@ -6,7 +6,7 @@ use daybook_auth::{Operation, Resource};
 use daybook_catalog::ConfigKind;
 use daybook_share_coordinator::ShareError;
 use daybook_share_coordinator::config::{self, Definition, Kind};
-use daybook_types::{GroupId, RulesVersion};
+use daybook_types::GroupId;
 
 use crate::broker::{Broker, Caller};
 use crate::error_code::ErrorCode;
@@ -75,12 +75,6 @@ pub(super) fn check_dead_letters(
     let Some(name) = config::dead_letter_topic(configs) else { return Ok(()) };
     caller.authorize(Operation::Write, Resource::topic(name))?;
 
-    if broker.shards.of_metadata().rules() < RulesVersion::V4 {
-        return Err(Refusal::new(
-            ErrorCode::InvalidConfig,
-            "dead letters need newer rules; run `daybook cluster upgrade`",
-        ));
-    }
     if !catalog.topic(name).is_some_and(|topic| topic.settings.takes_dead_letters()) {
         let error = ShareError::DeadLetterTopic { topic: name.to_owned() };
         return Err(Refusal::new(ErrorCode::InvalidConfig, error.to_string()));

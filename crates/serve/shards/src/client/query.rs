@@ -12,8 +12,8 @@ use daybook_definition::{StoredParkedRow, StoredSink};
 use daybook_record::EXPANDED_BYTES_MAX;
 use daybook_subject::SubjectState;
 use daybook_types::{
-    Lsn, NodeId, Offset, PartitionId, PartitionIndex, Position, ProducerId, RegisteredSchema, RulesVersion, Schema,
-    SchemaId, SchemaKey, SchemaSource, ShardId, StreamVersion, TimestampMs, TopicId,
+    Lsn, NodeId, Offset, PartitionId, PartitionIndex, Position, ProducerId, RegisteredSchema, Schema, SchemaId,
+    SchemaKey, SchemaSource, ShardId, StreamVersion, TimestampMs, TopicId,
 };
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -88,7 +88,6 @@ queries! {
         -> Vec<Option<i64>> = shard.derived.inspect_watermarks(|all| {
             batches.iter().map(|(base, transaction)| all.late_before_us(id, partition, *base, *transaction)).collect()
         });
-    Rules pub fn rules() -> RulesVersion = shard.rules();
 
     Partition pub fn partition(id: PartitionId) -> Option<PartitionEnds> = shard.partition(id);
     /// The ends of those of `ids` that exist, and their approximate bytes if known.

@@ -22,7 +22,7 @@ pub(crate) fn distinguish(plan: LogicalPlan) -> Result<LogicalPlan> {
         subqueries += usize::from(matches!(node, LogicalPlan::Subquery(_)));
         Ok(TreeNodeRecursion::Continue)
     })?;
-    // Other plans keep their names, by which the oldest supported view state is identified.
+    // Only two subqueries can be taken for each other.
     if subqueries < 2 {
         return Ok(plan);
     }

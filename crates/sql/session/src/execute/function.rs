@@ -4,8 +4,6 @@ use std::sync::Arc;
 
 use daybook_command::{AlterDefinition, CreateDefinition, DefinitionKind};
 use daybook_query::{CreateFunction, SqlError};
-use daybook_text::sqlstate;
-use daybook_types::RulesVersion;
 
 use crate::Answer;
 use crate::execute::define::refuse_system_name;
@@ -14,11 +12,6 @@ use crate::session::Session;
 impl Session {
     pub(super) async fn create_function(&mut self, text: &str, function: &CreateFunction) -> Result<Answer, SqlError> {
         refuse_system_name(&function.name)?;
-        // An older member could not read the definition.
-        if self.shared.shard.rules() < RulesVersion::V4 {
-            let message = "functions cannot be created before all members are upgraded";
-            return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
-        }
 
         let (kind, name) = (DefinitionKind::Function, CreateFunction::definition_name(&function.name));
         let replaced = self.definitions().get(&name).filter(|found| function.or_replace && found.kind == kind).cloned();

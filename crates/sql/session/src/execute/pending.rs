@@ -12,7 +12,7 @@ use daybook_command::{
 use daybook_query::SqlError;
 use daybook_shards::Definitions;
 use daybook_text::sqlstate;
-use daybook_types::{Lsn, RulesVersion, TimestampMs};
+use daybook_types::{Lsn, TimestampMs};
 pub(crate) use daybook_view::UNCOMMITTED;
 use daybook_view::{Draft, DraftError};
 
@@ -102,14 +102,6 @@ impl Session {
         if self.transaction.pending.len() >= CHANGES_MAX {
             let message = format!("a transaction can change at most {CHANGES_MAX} definitions");
             return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message).with_hint("COMMIT more often"));
-        }
-
-        // An older member cannot apply a rename, and discards the state of a view whose definition changes.
-        let alters_views = !matches!(change, Change::Create(_) | Change::Drop(_));
-        if alters_views && self.shared.shard.rules() < RulesVersion::V4 {
-            let message = "tables and views cannot be altered while a member runs an older version of Daybook";
-            return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-                .with_hint("finish the upgrade first"));
         }
 
         let mut draft = self.draft();

@@ -4,7 +4,6 @@ use daybook_auth::{Operation, Resource};
 use daybook_command::{CreateDefinition, DefinitionKind, DefinitionRefusal};
 use daybook_query::SqlError;
 use daybook_text::{PUBLIC, SYSTEM_SCHEMAS, quoted, sqlstate};
-use daybook_types::RulesVersion;
 
 use super::define::refuse_system_name;
 use crate::Answer;
@@ -30,7 +29,6 @@ impl Session {
     pub(super) fn schema_definition(&self, schema: &str) -> Result<CreateDefinition, SqlError> {
         let (kind, name, definitions) = (DefinitionKind::Schema, format!("{schema}."), self.definitions());
         self.privileges.authorize(Operation::Create, Resource::view(&name))?;
-        self.require_schemas()?;
         refuse_system_name(schema)?;
 
         let invalid = SqlError::new(sqlstate::INVALID_SCHEMA_NAME, format!("unacceptable schema name \"{schema}\""));
@@ -53,15 +51,6 @@ impl Session {
             let message = format!("cannot drop schema \"{schema}\", because the system requires it");
             return Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message));
         }
-        self.require_schemas()
-    }
-
-    /// An older member could not read the command.
-    fn require_schemas(&self) -> Result<(), SqlError> {
-        if self.shared.shard.rules() >= RulesVersion::V4 {
-            return Ok(());
-        }
-        let message = "schemas cannot be created or dropped before all members are upgraded";
-        Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message))
+        Ok(())
     }
 }

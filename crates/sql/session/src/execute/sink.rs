@@ -17,7 +17,7 @@ use daybook_sink::{
     SinkAction, SinkAlteration, SinkControl, SinkDefinition, SinkInput, SinkStatement, SinkStatus, WaitToken,
 };
 use daybook_text::{quote_identifier, sqlstate};
-use daybook_types::{Lsn, RulesVersion};
+use daybook_types::Lsn;
 
 use super::define::refuse_system_name;
 use super::done;
@@ -114,11 +114,6 @@ impl Session {
                 _ => "give the sink its own name, and name its target with an option such as table",
             };
             return Err(refusal(&DefinitionRefusal::Exists { kind: found.kind, name: sink.name }).with_hint(hint));
-        }
-        if self.shared.shard.rules() < RulesVersion::V4 {
-            let message = "a sink cannot be created while a member runs an older version of Daybook";
-            return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-                .with_hint("finish the upgrade first"));
         }
 
         let mut uses = self.check_sink(&sink)?;

@@ -15,7 +15,6 @@ use daybook_auth::{Operation, Resource};
 use daybook_relation::{Relation, TableDefinition};
 use daybook_shards::{Cut, DefinitionKind};
 use daybook_text::sqlstate;
-use daybook_types::RulesVersion;
 use daybook_write::{Table, Writes};
 
 pub(super) use self::commit::RowChanges;
@@ -79,11 +78,6 @@ impl Session {
 
     fn begin_write(&mut self) -> Result<(), SqlError> {
         self.check_modes()?;
-        if self.transaction.now_ms.is_none() && self.shared.shard.rules() < RulesVersion::V4 {
-            let message = "SQL cannot write while a member runs an older version of Daybook";
-            return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-                .with_hint("finish the upgrade first"));
-        }
 
         if self.transaction.state == TransactionState::Idle {
             self.begin(Modes::default());

@@ -37,8 +37,6 @@ pub struct Client {
 impl Node {
     pub async fn start() -> Self {
         let log = TestShard::start().await;
-        let upgrade = daybook_command::UpgradeRules { version: daybook_types::RulesVersion::LATEST };
-        log.handle().propose(upgrade).await.unwrap().unwrap();
         let views = ViewOptions { steps_behind_max: 1_000_000, ..ViewOptions::default() };
         let views = Views::start(log.handle().into(), log.dir().join("views"), views).await.unwrap();
         let options = SqlOptions { wait_max: Duration::from_secs(60), query_threads: 1, ..SqlOptions::default() };

@@ -1,7 +1,6 @@
 //! Materialized views store the rows that PostgreSQL returns for their queries.
 
 use crate::harness::Node;
-use daybook_command::{CreateDefinition, DefinitionKind};
 
 #[tokio::test]
 async fn views_store_the_rows_of_postgres() {
@@ -149,16 +148,4 @@ async fn a_fold_keeps_one_state_for_a_stream_in_two_partitions() {
     // The group and its state.
     let plan = client.rows("EXPLAIN MATERIALIZED VIEW v").await.concat();
     assert!(plan.contains("(state 2 rows"), "{plan}");
-}
-
-#[tokio::test]
-async fn a_view_that_is_older_than_the_column_occurred_keeps_its_columns() {
-    let node = Node::start().await;
-    let topic = node.topic_with("word", 1, vec![("daybook.streams".to_owned(), "true".to_owned())]).await;
-    node.append(topic, "word-1", Some("1")).await;
-
-    let (kind, text) = (DefinitionKind::MaterializedView, "CREATE MATERIALIZED VIEW v AS SELECT * FROM events('word')");
-    node.propose(CreateDefinition { kind, name: "v".to_owned(), text: text.to_owned(), uses: vec![] }.into()).await;
-    assert_eq!(node.client().rows("SELECT stream FROM v").await, ["word-1"]);
-    assert_eq!(node.client().error("SELECT occurred FROM v").await.sqlstate, "42703");
 }

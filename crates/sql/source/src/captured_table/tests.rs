@@ -52,7 +52,7 @@ fn existing_views_see_the_replacement_of_a_dropped_column() {
 }
 
 #[test]
-fn new_labels_and_an_upgrade_do_not_change_the_table_of_a_view() {
+fn new_labels_do_not_change_the_table_of_a_view() {
     let typed = |sql_type: &str| {
         let mut table = upstream(&[(1, "a")]);
         table.columns[0].sql_type = sql_type.to_owned();
@@ -62,11 +62,9 @@ fn new_labels_and_an_upgrade_do_not_change_the_table_of_a_view() {
     let plain = CapturedTable::new("s", &typed("TEXT"), &[]).unwrap();
     assert_eq!(plain.follow(&typed("TEXT COMPARED AS CITEXT"), &usage).unwrap().extends, None);
 
-    let mut table = CapturedTable { has_comparisons: false, ..plain };
-    for sql_type in ["TEXT COMPARED AS ENUM ('x')", "TEXT COMPARED AS ENUM ('w', 'x')"] {
-        table = table.follow(&typed(sql_type), &usage).unwrap();
-        assert_eq!((table.extends, table.columns[0].upstream.sql_type.as_str()), (Some(5), sql_type));
-        assert_eq!(columns(&table.clone().as_of(7)), "a TEXT");
-        assert_eq!(columns(&table.clone().as_of(8)), "a TEXT COMPARED AS UNORDERED 'enum'");
-    }
+    let more_labels = "TEXT COMPARED AS ENUM ('w', 'x')";
+    let table = CapturedTable::new("s", &typed("TEXT COMPARED AS ENUM ('x')"), &[]).unwrap();
+    let table = table.follow(&typed(more_labels), &usage).unwrap();
+    assert_eq!((table.extends, table.columns[0].upstream.sql_type.as_str()), (Some(5), more_labels));
+    assert_eq!(columns(&table.as_of(7)), "a TEXT COMPARED AS UNORDERED 'enum'");
 }

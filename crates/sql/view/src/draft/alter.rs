@@ -11,7 +11,7 @@ use daybook_text::sqlstate;
 
 use super::statement_text::{with_column, with_name, with_options, with_references};
 use super::{Draft, DraftError};
-use crate::binding::{future_name_of, indexes_of, statement_of};
+use crate::binding::{Binding, future_name_of, indexes_of, statement_of};
 use crate::dependencies::{captured, inputs_first};
 
 /// Each index is updated with every change of its view.
@@ -57,7 +57,7 @@ impl Draft {
                 rewritten.push(view.name.clone());
             }
             if view.kind == DefinitionKind::MaterializedView {
-                let mut binding = self.binding(&view);
+                let mut binding = Binding::of(&view);
                 binding.inputs.values_mut().for_each(|input| input.name = current(&input.name));
                 text = binding.text(&text);
             }
@@ -110,7 +110,7 @@ impl Draft {
     /// Changes options of a materialized view. `None` removes one.
     pub fn set_options(&mut self, name: &str, options: &BTreeMap<String, Option<String>>) -> Result<(), DraftError> {
         let old = self.prepare_kind(name, DefinitionKind::MaterializedView)?;
-        let (statement, binding) = (with_options(statement_of(&old), options)?, self.binding(&old));
+        let (statement, binding) = (with_options(statement_of(&old), options)?, Binding::of(&old));
 
         self.views.check_options(
             &CreateView::parse(&statement)?,
@@ -128,7 +128,7 @@ impl Draft {
             return Err(SqlError::new(sqlstate::UNDEFINED_COLUMN, message).into());
         }
 
-        let mut binding = self.binding(&old);
+        let mut binding = Binding::of(&old);
         if binding.indexes.len() >= INDEXES_PER_VIEW_MAX {
             let message = format!("a view can have at most {INDEXES_PER_VIEW_MAX} indexes; drop one first");
             return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message).into());
@@ -139,7 +139,7 @@ impl Draft {
 
     pub fn drop_index(&mut self, view: &str, name: &str) -> Result<(), DraftError> {
         let old = self.prepare_kind(view, DefinitionKind::MaterializedView)?;
-        let mut binding = self.binding(&old);
+        let mut binding = Binding::of(&old);
 
         binding.indexes.remove(name);
         self.store(&old, binding.text(statement_of(&old)), old.uses.clone())

@@ -44,7 +44,7 @@ impl Draft {
     /// Gives a view a new state with the same plan.
     pub(crate) fn rebuild(&mut self, name: &str) -> Result<(), DraftError> {
         let view = self.prepare(name)?;
-        let old = self.binding(&view);
+        let old = Binding::of(&view);
 
         let (replaces, first_origin) = (old.state().map(str::to_owned), Some(old.bound_at()));
         let new = Binding { origin: None, switched: None, replaces, first_origin, ..old };
@@ -57,7 +57,7 @@ impl Draft {
 
         for view in inputs_first(&self.definitions).iter().filter(|view| view.kind == DefinitionKind::MaterializedView)
         {
-            let mut binding = self.binding(view);
+            let mut binding = Binding::of(view);
             if binding.origin.is_some() {
                 continue;
             }
@@ -82,7 +82,7 @@ impl Draft {
     pub fn switch_to(&mut self, replacements: &[Replacement], lsn: Lsn) -> Result<(), DraftError> {
         for Replacement { view, create, .. } in replacements {
             let view = self.get(view)?;
-            let binding = Binding { origin: Some(Origin::new(&create.name, lsn)), ..self.binding(&view) };
+            let binding = Binding { origin: Some(Origin::new(&create.name, lsn)), ..Binding::of(&view) };
             self.store(&view, binding.text(statement_of(&view)), view.uses.clone())?;
         }
 

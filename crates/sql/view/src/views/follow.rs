@@ -14,7 +14,7 @@ use daybook_text::sqlstate;
 use daybook_types::Lsn;
 
 use super::{Inner, Running, Set};
-use crate::binding::{Binding, Origin, split};
+use crate::binding::Binding;
 use crate::compiled::{Compiled, Shape};
 use crate::definition::ViewDefinition;
 use crate::dependencies::{captured, inputs_first};
@@ -48,21 +48,6 @@ struct Basis {
 }
 
 impl Inner {
-    /// The oldest supported data names a directory by the last change of the view's inputs, not by its creation.
-    pub(super) fn rename_unbound_state(&self) -> Result<(), ViewsError> {
-        let definitions = self.shard.definitions();
-        for view in definitions.of_kind(DefinitionKind::MaterializedView).filter(|view| split(view).is_none()) {
-            let version = Binding::of(view, &definitions).version(&definitions);
-            let [old, new] = [version, view.created].map(|lsn| self.dir.join(Origin::new(&view.name, lsn).state));
-
-            if old.exists() && !new.exists() {
-                let renamed = std::fs::rename(&old, new).and_then(|()| std::fs::File::open(&self.dir)?.sync_all());
-                renamed.map_err(|source| ViewsError::Io { verb: "rename", path: old, source })?;
-            }
-        }
-        Ok(())
-    }
-
     pub(super) fn follow_definitions(&self) {
         let set = &mut *self.running.lock();
         self.remove_replaced(set, REPLACED_KEPT);
@@ -75,7 +60,7 @@ impl Inner {
         let running = std::mem::take(&mut set.views).into_values();
         let mut by_state: BTreeMap<_, _> = running.map(|running| (state_name(&running.dir), running)).collect();
         for view in inputs_first(&definitions).iter().filter(|view| view.kind == DefinitionKind::MaterializedView) {
-            let binding = Binding::of(view, &definitions);
+            let binding = Binding::of(view);
             let known = binding.state().and_then(|state| by_state.remove(state));
             let running = self.update(set, known, view, &binding, &definitions);
 

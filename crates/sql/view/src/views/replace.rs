@@ -65,7 +65,7 @@ impl Views {
     pub(super) fn bound_topics(&self, name: &str) -> Option<Vec<Arc<Relation>>> {
         let (definitions, catalog) = (self.inner.shard.definitions(), self.inner.shard.catalog());
         let view = definitions.get(name).filter(|view| view.kind == DefinitionKind::MaterializedView)?;
-        let binding = Binding::of(view, &definitions);
+        let binding = Binding::of(view);
         let visible = binding.visible(&definitions);
 
         let mut queries = visible.all().filter(|input| input.kind != DefinitionKind::Table);

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use datafusion::scalar::ScalarValue;
 use daybook_command::{
-    AlterDefinition, AlterTopicConfigs, ChangeDefinitions, CompactedTo, CreateDefinition, DefinitionKind, TrimPartition,
+    AlterDefinition, AlterTopicConfigs, ChangeDefinitions, CompactedTo, DefinitionKind, TrimPartition,
 };
 use daybook_source::{CapturedTable, SourceColumn, TableName, UpstreamTable};
 use daybook_types::Offset;
@@ -129,28 +129,6 @@ async fn a_dependent_stalls_with_its_input_and_follows_a_corrected_state() {
     let node = node.without_views(options(), async |_| std::fs::remove_dir_all(&dir).unwrap()).await;
     node.topic("unrelated", 1).await;
     assert_eq!(node.rows("customers").await, ["0"]);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_view_without_a_binding_keeps_its_state_when_its_inputs_change() {
-    let node = with_tables(options()).await;
-    write(&node, 0..3).await;
-    node.view(SPEND).await;
-    let uses = ["clicks", "orders", "spend"].map(String::from).into();
-    let create =
-        CreateDefinition { kind: DefinitionKind::MaterializedView, name: "report".into(), text: REPORT.into(), uses };
-    node.propose(create.into()).await;
-    assert_eq!(node.rows("report").await, ["0|2", "1|1"]);
-
-    trim(&node, "clicks").await;
-    change(&node, |draft| {
-        draft.add_column("clicks", "n INT").unwrap();
-        draft.rename("clicks", "visits").unwrap();
-        draft.rename("report", "pages").unwrap();
-    })
-    .await;
-    assert_eq!(node.rows("pages").await, ["0|2", "1|1"]);
-    assert_eq!(node.kill().await.rows("pages").await, ["0|2", "1|1"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use daybook_command::{AdvanceWatermark, UpgradeRules};
+use daybook_command::AdvanceWatermark;
 use daybook_relation::TableDefinition;
-use daybook_types::{Lsn, RulesVersion};
+use daybook_types::Lsn;
 use daybook_view::ViewOptions;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -34,7 +34,6 @@ const WINDOWS: [&str; 11] = [
 
 async fn node() -> Node {
     let node = Node::start(ViewOptions { watermark_interval: Duration::MAX, chunk_records: 2, ..options() }).await;
-    node.propose(UpgradeRules { version: RulesVersion::V4 }.into()).await;
     node.topic("t", 2).await;
     for table in TABLES {
         node.table(table).await;

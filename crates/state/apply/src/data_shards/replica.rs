@@ -12,7 +12,7 @@ use daybook_command::{
 use daybook_partition::{NumberedQueue, Partition, show};
 use daybook_record::{BatchHeader, HEADER_BYTES};
 use daybook_state_machine::ApplyError;
-use daybook_types::{BatchNumber, DecisionNumber, ENTRY_BYTES_MAX, Lsn, PartitionId, RulesVersion, ShardId};
+use daybook_types::{BatchNumber, DecisionNumber, ENTRY_BYTES_MAX, Lsn, PartitionId, ShardId};
 use tokio::sync::watch;
 
 use crate::writes::create_or_rename;
@@ -114,7 +114,7 @@ impl ShardState {
                 partition.log().wake();
             }
             Decision::Topic(ref topic) => {
-                self.change_catalog(|catalog| create_or_rename(catalog, RulesVersion::V4, topic)).ok()?;
+                self.change_catalog(|catalog| create_or_rename(catalog, topic)).ok()?;
             }
             Decision::Defaults(ref defaults) => self.place_defaults(defaults)?,
             Decision::Open { partition: id, from } => {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use daybook_catalog::{SPREAD_CONFIG, Topic};
 use daybook_command::{CreateTopic, Decision, SpreadConflict, TopicRefusal};
 use daybook_partition::Partition;
-use daybook_types::{PartitionId, PartitionIndex, RulesVersion, ShardId, TopicId, TopicName};
+use daybook_types::{PartitionId, PartitionIndex, ShardId, TopicId, TopicName};
 
 use crate::ShardState;
 
@@ -24,14 +24,13 @@ impl ShardState {
         configs: &BTreeMap<String, String>,
     ) -> Result<bool, TopicRefusal> {
         let (is_spread, is_set) = (self.is_spread(id), configs.contains_key(SPREAD_CONFIG));
-        if !(is_spread || is_set) || self.rules() < RulesVersion::V4 {
+        if !(is_spread || is_set) {
             return Ok(false);
         }
 
         let catalog = self.derived.catalog();
         let (before, after) = (catalog.topic_by_id(id), catalog.settings_of(configs));
-        // Under earlier rules, the config was stored without an effect.
-        let begins = !is_spread && after.spread && before.is_none_or(|topic| !topic.settings.spread);
+        let begins = !is_spread && after.spread;
         if !(is_spread || begins) {
             return Ok(false);
         }

@@ -40,9 +40,7 @@ struct Cluster {
 
 impl TestShard {
     fn new() -> Self {
-        let mut shard = Self { state: ShardState::empty(), kv: Arc::new(Store::in_memory()), files: BTreeMap::new() };
-        shard.apply(UpgradeRules { version: RulesVersion::V4 }).unwrap();
-        shard
+        Self { state: ShardState::empty(), kv: Arc::new(Store::in_memory()), files: BTreeMap::new() }
     }
 
     fn apply<C: Proposable>(&mut self, command: C) -> C::Answer {

@@ -1,10 +1,10 @@
-//! Events with extreme fields, before and after the upgrade to rules version 4.
+//! Events with extreme fields.
 
 use std::sync::Arc;
 
 use daybook_command::{
     AlterTopicConfigs, AppendBatch, AppendCondition, AppendRefusal, Appended, CreateTopic, Entry, EventBatch,
-    Proposable, TermQuery, UpgradeRules,
+    Proposable, TermQuery,
 };
 use daybook_event::header::{TAG, TYPE};
 use daybook_event_stream::{Located, Order};
@@ -16,9 +16,6 @@ use tempfile::TempDir;
 
 use super::*;
 
-const V3: RulesVersion = RulesVersion::INITIAL;
-const V4: RulesVersion = RulesVersion::V4;
-
 /// One event topic. The state is stored and restored after every command.
 struct Fixture {
     state: ShardState,
@@ -27,12 +24,11 @@ struct Fixture {
 }
 
 impl Fixture {
-    fn new(version: RulesVersion) -> Self {
+    fn new() -> Self {
         let dir = TempDir::new().unwrap();
         let kv = Arc::new(Store::open(dir.path(), Options::default()).unwrap());
         let mut fixture = Self { state: ShardState::empty(), kv, _dir: dir };
 
-        fixture.apply(UpgradeRules { version }).unwrap();
         fixture.apply(create(0, 1)).unwrap();
         fixture.set_streams(true);
         fixture
@@ -90,91 +86,77 @@ fn based_at(offset: i64, batch: &[u8]) -> Bytes {
 
 #[test]
 fn a_key_that_cannot_name_a_stream_is_refused_and_not_found() {
-    for version in [V3, V4] {
-        let (mut fixture, max) = (Fixture::new(version), STREAM_KEY_BYTES_MAX);
-        assert_eq!(fixture.produce(batch(&[1, max + 1], &[])), Err(AppendRefusal::KeyTooLong { bytes: max + 1, max }));
-        assert_eq!(fixture.produce(batch(&[max], &[])).unwrap().base_offset, Offset(0));
+    let (mut fixture, max) = (Fixture::new(), STREAM_KEY_BYTES_MAX);
+    assert_eq!(fixture.produce(batch(&[1, max + 1], &[])), Err(AppendRefusal::KeyTooLong { bytes: max + 1, max }));
+    assert_eq!(fixture.produce(batch(&[max], &[])).unwrap().base_offset, Offset(0));
 
-        let (index, topic) = (fixture.state.streams.index(), TopicId::default());
-        let names = [max - 1, max, 70_000].map(|length| vec![b'k'; length]);
-        assert_eq!(names.each_ref().map(|name| index.stream(topic, name).unwrap().is_some()), [false, true, false]);
-        assert_eq!(names.map(|after| index.streams(topic, &after, 10).unwrap().len()), [1, 0, 0]);
-    }
+    let (index, topic) = (fixture.state.streams.index(), TopicId::default());
+    let names = [max - 1, max, 70_000].map(|length| vec![b'k'; length]);
+    assert_eq!(names.each_ref().map(|name| index.stream(topic, name).unwrap().is_some()), [false, true, false]);
+    assert_eq!(names.map(|after| index.streams(topic, &after, 10).unwrap().len()), [1, 0, 0]);
 }
 
 #[test]
 fn an_earlier_record_with_such_a_key_becomes_an_event_without_a_stream() {
-    for version in [V3, V4] {
-        let (mut fixture, records) = (Fixture::new(version), batch(&[70_000, 1], &[]));
-        fixture.set_streams(false);
-        fixture.produce(records.clone()).unwrap();
-        fixture.set_streams(true);
-        assert_eq!(fixture.produce(records.clone()).is_ok(), version == V3);
+    let (mut fixture, records) = (Fixture::new(), batch(&[70_000, 1], &[]));
+    fixture.set_streams(false);
+    fixture.produce(records.clone()).unwrap();
+    fixture.set_streams(true);
+    fixture.produce(records.clone()).unwrap_err();
 
-        fixture.index(records);
-        assert!(fixture.events().iter().map(|event| event.version).eq([None, Some(StreamVersion(0))]));
-    }
+    fixture.index(records);
+    assert!(fixture.events().iter().map(|event| event.version).eq([None, Some(StreamVersion(0))]));
 }
 
 #[test]
-fn a_type_is_not_mistaken_for_a_tag_and_earlier_events_are_still_found() {
+fn a_type_is_not_mistaken_for_a_tag() {
     let last_match = |fixture: &Fixture, tag: &'static str| {
         let items = vec![TermQuery { types: Vec::new(), tags: vec![tag.into()] }];
         fixture.state.streams.index().last_match(&AppendCondition { items, after: None }).unwrap().map(|at| at.0)
     };
 
-    let mut fixture = Fixture::new(V3);
-    fixture.produce(batch(&[0], &[(TYPE, "abc"), (TAG, "old")])).unwrap();
-    assert_eq!(last_match(&fixture, "abb"), Some(0), "replay needs the collision");
-
-    fixture.apply(UpgradeRules { version: V4 }).unwrap();
-    fixture.produce(batch(&[0], &[(TYPE, "abc"), (TAG, "new")])).unwrap();
-    assert_eq!(["abb", "old", "new"].map(|tag| last_match(&fixture, tag)), [Some(0), Some(0), Some(1)]);
+    let mut fixture = Fixture::new();
+    fixture.produce(batch(&[0], &[(TYPE, "abc"), (TAG, "other")])).unwrap();
+    assert_eq!(["abb", "other"].map(|tag| last_match(&fixture, tag)), [None, Some(0)]);
 }
 
 #[test]
 fn the_base_offset_of_a_producer_does_not_affect_the_index() {
-    for (version, offsets) in [(V3, [0, 0]), (V4, [0, 1])] {
-        let mut fixture = Fixture::new(version);
-        fixture.produce(based_at(i64::MAX, &batch(&[1, 2], &[]))).unwrap();
+    let mut fixture = Fixture::new();
+    fixture.produce(based_at(i64::MAX, &batch(&[1, 2], &[]))).unwrap();
 
-        assert!(fixture.events().iter().map(|event| event.offset.0).eq(offsets));
-    }
+    assert!(fixture.events().iter().map(|event| event.offset.0).eq([0, 1]));
 }
 
 #[test]
 fn records_after_the_end_of_a_partition_are_not_indexed() {
-    for (version, base, events) in [(V3, 5, 1), (V3, i64::MAX, 0), (V4, 5, 0)] {
-        let mut fixture = Fixture::new(version);
+    for base in [5, i64::MAX] {
+        let mut fixture = Fixture::new();
         fixture.produce(batch(&[1], &[])).unwrap();
         fixture.set_streams(false);
         fixture.set_streams(true);
 
         fixture.index(based_at(base, &batch(&[1], &[])));
-        assert_eq!(fixture.events().iter().filter(|event| event.topic.is_some()).count(), events);
+        assert_eq!(fixture.events().iter().filter(|event| event.topic.is_some()).count(), 0);
     }
 }
 
 #[test]
 fn a_refused_append_writes_none_of_its_batches() {
-    for (version, written) in [(V3, 1), (V4, 0)] {
-        let mut transactional = BatchBuilder::new(Compression::None).transactional(true);
-        transactional.push(TimestampMs(1), None, None, &[]);
-        let batches = [batch(&[0], &[]), transactional.build().unwrap()];
-        let batches = batches.map(|batch| EventBatch { partition: PartitionId::default(), batch }).into();
+    let mut transactional = BatchBuilder::new(Compression::None).transactional(true);
+    transactional.push(TimestampMs(1), None, None, &[]);
+    let batches = [batch(&[0], &[]), transactional.build().unwrap()];
+    let batches = batches.map(|batch| EventBatch { partition: PartitionId::default(), batch }).into();
 
-        let mut fixture = Fixture::new(version);
-        fixture.apply(AppendEvents { streams: Vec::new(), condition: None, batches }).unwrap_err();
-        assert_eq!(fixture.produce(batch(&[0], &[])).unwrap().base_offset, Offset(written));
-    }
+    let mut fixture = Fixture::new();
+    fixture.apply(AppendEvents { streams: Vec::new(), condition: None, batches }).unwrap_err();
+    assert_eq!(fixture.produce(batch(&[0], &[])).unwrap().base_offset, Offset(0));
 }
 
 #[test]
 fn a_topic_needs_a_possible_number_of_partitions() {
-    for version in [V3, V4] {
-        let mut fixture = Fixture::new(version);
+    let mut fixture = Fixture::new();
 
-        fixture.apply(create(1, i32::MAX)).unwrap_err();
-        assert_eq!(fixture.apply(create(1, 0)).is_ok(), version == V3);
-    }
+    fixture.apply(create(1, i32::MAX)).unwrap_err();
+    fixture.apply(create(1, 0)).unwrap_err();
 }

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use daybook_codec::DecodeError;
-use daybook_command::{Erase, EraseRefusal};
+use daybook_command::Erase;
 use daybook_erasure_rule::{Erasure, Erasures};
 use daybook_kv::Space;
-use daybook_types::{Lsn, RulesVersion, TimestampMs};
+use daybook_types::{Lsn, TimestampMs};
 use tokio::sync::watch;
 
 use super::MapKind;
@@ -26,15 +26,12 @@ impl DerivedState {
 }
 
 impl ShardState {
-    pub(crate) fn erase(&mut self, lsn: Lsn, time: TimestampMs, Erase(asked): &Erase) -> Result<Lsn, EraseRefusal> {
-        if self.rules() < RulesVersion::V4 {
-            return Err(EraseRefusal::Rules);
-        }
+    pub(crate) fn erase(&mut self, lsn: Lsn, time: TimestampMs, Erase(asked): &Erase) -> Lsn {
         if let Some(known) = self.derived.erasures().get(asked.id) {
-            return Ok(known.lsn);
+            return known.lsn;
         }
         if self.changed.erasures_of_entry.iter().any(|known| known.id == asked.id) {
-            return Ok(lsn);
+            return lsn;
         }
 
         let time = if asked.time == TimestampMs(0) { time } else { asked.time };
@@ -50,7 +47,7 @@ impl ShardState {
         }
 
         self.changed.erasures_of_entry.push(erasure);
-        Ok(lsn)
+        lsn
     }
 
     /// Progress is measured in LSNs, so readers must see all erasures of an entry together.

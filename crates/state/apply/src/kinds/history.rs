@@ -12,7 +12,7 @@ use super::Kind;
 use crate::digest::KindHasher;
 use crate::state::ShardState;
 use crate::stored::{put_or_remove, scan};
-use crate::{Cuts, Removal, RestoreError};
+use crate::{Removal, RestoreError};
 
 const FORMAT_VERSION: u8 = 1;
 /// The last byte of a key, after an LSN or a topic id.
@@ -35,14 +35,7 @@ impl Kind for HistoryKind {
             }
             removals.topics.insert(key.topic()?, decode(value)?);
             Ok(())
-        })?;
-
-        // The oldest supported directories have no history, so it begins at their checkpoint.
-        if history.oldest().is_none() && !state.partitions.is_empty() && !state.is_replica() {
-            let cuts: Cuts = state.partitions.iter().map(|(id, partition)| (*id, partition.cut())).collect();
-            history.note(state.applied, state.clock, cuts.into_iter().collect(), &|_| true);
-        }
-        Ok(())
+        })
     }
 
     fn checkpoint(&self, state: &mut ShardState, content: &mut CheckpointContent) {
@@ -57,7 +50,7 @@ impl Kind for HistoryKind {
         }
     }
 
-    /// Members that were upgraded at different checkpoints have different histories.
+    /// The history only serves reads. No decision of apply depends on it.
     fn digest(&self, _state: &ShardState, _out: &mut KindHasher) {}
 }
 

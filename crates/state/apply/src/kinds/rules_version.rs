@@ -4,7 +4,7 @@ use std::hash::Hash;
 use std::sync::Arc;
 
 use daybook_codec::Reader;
-use daybook_kv::{Space, Store};
+use daybook_kv::Store;
 use daybook_state_machine::CheckpointContent;
 use daybook_types::RulesVersion;
 
@@ -25,13 +25,8 @@ impl Kind for RulesVersionKind {
     }
 
     fn restore(&self, state: &mut ShardState, kv: &Arc<Store>) -> Result<(), RestoreError> {
-        let version = match get_meta(kv, KEY, |value| daybook_codec::decode(value, FORMAT_VERSION, Reader::u32))? {
-            Some(stored) => RulesVersion(stored),
-            // Only version 1 stored topics without this key.
-            None if kv.scan(Space::Topics, &[]).next().transpose()?.is_some() => RulesVersion(1),
-            None => RulesVersion::INITIAL,
-        };
-        Ok(state.set_rules(version)?)
+        let stored = get_meta(kv, KEY, |value| daybook_codec::decode(value, FORMAT_VERSION, Reader::u32))?;
+        Ok(state.set_rules(stored.map_or(RulesVersion::INITIAL, RulesVersion))?)
     }
 
     fn checkpoint(&self, state: &mut ShardState, content: &mut CheckpointContent) {

@@ -9,7 +9,7 @@ use daybook_command::WatermarkId;
 use daybook_kv::{Space, Store};
 use daybook_partition::PartitionCut;
 use daybook_state_machine::CheckpointContent;
-use daybook_types::{Lsn, Offset, ProducerId, RulesVersion, TimestampMs, TopicId};
+use daybook_types::{Lsn, Offset, ProducerId, TimestampMs, TopicId};
 
 use super::{Kind, MapKind};
 use crate::RestoreError;
@@ -38,9 +38,8 @@ impl Kind for ClockKind {
         content.ops.push(put_meta(CLOCK_KEY, daybook_codec::encode(FORMAT_VERSION, |out| out.i64(state.clock.0))));
     }
 
-    /// Checkpoints of version 3 have no clock, so members can differ until the entry that upgrades the rules.
     fn digest(&self, state: &ShardState, out: &mut KindHasher) {
-        (state.rules() >= RulesVersion::V4).then_some(state.clock.0).hash(out);
+        state.clock.0.hash(out);
     }
 }
 

@@ -144,7 +144,6 @@ fn other_writers_are_refused_until_the_source_is_promoted_or_dropped() {
 #[test]
 fn a_topic_cannot_be_deleted_while_its_source_would_not_copy_it_again() {
     let mut fixture = Fixture::new();
-    fixture.apply(UpgradeRules { version: daybook_types::RulesVersion::V4 }).unwrap();
     fixture.apply(DeleteTopic { id: TopicId::default() }).unwrap();
 
     let import = vec![(MIRROR_CONFIG.into(), "s".into()), ("daybook.streams".into(), "true".into())];

@@ -35,28 +35,28 @@ fn restart(mut state: ShardState, version: u32) -> Result<ShardState, RestoreErr
 #[test]
 fn a_newer_program_replays_each_command_under_its_original_rules_from_any_checkpoint() {
     let log: [(&[u32], &[bool]); 4] =
-        [(&[3], &[true]), (&[3, 4, 3], &[true, true, false]), (&[3], &[false]), (&[4], &[true])];
+        [(&[5], &[true]), (&[5, 6, 5], &[true, true, false]), (&[5], &[false]), (&[6], &[true])];
     let run = |state: &mut ShardState, entries: &[(&[u32], &[bool])]| {
         for (versions, accepted) in entries {
             assert_eq!(upgrade(state, versions).unwrap(), *accepted);
         }
     };
-    let mut original = release(4);
+    let mut original = release(6);
     run(&mut original, &log);
     for checkpoint in 0..=log.len() {
-        let mut old = release(4);
+        let mut old = release(6);
         run(&mut old, &log[..checkpoint]);
-        let mut new = restart(old, 5).unwrap();
+        let mut new = restart(old, 7).unwrap();
         run(&mut new, &log[checkpoint..]);
-        assert_eq!(new.rules(), RulesVersion(4));
+        assert_eq!(new.rules(), RulesVersion(6));
         assert_eq!(new.digest(), original.digest());
     }
 }
 
 #[test]
 fn the_digest_includes_the_version() {
-    let [first, second] = [3, 4].map(|version| {
-        let mut state = release(4);
+    let [first, second] = [5, 6].map(|version| {
+        let mut state = release(6);
         upgrade(&mut state, &[version]).unwrap();
         state.digest()
     });
@@ -65,9 +65,9 @@ fn the_digest_includes_the_version() {
 
 #[test]
 fn an_unsupported_version_is_an_error_in_the_log_and_in_a_checkpoint() {
-    let expected = UnsupportedRules::Newer { found: RulesVersion(4), supported: RulesVersion(3) };
-    assert!(matches!(upgrade(&mut release(3), &[4]), Err(ApplyError::Rules(error)) if error == expected));
-    let mut newer = release(4);
-    upgrade(&mut newer, &[4]).unwrap();
-    assert!(matches!(restart(newer, 3), Err(RestoreError::Rules(error)) if error == expected));
+    let expected = UnsupportedRules::Newer { found: RulesVersion(6), supported: RulesVersion(5) };
+    assert!(matches!(upgrade(&mut release(5), &[6]), Err(ApplyError::Rules(error)) if error == expected));
+    let mut newer = release(6);
+    upgrade(&mut newer, &[6]).unwrap();
+    assert!(matches!(restart(newer, 5), Err(RestoreError::Rules(error)) if error == expected));
 }

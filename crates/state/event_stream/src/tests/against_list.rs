@@ -27,15 +27,14 @@ enum Step {
     Publish,
     /// Everything is checkpointed and restored.
     Restart,
-    /// The rules change to version 4.
-    Upgrade,
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
     let event = (proptest::option::weighted(0.9, 0..12_u8), 0..4_u8, proptest::collection::vec(0..5_u8, 0..3));
     let index_batches =
         (0..PARTITIONS, proptest::collection::vec(event, 1..20)).prop_map(|(p, events)| Step::Post(p, events));
-    let step = prop_oneof![6 => index_batches, 2 => Just(Step::Freeze), 2 => Just(Step::Publish), 1 => Just(Step::Restart), 1 => Just(Step::Upgrade)];
+    let step =
+        prop_oneof![6 => index_batches, 2 => Just(Step::Freeze), 2 => Just(Step::Publish), 1 => Just(Step::Restart)];
     proptest::collection::vec(step, 1..40)
 }
 
@@ -78,7 +77,6 @@ impl Fixture {
         match step {
             Step::Post(partition, events) => self.index_batches(*partition, events),
             Step::Freeze => self.frozen.push(self.streams.freeze()),
-            Step::Upgrade => self.streams.separate_terms(),
             Step::Publish => self.publish(),
             Step::Restart => {
                 self.frozen.push(self.streams.freeze());

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use daybook_test_server::{Exit, StartError, http_get};
+use daybook_world::{read_durable, write_durably};
 use tempfile::TempDir;
 
 use crate::broker::{create_topic, external_broker, launch};
@@ -57,20 +58,18 @@ fn a_newer_format_is_refused_and_left_alone() {
     let data = TempDir::new().unwrap();
     launch(&data).start().unwrap().terminate();
     let node_file = data.path().join("node.toml");
-    // Without its checksum and its copy, the file can be edited.
-    let text = fs::read_to_string(&node_file).unwrap().split_once('\n').unwrap().1.to_owned();
-    fs::remove_file(data.path().join("node.toml.copy")).unwrap();
+    let text = read_durable(&node_file).unwrap();
+    let write = |text: &str| write_durably(data.path(), &node_file, text, 0o600).unwrap();
     let version = text.lines().find_map(|line| line.strip_prefix("format_version = ")).unwrap();
     let newer = version.parse::<u64>().unwrap() + 1;
-    fs::write(&node_file, text.replace(&format!("format_version = {version}"), &format!("format_version = {newer}")))
-        .unwrap();
+    write(&text.replace(&format!("format_version = {version}"), &format!("format_version = {newer}")));
     let before = fingerprint(data.path());
     let exit = refused(&data);
     assert!(exit.stderr.contains(&format!("format version {newer}")), "{}", exit.stderr);
     assert!(exit.stderr.contains(version), "it says what it knows: {}", exit.stderr);
     assert_eq!(fingerprint(data.path()), before, "nothing was written");
 
-    fs::write(&node_file, text).unwrap();
+    write(&text);
     launch(&data).start().unwrap();
 }
 

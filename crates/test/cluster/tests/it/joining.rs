@@ -9,7 +9,7 @@ use rustix::process::Signal;
 use crate::client::{Ledger, WAIT_MAX, assert_refused, daybook, launch, operate};
 
 #[test]
-fn the_oldest_supported_directory_is_upgraded_and_becomes_the_first_member() {
+fn the_oldest_supported_directory_becomes_the_first_member() {
     let root = tempfile::tempdir().unwrap();
     unpack_fixture(FIXTURES[0], root.path());
     fs::rename(root.path().join("no-checkpoint"), root.path().join("member-1")).unwrap();
@@ -29,7 +29,7 @@ fn the_oldest_supported_directory_is_upgraded_and_becomes_the_first_member() {
     let leader = cluster.member(cluster.leader());
     assert!(daybook(&["topic", "list", "--bootstrap", leader.kafka()]).unwrap().contains("orders"));
     let status = operate(leader, "status --json").unwrap();
-    assert!(!status.contains("\"rules\": 3,") && status.contains(cluster_id), "{status}");
+    assert!(status.contains(cluster_id), "{status}");
     assert!(operate(leader, "status").unwrap().contains("unreachable"));
 }
 

@@ -22,31 +22,23 @@ fn differences_after_a_comparison(member: &Server, ledger: &mut Ledger) -> u64 {
     count("different")
 }
 
-/// With `cluster.rules_max`, a member reports what an older release would. `tests/cluster/run` can use two programs.
+/// The steps of an upgrade, with one program. `tests/cluster/run` can use two.
 #[test]
 fn databend_19794_states_are_equal_after_a_rolling_upgrade() {
     let root = tempfile::tempdir().unwrap();
-    let old = launch(root.path()).set("cluster.compare_interval_ms", "500").set("cluster.rules_max", "3");
-    let (mut cluster, mut ledger) = (Cluster::start(old, 3), Ledger::default());
-    let has_first_rules = |member: &Server| operate(member, "status --json").unwrap().contains("\"rules\": 3,");
+    let launch = launch(root.path()).set("cluster.compare_interval_ms", "500");
+    let (mut cluster, mut ledger) = (Cluster::start(launch, 3), Ledger::default());
     for node in 1..=3 {
         ledger.check(&cluster);
         // One member replays its log, and the others start from a checkpoint.
         let server = cluster.take(node);
         drop(if node == 2 { server.kill() } else { server.terminate() });
         ledger.check(&cluster);
-        *cluster.launch(node) = cluster.launch(node).clone().set("cluster.rules_max", "1000");
         cluster.restart(&[node]);
-        if node < 3 {
-            let refusal = operate(cluster.member(node), "upgrade").unwrap_err();
-            assert!(refusal.contains(&format!("node {} runs", node + 1)), "{refusal}");
-        }
-        assert!(cluster.members().all(has_first_rules));
     }
     operate(cluster.member(3), "upgrade").unwrap();
     ledger.check(&cluster);
     for member in cluster.members() {
-        assert!(!has_first_rules(member));
         assert_eq!(differences_after_a_comparison(member, &mut ledger), 0, "{}", member.log());
     }
 }

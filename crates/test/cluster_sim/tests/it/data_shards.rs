@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use daybook_command::{HostPort, Listeners, MemberId, MemberInfo, UpgradeRules};
+use daybook_command::{HostPort, Listeners, MemberId, MemberInfo};
 use daybook_membership::{Change, ChangeError, Leader, is_moving};
 use daybook_shard::StartMode;
 use daybook_shards::{ServiceHandle, ShardHandle, ShardInfo, ShardMap};
@@ -45,7 +45,6 @@ impl Sharded {
     async fn start(settings: Settings, shards: u32, replace_after: Duration) -> Arc<Self> {
         let main = Cluster::start(Settings { voters: 1, ..settings }).await;
         let this = Arc::new(Self { main, replace_after, groups: Mutex::default(), nodes: Mutex::default() });
-        this.handle().propose(UpgradeRules { version: RulesVersion::LATEST }).await.unwrap().unwrap();
 
         this.register(this.main.machines().remove(0)).await;
         for _ in 1..settings.voters {

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use daybook_command::{AllocateProducerId, CommitOffsets, OffsetToCommit, RemoveMember, UpgradeRules};
-use daybook_types::{GroupId, NodeId, Offset, RulesVersion};
+use daybook_command::{AllocateProducerId, CommitOffsets, OffsetToCommit, RemoveMember};
+use daybook_types::{GroupId, NodeId, Offset};
 use daybook_wal::SyncPolicy;
 
 use crate::cluster::Cluster;
@@ -251,18 +251,15 @@ fn etcd_13967_state_and_applied_lsn_agree_after_a_crash_at_each_step_of_a_checkp
 }
 
 #[test]
-fn databend_19794_replay_across_an_upgrade_of_the_rules_gives_the_same_state() {
+fn databend_19794_a_replay_and_a_checkpoint_give_the_same_state() {
     check(async || {
         let cluster = Cluster::start(Settings { checkpoint_wal_bytes: 1 << 20, ..Settings::default() }).await;
-        let workload = Workload::start_with_first_rules(&cluster, 2000).await;
+        let workload = Workload::start(&cluster, 2000).await;
         let [_, replaying, restoring] = cluster.roles().await;
-        write_for_a_moment(&workload).await;
-        workload.retry(UpgradeRules { version: RulesVersion::LATEST }).await.unwrap();
         write_for_a_moment(&workload).await;
         restoring.stop().await;
         replaying.crash(Crash::Kill).await;
         workload.finish().await;
-        assert!(cluster.voters().iter().all(|voter| voter.up().shard.rules() == RulesVersion::LATEST));
     });
 }
 

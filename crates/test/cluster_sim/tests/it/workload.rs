@@ -9,10 +9,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use daybook_command::{CreateTopic, Proposable, ProposeError, UpgradeRules};
+use daybook_command::{CreateTopic, Proposable, ProposeError};
 use daybook_record::Record;
 use daybook_shards::{Isolation, ShardHandle};
-use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, ProducerId, RulesVersion, TopicId, TopicName};
+use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, ProducerId, TopicId, TopicName};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
@@ -64,12 +64,6 @@ enum Unanswered {
 impl Workload {
     /// Creates the topics and starts the clients. Each pauses for up to `pause_ms_max` between its operations.
     pub async fn start(cluster: &Arc<Cluster>, pause_ms_max: u64) -> Arc<Self> {
-        let workload = Self::start_with_first_rules(cluster, pause_ms_max).await;
-        workload.retry(UpgradeRules { version: RulesVersion::LATEST }).await.unwrap();
-        workload
-    }
-
-    pub async fn start_with_first_rules(cluster: &Arc<Cluster>, pause_ms_max: u64) -> Arc<Self> {
         let [leader] = cluster.roles().await;
         let is_spread = !leader.up().shard.shard_map().borrow().shards.is_empty();
         let config = |topic| match topic {

@@ -14,7 +14,7 @@ use daybook_history::Journal;
 use daybook_shard::{Shard, ShardOptions, Storage, StorageOptions};
 use daybook_shards::ShardHandle;
 use daybook_sim::FaultDisk;
-use daybook_types::{NodeId, RulesVersion, ShardId, TimestampMs};
+use daybook_types::{NodeId, ShardId, TimestampMs};
 use daybook_world::{Clock, Disk};
 use tempfile::TempDir;
 
@@ -67,10 +67,7 @@ async fn history(mut generator: Generator, never_accepted: &mut BTreeSet<&str>) 
             handle.propose(sink).await.unwrap().unwrap();
             generator.sink_created = handle.definitions().get("sink").unwrap().created;
         }
-        if generator.flag() {
-            generator.rules = RulesVersion::LATEST;
-        }
-        if start > 0 && generator.rules == RulesVersion::LATEST {
+        if start > 0 && generator.flag() {
             handle.propose_all(generator.data_shards()).await.unwrap();
         }
         for number in 0..COMMANDS_PER_START {

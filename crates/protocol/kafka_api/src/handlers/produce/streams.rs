@@ -48,8 +48,7 @@ fn authorize_record(producer: &Identity, catalog: &Catalog, topic: &str, facts: 
     let operation = if deletes { Operation::Delete } else { Operation::Write };
     match stream {
         Some(stream) if names_category(&stream) => {
-            let has_older_topic = catalog.topic(stream.category()).is_some_and(|topic| !topic.excludes_standalone);
-            let stored_in = if has_older_topic { stream.category_topic() } else { stream.topic() };
+            let stored_in = stream.topic();
             producer.authorize_stream(operation, stream.category(), stored_in.as_str())?;
             if stored_in.as_str() == topic {
                 return Ok(());

@@ -2,10 +2,8 @@
 
 use daybook_auth::Operation::{AlterConfigs, Read, Write};
 use daybook_auth::Resource;
-use daybook_command::{
-    AppendBatch, DeleteTopic, PutSharePartition, SharePartitionState, UpgradeRules, WriteDeadLetters,
-};
-use daybook_types::{Offset, RulesVersion, ShardId};
+use daybook_command::{AppendBatch, DeleteTopic, PutSharePartition, SharePartitionState, WriteDeadLetters};
+use daybook_types::{Offset, ShardId};
 
 use super::*;
 
@@ -17,10 +15,6 @@ async fn start() -> (Node, Client, Member) {
     let node = Node::start(options()).await;
     let (mut admin, topic) = six_records(&node, "g").await;
     admin.create_topic("dlq", 1, &[ENABLE, ("max.message.bytes", "1000")]).await;
-    assert_eq!(set(&mut admin, "g", "errors.deadletterqueue.topic.name", "dlq").await, INVALID_CONFIG);
-
-    let upgraded = node.log.handle().propose(UpgradeRules { version: RulesVersion::V4 }).await;
-    assert_eq!(upgraded, Ok(Ok(())));
     assert_eq!(set(&mut admin, "g", "errors.deadletterqueue.topic.name", "dlq").await, 0);
     assert_eq!(set(&mut admin, "g", "share.delivery.count.limit", "2").await, 0);
 

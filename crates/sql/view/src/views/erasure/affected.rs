@@ -101,7 +101,7 @@ impl Survey {
 
     /// The views that it reads must have been judged.
     fn judge(&self, definition: Arc<Definition>, shared: Arc<Shared>, topics: BTreeSet<TopicId>) -> SurveyedView {
-        let binding = Binding::of(&definition, &self.definitions);
+        let binding = Binding::of(&definition);
         let (state, origin) = binding.origin.clone().map(|origin| (origin.state, origin.lsn)).unwrap_or_default();
         let read = binding.results().filter_map(|name| self.views.get(name));
         let read = Vec::from_iter(read.filter(|view| view.condition != Condition::Kept));

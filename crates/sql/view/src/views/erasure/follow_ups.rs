@@ -37,7 +37,7 @@ impl FollowUps {
         let Some(last) = self.parents.last() else { return };
         for parent in &self.parents {
             match shard.propose(follow_up(parent, self.output, last, rule.clone())).await {
-                Ok(applied) if applied.answer.is_ok() => shard.wait_applied(applied.lsn).await,
+                Ok(applied) => shard.wait_applied(applied.lsn).await,
                 outcome => {
                     tracing::warn!(erasure = %parent.lsn, ?outcome, "cannot continue an erasure; retrying");
                     return;

@@ -50,7 +50,7 @@ impl Views {
     /// The LSN at which an erasure gave the view of a sink its current state.
     pub fn sink_rebuilt_at(&self, sink: &SinkDefinition) -> Option<Lsn> {
         let definitions = self.shard().definitions();
-        Binding::of(definitions.get(&view_of(sink, &definitions)?)?, &definitions).rebuilt_at()
+        Binding::of(definitions.get(&view_of(sink, &definitions)?)?).rebuilt_at()
     }
 
     pub(super) fn clean_outputs(&self, survey: &Survey) -> Vec<PlaceReport> {

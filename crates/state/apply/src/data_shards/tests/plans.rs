@@ -45,13 +45,6 @@ fn a_shard_that_was_never_formed_is_founded_again() {
 }
 
 #[test]
-fn older_rules_have_no_data_shards_and_ignore_the_config() {
-    let main = &mut TestShard { state: ShardState::empty(), ..TestShard::new() };
-    assert_eq!(plan(main, 0, &[1]), Err(ShardRefusal::Rules));
-    assert_eq!(main.apply(create(1, &[SPREAD])), Ok(()));
-}
-
-#[test]
 fn a_member_is_draining_until_it_is_removed() {
     let mut main = Cluster::new().main;
     for node in [1, 2].map(NodeId) {

@@ -104,7 +104,8 @@ impl Generator {
                 step: self.advance_source(),
             }
             .into(),
-            "upgrade_rules" => UpgradeRules { version: self.usually(self.rules, &[RulesVersion(0)]) }.into(),
+            // A version above the latest stops apply by design.
+            "upgrade_rules" => UpgradeRules { version: self.usually(RulesVersion::LATEST, &[RulesVersion(0)]) }.into(),
             "put_group_membership" => PutGroupMembership {
                 group: self.group(),
                 state: self.option(Self::bytes),
@@ -431,7 +432,7 @@ impl Generator {
         let changes = [set, ["daybook.streams", "cleanup.policy"].map(|name| (name.into(), None))].concat();
 
         let spread = AlterTopicConfigs { id: self.topic(), changes };
-        vec![UpgradeRules { version: RulesVersion::LATEST }.into(), plan(1), plan(2), spread.into()]
+        vec![plan(1), plan(2), spread.into()]
     }
 
     fn stage_batch(&mut self) -> StageBatch {

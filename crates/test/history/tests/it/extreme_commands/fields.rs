@@ -6,8 +6,7 @@ use daybook_event::header;
 use daybook_kv::ORDERED_KEY_BYTES_MAX;
 use daybook_record::{BatchBuilder, BatchHeader, Compression, HEADER_BYTES};
 use daybook_types::{
-    GroupId, Offset, PartitionId, PartitionIndex, ProducerEpoch, ProducerId, RulesVersion, TimestampMs, TopicId,
-    TransactionalId,
+    GroupId, Offset, PartitionId, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicId, TransactionalId,
 };
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -32,8 +31,6 @@ pub struct Generator {
     length: usize,
     topics: Vec<TopicId>,
     producer: ProducerIdAllocated,
-    /// The version that `UpgradeRules` requests. An unknown one stops apply by design.
-    pub rules: RulesVersion,
     /// The entry that created the sink named `sink`.
     pub sink_created: daybook_types::Lsn,
     /// The accepted steps of the source named `mirror`.
@@ -47,7 +44,6 @@ impl Generator {
             length: LENGTHS[seed % LENGTHS.len()],
             topics: Vec::new(),
             producer: ProducerIdAllocated { id: ProducerId(0), epoch: ProducerEpoch(0) },
-            rules: RulesVersion::INITIAL,
             sink_created: Default::default(),
             mirror_steps: 0,
         }
