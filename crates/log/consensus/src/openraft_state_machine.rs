@@ -144,6 +144,12 @@ impl<M: ApplyTarget> RaftStateMachine<Types> for Machine<M> {
         while let Some(item) = entries.next().await {
             let (mut entry, responder) = item?;
             let id = entry.log_id;
+            // An error stops the shard. A panic of this task would not be noticed.
+            if let Some(last) = self.applied.filter(|last| last.index() + 1 != id.index()) {
+                let cause =
+                    format!("internal error: entry {} was delivered after entry {}", lsn_of(&id), lsn_of(&last));
+                return Err(io::Error::other(cause));
+            }
 
             // From the first deferred entry on, all are taken from the log.
             if reread.is_none() && matches!(&entry.payload, EntryPayload::Normal(commands) if commands.is_deferred) {

@@ -47,6 +47,7 @@ impl StoreBuilder<Types, LogStore, Machine<Nothing>, TempDir> for OnDisk {
 }
 
 /// `transfer_snapshot` is left out: another member's checkpoint is installed outside of openraft.
+/// `get_initial_state_log_ids` and `last_applied_state` are left out because they apply entries with gaps.
 macro_rules! suite {
     ($($name:ident),* $(,)?) => {$(
         #[tokio::test]
@@ -65,10 +66,19 @@ suite! {
     get_initial_state_membership_from_empty_log_and_sm, get_initial_state_membership_from_sm_inlog_is_smaller,
     get_initial_state_membership_from_log_insm_is_smaller, get_initial_state_with_state,
     get_initial_state_last_log_gt_sm, get_initial_state_last_log_lt_sm, get_initial_state_inverted_log_order,
-    get_initial_state_conflict_at_same_index, get_initial_state_log_ids, get_initial_state_re_apply_committed, save_vote,
+    get_initial_state_conflict_at_same_index, get_initial_state_re_apply_committed, save_vote,
     get_log_entries, limited_get_log_entries, leader_bounded_stream, entries_stream, try_get_log_entry,
-    log_reader_reads_new_entries, initial_logs, get_log_state, get_log_id, last_id_in_log, last_applied_state,
+    log_reader_reads_new_entries, initial_logs, get_log_state, get_log_id, last_id_in_log,
     purge_logs_upto_0, purge_logs_upto_5, purge_logs_upto_20, delete_logs_after_11, delete_logs_after_5,
     delete_logs_after_0, delete_logs_after_none, append_to_log, snapshot_meta, snapshot_meta_optional, apply_single,
     apply_multiple, get_initial_state_last_log_lt_sm_past_snapshot, get_initial_state_sm_lt_purged,
+}
+
+#[tokio::test]
+async fn an_entry_that_does_not_follow_the_last_one_is_not_applied() {
+    let (_dir, log, machine) = OnDisk.build().await.expect("the store builds");
+    let applied = Suite::<Types, LogStore, Machine<Nothing>, OnDisk, TempDir>::last_applied_state(log, machine).await;
+
+    let message = applied.unwrap_err().to_string();
+    assert!(message.contains("entry 5 was delivered after entry 3"), "{message}");
 }

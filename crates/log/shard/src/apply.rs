@@ -60,7 +60,12 @@ impl ApplyTarget for Applier {
         self.log_time.advance_to(entry.time);
         self.new_bytes += entry.commands.iter().map(Command::bytes).sum::<usize>();
 
-        catch_panic(|| self.machine.apply(at, entry)).flatten().map_err(|error| {
+        let applied = catch_panic(|| {
+            let outcomes = self.machine.apply(at, entry)?;
+            assert_eq!(outcomes.len(), entry.commands.len(), "each command has one outcome");
+            Ok(outcomes)
+        });
+        applied.flatten().map_err(|error| {
             let names: BTreeSet<_> = entry.commands.iter().map(Command::name).collect();
             let names = Vec::from_iter(names).join(", ");
             self.crash.report(&format!("apply the entry at LSN {} of term {} ({names})", at.lsn, at.term), &error)

@@ -93,6 +93,11 @@ impl Index {
         self.segments.iter().any(|held| Arc::ptr_eq(&held.file, segment))
     }
 
+    /// Whether `file` is the newest segment, and its last record ends at the byte `end`.
+    pub(crate) fn ends_at(&self, file: &Arc<SegmentFile>, end: u64) -> bool {
+        self.segments.back().is_some_and(|newest| Arc::ptr_eq(&newest.file, file) && newest.end == end)
+    }
+
     pub(crate) fn add_segment(&mut self, file: Arc<SegmentFile>) {
         let base = self.next().unwrap_or_default();
         self.segments.push_back(Segment { file, base, positions: Vec::new(), end: SEGMENT_HEADER_BYTES });

@@ -171,6 +171,8 @@ impl Syncer {
     /// Bytes up to `written` are in `file`. Called in the order of writing.
     pub(crate) fn note_written(&self, file: &Arc<SegmentFile>, bytes: u64, written: Written) {
         let mut state = self.state.lock();
+        assert!(state.written.seq < written.seq, "records are written in the order of their numbers");
+
         match state.files.last_mut() {
             Some((last, unsynced)) if Arc::ptr_eq(last, file) => *unsynced += bytes,
             _ => state.files.push((file.clone(), bytes)),

@@ -210,6 +210,8 @@ impl Writer {
         self.places.clear();
         let start = self.at;
         let mut at = start;
+        assert!(self.shared.index.read().ends_at(&self.active, start), "a record follows the one before it");
+
         for record in records {
             let log_id = (record.term, record.lsn);
             let (bytes, header) = self.encode(RecordType::Entry, record.kind, Some(log_id), record.parts);
@@ -263,6 +265,8 @@ impl Writer {
             synced: self.shared.syncer.durable_seq(),
             log_id,
         };
+        assert!(header.synced < header.seq, "a record cannot be durable before it is written");
+
         let bytes = header.encode(&self.active.seed, parts);
         self.prev = header.crc;
         self.next_seq = self.next_seq.next();
@@ -270,6 +274,8 @@ impl Writer {
     }
 
     fn advance(&mut self, to: u64) {
+        assert!(self.at < to && to <= self.active.capacity, "a write from byte {} to {to} of a segment", self.at);
+
         let bytes = to - self.at;
         self.small_writes = if bytes >= LARGE_WRITE_BYTES { 0 } else { self.small_writes.saturating_add(1) };
         self.at = to;
@@ -294,6 +300,8 @@ impl Writer {
             // Otherwise two segments would begin with the same number, and their order would be ambiguous.
             self.control(RecordType::Mark, None, || {})?;
         }
+        assert!(self.active.first_seq < self.next_seq, "each segment begins with another record");
+
         let Shared { disk, dir, index, syncer, .. } = &self.shared;
         let before = index.read().last();
         let new = NewSegment { bytes, first_seq: self.next_seq, synced: syncer.durable_seq(), before, prev: self.prev };

@@ -187,6 +187,12 @@ impl Catalog {
         let topic = Arc::new(Topic { settings, ..topic });
         let before = self.by_name.insert(topic.name.clone(), Arc::clone(&topic));
         self.by_id.insert(topic.id, Arc::clone(&topic));
+        assert_eq!(self.by_name.len(), self.by_id.len(), "a name and an id each belong to one topic");
+        assert!(
+            before.as_ref().is_none_or(|before| before.partitions <= topic.partitions),
+            "partitions are only added"
+        );
+
         self.changes += u64::from(before.is_none_or(|before| before.partitions != topic.partitions));
         topic
     }

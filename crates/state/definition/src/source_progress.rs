@@ -54,10 +54,8 @@ impl SourceProgress {
 
     /// Applies a step that was checked.
     pub fn advance(&mut self, source: &str, step: u64, body: &Bytes) {
-        let progress = self.by_name.entry(source.to_owned()).or_default();
         // Copy the body, so that a small slice does not keep the whole entry in memory.
-        (progress.step, progress.body) = (step, Bytes::copy_from_slice(body));
-        self.changed.insert(source.to_owned());
+        self.take_step(source, step).body = Bytes::copy_from_slice(body);
     }
 
     /// Follows the [`Self::advance`] of the step at `lsn` that names the complete topics.
@@ -68,8 +66,16 @@ impl SourceProgress {
 
     /// Applies a step that was checked and leaves the body unchanged.
     pub fn count_step(&mut self, source: &str, step: u64) {
-        self.by_name.entry(source.to_owned()).or_default().step = step;
+        self.take_step(source, step);
+    }
+
+    fn take_step(&mut self, source: &str, step: u64) -> &mut Progress {
+        let progress = self.by_name.entry(source.to_owned()).or_default();
+        assert_eq!(step, progress.step + 1, "the steps of a source are applied in order, each once");
+
+        progress.step = step;
         self.changed.insert(source.to_owned());
+        progress
     }
 
     pub fn forget(&mut self, source: &str) {

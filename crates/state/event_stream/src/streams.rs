@@ -379,6 +379,8 @@ impl EventStreams {
                 stream.created_version = stream.next;
                 stream.settings.truncate_before = None;
             }
+            assert!(stream.last.is_none_or(|last| last.position < position), "the positions of a stream ascend");
+
             let place = EventLocation { partition, offset, position, id: fact.id };
             touched.places.push(place);
             stream.last = Some(place);

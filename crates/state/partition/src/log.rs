@@ -167,6 +167,9 @@ impl PartitionLog {
 
     pub(crate) fn begin_at(&self, start: Offset) {
         let mut tail = self.tail.write();
+        assert!(tail.start <= start, "the start goes back from {} to {start}", tail.start);
+        assert!(start <= tail.end, "the start {start} is after the end {}", tail.end);
+
         tail.start = start;
         tail.stable = tail.stable.max(start);
     }
@@ -188,8 +191,17 @@ impl PartitionLog {
 impl Tail {
     /// Appends a batch and sets the last stable offset to `stable`.
     pub(crate) fn push(&mut self, batch: TailBatch, stable: Offset) {
+        // A mirrored partition can begin inside its first batch.
+        let begins_inside = self.start == self.end && batch.base_offset < self.end;
+        assert!(batch.base_offset == self.end || begins_inside, "offset {} follows {}", batch.base_offset, self.end);
+        assert!(batch.next_offset > self.end, "a batch ends at {}, which is not after {}", batch.next_offset, self.end);
+
+        let stable = stable.max(self.start);
+        assert!(stable >= self.stable, "the last stable offset goes back from {} to {stable}", self.stable);
+        assert!(stable <= batch.next_offset, "the last stable offset {stable} is after the end");
+
         self.end = batch.next_offset;
-        self.stable = stable.max(self.start);
+        self.stable = stable;
         if self.max_timestamp.is_none_or(|(latest, _)| batch.max_timestamp > latest) {
             self.max_timestamp = Some((batch.max_timestamp, batch.base_offset));
         }

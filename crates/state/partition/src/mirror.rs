@@ -27,7 +27,8 @@ impl Partition {
         for batch in batches(append.batches.clone()) {
             let (header, _) = batch.map_err(|_| invalid())?;
             let is_plain = !(header.has_producer_id() || header.is_transactional() || header.is_control());
-            if !is_plain || header.base_offset < base_min || !(end..append.end).contains(&header.last_offset()) {
+            let is_in_order = (base_min..=header.last_offset()).contains(&header.base_offset);
+            if !is_plain || !is_in_order || !(end..append.end).contains(&header.last_offset()) {
                 return Err(invalid());
             }
             (base_min, end) = (header.next_offset(), header.next_offset());

@@ -209,3 +209,13 @@ proptest! {
         let _ = ProducerWindow::decode(bytes.into());
     }
 }
+
+#[test]
+#[should_panic(expected = "offset 4 follows 3")]
+fn a_gap_in_the_offsets_stops_apply() {
+    let mut partition = Partition::create(PartitionId::default());
+    append(&mut partition, &batch(-1, 0, 0, 3)).unwrap();
+
+    let last = partition.log().look(|tail| tail.batches[0].clone());
+    partition.push(crate::TailBatch { base_offset: Offset(4), next_offset: Offset(5), ..last }, 0, 0);
+}

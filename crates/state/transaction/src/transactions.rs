@@ -128,7 +128,9 @@ impl Transactions {
         if let Some(deadline) = transactional.deadline() {
             self.open.insert((deadline, id.clone()));
         }
-        self.by_producer.insert(transactional.producer, id.clone());
+        let other = self.by_producer.insert(transactional.producer, id.clone());
+        assert!(other.is_none(), "a producer id belongs to one transactional id");
+
         self.by_id.insert(id, transactional);
     }
 

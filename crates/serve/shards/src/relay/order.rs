@@ -97,7 +97,9 @@ impl<'a> Orders<'a> {
     async fn send(&mut self) -> Result<(), Interrupted> {
         let Link { main, replica, .. } = self.link;
         let order = replica.derived.next_order(replica.id(), self.next, HEADERS_MAX);
-        let (next, at) = (BatchNumber(order.from.0 + order.headers.len() as u64), order.at);
+        assert!(order.from >= self.next, "batches are ordered in the order of their numbers");
+        let next = order.from.plus(order.headers.len() as u64);
+        let at = order.at;
 
         self.in_flight.push_back((next, main.submit(order).await.map_err(|_| Interrupted)?));
         (self.next, self.reported, self.report_at) = (next, at, None);
@@ -112,7 +114,15 @@ impl<'a> Orders<'a> {
 
         match result {
             Ok(Ok(ordered)) if ordered.answers.is_empty() => self.publish_none_below(end),
-            Ok(Ok(ordered)) => drop(self.link.answers.send(Arc::new(ordered))),
+            Ok(Ok(ordered)) => {
+                // Otherwise a producer would get the offsets of another batch.
+                assert_eq!(
+                    ordered.from.plus(ordered.answers.len() as u64),
+                    end,
+                    "the last answer is for the last batch"
+                );
+                let _ = self.link.answers.send(Arc::new(ordered));
+            }
             failure => {
                 tracing::debug!(shard = self.link.replica.id().0, ?failure, "an order failed and will be repeated");
                 return Err(Interrupted);

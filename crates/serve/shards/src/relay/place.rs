@@ -34,6 +34,8 @@ impl Link {
                 // They are missing only if a later leader has placed them.
                 let place = self.main.derived.decisions(self.replica.id(), next, COMMAND_BYTES_MAX);
                 let place = place.ok_or(ProposeError::NotLeader)?;
+                assert_eq!(place.from, next, "decisions are placed without gaps");
+                assert!(!place.decisions.is_empty(), "a command places at least one decision");
 
                 next = DecisionNumber(place.from.0 + place.decisions.len() as u64);
                 in_flight.push_back((next, self.replica.submit(place).await?));

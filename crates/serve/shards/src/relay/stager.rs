@@ -107,6 +107,8 @@ impl Stager {
 
 /// `None` if the answer to one of the ascending `numbers` was lost.
 async fn find_answers(mut orders: broadcast::Receiver<Arc<Ordered>>, numbers: &[BatchNumber]) -> Option<Answers> {
+    assert!(numbers.is_sorted_by(|earlier, later| earlier < later), "batches are staged in the order of their request");
+
     let mut found = Vec::with_capacity(numbers.len());
     while found.len() < numbers.len() {
         let ordered = match orders.recv().await {

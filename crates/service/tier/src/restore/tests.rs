@@ -12,7 +12,7 @@ struct Recorder(mpsc::Sender<Vec<Command>>);
 impl StateMachine for Recorder {
     fn apply(&mut self, _: EntryId, entry: &Entry) -> Result<Vec<Outcome>, ApplyError> {
         self.0.send(entry.commands.clone()).unwrap();
-        Ok(Vec::new())
+        Ok(entry.commands.iter().map(|_| Outcome::Tick(())).collect())
     }
 
     fn apply_empty(&mut self, _: EntryId) {}

@@ -34,6 +34,9 @@ impl ShardState {
         }
 
         let mut state = queue.lock();
+        let decided = state.progress().decided.0 - before.decided.0;
+        assert_eq!(decided, answers.len() as u64, "each staged batch gets exactly one decision");
+
         state.ordered = before.ordered.plus(answers.len() as u64);
         state.at = before.at.max(order.at);
         state.decisions.forget_below(order.placed.0);
