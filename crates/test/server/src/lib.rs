@@ -15,6 +15,7 @@ mod ports;
 mod process;
 mod ready;
 mod s3;
+mod seed;
 mod wait;
 
 pub use binary::binary;
@@ -26,4 +27,5 @@ pub use ports::reserved_port;
 pub use process::{Exit, Process, Server, StartError};
 pub use ready::Ready;
 pub use s3::S3Server;
+pub use seed::seed;
 pub use wait::{eventually, wait_until};

@@ -40,9 +40,7 @@ impl Proxied {
 }
 
 fn seed() -> u64 {
-    let seed = std::env::var("DAYBOOK_TEST_SEED").ok().and_then(|seed| seed.parse().ok());
-    let seed = seed.unwrap_or_else(rand::random);
-    println!("DAYBOOK_TEST_SEED={seed}");
+    let seed = daybook_test_server::seed();
     seed
 }
 

@@ -98,8 +98,8 @@ fn number_from_environment(variable: &str) -> Option<u64> {
 impl Campaign {
     pub fn run(self) {
         let kills = number_from_environment("DAYBOOK_CRASH_KILLS").map_or(self.kills, |kills| kills as u32);
-        let seed = number_from_environment("DAYBOOK_CRASH_SEED").unwrap_or_else(|| u64::from(rand::random::<u32>()));
-        println!("{}: {kills} kills, DAYBOOK_CRASH_SEED={seed}", self.name);
+        let seed = daybook_test_server::seed();
+        println!("{}: {kills} kills", self.name);
         let data = TempDir::new().expect("a temporary directory can be made");
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(2)

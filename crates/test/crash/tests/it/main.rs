@@ -4,7 +4,7 @@
 //! They record acknowledged records and offsets, records read, committed offsets, and created or deleted topics. After
 //! each restart all of these must persist, with no duplicates and no records that were never sent.
 //!
-//! `DAYBOOK_CRASH_KILLS` sets the number of kills per test. `DAYBOOK_CRASH_SEED` repeats a run's random choices, as far
+//! `DAYBOOK_CRASH_KILLS` sets the number of kills per test. `DAYBOOK_TEST_SEED` repeats a run's random choices, as far
 //! as timing allows. A failed run keeps its data directory and prints the path.
 
 mod campaign;

@@ -55,7 +55,7 @@ impl Campaign {
             streams: number("STREAMS", if is_cluster { 300 } else { 2000 }),
             requests: number("REQUESTS", if is_cluster { 300 } else { 3000 }),
             kills: number("KILLS", 3),
-            seed: number("SEED", rand::random::<u32>().into()),
+            seed: daybook_test_server::seed(),
         }
     }
 

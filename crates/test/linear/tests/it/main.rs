@@ -1,7 +1,7 @@
 //! Checks event store histories with many writers and kills, and tests the checker with forged histories.
 //!
 //! `DAYBOOK_LINEAR_WRITERS`, `…_STREAMS`, `…_REQUESTS` (between two kills) and `…_KILLS` make a run longer.
-//! `DAYBOOK_LINEAR_SEED` repeats a run's random choices, as far as timing allows. A failed run keeps its data directory
+//! `DAYBOOK_TEST_SEED` repeats a run's random choices, as far as timing allows. A failed run keeps its data directory
 //! and prints the path. `…_MEMBERS=5` makes the cluster larger.
 #![allow(clippy::unwrap_used)]
 

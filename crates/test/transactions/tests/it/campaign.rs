@@ -99,7 +99,7 @@ impl Campaign {
             writers: number("WRITERS", 5),
             ended: number("ENDED", if is_cluster { 20 } else { 60 }),
             kills: number("KILLS", if is_cluster { 2 } else { 4 }),
-            seed: number("SEED", rand::random::<u32>().into()),
+            seed: daybook_test_server::seed(),
         }
     }
 

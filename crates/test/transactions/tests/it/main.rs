@@ -1,7 +1,7 @@
 //! Checks transaction histories while the server is killed repeatedly.
 //!
 //! `DAYBOOK_TRANSACTIONS_WRITERS`, `…_ENDED` (transactions between two kills) and `…_KILLS` make a run longer.
-//! `DAYBOOK_TRANSACTIONS_SEED` repeats a run's random choices, as far as timing allows. A failed run keeps its data
+//! `DAYBOOK_TEST_SEED` repeats a run's random choices, as far as timing allows. A failed run keeps its data
 //! directory and prints the path. `…_MEMBERS=5` makes the cluster larger.
 #![allow(clippy::unwrap_used)]
 
