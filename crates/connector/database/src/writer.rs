@@ -9,7 +9,7 @@ use daybook_capture::{CaptureError, SourceContext, ensure_table_topic};
 use daybook_catalog::Topic;
 use daybook_command::{
     AdvanceCopies, AdvanceRefusal, AdvanceSource, Advanced, AppendBatch, AppendEvents, AppendToTransaction,
-    EndTransaction, InitProducer, Pending, ProducerIdAllocated, TransactionalProducer,
+    EndTransaction, InitProducer, Pending, ProducerIdAllocated, SOURCE_TRANSACTION_PREFIX, TransactionalProducer,
 };
 use daybook_event_store::{Append, Expected, NewEvent, StreamAppend};
 use daybook_format::NamedShape;
@@ -62,7 +62,7 @@ impl Writer {
     /// Resumes after the last step in the log. Aborts a transaction that was left open.
     pub async fn open(context: &SourceContext) -> Result<Self, CaptureError> {
         let source = Arc::new(DatabaseSource::of(&context.source)?);
-        let transactional_id = TransactionalId::new(&format!("daybook.source.{}", source.name));
+        let transactional_id = TransactionalId::new(&format!("{SOURCE_TRANSACTION_PREFIX}{}", source.name));
         // No timeout: the transaction ends with its last step, however long the upstream transaction is.
         let init = InitProducer { transactional_id: transactional_id.clone(), timeout_ms: i32::MAX, expected: None };
         let ProducerIdAllocated { id, epoch } = context.shard().propose(init).await??;

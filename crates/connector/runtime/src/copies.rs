@@ -1,26 +1,42 @@
-//! Keeps a sink from writing the rows of a table that a source is still copying (decision 112).
+//! Keeps a sink from writing the rows of a table that a source has not copied completely (decisions 112 and 142).
 //!
 //! A second copy can begin by emptying the table. A sink that followed it would delete the rows of its target.
 
 use daybook_shards::ShardClient;
+use daybook_sink_target::TargetError;
 use daybook_types::Lsn;
 use daybook_view::{KeyedView, captured_inputs};
 
-/// The source and the topic of each captured table that a view reads.
-pub(crate) struct CapturedTopics(Vec<(String, String)>);
+use crate::fault::Fault;
+
+const ABANDONED: &str = "a table of the input is no longer captured, and not all of its rows were copied; capture it \
+    again, or drop the sink";
+
+/// The topics of the captured tables that a view reads.
+pub(crate) struct CapturedTopics {
+    view: String,
+    topics: Vec<String>,
+}
 
 impl CapturedTopics {
     pub fn of(view: &KeyedView, shard: &ShardClient) -> Self {
-        let tables = captured_inputs(&[view.view.name().to_owned()], &shard.definitions());
-        Self(tables.into_iter().filter(|table| !table.is_missing).map(|table| (table.source, table.topic)).collect())
+        let view = view.view.name().to_owned();
+        let tables = captured_inputs(std::slice::from_ref(&view), &shard.definitions());
+        Self { view, topics: tables.into_iter().map(|table| table.topic).collect() }
     }
 
-    /// Without the tables of dropped sources, which keep their last rows.
-    pub fn with_sources(&self, shard: &ShardClient) -> Self {
-        Self(self.0.iter().filter(|(source, _)| shard.definitions().get(source).is_some()).cloned().collect())
-    }
+    /// Fails unless all tables had all their rows at `lsn`. The fault is [`Fault::Incomplete`] if waiting can help.
+    pub fn check_complete(&self, shard: &ShardClient, lsn: Lsn) -> Result<(), Fault> {
+        if self.topics.is_empty() || !shard.are_complete(self.topics.clone(), lsn).contains(&false) {
+            return Ok(());
+        }
 
-    pub fn are_complete(&self, shard: &ShardClient, lsn: Lsn) -> bool {
-        self.0.is_empty() || !shard.are_complete(self.0.clone(), lsn).contains(&false)
+        let definitions = shard.definitions();
+        let tables = captured_inputs(std::slice::from_ref(&self.view), &definitions).into_iter();
+        let released = tables.filter(|table| table.is_missing || definitions.get(&table.source).is_none());
+        if shard.are_complete(released.map(|table| table.topic).collect(), shard.applied()).contains(&false) {
+            return Err(TargetError::invalid(ABANDONED).into());
+        }
+        Err(Fault::Incomplete)
     }
 }

@@ -158,8 +158,11 @@ impl Runner {
         let plan = environment.plan(&self.sink)?;
         // Some targets keep each claim, such as Iceberg as a snapshot.
         if let SinkFeed::View(view) = &plan.feed {
-            let captured = CapturedTopics::of(view, &log.shard).with_sources(&log.shard);
-            while !captured.are_complete(&log.shard, log.shard.applied()) {
+            let captured = CapturedTopics::of(view, &log.shard);
+            while let Err(fault) = captured.check_complete(&log.shard, log.shard.applied()) {
+                if !matches!(fault, Fault::Incomplete) {
+                    return Err(fault);
+                }
                 self.report(SinkState::Waiting, INCOMPLETE.to_owned(), false).await;
                 tokio::time::sleep(COPY_INTERVAL).await;
             }

@@ -72,6 +72,8 @@ pub(crate) async fn prepare(
     let refused = |cause| Err(TargetError::Invalid(format!("topic \"{name}\" {cause}; choose another topic")).into());
     match catalog.topic(name) {
         _ if catalog.is_reserved(name) => return refused("is reserved for an internal topic"),
+        _ if shard.capturing_source(name.to_owned()).is_some() => return refused("is captured by a source"),
+        Some(topic) if topic.settings.mirror_of.is_some() => return refused("is a read-only mirror"),
         Some(topic) if inputs.contains(&topic.id) => return refused("is an input of the sink itself"),
         Some(topic) if topic.settings.streams => return refused("is an event topic"),
         Some(topic) if topic.settings.is_compacted() && spec.mode == SinkMode::Append && spec.key.is_empty() => {

@@ -138,8 +138,7 @@ impl Upserts {
     }
 
     fn check_complete(&self, lsn: Lsn) -> Result<(), Fault> {
-        let shard = &self.writer.connection.log.shard;
-        if self.captured.with_sources(shard).are_complete(shard, lsn) { Ok(()) } else { Err(Fault::Incomplete) }
+        self.captured.check_complete(&self.writer.connection.log.shard, lsn)
     }
 
     async fn send_changes(&mut self, changed: ChangedKeys) -> Result<(), Fault> {

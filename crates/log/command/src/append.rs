@@ -52,7 +52,7 @@ pub enum AppendRefusal {
     #[error(transparent)]
     Transaction(#[from] TransactionRefusal),
     #[error(transparent)]
-    Mirrored(#[from] crate::MirroredTopic),
+    ReadOnly(#[from] crate::ReadOnlyTopic),
     #[error("a transaction of this producer ended while the batch was being stored; send it again")]
     Late,
 }

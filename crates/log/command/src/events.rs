@@ -115,7 +115,7 @@ pub enum EventsRefusal {
     #[error("the event at position {position} matches the condition")]
     ConditionFailed { position: Position },
     #[error(transparent)]
-    Mirrored(#[from] crate::MirroredTopic),
+    ReadOnly(#[from] crate::ReadOnlyTopic),
 }
 
 /// A stream that is not in the expected state, identified by its index in the command.

@@ -68,7 +68,7 @@ pub use events::{
 pub use group_membership::{DeleteGroupMembership, PutGroupMembership};
 pub use member_info::{HostPort, Listeners, MemberInfo, MemberRefusal, PutMember, RemoveMember, RequestScavenge};
 pub use member_status::{Member, MemberId, MemberStatus, Role, SnapshotNeeded};
-pub use mirror::{AdvanceMirror, MirrorAppend, MirrorRefusal, MirroredTopic, ReleaseTopics};
+pub use mirror::{AdvanceMirror, MirrorAppend, MirrorRefusal, ReleaseTopics};
 pub use offsets::{
     CommitOffsets, CommittedOffset, DeleteGroup, DeleteOffsets, ExpireOffsets, GroupRefusal, OffsetToCommit,
 };
@@ -80,7 +80,7 @@ pub use share::{
     ShareRun, WriteDeadLetters,
 };
 pub use sink::{NeededRecords, SinkChange, SinkRefusal, UpdateSink};
-pub use source::{AdvanceCopies, AdvanceRefusal, AdvanceSource, Advanced};
+pub use source::{AdvanceCopies, AdvanceRefusal, AdvanceSource, Advanced, ReadOnlyTopic, SOURCE_TRANSACTION_PREFIX};
 pub use spread::{OrderBatches, Ordered, PlaceDecisions, StageBatch, StagedHeader, StagedTransaction};
 pub use stage::{Stage, SyncLog, UnknownStage};
 pub use status::{Leadership, ShardStatus, StatusWatch};

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use daybook_codec::{DecodeError, Reader, Writer};
-use daybook_types::{Offset, PartitionId, TopicName};
+use daybook_types::{Offset, PartitionId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -41,14 +41,6 @@ pub struct MirrorAppend {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReleaseTopics {
     pub source: String,
-}
-
-/// Why a writer other than its source cannot change a topic.
-#[derive(Clone, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
-#[error("topic {topic} is a read-only mirror; write to the original, or run ALTER SOURCE {source_name} PROMOTE")]
-pub struct MirroredTopic {
-    pub topic: TopicName,
-    pub source_name: String,
 }
 
 #[derive(Clone, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]

@@ -56,7 +56,7 @@ pub enum SinkRefusal {
     #[error("partition {partition} does not exist, or belongs to an event topic or an internal topic")]
     NotWritable { partition: PartitionId },
     #[error(transparent)]
-    Mirrored(#[from] crate::MirroredTopic),
+    ReadOnly(#[from] crate::ReadOnlyTopic),
 }
 
 impl UpdateSink {

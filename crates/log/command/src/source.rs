@@ -2,12 +2,16 @@
 
 use bytes::Bytes;
 use daybook_codec::{DecodeError, Reader, Writer};
-use daybook_types::{PartitionId, TopicId};
+use daybook_types::{PartitionId, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::declare::Body;
 use crate::{AppendBatch, AppendEvents, EndTransaction, EventsAppended, EventsRefusal, TransactionRefusal};
+
+/// Followed by the name of a source, this is the transactional id under which it writes large transactions. Apply
+/// recognizes the source by it, so clients cannot use such an id.
+pub const SOURCE_TRANSACTION_PREFIX: &str = "daybook.source.";
 
 /// Applied atomically, except that streams can refuse individual events.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,7 +34,7 @@ pub struct AdvanceSource {
 pub struct AdvanceCopies {
     /// The topics that have all rows of their tables from this step on.
     pub complete: Vec<String>,
-    /// The topics of its other tables. Neither these nor the complete ones can be deleted.
+    /// The topics of its other tables. Only this source can write to these and to the complete ones.
     pub copying: Vec<String>,
     pub step: AdvanceSource,
 }
@@ -56,7 +60,19 @@ pub enum AdvanceRefusal {
     #[error(transparent)]
     Transaction(#[from] TransactionRefusal),
     #[error(transparent)]
-    Mirrored(#[from] crate::MirroredTopic),
+    ReadOnly(#[from] crate::ReadOnlyTopic),
+}
+
+/// Why a writer other than its source cannot change a topic.
+#[derive(Clone, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ReadOnlyTopic {
+    #[error("topic {topic} is a read-only mirror; write to the original, or run ALTER SOURCE {source_name} PROMOTE")]
+    Mirrored { topic: TopicName, source_name: String },
+    #[error(
+        "topic {topic} is read-only, because source {source_name} captures a table into it; change the table in its \
+         database, or use another topic"
+    )]
+    Captured { topic: TopicName, source_name: String },
 }
 
 impl Body for AdvanceSource {

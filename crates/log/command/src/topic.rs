@@ -52,7 +52,7 @@ pub enum TopicRefusal {
     #[error("topic {name} is internal; its configs and partitions cannot be changed")]
     Internal { name: TopicName },
     #[error(transparent)]
-    Mirrored(#[from] crate::MirroredTopic),
+    ReadOnly(#[from] crate::ReadOnlyTopic),
     #[error("{cause}")]
     Spread { id: TopicId, cause: SpreadConflict },
     #[error(

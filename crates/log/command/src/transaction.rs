@@ -113,7 +113,7 @@ pub enum TransactionRefusal {
     #[error("a transaction can commit offsets for at most {max} groups")]
     TooManyGroups { max: usize },
     #[error(transparent)]
-    Mirrored(#[from] crate::MirroredTopic),
+    ReadOnly(#[from] crate::ReadOnlyTopic),
 }
 
 impl TransactionalProducer {

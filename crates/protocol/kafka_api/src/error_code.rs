@@ -83,7 +83,7 @@ pub(crate) fn of_access_change(error: &ChangeError) -> ErrorCode {
 pub(crate) fn of_append(refusal: &AppendRefusal) -> ErrorCode {
     match refusal {
         AppendRefusal::UnknownPartition { .. } => ErrorCode::UnknownTopicOrPartition,
-        AppendRefusal::Mirrored(_) => ErrorCode::PolicyViolation,
+        AppendRefusal::ReadOnly(_) => ErrorCode::PolicyViolation,
         AppendRefusal::InternalTopic { .. } => ErrorCode::InvalidTopicException,
         AppendRefusal::KeyTooLong { .. } => ErrorCode::InvalidRecord,
         AppendRefusal::DamagedBatch => ErrorCode::CorruptMessage,
@@ -116,7 +116,7 @@ pub(crate) fn of_transaction(refusal: &TransactionRefusal) -> ErrorCode {
         TransactionRefusal::UnknownPartition { .. } => ErrorCode::UnknownTopicOrPartition,
         // Fatal for the transaction, but not for the producer.
         TransactionRefusal::EventTopic { .. } => ErrorCode::InvalidRecord,
-        TransactionRefusal::Mirrored(_) => ErrorCode::PolicyViolation,
+        TransactionRefusal::ReadOnly(_) => ErrorCode::PolicyViolation,
         TransactionRefusal::InternalTopic { .. } => ErrorCode::InvalidTopicException,
         TransactionRefusal::NoTransactionalId => ErrorCode::TransactionalIdAuthorizationFailed,
         // Retriable, because unused ids expire.
@@ -149,7 +149,7 @@ pub(crate) fn of_topic(refusal: &TopicRefusal) -> ErrorCode {
         TopicRefusal::Exists { .. } => ErrorCode::TopicAlreadyExists,
         TopicRefusal::Unknown { .. } => ErrorCode::UnknownTopicOrPartition,
         TopicRefusal::NotMorePartitions { .. } | TopicRefusal::PartitionCount { .. } => ErrorCode::InvalidPartitions,
-        TopicRefusal::Mirrored(_) | TopicRefusal::Captured { .. } => ErrorCode::PolicyViolation,
+        TopicRefusal::ReadOnly(_) | TopicRefusal::Captured { .. } => ErrorCode::PolicyViolation,
         TopicRefusal::Internal { .. } => ErrorCode::InvalidTopicException,
         TopicRefusal::OpenTransaction { .. } | TopicRefusal::Spread { .. } => ErrorCode::InvalidConfig,
     }

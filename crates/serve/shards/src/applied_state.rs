@@ -220,6 +220,11 @@ impl ShardHandle {
         self.derived.subscriptions()
     }
 
+    /// The source that captures a table into the topic with this name. Apply refuses all other writers.
+    pub fn capturing_source(&self, topic: &str) -> Option<String> {
+        self.derived.inspect_sources(|all| all.capturing(topic).map(str::to_owned))
+    }
+
     /// The progress of a source; step 0 if it has none yet.
     pub fn source_progress(&self, source: &str) -> Progress {
         self.derived.source_progress(source)

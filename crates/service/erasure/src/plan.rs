@@ -78,6 +78,9 @@ pub async fn plan(shard: &ShardHandle, request: Request) -> Result<Plan, EraseEr
 
     let mut plan = Plan { warnings: warnings(topic, &request.fields, &matches), ..Plan::default() };
     plan.warnings.extend(unused_selectors(&request.selectors, &rule, &matches));
+    if let Some(source) = shard.capturing_source(&request.topic) {
+        plan.warnings.push(format!("the source {source} captures this topic; change the rows in its database too"));
+    }
     plan.erasure.id = Uuid::new_v4();
     plan.add(shard, topic, rule, &matches)?;
 

@@ -138,7 +138,10 @@ impl Scan {
         let has_ended =
             || matches!(self.shard.streams().stream(self.topic.id, key), Ok(Some(stream)) if stream.is_tombstoned);
         let needs_none = settings.streams && (key.starts_with(METADATA_PREFIX.as_bytes()) || has_ended());
-        !needs_none && settings.mirror_of.is_none() && self.rule.letters_of.is_empty()
+        // Only its source can write to a topic that is mirrored or captured.
+        let has_source =
+            settings.mirror_of.is_some() || self.shard.capturing_source(self.topic.name.as_str()).is_some();
+        !needs_none && !has_source && self.rule.letters_of.is_empty()
     }
 }
 

@@ -153,7 +153,7 @@ pub enum AppendError {
     #[error("topic {topic} has no stream index; set its config daybook.streams to true")]
     NoEventTopic { topic: String },
     #[error(transparent)]
-    Mirrored(daybook_command::MirroredTopic),
+    ReadOnly(daybook_command::ReadOnlyTopic),
     #[error("the stream index of topic {topic} is being built; try again")]
     Indexing { topic: String },
     #[error("the append has no event")]
@@ -439,7 +439,7 @@ impl EventStore {
             EventsRefusal::UnknownPartition { partition } => {
                 AppendError::NoEventTopic { topic: topic(partition.topic) }
             }
-            EventsRefusal::Mirrored(topic) => AppendError::Mirrored(topic),
+            EventsRefusal::ReadOnly(topic) => AppendError::ReadOnly(topic),
             EventsRefusal::DamagedBatch => ProposeError::Unknown.into(),
         }
     }

@@ -35,7 +35,7 @@ pub enum ShareError {
     Fenced,
     #[error(
         "{topic} is not a dead-letter topic; create it with errors.deadletterqueue.group.enable=true, and without compaction, \
-         streams or schema validation"
+         streams, schema validation or a source"
     )]
     DeadLetterTopic { topic: String },
     #[error("internal error: a task ended without a result")]

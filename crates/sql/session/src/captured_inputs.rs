@@ -47,7 +47,7 @@ impl CapturedInputs {
             return Vec::new();
         }
 
-        let topics = self.0.iter().map(|(_, table)| (table.source.clone(), table.topic.clone()));
+        let topics = self.0.iter().map(|(_, table)| table.topic.clone());
         let inputs = self.0.iter().zip(shared.shard.are_complete(topics.collect(), lsn));
         let notices = inputs.filter_map(|((name, table), is_complete)| {
             let notice =
@@ -84,7 +84,11 @@ impl RecentStatuses {
 fn problem(shared: &Shared, table: &CapturedTable, is_complete: bool) -> Option<String> {
     let definitions = shared.shard.definitions();
     let Some(source) = definitions.get(&table.source).filter(|_| !table.is_missing) else {
-        return Some("has the last rows of a table that is no longer captured".to_owned());
+        let problem = match is_complete {
+            true => "has the last rows of a table that is no longer captured",
+            false => "is incomplete: its table is no longer captured, and not all rows were copied",
+        };
+        return Some(problem.to_owned());
     };
 
     let status = shared.source_statuses.get(shared, &source.name, source.altered);

@@ -21,7 +21,9 @@ impl ShardState {
         }
 
         let topic = self.derived.catalog.read().topic_by_id(letters.partition.topic).cloned();
-        if !topic.is_some_and(|topic| topic.settings.takes_dead_letters()) || self.append(at, time, letters)?.is_err() {
+        let is_writable = topic
+            .is_some_and(|topic| topic.settings.takes_dead_letters() && self.check_topic_writer(&topic, None).is_ok());
+        if !is_writable || self.append(at, time, letters)?.is_err() {
             return Ok(Err(ShareRefusal::DeadLetters { partition: letters.partition }));
         }
         Ok(self.derived.share_groups.write().put(put, |_| true))

@@ -83,7 +83,8 @@ impl ShardState {
     }
 
     fn forget_connector(&mut self, name: &str) {
-        self.derived.sources.write().forget(name);
+        let catalog = self.derived.catalog();
+        self.derived.sources.write().forget(name, move |topic| catalog.topic(topic).is_some());
         self.derived.sinks.write().forget(name);
         self.release_topics(name);
     }

@@ -205,6 +205,11 @@ impl DerivedState {
         look(&self.sinks.read())
     }
 
+    /// Calls `look` with the progress of all sources. Apply is blocked meanwhile, so keep it short.
+    pub fn inspect_sources<T>(&self, look: impl FnOnce(&SourceProgress) -> T) -> T {
+        look(&self.sources.read())
+    }
+
     /// The progress of a source; step 0 if it has none yet.
     pub fn source_progress(&self, source: &str) -> Progress {
         self.sources.read().get(source).cloned().unwrap_or_default()

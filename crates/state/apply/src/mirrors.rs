@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use daybook_command::{AdvanceMirror, MirrorRefusal, MirroredTopic};
+use daybook_command::{AdvanceMirror, MirrorRefusal};
 use daybook_partition::Partition;
 use daybook_state_machine::EntryId;
 use daybook_types::{PartitionId, TimestampMs};
@@ -12,19 +12,6 @@ use crate::events::circumstances;
 use crate::state::ShardState;
 
 impl ShardState {
-    /// Refuses partitions that a source other than `writer` mirrors.
-    pub(crate) fn check_not_mirrored(
-        &self,
-        partitions: impl IntoIterator<Item = PartitionId>,
-        writer: Option<&str>,
-    ) -> Result<(), MirroredTopic> {
-        let catalog = self.derived.catalog.read();
-        let topics = partitions.into_iter().filter_map(|id| catalog.topic_by_id(id.topic));
-        topics
-            .filter(|topic| topic.settings.mirror_of.as_deref() != writer)
-            .try_for_each(|topic| topic.check_not_mirrored())
-    }
-
     pub(crate) fn advance_mirror(
         &mut self,
         at: EntryId,

@@ -34,7 +34,7 @@ impl ShardState {
 
         let catalog = self.derived.catalog();
         for partition in update.batches().iter().map(|append| append.partition) {
-            self.check_not_mirrored([partition], None)?;
+            self.check_writer([partition], None)?;
             let topic = catalog.topic_by_id(partition.topic).filter(|_| self.partitions.contains_key(&partition));
             if topic.is_none_or(|topic| topic.settings.streams || topic.settings.internal) {
                 return Err(SinkRefusal::NotWritable { partition });

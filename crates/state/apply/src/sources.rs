@@ -1,9 +1,15 @@
 //! Sources: their records, events and progress in one step.
+//!
+//! Invariant: only its source appends to a topic that is mirrored or captured.
 
-use daybook_command::{AdvanceCopies, AdvanceRefusal, AdvanceSource, Advanced, DefinitionKind, TopicRefusal};
+use daybook_catalog::Topic;
+use daybook_command::{
+    AdvanceCopies, AdvanceRefusal, AdvanceSource, Advanced, DefinitionKind, ReadOnlyTopic, SOURCE_TRANSACTION_PREFIX,
+    TopicRefusal,
+};
 use daybook_kv::KvError;
 use daybook_state_machine::EntryId;
-use daybook_types::{TimestampMs, TopicId};
+use daybook_types::{PartitionId, TimestampMs, TopicId, TopicName, TransactionalId};
 
 use crate::state::ShardState;
 
@@ -43,8 +49,46 @@ impl ShardState {
         time: TimestampMs,
         AdvanceCopies { complete, copying, step }: &AdvanceCopies,
     ) -> Result<Result<Advanced, AdvanceRefusal>, KvError> {
+        // The copy of a second source would replace the rows of the first.
+        let mut names = complete.iter().chain(copying).filter_map(|name| TopicName::new(name).ok());
+        if let Err(refusal) = names.try_for_each(|name| self.check_capturing_source(&name, Some(&step.source))) {
+            return Ok(Err(refusal.into()));
+        }
+
         let answer = self.advance_source(at, time, step)?;
-        Ok(answer.inspect(|_| self.derived.sources.write().set_complete(&step.source, complete, copying, at.lsn)))
+        if answer.is_ok() {
+            let catalog = self.derived.catalog();
+            let exists = |topic: &str| catalog.topic(topic).is_some();
+            self.derived.sources.write().set_complete(&step.source, complete, copying, at.lsn, exists);
+        }
+        Ok(answer)
+    }
+
+    /// Refuses the partitions of topics that belong to a source. `writer` is the source that writes, if any.
+    pub(crate) fn check_writer(
+        &self,
+        partitions: impl IntoIterator<Item = PartitionId>,
+        writer: Option<&str>,
+    ) -> Result<(), ReadOnlyTopic> {
+        let catalog = self.derived.catalog.read();
+        let mut topics = partitions.into_iter().filter_map(|id| catalog.topic_by_id(id.topic));
+        topics.try_for_each(|topic| self.check_topic_writer(topic, writer))
+    }
+
+    pub(crate) fn check_topic_writer(&self, topic: &Topic, writer: Option<&str>) -> Result<(), ReadOnlyTopic> {
+        if topic.settings.mirror_of.as_deref() != writer {
+            topic.check_not_mirrored()?;
+        }
+        self.check_capturing_source(&topic.name, writer)
+    }
+
+    fn check_capturing_source(&self, topic: &TopicName, writer: Option<&str>) -> Result<(), ReadOnlyTopic> {
+        match self.derived.sources.read().capturing(topic.as_str()) {
+            Some(source) if Some(source) != writer => {
+                Err(ReadOnlyTopic::Captured { topic: topic.clone(), source_name: source.to_owned() })
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Refuses a topic that its source would create again after a deletion, with only the later changes.
@@ -77,7 +121,7 @@ impl ShardState {
 
         let of_events = advance.events.iter().flat_map(|events| &events.batches).map(|batch| batch.partition);
         for partition in advance.batches.iter().map(|append| append.partition).chain(of_events.clone()) {
-            self.check_not_mirrored([partition], Some(&advance.source))?;
+            self.check_writer([partition], Some(&advance.source))?;
             if !self.partitions.contains_key(&partition) {
                 return Err(AdvanceRefusal::UnknownPartition { partition });
             }
@@ -92,3 +136,11 @@ impl ShardState {
         Ok(())
     }
 }
+
+/// The source that writes under a transactional id, if any.
+pub(crate) fn source_of(id: &TransactionalId) -> Option<&str> {
+    id.0.strip_prefix(SOURCE_TRANSACTION_PREFIX)
+}
+
+#[cfg(test)]
+mod tests;

@@ -165,17 +165,15 @@ impl ShardState {
 
     fn apply_command(&mut self, at: EntryId, time: TimestampMs, command: &Command) -> Result<Outcome, ApplyError> {
         Ok(match command {
-            Command::AppendBatch(append) => {
-                Outcome::AppendBatch(match self.check_not_mirrored([append.partition], None) {
-                    Ok(()) => self.append(at, time, append)?,
-                    Err(mirrored) => Err(mirrored.into()),
-                })
-            }
+            Command::AppendBatch(append) => Outcome::AppendBatch(match self.check_writer([append.partition], None) {
+                Ok(()) => self.append(at, time, append)?,
+                Err(read_only) => Err(read_only.into()),
+            }),
             Command::AppendEvents(append) => {
                 let partitions = append.batches.iter().map(|batch| batch.partition);
-                Outcome::AppendEvents(match self.check_not_mirrored(partitions, None) {
+                Outcome::AppendEvents(match self.check_writer(partitions, None) {
                     Ok(()) => self.append_events(at, time, append)?,
-                    Err(mirrored) => Err(mirrored.into()),
+                    Err(read_only) => Err(read_only.into()),
                 })
             }
             Command::IndexRecords(index) => {

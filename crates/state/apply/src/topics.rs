@@ -42,6 +42,7 @@ impl ShardState {
         self.check_not_captured(id)?;
 
         let topic = self.change_catalog(|catalog| catalog.delete(DeleteTopic { id }))?;
+        self.derived.sources.write().forget_released(topic.name.as_str());
         self.decide_deletion(&topic);
         self.delete_partitions(&topic);
         self.publish_offsets(at, time, Some(&topic));

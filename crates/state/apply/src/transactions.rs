@@ -10,6 +10,7 @@ use daybook_transaction::Ending;
 use daybook_types::{PartitionId, ProducerEpoch, ProducerId, TimestampMs, TransactionalId};
 
 use crate::events::circumstances;
+use crate::sources::source_of;
 use crate::state::{Counters, ShardState};
 
 impl ShardState {
@@ -35,11 +36,11 @@ impl ShardState {
         let id = append.partition;
         let unknown = AppendRefusal::UnknownPartition { partition: id };
         let Some(topic) = self.derived.catalog.read().topic_by_id(id.topic).cloned() else { return Err(unknown) };
+        self.check_topic_writer(&topic, source_of(&append.transactional_id))?;
         let Some(partition) = self.partitions.get_mut(&id) else { return Err(unknown) };
         if topic.settings.internal {
             return Err(AppendRefusal::InternalTopic { name: topic.name.clone() });
         }
-        topic.check_not_mirrored()?;
         if topic.settings.streams {
             return Err(TransactionRefusal::EventTopic { partition: id }.into());
         }
@@ -60,7 +61,7 @@ impl ShardState {
     ) -> Result<(), TransactionRefusal> {
         for partition in &add.partitions {
             self.check_may_join(*partition)?;
-            self.check_not_mirrored([*partition], None)?;
+            self.check_writer([*partition], None)?;
         }
         self.derived.transactions.write().add(add, time)
     }

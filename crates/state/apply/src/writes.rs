@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use daybook_catalog::{Catalog, Topic};
 use daybook_command::{
-    AppendRefusal, CommitRefusal, CommitWrites, CreateTopic, DeleteTopic, KeysUnchanged, TopicRefusal, TrimPartition,
+    AppendRefusal, CommitRefusal, CommitWrites, CreateTopic, DeleteTopic, KeysUnchanged, ReadOnlyTopic, TopicRefusal,
+    TrimPartition,
 };
 use daybook_record::BatchHeader;
 use daybook_state_machine::EntryId;
@@ -25,6 +26,7 @@ impl ShardState {
             self.definitions_after(at, time, definitions)?;
         }
         let catalog = self.catalog_after(commit)?;
+        self.check_written_topics(&catalog, commit).map_err(TopicRefusal::from)?;
         commit.conditions.iter().try_for_each(|condition| self.check_keys(&catalog, condition))?;
         let trims = self.truncations(&catalog, commit)?;
         check_batches(&catalog, commit)?;
@@ -66,6 +68,17 @@ impl ShardState {
             self.creates_spread(create)?;
         }
         Ok(catalog)
+    }
+
+    /// A commit can also rename a topic, so both its old and its new name are checked.
+    fn check_written_topics(&self, after: &Catalog, commit: &CommitWrites) -> Result<(), ReadOnlyTopic> {
+        let before = self.derived.catalog();
+        let created = commit.create_topics.iter().map(|create| create.id);
+        let appended = commit.batches.iter().map(|append| append.partition.topic);
+
+        let ids = created.chain(appended).chain(commit.truncate_topics.iter().copied());
+        let mut topics = ids.flat_map(|id| [before.topic_by_id(id), after.topic_by_id(id)]).flatten();
+        topics.try_for_each(|topic| self.check_topic_writer(topic, None))
     }
 
     fn check_keys(&self, catalog: &Catalog, condition: &KeysUnchanged) -> Result<(), CommitRefusal> {

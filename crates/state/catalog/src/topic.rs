@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use daybook_codec::{DecodeError, Reader, Writer};
-use daybook_command::MirroredTopic;
+use daybook_command::ReadOnlyTopic;
 use daybook_types::{PartitionId, PartitionIndex, TopicId, TopicName};
 
 use crate::TopicSettings;
@@ -61,9 +61,9 @@ impl Topic {
         self.settings.mirror_of.as_deref() == Some(source)
     }
 
-    pub fn check_not_mirrored(&self) -> Result<(), MirroredTopic> {
+    pub fn check_not_mirrored(&self) -> Result<(), ReadOnlyTopic> {
         match &self.settings.mirror_of {
-            Some(source) => Err(MirroredTopic { topic: self.name.clone(), source_name: source.clone() }),
+            Some(source) => Err(ReadOnlyTopic::Mirrored { topic: self.name.clone(), source_name: source.clone() }),
             None => Ok(()),
         }
     }

@@ -1,4 +1,4 @@
-//! The LSNs at which the topics of a source had all rows of their tables (decision 112).
+//! The LSNs at which the topics of a source had all rows of their tables (decisions 112 and 142).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -8,55 +8,69 @@ use daybook_types::Lsn;
 
 /// For each topic. Before the oldest period, it counts as incomplete.
 const PERIODS_MAX: usize = 8;
-/// How many topics are remembered that are being copied again or are no longer captured.
-const ENDED_MAX: usize = 4096;
 const NO_END: Lsn = Lsn(u64::MAX);
 
-/// The topics of a source.
+/// The topics that a source captures or has captured.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CompleteTopics {
-    /// The ascending periods in which each topic was complete.
+    /// The ascending periods in which each topic was complete. Only a copy ends a period, so a topic that is no longer
+    /// captured stays as complete or incomplete as it was.
     periods: BTreeMap<String, Vec<Range<Lsn>>>,
-    /// The topics whose tables are being copied now, or wait for it.
-    copying: BTreeSet<String>,
+    /// The topics to which the source writes now.
+    captured: BTreeSet<String>,
 }
 
 impl CompleteTopics {
+    /// Whether the topic had all rows of its table at `lsn`.
     pub fn contains(&self, topic: &str, lsn: Lsn) -> bool {
         self.periods.get(topic).is_some_and(|periods| periods.iter().any(|period| period.contains(&lsn)))
     }
 
     /// Whether the source writes to the topic now.
     pub fn is_captured(&self, topic: &str) -> bool {
-        let last = self.periods.get(topic).and_then(|periods| periods.last());
-        self.copying.contains(topic) || last.is_some_and(|period| period.end == NO_END)
+        self.captured.contains(topic)
     }
 
-    /// From `lsn` on, exactly `topics` are complete.
-    pub(crate) fn set(&mut self, topics: &[String], copying: &[String], lsn: Lsn) {
-        self.copying = copying.iter().cloned().collect();
+    pub(crate) fn is_empty(&self) -> bool {
+        self.periods.is_empty() && self.captured.is_empty()
+    }
 
-        let (mut added, mut ended) = (BTreeSet::from_iter(topics), Vec::new());
-        for (topic, periods) in &mut self.periods {
-            let Some(last) = periods.last_mut() else { continue };
-            if !added.contains(topic) {
+    /// Whether the topic was complete at some time, and is no longer captured.
+    pub(crate) fn is_released(&self, topic: &str) -> bool {
+        self.periods.contains_key(topic) && !self.is_captured(topic)
+    }
+
+    /// From `lsn` on, the source writes to exactly these topics.
+    pub(crate) fn set(&mut self, complete: &[String], copying: &[String], lsn: Lsn) {
+        let complete = BTreeSet::from_iter(complete);
+        self.captured = complete.iter().copied().chain(copying).cloned().collect();
+
+        for topic in copying.iter().filter(|topic| !complete.contains(topic)) {
+            if let Some(last) = self.periods.get_mut(topic).and_then(|periods| periods.last_mut()) {
                 last.end = last.end.min(lsn);
-                ended.push((last.end, topic.clone()));
-            } else if last.end == NO_END {
-                added.remove(topic);
             }
         }
 
-        for topic in added {
+        for topic in complete {
             let periods = self.periods.entry(topic.clone()).or_default();
-            periods.push(lsn..NO_END);
-            periods.drain(..periods.len().saturating_sub(PERIODS_MAX));
+            if periods.last().is_none_or(|last| last.end != NO_END) {
+                periods.push(lsn..NO_END);
+                periods.drain(..periods.len().saturating_sub(PERIODS_MAX));
+            }
         }
+    }
 
-        ended.sort_unstable();
-        for (_, topic) in ended.iter().rev().skip(ENDED_MAX) {
-            self.periods.remove(topic);
-        }
+    pub(crate) fn release_all(&mut self) {
+        self.captured.clear();
+    }
+
+    pub(crate) fn forget(&mut self, topic: &str) {
+        self.periods.remove(topic);
+    }
+
+    /// Forgets the topics that are not captured and do not exist, so that the number of topics limits the periods.
+    pub(crate) fn forget_missing(&mut self, exists: impl Fn(&str) -> bool) {
+        self.periods.retain(|topic, _| self.captured.contains(topic) || exists(topic));
     }
 
     pub(crate) fn write(&self, out: &mut Writer) {
@@ -67,12 +81,12 @@ impl CompleteTopics {
             periods.iter().flat_map(|period| [period.start, period.end]).for_each(|lsn| out.u64(lsn.0));
         }
 
-        out.count(self.copying.len());
-        self.copying.iter().for_each(|topic| out.text(topic));
+        out.count(self.captured.len());
+        self.captured.iter().for_each(|topic| out.text(topic));
     }
 
     pub(crate) fn read(from: &mut Reader) -> Result<Self, DecodeError> {
         let topics = from.list(|from| Ok((from.text()?, from.list(|from| Ok(Lsn(from.u64()?)..Lsn(from.u64()?)))?)))?;
-        Ok(Self { periods: topics.into_iter().collect(), copying: from.list(Reader::text)?.into_iter().collect() })
+        Ok(Self { periods: topics.into_iter().collect(), captured: from.list(Reader::text)?.into_iter().collect() })
     }
 }

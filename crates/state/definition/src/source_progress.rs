@@ -2,6 +2,9 @@
 //!
 //! Invariant: steps are applied in order, each once. A step's command contains its records, so they are written exactly
 //! once.
+//!
+//! Invariant: at most one source captures a topic or remembers when it was complete. A dropped source stays here with
+//! step 0 while it remembers any.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -43,6 +46,11 @@ impl SourceProgress {
         self.all().find_map(|(source, progress)| progress.complete.as_ref()?.is_captured(topic).then_some(source))
     }
 
+    /// Whether `topic` had all rows of its table at `lsn`, as far as a source has reported it.
+    pub fn is_complete(&self, topic: &str, lsn: Lsn) -> bool {
+        self.by_name.values().filter_map(|progress| progress.complete.as_ref()).any(|known| known.contains(topic, lsn))
+    }
+
     /// Whether `step` comes next.
     pub fn check(&self, source: &str, step: u64) -> Result<(), AdvanceRefusal> {
         let last = self.get(source).map_or(0, |progress| progress.step);
@@ -58,10 +66,36 @@ impl SourceProgress {
         self.take_step(source, step).body = Bytes::copy_from_slice(body);
     }
 
-    /// Follows the [`Self::advance`] of the step at `lsn` that names the complete topics.
-    pub fn set_complete(&mut self, source: &str, topics: &[String], copying: &[String], lsn: Lsn) {
+    /// Stores the topics that the step at `lsn` names. Call it after [`Self::advance`], and only if no other source
+    /// captures one of them. `exists` tells whether there is a topic with a given name.
+    pub fn set_complete(
+        &mut self,
+        source: &str,
+        complete: &[String],
+        copying: &[String],
+        lsn: Lsn,
+        exists: impl Fn(&str) -> bool,
+    ) {
         let Some(progress) = self.by_name.get_mut(source) else { return };
-        Arc::make_mut(progress.complete.get_or_insert_default()).set(topics, copying, lsn);
+        let topics = Arc::make_mut(progress.complete.get_or_insert_default());
+        topics.set(complete, copying, lsn);
+        topics.forget_missing(exists);
+
+        complete.iter().chain(copying).for_each(|topic| self.forget_released(topic));
+    }
+
+    /// Forgets when a topic was complete, unless it is captured. Call it when the topic is deleted.
+    pub fn forget_released(&mut self, topic: &str) {
+        let has_released =
+            |progress: &Progress| progress.complete.as_ref().is_some_and(|topics| topics.is_released(topic));
+        let found = self.all().find(|(_, progress)| has_released(progress)).map(|(source, _)| source.to_owned());
+        let Some(source) = found else { return };
+
+        if let Some(topics) = self.by_name.get_mut(&source).and_then(|progress| progress.complete.as_mut()) {
+            Arc::make_mut(topics).forget(topic);
+        }
+        self.by_name.retain(|_, progress| !progress.is_empty());
+        self.changed.insert(source);
     }
 
     /// Applies a step that was checked and leaves the body unchanged.
@@ -78,9 +112,18 @@ impl SourceProgress {
         progress
     }
 
-    pub fn forget(&mut self, source: &str) {
-        if self.by_name.remove(source).is_some() {
-            self.changed.insert(source.to_owned());
+    /// Forgets the progress of a dropped source, and releases its topics. It stays known which of them are complete.
+    pub fn forget(&mut self, source: &str, exists: impl Fn(&str) -> bool) {
+        let Some(Progress { mut complete, .. }) = self.by_name.remove(source) else { return };
+        self.changed.insert(source.to_owned());
+
+        if let Some(topics) = complete.as_mut().map(Arc::make_mut) {
+            topics.release_all();
+            topics.forget_missing(exists);
+        }
+        let remaining = Progress { complete, ..Progress::default() };
+        if !remaining.is_empty() {
+            self.by_name.insert(source.to_owned(), remaining);
         }
     }
 
@@ -102,9 +145,8 @@ impl SourceProgress {
 }
 
 impl Progress {
-    /// Whether `topic` had all rows of its table at `lsn`, as far as the source has reported it.
-    pub fn is_complete(&self, topic: &str, lsn: Lsn) -> bool {
-        self.complete.as_ref().map_or(self.step > 0, |complete| complete.contains(topic, lsn))
+    fn is_empty(&self) -> bool {
+        self.step == 0 && self.complete.as_ref().is_none_or(|topics| topics.is_empty())
     }
 
     pub fn encode(&self) -> Bytes {

@@ -141,7 +141,7 @@ pub(crate) fn of_append(operation: &str, error: &AppendError) -> Status {
         },
         AppendError::Tombstoned { stream } => stream_deleted(stream),
         AppendError::TooLarge { bytes_max, .. } => append_too_large(*bytes_max),
-        AppendError::Mirrored(_) => Status::failed_precondition(error.to_string()),
+        AppendError::ReadOnly(_) => Status::failed_precondition(error.to_string()),
         AppendError::PartlyRepeated { .. } | AppendError::ConditionFailed { .. } | AppendError::NoEventTopic { .. } => {
             Status::failed_precondition(error.to_string())
         }

@@ -115,7 +115,7 @@ pub(super) fn of_append(error: &AppendError) -> Status {
         | AppendError::Empty
         | AppendError::ConditionTooLarge { .. }
         | AppendError::TooMany { .. }
-        | AppendError::Mirrored(_)
+        | AppendError::ReadOnly(_)
         | AppendError::Name(_) => bad_request("stream", &error.to_string()),
         AppendError::Metadata { .. } | AppendError::ReservedHeader { .. } => bad_request("data", &error.to_string()),
         AppendError::NoEventTopic { .. } | AppendError::Indexing { .. } => not_ready(error.to_string()),

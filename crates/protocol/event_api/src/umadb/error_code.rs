@@ -38,7 +38,7 @@ pub(super) fn of_append(error: AppendError) -> Status {
         AppendError::RepeatedId { .. }
         | AppendError::RepeatedStream { .. }
         | AppendError::TooLarge { .. }
-        | AppendError::Mirrored(_)
+        | AppendError::ReadOnly(_)
         | AppendError::NoEventTopic { .. }
         | AppendError::ReservedHeader { .. }
         | AppendError::Empty

@@ -75,7 +75,8 @@ pub(super) fn check_dead_letters(
     let Some(name) = config::dead_letter_topic(configs) else { return Ok(()) };
     caller.authorize(Operation::Write, Resource::topic(name))?;
 
-    if !catalog.topic(name).is_some_and(|topic| topic.settings.takes_dead_letters()) {
+    let is_captured = broker.shards.of_metadata().capturing_source(name).is_some();
+    if is_captured || !catalog.topic(name).is_some_and(|topic| topic.settings.takes_dead_letters()) {
         let error = ShareError::DeadLetterTopic { topic: name.to_owned() };
         return Err(Refusal::new(ErrorCode::InvalidConfig, error.to_string()));
     }

@@ -34,7 +34,7 @@ impl From<AppendError> for Problem {
                 let title = "the topic has no stream index";
                 Self::new(StatusCode::CONFLICT, "no-event-topic", title, detail).with("topic", topic)
             }
-            AppendError::Mirrored(_) => Self::change_refused(detail),
+            AppendError::ReadOnly(_) => Self::change_refused(detail),
             AppendError::Indexing { topic } => indexing(detail, &topic),
             AppendError::Empty
             | AppendError::ConditionTooLarge { .. }

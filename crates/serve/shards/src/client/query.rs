@@ -133,9 +133,11 @@ queries! {
     ParkedRows pub fn parked_rows(name: String) -> BTreeMap<u64, StoredParkedRow> =
         shard.derived.inspect_sinks(|all| all.parked(&name));
 
-    /// For each source and topic: whether the topic had all rows of its table at `lsn`.
-    AreComplete pub fn are_complete(topics: Vec<(String, String)>, lsn: Lsn) -> Vec<bool> =
-        topics.iter().map(|(source, topic)| shard.source_progress(source).is_complete(topic, lsn)).collect();
+    /// For each topic: whether it had all rows of its captured table at `lsn`.
+    AreComplete pub fn are_complete(topics: Vec<String>, lsn: Lsn) -> Vec<bool> =
+        shard.derived.inspect_sources(|all| topics.iter().map(|topic| all.is_complete(topic, lsn)).collect());
+    /// The source that captures a table into the topic with this name.
+    CapturingSource pub fn capturing_source(topic: String) -> Option<String> = shard.capturing_source(&topic);
 
     ReportPlaces pub fn report_places(reporter: String, places: Vec<PlaceReport>) -> () = shard.report_places(reporter, places);
     ErasurePlaces pub fn erasure_places(lsn: Lsn) -> Vec<ErasurePlace> = shard.erasure_places(lsn);

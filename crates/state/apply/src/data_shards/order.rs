@@ -52,6 +52,8 @@ impl ShardState {
         staged: &StagedHeader,
     ) -> Result<(Appended, u64), AppendRefusal> {
         let (id, batch) = (staged.partition, Offered::Staged(&staged.header));
+        self.check_writer([id], None)?;
+
         let context = self.derived.catalog.read().topic_by_id(id.topic).map(|topic| circumstances(at, time, topic));
         let partition =
             self.partitions.get_mut(&id).filter(|found| found.placement().is_some_and(|to| to.shard == shard));

@@ -132,7 +132,7 @@ fn other_writers_are_refused_until_the_source_is_promoted_or_dropped() {
         fixture.apply(AlterTopicConfigs { id, changes: vec![(MIRROR_CONFIG.into(), None)] }).unwrap();
         for write in &writes {
             let outcome = format!("{:?}", fixture.apply(write.clone()));
-            assert!(outcome.contains("MirroredTopic"), "{outcome}");
+            assert!(outcome.contains("ReadOnly(Mirrored"), "{outcome}");
         }
 
         fixture.apply(release);

@@ -95,3 +95,39 @@ async fn every_member_reports_a_copy_and_a_pause() {
     rows(&here, "ALTER SOURCE shop PAUSE").await;
     expect(&["\"t\" is incomplete: its source has not copied all rows, and is paused"]).await;
 }
+
+#[requires(postgres)]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_that_is_dropped_during_a_copy_leaves_the_target_of_a_sink_unchanged() {
+    let setup = "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t SELECT generate_series(1, 100);
+        CREATE TABLE whole (id int PRIMARY KEY); INSERT INTO whole VALUES (1)";
+    let pair = Pair::start(setup, "").await;
+    rows(&pair.here, "ALTER SOURCE shop CREATE TABLES").await;
+    rows(
+        &pair.here,
+        "CREATE SINK s FROM (SELECT 0 AS id, count(*) n FROM t) INTO TOPIC (topic = 'counts', key = 'id')",
+    )
+    .await;
+    rows(&pair.here, "CREATE TABLE counts (n int) FROM TOPIC counts").await;
+    pair.expect("SELECT n FROM counts", &["100"]).await;
+    pair.expect_notices("SELECT * FROM whole", &[]).await;
+
+    let holder = upstream(&pair.postgres).await;
+    rows(&holder, HOLD_COPIES).await;
+    rows(&pair.there, "ALTER PUBLICATION daybook_shop DROP TABLE t; DELETE FROM t WHERE id = 1").await;
+    pair.expect_notices("SELECT count(*) FROM t", &[INCOMPLETE]).await;
+    rows(&pair.here, "DROP SOURCE shop").await;
+    rows(&holder, "COMMIT").await;
+
+    let pair = pair.restart().await;
+    let notice = "\"t\" is incomplete: its table is no longer captured, and not all rows were copied";
+    pair.expect_notices("SELECT count(*) FROM t", &[notice]).await;
+    pair.expect("SELECT state, last_error LIKE '%no longer captured%' FROM daybook.sinks", &["failed|t"]).await;
+    assert_eq!(rows(&pair.here, "SELECT n FROM counts").await, ["100"]);
+
+    rows(&pair.here, "CREATE SINK of_whole FROM whole INTO TOPIC").await;
+    rows(&pair.here, "WAIT FOR SINK of_whole TIMEOUT 60000").await;
+
+    pair.create_source("").await;
+    pair.expect("SELECT n FROM counts", &["100", "99"]).await;
+}

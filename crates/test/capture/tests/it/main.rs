@@ -10,3 +10,4 @@ mod refusals;
 mod removal;
 mod statements;
 mod values;
+mod writers;

@@ -32,7 +32,7 @@ pub(super) fn of_append(error: &AppendError) -> Status {
         | AppendError::Name(_)
         | AppendError::Metadata { .. }
         | AppendError::ReservedHeader { .. }
-        | AppendError::Mirrored(_)
+        | AppendError::ReadOnly(_)
         | AppendError::NoEventTopic { .. } => bad_request(&error.to_string()),
         // This protocol reports an unknown outcome as a timeout.
         AppendError::Propose(ProposeError::Unknown) => timeout(),

@@ -159,3 +159,31 @@ fn only_the_recorded_leader_stores_the_progress_of_a_share_group() {
     }
     assert_eq!(store(FIRST, 2), Ok(Ok(())));
 }
+
+#[test]
+fn a_captured_topic_takes_neither_staged_batches_nor_dead_letters() {
+    let mut cluster = with_topic();
+    let main = &mut cluster.main;
+    main.apply(create(2, &[("errors.deadletterqueue.group.enable", "true")])).unwrap();
+    let source = CreateDefinition { kind: DefinitionKind::Source, name: "s".into(), text: "-".into(), uses: vec![] };
+    main.apply(source).unwrap();
+
+    let put = PutSharePartition {
+        group: GroupId::new("g"),
+        partition: partition(1, 0),
+        only_if: None,
+        state: Default::default(),
+    };
+    let letters = AppendBatch { partition: partition(2, 0), batch: plain(partition(2, 0)).batch };
+    let write_letters = WriteDeadLetters { put, letters };
+    main.apply(write_letters.clone()).unwrap();
+
+    let step = AdvanceSource { source: "s".into(), step: 1, ..AdvanceSource::default() };
+    main.apply(AdvanceCopies { complete: vec!["t1".into(), "t2".into()], copying: vec![], step }).unwrap();
+    assert_eq!(main.apply(write_letters), Err(ShareRefusal::DeadLetters { partition: partition(2, 0) }));
+
+    cluster.data(FIRST).apply(plain(partition(1, 0)));
+    assert!(matches!(cluster.order(FIRST)[..], [Err(AppendRefusal::ReadOnly(_))]));
+    cluster.place(FIRST);
+    assert_eq!(cluster.data(FIRST).state.derived.stage_progress().borrow().staged_bytes, 0);
+}
