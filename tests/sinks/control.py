@@ -1,11 +1,13 @@
 """Scenarios for the statements, rights, configuration and commands of sinks. They use the webhook target."""
 
 import json
+import signal
 import urllib.error
 
 import psycopg
 from members import wait_until
 from node import Daybook
+from target import process_tree, send_signal
 
 
 class ControlChecks:
@@ -142,6 +144,50 @@ class ControlChecks:
         assert daybook.sql("SELECT state FROM daybook.sinks") == [{"state": "disabled"}]
         daybook.sql("DROP SINK declared")
         daybook.cluster.stop()
+
+    def check_dropped_configuration(self, test):
+        """A sink and a source of the file stay dropped after a restart of the SQL process and under a new leader."""
+        def start_all():
+            cluster.stop()
+            leader, daybook.member, _ = cluster.settle()
+            wait_until(connectors, lambda: connectors() == ["export", "origin"])
+            return leader
+
+        def connectors():
+            return [row["name"] for row in daybook.sql("SELECT name FROM daybook.definitions WHERE kind IN ('sink', 'source') ORDER BY 1")]
+
+        def check_dropped(name):
+            # A new sink has delivered its rows only after the SQL process of the leader has started.
+            daybook.sql(f"CREATE SINK {name} FROM notes INTO TOPIC; WAIT FOR SINK {name} TIMEOUT 120000; DROP SINK {name}")
+            assert not connectors(), connectors()
+
+        daybook = Daybook(test.directory / "dropped", {}, 3)
+        cluster, file = daybook.cluster, daybook.directory / "daybook.toml"
+        file.write_text("""
+            [sink.export]
+            from = "notes"
+            into = "topic"
+            [source.origin]
+            from = "kafka"
+            brokers = "127.0.0.1:1"
+            """)
+        for member in cluster.members:
+            member.environment["DAYBOOK_CONFIG"] = str(file)
+        daybook.sql("CREATE TABLE notes (n INT); INSERT INTO notes VALUES (1)")
+
+        leader = start_all()
+        daybook.sql("DROP SINK export")
+        daybook.sql("DROP SOURCE origin")
+
+        send_signal(process_tree(leader.process)[1:], signal.SIGKILL)
+        check_dropped("after_sql_process")
+
+        leader.stop()
+        wait_until("a new leader", lambda: daybook.member.status()["leader"] not in (None, leader.node))
+        check_dropped("after_leader")
+
+        start_all()
+        cluster.stop()
 
     def check_rights(self, test):
         """Each statement is refused until the user has all of its rights."""

@@ -4,7 +4,7 @@ mod access;
 mod backup_routes;
 mod connector_settings;
 mod console;
-mod declare_sources;
+mod declare_connectors;
 mod distances;
 mod erasure_routes;
 mod event_routes;

@@ -24,8 +24,8 @@ use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::connector_settings::{connector_policy, defined_sources, upstreams};
-use crate::declare_sources::DeclareSources;
+use crate::connector_settings::{connector_policy, defined_sinks, defined_sources, upstreams};
+use crate::declare_connectors::{declare_sinks, declare_sources};
 use crate::distances::{Figures, sampler_options};
 use crate::erasure_routes::ErasureApi;
 use crate::event_routes;
@@ -94,11 +94,12 @@ impl Node {
         let kafka = member.bind(Port::Kafka, bind_kafka).await?;
         let http = bind_http(settings, &member).await?;
         let subscriptions = services.add(SubscriptionService(store.clone()));
+        let sinks = defined_sinks(settings)?;
         let defined = defined_sources(settings)?;
         if store.shard().members().len() == 1 {
             Sources::declare(shards.of_metadata(), defined).await?;
         } else {
-            services.add(DeclareSources { defined, is_done: Arc::default() });
+            declare_sources(&mut services, defined);
         }
         let upstream_of = upstreams(subscriptions.clone());
         let sources = Sources::start(store.clone(), settings.node.run_sources, connector_policy(settings), upstream_of)
@@ -114,6 +115,9 @@ impl Node {
             stopped.clone(),
         )
         .await?;
+        if settings.node.run_sinks {
+            declare_sinks(&mut services, &sql_process, sinks);
+        }
 
         let cleaning = cleaner_options(settings);
         let parts = SamplerParts {

@@ -47,7 +47,14 @@ pub fn serve(settings: &Settings, options: ServeOptions) -> anyhow::Result<After
         .thread_name("protocol")
         .thread_stack_size(STACK_BYTES)
         .build()?;
-    runtime.block_on(run(settings, options))
+
+    // A restart in place only installs a snapshot. It must not bring back a source or sink that was dropped since the start.
+    let mut settings = settings.clone();
+    if options.is_announced {
+        settings.sources.clear();
+        settings.defined_sinks.clear();
+    }
+    runtime.block_on(run(&settings, options))
 }
 
 async fn run(settings: &Settings, options: ServeOptions) -> anyhow::Result<AfterServe> {

@@ -86,11 +86,7 @@ impl SqlProcess {
         let shard = member.engine().shards().of_metadata().clone();
         let supervisor = Supervisor {
             program: program.to_owned(),
-            start: Start::new(
-                settings,
-                crate::access::options(settings)?,
-                &crate::connector_settings::defined_sinks(settings)?,
-            ),
+            start: Start::new(settings, crate::access::options(settings)?),
             listener,
             shard: Arc::new(ShardServer::new(shard).context("can't share memory with the SQL process")?),
             counters: SharedCounters::create(2)?,
@@ -117,6 +113,16 @@ impl SqlProcess {
     fn report<T: DeserializeOwned>(&self, request: &ToChild) -> Option<T> {
         let link = self.link.borrow().clone()?;
         link.open().and_then(|channel| channel.with_timeout(METRICS_TIMEOUT)?.call(request)).ok()
+    }
+
+    /// Creates the sink of a `CREATE SINK` statement, or gives the existing one its options.
+    pub async fn declare_sink(self, statement: String) -> Result<(), SqlError> {
+        let answer = async {
+            let mut socket = self.open_channel().await?.into_async()?;
+            send_async(&mut socket, &ToChild::DeclareSink(statement)).await?;
+            receive_async(&mut socket).await
+        };
+        answer.await.unwrap_or_else(|error| Err(SqlError::internal(unavailable(&error))))
     }
 
     /// Waits until the child has notified its clients, stored its views and ended. Call after signalling shutdown.

@@ -16,7 +16,7 @@ use daybook_session::{STACK_BYTES, Sql, SqlError, SqlOptions, SqlParts};
 use daybook_settings::Settings;
 use daybook_shard::Storage;
 use daybook_shards::ShardClient;
-use daybook_sink::{SinkControl, SinkDefinition};
+use daybook_sink::SinkControl;
 use daybook_sql_api::{Options, Server};
 use daybook_view::{ViewOptions, Views};
 use daybook_world::spawn_detached;
@@ -57,6 +57,7 @@ struct Requests {
     shard: ShardClient,
     views: Views,
     sinks: Option<Sinks>,
+    sql: Sql,
     access: Access,
     routes: Router,
     stop: watch::Sender<bool>,
@@ -154,9 +155,6 @@ async fn serve(
         options,
     });
     sql.set_distances(node);
-    for sink in start.sinks.iter().filter(|_| sinks.is_some()) {
-        tokio::spawn(declare(sql.clone(), shard.clone(), SinkDefinition::parse(sink)?));
-    }
 
     let mut tls_tasks = JoinSet::new();
     let transport = daybook_member::client_transport(settings, &mut tls_tasks)?;
@@ -164,13 +162,15 @@ async fn serve(
     let mut stopped = stopping.clone();
     let server = tokio::spawn(server.run(async move { drop(stopped.wait_for(|stopped| *stopped).await) }));
 
-    let routes = daybook_sql_api::http::router(sql, shard.clone(), listener_options(settings), stopping.clone());
+    let routes =
+        daybook_sql_api::http::router(sql.clone(), shard.clone(), listener_options(settings), stopping.clone());
     let requests = Requests {
         runtime: Handle::current(),
         metrics,
         shard: shard.clone(),
         views: views.clone(),
         sinks: sinks.clone(),
+        sql,
         access,
         routes,
         stop,
@@ -205,6 +205,9 @@ impl Requests {
                 let sinks =
                     self.sinks.as_ref().ok_or_else(|| SqlError::unsupported("the leader was started without sinks"));
                 channel.send(&sinks.and_then(|sinks| self.runtime.block_on(sinks.verify(&name, repair))))?;
+            }
+            ToChild::DeclareSink(statement) => {
+                channel.send(&self.runtime.block_on(self.runtime.spawn(declare(self.sql.clone(), statement)))?)?;
             }
             ToChild::PlanErasure(request) => {
                 // It can plan views, which needs the stack of the runtime's threads.

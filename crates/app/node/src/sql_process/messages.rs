@@ -12,7 +12,6 @@ use daybook_ipc::Channel;
 use daybook_route::ForwardedRequest;
 use daybook_settings::{Layers, Settings, SettingsError};
 use daybook_shards::ViewReport;
-use daybook_sink::SinkDefinition;
 use daybook_types::NodeId;
 use daybook_view::ErasureRequest;
 use serde::{Deserialize, Serialize};
@@ -26,8 +25,6 @@ const SETTINGS: [&str; 10] =
 pub(super) struct Start {
     settings: Vec<(String, String)>,
     pub access: AccessOptions,
-    /// The statements of the sinks in the configuration file.
-    pub sinks: Vec<String>,
     pub memory_bytes_max: u64,
     /// As in [`daybook_view::ViewOptions::suspended`].
     pub suspended_views: BTreeMap<u64, String>,
@@ -45,6 +42,8 @@ pub(super) enum ToChild {
     Http(Box<ForwardedRequest>),
     /// `Result<Verification, SqlError>`
     VerifySink { name: String, repair: bool },
+    /// `Result<(), SqlError>`. It has the statement of a sink in the configuration file.
+    DeclareSink(String),
     /// `Result<ErasurePlan, String>`
     PlanErasure(ErasureRequest),
     /// No answer; the process ends.
@@ -96,12 +95,11 @@ pub(super) enum ToNode {
 type Page = Result<Bytes, String>;
 
 impl Start {
-    pub fn new(settings: &Settings, access: AccessOptions, sinks: &[SinkDefinition]) -> Self {
+    pub fn new(settings: &Settings, access: AccessOptions) -> Self {
         let used = settings.entries().iter().filter(|entry| SETTINGS.iter().any(|key| entry.key.starts_with(key)));
         Self {
             settings: used.map(|entry| (entry.key.to_owned(), entry.value.clone())).collect(),
             access,
-            sinks: sinks.iter().map(SinkDefinition::text).collect(),
             memory_bytes_max: super::memory_limit::configured(settings),
             suspended_views: BTreeMap::new(),
         }

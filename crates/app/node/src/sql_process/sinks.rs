@@ -1,7 +1,6 @@
 //! The sinks in the SQL process: requests that only the leader can answer, and the sinks of the configuration file.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use daybook_runtime::Sinks;
@@ -9,13 +8,9 @@ use daybook_session::{Sql, SqlError};
 use daybook_shards::ShardClient;
 use daybook_sink::{ParkedRow, SinkControl, SinkDefinition, SinkStatus, Verification};
 use daybook_types::Lsn;
-use daybook_world::Backoff;
 
 use super::messages::ToNode;
 use super::node_services::NodeClient;
-
-const DECLARE_PAUSE_MIN: Duration = Duration::from_millis(100);
-const DECLARE_PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// Has the leader verify a sink, because only it is connected to the target. Every member can answer the other requests.
 pub(super) struct MemberSinks {
@@ -62,24 +57,13 @@ impl SinkControl for MemberSinks {
     }
 }
 
-/// Applies a sink of the configuration file when this member first leads. It retries, because the input can be created
-/// later and the target can be unavailable.
-pub(super) async fn declare(sql: Sql, shard: ShardClient, sink: SinkDefinition) {
-    let (mut backoff, mut reported) = (Backoff::new(DECLARE_PAUSE_MIN, DECLARE_PAUSE_MAX), None);
-    loop {
-        if shard.leads().is_some() {
-            let mut session = sql.session(sql.access().internal(), "daybook", "daybook", "configuration");
-            match session.declare_sink(&sink).await {
-                Ok(warnings) => {
-                    return warnings.iter().for_each(|warning| tracing::warn!(sink = sink.name, "{warning}"));
-                }
-                Err(error) if reported.as_ref() == Some(&error) => {}
-                Err(error) => {
-                    tracing::warn!(sink = sink.name, %error, "cannot apply the sink of the configuration file yet");
-                    reported = Some(error);
-                }
-            }
-        }
-        tokio::time::sleep(backoff.next_pause()).await;
+/// Applies the statement of a sink in the configuration file. The node decides when, because it outlives this process.
+pub(super) async fn declare(sql: Sql, statement: String) -> Result<(), SqlError> {
+    let sink = SinkDefinition::parse(&statement)?;
+    let mut session = sql.session(sql.access().internal(), "daybook", "daybook", "configuration");
+
+    for warning in session.declare_sink(&sink).await? {
+        tracing::warn!(sink = sink.name, "{warning}");
     }
+    Ok(())
 }
