@@ -8,7 +8,7 @@ import time
 
 from members import wait_until
 from target import process_tree, send_signal
-from values import COLUMNS, EXTREMES
+from values import COLUMNS, EXTREMES, differences
 
 SCENARIOS = {}
 
@@ -131,6 +131,38 @@ def refused_row(test):
         assert not sink.parked() and not sink.differences()
 
     test.each(resolve)
+
+
+@scenario("parks")
+def load_with_parked_row(test):
+    """A load removes a stale row, but keeps the earlier version of a parked one. That row can still be replaced."""
+    for target in test.targets:
+        if target.upserts:
+            table = test.table(dict.fromkeys(["id", "n", "note", *EXTREMES[next(iter(target.parks))]]))
+            table.fill([1, 2, 3])
+            test.sink(target, table, key=["id"])
+    test.compare()
+
+    def reload(sink):
+        sink.table.fill([1])
+        sink.compare()
+        earlier = test.daybook.sql(f"SELECT * FROM {sink.table.view} WHERE id <> 3")
+
+        sink.alter("PAUSE")
+        sink.table.put(1, **EXTREMES[next(iter(sink.target.parks))])
+        sink.table.delete(3)
+        test.daybook.flush()
+        for action in ("RELOAD; ALTER SINK {} RESUME", "RELOAD"):
+            sink.alter(action.format(sink.name))
+            sink.wait()
+            found = differences(earlier, sink.target.rows(sink.name, sink.key), sink.columns())
+            assert not found and len(sink.parked()) == 1, (found, sink.parked())
+        assert not sink.target.verifies or sink.verify()
+
+        sink.table.fill([1])
+        sink.compare()
+
+    test.each(reload)
 
 
 @scenario("verifies")

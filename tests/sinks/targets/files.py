@@ -52,8 +52,10 @@ class Parquet(Target):
             return rows
 
         start = max((row["_daybook_version"] for row in rows if row["_daybook_op"] == "reset"), default=0)
-        changes = [row for row in rows if row["_daybook_version"] >= start and row["_daybook_op"] != "reset"]
-        last = {tuple(row[column] for column in key): row for row in sorted(changes, key=lambda row: row["_daybook_version"])}
+        rows.sort(key=lambda row: row["_daybook_version"])
+        keyed = [(tuple(row[column] for column in key), row) for row in rows if row["_daybook_op"] != "reset"]
+        current = {key for key, row in keyed if row["_daybook_version"] >= start}
+        last = {key: row for key, row in keyed if key in current and row["_daybook_op"] != "keep"}
         return [row for row in last.values() if row["_daybook_op"] == "upsert"]
 
     def check_partitions(self, test):

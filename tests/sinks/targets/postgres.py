@@ -164,6 +164,30 @@ class Postgres(Target):
         sink.wait()
         assert sink.parked() and not self.sql("SELECT * FROM narrow WHERE id = 6")
 
+    def check_load(self, test):
+        """A load keeps a row whose new value is too long or whose key has another spelling, and reuses a unique value."""
+        def stored():
+            sink.wait()
+            return sorted((row["id"], row["exact"], row["note"]) for row in self.rows(sink.name, []))
+
+        self.create("loaded", "id bigint, exact numeric PRIMARY KEY, note varchar(3) UNIQUE")
+        table = test.table(["id", "exact", "note"])
+        for id, note in enumerate("abcd", 1):
+            table.put(id, exact=f"{id}.0", note=note)
+        sink = test.sink(self, table, key=["exact"], name="loaded")
+        sink.compare()
+
+        sink.alter("PAUSE")
+        table.put(1, exact="1.00", note="a")
+        table.put(2, exact="2.0", note="too long")
+        table.put(3, exact="3.00", note="too long")
+        table.put(4, exact="5.0", note="d")
+        test.daybook.flush()
+        sink.alter("RELOAD")
+        sink.alter("RESUME")
+        assert stored() == [("1", "1.00", "a"), ("2", "2.0", "b"), ("3", "3.0", "c"), ("4", "5.0", "d")], stored()
+        assert len(sink.parked()) == 2 and sink.verify()
+
     def check_null_keys(self, test):
         self.create("with_null", "id bigint, n int, note text, UNIQUE NULLS NOT DISTINCT (id, note)")
         table = test.table()

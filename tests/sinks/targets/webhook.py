@@ -56,10 +56,11 @@ class Webhook(ControlChecks, GuideChecks, Target):
         if not key:
             return [event["data"] for event in events if event["type"] == "row.appended"]
 
-        loaded = max((event["version"] for event in events if event["type"] == "load.completed"), default="")
-        changes = sorted((event for event in events if "key" in event and event["version"] >= loaded), key=lambda event: event["version"])
+        loads = [event for event in events if event["type"] == "load.completed"]
+        changes = sorted((event for event in events if "key" in event), key=lambda event: event["version"])
         latest = {repr(event["key"]): event for event in changes}
-        return [event["data"] for event in latest.values() if event["type"] == "row.upserted"]
+        current = [event for event in latest.values() if all(event["version"] >= load["version"] or event["key"] in load["kept"] for load in loads)]
+        return [event["data"] for event in current if event["type"] == "row.upserted"]
 
     def receive(self, path, headers, body):
         try:

@@ -5,10 +5,11 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use daybook_kv::{Table, Tables, TablesBatch, TablesError, TablesOptions};
-use daybook_sink_target::{Contents, StoredRow, TargetError};
+use daybook_sink_target::{Contents, SinkBatch, StoredRow, TargetError};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::fault::Fault;
+use crate::writer::select;
 
 const MEMORY_BYTES_MAX: usize = if cfg!(test) { 16 * 1024 } else { 64 * 1024 * 1024 };
 /// The approximate memory overhead per entry.
@@ -71,6 +72,19 @@ impl TargetRows {
             Some(_) => Comparison::Different,
         };
         self.put(&expected.id, TAKEN.into()).map(|()| comparison)
+    }
+
+    /// Excludes from [`Self::remaining`] the stored rows that have the keys of the rows `chosen`, whatever their values are.
+    pub async fn take_keys(&mut self, contents: &mut dyn Contents, batch: &SinkBatch, chosen: &[usize]) -> Result<(), Fault> {
+        if chosen.is_empty() {
+            return Ok(());
+        }
+
+        let keys = select(batch, chosen)?;
+        for id in contents.ids(&keys).await?.into_iter().flatten() {
+            self.take(&StoredRow { id, value: None })?;
+        }
+        Ok(())
     }
 
     /// The ids that were not taken.

@@ -291,6 +291,11 @@ impl Contents for TopicTarget {
         Ok(self.records(batch)?.into_iter().map(|record| row_of(record.ok()?)).collect())
     }
 
+    async fn ids(&mut self, batch: &SinkBatch) -> Result<Vec<Option<Bytes>>, TargetError> {
+        let keys = batch.json_of(&self.spec.key)?;
+        Ok((0..batch.rows.num_rows()).map(|row| keys.object(row).ok().map(Bytes::from)).collect())
+    }
+
     async fn remove(&mut self, ids: &[Bytes], _: WriteVersion) -> Result<(), TargetError> {
         let time = self.log.shard.now();
         for id in ids {

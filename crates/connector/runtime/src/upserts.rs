@@ -175,9 +175,16 @@ impl Upserts {
 
         let mut is_equal = vec![false; counts.len()];
         if let (Some(old), Some(contents)) = (&mut self.old_rows, self.writer.connection.target.contents()) {
-            for (is_equal, row) in is_equal.iter_mut().zip(contents.expected(&batch).await?) {
-                *is_equal = row.map(|row| old.take(&row)).transpose()? == Some(Comparison::Equal);
+            let mut unmatched = Vec::new();
+            for (row, expected) in contents.expected(&batch).await?.into_iter().enumerate().take(counts.len()) {
+                match expected.map(|expected| old.take(&expected)).transpose()? {
+                    Some(Comparison::Equal) => is_equal[row] = true,
+                    Some(Comparison::Missing) | None if counts[row] > 0 => unmatched.push(row),
+                    _ => {}
+                }
             }
+            // The target can still have a row with such a key. That row is not stale, even if its new version is parked.
+            old.take_keys(contents, &batch, &unmatched).await?;
         }
 
         let omits_equal = is_load && !self.writes_all;

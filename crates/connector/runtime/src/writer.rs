@@ -355,7 +355,7 @@ impl Writer {
     }
 }
 
-fn select(batch: &SinkBatch, chosen: &[usize]) -> Result<SinkBatch, Fault> {
+pub(crate) fn select(batch: &SinkBatch, chosen: &[usize]) -> Result<SinkBatch, Fault> {
     if chosen.iter().copied().eq(0..batch.deletes.len()) {
         return Ok(batch.clone());
     }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{TargetError, WriteVersion};
 
-/// At least one row. Upserts have each key at most once; appends are in order.
+/// A write has at least one row. Upserts have each key at most once; appends are in order.
 #[derive(Clone, Debug)]
 pub struct SinkBatch {
     /// Every column is nullable. Only the key of a delete has a meaning.

@@ -108,7 +108,9 @@ pub trait Target: Send {
     }
 
     /// Removes the rows that the load did not write. If the target has [`Self::contents`], the runtime has done that.
-    async fn end_load(&mut self, _version: WriteVersion) -> Result<(), TargetError> {
+    ///
+    /// `parked` has the keys whose current rows could not be written, and can be empty. These keep their earlier rows.
+    async fn end_load(&mut self, _version: WriteVersion, _parked: &SinkBatch) -> Result<(), TargetError> {
         Ok(())
     }
 
@@ -148,6 +150,12 @@ pub trait Contents: Send {
 
     /// For each row, what a scan would return after it was written. `None` if the target cannot represent the row.
     async fn expected(&mut self, batch: &SinkBatch) -> Result<Vec<Option<StoredRow>>, TargetError>;
+
+    /// For each row, the id of the stored row that it would replace. Only its key is read. `None` if the target cannot
+    /// represent the key, and optionally if the row does not exist.
+    ///
+    /// This finds the earlier version of a row that [`Self::expected`] cannot describe, or whose key has another spelling.
+    async fn ids(&mut self, batch: &SinkBatch) -> Result<Vec<Option<Bytes>>, TargetError>;
 
     /// Deletes rows that a scan has returned. A commit follows.
     async fn remove(&mut self, ids: &[Bytes], version: WriteVersion) -> Result<(), TargetError>;

@@ -15,6 +15,7 @@ use daybook_sink_target::{
     Epoch, RefusedRow, SinkBatch, SinkMode, SinkPosition, Target, TargetError, TargetKind, TargetSpec, WriteVersion,
 };
 use daybook_value::Cells;
+use sha2::{Digest, Sha256};
 
 use self::client::{Client, literal};
 use self::table::{DELETED, Table, VERSION};
@@ -29,6 +30,8 @@ pub(crate) const KIND: TargetKind = TargetKind {
 /// Each insert creates a part, which ClickHouse must merge.
 const COMMIT_INTERVAL_DEFAULT: Duration = Duration::from_secs(1);
 const BUFFER_BYTES_MAX: usize = 8 << 20;
+/// The digests of this many keys fit into the default `max_query_size` of 256 KiB.
+const STATEMENT_KEYS_MAX: usize = 3000;
 
 struct ClickHouse {
     spec: TargetSpec,
@@ -79,8 +82,9 @@ impl Target for ClickHouse {
         self.store_position(position.version, &position.encode()).await
     }
 
-    async fn end_load(&mut self, version: WriteVersion) -> Result<(), TargetError> {
+    async fn end_load(&mut self, version: WriteVersion, parked: &SinkBatch) -> Result<(), TargetError> {
         self.flush().await?;
+        self.keep_rows(parked, version).await?;
 
         // These deletes are older than the load, so they cannot hide its rows. Of equal versions, the last insert counts.
         let (table, before) = (&self.table.name, version.0.saturating_sub(1));
@@ -126,6 +130,35 @@ impl ClickHouse {
             out.put_i64_le(origin.partition.0.into());
             out.put_i64_le(origin.offset.0);
             out.put_u32_le(origin.ordinal);
+        }
+        Ok(())
+    }
+
+    /// Inserts the earlier rows of the keys again with the version of the load, so that they are not stale.
+    async fn keep_rows(&self, keys: &SinkBatch, version: WriteVersion) -> Result<(), TargetError> {
+        let cells = keys.cells()?;
+        let digest_of = |row: usize| {
+            // The first byte stands for the constant below, without which an empty key would have no arguments.
+            let mut key = BytesMut::from(&[0_u8][..]);
+            for &at in &self.spec.key {
+                self.table.encodings[at].write(&mut key, &cells[at], row).ok()?;
+            }
+            let hex = String::from_iter(Sha256::digest(&key[..]).iter().map(|byte| format!("{byte:02X}")));
+            Some(literal(&hex))
+        };
+        let digests = Vec::from_iter((0..keys.rows.num_rows()).filter_map(digest_of));
+
+        let table = &self.table.name;
+        let key: String = self.table.key.iter().map(|name| format!(", {name}")).collect();
+        for digests in digests.chunks(STATEMENT_KEYS_MAX) {
+            let earlier = format!(
+                "SELECT * FROM {table} FINAL WHERE {VERSION} < {} \
+                 AND hex(SHA256(formatRow('RowBinary', toUInt8(0){key}))) IN ({})",
+                version.0,
+                digests.join(", ")
+            );
+            let statement = format!("INSERT INTO {table} SELECT * REPLACE ({} AS {VERSION}) FROM ({earlier})", version.0);
+            self.client.execute_long(statement).await?;
         }
         Ok(())
     }

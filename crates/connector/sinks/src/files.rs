@@ -89,6 +89,12 @@ impl BlockingTarget for Files {
         Ok(columns::refused_rows(batch, self.push(&rows)?))
     }
 
+    fn keep(&mut self, keys: &SinkBatch) -> Result<()> {
+        let rows = self.changes(keys.rows.columns().to_vec(), vec!["keep"; keys.rows.num_rows()], keys.version)?;
+        // A key that cannot be stored has no earlier row.
+        self.push(&rows).map(drop)
+    }
+
     fn commit(&mut self, position: &SinkPosition) -> Result<()> {
         self.store_files()?;
         self.commits.commit(position)

@@ -8,6 +8,7 @@ mod data_file;
 mod definition;
 mod deletes;
 mod expire;
+mod kept_rows;
 mod key_index;
 mod live_files;
 mod manifest;
@@ -139,6 +140,19 @@ impl BlockingTarget for Iceberg {
             self.store_files()?;
         }
         Ok(columns::refused_rows(batch, refusals))
+    }
+
+    /// The commit of a load removes all earlier files, so the rows are copied. The key index reads the copies afterwards.
+    fn keep(&mut self, keys: &SinkBatch) -> Result<()> {
+        self.open_index()?;
+        let Some(index) = &self.index else { return Ok(()) };
+
+        let (rows, refusals) = columns::convert(&keys.rows)?;
+        let storable = Vec::from_iter((0..rows.num_rows()).filter(|row| !refusals.contains_key(row)));
+        let wanted = index.unknown_keys(&columns::select(&rows, &storable)?)?;
+
+        self.pending.stored.extend(kept_rows::copy(&mut self.table, index, wanted)?);
+        Ok(())
     }
 
     fn commit(&mut self, position: &SinkPosition) -> Result<()> {

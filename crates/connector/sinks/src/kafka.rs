@@ -149,6 +149,11 @@ impl Contents for Kafka {
             .collect())
     }
 
+    async fn ids(&mut self, batch: &SinkBatch) -> Result<Vec<Option<Bytes>>, TargetError> {
+        let keys = batch.json_of(&self.spec.key)?;
+        Ok((0..batch.rows.num_rows()).map(|row| keys.object(row).ok().map(Bytes::from)).collect())
+    }
+
     async fn remove(&mut self, ids: &[Bytes], _version: WriteVersion) -> Result<(), TargetError> {
         let tombstones = ids.iter().map(|key| OutgoingRecord::tombstone(key.clone(), self.partitions)).collect();
         self.send(tombstones).await?.pop().map_or(Ok(()), |refused| Err(TargetError::Invalid(refused.reason)))

@@ -191,6 +191,11 @@ impl Contents for OpenSearchTarget {
         Ok(rows.collect())
     }
 
+    async fn ids(&mut self, batch: &SinkBatch) -> Result<Vec<Option<Bytes>>, TargetError> {
+        let mut text = RowText::of(batch)?;
+        Ok((0..batch.rows.num_rows()).map(|row| self.id(batch, &mut text, row).ok().map(Bytes::from)).collect())
+    }
+
     async fn remove(&mut self, ids: &[Bytes], version: WriteVersion) -> Result<(), TargetError> {
         let mut bulk = Bulk::default();
         for (row, id) in ids.iter().enumerate() {

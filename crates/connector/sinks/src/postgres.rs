@@ -172,6 +172,30 @@ impl Contents for PostgresTarget {
         Ok(expected)
     }
 
+    /// PostgreSQL finds the rows, because it takes some different texts for the same key, such as 1.0 and 1.00.
+    async fn ids(&mut self, batch: &SinkBatch) -> Result<Vec<Option<Bytes>>, TargetError> {
+        let all = Vec::from_iter(0..batch.rows.num_rows());
+        if self.spec.key.is_empty() {
+            return Ok(vec![Some(Bytes::from_static(b"[]")); all.len()]);
+        }
+
+        self.begin_reading().await?;
+        let mut keys = TextRows::of(&mut RowText::of(batch)?, &all, &self.spec.key);
+        keys.refuse_changed(&self.connection, self.statements.changed_keys.as_deref()).await?;
+
+        let with_null = keys.take_with_null(&Vec::from_iter(0..self.spec.key.len()));
+        let mut found = keys.execute(&self.connection, &self.statements.ids).await?;
+        keys.rows = with_null;
+        found.extend(keys.execute(&self.connection, &self.statements.ids_with_null).await?);
+        self.end_reading().await?;
+
+        let mut ids = vec![None; all.len()];
+        for (row, stored) in found {
+            ids[row] = Some(field::<String>(&stored, "id")?.into());
+        }
+        Ok(ids)
+    }
+
     async fn remove(&mut self, ids: &[Bytes], _version: WriteVersion) -> Result<(), TargetError> {
         self.begin_writing().await?;
         let mut keys = TextRows::of_ids(ids, self.spec.key.len())?;

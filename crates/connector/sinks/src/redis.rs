@@ -181,6 +181,10 @@ impl Contents for RedisTarget {
         self.layout.expected(batch)
     }
 
+    async fn ids(&mut self, batch: &SinkBatch) -> Result<Vec<Option<Bytes>>, TargetError> {
+        self.layout.keys(batch)
+    }
+
     async fn remove(&mut self, ids: &[Bytes], _version: WriteVersion) -> Result<(), TargetError> {
         for ids in ids.chunks(SCRIPT_ROWS_MAX) {
             self.flush().await?;

@@ -74,9 +74,13 @@ impl Target for Webhook {
         Ok(())
     }
 
-    async fn end_load(&mut self, version: WriteVersion) -> Result<(), TargetError> {
-        let field = version_field(version);
-        self.endpoint.deliver(&self.message("load.completed", &field, &field)).await.map(drop)
+    async fn end_load(&mut self, version: WriteVersion, parked: &SinkBatch) -> Result<(), TargetError> {
+        let keys = parked.json_of(&self.spec.key)?;
+        let kept = Vec::from_iter((0..parked.rows.num_rows()).filter_map(|row| keys.object(row).ok()));
+
+        let identity = version_field(version);
+        let fields = format!(r#"{identity},"kept":[{}]"#, kept.join(","));
+        self.endpoint.deliver(&self.message("load.completed", &identity, &fields)).await.map(drop)
     }
 
     fn stores_position(&self) -> bool {

@@ -140,7 +140,14 @@ impl Contents for Memory {
     }
 
     async fn expected(&mut self, batch: &SinkBatch) -> Result<Vec<Option<StoredRow>>, TargetError> {
-        Ok(self.pairs(batch).map(stored).map(Some).collect())
+        let refuses = self.store.lock().refuses;
+        let is_storable = |(_, value): &(String, String)| refuses.is_none_or(|text| !value.contains(text));
+        Ok(self.pairs(batch).map(|pair| is_storable(&pair).then(|| stored(pair))).collect())
+    }
+
+    async fn ids(&mut self, batch: &SinkBatch) -> Result<Vec<Option<Bytes>>, TargetError> {
+        let keys = batch.json_of(&self.spec.key)?;
+        Ok((0..batch.rows.num_rows()).map(|row| keys.object(row).ok().map(Bytes::from)).collect())
     }
 
     async fn remove(&mut self, ids: &[Bytes], _: WriteVersion) -> Result<(), TargetError> {

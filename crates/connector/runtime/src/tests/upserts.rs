@@ -117,6 +117,27 @@ async fn a_refused_row_is_parked_until_it_is_replaced_skipped_or_retried() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_load_keeps_the_earlier_version_of_a_parked_row() {
+    let mut node = Node::start().await;
+    node.store.lock().refuses = Some("bad");
+    node.sql("INSERT INTO t VALUES (1, 'a'), (2, 'b'), (3, 'c')").await;
+    node.create_sink("t", "").await;
+    node.assert_equals("t").await;
+
+    node.sql("ALTER SINK s PAUSE").await;
+    node.sql("UPDATE t SET v = 'bad' WHERE id = 1").await;
+    node.sql("DELETE FROM t WHERE id = 3").await;
+    node.sql("ALTER SINK s RELOAD").await;
+    node.sql("ALTER SINK s RESUME").await;
+    assert_eq!(node.delivered().await, ["1|a", "2|b"]);
+    assert_eq!(node.store.lock().loads, 2);
+    assert_eq!(node.parked_reasons(), ["not wanted"]);
+
+    let found = node.sinks.verify("s", false).await.unwrap();
+    assert_eq!((found.missing, found.different, found.extra), (0, 0, 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_key_with_several_rows_is_parked_until_one_remains() {
     let mut node = Node::start().await;
     node.sql("INSERT INTO t VALUES (1, 'a'), (2, 'a'), (3, 'b')").await;

@@ -1,13 +1,15 @@
 //! Sends the whole contents of a view, and removes what else the target has.
 //!
 //! Changes are sent between the batches, so a load can take longer than the view keeps its history. At its commit the target
-//! equals the view at one LSN.
+//! equals the view at one LSN, except that a key whose row is parked keeps its earlier row.
 
 use daybook_sink::SinkState;
-use daybook_sink_target::SinkPosition;
+use daybook_sink_target::{SinkPosition, WriteVersion};
+use daybook_view::RowKey;
 
 use super::{Upserts, input_of, when_readable};
 use crate::fault::Fault;
+use crate::parking::RowId;
 use crate::progress::Basis;
 use crate::target_rows::TargetRows;
 
@@ -58,7 +60,7 @@ impl Upserts {
         }
 
         self.remove_stale_rows().await?;
-        self.writer.connection.target.end_load(version).await?;
+        self.end_load(version).await?;
         self.writer.commit().await?;
         self.writer.report(SinkState::Running).await?;
         self.writer.save().await
@@ -67,6 +69,9 @@ impl Upserts {
     async fn remove_stale_rows(&mut self) -> Result<(), Fault> {
         let Some(mut old_rows) = self.old_rows.take() else { return Ok(()) };
         let mut stale = old_rows.remaining()?.peekable();
+        if stale.peek().is_none() {
+            return Ok(());
+        }
 
         while stale.peek().is_some() {
             let ids: Vec<_> = stale.by_ref().take(REMOVED_MAX).collect::<Result<_, _>>()?;
@@ -76,6 +81,27 @@ impl Upserts {
             }
             self.writer.note_written(ids.len());
         }
-        Ok(())
+
+        // A stale row can have been the reason for a refusal, for example by its value in a unique column.
+        if self.writer.parking.is_empty() {
+            return Ok(());
+        }
+        let changed = self.changed_keys().await?;
+        self.send_changes(changed).await?;
+        self.send(self.parked_keys(), self.writer.position.lsn, true).await
+    }
+
+    async fn end_load(&mut self, version: WriteVersion) -> Result<(), Fault> {
+        let rows = self.writer.connection.keys.to_rows(&self.parked_keys())?;
+        let mut parked = self.writer.batch(rows, self.writer.position.lsn);
+        parked.version = self.writer.next_version()?;
+
+        Ok(self.writer.connection.target.end_load(version, &parked).await?)
+    }
+
+    /// The keys that are in the view, and whose rows are parked.
+    fn parked_keys(&self) -> Vec<RowKey> {
+        let upserts = self.writer.parking.rows().filter(|parked| !parked.is_delete);
+        upserts.filter_map(|parked| if let RowId::Upsert(key) = &parked.row { Some(key.clone()) } else { None }).collect()
     }
 }

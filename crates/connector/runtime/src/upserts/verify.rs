@@ -54,11 +54,15 @@ impl Upserts {
             let expected = contents(&mut *writer.connection.target)?.expected(&batch).await?;
 
             found.rows += keys.len() as u64;
-            for (key, row) in keys.into_iter().zip(expected) {
+            let mut parked = Vec::new();
+            for (at, (key, row)) in keys.into_iter().zip(expected).enumerate() {
                 let comparison = row.as_ref().map(|row| stored.take(row)).transpose()?;
                 let (count, kind) = match comparison {
                     Some(Comparison::Equal | Comparison::Repeated) => continue,
-                    _ if writer.parking.contains(&RowId::Upsert(key)) => continue,
+                    _ if writer.parking.contains(&RowId::Upsert(key)) => {
+ parked.push(at);
+ continue;
+ }
                     Some(Comparison::Different) => (&mut found.different, "different"),
                     Some(Comparison::Missing) | None => (&mut found.missing, "missing"),
                 };
@@ -70,6 +74,7 @@ impl Upserts {
                     row.as_ref().map_or(b"a row that the target cannot store", |row| &row.id),
                 );
             }
+            stored.take_keys(contents(&mut *writer.connection.target)?, &batch, &parked).await?;
             tokio::task::yield_now().await;
         }
 

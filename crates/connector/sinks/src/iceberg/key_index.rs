@@ -114,6 +114,17 @@ impl KeyIndex {
         Ok(replaced)
     }
 
+    /// The encoded keys of those `rows` that have no location. During a load, these are the keys that it has not written.
+    pub(super) fn unknown_keys(&self, rows: &RecordBatch) -> Result<HashSet<Vec<u8>>> {
+        let mut unknown = HashSet::new();
+        for key in self.encode_keys(rows)? {
+            if self.locations(&key).map_err(|error| discard(&self.directory, &error))?.is_empty() {
+                unknown.insert(key);
+            }
+        }
+        Ok(unknown)
+    }
+
     /// For a merge: each row moves from a committed location, or is dropped because it is deleted.
     pub(super) fn relocate(&self, rows: &RecordBatch, moves: &[(Location, Option<Location>)]) -> Result<()> {
         let keys = self.encode_keys(rows)?;
@@ -152,7 +163,7 @@ impl KeyIndex {
         known.iter().copied().find(|location| self.indexed.contains(&location.file))
     }
 
-    fn encode_keys(&self, rows: &RecordBatch) -> Result<Vec<Vec<u8>>> {
+    pub(super) fn encode_keys(&self, rows: &RecordBatch) -> Result<Vec<Vec<u8>>> {
         if self.columns.fields().is_empty() {
             return Ok(vec![Vec::new(); rows.num_rows()]);
         }

@@ -20,6 +20,8 @@ pub(crate) trait BlockingTarget: Sized + Send + 'static {
     fn claim(&mut self, epoch: Epoch) -> Result<Option<SinkPosition>>;
     fn begin_load(&mut self, version: WriteVersion) -> Result<()>;
     fn write(&mut self, batch: &SinkBatch) -> Result<Vec<RefusedRow>>;
+    /// Makes the load keep the earlier rows of these keys. There is at least one.
+    fn keep(&mut self, keys: &SinkBatch) -> Result<()>;
     fn commit(&mut self, position: &SinkPosition) -> Result<()>;
 
     /// Called once per commit interval while there is nothing to write.
@@ -100,6 +102,15 @@ impl<T: BlockingTarget> Target for Adapter<T> {
     async fn write(&mut self, batch: &SinkBatch) -> Result<Vec<RefusedRow>> {
         let batch = batch.clone();
         self.call(move |target| target.write(&batch)).await
+    }
+
+    async fn end_load(&mut self, _version: WriteVersion, parked: &SinkBatch) -> Result<()> {
+        if parked.rows.num_rows() == 0 {
+            return Ok(());
+        }
+
+        let parked = parked.clone();
+        self.call(move |target| target.keep(&parked)).await
     }
 
     async fn commit(&mut self, position: &SinkPosition) -> Result<()> {

@@ -20,6 +20,10 @@ pub(super) struct Statements {
     pub scan: String,
     /// Returns the same for the given rows.
     pub expected: String,
+    /// Takes the key columns, and returns the `id` of each row that the table has with an equal key.
+    pub ids: String,
+    /// Like `ids`, but slower, for keys that contain NULL.
+    pub ids_with_null: String,
 }
 
 impl Statements {
@@ -30,12 +34,21 @@ impl Statements {
         let names = list(&all, |_, column| column.quoted.clone());
         let (values, rows) = (list(&all, cast), unnest(&all));
 
-        let delete = |equal: fn(&str, &str) -> String| {
-            let conditions = list(&key, |at, column| equal(&format!("t.{}", column.quoted), &cast(at, column)));
-            match key.is_empty() {
-                true => format!("DELETE FROM {name}"),
-                false => format!("DELETE FROM {name} t USING {} WHERE {}", unnest(&key), conditions.join(" AND ")),
-            }
+        let has_key = |equal: fn(&str, &str) -> String| {
+            list(&key, |at, column| equal(&format!("t.{}", column.quoted), &cast(at, column))).join(" AND ")
+        };
+        let is_equal = has_key(|left, right| format!("{left} = {right}"));
+        // IS NOT DISTINCT FROM could not use the index.
+        let is_not_distinct =
+            has_key(|left, right| format!("({left} = {right} OR {left} IS NULL AND {right} IS NULL)"));
+
+        let delete = |condition: &str| match key.is_empty() {
+            true => format!("DELETE FROM {name}"),
+            false => format!("DELETE FROM {name} t USING {} WHERE {condition}", unnest(&key)),
+        };
+        let stored_id = id(&list(&key, |_, column| format!("t.{}", column.quoted)));
+        let ids = |condition: &str| {
+            format!("SELECT u.ordinal, {stored_id} FROM {name} t, {} WHERE {condition}", unnest(&key))
         };
 
         let (columns, selected) = (names.join(", "), values.join(", "));
@@ -46,9 +59,10 @@ impl Statements {
                 SinkMode::Upsert if key.is_empty() => format!("WITH earlier AS (DELETE FROM {name}) {insert}"),
                 SinkMode::Upsert => format!("{insert} {}", on_conflict(&all, &key)),
             },
-            delete: delete(|left, right| format!("{left} = {right}")),
-            // IS NOT DISTINCT FROM could not use the index.
-            delete_with_null: delete(|left, right| format!("({left} = {right} OR {left} IS NULL AND {right} IS NULL)")),
+            delete: delete(&is_equal),
+            delete_with_null: delete(&is_not_distinct),
+            ids: ids(&is_equal),
+            ids_with_null: ids(&is_not_distinct),
             changed_rows: changed(&all),
             changed_keys: changed(&key),
             scan: format!("SELECT {} FROM {name}", id_and_digest(&names, &spec.key)),
@@ -88,9 +102,13 @@ fn changed(columns: &[&Column]) -> Option<String> {
 }
 
 fn id_and_digest(values: &[String], key: &[usize]) -> String {
-    let key = Vec::from_iter(key.iter().map(|at| format!("{}::text", values[*at]))).join(", ");
-    let values = values.join(", ");
-    format!("json_build_array({key})::text AS id, sha256(convert_to(ROW({values})::text, 'UTF8')) AS digest")
+    let id = id(&Vec::from_iter(key.iter().map(|at| values[*at].clone())));
+    format!("{id}, sha256(convert_to(ROW({})::text, 'UTF8')) AS digest", values.join(", "))
+}
+
+fn id(key: &[String]) -> String {
+    let texts = Vec::from_iter(key.iter().map(|value| format!("{value}::text")));
+    format!("json_build_array({})::text AS id", texts.join(", "))
 }
 
 fn unnest(columns: &[&Column]) -> String {

@@ -139,6 +139,12 @@ impl Layout {
         })
     }
 
+    /// For each row, its key if it has a valid one.
+    pub fn keys(&self, batch: &SinkBatch) -> Result<Vec<Option<Bytes>>, TargetError> {
+        let mut rows = Rows::new(self, batch)?;
+        Ok((0..batch.rows.num_rows()).map(|row| rows.key(row).ok().map(Bytes::from)).collect())
+    }
+
     pub fn expected(&self, batch: &SinkBatch) -> Result<Vec<Option<StoredRow>>, TargetError> {
         let mut rows = Rows::new(self, batch)?;
         let expected = (0..batch.rows.num_rows()).map(|row| {

@@ -64,7 +64,7 @@ impl RowKeys {
     }
 
     /// Rows with these keys, and NULL in the other columns.
-    pub(super) fn to_rows(&self, keys: &[RowKey]) -> Result<RecordBatch, ArrowError> {
+    pub fn to_rows(&self, keys: &[RowKey]) -> Result<RecordBatch, ArrowError> {
         let values = self.codec.decode(keys.iter().map(|key| &**key))?;
         let mut columns =
             Vec::from_iter(self.schema.fields().iter().map(|field| new_null_array(field.data_type(), keys.len())));
