@@ -8,6 +8,7 @@ import random
 import subprocess
 
 import confluent_kafka
+import pyarrow
 from members import wait_until
 from pyiceberg.catalog.rest import RestCatalog
 from runner import clients
@@ -109,6 +110,31 @@ class Iceberg(Catalog):
                 used |= {snapshot.manifest_list, manifest.manifest_path, *(entry.data_file.file_path for entry in manifest.fetch_manifest_entry(loaded.io))}
         stored = {f"file://{path}" for path in (self.directory / "shop" / sink.name).rglob("*.*") if path.suffix != ".json"}
         assert stored == used, stored ^ used
+
+    def check_existing_history(self, test):
+        """The snapshots and files of another program remain, and the table's own settings limit the expiry."""
+        catalog = RestCatalog("lake", uri=f"http://127.0.0.1:{self.plain_port}")
+        catalog.create_namespace_if_not_exists("shop")
+        rows = [pyarrow.table({"id": [-id]}) for id in range(1, 10)]
+        existing = catalog.create_table("shop.existing", rows[0].schema, properties={"history.expire.min-snapshots-to-keep": "3"})
+        for row in rows:
+            existing.append(row)
+        earlier = [snapshot.snapshot_id for snapshot in existing.snapshots()]
+        files = {task.file.file_path for task in existing.scan().plan_files()}
+
+        table = test.table(upserts=False)
+        sink = test.sink(self, table, name="existing", snapshot_retention="0 s", commit_interval="0 s")
+        for id in range(6):
+            table.fill([id])
+            sink.wait()
+
+        loaded = self.load("existing")
+        assert [loaded.scan(snapshot_id=id).to_arrow().num_rows for id in earlier] == list(range(1, 10))
+        assert len(loaded.snapshots()) == len(earlier) + 3, loaded.snapshots()
+        assert files < {task.file.file_path for task in loaded.scan().plan_files()}
+
+        test.daybook.sql("DROP SINK existing")
+        test.refused("would delete", self, test.table(), name="existing")
 
     def check_other_programs(self, test):
         """The sink continues after another program has rewritten all files, rolled the table back, or dropped it."""

@@ -142,6 +142,15 @@ class Postgres(Target):
         first.alter("RESUME")
         wait_until(first.status, lambda: "belongs to the sink successor" in str(first.status()))
 
+    def check_appended_table(self, test):
+        """A sink that has only appended to a table does not own its other rows when it is created again with upserts."""
+        self.create("shared", "id bigint PRIMARY KEY, n int, note text")
+        self.sql("INSERT INTO shared VALUES (77)")
+        test.sink(self, test.table(upserts=False), name="shared").wait()
+
+        test.daybook.sql("DROP SINK shared")
+        test.refused("would delete", self, test.table(), name="shared")
+
     def check_narrow_table(self, test):
         """Nothing is rounded, truncated or replaced by a default. Parked rows arrive after the table is corrected."""
         self.create("narrow", "id int PRIMARY KEY, n int DEFAULT 9 CONSTRAINT positive CHECK (n > 0), note varchar(3), price numeric(5, 1), own int DEFAULT 1")

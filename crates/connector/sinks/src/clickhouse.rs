@@ -157,7 +157,8 @@ impl ClickHouse {
                 version.0,
                 digests.join(", ")
             );
-            let statement = format!("INSERT INTO {table} SELECT * REPLACE ({} AS {VERSION}) FROM ({earlier})", version.0);
+            let statement =
+                format!("INSERT INTO {table} SELECT * REPLACE ({} AS {VERSION}) FROM ({earlier})", version.0);
             self.client.execute_long(statement).await?;
         }
         Ok(())
@@ -208,7 +209,7 @@ impl ClickHouse {
 
     async fn store_position(&self, version: WriteVersion, position: &str) -> Result<(), TargetError> {
         let Table { positions, target, uuid, .. } = &self.table;
-        let values = format!("{target}, {uuid}, {}, {}, {}", literal(&self.spec.name), version.0, literal(position));
+        let values = format!("{target}, {uuid}, {}, {}, {}", literal(&self.spec.owner()), version.0, literal(position));
         self.client
             .execute(format!("INSERT INTO {positions} (target, uuid, sink, version, position) VALUES ({values})"))
             .await

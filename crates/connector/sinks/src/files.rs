@@ -70,7 +70,7 @@ impl BlockingTarget for Files {
     }
 
     fn claim(&mut self, epoch: Epoch) -> Result<Option<SinkPosition>> {
-        self.commits.claim(&self.spec.name, epoch)
+        self.commits.claim(&self.spec.owner(), epoch)
     }
 
     fn begin_load(&mut self, version: WriteVersion) -> Result<()> {

@@ -60,13 +60,10 @@ pub(crate) const KIND: TargetKind = TargetKind {
     connect: blocking::connect::<Iceberg>,
 };
 
-/// The catalog writes the list of all snapshots again in each commit.
-const SNAPSHOT_RETENTION_DEFAULT: Duration = Duration::from_secs(24 * 3600);
-
 struct Iceberg {
     table: Table,
     partitioning: Option<Partitioning>,
-    snapshot_retention: Duration,
+    snapshot_retention: Option<Duration>,
     /// For upserts, from the first write.
     index: Option<KeyIndex>,
     spool: Spool,
@@ -87,7 +84,7 @@ struct Pending {
 
 impl BlockingTarget for Iceberg {
     fn connect(spec: TargetSpec, requests: Requests) -> Result<Self> {
-        let snapshot_retention = spec.options.duration("snapshot_retention")?.unwrap_or(SNAPSHOT_RETENTION_DEFAULT);
+        let snapshot_retention = spec.options.duration("snapshot_retention")?;
         let spool = Spool::new(&spec.scratch_directory)?;
         let table = Table::open(spec, requests)?;
 

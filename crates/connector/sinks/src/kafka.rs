@@ -174,7 +174,7 @@ impl Kafka {
     async fn commit_with(&mut self, position: Option<SinkPosition>) -> Result<(), TargetError> {
         let topic_id = self.topic.id.0.to_string();
         let stored = StoredPosition {
-            sink: self.spec.name.clone(),
+            sink: self.spec.owner(),
             epoch: self.epoch,
             topic_id,
             partitions: self.partitions,

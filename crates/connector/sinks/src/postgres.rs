@@ -91,7 +91,7 @@ impl Target for PostgresTarget {
              ON CONFLICT (table_name) DO UPDATE SET sink = $2, epoch = greatest(p.epoch, {number})
              RETURNING epoch::oid, position"
         );
-        let stored = self.connection.one(&claim, &[name, &self.spec.name]).await?;
+        let stored = self.connection.one(&claim, &[name, &self.spec.owner()]).await?;
         (self.epoch, self.position) = (Epoch(field(&stored, 0)?), field(&stored, 1)?);
         if self.epoch > epoch {
             return Err(TargetError::Fenced(self.epoch));

@@ -93,7 +93,7 @@ impl Target for RedisTarget {
         self.epoch = epoch;
         let claims = Vec::from_iter(self.writes.keys().map(|slot| {
             let mut script = self.script(*slot, &[], "claim");
-            script.arg(&self.spec.name);
+            script.arg(self.spec.owner());
             (*slot, script)
         }));
         let counts: Vec<u64> = self.nodes.run(claims).await?;

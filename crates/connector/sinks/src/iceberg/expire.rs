@@ -1,4 +1,4 @@
-//! Removes old snapshots, and then the files that only they use.
+//! Removes the old snapshots of the sink, and then its files that only they use. Those of other programs remain.
 //!
 //! The snapshots that contain a file are connected in the history. So if any remaining snapshot uses a file of an expired
 //! one, then one at an end of a remaining part of the history does. Only those are read.
@@ -17,10 +17,17 @@ use crate::lake::Result;
 /// A round reads all manifests of the table, so snapshots expire in groups.
 const ROUNDS_PER_RETENTION: u32 = 24;
 const ROUND_SNAPSHOTS_MAX: usize = 128;
+/// The catalog writes the list of all snapshots again in each commit.
+const RETENTION_DEFAULT: Duration = Duration::from_secs(24 * 3600);
 
-pub(super) fn expire_snapshots(table: &mut Table, retention: Duration) -> Result<()> {
-    let older_than = |age: Duration| expired(&table.metadata, now_ms().saturating_sub(age.as_millis() as i64));
-    if older_than(retention + retention / ROUNDS_PER_RETENTION).is_empty() {
+/// `option` is the sink's `snapshot_retention`.
+pub(super) fn expire_snapshots(table: &mut Table, option: Option<Duration>) -> Result<()> {
+    let retention = retention(&table.metadata, option);
+    let older_than = |age: Duration| {
+        let age_ms = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
+        expired(&table.metadata, now_ms().saturating_sub(age_ms))
+    };
+    if older_than(retention.saturating_add(retention / ROUNDS_PER_RETENTION)).is_empty() {
         return Ok(());
     }
     let mut expired = older_than(retention);
@@ -32,7 +39,7 @@ pub(super) fn expire_snapshots(table: &mut Table, retention: Duration) -> Result
     expired.retain(|snapshot| table.metadata.snapshot(snapshot.snapshot_id).is_none());
 
     let kept = manifests(table, ends(&table.metadata))?;
-    let mut unused: HashSet<_> = expired.iter().map(|snapshot| snapshot.manifest_list.clone()).collect();
+    let mut unused = HashSet::new();
     for (url, manifest) in manifests(table, &expired)?.into_iter().filter(|(url, _)| !kept.contains_key(url)) {
         unused.extend(manifest.files(&table.storage)?.into_iter().map(|file| file.url).chain([url]));
     }
@@ -42,27 +49,43 @@ pub(super) fn expire_snapshots(table: &mut Table, retention: Duration) -> Result
         }
     }
 
-    table.storage.delete(unused.into_iter().filter(|url| table.metadata.owns(url)))
+    // A table that was copied from another one can still have that table's lists.
+    let directory = format!("{}/metadata/", table.metadata.directory());
+    let lists = expired.into_iter().map(|snapshot| snapshot.manifest_list).filter(|url| url.starts_with(&directory));
+    table.storage.delete(unused.into_iter().filter(|url| table.metadata.owns(url)).chain(lists))
 }
 
-/// The oldest snapshots without a tag or a branch that were no longer current at `cutoff_ms`.
+/// How long a snapshot remains. If both the sink and the table have a setting, the longer one applies.
+pub(super) fn retention(metadata: &Metadata, option: Option<Duration>) -> Duration {
+    let of_table = metadata.expiry_setting("max-snapshot-age-ms").map(Duration::from_millis);
+    option.max(of_table).unwrap_or(RETENTION_DEFAULT)
+}
+
+/// The oldest snapshots of the sink without a tag or a branch that were no longer current at `cutoff_ms`.
 pub(super) fn expired(metadata: &Metadata, cutoff_ms: i64) -> Vec<Snapshot> {
+    let kept_min = metadata.expiry_setting("min-snapshots-to-keep").unwrap_or(1);
     let is_allowed = metadata.properties.get("gc.enabled").is_none_or(|value| value.eq_ignore_ascii_case("true"));
-    let first_kept = metadata.history().find(|snapshot| snapshot.timestamp_ms <= cutoff_ms);
+    let first_kept = metadata
+        .history()
+        .skip(kept_min.saturating_sub(1) as usize)
+        .find(|snapshot| snapshot.timestamp_ms <= cutoff_ms);
     let Some(first_kept) = first_kept.filter(|_| is_allowed) else { return Vec::new() };
 
     let earlier = metadata.snapshots.iter().filter(|snapshot| snapshot.sequence_number < first_kept.sequence_number);
-    let mut expired: Vec<_> = earlier.filter(|snapshot| !metadata.is_referenced(snapshot)).collect();
+    let mut expired: Vec<_> =
+        earlier.filter(|snapshot| snapshot.is_own() && !metadata.is_referenced(snapshot)).collect();
     expired.sort_by_key(|snapshot| snapshot.sequence_number);
     expired.into_iter().take(ROUND_SNAPSHOTS_MAX).cloned().collect()
 }
 
-/// The snapshots without a parent or with a reference, and those that have taken their files from another snapshot.
+/// The snapshots without a parent, without a child or with a reference, and those that have taken their files from another snapshot.
 fn ends(metadata: &Metadata) -> impl Iterator<Item = &Snapshot> {
     let ids: HashSet<_> = metadata.snapshots.iter().map(|snapshot| Some(snapshot.snapshot_id)).collect();
+    let parents: HashSet<_> = metadata.snapshots.iter().filter_map(|snapshot| snapshot.parent_snapshot_id).collect();
     metadata.snapshots.iter().filter(move |snapshot| {
+        let is_first_or_last = !ids.contains(&snapshot.parent_snapshot_id) || !parents.contains(&snapshot.snapshot_id);
         let is_cherry_picked = snapshot.summary.contains_key("source-snapshot-id");
-        !ids.contains(&snapshot.parent_snapshot_id) || metadata.is_referenced(snapshot) || is_cherry_picked
+        is_first_or_last || metadata.is_referenced(snapshot) || is_cherry_picked
     })
 }
 

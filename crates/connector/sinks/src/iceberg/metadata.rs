@@ -5,8 +5,10 @@ use std::collections::{BTreeMap, HashMap};
 use daybook_sink_target::TargetError;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use uuid::Uuid;
 
 use super::schema::TableSchema;
+use super::table::POSITION_PROPERTY;
 use crate::lake::Result;
 use crate::lake::partitioning::{Partitioning, Period};
 
@@ -60,14 +62,38 @@ pub(super) struct Snapshot {
     pub schema_id: Option<i32>,
 }
 
+impl Snapshot {
+    /// Whether a sink has added the snapshot.
+    pub(super) fn is_own(&self) -> bool {
+        self.summary.contains_key(POSITION_PROPERTY)
+    }
+}
+
 impl Metadata {
     pub(super) fn directory(&self) -> &str {
         self.location.trim_end_matches('/')
     }
 
-    /// Whether a file is in the table's directory. Others were imported, and may also belong to another table.
+    /// Whether a sink has written this data file, delete file or manifest. Other programs use other names.
     pub(super) fn owns(&self, url: &str) -> bool {
-        url.strip_prefix(self.directory()).is_some_and(|rest| rest.starts_with('/'))
+        let is_number = |text: &str| text.parse::<u64>().is_ok();
+        let path = url.strip_prefix(self.directory()).unwrap_or_default();
+
+        match Vec::from_iter(path.split('/'))[..] {
+            ["", "data", writer, name] => {
+                Uuid::try_parse(writer).is_ok() && name.strip_suffix(".parquet").is_some_and(is_number)
+            }
+            ["", "metadata", name] => name.split_once("-m").is_some_and(|(snapshot_id, _)| is_number(snapshot_id)),
+            _ => false,
+        }
+    }
+
+    /// The strictest value that the table or one of its branches has for a setting of snapshot expiry. A value that
+    /// cannot be read keeps all snapshots.
+    pub(super) fn expiry_setting(&self, name: &str) -> Option<u64> {
+        let of_table = self.properties.get(&format!("history.expire.{name}")).map(|text| text.trim().parse().ok());
+        let of_branches = self.refs.values().map(|branch| &branch[name]).filter(|value| !value.is_null());
+        of_branches.map(Value::as_u64).chain(of_table).map(|value| value.unwrap_or(u64::MAX)).max()
     }
 
     pub(super) fn current_id(&self) -> Option<i64> {

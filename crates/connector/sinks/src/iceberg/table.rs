@@ -23,7 +23,7 @@ use crate::lake::storage::Storage;
 pub(super) const OWNER_PROPERTY: &str = "daybook.sink";
 const STATE_PROPERTY: &str = "daybook.state";
 /// In the summary of each snapshot of a sink. Empty if there is no position.
-const POSITION_PROPERTY: &str = "daybook.position";
+pub(super) const POSITION_PROPERTY: &str = "daybook.position";
 
 pub(super) struct Table {
     pub spec: TargetSpec,
@@ -164,11 +164,11 @@ impl Table {
     }
 
     fn last_own_snapshot(&self) -> Option<&Snapshot> {
-        self.metadata.history().find(|snapshot| snapshot.summary.contains_key(POSITION_PROPERTY))
+        self.metadata.history().find(|snapshot| snapshot.is_own())
     }
 
     fn state_update(&self) -> Value {
-        let properties = json!({OWNER_PROPERTY: self.spec.name, STATE_PROPERTY: json!(self.state).to_string()});
+        let properties = json!({OWNER_PROPERTY: self.spec.owner(), STATE_PROPERTY: json!(self.state).to_string()});
         json!({"action": "set-properties", "updates": properties})
     }
 

@@ -1,6 +1,7 @@
 //! The decisions that need no catalog. tests/sinks has the real catalog and the readers.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use apache_avro::types::Value;
 use arrow::datatypes::{DataType, Field, Schema};
@@ -19,7 +20,8 @@ fn file(day: i32, bytes: u64) -> DataFile {
 
 /// Has the snapshots 1 to 5 from the times 10 to 50. Snapshot 2 has a tag.
 fn metadata() -> Metadata {
-    let snapshot = |id: i64| json!({"snapshot-id": id, "parent-snapshot-id": id - 1, "sequence-number": id, "timestamp-ms": id * 10});
+    let summary = json!({"daybook.position": ""});
+    let snapshot = |id: i64| json!({"snapshot-id": id, "parent-snapshot-id": id - 1, "sequence-number": id, "timestamp-ms": id * 10, "summary": summary});
     let day = json!({"name": "at_day", "transform": "day", "source-id": 1, "field-id": 1000});
     let metadata = json!({
         "schemas": [TableSchema::empty()],
@@ -63,6 +65,52 @@ fn a_snapshot_is_kept_for_the_retention_after_it_was_last_current() {
 
     metadata.properties.insert("gc.enabled".to_owned(), "false".to_owned());
     assert!(ids(&metadata, 999).is_empty());
+}
+
+#[test]
+fn the_snapshots_of_other_programs_and_the_minimum_of_the_table_remain() {
+    let mut metadata = metadata();
+    let ids = |metadata: &Metadata| Vec::from_iter(expire::expired(metadata, 999).iter().map(|old| old.snapshot_id));
+
+    metadata.snapshots[0].summary.clear();
+    assert_eq!(ids(&metadata), [3, 4]);
+
+    for (minimum, expired) in [("2", &[3][..]), ("100", &[]), ("many", &[])] {
+        metadata.properties.insert("history.expire.min-snapshots-to-keep".to_owned(), minimum.to_owned());
+        assert_eq!(ids(&metadata), expired, "{minimum}");
+    }
+}
+
+#[test]
+fn the_longest_retention_of_the_sink_the_table_and_its_branches_applies() {
+    let mut metadata = metadata();
+    let seconds = |metadata: &Metadata, option: Option<u64>| {
+        expire::retention(metadata, option.map(Duration::from_secs)).as_secs()
+    };
+    assert_eq!([seconds(&metadata, None), seconds(&metadata, Some(5))], [86_400, 5]);
+
+    metadata.properties.insert("history.expire.max-snapshot-age-ms".to_owned(), "7000".to_owned());
+    assert_eq!([None, Some(5), Some(9)].map(|option| seconds(&metadata, option)), [7, 7, 9]);
+
+    metadata.refs.insert("main".to_owned(), json!({"snapshot-id": 5, "max-snapshot-age-ms": 8000}));
+    assert_eq!(seconds(&metadata, Some(5)), 8);
+}
+
+#[test]
+fn a_sink_recognizes_its_files_by_their_names() {
+    let metadata: Metadata = serde_json::from_value(json!({"location": "s3://lake/t"})).unwrap();
+    let id = "0f8fad5b-d9cb-469f-a165-70867728950e";
+
+    for own in [format!("t/data/{id}/000000000001.parquet"), "t/metadata/123-m0.avro".to_owned()] {
+        assert!(metadata.owns(&format!("s3://lake/{own}")), "{own}");
+    }
+    for other in [
+        format!("t/data/00000-0-{id}.parquet"),
+        format!("t/metadata/{id}-m0.avro"),
+        format!("t2/data/{id}/000000000001.parquet"),
+    ] {
+        assert!(!metadata.owns(&format!("s3://lake/{other}")), "{other}");
+    }
 }
 
 #[test]

@@ -67,7 +67,7 @@ impl Table {
             }
             connection.run(&format!("CREATE TABLE {qualified} ({})", missing.join(", "))).await?;
             let reset = format!("UPDATE {positions} SET sink = $2, position = '' WHERE table_name = $1");
-            connection.query(&reset, &[name, &spec.name]).await?;
+            connection.query(&reset, &[name, &spec.owner()]).await?;
             return table.with_constraints(connection, spec).await;
         }
 
