@@ -4,7 +4,11 @@
 //! or `appends` reads the input, and `writer` keeps the target and the log in step.
 //!
 //! Invariants: a row is sent only after the log durably says that rows of its LSN may be in the target. A refused row is in
-//! the log before the target's position passes it. No rows are queued: the input is read when the target is ready.
+//! the log before the target's position passes it. No rows are queued: the input is read when the target is ready. Within one
+//! connection and generation, a committed position never goes back.
+//!
+//! These are asserted. A failed assertion ends only the connection, and the sink is shown as failed. What a target reports
+//! is input: it is checked first, and a wrong report is an error.
 
 mod appends;
 mod control;

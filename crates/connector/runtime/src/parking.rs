@@ -170,6 +170,11 @@ impl Parking {
         !self.changes.is_empty() || !self.delivered.is_empty()
     }
 
+    /// Whether all parked rows were handed to the log.
+    pub fn is_saved(&self) -> bool {
+        self.changes.is_empty()
+    }
+
     pub fn take_changes(&mut self) -> Vec<(u64, Option<Bytes>)> {
         std::mem::take(&mut self.changes).into_iter().collect()
     }

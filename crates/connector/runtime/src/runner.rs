@@ -235,7 +235,9 @@ impl Runner {
 
         let seconds = (self.log.shard.now().0 / 1000 - EPOCH_START_SECONDS).clamp(0, (EPOCH_MAX / 2).into());
         let epoch_min = (fenced_by.0 + 1).max(seconds as u32);
-        Ok(Epoch(self.log.update(SinkChange::Claim { epoch_min }).await? as u32))
+        let epoch = self.log.update(SinkChange::Claim { epoch_min }).await?;
+        assert!((u64::from(epoch_min)..=EPOCH_MAX.into()).contains(&epoch), "an epoch exceeds all earlier ones and fits 31 bits");
+        Ok(Epoch(epoch as u32))
     }
 }
 

@@ -75,13 +75,18 @@ impl TargetRows {
     }
 
     /// Excludes from [`Self::remaining`] the stored rows that have the keys of the rows `chosen`, whatever their values are.
-    pub async fn take_keys(&mut self, contents: &mut dyn Contents, batch: &SinkBatch, chosen: &[usize]) -> Result<(), Fault> {
+    pub async fn take_keys(
+        &mut self,
+        contents: &mut dyn Contents,
+        batch: &SinkBatch,
+        chosen: &[usize],
+    ) -> Result<(), Fault> {
         if chosen.is_empty() {
             return Ok(());
         }
 
         let keys = select(batch, chosen)?;
-        for id in contents.ids(&keys).await?.into_iter().flatten() {
+        for id in one_for_each_row(contents.ids(&keys).await?, &keys)?.into_iter().flatten() {
             self.take(&StoredRow { id, value: None })?;
         }
         Ok(())
@@ -132,6 +137,23 @@ impl Drop for TargetRows {
         // What remains is removed before the next use.
         let _ = std::fs::remove_dir_all(&self.directory);
     }
+}
+
+/// Calls [`Contents::expected`], and checks its answer.
+pub(crate) async fn expected_rows(
+    contents: &mut dyn Contents,
+    batch: &SinkBatch,
+) -> Result<Vec<Option<StoredRow>>, TargetError> {
+    one_for_each_row(contents.expected(batch).await?, batch)
+}
+
+/// A row without an answer would count as stale, and be deleted.
+fn one_for_each_row<T>(answers: Vec<T>, batch: &SinkBatch) -> Result<Vec<T>, TargetError> {
+    let rows = batch.rows.num_rows();
+    if answers.len() != rows {
+        return Err(TargetError::Invalid(format!("the target has described {} of {rows} rows", answers.len())));
+    }
+    Ok(answers)
 }
 
 fn digest(bytes: &[u8]) -> [u8; DIGEST_BYTES] {

@@ -1,5 +1,6 @@
 mod appends;
 mod erasure;
+mod faults;
 mod harness;
 mod memory_target;
 mod resume;

@@ -16,7 +16,7 @@ pub(crate) use self::verify::VerifyRequest;
 use crate::copies::CapturedTopics;
 use crate::fault::Fault;
 use crate::parking::RowId;
-use crate::target_rows::{Comparison, TargetRows};
+use crate::target_rows::{Comparison, TargetRows, expected_rows};
 use crate::writer::{Connection, Writer};
 
 /// How often a view that is being built is asked again.
@@ -176,7 +176,7 @@ impl Upserts {
         let mut is_equal = vec![false; counts.len()];
         if let (Some(old), Some(contents)) = (&mut self.old_rows, self.writer.connection.target.contents()) {
             let mut unmatched = Vec::new();
-            for (row, expected) in contents.expected(&batch).await?.into_iter().enumerate().take(counts.len()) {
+            for (row, expected) in expected_rows(contents, &batch).await?.into_iter().enumerate() {
                 match expected.map(|expected| old.take(&expected)).transpose()? {
                     Some(Comparison::Equal) => is_equal[row] = true,
                     Some(Comparison::Missing) | None if counts[row] > 0 => unmatched.push(row),

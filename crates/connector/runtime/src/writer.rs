@@ -9,6 +9,7 @@ use arrow::array::{RecordBatch, UInt32Array};
 use arrow::compute::take_record_batch;
 use daybook_command::{NeededRecords, SinkChange};
 use daybook_lifecycle::DefinitionVersions;
+use daybook_shards::Cut;
 use daybook_sink::{SinkOptions, SinkState};
 use daybook_sink_target::{Epoch, Origin, RefusedRow, SinkBatch, SinkPosition, Target, TargetError, WriteVersion};
 use daybook_types::{Lsn, Offset, TopicId};
@@ -93,6 +94,9 @@ impl Writer {
             generation: progress.generation,
             ..position
         });
+        if let Some((topic, position)) = topic.zip(position.as_ref()) {
+            check_offsets(&position.offsets, &connection.log.shard.cut_of(&[topic]))?;
+        }
         (progress.epoch, progress.basis, progress.committed) = (epoch, basis, position.clone());
 
         let mut writer = Self {
@@ -184,7 +188,12 @@ impl Writer {
         for chosen in chosen.chunks(self.batch_rows_max()) {
             self.announce(batch.lsn).await?;
             let part = SinkBatch { version: self.next_version()?, ..select(batch, chosen)? };
+            assert!(part.lsn <= self.saved.sent, "a row is sent only after the log has announced its LSN");
             let answer = self.connection.target.write(&part).await?;
+            if let Some(refusal) = answer.iter().find(|refusal| refusal.row >= chosen.len()) {
+                let problem = format!("the target has refused row {} of a batch of {} rows", refusal.row, chosen.len());
+                return Err(TargetError::Invalid(problem).into());
+            }
 
             self.note_written(chosen.len().saturating_sub(answer.len()));
             refused.extend(
@@ -197,6 +206,10 @@ impl Writer {
         // A target that never waits must not keep the sink from being stopped.
         tokio::task::yield_now().await;
         if refused.is_empty() { Ok(()) } else { self.park(batch, refused) }
+    }
+
+    pub fn has_uncommitted_writes(&self) -> bool {
+        self.uncommitted.is_some()
     }
 
     /// Makes a commit necessary.
@@ -254,6 +267,10 @@ impl Writer {
     pub async fn commit(&mut self) -> Result<(), Fault> {
         self.stop_if_outdated().await;
         (self.position.sink, self.position.generation) = (self.connection.sink, self.progress.generation);
+        if let Some(committed) = &self.progress.committed {
+            assert_not_before(&self.position, committed);
+        }
+
         if let Some((_, rows)) = self.uncommitted.take() {
             self.position.version = self.next_version()?;
             if self.parking.has_changes() {
@@ -262,6 +279,11 @@ impl Writer {
             }
 
             self.announce(self.position.lsn).await?;
+            assert!(
+                self.position.lsn <= self.saved.sent,
+                "a position is committed only after the log has announced it"
+            );
+            assert!(self.parking.is_saved(), "a refused row is in the log before the position passes it");
             self.connection.target.commit(&self.position).await?;
             self.progress.rows_written += rows;
         }
@@ -353,6 +375,32 @@ impl Writer {
     fn commit_time(&self) -> Option<Instant> {
         self.uncommitted.map(|(since, _)| since + self.connection.target.commit_interval())
     }
+}
+
+/// A sink that continued after the end of a partition would skip its next records.
+fn check_offsets(offsets: &[i64], cut: &Cut) -> Result<(), TargetError> {
+    let ends = Vec::from_iter(cut.partitions().map(|(_, cut)| cut.end.0));
+    let is_within =
+        offsets.len() <= ends.len() && offsets.iter().zip(&ends).all(|(next, end)| (0..=*end).contains(next));
+
+    // A deleted topic has no partitions, and is reported when it is read.
+    if is_within || ends.is_empty() {
+        return Ok(());
+    }
+    Err(TargetError::Invalid(format!(
+        "the position in the target has the offsets {offsets:?}, but the topic ends at {ends:?}; correct the position, \
+         or send all records again with ALTER SINK … RELOAD"
+    )))
+}
+
+fn assert_not_before(next: &SinkPosition, committed: &SinkPosition) {
+    assert!(next.generation == committed.generation, "a new generation has no committed position");
+    assert!(next.lsn >= committed.lsn, "the committed LSN of a sink never goes back");
+    assert!(next.version >= committed.version, "the committed version of a sink never goes back");
+
+    let has_all_partitions = next.offsets.len() >= committed.offsets.len();
+    let has_no_earlier_offset = next.offsets.iter().zip(&committed.offsets).all(|(next, committed)| next >= committed);
+    assert!(has_all_partitions && has_no_earlier_offset, "the committed offsets of a sink never go back");
 }
 
 pub(crate) fn select(batch: &SinkBatch, chosen: &[usize]) -> Result<SinkBatch, Fault> {

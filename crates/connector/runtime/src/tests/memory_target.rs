@@ -41,6 +41,10 @@ pub struct Store {
     pub crash: Option<Crash>,
     /// How many more batches are taken. Further ones wait.
     pub batches_left: Option<usize>,
+    /// Each write reports a refused row that its batch does not have.
+    pub refuses_unknown_row: bool,
+    /// Each write panics, as a failed assertion does.
+    pub panics: bool,
     version: WriteVersion,
 }
 
@@ -86,6 +90,10 @@ impl Target for Memory {
         super::harness::until(|| self.store.lock().batches_left != Some(0)).await;
         let (mut store, mut refused) = (self.store.lock(), Vec::new());
         store.check()?;
+        assert!(!store.panics, "the store was asked to panic");
+        if store.refuses_unknown_row {
+            return Ok(vec![RefusedRow { row: batch.deletes.len(), reason: String::new() }]);
+        }
         store.batches_left = store.batches_left.map(|left| left.saturating_sub(1));
         assert!(std::mem::replace(&mut store.version, batch.version) < batch.version);
 

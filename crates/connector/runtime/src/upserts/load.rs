@@ -19,6 +19,7 @@ const REMOVED_MAX: usize = 1024;
 impl Upserts {
     /// There must be no uncommitted writes.
     pub(super) async fn load(&mut self) -> Result<(), Fault> {
+        assert!(!self.writer.has_uncommitted_writes(), "a load begins after a commit");
         self.writer.report(SinkState::Loading).await?;
         if let Some(contents) = self.writer.connection.target.contents() {
             self.old_rows = Some(TargetRows::scan(contents, &self.scratch).await?).filter(|rows| !rows.was_empty());
@@ -26,6 +27,7 @@ impl Upserts {
 
         self.view.restart();
         let snapshot = when_readable(|| self.view.view.scan(self.view.latest(self.writer.progress.sent)?)).await?;
+        assert!(snapshot.lsn >= self.writer.progress.sent, "the target has no row from after the start of a load");
         self.check_complete(snapshot.lsn)?;
 
         let (view, writer) = (&self.view, &mut self.writer);
@@ -102,6 +104,8 @@ impl Upserts {
     /// The keys that are in the view, and whose rows are parked.
     fn parked_keys(&self) -> Vec<RowKey> {
         let upserts = self.writer.parking.rows().filter(|parked| !parked.is_delete);
-        upserts.filter_map(|parked| if let RowId::Upsert(key) = &parked.row { Some(key.clone()) } else { None }).collect()
+        upserts
+            .filter_map(|parked| if let RowId::Upsert(key) = &parked.row { Some(key.clone()) } else { None })
+            .collect()
     }
 }

@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 use super::Upserts;
 use crate::fault::Fault;
 use crate::parking::{RowId, shortened};
-use crate::target_rows::{Comparison, TargetRows};
+use crate::target_rows::{Comparison, TargetRows, expected_rows};
 
 const EXAMPLES_MAX: usize = 10;
 const UNREADABLE: &str = "the rows of this kind of target cannot be read back";
@@ -51,7 +51,7 @@ impl Upserts {
             let (rows, keys) = (rows?, &writer.connection.keys);
             let (rows, keys) = (rows.clone().with_schema(keys.schema().clone())?, keys.of(&rows)?);
             let batch = writer.batch(rows, lsn);
-            let expected = contents(&mut *writer.connection.target)?.expected(&batch).await?;
+            let expected = expected_rows(contents(&mut *writer.connection.target)?, &batch).await?;
 
             found.rows += keys.len() as u64;
             let mut parked = Vec::new();
@@ -60,9 +60,9 @@ impl Upserts {
                 let (count, kind) = match comparison {
                     Some(Comparison::Equal | Comparison::Repeated) => continue,
                     _ if writer.parking.contains(&RowId::Upsert(key)) => {
- parked.push(at);
- continue;
- }
+                        parked.push(at);
+                        continue;
+                    }
                     Some(Comparison::Different) => (&mut found.different, "different"),
                     Some(Comparison::Missing) | None => (&mut found.missing, "missing"),
                 };
