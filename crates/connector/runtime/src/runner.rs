@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use daybook_command::{SinkChange, Stage};
+use daybook_command::{NeededRecords, SinkChange, Stage};
 use daybook_lifecycle::{Attempts, Connectors, DefinitionVersions};
 use daybook_shards::{Definition, DefinitionKind, Definitions, ShardClient};
 use daybook_sink::{ConnectorPolicy, SinkDefinition, SinkInput, SinkOptions, SinkState};
@@ -70,7 +70,7 @@ impl Connectors for Environment {
         term: Term,
         versions: &DefinitionVersions,
     ) -> Option<(Self::Api, Runner)> {
-        let sink = SinkDefinition::parse(&stored.text).ok().filter(|sink| !sink.paused)?;
+        let sink = SinkDefinition::parse(&stored.text).ok()?;
         let log = SinkLog::new(self.shard.fenced(term).acknowledging(Stage::Durable), stored);
         let (sender, requests) = mpsc::channel(REQUESTS_MAX);
         Some((sender, Runner { environment: Arc::clone(self), sink, versions: versions.clone(), log, requests }))
@@ -95,6 +95,14 @@ impl Connectors for Environment {
 impl Runner {
     async fn run(mut self) {
         let (mut attempts, mut fenced_by) = (Attempts::new(PAUSE_MIN, PAUSE_MAX), Epoch(0));
+        if self.sink.paused {
+            self.requests.close();
+            while self.hold_records().await.is_err() {
+                attempts.pause(FAILED_PAUSE).await;
+            }
+            return;
+        }
+
         let mut failed_claims = 0;
         loop {
             let (started, epoch, mut options) = (Instant::now(), self.log.stored().epoch, None);
@@ -152,8 +160,9 @@ impl Runner {
         resolved: &mut Option<SinkOptions>,
     ) -> Result<Infallible, Fault> {
         let (environment, log) = (Arc::clone(&self.environment), self.log.clone());
-        let options = resolved.insert(self.sink.resolve(&environment.policy)?).clone();
         self.add_columns().await?;
+        self.hold_records().await?;
+        let options = resolved.insert(self.sink.resolve(&environment.policy)?).clone();
 
         let plan = environment.plan(&self.sink)?;
         // Some targets keep each claim, such as Iceberg as a snapshot.
@@ -211,6 +220,27 @@ impl Runner {
         }
     }
 
+    /// Makes retention keep all records for a sink of appends that has never reached its target. After that, each
+    /// position that the sink stores names the records that it still needs.
+    async fn hold_records(&self) -> Result<(), Fault> {
+        let stored = self.log.stored();
+        if !stored.progress.is_empty() {
+            return Ok(());
+        }
+
+        let plan = self.environment.plan(&self.sink)?;
+        let (SinkFeed::Records(_), &[topic]) = (&plan.feed, &plan.topics[..]) else { return Ok(()) };
+        let needed = Some(NeededRecords { topic, from: Vec::new() });
+        if stored.needed == needed {
+            return Ok(());
+        }
+
+        // The log takes progress only from a sink that it knows.
+        self.log.report(SinkState::Starting, None).await?;
+        let change = SinkChange::Advance { epoch: stored.epoch, progress: stored.progress, needed, parked: Vec::new() };
+        self.log.update(change).await.map(drop)
+    }
+
     async fn add_columns(&self) -> Result<(), Fault> {
         match self.environment.views.add_sink_columns(&self.sink) {
             Ok(Some(change)) => self.log.shard.propose(change).await?.answer.map_err(TargetError::unavailable)?,
@@ -236,7 +266,10 @@ impl Runner {
         let seconds = (self.log.shard.now().0 / 1000 - EPOCH_START_SECONDS).clamp(0, (EPOCH_MAX / 2).into());
         let epoch_min = (fenced_by.0 + 1).max(seconds as u32);
         let epoch = self.log.update(SinkChange::Claim { epoch_min }).await?;
-        assert!((u64::from(epoch_min)..=EPOCH_MAX.into()).contains(&epoch), "an epoch exceeds all earlier ones and fits 31 bits");
+        assert!(
+            (u64::from(epoch_min)..=EPOCH_MAX.into()).contains(&epoch),
+            "an epoch exceeds all earlier ones and fits 31 bits"
+        );
         Ok(Epoch(epoch as u32))
     }
 }

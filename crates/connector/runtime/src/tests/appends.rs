@@ -84,3 +84,19 @@ async fn a_slow_target_commits_a_backlog_in_parts() {
     assert_eq!(node.delivered().await, Vec::from_iter((1..=55).map(|id| id.to_string())));
     assert_eq!(node.store.lock().written, 55);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retention_waits_for_a_sink_that_has_never_reached_its_target() {
+    for options in [", paused = true", ""] {
+        let mut node = Node::start().await;
+        node.sql("INSERT INTO e VALUES (1, 'a')").await;
+        node.store.lock().is_down = true;
+        node.create_sink("e", options).await;
+        until(|| node.log.handle().needed_by_sinks(node.partition("e")) == Some(Offset(0))).await;
+
+        node.store.lock().is_down = false;
+        node.sql("ALTER SINK s RESUME").await;
+        assert_eq!(node.delivered().await, ["1|a"]);
+        assert_eq!(node.log.handle().needed_by_sinks(node.partition("e")), Some(Offset(1)));
+    }
+}
