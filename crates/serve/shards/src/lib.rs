@@ -52,7 +52,7 @@ pub use handle::ShardHandle;
 pub use leader_service::{Service, ServiceHandle, Services, StopSignal};
 pub use member_reports::{MemberReport, MissedOffsets, Scavenged, ViewReport};
 pub use partition_leader::LeadingTerm;
-pub use past_cuts::{NearestCut, PastPosition};
+pub use past_cuts::{NearestCut, PastPosition, TopicHistory};
 pub use picked::{PickedRecord, RecordPicker};
 pub use records::{Fetched, Piece, ReadError};
 pub use relay::{Relay, Stager, Staging};

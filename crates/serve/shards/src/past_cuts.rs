@@ -2,6 +2,7 @@
 
 use std::ops::RangeInclusive;
 
+use daybook_apply::{ALL_EVENT_TOPICS, Removal};
 use daybook_types::{Lsn, Offset, PartitionId, TimestampMs, TopicId};
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +24,21 @@ pub enum NearestCut {
     BeforeHistory {
         oldest: Lsn,
     },
+}
+
+/// The entries after which a reader of a topic finds other records than before. LSN 0 means never.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicHistory {
+    /// The entry that gave the topic its name. Before it, the name belonged to another topic or to none.
+    pub created: Lsn,
+    /// The entry that made it an event topic, if it is one now.
+    pub became_event_topic: Lsn,
+    /// The last entry that moved the start of a partition.
+    pub trimmed: Lsn,
+    /// The last entry that allowed a compaction. The members remove the records afterwards.
+    pub compacted: Lsn,
+    /// For an event topic, the last request for a scavenge. It need not have removed anything from this topic.
+    pub scavenged: Lsn,
 }
 
 impl ShardHandle {
@@ -56,5 +72,17 @@ impl ShardHandle {
     pub fn last_removal(&self, topic: TopicId, counts_compaction: bool) -> Lsn {
         let removal = self.derived.removal(topic);
         if counts_compaction { removal.trimmed.max(removal.compacted) } else { removal.trimmed }
+    }
+
+    /// When `topic` began, and when it last lost records.
+    pub fn topic_history(&self, topic: TopicId) -> TopicHistory {
+        let Removal { trimmed, compacted, created, became_event_topic } = self.derived.removal(topic);
+        let scavenged = if became_event_topic > Lsn(0) { self.member_infos().scavenge_requested } else { Lsn(0) };
+        TopicHistory { created, became_event_topic, trimmed, compacted, scavenged }
+    }
+
+    /// The LSN of the last entry that deleted an event topic with records, or turned off its streams. 0 if there is none.
+    pub fn last_event_topic_removal(&self) -> Lsn {
+        self.derived.removal(ALL_EVENT_TOPICS).trimmed
     }
 }

@@ -7,12 +7,13 @@ use datafusion::execution::SendableRecordBatchStream;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use daybook_query::SqlError;
 use daybook_relation::Relation;
-use daybook_shards::{Cut, ShardClient};
+use daybook_shards::{Cut, PartitionCut, ShardClient};
 use daybook_text::sqlstate;
 use daybook_types::{Lsn, Offset, TopicId};
 use futures::StreamExt;
 
 use crate::Notices;
+use crate::running_statement::check_interruption;
 
 /// A statement that reads topics at an earlier position.
 pub(crate) struct PastRead {
@@ -29,22 +30,38 @@ impl PastRead {
     /// Checks now, and again after the last row, because retention can run during the scan.
     pub fn guard(self, rows: SendableRecordBatchStream) -> Result<SendableRecordBatchStream, SqlError> {
         if self.notices.is_none() {
-            self.check()?;
+            self.check(|relation| Ok(self.is_incomplete(relation)))?;
         }
 
         let schema = rows.schema();
-        let error = move || Some(Err(DataFusionError::External(Box::new(self.check().err()?))));
-        let end = futures::stream::iter(std::iter::once_with(error).flatten());
+        let last_check = async move {
+            let check = move || self.check(|relation| Ok(self.is_incomplete(relation) || self.is_scavenged(relation)?));
+            let checked = tokio::task::spawn_blocking(daybook_account::inherit(check)).await;
+            let error = checked.unwrap_or_else(|error| Err(SqlError::internal(error.to_string()))).err()?;
+            Some(Err(DataFusionError::External(Box::new(error))))
+        };
+        let end = futures::stream::once(last_check).filter_map(std::future::ready);
         Ok(Box::pin(RecordBatchStreamAdapter::new(schema, rows.chain(end))))
     }
 
-    fn check(&self) -> Result<(), SqlError> {
-        let Some(relation) = self.relations.iter().find(|relation| self.is_incomplete(relation)) else { return Ok(()) };
+    fn check(&self, lacks_records: impl Fn(&Relation) -> Result<bool, SqlError>) -> Result<(), SqlError> {
+        for relation in &self.relations {
+            if lacks_records(relation)? {
+                return self.report(relation);
+            }
+        }
+        Ok(())
+    }
+
+    fn report(&self, relation: &Relation) -> Result<(), SqlError> {
         let message = format!("{relation} no longer has all records that are needed as of LSN {}", self.cut.lsn);
 
         let Some(notices) = &self.notices else {
             return Err(SqlError::invalid_parameter(message)
-                .with_detail("retention, compaction or a request to delete records has removed some")
+                .with_detail(
+                    "retention, compaction, a scavenge or a request to delete records has removed some, or a topic was \
+                     created or deleted after that LSN",
+                )
                 .with_hint(
                     "read a later position, or SET daybook.partial_history = on to use the records that remain",
                 ));
@@ -53,16 +70,54 @@ impl PastRead {
         Ok(())
     }
 
+    /// Whether the log shows a removal that affects the read.
     fn is_incomplete(&self, relation: &Relation) -> bool {
+        let is_all_events = matches!(relation, Relation::Events { topic: None, .. });
+        if is_all_events && self.shard.last_event_topic_removal() > self.complete_since() {
+            return true;
+        }
+
         let is_incomplete = |topic: TopicId| {
+            let history = self.shard.topic_history(topic);
+            // At the cut, the name belonged to another topic or to none.
+            if !is_all_events && history.created > self.cut.lsn {
+                return true;
+            }
+
             // A scan of last rows detects by itself whether compaction affects it.
-            let removal = self.shard.last_removal(topic, !relation.is_keyed());
-            let mut written = self.cut.of_topic(topic).filter(|(_, cut)| !cut.is_beginning());
-            let is_trimmed = |id| self.shard.partition(id).is_none_or(|ends| ends.start_offset > Offset(0));
-            written.any(
-                |(id, _)| if self.is_rebuild { removal > Lsn(0) || is_trimmed(id) } else { removal > self.cut.lsn },
-            )
+            let removal = if relation.is_keyed() { history.trimmed } else { history.trimmed.max(history.compacted) };
+            removal > self.complete_since() && self.cut.of_topic(topic).any(|(_, cut)| !cut.is_beginning())
         };
-        relation.topics(&self.shard.catalog()).unwrap_or_default().into_iter().any(is_incomplete)
+        self.topics_of(relation).into_iter().any(is_incomplete)
+    }
+
+    /// Whether a later scavenge has left gaps before the cut. The log does not say which topics a scavenge has
+    /// changed, so this reads them.
+    fn is_scavenged(&self, relation: &Relation) -> Result<bool, SqlError> {
+        let mut topics = self.topics_of(relation);
+        topics.retain(|topic| self.shard.topic_history(*topic).scavenged > self.complete_since());
+
+        for (partition, end) in topics.into_iter().flat_map(|topic| self.cut.of_topic(topic)) {
+            let mut visible = self.shard.visible(partition, &PartitionCut::default(), end);
+            for records in visible.by_ref() {
+                records.map_err(|error| SqlError::new(sqlstate::IO_ERROR, error.to_string()))?;
+                check_interruption()?;
+            }
+
+            let start = self.shard.partition(partition).map_or(Offset(0), |ends| ends.start_offset);
+            if visible.take_missed().count > start.0.unsigned_abs() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// The read needs the records that were removed after this LSN.
+    fn complete_since(&self) -> Lsn {
+        if self.is_rebuild { Lsn(0) } else { self.cut.lsn }
+    }
+
+    fn topics_of(&self, relation: &Relation) -> Vec<TopicId> {
+        relation.topics(&self.shard.catalog()).unwrap_or_default()
     }
 }

@@ -11,6 +11,7 @@ use daybook_types::Lsn;
 use serde::{Deserialize, Serialize};
 
 use crate::dependencies::{captured, captured_version};
+use crate::removed_input::InputTopics;
 
 /// The LSN of a definition that is not in the log yet.
 pub const UNCOMMITTED: Lsn = Lsn(u64::MAX);
@@ -24,6 +25,8 @@ pub(crate) struct Binding {
     pub select: String,
     /// By the name that `select` uses.
     pub inputs: BTreeMap<String, BoundInput>,
+    /// The topics that it reads directly. They are known here even if the query can no longer be planned.
+    pub topics: InputTopics,
     /// The columns of each index.
     pub indexes: BTreeMap<String, Vec<String>>,
     /// The state that the view had before it was last replaced.
@@ -102,6 +105,11 @@ impl Binding {
         self.origin.as_ref().map(|origin| &origin.state[..])
     }
 
+    /// The LSN at which the state was created.
+    pub fn origin_lsn(&self) -> Lsn {
+        self.origin.as_ref().map_or(UNCOMMITTED, |origin| origin.lsn)
+    }
+
     /// The view sees the columns that captured tables had at this LSN.
     pub fn bound_at(&self) -> Lsn {
         self.first_origin.or(self.origin.as_ref().map(|origin| origin.lsn)).unwrap_or(UNCOMMITTED)
@@ -115,7 +123,7 @@ impl Binding {
     /// The LSN at which the state was created, or at which a source last changed a table in a way that invalidates it.
     pub fn version(&self, definitions: &Definitions) -> Lsn {
         let tables = self.inputs.values().filter_map(|input| captured_version(definitions.get(&input.name)?));
-        tables.fold(self.origin.as_ref().map_or(UNCOMMITTED, |origin| origin.lsn), Lsn::max)
+        tables.fold(self.origin_lsn(), Lsn::max)
     }
 
     /// The current names of the materialized views whose results the view reads.

@@ -35,6 +35,7 @@ mod pool;
 mod position;
 mod rebuild;
 mod rejected;
+mod removed_input;
 mod result;
 mod retain;
 mod row_codec;

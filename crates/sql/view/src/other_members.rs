@@ -16,6 +16,7 @@ use daybook_types::NodeId;
 use tokio::sync::mpsc;
 
 use crate::dump::{import_dump, state_name};
+use crate::rebuild::USE_REMAINING_RECORDS;
 use crate::runner::{RunError, Runner, park_on};
 use crate::status::ViewState;
 use crate::step::Live;
@@ -33,9 +34,6 @@ pub trait OtherMembers: Debug + Send + Sync {
 
 impl Live<'_> {
     pub fn note_missed(&mut self, missed: MissedOffsets) -> Result<(), RunError> {
-        if missed.count == 0 {
-            return Ok(());
-        }
         self.missed += missed;
         self.is_compared = false;
         self.runner.shared.about.lock().report.missed = self.missed;
@@ -70,10 +68,9 @@ impl Live<'_> {
                 let is_lost =
                     others.iter().any(|(_, view)| view.is_some_and(|view| view.has_lost_input && is_better(&view)));
                 if is_lost && !self.was_exact && best(&others).is_none() {
-                    return Err(RunError::InputLost(
-                        "its input was removed before any member had read it; drop the view and create it again"
-                            .to_owned(),
-                    ));
+                    return Err(RunError::InputLost(format!(
+                        "its input was removed, and no member has a state that contains it. {USE_REMAINING_RECORDS}"
+                    )));
                 }
                 self.is_compared = true;
             } else if self.runner.is_stopping() {

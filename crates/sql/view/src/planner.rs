@@ -11,6 +11,7 @@ use crate::binding::{Binding, refuse_replacement};
 use crate::compiled::{Compiled, Shape};
 use crate::dependencies::captured;
 use crate::names::DefinedNames;
+use crate::removed_input::InputTopics;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Planner {
@@ -32,7 +33,12 @@ impl Planner {
         let compiled = Compiled::plan(select, &names)?;
         compiled.check_constants()?;
 
-        let binding = Binding { select: select.to_owned(), inputs: names.bound_inputs(), ..Binding::default() };
+        let binding = Binding {
+            select: select.to_owned(),
+            inputs: names.bound_inputs(),
+            topics: InputTopics::of(&compiled.inputs),
+            ..Binding::default()
+        };
         // The running view will see a captured table without the labels of its enums.
         let reads_captured =
             binding.inputs.keys().filter_map(|name| self.definitions.get(name)).any(|used| captured(used).is_some());

@@ -2,30 +2,30 @@
 //!
 //! State is discarded only if the log can produce it again. Otherwise it is the only copy of what the removed records
 //! contributed: it stays on disk, and the view stalls unless another member has it.
+//!
+//! Only the first build of a view may find records missing that existed when the view was created. A later build would
+//! replace a result that clients have read by one from less input, so it stalls instead.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
-use daybook_catalog::Catalog;
-use daybook_relation::Relation;
-use daybook_shards::{MissedOffsets, PartitionCut, ShardClient};
-use daybook_types::{Offset, PartitionId, TopicId};
+use daybook_shards::{MissedOffsets, PartitionCut, VisibleError};
+use daybook_types::{Lsn, Offset, PartitionId};
 
 use crate::checkpoint::stored_input;
+use crate::removed_input::{Completeness, StoredInput};
 use crate::runner::{RunError, Runner};
 use crate::status::ViewState;
-use crate::step::{Live, relation_failed};
-use crate::unavailable_input::next_available;
+use crate::step::Live;
+
+/// An empty file beside the store. It exists from the creation of a view until its result is first readable.
+const FIRST_BUILD_FILE: &str = "first-build";
+
+/// The remedy for a view that has lost a part of its input.
+pub(crate) const USE_REMAINING_RECORDS: &str = "To create it again from the remaining records, SET \
+    daybook.allow_data_loss = on and use CREATE OR REPLACE MATERIALIZED VIEW";
 
 /// How often a view checks whether its previous run has closed the state.
 const CLOSE_INTERVAL: Duration = Duration::from_millis(2);
-
-/// The input from which the stored state was computed.
-pub(crate) struct StoredInput {
-    pub topics: BTreeMap<TopicId, String>,
-    pub missed: MissedOffsets,
-}
 
 impl Runner {
     /// Discards the state, replaces it by that of another member, or stalls. `cause` says why it cannot be used.
@@ -34,13 +34,16 @@ impl Runner {
         self.shared.set_state(ViewState::Opening);
 
         let stored = stored_input(self);
-        let incomplete = incomplete_topic(&self.shard, &self.compiled.inputs, stored.as_ref(), &|| self.is_stopping())?;
-        let Some(topic) = incomplete else { return self.discard_state(cause) };
+        let checked_at = self.shard.applied();
+        let incomplete = self.origin.incomplete_topic(&self.shard, stored.as_ref(), &|| self.is_stopping())?;
+        let Some(topic) = incomplete.filter(|_| !self.is_first_build()) else {
+            *self.complete_at.lock() = Some(checked_at);
+            return self.discard_state(cause);
+        };
 
         let reason = format!(
-            "{cause}. The view is not rebuilt, because records of topic \"{topic}\" are no longer available; its state \
-             is kept. To continue from it, run the version of Daybook that wrote it, or restore a backup. To use only \
-             the remaining records, SET daybook.allow_data_loss = on and use CREATE OR REPLACE MATERIALIZED VIEW"
+            "{cause}. The view is not rebuilt, because records of {topic} are no longer available; its state is kept. \
+             To continue from it, run the version of Daybook that wrote it, or restore a backup. {USE_REMAINING_RECORDS}"
         );
         self.recover_from_others(reason, stored.map(|stored| stored.missed))
     }
@@ -50,13 +53,41 @@ impl Runner {
         tracing::warn!(view = %self.shared.name, %reason, "rebuilding the view from the log");
         *self.shared.kept.write() = None;
 
-        match std::fs::remove_dir_all(&self.dir) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(RunError::Stalled(format!(
+        let is_first_build = self.is_first_build();
+        if let Err(error) = std::fs::remove_dir_all(&self.dir)
+            && error.kind() != std::io::ErrorKind::NotFound
+        {
+            return Err(RunError::Stalled(format!(
                 "can't remove {}: {error}. Remove it and restart the server; the view is then built from the log",
                 self.dir.display()
-            ))),
-            _ => Ok(()),
+            )));
         }
+
+        if is_first_build {
+            self.begin_first_build();
+        }
+        Ok(())
+    }
+
+    /// Marks the directory of a new view. If that fails, the build counts as a later one, which is only stricter.
+    pub fn begin_first_build(&self) {
+        let _ = std::fs::create_dir_all(&self.dir).and_then(|()| std::fs::write(self.dir.join(FIRST_BUILD_FILE), []));
+    }
+
+    /// Removes that mark durably. Call it before the result becomes readable.
+    pub fn end_first_build(&self) -> Result<(), RunError> {
+        let path = self.dir.join(FIRST_BUILD_FILE);
+        let removed = match std::fs::remove_file(&path) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+            // A temporary view does not outlive a crash.
+            Ok(()) if self.version != Lsn(0) => std::fs::File::open(&self.dir).and_then(|dir| dir.sync_all()),
+            other => other,
+        };
+        removed.map_err(|error| RunError::Blocked(format!("can't remove {}: {error}", path.display())))
+    }
+
+    fn is_first_build(&self) -> bool {
+        self.dir.join(FIRST_BUILD_FILE).exists()
     }
 
     /// After a change of its name or options, a view starts while its previous run is still storing the state.
@@ -72,90 +103,58 @@ impl Runner {
 }
 
 impl Live<'_> {
-    /// Whether the log is known to produce the same result again. Reads no records.
-    pub fn is_rebuildable(&self) -> bool {
-        let read = StoredInput { topics: self.runner.shared.about.lock().names.clone(), missed: self.missed };
-        is_known_complete(&self.runner.shard, &self.runner.compiled.inputs, &read) == Some(true)
-    }
-}
+    /// Returns whether the log is known to produce the same result again, and if so, lets the next build rely on that.
+    pub fn allow_rebuild(&self) -> bool {
+        let runner = self.runner;
+        let read = StoredInput { topics: runner.shared.about.lock().names.clone(), missed: self.missed };
 
-/// The name of a topic that has lost records which the stored state can contain. May read the topics.
-pub(crate) fn incomplete_topic(
-    shard: &ShardClient,
-    inputs: &[Arc<Relation>],
-    stored: Option<&StoredInput>,
-    is_stopping: &dyn Fn() -> bool,
-) -> Result<Option<String>, RunError> {
-    let catalog = shard.catalog();
-    if let Some(deleted) = stored.and_then(|stored| stored.deleted_topic(&catalog)) {
-        return Ok(Some(deleted.clone()));
-    }
-
-    let needs_every_record = needs_every_record(inputs, &catalog)?;
-    let cut = shard.cut_of(&Vec::from_iter(needs_every_record.keys().copied()));
-    let (mut missed, mut incomplete) = (MissedOffsets::default(), None);
-    for (partition, end) in cut.partitions() {
-        let removed = removed_offsets(shard, partition, end, is_stopping)?;
-        let is_trimmed = shard.partition(partition).is_none_or(|ends| ends.start_offset > Offset(0));
-        if is_trimmed || removed.count > 0 && needs_every_record.get(&partition.topic) == Some(&true) {
-            incomplete = catalog.topic_by_id(partition.topic).map(|topic| topic.name.to_string());
+        let checked_at = runner.shard.applied();
+        let is_complete = runner.origin.completeness(&runner.shard, Some(&read)) == Completeness::Complete;
+        if is_complete {
+            *runner.complete_at.lock() = Some(checked_at);
         }
-        missed += removed;
+        is_complete
     }
 
-    // Records that were removed before the view was first built are not in its state either.
-    Ok(incomplete.filter(|_| stored.is_none_or(|stored| stored.missed != missed)))
-}
-
-/// Whether [`incomplete_topic`] would find none, as far as that is known without reading records.
-pub(crate) fn is_known_complete(shard: &ShardClient, inputs: &[Arc<Relation>], stored: &StoredInput) -> Option<bool> {
-    let catalog = shard.catalog();
-    let (None, Ok(topics)) = (stored.deleted_topic(&catalog), needs_every_record(inputs, &catalog)) else {
-        return Some(false);
-    };
-
-    let partitions = topics.keys().filter_map(|id| catalog.topic_by_id(*id)).flat_map(|topic| topic.partition_ids());
-    let trimmed: u64 =
-        partitions.filter_map(|id| shard.partition(id)).map(|ends| ends.start_offset.0.unsigned_abs()).sum();
-    if trimmed > stored.missed.count {
-        return Some(false);
-    }
-
-    let was_rewritten = |id: TopicId| shard.last_removal(id, true) > shard.last_removal(id, false);
-    let may_have_gaps = topics.into_iter().any(|(id, needs_all)| needs_all && was_rewritten(id));
-    (!may_have_gaps && (trimmed == 0 || trimmed == stored.missed.count)).then_some(true)
-}
-
-impl StoredInput {
-    fn deleted_topic(&self, catalog: &Catalog) -> Option<&String> {
-        self.topics.iter().find(|(id, _)| catalog.topic_by_id(**id).is_none()).map(|(_, name)| name)
-    }
-}
-
-/// For each topic. Compaction does not change a table that has only the last row of each key.
-fn needs_every_record(inputs: &[Arc<Relation>], catalog: &Catalog) -> Result<BTreeMap<TopicId, bool>, RunError> {
-    let mut topics = BTreeMap::new();
-    for input in inputs {
-        for topic in input.topics(catalog).map_err(relation_failed)? {
-            *topics.entry(topic).or_default() |= !input.is_keyed();
+    /// Fails if the view needs the `count` records that were missing from offset `next` on, in a read of `partition`
+    /// that began at `from`.
+    pub fn check_missed(
+        &self,
+        partition: PartitionId,
+        from: &PartitionCut,
+        next: Offset,
+        count: u64,
+    ) -> Result<(), RunError> {
+        let runner = self.runner;
+        let Some(topic) = self.catalog.topic_by_id(partition.topic) else { return Ok(()) };
+        // Only a read from the beginning skips trimmed records. Any other read fails by itself.
+        if self.was_exact && !from.is_beginning() {
+            return Ok(());
         }
-    }
-    Ok(topics)
-}
 
-/// The offsets that a new view would miss. Reads the partition.
-fn removed_offsets(
-    shard: &ShardClient,
-    partition: PartitionId,
-    end: &PartitionCut,
-    is_stopping: &dyn Fn() -> bool,
-) -> Result<MissedOffsets, RunError> {
-    let mut visible = shard.visible(partition, &PartitionCut::default(), end);
-    while let Some(records) = next_available(&mut visible, is_stopping)? {
-        records.map_err(|error| RunError::Stalled(format!("the log can't be read: {error}; restart the server")))?;
-        if is_stopping() {
-            return Err(RunError::Stopped);
+        let start = runner.shard.partition(partition).map_or(Offset(0), |ends| ends.start_offset);
+        let history = runner.shard.topic_history(topic.id);
+        let complete_at = *runner.complete_at.lock();
+        let topics = &runner.origin.topics;
+        let is_trimmed =
+            start > next && topics.is_trimmed_after(complete_at.unwrap_or(runner.origin.lsn), topic, &history);
+        if self.was_exact {
+            let trimmed = VisibleError::Trimmed { partition, wanted: next, start };
+            return if is_trimmed { Err(self.unreadable(trimmed)) } else { Ok(()) };
         }
+
+        let has_gaps = count > u64::try_from(start.0 - next.0).unwrap_or(0);
+        let is_rewritten = has_gaps && topics.is_rewritten_after(complete_at.unwrap_or(Lsn(0)), topic, &history);
+        if !is_trimmed && !is_rewritten || runner.is_first_build() {
+            return Ok(());
+        }
+
+        // The lost state may have missed nothing, so no other member may publish a build that has missed something.
+        runner.shared.about.lock().report.missed = MissedOffsets::default();
+        Err(RunError::InputLost(format!(
+            "its state has to be built again, but records of topic \"{}\" that it had read are no longer available. \
+             Restore a backup to get the state back. {USE_REMAINING_RECORDS}",
+            topic.name
+        )))
     }
-    Ok(visible.take_missed())
 }

@@ -19,6 +19,7 @@ use crate::compiled::Compiled;
 use crate::definition::ViewDefinition;
 use crate::memory_budget::MemoryShare;
 use crate::options::ViewOptions;
+use crate::removed_input::ViewOrigin;
 use crate::shared::{Shared, Stop};
 use crate::status::ViewState;
 use crate::step::Live;
@@ -38,6 +39,11 @@ pub(crate) struct Runner {
     pub definition: ViewDefinition,
     /// Distinguishes this definition from earlier and later ones with the same name.
     pub version: Lsn,
+    pub origin: ViewOrigin,
+    /// Whether the view was created while this process was running, and does not continue the result of another state.
+    pub is_new: bool,
+    /// The last LSN at which a check found that the log can produce the state again.
+    pub complete_at: Mutex<Option<Lsn>>,
     pub shard: ShardClient,
     pub dir: PathBuf,
     pub options: ViewOptions,
@@ -111,6 +117,10 @@ impl Runner {
     }
 
     async fn work(&self) -> Result<(), RunError> {
+        if self.is_new && !self.dir.exists() {
+            self.begin_first_build();
+        }
+
         let mut starts = 0;
         loop {
             let ended = self.follow().await;

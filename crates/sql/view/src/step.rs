@@ -10,7 +10,7 @@ use daybook_dataflow::{Dataflow, DataflowError, Input, KeyedChange, SourceId, ZB
 use daybook_kv::{Tables, TablesError};
 use daybook_record::DecodedRecords;
 use daybook_relation::{Decoded, Decoder, Relation, RelationError};
-use daybook_shards::{Cut, MissedOffsets, PartitionCut, QueryError, VisibleError};
+use daybook_shards::{Cut, MissedOffsets, PartitionCut, QueryError, VisibleError, VisibleRecords};
 use daybook_types::{Lsn, Offset, PartitionId, TopicId};
 
 use crate::change_history::Change;
@@ -19,6 +19,7 @@ use crate::failing_rows::InputOffsets;
 use crate::index::IndexBuild;
 use crate::links::Role;
 use crate::position::Position;
+use crate::rebuild::USE_REMAINING_RECORDS;
 use crate::rejected::RejectedRecord;
 use crate::row_codec::RowCodec;
 use crate::runner::{RunError, Runner, TICK};
@@ -194,12 +195,13 @@ impl Live<'_> {
         step: &mut Step,
     ) -> Result<(), RunError> {
         let runner = self.runner;
-        self.check_first_read(partition, from)?;
+        let mut read_to = from.end;
         let mut visible = runner.shard.visible(partition, from, to);
         while let Some(records) = next_available(&mut visible, &|| runner.is_stopping())? {
             let records = records.map_err(|error| self.unreadable(error))?;
-            self.note_missed(visible.take_missed())?;
+            self.take_missed(&mut visible, partition, from, read_to)?;
             let Some(next) = records.next_offset() else { continue };
+            read_to = read_to.max(next);
 
             self.decode(partition, &records, step)?;
             step.done += records.count();
@@ -218,7 +220,23 @@ impl Live<'_> {
                 return Err(self.stop_in_between());
             }
         }
-        self.note_missed(visible.take_missed())
+        self.take_missed(&mut visible, partition, from, read_to)
+    }
+
+    /// Handles the offsets after `read_to` whose records `visible` has not found.
+    fn take_missed(
+        &mut self,
+        visible: &mut VisibleRecords,
+        partition: PartitionId,
+        from: &PartitionCut,
+        read_to: Offset,
+    ) -> Result<(), RunError> {
+        let missed = visible.take_missed();
+        if missed.count == 0 {
+            return Ok(());
+        }
+        self.check_missed(partition, from, read_to, missed.count)?;
+        self.note_missed(missed)
     }
 
     pub fn is_chunk_full(&self, step: &Step) -> bool {
@@ -237,23 +255,6 @@ impl Live<'_> {
 
         self.publish_part(goal, step)?;
         if self.is_checkpoint_due() { self.checkpoint() } else { Ok(()) }
-    }
-
-    /// A read from the beginning skips trimmed records. That is wrong for a view that has already seen the partition
-    /// empty. Only a view of all event topics can gain an input that already has records.
-    fn check_first_read(&self, partition: PartitionId, from: &PartitionCut) -> Result<(), RunError> {
-        if !self.was_exact || !from.is_beginning() {
-            return Ok(());
-        }
-        let mut inputs = self.topics.get(&partition.topic).into_iter().flatten();
-        let is_named =
-            inputs.any(|index| !matches!(*self.inputs[*index].relation, Relation::Events { topic: None, .. }));
-        match self.runner.shard.partition(partition).map(|ends| ends.start_offset) {
-            Some(start) if is_named && start > from.end => {
-                Err(self.unreadable(VisibleError::Trimmed { partition, wanted: from.end, start }))
-            }
-            _ => Ok(()),
-        }
     }
 
     /// Stores the progress since the last checkpoint, if possible.
@@ -339,13 +340,16 @@ impl Live<'_> {
     /// Completes the step and makes the view readable at its goal.
     fn publish_step(&mut self, goal: Goal<'_>, step: Step) -> Result<(), RunError> {
         self.compare_with_others()?;
+        if !self.was_exact {
+            self.runner.end_first_build()?;
+        }
         let (before, lsn) = (self.position.lsn, goal.cut.lsn.max(self.position.lsn));
         self.note_failures(lsn)?;
         self.position.lsn = lsn;
         self.position.time = goal.cut.time;
         let changes = self.codec.combine(step.changes).map_err(cannot_encode)?;
         let was_exact = std::mem::replace(&mut self.is_exact, true);
-        // Without a checkpoint, a restart would take this for a new view, which ignores removed input.
+        // Without a checkpoint, a restart would have to build the view again from input that can be gone by then.
         self.is_checkpoint_urgent |= !std::mem::replace(&mut self.was_exact, true);
         if !changes.batch.is_empty() || !was_exact {
             self.is_dirty = true;
@@ -430,8 +434,13 @@ impl Live<'_> {
             let known = self.runner.shared.about.lock().names.get(&gone).cloned();
             let name = known.unwrap_or_else(|| gone.to_string());
             return Err(RunError::Stalled(format!(
-                "topic \"{name}\", whose records are in the view, was deleted; drop the view and create it again from \
-                 the current data"
+                "topic \"{name}\", whose records are in the view, was deleted. {USE_REMAINING_RECORDS}"
+            )));
+        }
+        // A state that has not read the deleted topic, as on a new member, must not answer from its successor.
+        if let Some(gone) = self.runner.origin.deleted_topic(&self.runner.shard, &catalog) {
+            return Err(RunError::Stalled(format!(
+                "{gone} was deleted after the view was created. {USE_REMAINING_RECORDS}"
             )));
         }
         self.topics = topics;
@@ -467,7 +476,7 @@ impl Live<'_> {
     }
 
     /// Handles unreadable records: rebuilds the view if that loses nothing, and otherwise gives up its state.
-    fn unreadable(&self, error: VisibleError) -> RunError {
+    pub fn unreadable(&self, error: VisibleError) -> RunError {
         match error {
             // Retry with a later cut.
             VisibleError::Compacted { .. } => {
@@ -477,16 +486,16 @@ impl Live<'_> {
             VisibleError::Trimmed { .. } | VisibleError::DeletionsGone { .. } if !self.was_exact => {
                 RunError::RestartBackfill(error.to_string())
             }
-            VisibleError::DeletionsGone { .. } if self.is_rebuildable() => RunError::RestartBackfill(error.to_string()),
+            VisibleError::DeletionsGone { .. } if self.allow_rebuild() => RunError::RestartBackfill(error.to_string()),
             VisibleError::Trimmed { partition, wanted, start } => RunError::InputLost(format!(
                 "topic \"{}\" was trimmed past the view's position: partition {} begins at offset {start} now, and \
-                 the view needs offset {wanted}; drop the view and create it again from the current data",
+                 the view needs offset {wanted}. {USE_REMAINING_RECORDS}",
                 self.topic_name(partition.topic),
                 partition.index,
             )),
             VisibleError::DeletionsGone { partition, from } => RunError::InputLost(format!(
                 "topic \"{}\" was compacted, and tombstones in partition {} after offset {from} were removed before \
-                 the view read them; drop the view and create it again",
+                 the view read them. {USE_REMAINING_RECORDS}",
                 self.topic_name(partition.topic),
                 partition.index,
             )),
@@ -539,9 +548,7 @@ pub(crate) fn relation_failed(error: RelationError) -> RunError {
         RelationError::Decoder(_) => RunError::Rebuild(error.to_string()),
         RelationError::UnknownTopic { .. }
         | RelationError::UnknownEventTopic { .. }
-        | RelationError::NotEventTopic { .. } => {
-            RunError::Stalled(format!("{error}; drop the view and create it again from the current data"))
-        }
+        | RelationError::NotEventTopic { .. } => RunError::Stalled(format!("{error}. {USE_REMAINING_RECORDS}")),
         error => RunError::Blocked(error.to_string()),
     }
 }

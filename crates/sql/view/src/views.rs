@@ -37,6 +37,7 @@ use crate::memory_budget::MemoryBudget;
 use crate::options::ViewOptions;
 use crate::pool::{Job, Pool};
 use crate::rejected::RejectedRecords;
+use crate::removed_input::{InputTopics, ViewOrigin};
 use crate::runner::Runner;
 use crate::shared::{Shared, StatusDetails, Stop};
 use crate::status::ViewState;
@@ -53,6 +54,8 @@ pub struct Views {
 
 struct Inner {
     shard: ShardClient,
+    /// The LSN that was applied at the start.
+    started: Lsn,
     dir: PathBuf,
     options: ViewOptions,
     pool: Pool,
@@ -86,6 +89,19 @@ struct Running {
     job: Option<Job>,
     account: Option<Account>,
     dir: PathBuf,
+}
+
+/// Identifies the state that a view runs with.
+#[derive(Clone, Copy)]
+struct StateStart {
+    /// See [`Runner::version`].
+    version: Lsn,
+    /// The LSN at which the state was created.
+    created: Lsn,
+    /// Whether that happened while this process was running.
+    is_new: bool,
+    /// Whether it already has the name of an earlier state, whose readers expect the same input.
+    is_successor: bool,
 }
 
 /// A view that can be maintained.
@@ -122,6 +138,7 @@ impl Views {
             pool: Pool::start().map_err(ViewsError::Thread)?,
             wake_ups: WakeUps::start(shard.clone()).map_err(ViewsError::Thread)?,
             memory: MemoryBudget::new(options.memory_bytes_max),
+            started: shard.applied(),
             shard,
             dir,
             options,
@@ -243,7 +260,9 @@ impl Views {
         set.link_temporary(&shared);
 
         let owner = Owner::TemporaryView { subscription: Account::current() };
-        let running = self.inner.run(Lsn(0), definition, compiled, Arc::clone(&shared), dir, owner);
+        let start =
+            StateStart { version: Lsn(0), created: self.inner.shard.applied(), is_new: true, is_successor: false };
+        let running = self.inner.run(start, definition, compiled, Arc::clone(&shared), dir, owner);
         set.ending.retain(|job| !job.is_finished());
         set.ending.extend(running.job);
         set.temporary.retain(|(_, shared)| shared.strong_count() > 0);
@@ -443,7 +462,7 @@ impl Inner {
 
     fn run(
         &self,
-        version: Lsn,
+        StateStart { version, created, is_new, is_successor }: StateStart,
         definition: ViewDefinition,
         compiled: Compiled,
         shared: Arc<Shared>,
@@ -454,9 +473,13 @@ impl Inner {
         let other_members = self.options.other_members.clone().filter(|_| version != Lsn(0));
         let runner = Runner {
             shared: Arc::clone(&shared),
+            origin: ViewOrigin { topics: InputTopics::of(&compiled.inputs), lsn: created },
             compiled,
             definition,
             version,
+            is_new: is_new && !is_successor,
+            // The statement that created the state has checked its input.
+            complete_at: Mutex::new(is_new.then_some(created)),
             shard: self.shard.clone(),
             dir: dir.clone(),
             options: ViewOptions { other_members, ..self.options.clone() },

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
+use daybook_catalog::Topic;
 use daybook_codec::{DecodeError, Reader};
 use daybook_partition::PartitionCut;
 use daybook_types::{Lsn, Offset, PartitionId, ProducerId, TimestampMs, TopicId};
@@ -44,19 +45,26 @@ pub struct PastCut {
     pub is_exact: bool,
 }
 
-/// For each topic, the last entries that removed records from it.
+/// For each topic, when it began and when it last lost records.
 #[derive(Debug, Default)]
 pub(crate) struct Removals {
     pub topics: BTreeMap<TopicId, Removal>,
     pub changed: BTreeSet<TopicId>,
 }
 
-/// LSN 0 means never.
+/// The entries after which a reader of a topic finds other records than before. LSN 0 means never.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Removal {
     pub trimmed: Lsn,
     pub compacted: Lsn,
+    /// The entry that gave the topic its name. Before it, the name belonged to another topic or to none.
+    pub created: Lsn,
+    /// The entry that made it an event topic, if it is one now.
+    pub became_event_topic: Lsn,
 }
+
+/// Stands for the set of all event topics. It counts as trimmed when a topic with records leaves the set.
+pub const ALL_EVENT_TOPICS: TopicId = TopicId::from_bytes([0; 16]);
 
 /// The effect of the entries from `first` to `last`, inclusive.
 #[derive(Clone, Debug)]
@@ -184,6 +192,23 @@ impl Removals {
     pub fn of(&mut self, topic: TopicId) -> &mut Removal {
         self.changed.insert(topic);
         self.topics.entry(topic).or_default()
+    }
+
+    /// Records that `topic` was created or altered at `lsn`, or that it was deleted unless it `exists`.
+    pub fn note_change(&mut self, lsn: Lsn, topic: &Topic, exists: bool, has_records: bool) {
+        let removal = self.of(topic.id);
+        if removal.created == Lsn(0) {
+            removal.created = lsn;
+        }
+
+        let was_event_topic = removal.became_event_topic > Lsn(0);
+        let is_event_topic = exists && topic.settings.streams;
+        if is_event_topic != was_event_topic {
+            removal.became_event_topic = if is_event_topic { lsn } else { Lsn(0) };
+        }
+        if was_event_topic && !is_event_topic && has_records {
+            self.of(ALL_EVENT_TOPICS).trimmed = lsn;
+        }
     }
 
     pub fn forget(&mut self, topic: TopicId) {

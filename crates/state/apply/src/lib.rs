@@ -36,7 +36,7 @@ pub use data_shards::{Mismatch, MismatchKind, StageProgress};
 pub use daybook_partition::OrderProgress;
 pub use derived::{DerivedState, leader_epoch};
 pub use digest::Digest;
-pub use history::{History, PastCut, Removal};
+pub use history::{ALL_EVENT_TOPICS, History, PastCut, Removal};
 pub use kinds::members::MEMBERS_KEY;
 pub use state::ShardState;
 pub use steps::{Cuts, STEPS_MAX, StepChanges, Steps};

@@ -502,6 +502,12 @@ impl ShardState {
         // Copies only if a reader still holds the catalog as it was.
         let topic = change(Arc::make_mut(&mut catalog))?;
         self.changed.topics.insert(topic.id);
+
+        // The catalog is still locked, so a reader who sees the change also sees when it was made.
+        let exists = catalog.topic_by_id(topic.id).is_some();
+        let mut partitions = topic.partition_ids().filter_map(|id| self.partitions.get(&id));
+        let has_records = partitions.any(|partition| partition.stored().end > Offset(0));
+        self.derived.removals.write().note_change(self.applied.next(), &topic, exists, has_records);
         Ok(topic)
     }
 

@@ -129,6 +129,8 @@ impl ShardState {
             let is_new = self.derived.catalog.read().topic_by_id(create.id).is_none();
             let is_spread = self.is_spread(create.id) || self.creates_spread(create) == Ok(true);
 
+            // A topic that was filled under a temporary name gets its real name only now.
+            self.derived.removals.write().of(create.id).created = at.lsn;
             let topic = self.change_catalog(|catalog| create_or_rename(catalog, create))?;
             if is_new {
                 self.create_partitions(topic.partition_ids());

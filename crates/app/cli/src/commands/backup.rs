@@ -81,7 +81,7 @@ pub fn backup(session: &Session, arguments: &BackupArguments) -> anyhow::Result<
         result.push_str(&format!("\ndata shard {shard} is not included, because none of its replicas can be read"));
     }
     if pinned.views == Some(false) {
-        result.push_str("\nmaterialized views are not included; a restore rebuilds them from the remaining records");
+        result.push_str("\nmaterialized views are not included; a restore rebuilds those whose input is complete, and the others stall");
     }
     print(
         session,

@@ -228,6 +228,24 @@ fn the_space_of_a_deleted_stream_is_reclaimed() {
 }
 
 #[test]
+fn the_past_is_refused_if_a_scavenge_has_removed_its_events() {
+    let data = dir();
+    let server = Server::start(data.path());
+    server.stream_ok(&["append", "order-1", "--type", "placed"], b"1\n2\n3\n");
+    server.stream_ok(&["append", "cart-1", "--type", "filled", "--data", "1"], b"");
+    let sql = |text: &str| server.output(&["sql", "--sql", &server.sql, "--format", "csv", "-c", text], b"");
+    let last_line = |text: &str| String::from_utf8(sql(text).stdout).unwrap().lines().last().unwrap().to_owned();
+    let before = last_line("SHOW daybook.lsn");
+
+    server.stream_ok(&["delete", "order-1"], b"");
+    server.stream_ok(&["scavenge"], b"");
+
+    let refused = sql(&format!("SELECT count(*) FROM events('order') AS OF LSN {before}"));
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("no longer has all records"), "{refused:?}");
+    assert_eq!(last_line(&format!("SELECT count(*) FROM events('cart') AS OF LSN {before}")), "1");
+}
+
+#[test]
 fn produce_can_start_more_streams_than_one_batch_may_have() {
     let data = dir();
     let server = Server::start(data.path());

@@ -21,7 +21,7 @@ use thiserror::Error;
 use super::ShardClient;
 use crate::{
     BLOCKING_BYTES_MAX, Cut, ErasurePlace, EventLocation, Located, MemberReport, NearestCut, Order, PartitionEnds,
-    PastPosition, PickedRecord, PlaceReport, ReadError, RecordPicker, ShardHandle, Stream,
+    PastPosition, PickedRecord, PlaceReport, ReadError, RecordPicker, ShardHandle, Stream, TopicHistory,
 };
 
 /// An answer exceeds this by at most one batch or record.
@@ -72,6 +72,8 @@ queries! {
     NearestCut pub fn nearest_cut(position: PastPosition) -> NearestCut = shard.nearest_cut(position);
     LastRemoval pub fn last_removal(topic: TopicId, counts_compaction: bool) -> Lsn =
         shard.last_removal(topic, counts_compaction);
+    TopicHistory pub fn topic_history(topic: TopicId) -> TopicHistory = shard.topic_history(topic);
+    LastEventTopicRemoval pub fn last_event_topic_removal() -> Lsn = shard.last_event_topic_removal();
     CutsAfter pub fn cuts_after(lsn: Lsn, topics: Vec<TopicId>, max: usize) -> Option<Vec<Cut>> =
         shard.cuts_after(lsn, &topics, max);
 

@@ -52,20 +52,24 @@ impl EventStore {
 }
 
 impl Run {
-    /// Asks the other members to run too.
+    /// Asks the other members to run too. A single node also writes the request, so that the log shows readers of the
+    /// past from when on events can be missing.
     pub(super) fn request_of_members(&mut self) -> Result<(), ScavengeError> {
         let shard = &self.store.shard;
-        if shard.is_replicated() {
-            let proposed: Result<_, ProposeError> =
-                self.runtime.block_on(async { shard.submit(RequestScavenge).await?.await });
-            self.request = proposed.map_err(TakeoverError::from)?.lsn;
-        }
+        let proposed: Result<_, ProposeError> =
+            self.runtime.block_on(async { shard.submit(RequestScavenge).await?.await });
+        self.request = proposed.map_err(TakeoverError::from)?.lsn;
         Ok(())
     }
 
     /// Waits until the runs of the members that are in sync have ended. A later request needs this thread, so it ends the wait.
     pub(super) fn wait_for_members(&self) -> Result<(), ScavengeError> {
         let shard = &self.store.shard;
+        // A single node exchanges no reports, so it would wait for its own.
+        if !shard.is_replicated() {
+            return Ok(());
+        }
+
         let is_running = || {
             let reports = shard.member_reports();
             let ended = |node| reports.get(&node).map_or(Lsn(0), |report| report.scavenged.ended);

@@ -120,3 +120,22 @@ async fn now_is_the_clock_of_the_log_when_the_past_is_read() {
     let select = format!("SELECT (extract(epoch FROM now()) * 1000000)::bigint AS OF LSN {}", cut.lsn);
     assert_eq!(client.rows(&select).await, [(cut.time.0 * 1000).to_string()]);
 }
+
+#[tokio::test]
+async fn the_past_is_not_read_from_a_later_topic_with_the_same_name() {
+    let (node, topic, mut client) = Node::with_orders().await;
+    let carts = node.topic_with("cart", 1, vec![("daybook.streams".to_owned(), "true".to_owned())]).await;
+    let before = node.append(carts, "cart-1", Some("{}")).await;
+
+    for id in [topic, carts] {
+        node.propose(daybook_command::DeleteTopic { id }.into()).await;
+    }
+    let after = node.order(node.topic("orders").await, 1, "ann", "1").await;
+
+    for relation in ["orders", "events()"] {
+        let error = client.error(&format!("SELECT count(*) FROM {relation} AS OF LSN {before}")).await;
+        assert!(error.message.contains("no longer has all records"), "{relation}: {error:?}");
+    }
+    assert_eq!(client.rows(&format!("SELECT count(*) FROM orders AS OF LSN {after}")).await, ["1"]);
+    assert_eq!(client.rows(&format!("SELECT count(*) FROM events() AS OF LSN {after}")).await, ["0"]);
+}

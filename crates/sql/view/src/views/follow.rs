@@ -13,7 +13,7 @@ use daybook_shards::{Definition, DefinitionKind, Definitions};
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
 
-use super::{Inner, Running, Set};
+use super::{Inner, Running, Set, StateStart};
 use crate::binding::Binding;
 use crate::compiled::{Compiled, Shape};
 use crate::definition::ViewDefinition;
@@ -135,6 +135,13 @@ impl Inner {
             return Running { planned: plan.ok().map(|(planned, _)| planned), ..same };
         }
 
+        let start = StateStart {
+            version: binding.version(definitions),
+            created: binding.origin_lsn(),
+            is_new: known.is_none() && binding.origin_lsn() > self.started,
+            is_successor: binding.replaces.is_some(),
+        };
+
         let earlier = known.as_ref().map(|known| Arc::downgrade(&known.shared)).unwrap_or_default();
         if let Some(known) = known {
             known.shared.stop.send_replace(Stop::Close);
@@ -149,7 +156,7 @@ impl Inner {
         shared.about.lock().report.fingerprint = planned.shape.fingerprint;
         *shared.earlier.lock() = earlier;
 
-        let running = self.run(binding.version(definitions), planned.view.clone(), compiled, shared, dir, owner(false));
+        let running = self.run(start, planned.view.clone(), compiled, shared, dir, owner(false));
         Running { planned: Some(planned), ..running }
     }
 

@@ -2,36 +2,35 @@
 
 use std::sync::Arc;
 
-use daybook_relation::{Relation, TableDefinition};
+use daybook_relation::Relation;
 use daybook_shards::{DefinitionKind, Definitions, ViewReport};
 use daybook_text::{SqlError, sqlstate};
-use daybook_text::{Token, tokenize};
 use daybook_types::NodeId;
 
 use super::Views;
 use crate::binding::Binding;
 use crate::dump::state_name;
 use crate::planner::Planner;
-use crate::rebuild::{StoredInput, incomplete_topic, is_known_complete};
+use crate::removed_input::{Completeness, StoredInput, ViewOrigin};
 use crate::runner::RunError;
 
 impl Views {
     /// Whether the log still has all records that are in the view. `None` if finding out would take a scan.
     pub fn is_rebuildable(&self, name: &str) -> Option<bool> {
-        let (inputs, stored) = self.input_of(name)?;
-        is_known_complete(&self.inner.shard, &inputs, &stored)
+        match self.origin_of(name)?.completeness(&self.inner.shard, self.input_of(name).as_ref()) {
+            Completeness::Complete => Some(true),
+            Completeness::Lost(_) => Some(false),
+            Completeness::Unknown => None,
+        }
     }
 
     /// Why a rebuild of the view could lose a part of its result. May read the view's topics, and fails if they
     /// are unavailable.
     pub fn rebuild_loss(&self, name: &str, is_cancelled: &dyn Fn() -> bool) -> Result<Option<String>, SqlError> {
-        let planned = self.input_of(name).map(|(inputs, stored)| (inputs, Some(stored)));
-        let Some((inputs, stored)) = planned.or_else(|| self.bound_topics(name).map(|inputs| (inputs, None))) else {
-            return Ok(Some("it is not running, so its input cannot be checked".to_owned()));
-        };
+        let Some(origin) = self.origin_of(name) else { return Ok(None) };
 
-        match incomplete_topic(&self.inner.shard, &inputs, stored.as_ref(), is_cancelled) {
-            Ok(topic) => Ok(topic.map(|topic| format!("records of topic \"{topic}\" are no longer available"))),
+        match origin.incomplete_topic(&self.inner.shard, self.input_of(name).as_ref(), is_cancelled) {
+            Ok(topic) => Ok(topic.map(|topic| format!("records of {topic} are no longer available"))),
             Err(RunError::Blocked(cause)) => Err(SqlError::new(sqlstate::IO_ERROR, cause)),
             Err(error) => Ok(Some(error.to_string())),
         }
@@ -61,42 +60,31 @@ impl Views {
         Planner::new(definitions, self.inner.running.lock().views.values().filter_map(super::Running::shape).collect())
     }
 
-    /// For a view without a plan: all records of the topics of its tables. `None` if it may read other topics too.
+    /// For a view without a plan: all records of the topics that it reads. `None` if one of them does not exist.
     pub(super) fn bound_topics(&self, name: &str) -> Option<Vec<Arc<Relation>>> {
-        let (definitions, catalog) = (self.inner.shard.definitions(), self.inner.shard.catalog());
-        let view = definitions.get(name).filter(|view| view.kind == DefinitionKind::MaterializedView)?;
-        let binding = Binding::of(view);
-        let visible = binding.visible(&definitions);
+        let topics = self.origin_of(name)?.topics;
+        let catalog = self.inner.shard.catalog();
 
-        let mut queries = visible.all().filter(|input| input.kind != DefinitionKind::Table);
-        if may_name_topics(&binding.select) || queries.any(|input| may_name_topics(&input.text)) {
-            return None;
-        }
-
-        let mut inputs = Vec::new();
-        for table in visible.of_kind(DefinitionKind::Table) {
-            for id in Relation::table(TableDefinition::of(table).ok()?).topics(&catalog).ok()? {
-                inputs.push(Arc::new(Relation::records(catalog.topic_by_id(id)?.name.as_str()).ok()?));
-            }
-        }
-        Some(inputs)
+        let named = topics.named.keys().map(|topic| catalog.topic(topic).and_then(|_| Relation::records(topic).ok()));
+        let all_events = topics.has_all_events.then(|| Some(Relation::events(None)));
+        named.chain(all_events).map(|relation| relation.map(Arc::new)).collect()
     }
 
-    fn input_of(&self, name: &str) -> Option<(Vec<Arc<Relation>>, StoredInput)> {
+    /// `None` if no materialized view has that name.
+    fn origin_of(&self, name: &str) -> Option<ViewOrigin> {
+        let definitions = self.inner.shard.definitions();
+        let view = definitions.get(name).filter(|view| view.kind == DefinitionKind::MaterializedView)?;
+
+        let binding = Binding::of(view);
+        Some(ViewOrigin { lsn: binding.origin_lsn(), topics: binding.topics })
+    }
+
+    /// What the view has read. `None` if it is not run.
+    fn input_of(&self, name: &str) -> Option<StoredInput> {
         let set = self.inner.running.lock();
-        let running = set.views.get(name)?;
+        let running = set.views.get(name).filter(|running| running.planned.is_some())?;
 
         let about = running.shared.about.lock();
-        let stored = StoredInput { topics: about.names.clone(), missed: about.report.missed };
-        Some((running.planned.as_ref()?.inputs.clone(), stored))
+        Some(StoredInput { topics: about.names.clone(), missed: about.report.missed })
     }
-}
-
-/// Whether the text may call `events` or `records`.
-fn may_name_topics(text: &str) -> bool {
-    let Ok(tokens) = tokenize(text) else { return true };
-    tokens.windows(2).any(|pair| match (&pair[0].token, &pair[1].token) {
-        (Token::Word(word), Token::LParen) => matches!(word.value.to_ascii_lowercase().as_str(), "events" | "records"),
-        _ => false,
-    })
 }

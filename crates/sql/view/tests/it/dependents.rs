@@ -126,7 +126,7 @@ async fn a_dependent_stalls_with_its_input_and_follows_a_corrected_state() {
     let node = node.without_views(options(), async |_| std::fs::write(dir.join("version"), "damaged").unwrap()).await;
     assert!(node.stalled("customers").await.contains("\"spend\""));
 
-    let node = node.without_views(options(), async |_| std::fs::remove_dir_all(&dir).unwrap()).await;
+    let node = node.without_views(options(), async |_| crate::harness::reset_to_first_build(&dir)).await;
     node.topic("unrelated", 1).await;
     assert_eq!(node.rows("customers").await, ["0"]);
 }

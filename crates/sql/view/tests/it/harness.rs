@@ -100,8 +100,16 @@ impl Node {
     }
 
     pub async fn topic(&self, name: &str, partitions: i32) -> TopicId {
+        self.topic_with(name, partitions, vec![]).await
+    }
+
+    pub async fn event_topic(&self, name: &str) -> TopicId {
+        self.topic_with(name, 1, vec![("daybook.streams".to_owned(), "true".to_owned())]).await
+    }
+
+    async fn topic_with(&self, name: &str, partitions: i32, configs: Vec<(String, String)>) -> TopicId {
         let id = TopicId(uuid::Uuid::new_v4());
-        let create = CreateTopic { id, name: TopicName::new(name).unwrap(), partitions, configs: vec![] };
+        let create = CreateTopic { id, name: TopicName::new(name).unwrap(), partitions, configs };
         let applied = self.propose(Command::CreateTopic(create)).await;
         assert!(matches!(applied.answer[0], Outcome::CreateTopic(Ok(()))));
         id

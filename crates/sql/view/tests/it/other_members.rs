@@ -9,7 +9,7 @@ use daybook_types::{NodeId, Offset, RulesVersion};
 use daybook_view::{OtherMembers, ViewOptions};
 use tokio::sync::mpsc;
 
-use crate::harness::{CLICKS, Node, TEST_TIMEOUT, id, options};
+use crate::harness::{CLICKS, Node, TEST_TIMEOUT, id, options, reset_to_first_build};
 
 const OTHER: NodeId = NodeId(9);
 
@@ -53,7 +53,8 @@ async fn the_view_and_its_changelog_are_corrected_and_its_subscriptions_end() {
     node.shard.set_member_reports([(OTHER, report.clone())].into());
     node.propose(TrimPartition { partition: id(clicks, 0), to: Some(Offset(2)) }.into()).await;
     let options = ViewOptions { other_members: Some(other), ..options() };
-    let node = node.without_views(options, async |node| std::fs::remove_dir_all(node.views_dir()).unwrap()).await;
+    let dir = node.views_dir().join(report.views.keys().next().unwrap());
+    let node = node.without_views(options, async |_| reset_to_first_build(&dir)).await;
     wait_for_changelog(&node, r#"{"n":1}"#).await;
     let (_, mut subscription) = node.views.view("seen").unwrap().snapshot_and_subscribe().unwrap();
 

@@ -7,7 +7,7 @@ use daybook_command::{AlterTopicConfigs, CompactedTo, DeleteTopic, TrimPartition
 use daybook_kv::{Tables, TablesBatch, TablesOptions};
 use daybook_types::Offset;
 
-use crate::harness::{CLICKS, Node, ORDERS, SPEND, TEST_TIMEOUT, id, options, order};
+use crate::harness::{CLICKS, Node, ORDERS, SPEND, TEST_TIMEOUT, id, options, order, reset_to_first_build};
 
 /// A view that counts ten records, of which `trimmed` were removed before it was created.
 async fn counting(trimmed: i64) -> Node {
@@ -165,4 +165,66 @@ async fn after_expired_tombstones_only_a_view_of_keyed_tables_is_rebuilt() {
     assert_eq!(node.rows("spend").await, ["bob|1|2"]);
     assert_eq!(node.rows("customers").await, ["1"]);
     assert!(node.stalled("seen").await.contains("tombstones in partition 0 after offset 10"));
+}
+
+async fn without_state(node: Node) -> Node {
+    node.without_views(options(), async |node| std::fs::remove_dir_all(state_dir(node)).unwrap()).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_view_without_its_directory_is_rebuilt_only_from_the_same_input() {
+    let node = without_state(counting(4).await).await;
+    assert_eq!(node.rows("seen").await, ["6"]);
+
+    trim(&node, 5).await;
+    let node = without_state(node).await;
+    assert!(node.stalled("seen").await.contains("records of topic \"clicks\" that it had read"));
+
+    // The attempt has left a directory, which does not make the view a new one.
+    let node = node.without_views(options(), async |_| {}).await;
+    assert!(node.stalled("seen").await.contains("records of topic \"clicks\" that it had read"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_build_that_was_never_readable_may_miss_records() {
+    let node = counting(0).await;
+    assert!(!state_dir(&node).join("first-build").exists());
+
+    let interrupt_first_build = async |node: &Node| {
+        reset_to_first_build(&state_dir(node));
+        trim(node, 3).await;
+    };
+    let node = node.without_views(options(), interrupt_first_build).await;
+    assert_eq!(node.rows("seen").await, ["7"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_view_without_state_does_not_answer_from_a_later_topic_with_the_same_name() {
+    let node = counting(0).await;
+    node.propose(DeleteTopic { id: node.topic_id("clicks") }.into()).await;
+    node.topic("clicks", 1).await;
+
+    let node = without_state(node).await.kill().await;
+    assert!(node.stalled("seen").await.contains("topic \"clicks\" was deleted after the view was created"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_input_of_a_view_without_a_plan_is_checked() {
+    let node = counting(4).await;
+    node.event_topic("cart").await;
+    node.view("CREATE MATERIALIZED VIEW carts AS SELECT count(*) FROM events('cart')").await;
+    let orders = node.topic("orders", 1).await;
+    node.table(ORDERS).await;
+    node.view(SPEND).await;
+    node.append(orders, 0, &[("1", Some(&order("ada", 1))), ("1", None)]).await;
+    expire_tombstones(&node, "orders", 2).await;
+
+    let suspended = daybook_view::ViewOptions { runs_views: false, ..options() };
+    let node = node.without_views(suspended, async |_| {}).await;
+    let loss = |view| node.views.rebuild_loss(view, &|| false).unwrap();
+    assert_eq!(["seen", "carts", "spend"].map(loss), [None, None, None]);
+
+    node.propose(DeleteTopic { id: orders }.into()).await;
+    node.topic("orders", 1).await;
+    assert!(loss("spend").unwrap().contains("topic \"orders\""));
 }

@@ -58,11 +58,18 @@ fn encode(removal: &Removal) -> Bytes {
     daybook_codec::encode(FORMAT_VERSION, |out| {
         out.u64(removal.trimmed.0);
         out.u64(removal.compacted.0);
+        out.u64(removal.created.0);
+        out.u64(removal.became_event_topic.0);
     })
 }
 
 fn decode(bytes: Bytes) -> Result<Removal, DecodeError> {
     daybook_codec::decode(bytes, FORMAT_VERSION, |from| {
-        Ok(Removal { trimmed: Lsn(from.u64()?), compacted: Lsn(from.u64()?) })
+        Ok(Removal {
+            trimmed: Lsn(from.u64()?),
+            compacted: Lsn(from.u64()?),
+            created: Lsn(from.u64()?),
+            became_event_topic: Lsn(from.u64()?),
+        })
     })
 }

@@ -1,0 +1,205 @@
+//! Decides whether the log still has the input of a view (decision 146).
+//!
+//! The log records when each topic was created and when it last lost records. A binding records the topics of a view,
+//! and the LSN at which its state was created. The answer therefore does not depend on the files of the view.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use daybook_catalog::{Catalog, Topic};
+use daybook_relation::Relation;
+use daybook_shards::{Definitions, MissedOffsets, PartitionCut, ShardClient, TopicHistory};
+use daybook_types::{Lsn, Offset, PartitionId, TopicId};
+use serde::{Deserialize, Serialize};
+
+use crate::binding::Binding;
+use crate::runner::RunError;
+use crate::unavailable_input::next_available;
+
+/// The topics that a view reads directly.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct InputTopics {
+    /// By name, each with whether the view needs every record. A keyed table needs only the last one of each key.
+    pub named: BTreeMap<String, bool>,
+    /// Whether it calls `events()` without a topic.
+    pub has_all_events: bool,
+}
+
+/// The input from which a stored state was computed.
+pub(crate) struct StoredInput {
+    pub topics: BTreeMap<TopicId, String>,
+    pub missed: MissedOffsets,
+}
+
+/// Whether the log can produce a state again.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Completeness {
+    Complete,
+    /// Names what has lost records, such as `topic "orders"`.
+    Lost(String),
+    /// Only a scan can decide.
+    Unknown,
+}
+
+/// The input of one state of a view.
+pub(crate) struct ViewOrigin {
+    pub topics: InputTopics,
+    /// The LSN at which the state was created. Records that were removed before it are not a part of the view.
+    pub lsn: Lsn,
+    /// The topics to which a source has moved its tables since then. They are newer than `lsn`, but have all rows.
+    pub moved_to: BTreeSet<String>,
+}
+
+impl InputTopics {
+    pub fn of(relations: &[Arc<Relation>]) -> Self {
+        let mut topics = Self::default();
+        for relation in relations {
+            match &**relation {
+                Relation::Table { definition, .. } => {
+                    *topics.named.entry(definition.topic.clone()).or_default() |= !relation.is_keyed();
+                }
+                Relation::Events { topic: Some(topic), .. } => _ = topics.named.insert(topic.clone(), true),
+                Relation::Events { topic: None, .. } => topics.has_all_events = true,
+            }
+        }
+        topics
+    }
+
+    pub fn needs_every_record(&self, topic: &Topic) -> bool {
+        self.named.get(topic.name.as_str()) == Some(&true) || self.has_all_events && topic.settings.streams
+    }
+
+    /// Whether `topic` was trimmed after `lsn` while it was an input. A topic can become an event topic at any time.
+    pub fn is_trimmed_after(&self, lsn: Lsn, topic: &Topic, history: &TopicHistory) -> bool {
+        let is_named = self.named.contains_key(topic.name.as_str());
+        history.trimmed > lsn && (is_named || history.trimmed >= history.became_event_topic)
+    }
+
+    /// Whether a compaction or a scavenge after `lsn` can have removed records of `topic` that the view needs.
+    pub fn is_rewritten_after(&self, lsn: Lsn, topic: &Topic, history: &TopicHistory) -> bool {
+        self.needs_every_record(topic) && history.compacted.max(history.scavenged) > lsn
+    }
+
+    fn existing<'c>(&self, catalog: &'c Catalog) -> Vec<&'c Topic> {
+        let named = self.named.keys().filter_map(|name| catalog.topic(name));
+        let mut topics: Vec<&Topic> = named.map(|topic| &**topic).collect();
+        if self.has_all_events {
+            let is_other = |topic: &&Topic| topic.settings.streams && !self.named.contains_key(topic.name.as_str());
+            topics.extend(catalog.topics().map(|topic| &**topic).filter(is_other));
+        }
+        topics
+    }
+}
+
+impl ViewOrigin {
+    /// The input of a view as its binding names it, with the topics that captured tables have now.
+    pub fn of(binding: &Binding, definitions: &Definitions) -> Self {
+        let mut moved = binding.moved_topics(definitions);
+        let moved_to = moved.values().cloned().collect();
+
+        let mut topics = binding.topics.clone();
+        let current = |(name, needs_all): (String, bool)| (moved.remove(&name).unwrap_or(name), needs_all);
+        topics.named = topics.named.into_iter().map(current).collect();
+        Self { topics, lsn: binding.origin_lsn(), moved_to }
+    }
+
+    /// Names an input that was deleted after the state was created, even if another topic has its name now.
+    pub fn deleted_topic(&self, shard: &ShardClient, catalog: &Catalog) -> Option<String> {
+        let is_deleted = |name: &&String| match catalog.topic(name) {
+            Some(topic) => shard.topic_history(topic.id).created > self.lsn && !self.moved_to.contains(*name),
+            None => true,
+        };
+        if let Some(name) = self.topics.named.keys().find(is_deleted) {
+            return Some(described(name));
+        }
+
+        let has_lost_events = self.topics.has_all_events && shard.last_event_topic_removal() > self.lsn;
+        has_lost_events.then(|| "an event topic".to_owned())
+    }
+
+    /// Whether the log can produce the state again, as far as that is known without reading records.
+    pub fn completeness(&self, shard: &ShardClient, stored: Option<&StoredInput>) -> Completeness {
+        let catalog = shard.catalog();
+        let mut read = stored.iter().flat_map(|stored| &stored.topics);
+        if let Some(deleted) = self.deleted_topic(shard, &catalog) {
+            // Only the stored state can know the name of an event topic that is gone.
+            let known = read.find(|(id, _)| catalog.topic_by_id(**id).is_none());
+            return Completeness::Lost(known.map_or(deleted, |(_, name)| described(name)));
+        }
+
+        let mut trimmed_since = None;
+        let mut may_have_gaps = false;
+        let mut trimmed_count = 0;
+        for topic in self.topics.existing(&catalog) {
+            let starts = topic.partition_ids().filter_map(|id| shard.partition(id)).map(|ends| ends.start_offset);
+            trimmed_count += starts.map(|start| start.0.unsigned_abs()).fold(0, u64::saturating_add);
+
+            let history = shard.topic_history(topic.id);
+            // Files are rewritten some time after the entry, so an entry before the creation also counts.
+            may_have_gaps |= self.topics.is_rewritten_after(Lsn(0), topic, &history);
+            if self.topics.is_trimmed_after(self.lsn, topic, &history) {
+                trimmed_since = Some(described(topic.name.as_str()));
+            }
+        }
+
+        // Records that were removed before the first build read them are not in the state either.
+        let missed_count = stored.map_or(0, |stored| stored.missed.count);
+        match trimmed_since {
+            Some(topic) if trimmed_count > missed_count => Completeness::Lost(topic),
+            None if !may_have_gaps => Completeness::Complete,
+            _ => Completeness::Unknown,
+        }
+    }
+
+    /// Names an input that has lost records which the state can contain. May read the topics.
+    pub fn incomplete_topic(
+        &self,
+        shard: &ShardClient,
+        stored: Option<&StoredInput>,
+        is_stopping: &dyn Fn() -> bool,
+    ) -> Result<Option<String>, RunError> {
+        match self.completeness(shard, stored) {
+            Completeness::Complete => return Ok(None),
+            Completeness::Lost(topic) => return Ok(Some(topic)),
+            Completeness::Unknown => {}
+        }
+
+        let catalog = shard.catalog();
+        let mut missed = MissedOffsets::default();
+        let mut incomplete = None;
+        for topic in self.topics.existing(&catalog) {
+            for (partition, end) in shard.cut_of(&[topic.id]).partitions() {
+                let removed = removed_offsets(shard, partition, end, is_stopping)?;
+                let start = shard.partition(partition).map_or(Offset(0), |ends| ends.start_offset);
+                let has_gaps = removed.count > start.0.unsigned_abs() && self.topics.needs_every_record(topic);
+                if has_gaps || self.topics.is_trimmed_after(self.lsn, topic, &shard.topic_history(topic.id)) {
+                    incomplete = Some(described(topic.name.as_str()));
+                }
+                missed += removed;
+            }
+        }
+
+        Ok(incomplete.filter(|_| stored.is_none_or(|stored| stored.missed != missed)))
+    }
+}
+
+fn described(topic: &str) -> String {
+    format!("topic \"{topic}\"")
+}
+
+/// The offsets that a new view would miss. Reads the partition.
+fn removed_offsets(
+    shard: &ShardClient,
+    partition: PartitionId,
+    end: &PartitionCut,
+    is_stopping: &dyn Fn() -> bool,
+) -> Result<MissedOffsets, RunError> {
+    let mut visible = shard.visible(partition, &PartitionCut::default(), end);
+    while let Some(records) = next_available(&mut visible, is_stopping)? {
+        records.map_err(|error| RunError::Stalled(format!("the log can't be read: {error}; restart the server")))?;
+        if is_stopping() {
+            return Err(RunError::Stopped);
+        }
+    }
+    Ok(visible.take_missed())
+}
