@@ -83,7 +83,7 @@ const ROWS: &[Row] = &[
         "daybook.allow_data_loss",
         "off",
         Kind::Boolean,
-        "Let a statement rebuild a view although some of its input has been removed.",
+        "Let a statement rebuild or drop a view although some of its input has been removed.",
     ),
     row(
         "daybook.batch_rows",

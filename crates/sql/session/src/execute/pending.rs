@@ -66,6 +66,8 @@ pub(crate) struct Pending {
     change: Change,
     /// With this change and all earlier ones.
     draft: Draft,
+    /// The setting at the time of the statement, because `SET LOCAL` ends before the changes are written.
+    allows_data_loss: bool,
 }
 
 impl Session {
@@ -81,7 +83,10 @@ impl Session {
 
         let applied = match change {
             Change::Create(create) => self.propose_until_stage(create).await?.map(without_names),
-            Change::Drop(drop) if !drops_rows => self.propose_until_stage(drop).await?,
+            Change::Drop(drop) if !drops_rows => {
+                self.refuse_dropped_loss(&[DefinitionChange::Drop(drop.clone())]).await?;
+                self.propose_until_stage(drop).await?
+            }
             other => {
                 let (outcome, pending) = (self.defer(other)?, self.take_pending(0));
                 return self.commit_pending(pending).await.map(|()| outcome);
@@ -110,7 +115,7 @@ impl Session {
             other => other.map_err(|error| self.draft_error(error))?,
         };
 
-        self.transaction.pending.push(Pending { change, draft });
+        self.transaction.pending.push(Pending { change, draft, allows_data_loss: self.settings.allows_data_loss() });
         self.publish_pending();
         Ok(Ok(dropped))
     }
@@ -138,6 +143,10 @@ impl Session {
         };
         draft.finish().map_err(|error| self.draft_error(error))?;
         let mut expected = self.validate(&pending, &draft)?;
+        if pending.iter().any(|each| matches!(each.change, Change::Drop(_)) && !each.allows_data_loss) {
+            let changes: Vec<_> = draft.changes().cloned().collect();
+            self.refuse_dropped_loss(&changes).await?;
+        }
 
         let (replacements, mut building) = (draft.replacements(), None);
         self.add_topic_changes(&draft, &mut rows)?;

@@ -1,14 +1,17 @@
 //! Builds the replacements of materialized views, before the entry that switches to them is proposed.
+//!
+//! A view that the log cannot produce again is replaced or dropped only with `daybook.allow_data_loss`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use daybook_auth::{Operation, Resource};
 use daybook_command::{ChangeDefinitions, DefinitionChange};
 use daybook_query::SqlError;
-use daybook_shards::ShardClient;
+use daybook_shards::{DefinitionKind, Definitions, ShardClient};
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
-use daybook_view::{Replacement, SnapshotError, ViewState};
+use daybook_view::{Replacement, SnapshotError, UNCOMMITTED, ViewState, future_name_of};
 
 use crate::define_error::{propose, refusal};
 use crate::privileges::INSUFFICIENT_PRIVILEGE;
@@ -57,12 +60,7 @@ impl Session {
                 continue;
             }
 
-            let (views, view) = (self.shared.views.clone(), name.clone());
-            let loss = tokio::task::spawn_blocking(daybook_account::inherit(move || {
-                views.rebuild_loss(&view, &|| check_interruption().is_err())
-            }))
-            .await;
-            let Some(cause) = loss.map_err(|error| SqlError::internal(error.to_string()))?? else { continue };
+            let Some(cause) = self.rebuild_loss(name).await? else { continue };
 
             let message = format!(
                 "the change would rebuild {}, which would lose a part of its result",
@@ -82,6 +80,38 @@ impl Session {
             return Err(if self.sees_inputs_of(name) { error.with_detail(cause) } else { error });
         }
         Ok(())
+    }
+
+    /// Fails if `changes` drop a materialized view that the log cannot produce again, directly or by a cascade.
+    pub(super) async fn refuse_dropped_loss(&mut self, changes: &[DefinitionChange]) -> Result<(), SqlError> {
+        if self.settings.allows_data_loss() {
+            return Ok(());
+        }
+
+        for name in dropped_views(&self.shared.shard.definitions(), changes) {
+            let Some(cause) = self.rebuild_loss(&name).await? else { continue };
+
+            let message = format!(
+                "the change would drop {}, which is the only copy of a part of its result",
+                self.view_in_message(&name)
+            );
+            let error = SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(
+                "a new view would use only the remaining records; keep this one, or SET daybook.allow_data_loss = on \
+                 to drop it",
+            );
+            return Err(if self.sees_inputs_of(&name) { error.with_detail(cause) } else { error });
+        }
+        Ok(())
+    }
+
+    /// Why the log cannot produce the view `name` again, if that is so.
+    async fn rebuild_loss(&mut self, name: &str) -> Result<Option<String>, SqlError> {
+        let views = self.shared.views.clone();
+        let name = name.to_owned();
+        let check = move || views.rebuild_loss(&name, &|| check_interruption().is_err());
+
+        let loss = tokio::task::spawn_blocking(daybook_account::inherit(check)).await;
+        loss.map_err(|error| SqlError::internal(error.to_string()))?
     }
 
     async fn wait_until_built(&mut self, Replacement { view: name, create, .. }: &Replacement) -> Result<(), SqlError> {
@@ -124,18 +154,47 @@ impl Session {
     }
 
     pub(super) fn view_in_message(&self, name: &str) -> String {
-        let is_sink =
-            self.definitions().get(name).is_some_and(|found| found.kind == daybook_shards::DefinitionKind::Sink);
+        let is_sink = self.definitions().get(name).is_some_and(|found| found.kind == DefinitionKind::Sink);
         let kind = if is_sink { "sink" } else { "view" };
         if self.sees_view(name) { format!("{kind} \"{name}\"") } else { format!("a {kind} of another user") }
     }
+}
+
+/// The materialized views of `definitions` that `changes` drop, by their names before the changes.
+///
+/// Internal views are omitted: a replacement has no readers yet, and the target of a sink keeps its rows.
+fn dropped_views(definitions: &Definitions, changes: &[DefinitionChange]) -> Vec<String> {
+    if !changes.iter().any(|change| matches!(change, DefinitionChange::Drop(_))) {
+        return Vec::new();
+    }
+
+    let views = definitions.of_kind(DefinitionKind::MaterializedView);
+    let views = views.filter(|view| future_name_of(view).is_none() && daybook_sink::sink_of_view(&view.name).is_none());
+    let mut original_names: BTreeMap<_, _> = views.map(|view| (view.name.clone(), view.name.clone())).collect();
+
+    let mut trial = definitions.clone();
+    let mut dropped = Vec::new();
+    for change in changes {
+        // The log refuses the same change, and that error is reported.
+        let Ok(freed) = trial.change(change, UNCOMMITTED, Default::default()) else { return Vec::new() };
+        match change {
+            DefinitionChange::Drop(_) => dropped.extend(freed.iter().filter_map(|name| original_names.remove(name))),
+            DefinitionChange::Rename { name, to } => {
+                if let Some(original) = original_names.remove(name) {
+                    original_names.insert(to.clone(), original);
+                }
+            }
+            DefinitionChange::Create(_) | DefinitionChange::Alter(_) => {}
+        }
+    }
+    dropped
 }
 
 impl Building {
     /// Takes the place of replacements with the same names, whose statement then fails if it is still running.
     async fn start(shard: ShardClient, replacements: Vec<Replacement>) -> Result<Self, SqlError> {
         let mut changes = Vec::new();
-        let mut definitions = daybook_shards::Definitions::clone(&shard.definitions());
+        let mut definitions = Definitions::clone(&shard.definitions());
         for replacement in &replacements {
             if replacement.is_left_in(&definitions) {
                 definitions

@@ -20,7 +20,7 @@ pub async fn trim(node: &Node, topic: TopicId) {
     node.propose(TrimPartition { partition: PartitionId { topic, index: PartitionIndex(0) }, to: None }.into()).await;
 }
 
-async fn wait_for(client: &mut Client, query: &str, expected: &[&str]) {
+pub async fn wait_for(client: &mut Client, query: &str, expected: &[&str]) {
     let reached = async {
         while client.sorted(query).await != expected {
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -204,4 +204,42 @@ async fn a_rename_that_would_break_a_view_is_refused() {
 
     client.error("ALTER MATERIALIZED VIEW spend RENAME TO costs").await;
     assert_eq!(client.rows("SELECT count(*) FROM objects").await, ["2"]);
+}
+
+#[tokio::test]
+async fn a_view_whose_input_is_gone_is_dropped_only_on_request() {
+    let (node, topic, mut client) = Node::with_orders().await;
+    client.done("CREATE FUNCTION twice(n bigint) RETURNS bigint LANGUAGE sql IMMUTABLE RETURN n * 2").await;
+    client.done("CREATE VIEW valid AS SELECT id FROM orders").await;
+    client.done("CREATE SCHEMA sales").await;
+    client.done("CREATE MATERIALIZED VIEW sales.counted AS SELECT sum(twice(id)) FROM valid").await;
+    client.done("CREATE MATERIALIZED VIEW report AS SELECT * FROM spend").await;
+    assert_eq!(client.rows("SELECT * FROM sales.counted").await, ["12"]);
+    trim(&node, topic).await;
+
+    // This is how dbt changes a view.
+    client.done(&SPEND.replace("spend", "spend_new")).await;
+    client.done("DROP MATERIALIZED VIEW report").await;
+    client.done("BEGIN; ALTER TABLE spend RENAME TO spend_old; ALTER TABLE spend_new RENAME TO spend; COMMIT").await;
+    let drops = [
+        "DROP MATERIALIZED VIEW spend_old CASCADE",
+        "DROP MATERIALIZED VIEW spend, spend_old",
+        "BEGIN; ALTER TABLE spend_old RENAME TO other; DROP MATERIALIZED VIEW other; COMMIT",
+        "DROP TABLE orders CASCADE",
+        "DROP VIEW valid CASCADE",
+        "DROP FUNCTION twice CASCADE",
+        "DROP SCHEMA sales CASCADE",
+    ];
+    for drop in drops {
+        let error = client.error(drop).await;
+        assert!(error.hint.is_some_and(|hint| hint.contains("daybook.allow_data_loss")), "{drop}");
+        assert!(error.detail.unwrap().contains("topic \"orders\""), "{drop}");
+    }
+    assert_eq!(client.sorted("SELECT n, sum FROM spend_old, sales.counted").await, ["1|12", "2|12"]);
+
+    client.done("DROP MATERIALIZED VIEW spend").await;
+    client.done("BEGIN; SET LOCAL daybook.allow_data_loss = on; DROP MATERIALIZED VIEW spend_old; COMMIT").await;
+    client.done("SET daybook.allow_data_loss = on").await;
+    client.done("DROP TABLE orders CASCADE").await;
+    assert_eq!(client.rows("SELECT count(*) FROM daybook.views").await, ["0"]);
 }
