@@ -445,13 +445,21 @@ fn place_of_column(expression: &Arc<dyn PhysicalExpr>) -> Option<usize> {
     expression.downcast_ref::<datafusion::physical_expr::expressions::Column>().map(|column| column.index())
 }
 
-/// The index of the input `column` in `expressions`, or of the value whose comparison key it is.
+/// The index of the input `column` in `expressions`, or of the value whose comparison key it is. A cast to the time zone
+/// of the view changes no value.
 fn place_of(column: usize, expressions: &[Arc<dyn PhysicalExpr>]) -> Option<usize> {
     expressions.iter().position(|expression| {
         let call = expression.downcast_ref::<datafusion::physical_expr::ScalarFunctionExpr>();
         let key = call.filter(|call| call.name() == "representative").and_then(|call| call.args().first());
-        place_of_column(key.unwrap_or(expression)) == Some(column)
+        let cast = expression.downcast_ref::<datafusion::physical_expr::expressions::CastExpr>();
+        let instant = cast.filter(|cast| has_time_zone(cast.cast_type())).map(|cast| cast.expr());
+        place_of_column(key.or(instant).unwrap_or(expression)) == Some(column)
     })
+}
+
+/// Planning replaces each cast to such a type by a function, unless the cast changes only the time zone.
+fn has_time_zone(data_type: &DataType) -> bool {
+    matches!(data_type, DataType::Timestamp(_, Some(_)))
 }
 
 fn list(expressions: &[Expr]) -> String {

@@ -52,9 +52,15 @@ pub struct QueryContext {
 }
 
 impl QueryContext {
-    /// A context with the settings every maintained view is planned with.
+    /// A context with the default settings, whose time zone is UTC.
     pub fn new(names: Arc<dyn Names>) -> Self {
-        Self::with_settings(names, QuerySettings::default(), Arc::new(RuntimeEnv::default()), Extras::default())
+        Self::in_time_zone(names, "UTC")
+    }
+
+    /// A context with the settings of a maintained view. Only their time zone differs between views.
+    pub fn in_time_zone(names: Arc<dyn Names>, time_zone: &str) -> Self {
+        let settings = QuerySettings { time_zone: time_zone.to_owned(), ..QuerySettings::default() };
+        Self::with_settings(names, settings, Arc::new(RuntimeEnv::default()), Extras::default())
     }
 
     pub fn with_settings(
@@ -184,7 +190,11 @@ impl QueryContext {
             if matches!(destination, Destination::Client) { grouped_subqueries::check(&plan) } else { Ok(()) };
         let is_maintained = matches!(destination, Destination::MaterializedView);
         emit::place_filters(plan, &*self.names)
-            .and_then(|plan| if is_maintained { clock::replace_comparisons(plan) } else { Ok(plan) })
+            .and_then(
+                |plan| {
+                    if is_maintained { clock::replace_comparisons(plan, &self.settings.time_zone) } else { Ok(plan) }
+                },
+            )
             .and_then(|plan| subquery_order::preserve(plan, destination))
             .and_then(in_subqueries::respect_nulls)
             .and_then(except_intersect::count_equal_rows)

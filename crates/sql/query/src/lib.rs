@@ -54,7 +54,7 @@ pub use parse::operator_chains::STACK_BYTES;
 pub use parse::{parse_query, parse_statement};
 pub use rewrite::{cast_parameters, column_names, output_name};
 pub use settings::QuerySettings;
-pub use time::{TimeCondition, TimeConditionKind, constant_length_us, lower_bound};
+pub use time::{TimeCondition, TimeConditionKind, constant_length_us, day_variation_us, lower_bound};
 pub use walk::ast::visit_expressions;
 pub use walk::plan::{transform_plan, visit_plan_expressions};
 pub use workarounds::guarded_calls::needs_guard;

@@ -7,17 +7,20 @@ pub(crate) mod clock;
 pub(crate) mod emit;
 
 use datafusion::arrow::datatypes::{DataType, TimeUnit};
-use datafusion::common::{DFSchema, Result, plan_err};
+use datafusion::common::{DFSchema, Result, ScalarValue, plan_err};
 use datafusion::logical_expr::{
     ColumnarValue, Expr, ExprSchemable, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TableScan, Volatility,
 };
 use daybook_function::fixed_length_us;
 use daybook_value::calendar::{DAY_MICROS, HOUR_MICROS, MINUTE_MICROS, SECOND_MICROS};
+use daybook_value::{Zone, interval_of_text};
 
 /// Stands for `EMIT ON WINDOW CLOSE` until the query has a plan.
 pub(crate) const EMIT_MARK: &str = "daybook_emit_on_window_close";
 /// `late_rows(t)` is the relation `t` of this schema.
 pub(crate) const LATE_ROWS_SCHEMA: &str = "daybook_late_rows";
+/// Earlier changes of a time zone are ignored for event times, because they would delay the end of every window.
+const FIRST_EVENT_YEAR: i64 = 1970;
 
 /// Compares a row's time with a time of the log. The row's time is the least sum of an argument and its offset.
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -74,6 +77,7 @@ impl ScalarUDFImpl for TimeCondition {
 
 /// A column and an offset whose sum is at most `time`, or at most each element if `time` is a list.
 pub fn lower_bound(time: &Expr, schema: &DFSchema) -> Option<(usize, i64)> {
+    let mut uses_local_days = false;
     let (inner, offset_us) = match time {
         Expr::Column(column) => return Some((schema.maybe_index_of_column(column)?, 0)),
         Expr::Alias(alias) => return lower_bound(&alias.expr, schema),
@@ -87,15 +91,44 @@ pub fn lower_bound(time: &Expr, schema: &DFSchema) -> Option<(usize, i64)> {
             ("tumble_end" | "cumulate", [time, ..]) => (time, 1),
             ("daybook_range_key", [time]) => (time, 0),
             ("hop_end", [start, size]) => (start, constant_length_us(size)?),
-            ("date_trunc", [unit, time]) => (time, 1 - unit_us(unit)?),
-            _ => plus_constant(time)?,
+            ("date_trunc", [unit, time]) => {
+                uses_local_days = unit_us(unit)? == DAY_MICROS;
+                (time, 1 - unit_us(unit)?)
+            }
+            _ => {
+                uses_local_days = call.args.iter().any(has_days);
+                plus_constant(time)?
+            }
         },
         _ => return None,
     };
 
     let (column, inner_offset_us) = lower_bound(inner, schema)?;
-    has_zone(&inner.get_type(schema).ok()?)?;
-    Some((column, inner_offset_us.checked_add(offset_us)?))
+    let data_type = inner.get_type(schema).ok()?;
+    has_zone(&data_type)?;
+
+    let variation_us = if uses_local_days { day_variation_us(&data_type, FIRST_EVENT_YEAR) } else { 0 };
+    Some((column, inner_offset_us.checked_add(offset_us)?.checked_sub(variation_us)?))
+}
+
+/// By how much local days of a timestamp of this type can differ from multiples of 24 hours, from `first_year` on.
+pub fn day_variation_us(data_type: &DataType, first_year: i64) -> i64 {
+    match data_type {
+        DataType::Timestamp(_, Some(zone)) => Zone::named(zone).offset_spread_us(first_year),
+        _ => 0,
+    }
+}
+
+/// Whether `interval` is a constant with days, whose length depends on the time zone.
+fn has_days(interval: &Expr) -> bool {
+    match interval.as_literal() {
+        Some(ScalarValue::IntervalMonthDayNano(Some(interval))) => interval.days != 0,
+        Some(other) => {
+            let text = other.try_as_str().flatten();
+            text.is_some_and(|text| interval_of_text(text, "second").is_ok_and(|interval| interval.days != 0))
+        }
+        None => false,
+    }
 }
 
 /// The microseconds of a constant interval without months.

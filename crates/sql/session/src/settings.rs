@@ -29,6 +29,8 @@ enum Kind {
         max: i64,
     },
     Zone,
+    /// Only the default style, in any of its spellings.
+    DateStyle,
     Stage,
     /// One of these values, ignoring case.
     Choice(&'static [&'static str]),
@@ -104,7 +106,7 @@ const ROWS: &[Row] = &[
         Kind::OneOf(&["UTF8", "UTF-8", "unicode", "SQL_ASCII"]),
         "Text is encoded as UTF-8.",
     ),
-    reported("DateStyle", "ISO, MDY", Kind::Text, "Dates are displayed in ISO 8601 format."),
+    reported("DateStyle", "ISO, MDY", Kind::DateStyle, "Dates are displayed in ISO 8601 format."),
     reported("IntervalStyle", "postgres", Kind::OneOf(&["postgres"]), "The display format of intervals."),
     reported("TimeZone", "UTC", Kind::Zone, "The time zone for reading and displaying timestamps."),
     reported("integer_datetimes", "on", Kind::Fixed, "Times are stored as integer microseconds."),
@@ -339,6 +341,15 @@ fn checked(row: &Row, value: &str) -> Result<String, SqlError> {
         Kind::Zone => zone(value).ok_or_else(|| {
             invalid().with_hint("a name of the IANA database (Europe/Berlin) or an offset from UTC (+02:00)")
         }),
+        Kind::DateStyle => {
+            let is_default =
+                |word: &str| ["iso", "mdy", "us", "noneuro", "noneuropean", "default"].contains(&word.trim());
+            if value.to_ascii_lowercase().split(',').all(is_default) {
+                return Ok(row.default.to_owned());
+            }
+            Err(SqlError::unsupported(format!("parameter \"DateStyle\" does not support the value \"{value}\""))
+                .with_hint("use 'ISO, MDY'; to_date and to_char read and write other formats"))
+        }
         Kind::Choice(names) => Some(value.to_ascii_lowercase())
             .filter(|value| names.contains(&value.as_str()))
             .ok_or_else(|| invalid().with_hint(format!("use {}", names.join(" or ")))),
@@ -364,6 +375,16 @@ fn milliseconds(text: &str) -> Option<u64> {
         _ => return None,
     };
     number.parse::<u64>().ok()?.checked_mul(factor)
+}
+
+/// The option `time_zone` of a materialized view, as Arrow names it. An offset with a sign is east of Greenwich, as
+/// `SHOW TimeZone` writes it.
+pub(crate) fn checked_time_zone(text: &str) -> Result<String, SqlError> {
+    let is_offset = text.starts_with(['+', '-']) && text.parse::<Tz>().is_ok();
+    zone(text).or_else(|| is_offset.then(|| text.to_owned())).ok_or_else(|| {
+        SqlError::invalid_parameter(format!("time_zone: {text:?} is not a time zone"))
+            .with_hint("use a name of the IANA database, such as Europe/Berlin")
+    })
 }
 
 /// The zone as Arrow names it.

@@ -115,6 +115,20 @@ impl Zone {
         }
     }
 
+    /// The difference between the greatest and the least offset from `first_year` on, in microseconds. Adding days to
+    /// a time differs by at most this much from adding as many times 24 hours.
+    pub fn offset_spread_us(self, first_year: i64) -> i64 {
+        if let Rule::Fixed(_) = self.0 {
+            return 0;
+        }
+
+        // Daylight saving time lasts for longer than four weeks, so these samples find it.
+        let days = ((first_year - 1970) * 365..(LISTED_YEAR_MAX - 1970) * 365).step_by(28);
+        let offsets: Vec<_> = days.map(|day| self.offset_seconds(day * DAY_MICROS)).collect();
+        let extremes = offsets.iter().max().zip(offsets.iter().min());
+        extremes.map_or(0, |(greatest, least)| (greatest - least) * SECOND_MICROS)
+    }
+
     /// The name at that instant, such as `CEST` or `+03`.
     pub fn abbreviation(self, instant: i64) -> String {
         match self.0 {

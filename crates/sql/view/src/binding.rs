@@ -23,6 +23,9 @@ pub(crate) struct Binding {
     /// `None` until the entry that creates the state is known.
     pub origin: Option<Origin>,
     pub select: String,
+    /// The time zone in which `select` is planned. `None` is UTC.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time_zone: Option<String>,
     /// By the name that `select` uses.
     pub inputs: BTreeMap<String, BoundInput>,
     /// The topics that it reads directly. They are known here even if the query can no longer be planned.
@@ -103,6 +106,10 @@ impl Binding {
 
     pub fn state(&self) -> Option<&str> {
         self.origin.as_ref().map(|origin| &origin.state[..])
+    }
+
+    pub fn time_zone(&self) -> &str {
+        self.time_zone.as_deref().unwrap_or("UTC")
     }
 
     /// The LSN at which the state was created.

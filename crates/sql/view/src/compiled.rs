@@ -2,10 +2,13 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::datatypes::{Field, Schema, SchemaRef};
+use datafusion::arrow::array::RecordBatch;
+use datafusion::arrow::compute::cast;
+use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
+use datafusion::arrow::error::ArrowError;
 use datafusion::logical_expr::{LogicalPlan, TableScan};
 use daybook_dataflow::{
-    CompileError, Dataflow, OperatorStatus, Source, SourceId, StateTables, compile, optimize_for_maintenance,
+    CompileError, Dataflow, OperatorStatus, Source, SourceId, StateTables, ZBatch, compile, optimize_for_maintenance,
 };
 use daybook_query::{QueryContext, SqlError, to_sql_error};
 use daybook_relation::Relation;
@@ -60,8 +63,8 @@ impl Shape {
 
 impl Compiled {
     /// Plans a SELECT over the definitions. The error names any part that cannot be maintained.
-    pub fn plan(select: &str, names: &Arc<DefinedNames>) -> Result<Self, SqlError> {
-        let context = QueryContext::new(Arc::clone(names) as Arc<dyn daybook_query::Names>);
+    pub fn plan(select: &str, time_zone: &str, names: &Arc<DefinedNames>) -> Result<Self, SqlError> {
+        let context = QueryContext::in_time_zone(Arc::clone(names) as Arc<dyn daybook_query::Names>, time_zone);
         let plan = optimize_for_maintenance(context.maintainable(select)?, context.state()).map_err(refused)?;
         let plan = daybook_query::finish_view_plan(plan).map_err(daybook_query::to_sql_error)?;
 
@@ -75,6 +78,7 @@ impl Compiled {
 
         let mut texts = names.used_texts();
         texts.extend(views.iter().map(ViewInput::layout).chain([select.to_owned()]));
+        texts.extend((time_zone != "UTC").then(|| time_zone.to_owned()));
         let definition_hash = xxhash_rust::xxh3::xxh3_128(texts.join("\0").as_bytes());
         Ok(Self { plan, context, inputs, views, all_inputs, uses: names.used(), definition_hash })
     }
@@ -149,9 +153,28 @@ pub(crate) fn refused(error: CompileError) -> SqlError {
     }
 }
 
-/// The result's columns, with PostgreSQL's names.
+/// The result's columns, with PostgreSQL's names. As in a table, the type of an instant has the time zone UTC.
 pub(crate) fn output_schema(dataflow: &Dataflow) -> SchemaRef {
     let schema = dataflow.schema();
-    let named = |field: &Arc<Field>| field.as_ref().clone().with_name(daybook_query::output_name(field.name()));
+    let named = |field: &Arc<Field>| in_utc(field).with_name(daybook_query::output_name(field.name()));
     Arc::new(Schema::new(schema.fields().iter().map(named).collect::<Vec<_>>()))
+}
+
+/// Gives the changes of a dataflow the types of its [`output_schema`]. No value changes.
+pub(crate) fn with_output_types(changes: ZBatch, schema: &SchemaRef) -> Result<ZBatch, ArrowError> {
+    let columns = || changes.rows.columns().iter().zip(schema.fields());
+    if columns().all(|(column, field)| column.data_type() == field.data_type()) {
+        return Ok(changes);
+    }
+
+    let columns = columns().map(|(column, field)| cast(column, field.data_type())).collect::<Result<_, _>>()?;
+    Ok(ZBatch { rows: RecordBatch::try_new(Arc::clone(schema), columns)?, weights: changes.weights })
+}
+
+fn in_utc(field: &Field) -> Field {
+    field.clone().with_data_type(match field.data_type() {
+        DataType::Timestamp(unit, Some(_)) => DataType::Timestamp(*unit, Some("UTC".into())),
+        DataType::List(item) => DataType::List(Arc::new(in_utc(item))),
+        other => other.clone(),
+    })
 }

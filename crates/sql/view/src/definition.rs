@@ -43,6 +43,8 @@ impl ViewDefinition {
                 "topic" => view.topic = Some((value.clone(), 0)),
                 "key" => view.key = Some(column_names(value).map_err(|error| SqlError { position: None, ..error })?),
                 "format" => view.format = schema_type_of_option(value).map_err(SqlError::invalid_parameter)?,
+                // The session has checked the zone, and the binding has it.
+                "time_zone" => {}
                 "on_error" => {
                     view.skips_errors = value.eq_ignore_ascii_case("skip");
                     if !view.skips_errors && !value.eq_ignore_ascii_case("fail") {
@@ -62,7 +64,7 @@ impl ViewDefinition {
                 other => {
                     return Err(SqlError::invalid_parameter(format!("materialized views have no option \"{other}\""))
                         .with_hint(
-                            "the options are retain, on_error, topic, key, format, partitions and security_barrier",
+                            "the options are retain, on_error, topic, key, format, partitions, time_zone and security_barrier",
                         ));
                 }
             }

@@ -18,6 +18,7 @@ use daybook_types::TimestampMs;
 use thiserror::Error;
 
 pub use self::replacement::Replacement;
+pub use self::statement_text::with_time_zone;
 use crate::Views;
 use crate::binding::{Binding, UNCOMMITTED, future_name_of, refuse_replacement, statement_of};
 use crate::compiled::{Compiled, Shape};
@@ -209,9 +210,11 @@ impl Draft {
         }
 
         // The bound plan can have former names, but the stored statement has the current ones.
-        let stored = CreateView::parse(&view.text)?.select;
-        let is_repeated =
-            || stored == new.select || planner.bind(&stored).is_ok_and(|(plan, _)| plan.equals(&new_plan));
+        let stored = CreateView::parse(&view.text)?;
+        let is_repeated = || {
+            stored.select == new.select && stored.time_zone() == new.time_zone()
+                || planner.bind(&stored.select, stored.time_zone()).is_ok_and(|(plan, _)| plan.equals(&new_plan))
+        };
         Ok(old_plan.equals(&new_plan) || !kinds.contains(&DefinitionKind::View) && is_repeated())
     }
 

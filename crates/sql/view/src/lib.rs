@@ -58,7 +58,7 @@ pub use binding::{UNCOMMITTED, future_name_of, indexes_of, refuse_replacement, s
 pub use change_history::Change;
 pub use definition::ViewDefinition;
 pub use dependencies::captured_inputs;
-pub use draft::{Draft, DraftError, Replacement};
+pub use draft::{Draft, DraftError, Replacement, with_time_zone};
 pub use dump::{DumpPages, ViewStates, import_dump};
 pub use error::{SnapshotError, SubscriptionError, ViewsError};
 pub use failing_rows::{FailingRecord, FailingRow};

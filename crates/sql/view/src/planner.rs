@@ -28,13 +28,14 @@ impl Planner {
     }
 
     /// Plans a new view. Also refuses a constant that fails; an existing view with one runs until a row reaches it.
-    pub fn bind(&self, select: &str) -> Result<(Compiled, Binding), SqlError> {
+    pub fn bind(&self, select: &str, time_zone: &str) -> Result<(Compiled, Binding), SqlError> {
         let names = Arc::new(DefinedNames::current(self.clone()));
-        let compiled = Compiled::plan(select, &names)?;
+        let compiled = Compiled::plan(select, time_zone, &names)?;
         compiled.check_constants()?;
 
         let binding = Binding {
             select: select.to_owned(),
+            time_zone: Some(time_zone.to_owned()).filter(|zone| zone != "UTC"),
             inputs: names.bound_inputs(),
             topics: InputTopics::of(&compiled.inputs),
             ..Binding::default()
@@ -46,7 +47,7 @@ impl Planner {
     }
 
     pub fn plan(&self, binding: &Binding) -> Result<Compiled, SqlError> {
-        Compiled::plan(&binding.select, &Arc::new(DefinedNames::bound(self.clone(), binding)))
+        Compiled::plan(&binding.select, binding.time_zone(), &Arc::new(DefinedNames::bound(self.clone(), binding)))
     }
 
     /// The definitions that a query uses, directly or through plain views.

@@ -50,7 +50,7 @@ impl Views {
             return Ok(SinkPlan { keys, topics: self.topics_of(&shape)?, feed });
         }
 
-        let (compiled, _) = planner.bind(&select)?;
+        let (compiled, _) = planner.bind(&select, "UTC")?;
         let shape = compiled.shape()?;
         let topics = self.topics_of(&shape)?;
         let Some(query) = RecordQuery::of(self, sink, &compiled)?.filter(|_| sink.mode != Some(SinkMode::Upsert))

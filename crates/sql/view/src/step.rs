@@ -15,6 +15,7 @@ use daybook_types::{Lsn, Offset, PartitionId, TopicId};
 
 use crate::change_history::Change;
 use crate::changelog::Changelog;
+use crate::compiled::with_output_types;
 use crate::failing_rows::InputOffsets;
 use crate::index::IndexBuild;
 use crate::links::Role;
@@ -315,7 +316,7 @@ impl Live<'_> {
         }
         if !changes.is_empty() {
             step.changes_bytes += changes.rows.get_array_memory_size();
-            step.changes.push(changes);
+            step.changes.push(with_output_types(changes, self.codec.schema()).map_err(cannot_encode)?);
         }
         Ok(())
     }

@@ -4,7 +4,7 @@ mod erasure;
 mod follow;
 mod replace;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -92,7 +92,6 @@ struct Running {
 }
 
 /// Identifies the state that a view runs with.
-#[derive(Clone, Copy)]
 struct StateStart {
     /// See [`Runner::version`].
     version: Lsn,
@@ -100,6 +99,8 @@ struct StateStart {
     created: Lsn,
     /// Whether that happened while this process was running.
     is_new: bool,
+    /// See [`ViewOrigin::moved_to`].
+    moved_to: BTreeSet<String>,
     /// Whether it already has the name of an earlier state, whose readers expect the same input.
     is_successor: bool,
 }
@@ -170,7 +171,7 @@ impl Views {
 
     /// Like [`Self::check`], over definitions that need not be in the log yet.
     pub fn check_with(&self, create: &CreateView, definitions: Arc<Definitions>) -> Result<Checked, SqlError> {
-        let (compiled, binding) = self.planner(Arc::clone(&definitions)).bind(&create.select)?;
+        let (compiled, binding) = self.planner(Arc::clone(&definitions)).bind(&create.select, create.time_zone())?;
         let shape = compiled.shape()?;
         self.check_options(create, &shape, &definitions)?;
 
@@ -237,8 +238,13 @@ impl Views {
 
     /// Runs a SELECT as a view until the returned value is dropped. The view is first built from the log.
     pub fn temporary(&self, select: &str, skips_errors: bool) -> Result<TemporaryView, SqlError> {
+        self.temporary_in("UTC", select, skips_errors)
+    }
+
+    /// Like [`Self::temporary`], in another time zone than UTC.
+    pub fn temporary_in(&self, time_zone: &str, select: &str, skips_errors: bool) -> Result<TemporaryView, SqlError> {
         let (started, definitions) = (self.inner.shard.applied(), self.inner.shard.definitions());
-        let (compiled, _) = self.planner(Arc::clone(&definitions)).bind(select)?;
+        let (compiled, _) = self.planner(Arc::clone(&definitions)).bind(select, time_zone)?;
         let number = self.inner.temporary.fetch_add(1, Ordering::Relaxed);
         let name = format!("{TEMPORARY} {number}");
         let dir = self.inner.dir.join(TEMPORARY).join(number.to_string());
@@ -260,8 +266,13 @@ impl Views {
         set.link_temporary(&shared);
 
         let owner = Owner::TemporaryView { subscription: Account::current() };
-        let start =
-            StateStart { version: Lsn(0), created: self.inner.shard.applied(), is_new: true, is_successor: false };
+        let start = StateStart {
+            version: Lsn(0),
+            created: self.inner.shard.applied(),
+            is_new: true,
+            moved_to: BTreeSet::new(),
+            is_successor: false,
+        };
         let running = self.inner.run(start, definition, compiled, Arc::clone(&shared), dir, owner);
         set.ending.retain(|job| !job.is_finished());
         set.ending.extend(running.job);
@@ -462,7 +473,7 @@ impl Inner {
 
     fn run(
         &self,
-        StateStart { version, created, is_new, is_successor }: StateStart,
+        StateStart { version, created, is_new, moved_to, is_successor }: StateStart,
         definition: ViewDefinition,
         compiled: Compiled,
         shared: Arc<Shared>,
@@ -473,7 +484,7 @@ impl Inner {
         let other_members = self.options.other_members.clone().filter(|_| version != Lsn(0));
         let runner = Runner {
             shared: Arc::clone(&shared),
-            origin: ViewOrigin { topics: InputTopics::of(&compiled.inputs), lsn: created },
+            origin: ViewOrigin { topics: InputTopics::of(&compiled.inputs), lsn: created, moved_to },
             compiled,
             definition,
             version,

@@ -99,7 +99,11 @@ fn compared_value(part: &Expr) -> Expr {
 
 fn projected(keys: Vec<Key>, projection: &Projection) -> Vec<Key> {
     let outputs: Vec<_> = projection.expr.iter().map(|output| output.clone().unalias_nested().data).collect();
-    let place = |part: &Expr| match outputs.iter().position(|output| output == part) {
+    let is_same = |output: &Expr, part: &Expr| {
+        output == part
+            || matches!(output, Expr::Cast(cast) if *cast.expr == *part && super::has_time_zone(cast.field.data_type()))
+    };
+    let place = |part: &Expr| match outputs.iter().position(|output| is_same(output, part)) {
         Some(at) => Some(column(&projection.schema, at)),
         // A later projection can still compute it.
         None => part

@@ -23,7 +23,8 @@ pub(crate) fn refuse(plan: &LogicalPlan) -> Result<(), SqlError> {
         .with_detail("its value can change while the view's inputs stay the same")
         .with_hint(if daybook_function::NOW_FUNCTIONS.contains(&&*name) {
             "compare it with a column in WHERE or HAVING, as in at > now() - INTERVAL '1 hour', outside OR and without months; \
-             or call the function in the query that reads the view"
+             or call the function in the query that reads the view. In a time zone with daylight saving, write days as \
+             hours, and do not convert now() to a local time"
         } else {
             "use a column of the input (a time, an id), or call the function in the query that reads the view"
         })),

@@ -29,6 +29,11 @@ impl CreateView {
         Self::parse_words(TokenCursor::new(text, &tokens[..end]))
     }
 
+    /// The time zone in which a materialized view is computed: its option `time_zone`, or else UTC.
+    pub fn time_zone(&self) -> &str {
+        self.options.get("time_zone").map_or("UTC", String::as_str)
+    }
+
     pub fn parse_words(mut words: TokenCursor<'_>) -> Result<Self, SqlError> {
         words.expect("CREATE")?;
         let or_replace = words.accept(&["OR", "REPLACE"]);

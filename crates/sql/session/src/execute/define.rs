@@ -7,10 +7,11 @@ use daybook_command::{
     AlterDefinition, Command, CreateDefinition, DefinitionChange, DefinitionKind, DefinitionRefusal, DropDefinition,
     Proposable, ProposeError, Stage,
 };
-use daybook_query::{CreateView, SqlError};
+use daybook_query::{CreateView, QueryContext, SqlError};
 use daybook_relation::{Inferred, Relation, TableDefinition, TableWithoutColumns, with_schema_ids};
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
+use daybook_view::with_time_zone;
 
 use crate::define_error::{propose, refusal};
 use crate::execute::done;
@@ -18,6 +19,7 @@ use crate::execute::pending::Change;
 use crate::notices::counted;
 use crate::plan::plan;
 use crate::session::Session;
+use crate::settings::checked_time_zone;
 use crate::statement::{Drop, DropKind, QueryStatement};
 use crate::{Answer, TransactionState};
 
@@ -62,11 +64,15 @@ impl Session {
             None => SqlError { position: None, ..error },
         };
 
+        // The statement is stored with the zone, so that it has the same meaning in every session and on every member.
+        let zoned = self.in_time_zone(view)?;
+        let text = &if zoned == *view { text.to_owned() } else { with_time_zone(text, zoned.time_zone())? };
+        let view = &zoned;
+
         let (stored, uses) = if view.materialized {
             let checked = self.shared.views.check_with(view, self.definitions()).map_err(moved)?;
             // Operand types are checked only in queries, because existing views must continue to run.
-            let context = self.context();
-            context.with_names(Arc::new(self.names())).plan(&view.select).map_err(moved)?;
+            QueryContext::in_time_zone(Arc::new(self.names()), view.time_zone()).plan(&view.select).map_err(moved)?;
             (checked.text(text), checked.uses)
         } else {
             (text.to_owned(), self.check_select(&view.select).map_err(moved)?)
@@ -79,6 +85,20 @@ impl Session {
         }
         let create = CreateDefinition { kind, name: view.name.clone(), text: stored, uses };
         self.create(create, view.if_not_exists, tag, None).await
+    }
+
+    /// The view with the time zone that it will keep if it is materialized: that of its option, or else the session's.
+    pub(super) fn in_time_zone(&self, view: &CreateView) -> Result<CreateView, SqlError> {
+        let zone = match view.options.get("time_zone") {
+            Some(written) => checked_time_zone(written)?,
+            None => self.settings.time_zone().to_owned(),
+        };
+
+        let mut view = view.clone();
+        if view.materialized && zone != view.time_zone() {
+            view.options.insert("time_zone".to_owned(), zone);
+        }
+        Ok(view)
     }
 
     /// Plans a view's SELECT and returns the definitions that it depends on, directly or indirectly.

@@ -29,7 +29,7 @@ impl Session {
             Kind::Query(query) => self.explain_query(analyze, verbose, query, parameters).await,
             Kind::Subscribe(subscribe) => self.explain_query(false, verbose, &subscribe.query, parameters).await,
             Kind::CreateView(view) if view.materialized => {
-                let checked = self.shared.views.check_with(view, self.definitions());
+                let checked = self.shared.views.check_with(&self.in_time_zone(view)?, self.definitions());
                 let checked =
                     checked.map_err(|error| view.select_offset.map_or(error.clone(), |at| error.moved_by(at)))?;
                 Ok(lines(checked.operators.iter().map(operator_line)))

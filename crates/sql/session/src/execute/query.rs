@@ -129,6 +129,9 @@ impl Session {
             let names = Arc::new(self.names().rebuilt());
             planned = Arc::new(plan(&context.with_timeout(timeout), &names, query, &given)?);
             self.privileges.authorize_history(&planned.uses.view_inputs)?;
+            for name in &planned.uses.definitions {
+                self.shared.views.check_time_zone(name, self.settings.time_zone())?;
+            }
             query_at = limit_planning(self.position(&context, &planned, parameters, wanted), timeout).await;
         }
 

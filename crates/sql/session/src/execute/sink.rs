@@ -29,6 +29,9 @@ use crate::position::token_lsn;
 use crate::privileges::{Readable, permission_denied};
 use crate::session::Session;
 
+const COMPUTED_IN_UTC: &str = "the query of a sink is computed in UTC, not in the time zone of this session; for local \
+    times, use AT TIME ZONE, or let the sink read a materialized view";
+
 impl Session {
     /// Creates a sink of the configuration file, or gives the existing one its options. A paused sink stays paused.
     /// Returns warnings.
@@ -120,6 +123,9 @@ impl Session {
         let view = self.view_of_sink(&sink).map_err(without_position)?;
         let mut warnings = self.sink_control()?.check(&sink, true).await.map_err(without_position)?;
         warnings.extend(sink.has_stored_secret().then(|| STORED_SECRET.to_owned()));
+        if self.settings.time_zone() != "UTC" && has_query(&sink, &definitions) {
+            warnings.push(COMPUTED_IN_UTC.to_owned());
+        }
 
         let expected = uses.iter().filter_map(|name| Some((name.clone(), definitions.get(name)?.altered))).collect();
         uses.extend(view.as_ref().map(|view| view.name.clone()));
@@ -265,4 +271,13 @@ fn with_notices(tag: &str, notices: &[String]) -> Answer {
 /// A position would refer to a text that the client did not send.
 fn without_position(error: SqlError) -> SqlError {
     SqlError { position: None, ..error }
+}
+
+/// Whether the sink computes its rows with its own query, or with that of a plain view.
+fn has_query(sink: &SinkDefinition, definitions: &daybook_shards::Definitions) -> bool {
+    match &sink.input {
+        SinkInput::Query(_) => true,
+        SinkInput::Relation(name) => definitions.get(name).is_some_and(|found| found.kind == DefinitionKind::View),
+        SinkInput::Topic(_) => false,
+    }
 }

@@ -70,7 +70,8 @@ impl Session {
                     names.definitions = self.shared.shard.definitions();
                     uses = names.uses_of(&select)?;
                 }
-                let temporary = self.shared.views.temporary(&select, self.settings.skips_errors())?;
+                let temporary =
+                    self.shared.views.temporary_in(self.settings.time_zone(), &select, self.settings.skips_errors())?;
                 (ViewHandle::clone(&temporary), Selection::default(), Some(temporary))
             }
         };

@@ -16,5 +16,6 @@ mod search_path;
 mod sessions;
 mod subscriptions;
 mod tables;
+mod time_zones;
 mod view_results;
 mod writes;

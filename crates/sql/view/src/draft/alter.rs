@@ -110,6 +110,12 @@ impl Draft {
     /// Changes options of a materialized view. `None` removes one.
     pub fn set_options(&mut self, name: &str, options: &BTreeMap<String, Option<String>>) -> Result<(), DraftError> {
         let old = self.prepare_kind(name, DefinitionKind::MaterializedView)?;
+        if options.contains_key("time_zone") {
+            let error =
+                SqlError::unsupported("the option time_zone cannot be altered, because the result depends on it");
+            return Err(error.with_hint("use CREATE OR REPLACE MATERIALIZED VIEW, which builds the view again").into());
+        }
+
         let (statement, binding) = (with_options(statement_of(&old), options)?, Binding::of(&old));
 
         self.views.check_options(

@@ -57,6 +57,11 @@ pub(super) fn with_options(text: &str, changes: &BTreeMap<String, Option<String>
     Ok(replaced(text, start..words.byte(), &if list.is_empty() { " ".to_owned() } else { format!("WITH ({list}) ") }))
 }
 
+/// The `CREATE MATERIALIZED VIEW` statement with the option `time_zone`.
+pub fn with_time_zone(text: &str, time_zone: &str) -> Result<String, SqlError> {
+    with_options(text, &BTreeMap::from([("time_zone".to_owned(), Some(time_zone.to_owned()))]))
+}
+
 /// The statement with new names for the relations that it reads. The caller must check that the result can be planned.
 pub(super) fn with_references(
     text: &str,

@@ -36,6 +36,27 @@ impl Views {
         }
     }
 
+    /// Fails if the query of the materialized view `name` has another plan in `time_zone` than in the view's own zone.
+    pub fn check_time_zone(&self, name: &str, time_zone: &str) -> Result<(), SqlError> {
+        let definitions = self.inner.shard.definitions();
+        let Some(view) = definitions.get(name).filter(|view| view.kind == DefinitionKind::MaterializedView) else {
+            return Ok(());
+        };
+        let own = Binding::of(view);
+        if own.time_zone() == time_zone {
+            return Ok(());
+        }
+
+        let planner = self.planner(definitions);
+        let other = Binding { time_zone: Some(time_zone.to_owned()), ..own.clone() };
+        if planner.plan(&own).is_ok_and(|own| planner.plan(&other).is_ok_and(|other| own.equals(&other))) {
+            return Ok(());
+        }
+
+        let message = format!("a view with the time zone {} cannot be recomputed in {time_zone}", own.time_zone());
+        Err(SqlError::unsupported(message).with_hint(format!("SET TIME ZONE '{}' for this query", own.time_zone())))
+    }
+
     /// A member that is in sync and is still building the view.
     pub fn building_member(&self, name: &str) -> Option<NodeId> {
         let state = state_name(&self.inner.running.lock().views.get(name)?.dir);

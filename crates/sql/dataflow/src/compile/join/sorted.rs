@@ -5,8 +5,9 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::{DFSchema, JoinType, NullEquality};
 use datafusion::logical_expr::utils::split_conjunction;
-use datafusion::logical_expr::{Expr, Join, Operator};
+use datafusion::logical_expr::{Expr, ExprSchemable, Join, Operator};
 use datafusion::physical_expr::PhysicalExpr;
+use daybook_query::day_variation_us;
 
 use super::{detail, kept};
 use crate::CompileError;
@@ -17,6 +18,9 @@ use crate::operator::join::sorted::{PeriodColumns, SortedJoin, TimedRows};
 use crate::operator::join::{Residual, Side, SideOutput};
 use crate::state::Sorted;
 use crate::time::ColumnWatermark;
+
+/// No time zone has changed its offset before this year.
+const FIRST_ZONE_YEAR: i64 = 1840;
 
 /// The two input nodes of a join over sorted state, and their periods.
 #[derive(Clone, Copy)]
@@ -130,7 +134,8 @@ fn time_limit(condition: &Expr, side: &DFSchema, other: &DFSchema) -> Option<(us
 
 /// A timestamp column, with the least and the greatest amount that `value` adds to it.
 fn time_column(value: &Expr, schema: &DFSchema) -> Option<(usize, (i64, i64))> {
-    let (time, added_us) = shifted_time(value).unwrap_or((value, (0, 0)));
+    let variation_us = day_variation_us(&value.get_type(schema).ok()?, FIRST_ZONE_YEAR);
+    let (time, added_us) = shifted_time(value, variation_us).unwrap_or((value, (0, 0)));
     let column = schema.maybe_index_of_column(time.try_as_col()?)?;
     matches!(schema.field(column).data_type(), DataType::Timestamp(TimeUnit::Microsecond, _))
         .then_some((column, added_us))

@@ -189,7 +189,8 @@ fn distance(offset: &ScalarValue, order: &[SortExpr], schema: &DFSchema) -> Opti
     let [key] = order else { return None };
     match (key.expr.get_type(schema).ok()?, offset) {
         (DataType::Timestamp(TimeUnit::Microsecond, _), _) => {
-            length_range_us(offset).filter(|(least, _)| *least >= 0).map(|(_, greatest)| greatest.into())
+            // Planning refuses an offset with days in a time zone whose days vary.
+            length_range_us(offset, 0).filter(|(least, _)| *least >= 0).map(|(_, greatest)| greatest.into())
         }
         (DataType::Decimal128(_, of_key), ScalarValue::Decimal128(value, _, scale)) if of_key == *scale => *value,
         (of_key, _) if of_key.is_integer() => integer(offset).map(Into::into),
