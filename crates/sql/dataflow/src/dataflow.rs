@@ -325,6 +325,11 @@ impl RunningNode {
                 self.rows_in += inputs.iter().map(|input| input.len() as u64).sum::<u64>();
                 let (change, failed_rows) = failing_rows::step(&mut **operator, &inputs, context)?;
                 self.failed_rows = failed_rows;
+                for state in operator.states_mut() {
+                    if state.has_negative_count()? {
+                        return Err(DataflowError::NegativeCount { operator: self.node.name });
+                    }
+                }
                 change
             }
         };

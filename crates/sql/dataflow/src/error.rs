@@ -44,6 +44,9 @@ pub enum DataflowError {
     Malformed,
     #[error("input {source_id} received {given}, expected {wanted}")]
     WrongInput { source_id: usize, given: &'static str, wanted: &'static str },
+    /// More copies of a row were retracted than inserted, which is a bug in an operator or in its input.
+    #[error("the state of the operator {operator} has a negative number of rows")]
+    NegativeCount { operator: &'static str },
     #[error("an earlier step failed; reopen the dataflow from its committed state")]
     Poisoned,
 }

@@ -1,4 +1,6 @@
 //! Keyed state: an in-memory cache over a table that tracks changes since the last commit.
+//!
+//! Invariant: no count of rows is negative at the end of a step. Within a step, a retraction can precede its insertion.
 
 mod deletions;
 mod due_keys;
@@ -38,6 +40,10 @@ pub(crate) trait Entry: Default {
     /// The bytes that a save writes even if they are unchanged.
     fn rewritten_bytes(&self) -> usize {
         0
+    }
+    /// Whether the entry counts fewer than zero copies of a row.
+    fn has_negative_count(&self) -> bool {
+        false
     }
     /// Drops data that only a save needs. For entries that are never saved.
     fn tidy(&mut self) {}
@@ -81,6 +87,11 @@ pub(crate) trait State {
     /// Evicts about half of the clean entries, least recently used first.
     fn shrink(&mut self);
 
+    /// Whether a count that became negative since the previous call is still negative.
+    fn has_negative_count(&mut self) -> Result<bool, StateError> {
+        Ok(false)
+    }
+
     /// The keys that got a value since the previous call. State that is not stored under the operator's key has none.
     fn take_new_keys(&mut self) -> Arena {
         Arena::default()
@@ -116,6 +127,8 @@ pub(crate) struct Cache<E> {
     dirty: Vec<usize>,
     /// `None` until [`State::take_new_keys`] is called.
     new_keys: Option<Arena>,
+    /// The keys whose entries got a negative count in this step.
+    negative_keys: Vec<Box<[u8]>>,
     size: Size,
 }
 
@@ -131,7 +144,15 @@ impl<E: Entry> Cache<E> {
     /// `fresh`: the table is known to be empty.
     pub fn new(table: Option<Table>, fresh: bool) -> Self {
         let complete = fresh || table.is_none();
-        Self { slots: IndexMap::default(), table, complete, dirty: Vec::new(), new_keys: None, size: Size::default() }
+        Self {
+            slots: IndexMap::default(),
+            table,
+            complete,
+            dirty: Vec::new(),
+            new_keys: None,
+            negative_keys: Vec::new(),
+            size: Size::default(),
+        }
     }
 
     /// Returns the entry for a key, or `None` if it is neither in memory nor in the table.
@@ -152,7 +173,9 @@ impl<E: Entry> Cache<E> {
         let (rows, bytes, was_dirty) = (slot.entry.rows(), slot.entry.bytes(), slot.dirty);
         let first_change_bytes = if was_dirty { 0 } else { key.len() + SLOT_BYTES + slot.entry.rewritten_bytes() };
         let was_empty = slot.entry.is_empty();
+        let was_negative = slot.entry.has_negative_count();
         let result = change(&mut slot.entry);
+        let is_negative = slot.entry.has_negative_count();
         if !stored {
             slot.entry.tidy();
         }
@@ -160,6 +183,9 @@ impl<E: Entry> Cache<E> {
         slot.dirty = stored;
         if let Some(new_keys) = self.new_keys.as_mut().filter(|_| was_empty && !empty) {
             new_keys.push(key);
+        }
+        if is_negative && !was_negative {
+            self.negative_keys.push(key.into());
         }
 
         self.size.rows = self.size.rows + rows_now - rows;
@@ -246,6 +272,15 @@ impl<E: Entry> State for Cache<E> {
         }
         self.size.dirty_bytes = 0;
         Ok(())
+    }
+
+    fn has_negative_count(&mut self) -> Result<bool, StateError> {
+        for key in std::mem::take(&mut self.negative_keys) {
+            if self.get(&key)?.is_some_and(E::has_negative_count) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     fn take_new_keys(&mut self) -> Arena {

@@ -121,6 +121,9 @@ impl FailingRows {
         let Failure { id, weight, message, row, is_permanent, .. } = failure;
         let new = FailingRow { reason: message, values: row, record, weight };
         (self.count, self.has_changed) = (self.count + weight, true);
+        if self.count < 0 {
+            return Err(crate::step::broken_invariant("the number of failing rows is negative"));
+        }
 
         if is_permanent {
             self.changed.insert((self.permanent % LISTED_MAX as u64).into(), new);
@@ -141,7 +144,10 @@ impl FailingRows {
 impl Live<'_> {
     /// Stores the failures of the dataflow's last step.
     pub fn collect_failures(&mut self, offsets: &InputOffsets) -> Result<(), RunError> {
-        for failure in self.dataflow.take_failures() {
+        let mut failures = self.dataflow.take_failures();
+        // Insertions come first, so that the count is negative only if it stays so.
+        failures.sort_by_key(|failure| failure.weight < 0);
+        for failure in failures {
             let record = failure.origin.and_then(|(source, origin)| self.record_of(source, origin, offsets));
             let mut kept = self.runner.shared.kept.write();
             kept.as_mut().expect("the view is open while it is followed").failing.add(failure, record)?;

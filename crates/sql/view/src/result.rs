@@ -2,6 +2,8 @@
 //!
 //! Rows are stored under storage keys, called places (see `RowCodec`). Changes since the last checkpoint are in memory.
 //! Other rows stay in memory while they fit, and are otherwise read from the table on demand.
+//!
+//! Invariant: no row has a negative multiplicity.
 
 use std::borrow::Cow;
 
@@ -11,6 +13,8 @@ use indexmap::IndexMap;
 use indexmap::map::raw_entry_v1::{RawEntryApiV1 as _, RawEntryMut};
 
 use crate::row_codec::EncodedRows;
+use crate::runner::RunError;
+use crate::step::{broken_invariant, state_failed};
 
 /// The approximate memory overhead per entry.
 const ENTRY_OVERHEAD_BYTES: usize = 96;
@@ -69,7 +73,7 @@ impl ResultRows {
     }
 
     pub fn count(&self) -> u64 {
-        self.count.max(0) as u64
+        self.count.unsigned_abs()
     }
 
     pub fn bytes(&self) -> usize {
@@ -85,10 +89,13 @@ impl ResultRows {
         self.dirty_bytes
     }
 
-    /// Adds `weights` of rows.
-    pub fn apply(&mut self, rows: &EncodedRows, weights: &[i64]) -> Result<(), TablesError> {
+    /// Adds `weights` of rows. If a row appears twice, both weights must have the same sign. After an error, the result
+    /// must not be read or stored.
+    pub fn apply(&mut self, rows: &EncodedRows, weights: &[i64]) -> Result<(), RunError> {
         for (index, weight) in weights.iter().enumerate() {
-            self.add(&rows.place(index), rows.row(index), *weight)?;
+            if self.add(&rows.place(index), rows.row(index), *weight).map_err(state_failed)? < 0 {
+                return Err(broken_invariant("the result has a negative number of copies of a row"));
+            }
             self.count += weight;
         }
         Ok(())
@@ -160,7 +167,8 @@ impl ResultRows {
         self.is_complete = false;
     }
 
-    fn add(&mut self, place: &[u8], row: &[u8], weight: i64) -> Result<(), TablesError> {
+    /// Returns the new multiplicity.
+    fn add(&mut self, place: &[u8], row: &[u8], weight: i64) -> Result<i64, TablesError> {
         let found = self.entries.raw_entry_mut_v1().from_key(place);
         let index = found.index();
         let entry = match found {
@@ -172,15 +180,20 @@ impl ResultRows {
             }
         };
         let (before, was_empty) = (bytes_of(place, &entry.rows), entry.rows.is_empty());
-        match entry.rows.iter().position(|(known, _)| **known == *row) {
+        let copies = match entry.rows.iter().position(|(known, _)| **known == *row) {
             Some(at) => {
-                entry.rows[at].1 += weight;
-                if entry.rows[at].1 == 0 {
+                let copies = entry.rows[at].1 + weight;
+                entry.rows[at].1 = copies;
+                if copies == 0 {
                     entry.rows.swap_remove(at);
                 }
+                copies
             }
-            None => entry.rows.push((row.into(), weight)),
-        }
+            None => {
+                entry.rows.push((row.into(), weight));
+                weight
+            }
+        };
         let after = bytes_of(place, &entry.rows);
         self.bytes = self.bytes + after - before;
         let (gone, come) = (if was_empty { 0 } else { before }, if entry.rows.is_empty() { 0 } else { after });
@@ -190,7 +203,7 @@ impl ResultRows {
             self.dirty.push(index);
             self.dirty_bytes += after;
         }
-        Ok(())
+        Ok(copies)
     }
 }
 

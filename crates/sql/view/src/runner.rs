@@ -1,5 +1,6 @@
 //! The job of one view in the pool: opens stored state, follows the log and shuts down.
 
+use std::any::Any;
 use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -8,6 +9,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
+use daybook_query::SqlError;
 use daybook_shards::{CLOCK_TOPIC, ShardClient};
 use daybook_types::{Lsn, NodeId, TimestampMs};
 use futures::FutureExt;
@@ -22,7 +24,7 @@ use crate::options::ViewOptions;
 use crate::removed_input::ViewOrigin;
 use crate::shared::{Shared, Stop};
 use crate::status::ViewState;
-use crate::step::Live;
+use crate::step::{Live, broken_invariant};
 use crate::wake_ups::WakeUps;
 
 /// How often a view trims its change window and updates its status.
@@ -101,11 +103,7 @@ impl Runner {
                 return;
             }
             Ok(Err(error)) => error.to_string(),
-            Err(panic) => {
-                let text = panic.downcast_ref::<String>().map(String::as_str);
-                let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no reason given");
-                format!("internal error: {text}. Restart the server; if it happens again, report it")
-            }
+            Err(panic) => broken_invariant(panic_text(&*panic)).to_string(),
         };
 
         // A dropped view can see the deletion of its topic before it is stopped. A temporary one reports to its client.
@@ -255,6 +253,17 @@ impl Runner {
     pub fn is_stopping(&self) -> bool {
         *self.shared.stop.borrow() != Stop::Not
     }
+}
+
+/// Runs `work`, and turns a panic, such as that of an arithmetic overflow, into an error.
+pub(crate) fn catching_panics<T>(work: impl FnOnce() -> Result<T, SqlError>) -> Result<T, SqlError> {
+    let caught = std::panic::catch_unwind(AssertUnwindSafe(work));
+    caught.unwrap_or_else(|panic| Err(SqlError::internal(panic_text(&*panic).to_owned())))
+}
+
+fn panic_text(panic: &(dyn Any + Send)) -> &str {
+    let text = panic.downcast_ref::<String>().map(String::as_str);
+    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no reason given")
 }
 
 /// Ends the turn, and puts the view at the end of the pool's queue.

@@ -1,5 +1,7 @@
 //! Advances a view from cut to cut: reads and decodes newly visible records, steps the dataflow and publishes the
 //! change.
+//!
+//! Invariant: the LSN and the offsets of the position only advance.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -167,6 +169,13 @@ impl Live<'_> {
             .map(|(id, to)| (id, self.position.partition(id), to.clone()))
             .filter(|(_, from, to)| from != to)
             .collect();
+        // Stored state can be ahead of a log that is still being applied. Going back would read records twice.
+        if goal.cut.lsn < self.position.lsn || changed.iter().any(|(_, from, to)| to.end < from.end) {
+            return Err(RunError::Blocked(format!(
+                "its state contains records that the log does not have at LSN {}",
+                goal.cut.lsn
+            )));
+        }
         if !self.is_exact || goal.skips_lsns {
             self.measure(goal.cut, &mut step);
         }
@@ -344,7 +353,8 @@ impl Live<'_> {
         if !self.was_exact {
             self.runner.end_first_build()?;
         }
-        let (before, lsn) = (self.position.lsn, goal.cut.lsn.max(self.position.lsn));
+        let before = self.position.lsn;
+        let lsn = goal.cut.lsn;
         self.note_failures(lsn)?;
         self.position.lsn = lsn;
         self.position.time = goal.cut.time;
@@ -360,7 +370,9 @@ impl Live<'_> {
         {
             let mut kept = self.runner.shared.kept.write();
             let kept = kept.as_mut().expect("the view is open while it is followed");
-            kept.result.apply(&changes.rows, &change.batch.weights).map_err(state_failed)?;
+            // If the step fails here, readers must not see a part of it.
+            kept.is_exact = false;
+            kept.result.apply(&changes.rows, &change.batch.weights)?;
             kept.indexes.update(&kept.result, &changes.batch.rows, &changes.rows, None)?;
             if !was_exact {
                 kept.window.restart(lsn);
@@ -391,10 +403,10 @@ impl Live<'_> {
         {
             let mut kept = self.runner.shared.kept.write();
             let kept = kept.as_mut().expect("the view is open while it is followed");
-            kept.result.apply(&changes.rows, &changes.batch.weights).map_err(state_failed)?;
+            kept.is_exact = false;
+            kept.result.apply(&changes.rows, &changes.batch.weights)?;
             kept.indexes.update(&kept.result, &changes.batch.rows, &changes.rows, None)?;
             kept.window.restart(goal.cut.lsn);
-            kept.is_exact = false;
         }
         self.runner.shared.set_state(state);
         if self.ticked.elapsed() >= TICK {
@@ -539,8 +551,17 @@ pub(crate) fn step_failed(error: DataflowError) -> RunError {
     match error {
         DataflowError::State(error) => state_failed(error),
         DataflowError::Malformed => RunError::Rebuild(error.to_string()),
+        DataflowError::NegativeCount { .. } => broken_invariant(error),
         error => RunError::InvalidRow(format!("{error}; restart the server, or replace the view with another query")),
     }
+}
+
+/// Stalls the view without a checkpoint, so that the wrong state is neither read nor stored.
+pub(crate) fn broken_invariant(what: impl std::fmt::Display) -> RunError {
+    RunError::Stalled(format!(
+        "internal error: {what}. The view keeps its last checkpoint. Report this, and replace the view with CREATE OR \
+         REPLACE MATERIALIZED VIEW"
+    ))
 }
 
 pub(crate) fn relation_failed(error: RelationError) -> RunError {

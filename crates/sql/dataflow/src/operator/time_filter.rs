@@ -126,7 +126,7 @@ impl TimeFilter {
                     row.clear();
                     row.extend_from_slice(&time_prefix(time));
                     row.extend_from_slice(encoded.row(index));
-                    self.future.add(&[], &row, sign * input.weights[index])?;
+                    self.future.add_change(&[], &row, sign * input.weights[index])?;
                 }
             }
         }

@@ -17,6 +17,8 @@ pub(crate) struct Group {
     rows: Rows,
     /// Rows whose weight isn't zero.
     live: usize,
+    /// Rows whose weight is negative.
+    negative: usize,
     /// The total weight of all rows.
     weight: i64,
     bytes: usize,
@@ -147,6 +149,7 @@ impl Group {
             }
         };
         self.weight += now - before;
+        self.negative = self.negative + usize::from(now < 0) - usize::from(before < 0);
         match (before != 0, now != 0) {
             (false, true) => self.live += 1,
             (true, false) => self.live -= 1,
@@ -177,6 +180,7 @@ impl Entry for Group {
             let row = key_layout::row(row, value).ok_or(StateError::Malformed)?;
             group.bytes += row.len() + ROW_BYTES;
             group.weight += weight;
+            group.negative += usize::from(weight < 0);
             rows.push((Box::from(row), RowCounts { weight, matches, dirty: false, in_table: true }));
         }
         group.live = rows.len();
@@ -233,6 +237,10 @@ impl Entry for Group {
 
     fn is_empty(&self) -> bool {
         self.live == 0
+    }
+
+    fn has_negative_count(&self) -> bool {
+        self.negative > 0
     }
 
     fn rows(&self) -> usize {

@@ -22,6 +22,8 @@ pub(crate) struct Sorted {
     pages: Cache<Page>,
     /// A buffer for the cache key of a page.
     place: Vec<u8>,
+    /// The keys and rows whose count became negative in this step.
+    negative_rows: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
 /// A stored row. Its weight is never zero.
@@ -42,17 +44,22 @@ enum Repair {
 
 impl Sorted {
     pub fn new(pages: Cache<Page>) -> Self {
-        Self { pages, place: Vec::new() }
+        Self { pages, place: Vec::new(), negative_rows: Vec::new() }
     }
 
-    /// Adds to the weight of a row.
+    /// Adds to the number of copies of a row.
     pub fn add(&mut self, key: &[u8], row: &[u8], weight: i64) -> Result<(), StateError> {
-        self.change(key, row, |leaf| leaf.set(row, |before| before + weight, None))
+        self.add_copies(key, row, weight, None)
     }
 
-    /// Adds to the weight of a row, and replaces its value.
+    /// Adds to the number of copies of a row, and replaces its value.
     pub fn add_with_value(&mut self, key: &[u8], row: &[u8], weight: i64, value: &[u8]) -> Result<(), StateError> {
-        self.change(key, row, |leaf| leaf.set(row, |before| before + weight, Some(value)))
+        self.add_copies(key, row, weight, Some(value))
+    }
+
+    /// Adds to the weight of a row that stands for a change. Unlike a number of copies, that can stay negative.
+    pub fn add_change(&mut self, key: &[u8], row: &[u8], weight: i64) -> Result<(), StateError> {
+        self.change(key, row, |leaf| leaf.set(row, |before| before + weight, None))
     }
 
     /// Replaces the weight and the value of a row. Weight zero removes it.
@@ -104,6 +111,20 @@ impl Sorted {
         mut visit: impl FnMut(SortedRow<'_>),
     ) -> Result<(), StateError> {
         self.remove_in(key, ROOT, from, end, &mut visit).map(drop)
+    }
+
+    fn add_copies(&mut self, key: &[u8], row: &[u8], weight: i64, value: Option<&[u8]>) -> Result<(), StateError> {
+        let mut copies = 0;
+        let add = |before: i64| {
+            copies = before + weight;
+            copies
+        };
+        self.change(key, row, |leaf| leaf.set(row, add, value))?;
+
+        if copies < 0 {
+            self.negative_rows.push((key.to_vec(), row.to_vec()));
+        }
+        Ok(())
     }
 
     fn change(&mut self, key: &[u8], row: &[u8], change: impl FnOnce(&mut Page)) -> Result<(), StateError> {
@@ -259,6 +280,15 @@ impl State for Sorted {
 
     fn commit_into(&mut self, batch: &mut TablesBatch) -> Result<(), StateError> {
         self.pages.commit_into(batch)
+    }
+
+    fn has_negative_count(&mut self) -> Result<bool, StateError> {
+        for (key, row) in std::mem::take(&mut self.negative_rows) {
+            if self.read(&key, &row, |stored| stored.weight < 0)? == Some(true) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     fn take_new_keys(&mut self) -> Arena {

@@ -169,22 +169,6 @@ fn an_upsert_retracts_the_previous_row() {
 }
 
 #[test]
-fn more_deletes_than_inserts_give_no_row_and_then_right_ones() {
-    let mut harness = Harness::new("SELECT k, count(*), sum(n) FROM a GROUP BY k");
-    let one = row(1, Some(1), None, Some(3));
-    // The delete comes a step before its insert.
-    harness.insert(0, one.clone()).delete(0, &one).step();
-    harness.tables[0].rows.push(one.clone());
-    harness.delete(0, &one).step();
-    assert!(harness.lines().is_empty(), "{:?}", harness.lines());
-    harness.insert(0, one.clone()).step();
-    harness.tables[0].rows.clear();
-    assert!(harness.lines().is_empty());
-    harness.insert(0, one).check();
-    assert_eq!(harness.lines(), ["1|1|3"]);
-}
-
-#[test]
 fn not_in_knows_nulls() {
     let mut harness = Harness::new("SELECT id, k FROM a WHERE k NOT IN (SELECT k FROM b)");
     for k in [Some(1), Some(2), None] {
@@ -232,4 +216,24 @@ fn rows_too_long_for_a_key_of_the_store_are_kept_too() {
     }
     harness.delete(1, &row(1, None, Some(&long[1]), Some(1))).check();
     harness.delete(0, &row(2, None, Some(&long[2]), Some(1))).check();
+}
+
+#[test]
+fn a_retraction_without_its_insertion_fails_the_step_and_the_commit() {
+    let queries = [
+        "SELECT k, count(*) FROM a GROUP BY k",
+        "SELECT a.id, b.id FROM a LEFT JOIN b ON a.k = b.k",
+        "SELECT id FROM a ORDER BY id LIMIT 3",
+        "SELECT id, lag(n) OVER (ORDER BY id) FROM a",
+    ];
+    for query in queries {
+        let mut harness = Harness::new(query);
+        harness.insert(0, row(1, Some(1), None, Some(10))).check();
+
+        let rows = super::harness::batch(&schema(true), &[row(2, Some(2), None, Some(20))]);
+        let retraction = crate::Input::Changes(crate::ZBatch { rows, weights: vec![-1] });
+        let failed = harness.dataflow_mut().step(vec![(crate::SourceId(0), retraction)]);
+        assert!(matches!(failed, Err(crate::DataflowError::NegativeCount { .. })), "{query}: {failed:?}");
+        assert!(harness.dataflow_mut().commit_into(&mut Default::default()).is_err(), "{query}");
+    }
 }

@@ -18,6 +18,7 @@ use daybook_types::{Offset, PartitionId};
 use super::keys::batch_of;
 use crate::Views;
 use crate::compiled::{Compiled, output_schema, refused};
+use crate::runner::catching_panics;
 
 pub struct RecordQuery {
     shard: ShardClient,
@@ -73,7 +74,7 @@ impl RecordQuery {
         let mut fresh = is_repeated.then(|| self.relation.decoder(&self.shard)).transpose().map_err(failed)?;
         let decoder = fresh.as_mut().unwrap_or(&mut self.decoder);
         let decoded = self.account.run(|| decoder.decode_chunk(records, partition)).map_err(failed)?;
-        let output = self.account.run(|| self.dataflow.map_rows(decoded.rows)).map_err(failed)?;
+        let output = self.account.run(|| catching_panics(|| self.dataflow.map_rows(decoded.rows).map_err(failed)))?;
 
         let offset_of = |number: i64| decoded.offsets[number as usize - 1];
         let failures = self.dataflow.take_failures().into_iter();

@@ -94,3 +94,16 @@ fn combined_changes_keep_the_encoding_of_the_remaining_rows() {
         assert_eq!((combined.rows.row(at), combined.rows.place(at)), (expected.row(at), expected.place(at)));
     }
 }
+
+#[test]
+fn a_row_that_is_retracted_more_often_than_inserted_is_an_error() {
+    let dir = tempfile::tempdir().unwrap();
+    let tables = Tables::open(dir.path(), TablesOptions::default()).unwrap();
+    let mut result = ResultRows::open(tables.table("result").unwrap(), 0, 0, usize::MAX).unwrap();
+    let codec = RowCodec::new(schema(), None).unwrap();
+    let rows = codec.encode(&batch(&[(1, "a".to_owned()), (2, "b".to_owned())])).unwrap();
+
+    result.apply(&rows, &[1, 5]).unwrap();
+    let error = result.apply(&rows, &[-2, 1]).unwrap_err();
+    assert!(error.to_string().contains("negative number of copies"), "{error}");
+}

@@ -7,7 +7,7 @@ use daybook_kv::{Table, TablesBatch};
 
 use crate::difference::{RowHash, hash_of};
 use crate::runner::RunError;
-use crate::step::state_failed;
+use crate::step::{broken_invariant, state_failed};
 
 /// The approximate memory overhead per entry.
 const ENTRY_OVERHEAD_BYTES: usize = 80;
@@ -58,6 +58,7 @@ impl ConsumedRows {
             let stored = self.table.get(&hash).map_err(state_failed)?.map(decode).transpose()?;
             let written = match stored.map_or(0, |(_, count)| count) + change {
                 0 => batch.remove(&self.table, &hash),
+                ..0 => return Err(broken_invariant("another view has retracted a row that it had not inserted")),
                 count => batch.put(&self.table, &hash, [&count.to_be_bytes()[..], &row].concat()),
             };
             written.map_err(state_failed)?;

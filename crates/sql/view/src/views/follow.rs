@@ -22,6 +22,7 @@ use crate::dump::state_name;
 use crate::error::ViewsError;
 use crate::links::{Links, Role, UpstreamLink};
 use crate::planner::Planner;
+use crate::runner::catching_panics;
 use crate::shared::{Shared, Stop};
 use crate::sink_input::indexes_for_sinks;
 
@@ -117,10 +118,12 @@ impl Inner {
         let (dir, id) = (self.dir.join(state), xxhash_rust::xxh3::xxh3_64(state.as_bytes()).max(1));
         let owner = |is_planning| Owner::View { id, name: definition.name.clone(), is_planning };
         let plan = || {
-            Account::open(owner(true)).run(|| self.plan(basis, binding, definitions)).map_err(|error| {
-                let error = with_current_columns(error, binding, definitions);
-                format!("its query can't be planned: {error}; change it with CREATE OR REPLACE MATERIALIZED VIEW")
-            })
+            Account::open(owner(true)).run(|| catching_panics(|| self.plan(basis, binding, definitions))).map_err(
+                |error| {
+                    let error = with_current_columns(error, binding, definitions);
+                    format!("its query can't be planned: {error}; change it with CREATE OR REPLACE MATERIALIZED VIEW")
+                },
+            )
         };
         let plan = self.suspension(id).map_or_else(plan, Err);
 

@@ -214,3 +214,41 @@ async fn a_batch_that_cannot_be_decoded_is_counted_and_stops_no_table_or_view() 
     assert_eq!((rejected.total, rejected.oldest.offset), (2, Offset(1)));
     assert!(rejected.oldest.reason.contains("gzip"), "{rejected:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_overflow_stalls_only_its_view_and_is_not_stored() {
+    let node = Node::start(options()).await;
+    let clicks = node.topic("clicks", 1).await;
+    node.table(CLICKS).await;
+    node.view("CREATE MATERIALIZED VIEW seen AS SELECT count(*) FROM clicks").await;
+    let product = "clicks a, clicks b, clicks c, clicks d, clicks e, clicks f, clicks g, clicks h";
+    let view = node.view(&format!("CREATE MATERIALIZED VIEW product AS SELECT count(*) FROM {product}")).await;
+    view.checkpoint_and_wait().await;
+
+    // The product has 300^8 rows, and a weight has 63 bits.
+    let appended = node.append(clicks, 0, &[("", Some("{}")); 300]).await;
+    let reason = node.stalled("product").await;
+    assert!(reason.contains("overflow"), "{reason}");
+    assert!(view.status().checkpoint.unwrap().0 < appended);
+    assert_eq!(node.rows("seen").await, ["300"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_view_of_all_event_topics_notices_removed_events_of_a_new_topic() {
+    for deletes_topic in [false, true] {
+        let node = Node::start(options()).await;
+        node.view("CREATE MATERIALIZED VIEW every AS SELECT count(*) FROM events()").await;
+
+        let remove = async |node: &Node| {
+            let carts = node.event_topic("cart").await;
+            node.append(carts, 0, &[("cart-1", Some("{}")), ("cart-2", Some("{}"))]).await;
+            let trim = TrimPartition { partition: id(carts, 0), to: Some(Offset(1)) };
+            node.propose(if deletes_topic { DeleteTopic { id: carts }.into() } else { trim.into() }).await;
+        };
+        let node = node.without_views(options(), remove).await;
+
+        let reason = node.stalled("every").await;
+        let expected = if deletes_topic { "an event topic was deleted" } else { "topic \"cart\" was trimmed" };
+        assert!(reason.contains(expected), "{reason}");
+    }
+}

@@ -102,6 +102,10 @@ impl Entry for Totals {
         self.rows == 0
     }
 
+    fn has_negative_count(&self) -> bool {
+        self.rows < 0 || self.sums.iter().any(|sum| sum.count < 0)
+    }
+
     fn rows(&self) -> usize {
         usize::from(self.rows != 0)
     }
