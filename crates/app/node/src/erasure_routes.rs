@@ -3,6 +3,7 @@
 //! A selector identifies a person. It appears only in the body of a request: never in a path, an answer, an error or the
 //! audit topic.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use base64::Engine;
@@ -80,6 +81,7 @@ pub struct EraseAnswer {
     pub found: Vec<MatchingRecords>,
     /// What happens to views and sinks.
     pub effects: Vec<String>,
+    /// Includes each place that will keep erased data because it was copied there, or because it is a key.
     pub warnings: Vec<String>,
     /// Null after a dry run.
     pub erasure: Option<ErasureReport>,
@@ -102,7 +104,11 @@ pub struct ErasureReport {
     pub topic: String,
     pub fields: Vec<String>,
     /// No place is waiting.
+    pub finished: bool,
+    /// It has finished, and `remains` is empty.
     pub complete: bool,
+    /// The places that can keep erased data although the server knows them. `places` has the reasons.
+    pub remains: Vec<String>,
     pub places: Vec<ErasurePlaceReport>,
 }
 
@@ -137,8 +143,15 @@ impl ErasureApi {
 
         let topics = plan.erasure.rules.iter().map(|rule| rule.topic).collect();
         let fields = plan.erasure.rules.iter().flat_map(|rule| rule.fields.clone()).collect();
-        let views = self.sql.plan_erasure(ErasureRequest { topics, fields, rebuild: rebuild.clone(), keep }).await;
-        let views = views.map_err(Problem::unavailable)?;
+        let parts_of_keys = Vec::from_iter(
+            plan.erasure
+                .rules
+                .iter()
+                .zip(&plan.found)
+                .filter_map(|(rule, found)| found.part_of_key.map(|(index, offset)| (rule.topic, index, offset))),
+        );
+        let request = ErasureRequest { topics, fields, rebuild: rebuild.clone(), keep, parts_of_keys };
+        let views = self.sql.plan_erasure(request).await.map_err(Problem::unavailable)?;
         if !views.refusals.is_empty() {
             return Err(Problem::change_refused(views.refusals.join("\n")));
         }
@@ -150,6 +163,7 @@ impl ErasureApi {
             tombstones: found.tombstones,
         }));
         let mut answer = EraseAnswer { found, effects, warnings: plan.warnings.clone(), erasure: None };
+        answer.warnings.extend(views.unreached.iter().map(|(place, reason)| format!("{place}: {reason}")));
 
         if !dry_run {
             plan.erasure.user = user.to_owned();
@@ -182,13 +196,18 @@ impl ErasureApi {
 
     fn report(&self, erasure: &Erasure) -> ErasureReport {
         let places = self.shard.erasure_places(erasure.lsn);
+        let finished = places.iter().all(|place| place.state != PlaceState::Waiting);
+        let remains =
+            BTreeSet::from_iter(places.iter().filter(|place| place.keeps_data()).map(|place| place.place.clone()));
         ErasureReport {
             lsn: erasure.lsn.0,
             time_ms: erasure.time.0,
             user: erasure.user.clone(),
             topic: topic_of(erasure).to_owned(),
             fields: erasure.rules.first().map(|rule| rule.field_paths()).unwrap_or_default(),
-            complete: places.iter().all(|place| place.state != PlaceState::Waiting),
+            finished,
+            complete: finished && remains.is_empty(),
+            remains: remains.into_iter().collect(),
             places: Vec::from_iter(places.into_iter().map(|place| ErasurePlaceReport {
                 place: place.place,
                 node: place.node.map(|node| node.0),

@@ -50,11 +50,31 @@ pub struct ErasureRule {
     pub fields: Vec<Vec<String>>,
     /// By partition, the first offset that is not affected. Apply limits them to the ends, or sets them if there are none.
     pub ends: Vec<Offset>,
+    /// If not empty, the rule affects only the dead letters of the records below these offsets in `letters_of`.
+    pub origin_ends: Vec<Offset>,
+    /// Whether selected keys stay in the topic, in tombstones or as the names of streams.
+    pub keeps_keys: bool,
 }
 
 impl Erasure {
     pub fn concerns(&self, topic: TopicId) -> bool {
         self.rules.iter().any(|rule| rule.topic == topic)
+    }
+
+    /// The follow-up for the entry at `lsn`, which was refused but can contain erased data. It has no rules, so it only
+    /// removes that entry from the WAL.
+    pub fn for_refused_entry(&self, lsn: Lsn) -> Self {
+        Self {
+            id: Uuid::new_v5(&self.id, &lsn.0.to_be_bytes()),
+            parent: Some(self.id),
+            ends_restore_window: self.ends_restore_window,
+            ..Self::default()
+        }
+    }
+
+    /// The topic whose earlier rows this erasure removes, if it is the follow-up of a changelog or of a sink into a topic.
+    pub fn rewritten_topic(&self) -> Option<TopicId> {
+        self.rules.first().filter(|rule| rule.removes_history()).map(|rule| rule.topic)
     }
 
     pub fn encode(&self) -> Bytes {
@@ -94,27 +114,34 @@ impl Erasure {
 impl ErasureRule {
     /// Removes the records that any of `selectors` names.
     pub fn new(topic: TopicId, topic_name: &str, selectors: &[Selector]) -> Self {
-        Self::for_letters(topic, topic_name, "", selectors)
-    }
-
-    /// Removes from `topic` the dead letters of the records that `selectors` name in the topic `letters_of`.
-    pub fn for_letters(topic: TopicId, topic_name: &str, letters_of: &str, selectors: &[Selector]) -> Self {
         let (mut kinds, mut hashes) = (BTreeSet::new(), BTreeSet::new());
         for (kind, value) in selectors.iter().map(Selector::kind_and_value) {
-            hashes.insert(kind.hash(topic, letters_of, &value));
+            hashes.insert(kind.hash(topic, &value));
             kinds.insert(kind);
         }
 
         let (kinds, hashes) = (Vec::from_iter(kinds), Vec::from_iter(hashes));
-        Self {
-            topic,
-            salt: topic,
-            topic_name: topic_name.to_owned(),
-            letters_of: letters_of.to_owned(),
-            kinds,
-            hashes,
-            ..Self::default()
+        Self { topic, salt: topic, topic_name: topic_name.to_owned(), kinds, hashes, ..Self::default() }
+    }
+
+    /// The rule that does the same to the dead letters of the selected records, in the dead-letter topic `topic`.
+    pub fn for_letters(&self, topic: TopicId, topic_name: &str) -> Self {
+        let mut rule =
+            Self { topic, topic_name: topic_name.to_owned(), ends: Vec::new(), keeps_keys: false, ..self.clone() };
+        if self.letters_of.is_empty() {
+            rule.letters_of.clone_from(&self.topic_name);
+
+            // A changelog has written its rows again above these offsets. The letters of those rows must stay.
+            if matches!(self.kinds[..], [SelectorKind::Values | SelectorKind::Tombstones]) {
+                rule.origin_ends.clone_from(&self.ends);
+            }
         }
+        rule
+    }
+
+    /// Whether the rule removes all values that a changelog had before it wrote its rows again.
+    pub fn removes_history(&self) -> bool {
+        self.kinds == [SelectorKind::Values] && self.letters_of.is_empty()
     }
 
     /// The rule for all of an earlier topic with the same name, in which offsets name other records.
@@ -133,9 +160,7 @@ impl ErasureRule {
     pub fn positions_for(&self, index: PartitionIndex, record: &Record) -> Vec<usize> {
         let mut found = Vec::new();
         for kind in &self.kinds {
-            kind.each_value(index, record, !self.letters_of.is_empty(), |value| {
-                found.extend(self.position(kind, value))
-            });
+            kind.each_value(index, record, &self.letters_of, |value| found.extend(self.position(kind, value)));
         }
         found
     }
@@ -146,7 +171,7 @@ impl ErasureRule {
     }
 
     fn position(&self, kind: &SelectorKind, value: &[u8]) -> Option<usize> {
-        self.hashes.binary_search(&kind.hash(self.salt, &self.letters_of, value)).ok()
+        self.hashes.binary_search(&kind.hash(self.salt, value)).ok()
     }
 
     fn write(&self, out: &mut Writer) {
@@ -158,6 +183,8 @@ impl ErasureRule {
         write_list(out, &self.hashes, |hash, out| out.raw(hash));
         write_list(out, &self.fields, |steps, out| write_list(out, steps, |step, out| out.text(step)));
         write_list(out, &self.ends, |end, out| out.i64(end.0));
+        write_list(out, &self.origin_ends, |end, out| out.i64(end.0));
+        out.bool(self.keeps_keys);
     }
 
     fn read(from: &mut Reader) -> Result<Self, DecodeError> {
@@ -170,6 +197,8 @@ impl ErasureRule {
             hashes: from.list(read_array)?,
             fields: from.list(|from| from.list(Reader::text))?,
             ends: from.list(|from| from.i64().map(Offset))?,
+            origin_ends: from.list(|from| from.i64().map(Offset))?,
+            keeps_keys: from.bool()?,
         })
     }
 }

@@ -8,8 +8,9 @@ use daybook_record::{Record, RecordChange};
 use daybook_types::{Lsn, Offset, PartitionId, TopicId};
 use uuid::Uuid;
 
+use crate::letters::is_from_below;
 use crate::selector::SelectorHash;
-use crate::{Erasure, ErasureRule, NotJson, SelectorKind, letter_origin, with_null_fields};
+use crate::{Erasure, ErasureRule, NotJson, SelectorKind, is_letter_of, with_null_fields};
 
 /// None is ever removed, because a snapshot or a restore can bring back older files.
 #[derive(Clone, Debug, Default)]
@@ -105,16 +106,19 @@ impl Erasures {
         let Some(topic) = self.topics.get(&partition.topic).filter(|topic| is_below(&topic.ends)) else { return rules };
 
         for (salt, letters_of, kind) in &topic.kinds {
-            let is_letter = !letters_of.is_empty();
-            if is_letter && letter_origin(record) != Some(letters_of.as_bytes()) {
+            if !letters_of.is_empty() && !is_letter_of(record, letters_of) {
                 continue;
             }
 
-            kind.each_value(partition.index, record, is_letter, |value| {
-                let hash = kind.hash(*salt, letters_of, value);
+            let applies = |rule: &&ErasureRule| {
+                let has_origin = rule.origin_ends.is_empty() || is_from_below(record, letters_of, &rule.origin_ends);
+                rule.letters_of == *letters_of && is_below(&rule.ends) && has_origin
+            };
+            kind.each_value(partition.index, record, letters_of, |value| {
+                let hash = kind.hash(*salt, value);
                 let found = topic.hashes.range((hash, 0, 0)..(hash, usize::MAX, 0));
                 let found = found.map(|(_, erasure, rule)| &self.all[*erasure].rules[*rule]);
-                rules.extend(found.filter(|rule| is_below(&rule.ends)));
+                rules.extend(found.filter(applies));
             });
         }
         rules

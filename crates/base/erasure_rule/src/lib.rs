@@ -6,13 +6,15 @@
 mod erasure;
 mod erasures;
 mod fields;
+mod letters;
 mod selector;
 
 pub use daybook_record::RecordChange;
 pub use erasure::{Erasure, ErasureRule};
 pub use erasures::Erasures;
 pub use fields::{FIELD_STEPS_MAX, NotJson, with_null_fields};
-pub use selector::{Selector, SelectorKind, letter_origin};
+pub use letters::{earlier_origin_header, is_letter_of};
+pub use selector::{Selector, SelectorKind};
 
 #[cfg(test)]
 mod tests;

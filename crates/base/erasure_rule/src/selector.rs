@@ -6,6 +6,8 @@ use daybook_record::Record;
 use daybook_types::{Offset, PartitionIndex, TopicId};
 use sha2::{Digest, Sha256};
 
+use crate::letters::positions_in;
+
 pub(crate) type SelectorHash = [u8; 16];
 
 /// Names records of one topic.
@@ -35,11 +37,6 @@ pub enum SelectorKind {
     Tombstones,
 }
 
-/// The topic from which a dead letter was copied (KIP-1191).
-pub fn letter_origin(record: &Record) -> Option<&[u8]> {
-    header_values(record, b"__dlq.errors.topic").next()
-}
-
 impl Selector {
     /// The events that have this tag.
     pub fn tag(tag: &str) -> Self {
@@ -59,39 +56,37 @@ impl Selector {
 }
 
 impl SelectorKind {
-    /// Visits the value of each selector of this kind that names `record`.
+    /// Visits the value of each selector of this kind that names `record`. If `letters_of` is not empty, `record` is a
+    /// dead letter, and an offset is one of that topic.
     pub(crate) fn each_value(
         &self,
         index: PartitionIndex,
         record: &Record,
-        is_letter: bool,
+        letters_of: &str,
         mut visit: impl FnMut(&[u8]),
     ) {
+        let is_letter = !letters_of.is_empty();
         match self {
             Self::Key | Self::Header(_) if is_only_deletion(record) => {}
             Self::Key => record.key.as_deref().into_iter().for_each(visit),
             Self::Header(name) => header_values(record, name).for_each(visit),
-            Self::Offset if is_letter => {
-                let partition = header_values(record, b"__dlq.errors.partition").next().unwrap_or_default();
-                let offset = header_values(record, b"__dlq.errors.offset").next().unwrap_or_default();
-                visit(&[partition, offset].join(&b':'));
-            }
+            Self::Offset if is_letter => positions_in(record, letters_of).for_each(|position| visit(&position)),
             Self::Offset => visit(offset_text(index, record.offset).as_bytes()),
             Self::Values if record.value.is_none() => {}
             Self::Tombstones if record.value.is_some() => {}
+            // Such a letter only describes its record.
+            Self::Tombstones if is_letter && record.key.is_none() => {}
             Self::All | Self::Values | Self::Tombstones => visit(&[]),
         }
     }
 
     /// The topic is the salt. With one for each rule, a reader would have to hash each record once for each rule.
-    pub(crate) fn hash(&self, topic: TopicId, letters_of: &str, value: &[u8]) -> SelectorHash {
+    pub(crate) fn hash(&self, topic: TopicId, value: &[u8]) -> SelectorHash {
         let ((tag, name), mut hasher) = (self.tag_and_name(), Sha256::new());
         hasher.update(topic.as_bytes());
         hasher.update([tag]);
-        for part in [letters_of.as_bytes(), name] {
-            hasher.update((part.len() as u32).to_be_bytes());
-            hasher.update(part);
-        }
+        hasher.update((name.len() as u32).to_be_bytes());
+        hasher.update(name);
         hasher.update(value);
 
         let digest = hasher.finalize();
@@ -137,7 +132,7 @@ fn is_only_deletion(record: &Record) -> bool {
     record.value.is_none() && (record.headers.is_empty() || ends_stream())
 }
 
-fn header_values<'a>(record: &'a Record, wanted: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
+pub(crate) fn header_values<'a>(record: &'a Record, wanted: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
     record.headers.iter().filter(move |(name, _)| name[..] == *wanted).filter_map(|(_, value)| value.as_deref())
 }
 

@@ -189,7 +189,7 @@ impl Runner {
         let scratch = spec.scratch_directory.clone();
         let mut target = match kind {
             Some(kind) => connect(kind, spec).await?,
-            None => Box::new(TopicTarget::connect(log.clone(), spec, &plan.topics).await?),
+            None => Box::new(TopicTarget::connect(log.clone(), spec, &plan).await?),
         };
 
         let epoch = self.next_epoch(fenced_by).await?;

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use daybook_command::{AppendBatch, CreateTopic, SinkChange, TopicRefusal};
+use daybook_command::{AppendBatch, CreateTopic, Derivation, DerivedFrom, NoteDerivation, SinkChange, TopicRefusal};
 use daybook_record::{BatchBuilder, Compression, partition_of_key};
 use daybook_relation::RecordEncoder;
 use daybook_shards::ShardClient;
@@ -14,6 +14,7 @@ use daybook_sink_target::{
     WriteVersion, check_owner,
 };
 use daybook_types::{Offset, PartitionId, PartitionIndex, TopicId, TopicName};
+use daybook_view::{SinkFeed, SinkPlan};
 use serde::{Deserialize, Serialize};
 
 use crate::fault::Fault;
@@ -112,6 +113,20 @@ async fn create(shard: &ShardClient, spec: &TargetSpec) -> Result<(), Fault> {
     }
 }
 
+/// What an erasure needs to know about the records that the sink is about to write.
+fn derived_from(shard: &ShardClient, plan: &SinkPlan) -> DerivedFrom {
+    let (mut from, derivation) = match &plan.feed {
+        SinkFeed::View(keyed) => (keyed.view.derived_from(Derivation::Rows), Derivation::Rows),
+        _ => (DerivedFrom::default(), Derivation::Copy),
+    };
+
+    let catalog = shard.catalog();
+    for topic in plan.topics.iter().filter_map(|id| catalog.topic_by_id(*id)) {
+        from.add(topic.name.as_str(), derivation, shard.applied());
+    }
+    from
+}
+
 fn name_of(spec: &TargetSpec) -> &str {
     spec.options.get("topic").unwrap_or(&spec.name)
 }
@@ -121,10 +136,15 @@ fn deleted() -> TargetError {
 }
 
 impl TopicTarget {
-    pub async fn connect(log: SinkLog, spec: TargetSpec, inputs: &[TopicId]) -> Result<Self, Fault> {
-        let encoder = prepare(&log.shard, &spec, inputs).await?;
+    pub async fn connect(log: SinkLog, spec: TargetSpec, plan: &SinkPlan) -> Result<Self, Fault> {
+        let encoder = prepare(&log.shard, &spec, &plan.topics).await?;
         let catalog = log.shard.catalog();
         let topic = catalog.topic(name_of(&spec)).ok_or_else(deleted)?;
+
+        let from = derived_from(&log.shard, plan);
+        if !topic.derived_from.includes(&from) {
+            log.shard.propose(NoteDerivation { topic: topic.id, from }).await?;
+        }
 
         let stored = StoredPosition { topic: topic.id, partitions: topic.partitions, position: None };
         let (epoch, pending, unread) = Default::default();

@@ -57,7 +57,8 @@ pub struct PutSpreadShare {
     pub shard: ShardId,
     pub term: Term,
     pub put: PutSharePartition,
-    /// As in [`crate::WriteDeadLetters`].
+    /// This and `letters` are as in [`crate::WriteDeadLetters`].
+    pub read_at: daybook_types::Lsn,
     pub letters: Option<AppendBatch>,
 }
 
@@ -160,6 +161,7 @@ impl Body for PutSpreadShare {
         out.u32(self.shard.0);
         out.u64(self.term.0);
         self.put.write(out);
+        out.u64(self.read_at.0);
         out.bool(self.letters.is_some());
         self.letters.iter().for_each(|letters| letters.write(out));
     }
@@ -169,6 +171,7 @@ impl Body for PutSpreadShare {
             shard: ShardId(from.u32()?),
             term: Term(from.u64()?),
             put: PutSharePartition::read(from)?,
+            read_at: daybook_types::Lsn(from.u64()?),
             letters: from.bool()?.then(|| AppendBatch::read(from)).transpose()?,
         })
     }

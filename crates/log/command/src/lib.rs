@@ -14,6 +14,7 @@ mod data_shards;
 mod decision;
 mod declare;
 mod definition;
+mod derivation;
 mod digest;
 mod entry;
 mod erase;
@@ -58,6 +59,7 @@ pub use definition::{
     AlterDefinition, ChangeDefinitions, CreateDefinition, DefinitionChange, DefinitionKind, DefinitionRefusal,
     DropDefinition,
 };
+pub use derivation::{Derivation, DerivedFrom, NoteDerivation};
 pub use digest::TakeDigest;
 pub use entry::Entry;
 pub use erase::Erase;
@@ -170,4 +172,5 @@ declare::commands! {
     127 "put_spread_share" PutSpreadShare -> Result<Result<(), ShareRefusal>, ShardRefusal>;
     /// The LSN at which the erasure was first applied.
     130 "erase" Erase -> daybook_types::Lsn;
+    131 "note_derivation" NoteDerivation -> ();
 }

@@ -1,7 +1,7 @@
 //! Per-partition state of share groups (KIP-932), and group configs.
 
 use daybook_codec::{DecodeError, Reader, Writer};
-use daybook_types::{GroupId, Offset, PartitionId};
+use daybook_types::{GroupId, Lsn, Offset, PartitionId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -23,6 +23,8 @@ pub struct PutSharePartition {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WriteDeadLetters {
     pub put: PutSharePartition,
+    /// The records were read after this entry was applied. After a later erasure in their topic, the command is refused.
+    pub read_at: Lsn,
     pub letters: AppendBatch,
 }
 
@@ -76,6 +78,8 @@ pub enum ShareRefusal {
     UnknownGroup { group: GroupId },
     #[error("partition {partition} does not accept the dead letters")]
     DeadLetters { partition: PartitionId },
+    #[error("an erasure has changed the topic since the dead letters were copied from it")]
+    Erased,
 }
 
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
@@ -133,11 +137,12 @@ impl Body for WriteDeadLetters {
 
     fn write(&self, out: &mut Writer) {
         self.put.write(out);
+        out.u64(self.read_at.0);
         self.letters.write(out);
     }
 
     fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self { put: PutSharePartition::read(from)?, letters: AppendBatch::read(from)? })
+        Ok(Self { put: PutSharePartition::read(from)?, read_at: Lsn(from.u64()?), letters: AppendBatch::read(from)? })
     }
 }
 

@@ -1,14 +1,14 @@
 //! The commit of a SQL transaction: its definitions, topics and records in one step (decision 85).
 
 use daybook_codec::{DecodeError, Reader, Writer};
-use daybook_types::{Offset, TopicId};
+use daybook_types::{Lsn, Offset, TopicId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::declare::Body;
 use crate::{
-    AppendBatch, AppendRefusal, ChangeDefinitions, CreateTopic, DefinitionRefusal, EndTransaction, TopicRefusal,
-    TransactionRefusal,
+    AppendBatch, AppendRefusal, ChangeDefinitions, CreateTopic, DefinitionRefusal, EndTransaction, NoteDerivation,
+    TopicRefusal, TransactionRefusal,
 };
 
 /// Applied completely or not at all, in the order of its fields.
@@ -25,6 +25,10 @@ pub struct CommitWrites {
     /// Without producer ids.
     pub batches: Vec<AppendBatch>,
     pub definitions: Option<ChangeDefinitions>,
+    /// The topics from which the records were computed, each with an entry that was applied before it was read. After a
+    /// later erasure in one of them, the command is refused.
+    pub reads: Vec<(TopicId, Lsn)>,
+    pub derivations: Vec<NoteDerivation>,
 }
 
 /// Requires that no record after `checked_to` has one of the keys that the transaction writes.
@@ -43,6 +47,8 @@ pub enum CommitRefusal {
     Unchecked { topic: TopicId },
     #[error("topic {topic} is internal, is an event topic, or cannot be trimmed")]
     NotWritable { topic: TopicId },
+    #[error("an erasure has changed topic {topic} since the transaction read it")]
+    Erased { topic: TopicId },
     #[error(transparent)]
     Topic(#[from] TopicRefusal),
     #[error(transparent)]
@@ -76,6 +82,14 @@ impl Body for CommitWrites {
 
         out.bool(self.definitions.is_some());
         self.definitions.iter().for_each(|definitions| definitions.write(out));
+
+        out.count(self.reads.len());
+        for (topic, read_at) in &self.reads {
+            out.topic(*topic);
+            out.u64(read_at.0);
+        }
+        out.count(self.derivations.len());
+        self.derivations.iter().for_each(|derivation| derivation.write(out));
     }
 
     fn read(from: &mut Reader) -> Result<Self, DecodeError> {
@@ -87,6 +101,8 @@ impl Body for CommitWrites {
             truncate_topics: from.list(Reader::topic)?,
             batches: from.list(|from| Ok(AppendBatch { partition: from.partition()?, batch: from.slice()? }))?,
             definitions: from.bool()?.then(|| ChangeDefinitions::read(from)).transpose()?,
+            reads: from.list(|from| Ok((from.topic()?, Lsn(from.u64()?))))?,
+            derivations: from.list(NoteDerivation::read)?,
         })
     }
 
@@ -97,7 +113,8 @@ impl Body for CommitWrites {
         }
 
         let topics = of(&self.create_topics) + 16 * (self.delete_topics.len() + self.truncate_topics.len());
-        of(&self.conditions) + of(&self.end) + topics + of(&self.batches) + of(&self.definitions)
+        let reads = 24 * self.reads.len() + of(&self.derivations);
+        of(&self.conditions) + of(&self.end) + topics + of(&self.batches) + of(&self.definitions) + reads
     }
 }
 

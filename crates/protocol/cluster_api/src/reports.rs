@@ -171,14 +171,17 @@ fn encode_view((name, view): (String, ViewReport)) -> ReportedView {
     ReportedView { name, fingerprint, missed_count, missed_checksum, is_live, is_stalled, has_lost_input }
 }
 
-fn encode_place(PlaceReport { place, topics, done, reason, is_out_of_reach }: PlaceReport) -> ReportedPlace {
+fn encode_place(PlaceReport { place, topics, done, reason, is_out_of_reach, rewrites }: PlaceReport) -> ReportedPlace {
     let topic_ids = topics.iter().flat_map(|topic| *topic.as_bytes()).collect();
-    ReportedPlace { place, topic_ids, done: done.0, reason, is_out_of_reach }
+    let rewritten_topic_id = rewrites.iter().flat_map(|topic| *topic.as_bytes()).collect();
+    ReportedPlace { place, topic_ids, done: done.0, reason, is_out_of_reach, rewritten_topic_id }
 }
 
-fn decode_place(ReportedPlace { place, topic_ids, done, reason, is_out_of_reach }: ReportedPlace) -> PlaceReport {
+fn decode_place(reported: ReportedPlace) -> PlaceReport {
+    let ReportedPlace { place, topic_ids, done, reason, is_out_of_reach, rewritten_topic_id } = reported;
     let topics = topic_ids.as_chunks().0.iter().copied().map(TopicId::from_bytes).collect();
-    PlaceReport { place, topics, done: Lsn(done), reason, is_out_of_reach }
+    let rewrites = rewritten_topic_id.first_chunk().copied().map(TopicId::from_bytes);
+    PlaceReport { place, topics, done: Lsn(done), reason, is_out_of_reach, rewrites }
 }
 
 fn decode(report: &Report) -> MemberReport {

@@ -1,11 +1,14 @@
 //! The erasures, and how far each place on each member has carried them out (decision 135).
 //!
 //! A place that must exist but has not reported counts as waiting, so an erasure never appears complete too early.
+//! The places that an erasure cannot clean follow from what the topics are derived from (decision 144).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use daybook_catalog::{Catalog, Topic, UnreachedTopic};
+use daybook_command::Derivation;
 use daybook_erasure_rule::{Erasure, Erasures};
 use daybook_types::{Lsn, NodeId, ShardId, TopicId};
 use parking_lot::Mutex;
@@ -13,6 +16,11 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::{DefinitionKind, ShardHandle};
+
+/// The place that every report has, for what no server can know.
+const OUTSIDE: &str = "outside Daybook";
+/// The place with which the SQL process confirms that its other places reflect an erasure.
+const VIEWS: &str = "views";
 
 /// The progress of one place on one member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,6 +34,8 @@ pub struct PlaceReport {
     pub reason: String,
     /// The later ones are not expected to be done.
     pub is_out_of_reach: bool,
+    /// The topic whose rows it replaces for each erasure, if it is a changelog or a sink into a topic.
+    pub rewrites: Option<TopicId>,
 }
 
 /// The state of one erasure in one place.
@@ -64,6 +74,43 @@ impl PlaceState {
     }
 }
 
+impl ErasurePlace {
+    /// The place of the erased keys that stay in `topic`.
+    pub fn of_keys(topic: &Topic) -> Self {
+        let reason = match (topic.settings.streams, topic.settings.cleanup_compact) {
+            (true, _) => "the names of the erased streams stay permanently",
+            (false, true) => {
+                "erased keys stay in tombstones until compaction removes them, at least for delete.retention.ms"
+            }
+            (false, false) => "erased keys stay in their tombstones until retention removes them",
+        };
+        Self::out_of_reach(
+            format!("keys in topic {}", topic.name),
+            format!("{reason}; all readers of the topic get them"),
+        )
+    }
+
+    /// The place of a topic that an erasure does not clean.
+    pub fn of_topic(unreached: &UnreachedTopic) -> Self {
+        Self::out_of_reach(format!("topic {}", unreached.topic.name), unreached.reason.clone())
+    }
+
+    /// The place of a table, a view or a sink that reads `topics`, if one of those is `unreached`.
+    pub fn of_reader(place: &str, topics: &[TopicId], unreached: &[UnreachedTopic]) -> Option<Self> {
+        let topic = &unreached.iter().find(|found| topics.contains(&found.topic.id))?.topic;
+        Some(Self::out_of_reach(place.to_owned(), format!("it reads topic {}; erase the data there", topic.name)))
+    }
+
+    /// Whether the place is known to the server, and can keep erased data although nothing more is done there.
+    pub fn keeps_data(&self) -> bool {
+        self.state == PlaceState::OutOfReach && self.place != OUTSIDE
+    }
+
+    fn out_of_reach(place: String, reason: String) -> Self {
+        Self { node: None, place, state: PlaceState::OutOfReach, reason }
+    }
+}
+
 impl PlaceReport {
     /// The segments, the WAL and the index store of a shard.
     pub fn of_shard(shard: ShardId) -> Self {
@@ -71,16 +118,16 @@ impl PlaceReport {
     }
 
     /// `None` if none of `erasures` concerns this place.
-    fn state_of(self, node: NodeId, erasures: &[&Erasure]) -> Option<ErasurePlace> {
+    fn state_of(&self, node: NodeId, erasures: &[&Erasure]) -> Option<ErasurePlace> {
         let concerns = |erasure: &Erasure| self.topics.is_empty() || self.topics.iter().any(|id| erasure.concerns(*id));
         let last = erasures.iter().rfind(|erasure| concerns(erasure))?;
 
         let (state, reason) = match self.is_out_of_reach {
             _ if self.done >= last.lsn => (PlaceState::Done, String::new()),
-            true => (PlaceState::OutOfReach, self.reason),
-            false => (PlaceState::Waiting, self.reason),
+            true => (PlaceState::OutOfReach, self.reason.clone()),
+            false => (PlaceState::Waiting, self.reason.clone()),
         };
-        Some(ErasurePlace { node: Some(node), place: self.place, state, reason })
+        Some(ErasurePlace { node: Some(node), place: self.place.clone(), state, reason })
     }
 }
 
@@ -123,20 +170,35 @@ impl ShardHandle {
     pub fn erasure_places(&self, lsn: Lsn) -> Vec<ErasurePlace> {
         // In this order, because a place reports that it is done after it has derived its erasures.
         let (reports, all) = (self.all_places(), self.erasures());
-        let mut related: Vec<&Erasure> = Vec::new();
-        for erasure in all.iter() {
-            if erasure.lsn == lsn || related.iter().any(|earlier| erasure.parent == Some(earlier.id)) {
-                related.push(erasure);
-            }
+        let catalog = self.catalog();
+        let related = related(&all, &catalog, lsn);
+        if related.is_empty() {
+            return Vec::new();
         }
 
-        let outside = (!related.is_empty()).then(|| ErasurePlace {
-            node: None,
-            place: "outside Daybook".to_owned(),
-            state: PlaceState::OutOfReach,
-            reason: "earlier backups, removed members, freed disk blocks, and the copies of consumers".to_owned(),
+        let states = Vec::from_iter(reports.iter().map(|(node, report)| report.state_of(*node, &related)));
+        let is_waiting = |state: &Option<ErasurePlace>| state.iter().any(|found| found.state == PlaceState::Waiting);
+        let waiting = reports.iter().zip(&states).filter(|(_, state)| is_waiting(state));
+        let waiting = Vec::from_iter(waiting.map(|((_, report), _)| report));
+        let unreached = catalog.unreached_topics(&erased_topics(&related), |topic| {
+            related.iter().any(|erasure| erasure.rewritten_topic() == Some(topic.id))
+                || waiting.iter().any(|report| report.rewrites == Some(topic.id) || report.place == VIEWS)
         });
-        reports.into_iter().filter_map(|(node, report)| report.state_of(node, &related)).chain(outside).collect()
+
+        let mut places = Vec::new();
+        for ((node, report), state) in reports.iter().zip(states) {
+            let is_open = state.as_ref().is_some_and(|found| found.state != PlaceState::Done);
+            let reader = ErasurePlace::of_reader(&report.place, &report.topics, &unreached).filter(|_| !is_open);
+            places.extend(reader.map(|reader| ErasurePlace { node: Some(*node), ..reader }).or(state));
+        }
+
+        let with_keys = related.iter().flat_map(|erasure| &erasure.rules).filter(|rule| rule.keeps_keys);
+        places.extend(with_keys.filter_map(|rule| Some(ErasurePlace::of_keys(catalog.topic_by_id(rule.topic)?))));
+        places.extend(unreached.iter().map(ErasurePlace::of_topic));
+
+        let outside = "earlier backups, removed members, freed disk blocks, and the copies of consumers";
+        places.push(ErasurePlace::out_of_reach(OUTSIDE.to_owned(), outside.to_owned()));
+        places
     }
 
     fn all_places(&self) -> Vec<(NodeId, PlaceReport)> {
@@ -174,6 +236,42 @@ impl ShardHandle {
 
         let kinds = [DefinitionKind::MaterializedView, DefinitionKind::Sink];
         let has_views = kinds.into_iter().any(|kind| definitions.of_kind(kind).next().is_some());
-        shards.chain(has_views.then(|| PlaceReport { place: "views".to_owned(), ..PlaceReport::default() })).collect()
+        shards.chain(has_views.then(|| PlaceReport { place: VIEWS.to_owned(), ..PlaceReport::default() })).collect()
     }
+}
+
+/// The erasures at `lsn`, and the follow-ups that remove their data, in the order of the log.
+fn related<'a>(all: &'a Erasures, catalog: &Catalog, lsn: Lsn) -> Vec<&'a Erasure> {
+    let mut related: Vec<&Erasure> = Vec::new();
+    for erasure in all.iter().skip_while(|erasure| erasure.lsn < lsn) {
+        let is_child = related.iter().any(|earlier| erasure.parent == Some(earlier.id));
+        if erasure.lsn == lsn || is_child || takes_place_of_follow_up(all, catalog, &related, erasure) {
+            related.push(erasure);
+        }
+    }
+    related
+}
+
+/// A changelog can handle an erasure together with a later one, and a new view can rewrite the topic of a dropped one. This
+/// returns whether `erasure` is the first to remove the rows that a topic has received before one of `related`.
+fn takes_place_of_follow_up(all: &Erasures, catalog: &Catalog, related: &[&Erasure], erasure: &Erasure) -> bool {
+    let Some(topic) = erasure.rewritten_topic().and_then(|id| catalog.topic_by_id(id)) else { return false };
+    let Some(handled) = erasure.parent.and_then(|id| Some(all.get(id)?.lsn)) else { return false };
+    if related.iter().any(|earlier| earlier.rewritten_topic() == Some(topic.id)) {
+        return false;
+    }
+
+    let erased = erased_topics(related);
+    let is_handled = |from: &str, read_at: Lsn| erased.get(from).is_some_and(|lsn| read_at < *lsn && *lsn <= handled);
+    let mut derivations = topic.derived_from.iter();
+    derivations.any(|(from, derivation, read_at)| derivation == Derivation::Rows && is_handled(from, read_at))
+}
+
+/// The names of the topics in which `erasures` have rules, each with the LSN of the last one.
+fn erased_topics(erasures: &[&Erasure]) -> BTreeMap<String, Lsn> {
+    let mut topics = BTreeMap::new();
+    for erasure in erasures {
+        topics.extend(erasure.rules.iter().map(|rule| (rule.topic_name.clone(), erasure.lsn)));
+    }
+    topics
 }

@@ -41,7 +41,9 @@ pub use daybook_catalog::{Members, ShardInfo, ShardMap};
 pub use daybook_command::WatermarkId;
 pub use daybook_consumer_group::{ConfigsOfGroup, GroupOffsets, Membership, Memberships, SharePartitions};
 pub use daybook_definition::{Definition, DefinitionKind, Definitions, Progress, StoredParkedRow, StoredSink};
-pub use daybook_erasure_rule::{Erasure, ErasureRule, Erasures, RecordChange, Selector, SelectorKind};
+pub use daybook_erasure_rule::{
+    Erasure, ErasureRule, Erasures, RecordChange, Selector, SelectorKind, earlier_origin_header,
+};
 pub use daybook_event_stream::{EventLocation, InMemory, Located, Order, StoreEpoch, Stream, StreamId, StreamIndex};
 pub use daybook_partition::{AbortedTransaction, PartitionCut, Placement, ProducerWindow};
 pub use daybook_segment::FileSlice;

@@ -254,6 +254,7 @@ impl Eraser {
             done: Lsn(0),
             reason: reason.to_owned(),
             is_out_of_reach: true,
+            rewrites: None,
         };
 
         let (name, mut places) = (own.place.clone(), vec![own]);

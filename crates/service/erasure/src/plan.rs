@@ -6,8 +6,8 @@ use daybook_command::{Command, Erase, Outcome, ProposeError, Stage};
 use daybook_erasure_rule::{Erasure, ErasureRule, FIELD_STEPS_MAX, Selector};
 use daybook_event::METADATA_PREFIX;
 use daybook_format::{JsonPath, Step};
-use daybook_shards::{QueryError, ShardHandle};
-use daybook_types::Lsn;
+use daybook_shards::{ErasurePlace, QueryError, ShardHandle};
+use daybook_types::{Lsn, Offset, PartitionIndex};
 use thiserror::Error;
 use uuid::Uuid;
 
@@ -44,6 +44,9 @@ pub struct Found {
     pub records: u64,
     /// Those to append.
     pub tombstones: u64,
+    /// A record with a key that is removed by a header or an offset. In a table with keys, an older value would take its
+    /// place. The caller must refuse that, because only SQL knows the tables.
+    pub part_of_key: Option<(PartitionIndex, Offset)>,
 }
 
 #[derive(Debug, Error)]
@@ -72,7 +75,7 @@ pub async fn plan(shard: &ShardHandle, request: Request) -> Result<Plan, EraseEr
         selectors.extend(Vec::from_iter(keys(&selectors).map(metadata)));
     }
 
-    let rule = ErasureRule { fields: fields.clone(), ..ErasureRule::new(topic.id, &request.topic, &selectors) };
+    let mut rule = ErasureRule { fields, ..ErasureRule::new(topic.id, &request.topic, &selectors) };
     let matches = scan(shard, topic, &rule).await?;
     check_matches(topic, &matches).map_err(EraseError::Invalid)?;
 
@@ -82,15 +85,23 @@ pub async fn plan(shard: &ShardHandle, request: Request) -> Result<Plan, EraseEr
         plan.warnings.push(format!("the source {source} captures this topic; change the rows in its database too"));
     }
     plan.erasure.id = Uuid::new_v4();
-    plan.add(shard, topic, rule, &matches)?;
 
-    let others: Vec<_> =
-        catalog.topics().filter(|other| other.settings.dead_letters_enabled && other.id != topic.id).collect();
+    let has_streams = topic.settings.streams && matches.records > 0;
+    rule.keeps_keys = rule.fields.is_empty() && (has_streams || matches.has_tombstones || !matches.keys.is_empty());
+    if rule.keeps_keys {
+        let ErasurePlace { place, reason, .. } = ErasurePlace::of_keys(topic);
+        plan.warnings.push(format!("{place}: {reason}"));
+    }
+    plan.add(shard, topic, rule.clone(), &matches)?;
+
+    // A mirror or a client can also have written letters, and the catalog does not know those.
+    let known = Vec::from_iter(catalog.letter_topics(&request.topic).iter().map(|other| other.id));
+    let takes_letters = |other: &Topic| other.settings.dead_letters_enabled && other.id != topic.id;
+    let others = Vec::from_iter(catalog.topics().filter(|other| known.contains(&other.id) || takes_letters(other)));
     for other in others {
-        let rule = ErasureRule::for_letters(other.id, other.name.as_str(), &request.topic, &selectors);
-        let rule = ErasureRule { fields: fields.clone(), ..rule };
+        let rule = rule.for_letters(other.id, other.name.as_str());
         let matches = scan(shard, other, &rule).await?;
-        if matches.may_have_letters {
+        if matches.may_have_letters || known.contains(&other.id) {
             plan.add(shard, other, rule, &matches)?;
         }
     }
@@ -145,7 +156,12 @@ impl Plan {
         matches: &Matches,
     ) -> Result<(), QueryError> {
         let tombstones = matches.keys.values().map(|keys| keys.len() as u64).sum();
-        self.found.push(Found { topic: topic.name.to_string(), records: matches.records, tombstones });
+        self.found.push(Found {
+            topic: topic.name.to_string(),
+            records: matches.records,
+            tombstones,
+            part_of_key: matches.part_of_key,
+        });
         self.tombstones.extend(matches.tombstones(shard, topic)?);
         self.erasure.rules.push(rule);
         Ok(())
@@ -183,7 +199,7 @@ fn steps_of(field: &str) -> Result<Vec<String>, String> {
 }
 
 fn check_matches(topic: &Topic, matches: &Matches) -> Result<(), String> {
-    let (problem, (index, offset)) = match (matches.not_json, matches.part_of_key) {
+    let (problem, (index, offset)) = match (matches.not_json, matches.part_of_key.filter(|_| has_keyed_state(topic))) {
         (Some(at), _) => ("is not a JSON object or array, so it has no fields; erase whole records instead", at),
         (_, Some(at)) if topic.settings.streams => {
             ("is an event of a stream; erase the whole stream by its key, or erase fields", at)

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use daybook_catalog::Topic;
 use daybook_command::{AppendBatch, Command};
-use daybook_erasure_rule::{Erasure, ErasureRule, Erasures, NotJson, SelectorKind, letter_origin, with_null_fields};
+use daybook_erasure_rule::{
+    Erasure, ErasureRule, Erasures, NotJson, Selector, SelectorKind, is_letter_of, with_null_fields,
+};
 use daybook_event::{METADATA_PREFIX, push_tombstone};
 use daybook_record::{BatchBuilder, Compression, Record, batches, decode};
 use daybook_shards::{QueryError, ShardClient, ShardHandle, on_decoding_thread};
@@ -28,8 +30,10 @@ pub(crate) struct Matches {
     /// The positions in the rule of the selectors that name some record.
     pub used_selectors: BTreeSet<usize>,
     pub not_json: Option<(PartitionIndex, Offset)>,
-    /// A record that may be removed only together with the others of its key.
+    /// A record with a key that is removed, but not by that key. An older record of the key could take its place.
     pub part_of_key: Option<(PartitionIndex, Offset)>,
+    /// The topic has a tombstone of a selected key, which stays.
+    pub has_tombstones: bool,
     /// The topic has a dead letter from the rule's origin, or expired records that could be such letters.
     pub may_have_letters: bool,
 }
@@ -107,8 +111,11 @@ impl Scan {
     }
 
     fn examine(&mut self, partition: PartitionId, record: &Record) {
-        self.matches.may_have_letters |= letter_origin(record) == Some(self.rule.letters_of.as_bytes());
+        self.matches.may_have_letters |= is_letter_of(record, &self.rule.letters_of);
         if self.selected.rules_for(partition, record).is_empty() {
+            let deleted = record.key.clone().filter(|_| record.value.is_none() && self.rule.letters_of.is_empty());
+            self.matches.has_tombstones |=
+                deleted.is_some_and(|key| self.rule.position_of(&Selector::Key(key)).is_some());
             return;
         }
         self.matches.used_selectors.extend(self.rule.positions_for(partition.index, record));
@@ -125,10 +132,10 @@ impl Scan {
         }
         self.matches.records += u64::from(is_changed);
 
-        let Some(key) = record.key.as_ref().filter(|_| removes && has_keyed_state(&self.topic)) else { return };
+        let Some(key) = record.key.as_ref().filter(|_| removes) else { return };
         if self.selected_by_key.rules_for(partition, record).is_empty() {
             self.matches.part_of_key = at;
-        } else if self.takes_tombstone(key) {
+        } else if has_keyed_state(&self.topic) && self.takes_tombstone(key) {
             self.matches.keys.entry(partition).or_default().insert(key.to_vec());
         }
     }

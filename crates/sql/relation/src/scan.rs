@@ -16,7 +16,7 @@ use datafusion::physical_plan::stream::{BatchSplitStream, RecordBatchReceiverStr
 use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
 use daybook_account::inherit;
 use daybook_event::StreamName;
-use daybook_shards::{Cut, PartitionCut, SelectorKind, ShardClient};
+use daybook_shards::{Cut, PartitionCut, ShardClient};
 use daybook_text::{SqlError, sqlstate};
 use daybook_types::{PartitionId, PartitionIndex, TimestampMs, TopicId};
 use tokio::sync::mpsc::Sender;
@@ -214,7 +214,7 @@ impl Scan {
     fn check_history(&self) -> Result<(), DataFusionError> {
         let (erasures, lsn) = (self.table.shard.erasures(), self.table.cut.lsn);
         let later = erasures.iter().rev().take_while(|erasure| erasure.lsn > lsn);
-        let mut rules = later.flat_map(|erasure| &erasure.rules).filter(|rule| rule.kinds == [SelectorKind::Values]);
+        let mut rules = later.flat_map(|erasure| &erasure.rules).filter(|rule| rule.removes_history());
         let Some(rule) = rules.find(|rule| self.partitions.iter().any(|(id, _)| id.topic == rule.topic)) else {
             return Ok(());
         };

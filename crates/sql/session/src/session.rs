@@ -69,6 +69,7 @@ pub(crate) struct Transaction {
     pub pending: Vec<Pending>,
     /// What its tables and views read. No administrator can see or drop them yet, so each statement checks this again.
     pub inputs: Vec<Readable>,
+    pub reads: crate::execute::write::StatementReads,
 }
 
 /// How much of each part of a transaction a rollback keeps.
@@ -94,6 +95,7 @@ impl Transaction {
             rights: vec![],
             pending: vec![],
             inputs: vec![],
+            reads: Default::default(),
         }
     }
 }

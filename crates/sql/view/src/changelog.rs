@@ -93,6 +93,8 @@ impl Live<'_> {
             return Ok(());
         }
 
+        self.note_derivation(writer)?;
+
         let state = TopicState { view: Some(self.result_identity(key)), lsn };
         let time = if self.position.time.0 > 0 { self.position.time } else { self.runner.now() };
         let before = writer.begin(state, time);

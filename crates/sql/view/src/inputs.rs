@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use daybook_types::{Offset, PartitionId, TopicId};
+use daybook_command::{Derivation, DerivedFrom};
+use daybook_types::{Lsn, Offset, PartitionId, TopicId};
 
 use crate::{ViewHandle, ViewState};
 
@@ -23,6 +24,17 @@ pub struct ViewInputs {
 }
 
 impl ViewHandle {
+    /// The topics whose records the view has read so far, also through other views, for a topic that receives its rows.
+    pub fn derived_from(&self, derivation: Derivation) -> DerivedFrom {
+        let mut from = DerivedFrom::default();
+        for view in self.shared.with_all_upstreams() {
+            // A state keeps the records that were erased after it was created.
+            let read_at = Lsn(view.links().origin.0.saturating_sub(1));
+            view.about.lock().names.values().for_each(|topic| from.add(topic, derivation, read_at));
+        }
+        from
+    }
+
     pub fn inputs(&self) -> ViewInputs {
         let (shared, catalog) = (&self.shared, self.shared.shard.catalog());
         let mut offsets = BTreeMap::<PartitionId, Option<Offset>>::new();

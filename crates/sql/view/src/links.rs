@@ -22,6 +22,8 @@ pub(crate) struct Links {
     /// The columns of each index.
     pub indexes: BTreeSet<Vec<usize>>,
     pub role: Role,
+    /// The entry that created the view's state.
+    pub origin: Lsn,
 }
 
 #[derive(Clone)]

@@ -17,6 +17,7 @@ use daybook_text::{SqlError, sqlstate};
 use daybook_types::{Lsn, PartitionId, TopicId};
 
 use crate::error::{CommitError, check_interruption, conflict, internal, unreadable};
+use crate::reads::erased_meanwhile;
 use crate::staging::Staging;
 use crate::writes::{BATCH_BYTES, Start, TopicWrites};
 use crate::{KeyHash, Writes, in_background};
@@ -56,7 +57,13 @@ impl Commit {
         let mut checked = self.check(&writes, self.snapshot.clone()).await?;
         let bytes = writes.topics.iter().flat_map(|topic| &topic.batches).map(|(_, range)| range.len()).sum();
         let mut staging = None;
+        writes.reads.check(&self.shard.erasures())?;
         if bytes > ENTRY_BYTES_MAX {
+            // The segments keep the records of a transaction that is aborted, so an erasure must know of them first.
+            if !command.derivations.is_empty() {
+                self.shard.propose_all(command.derivations.clone()).await?;
+            }
+
             let staging = staging.insert(Staging::new(&self.shard, &command.create_topics));
             command.end = Some(staging.write(&writes, bytes).await?);
             checked = self.check(&writes, checked).await?;
@@ -74,6 +81,14 @@ impl Commit {
             match applied.answer {
                 Ok(()) => return Ok(Some(applied.lsn)),
                 Err(CommitRefusal::Unchecked { .. }) => {}
+                Err(CommitRefusal::Erased { .. }) => {
+                    // The erasure does not cover the records that were staged after it, so its report must name them.
+                    if staging.is_some() {
+                        let notes = writes.topics.iter().map(|each| writes.reads.derivation_from_all(each.topic.id));
+                        self.shard.propose_all(Vec::from_iter(notes)).await?;
+                    }
+                    return Err(erased_meanwhile().into());
+                }
                 Err(refusal) => return Err(refused(refusal)),
             }
 
@@ -104,7 +119,12 @@ impl Commit {
             partitions: topic.partitions,
             configs: topic.configs.clone().into_iter().collect(),
         };
+        let catalog = self.shard.catalog();
+        let derivations =
+            writes.topics.iter().filter_map(|each| writes.reads.derivation(&each.topic, &catalog, &self.deleted));
         CommitWrites {
+            reads: if writes.topics.is_empty() { Vec::new() } else { writes.reads.topics() },
+            derivations: derivations.collect(),
             create_topics: with(Start::Created).map(create).collect(),
             truncate_topics: with(Start::Truncated).map(|topic| topic.id).collect(),
             delete_topics: self.deleted.clone(),

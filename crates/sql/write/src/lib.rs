@@ -10,6 +10,7 @@ mod error;
 mod input;
 mod key_index;
 mod key_map;
+mod reads;
 mod staging;
 mod table;
 mod writes;
@@ -19,6 +20,7 @@ pub use commit::Commit;
 pub use error::{CommitError, RowError};
 pub use key_index::KeyIndexes;
 pub use key_map::{KeyHash, KeySet};
+pub use reads::Reads;
 pub use table::{Encoded, Table};
 pub use writes::{Found, ROW_BYTES_MAX, Savepoint, Writes};
 

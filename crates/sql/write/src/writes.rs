@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use crate::buffer::Buffer;
 use crate::error::{RowError, internal};
 use crate::key_map::KeyMap;
-use crate::{Encoded, KeyHash, KeyIndexes, Table};
+use crate::{Encoded, KeyHash, KeyIndexes, Reads, Table};
 
 /// A lookup by key reads a whole batch.
 pub(crate) const BATCH_BYTES: usize = 64 * 1024;
@@ -33,6 +33,8 @@ pub struct Writes {
     pub(crate) buffer: Arc<Mutex<Buffer>>,
     /// Of several with the same name, the last one counts. The others remain for a rollback to a savepoint.
     pub(crate) topics: Vec<TopicWrites>,
+    /// What the records were computed from.
+    pub reads: Reads,
 }
 
 #[derive(Debug)]
@@ -74,7 +76,7 @@ pub struct Found {
 impl Writes {
     /// `directory` is for the temporary file.
     pub fn new(directory: PathBuf) -> Self {
-        Self { buffer: Arc::new(Mutex::new(Buffer::new(directory))), topics: Vec::new() }
+        Self { buffer: Arc::new(Mutex::new(Buffer::new(directory))), topics: Vec::new(), reads: Reads::default() }
     }
 
     pub fn create_topic(&mut self, topic: Topic) {

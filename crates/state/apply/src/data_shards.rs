@@ -137,7 +137,7 @@ impl ShardState {
         &mut self,
         at: EntryId,
         time: TimestampMs,
-        PutSpreadShare { shard, term, put, letters }: &PutSpreadShare,
+        PutSpreadShare { shard, term, put, read_at, letters }: &PutSpreadShare,
     ) -> Result<Result<Result<(), ShareRefusal>, ShardRefusal>, KvError> {
         let recorded = self.derived.shard_map.borrow().find(*shard).map(|info| info.term());
         let exists = self.partitions.contains_key(&put.partition);
@@ -146,7 +146,7 @@ impl ShardState {
         Ok(match (recorded, letters) {
             (Err(refusal), _) => Err(refusal),
             (Ok(recorded), _) if recorded != *term || is_elsewhere => Err(ShardRefusal::Stale),
-            (Ok(_), Some(letters)) => Ok(self.write_dead_letters(at, time, put, letters)?),
+            (Ok(_), Some(letters)) => Ok(self.write_dead_letters(at, time, put, *read_at, letters)?),
             (Ok(_), None) => Ok(self.derived.share_groups.write().put(put, |_| exists)),
         })
     }

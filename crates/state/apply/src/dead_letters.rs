@@ -1,9 +1,9 @@
 //! The dead letters of a share group and its progress, in one step.
 
-use daybook_command::{AppendBatch, PutSharePartition, ShareRefusal};
+use daybook_command::{AppendBatch, Derivation, DerivedFrom, PutSharePartition, ShareRefusal};
 use daybook_kv::KvError;
 use daybook_state_machine::EntryId;
-use daybook_types::TimestampMs;
+use daybook_types::{Lsn, TimestampMs};
 
 use crate::state::ShardState;
 
@@ -13,8 +13,13 @@ impl ShardState {
         at: EntryId,
         time: TimestampMs,
         put: &PutSharePartition,
+        read_at: Lsn,
         letters: &AppendBatch,
     ) -> Result<Result<(), ShareRefusal>, KvError> {
+        if self.refuse_after_erasure(at.lsn, time, put.partition.topic, read_at) {
+            return Ok(Err(ShareRefusal::Erased));
+        }
+
         let checked = self.derived.share_groups.read().check(put, |id| self.partitions.contains_key(&id));
         if checked.is_err() {
             return Ok(checked);
@@ -26,6 +31,12 @@ impl ShardState {
         if !is_writable || self.append(at, time, letters)?.is_err() {
             return Ok(Err(ShareRefusal::DeadLetters { partition: letters.partition }));
         }
+
+        let mut from = DerivedFrom::default();
+        if let Some(source) = self.derived.catalog.read().topic_by_id(put.partition.topic) {
+            from.add(source.name.as_str(), Derivation::Letters, at.lsn);
+        }
+        self.note_derivation(letters.partition.topic, &from);
         Ok(self.derived.share_groups.write().put(put, |_| true))
     }
 }

@@ -229,6 +229,10 @@ impl ShardState {
                 Outcome::RequestScavenge(())
             }
             Command::Erase(erase) => Outcome::Erase(self.erase(at.lsn, time, erase)),
+            Command::NoteDerivation(note) => {
+                self.note_derivation(note.topic, &note.from);
+                Outcome::NoteDerivation(())
+            }
             Command::Tick(_) => Outcome::Tick(()),
             Command::AdvanceWatermark(advance) => {
                 Outcome::AdvanceWatermark(self.advance_watermark(at.lsn, time, advance))
@@ -245,9 +249,13 @@ impl ShardState {
                 let exists = |partition| partitions.contains_key(&partition);
                 Outcome::PutSharePartition(self.derived.share_groups.write().put(put, exists))
             }
-            Command::WriteDeadLetters(write) => {
-                Outcome::WriteDeadLetters(self.write_dead_letters(at, time, &write.put, &write.letters)?)
-            }
+            Command::WriteDeadLetters(write) => Outcome::WriteDeadLetters(self.write_dead_letters(
+                at,
+                time,
+                &write.put,
+                write.read_at,
+                &write.letters,
+            )?),
             Command::DeleteShareState(delete) => {
                 Outcome::DeleteShareState(self.derived.share_groups.write().delete(delete))
             }

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use daybook_catalog::{OFFSETS_TOPIC, SPREAD_CONFIG};
+use daybook_catalog::{OFFSETS_TOPIC, SPREAD_CONFIG, Topic};
 use daybook_command::{
-    AlterConfigs, AlterTopicConfigs, ConfigsRefusal, CreatePartitions, CreateTopic, DeleteTopic, TopicRefusal,
+    AlterConfigs, AlterTopicConfigs, ConfigsRefusal, CreatePartitions, CreateTopic, DeleteTopic, DerivedFrom,
+    TopicRefusal,
 };
 use daybook_state_machine::EntryId;
 use daybook_types::{TimestampMs, TopicId};
@@ -43,10 +44,37 @@ impl ShardState {
 
         let topic = self.change_catalog(|catalog| catalog.delete(DeleteTopic { id }))?;
         self.derived.sources.write().forget_released(topic.name.as_str());
+        self.pass_on_derivations(&topic);
         self.decide_deletion(&topic);
         self.delete_partitions(&topic);
         self.publish_offsets(at, time, Some(&topic));
         Ok(())
+    }
+
+    /// Leaves the catalog alone if it knows all of `from`, because each change makes its readers copy it.
+    pub(crate) fn note_derivation(&mut self, id: TopicId, from: &DerivedFrom) {
+        let is_new =
+            self.derived.catalog.read().topic_by_id(id).is_some_and(|topic| !topic.derived_from.includes(from));
+        if is_new {
+            // Only an internal topic is refused, and nothing derives one.
+            let _ = self.change_catalog(|catalog| catalog.add_derivations(id, from));
+        }
+    }
+
+    /// The topics that were derived from a deleted one still have the data of the topics from which that was derived.
+    fn pass_on_derivations(&mut self, deleted: &Topic) {
+        if deleted.derived_from.is_empty() {
+            return;
+        }
+
+        let name = deleted.name.as_str();
+        let is_derived = |topic: &&Arc<Topic>| topic.derived_from.iter().any(|(from, ..)| from == name);
+        let derived = Vec::from_iter(self.derived.catalog.read().topics().filter(is_derived).cloned());
+        for topic in derived {
+            let mut from = topic.derived_from.clone();
+            from.inherit(name, &deleted.derived_from);
+            self.note_derivation(topic.id, &from);
+        }
     }
 
     pub(crate) fn alter_topic_configs(&mut self, alter: &AlterTopicConfigs) -> Result<(), TopicRefusal> {

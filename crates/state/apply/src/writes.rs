@@ -22,6 +22,11 @@ impl ShardState {
         time: TimestampMs,
         commit: &CommitWrites,
     ) -> Result<(), CommitRefusal> {
+        for &(topic, read_at) in &commit.reads {
+            if self.refuse_after_erasure(at.lsn, time, topic, read_at) {
+                return Err(CommitRefusal::Erased { topic });
+            }
+        }
         if let Some(definitions) = &commit.definitions {
             self.definitions_after(at, time, definitions)?;
         }
@@ -39,6 +44,7 @@ impl ShardState {
         self.change_topics(at, time, commit)?;
         trims.iter().for_each(|trim| _ = self.trim(at.lsn, trim));
         self.append_rows(at, time, &catalog, commit)?;
+        commit.derivations.iter().for_each(|note| self.note_derivation(note.topic, &note.from));
 
         // Last, because a view starts as soon as it is defined.
         if let Some(definitions) = &commit.definitions {

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use daybook_command::{
-    AlterConfigs, AlterTopicConfigs, ConfigsRefusal, CreatePartitions, CreateTopic, DeleteTopic, TopicRefusal,
+    AlterConfigs, AlterTopicConfigs, ConfigsRefusal, CreatePartitions, CreateTopic, DeleteTopic, DerivedFrom,
+    TopicRefusal,
 };
 use daybook_types::{TopicId, TopicName};
 
@@ -12,6 +13,9 @@ use crate::dynamic_configs::DynamicConfigs;
 use crate::internal_topic::{AUDIT_RETENTION, AUDIT_TOPIC, RESERVED_NAMES, offsets_topic_configs};
 use crate::topic_config::definitions;
 use crate::{MIRROR_CONFIG, Topic, TopicSettings};
+
+/// A topic that is derived from more topics than this forgets those that no longer exist.
+const DERIVATIONS_MAX: usize = 1000;
 
 /// Topics by name and by id, and the configs of other resources. Clones share the topics.
 #[derive(Clone, Debug, Default)]
@@ -129,7 +133,7 @@ impl Catalog {
         if altered.settings.streams && !topic.settings.streams && is_in_transaction() {
             return Err(TopicRefusal::OpenTransaction { id: topic.id });
         }
-        Ok(self.put(altered))
+        Ok(self.put(Topic { configs: altered.configs, ..Topic::clone(&topic) }))
     }
 
     /// The topic as it was before and as it is now.
@@ -141,6 +145,16 @@ impl Catalog {
         }
         let after = self.put(Topic { partitions: command.total, ..Topic::clone(&before) });
         Ok((before, after))
+    }
+
+    /// Adds `from` to what the topic `id` is derived from.
+    pub fn add_derivations(&mut self, id: TopicId, from: &DerivedFrom) -> Result<Arc<Topic>, TopicRefusal> {
+        let mut topic = Arc::unwrap_or_clone(self.changeable(id)?);
+        if topic.derived_from.iter().len() >= DERIVATIONS_MAX {
+            topic.derived_from.retain(|name| self.by_name.contains_key(name));
+        }
+        topic.derived_from.add_all(from);
+        Ok(self.put(topic))
     }
 
     /// Creates a topic that `source` mirrors, or adds partitions and configs to it.

@@ -4,6 +4,7 @@
 
 mod catalog;
 mod data_shards;
+mod derived_topics;
 mod dynamic_configs;
 mod internal_topic;
 mod members;
@@ -13,6 +14,7 @@ pub mod topic_config;
 
 pub use catalog::Catalog;
 pub use data_shards::{DATA_SHARDS_MAX, ShardInfo, ShardMap};
+pub use derived_topics::UnreachedTopic;
 pub use dynamic_configs::DynamicConfigs;
 pub use internal_topic::{AUDIT_TOPIC, OFFSETS_TOPIC, create_audit_topic};
 pub use members::Members;

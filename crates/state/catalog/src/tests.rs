@@ -163,3 +163,37 @@ proptest! {
         let _ = DynamicConfigs::default().restore(resource, bytes.into());
     }
 }
+
+#[test]
+fn data_that_an_erasure_cannot_remove_is_followed_to_the_end() {
+    use daybook_command::Derivation::{Copy, Letters, Rows};
+    use daybook_types::Lsn;
+
+    let mut catalog = Catalog::default();
+    let derivations = [
+        ("a_copy_of_letters", "letters_of_copy", Copy, 90),
+        ("copy", "people", Copy, 5),
+        ("copy_of_log", "log", Copy, 15),
+        ("dropped_log", "people", Rows, 5),
+        ("later_copy", "people", Copy, 10),
+        ("letters", "people", Letters, 5),
+        ("letters_of_copy", "copy", Letters, 80),
+        ("letters_of_letters", "letters", Letters, 5),
+        ("log", "people", Rows, 5),
+        ("unrelated", "other", Copy, 5),
+    ];
+    for (number, (name, from, derivation, read_at)) in (1..).zip(derivations) {
+        let mut topic = Topic::new(id(number), TopicName::new(name).unwrap(), 1, Default::default());
+        topic.derived_from.add(from, derivation, Lsn(read_at));
+        assert_eq!(Topic::decode(topic.id, topic.encode()).unwrap(), topic);
+        catalog.restore(topic);
+    }
+
+    let erased = [("people".to_owned(), Lsn(10)), ("log".to_owned(), Lsn(20))].into();
+    let unreached = catalog.unreached_topics(&erased, |topic| topic.name.as_str() == "log");
+    let names = Vec::from_iter(unreached.iter().map(|found| found.topic.name.as_str()));
+    assert_eq!(names, ["copy", "copy_of_log", "dropped_log", "letters_of_copy", "a_copy_of_letters"]);
+
+    let letters = Vec::from_iter(catalog.letter_topics("people").iter().map(|topic| topic.name.to_string()));
+    assert_eq!(letters, ["letters", "letters_of_letters"]);
+}

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use daybook_codec::{DecodeError, Reader, Writer};
-use daybook_command::ReadOnlyTopic;
+use daybook_command::{DerivedFrom, ReadOnlyTopic};
 use daybook_types::{PartitionId, PartitionIndex, TopicId, TopicName};
 
 use crate::TopicSettings;
@@ -26,12 +26,14 @@ pub struct Topic {
     pub configs: BTreeMap<String, String>,
     /// The effective settings, including defaults from broker configs.
     pub settings: TopicSettings,
+    /// The topics from which the server has put data into this one.
+    pub derived_from: DerivedFrom,
 }
 
 impl Topic {
     pub fn new(id: TopicId, name: TopicName, partitions: i32, configs: BTreeMap<String, String>) -> Self {
         let settings = TopicSettings::of(&configs, &BTreeMap::new());
-        Self { id, name, partitions, configs, settings }
+        Self { id, name, partitions, configs, settings, derived_from: DerivedFrom::default() }
     }
 
     pub fn partition(&self, index: i32) -> Option<PartitionId> {
@@ -73,13 +75,15 @@ impl Topic {
             out.text(self.name.as_str());
             out.i32(self.partitions);
             write_configs(out, &self.configs);
+            self.derived_from.write(out);
         })
     }
 
     pub fn decode(id: TopicId, bytes: Bytes) -> Result<Self, DecodeError> {
         daybook_codec::decode(bytes, FORMAT_VERSION, |from| {
             let name = TopicName::new(&from.text()?).map_err(|_| DecodeError::Malformed)?;
-            Ok(Self::new(id, name, from.i32()?, read_configs(from)?))
+            let topic = Self::new(id, name, from.i32()?, read_configs(from)?);
+            Ok(Self { derived_from: DerivedFrom::read(from)?, ..topic })
         })
     }
 }

@@ -38,7 +38,7 @@ pub struct EraseArguments {
     /// Write all erasures to a file, for `daybook restore --erasures`.
     #[arg(long, value_name = "FILE")]
     export: Option<PathBuf>,
-    /// Return only when the erasure is complete.
+    /// Return only when no place is waiting. The report then says whether data remains.
     #[arg(long, conflicts_with_all = ["list", "export", "dry_run"])]
     wait: bool,
     #[command(flatten)]
@@ -188,8 +188,12 @@ fn print_report(report: &ErasureReport) -> anyhow::Result<()> {
     table.print()?;
 
     let lsn = report.lsn;
-    match report.complete {
-        true => print_line(&format!("erasure {lsn} is complete")),
+    match report.finished {
+        true if report.complete => print_line(&format!("erasure {lsn} is complete")),
+        true => print_line(&printable(&format!(
+            "erasure {lsn} has finished, but data can remain: {}",
+            report.remains.join(", ")
+        ))),
         false => print_line(&format!("erasure {lsn} continues; follow it with `daybook erase --show {lsn} --wait`")),
     }
 }
@@ -203,7 +207,11 @@ fn list(session: &Session, client: &Client) -> anyhow::Result<()> {
     let mut table =
         Table::new(&[Number("LSN"), Text("TIME"), Text("USER"), Text("TOPIC"), Text("STATE"), Text("FIELDS")]);
     for report in reports {
-        let state = if report.complete { "complete" } else { "waiting" }.to_owned();
+        let state = match report.finished {
+            true if report.complete => "complete".to_owned(),
+            true => "data remains".to_owned(),
+            false => "waiting".to_owned(),
+        };
         let (user, fields) = (printable(&report.user), printable(&report.fields.join(",")));
         table.row([report.lsn.to_string(), time_text(report.time_ms), user, report.topic, state, fields]);
     }

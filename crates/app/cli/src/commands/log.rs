@@ -339,6 +339,7 @@ fn describe(command: &Command) -> String {
             format!("{name} shard {} term {} leader {}", report.shard, report.term, report.leader.node)
         }
         Command::Erase(erase) => format!("{name} {} with {} rules", erase.0.id, erase.0.rules.len()),
+        Command::NoteDerivation(note) => format!("{name} topic {}", note.topic),
         Command::DrainMember(drain) => format!("{name} node {}", drain.node),
         Command::AbandonShard(abandon) => format!("{name} shard {} successor {}", abandon.shard, abandon.successor),
         Command::PutSpreadShare(share) => format!("{name} group {} {}", share.put.group, share.put.partition),

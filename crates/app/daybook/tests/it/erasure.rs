@@ -4,11 +4,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use daybook::{Daybook, Lsn, Options, StreamName, StreamState};
-use daybook_command::AppendBatch;
+use daybook_command::{AppendBatch, CommitRefusal, CommitWrites, PutSharePartition, ShareRefusal, WriteDeadLetters};
 use daybook_erasure::{EraseError, Plan, Request, Selector, reapply};
 use daybook_record::{BatchBuilder, Compression, Record, batches, decode};
 use daybook_shards::{Erasure, ErasureRule, PartitionCut, PlaceState, ShardClient, ShardHandle};
-use daybook_types::{Offset, PartitionId, TimestampMs, TopicId, TopicName};
+use daybook_types::{GroupId, Offset, PartitionId, TimestampMs, TopicId, TopicName};
 
 use crate::{PATIENCE, append, data_of};
 
@@ -183,5 +183,63 @@ async fn the_keys_of_a_later_topic_with_the_same_name_are_erased_in_a_restored_o
 
     let again = daybook_erasure::plan(shard, Request { topic: "t".into(), selectors, fields: Vec::new() }).await;
     assert_eq!(again.unwrap().warnings, ["no record matches 1 of 2 selectors: number 2"]);
+    daybook.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn keys_that_stay_are_named_and_a_removed_part_of_a_key_is_found() {
+    let directory = tempfile::tempdir().unwrap();
+    let daybook = open(directory.path()).await;
+    let shard = daybook.store().shard();
+    let id = create(shard, "delete").await;
+    let remains = |lsn| {
+        let places = shard.erasure_places(lsn).into_iter().filter(|place| place.keeps_data());
+        Vec::from_iter(places.map(|place| place.place))
+    };
+
+    produce(shard, id, Compression::None, &[("ada", "1"), ("bob", "2")]).await;
+    let mut tombstone = BatchBuilder::new(Compression::None);
+    tombstone.push(TimestampMs(0), Some(b"bob"), None, &[]);
+    shard.propose(AppendBatch { partition: id, batch: tombstone.build().unwrap() }).await.unwrap().unwrap();
+
+    let by_offset = plan(shard, Selector::Offset(id.index, Offset(2)), None).await.unwrap();
+    assert_eq!(by_offset.found[0].part_of_key, Some((id.index, Offset(2))));
+    let by_key = plan(shard, Selector::Key("bob".into()), None).await.unwrap();
+    assert_eq!(by_key.found[0].part_of_key, None);
+    assert!(by_key.warnings[0].starts_with("keys in topic t"), "{:?}", by_key.warnings);
+
+    assert!(remains(erase(shard, "ada", None).await).is_empty());
+    assert_eq!(remains(erase(shard, "bob", None).await), ["keys in topic t"]);
+    daybook.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_that_arrives_after_the_erasure_is_refused_and_leaves_the_log() {
+    let directory = tempfile::tempdir().unwrap();
+    let daybook = open(directory.path()).await;
+    let shard = daybook.store().shard();
+    let id = create(shard, "delete").await;
+    let configs = [("errors.deadletterqueue.group.enable", "true")];
+    let letters = shard.ensure_topic(&TopicName::new("letters").unwrap(), 1, &configs).await.unwrap();
+    produce(shard, id, Compression::None, &[("ada", SECRET)]).await;
+
+    let read_at = shard.applied();
+    let lsn = erase(shard, "ada", None).await;
+    until(|| is_done(shard, lsn)).await;
+
+    let mut batch = BatchBuilder::new(Compression::None);
+    batch.push(TimestampMs(0), Some(b"ada"), Some(SECRET.as_bytes()), &[]);
+    let copy = AppendBatch { partition: letters.partition(0).unwrap(), batch: batch.build().unwrap() };
+
+    let put = PutSharePartition { group: GroupId::new("g"), partition: id, only_if: None, state: Default::default() };
+    let write = WriteDeadLetters { put, read_at, letters: copy.clone() };
+    assert_eq!(shard.propose(write).await.unwrap(), Err(ShareRefusal::Erased));
+    until(|| is_done(shard, lsn)).await;
+    assert!(!is_in_files(directory.path()));
+
+    let commit = CommitWrites { reads: vec![(id.topic, read_at)], batches: vec![copy], ..CommitWrites::default() };
+    assert_eq!(shard.propose(commit).await.unwrap(), Err(CommitRefusal::Erased { topic: id.topic }));
+    until(|| is_done(shard, lsn)).await;
+    assert!(!is_in_files(directory.path()));
     daybook.close().await;
 }

@@ -16,7 +16,7 @@ const SECRET: &str = "Ada-1815";
 fn plan(node: &Node, topic: &str, rebuild: &[&str], keep: &[&str]) -> ErasurePlan {
     let [rebuild, keep] = [rebuild, keep].map(|names| Vec::from_iter(names.iter().map(ToString::to_string)));
     let topics = vec![node.partition(topic).topic];
-    node.views.plan_erasure(&ErasureRequest { topics, fields: Vec::new(), rebuild, keep }).unwrap()
+    node.views.plan_erasure(&ErasureRequest { topics, rebuild, keep, ..Default::default() }).unwrap()
 }
 
 async fn erase(node: &Node, topic: &str, offset: i64, choices: Erasure) -> Lsn {
@@ -31,8 +31,9 @@ async fn erase(node: &Node, topic: &str, offset: i64, choices: Erasure) -> Lsn {
 
 /// The places of views and sinks that have this state, sorted.
 fn places(node: &Node, lsn: Lsn, state: PlaceState) -> Vec<String> {
-    let is_sql =
-        |name: &String| ["view", "changelog", "tombstones", "sink", "target"].iter().any(|s| name.starts_with(s));
+    let is_sql = |name: &String| {
+        ["view", "changelog", "tombstones", "sink", "target", "topic", "table"].iter().any(|s| name.starts_with(s))
+    };
     let found = node.log.handle().erasure_places(lsn).into_iter().filter(|place| place.state == state);
     let mut names = Vec::from_iter(found.map(|place| place.place).filter(is_sql));
     names.sort();
@@ -201,4 +202,91 @@ async fn a_field_that_a_table_requires_cannot_become_null() {
     };
     assert_eq!(["homes", "Homes.city", "homes.1.city", "after.id"].map(refusals), [1; 4]);
     assert_eq!(["note", "homes.0.city", "homes.street", "homes.city.name", "after.note"].map(refusals), [0; 5]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn copies_and_all_that_is_derived_from_them_are_named() {
+    let mut node = Node::start().await;
+    for statement in [
+        format!("INSERT INTO t VALUES (1, '{SECRET}'), (2, 'Bob')").as_str(),
+        "CREATE MATERIALIZED VIEW names WITH (topic = 'log') AS SELECT id, v FROM t",
+        "CREATE TABLE first AS SELECT * FROM names",
+        "CREATE TABLE second AS SELECT * FROM first",
+        "DROP TABLE first",
+        "ALTER TABLE second RENAME TO renamed",
+        "CREATE MATERIALIZED VIEW reader AS SELECT min(v) AS v FROM renamed",
+        "CREATE TABLE filled (id int PRIMARY KEY, v text)",
+        "INSERT INTO filled VALUES (1, '')",
+        "UPDATE filled SET v = (SELECT min(v) FROM t)",
+        "CREATE TABLE updated (id int PRIMARY KEY, v text)",
+        "INSERT INTO updated VALUES (1, ''), (2, '')",
+        "DELETE FROM updated WHERE id IN (SELECT max(id) FROM t)",
+        "UPDATE t SET v = v || '!' WHERE id = 2",
+        "INSERT INTO t VALUES (2, '') ON CONFLICT (id) DO UPDATE SET v = t.v || '!'",
+        "CREATE SINK s FROM TOPIC t INTO TOPIC (topic = 'appended')",
+        "WAIT FOR SINK s",
+    ] {
+        node.sql(statement).await;
+    }
+    until(|| node.log.handle().catalog().topic("log").is_some() && !records(&node, "log").is_empty()).await;
+    node.sql("DROP MATERIALIZED VIEW names").await;
+
+    let expected = ["table renamed", "topic appended", "topic filled", "topic log", "topic second", "view reader"];
+    let mut planned = Vec::from_iter(plan(&node, "t", &[], &[]).unreached.into_iter().map(|(place, _)| place));
+    planned.sort();
+    assert_eq!(planned, expected);
+
+    let lsn = erase(&node, "t", 0, Erasure::default()).await;
+    node.sql("CREATE TABLE afterwards AS SELECT * FROM t").await;
+    until_waiting(&node, lsn, &[]).await;
+    assert_eq!(places(&node, lsn, PlaceState::OutOfReach), expected);
+
+    node = node.crash(100).await;
+    until_waiting(&node, lsn, &[]).await;
+    assert_eq!(places(&node, lsn, PlaceState::OutOfReach), expected);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_whose_keys_were_updated_is_a_copy_of_itself() {
+    let mut node = Node::start().await;
+    node.sql(&format!("INSERT INTO t VALUES (1, '{SECRET}')")).await;
+    node.sql("UPDATE t SET id = 2").await;
+    assert!(matches!(&plan(&node, "t", &[], &[]).unreached[..], [(place, _)] if place == "topic t"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transaction_cannot_store_what_it_has_read_before_an_erasure() {
+    let mut node = Node::start().await;
+    let writes = [
+        "UPDATE t SET v = v || '!'",
+        "INSERT INTO t VALUES (1, '') ON CONFLICT (id) DO UPDATE SET v = t.v || '!'",
+        "INSERT INTO e SELECT * FROM t",
+        "CREATE TABLE copied AS SELECT * FROM t",
+    ];
+    for (offset, write) in (0..).zip(writes) {
+        node.sql(&format!("INSERT INTO t VALUES (1, '{SECRET}')")).await;
+        node.sql("BEGIN").await;
+        node.sql(write).await;
+        erase(&node, "t", offset, Erasure::default()).await;
+
+        let error = node.try_sql("COMMIT").await.unwrap_err();
+        assert!(error.sqlstate == "40001" && error.message.contains("erasure"), "{write}: {error}");
+        assert_eq!(
+            node.sql("SELECT count(*) FROM (SELECT v FROM t UNION ALL SELECT v FROM e) AS all_rows").await,
+            ["0"]
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_part_of_a_key_cannot_be_erased_below_a_table_with_keys() {
+    let mut node = Node::start().await;
+    let topic = node.partition("e").topic;
+    let parts_of_keys = vec![(topic, PartitionIndex(0), Offset(4))];
+    let request = ErasureRequest { topics: vec![topic], parts_of_keys, ..Default::default() };
+    assert!(node.views.plan_erasure(&request).unwrap().refusals.is_empty());
+
+    node.sql("CREATE TABLE latest (v text) FROM TOPIC e ENVELOPE UPSERT").await;
+    let refusals = node.views.plan_erasure(&request).unwrap().refusals;
+    assert!(matches!(&refusals[..], [only] if only.contains("0:4") && only.contains("latest")), "{refusals:?}");
 }

@@ -235,7 +235,7 @@ fn bytes_of_transactions_are_those_of_the_format() {
     };
     let topics = [&one[..], &partition_bytes[..16]].concat();
     let conditions = [&topics[..], &one, &step_bytes, &one, &one].concat();
-    let expected = [&conditions[..], &end_bytes, &[0; 8], &topics, &one, &batch_bytes, &[0]].concat();
+    let expected = [&conditions[..], &end_bytes, &[0; 8], &topics, &one, &batch_bytes, &[0; 9]].concat();
     assert_eq!(body(commit.into()), (75, expected));
 
     let time_bytes = [0, 0, 0, 0, 0, 0, 1, 0];
@@ -323,10 +323,10 @@ fn dead_letters_follow_the_state_of_their_share_partition() {
     let (group, partition) = (daybook_types::GroupId::new("g"), daybook_types::PartitionId::default());
     let put = crate::PutSharePartition { group, partition, only_if: Some(1), state: Default::default() };
     let letters = crate::AppendBatch { partition, batch: "batch".into() };
-    let commands = vec![crate::WriteDeadLetters { put, letters }.into()];
+    let commands = vec![crate::WriteDeadLetters { put, read_at: daybook_types::Lsn(0), letters }.into()];
 
     let bytes = written(commands.clone());
-    assert!(bytes.ends_with(&[&b"g"[..], &[0; 20], &[1, 0, 0, 0, 1], &[0; 16 + 20], b"batch"].concat()));
+    assert!(bytes.ends_with(&[&b"g"[..], &[0; 20], &[1, 0, 0, 0, 1], &[0; 16 + 8 + 20], b"batch"].concat()));
     assert_eq!(Entry::decode(bytes).unwrap().commands, commands);
 }
 
@@ -467,8 +467,23 @@ fn an_erasure_has_the_documented_bytes() {
         hashes: vec![[0xaa; 16]],
         fields: vec![vec!["f".into()]],
         ends: vec![daybook_types::Offset(7)],
+        origin_ends: vec![daybook_types::Offset(6)],
+        keeps_keys: true,
     };
     let erasure = Erasure { id: rule.topic.0, user: "u".into(), rules: vec![rule], ..Erasure::default() };
     let fields = "1:1 T 1:0 8:0 8:0 4:1 u 4:0 4:0 1:0 4:1 T T 4:1 t 4:1 o 4:1 1:1 4:1 h 4:1 T 4:1 4:1 4:1 f 4:1 8:7";
-    data_shards::check(crate::Erase(erasure), 130, fields);
+    data_shards::check(crate::Erase(erasure), 130, &format!("{fields} 4:1 8:6 1:1"));
+}
+
+#[test]
+fn a_derivation_has_the_documented_bytes() {
+    let topic = daybook_types::TopicId::from_bytes([0xaa; 16]);
+    let mut from = crate::DerivedFrom::default();
+    from.add("t", crate::Derivation::Letters, daybook_types::Lsn(7));
+    let note = crate::NoteDerivation { topic, from };
+    data_shards::check(note.clone(), 131, "T 4:1 4:1 t 1:2 8:7");
+
+    let reads = vec![(topic, daybook_types::Lsn(9))];
+    let commit = crate::CommitWrites { reads, derivations: vec![note], ..Default::default() };
+    data_shards::check(commit, 75, "4:0 1:0 4:0 4:0 4:0 4:0 1:0 4:1 T 8:9 4:1 T 4:1 4:1 t 1:2 8:7");
 }

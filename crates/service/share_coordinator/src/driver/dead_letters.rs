@@ -6,10 +6,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use daybook_command::AppendBatch;
+use daybook_command::{AppendBatch, ShareRefusal};
 use daybook_delivery::MonotonicMs;
 use daybook_record::{BatchBuilder, Compression, EXPANDED_BYTES_MAX, HEADER_BYTES, Record};
-use daybook_shards::{PickedRecord, ReadError, RecordPicker, ShardHandle, is_new_error, on_decoding_thread};
+use daybook_shards::{
+    PickedRecord, ReadError, RecordPicker, ShardHandle, earlier_origin_header, is_new_error, on_decoding_thread,
+};
 use daybook_types::{GroupId, PartitionId, TimestampMs, TopicName};
 
 use super::Inner;
@@ -39,7 +41,10 @@ impl Inner {
     pub(super) async fn write_dead_letters(&self, share: &SharePartition) {
         while share.has_undeliverable() {
             if let Err(error) = self.write_one_batch(share).await {
-                if share.has_undeliverable() && is_new_error(&format!("dead letters of {}", share.group)) {
+                // After an erasure, the next attempt reads the records again.
+                let is_failure = !matches!(error, ShareError::Refused(ShareRefusal::Erased));
+                if is_failure && share.has_undeliverable() && is_new_error(&format!("dead letters of {}", share.group))
+                {
                     tracing::error!(group = %share.group, %error, "can't write dead letters; their records wait");
                 }
                 return self.timer.wake_for(self.timer.now().plus(RETRY_MS));
@@ -72,13 +77,14 @@ impl Inner {
             return Ok(());
         }
 
+        let read_at = self.shard.applied();
         let (records, letters) = match self.letter_builder(share)? {
             Some(builder) => on_decoding_thread(move || builder.build(waiting)).await.ok_or(ShareError::Lost)??,
             None => (waiting, None),
         };
 
         let (revision, state) = share.with(|window| (window.revision(), window.state_without(&records)))?;
-        share.write(self, &mut writing, Stored { revision, state }, letters).await?;
+        share.write(self, &mut writing, Stored { revision, state }, letters.map(|batch| (read_at, batch))).await?;
         share.with(|window| window.finish_undeliverable(&records))
     }
 
@@ -138,10 +144,12 @@ impl LetterBuilder {
             _ => return Some(self.description(record, "; it was not copied, because it is removed or invalid")),
         };
 
+        let earlier_origin = earlier_origin_header(&original);
         let mut letter = Record { key: original.key, value: original.value, ..self.description(record, "") };
         letter
             .headers
             .extend(original.headers.into_iter().filter(|(name, _)| !name.starts_with(HEADER_PREFIX.as_bytes())));
+        letter.headers.extend(earlier_origin);
         if letter.expanded_bytes() > self.letter_bytes_max {
             return Some(self.description(record, "; it was not copied, because it exceeds max.message.bytes"));
         }

@@ -14,7 +14,7 @@ use daybook_command::{
 };
 use daybook_delivery::MonotonicMs;
 use daybook_shards::LeadingTerm;
-use daybook_types::{GroupId, Offset, PartitionId, TimestampMs};
+use daybook_types::{GroupId, Lsn, Offset, PartitionId, TimestampMs};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
@@ -152,18 +152,19 @@ impl SharePartition {
         })
     }
 
-    /// Discards the window if the stored state may now differ from what it expects.
+    /// Discards the window if the stored state may now differ from what it expects. `letters` come with an entry that was
+    /// applied before their records were read.
     pub async fn write(
         &self,
         inner: &Inner,
         writing: &mut Writing<'_>,
         next: Stored,
-        letters: Option<AppendBatch>,
+        letters: Option<(Lsn, AppendBatch)>,
     ) -> Result<(), ShareError> {
         let result = self.propose(inner, Some(next.state.epoch), next.state.clone(), letters).await;
         match &result {
             Ok(()) => **writing = next,
-            Err(ShareError::Refused(ShareRefusal::DeadLetters { .. })) => {}
+            Err(ShareError::Refused(ShareRefusal::DeadLetters { .. } | ShareRefusal::Erased)) => {}
             Err(ShareError::Refused(_) | ShareError::Propose(ProposeError::Unknown)) => self.forget(writing),
             Err(_) => {}
         }
@@ -175,18 +176,20 @@ impl SharePartition {
         inner: &Inner,
         only_if: Option<i32>,
         state: SharePartitionState,
-        letters: Option<AppendBatch>,
+        letters: Option<(Lsn, AppendBatch)>,
     ) -> Result<(), ShareError> {
         self.check_leads(inner)?;
 
         let (main, LeadingTerm { shard, term }) = (&inner.shard, self.leading);
         let put = PutSharePartition { group: self.group.clone(), partition: self.partition, only_if, state };
+        let (read_at, letters) = letters.unzip();
+        let read_at = read_at.unwrap_or_default();
         let answer = match letters {
             _ if shard != main.id() => main
-                .propose(PutSpreadShare { shard, term, put, letters })
+                .propose(PutSpreadShare { shard, term, put, read_at, letters })
                 .await?
                 .map_err(|_| ProposeError::NotLeader)?,
-            Some(letters) => main.fenced(term).propose(WriteDeadLetters { put, letters }).await?,
+            Some(letters) => main.fenced(term).propose(WriteDeadLetters { put, read_at, letters }).await?,
             None => main.fenced(term).propose(put).await?,
         };
         Ok(answer?)

@@ -101,6 +101,16 @@ impl Session {
         query: &QueryStatement,
         parameters: &[ScalarValue],
     ) -> Result<Rows, SqlError> {
+        Ok(self.planned_rows(kind, query, parameters).await?.1)
+    }
+
+    /// Like [`Self::rows`], and also returns the plan that was used.
+    pub(crate) async fn planned_rows(
+        &mut self,
+        kind: &Arc<Kind>,
+        query: &QueryStatement,
+        parameters: &[ScalarValue],
+    ) -> Result<(Arc<Planned>, Rows), SqlError> {
         // A decimal may have more digits than the parameter was described with; the plan is then made for its own type.
         let given: Vec<_> =
             parameters.iter().map(|value| Some(value.data_type()).filter(|kind| !kind.is_null())).collect();
@@ -108,7 +118,7 @@ impl Session {
         let wanted = self.wanted(query.as_of.as_ref(), parameters).await?;
         if let Some(rows) = self.look_up_now(&planned, parameters, wanted) {
             self.report_rejected(&planned);
-            return Ok(output::one(rows));
+            return Ok((planned, output::one(rows)));
         }
         let context = self.context();
         let timeout = self.settings.statement_timeout();
@@ -157,7 +167,8 @@ impl Session {
         let rows = self.privileges.redact_rows(rows, &planned.uses.view_inputs);
         self.report_rejected(&planned);
         let rows = omitted_records::after_rows(rows, self.at.take_reports(), &self.at.notices, &self.privileges);
-        Ok((Arc::clone(&planned.schema), output::rows(&planned.schema, rows, timeout)))
+        let rows = (Arc::clone(&planned.schema), output::rows(&planned.schema, rows, timeout));
+        Ok((planned, rows))
     }
 
     fn past_read(&self, is_rebuild: bool) -> PastRead {

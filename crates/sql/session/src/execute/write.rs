@@ -4,6 +4,7 @@ mod commit;
 mod copy_in;
 mod create_table;
 mod plan;
+mod reads;
 mod rows;
 mod written_rows;
 
@@ -21,6 +22,7 @@ pub(super) use self::commit::RowChanges;
 pub use self::copy_in::CopyIn;
 pub(super) use self::create_table::has_own_topic;
 pub(crate) use self::plan::WritePlan;
+pub(crate) use self::reads::StatementReads;
 pub(crate) use self::written_rows::{WrittenRows, written_relation};
 use super::done;
 use super::pending::Change;
@@ -64,6 +66,7 @@ impl Session {
 
     async fn write_once(&mut self, work: Work<'_>) -> Result<Answer, SqlError> {
         self.begin_write()?;
+        self.begin_reads();
         let answer = match work {
             Work::Rows(write, parameters) => self.write_rows(write, parameters).await?.into_answer(),
             Work::Truncate(names) => self.truncate(names).await?,

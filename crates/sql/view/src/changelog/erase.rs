@@ -1,16 +1,38 @@
-//! After an erasure, writes all rows again, so that the earlier records can be removed as a whole.
+//! After an erasure, writes all rows again, so that the earlier records can be removed as a whole. Also records what
+//! the topic is derived from, so that an erasure reports it after the view is gone.
 
+use std::sync::Arc;
+
+use daybook_command::{Derivation, NoteDerivation, ProposeError};
 use daybook_record::Record;
 use daybook_shards::{PartitionCut, ShardClient, VisibleError};
 use daybook_types::{PartitionIndex, TopicId};
 use futures::executor::block_on;
 
 use super::rows::ChangelogKey;
-use super::writer::{LSN_HEADER, VIEW_HEADER, Writer, header, unreadable};
+use super::writer::{LSN_HEADER, VIEW_HEADER, Writer, header, not_proposed, unreadable};
+use crate::ViewHandle;
 use crate::runner::RunError;
 use crate::step::Live;
 
 impl Live<'_> {
+    /// Call it before rows are written. It proposes only what the catalog lacks.
+    pub(super) fn note_derivation(&self, writer: &mut Writer) -> Result<(), RunError> {
+        let from = ViewHandle { shared: Arc::clone(&self.runner.shared) }.derived_from(Derivation::Rows);
+        if self.runner.shard.catalog().topic_by_id(writer.topic).is_none_or(|topic| topic.derived_from.includes(&from))
+        {
+            return Ok(());
+        }
+
+        let shard = self.runner.shard.fenced(writer.term);
+        match block_on(shard.propose(NoteDerivation { topic: writer.topic, from })) {
+            Ok(applied) => block_on(shard.wait_applied(applied.lsn)),
+            Err(ProposeError::NotLeader | ProposeError::Unknown) => writer.has_ended = true,
+            Err(error) => return Err(not_proposed(error)),
+        }
+        Ok(())
+    }
+
     /// The topic must equal the view, so that its tombstones come before the rows that are written here.
     pub(super) fn erase_history(&self, writer: &mut Writer, key: &ChangelogKey) -> Result<(), RunError> {
         let due = self.runner.shared.follow_ups.lock().take();

@@ -252,7 +252,7 @@ pub(super) fn unreadable(cause: impl Display) -> RunError {
     RunError::Blocked(format!("its changelog topic can't be read: {cause}"))
 }
 
-fn not_proposed(error: impl Display) -> RunError {
+pub(super) fn not_proposed(error: impl Display) -> RunError {
     RunError::Blocked(format!("its changelog topic can't be written: {error}"))
 }
 

@@ -95,6 +95,9 @@ impl Views {
         let reasons = self.rebuild_outdated(&survey, &mut proposals.definitions);
         let mut places = self.state_places(&survey, reasons, &mut remembered.done);
         places.extend(self.clean_outputs(&survey));
+        places.extend(
+            survey.derived_tables().map(|(name, topic)| place(name, vec![topic], survey.erasures.last_lsn(), "")),
+        );
         places.extend(self.remove_tombstones(&survey, &mut remembered.with_tombstones, &mut proposals.erasures));
         self.shard().report_places("sql".to_owned(), places);
 
@@ -111,7 +114,9 @@ impl Views {
         const DELETING: &str = "earlier state is being deleted";
         let mut places = vec![place(OTHER_STATES.to_owned(), Vec::new(), survey.erasures.last_lsn(), DELETING)];
 
-        for (name, view) in survey.named_views().filter(|(_, view)| view.last.is_some()) {
+        for (name, view) in
+            survey.named_views().filter(|(_, view)| view.last.is_some() || survey.has_derived(&view.all_topics))
+        {
             let is_out_of_reach = view.condition == Condition::Kept;
             let default = if is_out_of_reach { "it is kept on request, with all that reads it" } else { DELETING };
             let reason = reasons.remove(name).unwrap_or_else(|| default.to_owned());
@@ -162,7 +167,7 @@ impl Views {
 
 /// A place that waits for the erasures of `topics` after `done`.
 fn place(place: String, topics: Vec<TopicId>, done: Lsn, reason: &str) -> PlaceReport {
-    PlaceReport { place, topics, done, reason: reason.to_owned(), is_out_of_reach: false }
+    PlaceReport { place, topics, done, reason: reason.to_owned(), is_out_of_reach: false, rewrites: None }
 }
 
 /// The erasures of any of `topics`, beginning with the last.

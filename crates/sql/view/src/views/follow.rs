@@ -19,7 +19,6 @@ use crate::compiled::{Compiled, Shape};
 use crate::definition::ViewDefinition;
 use crate::dependencies::{captured, inputs_first};
 use crate::dump::state_name;
-use crate::error::ViewsError;
 use crate::links::{Links, Role, UpstreamLink};
 use crate::planner::Planner;
 use crate::runner::catching_panics;
@@ -141,6 +140,7 @@ impl Inner {
         let start = StateStart {
             version: binding.version(definitions),
             created: binding.origin_lsn(),
+            moved_to: binding.moved_topics(definitions).into_values().collect(),
             is_new: known.is_none() && binding.origin_lsn() > self.started,
             is_successor: binding.replaces.is_some(),
         };
@@ -199,7 +199,8 @@ impl Set {
             Some(_) => Role::Unnamed,
             None => Role::Current { since: binding.switched.unwrap_or(Lsn(0)), predecessor },
         };
-        Links { definitions: Arc::clone(definitions), upstreams: upstreams.collect(), indexes, role }
+        let origin = binding.origin.as_ref().map(|origin| origin.lsn).unwrap_or_default();
+        Links { definitions: Arc::clone(definitions), upstreams: upstreams.collect(), indexes, role, origin }
     }
 
     /// A temporary view keeps its link to a view whose name is gone, and stops with that view.

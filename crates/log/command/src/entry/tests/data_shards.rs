@@ -75,5 +75,9 @@ fn plans_reports_and_share_groups() {
     let put =
         PutSharePartition { group: GroupId::new("x"), partition: PARTITION, only_if: None, state: Default::default() };
     let letters = Some(AppendBatch { partition: PARTITION, batch: "x".into() });
-    check(PutSpreadShare { shard, term, put, letters }, 127, "4:3 8:4 4:1 x T 4:1 1:0 4:0 4:0 8:0 4:0 1:1 T 4:1 x");
+    check(
+        PutSpreadShare { shard, term, put, read_at: Lsn(9), letters },
+        127,
+        "4:3 8:4 4:1 x T 4:1 1:0 4:0 4:0 8:0 4:0 8:9 1:1 T 4:1 x",
+    );
 }

@@ -91,7 +91,12 @@ async fn letters_and_progress_are_refused_together() {
         let put = PutSharePartition { group, partition: node.partition(TOPIC, 0), only_if: Some(epoch), state };
         let append = AppendBatch { partition: node.partition(target, 0), batch: batch(&[b"letter"]) };
 
-        let answer = node.log.handle().propose(WriteDeadLetters { put, letters: append }).await.unwrap();
+        let answer = node
+            .log
+            .handle()
+            .propose(WriteDeadLetters { put, read_at: node.log.handle().applied(), letters: append })
+            .await
+            .unwrap();
         assert_eq!(answer.is_ok(), start == 1);
         assert_eq!((start_offset(&mut admin, "g").await, letters(&node).len() as i64), (Ok(start), start));
     }

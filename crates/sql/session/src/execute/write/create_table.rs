@@ -64,6 +64,7 @@ impl Session {
         let Some(result) = result else { return Ok(done("CREATE TABLE AS")) };
 
         self.insert_result(&mut run, result).await?;
+        self.end_reads(&run)?;
         Ok(done(&RowsTag::Select.complete(run.count)))
     }
 

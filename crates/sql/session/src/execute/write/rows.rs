@@ -68,6 +68,7 @@ impl Session {
             }
             Source::Copy => {}
         }
+        self.end_reads(&run)?;
         Ok(run)
     }
 
@@ -314,7 +315,10 @@ impl Session {
         if query.statement.as_of.is_some() {
             self.snapshot().await?;
         }
-        Box::pin(self.rows(&query.kind, &query.statement, parameters)).await.map_err(without_position)
+        let planned_rows = Box::pin(self.planned_rows(&query.kind, &query.statement, parameters));
+        let (planned, rows) = planned_rows.await.map_err(without_position)?;
+        self.add_reads(&planned.uses);
+        Ok(rows)
     }
 
     /// The result of a query that must have `count` rows.

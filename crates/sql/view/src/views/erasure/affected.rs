@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use daybook_catalog::Catalog;
-use daybook_relation::Relation;
-use daybook_shards::{Definition, Definitions, Erasure, Erasures};
+use daybook_relation::{Relation, TableDefinition};
+use daybook_shards::{Definition, DefinitionKind, Definitions, Erasure, Erasures};
 use daybook_types::{Lsn, TopicId};
 
 use super::rebuilds::PURPOSE;
@@ -97,6 +97,21 @@ impl Survey {
 
     pub fn topics_of(&self, input: &Relation) -> Vec<TopicId> {
         input.topics(&self.catalog).unwrap_or_default()
+    }
+
+    /// Whether one of `topics` is derived from another topic. Their readers are always reported, so that the report can name
+    /// them if an erasure does not reach such a topic.
+    pub fn has_derived(&self, topics: &BTreeSet<TopicId>) -> bool {
+        topics.iter().filter_map(|id| self.catalog.topic_by_id(*id)).any(|topic| !topic.derived_from.is_empty())
+    }
+
+    /// The place and the topic of each table over a derived topic. The place of a topic with the same name is enough.
+    pub fn derived_tables(&self) -> impl Iterator<Item = (String, TopicId)> {
+        self.definitions.of_kind(DefinitionKind::Table).filter_map(|definition| {
+            let table = TableDefinition::of(definition).ok().filter(|table| table.topic != definition.name)?;
+            let topic = self.catalog.topic(&table.topic).filter(|topic| !topic.derived_from.is_empty())?;
+            Some((format!("table {}", definition.name), topic.id))
+        })
     }
 
     /// The views that it reads must have been judged.

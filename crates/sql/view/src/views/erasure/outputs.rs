@@ -58,9 +58,14 @@ impl Views {
         for output in self.outputs(survey) {
             let (condition, since) = (output.view.map_or(Condition::Clean, |view| view.condition), output.since());
             let last = erasures_of(&survey.erasures, &output.inputs).next().map(|last| last.lsn);
-            let Some(last) = last.filter(|last| *last >= since && condition != Condition::Kept) else { continue };
-
             let topics = Vec::from_iter(output.inputs.iter().copied());
+            let Some(last) = last.filter(|last| *last >= since && condition != Condition::Kept) else {
+                if condition != Condition::Kept && output.topic.is_none() && survey.has_derived(&output.inputs) {
+                    places.push(place(output.place, topics, survey.erasures.last_lsn(), ""));
+                }
+                continue;
+            };
+
             let out_of_reach = |name: String, reason: &str| PlaceReport {
                 is_out_of_reach: true,
                 ..place(name, topics.clone(), before(since), reason)
@@ -75,7 +80,9 @@ impl Views {
                 continue;
             }
             let done = parents.first().map_or(survey.erasures.last_lsn(), |first| before(first.lsn));
-            places.push(place(output.place.clone(), topics, done, output.reason(condition)));
+            let rewrites = output.topic.as_ref().map(|(topic, _)| *topic);
+            places
+                .push(PlaceReport { rewrites, ..place(output.place.clone(), topics, done, output.reason(condition)) });
 
             // With frequent erasures, a view can be outdated again as soon as it is rebuilt.
             parents.retain(|parent| output.view.is_none_or(|view| parent.lsn <= view.done));
@@ -179,7 +186,8 @@ fn remains(sink: &SinkDefinition, upserts: bool) -> Option<String> {
         _ if upserts => KINDS_WITH_HISTORY
             .contains(&sink.kind.as_str())
             .then(|| "it gets the current rows, but can keep earlier ones; remove them there".to_owned()),
-        Some(topic) => Some(format!("appended records stay; erase them in topic \"{topic}\" too")),
+        // The topic is derived from the input of the sink, and is reported as a place of its own.
+        Some(_) => None,
         None => Some("appended rows stay; remove them there".to_owned()),
     }
 }

@@ -1,11 +1,11 @@
 //! What an erasure would do to views and sinks, and which views need a decision of the user.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use daybook_query::SqlError;
 use daybook_relation::TableDefinition;
-use daybook_shards::DefinitionKind;
-use daybook_types::TopicId;
+use daybook_shards::{DefinitionKind, ErasurePlace};
+use daybook_types::{Lsn, Offset, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 
 use super::affected::{Condition, Survey, SurveyedView};
@@ -21,6 +21,8 @@ pub struct ErasureRequest {
     pub rebuild: Vec<String>,
     /// The views that keep their state, with the erased records.
     pub keep: Vec<String>,
+    /// For each topic in which records with keys are removed by a header or an offset, one of those records.
+    pub parts_of_keys: Vec<(TopicId, PartitionIndex, Offset)>,
 }
 
 /// The effects of an [`ErasureRequest`].
@@ -28,6 +30,8 @@ pub struct ErasureRequest {
 pub struct ErasurePlan {
     /// Each place, and what happens to it.
     pub steps: Vec<(String, String)>,
+    /// Each place that will keep erased data because it was derived from the topics, and why.
+    pub unreached: Vec<(String, String)>,
     /// If there are any, the erasure must not be proposed.
     pub refusals: Vec<String>,
     /// For the erasure. These are the names of states, which a rename does not change.
@@ -40,11 +44,13 @@ impl Views {
         let survey = self.survey().ok_or_else(|| SqlError::internal("the server is stopping; try again"))?;
         let mut plan = check_names(&survey, request);
         plan.refusals.extend(required_columns(&survey, request));
+        plan.refusals.extend(revived_rows(&survey, request));
+        let mut erased = BTreeSet::from_iter(request.topics.iter().copied());
         let (mut views, mut outputs) = (Vec::from_iter(survey.named_views()), self.outputs(&survey));
         let (mut rebuilt, mut rewritten) = (BTreeSet::<&String>::new(), BTreeSet::<TopicId>::new());
 
         loop {
-            let is_erased = |topic: &TopicId| request.topics.contains(topic) || rewritten.contains(topic);
+            let is_erased = |topic: &TopicId| erased.contains(topic);
             let view = views.iter().position(|(_, view)| {
                 view.topics.iter().any(is_erased) || view.upstreams.iter().any(|name| rebuilt.contains(name))
             });
@@ -61,15 +67,28 @@ impl Views {
                 plan.steps.push((format!("view {name}"), step.to_owned()));
             } else if let Some(output) = output.map(|at| outputs.remove(at)) {
                 let remains = self.foreign_records(&output).or(output.remains);
-                let wait = if output.topic.is_some() { ", and its tombstones for delete.retention.ms" } else { "" };
-                rewritten.extend(output.topic.filter(|_| remains.is_none()).map(|(topic, _)| topic));
-                plan.steps
-                    .push((output.place, remains.unwrap_or_else(|| format!("keeps only the current rows{wait}"))));
+                let cleaned = output.topic.filter(|_| remains.is_none());
+                let effect = match (&cleaned, output.view) {
+                    (Some(_), _) => "keeps only the current rows, and its tombstones for delete.retention.ms",
+                    (None, Some(_)) => "keeps only the current rows",
+                    (None, None) => "its parked rows lose their data",
+                };
+                plan.steps.push((output.place, remains.unwrap_or_else(|| effect.to_owned())));
+
+                let Some((topic, name)) = cleaned else { continue };
+                rewritten.insert(topic);
+                erased.insert(topic);
+                for letters in survey.catalog.letter_topics(&name) {
+                    erased.insert(letters.id);
+                    let effect = format!("loses all dead letters of the earlier records of topic {name}");
+                    plan.steps.push((format!("topic {}", letters.name), effect));
+                }
             } else {
                 break;
             }
         }
 
+        plan.unreached = self.unreached(&survey, &erased, &rewritten);
         for name in rebuilt.into_iter().filter(|name| !request.rebuild.contains(name)) {
             plan.refusals.extend(self.loss(&survey, &survey.views[name], &rewritten)?.map(|cause| {
                 format!(
@@ -79,6 +98,29 @@ impl Views {
             }));
         }
         Ok(plan)
+    }
+
+    /// The same places as the report of the erasure will name, if it cleans the topics `erased`.
+    fn unreached(
+        &self,
+        survey: &Survey,
+        erased: &BTreeSet<TopicId>,
+        rewritten: &BTreeSet<TopicId>,
+    ) -> Vec<(String, String)> {
+        let erased = erased.iter().filter_map(|id| survey.catalog.topic_by_id(*id));
+        let erased = BTreeMap::from_iter(erased.map(|topic| (topic.name.to_string(), Lsn(u64::MAX))));
+        let topics = survey.catalog.unreached_topics(&erased, |topic| rewritten.contains(&topic.id));
+
+        let mut readers = Vec::from_iter(survey.derived_tables().map(|(place, topic)| (place, vec![topic])));
+        for (name, view) in survey.named_views() {
+            readers.push((format!("view {name}"), view.all_topics.iter().copied().collect()));
+        }
+        for output in self.outputs(survey).into_iter().filter(|output| output.topic.is_none()) {
+            readers.push((output.place, output.inputs.into_iter().collect()));
+        }
+
+        let readers = readers.iter().filter_map(|(place, read)| ErasurePlace::of_reader(place, read, &topics));
+        topics.iter().map(ErasurePlace::of_topic).chain(readers).map(|found| (found.place, found.reason)).collect()
     }
 
     fn loss(
@@ -107,6 +149,21 @@ fn check_names(survey: &Survey, request: &ErasureRequest) -> ErasurePlan {
     let both = request.keep.iter().filter(|name| request.rebuild.contains(name));
     let both = both.map(|name| format!("view \"{name}\" cannot be both rebuilt and kept"));
     ErasurePlan { refusals: unknown.chain(both).collect(), ..ErasurePlan::default() }
+}
+
+/// In a table with keys, removing only the last record of a key would make the record before it the row.
+fn revived_rows(survey: &Survey, request: &ErasureRequest) -> Vec<String> {
+    let refusal = |table: TableDefinition| {
+        let topic = survey.catalog.topic(&table.topic).filter(|_| table.is_keyed())?;
+        let (_, index, offset) = request.parts_of_keys.iter().find(|(id, ..)| *id == topic.id)?;
+        Some(format!(
+            "the record at {}:{offset} of topic {} has a key in table \"{}\", where an older value could take its place; \
+             erase by key, or erase fields",
+            index.0, topic.name, table.name
+        ))
+    };
+    let tables = survey.definitions.of_kind(DefinitionKind::Table);
+    tables.filter_map(|table| refusal(TableDefinition::of(table).ok()?)).collect()
 }
 
 /// A table would reject the changed records, and so lose their other columns too.

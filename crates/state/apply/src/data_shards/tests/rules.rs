@@ -152,8 +152,15 @@ fn only_the_recorded_leader_stores_the_progress_of_a_share_group() {
         only_if: None,
         state: Default::default(),
     };
-    let mut store =
-        |shard, term| main.apply(PutSpreadShare { shard, term: Term(term), put: put.clone(), letters: None });
+    let mut store = |shard, term| {
+        main.apply(PutSpreadShare {
+            shard,
+            term: Term(term),
+            put: put.clone(),
+            read_at: daybook_types::Lsn(0),
+            letters: None,
+        })
+    };
     for (shard, term) in [(FIRST, 1), (FIRST, 3), (SECOND, 1)] {
         assert_eq!(store(shard, term), Err(ShardRefusal::Stale));
     }
@@ -175,7 +182,7 @@ fn a_captured_topic_takes_neither_staged_batches_nor_dead_letters() {
         state: Default::default(),
     };
     let letters = AppendBatch { partition: partition(2, 0), batch: plain(partition(2, 0)).batch };
-    let write_letters = WriteDeadLetters { put, letters };
+    let write_letters = WriteDeadLetters { put, read_at: daybook_types::Lsn(0), letters };
     main.apply(write_letters.clone()).unwrap();
 
     let step = AdvanceSource { source: "s".into(), step: 1, ..AdvanceSource::default() };

@@ -79,9 +79,12 @@ impl Generator {
                 CompactedTo { partition: self.partition(), to: self.offset(1), done_to: self.offset(1) }.into()
             }
             "put_share_partition" => self.put_share_partition().into(),
-            "write_dead_letters" => {
-                WriteDeadLetters { put: self.put_share_partition(), letters: self.append_batch() }.into()
+            "write_dead_letters" => WriteDeadLetters {
+                put: self.put_share_partition(),
+                read_at: Lsn(self.u64(9)),
+                letters: self.append_batch(),
             }
+            .into(),
             "delete_share_state" => {
                 DeleteShareState { group: self.group(), partitions: self.option(|this| this.list(Self::partition)) }
                     .into()
@@ -142,6 +145,7 @@ impl Generator {
                 ..Erasure::default()
             })
             .into(),
+            "note_derivation" => self.note_derivation().into(),
             "request_scavenge" => RequestScavenge.into(),
             "tick" => Tick.into(),
             "advance_watermark" => AdvanceWatermark {
@@ -185,6 +189,7 @@ impl Generator {
                 shard: self.shard(),
                 term: Term(self.u64(0)),
                 put: self.put_share_partition(),
+                read_at: Lsn(self.u64(9)),
                 letters: self.option(Self::append_batch),
             }
             .into(),
@@ -274,7 +279,18 @@ impl Generator {
                 other => unreachable!("{other:?}"),
             }
         }
+        commit.reads = self.list(|this| (this.topic(), Lsn(this.u64(9))));
+        commit.derivations = self.list(Self::note_derivation);
         commit
+    }
+
+    fn note_derivation(&mut self) -> NoteDerivation {
+        let mut from = DerivedFrom::default();
+        for name in self.list(Self::topic_name) {
+            let derivation = self.pick(&[Derivation::Copy, Derivation::Rows, Derivation::Letters]);
+            from.add(name.as_str(), derivation, Lsn(self.u64(1)));
+        }
+        NoteDerivation { topic: self.topic(), from }
     }
 
     fn topic_name(&mut self) -> TopicName {

@@ -1,0 +1,120 @@
+//! From which topics the server has put data into a topic, so that an erasure can follow it (decision 144).
+
+use std::collections::BTreeMap;
+
+use daybook_codec::{DecodeError, Reader, Writer};
+use daybook_types::{Lsn, TopicId};
+
+use crate::declare::Body;
+
+/// Adds `from` to what a topic is derived from. It has no effect if the topic does not exist.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NoteDerivation {
+    pub topic: TopicId,
+    pub from: DerivedFrom,
+}
+
+/// The topics from which a topic has data. They are identified by name, because tools replace a table by a new one with
+/// the same name.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DerivedFrom(BTreeMap<(String, Derivation), Lsn>);
+
+/// How data has reached a topic. The numbers are disk format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Derivation {
+    /// A SQL statement or a sink that appends has written it. No erasure can tell which records came from which.
+    Copy = 0,
+    /// A changelog or a sink writes the current rows of a view. While it exists, it can write them all again.
+    Rows = 1,
+    /// A share group has written dead letters, which name their records.
+    Letters = 2,
+}
+
+impl DerivedFrom {
+    /// Adds a topic whose data was read without what the erasures up to `read_at` remove. The earliest read counts.
+    pub fn add(&mut self, topic: &str, derivation: Derivation, read_at: Lsn) {
+        let known = self.0.entry((topic.to_owned(), derivation)).or_insert(read_at);
+        *known = read_at.min(*known);
+    }
+
+    /// Adds all topics of `other`.
+    pub fn add_all(&mut self, other: &Self) {
+        other.iter().for_each(|(topic, derivation, read_at)| self.add(topic, derivation, read_at));
+    }
+
+    /// If the topic `gone` is among them, adds the topics from which that one was derived. Call it before `gone` is deleted.
+    pub fn inherit(&mut self, gone: &str, earlier: &Self) {
+        let direct = Vec::from_iter(self.iter().filter(|(topic, ..)| *topic == gone).map(|(_, last, _)| last));
+        for last in direct {
+            for (topic, first, read_at) in earlier.iter() {
+                let are_letters = first == Derivation::Letters && last == Derivation::Letters;
+                self.add(topic, if are_letters { Derivation::Letters } else { Derivation::Copy }, read_at);
+            }
+        }
+    }
+
+    /// Whether [`Self::add_all`] would change nothing.
+    pub fn includes(&self, other: &Self) -> bool {
+        other.0.iter().all(|(key, read_at)| self.0.get(key).is_some_and(|known| known <= read_at))
+    }
+
+    /// Removes the topics for which `stays` returns false.
+    pub fn retain(&mut self, stays: impl Fn(&str) -> bool) {
+        self.0.retain(|(topic, _), _| stays(topic));
+    }
+
+    /// The arguments of [`Self::add`], ordered by topic.
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = (&str, Derivation, Lsn)> {
+        self.0.iter().map(|((topic, derivation), read_at)| (topic.as_str(), *derivation, *read_at))
+    }
+
+    /// Whether the server has put no data of any topic into the topic.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Writes the encoding that commands and checkpoints share.
+    pub fn write(&self, out: &mut Writer) {
+        out.count(self.0.len());
+        for (topic, derivation, read_at) in self.iter() {
+            out.text(topic);
+            out.u8(derivation as u8);
+            out.u64(read_at.0);
+        }
+    }
+
+    /// Reads the output of [`Self::write`].
+    pub fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+        let all = from.list(|from| {
+            let topic = from.text()?;
+            let derivation = match from.u8()? {
+                0 => Derivation::Copy,
+                1 => Derivation::Rows,
+                2 => Derivation::Letters,
+                tag => return Err(DecodeError::UnknownTag { tag }),
+            };
+            Ok(((topic, derivation), Lsn(from.u64()?)))
+        })?;
+
+        if !all.is_sorted_by(|earlier, later| earlier.0 < later.0) {
+            return Err(DecodeError::Malformed);
+        }
+        Ok(Self(all.into_iter().collect()))
+    }
+}
+
+impl Body for NoteDerivation {
+    fn bytes(&self) -> usize {
+        const FIXED_BYTES: usize = 13;
+        self.from.iter().map(|(topic, ..)| FIXED_BYTES + topic.len()).sum()
+    }
+
+    fn write(&self, out: &mut Writer) {
+        out.topic(self.topic);
+        self.from.write(out);
+    }
+
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Self { topic: from.topic()?, from: DerivedFrom::read(from)? })
+    }
+}

@@ -1,0 +1,96 @@
+//! Notes from which topics a write has computed its rows, so that an erasure can follow them (decisions 144 and 145).
+
+use daybook_command::{Derivation, DerivedFrom};
+use daybook_text::sqlstate;
+use daybook_types::Lsn;
+
+use super::plan::Source;
+use super::rows::Run;
+use crate::SqlError;
+use crate::names::Uses;
+use crate::privileges::Readable;
+use crate::session::Session;
+use crate::statement::write::ConflictAction;
+
+/// What the queries of the running write have read.
+#[derive(Debug, Default)]
+pub(crate) struct StatementReads {
+    /// An entry that was applied before the statement began. Every read of a topic obeys the erasures up to it.
+    began_at: Lsn,
+    from: DerivedFrom,
+    /// A view that still has erased records.
+    outdated_view: Option<String>,
+}
+
+impl Session {
+    /// Call it before a write reads anything.
+    pub(super) fn begin_reads(&mut self) {
+        self.transaction.reads = StatementReads { began_at: self.shared.shard.applied(), ..StatementReads::default() };
+    }
+
+    /// Adds a query of the running write, after its position was chosen.
+    pub(super) fn add_reads(&mut self, uses: &Uses) {
+        let reads = &mut self.transaction.reads;
+        let shard = &self.shared.shard;
+        for readable in uses.reads.iter().chain(&uses.view_inputs) {
+            if let Readable::Table { topic, .. } | Readable::Topic(topic) = readable {
+                reads.from.add(topic, Derivation::Copy, reads.began_at);
+            } else if *readable == Readable::AllEvents {
+                for topic in shard.catalog().topics().filter(|topic| topic.settings.streams) {
+                    reads.from.add(topic.name.as_str(), Derivation::Copy, reads.began_at);
+                }
+            }
+        }
+
+        for (name, view) in &uses.views {
+            let from = view.derived_from(Derivation::Copy);
+            reads.from.add_all(&from);
+
+            let catalog = shard.catalog();
+            let is_erased = |topic: &str, read_at: Lsn| {
+                catalog.topic(topic).is_some_and(|topic| shard.erasures().last_of(topic.id) > read_at)
+            };
+            if from.iter().any(|(topic, _, read_at)| is_erased(topic, read_at))
+                && self.shared.views.awaits_erasure(name)
+            {
+                reads.outdated_view = Some(name.clone());
+            }
+        }
+    }
+
+    /// Adds the reads of a write that has ended to its transaction.
+    pub(super) fn end_reads(&mut self, run: &Run) -> Result<(), SqlError> {
+        let StatementReads { began_at, mut from, outdated_view } = std::mem::take(&mut self.transaction.reads);
+        let key = &run.plan.table.definition.primary_key;
+        let (updates, changes_keys) = match &run.plan.source {
+            // A deletion writes only keys that the table already has.
+            Source::Changes(changes) if changes.assignments.is_empty() => return Ok(()),
+            Source::Changes(changes) => (true, changes.assignments.iter().any(|(column, _)| key.contains(column))),
+            _ => (false, false),
+        };
+        let reads_own_rows = updates || matches!(run.plan.conflict, ConflictAction::Update(_));
+        if run.count == 0 || from.is_empty() && !reads_own_rows {
+            return Ok(());
+        }
+        if let Some(view) = outdated_view {
+            let message = format!("cannot write rows of view \"{view}\" while an erasure builds it again");
+            return Err(SqlError::new(sqlstate::SERIALIZATION_FAILURE, message).with_hint(
+                "run the statement again later; an administrator can see the progress in daybook.erasures",
+            ));
+        }
+
+        let catalog = self.shared.shard.catalog();
+        let target = run.plan.table.definition.topic.as_str();
+        self.with_writes(|writes| {
+            let names = from.iter().map(|(topic, ..)| topic).chain(reads_own_rows.then_some(target));
+            names.filter_map(|name| catalog.topic(name)).for_each(|topic| writes.reads.add_topic(topic, began_at));
+
+            // An update reads each row that it changes, and an erasure of its key removes both versions.
+            from.retain(|topic| !updates || changes_keys || topic != target);
+            if !from.is_empty() {
+                writes.reads.add_copy(target, from);
+            }
+        });
+        Ok(())
+    }
+}

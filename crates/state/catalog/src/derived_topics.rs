@@ -1,0 +1,90 @@
+//! Follows "derived from" between topics, for erasures (decision 144).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use daybook_command::Derivation;
+use daybook_types::Lsn;
+
+use crate::{Catalog, Topic};
+
+/// A topic that can still have erased data after all work of the erasure is done.
+#[derive(Clone, Debug, PartialEq)]
+pub struct UnreachedTopic {
+    pub topic: Arc<Topic>,
+    /// How the data got there, and what the user can do.
+    pub reason: String,
+}
+
+impl Catalog {
+    /// The topics that have received dead letters of `topic`, also through other dead letters.
+    pub fn letter_topics(&self, topic: &str) -> Vec<Arc<Topic>> {
+        let follows = |derivation: Derivation| derivation == Derivation::Letters;
+        let begins =
+            |_: &Topic, from: &str, derivation: Derivation, _: Lsn| from == topic && derivation == Derivation::Letters;
+        self.walk(begins, follows).into_iter().map(|(found, ..)| Arc::clone(found)).collect()
+    }
+
+    /// The topics that an erasure does not clean although they can have its data, and all that are derived from them.
+    ///
+    /// `erased` has the topics that it does clean, each with the LSN at which that happens. `is_rewritten` says whether a
+    /// changelog or a sink replaces the rows of a topic for this erasure.
+    pub fn unreached_topics(
+        &self,
+        erased: &BTreeMap<String, Lsn>,
+        is_rewritten: impl Fn(&Topic) -> bool,
+    ) -> Vec<UnreachedTopic> {
+        let begins = |topic: &Topic, from: &str, derivation: Derivation, read_at: Lsn| {
+            let stays = || match derivation {
+                Derivation::Copy => true,
+                Derivation::Rows => !is_rewritten(topic),
+                Derivation::Letters => false,
+            };
+            erased.get(from).is_some_and(|lsn| *lsn > read_at) && stays()
+        };
+
+        let unreached = |(topic, from, derivation): (&Arc<Topic>, &str, Derivation)| {
+            let reason = match derivation {
+                Derivation::Copy => format!("a statement or a sink has copied data of topic {from}; erase it here too"),
+                Derivation::Rows => format!(
+                    "a view or a sink has written rows from topic {from}, and this erasure does not remove them; erase \
+                     them there or here, or delete this topic"
+                ),
+                Derivation::Letters => format!("it has dead letters of topic {from}; erase the data there"),
+            };
+            UnreachedTopic { topic: Arc::clone(topic), reason }
+        };
+        self.walk(begins, |_| true).into_iter().map(unreached).collect()
+    }
+
+    /// Finds the topics with a derivation that `begins` accepts, and then those that are derived from a found topic in a way
+    /// that `follows` accepts. Returns each once, with that derivation.
+    fn walk(
+        &self,
+        begins: impl Fn(&Topic, &str, Derivation, Lsn) -> bool,
+        follows: impl Fn(Derivation) -> bool,
+    ) -> Vec<(&Arc<Topic>, &str, Derivation)> {
+        let mut remaining = Vec::from_iter(self.topics().filter(|topic| !topic.derived_from.is_empty()));
+        let mut names = BTreeSet::new();
+        let mut found = Vec::new();
+
+        loop {
+            let count = found.len();
+            for topic in std::mem::take(&mut remaining) {
+                let reached = topic.derived_from.iter().find(|&(from, derivation, read_at)| {
+                    begins(topic, from, derivation, read_at) || names.contains(from) && follows(derivation)
+                });
+                match reached {
+                    Some((from, derivation, _)) => {
+                        names.insert(topic.name.as_str());
+                        found.push((topic, from, derivation));
+                    }
+                    None => remaining.push(topic),
+                }
+            }
+            if found.len() == count {
+                return found;
+            }
+        }
+    }
+}
