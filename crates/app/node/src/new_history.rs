@@ -20,8 +20,10 @@ use daybook_world::{Disk, RealDisk};
 
 use crate::stopped_shard::{StoppedShard, WHOLE_LOG};
 
-/// More than a lost history has used. The number is random, so that two restores of one backup differ too.
-const SKIPPED_PRODUCER_IDS: Range<i64> = 1 << 32..1 << 44;
+/// New producer ids follow the clock. If that is behind the log, they continue from the counter, which then must be above
+/// the ids of the lost history. The number is random, so that two restores of one backup differ too. A working clock passes
+/// it in about a minute.
+const SKIPPED_PRODUCER_IDS: Range<i64> = 1 << 24..1 << 26;
 /// A term is Kafka's leader epoch, and clients ignore a leader whose epoch is below one that they have seen.
 const SKIPPED_TERMS: u64 = 1000;
 

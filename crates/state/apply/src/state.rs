@@ -185,7 +185,7 @@ impl ShardState {
             Command::AlterTopicConfigs(alter) => Outcome::AlterTopicConfigs(self.alter_topic_configs(alter)),
             Command::CreatePartitions(create) => Outcome::CreatePartitions(self.add_partitions(*create)),
             Command::AllocateProducerId(_) => {
-                let id = self.counters.allocate_producer_id();
+                let id = self.counters.allocate_producer_id(time);
                 Outcome::AllocateProducerId(ProducerIdAllocated { id, epoch: ProducerEpoch(0) })
             }
             Command::CommitOffsets(commit) => {

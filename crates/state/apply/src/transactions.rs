@@ -13,6 +13,9 @@ use crate::events::circumstances;
 use crate::sources::source_of;
 use crate::state::{Counters, ShardState};
 
+/// Leaves room for 2^62 further ids after any time.
+const PRODUCER_ID_TIME_MS_MAX: i64 = (1 << 62) / 1000;
+
 impl ShardState {
     pub(crate) fn init_producer(
         &mut self,
@@ -21,7 +24,7 @@ impl ShardState {
         init: &InitProducer,
     ) -> Result<ProducerIdAllocated, TransactionRefusal> {
         let counters = &mut self.counters;
-        let initialised = self.derived.transactions.write().init(init, time, || counters.allocate_producer_id());
+        let initialised = self.derived.transactions.write().init(init, time, || counters.allocate_producer_id(time));
         let (producer_identity, ending) = initialised?;
         self.end_if(at, time, ending);
         Ok(producer_identity)
@@ -87,7 +90,7 @@ impl ShardState {
         end: &EndTransaction,
     ) -> Result<ProducerIdAllocated, TransactionRefusal> {
         let counters = &mut self.counters;
-        let ended = self.derived.transactions.write().end(end, time, || counters.allocate_producer_id());
+        let ended = self.derived.transactions.write().end(end, time, || counters.allocate_producer_id(time));
         let (producer_identity, ending) = ended?;
         self.end_if(at, time, ending);
         Ok(producer_identity)
@@ -192,9 +195,17 @@ pub(crate) fn producer_of(id: &TransactionalId, batch: Offered<'_>) -> Result<Tr
 }
 
 impl Counters {
-    pub(crate) fn allocate_producer_id(&mut self) -> ProducerId {
-        let id = ProducerId(self.next_producer_id);
-        self.next_producer_id += 1;
+    /// Returns a new producer id, which is at least the entry's time in microseconds.
+    ///
+    /// A node that starts from an older copy of its files has an older counter, while producers still use the ids that
+    /// were given out after the copy. Its time is later than theirs, so it does not repeat these ids (decision 72).
+    pub(crate) fn allocate_producer_id(&mut self, time: TimestampMs) -> ProducerId {
+        let time_us = time.0.clamp(0, PRODUCER_ID_TIME_MS_MAX) * 1000;
+        let id = ProducerId(self.next_producer_id.max(time_us));
+        self.next_producer_id = id.0 + 1;
         id
     }
 }
+
+#[cfg(test)]
+mod tests;

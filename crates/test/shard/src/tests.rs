@@ -62,5 +62,5 @@ async fn a_shard_that_stepped_down_stops_and_leads_after_a_restart() {
     let first = log.handle().propose(AllocateProducerId).await.unwrap();
     log.step_down().await;
     let log = TestShard::start_in(log.stop().await).await;
-    assert_eq!(log.handle().propose(AllocateProducerId).await.unwrap().id.0, first.id.0 + 1);
+    assert!(log.handle().propose(AllocateProducerId).await.unwrap().id > first.id);
 }
