@@ -91,7 +91,7 @@ pub use subject::{
     SubjectSettings, VersionAdded, read_schema, write_schema,
 };
 pub use subscription::{DeleteSubscription, PutSubscription, SubscriptionMustBe, SubscriptionRefusal};
-pub use time::{AdvanceWatermark, Tick, WatermarkId};
+pub use time::{AdvanceWatermark, ClockAhead, Tick, WatermarkId};
 pub use topic::{AlterTopicConfigs, CreatePartitions, CreateTopic, DeleteTopic, SpreadConflict, TopicRefusal};
 pub use transaction::{
     AddToTransaction, AppendToTransaction, CommitOffsetsInTransaction, EndTransaction, InitProducer, SweepTransaction,
@@ -173,4 +173,5 @@ declare::commands! {
     /// The LSN at which the erasure was first applied.
     130 "erase" Erase -> daybook_types::Lsn;
     131 "note_derivation" NoteDerivation -> ();
+    148 "clock_ahead" ClockAhead -> ();
 }

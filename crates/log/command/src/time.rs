@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use daybook_codec::{DecodeError, Reader, Writer};
-use daybook_types::{Lsn, TopicId};
+use daybook_types::{Lsn, TimestampMs, TopicId};
 use serde::{Deserialize, Serialize};
 
 use crate::declare::Body;
@@ -11,6 +11,14 @@ use crate::declare::Body;
 /// Advances the clock to the time of its entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tick;
+
+/// Says that the system clock was at `system_time` when this entry was proposed, which is later than the entry's time.
+///
+/// The proposer adds it as the last command while it does not trust that clock. It delays expiry (decision 148).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClockAhead {
+    pub system_time: TimestampMs,
+}
 
 /// Identifies the watermark of a table, also after the table is renamed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -40,6 +48,16 @@ impl Body for Tick {
 
     fn read(_: &mut Reader) -> Result<Self, DecodeError> {
         Ok(Self)
+    }
+}
+
+impl Body for ClockAhead {
+    fn write(&self, out: &mut Writer) {
+        out.i64(self.system_time.0);
+    }
+
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Self { system_time: TimestampMs(from.i64()?) })
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use daybook_command::{Entry, Inbox, Proposal, ProposeError};
+use daybook_command::{ClockAhead, Entry, Inbox, Proposal, ProposeError};
 use daybook_consensus::{ROOM_CHECK_INTERVAL, ShardClock, Status, Stopped};
 use daybook_types::{Term, TimestampMs};
 use daybook_world::Clock;
@@ -279,8 +279,11 @@ impl Proposer {
         self.work.meter.commands.increment(commands.len() as u64);
         self.work.meter.bytes.increment(bytes as u64);
 
+        // Read first, so that it is later than the entry's time only if the two clocks differ.
+        let system_time = TimestampMs(self.clock.record_time_ms());
         let time = TimestampMs(self.clock.now_ms()).max(self.log_time.get());
         let time = *self.work.time.insert(self.work.time.map_or(time, |last| last.max(time)));
+        commands.extend((system_time > time).then(|| ClockAhead { system_time }.into()));
 
         let flight = Arc::clone(&self.work.flight);
         let number = flight.begin(bytes, self.status.quorum, waiters);

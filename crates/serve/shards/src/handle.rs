@@ -10,7 +10,7 @@ use daybook_command::{
     ShardStatus, Stage, StatusWatch, Terms,
 };
 use daybook_segment::PartitionStore;
-use daybook_types::{Lsn, NodeId, ShardId, Term, TopicId, TopicName};
+use daybook_types::{Lsn, NodeId, ShardId, Term, TimestampMs, TopicId, TopicName};
 use daybook_world::{Clock, RealClock};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -86,6 +86,13 @@ impl ShardHandle {
     /// The time on which the members agree. Use [`Clock::trusted_ms`] to decide that data has expired.
     pub fn clock(&self) -> &Arc<dyn Clock> {
         &self.clock
+    }
+
+    /// Returns the timestamp before which data may be deleted, if data from before the time `cutoff` is too old.
+    ///
+    /// This is `cutoff`, unless entries got the old time after a forward jump of the clock (decision 148).
+    pub fn expired_before(&self, cutoff: TimestampMs) -> TimestampMs {
+        self.derived.expired_before(cutoff)
     }
 
     pub fn id(&self) -> ShardId {

@@ -210,7 +210,7 @@ impl EventStore {
         };
         let left = versions(&info, from, direction, max as u64);
         let events = Vec::with_capacity((left.end - left.start).min(RESERVED_EVENTS_MAX) as usize);
-        let oldest = info.settings.oldest_kept(self.now());
+        let oldest = info.settings.oldest_kept(self.now()).map(|cutoff| self.shard.expired_before(cutoff));
         let mut page =
             PageRead { topic, id, info, direction, left, oldest, removals: Removals::default(), events, bytes: 0 };
         let mut hits = 0;

@@ -16,7 +16,7 @@ use daybook_partition::PartitionLog;
 use daybook_record::{batches, decode};
 use daybook_segment::{PartitionFiles, RewriteError, Rewritten};
 use daybook_shards::{ReadError, ShardHandle};
-use daybook_types::{Offset, PartitionId, TimestampMs};
+use daybook_types::{Offset, PartitionId};
 
 use crate::cleaner::Worker;
 use crate::compaction_filter::{Bounds, CompactionFilter, is_aborted};
@@ -132,7 +132,7 @@ impl Worker {
             stable,
             compacted_to: files.compacted_to(),
             decided_to: decided.to,
-            now: TimestampMs(self.clock.trusted_ms().unwrap_or(0)),
+            now: self.time_for_age(topic.settings.min_compaction_lag_ms),
         };
         // An unreadable segment is reported when it is compacted.
         plan(&topic.settings, look, |base| files.first_timestamp(base).ok().flatten())

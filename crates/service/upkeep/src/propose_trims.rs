@@ -29,8 +29,6 @@ impl Worker {
 
     fn retain_in(&self, shards: &[ShardId], leader: &ShardHandle) -> Result<usize, CleanerError> {
         let shard_of = |id| self.shard.placement(id).map_or(self.shard.id(), |placement| placement.shard);
-        // While the time is in doubt, no record is old. Limits of size still apply.
-        let now = TimestampMs(self.clock.trusted_ms().unwrap_or(0));
 
         let mut trims = Vec::new();
         for topic in self.shard.catalog().topics() {
@@ -38,6 +36,7 @@ impl Worker {
             if limits.is_none() {
                 continue;
             }
+            let now = self.time_for_age(limits.age_ms.unwrap_or(0));
             let led = topic.partition_ids().filter(|id| shards.contains(&shard_of(*id)));
             trims.extend(led.filter_map(|id| Some((id, self.start_kept(id, limits, now)?))));
         }
@@ -56,6 +55,13 @@ impl Worker {
         }
         metrics::counter!("daybook_retention_trims_total").increment(trimmed as u64);
         Ok(trimmed)
+    }
+
+    /// The time at which to decide whether a record is older than `age_ms`. While the clock is in doubt, no record is.
+    pub(crate) fn time_for_age(&self, age_ms: i64) -> TimestampMs {
+        let Some(now_ms) = self.clock.trusted_ms() else { return TimestampMs(0) };
+        let cutoff = self.shard.expired_before(TimestampMs(now_ms.saturating_sub(age_ms)));
+        TimestampMs(cutoff.0.saturating_add(age_ms))
     }
 
     fn start_kept(&self, id: PartitionId, limits: Limits, now: TimestampMs) -> Option<Offset> {

@@ -26,6 +26,7 @@ use crate::change_counters::{ChangeCounters, Metadata};
 use crate::data_shards::{StageProgress, Staged};
 use crate::digest::Digest;
 use crate::history::{History, Removal, Removals};
+use crate::kinds::clock_jumps::ClockJumps;
 use crate::kinds::schema_marks::SchemaMarks;
 use crate::steps::Steps;
 use crate::watermarks::Watermarks;
@@ -55,6 +56,7 @@ pub struct DerivedState {
     pub(crate) sources: RwLock<SourceProgress>,
     pub(crate) sinks: RwLock<SinkProgress>,
     pub(crate) watermarks: RwLock<Watermarks>,
+    pub(crate) clock_jumps: RwLock<ClockJumps>,
     pub(crate) steps: RwLock<Steps>,
     pub(crate) history: RwLock<History>,
     pub(crate) removals: RwLock<Removals>,
@@ -92,6 +94,7 @@ impl DerivedState {
             sources: RwLock::default(),
             sinks: RwLock::default(),
             watermarks: RwLock::default(),
+            clock_jumps: RwLock::default(),
             steps: RwLock::new(Steps::new(Lsn(0), std::iter::empty())),
             history: RwLock::default(),
             removals: RwLock::default(),

@@ -2,6 +2,7 @@
 //! digest iterate over that list. A kind that is declared but not listed is reported by the compiler as dead code.
 
 mod access;
+pub(crate) mod clock_jumps;
 mod committed_offsets;
 mod configs;
 mod counters;
@@ -65,6 +66,7 @@ pub(crate) const KINDS: &[&dyn Kind] = &[
     &definitions::DefinitionsKind,
     &source_progress::SourceProgressKind,
     &time::ClockKind,
+    &clock_jumps::ClockJumpsKind,
     &time::WatermarksKind,
     &history::HistoryKind,
     &sink_progress::SinkProgressKind,

@@ -96,6 +96,7 @@ impl Changed {
 impl StateMachine for ShardState {
     fn apply(&mut self, at: EntryId, entry: &Entry) -> Result<Vec<Outcome>, ApplyError> {
         self.derived.set_term(at.term);
+        self.note_clock_jump(entry);
         let outcomes: Result<_, _> =
             entry.commands.iter().map(|command| self.apply_command(at, entry.time, command)).collect();
         let outcomes = outcomes?;
@@ -233,6 +234,7 @@ impl ShardState {
                 self.note_derivation(note.topic, &note.from);
                 Outcome::NoteDerivation(())
             }
+            Command::ClockAhead(_) => Outcome::ClockAhead(()),
             Command::Tick(_) => Outcome::Tick(()),
             Command::AdvanceWatermark(advance) => {
                 Outcome::AdvanceWatermark(self.advance_watermark(at.lsn, time, advance))

@@ -10,7 +10,7 @@ use daybook_apply::ShardState;
 use daybook_shard::{Shard, ShardOptions, Storage, StorageOptions};
 use daybook_shards::{ShardHandle, Shards};
 use daybook_types::{NodeId, ShardId};
-use daybook_world::{Disk, RealClock, RealDisk};
+use daybook_world::{Clock, Disk, RealClock, RealDisk};
 use tempfile::TempDir;
 
 pub use crate::replica::TestReplica;
@@ -33,7 +33,17 @@ impl TestShard {
         Self::open(ShardId(0), dir).await
     }
 
+    /// Like [`Self::start_in`], with `system` as the system clock. The handle has the shard's clock, as in a server.
+    pub async fn start_with_clock(dir: TempDir, system: Arc<dyn Clock>) -> Self {
+        let started = Self::open_with_clock(ShardId(0), dir, system).await;
+        Self { handle: started.handle.with_clock(started.shard.clock()), ..started }
+    }
+
     async fn open(id: ShardId, dir: TempDir) -> Self {
+        Self::open_with_clock(id, dir, Arc::new(RealClock)).await
+    }
+
+    async fn open_with_clock(id: ShardId, dir: TempDir, system: Arc<dyn Clock>) -> Self {
         let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(dir.path()).expect("the directory opens"));
         let wal = daybook_wal::Options { segment_bytes: 4 * 1024 * 1024, ..daybook_wal::Options::default() };
         let options = StorageOptions { wal, kv: daybook_kv::Options::default() };
@@ -47,7 +57,7 @@ impl TestShard {
             checkpoint_wal_bytes: 64 * 1024 * 1024,
             checkpoint_interval: Duration::from_secs(3600),
         };
-        let shard = Shard::start(storage, state, Arc::new(RealClock), options).await.expect("the shard starts");
+        let shard = Shard::start(storage, state, system, options).await.expect("the shard starts");
         Self { handle: handle.connected(shard.sender(), shard.status()).running_on(shard.runtime()), shard, dir }
     }
 

@@ -1,5 +1,6 @@
 //! The lifecycle of services over a real shard.
 
+mod clock_jumps;
 mod harness;
 mod relay;
 mod spread_reads;

@@ -230,6 +230,7 @@ fn describe(command: &Command) -> String {
         Command::SyncLog(_) | Command::RequestScavenge(_) | Command::TakeDigest(_) | Command::Tick(_) => {
             name.to_owned()
         }
+        Command::ClockAhead(ahead) => format!("{name} system_time_ms={}", ahead.system_time.0),
         Command::AdvanceMirror(advance) => format!("{name} {} step {}", advance.source, advance.step),
         Command::ReleaseTopics(release) => format!("{name} {}", release.source),
         Command::UpdateSink(update) => format!("{name} {} {} batches", update.sink, update.batches().len()),

@@ -286,6 +286,13 @@ fn what_no_version_writes_is_malformed() {
 }
 
 #[test]
+fn clock_ahead_has_the_documented_encoding() {
+    let command = Command::from(crate::ClockAhead { system_time: TimestampMs(256) });
+    assert_eq!(body(command.clone()), (148, vec![0, 0, 0, 0, 0, 0, 1, 0]));
+    assert_eq!(Entry::decode(written(vec![command.clone()])).unwrap().commands, [command]);
+}
+
+#[test]
 fn take_digest_has_the_documented_encoding() {
     let commands = vec![crate::TakeDigest.into()];
     let bytes = written(commands.clone());

@@ -79,6 +79,8 @@ queries! {
 
     /// The time that an entry would get now, even if the system clock is wrong.
     Now pub fn now() -> TimestampMs = TimestampMs(shard.clock().now_ms());
+    /// The timestamp for a new record. While the system clock is ahead and in doubt, it is later than [`Self::now`].
+    RecordTime pub fn record_time() -> TimestampMs = TimestampMs(shard.clock().record_time_ms());
     /// The first recent LSN at which the clock is at least `time`, with the clock there.
     ClockReaches pub fn clock_reaches(time: TimestampMs) -> Option<(Lsn, TimestampMs)> =
         shard.derived.inspect_steps(|steps| steps.clock_reaches(time));

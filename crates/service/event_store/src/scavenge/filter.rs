@@ -26,6 +26,7 @@ const MOVED_BLOCK: u64 = 512;
 
 /// Filters the records of one partition.
 pub(super) struct ScavengeFilter<'a> {
+    shard: &'a ShardHandle,
     index: &'a StreamIndex,
     partition: PartitionId,
     /// Records from this offset on were appended after the scan began and are kept.
@@ -52,7 +53,7 @@ impl<'a> ScavengeFilter<'a> {
     /// `None` if the partition no longer exists.
     pub fn new(shard: &'a ShardHandle, partition: PartitionId, now: TimestampMs, pace: Pace) -> Option<Self> {
         let end = shard.partition(partition)?.end_offset;
-        Some(Self { index: shard.streams(), partition, end, now, floors: HashMap::new(), pace })
+        Some(Self { shard, index: shard.streams(), partition, end, now, floors: HashMap::new(), pace })
     }
 
     fn floor(&mut self, name: &Bytes) -> Result<Floor, ScavengeError> {
@@ -81,7 +82,7 @@ impl<'a> ScavengeFilter<'a> {
         } else {
             self.first_place(name, first, stream.next)?
         };
-        let recorded = stream.settings.oldest_kept(self.now);
+        let recorded = stream.settings.oldest_kept(self.now).map(|cutoff| self.shard.expired_before(cutoff));
         Ok(Floor { from, recorded, last })
     }
 

@@ -20,7 +20,8 @@ use crate::error::GroupError;
 impl Coordinator {
     /// Deletes the offsets of `log` that are expired at `now`, and the unused groups. Fails if the coordinator cannot write.
     pub async fn expire_offsets(&self, log: &ShardHandle, now: TimestampMs) -> Result<(), GroupError> {
-        let committed_until = TimestampMs(now.0.saturating_sub_unsigned(self.inner.settings.offsets_retention_ms));
+        let cutoff = TimestampMs(now.0.saturating_sub_unsigned(self.inner.settings.offsets_retention_ms));
+        let committed_until = log.expired_before(cutoff);
         let mut groups: BTreeSet<GroupId> = log.inspect_memberships(|all| all.groups().keys().cloned().collect());
         groups.extend(log.groups().into_iter().map(|(group, _)| group));
         groups.extend(self.list()?.into_iter().map(|listed| listed.group));

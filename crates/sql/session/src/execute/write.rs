@@ -86,7 +86,7 @@ impl Session {
             self.begin(Modes::default());
             self.transaction.is_implicit = true;
         }
-        self.transaction.now_ms.get_or_insert_with(|| self.shared.shard.now().0);
+        self.transaction.now_ms.get_or_insert_with(|| self.shared.shard.record_time().0);
         Ok(())
     }
 

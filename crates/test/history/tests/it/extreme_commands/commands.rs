@@ -137,6 +137,7 @@ impl Generator {
             "alter_acls" => AlterAcls { remove: self.list(Self::acl), create: self.list(Self::acl) }.into(),
             "set_decoy_key" => SetDecoyKey(SecretBytes(self.bytes())).into(),
             "append_audit" => AppendAudit { new_topic: self.new_topic(), batch: self.batch(false) }.into(),
+            "clock_ahead" => ClockAhead { system_time: self.time() }.into(),
             "sync_log" => SyncLog.into(),
             "erase" => Erase(Erasure {
                 id: self.new_topic().0,
