@@ -172,6 +172,34 @@ def min_insync_replicas(cluster):
 
 
 @scenario
+def min_insync_replicas_of_other_writers(cluster):
+    """SQL, HTTP, events and OpenTelemetry do not confirm a write that fewer members have than the topic requires."""
+    leader, follower, absent = cluster.settle()
+    leader.sql("CREATE TABLE strict (id int)")
+    event = {"streams": [{"stream": "strict_events-1", "expected": "any", "events": [{"type": "written", "data": {}}]}]}
+    logs = {"resourceLogs": [{"scopeLogs": [{"logRecords": [{"body": {"stringValue": "written"}}]}]}]}
+    posts = [("/append", event), ("/v1/logs", logs), ("/topics/strict/records", {"records": [{"value": {"id": 1}}]})]
+
+    def confirmed(member):
+        return [member.sql("INSERT INTO strict VALUES (1)") == "",
+                *(succeeds(functools.partial(member.request, "POST", path, body), OSError) for path, body in posts)]
+
+    equal([True] * 4, confirmed(leader), "the writes that create the topics")
+    client = admin.AdminClient(cluster.config)
+    entry = admin.ConfigEntry("min.insync.replicas", "3", incremental_operation=admin.AlterConfigOpType.SET)
+    topics = [name for name in client.list_topics(timeout=PATIENCE_S).topics if name.startswith(("strict", "otel"))]
+    for altered in client.incremental_alter_configs([admin.ConfigResource("topic", name, incremental_configs=[entry]) for name in topics]).values():
+        altered.result(PATIENCE_S)
+    eventually("writes with three members", lambda: confirmed(follower) == [True] * 4)
+
+    absent.kill()
+    that(leader.sql("INSERT INTO strict VALUES (1)") != "", "a write was confirmed before the leader missed the member")
+    for member in (leader, follower):
+        eventually("a refusal", lambda member=member: "min.insync.replicas requires 3" in member.sql("INSERT INTO strict VALUES (1)"))
+        equal([False] * 4, confirmed(member), "the confirmed writes with two members")
+
+
+@scenario
 def followers_compact(cluster):
     cluster.settle()
     cluster.create("latest", **{"cleanup.policy": "compact", "segment.ms": "100", "min.cleanable.dirty.ratio": "0"})

@@ -102,17 +102,29 @@ pub enum ProposeError {
     DiskFull,
     #[error("this node does not lead the shard")]
     NotLeader,
-    #[error("the shard stopped or lost its leader before this proposal was confirmed; it may or may not take effect")]
+    #[error(
+        "the shard stopped, or lost its leader or a required replica, before this proposal was confirmed; it may or may \
+         not take effect"
+    )]
     Unknown,
     #[error("data shard {shard} is unavailable or too far behind; see daybook cluster status, then try again")]
     Backlog { shard: ShardId },
+    #[error(
+        "the topic's min.insync.replicas requires {wanted} members, but only {in_sync} are in sync; see daybook cluster \
+         status, then try again"
+    )]
+    TooFewReplicas { wanted: usize, in_sync: usize },
 }
 
 impl ProposeError {
     pub fn kind(&self) -> FaultKind {
         match self {
             Self::Closed => FaultKind::Closed,
-            Self::Poisoned { .. } | Self::DiskFull | Self::Unknown | Self::Backlog { .. } => FaultKind::RetryLater,
+            Self::Poisoned { .. }
+            | Self::DiskFull
+            | Self::Unknown
+            | Self::Backlog { .. }
+            | Self::TooFewReplicas { .. } => FaultKind::RetryLater,
             Self::NotLeader => FaultKind::Redirect,
         }
     }

@@ -23,6 +23,7 @@ pub(crate) fn of_propose(error: &ProposeError) -> ErrorCode {
         ProposeError::Poisoned { .. } | ProposeError::DiskFull | ProposeError::Backlog { .. } => {
             ErrorCode::KafkaStorageError
         }
+        ProposeError::TooFewReplicas { .. } => ErrorCode::NotEnoughReplicas,
         // The write may have been applied. This code allows a retry, which is safe only for an idempotent producer.
         ProposeError::Unknown => ErrorCode::RequestTimedOut,
     }
@@ -42,7 +43,8 @@ pub(crate) fn of_propose_to_coordinator(error: &ProposeError) -> ErrorCode {
         ProposeError::Closed
         | ProposeError::Poisoned { .. }
         | ProposeError::DiskFull
-        | ProposeError::Backlog { .. } => ErrorCode::CoordinatorNotAvailable,
+        | ProposeError::Backlog { .. }
+        | ProposeError::TooFewReplicas { .. } => ErrorCode::CoordinatorNotAvailable,
         // Clients find the coordinator again and repeat the request. Some treat REQUEST_TIMED_OUT as fatal here.
         ProposeError::NotLeader | ProposeError::Unknown => ErrorCode::NotCoordinator,
     }

@@ -10,7 +10,7 @@ use daybook_command::{
     ShardStatus, Stage, StatusWatch, Terms,
 };
 use daybook_segment::PartitionStore;
-use daybook_types::{Lsn, NodeId, ShardId, Term, TimestampMs, TopicId, TopicName};
+use daybook_types::{Lsn, NodeId, PartitionId, ShardId, Term, TimestampMs, TopicId, TopicName};
 use daybook_world::{Clock, RealClock};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -28,6 +28,8 @@ pub struct ShardHandle {
     pub(crate) files: Arc<PartitionStore>,
     pub(crate) log: Arc<LogChannels>,
     pub(crate) terms: Terms,
+    /// Replaces the `min.insync.replicas` of the written topics.
+    replicas: Option<usize>,
     clock: Arc<dyn Clock>,
 }
 
@@ -56,7 +58,15 @@ impl ShardHandle {
             data_shards: DataShards::default(),
             erasures: OwnErasures::default(),
         };
-        Self { id, derived, files, log: Arc::new(log), terms: Terms::default(), clock: Arc::new(RealClock) }
+        Self {
+            id,
+            derived,
+            files,
+            log: Arc::new(log),
+            terms: Terms::default(),
+            replicas: None,
+            clock: Arc::new(RealClock),
+        }
     }
 
     /// Connects the handle to the running log that applies to its state.
@@ -131,10 +141,10 @@ impl ShardHandle {
         Self { terms: Terms { term: Some(term), ..self.terms }, ..self.clone() }
     }
 
-    /// A handle whose answers wait until `replicas` voters have the entry. If that takes too long, the answer is
-    /// `Unknown`, although the entry is applied.
+    /// A handle whose answers wait until `replicas` voters have the entry, whatever `min.insync.replicas` says. If that
+    /// takes too long, the answer is `Unknown`, although the entry is applied.
     pub fn with_replicas(&self, replicas: usize) -> Self {
-        Self { terms: Terms { replicas, ..self.terms }, ..self.clone() }
+        Self { replicas: Some(replicas), ..self.clone() }
     }
 
     /// A handle for callers that pass `stage` to [`Pending::reached`].
@@ -173,7 +183,7 @@ impl ShardHandle {
         let commands = vec![command.into()];
         self.wait_for_backlog(&commands).await?;
 
-        let terms = self.terms_of(&commands);
+        let terms = self.terms_of(&commands)?;
         self.log.sender.send_with(commands, terms, |mut outcomes| C::answer(outcomes.pop()?)).await
     }
 
@@ -182,30 +192,45 @@ impl ShardHandle {
         let commands: Vec<Command> = commands.into_iter().map(Into::into).collect();
         self.wait_for_backlog(&commands).await?;
 
-        let terms = self.terms_of(&commands);
+        let terms = self.terms_of(&commands)?;
         self.log.sender.send_with(commands, terms, |outcomes| outcomes.into_iter().map(C::answer).collect()).await
     }
 
-    /// Adds the stage that the contracts of the written topics require. The writes of all protocols pass through here.
-    fn terms_of(&self, commands: &[Command]) -> Terms {
-        let (mut catalog, mut lowest) = (None, Stage::Accepted);
-        let mut include = |topic: TopicId| {
-            let topic = catalog.get_or_insert_with(|| self.catalog()).topic_by_id(topic);
-            lowest =
-                topic.and_then(|topic| topic.settings.contract.acknowledge).map_or(lowest, |stage| lowest.and(stage));
+    /// Adds what the written topics require: the stage of their contracts, and their `min.insync.replicas`. The writes of
+    /// all protocols pass through here.
+    fn terms_of(&self, commands: &[Command]) -> Result<Terms, ProposeError> {
+        let mut catalog = None;
+        let mut lowest = Stage::Accepted;
+        let mut configured = Vec::new();
+        let mut include = |partition: PartitionId, stores_records: bool| {
+            let Some(topic) = catalog.get_or_insert_with(|| self.catalog()).topic_by_id(partition.topic) else {
+                return;
+            };
+            lowest = topic.settings.contract.acknowledge.map_or(lowest, |stage| lowest.and(stage));
+            if stores_records && self.replicas.is_none() && topic.settings.min_insync_replicas > 1 {
+                configured.push((partition, topic.settings.min_insync_replicas));
+            }
         };
 
         for command in commands {
-            command.for_each_batch(|partition, _| include(partition.topic));
+            command.for_each_batch(|partition, _| include(partition, true));
             if let Some(end) = command.transaction_end() {
                 // A copy, because apply locks the catalog before the transactions.
                 let partitions = self.inspect_transactions(|all| {
                     Some(all.get(&end.producer.transactional_id)?.open()?.partitions.clone())
                 });
-                partitions.iter().flatten().for_each(|partition| include(partition.topic));
+                // An abort must be possible while replicas are missing.
+                partitions.iter().flatten().for_each(|partition| include(*partition, end.commits));
             }
         }
-        Terms { lowest: Some(lowest), ..self.terms }
+
+        let mut wanted = 0;
+        for (partition, configured) in configured {
+            wanted = wanted.max(self.replicas_above_majority(partition, configured)?);
+        }
+        // The records of a spread partition are in this shard's entry until they are placed.
+        let replicas = self.replicas.map_or_else(|| self.voters_above_majority(wanted), Ok)?;
+        Ok(Terms { lowest: Some(lowest), replicas, ..self.terms })
     }
 
     /// Returns the topic. If it does not exist, creates it with these partitions and configs.

@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
-use daybook_command::ProposeError;
-use daybook_types::{LeaderEpoch, NodeId};
+use daybook_command::{ProposeError, Role};
+use daybook_types::{LeaderEpoch, NodeId, PartitionId};
 
 use crate::handle::ShardHandle;
+
+/// Of several voters, a majority is at least this many.
+const MAJORITY_MIN: usize = 2;
 
 impl ShardHandle {
     /// The id of this node.
@@ -54,6 +57,33 @@ impl ShardHandle {
         self.log.is_isolated.send_if_modified(|shown| std::mem::replace(shown, is_isolated) != is_isolated);
     }
 
+    /// Returns how many replicas of the partition must have a write if `min.insync.replicas` is `configured`, or 0 if a
+    /// commit is enough. As in Kafka, the value is limited to the number of replicas.
+    ///
+    /// # Errors
+    /// `TooFewReplicas` if that many are not in sync.
+    pub fn replicas_above_majority(&self, partition: PartitionId, configured: usize) -> Result<usize, ProposeError> {
+        if configured <= MAJORITY_MIN {
+            return Ok(0);
+        }
+
+        match self.spread_leader(partition) {
+            Some(spread) => above_majority(configured, spread.replicas.len(), spread.in_sync.len()),
+            None => self.voters_above_majority(configured),
+        }
+    }
+
+    /// Like [`Self::replicas_above_majority`], for an entry of this shard.
+    pub(crate) fn voters_above_majority(&self, configured: usize) -> Result<usize, ProposeError> {
+        if configured <= MAJORITY_MIN || !self.is_replicated() {
+            return Ok(0);
+        }
+
+        let mut voters = self.members_with_health();
+        voters.retain(|member| member.role == Role::Voter);
+        above_majority(configured, voters.len(), voters.iter().filter(|voter| voter.in_sync).count())
+    }
+
     /// Waits until reads on this node see every write that any member acknowledged before the call. Returns at once on a
     /// single node.
     ///
@@ -65,4 +95,12 @@ impl ShardHandle {
         }
         Ok(())
     }
+}
+
+fn above_majority(configured: usize, replicas: usize, in_sync: usize) -> Result<usize, ProposeError> {
+    let wanted = configured.min(replicas);
+    if in_sync < wanted {
+        return Err(ProposeError::TooFewReplicas { wanted, in_sync });
+    }
+    Ok(if wanted > replicas / 2 + 1 { wanted } else { 0 })
 }

@@ -49,7 +49,9 @@ pub(crate) fn propose(error: &ProposeError) -> SqlError {
     match error {
         ProposeError::Closed => SqlError::new(sqlstate::ADMIN_SHUTDOWN, error.to_string()),
         ProposeError::DiskFull => SqlError::new(sqlstate::DISK_FULL, error.to_string()),
-        ProposeError::Backlog { .. } => SqlError::new(sqlstate::INSUFFICIENT_RESOURCES, error.to_string()),
+        ProposeError::Backlog { .. } | ProposeError::TooFewReplicas { .. } => {
+            SqlError::new(sqlstate::INSUFFICIENT_RESOURCES, error.to_string())
+        }
         ProposeError::Poisoned { .. } => SqlError::new(sqlstate::READ_ONLY_SQL_TRANSACTION, error.to_string()),
         ProposeError::NotLeader => SqlError::new(sqlstate::READ_ONLY_SQL_TRANSACTION, error.to_string()),
         ProposeError::Unknown => SqlError::new(sqlstate::TRANSACTION_RESOLUTION_UNKNOWN, error.to_string()),

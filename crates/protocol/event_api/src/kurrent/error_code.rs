@@ -167,7 +167,8 @@ pub(crate) fn of_propose(error: &ProposeError) -> Status {
         | ProposeError::Poisoned { .. }
         | ProposeError::DiskFull
         | ProposeError::NotLeader
-        | ProposeError::Backlog { .. } => Status::unavailable(error.to_string()),
+        | ProposeError::Backlog { .. }
+        | ProposeError::TooFewReplicas { .. } => Status::unavailable(error.to_string()),
     }
 }
 

@@ -133,7 +133,8 @@ pub(super) fn of_propose(error: &ProposeError) -> Status {
         ProposeError::Poisoned { .. }
         | ProposeError::DiskFull
         | ProposeError::NotLeader
-        | ProposeError::Backlog { .. } => (Code::Unavailable, ServerError::ServerNotReady),
+        | ProposeError::Backlog { .. }
+        | ProposeError::TooFewReplicas { .. } => (Code::Unavailable, ServerError::ServerNotReady),
         // The outcome is unknown.
         ProposeError::Unknown => (Code::DeadlineExceeded, ServerError::OperationTimeout),
     };

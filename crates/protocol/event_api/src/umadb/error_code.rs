@@ -53,9 +53,10 @@ pub(super) fn of_append(error: AppendError) -> Status {
             ProposeError::Unknown | ProposeError::Poisoned { .. } | ProposeError::DiskFull => {
                 status(Code::Internal, ErrorType::Io, error.to_string())
             }
-            ProposeError::Closed | ProposeError::NotLeader | ProposeError::Backlog { .. } => {
-                unavailable(error.to_string())
-            }
+            ProposeError::Closed
+            | ProposeError::NotLeader
+            | ProposeError::Backlog { .. }
+            | ProposeError::TooFewReplicas { .. } => unavailable(error.to_string()),
         },
     }
 }

@@ -23,7 +23,7 @@ use daybook_types::{Lsn, PartitionId, TimestampMs, TransactionalId};
 
 use crate::answer::Answer;
 use crate::broker::{Broker, Caller, Endpoint};
-use crate::cluster::{Cluster, LeaderHints, can_lead_behind, check_leads, leading};
+use crate::cluster::{LeaderHints, can_lead_behind, check_leads, leading};
 use crate::error_code::{self, ErrorCode};
 use crate::frame::Head;
 use crate::handlers::RequestError;
@@ -178,7 +178,7 @@ async fn check_request(
                 let partition = topic.partition(data.index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
                 let route = if stages { waiting.route(shard, partition)? } else { Route::Main };
                 let configured = if request.acks == -1 { topic.settings.min_insync_replicas } else { 0 };
-                let replicas = replicas_above_majority(broker, partition, configured)?;
+                let replicas = shard.replicas_above_majority(partition, configured).map_err(|error| failed(&error))?;
 
                 let batch = checker.check(shard, &catalog, topic, data.records.clone(), caller, now).await?;
                 let transaction = transaction_of(&batch, transactional_id.as_ref(), caller.version)?;
@@ -204,22 +204,6 @@ fn transaction_of(
     let missing = TransactionRefusal::NoTransactionalId;
     let id = id.cloned().ok_or_else(|| Refusal::new(error_code::of_transaction(&missing), missing.to_string()))?;
     Ok(Some(StagedTransaction { id, joins: version >= JOINS_FROM, seen: Lsn::default() }))
-}
-
-/// `min.insync.replicas` if it asks for more than a commit does, or else 0. As in Kafka, it is limited to the number of
-/// replicas.
-fn replicas_above_majority(broker: &Broker, partition: PartitionId, configured: usize) -> Result<usize, ErrorCode> {
-    // Of several voters, a majority is at least two.
-    if configured <= 2 {
-        return Ok(0);
-    }
-
-    let brokers = Cluster::of(broker).partition(partition);
-    let wanted = configured.min(brokers.replicas.len());
-    if brokers.in_sync.len() < wanted {
-        return Err(ErrorCode::NotEnoughReplicas);
-    }
-    Ok(if wanted > brokers.replicas.len() / 2 + 1 { wanted } else { 0 })
 }
 
 impl Waiting {
@@ -285,7 +269,8 @@ impl Waiting {
         if self.stage != Stage::Applied {
             shard = Cow::Owned(shard.acknowledging(self.stage));
         }
-        if self.replicas > 0 { Cow::Owned(shard.with_replicas(self.replicas)) } else { shard }
+        // Otherwise the handle would apply `min.insync.replicas` whatever `acks` is.
+        if shard.is_replicated() { Cow::Owned(shard.with_replicas(self.replicas)) } else { shard }
     }
 
     /// Waits until all parts but the last are applied, and the last is queued.

@@ -92,7 +92,8 @@ impl From<ProposeError> for Problem {
             ProposeError::Closed
             | ProposeError::Poisoned { .. }
             | ProposeError::DiskFull
-            | ProposeError::Backlog { .. } => ("unavailable", "writes are not accepted"),
+            | ProposeError::Backlog { .. }
+            | ProposeError::TooFewReplicas { .. } => ("unavailable", "writes are not accepted"),
         };
         Self::new(StatusCode::SERVICE_UNAVAILABLE, name, title, error.to_string())
     }
