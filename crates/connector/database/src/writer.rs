@@ -137,7 +137,7 @@ impl Writer {
             }
             return Ok(None);
         }
-        let end = EndTransaction { producer, commits: true, bumps_epoch: false };
+        let end = EndTransaction { producer, commits: true, bumps_epoch: false, seen: None };
         Ok(Some(self.advance(Vec::new(), appends, Some(end)).await?))
     }
 

@@ -1,10 +1,13 @@
 //! Transactions: begin, add to, write in, end.
 //!
 //! Every command carries the identity that the producer claims. Apply checks whether it is still current.
+//!
+//! Without KIP-890, all transactions of a producer have the same identity. So that a delayed request cannot act on a later
+//! transaction, a command can carry `seen`: an entry that was applied before the client sent the request (decision 149).
 
 use bytes::Bytes;
 use daybook_codec::{DecodeError, Reader, Writer};
-use daybook_types::{GroupId, PartitionId, ProducerEpoch, ProducerId, TimestampMs, TransactionalId};
+use daybook_types::{GroupId, Lsn, PartitionId, ProducerEpoch, ProducerId, TimestampMs, TransactionalId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -45,6 +48,8 @@ pub struct AddToTransaction {
     pub producer: TransactionalProducer,
     pub partitions: Vec<PartitionId>,
     pub groups: Vec<GroupId>,
+    /// If set, the command is refused if the producer has ended a transaction after this entry.
+    pub seen: Option<Lsn>,
 }
 
 /// Stores group offsets that take effect when the transaction commits.
@@ -54,6 +59,8 @@ pub struct CommitOffsetsInTransaction {
     /// Adds the group to the transaction, which begins if none is open. Else it must have been added before.
     pub joins: bool,
     pub commit: CommitOffsets,
+    /// If set, the command is refused if the producer has sent offsets after this entry.
+    pub seen: Option<Lsn>,
 }
 
 /// Ends a transaction: all of it becomes visible, or nothing ever does.
@@ -64,6 +71,8 @@ pub struct EndTransaction {
     /// The producer gets a new epoch for every transaction (KIP-890), so that a delayed request cannot join the next
     /// one.
     pub bumps_epoch: bool,
+    /// If set, the command is refused if the producer has ended a transaction after this entry.
+    pub seen: Option<Lsn>,
 }
 
 /// Operations on a transaction that its producer did not request.
@@ -112,6 +121,8 @@ pub enum TransactionRefusal {
     TooManyIds { max: usize },
     #[error("a transaction can commit offsets for at most {max} groups")]
     TooManyGroups { max: usize },
+    #[error("the producer has continued on another connection, so this request may be outdated; send it again")]
+    Overtaken,
     #[error(transparent)]
     ReadOnly(#[from] crate::ReadOnlyTopic),
 }
@@ -189,6 +200,7 @@ impl Body for AddToTransaction {
         self.partitions.iter().for_each(|partition| out.partition(*partition));
         out.count(self.groups.len());
         self.groups.iter().for_each(|group| out.text(group.as_str()));
+        write_seen(self.seen, out);
     }
 
     fn read(from: &mut Reader) -> Result<Self, DecodeError> {
@@ -196,12 +208,13 @@ impl Body for AddToTransaction {
             producer: TransactionalProducer::read(from)?,
             partitions: from.list(Reader::partition)?,
             groups: from.list(|from| Ok(GroupId::new(&from.text()?)))?,
+            seen: read_seen(from)?,
         })
     }
 
     fn bytes(&self) -> usize {
         let groups: usize = self.groups.iter().map(|group| group.as_str().len() + 4).sum();
-        self.producer.bytes() + self.partitions.len() * 20 + groups
+        self.producer.bytes() + self.partitions.len() * 20 + groups + 9
     }
 }
 
@@ -210,6 +223,7 @@ impl Body for CommitOffsetsInTransaction {
         self.producer.write(out);
         out.u8(self.joins.into());
         self.commit.write(out);
+        write_seen(self.seen, out);
     }
 
     fn read(from: &mut Reader) -> Result<Self, DecodeError> {
@@ -217,11 +231,12 @@ impl Body for CommitOffsetsInTransaction {
             producer: TransactionalProducer::read(from)?,
             joins: flag(from)?,
             commit: CommitOffsets::read(from)?,
+            seen: read_seen(from)?,
         })
     }
 
     fn bytes(&self) -> usize {
-        self.producer.bytes() + self.commit.bytes()
+        self.producer.bytes() + self.commit.bytes() + 9
     }
 }
 
@@ -230,14 +245,20 @@ impl Body for EndTransaction {
         self.producer.write(out);
         out.u8(self.commits.into());
         out.u8(self.bumps_epoch.into());
+        write_seen(self.seen, out);
     }
 
     fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self { producer: TransactionalProducer::read(from)?, commits: flag(from)?, bumps_epoch: flag(from)? })
+        Ok(Self {
+            producer: TransactionalProducer::read(from)?,
+            commits: flag(from)?,
+            bumps_epoch: flag(from)?,
+            seen: read_seen(from)?,
+        })
     }
 
     fn bytes(&self) -> usize {
-        self.producer.bytes() + 2
+        self.producer.bytes() + 11
     }
 }
 
@@ -283,6 +304,17 @@ impl Body for SweepTransaction {
             Self::Hanging { .. } => 33,
         }
     }
+}
+
+fn write_seen(seen: Option<Lsn>, out: &mut Writer) {
+    out.u8(seen.is_some().into());
+    if let Some(lsn) = seen {
+        out.u64(lsn.0);
+    }
+}
+
+fn read_seen(from: &mut Reader) -> Result<Option<Lsn>, DecodeError> {
+    Ok(if flag(from)? { Some(Lsn(from.u64()?)) } else { None })
 }
 
 fn epoch(from: &mut Reader) -> Result<ProducerEpoch, DecodeError> {

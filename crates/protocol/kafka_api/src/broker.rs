@@ -13,6 +13,7 @@ use daybook_share_coordinator::{ShareCoordinator, ShareDelivery, ShareError};
 use daybook_types::{GroupId, TimestampMs};
 use tokio::sync::{Semaphore, watch};
 
+use crate::delayed_requests::DelayedRequests;
 use crate::fetch_session::FetchSessions;
 use crate::meter::Meter;
 use crate::options::Options;
@@ -75,6 +76,7 @@ pub(crate) struct Caller {
     pub connection: u64,
     /// The name and version of the client's software, as reported when it connected.
     pub software: Arc<OnceLock<(String, String)>>,
+    pub delayed: Arc<DelayedRequests>,
 }
 
 impl Caller {

@@ -123,6 +123,8 @@ pub(crate) fn of_transaction(refusal: &TransactionRefusal) -> ErrorCode {
         TransactionRefusal::NoTransactionalId => ErrorCode::TransactionalIdAuthorizationFailed,
         // Retriable, because unused ids expire.
         TransactionRefusal::TooManyIds { .. } => ErrorCode::CoordinatorNotAvailable,
+        // All clients repeat the request after this code.
+        TransactionRefusal::Overtaken => ErrorCode::CoordinatorLoadInProgress,
         TransactionRefusal::TooManyGroups { .. } => ErrorCode::InvalidRequest,
     }
 }

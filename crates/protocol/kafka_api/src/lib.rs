@@ -14,6 +14,7 @@ mod authorization;
 mod broker;
 mod cluster;
 mod config_tables;
+mod delayed_requests;
 mod error_code;
 mod fetch_session;
 pub mod frame;

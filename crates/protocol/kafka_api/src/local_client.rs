@@ -50,6 +50,7 @@ impl LocalClient {
             version: head.version,
             connection: u64::MAX,
             software: Arc::default(),
+            delayed: Arc::default(),
         };
         if head.row.api != ApiKey::Produce {
             return handlers::answer(broker, &caller, &head, body).await.map_err(failed);

@@ -28,6 +28,7 @@ use tracing::trace;
 use crate::answer::{Answer, AnswerPiece};
 use crate::authorization::Rule;
 use crate::broker::{Caller, SharedBroker};
+use crate::delayed_requests::DelayedRequests;
 use crate::frame::{Head, Opened, open};
 use crate::frame_reader::FrameReader;
 use crate::handler_time::{Handled, busy};
@@ -70,6 +71,7 @@ pub(crate) struct Session {
     /// Until then nothing more is read: the peer is beyond its quota.
     muted_until: Option<tokio::time::Instant>,
     software: Arc<OnceLock<(String, String)>>,
+    delayed: Arc<DelayedRequests>,
 }
 
 struct InFlight {
@@ -91,6 +93,7 @@ impl Session {
         Self {
             sasl: Sasl::new(certified.unwrap_or_else(|| access.anonymous(origin))),
             sign_in_limits: None,
+            delayed: Arc::new(DelayedRequests::new(broker.shards.of_whole_request())),
             stream,
             peer: remote.address,
             remote,
@@ -265,7 +268,7 @@ impl Session {
         trace!(peer = %self.peer, correlation_id = head.correlation_id, bytes = answer.bytes(), "answer");
         self.send(&answer.pieces).await?;
         self.mute(answer.throttle_ms);
-        Ok(())
+        if self.delayed.must_close() { Err(End::Replaced) } else { Ok(()) }
     }
 
     /// Answers everything in flight.
@@ -361,6 +364,7 @@ impl Session {
             version: head.version,
             connection: self.number,
             software,
+            delayed: Arc::clone(&self.delayed),
         }
     }
 }

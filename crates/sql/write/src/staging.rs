@@ -63,7 +63,7 @@ impl Staging {
         }
 
         reader.await?;
-        Ok(EndTransaction { producer, commits: true, bumps_epoch: false })
+        Ok(EndTransaction { producer, commits: true, bumps_epoch: false, seen: None })
     }
 
     async fn propose<C, T, E: Display>(&self, commands: Vec<C>) -> Result<Vec<T>, CommitError>

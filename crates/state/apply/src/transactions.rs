@@ -75,8 +75,15 @@ impl ShardState {
         time: TimestampMs,
         commit: &CommitOffsetsInTransaction,
     ) -> Result<(), TransactionRefusal> {
-        let CommitOffsetsInTransaction { producer, joins, commit } = commit;
-        self.derived.transactions.write().admit_group(producer, &commit.group, *joins, time)?;
+        let CommitOffsetsInTransaction { producer, joins, commit, seen } = commit;
+        let mut transactions = self.derived.transactions.write();
+        transactions.check_after_offsets(producer, *seen)?;
+        transactions.admit_group(producer, &commit.group, *joins, time)?;
+        if seen.is_some() {
+            transactions.note_offsets(producer.id, at.lsn);
+        }
+        drop(transactions);
+
         let partitions = &self.partitions;
         let exists = |partition| partitions.contains_key(&partition);
         self.derived.groups.write().commit_in_transaction(producer.id, commit, (at.lsn, time), exists);
@@ -92,6 +99,10 @@ impl ShardState {
         let counters = &mut self.counters;
         let ended = self.derived.transactions.write().end(end, time, || counters.allocate_producer_id(time));
         let (producer_identity, ending) = ended?;
+        // A repeated end counts too, because an earlier repetition can still be on its way.
+        if end.seen.is_some() {
+            self.derived.transactions.write().note_end(end.producer.id, at.lsn);
+        }
         self.end_if(at, time, ending);
         Ok(producer_identity)
     }

@@ -41,10 +41,12 @@ impl Transactions {
                 phase: Phase::Empty,
                 updated: time,
                 ended: Lsn(0),
+                sent_offsets: Lsn(0),
             };
             return Ok((self.put_and_answer(id, new), None));
         };
-        let mut next = Transactional { timeout_ms: init.timeout_ms, updated: time, ..before.clone() };
+        let mut next =
+            Transactional { timeout_ms: init.timeout_ms, updated: time, sent_offsets: Lsn(0), ..before.clone() };
         let ending = next.abort_open();
         match init.expected {
             None => next.take_epoch(ProducerEpoch::NONE, &mut ids),
@@ -93,12 +95,47 @@ impl Transactions {
         Ok(self.current(producer)?.ended > seen)
     }
 
-    /// Records an end for [`Self::has_ended_after`].
+    /// Refuses a request that may have been sent before the producer's last end, and so may belong to an earlier transaction.
+    fn check_after_end(&self, producer: &TransactionalProducer, seen: Option<Lsn>) -> Result<(), TransactionRefusal> {
+        self.check_after(producer, seen, |found| found.ended)
+    }
+
+    /// Refuses offsets that may have been sent before the producer's last offsets, which they would replace.
+    pub fn check_after_offsets(
+        &self,
+        producer: &TransactionalProducer,
+        seen: Option<Lsn>,
+    ) -> Result<(), TransactionRefusal> {
+        self.check_after(producer, seen, |found| found.sent_offsets)
+    }
+
+    fn check_after(
+        &self,
+        producer: &TransactionalProducer,
+        seen: Option<Lsn>,
+        last: fn(&Transactional) -> Lsn,
+    ) -> Result<(), TransactionRefusal> {
+        match seen {
+            Some(seen) if last(self.current(producer)?) > seen => Err(TransactionRefusal::Overtaken),
+            _ => Ok(()),
+        }
+    }
+
+    /// Records an end for [`Self::has_ended_after`], and for the commands that have `seen`.
     pub fn note_end(&mut self, producer: ProducerId, lsn: Lsn) {
+        self.note(producer, |found| found.ended = lsn);
+    }
+
+    /// Records offsets for [`Self::check_after_offsets`].
+    pub fn note_offsets(&mut self, producer: ProducerId, lsn: Lsn) {
+        self.note(producer, |found| found.sent_offsets = lsn);
+    }
+
+    fn note(&mut self, producer: ProducerId, change: impl FnOnce(&mut Transactional)) {
         if let Some(id) = self.by_producer.get(&producer)
             && let Some(found) = self.by_id.get_mut(id)
         {
-            found.ended = lsn;
+            change(found);
             self.changed.insert(id.clone());
         }
     }
@@ -121,6 +158,7 @@ impl Transactions {
 
     /// Adds to the open transaction; begins one if there is none.
     pub fn add(&mut self, add: &AddToTransaction, time: TimestampMs) -> Result<(), TransactionRefusal> {
+        self.check_after_end(&add.producer, add.seen)?;
         self.add_all(&add.producer, &add.partitions, &add.groups, time)
     }
 
@@ -164,6 +202,8 @@ impl Transactions {
         time: TimestampMs,
         ids: impl ProducerIds,
     ) -> Result<(ProducerIdAllocated, Option<Ending>), TransactionRefusal> {
+        self.check_after_end(&end.producer, end.seen)?;
+
         let id = &end.producer.transactional_id;
         let found = self.by_id.get(id).ok_or_else(|| TransactionRefusal::UnknownId { transactional_id: id.clone() })?;
         let taken = if end.bumps_epoch { found.end_with_bump(end, time, ids) } else { found.end_plainly(end, time) };

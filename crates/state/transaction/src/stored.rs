@@ -40,9 +40,8 @@ impl Transactional {
                 }
             }
 
-            if self.ended > Lsn(0) {
-                out.u64(self.ended.0);
-            }
+            out.u64(self.ended.0);
+            out.u64(self.sent_offsets.0);
         })
     }
 
@@ -66,7 +65,8 @@ fn read(from: &mut Reader) -> Result<Transactional, DecodeError> {
             ABORTED => Phase::Aborted,
             _ => return Err(DecodeError::Malformed),
         },
-        ended: Lsn(if from.is_at_end() { 0 } else { from.u64()? }),
+        ended: Lsn(from.u64()?),
+        sent_offsets: Lsn(from.u64()?),
     })
 }
 

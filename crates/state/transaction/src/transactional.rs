@@ -20,8 +20,11 @@ pub struct Transactional {
     pub phase: Phase,
     /// When anything last happened to it.
     pub updated: TimestampMs,
-    /// The entry that ended its last transaction. Stays 0 without data shards.
+    /// The entry that ended its last transaction, or repeated that end. It is updated only where a delayed request or batch
+    /// is possible: for commands with `seen`, and with data shards.
     pub(crate) ended: Lsn,
+    /// The last entry in which its producer sent offsets with `seen`.
+    pub(crate) sent_offsets: Lsn,
 }
 
 /// Between its transactions, or in one.

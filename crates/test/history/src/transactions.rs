@@ -37,6 +37,7 @@ pub struct Decided {
 }
 
 /// A random step of a transaction.
+#[allow(clippy::large_enum_variant, reason = "most steps are commands")]
 pub enum Step {
     Command(Command),
     /// A batch by this producer, to be made.
@@ -57,7 +58,7 @@ pub fn init(transactional_id: TransactionalId, expected: Option<(ProducerId, Pro
 
 pub fn end(transactional_id: TransactionalId, told: ProducerIdAllocated, commits: bool, bumps_epoch: bool) -> Command {
     let producer = TransactionalProducer { transactional_id, id: told.id, epoch: told.epoch };
-    Command::EndTransaction(EndTransaction { producer, commits, bumps_epoch })
+    Command::EndTransaction(EndTransaction { producer, commits, bumps_epoch, seen: None })
 }
 
 impl Transactions {
@@ -75,11 +76,16 @@ impl Transactions {
             0..50 => return Step::Append { transactional_id, producer: told, joins: random.random_bool(0.9) },
             50..58 => {
                 let groups = if random.random_bool(0.3) { vec![subject.group] } else { Vec::new() };
-                Command::AddToTransaction(AddToTransaction { producer, partitions: vec![subject.partition], groups })
+                Command::AddToTransaction(AddToTransaction {
+                    producer,
+                    partitions: vec![subject.partition],
+                    groups,
+                    seen: None,
+                })
             }
             58..68 => {
                 let joins = random.random_bool(0.9);
-                let commit = CommitOffsetsInTransaction { producer, joins, commit: subject.offsets };
+                let commit = CommitOffsetsInTransaction { producer, joins, commit: subject.offsets, seen: None };
                 Command::CommitOffsetsInTransaction(commit)
             }
             68..92 => end(transactional_id, told, random.random_bool(0.6), random.random_bool(0.3)),

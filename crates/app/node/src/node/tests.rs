@@ -137,7 +137,7 @@ async fn transactions_time_out(shard: &ShardHandle) {
     let init = InitProducer { transactional_id: transactional_id.clone(), timeout_ms: 1, expected: None };
     let allocated = shard.propose(init).await.unwrap().unwrap();
     let producer = TransactionalProducer { transactional_id, id: allocated.id, epoch: allocated.epoch };
-    let add = AddToTransaction { producer, partitions: Vec::new(), groups: vec![GroupId::new("group")] };
+    let add = AddToTransaction { producer, partitions: Vec::new(), groups: vec![GroupId::new("group")], seen: None };
     shard.propose(add.clone()).await.unwrap().unwrap();
     until("the timeout fences the producer", async || shard.propose(add.clone()).await.unwrap().is_err()).await;
 }

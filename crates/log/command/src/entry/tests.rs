@@ -69,7 +69,7 @@ fn inits() -> impl Strategy<Value = Command> {
 fn adds() -> impl Strategy<Value = Command> {
     (producers(), vec(partitions(), 0..4), vec(".{0,9}", 0..4)).prop_map(|(producer, partitions, groups)| {
         let groups = groups.iter().map(|group| GroupId::new(group)).collect();
-        Command::AddToTransaction(AddToTransaction { producer, partitions, groups })
+        Command::AddToTransaction(AddToTransaction { producer, partitions, groups, seen: None })
     })
 }
 
@@ -77,14 +77,21 @@ fn commits() -> impl Strategy<Value = Command> {
     let parts = (producers(), any::<bool>(), ".{0,9}", ".{0,9}", vec(offsets(), 0..4));
     parts.prop_map(|(producer, joins, group, protocol_type, offsets)| {
         let commit = CommitOffsets { group: GroupId::new(&group), protocol_type, offsets };
-        Command::CommitOffsetsInTransaction(CommitOffsetsInTransaction { producer, joins, commit })
+        Command::CommitOffsetsInTransaction(CommitOffsetsInTransaction { producer, joins, commit, seen: None })
     })
 }
 
 fn ends() -> impl Strategy<Value = Command> {
-    (producers(), any::<bool>(), any::<bool>()).prop_map(|(producer, commits, bumps_epoch)| {
-        Command::EndTransaction(EndTransaction { producer, commits, bumps_epoch })
-    })
+    (producers(), any::<bool>(), any::<bool>(), any::<Option<u64>>()).prop_map(
+        |(producer, commits, bumps_epoch, seen)| {
+            Command::EndTransaction(EndTransaction {
+                producer,
+                commits,
+                bumps_epoch,
+                seen: seen.map(daybook_types::Lsn),
+            })
+        },
+    )
 }
 
 fn sweeps() -> impl Strategy<Value = Command> {
@@ -190,33 +197,41 @@ fn bytes_of_transactions_are_those_of_the_format() {
     assert_eq!(body(Command::InitProducer(init)), (15, recovering_producer));
 
     let groups = vec![GroupId::new("g")];
-    let add = AddToTransaction { producer: producer.clone(), partitions: vec![partition], groups };
+    let add = AddToTransaction { producer: producer.clone(), partitions: vec![partition], groups, seen: None };
     let one = [0, 0, 0, 1];
-    let expected = [&producer_bytes[..], &one, &partition_bytes, &one, &group_bytes].concat();
+    let expected = [&producer_bytes[..], &one, &partition_bytes, &one, &group_bytes, &[0]].concat();
     assert_eq!(body(Command::AddToTransaction(add)), (16, expected));
 
     let offset = OffsetToCommit { partition, offset: Offset(8), leader_epoch: -1, metadata: "m".into() };
     let commit = CommitOffsets { group: GroupId::new("g"), protocol_type: String::new(), offsets: vec![offset] };
-    let commit = CommitOffsetsInTransaction { producer: producer.clone(), joins: false, commit };
+    let commit = CommitOffsetsInTransaction { producer: producer.clone(), joins: false, commit, seen: None };
     let offset_bytes = [&partition_bytes[..], &[0, 0, 0, 0, 0, 0, 0, 8], &[0xff; 4], &[0, 0, 0, 1], b"m"].concat();
-    let expected = [&producer_bytes[..], &[0], &group_bytes, &[0; 4], &one, &offset_bytes].concat();
+    let expected = [&producer_bytes[..], &[0], &group_bytes, &[0; 4], &one, &offset_bytes, &[0]].concat();
     assert_eq!(body(Command::CommitOffsetsInTransaction(commit)), (17, expected));
 
-    let end = EndTransaction { producer: producer.clone(), commits: true, bumps_epoch: false };
-    assert_eq!(body(Command::EndTransaction(end)), (18, [&producer_bytes[..], &[1, 0]].concat()));
+    let end = EndTransaction {
+        producer: producer.clone(),
+        commits: true,
+        bumps_epoch: false,
+        seen: Some(daybook_types::Lsn(9)),
+    };
+    assert_eq!(
+        body(Command::EndTransaction(end)),
+        (18, [&producer_bytes[..], &[1, 0, 1], &9_u64.to_be_bytes()].concat())
+    );
 
     let advance = AdvanceSource {
         source: "g".into(),
         step: 256,
         progress: Bytes::from_static(b"far"),
-        end: Some(EndTransaction { producer: producer.clone(), commits: true, bumps_epoch: false }),
+        end: Some(EndTransaction { producer: producer.clone(), commits: true, bumps_epoch: false, seen: None }),
         batches: vec![AppendBatch { partition, batch: Bytes::from_static(b"batch") }],
         events: vec![],
     };
     let progress_bytes = [&[0, 0, 0, 3][..], b"far"].concat();
     let batch_bytes = [&partition_bytes[..], &[0, 0, 0, 5], b"batch"].concat();
     let step_bytes = [0, 0, 0, 0, 0, 0, 1, 0];
-    let end_bytes = [&[1][..], &producer_bytes, &[1, 0]].concat();
+    let end_bytes = [&[1][..], &producer_bytes, &[1, 0, 0]].concat();
     let expected = [&group_bytes[..], &step_bytes, &progress_bytes, &end_bytes, &one, &batch_bytes, &[0; 4]].concat();
     let copies = crate::AdvanceCopies { complete: vec!["t".into()], copying: vec![], step: advance.clone() };
     assert_eq!(body(copies.into()), (111, [&[0, 0, 0, 1, 0, 0, 0, 1, b't', 0, 0, 0, 0], &expected[..]].concat()));
@@ -228,7 +243,7 @@ fn bytes_of_transactions_are_those_of_the_format() {
             checked_to: vec![Offset(256)],
             hashes: vec![1],
         }],
-        end: Some(EndTransaction { producer: producer.clone(), commits: true, bumps_epoch: false }),
+        end: Some(EndTransaction { producer: producer.clone(), commits: true, bumps_epoch: false, seen: None }),
         truncate_topics: vec![partition.topic],
         batches: vec![AppendBatch { partition, batch: Bytes::from_static(b"batch") }],
         ..Default::default()
@@ -276,9 +291,14 @@ fn what_no_version_writes_is_malformed() {
         id: ProducerId(7),
         epoch: ProducerEpoch(3),
     };
-    let whole = written(vec![Command::EndTransaction(EndTransaction { producer, commits: true, bumps_epoch: true })]);
+    let whole = written(vec![Command::EndTransaction(EndTransaction {
+        producer,
+        commits: true,
+        bumps_epoch: true,
+        seen: None,
+    })]);
     let flag = whole.len() - 1;
-    for (at, byte) in [(flag, 2), (flag - 1, 0xff), (flag - 4, 1)] {
+    for (at, byte) in [(flag, 2), (flag - 1, 2), (flag - 2, 0xff), (flag - 5, 1)] {
         let mut changed = whole.to_vec();
         changed[at] = byte;
         assert!(Entry::decode(changed.into()).is_err(), "byte {at} becomes {byte}");

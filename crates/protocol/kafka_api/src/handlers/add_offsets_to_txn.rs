@@ -23,8 +23,8 @@ pub(super) async fn handle(
         Err(denied)
     } else {
         let groups = vec![GroupId::new(&request.group_id.0)];
-        let command = AddToTransaction { producer, partitions: Vec::new(), groups };
-        transactional::apply(broker.shards.of_transaction(&command.producer.transactional_id), command).await
+        let command = AddToTransaction { producer, partitions: Vec::new(), groups, seen: Some(caller.delayed.seen()) };
+        transactional::apply(broker.shards.of_transaction(&command.producer.transactional_id), caller, command).await
     };
     let error = result.err().map(transactional::fenced_since(FENCED_FROM, caller.version));
     AddOffsetsToTxnResponse::default().with_error_code(error_code::code(error))

@@ -77,8 +77,15 @@ async fn add(
         let error = if producer.transactional_id.as_str().is_empty() {
             Some(ErrorCode::InvalidRequest)
         } else {
-            let command = AddToTransaction { producer, partitions: partitions.clone(), groups: Vec::new() };
-            transactional::apply(broker.shards.of_transaction(&command.producer.transactional_id), command).await.err()
+            let command = AddToTransaction {
+                producer,
+                partitions: partitions.clone(),
+                groups: Vec::new(),
+                seen: Some(caller.delayed.seen()),
+            };
+            transactional::apply(broker.shards.of_transaction(&command.producer.transactional_id), caller, command)
+                .await
+                .err()
         };
         let error = error.map(transactional::fenced_since(FENCED_FROM, caller.version)).map(|error| match error {
             // The topic does not support transactions. Fatal for the transaction, but not for the producer.

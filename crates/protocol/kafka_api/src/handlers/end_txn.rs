@@ -1,6 +1,6 @@
 //! EndTxn: all of a transaction becomes visible at once, or none of it ever does.
 
-use daybook_command::{EndTransaction, Stage};
+use daybook_command::{EndTransaction, Stage, TransactionRefusal};
 
 use crate::broker::{Broker, Caller};
 use crate::error_code::{self, ErrorCode};
@@ -20,16 +20,22 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: EndTxnRequ
         producer: transactional::producer(&request.transactional_id, request.producer_id, request.producer_epoch),
         commits: request.committed,
         bumps_epoch,
+        seen: (!bumps_epoch).then(|| caller.delayed.seen()),
     };
     // Durable records are aborted if their commit is lost.
     let stage = if produce::stage::is_durable(&caller.client_id) { Stage::Durable } else { Stage::Applied };
     let shard = broker.shards.of_transaction(&end.producer.transactional_id).acknowledging(stage);
-    match transactional::apply(&shard, end).await {
+    match transactional::apply(&shard, caller, end).await {
         Ok(reported) if bumps_epoch => {
             EndTxnResponse::default().with_producer_id(ProducerId(reported.id.0)).with_producer_epoch(reported.epoch.0)
         }
         Ok(_) => EndTxnResponse::default(),
         Err(error) => {
+            // A client that has timed out without closing the connection can have sent the request several times.
+            if error == error_code::of_transaction(&TransactionRefusal::Overtaken) {
+                caller.delayed.close();
+            }
+
             let error = transactional::fenced_since(FENCED_FROM, caller.version)(error);
             EndTxnResponse::default().with_error_code(error_code::code(Some(error)))
         }

@@ -64,7 +64,7 @@ async fn init(
         .then_some((ProducerId(request.producer_id.0), ProducerEpoch(request.producer_epoch)));
     let command = InitProducer { transactional_id: TransactionalId::new(&transactional_id.0), timeout_ms, expected };
     let shard = broker.shards.of_transaction(&command.transactional_id).acknowledging(Stage::Durable);
-    transactional::apply(&shard, command).await
+    transactional::apply(&shard, caller, command).await
 }
 
 pub(super) const LAYOUT: crate::layout::Layout = {

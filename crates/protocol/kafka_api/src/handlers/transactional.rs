@@ -4,6 +4,7 @@ use daybook_command::{Proposable, ProposeError, TransactionRefusal, Transactiona
 use daybook_shards::ShardHandle;
 use daybook_types::{ProducerEpoch, ProducerId, TransactionalId};
 
+use crate::broker::Caller;
 use crate::cluster::leading;
 use crate::error_code::{self, ErrorCode};
 use crate::wire::messages;
@@ -23,6 +24,7 @@ pub(super) fn producer(
 /// Proposes one step of a transaction and waits until it is decided.
 pub(super) async fn apply<T>(
     shard: &ShardHandle,
+    caller: &Caller,
     command: impl Proposable<Answer = Result<T, TransactionRefusal>>,
 ) -> Result<T, ErrorCode> {
     let answer = leading(shard).propose(command).await.map_err(|error| match error {
@@ -30,6 +32,8 @@ pub(super) async fn apply<T>(
         ProposeError::Unknown => ErrorCode::CoordinatorNotAvailable,
         error => error_code::of_propose_to_coordinator(&error),
     })?;
+
+    caller.delayed.note_answer(shard);
     answer.map_err(|refusal| error_code::of_transaction(&refusal))
 }
 

@@ -47,25 +47,29 @@ pub(super) async fn handle(
         let command = CommitOffsetsInTransaction {
             producer: transactional::producer(&request.transactional_id, request.producer_id, request.producer_epoch),
             joins: caller.version >= JOINS_FROM,
+            seen: (caller.version < JOINS_FROM).then(|| caller.delayed.seen()),
             commit: CommitOffsets { group, protocol_type: String::new(), offsets },
         };
-        commit(broker, caller.version, &claim, command).await
+        commit(broker, caller, &claim, command).await
     };
     TxnOffsetCommitResponse::default().with_topics(outcomes.after(committed).map(response).collect())
 }
 
 async fn commit(
     broker: &Broker,
-    version: i16,
+    caller: &Caller,
     claim: &MemberClaim,
     command: CommitOffsetsInTransaction,
 ) -> Result<(), ErrorCode> {
     let coordinator = broker.coordinator().map_err(error_code::of_group)?;
+    let shard = broker.shards.of_transaction(&command.producer.transactional_id);
     let result = coordinator.commit_in_transaction(claim, command).await.map_err(error_code::of_group)?;
+
+    caller.delayed.note_answer(shard);
     result.map_err(|refusal| match error_code::of_transaction(&refusal) {
         // Kafka's group coordinator reports a fenced producer with this code.
         ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
-        ErrorCode::TransactionAbortable if version < ABORTABLE_FROM => ErrorCode::InvalidTxnState,
+        ErrorCode::TransactionAbortable if caller.version < ABORTABLE_FROM => ErrorCode::InvalidTxnState,
         error => error,
     })
 }

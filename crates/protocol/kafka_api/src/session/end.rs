@@ -20,6 +20,8 @@ pub(crate) enum End {
     Stopping,
     #[error("this member has no contact with a leader")]
     NoLeader,
+    #[error("its transactional producer has continued on another connection")]
+    Replaced,
     #[error("its address opens connections faster than its quota allows")]
     TooManyConnections,
     #[error("the connection was idle for too long")]
@@ -61,6 +63,7 @@ impl End {
             Self::PeerClosed
             | Self::Stopping
             | Self::NoLeader
+            | Self::Replaced
             | Self::TooManyConnections
             | Self::Idle
             | Self::Read(_) => false,

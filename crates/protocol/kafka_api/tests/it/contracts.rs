@@ -41,12 +41,19 @@ async fn commits_are_fsynced_if_one_of_their_topics_requires_it() {
         let given = client.call(3, &init.with_transaction_timeout_ms(600_000)).await;
         let (id, epoch) = (ProducerId(given.producer_id.0), ProducerEpoch(given.producer_epoch));
         let producer = TransactionalProducer { transactional_id: TransactionalId::new(name), id, epoch };
-        let add = AddToTransaction { producer: producer.clone(), partitions: vec![partition], groups: Vec::new() };
+        let add = AddToTransaction {
+            producer: producer.clone(),
+            partitions: vec![partition],
+            groups: Vec::new(),
+            seen: None,
+        };
         shard.propose(add).await.unwrap().unwrap();
 
         let rows =
             CommitWrites { batches: vec![AppendBatch { partition, batch: batch(&[b"row"]) }], ..Default::default() };
-        for commit in [Command::from(rows), EndTransaction { producer, commits: true, bumps_epoch: false }.into()] {
+        for commit in
+            [Command::from(rows), EndTransaction { producer, commits: true, bumps_epoch: false, seen: None }.into()]
+        {
             assert_eq!(shard.submit(commit).await.unwrap().await.unwrap().stage, stage);
         }
     }

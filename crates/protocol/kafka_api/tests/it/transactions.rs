@@ -16,6 +16,7 @@ use kafka_protocol::messages::*;
 use crate::fetching::fetch_request;
 use crate::harness::{Client, Node, batch, now, options, produce_request, text, topic_name, values};
 
+const COORDINATOR_LOAD_IN_PROGRESS: i16 = 14;
 const INVALID_PRODUCER_EPOCH: i16 = 47;
 const INVALID_TXN_STATE: i16 = 48;
 const INVALID_PRODUCER_ID_MAPPING: i16 = 49;
@@ -51,6 +52,22 @@ impl Producer {
         let reported = client.call(4, &request).await;
         assert_eq!(reported.error_code, 0);
         Self { client, id, producer: reported.producer_id.0, epoch: reported.producer_epoch, sequence: 0 }
+    }
+
+    /// Continues on a new connection. Returns a producer with the old one, whose requests stand for delayed ones.
+    async fn reconnect(&mut self, node: &Node) -> Self {
+        let mut client = node.connect().await;
+        client.call(3, &ApiVersionsRequest::default()).await;
+        Self { client: std::mem::replace(&mut self.client, client), ..*self }
+    }
+
+    async fn add_group(&mut self) -> i16 {
+        let request = AddOffsetsToTxnRequest::default()
+            .with_transactional_id(TransactionalId(text(self.id)))
+            .with_producer_id(ProducerId(self.producer))
+            .with_producer_epoch(self.epoch)
+            .with_group_id(GroupId(text("g")));
+        self.client.call(3, &request).await.error_code
     }
 
     /// A batch of the producer's next records, in the log's format.
@@ -384,4 +401,69 @@ async fn a_data_shard_serves_consecutive_transactions_of_one_epoch() {
     let partition = fetch(&mut producer.client, 1, 0, 0).await;
     assert_eq!((partition.last_stable_offset, partition.high_watermark), (4, 5));
     assert_eq!(read(&partition), (vec![(0, "aborted".into()), (2, "committed".into())], vec![(producer.producer, 0)]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_delayed_end_does_not_end_the_next_transaction() {
+    for commits in [true, false] {
+        let (node, mut client) = node_with_topic().await;
+        let mut producer = Producer::init(&node, "id", LONG_MS).await;
+        assert_eq!(producer.add(&[0]).await, 0);
+        assert_eq!(producer.produce(OLD_PRODUCE, 0, &[b"first"]).await, 0);
+
+        // The first attempt is delayed, the answer to the second is lost, and the third is delayed too.
+        let first = producer.reconnect(&node).await;
+        assert_eq!(producer.end(3, commits).await.error_code, 0);
+        producer.reconnect(&node).await;
+        let third = producer.reconnect(&node).await;
+        assert_eq!(producer.end(3, commits).await.error_code, 0);
+
+        assert_eq!(producer.add(&[0]).await, 0);
+        assert_eq!(producer.produce(OLD_PRODUCE, 0, &[b"second"]).await, 0);
+        for mut delayed in [first, third] {
+            assert_eq!(delayed.end(3, commits).await.error_code, COORDINATOR_LOAD_IN_PROGRESS);
+            assert!(delayed.client.is_closed().await);
+        }
+
+        assert_eq!(producer.end(3, !commits).await.error_code, 0);
+        let kinds = markers(&fetch(&mut client, 1, 0, 0).await).into_iter().map(|(_, kind)| kind == MarkerKind::Commit);
+        assert_eq!(kinds.collect::<Vec<_>>(), [commits, !commits]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_delayed_request_does_not_begin_a_transaction() {
+    let (node, _client) = node_with_topic().await;
+    let mut producer = Producer::init(&node, "id", LONG_MS).await;
+    let mut partitions = producer.reconnect(&node).await;
+    let mut group = producer.reconnect(&node).await;
+    assert_eq!(producer.add(&[0]).await, 0);
+    assert_eq!(producer.end(3, true).await.error_code, 0);
+
+    assert_eq!(partitions.add(&[0]).await, COORDINATOR_LOAD_IN_PROGRESS);
+    assert_eq!(group.add_group().await, COORDINATOR_LOAD_IN_PROGRESS);
+    assert_eq!(producer.end(3, false).await.error_code, INVALID_TXN_STATE, "no transaction is open");
+
+    // A client that still uses the connection repeats the request.
+    assert_eq!(partitions.add(&[0]).await, 0);
+    assert_eq!(partitions.end(3, true).await.error_code, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn delayed_offsets_do_not_replace_later_ones() {
+    let (node, mut client) = node_with_topic().await;
+    let mut producer = Producer::init(&node, "id", LONG_MS).await;
+    let mut delayed = producer.reconnect(&node).await;
+    // As in librdkafka, the offsets have their own connection.
+    let mut offsets = producer.reconnect(&node).await;
+
+    for (offset, commits) in [(100, false), (50, true)] {
+        assert_eq!(producer.add_group().await, 0);
+        assert_eq!(offsets.commit_offset(3, offset).await, 0);
+        if commits {
+            assert_eq!(delayed.commit_offset(3, 100).await, COORDINATOR_LOAD_IN_PROGRESS);
+        }
+        assert_eq!(producer.end(3, commits).await.error_code, 0);
+    }
+    assert_eq!(stable_offset(&mut client).await, (50, 0));
 }

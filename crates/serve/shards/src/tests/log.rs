@@ -106,7 +106,12 @@ impl Log {
             Action::End(producer, commits) => {
                 let ProducerIdAllocated { id, epoch } = self.producers[producer];
                 let of = TransactionalProducer { transactional_id: id_of(producer), id, epoch };
-                self.entry(Command::EndTransaction(EndTransaction { producer: of, commits, bumps_epoch: false }));
+                self.entry(Command::EndTransaction(EndTransaction {
+                    producer: of,
+                    commits,
+                    bumps_epoch: false,
+                    seen: None,
+                }));
                 let offsets = self.open.remove(&producer).unwrap_or_default();
                 if commits {
                     self.visible.extend(offsets);

@@ -37,7 +37,7 @@ async fn in_transaction(log: &ShardHandle, commit: CommitOffsets) -> CommitOffse
     let init = InitProducer { transactional_id: transactional_id.clone(), timeout_ms: 60_000, expected: None };
     let given = log.propose(init).await.unwrap().unwrap();
     let producer = TransactionalProducer { transactional_id, id: given.id, epoch: given.epoch };
-    CommitOffsetsInTransaction { producer, joins: true, commit }
+    CommitOffsetsInTransaction { producer, joins: true, commit, seen: None }
 }
 
 fn first_consumer() -> MemberClaim {

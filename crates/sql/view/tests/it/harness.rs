@@ -1,6 +1,6 @@
 //! A shard with views, in a directory that survives restarts.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -154,7 +154,7 @@ impl Node {
     }
 
     pub async fn end(&self, transactional: &Transactional, commits: bool) -> Lsn {
-        let end = EndTransaction { producer: transactional.producer.clone(), commits, bumps_epoch: false };
+        let end = EndTransaction { producer: transactional.producer.clone(), commits, bumps_epoch: false, seen: None };
         let applied = self.propose(Command::EndTransaction(end)).await;
         assert!(matches!(applied.answer[0], Outcome::EndTransaction(Ok(_))), "{applied:?}");
         applied.lsn
@@ -271,6 +271,13 @@ fn build(pairs: &[Pair<'_>], with: impl FnOnce(BatchBuilder) -> BatchBuilder) ->
         batch.push(TimestampMs(1), Some(key.as_bytes()), value.map(str::as_bytes), &[]);
     }
     batch.build().unwrap()
+}
+
+/// Leaves the directory of a view as if its first build had been interrupted. That build may miss removed records.
+pub fn reset_to_first_build(dir: &Path) {
+    std::fs::remove_dir_all(dir).unwrap();
+    std::fs::create_dir(dir).unwrap();
+    std::fs::write(dir.join("first-build"), "").unwrap();
 }
 
 pub fn id(topic: TopicId, partition: i32) -> PartitionId {

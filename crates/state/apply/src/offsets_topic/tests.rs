@@ -76,7 +76,7 @@ fn a_transaction_cannot_add_the_topic() {
         id: ProducerId(0),
         epoch: ProducerEpoch(0),
     };
-    let add = AddToTransaction { producer, partitions: vec![partition(OFFSETS)], groups: Vec::new() };
+    let add = AddToTransaction { producer, partitions: vec![partition(OFFSETS)], groups: Vec::new(), seen: None };
     let outcomes = apply(&mut ShardState::empty(), &[create(OFFSETS), add.into()]);
     assert!(matches!(outcomes[1], Outcome::AddToTransaction(Err(TransactionRefusal::InternalTopic { .. }))));
 }

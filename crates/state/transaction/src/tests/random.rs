@@ -67,7 +67,7 @@ proptest! {
                     None
                 }
                 Step::End { back, commits, bumps } => {
-                    let end = EndTransaction { producer: requester(back), commits, bumps_epoch: bumps };
+                    let end = EndTransaction { producer: requester(back), commits, bumps_epoch: bumps, seen: None };
                     let ended = transactions.end(&end, time, &mut ids).ok().and_then(|(_, ending)| ending);
                     prop_assert!(ended.as_ref().is_none_or(|ended| ended.commits == commits && end.producer.epoch.0 == epoch));
                     ended

@@ -82,7 +82,7 @@ impl Fixture {
         commits: bool,
         bumps_epoch: bool,
     ) -> Result<(ProducerIdAllocated, Option<Ending>), TransactionRefusal> {
-        let end = EndTransaction { producer, commits, bumps_epoch };
+        let end = EndTransaction { producer, commits, bumps_epoch, seen: None };
         let next_id = &mut self.next_id;
         self.transactions.end(&end, TimestampMs(30), || {
             *next_id += 1;
@@ -146,7 +146,8 @@ fn with_one_epoch_for_all_transactions_an_end_may_be_repeated() {
     let mut fixture = Fixture::new();
     for commits in [true, false] {
         assert!(matches!(fixture.write(by(0, 0), false), Err(TransactionRefusal::PartitionNotAdded { .. })));
-        let add = AddToTransaction { producer: by(0, 0), partitions: vec![partition(0)], groups: Vec::new() };
+        let add =
+            AddToTransaction { producer: by(0, 0), partitions: vec![partition(0)], groups: Vec::new(), seen: None };
         fixture.transactions.add(&add, TimestampMs(15)).unwrap();
         assert_eq!(fixture.write(by(0, 0), false), Ok(()));
         assert_eq!(fixture.end(by(0, 0), commits, false), Ok((producer_identity(0, 0), ending(0, 0, commits))));
@@ -242,7 +243,8 @@ fn a_transaction_times_out_when_its_time_is_over_and_not_before() {
 #[test]
 fn a_begun_and_empty_transaction_times_out_too() {
     let mut fixture = Fixture::new();
-    let add = AddToTransaction { producer: by(0, 0), partitions: Vec::new(), groups: vec![GroupId::new("g")] };
+    let add =
+        AddToTransaction { producer: by(0, 0), partitions: Vec::new(), groups: vec![GroupId::new("g")], seen: None };
     fixture.transactions.add(&add, TimestampMs(15)).unwrap();
     assert_eq!(fixture.transactions.timed_out(TimestampMs(1_015), 10).len(), 1);
     let out = fixture.transactions.time_out(&by(0, 0), TimestampMs(15), TimestampMs(1_015)).unwrap();
@@ -254,7 +256,7 @@ fn a_late_sweep_does_not_abort_a_newer_transaction() {
     let mut fixture = Fixture::new();
     fixture.write(by(0, 0), true).unwrap();
     let _ = fixture.end(by(0, 0), true, false).unwrap();
-    let add = AddToTransaction { producer: by(0, 0), partitions: vec![partition(0)], groups: Vec::new() };
+    let add = AddToTransaction { producer: by(0, 0), partitions: vec![partition(0)], groups: Vec::new(), seen: None };
     fixture.transactions.add(&add, TimestampMs(900)).unwrap();
     assert!(fixture.transactions.time_out(&by(0, 0), TimestampMs(20), TimestampMs(1_020)).is_err());
     assert!(fixture.state().open().is_some());

@@ -34,6 +34,7 @@ proptest! {
             phase,
             updated: TimestampMs(ids[2]),
             ended: daybook_types::Lsn(ids[2].max(0) as u64),
+            sent_offsets: daybook_types::Lsn(ids[1] as u64),
         };
         prop_assert_eq!(Transactional::decode(kept.encode()), Ok(kept.clone()));
         let whole = kept.encode();

@@ -38,7 +38,7 @@ async fn write(log: &Log, producer: ProducerIdAllocated, sequence: i32, key: &st
 async fn end(log: &Log, producer: ProducerIdAllocated, commits: bool) {
     let ProducerIdAllocated { id: producer_id, epoch } = producer;
     let producer = TransactionalProducer { transactional_id: id(), id: producer_id, epoch };
-    let command = Command::EndTransaction(EndTransaction { producer, commits, bumps_epoch: false });
+    let command = Command::EndTransaction(EndTransaction { producer, commits, bumps_epoch: false, seen: None });
     let ended = propose(&log.running, command).await;
     assert!(matches!(ended, Outcome::EndTransaction(Ok(_))), "{ended:?}");
 }

@@ -113,7 +113,7 @@ async fn a_replica_without_the_marker_does_not_serve_aborted_records() {
 
     replica.log.step_down().await;
     let producer = TransactionalProducer { transactional_id: name(), id: allocated.id, epoch: allocated.epoch };
-    main.propose(EndTransaction { producer, commits: false, bumps_epoch: false }).await.unwrap().unwrap();
+    main.propose(EndTransaction { producer, commits: false, bumps_epoch: false, seen: None }).await.unwrap().unwrap();
     let read_below = |end| ShardClient::from(main.clone()).batches(partition(), Offset(0)..Offset(end));
     assert_eq!(read_below(1).unwrap().next_offset, Offset(1));
     assert!(matches!(read_below(2), Err(QueryError::Unavailable { .. })));

@@ -19,6 +19,7 @@ fn caller(shard: &TestShard, version: i16) -> Caller {
         version,
         connection: 1,
         software: Default::default(),
+        delayed: Default::default(),
     }
 }
 

@@ -37,7 +37,10 @@ fn stage_in_transaction(cluster: &mut Cluster, name: &str) {
 }
 
 fn end(cluster: &mut Cluster, name: &str, commits: bool) {
-    cluster.main.apply(EndTransaction { producer: cluster.main.producer(name), commits, bumps_epoch: false }).unwrap();
+    cluster
+        .main
+        .apply(EndTransaction { producer: cluster.main.producer(name), commits, bumps_epoch: false, seen: None })
+        .unwrap();
 }
 
 fn after(steps: usize) -> Cluster {

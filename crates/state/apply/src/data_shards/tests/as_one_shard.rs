@@ -94,7 +94,7 @@ impl Comparison {
             7..14 => self.relay(shard, choose),
             14 | 15 => {
                 let (commits, bumps_epoch) = (choose.below(2) == 0, choose.below(3) == 0);
-                self.both(EndTransaction { producer, commits, bumps_epoch });
+                self.both(EndTransaction { producer, commits, bumps_epoch, seen: None });
             }
             16 => {
                 let shard = if choose.below(2) == 0 { &mut self.cluster.main } else { self.cluster.data(shard) };

@@ -17,7 +17,8 @@ fn in_transaction(main: &TestShard, partition: PartitionId) -> StageBatch {
 }
 
 fn abort(main: &mut TestShard) {
-    main.apply(EndTransaction { producer: main.producer("a"), commits: false, bumps_epoch: false }).unwrap();
+    main.apply(EndTransaction { producer: main.producer("a"), commits: false, bumps_epoch: false, seen: None })
+        .unwrap();
 }
 
 fn conflict(answer: Result<(), TopicRefusal>) -> SpreadConflict {
@@ -182,8 +183,9 @@ fn a_captured_topic_takes_neither_staged_batches_nor_dead_letters() {
         state: Default::default(),
     };
     let letters = AppendBatch { partition: partition(2, 0), batch: plain(partition(2, 0)).batch };
-    let write_letters = WriteDeadLetters { put, read_at: daybook_types::Lsn(0), letters };
+    let mut write_letters = WriteDeadLetters { put, read_at: daybook_types::Lsn(0), letters };
     main.apply(write_letters.clone()).unwrap();
+    write_letters.put.only_if = Some(0);
 
     let step = AdvanceSource { source: "s".into(), step: 1, ..AdvanceSource::default() };
     main.apply(AdvanceCopies { complete: vec!["t1".into(), "t2".into()], copying: vec![], step }).unwrap();

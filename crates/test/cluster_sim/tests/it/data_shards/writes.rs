@@ -103,7 +103,9 @@ impl Setup {
 
     /// Keeps the epoch, as clients before Kafka 4 do.
     async fn end(&self, producer: &TransactionalProducer, commits: bool) {
-        self.propose(EndTransaction { producer: producer.clone(), commits, bumps_epoch: false }).await.unwrap();
+        self.propose(EndTransaction { producer: producer.clone(), commits, bumps_epoch: false, seen: None })
+            .await
+            .unwrap();
     }
 
     async fn expect_committed(&self, partition: PartitionId, expected: &[&str]) {

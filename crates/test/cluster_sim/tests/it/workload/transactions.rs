@@ -66,7 +66,7 @@ async fn transact(workload: &Workload, producer: TransactionalProducer) -> Optio
     }
     workload.pause().await;
     let (commits, asked) = (plan == Plan::Commit, tick());
-    let end = EndTransaction { producer: producer.clone(), commits, bumps_epoch: true };
+    let end = EndTransaction { producer: producer.clone(), commits, bumps_epoch: true, seen: None };
     let answer = match workload.propose(end.clone()).await {
         Ok(answer) => Some(answer),
         // The refusal of a retry does not show what became of the first attempt.

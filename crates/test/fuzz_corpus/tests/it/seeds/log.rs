@@ -102,9 +102,10 @@ fn commands() -> Vec<(&'static str, Command)> {
     let expected = Some((ProducerId(7), ProducerEpoch(0)));
     let init = InitProducer { transactional_id: transactional_id.clone(), timeout_ms: 60_000, expected };
     let groups = vec![group.clone()];
-    let add = AddToTransaction { producer: producer.clone(), partitions: vec![partition()], groups };
-    let commit_in = CommitOffsetsInTransaction { producer: producer.clone(), joins: true, commit: commit.clone() };
-    let end = EndTransaction { producer: producer.clone(), commits: true, bumps_epoch: true };
+    let add = AddToTransaction { producer: producer.clone(), partitions: vec![partition()], groups, seen: None };
+    let commit_in =
+        CommitOffsetsInTransaction { producer: producer.clone(), joins: true, commit: commit.clone(), seen: None };
+    let end = EndTransaction { producer: producer.clone(), commits: true, bumps_epoch: true, seen: None };
     let timed_out = SweepTransaction::TimedOut { producer, started: TimestampMs(1_000) };
     let unused = SweepTransaction::Unused { transactional_id, unused_ms: 1_000 };
     let hanging =

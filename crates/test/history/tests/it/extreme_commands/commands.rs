@@ -61,12 +61,14 @@ impl Generator {
                 producer: self.producer(),
                 partitions: self.list(Self::partition),
                 groups: self.list(Self::group),
+                seen: self.option(|this| Lsn(this.u64(9))),
             }
             .into(),
             "commit_offsets_in_transaction" => CommitOffsetsInTransaction {
                 producer: self.producer(),
                 joins: self.flag(),
                 commit: self.commit_offsets(),
+                seen: self.option(|this| Lsn(this.u64(9))),
             }
             .into(),
             "end_transaction" => self.end_transaction().into(),
@@ -352,7 +354,12 @@ impl Generator {
     }
 
     fn end_transaction(&mut self) -> EndTransaction {
-        EndTransaction { producer: self.producer(), commits: self.flag(), bumps_epoch: self.flag() }
+        EndTransaction {
+            producer: self.producer(),
+            commits: self.flag(),
+            bumps_epoch: self.flag(),
+            seen: self.option(|this| Lsn(this.u64(9))),
+        }
     }
 
     fn sweep_transaction(&mut self) -> SweepTransaction {
