@@ -1,4 +1,7 @@
-//! A transactional producer (KIP-98). It adds partitions explicitly, which brokers accept before and after KIP-890.
+//! A transactional producer (KIP-98).
+//!
+//! If the cluster supports KIP-890, each transaction has a new epoch, so that a delayed request cannot act on the next one.
+//! Otherwise the producer keeps its epoch, and adds partitions explicitly.
 //!
 //! It has no abort: after an error, drop it and start a new one with the same id. That aborts the open transaction.
 
@@ -20,7 +23,11 @@ use crate::retry::Retry;
 use crate::topics::text;
 use crate::{ClientError, KafkaCode, ProducerIdentity, TopicPartition};
 
-/// With later versions, a broker expects the protocol of KIP-890.
+/// The level of the feature `transaction.version` that enables KIP-890, and the versions that then use it.
+const NEW_EPOCHS_LEVEL: i16 = 2;
+const JOINING_PRODUCE_VERSION: i16 = 12;
+const BUMPING_END_VERSION: i16 = 5;
+/// The versions for a cluster without KIP-890.
 const PRODUCE_VERSION_MAX: i16 = 11;
 const COORDINATOR_VERSION_MAX: i16 = 3;
 
@@ -32,6 +39,8 @@ type Outcomes = BTreeMap<PartitionIndex, Result<(), ClientError>>;
 pub struct TransactionalProducer {
     coordinator: Coordinator,
     identity: ProducerIdentity,
+    /// Whether it uses KIP-890.
+    takes_new_epochs: bool,
     next_sequences: BTreeMap<TopicPartition, i32>,
     in_transaction: BTreeSet<TopicPartition>,
 }
@@ -51,11 +60,21 @@ impl TransactionalProducer {
         let request = InitProducerIdRequest::default()
             .with_transactional_id(Some(coordinator.id.clone()))
             .with_transaction_timeout_ms(timeout_ms);
-        let answer = coordinator.call(cluster, &request, |answer| answer.error_code).await?;
+        let answer = coordinator.call(cluster, &request, COORDINATOR_VERSION_MAX, |answer| answer.error_code).await?;
+
+        let versions = cluster.wire_to(coordinator.node).await?.versions();
+        let takes_new_epochs = versions.transaction_version >= NEW_EPOCHS_LEVEL
+            && versions.newest_common::<EndTxnRequest>(BUMPING_END_VERSION) == Some(BUMPING_END_VERSION);
 
         let identity =
             ProducerIdentity { id: ProducerId(answer.producer_id.0), epoch: ProducerEpoch(answer.producer_epoch) };
-        Ok(Self { coordinator, identity, next_sequences: BTreeMap::new(), in_transaction: BTreeSet::new() })
+        Ok(Self {
+            coordinator,
+            identity,
+            takes_new_epochs,
+            next_sequences: BTreeMap::new(),
+            in_transaction: BTreeSet::new(),
+        })
     }
 
     /// Writes one batch to each of some partitions. Returns the batches that were refused because of their records; the
@@ -66,7 +85,9 @@ impl TransactionalProducer {
         topic: &str,
         batches: BTreeMap<PartitionIndex, BatchBuilder>,
     ) -> Result<BTreeMap<PartitionIndex, ClientError>, ClientError> {
-        self.add_partitions(cluster, topic, batches.keys().copied().collect()).await?;
+        if !self.takes_new_epochs {
+            self.add_partitions(cluster, topic, batches.keys().copied().collect()).await?;
+        }
 
         let mut unsent = BTreeMap::new();
         for (partition, batch) in batches {
@@ -83,7 +104,10 @@ impl TransactionalProducer {
             for (partition, outcome) in self.produce(cluster, topic, &unsent).await? {
                 let Some(batch) = unsent.remove(&partition) else { continue };
                 match outcome {
-                    Ok(()) => _ = self.next_sequences.insert(TopicPartition::new(topic, partition), batch.1),
+                    Ok(()) => {
+                        self.next_sequences.insert(TopicPartition::new(topic, partition), batch.1);
+                        self.in_transaction.insert(TopicPartition::new(topic, partition));
+                    }
                     Err(error) if error.code().is_some_and(KafkaCode::is_about_records) => {
                         _ = refused.insert(partition, error)
                     }
@@ -118,7 +142,16 @@ impl TransactionalProducer {
             .with_producer_id(self.identity.id.0.into())
             .with_producer_epoch(self.identity.epoch.0)
             .with_committed(true);
-        self.coordinator.call(cluster, &request, |answer| answer.error_code).await.map(drop)
+        let version = if self.takes_new_epochs { BUMPING_END_VERSION } else { COORDINATOR_VERSION_MAX };
+        let answer = self.coordinator.call(cluster, &request, version, |answer| answer.error_code).await?;
+
+        // A broker that was reached with an earlier version has kept the epoch, and names no producer.
+        if answer.producer_id.0 >= 0 {
+            self.identity =
+                ProducerIdentity { id: ProducerId(answer.producer_id.0), epoch: ProducerEpoch(answer.producer_epoch) };
+            self.next_sequences.clear();
+        }
+        Ok(())
     }
 
     async fn add_partitions(
@@ -140,7 +173,7 @@ impl TransactionalProducer {
             .with_v3_and_below_producer_id(self.identity.id.0.into())
             .with_v3_and_below_producer_epoch(self.identity.epoch.0)
             .with_v3_and_below_topics(vec![added]);
-        self.coordinator.call(cluster, &request, first_cause).await.map(drop)
+        self.coordinator.call(cluster, &request, COORDINATOR_VERSION_MAX, first_cause).await.map(drop)
     }
 
     /// Sends one request to each leader.
@@ -156,6 +189,7 @@ impl TransactionalProducer {
             by_leader.entry(cluster.leader(topic, *partition).await?).or_default().push(data);
         }
 
+        let version = if self.takes_new_epochs { JOINING_PRODUCE_VERSION } else { PRODUCE_VERSION_MAX };
         let mut outcomes = Outcomes::new();
         for (leader, data) in by_leader {
             let request = ProduceRequest::default()
@@ -165,7 +199,7 @@ impl TransactionalProducer {
                 .with_topic_data(vec![
                     TopicProduceData::default().with_name(TopicName(text(topic))).with_partition_data(data),
                 ]);
-            let answer = cluster.call_node_up_to(leader, &request, PRODUCE_VERSION_MAX).await?;
+            let answer = cluster.call_node_up_to(leader, &request, version).await?;
 
             for row in answer.responses.into_iter().flat_map(|topic| topic.partition_responses) {
                 let partition = PartitionIndex(row.index);
@@ -184,11 +218,12 @@ impl Coordinator {
         &mut self,
         cluster: &mut Cluster,
         request: &R,
+        version_max: i16,
         code_of: fn(&R::Response) -> i16,
     ) -> Result<R::Response, ClientError> {
         let mut retry = Retry::new(cluster.options.retry_timeout_ms);
         loop {
-            let answer = cluster.call_node_up_to(self.node, request, COORDINATOR_VERSION_MAX).await?;
+            let answer = cluster.call_node_up_to(self.node, request, version_max).await?;
             let Err(code) = KafkaCode::check(code_of(&answer)) else { return Ok(answer) };
 
             let error = ClientError::Transaction { id: self.id.to_string(), code };

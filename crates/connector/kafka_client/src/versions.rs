@@ -7,6 +7,8 @@ use crate::connection::protocol::{Request, VersionRange};
 #[derive(Clone, Debug, Default)]
 pub struct VersionTable {
     ranges: Vec<Option<(i16, i16)>>,
+    /// The level of the feature `transaction.version` in the broker's cluster; 0 if it has none.
+    pub(crate) transaction_version: i16,
 }
 
 /// Highest API key remembered; Kafka 4 has under 100.
@@ -25,7 +27,9 @@ impl VersionTable {
             }
             ranges[at] = Some((row.min_version, row.max_version));
         }
-        Self { ranges }
+
+        let feature = answer.finalized_features.iter().find(|feature| feature.name.as_str() == "transaction.version");
+        Self { ranges, transaction_version: feature.map_or(0, |feature| feature.max_version_level) }
     }
 
     /// The broker's range for a key.
