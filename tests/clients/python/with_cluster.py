@@ -178,7 +178,7 @@ def min_insync_replicas_of_other_writers(cluster):
     leader.sql("CREATE TABLE strict (id int)")
     event = {"streams": [{"stream": "strict_events-1", "expected": "any", "events": [{"type": "written", "data": {}}]}]}
     logs = {"resourceLogs": [{"scopeLogs": [{"logRecords": [{"body": {"stringValue": "written"}}]}]}]}
-    posts = [("/append", event), ("/v1/logs", logs), ("/topics/strict/records", {"records": [{"value": {"id": 1}}]})]
+    posts = [("/append", event), ("/v1/logs", logs), ("/topics/strict/records", {"records": [{"value": {"text": '{"id": 1}'}}]})]
 
     def confirmed(member):
         return [member.sql("INSERT INTO strict VALUES (1)") == "",

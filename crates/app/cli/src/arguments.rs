@@ -2,6 +2,7 @@
 
 use clap::{Parser, Subcommand};
 
+use crate::addresses::Addresses;
 use crate::bench::BenchArguments;
 use crate::commands::acl::AclArguments;
 use crate::commands::backup::BackupArguments;
@@ -50,10 +51,6 @@ pub const CONFIG_VARIABLE: &str = "DAYBOOK_CONFIG";
 #[derive(Debug, Parser)]
 #[command(name = "daybook", version, propagate_version = true, max_term_width = 110)]
 pub struct Arguments {
-    /// Kafka address of the server, HOST:PORT; separate several with commas.
-    #[arg(long, global = true, value_name = "ADDR", env = BOOTSTRAP_VARIABLE, default_value = "127.0.0.1:9092")]
-    pub bootstrap: String,
-
     /// Use the addresses and credentials that `daybook profile set` has saved under this name.
     #[arg(long, global = true, value_name = "NAME", env = PROFILE_VARIABLE)]
     pub profile: Option<String>,
@@ -61,6 +58,9 @@ pub struct Arguments {
     /// Print JSON instead of a table.
     #[arg(long, global = true)]
     pub json: bool,
+
+    #[command(flatten)]
+    pub addresses: Addresses,
 
     #[command(flatten)]
     pub credentials: Credentials,

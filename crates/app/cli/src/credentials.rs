@@ -31,7 +31,7 @@ const SASL_MECHANISM: &str = "DAYBOOK_SASL_MECHANISM";
 pub struct Credentials {
     /// Use TLS, and trust the CAs of the operating system.
     #[arg(long, global = true, help_heading = HEADING, env = TLS, value_parser = BoolishValueParser::new())]
-    tls: bool,
+    pub tls: bool,
 
     /// Use TLS, and trust the CAs in this PEM file.
     #[arg(long, global = true, help_heading = HEADING, value_name = "FILE", env = CA)]

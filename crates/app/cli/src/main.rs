@@ -3,6 +3,7 @@
 //! Each command has one file under `commands/` with its arguments; `bench/` has its own folder. Exit codes: 0 for
 //! success, 1 for failure (with the cause and a hint on standard error), 2 for wrong usage.
 
+mod addresses;
 mod advice;
 mod arguments;
 mod bench;
@@ -51,11 +52,7 @@ fn main() -> ExitCode {
 }
 
 fn run(arguments: Arguments) -> anyhow::Result<()> {
-    let session = session::Session {
-        bootstrap: arguments.bootstrap,
-        is_json: arguments.json,
-        credentials: arguments.credentials,
-    };
+    let session = session::Session::new(arguments.addresses, arguments.credentials, arguments.json);
     match arguments.command {
         Command::Serve(arguments) => commands::serve::run(&arguments),
         Command::SqlProcess => daybook_node::run_sql_process(commands::serve::start_sql_log),

@@ -1,7 +1,7 @@
 //! Named sets of addresses and credentials. They are in one TOML file, which contains no secrets.
 //!
 //! A profile replaces all environment variables of a connection, so that no value meant for another cluster is used.
-//! Flags override it.
+//! Flags override it. A flag for one address replaces all its addresses.
 
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Write};
@@ -10,10 +10,10 @@ use std::path::PathBuf;
 use anyhow::{Context, ensure};
 use clap::{Arg, CommandFactory, FromArgMatches, Parser};
 
+use crate::addresses::Addresses;
 use crate::arguments::{Arguments, Command};
 
-/// The keys of addresses, with their default ports.
-const ADDRESSES: [(&str, u16); 3] = [("bootstrap", 9092), ("http", 2113), ("sql", 5433)];
+const ADDRESS_KEYS: [&str; 3] = ["bootstrap", "http", "sql"];
 pub const FILE_KEYS: [&str; 5] = ["ca", "client-cert", "client-key", "password-file", "api-token-file"];
 const OTHER_KEYS: [&str; 3] = ["tls", "user", "sasl-mechanism"];
 
@@ -21,17 +21,20 @@ const OTHER_KEYS: [&str; 3] = ["tls", "user", "sasl-mechanism"];
 pub type Profile = BTreeMap<String, String>;
 pub type Profiles = BTreeMap<String, Profile>;
 
-/// The command line, with the values of its profile.
+/// The command line, with the values of its profile or of the environment.
 pub fn parse_arguments() -> anyhow::Result<Arguments> {
-    let arguments = Arguments::parse();
+    let mut arguments = Arguments::parse();
     let is_client =
         !matches!(arguments.command, Command::Serve(_) | Command::SqlProcess | Command::Demo(_) | Command::Profile(_));
     let Some(name) = arguments.profile.as_ref().filter(|name| is_client && !name.is_empty()) else {
+        arguments.addresses = arguments.addresses.or(Addresses::from_environment());
         return Ok(arguments);
     };
 
     let defaults = flag_values(take(&mut read()?, name)?).with_context(|| format!("can't use the profile {name}"))?;
     let mut arguments = Arguments::from_arg_matches(&with_defaults(Arguments::command(), &defaults).get_matches())?;
+    let [bootstrap, http, sql] = ADDRESS_KEYS.map(|key| defaults.get(key).cloned());
+    arguments.addresses = arguments.addresses.or(Addresses { bootstrap, http, sql });
 
     // A token takes precedence over a password, but that of the profile must not override a flag.
     let credentials = &mut arguments.credentials;
@@ -81,13 +84,8 @@ pub fn flag_values(profile: Profile) -> anyhow::Result<Profile> {
         }
     }
 
-    // The usual defaults would send some commands to this machine instead.
-    let known = ADDRESSES.iter().find_map(|(key, _)| values.get(*key)?.split(',').next()?.rsplit("//").next());
-    let known = known.context("it has no address; set bootstrap, http or sql")?;
-    let host = known.rsplit_once(':').map_or(known, |(host, _)| host).to_owned();
-    for (key, port) in ADDRESSES {
-        values.entry(key.to_owned()).or_insert_with(|| format!("{host}:{port}"));
-    }
+    // The usual defaults would send commands to this machine instead.
+    ensure!(ADDRESS_KEYS.iter().any(|key| values.contains_key(*key)), "it has no address; set bootstrap, http or sql");
 
     values
         .get("sasl-mechanism")
@@ -99,12 +97,12 @@ pub fn flag_values(profile: Profile) -> anyhow::Result<Profile> {
 }
 
 fn keys() -> impl Iterator<Item = &'static str> {
-    ADDRESSES.map(|(key, _)| key).into_iter().chain(OTHER_KEYS).chain(FILE_KEYS)
+    ADDRESS_KEYS.into_iter().chain(OTHER_KEYS).chain(FILE_KEYS)
 }
 
 fn with_defaults(command: clap::Command, defaults: &Profile) -> clap::Command {
     let with_default = |flag: Arg| {
-        // The flags of a server have the same names, but no variables.
+        // The flags for addresses have no variables, and get their values afterwards.
         let name = flag.get_env().and(flag.get_long()).unwrap_or_default();
         if !keys().any(|key| key.trim_end_matches("-file") == name) {
             return flag;

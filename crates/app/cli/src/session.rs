@@ -5,20 +5,34 @@ use std::future::Future;
 use anyhow::Context;
 use daybook_kafka_client::{Cluster, ClusterOptions, WireOptions};
 
+use crate::addresses::{Addresses, FoundAddresses, Protocol};
+use crate::commands::sql;
 use crate::credentials::Credentials;
 
 /// The global flags.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Session {
-    pub bootstrap: String,
+    pub addresses: Addresses,
+    pub found: FoundAddresses,
     pub is_json: bool,
     pub credentials: Credentials,
 }
 
 impl Session {
+    pub fn new(addresses: Addresses, mut credentials: Credentials, is_json: bool) -> Self {
+        // The other listeners of that server must not receive a password without encryption.
+        let is_https = addresses.http.as_ref().is_some_and(|address| address.starts_with("https://"));
+        credentials.tls |= is_https && addresses.bootstrap.is_none() && addresses.sql.is_none();
+        Self { addresses, found: FoundAddresses::default(), is_json, credentials }
+    }
+
+    pub fn connect_sql(&self) -> anyhow::Result<sql::Client> {
+        sql::Client::connect(self.address(Protocol::Sql)?, &self.credentials)
+    }
+
     pub async fn connect(&self) -> anyhow::Result<Cluster> {
         let options = ClusterOptions { wire: self.wire_options()?, ..ClusterOptions::default() };
-        Ok(Cluster::connect(&self.bootstrap, options).await?)
+        Ok(Cluster::connect(self.address(Protocol::Kafka)?, options).await?)
     }
 
     pub fn wire_options(&self) -> anyhow::Result<WireOptions> {
@@ -33,7 +47,7 @@ impl Session {
     pub async fn connect_with_retries(&self) -> anyhow::Result<Cluster> {
         let options =
             ClusterOptions { wire: self.wire_options()?, retry_timeout_ms: 30_000, ..ClusterOptions::default() };
-        Ok(Cluster::connect(&self.bootstrap, options).await?)
+        Ok(Cluster::connect(self.address(Protocol::Kafka)?, options).await?)
     }
 }
 

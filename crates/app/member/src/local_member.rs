@@ -277,7 +277,9 @@ impl LocalMember {
         let ports = [(Port::Kafka, kafka), (Port::Http, http), (Port::Sql, sql)];
         local.file.update(|file| file.ports.extend(ports.map(|(port, bound)| (port.name().to_owned(), bound))))?;
         let [kafka, http, sql] = ports.map(|(port, bound)| port.advertised(&self.settings, bound));
-        local.info.send_modify(|info| info.listeners = Some(Listeners { kafka, http, sql }));
+        let listeners = Listeners { kafka, http, sql };
+        local.main.shard.describe_node(&listeners);
+        local.info.send_modify(|info| info.listeners = Some(listeners));
         let (info, mut applied) = (local.info(), local.main.shard.watch_applied());
         let is_registered = |_: &Lsn| local.main.shard.member_infos().get(info.node).is_none_or(|known| *known == info);
         let _ = tokio::time::timeout(ANNOUNCE_TIMEOUT, applied.wait_for(is_registered)).await;

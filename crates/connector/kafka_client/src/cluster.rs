@@ -127,8 +127,7 @@ impl Cluster {
     /// A new connection to the leader of a partition, for the caller alone.
     pub async fn open_leader(&mut self, topic: &str, partition: PartitionIndex) -> Result<Wire, ClientError> {
         let leader = self.leader(topic, partition).await?;
-        let address = self.address_of(leader)?;
-        Ok(Wire::connect(&address, self.options.wire.clone()).await?)
+        self.connect_broker(leader).await
     }
 
     /// An identity for an idempotent producer.
@@ -369,11 +368,26 @@ impl Cluster {
             self.wires.remove(&node);
         }
         if !self.wires.contains_key(&node) {
-            let address = self.address_of(node)?;
-            let wire = Wire::connect(&address, self.options.wire.clone()).await?;
+            let wire = self.connect_broker(node).await?;
             self.wires.insert(node, wire);
         }
         Ok(self.wires.get_mut(&node).expect("it was there or has been inserted"))
+    }
+
+    /// Connects to the address that a broker advertises. If the cluster was reached through a tunnel or a forwarded port,
+    /// that address can belong to another cluster, which must not get the requests.
+    async fn connect_broker(&mut self, node: NodeId) -> Result<Wire, ClientError> {
+        let address = self.address_of(node)?;
+        let mut wire = Wire::connect(&address, self.options.wire.clone()).await?;
+        if self.bootstrap.contains(&address) {
+            return Ok(wire);
+        }
+
+        let answer = wire.call(&MetadataRequest::default().with_topics(Some(Vec::new()))).await?;
+        match answer.cluster_id.as_deref().zip(self.view.cluster_id.as_deref()) {
+            Some((found, expected)) if found != expected => Err(ClientError::OtherCluster { address }),
+            _ => Ok(wire),
+        }
     }
 
     pub(crate) fn address_of(&self, node: NodeId) -> Result<String, ClientError> {

@@ -139,6 +139,11 @@ pub enum ClientError {
     Address { address: String },
     #[error("none of the brokers {addresses} could be reached: {last}")]
     NoBroker { addresses: String, last: WireError },
+    #[error(
+        "the server names {address} as one of its brokers, but another cluster answers there; correct the address that \
+         it advertises (kafka.advertised, or advertised.listeners in Kafka)"
+    )]
+    OtherCluster { address: String },
     #[error("topic {topic}: {code}{}", because(.message))]
     Topic { topic: String, code: KafkaCode, message: Option<String> },
     #[error("partition {partition} of topic {topic}: {code}{}", because(.message))]
@@ -186,7 +191,7 @@ impl ClientError {
             Self::Wire(error) => error.kind(),
             Self::NoBroker { last: WireError::SignIn { .. }, .. } => FaultKind::Reject,
             Self::NoBroker { .. } | Self::NoLeader { .. } => FaultKind::RetryLater,
-            Self::Address { .. } | Self::NoPartition { .. } => FaultKind::Reject,
+            Self::Address { .. } | Self::OtherCluster { .. } | Self::NoPartition { .. } => FaultKind::Reject,
             Self::Incomplete { .. } | Self::Batch { .. } => FaultKind::Corrupt,
             Self::Topic { code, .. }
             | Self::Partition { code, .. }

@@ -1,10 +1,14 @@
 //! Cluster metadata: brokers, topics and leaders.
 
-use crate::connection::messages::MetadataResponse;
+use crate::connection::Wire;
 use crate::connection::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
+use crate::connection::messages::{DescribeClusterRequest, MetadataResponse};
 use daybook_types::{LeaderEpoch, NodeId, PartitionIndex, TopicId};
 
-use crate::error::KafkaCode;
+use crate::error::{KafkaCode, WireError};
+
+/// The tagged field of DescribeCluster in which Daybook reports the addresses of its listeners.
+const NODE_TAG: i32 = 10_000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Broker {
@@ -53,6 +57,15 @@ pub struct ClusterView {
     pub brokers: Vec<Broker>,
     /// By name, ascending.
     pub topics: Vec<TopicView>,
+}
+
+impl Wire {
+    /// Asks a Daybook server for the addresses of all its listeners. Other brokers answer with `None`.
+    pub async fn node_description(&mut self) -> Result<Option<String>, WireError> {
+        let request = DescribeClusterRequest::default().with_unknown_tagged_field(NODE_TAG, bytes::Bytes::new());
+        let answer = self.call(&request).await?;
+        Ok(answer.unknown_tagged_fields.get(&NODE_TAG).map(|line| String::from_utf8_lossy(line).into_owned()))
+    }
 }
 
 impl ClusterView {

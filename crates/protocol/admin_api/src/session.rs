@@ -68,6 +68,8 @@ struct SessionDocument {
     may_create_topics: bool,
     /// Null while the node is starting.
     addresses: Option<ListenerAddresses>,
+    /// The advertised addresses, and an id that is new for each start: `instance=ID kafka=ADDR http=ADDR sql=ADDR`.
+    node: Option<String>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -105,6 +107,7 @@ async fn show(State(addresses): State<Option<Addresses>>, client: Client, header
         operations: client.operations(Resource::CLUSTER),
         may_create_topics: client.allows(Operation::Create, Resource::CLUSTER)
             || client.allows_any(Operation::Create, ResourceType::Topic),
+        node: client.access().node_description(),
         addresses: addresses.map(|all| ListenerAddresses {
             kafka: reachable(all.kafka),
             sql: reachable(all.sql),

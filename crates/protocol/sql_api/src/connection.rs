@@ -30,6 +30,10 @@ use crate::termination::{End, Failure};
 /// Timeout for sending the final error message to a client.
 const FINAL_ERROR_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The command line receives the addresses of the node's other listeners as this parameter.
+const NODE_PARAMETER: &str = "daybook.node";
+const COMMAND_LINE_APPLICATION: &str = "daybook sql";
+
 /// State shared by all connections.
 #[derive(Clone)]
 pub struct Shared {
@@ -85,7 +89,9 @@ where
         Ok(((mut session, key), client)) => {
             remote.signed_in();
             session.watch_socket(socket);
-            Connection::new(&shared, session, key, input, output).run(client).await
+            let is_command_line = client.application == COMMAND_LINE_APPLICATION;
+            let node = is_command_line.then(|| shared.sql.access().node_description()).flatten();
+            Connection::new(&shared, session, key, input, output).run(client, node).await
         }
         Err(failure) => send_final_error(&mut output, ended(failure)).await,
     }
@@ -158,8 +164,8 @@ where
         }
     }
 
-    async fn run(mut self, client: Client) -> End {
-        let end = match self.welcome(client).await {
+    async fn run(mut self, client: Client, node: Option<String>) -> End {
+        let end = match self.welcome(client, node).await {
             Ok(()) => match self.converse().await {
                 Ok(never) => match never {},
                 Err(end) => end,
@@ -169,12 +175,16 @@ where
         send_final_error(&mut self.output, end).await
     }
 
-    async fn welcome(&mut self, client: Client) -> Result<(), Failure> {
+    async fn welcome(&mut self, client: Client, node: Option<String>) -> Result<(), Failure> {
         for (name, value) in client.settings {
             self.set(&name, &value).await?;
         }
         self.output.push(&PgWireBackendMessage::Authentication(Authentication::Ok))?;
         self.report_settings()?;
+        if let Some(node) = node {
+            self.output
+                .push(&PgWireBackendMessage::ParameterStatus(ParameterStatus::new(NODE_PARAMETER.into(), node)))?;
+        }
         let key = BackendKeyData::new(self.key.process, SecretKey::I32(self.key.secret));
         self.output.push(&PgWireBackendMessage::BackendKeyData(key))?;
         self.ready()

@@ -115,6 +115,11 @@ impl Access {
         }))
     }
 
+    /// The addresses of this node's listeners, which every client that is signed in may know. `None` until they are open.
+    pub fn node_description(&self) -> Option<String> {
+        self.0.shard.node_description()
+    }
+
     /// Whether every client may do everything. This ends when the first user is created.
     pub fn is_open(&self) -> bool {
         self.is_open_in(&self.state())

@@ -41,6 +41,7 @@ pub(crate) struct LogChannels {
     pub reports: watch::Sender<Arc<BTreeMap<NodeId, MemberReport>>>,
     pub own_sources: watch::Sender<BTreeMap<String, String>>,
     pub is_isolated: watch::Sender<bool>,
+    pub node_description: OnceLock<String>,
     pub data_shards: DataShards,
     pub erasures: OwnErasures,
 }
@@ -55,6 +56,7 @@ impl ShardHandle {
             reports: watch::Sender::default(),
             own_sources: watch::Sender::default(),
             is_isolated: watch::Sender::default(),
+            node_description: OnceLock::new(),
             data_shards: DataShards::default(),
             erasures: OwnErasures::default(),
         };
@@ -71,8 +73,18 @@ impl ShardHandle {
 
     /// Connects the handle to the running log that applies to its state.
     pub fn connected(self, sender: ProposalSender, status: StatusWatch) -> Self {
-        let (runtime, reports, own_sources, is_isolated, data_shards, erasures) = Default::default();
-        let log = LogChannels { sender, status, runtime, reports, own_sources, is_isolated, data_shards, erasures };
+        let (runtime, reports, own_sources, is_isolated, node_description, data_shards, erasures) = Default::default();
+        let log = LogChannels {
+            sender,
+            status,
+            runtime,
+            reports,
+            own_sources,
+            is_isolated,
+            node_description,
+            data_shards,
+            erasures,
+        };
         Self { log: Arc::new(log), ..self }
     }
 

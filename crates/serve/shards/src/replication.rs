@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use daybook_command::{ProposeError, Role};
+use daybook_command::{Listeners, ProposeError, Role};
 use daybook_types::{LeaderEpoch, NodeId, PartitionId};
+use uuid::Uuid;
 
 use crate::handle::ShardHandle;
 
@@ -14,6 +15,19 @@ impl ShardHandle {
     /// The id of this node.
     pub fn node(&self) -> NodeId {
         self.status().borrow().member.node
+    }
+
+    /// The addresses of this node's listeners, as `instance=ID kafka=ADDR http=ADDR sql=ADDR`. `None` until they are open.
+    ///
+    /// Every listener reports this line, so that the command line can find the others. `ID` is new for each start.
+    pub fn node_description(&self) -> Option<String> {
+        self.log.node_description.get().cloned()
+    }
+
+    /// Sets [`Self::node_description`] for all clones of this handle, with a random instance id.
+    pub fn describe_node(&self, Listeners { kafka, http, sql }: &Listeners) {
+        let line = || format!("instance={} kafka={kafka} http={http} sql={sql}", Uuid::new_v4());
+        self.log.node_description.get_or_init(line);
     }
 
     /// Whether the shard has, or has had, other members. True for every data shard.

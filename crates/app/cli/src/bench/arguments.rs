@@ -6,7 +6,6 @@ use clap::{Args, Subcommand};
 use daybook_kafka_client::Acks;
 use daybook_record::Compression;
 
-use crate::arguments::HTTP_VARIABLE;
 use crate::values;
 
 #[derive(Debug, Args)]
@@ -227,9 +226,6 @@ pub struct EventsRead {
     /// Events that each stream must have.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..))]
     pub events: u32,
-    /// HTTP address of the server, HOST:PORT.
-    #[arg(long, value_name = "ADDR", env = HTTP_VARIABLE, default_value = "127.0.0.1:2113")]
-    pub http: String,
     /// Streams in one HTTP request.
     #[arg(long, default_value_t = 1, group = "interface", value_parser = clap::value_parser!(u16).range(1..=100))]
     pub streams_per_request: u16,

@@ -5,6 +5,7 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
+use crate::addresses::Protocol;
 use crate::bench::arguments::Load;
 use crate::bench::process::Usage;
 use crate::output::{Column, Table, print_json};
@@ -97,7 +98,7 @@ impl Report {
         let per_second = |count: f64| if counted.seconds > 0.0 { count / counted.seconds } else { 0.0 };
         Self {
             bench,
-            bootstrap: session.bootstrap.clone(),
+            bootstrap: session.address(Protocol::Kafka).unwrap_or_default().to_owned(),
             record_bytes: load.record_bytes,
             partitions: load.partitions,
             connections: load.connections,

@@ -7,6 +7,7 @@ use serde::Serialize;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
+use crate::addresses::Protocol;
 use crate::bench::arguments::SignInBench;
 use crate::bench::report::{Latencies, Quantiles};
 use crate::output::{Column, Table, print_json};
@@ -25,7 +26,7 @@ struct SignInReport {
 
 pub async fn run(session: &Session, bench: &SignInBench) -> anyhow::Result<()> {
     let options = session.wire_options()?;
-    let address = session.bootstrap.split(',').next().unwrap_or_default().trim();
+    let address = session.address(Protocol::Kafka)?.split(',').next().unwrap_or_default().trim();
     let (start, span) = (Instant::now(), Duration::try_from_secs_f64(bench.seconds)?);
     let (mut unfinished, mut latencies, mut due) = (JoinSet::new(), Latencies::new(), start);
     while start.elapsed() < span {

@@ -5,16 +5,13 @@ use clap::{Args, Subcommand};
 use daybook_admin_api::access::AclDocument;
 use daybook_auth::{Acl, Operation, PatternType, Permission, Resource, ResourceType};
 
-use crate::commands::stream::client::{Client, HttpArguments};
+use crate::commands::stream::client::Client;
 use crate::output::Column::Text;
 use crate::output::{Table, print_json};
 use crate::session::Session;
 
 #[derive(Debug, Args)]
 pub struct AclArguments {
-    #[command(flatten)]
-    server: HttpArguments,
-
     #[command(subcommand)]
     command: AclCommand,
 }
@@ -90,7 +87,7 @@ struct Resources {
 }
 
 pub fn run(session: &Session, arguments: AclArguments) -> anyhow::Result<()> {
-    let client = Client::new(session, &arguments.server)?;
+    let client = Client::new(session)?;
     let acls = match arguments.command {
         AclCommand::Allow(rules) => rules.send(&client, "/acls", Permission::Allow)?,
         AclCommand::Deny(rules) => rules.send(&client, "/acls", Permission::Deny)?,

@@ -11,7 +11,7 @@ use daybook_types::{Lsn, ShardId, TimestampMs};
 use serde::Deserialize;
 use serde_json::json;
 
-use super::stream::client::{Client, HttpArguments};
+use super::stream::client::Client;
 use crate::output::{counted, print_json, print_line, time_text};
 use crate::progress::{ProgressDisplay, Unit};
 use crate::session::Session;
@@ -27,8 +27,6 @@ pub struct BackupArguments {
     /// shards of which no replica can be read.
     #[arg(long, conflicts_with = "verify")]
     allow_stale: bool,
-    #[command(flatten)]
-    server: HttpArguments,
 }
 
 #[derive(Deserialize)]
@@ -49,7 +47,7 @@ pub fn backup(session: &Session, arguments: &BackupArguments) -> anyhow::Result<
         with_progress(|progress| backup.verify(progress))?;
         return print(session, backup.origin(), json!({}), "no damage found");
     }
-    let client = Client::new(session, &arguments.server)?;
+    let client = Client::new(session)?;
     let mut pinned: Pinned =
         client.post(if arguments.allow_stale { "/backup/pin-stale" } else { "/backup/pin" }, "")?;
     let origin = Origin { cluster_id: pinned.cluster_id, lsn: Lsn(pinned.lsn), time: TimestampMs(pinned.time_ms) };

@@ -3,14 +3,12 @@
 use clap::{Args, Subcommand};
 use serde::{Deserialize, Serialize};
 
-use crate::commands::stream::client::{Client, HttpArguments};
+use crate::commands::stream::client::Client;
 use crate::output::{Column, Table, print_json};
 use crate::session::Session;
 
 #[derive(Debug, Args)]
 pub struct CategoryArguments {
-    #[command(flatten)]
-    server: HttpArguments,
     #[command(subcommand)]
     command: CategoryCommand,
 }
@@ -32,7 +30,7 @@ struct Row {
 }
 
 pub fn run(session: &Session, arguments: &CategoryArguments) -> anyhow::Result<()> {
-    let client = Client::new(session, &arguments.server)?;
+    let client = Client::new(session)?;
     match arguments.command {
         CategoryCommand::List => list(session, &client),
     }

@@ -4,7 +4,7 @@ use anyhow::ensure;
 use clap::Args;
 use daybook_distance::{ContractCheck, ContractResult};
 
-use crate::commands::stream::client::{Client, HttpArguments, Target};
+use crate::commands::stream::client::{Client, Target};
 use crate::output::{counted, print_json, print_line, printable};
 use crate::session::Session;
 
@@ -15,15 +15,13 @@ pub struct CheckArguments {
     /// Also fail if a result is unknown, or if there is no contract.
     #[arg(long)]
     strict: bool,
-    #[command(flatten)]
-    server: HttpArguments,
 }
 
 pub fn run(session: &Session, arguments: &CheckArguments) -> anyhow::Result<()> {
     const NO_CONTRACT: &str = "found no contract that you may see; add one with `daybook topic alter TOPIC --config daybook.contract.replay.ms=86400000`";
 
     let list = Target::new("/distances/contracts").with_any("topic", arguments.topic.as_ref());
-    let checks: Vec<ContractCheck> = Client::new(session, &arguments.server)?.get_all(&list)?;
+    let checks: Vec<ContractCheck> = Client::new(session)?.get_all(&list)?;
     ensure!(!(checks.is_empty() && (arguments.strict || arguments.topic.is_some())), NO_CONTRACT);
 
     let printed = match &checks[..] {

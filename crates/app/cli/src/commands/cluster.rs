@@ -12,16 +12,13 @@ use serde_json::{Value, json};
 
 use crate::arguments::CONFIG_VARIABLE;
 use crate::commands::config::SettingFlags;
-use crate::commands::stream::client::{Client, HttpArguments};
+use crate::commands::stream::client::Client;
 use crate::output::Column::{Number, Text};
 use crate::output::{Table, print_json, print_line};
 use crate::session::Session;
 
 #[derive(Debug, Args)]
 pub struct ClusterArguments {
-    #[command(flatten)]
-    server: HttpArguments,
-
     #[command(subcommand)]
     command: ClusterCommand,
 }
@@ -73,12 +70,12 @@ enum ClusterCommand {
 }
 
 pub fn run(session: &Session, arguments: ClusterArguments) -> anyhow::Result<()> {
-    let client = Client::new(session, &arguments.server)?;
+    let client = Client::new(session)?;
     let (text, document): (String, Value) = match arguments.command {
         ClusterCommand::Status if session.is_json => return print_json(&client.get::<ClusterStatus>("/cluster")?),
         ClusterCommand::Status => return print_status(&client.get("/cluster")?),
-        ClusterCommand::Shards { count } => shards::create(session, &arguments.server, count)?,
-        ClusterCommand::Remove { node, no_wait } => shards::remove_member(session, &arguments.server, node, !no_wait)?,
+        ClusterCommand::Shards { count } => shards::create(session, count)?,
+        ClusterCommand::Remove { node, no_wait } => shards::remove_member(session, node, !no_wait)?,
         ClusterCommand::Abandon { shard, accept_loss } => shards::abandon(&client, shard, accept_loss)?,
         ClusterCommand::Lead { node } => {
             (format!("node {node} is the leader"), client.post(&format!("/cluster/members/{node}/lead"), "")?)

@@ -76,7 +76,7 @@ pub async fn run(session: &Session, arguments: ConsumeArguments) -> anyhow::Resu
         rest: arguments.count.unwrap_or(u64::MAX),
         progress: ProgressDisplay::new(Unit::Records, total),
     };
-    let decoder = RecordDecoder::new(session, &arguments.topic, &arguments.decoding)?;
+    let decoder = RecordDecoder::new(session, &arguments.topic, &arguments.decoding);
     let mut reader = Reader { cluster, positions, ends, decoder, printer };
     // After an interrupt, the printed records count as read.
     tokio::select! {

@@ -20,7 +20,8 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 use self::consumers::Consumer;
 use self::shipping::Shipping;
 use self::shop::Shop;
-use crate::commands::stream::client::{Client, HttpArguments};
+use crate::addresses::Addresses;
+use crate::commands::stream::client::Client;
 use crate::credentials::Credentials;
 use crate::output::print_line;
 use crate::session::Session;
@@ -112,8 +113,9 @@ async fn run_shop(server: &mut Child, signs_in: bool) -> anyhow::Result<()> {
 
     let credentials =
         if signs_in { Credentials::of_user(ADMINISTRATOR.0, ADMINISTRATOR.1) } else { Credentials::default() };
-    let session = Session { bootstrap: kafka.to_string(), is_json: false, credentials };
-    let client = Client::new(&session, &HttpArguments { http: http.to_string() })?;
+    let addresses = Addresses { bootstrap: Some(kafka.to_string()), http: Some(http.to_string()), sql: None };
+    let session = Session::new(addresses, credentials, false);
+    let client = Client::new(&session)?;
     if signs_in {
         setup::create_viewer(&client)?;
     }

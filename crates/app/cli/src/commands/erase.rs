@@ -11,7 +11,7 @@ use clap::{ArgGroup, Args};
 use daybook_node::{EraseAnswer, EraseRequest, ErasureReport, ExportedErasures, HeaderSelector, OffsetSelector};
 use serde_json::json;
 
-use super::stream::client::{Client, HttpArguments, Target};
+use super::stream::client::{Client, Target};
 use crate::output::Column::{Number, Text};
 use crate::output::{Table, counted, print_json, print_line, printable, time_text};
 use crate::session::Session;
@@ -41,8 +41,6 @@ pub struct EraseArguments {
     /// Return only when no place is waiting. The report then says whether data remains.
     #[arg(long, conflicts_with_all = ["list", "export", "dry_run"])]
     wait: bool,
-    #[command(flatten)]
-    server: HttpArguments,
     #[command(flatten)]
     selectors: Selectors,
     #[command(flatten)]
@@ -95,7 +93,7 @@ struct Choices {
 }
 
 pub fn run(session: &Session, arguments: EraseArguments) -> anyhow::Result<()> {
-    let client = Client::new(session, &arguments.server)?;
+    let client = Client::new(session)?;
     if let Some(topic) = arguments.topic {
         return erase(session, &client, &request(topic, arguments.selectors, arguments.choices)?, arguments.wait);
     }

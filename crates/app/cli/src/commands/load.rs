@@ -28,7 +28,6 @@ use self::input::{Input, ReadArguments};
 use self::resume::{FileProgress, ProgressTable};
 use self::target::{Target, TargetArguments};
 use super::sql::{Client, ServerError};
-use crate::arguments::SQL_VARIABLE;
 use crate::output::{counted, print_json, print_line};
 use crate::progress::{ProgressDisplay, Unit};
 use crate::session::Session;
@@ -56,10 +55,6 @@ pub struct LoadArguments {
     /// Load all rows or none, in one transaction. Earlier loads are ignored, and this one is not recorded.
     #[arg(long, conflicts_with = "again")]
     atomic: bool,
-
-    /// SQL address of the server, HOST:PORT.
-    #[arg(long, value_name = "ADDR", env = SQL_VARIABLE, default_value = "127.0.0.1:5433")]
-    sql: String,
 }
 
 struct Load {
@@ -78,7 +73,7 @@ pub fn run(session: &Session, arguments: &LoadArguments) -> anyhow::Result<()> {
         return print_line(&format!("{};", arguments.target.create_statement(&name, &columns, false)?));
     }
 
-    let mut client = Client::connect(&arguments.sql, &session.credentials)?;
+    let mut client = session.connect_sql()?;
     let existing = Target::find(&mut client, &name)?;
     let (inputs, columns) = survey(arguments, existing.is_none())?;
 

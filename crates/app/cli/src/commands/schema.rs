@@ -8,7 +8,7 @@ use daybook_registry_api::SchemaDocument;
 use daybook_types::{Schema, SchemaId, SchemaKey, SchemaReference, SchemaType, SchemaVersion};
 use serde_json::{Value, json};
 
-use crate::commands::stream::client::{Client, HttpArguments, encoded};
+use crate::commands::stream::client::{Client, encoded};
 use crate::output::Column::{Number, Text};
 use crate::output::{Table, counted, print_json, print_line};
 use crate::registry_client::RegistryClient;
@@ -16,9 +16,6 @@ use crate::session::Session;
 
 #[derive(Debug, Args)]
 pub struct SchemaArguments {
-    #[command(flatten)]
-    server: HttpArguments,
-
     #[command(subcommand)]
     command: SchemaCommand,
 }
@@ -83,7 +80,7 @@ struct DeleteArguments {
 }
 
 pub fn run(session: &Session, arguments: SchemaArguments) -> anyhow::Result<()> {
-    let registry = RegistryClient::new(Client::new(session, &arguments.server)?);
+    let registry = RegistryClient::new(Client::new(session)?);
     match arguments.command {
         SchemaCommand::Register(candidate) => {
             let (subject, id) = (&candidate.subject, registry.register(&candidate.subject, &candidate.read()?)?);

@@ -7,16 +7,11 @@ use serde_json::{Value, json};
 
 use super::sql::Client;
 use super::system_rows::{literal, number, print, query, select};
-use crate::arguments::SQL_VARIABLE;
 use crate::output::{Column, counted, print_json, print_line};
 use crate::session::Session;
 
 #[derive(Debug, Args)]
 pub struct SinkArguments {
-    /// SQL address of the server, HOST:PORT.
-    #[arg(long, global = true, value_name = "ADDR", env = SQL_VARIABLE, default_value = "127.0.0.1:5433")]
-    sql: String,
-
     #[command(subcommand)]
     command: SinkCommand,
 }
@@ -70,7 +65,7 @@ enum SinkCommand {
 }
 
 pub fn run(session: &Session, arguments: SinkArguments) -> anyhow::Result<()> {
-    let client = &mut Client::connect(&arguments.sql, &session.credentials)?;
+    let client = &mut session.connect_sql()?;
     match arguments.command {
         SinkCommand::List => list(session, client),
         SinkCommand::Parked { name } => parked(session, client, &name),

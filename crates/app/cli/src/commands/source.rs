@@ -7,16 +7,11 @@ use serde_json::json;
 
 use super::sql::Client;
 use super::system_rows::{literal, print, select};
-use crate::arguments::SQL_VARIABLE;
 use crate::output::{Column, print_json, print_line};
 use crate::session::Session;
 
 #[derive(Debug, Args)]
 pub struct SourceArguments {
-    /// SQL address of the server, HOST:PORT.
-    #[arg(long, global = true, value_name = "ADDR", env = SQL_VARIABLE, default_value = "127.0.0.1:5433")]
-    sql: String,
-
     #[command(subcommand)]
     command: SourceCommand,
 }
@@ -51,7 +46,7 @@ enum SourceCommand {
 }
 
 pub fn run(session: &Session, arguments: SourceArguments) -> anyhow::Result<()> {
-    let client = &mut Client::connect(&arguments.sql, &session.credentials)?;
+    let client = &mut session.connect_sql()?;
     let (name, words, verb) = match arguments.command {
         SourceCommand::List => return list(session, client),
         SourceCommand::Tables { name } => return tables(session, client, &name),

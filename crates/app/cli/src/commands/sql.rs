@@ -16,7 +16,6 @@ use std::path::PathBuf;
 use anyhow::{Context, ensure};
 use clap::Args;
 
-use crate::arguments::SQL_VARIABLE;
 use crate::session::Session;
 use print::{OutputFormat, Printer};
 use split::Splitter;
@@ -25,10 +24,6 @@ pub use client::{Client, ConnectionLost, ServerError, Unreachable};
 
 #[derive(Debug, Args)]
 pub struct SqlArguments {
-    /// SQL address of the server, HOST:PORT.
-    #[arg(long, value_name = "ADDR", env = SQL_VARIABLE, default_value = "127.0.0.1:5433")]
-    sql: String,
-
     /// Run this SQL and exit; may be repeated.
     #[arg(short = 'c', long = "command", value_name = "TEXT")]
     commands: Vec<String>,
@@ -65,7 +60,7 @@ pub fn run(session: &Session, arguments: &SqlArguments) -> anyhow::Result<()> {
         "Parquet is a binary format; redirect the output, as in `> result.parquet`"
     );
 
-    let client = Client::connect(&arguments.sql, &session.credentials)?;
+    let client = session.connect_sql()?;
     interrupt::install(client.canceller());
     let as_of = arguments.as_of.as_deref().map(as_of_clause);
     let mut work = SqlSession { client, printer: Printer::new(format), as_of };

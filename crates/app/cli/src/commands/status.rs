@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::commands::check::print_check;
-use crate::commands::stream::client::{Client, HttpArguments, HttpError, Page, Target, encoded};
+use crate::commands::stream::client::{Client, HttpError, Page, Target, encoded};
 use crate::output::Column::{Number, Text};
 use crate::output::{Column, Table, cell, print_json, print_line};
 use crate::session::Session;
@@ -21,8 +21,6 @@ pub struct StatusArguments {
     /// The most rows of each list. The worst or busiest come first.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..=1000))]
     limit: u16,
-    #[command(flatten)]
-    server: HttpArguments,
 }
 
 /// A column, the field that it shows, and the format of a number in it.
@@ -53,7 +51,7 @@ const PARTITIONS: &[Field] =
 const KEYS: &[Field] = &[(Text("KEY"), "key", None), PARTITION, (Number("SHARE"), "share", Some(percent)), WRITE_RATE];
 
 pub fn run(session: &Session, arguments: &StatusArguments) -> anyhow::Result<()> {
-    let lists = read_lists(&Client::new(session, &arguments.server)?, arguments)?;
+    let lists = read_lists(&Client::new(session)?, arguments)?;
     if session.is_json {
         return print_json(&lists);
     }

@@ -15,13 +15,11 @@ mod tests;
 use anyhow::Context;
 use clap::{Args, Subcommand};
 
-use self::client::{Client, HttpArguments};
+use self::client::Client;
 use crate::session::{Session, block_on};
 
 #[derive(Debug, Args)]
 pub struct StreamArguments {
-    #[command(flatten)]
-    server: HttpArguments,
     #[command(subcommand)]
     command: StreamCommand,
 }
@@ -43,7 +41,7 @@ enum StreamCommand {
 }
 
 pub fn run(session: &Session, arguments: StreamArguments) -> anyhow::Result<()> {
-    let client = Client::new(session, &arguments.server)?;
+    let client = Client::new(session)?;
     match arguments.command {
         StreamCommand::Append(arguments) => block_on(append::run(session, client, arguments)),
         StreamCommand::Read(arguments) => read::run(session, &client, &arguments),

@@ -3,16 +3,13 @@
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use crate::commands::stream::client::{Client, HttpArguments, Target, encoded};
+use crate::commands::stream::client::{Client, Target, encoded};
 use crate::output::Column::{Number, Text};
 use crate::output::{Table, cell, print_json, print_line};
 use crate::session::Session;
 
 #[derive(Debug, Args)]
 pub struct SubscriptionArguments {
-    #[command(flatten)]
-    server: HttpArguments,
-
     #[command(subcommand)]
     command: SubscriptionCommand,
 }
@@ -30,7 +27,7 @@ enum SubscriptionCommand {
 }
 
 pub fn run(session: &Session, arguments: SubscriptionArguments) -> anyhow::Result<()> {
-    let client = Client::new(session, &arguments.server)?;
+    let client = Client::new(session)?;
     let SubscriptionCommand::Replay { stream, group } = arguments.command else { return list(session, &client) };
 
     client.post::<Value>(&format!("/subscriptions/{}/{}/replay", encoded(&stream), encoded(&group)), "{}")?;

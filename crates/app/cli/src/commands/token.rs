@@ -5,16 +5,13 @@ use clap::{Args, Subcommand};
 use daybook_admin_api::access::{TokenDocument, TokenRequest};
 use serde_json::Value;
 
-use crate::commands::stream::client::{Client, HttpArguments, encoded};
+use crate::commands::stream::client::{Client, encoded};
 use crate::output::Column::Text;
 use crate::output::{Table, print_json, print_line, time_text};
 use crate::session::Session;
 
 #[derive(Debug, Args)]
 pub struct TokenArguments {
-    #[command(flatten)]
-    server: HttpArguments,
-
     #[command(subcommand)]
     command: TokenCommand,
 }
@@ -39,7 +36,7 @@ enum TokenCommand {
 }
 
 pub fn run(session: &Session, arguments: TokenArguments) -> anyhow::Result<()> {
-    let client = Client::new(session, &arguments.server)?;
+    let client = Client::new(session)?;
     match arguments.command {
         TokenCommand::Create { name, expires } => {
             let request = serde_json::to_string(&TokenRequest { user: name, lifetime_seconds: expires })?;

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::arguments::CONFIG_VARIABLE;
 use crate::commands::config::SettingFlags;
-use crate::commands::stream::client::{Client, HttpArguments};
+use crate::commands::stream::client::Client;
 use crate::output::Column::Text;
 use crate::output::{Table, print_json, print_line};
 use crate::session::{Session, block_on};
@@ -21,9 +21,6 @@ const INPUT_BYTES_MAX: u64 = 4096;
 
 #[derive(Debug, Args)]
 pub struct UserArguments {
-    #[command(flatten)]
-    server: HttpArguments,
-
     #[command(subcommand)]
     command: UserCommand,
 }
@@ -74,7 +71,7 @@ struct ChangeArguments {
 }
 
 pub fn run(session: &Session, arguments: UserArguments) -> anyhow::Result<()> {
-    let client = Client::new(session, &arguments.server)?;
+    let client = Client::new(session)?;
     let (verb, name) = match arguments.command {
         UserCommand::List => return list(session, &client),
         UserCommand::Create { change, no_password } => {

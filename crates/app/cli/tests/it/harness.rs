@@ -150,7 +150,7 @@ impl Server {
 
     pub fn output(&self, args: &[&str], input: &[u8]) -> Output {
         let mut command = daybook();
-        command.args(args).args(["--bootstrap", &self.kafka]).env("DAYBOOK_HTTP", &self.http);
+        command.args(args).args(["--bootstrap", &self.kafka]);
         output(&mut command, input)
     }
 }

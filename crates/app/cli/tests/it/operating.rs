@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::io::read_to_string;
 
-use daybook_kafka_client::{Cluster, ClusterOptions, TransactionalProducer};
+use daybook_kafka_client::{Cluster, ClusterOptions, FetchLimits, TopicPartition, TransactionalProducer};
 use daybook_record::{BatchBuilder, Compression};
-use daybook_types::{PartitionIndex, TimestampMs};
+use daybook_types::{Offset, PartitionIndex, TimestampMs};
 use serde_json::{Value, json};
 
 use crate::harness::{Server, dir};
@@ -80,4 +80,26 @@ async fn an_aborted_transaction_cannot_commit() {
     server.run(&words("transaction abort stuck"));
     assert!(server.fail(&words("transaction abort stuck")).contains("has no open transaction"));
     assert!(producer.commit(&mut cluster).await.is_err());
+}
+
+#[tokio::test]
+async fn each_transaction_of_our_producer_has_a_new_epoch() {
+    let data = dir();
+    let server = Server::start(data.path());
+    server.run(&words("topic create t"));
+
+    let mut cluster = Cluster::connect(&server.kafka, ClusterOptions::default()).await.unwrap();
+    let mut producer = TransactionalProducer::start(&mut cluster, "sink", 600_000).await.unwrap();
+    for _ in 0..2 {
+        let mut batch = BatchBuilder::new(Compression::None);
+        batch.push(TimestampMs(1), None, Some(b"v"), &[]);
+        producer.send(&mut cluster, "t", BTreeMap::from([(PartitionIndex(0), batch)])).await.unwrap();
+        producer.commit(&mut cluster).await.unwrap();
+    }
+
+    let start = BTreeMap::from([(TopicPartition::new("t", PartitionIndex(0)), Offset(0))]);
+    let (_, bytes) = cluster.fetch(FetchLimits::default(), &start).await.unwrap().remove(0);
+    let headers = daybook_record::batches(bytes).map(|batch| batch.unwrap().0);
+    let epochs: Vec<_> = headers.filter(|header| !header.is_control()).map(|header| header.producer_epoch.0).collect();
+    assert_eq!(epochs, [0, 1]);
 }

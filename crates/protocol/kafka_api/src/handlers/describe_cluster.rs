@@ -12,6 +12,9 @@ use crate::wire::text;
 
 const ENDPOINTS_OF_BROKERS: i8 = 1;
 const ENDPOINTS_OF_CONTROLLERS: i8 = 2;
+/// If the request has this tagged field, that of the response has the addresses of the node's listeners. Kafka numbers its
+/// own tags from 0.
+const NODE_TAG: i32 = 10_000;
 
 pub(super) async fn handle(
     broker: &Broker,
@@ -34,7 +37,10 @@ pub(super) async fn handle(
             .with_rack(node.rack)
     });
     let operations = caller.authorized_operations(request.include_cluster_authorized_operations, Resource::CLUSTER);
+    let is_asked = request.unknown_tagged_fields.contains_key(&NODE_TAG);
+    let node = broker.shards.of_metadata().node_description().filter(|_| is_asked);
     DescribeClusterResponse::default()
+        .with_unknown_tagged_fields(node.into_iter().map(|line| (NODE_TAG, line.into())).collect())
         .with_endpoint_type(ENDPOINTS_OF_BROKERS)
         .with_cluster_id(text(broker.options.cluster_id.clone()))
         .with_controller_id(cluster.leader.node)

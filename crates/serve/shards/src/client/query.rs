@@ -147,6 +147,7 @@ queries! {
     ErasurePlaces pub fn erasure_places(lsn: Lsn) -> Vec<ErasurePlace> = shard.erasure_places(lsn);
 
     Node pub fn node() -> NodeId = shard.node();
+    NodeDescription pub fn node_description() -> Option<String> = shard.node_description();
     IsIsolated pub fn is_isolated() -> bool = shard.is_isolated();
     Leads pub fn leads() -> Option<Leadership> = shard.leads();
     Leader pub fn leader() -> Option<MemberId> = shard.leader();

@@ -9,13 +9,14 @@ use rand::Rng;
 
 use super::reader::StreamReader;
 use super::{fill, load};
+use crate::addresses::Protocol;
 use crate::bench::arguments::{EventsBench, EventsRead};
 use crate::bench::process::UsageMonitor;
 use crate::bench::report::{Latencies, Report, RunCounters};
 use crate::session::Session;
 
 pub async fn run(session: &Session, bench: &EventsBench, arguments: &EventsRead) -> anyhow::Result<Report> {
-    let EventsRead { readers, events, http, span, .. } = arguments;
+    let EventsRead { readers, events, span, .. } = arguments;
     let mut engine = None;
     if let Some(dir) = &arguments.library {
         ensure!(
@@ -29,8 +30,8 @@ pub async fn run(session: &Session, bench: &EventsBench, arguments: &EventsRead)
     for _ in 0..*readers {
         connected.push(match &engine {
             Some(engine) => StreamReader::Library(engine.store().clone()),
-            None if arguments.grpc => StreamReader::grpc(http).await?,
-            None => StreamReader::http(&session.credentials, http).await?,
+            None if arguments.grpc => StreamReader::grpc(session.address(Protocol::Http)?).await?,
+            None => StreamReader::http(&session.credentials, session.address(Protocol::Http)?).await?,
         });
     }
     let watch = UsageMonitor::start(bench.pid)?;

@@ -12,7 +12,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::cell;
-use crate::commands::stream::client::{Client, HttpArguments};
+use crate::addresses::Protocol;
+use crate::commands::stream::client::Client;
 use crate::output::Column::{Number, Text};
 use crate::output::{Table, counted, print_line};
 use crate::session::Session;
@@ -30,11 +31,11 @@ struct LostOffsets {
     end: i64,
 }
 
-pub(super) fn create(session: &Session, server: &HttpArguments, count: u32) -> anyhow::Result<(String, Value)> {
-    let client = Client::new(session, server)?;
+pub(super) fn create(session: &Session, count: u32) -> anyhow::Result<(String, Value)> {
+    let client = Client::new(session)?;
     client.post::<Value>("/cluster/shards", &json!({ "count": count }).to_string())?;
 
-    wait(session, server, &client.get("/cluster")?, |status| {
+    wait(session, &client.get("/cluster")?, |status| {
         let started = used(status).filter(|shard| shard.leader.is_some()).count();
         (started < count as usize).then(|| format!("{started} of {count} data shards have started"))
     })?;
@@ -43,13 +44,8 @@ pub(super) fn create(session: &Session, server: &HttpArguments, count: u32) -> a
     Ok((text, json!({ "shards": count })))
 }
 
-pub(super) fn remove_member(
-    session: &Session,
-    server: &HttpArguments,
-    node: u32,
-    waits: bool,
-) -> anyhow::Result<(String, Value)> {
-    let client = Client::new(session, server)?;
+pub(super) fn remove_member(session: &Session, node: u32, waits: bool) -> anyhow::Result<(String, Value)> {
+    let client = Client::new(session)?;
     let before: ClusterStatus = client.get("/cluster")?;
     let document = client.delete(&format!("/cluster/members/{node}"))?;
 
@@ -60,7 +56,7 @@ pub(super) fn remove_member(
                 document,
             ));
         }
-        wait(session, server, &before, |status| draining_text(status, node))?;
+        wait(session, &before, |status| draining_text(status, node))?;
     }
     Ok((format!("removed node {node}"), document))
 }
@@ -131,18 +127,17 @@ pub(super) fn weakest(status: &ClusterStatus) -> Option<(Option<usize>, u32)> {
     used(status).map(|shard| (spare(shard), shard.id)).min()
 }
 
-/// Polls until `remaining` returns `None`. The member at `server` may be the one that leaves, so the others in `known`
+/// Polls until `remaining` returns `None`. The member that the user has named may be the one that leaves, so the others in `known`
 /// are asked if it does not answer.
 fn wait(
     session: &Session,
-    server: &HttpArguments,
     known: &ClusterStatus,
     remaining: impl Fn(&ClusterStatus) -> Option<String>,
 ) -> anyhow::Result<()> {
-    let scheme = if server.http.starts_with("https://") { "https://" } else { "" };
-    let mut clients = vec![Client::new(session, server)?];
+    let scheme = if session.address(Protocol::Http)?.starts_with("https://") { "https://" } else { "" };
+    let mut clients = vec![Client::new(session)?];
     for address in known.members.iter().filter_map(|member| member.http.as_ref()) {
-        clients.push(Client::new(session, &HttpArguments { http: format!("{scheme}{address}") })?);
+        clients.push(Client::at(session, &format!("{scheme}{address}"))?);
     }
 
     let (mut answered, mut reported) = (Instant::now(), (Instant::now(), String::new()));

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use clap::Args;
 use daybook_format::{Codec, split_prefix};
 use daybook_record::Record;
-use daybook_types::{SchemaId, SchemaKey};
+use daybook_types::{RegisteredSchema, SchemaId, SchemaKey};
 
-use crate::commands::stream::client::{Client, HttpArguments};
+use crate::commands::stream::client::Client;
 use crate::registry_client::RegistryClient;
 use crate::session::Session;
 
@@ -24,12 +24,11 @@ pub struct DecodeArguments {
     /// Decode values even without that subject, and stop at one that cannot be decoded.
     #[arg(long, conflicts_with = "raw")]
     decode: bool,
-    #[command(flatten)]
-    server: HttpArguments,
 }
 
 pub(super) struct RecordDecoder {
-    registry: RegistryClient,
+    /// The registry is found only when a record needs it, because other brokers have none.
+    session: Session,
     topic: String,
     /// Whether keys and values have schemas. The registry is asked when the first one could.
     have_schemas: [Option<bool>; 2],
@@ -40,16 +39,16 @@ pub(super) struct RecordDecoder {
 }
 
 impl RecordDecoder {
-    pub fn new(session: &Session, topic: &str, arguments: &DecodeArguments) -> anyhow::Result<Self> {
+    pub fn new(session: &Session, topic: &str, arguments: &DecodeArguments) -> Self {
         let raw = arguments.raw.then_some(false);
-        Ok(Self {
-            registry: RegistryClient::new(Client::new(session, &arguments.server)?),
+        Self {
+            session: session.clone(),
             topic: topic.to_owned(),
             have_schemas: [raw, raw.or(arguments.decode.then_some(true))],
             is_strict: arguments.decode,
             has_warned: false,
             codecs: HashMap::new(),
-        })
+        }
     }
 
     pub fn decode(&mut self, record: &mut Record) -> anyhow::Result<()> {
@@ -74,7 +73,7 @@ impl RecordDecoder {
     fn replace(&mut self, part: usize, name: &str, bytes: &mut Bytes) -> anyhow::Result<()> {
         let prefixed = split_prefix(bytes);
         if self.have_schemas[part].is_none() && prefixed.is_some() {
-            let latest = self.registry.schema(&SchemaKey::Latest(format!("{}-{name}", self.topic)));
+            let latest = self.schema(&SchemaKey::Latest(format!("{}-{name}", self.topic)));
             self.have_schemas[part] = Some(matches!(latest, Ok(Some(_))));
             latest.context("the schema registry (--http) did not answer")?;
         }
@@ -88,13 +87,17 @@ impl RecordDecoder {
         Ok(())
     }
 
+    fn schema(&self, key: &SchemaKey) -> anyhow::Result<Option<RegisteredSchema>> {
+        RegistryClient::new(Client::new(&self.session)?).schema(key)
+    }
+
     fn codec(&mut self, id: SchemaId) -> anyhow::Result<&Codec> {
         if !self.codecs.contains_key(&id) {
             if self.codecs.len() == CODECS_MAX {
                 self.codecs.clear();
             }
 
-            let schema = self.registry.schema(&SchemaKey::Id(id))?;
+            let schema = self.schema(&SchemaKey::Id(id))?;
             self.codecs.insert(id, schema.map(|schema| Codec::new(id, &schema.source, None)).transpose()?);
         }
         self.codecs[&id].as_ref().with_context(|| format!("schema {id} is not registered"))

@@ -7,7 +7,7 @@ use clap::Args;
 use daybook_format::Codec;
 use daybook_types::SchemaKey;
 
-use crate::commands::stream::client::{Client, HttpArguments};
+use crate::commands::stream::client::Client;
 use crate::registry_client::RegistryClient;
 use crate::session::Session;
 
@@ -22,8 +22,6 @@ pub struct EncodeArguments {
     /// The Protobuf message of values, instead of the first one in the schema.
     #[arg(long, requires = "encode", value_name = "NAME")]
     message: Option<String>,
-    #[command(flatten)]
-    server: HttpArguments,
 }
 
 /// The default changes nothing.
@@ -40,7 +38,7 @@ impl LineEncoder {
             return Ok(Self::default());
         }
 
-        let registry = RegistryClient::new(Client::new(session, &arguments.server)?);
+        let registry = RegistryClient::new(Client::new(session)?);
         let latest = |subject: &str, message| -> anyhow::Result<_> {
             let schema = registry.schema(&SchemaKey::Latest(subject.to_owned()))?;
             Ok(schema.map(|schema| Codec::new(schema.id, &schema.source, message)).transpose()?)

@@ -56,6 +56,8 @@ pub struct Client {
     socket: Box<dyn Socket>,
     input: BytesMut,
     canceller: Canceller,
+    /// The addresses of all listeners, if the server is Daybook.
+    pub node_description: Option<String>,
 }
 
 /// Asks the server to cancel the running statement of a connection.
@@ -90,7 +92,7 @@ impl Client {
         let (socket, binding) =
             encrypt(tcp.try_clone()?, address, tls).with_context(|| format!("can't use TLS with {address}"))?;
         let canceller = Canceller { address: address.to_owned(), process: 0, secret: 0 };
-        let mut client = Self { socket, input: BytesMut::new(), canceller };
+        let mut client = Self { socket, input: BytesMut::new(), canceller, node_description: None };
         let parameters =
             [("user", user), ("database", DATABASE), ("application_name", "daybook sql"), ("client_encoding", "UTF8")];
         let mut request = BytesMut::new();
@@ -105,6 +107,9 @@ impl Client {
                         .as_ref()
                         .context("the server requires a password; set --user and DAYBOOK_PASSWORD")?;
                     client.sign_in(password, binding.clone(), offers_binding)?;
+                }
+                Message::ParameterStatus(body) if body.name()? == "daybook.node" => {
+                    client.node_description = Some(body.value()?.to_owned());
                 }
                 Message::BackendKeyData(key) => {
                     client.canceller.process = key.process_id();

@@ -4,7 +4,6 @@ use std::io::{BufReader, Read};
 use std::time::Duration;
 
 use anyhow::Context;
-use clap::Args;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -12,7 +11,7 @@ use ureq::http::{HeaderValue, Request, Response, StatusCode, header};
 use ureq::middleware::MiddlewareNext;
 use ureq::{Agent, Body, SendBody};
 
-use crate::arguments::HTTP_VARIABLE;
+use crate::addresses::Protocol;
 use crate::session::Session;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -21,13 +20,6 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum response size. A page is far smaller unless it contains very large events.
 const ANSWER_BYTES_MAX: u64 = 512 * 1024 * 1024;
 const PAGE_ITEMS_MAX: usize = 1_000;
-
-#[derive(Debug, Args)]
-pub struct HttpArguments {
-    /// HTTP address of the server, HOST:PORT.
-    #[arg(long, global = true, value_name = "ADDR", env = HTTP_VARIABLE, default_value = "127.0.0.1:2113")]
-    pub http: String,
-}
 
 #[derive(Debug)]
 pub struct Client {
@@ -97,8 +89,13 @@ impl HttpError {
 }
 
 impl Client {
-    pub fn new(session: &Session, server: &HttpArguments) -> anyhow::Result<Self> {
-        let (credentials, address) = (&session.credentials, &server.http);
+    /// A client of the server that the user has named.
+    pub fn new(session: &Session) -> anyhow::Result<Self> {
+        Self::at(session, session.address(Protocol::Http)?)
+    }
+
+    pub fn at(session: &Session, address: &str) -> anyhow::Result<Self> {
+        let credentials = &session.credentials;
         let scheme = if credentials.tls()?.is_some() || address.starts_with("https://") { "https" } else { "http" };
         let authorization =
             credentials.authorization()?.map(HeaderValue::try_from).transpose().context("--api-token is invalid")?;
