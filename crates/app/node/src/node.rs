@@ -78,7 +78,7 @@ impl Node {
         let mut services = Services::new(shards.of_metadata().clone());
         let access = crate::access::start(settings, shards.of_metadata()).await?;
         services.add_local(|_, stop| access.clone().run(stop.cancel(std::future::pending())));
-        let share_delivery = ShareDelivery::start(&mut services, share_settings(settings));
+        let share_delivery = ShareDelivery::start(&mut services, share_settings(settings), access.clone());
         let coordinators = Coordinators {
             groups: services.add(GroupService(coordinator_settings(settings))),
             share: services.add(ShareService(share_delivery.clone())),

@@ -225,7 +225,7 @@ pub(crate) fn of_share(error: &ShareError) -> ErrorCode {
         ShareError::Refused(ShareRefusal::UnknownPartition { .. }) => ErrorCode::UnknownTopicOrPartition,
         ShareError::Refused(ShareRefusal::UnknownGroup { .. }) => ErrorCode::GroupIdNotFound,
         ShareError::Refused(_) | ShareError::Fenced => ErrorCode::FencedStateEpoch,
-        ShareError::DeadLetterTopic { .. } => ErrorCode::InvalidConfig,
+        ShareError::DeadLetterTopic { .. } | ShareError::DeadLetterRights { .. } => ErrorCode::InvalidConfig,
         ShareError::Lost => ErrorCode::UnknownServerError,
     }
 }

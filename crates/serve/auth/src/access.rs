@@ -153,6 +153,11 @@ impl Access {
         Identity::new(self, Origin { protocol: "local", address: Ipv4Addr::LOCALHOST.into() }, "", Proof::Internal)
     }
 
+    /// The user `name`, for work that it has set up earlier from `address`. It has the user's current rights.
+    pub fn on_behalf_of(&self, name: &str, address: IpAddr) -> Identity {
+        Identity::new(self, Origin { protocol: "local", address }, name, Proof::Certificate)
+    }
+
     /// A client that another process of this node has signed in.
     pub fn import(&self, client: SignedIn) -> Identity {
         Identity::new(self, client.origin, &client.name, client.proof)

@@ -75,6 +75,9 @@ pub struct GroupSettings {
 pub const READ_COMMITTED: &str = "read_committed";
 
 const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+/// The user whose rights limit the dead letters, as `ADDRESS NAME`. Only the server sets it, and clients do not see it.
+/// It is absent if an administrator has configured the letters.
+pub const DEAD_LETTER_OWNER: &str = "daybook.deadletterqueue.owner";
 const DEAD_LETTER_COPY: &str = "errors.deadletterqueue.copy.record.enable";
 const LOCK: &str = "share.record.lock.duration.ms";
 const LIMIT: &str = "share.delivery.count.limit";

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use daybook_auth::Access;
 use daybook_delivery::MonotonicMs;
 use daybook_shards::{Services, ShardHandle};
 use daybook_types::{GroupId, PartitionId};
@@ -42,6 +43,7 @@ struct Inner {
     settings: Settings,
     /// The main shard, not fenced.
     shard: ShardHandle,
+    access: Access,
     sessions: Mutex<Sessions>,
     partitions: Mutex<BTreeMap<(GroupId, PartitionId), Arc<SharePartition>>>,
     /// Per group with fetches: a counter that increases whenever records become available again.
@@ -51,11 +53,12 @@ struct Inner {
 
 impl ShareDelivery {
     /// Runs until `services`, which are those of the main shard, stop.
-    pub fn start(services: &mut Services, settings: Settings) -> Self {
+    pub fn start(services: &mut Services, settings: Settings, access: Access) -> Self {
         let inner = Arc::new(Inner {
             sessions: Mutex::new(Sessions::new(settings.sessions_max)),
             settings,
             shard: services.shard().clone(),
+            access,
             partitions: Mutex::default(),
             released: Mutex::default(),
             timer: Timer::new(),

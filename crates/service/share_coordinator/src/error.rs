@@ -38,6 +38,11 @@ pub enum ShareError {
          streams, schema validation or a source"
     )]
     DeadLetterTopic { topic: String },
+    #[error(
+        "user {user:?} has configured the dead letters, but no longer has WRITE on the topic {topic}; grant it, or set \
+         errors.deadletterqueue.topic.name again as another user"
+    )]
+    DeadLetterRights { user: String, topic: String },
     #[error("internal error: a task ended without a result")]
     Lost,
 }

@@ -170,10 +170,10 @@ fn plan(broker: &Broker, caller: &Caller, catalog: &Catalog, asked: &Asked, mode
             }
             let group = GroupId::new(name);
             // None of a group's configs is a list.
-            let (changes, after) =
-                change(asked, mode, &broker.shards.of_group(&group).group_configs(&group), |_| None)?;
+            let (mut changes, after) = change(asked, mode, &group_configs::set_by_clients(broker, &group), |_| None)?;
             group_configs::check(broker, &after)?;
             group_configs::check_dead_letters(broker, caller, &group, &changes, &after)?;
+            group_configs::set_owner(caller, &mut changes, &after);
             Ok(Command::AlterGroupConfigs(AlterGroupConfigs { group, changes }))
         }
         other => Err(config_resource::unknown_type(other)),

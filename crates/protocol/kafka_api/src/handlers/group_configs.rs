@@ -43,6 +43,13 @@ pub(super) fn describe(broker: &Broker, name: &str) -> Result<Vec<ConfigValues>,
     Ok(config::TABLE.iter().map(reported).collect())
 }
 
+/// The stored configs of a group, without those that only the server sets.
+pub(super) fn set_by_clients(broker: &Broker, group: &GroupId) -> BTreeMap<String, String> {
+    let mut configs = broker.shards.of_group(group).group_configs(group);
+    configs.remove(config::DEAD_LETTER_OWNER);
+    configs
+}
+
 /// Whether a group may have all of these.
 pub(super) fn check(broker: &Broker, configs: &BTreeMap<String, String>) -> Result<(), Refusal> {
     configs.iter().try_for_each(|(name, value)| {
@@ -60,7 +67,7 @@ pub(super) fn check_dead_letters(
     changes: &[(String, Option<String>)],
     configs: &BTreeMap<String, String>,
 ) -> Result<(), Refusal> {
-    if !changes.iter().any(|(name, value)| name.starts_with(DEAD_LETTER_PREFIX) && value.is_some()) {
+    if !sets_dead_letters(changes) {
         return Ok(());
     }
 
@@ -81,4 +88,28 @@ pub(super) fn check_dead_letters(
         return Err(Refusal::new(ErrorCode::InvalidConfig, error.to_string()));
     }
     Ok(())
+}
+
+/// Records who has configured the dead letters, because the group can read other topics later, and rights can be revoked.
+/// `configs` are those after the changes.
+pub(super) fn set_owner(
+    caller: &Caller,
+    changes: &mut Vec<(String, Option<String>)>,
+    configs: &BTreeMap<String, String>,
+) {
+    // A client can ask to delete any name.
+    changes.retain(|(name, _)| name != config::DEAD_LETTER_OWNER);
+
+    let has_letters = config::dead_letter_topic(configs).is_some();
+    if has_letters && !sets_dead_letters(changes) {
+        return;
+    }
+
+    let user = &caller.identity;
+    let owner = (has_letters && !user.is_administrator()).then(|| format!("{} {}", user.origin().address, user.name()));
+    changes.push((config::DEAD_LETTER_OWNER.to_owned(), owner));
+}
+
+fn sets_dead_letters(changes: &[(String, Option<String>)]) -> bool {
+    changes.iter().any(|(name, value)| name.starts_with(DEAD_LETTER_PREFIX) && value.is_some())
 }

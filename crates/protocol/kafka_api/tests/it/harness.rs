@@ -62,14 +62,14 @@ impl Node {
             clock: Arc::new(RealClock),
             id_expiration_ms: options.transactional_id_expiration_ms,
         });
-        let share_delivery = ShareDelivery::start(&mut services, options.share.clone());
+        let access = Access::new(log.handle(), access);
+        let share_delivery = ShareDelivery::start(&mut services, options.share.clone(), access.clone());
         let coordinators = Coordinators {
             groups: services.add(GroupService::default()),
             share: services.add(ShareService(share_delivery.clone())),
             share_delivery,
         };
         let addr = ([127, 0, 0, 1], 0).into();
-        let access = Access::new(log.handle(), access);
         let server =
             Server::bind(addr, options, log.shards(), coordinators, access.clone()).await.expect("a port is free");
         let port = server.local_addr().port();

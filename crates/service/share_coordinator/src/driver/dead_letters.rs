@@ -2,10 +2,14 @@
 //!
 //! One command appends the letters and finishes their records, so each record has exactly one letter. While the topic
 //! cannot be written, the records stay in the window.
+//!
+//! A letter has only what the user who configured the letters may read, at the time when it is written.
 
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use daybook_auth::{Identity, Operation, Resource};
 use daybook_command::{AppendBatch, ShareRefusal};
 use daybook_delivery::MonotonicMs;
 use daybook_record::{BatchBuilder, Compression, EXPANDED_BYTES_MAX, HEADER_BYTES, Record};
@@ -16,7 +20,7 @@ use daybook_types::{GroupId, PartitionId, TimestampMs, TopicName};
 
 use super::Inner;
 use super::partition::{SharePartition, Stored};
-use crate::config::dead_letter_topic;
+use crate::config::{DEAD_LETTER_OWNER, dead_letter_topic};
 use crate::core::Undeliverable;
 use crate::error::ShareError;
 
@@ -33,6 +37,7 @@ struct LetterBuilder {
     source: PartitionId,
     target: PartitionId,
     copies: bool,
+    may_read: bool,
     letter_bytes_max: usize,
 }
 
@@ -99,6 +104,12 @@ impl Inner {
 
         let unusable = || ShareError::DeadLetterTopic { topic: name.to_owned() };
         let target = catalog.topic(name).filter(|topic| topic.settings.takes_dead_letters()).ok_or_else(unusable)?;
+
+        let owner = self.owner(configs.get(DEAD_LETTER_OWNER));
+        if !owner.allows(Operation::Write, Resource::topic(name)) {
+            return Err(ShareError::DeadLetterRights { user: owner.name().to_owned(), topic: name.to_owned() });
+        }
+
         Ok(Some(LetterBuilder {
             shard: self.shard.clone(),
             group: share.group.clone(),
@@ -106,8 +117,15 @@ impl Inner {
             source: share.partition,
             target: target.partition(share.partition.index.0 % target.partitions.max(1)).ok_or_else(unusable)?,
             copies: self.group_settings(&share.group).copies_dead_letters,
+            may_read: owner.allows(Operation::Read, Resource::topic(source.name.as_str())),
             letter_bytes_max: target.settings.max_message_bytes.min(EXPANDED_BYTES_MAX).saturating_sub(HEADER_BYTES),
         }))
+    }
+
+    fn owner(&self, stored: Option<&String>) -> Identity {
+        let Some(stored) = stored else { return self.access.internal() };
+        let (address, name) = stored.split_once(' ').unwrap_or_default();
+        self.access.on_behalf_of(name, address.parse().unwrap_or(Ipv4Addr::UNSPECIFIED.into()))
     }
 }
 
@@ -140,6 +158,10 @@ impl LetterBuilder {
             // Members also acquire the offsets that compaction has left empty.
             PickedRecord::Removed if !record.is_rejected => return None,
             _ if !self.copies => return Some(self.description(record, "")),
+            _ if !self.may_read => {
+                let remark = "; it was not copied, because the user who configured the letters may not read its topic";
+                return Some(self.description(record, remark));
+            }
             PickedRecord::Found(original) => original,
             _ => return Some(self.description(record, "; it was not copied, because it is removed or invalid")),
         };

@@ -126,6 +126,46 @@ async fn configuring_letters_needs_the_rights_to_copy_their_records() {
 }
 
 #[tokio::test]
+async fn letters_follow_the_current_rights_of_the_user_who_configured_them() {
+    const DELETE: i8 = 1;
+    let (node, mut admin, Member { topic, .. }) = start().await;
+    assert_eq!(set(&mut admin, "later", "share.auto.offset.reset", "earliest").await, 0);
+    node.create_users().await;
+    let configure = Resource::group("later").allow("alice", AlterConfigs);
+    let read = Resource::topic(TOPIC).allow("alice", Read);
+    let write = Resource::topic("dlq").allow("alice", Write);
+
+    // The group has not read anything yet.
+    node.set_acls(vec![configure, write.clone()]).await;
+    let mut alice = node.sign_in("alice").await;
+    assert_eq!(set(&mut alice, "later", "errors.deadletterqueue.topic.name", "dlq").await, 0);
+    assert_eq!(set(&mut alice, "later", "errors.deadletterqueue.copy.record.enable", "true").await, 0);
+
+    let owner = "daybook.deadletterqueue.owner";
+    assert_eq!(set(&mut alice, "later", owner, "127.0.0.1 admin").await, INVALID_CONFIG);
+    let deletion = AlterableConfig::default().with_name(text(owner)).with_config_operation(DELETE);
+    let resource = AlterConfigsResource::default().with_resource_type(32).with_resource_name(text("later"));
+    let resources = vec![resource.with_configs(vec![deletion])];
+    alice.call(1, &IncrementalAlterConfigsRequest::default().with_resources(resources)).await;
+
+    let mut member = Member { client: node.sign_in("admin").await, ..Member::new(&node, "later", "m", topic).await };
+    assert_eq!(member.fetch(&[]).await.0, [(0, 5, 1)]);
+    for (offset, rights) in [(0, vec![write.clone()]), (1, vec![write, read.clone()]), (2, vec![read])] {
+        node.set_acls(rights).await;
+        assert_eq!(member.acknowledge(&[(offset, offset, REJECT)]).await, 0);
+    }
+
+    let expected = [
+        "shared|0|0|later|1|the record was rejected; it was not copied, because the user who configured the letters may not \
+         read its topic",
+        "shared|0|1|later|1|the record was rejected|two",
+    ];
+    assert_eq!(letters(&node), expected);
+    assert_eq!(start_offset(&mut member.client, "later").await, Ok(2), "the third record waits");
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn a_spread_partition_writes_its_letters_to_another_data_shard() {
     let node = Node::start(options()).await;
     let _replicas = [node.log.add_data_shard(ShardId(1)).await, node.log.add_data_shard(ShardId(2)).await];
