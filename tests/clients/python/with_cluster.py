@@ -46,9 +46,7 @@ class Member(members.Member):
     def call(self, api, version, body=b""):
         """Sends a request that no library retries. Returns the body of the response, or nothing if the connection fails."""
         with contextlib.suppress(ConnectionError), socket.create_connection(self.addresses["kafka"].split(":"), PATIENCE_S) as connection:
-            connection.sendall(struct.pack(">ihhih", 10 + len(body), api, version, 1, -1) + body)
-            response = connection.makefile("rb")
-            return response.read(int.from_bytes(response.read(4), "big"))[4:]
+            return call(connection, api, version, body)
 
 
 class Cluster(members.Cluster):
@@ -80,6 +78,12 @@ class Cluster(members.Cluster):
 
     def close(self):
         pass
+
+
+def call(connection, api, version, body):
+    connection.sendall(struct.pack(">ihhih", 10 + len(body), api, version, 1, -1) + body)
+    response = connection.makefile("rb")
+    return response.read(int.from_bytes(response.read(4), "big"))[4:]
 
 
 def psql(url, *statements):
@@ -139,6 +143,34 @@ def group_and_transaction(cluster):
         member_ids.add(consumer.memberid())
     equal(1, len(member_ids), "member ids of the consumer")
     consumer.close()
+
+
+@scenario
+def delayed_commit(cluster):
+    """A commit that reaches its member only after two changes of leader does not end the producer's next transaction."""
+    init_producer, add_offsets, end_transaction, not_coordinator = 22, 25, 26, {15, 16}
+    first, second, _ = cluster.settle()
+
+    def lead(member):
+        member.request("POST", f"/cluster/members/{member.node}/lead")
+        eventually("the new leader", lambda: cluster.settle()[0] is member)
+
+    def error(response):
+        return struct.unpack_from(">4xh", response)[0]
+
+    with socket.create_connection(first.addresses["kafka"].split(":"), PATIENCE_S) as old:
+        name = b"\0\7delayed"
+        producer = name + call(old, init_producer, 0, name + struct.pack(">i", 600_000))[6:]
+        group, commit, abort = producer + b"\0\1g", producer + b"\1", producer + b"\0"
+        equal(0, error(call(old, add_offsets, 0, group)), "the error of the first transaction")
+
+        lead(second)
+        eventually("the repeated commit", lambda: error(second.call(end_transaction, 0, commit)) == 0)
+        eventually("the next transaction", lambda: error(second.call(add_offsets, 0, group)) == 0)
+        lead(first)
+        eventually("a coordinator", lambda: error(first.call(add_offsets, 0, group)) not in not_coordinator)
+        equal(ck.KafkaError.COORDINATOR_LOAD_IN_PROGRESS, error(call(old, end_transaction, 0, commit)), "the error of the delayed commit")
+    equal(0, error(first.call(end_transaction, 0, abort)), "the error of the abort")
 
 
 @scenario
