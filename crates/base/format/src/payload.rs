@@ -47,6 +47,8 @@ pub struct RegistryFormat {
     pub schema_type: SchemaType,
     /// The schema that supplies the names of renamed fields, and the defaults of missing ones.
     pub reader: Option<SchemaId>,
+    /// The subject that has the schemas, if it is not the default one of the topic. A `*` at its end stands for any text.
+    pub subject: Option<String>,
     /// The Protobuf message that every value must be.
     pub message: Option<String>,
 }

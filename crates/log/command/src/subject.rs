@@ -88,7 +88,8 @@ pub struct SubjectSettings {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VersionAdded {
     pub id: SchemaId,
-    pub is_new_id: bool,
+    /// Whether the subject has never had this schema before.
+    pub is_new_in_subject: bool,
 }
 
 /// Why a subject was not changed.

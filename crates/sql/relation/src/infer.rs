@@ -15,6 +15,7 @@ use crate::columns::{Builder, Cell};
 use crate::definition::{Envelope, Format, TableDefinition};
 use crate::parse::COLUMNS_MAX;
 use crate::reader::Reader;
+use crate::subject::Part;
 
 /// The size of the sample, which is divided among both ends of all partitions.
 const SAMPLE_RECORDS: usize = 10_000;
@@ -76,7 +77,7 @@ impl TableWithoutColumns {
             .topic(topic)
             .map(|topic| topic.id)
             .ok_or_else(|| fail(sqlstate::UNDEFINED_TABLE, "it does not exist"))?;
-        let mut reader = Reader::new(format, Lsn(0), shard)?;
+        let mut reader = Reader::new(format, self.definition.subject_of(Part::Value), Lsn(0), shard)?;
         let mut fields = Fields::default();
         let read = for_each_sampled(shard, id, |record, partition| {
             if let Some(text) = reader.json_of(record, partition)

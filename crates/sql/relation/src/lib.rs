@@ -43,7 +43,7 @@ pub use relation::{Relation, RelationError, RelationId};
 pub use renamed_fields::refuse_renamed_fields;
 pub use scan::RelationTable;
 pub use scan_report::{RecordCounts, ScanReport};
-pub use subject::{subjects_of, with_schema_ids};
+pub use subject::with_schema_ids;
 pub use uncommitted::{UNCOMMITTED_OFFSET, Uncommitted};
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! Finds the schema with which a key or value was written.
 //!
 //! The result depends only on the log, and not on when the record is read (decision 91): a schema counts if it was
-//! registered before the record was written or the table was created.
+//! registered in the table's subject before the record was written or the table was created. The author of the table may
+//! read that subject. A schema of any other subject is never used, because it would reveal its fields (decision 139).
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -29,6 +30,7 @@ pub(crate) enum Reader {
 pub(crate) struct Writers {
     shard: ShardClient,
     format: RegistryFormat,
+    subject: String,
     /// 0 if the table is not in the log yet.
     created: Lsn,
     reader: Option<Codec>,
@@ -45,13 +47,15 @@ struct Writer {
 }
 
 impl Reader {
-    pub fn new(format: &Format, created: Lsn, shard: &ShardClient) -> Result<Self, SqlError> {
+    /// `subject` matters only for a format that uses the registry.
+    pub fn new(format: &Format, subject: String, created: Lsn, shard: &ShardClient) -> Result<Self, SqlError> {
         let id = match format {
             Format::Registry(format) => {
                 let (reader, known) = (reader_of(format, shard)?, BTreeMap::new());
                 return Ok(Self::Registry(Box::new(Writers {
                     shard: shard.clone(),
                     format: format.clone(),
+                    subject,
                     created,
                     reader,
                     known,
@@ -97,11 +101,15 @@ impl Reader {
 
 impl Writers {
     fn codec(&mut self, id: SchemaId, partition: PartitionId, offset: Offset) -> Result<&Codec, Mismatch> {
-        let unknown = || format!("schema {id} was not registered when the record was written");
-        if !self.known.contains_key(&id) {
-            self.load(id, self.shard.schema_lsn(id).ok_or_else(unknown)?);
+        if !self.known.contains_key(&id)
+            && let Some(lsn) = self.shard.first_registration(id, self.subject.clone())
+        {
+            self.load(id, lsn);
         }
 
+        let subject = &self.subject;
+        let unknown =
+            || format!("schema {id} was not registered in the subject \"{subject}\" when the record was written");
         let writer = self.known.get_mut(&id).ok_or_else(unknown)?;
         if let Some(lsn) = writer.registered
             && offset < *writer.first.entry(partition).or_insert_with(|| self.shard.end_at_registration(partition, lsn))

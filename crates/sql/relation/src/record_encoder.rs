@@ -33,6 +33,7 @@ impl RecordEncoder {
         table: &TableDefinition,
         may_register: MayRegister<'_>,
     ) -> Result<Self, SqlError> {
+        refuse_other_subject(table, shard)?;
         let in_value = table.columns.iter().filter(|column| matches!(column.place, ColumnOrigin::Value(_)));
         let fields: Vec<_> = in_value.map(|column| (column.name.clone(), shape_of(&column.field()))).collect();
 
@@ -58,7 +59,8 @@ impl RecordEncoder {
         schema_type: Option<SchemaType>,
         fields: &[NamedShape],
     ) -> Result<Self, SqlError> {
-        let registry = |schema_type| Format::Registry(RegistryFormat { schema_type, reader: None, message: None });
+        let registry =
+            |schema_type| Format::Registry(RegistryFormat { schema_type, subject: None, reader: None, message: None });
         Target { shard, topic, fields, owns_schema: true, may_register: &|_| Ok(()) }
             .encoder(&schema_type.map_or(Format::Json, registry))
             .await
@@ -123,7 +125,8 @@ impl Target<'_> {
 
     /// A schema that a user has registered is never replaced.
     async fn registered(&self, format: &RegistryFormat) -> Result<Codec, SqlError> {
-        let settings = Part::Value.settings(self.shard, self.topic);
+        let mut settings = Part::Value.settings(self.shard, self.topic);
+        settings.subject = format.subject.clone().or(settings.subject);
         let subject = settings.subject_of(self.topic);
         let latest = self.shard.schema(SchemaKey::Latest(subject.clone()));
 
@@ -166,6 +169,20 @@ impl Target<'_> {
         })?;
         codec_of(&schema_of(registered.id, self.shard)?, format, None)
     }
+}
+
+/// If the topic's config has chosen another subject since the table was created, no record can suit both.
+fn refuse_other_subject(table: &TableDefinition, shard: &ShardClient) -> Result<(), SqlError> {
+    let settings = Part::Value.settings(shard, &table.topic);
+    let own = table.subject_of(Part::Value);
+    let is_restricted = settings.subject.is_some() || settings.validates;
+    if !matches!(table.format, Format::Registry(_)) || !is_restricted || settings.subject_of(&table.topic) == own {
+        return Ok(());
+    }
+
+    let message = format!("table \"{}\" has the subject \"{own}\", but its topic has another one", table.name);
+    Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+        .with_hint("create a new table over the topic, or change the config daybook.value.schema.subject"))
 }
 
 fn has_all(shape: &Shape, fields: &[NamedShape]) -> bool {

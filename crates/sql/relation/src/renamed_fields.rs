@@ -28,7 +28,7 @@ pub fn refuse_renamed_fields(table: &TableDefinition, columns: &[Column], shard:
             continue;
         }
 
-        let subject = shard.subject(part.settings(shard, &table.topic).subject_of(&table.topic));
+        let subject = shard.subject(table.subject_of(part));
         for version in subject.versions.iter().rev().take(VERSIONS_MAX) {
             // A version can have another format.
             let Ok(mut writer) = codec_of(&schema_of(version.id, shard)?, format, None) else { continue };

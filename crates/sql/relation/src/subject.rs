@@ -26,50 +26,87 @@ impl Part {
         match (shard.catalog().topic(topic), self) {
             (Some(topic), Self::Key) => topic.settings.key_schema.clone(),
             (Some(topic), Self::Value) => topic.settings.value_schema.clone(),
-            (None, Self::Key) => SchemaSettings::of("key", &BTreeMap::new()),
-            (None, Self::Value) => SchemaSettings::of("value", &BTreeMap::new()),
+            (None, _) => SchemaSettings::of(self.name(), &BTreeMap::new()),
+        }
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Key => "key",
+            Self::Value => "value",
         }
     }
 }
 
-/// The subjects that [`with_schema_ids`] reads for this table.
-pub fn subjects_of(table: &TableDefinition, shard: &ShardClient) -> Vec<String> {
-    let formats = [(Part::Key, table.key_format.as_deref()), (Part::Value, Some(&table.format))];
-    let used = formats.into_iter().filter(|(_, format)| match format {
-        Some(Format::Registry(_)) => true,
-        Some(Format::Json) => table.columns.is_empty(),
-        _ => false,
-    });
-    used.map(|(part, _)| part.settings(shard, &table.topic).subject_of(&table.topic)).collect()
+impl TableDefinition {
+    /// The subjects whose schemas the table decodes. A `*` at the end of one stands for any text.
+    pub fn subjects(&self) -> Vec<String> {
+        let parts = [Part::Key, Part::Value].into_iter();
+        let registered = parts.filter(|part| matches!(self.format_of(*part), Some(Format::Registry(_))));
+        registered.map(|part| self.subject_of(part)).collect()
+    }
+
+    /// Depends only on the definition, so that a later config of the topic cannot change the rows.
+    pub(crate) fn subject_of(&self, part: Part) -> String {
+        self.declared_subject(part)
+            .unwrap_or_else(|| SchemaSettings::of(part.name(), &BTreeMap::new()).subject_of(&self.topic))
+    }
+
+    fn declared_subject(&self, part: Part) -> Option<String> {
+        match self.format_of(part)? {
+            Format::Registry(format) => format.subject.clone(),
+            _ => None,
+        }
+    }
+
+    fn format_of(&self, part: Part) -> Option<&Format> {
+        match part {
+            Part::Key => self.key_format.as_deref(),
+            Part::Value => Some(&self.format),
+        }
+    }
 }
 
-/// Adds the ids of the subjects' latest schemas to a `CREATE TABLE` statement, so that later versions cannot change its
-/// rows. A statement without columns also takes its format from the subject, instead of plain JSON.
-pub fn with_schema_ids(text: &str, shard: &ShardClient) -> Result<String, SqlError> {
+/// Adds to a `CREATE TABLE` statement the subjects that its topic's configs name, and the ids of their latest schemas, so
+/// that later changes of these cannot change its rows. A statement without columns also takes its format from the subject,
+/// instead of plain JSON. `may_read` is called for each subject before it is read.
+pub fn with_schema_ids(
+    text: &str,
+    shard: &ShardClient,
+    may_read: &dyn Fn(&str) -> Result<(), SqlError>,
+) -> Result<String, SqlError> {
     let (table, _) = TableDefinition::read(text, true)?;
     let mut text = text.to_owned();
 
-    for (part, format) in [(Part::Key, table.key_format.as_deref()), (Part::Value, Some(&table.format))] {
-        let subject = part.settings(shard, &table.topic).subject_of(&table.topic);
-        let latest = || shard.schema(SchemaKey::Latest(subject.clone()));
-        let pinned = match format {
-            Some(Format::Registry(RegistryFormat { reader: Some(id), .. })) => {
-                check_version(shard, &subject, *id)?;
-                None
-            }
-            Some(Format::Registry(format)) => {
-                latest().map(|latest| RegistryFormat { reader: Some(latest.id), ..format.clone() })
-            }
-            Some(Format::Json) if table.columns.is_empty() => latest().map(|latest| RegistryFormat {
-                schema_type: latest.source.schema.schema_type,
-                reader: Some(latest.id),
-                message: None,
-            }),
-            _ => None,
+    for part in [Part::Key, Part::Value] {
+        let declared = match table.format_of(part) {
+            Some(Format::Registry(format)) => Some(format),
+            Some(Format::Json) if table.columns.is_empty() => None,
+            _ => continue,
         };
+        let settings = match &table.own_topic {
+            Some(topic) => SchemaSettings::of(part.name(), &topic.configs),
+            None => part.settings(shard, &table.topic),
+        };
+        let subject = table.declared_subject(part).or(settings.subject);
+        let name = subject.clone().unwrap_or_else(|| table.subject_of(part));
+        may_read(&name)?;
 
-        if let Some(format) = pinned {
-            text = with_format(&text, part, &format)?;
+        // The schemas of a new topic follow the columns of its table.
+        let latest = table.own_topic.is_none().then(|| shard.schema(SchemaKey::Latest(name.clone()))).flatten();
+        let reader = latest.as_ref().map(|latest| latest.id);
+        let pinned = match (declared, latest) {
+            (Some(format), _) => {
+                format.reader.map_or(Ok(()), |id| check_version(shard, &name, id))?;
+                RegistryFormat { subject, reader: format.reader.or(reader), ..format.clone() }
+            }
+            (None, Some(latest)) => {
+                RegistryFormat { schema_type: latest.source.schema.schema_type, subject, reader, message: None }
+            }
+            (None, None) => continue,
+        };
+        if declared != Some(&pinned) {
+            text = with_format(&text, part, &pinned)?;
         }
     }
 
@@ -80,7 +117,7 @@ pub fn with_schema_ids(text: &str, shard: &ShardClient) -> Result<String, SqlErr
 
 /// The right to read a topic includes only its own subjects.
 fn check_version(shard: &ShardClient, subject: &str, id: SchemaId) -> Result<(), SqlError> {
-    if shard.subject(subject.to_owned()).versions.iter().any(|version| version.id == id) {
+    if shard.first_registration(id, subject.to_owned()).is_some() {
         return Ok(());
     }
 

@@ -26,6 +26,7 @@ use crate::definition::{Column, ColumnOrigin, Envelope, TableDefinition};
 use crate::reader::Reader;
 use crate::records::RecordPart;
 use crate::relation::RelationError;
+use crate::subject::Part;
 use crate::versions::VersionRows;
 use crate::watermark::Lateness;
 
@@ -127,7 +128,8 @@ enum KeyFrom {
 
 impl TableDecoder {
     pub fn new(definition: &TableDefinition, shard: &ShardClient) -> Result<Self, SqlError> {
-        let (schema, reader) = (definition.schema(), |format| Reader::new(format, definition.created, shard));
+        let schema = definition.schema();
+        let reader = |format, part| Reader::new(format, definition.subject_of(part), definition.created, shard);
         let (mut value, mut key) = (WantedPaths::default(), WantedPaths::default());
         let (mut values, mut keys) = (Vec::new(), 0);
         let mut columns = Vec::new();
@@ -185,8 +187,8 @@ impl TableDecoder {
         Ok(Self {
             schema,
             columns,
-            value_reader: reader(&definition.format)?,
-            key_reader: definition.key_format.as_deref().map(reader).transpose()?,
+            value_reader: reader(&definition.format, Part::Value)?,
+            key_reader: definition.key_format.as_deref().map(|format| reader(format, Part::Key)).transpose()?,
             envelope,
             value,
             value_slots: vec![Slot::default(); slots],

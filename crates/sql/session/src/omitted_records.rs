@@ -41,7 +41,7 @@ pub(crate) fn after_rows(
 pub(crate) fn of_view(name: Option<&str>, summary: &RejectedSummary, privileges: &Privileges) -> SqlError {
     let RejectedRecord { table, partition, offset, reason, .. } = &summary.oldest;
     let subject = name.map_or_else(|| "the subscription".to_owned(), |name| format!("view \"{name}\""));
-    if !privileges.reads_partition(*partition) {
+    if !privileges.reads_rejections(*partition) {
         return without_details(&subject);
     }
     let which = if summary.is_first { "the first" } else { "one" };
@@ -82,7 +82,7 @@ impl Drop for ReportOnDrop {
     fn drop(&mut self) {
         for (relation, report) in &self.reports {
             let RecordCounts { read, rejected, first_rejected } = report.records();
-            if first_rejected.as_ref().is_some_and(|first| !self.privileges.reads_partition(first.partition)) {
+            if first_rejected.as_ref().is_some_and(|first| !self.privileges.reads_rejections(first.partition)) {
                 self.notices.push(without_details(relation));
             } else if let Some(Rejected { partition, offset, reason, .. }) = first_rejected {
                 let message = format!(

@@ -15,7 +15,7 @@ impl ShardState {
         let mut schemas = self.derived.schemas.write();
         let added = schemas.change(change, lsn, time)?;
 
-        if added.as_ref().is_some_and(|added| added.is_new_id) {
+        if added.as_ref().is_some_and(|added| added.is_new_in_subject) {
             self.mark_registration(lsn);
         }
         Ok(added)

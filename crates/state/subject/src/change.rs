@@ -14,6 +14,8 @@ pub const SCHEMA_BYTES_MAX: usize = 1024 * 1024;
 /// All of the registry is in memory.
 const ALL_SCHEMA_BYTES_MAX: usize = 512 * 1024 * 1024;
 const SCHEMAS_MAX: usize = 1_000_000;
+/// Pairs of a schema and a subject that has ever had it.
+const REGISTRATIONS_MAX: usize = 2 * SCHEMAS_MAX;
 const SUBJECTS_MAX: usize = 100_000;
 const VERSIONS_MAX: usize = 10_000;
 const NAME_BYTES_MAX: usize = 1024;
@@ -41,7 +43,7 @@ impl Subjects {
         match &command.change {
             SubjectChange::Register(new) => {
                 check_name(name)?;
-                added = Some(self.register(&mut subject, new, lsn, time)?);
+                added = Some(self.register(name, &mut subject, new, lsn, time)?);
             }
             SubjectChange::Delete { versions, is_permanent } => {
                 self.delete(name, &mut subject, versions, *is_permanent)?;
@@ -62,6 +64,7 @@ impl Subjects {
 
     fn register(
         &mut self,
+        name: &str,
         subject: &mut Subject,
         new: &NewVersion,
         lsn: Lsn,
@@ -71,13 +74,21 @@ impl Subjects {
         let place = subject.versions.binary_search_by_key(&version, |each| each.version).err();
         let place = place.filter(|_| version.0 > 0).ok_or(SubjectRefusal::VersionUnavailable { version })?;
         limit(subject.versions.len() + 1, VERSIONS_MAX, "versions in a subject")?;
+        limit(self.registrations.len() + 1, REGISTRATIONS_MAX, "registrations")?;
 
-        let added = self.store(new, lsn)?;
-        subject.versions.insert(place, SubjectVersion { version, id: added.id, is_deleted: false, lsn, time });
-        Ok(added)
+        let id = self.store(new, lsn)?;
+        subject.versions.insert(place, SubjectVersion { version, id, is_deleted: false, lsn, time });
+
+        let key = (id, name.to_owned());
+        let is_new_in_subject = !self.registrations.contains_key(&key);
+        if is_new_in_subject {
+            self.registrations.insert(key.clone(), lsn);
+            self.new_registrations.push(key);
+        }
+        Ok(VersionAdded { id, is_new_in_subject })
     }
 
-    fn store(&mut self, new: &NewVersion, lsn: Lsn) -> Result<VersionAdded, SubjectRefusal> {
+    fn store(&mut self, new: &NewVersion, lsn: Lsn) -> Result<SchemaId, SubjectRefusal> {
         let targets = self.targets(&new.schema)?;
         self.source(&new.schema, &targets)?;
         let differs =
@@ -94,14 +105,13 @@ impl Subjects {
             return Err(SubjectRefusal::IdUnavailable { id });
         }
 
-        let is_new_id = !self.schemas.contains_key(&id);
-        if is_new_id {
+        if !self.schemas.contains_key(&id) {
             limit(self.schemas.len() + 1, SCHEMAS_MAX, "schemas")?;
             limit(self.schema_bytes + new.schema.bytes(), ALL_SCHEMA_BYTES_MAX, "bytes in all schemas")?;
             self.insert_schema(id, StoredSchema { schema: Arc::clone(&new.schema), guid, lsn, targets });
             self.new_schemas.push(id);
         }
-        Ok(VersionAdded { id, is_new_id })
+        Ok(id)
     }
 
     /// The id after the highest one. If an import has used the highest possible id, the lowest unused one.

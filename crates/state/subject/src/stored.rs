@@ -15,6 +15,7 @@ const FORMAT: u8 = 1;
 const REVISIONS: u8 = 1;
 const SCHEMA: u8 = 2;
 const SUBJECT: u8 = 3;
+const REGISTRATION: u8 = 4;
 
 /// A key, and its value unless it is deleted.
 type Pair = (Bytes, Option<Bytes>);
@@ -23,17 +24,20 @@ impl Subjects {
     /// What has changed since the last call.
     pub fn take_changes(&mut self) -> Vec<Pair> {
         let (ids, names) = (take(&mut self.new_schemas), take(&mut self.changed_subjects));
+        let keys = take(&mut self.new_registrations);
 
         let schemas = ids.iter().map(|id| schema_pair(*id, &self.schemas[id]));
         let subjects = names.iter().map(|name| subject_pair(name, self.subjects.get(&**name).map(AsRef::as_ref)));
-        schemas.chain(subjects).chain((!names.is_empty()).then(|| self.revisions_pair())).collect()
+        let registrations = keys.iter().map(|key| registration_pair(key, self.registrations[key]));
+        schemas.chain(subjects).chain(registrations).chain((!names.is_empty()).then(|| self.revisions_pair())).collect()
     }
 
-    /// All of the current state. The call itself only copies pointers.
+    /// All of the current state. The call itself copies only pointers and names.
     pub fn encode_lazily(&self) -> impl Iterator<Item = Pair> + Send + use<> {
         let schemas = self.schemas.clone().into_iter().map(|(id, stored)| schema_pair(id, &stored));
         let subjects = self.subjects.clone().into_iter().map(|(name, subject)| subject_pair(&name, Some(&subject)));
-        schemas.chain(subjects).chain([self.revisions_pair()])
+        let registrations = self.registrations.clone().into_iter().map(|(key, lsn)| registration_pair(&key, lsn));
+        schemas.chain(subjects).chain(registrations).chain([self.revisions_pair()])
     }
 
     /// Keys may come in any order.
@@ -46,6 +50,10 @@ impl Subjects {
             }
             SCHEMA => self.insert_schema(SchemaId(key.i32()?), decode(value, FORMAT, read_stored_schema)?),
             SUBJECT => self.put_subject(&key.text()?, decode(value, FORMAT, read_subject)?),
+            REGISTRATION => {
+                let lsn = decode(value, FORMAT, |from| Ok(Lsn(from.u64()?)))?;
+                self.registrations.insert((SchemaId(key.i32()?), key.text()?), lsn);
+            }
             _ => return Err(DecodeError::Malformed),
         }
         key.expect_end()
@@ -73,6 +81,14 @@ fn read_stored_schema(from: &mut Reader) -> Result<StoredSchema, DecodeError> {
     let ((guid, schema), lsn) = (read_schema(from)?, Lsn(from.u64()?));
     let targets = schema.references.iter().map(|_| from.i32().map(SchemaId)).collect::<Result<_, _>>()?;
     Ok(StoredSchema { schema, guid, lsn, targets })
+}
+
+fn registration_pair((id, subject): &(SchemaId, String), lsn: Lsn) -> Pair {
+    let key = encode(REGISTRATION, |out| {
+        out.i32(id.0);
+        out.text(subject);
+    });
+    (key, Some(encode(FORMAT, |out| out.u64(lsn.0))))
 }
 
 fn subject_pair(name: &str, subject: Option<&Subject>) -> Pair {

@@ -20,6 +20,9 @@ const DEPENDENCY_BYTES_MAX: usize = 4 * SCHEMA_BYTES_MAX;
 pub struct Subjects {
     pub(crate) schemas: BTreeMap<SchemaId, Arc<StoredSchema>>,
     pub(crate) subjects: BTreeMap<Arc<str>, Arc<Subject>>,
+    /// The entry that first registered a schema in a subject. No deletion removes it, because tables must continue to
+    /// decode the same records.
+    pub(crate) registrations: BTreeMap<(SchemaId, String), Lsn>,
     pub(crate) revision: RegistryRevision,
     /// The last change that can affect decisions about other subjects, or that left no subject to record it.
     pub(crate) general_revision: RegistryRevision,
@@ -32,6 +35,7 @@ pub struct Subjects {
 
     // Since the last checkpoint.
     pub(crate) new_schemas: Vec<SchemaId>,
+    pub(crate) new_registrations: Vec<(SchemaId, String)>,
     pub(crate) changed_subjects: BTreeSet<String>,
 }
 
@@ -120,6 +124,16 @@ impl Subjects {
     /// The subjects with a version of this schema that is not permanently deleted.
     pub fn subjects_of(&self, id: SchemaId) -> impl Iterator<Item = &Arc<str>> {
         self.holders.get(&id).into_iter().flatten()
+    }
+
+    /// The entry that first registered the schema in a subject, even if that version has been deleted. If `pattern` ends
+    /// in `*`, it stands for all subjects with that prefix.
+    pub fn first_registration(&self, id: SchemaId, pattern: &str) -> Option<Lsn> {
+        let Some(prefix) = pattern.strip_suffix('*') else {
+            return self.registrations.get(&(id, pattern.to_owned())).copied();
+        };
+        let later = self.registrations.range((id, prefix.to_owned())..);
+        later.take_while(|((other, name), _)| *other == id && name.starts_with(prefix)).map(|(_, lsn)| *lsn).min()
     }
 
     /// Whether `subject` is one of [`Self::subjects_of`].

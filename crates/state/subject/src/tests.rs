@@ -94,3 +94,18 @@ fn imports_neither_replace_nor_exhaust_ids() {
     assert_eq!(all.apply("b", register(1, None, "y", &[])), Ok(Some(2)));
     assert_eq!(all.state.id_of(&SchemaKey::Latest("a".into())), Some(SchemaId(i32::MAX)));
 }
+
+#[test]
+fn the_first_registration_in_a_subject_outlasts_its_deletion() {
+    let mut all = Checked::default();
+    all.apply("shop.b", register(1, None, "x", &[])).unwrap();
+    all.apply("shop.a", register(1, None, "x", &[])).unwrap();
+    all.apply("other", register(1, None, "y", &[])).unwrap();
+    all.apply("shop.a", delete_first(true)).unwrap();
+    all.apply("shop.b", delete_first(true)).unwrap();
+    all.apply("shop.a", register(1, None, "x", &[])).unwrap();
+
+    let found = ["shop.a", "shop.b", "shop.*", "shop.", "other", "o*"]
+        .map(|pattern| all.state.first_registration(SchemaId(1), pattern).map(|lsn| lsn.0));
+    assert_eq!(found, [Some(1), Some(0), Some(0), None, None, None]);
+}

@@ -121,8 +121,9 @@ queries! {
         -> Result<Option<(Vec<Located>, Position)>, QueryError> = find_events(shard, id, from, max);
 
     Schema pub fn schema(key: SchemaKey) -> Option<RegisteredSchema> = shard.schema(key);
-    /// The entry that first stored a schema.
-    SchemaLsn pub fn schema_lsn(id: SchemaId) -> Option<Lsn> = shard.inspect_schemas(|all| Some(all.schema(id)?.lsn));
+    /// The entry that first registered a schema in `subject`, which can end in `*`.
+    FirstRegistration pub fn first_registration(id: SchemaId, subject: String) -> Option<Lsn> =
+        shard.inspect_schemas(|all| all.first_registration(id, &subject));
     /// The first offset that was written after the registration at `lsn`.
     EndAtRegistration pub fn end_at_registration(partition: PartitionId, lsn: Lsn) -> Offset =
         shard.derived.end_at_registration(partition, lsn);

@@ -2,7 +2,7 @@
 //!
 //! ```sql
 //! JSON | TEXT | BYTES
-//! | { AVRO | PROTOBUF [MESSAGE '…'] | JSON USING REGISTRY } [SCHEMA ID n]
+//! | { AVRO | PROTOBUF [MESSAGE '…'] | JSON USING REGISTRY } [SUBJECT '…'] [SCHEMA ID n]
 //! | { AVRO SCHEMA '…' | PROTOBUF SCHEMA '…' MESSAGE '…' } [PREFIX n]
 //! ```
 
@@ -32,8 +32,10 @@ pub(super) fn read_format(cursor: &mut TokenCursor<'_>) -> Result<Format, SqlErr
     if uses_registry || cursor.sees(&["SCHEMA", "ID"]) || !cursor.accept(&["SCHEMA"]) {
         let has_message = schema_type == SchemaType::Protobuf && cursor.accept(&["MESSAGE"]);
         let message = has_message.then(|| cursor.string()).transpose()?;
+        let subject = cursor.accept(&["SUBJECT"]).then(|| cursor.string()).transpose()?;
         return Ok(Format::Registry(RegistryFormat {
             schema_type,
+            subject,
             message,
             reader: id_after(cursor, &["SCHEMA", "ID"])?,
         }));
@@ -49,9 +51,10 @@ pub(super) fn read_format(cursor: &mut TokenCursor<'_>) -> Result<Format, SqlErr
 
 /// Replaces or adds the clause for `part` in a valid `CREATE TABLE` statement.
 pub(crate) fn with_format(sql: &str, part: Part, format: &RegistryFormat) -> Result<String, SqlError> {
-    let RegistryFormat { schema_type, reader, message } = format;
+    let RegistryFormat { schema_type, subject, reader, message } = format;
     let mut words = vec![keywords(part).join(" "), format!("{schema_type} USING REGISTRY")];
     words.extend(message.as_ref().map(|name| format!("MESSAGE '{}'", name.replace('\'', "''"))));
+    words.extend(subject.as_ref().map(|name| format!("SUBJECT '{}'", name.replace('\'', "''"))));
     words.extend(reader.map(|id| format!("SCHEMA ID {id}")));
 
     let clause = find_clause(sql, part)?;

@@ -47,7 +47,7 @@ impl Log {
     }
 
     fn define(&mut self, name: &str, rest: &str) -> TableDefinition {
-        let text = with_schema_ids(&format!("CREATE TABLE {name} {rest}"), &self.shard).unwrap();
+        let text = with_schema_ids(&format!("CREATE TABLE {name} {rest}"), &self.shard, &|_| Ok(())).unwrap();
         let text = TableWithoutColumns::parse(&text)
             .unwrap()
             .map_or(text, |table| table.infer(&self.shard).unwrap().statement);
@@ -71,7 +71,7 @@ impl Log {
 
 #[test]
 fn rows_do_not_depend_on_when_they_are_read() {
-    const UNKNOWN: &str = "schema 2 was not registered when the record was written";
+    const UNKNOWN: &str = "schema 2 was not registered in the subject \"t-value\" when the record was written";
     let mut log = Log::new(&[("t", 1)]);
     log.register("t-value", 1, &record_of(&["id", "units", "price"]));
     let table = log.define("format", "FROM TOPIC t -- no format");
@@ -90,7 +90,31 @@ fn rows_do_not_depend_on_when_they_are_read() {
 
     let later = log.define("later", "(id INT, discount INT) FROM TOPIC t FORMAT AVRO;");
     assert_eq!(log.read(&later), ["1|1", "2|5", "3|5"]);
-    assert!(with_schema_ids("CREATE TABLE x FROM TOPIC t FORMAT AVRO SCHEMA ID 3", &log.shard).is_err());
+    assert!(with_schema_ids("CREATE TABLE x FROM TOPIC t FORMAT AVRO SCHEMA ID 3", &log.shard, &|_| Ok(())).is_err());
+}
+
+#[test]
+fn only_the_schemas_of_the_subject_decode_records() {
+    const OTHER: &str = "schema 1 was not registered in the subject \"t-value\" when the record was written";
+    let mut log = Log::new(&[("t", 1)]);
+    log.register("payroll", 1, &record_of(&["id", "bonus"]));
+    log.register("t-value", 2, &record_of(&["id"]));
+    log.write(b"", &avro(1, &[1, 9]));
+    log.write(b"", &avro(2, &[2]));
+
+    let table = log.define("own", "(id INT) FROM TOPIC t FORMAT AVRO");
+    assert_eq!(log.read(&table), ["2", OTHER]);
+    let chosen = log.define("chosen", "(id INT) FROM TOPIC t FORMAT AVRO SUBJECT 'pay*'");
+    assert_eq!(log.read(&chosen)[0], "1");
+    let keyed = log.define("keyed", "(id INT FROM KEY '$.id') FROM TOPIC t KEY FORMAT AVRO FORMAT AVRO");
+
+    // A view has already rejected the first record, so a registration can count only for later ones.
+    log.register("t-value", 1, &record_of(&["id", "bonus"]));
+    log.write(b"", &avro(1, &[3, 9]));
+    assert_eq!(log.read(&table), ["2", "3", OTHER]);
+
+    log.write(&avro(1, &[4, 9]), &avro(2, &[4]));
+    assert!(log.read(&keyed).last().unwrap().contains("schema 1 was not registered in the subject \"t-key\""));
 }
 
 #[test]

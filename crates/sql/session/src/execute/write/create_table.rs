@@ -85,6 +85,7 @@ impl Session {
 
     /// Returns an insert into the new table.
     async fn define_with_topic(&mut self, text: &str) -> Result<Run, SqlError> {
+        let text = &self.with_schemas(text)?;
         let table = TableDefinition::parse(text)?;
         let options =
             table.own_topic.as_deref().ok_or_else(|| SqlError::syntax("FROM TOPIC cannot be combined with AS"))?;

@@ -132,8 +132,8 @@ impl Session {
 
         // The queries of other statements name the table, and so are checked like any query.
         if matches!(plan.conflict, ConflictAction::Update(_)) {
-            let (name, topic) = (plan.table.definition.name.clone(), plan.table.definition.topic.clone());
-            self.privileges.authorize_reads(&[crate::privileges::Readable::Table { name, topic }])?;
+            let table = &plan.table.definition;
+            self.privileges.authorize_reads(&[crate::privileges::Readable::table(table.name.clone(), table)])?;
         }
         Ok(Arc::clone(kept.insert(plan)))
     }
