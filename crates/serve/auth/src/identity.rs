@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use daybook_access::{AccessState, AclIndex, AclQuery};
-use daybook_catalog::AUDIT_TOPIC;
+use daybook_catalog::{AUDIT_TOPIC, UNCOMMITTED_TOPIC_PREFIX};
 use daybook_command::{Acl, Operation, PatternType, Permission, ResourceType, ScramMechanism, ScramVerifier};
 use daybook_event::{OTHER_STREAMS_TOPIC, STANDALONE_TOPIC, StreamName, can_be_standalone};
 use daybook_types::TimestampMs;
@@ -159,6 +159,24 @@ impl Identity {
         })
     }
 
+    /// Whether a rule denies reading a subject, or the topic that it is named after. If `pattern` ends in `*`, it stands
+    /// for all subjects with that prefix.
+    pub fn denies_subjects(&self, pattern: &str) -> bool {
+        let topic = pattern.strip_suffix("-value").or_else(|| pattern.strip_suffix("-key"));
+        let denies = |acls: &AclIndex, resource_type, name: Option<&str>| {
+            let query = self.query(Operation::Read, resource_type);
+            match pattern.strip_suffix('*') {
+                Some(prefix) => acls.denials(query).any(|acl| can_cover_subjects(acl, prefix)),
+                None => name.is_some_and(|name| acls.decide(query, name) == Some(Permission::Deny)),
+            }
+        };
+
+        !self.decide(|state| {
+            let acls = state.acl_index();
+            !denies(acls, ResourceType::Subject, Some(pattern)) && !denies(acls, ResourceType::Topic, topic)
+        })
+    }
+
     /// Answers `question` for `user`, as if it had signed in from this client's address. Requires DESCRIBE on the cluster.
     pub fn ask_about(&self, user: &str, question: impl FnOnce(&Identity) -> bool) -> Result<bool, Denied> {
         self.authorize(Operation::Describe, Resource::CLUSTER)?;
@@ -287,7 +305,7 @@ impl Identity {
         let mut is_allowed = false;
         for resource in resources {
             match self.0.decisions.lock().decide(state, self.query(operation, resource.resource_type), resource.name) {
-                _ if changes_audit_topic(operation, *resource) => return false,
+                _ if changes_audit_topic(operation, *resource) || is_uncommitted_topic(*resource) => return false,
                 Some(Permission::Deny) => return false,
                 Some(Permission::Allow) => is_allowed = true,
                 None => {}
@@ -340,10 +358,21 @@ impl Identity {
     }
 }
 
+/// Whether a rule for subjects or topics can apply to a subject that begins with `prefix`.
+fn can_cover_subjects(acl: &Acl, prefix: &str) -> bool {
+    let suffixes: &[&str] = if acl.resource_type == ResourceType::Topic { &["-key", "-value"] } else { &[""] };
+    acl.covers(prefix) || suffixes.iter().any(|suffix| format!("{}{suffix}", acl.name).starts_with(prefix))
+}
+
 /// Only administrators may, because a rule for all topics must not let its holder remove evidence.
 fn changes_audit_topic(operation: Operation, resource: Resource<'_>) -> bool {
     resource == Resource::topic(AUDIT_TOPIC)
         && !matches!(operation, Operation::Read | Operation::Describe | Operation::DescribeConfigs)
+}
+
+/// Only administrators may use such a topic, because the rules for its final name cannot apply to it yet.
+fn is_uncommitted_topic(resource: Resource<'_>) -> bool {
+    resource.resource_type == ResourceType::Topic && resource.name.starts_with(UNCOMMITTED_TOPIC_PREFIX)
 }
 
 /// Whether a rule for categories can apply to one that has no topic of its own. Every prefix can.

@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use crate::catalog;
 use crate::engine::Shared;
 use crate::execute::pending::UNCOMMITTED;
+use crate::internal_relations::is_internal;
 use crate::privileges::{INSUFFICIENT_PRIVILEGE, Privileges, Readable};
 use crate::read_at::ReadAt;
 use crate::relations::{TopicScan, ViewScan};
@@ -29,6 +30,8 @@ pub(crate) struct SessionNames {
     pub definitions: Arc<Definitions>,
     pub at: Arc<ReadAt>,
     pub settings: Arc<Settings>,
+    /// Whether the transaction is that of a request without BEGIN.
+    pub is_implicit: bool,
     /// Whether materialized views resolve to their queries instead of their stored results.
     from_log: bool,
     is_inside_view: bool,
@@ -67,6 +70,7 @@ impl SessionNames {
             definitions,
             at,
             settings,
+            is_implicit: false,
             from_log: false,
             is_inside_view: false,
             is_qualified: false,
@@ -83,6 +87,12 @@ impl SessionNames {
     pub fn now(&self) -> Self {
         let definitions = self.at.definitions(&self.shared.shard);
         Self::new(self.privileges.clone(), definitions, Arc::clone(&self.at), Arc::clone(&self.settings))
+    }
+
+    /// The definitions that the schema `daybook` lists. A query sees the earlier statements of its request, but the changes
+    /// of a transaction block appear only after its COMMIT.
+    pub fn listed_definitions(&self) -> Arc<Definitions> {
+        if self.is_implicit { Arc::clone(&self.definitions) } else { self.shared.shard.definitions() }
     }
 
     pub fn search_path(&self) -> SearchPath {
@@ -168,7 +178,6 @@ impl SessionNames {
     fn defined(&self, definition: &Definition) -> Result<Named, SqlError> {
         let readable = self.privileges.readable(definition);
         self.read(readable.clone())?;
-        daybook_view::refuse_replacement(definition)?;
 
         // In a transaction, a view can have another name, or no state yet.
         let is_changed = definition.altered == UNCOMMITTED;
@@ -273,7 +282,7 @@ impl Names for SessionNames {
 
         let is_system = schema.map_or(name.starts_with("pg_"), |schema| SYSTEM_SCHEMAS.contains(&schema));
         let stored = self.search_path().resolve(schema, name);
-        if let Some(definition) = self.definitions.get(&stored).filter(|_| !is_system) {
+        if let Some(definition) = self.definitions.get(&stored).filter(|found| !is_system && !is_internal(found)) {
             return self.defined(definition).map(Some);
         }
 
@@ -357,7 +366,7 @@ impl Names for SessionNames {
     fn known(&self) -> Vec<String> {
         self.definitions
             .all()
-            .filter(|definition| self.privileges.sees(definition))
+            .filter(|definition| self.privileges.sees(definition) && !is_internal(definition))
             .map(|definition| definition.name.clone())
             .collect()
     }

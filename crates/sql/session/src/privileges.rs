@@ -10,13 +10,14 @@ use datafusion::execution::SendableRecordBatchStream;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use daybook_auth::{Denied, Identity, Operation, Resource, ResourceType};
 use daybook_query::{SqlError, to_sql_error};
-use daybook_relation::{Relation, schema_type_of_option};
+use daybook_relation::{Relation, TableDefinition, schema_type_of_option};
 use daybook_shards::{Definition, DefinitionKind, Definitions};
 use daybook_text::sqlstate;
 use daybook_types::PartitionId;
 use futures::{StreamExt, TryStreamExt};
 
 use crate::engine::Shared;
+use crate::internal_relations::final_name;
 
 pub(crate) const INSUFFICIENT_PRIVILEGE: &str = sqlstate::INSUFFICIENT_PRIVILEGE;
 /// The message contains the error that stopped a view.
@@ -32,10 +33,11 @@ pub(crate) struct Privileges {
 /// Data that a statement reads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Readable {
-    /// Rules for its name and for its topic apply.
+    /// Rules for its name and for its topic apply, and so do denials for the subjects whose schemas it decodes.
     Table {
         name: String,
         topic: String,
+        subjects: Vec<String>,
     },
     /// Also a name that does not exist, so that a denial does not reveal whether it does.
     View(String),
@@ -43,10 +45,21 @@ pub(crate) enum Readable {
     AllEvents,
 }
 
+impl Readable {
+    /// The rows of `table`, which the rules know as `name`.
+    pub fn table(name: String, table: &TableDefinition) -> Self {
+        Self::Table { name, topic: table.topic.clone(), subjects: table.subjects() }
+    }
+}
+
 impl Privileges {
     pub fn allows(&self, operation: Operation, readable: &Readable) -> bool {
         match readable {
-            Readable::Table { name, topic } => self.allows_records(operation, topic, Resource::view(name)),
+            Readable::Table { name, topic, subjects } => {
+                let is_denied =
+                    |subject: &String| operation == Operation::Read && self.identity.denies_subjects(subject);
+                self.allows_records(operation, topic, Resource::view(name)) && !subjects.iter().any(is_denied)
+            }
             Readable::View(name) => self.identity.allows(operation, Resource::view(name)),
             Readable::Topic(topic) => self.allows_topic(operation, topic),
             Readable::AllEvents => self.identity.allows_all_streams(operation),
@@ -57,12 +70,25 @@ impl Privileges {
         self.allows_records(operation, topic, Resource::topic(topic))
     }
 
-    pub fn reads_partition(&self, partition: PartitionId) -> bool {
+    /// Whether the user may learn why a table has rejected a record of the partition. The reason can quote the record,
+    /// and name a field of its schema.
+    pub fn reads_rejections(&self, partition: PartitionId) -> bool {
+        if self.identity.is_administrator() {
+            return true;
+        }
         let catalog = self.shared.shard.catalog();
-        self.identity.is_administrator()
-            || catalog
-                .topic_by_id(partition.topic)
-                .is_some_and(|topic| self.allows_topic(Operation::Read, topic.name.as_str()))
+        let Some(topic) = catalog.topic_by_id(partition.topic).map(|topic| topic.name.as_str()) else { return false };
+
+        let definitions = self.shared.shard.definitions();
+        let tables = definitions.of_kind(DefinitionKind::Table);
+        let has_unreadable_schema = |table: Readable| match table {
+            Readable::Table { topic: own, subjects, .. } if own == topic => subjects.iter().any(|subject| {
+                self.identity.denies_subjects(subject) || !self.identity.allows_subject(Operation::Read, subject)
+            }),
+            _ => false,
+        };
+        self.allows_topic(Operation::Read, topic)
+            && !tables.map(|table| self.readable(table)).any(has_unreadable_schema)
     }
 
     /// Whether catalogs and hints may show the definition.
@@ -78,13 +104,13 @@ impl Privileges {
     }
 
     pub fn readable(&self, definition: &Definition) -> Readable {
-        let name = daybook_view::future_name_of(definition).unwrap_or_else(|| definition.name.clone());
+        let name = final_name(definition).to_owned();
         match (definition.kind == DefinitionKind::Table)
             .then(|| self.shared.relation(definition).ok())
             .flatten()
             .as_deref()
         {
-            Some(Relation::Table { definition, .. }) => Readable::Table { name, topic: definition.topic.clone() },
+            Some(Relation::Table { definition, .. }) => Readable::table(name, definition),
             _ => Readable::View(name),
         }
     }
@@ -97,16 +123,29 @@ impl Privileges {
         self.identity.authorize_subject(operation, subject).map_err(|denied| permission_denied(&denied))
     }
 
+    /// For a table that decodes with the schemas of `subject`, which can end in `*`.
+    pub fn authorize_schemas(&self, subject: &str) -> Result<(), SqlError> {
+        if self.identity.denies_subjects(subject) {
+            return Err(permission_denied(&self.identity.deny(Operation::Read, Resource::subject(subject))));
+        }
+        self.authorize_subject(Operation::Read, subject)
+    }
+
     /// For a view or sink that writes to `topic` with the option `format`. The topic and its schema may exist now, but the
     /// writer creates them again after a deletion.
     pub fn authorize_output(&self, topic: &str, format: Option<&str>) -> Result<(), SqlError> {
         self.authorize(Operation::Write, Resource::topic(topic))?;
         self.authorize(Operation::Create, Resource::topic(topic))?;
 
-        match format.map(schema_type_of_option) {
-            Some(Ok(Some(_))) => self.authorize_subject(Operation::Write, &format!("{topic}-value")),
-            _ => Ok(()),
+        if !matches!(format.map(schema_type_of_option), Some(Ok(Some(_)))) {
+            return Ok(());
         }
+
+        // The errors of the writer name the fields of the schema that the topic's config chooses.
+        let chosen =
+            self.shared.shard.catalog().topic(topic).and_then(|topic| topic.settings.value_schema.subject.clone());
+        chosen.map_or(Ok(()), |subject| self.authorize_schemas(&subject))?;
+        self.authorize_subject(Operation::Write, &format!("{topic}-value"))
     }
 
     pub fn authorize_reads(&self, reads: &[Readable]) -> Result<(), SqlError> {
@@ -230,11 +269,12 @@ impl Privileges {
     }
 }
 
-/// The view that belongs to a sink is covered by the rules of that sink.
+/// The view that belongs to a sink is covered by the rules of that sink, and a replacement by those of its view.
 pub(crate) fn resource_of(definition: &Definition) -> Resource<'_> {
+    let name = final_name(definition);
     match definition.kind {
-        DefinitionKind::Sink => Resource::sink(&definition.name),
-        _ => daybook_sink::sink_of_view(&definition.name).map_or(Resource::view(&definition.name), Resource::sink),
+        DefinitionKind::Sink => Resource::sink(name),
+        _ => daybook_sink::sink_of_view(name).map_or(Resource::view(name), Resource::sink),
     }
 }
 

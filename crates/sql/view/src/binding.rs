@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use daybook_query::SqlError;
 use daybook_shards::{Definition, DefinitionKind, Definitions};
+use daybook_source::CapturedTable;
 use daybook_types::Lsn;
 use serde::{Deserialize, Serialize};
 
@@ -133,6 +134,18 @@ impl Binding {
         tables.fold(self.origin_lsn(), Lsn::max)
     }
 
+    /// The topics of captured tables that were renamed in their database since the view was bound: each former topic,
+    /// with the one that has the table's records now.
+    pub fn moved_topics(&self, definitions: &Definitions) -> BTreeMap<String, String> {
+        let moved = |input: &BoundInput| {
+            let Content::Statement { text, .. } = &input.content else { return None };
+            let former = CapturedTable::parse(text)?.topic;
+            let current = captured(definitions.get(&input.name)?)?.topic;
+            (former != current).then_some((former, current))
+        };
+        self.inputs.values().filter_map(moved).collect()
+    }
+
     /// The current names of the materialized views whose results the view reads.
     pub fn results(&self) -> impl Iterator<Item = &String> {
         self.inputs.values().filter(|input| matches!(input.content, Content::Result { .. })).map(|input| &input.name)
@@ -182,7 +195,7 @@ impl Origin {
 }
 
 /// A replacement is not a relation until it has its name.
-pub fn refuse_replacement(definition: &Definition) -> Result<(), SqlError> {
+pub(crate) fn refuse_replacement(definition: &Definition) -> Result<(), SqlError> {
     let Some(future) = future_name_of(definition) else { return Ok(()) };
 
     let message = format!("\"{}\" is being built to replace \"{future}\"", definition.name);

@@ -54,7 +54,7 @@ mod views;
 mod wake_ups;
 mod watermarks;
 
-pub use binding::{UNCOMMITTED, future_name_of, indexes_of, refuse_replacement, statement_of};
+pub use binding::{UNCOMMITTED, future_name_of, indexes_of, statement_of};
 pub use change_history::Change;
 pub use definition::ViewDefinition;
 pub use dependencies::captured_inputs;

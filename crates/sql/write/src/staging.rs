@@ -1,11 +1,13 @@
 //! Writes the records of a large transaction ahead of its commit, in a Kafka transaction.
 //!
 //! The topic of a new table has a temporary name until the commit, because a dropped table can still have its name.
+//! After its prefix, that name has the time at which the transaction expires, and the id of the topic.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
 
+use daybook_catalog::UNCOMMITTED_TOPIC_PREFIX as PREFIX;
 use daybook_command::{
     AppendToTransaction, Command, CreateTopic, DeleteTopic, EndTransaction, InitProducer, Proposable, ProposeError,
     SweepTransaction, TransactionalProducer,
@@ -24,8 +26,6 @@ const PART_BYTES: usize = 1024 * 1024;
 /// After a crash, consumers of committed records wait for this time, plus the time for the size.
 const TIMEOUT_MS_MIN: usize = 60_000;
 const BYTES_PER_MS_MIN: usize = 2000;
-/// A temporary name continues with the time at which its transaction expires, and with the id of the topic.
-const PREFIX: &str = "_uncommitted.";
 
 /// Dropping it removes whatever was not committed, also if the statement is cancelled.
 pub(crate) struct Staging {

@@ -11,6 +11,9 @@ pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// The read-only topic of denied requests and administrative changes.
 pub const AUDIT_TOPIC: &str = "_audit";
 
+/// Begins the temporary name of a new table's topic, while SQL writes a large transaction to it.
+pub const UNCOMMITTED_TOPIC_PREFIX: &str = "_uncommitted.";
+
 /// The only configs of the audit topic that can be changed.
 pub(crate) const AUDIT_RETENTION: [(&str, &str); 2] =
     [("retention.ms", "7776000000"), ("retention.bytes", "1073741824")];

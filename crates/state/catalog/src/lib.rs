@@ -16,7 +16,7 @@ pub use catalog::Catalog;
 pub use data_shards::{DATA_SHARDS_MAX, ShardInfo, ShardMap};
 pub use derived_topics::UnreachedTopic;
 pub use dynamic_configs::DynamicConfigs;
-pub use internal_topic::{AUDIT_TOPIC, OFFSETS_TOPIC, create_audit_topic};
+pub use internal_topic::{AUDIT_TOPIC, OFFSETS_TOPIC, UNCOMMITTED_TOPIC_PREFIX, create_audit_topic};
 pub use members::Members;
 pub use settings::{Contract, RetentionIsOwn, SchemaSettings, TimestampKind, TopicSettings};
 pub use topic::{MIRROR_CONFIG, SPREAD_CONFIG, Topic};

@@ -70,6 +70,13 @@ impl Node {
         Self::over(self.log, steps_behind_max).await
     }
 
+    /// Waits until all views, including that of the sink, have applied the whole log.
+    pub async fn wait_for_views(&self) {
+        for view in self.views.all() {
+            view.wait(self.log.handle().applied(), TEST_TIMEOUT).await.unwrap();
+        }
+    }
+
     pub async fn checkpoint_views(&self) {
         for view in self.views.all() {
             view.checkpoint_and_wait().await;

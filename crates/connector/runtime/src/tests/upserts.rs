@@ -39,7 +39,7 @@ async fn an_uncommitted_row_is_removed_although_its_changes_cancel() {
         let mut node = Node::start().await;
         node.create_sink("t", "").await;
         node.assert_equals("t").await;
-        node.sql(r#"SELECT * FROM "(sink) s""#).await;
+        node.wait_for_views().await;
         node.checkpoint_views().await;
 
         node.store.lock().crash = Some(Crash::BeforeCommit);
@@ -234,7 +234,7 @@ async fn a_round_of_several_lookups_ignores_later_changes() {
         node.store.lock().batches_left = Some(8);
         until(|| node.store.lock().batches_left == Some(0)).await;
         node.sql(change).await;
-        node.sql(r#"SELECT count(*) FROM "(sink) s""#).await;
+        node.wait_for_views().await;
     }
     node.store.lock().batches_left = None;
     until(|| node.store.lock().is_down).await;

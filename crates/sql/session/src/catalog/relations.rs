@@ -10,6 +10,7 @@ use daybook_shards::{Definition, DefinitionKind};
 use daybook_text::{PUBLIC, SYSTEM_SCHEMAS, stored_name};
 
 use super::{DAYBOOK, daybook_schema};
+use crate::internal_relations::is_internal;
 use crate::names::SessionNames;
 use crate::output;
 
@@ -38,9 +39,7 @@ pub(crate) struct RelationInfo {
 /// table is gone) is listed without columns.
 pub(crate) fn relations(names: &SessionNames) -> Vec<RelationInfo> {
     let visible = names.definitions.all().filter(|definition| names.privileges.sees(definition));
-    let named = visible.filter(|definition| {
-        daybook_view::future_name_of(definition).is_none() && daybook_sink::sink_of_view(&definition.name).is_none()
-    });
+    let named = visible.filter(|definition| !is_internal(definition));
     let of_users = named.filter_map(|definition| defined(names, definition));
     let daybook = DAYBOOK.iter().map(|name| RelationInfo {
         schema_name: "daybook".to_owned(),
@@ -55,7 +54,8 @@ pub(crate) fn relations(names: &SessionNames) -> Vec<RelationInfo> {
 
 /// One relation, also of a system schema.
 pub(crate) fn relation(names: &SessionNames, schema: Option<&str>, name: &str) -> Result<RelationInfo, SqlError> {
-    let found = match names.definitions.get(&names.search_path().resolve(schema, name)) {
+    let stored = names.search_path().resolve(schema, name);
+    let found = match names.definitions.get(&stored).filter(|found| !is_internal(found)) {
         Some(definition) => names.privileges.sees(definition).then(|| defined(names, definition)).flatten(),
         None => match names.system(schema, name)? {
             Some((schema_name, Named::Table(table))) => {

@@ -17,7 +17,7 @@ use crate::statement::{Alter, AlterAction};
 impl Session {
     pub(super) async fn alter_relation(&mut self, alter: &Alter) -> Result<Answer, SqlError> {
         let Alter { tag, name, .. } = alter;
-        let Some(found) = self.definitions().get(name).cloned() else {
+        let Some(found) = self.named_definition(name) else {
             return skip_if(alter.if_exists, tag, SqlError::unknown_relation(name));
         };
         let is_relation =
@@ -80,12 +80,13 @@ impl Session {
         }
 
         self.privileges.authorize(Operation::Alter, Resource::view(name))?;
-        let Some(found) = self.definitions().get(name).cloned() else { return Ok(()) };
+        let Some(found) = self.named_definition(name) else { return Ok(()) };
         match action {
-            // A new column shows more of the topic, and a changelog topic shows the view.
+            // A new column shows more of the topic and of its schemas, and a changelog topic shows the view.
             AlterAction::AddColumn { .. } if found.kind == DefinitionKind::Table => {
-                let topic = daybook_relation::TableDefinition::parse(&found.text)?.topic;
-                self.authorize_inputs(vec![crate::privileges::Readable::Topic(topic)])
+                let table = daybook_relation::TableDefinition::parse(&found.text)?;
+                table.subjects().iter().try_for_each(|subject| self.privileges.authorize_schemas(subject))?;
+                self.authorize_inputs(vec![crate::privileges::Readable::Topic(table.topic)])
             }
             AlterAction::SetOptions(options) if found.kind == DefinitionKind::MaterializedView => {
                 let mut view = CreateView::parse(&found.text)?;

@@ -3,10 +3,11 @@
 use daybook_auth::{Operation, Resource};
 use daybook_command::DropDefinition;
 use daybook_query::{CreateFunction, CreateView, SqlError};
-use daybook_relation::{TableDefinition, TableWithoutColumns, subjects_of};
+use daybook_relation::{TableDefinition, TableWithoutColumns};
 use daybook_shards::Definitions;
 use daybook_text::sqlstate;
 
+use crate::internal_relations::{is_internal, is_replacement};
 use crate::privileges::{INSUFFICIENT_PRIVILEGE, Readable, permission_denied, resource_of};
 use crate::session::Session;
 use crate::statement::Kind;
@@ -46,7 +47,10 @@ impl Session {
             },
             Kind::ExplainView(name) => {
                 privileges.authorize(Operation::Read, Resource::view(name))?;
-                privileges.authorize_reads(&self.names().inputs_of(name)?)
+                match self.shared.shard.definitions().get(name) {
+                    Some(found) if is_internal(found) => Ok(()),
+                    _ => privileges.authorize_reads(&self.names().inputs_of(name)?),
+                }
             }
             Kind::Drop(drop) => {
                 drop.names.iter().try_for_each(|name| self.authorize_drop(&self.definitions(), name, drop.cascade))
@@ -79,16 +83,14 @@ impl Session {
         }
     }
 
+    /// The subjects are checked when they are written into the statement.
     fn authorize_table(&mut self, text: &str) -> Result<(), SqlError> {
         let table = match TableWithoutColumns::parse(text)? {
             Some(table) => table.definition().clone(),
             None => TableDefinition::parse(text)?,
         };
         self.privileges.authorize(Operation::Create, Resource::view(&table.name))?;
-        self.authorize_inputs(vec![Readable::Topic(table.topic.clone())])?;
-
-        let subjects = subjects_of(&table, &self.shared.shard);
-        subjects.iter().try_for_each(|subject| self.privileges.authorize_subject(Operation::Read, subject))
+        self.authorize_inputs(vec![Readable::Topic(table.topic)])
     }
 
     pub(super) fn authorize_inputs(&mut self, mut inputs: Vec<Readable>) -> Result<(), SqlError> {
@@ -110,6 +112,10 @@ impl Session {
     /// The usual errors list the dependent views, whose names the user may not be allowed to see.
     pub(super) fn authorize_drop(&self, definitions: &Definitions, name: &str, cascade: bool) -> Result<(), SqlError> {
         self.privileges.authorize(Operation::Delete, Resource::view(name))?;
+        if let Some(replacement) = definitions.get(name).filter(|found| is_replacement(found)) {
+            self.privileges.authorize(Operation::Delete, resource_of(replacement))?;
+        }
+
         let mut trial = definitions.clone();
         let Some(kind) = trial.get(name).map(|found| found.kind) else { return Ok(()) };
         let dropped = Definitions::drop(&mut trial, &DropDefinition { kind, name: name.to_owned(), cascade: true });

@@ -16,6 +16,8 @@ use daybook_view::with_time_zone;
 use crate::define_error::{propose, refusal};
 use crate::execute::done;
 use crate::execute::pending::Change;
+use crate::functions::set_config::misplaced_call;
+use crate::internal_relations::refuse_view_of_sink;
 use crate::notices::counted;
 use crate::plan::plan;
 use crate::session::Session;
@@ -25,7 +27,7 @@ use crate::{Answer, TransactionState};
 
 impl Session {
     pub(super) async fn create_table(&mut self, text: &str) -> Result<Answer, SqlError> {
-        let text = &with_schema_ids(text, &self.shared.shard)?;
+        let text = &self.with_schemas(text)?;
         let Some(table) = TableWithoutColumns::parse(text)? else { return self.define_table(text, None).await };
         let TableDefinition { name, if_not_exists, .. } = table.definition();
         let shard = self.shared.shard.clone();
@@ -38,6 +40,11 @@ impl Session {
         let notice = format!("the columns were inferred from {origin}:\n{statement}");
         // A position would refer to a text that the client did not send.
         self.define_table(&statement, Some(notice)).await.map_err(|error| SqlError { position: None, ..error })
+    }
+
+    /// Adds to a `CREATE TABLE` statement the subjects and schemas that it uses, if the user may read them.
+    pub(super) fn with_schemas(&self, text: &str) -> Result<String, SqlError> {
+        with_schema_ids(text, &self.shared.shard, &|subject| self.privileges.authorize_schemas(subject))
     }
 
     async fn define_table(&mut self, text: &str, notice: Option<String>) -> Result<Answer, SqlError> {
@@ -111,6 +118,9 @@ impl Session {
             return Err(SqlError::new(sqlstate::UNDEFINED_PARAMETER, "a view cannot have parameters")
                 .with_hint("put the condition in the query that reads the view"));
         }
+        if planned.sets_config {
+            return Err(misplaced_call());
+        }
         if planned.uses.system {
             return Err(SqlError::unsupported("a view cannot read catalog relations")
                 .with_hint("catalog relations show the current state of the server, not the contents of the log"));
@@ -149,7 +159,7 @@ impl Session {
 
     /// A materialized view is always up to date, so only its name is checked.
     pub(super) fn refresh(&self, name: &str) -> Result<Answer, SqlError> {
-        match self.definitions().get(name).ok_or_else(|| SqlError::unknown_relation(name))?.kind {
+        match self.named_definition(name).ok_or_else(|| SqlError::unknown_relation(name))?.kind {
             DefinitionKind::MaterializedView => Ok(done("REFRESH MATERIALIZED VIEW")),
             kind => Err(refusal(&DefinitionRefusal::OtherKind { kind, name: name.to_owned() })),
         }
@@ -249,7 +259,7 @@ impl Session {
 
     /// Waits until the view is registered, which is immediate unless the machine is busy. The backfill continues in the
     /// background.
-    async fn wait_for_view(&mut self, name: &str) {
+    pub(super) async fn wait_for_view(&mut self, name: &str) {
         let known = async {
             while self.shared.views.view(name).is_none() {
                 tokio::time::sleep(std::time::Duration::from_millis(2)).await;
@@ -295,12 +305,7 @@ pub(super) fn skipped(tag: &str, name: &str) -> Answer {
 }
 
 pub(super) fn refuse_system_name(name: &str) -> Result<(), SqlError> {
-    if daybook_sink::sink_of_view(name).is_some() {
-        return Err(SqlError::new(
-            sqlstate::RESERVED_NAME,
-            format!("the name \"{name}\" is reserved for the view of a sink"),
-        ));
-    }
+    refuse_view_of_sink(name)?;
     if name.splitn(2, '.').any(|part| part.starts_with("pg_")) {
         return Err(SqlError::new(sqlstate::RESERVED_NAME, format!("unacceptable name \"{name}\""))
             .with_detail("the prefix pg_ is reserved for system objects"));

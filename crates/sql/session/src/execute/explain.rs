@@ -11,6 +11,7 @@ use daybook_text::sqlstate;
 use futures::TryStreamExt;
 
 use super::query::Positioned;
+use crate::internal_relations::is_internal;
 use crate::interruptible_plan::{interruptible, without_checks};
 use crate::plan::plan;
 use crate::session::Session;
@@ -30,8 +31,12 @@ impl Session {
             Kind::Subscribe(subscribe) => self.explain_query(false, verbose, &subscribe.query, parameters).await,
             Kind::CreateView(view) if view.materialized => {
                 let checked = self.shared.views.check_with(&self.in_time_zone(view)?, self.definitions());
-                let checked =
-                    checked.map_err(|error| view.select_offset.map_or(error.clone(), |at| error.moved_by(at)))?;
+                let moved = |error: SqlError| error.moved_by(view.select_offset.unwrap_or_default());
+                let checked = checked.map_err(moved)?;
+
+                // Only the session's resolver refuses internal relations.
+                let context = self.context();
+                context.with_names(Arc::new(self.names())).plan(&view.select).map_err(moved)?;
                 Ok(lines(checked.operators.iter().map(operator_line)))
             }
             Kind::CreateView(view) => {
@@ -83,8 +88,9 @@ impl Session {
     }
 
     pub(super) fn explain_view(&mut self, name: &str) -> Result<Answer, SqlError> {
-        let Some(view) = self.shared.views.view(name) else {
-            let error = match self.shared.shard.definitions().get(name) {
+        let found = self.shared.shard.definitions().get(name).filter(|found| !is_internal(found)).cloned();
+        let Some(view) = found.as_ref().and_then(|_| self.shared.views.view(name)) else {
+            let error = match found {
                 Some(found) => SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is a {}", found.kind))
                     .with_hint("only a materialized view has a dataflow; EXPLAIN SELECT shows how a query is run"),
                 None => SqlError::unknown_relation(name),

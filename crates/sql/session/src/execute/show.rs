@@ -5,6 +5,7 @@ use daybook_shards::{Definition, DefinitionKind};
 use daybook_text::{sqlstate, stored_name};
 
 use crate::catalog::pg::{pg_type, type_name};
+use crate::internal_relations::is_internal;
 use crate::privileges::Readable;
 use crate::search_path::{schema_exists, unknown_schema};
 use crate::session::Session;
@@ -47,9 +48,7 @@ impl Session {
         let mut rows = Vec::new();
         for found in definitions.all().filter(|found| self.privileges.sees(found)) {
             let (schema, name) = definitions.split_name(&found.name);
-            let is_internal =
-                daybook_view::future_name_of(found).is_some() || daybook_sink::sink_of_view(&found.name).is_some();
-            if only.is_none_or(|only| only == schema) && !is_internal {
+            if only.is_none_or(|only| only == schema) && !is_internal(found) {
                 rows.extend(detail(found).map(|detail| vec![schema.to_owned(), name.to_owned(), detail]));
             }
         }
@@ -64,8 +63,8 @@ impl Session {
             Shown::Connector => (stored_name(schema, name), sqlstate::UNDEFINED_OBJECT),
         };
 
-        match self.definitions().get(&stored).filter(|found| self.privileges.sees(found)) {
-            Some(found) => Ok(vec![vec![stored, catalog::shown(found)]]),
+        match self.named_definition(&stored).filter(|found| self.privileges.sees(found)) {
+            Some(found) => Ok(vec![vec![stored, catalog::shown(&found)]]),
             None => Err(SqlError::new(code, format!("\"{}\" does not exist", stored_name(schema, name)))
                 .with_hint("daybook.definitions lists the definitions")),
         }

@@ -15,6 +15,7 @@ use daybook_text::{TokenCursor, tokenize};
 use super::{external, is_text};
 use crate::catalog::pg::{Oids, Role, schema_oid};
 use crate::catalog::{self, relations};
+use crate::internal_relations::is_internal;
 use crate::names::SessionNames;
 use crate::privileges::{Privileges, permission_denied};
 
@@ -104,7 +105,7 @@ fn has(names: &SessionNames, user: &Identity, object: Object, name: &str, privil
         }
         (Object::Relation | Object::Column, "SELECT") => {
             match names.definitions.get(name.strip_prefix("public.").unwrap_or(name)) {
-                Some(definition) if names.privileges.sees(definition) => {
+                Some(definition) if names.privileges.sees(definition) && !is_internal(definition) => {
                     let privileges = Privileges { identity: user.clone(), ..names.privileges.clone() };
                     privileges.allows(Operation::Read, &privileges.readable(definition))
                 }

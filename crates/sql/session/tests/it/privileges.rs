@@ -9,7 +9,7 @@ use crate::harness::{Client, Node, lines};
 
 const FROM: Origin = Origin { protocol: "sql", address: std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST) };
 
-async fn secured() -> (Node, TopicId, Client) {
+pub async fn secured() -> (Node, TopicId, Client) {
     let (node, topic, mut admin) = Node::with_orders().await;
     node.sql
         .access()
@@ -26,11 +26,11 @@ fn client(node: &Node, identity: Identity) -> Client {
     Client { session: node.sql.session(identity, "tester", "daybook", "tests") }
 }
 
-fn user(node: &Node, name: &str) -> Client {
+pub fn user(node: &Node, name: &str) -> Client {
     client(node, node.sql.access().sign_in_certificate(FROM, name).unwrap())
 }
 
-async fn outcome(mut client: Client, statement: &str) -> &'static str {
+pub async fn outcome(mut client: Client, statement: &str) -> &'static str {
     client.rows_or_done(statement).await.map_or_else(|error| error.sqlstate, |_| "ok")
 }
 
