@@ -257,4 +257,30 @@ def failed_writes(store):
         equal([(3,), (4,)], other.execute(f"SELECT id FROM {name} ORDER BY id").fetchall(), "only the last request")
 
 
+@scenario
+def requests(store):
+    """A query string, and a pipeline up to its Sync, is one transaction, which includes its settings."""
+    name = store.name
+    with store.connect() as db:
+        db.execute(f"CREATE TABLE {name} (id int PRIMARY KEY); INSERT INTO {name} VALUES (1)")
+        with contextlib.suppress(errors.InvalidTextRepresentation):
+            db.execute(f"DELETE FROM {name}; SELECT * FROM {name}; INSERT INTO {name} VALUES ('x')")
+        with contextlib.suppress(errors.UniqueViolation), db.pipeline():
+            db.execute("SELECT set_config(%s, %s, %s)", ["TimeZone", "Asia/Tokyo", False])
+            db.execute(f"INSERT INTO {name} VALUES (%s)", [2])
+            db.execute(f"CREATE VIEW {name}_view AS SELECT * FROM {name}")
+            db.execute(f"INSERT INTO {name} VALUES (%s)", [1])
+        equal([(1, None)], db.execute(f"SELECT id, to_regclass('{name}_view') FROM {name}").fetchall(), "nothing remains")
+        equal("UTC", db.info.parameter_status("TimeZone"), "the time zone after the rollback")
+
+        db.execute("SELECT set_config(%s, %s, %s)", ["TimeZone", "Asia/Tokyo", False])
+        equal("Asia/Tokyo", db.info.parameter_status("TimeZone"), "the reported time zone")
+
+    with store.connect(options="-c default_transaction_read_only=on") as db:
+        db.execute("DISCARD ALL")
+        with contextlib.suppress(errors.ReadOnlySqlTransaction):
+            db.execute(f"DROP TABLE {name}")
+        equal([(1,)], db.execute(f"SELECT id FROM {name}").fetchall(), "a read-only connection drops nothing")
+
+
 main(Store)

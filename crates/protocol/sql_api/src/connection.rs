@@ -179,6 +179,7 @@ where
         for (name, value) in client.settings {
             self.set(&name, &value).await?;
         }
+        self.session.keep_settings();
         self.output.push(&PgWireBackendMessage::Authentication(Authentication::Ok))?;
         self.report_settings()?;
         if let Some(node) = node {

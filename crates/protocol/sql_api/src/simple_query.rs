@@ -12,7 +12,8 @@ where
     R: AsyncRead + Unpin,
     W: AsyncWrite + Unpin,
 {
-    /// A syntax error in any statement prevents all of them from running. An execution error skips the remaining ones.
+    /// A syntax error in any statement prevents all of them from running. An execution error skips the remaining ones,
+    /// and rolls back the earlier ones.
     pub(crate) async fn query(&mut self, text: &str) -> Result<(), Failure> {
         self.statements.remove("");
         self.portals.remove("");
@@ -20,6 +21,7 @@ where
         if statements.is_empty() {
             return self.output.push(&PgWireBackendMessage::EmptyQueryResponse(EmptyQueryResponse::new()));
         }
+        self.session.check_request(&statements)?;
         for (at, statement) in statements.iter().enumerate() {
             self.session.set_pipelined(at + 1 < statements.len());
             self.meter.statements.increment(1);

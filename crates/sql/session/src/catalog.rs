@@ -83,7 +83,7 @@ fn daybook_table(names: &SessionNames, name: &str) -> Result<Option<Arc<dyn Tabl
         "parked_rows" => Arc::new(sinks::parked_rows(names)),
         "sources" => Arc::new(sources::sources(privileges)),
         "source_tables" => Arc::new(sources::tables(privileges)),
-        "definitions" => Arc::new(definitions::definitions(privileges)),
+        "definitions" => Arc::new(definitions::definitions(names)),
         _ => return Ok(None),
     }))
 }

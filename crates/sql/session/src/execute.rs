@@ -6,11 +6,12 @@ mod define;
 mod explain;
 mod function;
 mod grant;
+mod own_changes;
 pub(crate) mod pending;
 mod query;
 mod replace;
 mod schema;
-mod setting;
+pub(crate) mod setting;
 mod show;
 mod sink;
 mod source;
@@ -85,6 +86,7 @@ impl Session {
         statement: &Statement,
         parameters: &[ScalarValue],
     ) -> Result<Answer, SqlError> {
+        self.refuse_internal_target(&statement.kind)?;
         self.authorize(statement)?;
         match &*statement.kind {
             Kind::Empty => Ok(Answer::Empty),

@@ -1,6 +1,7 @@
 //! Session functions: settings, identity, and the functions that clients call in catalog queries.
 
 mod has_privilege;
+pub(crate) mod set_config;
 pub(crate) mod signal_backend;
 
 use std::collections::BTreeMap;
@@ -28,8 +29,7 @@ use crate::names::SessionNames;
 enum Kind {
     Value(ScalarValue),
     Setting(BTreeMap<String, String>),
-    /// Returns its second argument, like `set_config`. It does not change the setting; use SET for that.
-    Second,
+    SetConfig(Arc<SessionNames>),
     FormatType,
     /// Converts between a relation's name and OID.
     Relation(Arc<SessionNames>),
@@ -53,10 +53,9 @@ enum Kind {
 
 pub(crate) fn of_session(process: i32, names: &Arc<SessionNames>) -> Vec<Arc<ScalarUDF>> {
     let settings = &names.settings;
-    let values = settings.all().map(|(name, value, _)| (name.to_ascii_lowercase(), value.to_owned())).collect();
     let mut functions = vec![
-        function("current_setting", &[1, 2], DataType::Utf8, Kind::Setting(values)),
-        function("set_config", &[3], DataType::Utf8, Kind::Second),
+        function("current_setting", &[1, 2], DataType::Utf8, Kind::Setting(settings.by_name())),
+        function(set_config::SET_CONFIG, &[3], DataType::Utf8, Kind::SetConfig(Arc::clone(names))),
         function("format_type", &[2], DataType::Utf8, Kind::FormatType),
         function("pg_typeof", &[1], DataType::Utf8, Kind::TypeOf),
         function("daybook_regclass", &[1], DataType::Null, Kind::Relation(Arc::clone(names))),
@@ -136,7 +135,9 @@ const SIZES: &[(&str, &[usize])] = &[
 
 fn function(name: &'static str, arguments: &[usize], returns: DataType, kind: Kind) -> Arc<ScalarUDF> {
     let signature = |count: &usize| if *count == 0 { TypeSignature::Nullary } else { TypeSignature::Any(*count) };
-    let signature = Signature::one_of(arguments.iter().map(signature).collect(), Volatility::Stable);
+    // A volatile function is not called during planning.
+    let volatility = if matches!(kind, Kind::SetConfig(_)) { Volatility::Volatile } else { Volatility::Stable };
+    let signature = Signature::one_of(arguments.iter().map(signature).collect(), volatility);
     Arc::new(ScalarUDF::new_from_impl(SessionFunction { name, signature, returns, kind }))
 }
 
@@ -195,7 +196,7 @@ impl ScalarUDFImpl for SessionFunction {
         };
         let answer: ArrayRef = match &self.kind {
             Kind::Value(value) => return Ok(ColumnarValue::Scalar(value.clone())),
-            Kind::Second => return Ok(args.args[1].clone()),
+            Kind::SetConfig(names) => set_config::call(names, &args)?,
             Kind::Setting(values) => {
                 let names = array(0, &DataType::Utf8)?;
                 let value = |name: Option<&str>| values.get(&name?.to_ascii_lowercase()).cloned();

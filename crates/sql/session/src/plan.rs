@@ -18,6 +18,7 @@ use daybook_text::sqlstate;
 
 use crate::captured_inputs::CapturedInputs;
 use crate::catalog::pg::{fill, nothing};
+use crate::functions::set_config::{SET_CONFIG, check_calls};
 use crate::functions::signal_backend::refuse_misplaced_calls;
 use crate::key_lookup::KeyLookup;
 use crate::names::{SessionNames, Uses};
@@ -43,6 +44,8 @@ pub(crate) struct Planned {
     pub keep: bool,
     /// Whether the plan can contain the value of `now()`.
     pub reads_clock: bool,
+    /// Whether the plan calls `set_config`.
+    pub sets_config: bool,
     /// Replaces the plan if the query reads one key of a view.
     pub lookup: Option<KeyLookup>,
 }
@@ -156,6 +159,7 @@ pub(crate) fn plan(
     if !keep {
         refuse_misplaced_calls(&plan)?;
     }
+    let sets_config = !keep && check_calls(&plan)?;
 
     let (plan, schema) = match context.optimize(&plan) {
         Ok(optimized) => {
@@ -169,7 +173,7 @@ pub(crate) fn plan(
     };
     let lookup = KeyLookup::compile(&plan, &parameters, &context);
     let captured = CapturedInputs::of(&uses.definitions, &names.definitions);
-    Ok(Planned { plan, schema, parameters, uses, captured, keep, reads_clock, lookup })
+    Ok(Planned { plan, schema, parameters, uses, captured, keep, reads_clock, sets_config, lookup })
 }
 
 /// The planned columns with their final types, after coercion across all branches.
@@ -235,9 +239,9 @@ fn types(plan: &LogicalPlan, known: Vec<Option<FieldRef>>) -> Result<(Vec<FieldR
         }
     }
     let all_known = !is_widened && types.iter().all(Option::is_some);
-    for (number, array) in arrays(plan)? {
+    for (number, field) in arguments(plan)? {
         if let Some(open @ None) = types.get_mut(number - 1) {
-            *open = Some(array);
+            *open = Some(field);
         }
     }
     let plain = |kind: DataType| Arc::new(Field::new("", kind, true));
@@ -264,8 +268,8 @@ fn computed_parameters(plan: &LogicalPlan) -> Result<HashSet<String>, SqlError> 
     visited.map(|_| names).map_err(to_sql_error)
 }
 
-/// Infers the parameter in `x = ANY($1)` as an array of the type of `x`.
-fn arrays(plan: &LogicalPlan) -> Result<Vec<(usize, FieldRef)>, SqlError> {
+/// Infers the parameter in `x = ANY($1)` as an array of the type of `x`, and the last one of `set_config` as a boolean.
+fn arguments(plan: &LogicalPlan) -> Result<Vec<(usize, FieldRef)>, SqlError> {
     let mut found = Vec::new();
     visit_plan_expressions(plan, &mut |node, expr| {
         if let Expr::ScalarFunction(call) = expr
@@ -277,6 +281,13 @@ fn arrays(plan: &LogicalPlan) -> Result<Vec<(usize, FieldRef)>, SqlError> {
         {
             let array = DataType::List(Arc::new(Field::new_list_field(element, true)));
             found.push((number, Arc::new(Field::new("", array, true))));
+        }
+        if let Expr::ScalarFunction(call) = expr
+            && call.name() == SET_CONFIG
+            && let [_, _, Expr::Placeholder(is_local)] = &call.args[..]
+            && let Some(number) = is_local.id.strip_prefix('$').and_then(|number| number.parse().ok())
+        {
+            found.push((number, Arc::new(Field::new("", DataType::Boolean, true))));
         }
         Ok(TreeNodeRecursion::Continue)
     })

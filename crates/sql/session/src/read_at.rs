@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 
 use crate::cursor::Declaration;
 use crate::execute::write::WrittenRows;
+use crate::functions::set_config::SettingChange;
 use crate::notices::Notices;
 use crate::omitted_records::Reports;
 
@@ -30,6 +31,8 @@ pub(crate) struct ReadAt {
     pub is_as_of: AtomicBool,
     /// All definitions, if the open transaction has changed any.
     pub uncommitted: Mutex<Option<Arc<Definitions>>>,
+    /// Set during a query that may call `set_config`, which adds to it.
+    pub setting_changes: Mutex<Option<Vec<SettingChange>>>,
     pub cursors: Mutex<Vec<Arc<Declaration>>>,
 }
 

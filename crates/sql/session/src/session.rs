@@ -17,12 +17,13 @@ use crate::backend::Backend;
 use crate::cursor::Cursor;
 use crate::engine::Shared;
 use crate::execute::pending::Pending;
+use crate::execute::setting::SettingsAtEnd;
 use crate::names::SessionNames;
 use crate::plan::Plans;
 use crate::privileges::{Privileges, Readable};
 use crate::read_at::ReadAt;
 use crate::settings::Settings;
-use crate::statement::{Kind, Modes};
+use crate::statement::{Grant, Kind, Modes};
 use crate::{Answer, Described, Notices, SqlError, Statement, TransactionState};
 
 /// The settings, prepared statements and cursors of one connection.
@@ -34,8 +35,11 @@ pub struct Session {
     pub(crate) backend: Arc<Backend>,
     pub(crate) socket: Option<RawFd>,
     pub(crate) settings: Settings,
+    /// Set if the open transaction has changed a setting.
+    pub(crate) settings_at_end: Option<Box<SettingsAtEnd>>,
     pub(crate) at: Arc<ReadAt>,
-    context: Option<QueryContext>,
+    /// With the value of `transaction_read_only` that its functions report.
+    context: Option<(QueryContext, bool)>,
     pub(crate) plans: Plans,
     pub(crate) prepared: BTreeMap<String, Statement>,
     pub(crate) cursors: BTreeMap<String, Cursor>,
@@ -46,6 +50,8 @@ pub struct Session {
     pub(crate) is_pipelined: bool,
     /// Remains set if a statement is interrupted while it commits rows.
     pub(crate) is_committing: bool,
+    /// Whether the running request has had effects that its failure does not undo.
+    pub(crate) is_partly_committed: bool,
 }
 
 /// An open transaction.
@@ -56,12 +62,17 @@ pub(crate) struct Transaction {
     pub snapshot: Option<Cut>,
     /// Whether AS OF chose the snapshot.
     pub reads_history: bool,
-    /// Settings as they were before SET LOCAL.
-    pub outer_settings: Option<Settings>,
     pub savepoints: Vec<Savepoint>,
     pub modes: Modes,
-    /// Whether a write began it, instead of BEGIN.
+    /// Whether a write or a request with several statements began it, instead of BEGIN.
     pub is_implicit: bool,
+    /// If so, it can no longer leave the mode READ ONLY.
+    pub has_run_query: bool,
+    /// Whether an implicit transaction has had a statement with the effect `Adds`, or `Changes`.
+    pub has_added: bool,
+    pub has_changed: bool,
+    /// The GRANT and REVOKE statements of an implicit transaction, which run after its commit.
+    pub grants: Vec<Grant>,
     /// The value of `now()` from the first write on.
     pub now_ms: Option<i64>,
     /// The rights on topics that its writes need, which COMMIT checks again.
@@ -79,6 +90,8 @@ pub(crate) struct Savepoint {
     pub pending: usize,
     pub inputs: usize,
     pub writes: daybook_write::Savepoint,
+    /// `None` if the transaction had not changed any setting.
+    pub settings: Option<(Settings, Box<SettingsAtEnd>)>,
 }
 
 impl Transaction {
@@ -87,10 +100,13 @@ impl Transaction {
             state: TransactionState::Idle,
             snapshot: None,
             reads_history: false,
-            outer_settings: None,
             savepoints: vec![],
             modes: Modes::default(),
             is_implicit: false,
+            has_run_query: false,
+            has_added: false,
+            has_changed: false,
+            grants: vec![],
             now_ms: None,
             rights: vec![],
             pending: vec![],
@@ -121,6 +137,7 @@ impl Session {
             backend,
             socket: None,
             settings,
+            settings_at_end: None,
             at: Arc::default(),
             context: None,
             plans: Plans::default(),
@@ -130,6 +147,7 @@ impl Session {
             last_lsn: None,
             is_pipelined: false,
             is_committing: false,
+            is_partly_committed: false,
         }
     }
 
@@ -170,15 +188,14 @@ impl Session {
             )
             .with_hint("end the transaction with ROLLBACK"));
         }
-        if !matches!(&*statement.kind, Kind::Write(_) | Kind::Truncate(_) | Kind::CopyIn(..)) && !ends {
-            self.end_pipeline().await?;
-        }
 
+        // A statement that has failed can have left them.
+        *self.at.setting_changes.lock() = None;
         self.at.notices.set_level(self.settings.client_min_messages());
         let running = self.start_statement(statement).inspect_err(|_| self.fail())?;
         self.catch_up(&statement.kind).await.inspect_err(|_| self.fail())?;
 
-        let answer = running.run(pin!(self.execute_qualified(statement, &parameters))).await;
+        let answer = running.run(pin!(self.execute_in_request(statement, &parameters))).await;
         let answer = answer.map(|answer| running.continue_in(answer, Some(self.backend())));
         answer.map_err(|error| {
             let error = self.fail_with(error);
@@ -198,11 +215,12 @@ impl Session {
 
     /// Notifies the session that a row stream failed after it was returned.
     pub fn fail(&mut self) {
-        if self.transaction.is_implicit {
-            self.end(false);
-        }
-        if self.transaction.state == TransactionState::Open {
-            self.transaction.state = TransactionState::Failed;
+        self.is_partly_committed = false;
+        match self.transaction.state {
+            // A commit that fails has already ended its transaction.
+            TransactionState::Idle => self.end_settings(false),
+            _ if self.transaction.is_implicit => self.roll_back(),
+            _ => self.transaction.state = TransactionState::Failed,
         }
     }
 
@@ -211,6 +229,11 @@ impl Session {
     pub fn parameter_status(&mut self) -> Vec<(String, String)> {
         self.note_role();
         self.settings.take_changes()
+    }
+
+    /// Makes the current settings those that RESET and DISCARD ALL restore. Call it after the settings of a connection.
+    pub fn keep_settings(&mut self) {
+        self.settings.keep_as_initial();
     }
 
     pub fn transaction_state(&self) -> TransactionState {
@@ -243,7 +266,8 @@ impl Session {
 
     /// The planning context for the current settings.
     pub(crate) fn context(&mut self) -> QueryContext {
-        if let Some(context) = &self.context {
+        let is_read_only = self.is_read_only();
+        if let Some((context, _)) = self.context.as_ref().filter(|(_, was_read_only)| *was_read_only == is_read_only) {
             return context.clone();
         }
         let mut settings = self.settings.query(&self.user, &self.database);
@@ -251,7 +275,7 @@ impl Session {
         let names = Arc::new(self.names());
         let extras = Extras { functions: crate::functions::of_session(self.process(), &names), types: None };
         let context = QueryContext::with_settings(names, settings, Arc::clone(&self.shared.runtime), extras);
-        self.context.insert(context).clone()
+        self.context.insert((context, is_read_only)).0.clone()
     }
 
     /// The definitions, including those of the open transaction.
@@ -263,8 +287,10 @@ impl Session {
     pub(crate) fn names(&self) -> SessionNames {
         let definitions = self.definitions();
         *self.at.cursors.lock() = self.cursors.values().map(Cursor::declaration).collect();
-        let settings = Arc::new(self.settings.clone());
-        SessionNames::new(self.privileges.clone(), definitions, Arc::clone(&self.at), settings)
+        let settings = Arc::new(self.shown_settings());
+        let mut names = SessionNames::new(self.privileges.clone(), definitions, Arc::clone(&self.at), settings);
+        names.is_implicit = self.transaction.is_implicit;
+        names
     }
 
     /// To be called when a setting has changed.

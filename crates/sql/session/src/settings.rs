@@ -1,5 +1,6 @@
 //! Session settings, their defaults, and which of them are reported to clients.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -7,6 +8,15 @@ use datafusion::arrow::array::timezone::Tz;
 use daybook_command::Stage;
 use daybook_query::{QuerySettings, SqlError};
 use daybook_text::sqlstate;
+
+/// The setting that shows the mode of the transaction.
+pub(crate) const TRANSACTION_READ_ONLY: &str = "transaction_read_only";
+
+/// The names and values of one session. Each plan and each savepoint can have a copy of them.
+const BYTES_MAX: usize = 64 * 1024;
+
+/// By the name in [`ROWS`]. The settings of an application have a period in their name, which is stored in lower case.
+type Values = BTreeMap<Cow<'static, str>, String>;
 
 /// A setting's name, default, description and allowed values.
 struct Row {
@@ -112,7 +122,7 @@ const ROWS: &[Row] = &[
     reported("integer_datetimes", "on", Kind::Fixed, "Times are stored as integer microseconds."),
     reported("is_superuser", "off", Kind::Fixed, "Always off; pg_roles shows whether the user is an administrator."),
     reported("in_hot_standby", "off", Kind::Fixed, "Whether this server is a follower in a cluster."),
-    reported("default_transaction_read_only", "off", Kind::Boolean, "Whether new transactions refuse to write rows."),
+    reported("default_transaction_read_only", "off", Kind::Boolean, "Whether new transactions are read-only."),
     reported("scram_iterations", "4096", Kind::Fixed, "Reported for client compatibility."),
     reported("search_path", "\"$user\", public", Kind::Text, "The schemas in which names are looked up."),
     reported("server_encoding", "UTF8", Kind::Fixed, "Text is encoded as UTF-8."),
@@ -160,16 +170,16 @@ const ROWS: &[Row] = &[
     ),
     row("synchronize_seqscans", "on", Kind::Boolean, "Accepted for client compatibility."),
     row("transaction_isolation", "repeatable read", Kind::Text, "Every transaction reads one state of the log."),
-    row("transaction_read_only", "off", Kind::Boolean, "On for a follower, so that clients can find the leader."),
+    row(TRANSACTION_READ_ONLY, "off", Kind::Boolean, "Whether the transaction is read-only. Also on for a follower."),
     row("ssl_renegotiation_limit", "0", Kind::Text, "Accepted for client compatibility."),
 ];
 
 /// The settings of one session.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
-    values: BTreeMap<&'static str, String>,
+    values: Values,
     /// The values that RESET restores.
-    initial: BTreeMap<&'static str, String>,
+    initial: Values,
     last_reported: BTreeMap<&'static str, String>,
     /// Whether there may be changes not yet reported to the client.
     has_unreported: bool,
@@ -177,29 +187,42 @@ pub(crate) struct Settings {
 
 impl Settings {
     pub fn new(user: &str, application: &str, wait: Duration) -> Self {
-        let mut initial: BTreeMap<_, _> = ROWS.iter().map(|row| (row.name, row.default.to_owned())).collect();
-        initial.insert("application_name", application.to_owned());
-        initial.insert("session_authorization", user.to_owned());
-        initial.insert("daybook.wait_ms", wait.as_millis().to_string());
+        let mut initial: Values = ROWS.iter().map(|row| (row.name.into(), row.default.to_owned())).collect();
+        initial.insert("application_name".into(), application.to_owned());
+        initial.insert("session_authorization".into(), user.to_owned());
+        initial.insert("daybook.wait_ms".into(), wait.as_millis().to_string());
         Self { values: initial.clone(), initial, last_reported: BTreeMap::new(), has_unreported: true }
     }
 
     /// Sets `name`. `None` restores the initial value.
     pub fn set(&mut self, name: &str, value: Option<&str>) -> Result<(), SqlError> {
-        let row = find(name)?;
-        if row.kind == Kind::Fixed {
-            return Err(SqlError::new(
-                sqlstate::CANT_CHANGE_RUNTIME_PARAM,
-                format!("parameter \"{}\" cannot be changed", row.name),
-            ));
+        let key = key_of(name)?;
+        let value = self.value_after(name, value)?;
+
+        let others = self.values.iter().filter(|(other, _)| **other != key);
+        let bytes = others.chain([(&key, &value)]).map(|(name, value)| name.len() + value.len()).sum::<usize>();
+        if bytes > BYTES_MAX {
+            let message = format!("the settings would have {bytes} bytes, but the limit is {BYTES_MAX}");
+            return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message).with_hint("use shorter values"));
         }
-        let value = match value {
-            Some(value) => checked(row, value)?,
-            None => self.initial.get(row.name).cloned().unwrap_or_default(),
-        };
-        self.values.insert(row.name, value);
+
+        self.values.insert(key, value);
         self.has_unreported = true;
         Ok(())
+    }
+
+    /// The value that [`Self::set`] would store.
+    pub fn value_after(&self, name: &str, value: Option<&str>) -> Result<String, SqlError> {
+        let key = key_of(name)?;
+        match (find(name).ok(), value) {
+            (Some(row), _) if row.kind == Kind::Fixed => Err(SqlError::new(
+                sqlstate::CANT_CHANGE_RUNTIME_PARAM,
+                format!("parameter \"{}\" cannot be changed", row.name),
+            )),
+            (Some(row), Some(value)) => checked(row, value),
+            (None, Some(value)) => Ok(value.to_owned()),
+            (_, None) => Ok(self.initial.get(&key).cloned().unwrap_or_default()),
+        }
     }
 
     pub fn is_standby(&self) -> bool {
@@ -208,11 +231,26 @@ impl Settings {
 
     pub fn set_standby(&mut self, is_standby: bool) {
         for values in [&mut self.values, &mut self.initial] {
-            for name in ["in_hot_standby", "transaction_read_only"] {
-                values.insert(name, if is_standby { "on" } else { "off" }.to_owned());
-            }
+            values.insert("in_hot_standby".into(), on_or_off(is_standby));
         }
         self.has_unreported = true;
+    }
+
+    /// Whether transactions are read-only unless they say otherwise.
+    pub fn is_read_only(&self) -> bool {
+        let names = ["default_transaction_read_only", TRANSACTION_READ_ONLY];
+        names.into_iter().any(|name| self.values.get(name).is_some_and(|value| value == "on"))
+    }
+
+    /// A copy that reports this mode of the transaction.
+    pub fn showing_read_only(&self, is_read_only: bool) -> Self {
+        let mut shown = self.clone();
+        shown.values.insert(TRANSACTION_READ_ONLY.into(), on_or_off(is_read_only));
+        shown
+    }
+
+    pub fn keep_as_initial(&mut self) {
+        self.initial = self.values.clone();
     }
 
     pub fn reset_all(&mut self) {
@@ -220,12 +258,28 @@ impl Settings {
         self.has_unreported = true;
     }
 
-    pub fn get(&self, name: &str) -> Result<&str, SqlError> {
-        let row = find(name)?;
-        Ok(self.values.get(row.name).map_or("", String::as_str))
+    /// Takes the values of `other`, but keeps the record of which values were reported.
+    pub fn take_values_of(&mut self, other: Self) {
+        self.values = other.values;
+        self.has_unreported = true;
     }
 
-    /// The display name, value and description of every setting.
+    /// Whether only the token differs. It changes with every client write and is not part of any plan.
+    pub fn has_same_plans(&self, other: &Self) -> bool {
+        let mut pairs = self.values.iter().zip(&other.values);
+        self.values.len() == other.values.len() && pairs.all(|(own, other)| own == other || own.0 == "daybook.token")
+    }
+
+    pub fn get(&self, name: &str) -> Result<&str, SqlError> {
+        self.values.get(&key_of(name)?).map(String::as_str).ok_or_else(|| unknown(name))
+    }
+
+    /// The value of every setting, including those of the application, by its name in lower case.
+    pub fn by_name(&self) -> BTreeMap<String, String> {
+        self.values.iter().map(|(name, value)| (name.to_ascii_lowercase(), value.clone())).collect()
+    }
+
+    /// The display name, value and description of every setting of the server.
     pub fn all(&self) -> impl Iterator<Item = (&'static str, &str, &'static str)> {
         ROWS.iter().map(|row| (row.name, self.values.get(row.name).map_or("", String::as_str), row.about))
     }
@@ -310,12 +364,26 @@ impl Settings {
     }
 }
 
+/// The key of a setting in [`Values`].
+fn key_of(name: &str) -> Result<Cow<'static, str>, SqlError> {
+    let lower = name.to_ascii_lowercase();
+    match lower.split_once('.') {
+        Some((prefix, rest)) if !matches!(prefix, "" | "daybook") && !rest.is_empty() => Ok(lower.into()),
+        _ => find(name).map(|row| row.name.into()),
+    }
+}
+
 fn find(name: &str) -> Result<&'static Row, SqlError> {
-    ROWS.iter().find(|row| row.name.eq_ignore_ascii_case(name)).ok_or_else(|| {
-        let error =
-            SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("unrecognized configuration parameter \"{name}\""));
-        error.with_hint("SHOW ALL lists what can be set")
-    })
+    ROWS.iter().find(|row| row.name.eq_ignore_ascii_case(name)).ok_or_else(|| unknown(name))
+}
+
+fn unknown(name: &str) -> SqlError {
+    SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("unrecognized configuration parameter \"{name}\""))
+        .with_hint("SHOW ALL lists what can be set")
+}
+
+fn on_or_off(is_on: bool) -> String {
+    if is_on { "on" } else { "off" }.to_owned()
 }
 
 fn checked(row: &Row, value: &str) -> Result<String, SqlError> {
@@ -417,12 +485,4 @@ fn zone(text: &str) -> Option<String> {
         .collect::<Vec<_>>()
         .join("/");
     titled.parse::<Tz>().is_ok().then_some(titled)
-}
-
-impl Settings {
-    /// Restores earlier values, but keeps the record of which values were reported.
-    pub fn return_to(&mut self, outer: Self) {
-        self.values = outer.values;
-        self.has_unreported = true;
-    }
 }

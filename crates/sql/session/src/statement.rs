@@ -4,6 +4,7 @@ mod alter;
 mod copy;
 mod cursor;
 mod define;
+mod effect;
 mod grant;
 mod query;
 mod setting;
@@ -27,6 +28,7 @@ pub(crate) use alter::{Alter, AlterAction};
 pub(crate) use copy::CopyOut;
 pub(crate) use cursor::{Count, CursorStatement};
 pub(crate) use define::{Drop, DropKind};
+pub(crate) use effect::Effect;
 pub(crate) use grant::Grant;
 pub(crate) use query::QueryStatement;
 pub(crate) use setting::SettingStatement;
@@ -132,6 +134,7 @@ impl Statement {
             .iter()
             .map(|word| SpannedToken { start: word.start - start, end: word.end - start, ..word.clone() })
             .collect();
+        refuse_internal_schema(text, part)?;
         let kind = parse(TokenCursor::new(own, &moved)).map_err(|error| error.moved_by(offset))?;
         Ok(Self { text: own.into(), offset, kind: Arc::new(kind) })
     }
@@ -146,10 +149,24 @@ impl Statement {
         self.offset
     }
 
+    /// The first keyword, for messages.
+    pub(crate) fn verb(&self) -> String {
+        self.text.chars().take_while(char::is_ascii_alphabetic).map(|letter| letter.to_ascii_uppercase()).collect()
+    }
+
     /// Whether the statement is empty.
     pub fn is_empty(&self) -> bool {
         matches!(*self.kind, Kind::Empty)
     }
+}
+
+/// The queries that the server generates for a write read its rows from the schema `pg_write`. A client must not name it.
+fn refuse_internal_schema(text: &str, words: &[SpannedToken]) -> Result<(), SqlError> {
+    let is_internal = |token: &Token| token.to_string().trim_matches(['"', '\'']).eq_ignore_ascii_case("pg_write");
+    let Some(pair) = words.windows(2).find(|pair| pair[1].token == Token::Period && is_internal(&pair[0].token)) else {
+        return Ok(());
+    };
+    Err(SqlError::new(sqlstate::INVALID_SCHEMA_NAME, "schema \"pg_write\" does not exist").at_byte(text, pair[0].start))
 }
 
 fn parse(words: TokenCursor<'_>) -> Result<Kind, SqlError> {

@@ -84,6 +84,7 @@ async fn execute(mut session: Session, request: SqlRequest) -> Result<SqlResult,
     }
 
     let statements = parse(&session, &request)?;
+    session.check_request(&statements)?;
     configure(&mut session, &request.token, &request.time_zone).await?;
     if request.rebuild {
         run(&mut session, "SET daybook.rebuild = on").await?;
@@ -96,18 +97,22 @@ async fn execute(mut session: Session, request: SqlRequest) -> Result<SqlResult,
         result = SqlResult::collect(answer, limit, Zone::named(session.time_zone())).await?;
 
         notices.append(&mut result.notices);
-        while let Some(SqlError { message, hint, .. }) = session.notices().pop() {
-            notices.push(SqlNotice { message, hint });
-        }
+        notices.extend(queued_notices(&session));
     }
 
     session.end_pipeline().await?;
+    notices.extend(queued_notices(&session));
     if session.transaction_state() != TransactionState::Idle {
         let error =
             SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, "the transaction was still open, and was rolled back");
         return Err(error.with_hint("send BEGIN and COMMIT in the same request"));
     }
     Ok(SqlResult { notices, lsn: last_lsn(&mut session).await, ..result })
+}
+
+fn queued_notices(session: &Session) -> Vec<SqlNotice> {
+    let queued = std::iter::from_fn(|| session.notices().pop());
+    queued.map(|SqlError { message, hint, .. }| SqlNotice { message, hint }).collect()
 }
 
 fn parse(session: &Session, request: &SqlRequest) -> Result<Vec<Statement>, SqlError> {

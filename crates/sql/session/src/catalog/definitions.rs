@@ -1,13 +1,14 @@
 //! `daybook.definitions`: all definitions with their original text.
 
-use std::sync::Arc;
-
+use datafusion::scalar::ScalarValue;
 use daybook_shards::{Definition, DefinitionKind};
 use daybook_sink::SinkDefinition;
 use daybook_source::SourceDefinition;
+use daybook_types::Lsn;
 
 use super::system_table::{SystemTable, bigint, moment, number, text, texts, time};
-use crate::privileges::Privileges;
+use crate::execute::pending::UNCOMMITTED;
+use crate::names::SessionNames;
 
 /// The text of a source or a sink may hold a password.
 pub(crate) fn shown(definition: &Definition) -> String {
@@ -20,7 +21,7 @@ pub(crate) fn shown(definition: &Definition) -> String {
     }
 }
 
-pub(super) fn definitions(privileges: &Privileges) -> SystemTable {
+pub(super) fn definitions(names: &SessionNames) -> SystemTable {
     let fields = vec![
         text("name"),
         text("kind"),
@@ -30,18 +31,19 @@ pub(super) fn definitions(privileges: &Privileges) -> SystemTable {
         time("created_at"),
         bigint("altered_lsn"),
     ];
-    let (shared, privileges) = (Arc::clone(&privileges.shared), privileges.clone());
+    let names = names.unchecked();
+    let committed = |lsn: Lsn| if lsn == UNCOMMITTED { ScalarValue::Int64(None) } else { number(lsn.0) };
     SystemTable::new(fields, move || {
-        let definitions = shared.shard.definitions();
-        let rows = definitions.all().filter(|definition| privileges.sees(definition)).map(|definition| {
+        let definitions = names.listed_definitions();
+        let rows = definitions.all().filter(|definition| names.privileges.sees(definition)).map(|definition| {
             vec![
                 texts(definition.name.clone()),
                 texts(definition.kind.to_string()),
                 texts(shown(definition)),
                 texts(definition.uses.join(", ")),
-                number(definition.created.0),
+                committed(definition.created),
                 moment(definition.created_at.0),
-                number(definition.altered.0),
+                committed(definition.altered),
             ]
         });
         Ok(rows.collect())

@@ -41,7 +41,7 @@ pub(super) fn views(names: &SessionNames) -> SystemTable {
     ];
     let (shared, names) = (Arc::clone(&names.shared), names.unchecked());
     SystemTable::new(fields, move || {
-        let definitions = names.shared.shard.definitions();
+        let definitions = names.listed_definitions();
         let views = definitions.of_kind(DefinitionKind::MaterializedView).filter(|view| names.privileges.sees(view));
         Ok(views.map(|view| row(&names, &view.name)).collect())
     })
@@ -147,7 +147,7 @@ pub(super) fn errors(names: &SessionNames) -> SystemTable {
             rows.extend(
                 view.rejected()
                     .iter()
-                    .filter(|record| privileges.reads_partition(record.partition))
+                    .filter(|record| privileges.reads_rejections(record.partition))
                     .map(|record| error_row(shared, &definition.name, record)),
             );
 

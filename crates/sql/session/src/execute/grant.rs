@@ -7,27 +7,30 @@ use daybook_query::SqlError;
 use daybook_shards::DefinitionKind;
 use daybook_text::sqlstate;
 
+use crate::Answer;
 use crate::define_error::propose;
 use crate::execute::done;
+use crate::internal_relations::is_internal;
 use crate::privileges::permission_denied;
 use crate::search_path::{schema_exists, unknown_schema};
 use crate::session::Session;
 use crate::statement::Grant;
-use crate::{Answer, TransactionState};
 
 const RULES_MAX: usize = 100_000;
+/// The statements that wait for one commit.
+const GRANTS_MAX: usize = 1000;
 
 impl Session {
     pub(super) async fn grant(&mut self, grant: &Grant) -> Result<Answer, SqlError> {
         let tag = if grant.revokes { "REVOKE" } else { "GRANT" };
-        if self.transaction.state != TransactionState::Idle {
+        if self.is_in_block() {
             let error =
                 SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, format!("{tag} cannot run inside a transaction block"));
             return Err(error.with_hint("COMMIT first, or use autocommit"));
         }
         // Also with stale reads: REVOKE must find the rules that another member has just created.
         self.shared.shard.catch_up().await.map_err(|error| propose(&error))?;
-        let definitions = self.shared.shard.definitions();
+        let definitions = self.definitions();
         if let Some(schema) = grant.schemas.iter().find(|schema| !schema_exists(&definitions, schema)) {
             return Err(unknown_schema(schema));
         }
@@ -41,7 +44,7 @@ impl Session {
                 )
             })
             .filter(|each| grant.schemas.iter().any(|schema| schema == definitions.split_name(&each.name).0))
-            .filter(|each| daybook_sink::sink_of_view(&each.name).is_none())
+            .filter(|each| !is_internal(each))
             .map(|each| &each.name);
         let names: BTreeSet<&String> =
             grant.names.as_ref().map_or_else(|| relations.collect(), |names| names.iter().collect());
@@ -52,9 +55,36 @@ impl Session {
             )
             .with_hint("use PREFIX"));
         }
+        if !self.transaction.is_implicit {
+            return Ok(Answer::Done { tag: tag.to_owned(), notice: self.change_rules(grant, &names).await? });
+        }
+
+        // A later statement of the request can still fail.
+        if self.transaction.grants.len() >= GRANTS_MAX {
+            let message = format!("a transaction can have at most {GRANTS_MAX} GRANT and REVOKE statements");
+            return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message).with_hint("COMMIT more often"));
+        }
+        self.transaction.grants.push(Grant { names: Some(names.into_iter().cloned().collect()), ..grant.clone() });
+        Ok(done(tag))
+    }
+
+    /// Runs the statements that have waited for the commit of their transaction.
+    pub(super) async fn run_grants(&mut self, grants: Vec<Grant>) -> Result<(), SqlError> {
+        for grant in grants {
+            let names: BTreeSet<&String> = grant.names.iter().flatten().collect();
+            if let Some(notice) = self.change_rules(&grant, &names).await? {
+                self.at.notices.push(SqlError::new(sqlstate::SUCCESSFUL_COMPLETION, notice));
+            }
+            self.is_partly_committed = true;
+        }
+        Ok(())
+    }
+
+    /// Returns a notice.
+    async fn change_rules(&mut self, grant: &Grant, names: &BTreeSet<&String>) -> Result<Option<String>, SqlError> {
         let notice =
-            if grant.revokes { self.remove_rules(grant, &names).await } else { self.add_rules(grant, &names).await };
-        Ok(Answer::Done { tag: tag.to_owned(), notice: notice.map_err(|error| change_error(&error))? })
+            if grant.revokes { self.remove_rules(grant, names).await } else { self.add_rules(grant, names).await };
+        notice.map_err(|error| change_error(&error))
     }
 
     /// An application that sets a role expects to lose permissions, so the statement must not be ignored.

@@ -75,7 +75,7 @@ impl Session {
     pub(super) async fn change(&mut self, change: Change) -> Result<Outcome, SqlError> {
         let drops_rows = matches!(&change, Change::Drop(drop) if self.may_drop_topics(drop));
         if drops_rows {
-            self.check_modes()?;
+            self.refuse_serializable()?;
         }
         if self.transaction.state != TransactionState::Idle {
             return self.defer(change);

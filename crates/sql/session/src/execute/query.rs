@@ -6,6 +6,7 @@ use std::time::Duration;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::{DataType, SchemaRef, TimeUnit};
 use datafusion::execution::SendableRecordBatchStream;
+use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{ExecutionPlan, execute_stream};
 use datafusion::scalar::ScalarValue;
 use daybook_query::{AsOf, QueryContext, SqlError, to_sql_error};
@@ -14,6 +15,7 @@ use daybook_text::sqlstate;
 use daybook_types::{Lsn, TimestampMs};
 use futures::TryStreamExt;
 
+use crate::functions::set_config::SettingChange;
 use crate::interruptible_plan::interruptible;
 use crate::key_lookup::KeyLookup;
 use crate::plan::{Planned, bind, plan};
@@ -21,7 +23,7 @@ use crate::position::{RequestedPosition, WaitLimit, at, find, nearest, reach, to
 use crate::relations::{NOT_YET, PASSED};
 use crate::removed_input::PastRead;
 use crate::session::Session;
-use crate::statement::{CopyOut, Kind, QueryStatement};
+use crate::statement::{CopyOut, Kind, Modes, QueryStatement};
 use crate::statement_timeout::limit_planning;
 use crate::{Answer, Notices, RowsTag, TransactionState, omitted_records, output, skip_errors};
 
@@ -58,8 +60,41 @@ impl Session {
                 .push(warning.with_hint("update the rows, so that a concurrent change of them is a conflict"));
         }
 
-        let (schema, rows) = self.rows(kind, query, parameters).await?;
-        Ok(Answer::Rows { schema, rows, tag: RowsTag::Select })
+        let planned = self.planned_for_client(kind, query, parameters)?;
+        if !planned.sets_config {
+            let (_, (schema, rows)) = self.rows_of_plan(planned, kind, query, parameters).await?;
+            return Ok(Answer::Rows { schema, rows, tag: RowsTag::Select });
+        }
+
+        // The query runs to its end now, so that the settings do not depend on how many rows the client fetches.
+        *self.at.setting_changes.lock() = Some(Vec::new());
+        let (_, (schema, rows)) = self.rows_of_plan(planned, kind, query, parameters).await?;
+        let batches: Vec<_> = rows.try_collect().await.map_err(to_sql_error)?;
+        self.apply_setting_changes()?;
+
+        let rows =
+            RecordBatchStreamAdapter::new(Arc::clone(&schema), futures::stream::iter(batches.into_iter().map(Ok)));
+        Ok(Answer::Rows { schema, rows: Box::pin(rows), tag: RowsTag::Select })
+    }
+
+    /// Applies the changes that the calls of `set_config` have recorded: all of them, or none.
+    fn apply_setting_changes(&mut self) -> Result<(), SqlError> {
+        let changes = self.at.setting_changes.lock().take().unwrap_or_default();
+        let is_own_transaction = self.transaction.state == TransactionState::Idle;
+        if is_own_transaction {
+            self.begin_implicit(Modes::default());
+            self.transaction.has_run_query = true;
+        }
+
+        for SettingChange { name, value, is_local } in changes {
+            self.change_setting(&name, value.as_deref(), is_local)?;
+        }
+
+        if is_own_transaction {
+            self.discard_work();
+            self.end_settings(true);
+        }
+        Ok(())
     }
 
     pub(super) async fn copy(
@@ -68,7 +103,8 @@ impl Session {
         copy: &CopyOut,
         parameters: &[ScalarValue],
     ) -> Result<Answer, SqlError> {
-        let (schema, rows) = self.rows(kind, &copy.query, parameters).await?;
+        let planned = self.planned_for_client(kind, &copy.query, parameters)?;
+        let (_, (schema, rows)) = self.rows_of_plan(planned, kind, &copy.query, parameters).await?;
         Ok(Answer::CopyOut { schema, rows, format: copy.format.clone() })
     }
 
@@ -84,8 +120,7 @@ impl Session {
             self.privileges.authorize_reads(&planned.uses.reads)?;
             return Ok(planned);
         }
-        let context = self.context().with_timeout(self.settings.statement_timeout());
-        let context = self.transaction.now_ms.map(|now_ms| context.with_now(now_ms)).unwrap_or(context);
+        let context = self.statement_context();
         let names = Arc::new(self.names());
         let planned = Arc::new(plan(&context, &names, query, given)?);
         if planned.keep {
@@ -94,27 +129,45 @@ impl Session {
         Ok(planned)
     }
 
-    /// Runs `query` and returns its rows as clients see them.
-    pub(crate) async fn rows(
+    /// The plan of a query whose rows go to the client.
+    fn planned_for_client(
         &mut self,
         kind: &Arc<Kind>,
         query: &QueryStatement,
         parameters: &[ScalarValue],
-    ) -> Result<Rows, SqlError> {
-        Ok(self.planned_rows(kind, query, parameters).await?.1)
+    ) -> Result<Arc<Planned>, SqlError> {
+        let given = types_of(parameters);
+        let planned = self.planned(kind, query, &given)?;
+        if !self.transaction.is_implicit || query.as_of.is_some() {
+            return Ok(planned);
+        }
+        self.with_own_changes(planned, query, &given)
     }
 
-    /// Like [`Self::rows`], and also returns the plan that was used.
+    pub(super) fn statement_context(&mut self) -> QueryContext {
+        let context = self.context().with_timeout(self.settings.statement_timeout());
+        self.transaction.now_ms.map(|now_ms| context.with_now(now_ms)).unwrap_or(context)
+    }
+
+    /// Runs `query`. Returns the plan that was used, and the rows as clients see them.
     pub(crate) async fn planned_rows(
         &mut self,
         kind: &Arc<Kind>,
         query: &QueryStatement,
         parameters: &[ScalarValue],
     ) -> Result<(Arc<Planned>, Rows), SqlError> {
-        // A decimal may have more digits than the parameter was described with; the plan is then made for its own type.
-        let given: Vec<_> =
-            parameters.iter().map(|value| Some(value.data_type()).filter(|kind| !kind.is_null())).collect();
-        let mut planned = self.planned(kind, query, &given)?;
+        let planned = self.planned(kind, query, &types_of(parameters))?;
+        self.rows_of_plan(planned, kind, query, parameters).await
+    }
+
+    async fn rows_of_plan(
+        &mut self,
+        mut planned: Arc<Planned>,
+        kind: &Arc<Kind>,
+        query: &QueryStatement,
+        parameters: &[ScalarValue],
+    ) -> Result<(Arc<Planned>, Rows), SqlError> {
+        let given = types_of(parameters);
         let wanted = self.wanted(query.as_of.as_ref(), parameters).await?;
         if let Some(rows) = self.look_up_now(&planned, parameters, wanted) {
             self.report_rejected(&planned);
@@ -184,7 +237,7 @@ impl Session {
         parameters: &[ScalarValue],
         wanted: RequestedPosition,
     ) -> Option<RecordBatch> {
-        let lookup = planned.lookup.as_ref().filter(|_| self.transaction.state == TransactionState::Idle)?;
+        let lookup = planned.lookup.as_ref().filter(|_| !self.keeps_snapshot())?;
         let lsn = lookup.view.latest();
         match wanted {
             RequestedPosition::AtLeast(min) if (min..=self.shared.shard.applied()).contains(&lsn) => {}
@@ -265,7 +318,8 @@ impl Session {
 
     fn has_read(&mut self, cut: &Cut, is_as_of: bool) {
         self.last_lsn = Some(cut.lsn);
-        if self.transaction.state == TransactionState::Open && self.transaction.snapshot.is_none() {
+        // In a request without BEGIN, AS OF concerns only its own statement.
+        if self.keeps_snapshot() && self.transaction.snapshot.is_none() && (self.is_in_block() || !is_as_of) {
             // The cut of a statement that reads no topic has no offsets, but later statements can need them.
             self.transaction.snapshot = self.shared.shard.cut_at(cut.lsn).or_else(|| Some(cut.clone()));
             self.transaction.reads_history = is_as_of;
@@ -350,6 +404,11 @@ impl Session {
             .collect::<Result<_, _>>()
             .map_err(to_sql_error)
     }
+}
+
+/// A decimal may have more digits than the parameter was described with; the plan is then made for its own type.
+fn types_of(parameters: &[ScalarValue]) -> Vec<Option<DataType>> {
+    parameters.iter().map(|value| Some(value.data_type()).filter(|kind| !kind.is_null())).collect()
 }
 
 /// `lsn` must be the position of the session's scans. With `skipped`, failing rows are omitted and reported there.

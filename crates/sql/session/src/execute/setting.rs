@@ -1,11 +1,12 @@
-//! SET, SHOW, RESET, DISCARD and DEALLOCATE.
+//! SET, SHOW, RESET, DISCARD and DEALLOCATE. As in PostgreSQL, a rollback undoes the changes of settings.
 
 use daybook_text::sqlstate;
 
 use crate::execute::done;
 use crate::position::token_lsn;
 use crate::session::Session;
-use crate::statement::SettingStatement;
+use crate::settings::{Settings, TRANSACTION_READ_ONLY};
+use crate::statement::{Modes, SettingStatement};
 use crate::{Answer, RowsTag, SqlError, TransactionState, output};
 
 /// The name of the column that SHOW answers with.
@@ -18,37 +19,28 @@ pub(super) fn shown_name(name: &str) -> &str {
     }
 }
 
+/// The settings that a session has after its open transaction.
+#[derive(Clone, Debug)]
+pub(crate) struct SettingsAtEnd {
+    after_commit: Settings,
+    after_rollback: Settings,
+}
+
 impl Session {
     pub(super) fn setting(&mut self, statement: &SettingStatement) -> Result<Answer, SqlError> {
         match statement {
             SettingStatement::Set { name, value, local } => {
-                if name.eq_ignore_ascii_case("daybook.token")
-                    && let Some(token) = value.as_deref().filter(|token| !token.is_empty())
-                {
-                    token_lsn(&self.shared.shard, token)?;
-                }
-                let is_open = self.transaction.state == TransactionState::Open;
-                if *local && !is_open {
-                    let notice = Some("SET LOCAL can only be used in transaction blocks".to_owned());
-                    return Ok(Answer::Done { tag: "SET".to_owned(), notice });
-                }
-                if *local && self.transaction.outer_settings.is_none() {
-                    self.transaction.outer_settings = Some(self.settings.clone());
-                }
-                self.settings.set(name, value.as_deref())?;
-                if planning_depends_on(name) {
-                    self.settings_changed();
-                }
-                Ok(done("SET"))
+                self.change_setting(name, value.as_deref(), *local)?;
+                let is_ignored = *local && self.transaction.state == TransactionState::Idle;
+                let notice = is_ignored.then(|| "SET LOCAL can only be used in transaction blocks".to_owned());
+                Ok(Answer::Done { tag: "SET".to_owned(), notice })
             }
-            SettingStatement::Reset(Some(name)) => {
-                self.settings.set(name, None)?;
-                self.settings_changed();
-                Ok(done("RESET"))
-            }
+            SettingStatement::Reset(Some(name)) => self.change_setting(name, None, false).map(|()| done("RESET")),
             SettingStatement::Reset(None) => {
-                self.settings.reset_all();
-                self.settings_changed();
+                self.edit_settings(false, |settings| {
+                    settings.reset_all();
+                    Ok(())
+                })?;
                 Ok(done("RESET"))
             }
             SettingStatement::Show(name) => {
@@ -65,6 +57,7 @@ impl Session {
                         "DISCARD ALL cannot run inside a transaction block",
                     ));
                 }
+                self.settings_at_end = None;
                 self.settings.reset_all();
                 self.settings_changed();
                 self.prepared.clear();
@@ -74,11 +67,72 @@ impl Session {
         }
     }
 
+    /// Does what SET does. `None` restores the initial value. A local change ends with the transaction.
+    pub(super) fn change_setting(&mut self, name: &str, value: Option<&str>, is_local: bool) -> Result<(), SqlError> {
+        if name.eq_ignore_ascii_case("daybook.token")
+            && let Some(token) = value.filter(|token| !token.is_empty())
+        {
+            token_lsn(&self.shared.shard, token)?;
+        }
+
+        if name.eq_ignore_ascii_case(TRANSACTION_READ_ONLY) && self.transaction.state != TransactionState::Idle {
+            let is_read_only = self.settings.value_after(name, value)? == "on";
+            self.set_modes(Modes { is_read_only: Some(is_read_only), ..Modes::default() })?;
+            if self.is_in_block() {
+                return Ok(());
+            }
+        }
+        self.edit_settings(is_local, |settings| settings.set(name, value))
+    }
+
+    fn edit_settings(
+        &mut self,
+        is_local: bool,
+        edit: impl Fn(&mut Settings) -> Result<(), SqlError>,
+    ) -> Result<(), SqlError> {
+        let mut edited = self.settings.clone();
+        edit(&mut edited)?;
+
+        if self.transaction.state != TransactionState::Idle {
+            let settings = &self.settings;
+            let unchanged =
+                || Box::new(SettingsAtEnd { after_commit: settings.clone(), after_rollback: settings.clone() });
+            let at_end = self.settings_at_end.get_or_insert_with(unchanged);
+            if !is_local {
+                edit(&mut at_end.after_commit)?;
+            }
+        } else if is_local {
+            return Ok(());
+        }
+        self.adopt_settings(edited);
+        Ok(())
+    }
+
+    /// Ends the local settings of a transaction, and unless it is committed also its other changes of settings.
+    pub(crate) fn end_settings(&mut self, is_committed: bool) {
+        if let Some(at_end) = self.settings_at_end.take() {
+            self.adopt_settings(if is_committed { at_end.after_commit } else { at_end.after_rollback });
+        }
+    }
+
+    pub(super) fn adopt_settings(&mut self, settings: Settings) {
+        let keeps_plans = self.settings.has_same_plans(&settings);
+        self.settings.take_values_of(settings);
+        if !keeps_plans {
+            self.settings_changed();
+        }
+    }
+
+    /// The settings as SHOW and queries see them.
+    pub(crate) fn shown_settings(&self) -> Settings {
+        self.settings.showing_read_only(self.is_read_only() || self.settings.is_standby())
+    }
+
     fn shown(&self, name: &str) -> Result<String, SqlError> {
         if name.eq_ignore_ascii_case("daybook.lsn") {
             return Ok(self.last_lsn.unwrap_or(self.shared.shard.applied()).to_string());
         }
-        self.settings.get(name).map(str::to_owned)
+        self.shown_settings().get(name).map(str::to_owned)
     }
 
     fn show_all(&self) -> Answer {
@@ -108,10 +162,4 @@ impl Session {
             },
         }
     }
-}
-
-/// Whether plans or their functions depend on the setting. The token changes with every client write and is not part of
-/// any plan.
-fn planning_depends_on(name: &str) -> bool {
-    !name.eq_ignore_ascii_case("daybook.token")
 }

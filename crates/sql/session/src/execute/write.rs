@@ -29,7 +29,7 @@ use super::pending::Change;
 use crate::define_error::refusal;
 use crate::names::Uses;
 use crate::position::{WaitLimit, find};
-use crate::session::Session;
+use crate::session::{Session, Transaction};
 use crate::statement::Modes;
 use crate::statement::write::{Modification, TableName, Write, WriteAction};
 use crate::{Answer, SqlError, TransactionState};
@@ -47,7 +47,11 @@ pub(super) enum Work<'a> {
 impl Session {
     /// A statement that is a transaction by itself runs again after a conflict, because the client has seen none of it.
     pub(super) async fn write(&mut self, work: Work<'_>) -> Result<Answer, SqlError> {
-        let (is_first, started) = (self.transaction.state == TransactionState::Idle, Instant::now());
+        let Transaction { has_added, has_changed, snapshot, modes, .. } = &self.transaction;
+        let is_first = !self.is_in_block() && !has_added && !has_changed && snapshot.is_none();
+        let modes = *modes;
+
+        let started = Instant::now();
         let mut backoff_ms = 1;
         loop {
             match self.write_once(work).await {
@@ -58,7 +62,8 @@ impl Session {
                 result => return result,
             }
 
-            self.end(false);
+            self.discard_work();
+            self.begin_implicit(modes);
             tokio::time::sleep(Duration::from_millis(uuid::Uuid::new_v4().as_u64_pair().1 % backoff_ms)).await;
             backoff_ms = BACKOFF_MS_MAX.min(backoff_ms * 2);
         }
@@ -73,36 +78,26 @@ impl Session {
             Work::CreateTable(text) => self.create_table_and_topic(text).await?,
         };
 
-        if !self.is_pipelined || matches!(work, Work::CreateTable(_)) {
+        if !self.is_pipelined {
             self.commit_implicit().await?;
         }
         Ok(answer)
     }
 
     fn begin_write(&mut self) -> Result<(), SqlError> {
-        self.check_modes()?;
+        self.refuse_serializable()?;
 
         if self.transaction.state == TransactionState::Idle {
-            self.begin(Modes::default());
-            self.transaction.is_implicit = true;
+            self.begin_implicit(Modes::default());
         }
         self.transaction.now_ms.get_or_insert_with(|| self.shared.shard.record_time().0);
         Ok(())
     }
 
-    pub(super) fn check_modes(&self) -> Result<(), SqlError> {
-        let is = |name: &str, value: &str| self.settings.get(name).unwrap_or_default().eq_ignore_ascii_case(value);
-        let Modes { is_read_only, is_serializable } = self.transaction.modes;
-        let is_set = is("transaction_read_only", "on") && !self.settings.is_standby();
-        if is_read_only.unwrap_or_else(|| is_set || is("default_transaction_read_only", "on"))
-            || self.transaction.reads_history
-        {
-            return Err(SqlError::new(sqlstate::READ_ONLY_SQL_TRANSACTION, "cannot write in a read-only transaction")
-                .with_hint("use a transaction that is not READ ONLY and does not begin with AS OF"));
-        }
-
+    pub(super) fn refuse_serializable(&self) -> Result<(), SqlError> {
+        let is_set = |name: &&str| self.settings.get(name).unwrap_or_default().eq_ignore_ascii_case("serializable");
         let levels = ["default_transaction_isolation", "transaction_isolation"];
-        if is_serializable.unwrap_or_else(|| levels.iter().any(|name| is(name, "serializable"))) {
+        if self.transaction.modes.is_serializable.unwrap_or_else(|| levels.iter().any(is_set)) {
             return Err(SqlError::unsupported("a SERIALIZABLE transaction cannot write")
                 .with_hint("use REPEATABLE READ, and update the rows that must not change before the commit"));
         }
@@ -140,7 +135,7 @@ impl Session {
     /// The table with this name, if the user may write to it. Returns `known` if that is still its definition.
     fn target(&self, (schema, name): &TableName, known: Option<&Arc<Table>>) -> Result<Arc<Table>, SqlError> {
         let name = self.search_path().resolve(schema.as_deref(), name);
-        let Some(found) = self.definitions().get(&name).filter(|found| self.privileges.sees(found)).cloned() else {
+        let Some(found) = self.named_definition(&name).filter(|found| self.privileges.sees(found)) else {
             self.privileges.authorize(Operation::Describe, Resource::view(&name))?;
             return Err(SqlError::unknown_relation(&name));
         };

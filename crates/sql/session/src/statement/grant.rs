@@ -17,7 +17,7 @@ const TYPES: &[(&[&str], ResourceType)] = &[
     (&["TRANSACTIONAL", "ID"], ResourceType::TransactionalId),
 ];
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Grant {
     pub revokes: bool,
     pub operations: Vec<Operation>,

@@ -1,11 +1,10 @@
 //! Ends a transaction: its rows, its definitions and the topics of its tables change at one LSN.
 
 use std::collections::BTreeSet;
-use std::pin::pin;
 use std::sync::Arc;
 
 use daybook_auth::{Operation, Resource};
-use daybook_command::{ChangeDefinitions, DropDefinition};
+use daybook_command::{ChangeDefinitions, DropDefinition, Stage};
 use daybook_relation::TableDefinition;
 use daybook_shards::{Cut, Definition, DefinitionKind, Definitions};
 use daybook_text::sqlstate;
@@ -38,24 +37,14 @@ impl RowChanges {
 }
 
 impl Session {
-    /// Says whether more statements of the same request follow the next one. Consecutive writes then share a
-    /// transaction, and the caller must call [`Self::end_pipeline`] after the request.
-    pub fn set_pipelined(&mut self, is_pipelined: bool) {
-        self.is_pipelined = is_pipelined;
-    }
-
-    /// Commits the writes that waited for further statements.
-    pub async fn end_pipeline(&mut self) -> Result<(), SqlError> {
-        if !self.transaction.is_implicit {
-            return Ok(());
+    /// Like [`Self::fail`], and returns the error for the client. A commit continues after an interruption.
+    pub fn fail_with(&mut self, mut error: SqlError) -> SqlError {
+        if self.is_partly_committed {
+            let remaining =
+                "this request could not be one transaction, so some of its earlier statements have taken effect";
+            error.detail = Some(error.detail.map_or(remaining.to_owned(), |detail| format!("{detail}; {remaining}")));
         }
 
-        let committed = self.start_work("COMMIT".into()).run(pin!(self.commit_implicit())).await;
-        committed.map_err(|error| self.fail_with(error))
-    }
-
-    /// Like [`Self::fail`], and returns the error for the client. A commit continues after an interruption.
-    pub fn fail_with(&mut self, error: SqlError) -> SqlError {
         self.fail();
         if !std::mem::take(&mut self.is_committing) {
             return error;
@@ -66,24 +55,56 @@ impl Session {
             .with_hint("read the rows before you run the transaction again")
     }
 
-    pub(super) async fn commit_implicit(&mut self) -> Result<(), SqlError> {
+    pub(crate) async fn commit_implicit(&mut self) -> Result<(), SqlError> {
         if self.transaction.is_implicit { Box::pin(self.commit()).await } else { Ok(()) }
     }
 
-    /// The transaction ends even if this fails.
+    /// The transaction ends even if this fails. [`Self::fail`] then restores the settings.
     pub(in crate::execute) async fn commit(&mut self) -> Result<(), SqlError> {
+        self.commit_work().await?;
+        self.end_settings(true);
+        self.is_partly_committed = false;
+        Ok(())
+    }
+
+    /// Commits and ends the transaction, but leaves its settings in effect.
+    pub(crate) async fn commit_work(&mut self) -> Result<(), SqlError> {
+        let new_views = self.new_views();
+        let grants = std::mem::take(&mut self.transaction.grants);
         let pending = self.take_pending(0);
         let (inputs, rights) =
             (std::mem::take(&mut self.transaction.inputs), std::mem::take(&mut self.transaction.rights));
         let writes = self.at.writes.lock().take();
         let rows = RowChanges { writes, snapshot: self.transaction.snapshot.take(), ..RowChanges::default() };
-        self.end(false);
+        self.discard_work();
 
         self.privileges.authorize_reads(&inputs)?;
         rights
             .iter()
             .try_for_each(|(operation, topic)| self.privileges.authorize(*operation, Resource::topic(topic)))?;
-        self.commit_changes(pending, rows).await
+        if !grants.is_empty() {
+            self.privileges.authorize(Operation::Alter, Resource::CLUSTER)?;
+        }
+
+        let has_changes = !pending.is_empty() || !rows.is_empty();
+        self.commit_changes(pending, rows).await?;
+        self.is_partly_committed |= has_changes && !grants.is_empty();
+        self.run_grants(grants).await?;
+
+        for name in new_views {
+            self.wait_for_view(&name).await;
+        }
+        Ok(())
+    }
+
+    /// The materialized views that the transaction creates, if its commit waits until they are applied.
+    fn new_views(&self) -> Vec<String> {
+        if self.transaction.pending.is_empty() || self.settings.stage() < Stage::Durable {
+            return Vec::new();
+        }
+        let definitions = self.definitions();
+        let views = definitions.of_kind(DefinitionKind::MaterializedView);
+        views.filter(|view| view.created == UNCOMMITTED).map(|view| view.name.clone()).collect()
     }
 
     pub(in crate::execute) async fn commit_rows(

@@ -1,0 +1,138 @@
+//! The implicit transaction of a request: a query string, or the statements before a Sync message (decision 138).
+//!
+//! If a statement fails, nothing remains of the rows that the request has written, or of what it has changed or dropped.
+//! Some statements cannot be part of a transaction. A request may combine them only with statements that add something new,
+//! which are then committed before them.
+
+use std::pin::pin;
+
+use datafusion::scalar::ScalarValue;
+use daybook_text::sqlstate;
+
+use crate::session::Session;
+use crate::statement::{Effect, Kind, Modes, TransactionStatement};
+use crate::{Answer, SqlError, Statement, TransactionState};
+
+impl Session {
+    /// Refuses a request in which a change follows a statement that no rollback can undo. Call it before the first
+    /// statement runs. The opposite order is refused when it is reached, and the change is then rolled back.
+    pub fn check_request(&self, statements: &[Statement]) -> Result<(), SqlError> {
+        let mut prepared = std::borrow::Cow::Borrowed(&self.prepared);
+        let mut follows_connector = false;
+
+        for statement in statements {
+            match (&*statement.kind, statement.effect(&prepared)) {
+                (Kind::Prepare { name, statement }, _) => {
+                    drop(prepared.to_mut().insert(name.clone(), statement.clone()))
+                }
+                (Kind::Transaction(TransactionStatement::Begin(_) | TransactionStatement::Commit { .. }), _) => {
+                    follows_connector = false;
+                }
+                (_, Effect::ChangesConnector) => follows_connector = true,
+                (_, Effect::Changes) if follows_connector => {
+                    let message = format!(
+                        "{} cannot be in one transaction with a statement that changes a source or a sink",
+                        statement.verb()
+                    );
+                    return Err(not_together(message).at(statement.offset + 1));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Says whether more statements of the same request can follow the next one. They then share a transaction.
+    /// The caller must call [`Self::end_pipeline`] after the request.
+    pub fn set_pipelined(&mut self, is_pipelined: bool) {
+        self.is_pipelined = is_pipelined;
+    }
+
+    /// Commits the implicit transaction of a request, if it is still open.
+    pub async fn end_pipeline(&mut self) -> Result<(), SqlError> {
+        if !self.transaction.is_implicit {
+            return Ok(());
+        }
+
+        let committed = self.start_work("COMMIT".into()).run(pin!(self.commit_implicit())).await;
+        committed.map_err(|error| self.fail_with(error))
+    }
+
+    /// Runs a statement in the transaction that it belongs to, if the modes of that transaction allow its effect.
+    pub(crate) async fn execute_in_request(
+        &mut self,
+        statement: &Statement,
+        parameters: &[ScalarValue],
+    ) -> Result<Answer, SqlError> {
+        let effect = statement.effect(&self.prepared);
+        self.refuse_in_read_only(statement, effect)?;
+
+        let runs_alone = matches!(effect, Effect::NeedsCommit | Effect::ChangesConnector) && !self.is_in_block();
+        let answer = if runs_alone {
+            Box::pin(self.execute_alone(statement, effect, parameters)).await?
+        } else {
+            self.execute_in_transaction(statement, effect, parameters).await?
+        };
+
+        // As in PostgreSQL, the last statement fails if the commit does. Rows can still fail, so they must end first.
+        if !self.is_pipelined && matches!(answer, Answer::Done { .. }) {
+            self.commit_implicit().await?;
+        }
+        Ok(answer)
+    }
+
+    async fn execute_in_transaction(
+        &mut self,
+        statement: &Statement,
+        effect: Effect,
+        parameters: &[ScalarValue],
+    ) -> Result<Answer, SqlError> {
+        let ends = matches!(&*statement.kind, Kind::Transaction(end) if end.ends());
+        if self.is_pipelined && !ends && self.transaction.state == TransactionState::Idle {
+            self.begin_implicit(Modes::default());
+        }
+        self.transaction.has_run_query |= effect != Effect::Session && self.transaction.state == TransactionState::Open;
+
+        let answer = self.execute_qualified(statement, parameters).await?;
+        if self.transaction.is_implicit {
+            self.transaction.has_added |= effect == Effect::Adds;
+            self.transaction.has_changed |= effect == Effect::Changes;
+        }
+        Ok(answer)
+    }
+
+    /// Runs a statement outside the implicit transaction, whose modes and settings then apply to the rest of the request.
+    async fn execute_alone(
+        &mut self,
+        statement: &Statement,
+        effect: Effect,
+        parameters: &[ScalarValue],
+    ) -> Result<Answer, SqlError> {
+        if self.transaction.has_changed {
+            let message =
+                format!("this {} statement cannot be in one transaction with earlier changes", statement.verb());
+            return Err(not_together(message));
+        }
+
+        let continues = self.transaction.is_implicit || self.is_pipelined;
+        let modes = self.transaction.modes;
+        if self.transaction.is_implicit {
+            let has_added = self.transaction.has_added;
+            self.commit_work().await?;
+            self.is_partly_committed |= has_added;
+        }
+
+        let answer = self.execute_qualified(statement, parameters).await?;
+        if continues {
+            self.is_partly_committed |= effect.writes();
+            self.begin_implicit(modes);
+        }
+        Ok(answer)
+    }
+}
+
+fn not_together(message: String) -> SqlError {
+    SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message)
+        .with_detail("the statements of one query string, or before one Sync message, are one transaction")
+        .with_hint("send them separately, or put COMMIT between them")
+}
