@@ -10,6 +10,7 @@ mod ident;
 mod position;
 mod rules_version;
 mod schema;
+mod space;
 mod time;
 mod uuid;
 
@@ -24,6 +25,7 @@ pub use rules_version::{RulesVersion, UnsupportedRules};
 pub use schema::{
     RegisteredSchema, Schema, SchemaId, SchemaKey, SchemaReference, SchemaSource, SchemaType, SchemaVersion,
 };
+pub use space::is_space;
 pub use time::TimestampMs;
 pub use uuid::uuid_of_text;
 

@@ -1,0 +1,9 @@
+//! The characters that may surround a value in text form.
+
+/// Whether PostgreSQL ignores this character around a number, a time or an element of an array.
+///
+/// These are the spaces of ASCII. Other spaces of Unicode, which `str::trim` also removes, are part of the value.
+#[inline]
+pub fn is_space(character: char) -> bool {
+    matches!(character, ' ' | '\t'..='\r')
+}
