@@ -3,6 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE};
 use daybook_types::calendar::{days_of_month, days_since_1970};
+use daybook_types::is_space;
 
 const MICROS_PER_SECOND: i64 = 1_000_000;
 const SECONDS_PER_DAY: i64 = 86_400;
@@ -173,7 +174,7 @@ pub fn boolean(text: &str) -> Option<bool> {
         "f" | "false" | "n" | "no" | "off" | "0" => Some(false),
         _ => None,
     };
-    of_lowercase(text).or_else(|| of_lowercase(&text.trim().to_ascii_lowercase()))
+    of_lowercase(text).or_else(|| of_lowercase(&text.trim_matches(is_space).to_ascii_lowercase()))
 }
 
 /// Parses a date such as `2024-02-29` into days since 1970. Ignores a trailing time.
@@ -314,7 +315,8 @@ struct TimeReader<'t> {
 impl<'t> TimeReader<'t> {
     #[inline(always)]
     fn new(text: &'t str) -> Self {
-        let text = if matches!(text.as_bytes(), [b'0'..=b'9', .., b'0'..=b'Z']) { text } else { text.trim() };
+        let text =
+            if matches!(text.as_bytes(), [b'0'..=b'9', .., b'0'..=b'Z']) { text } else { text.trim_matches(is_space) };
         let without_era = text.strip_suffix(" BC");
         Self { bytes: without_era.unwrap_or(text).as_bytes(), at: 0, is_bc: without_era.is_some() }
     }

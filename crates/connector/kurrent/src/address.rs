@@ -14,7 +14,7 @@ pub(crate) struct Address {
 
 impl Address {
     pub fn parse(text: &str) -> Result<Self, CaptureError> {
-        let (scheme, rest) = text.trim().split_once("://").unwrap_or_default();
+        let (scheme, rest) = text.trim_ascii().split_once("://").unwrap_or_default();
         if !["kurrentdb", "kurrent", "kdb", "esdb"].contains(&scheme.trim_end_matches("+discover")) {
             return Err(invalid("does not begin with kurrentdb:// or esdb://"));
         }

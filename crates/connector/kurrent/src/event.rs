@@ -68,7 +68,7 @@ impl UpstreamEvent {
 /// Whether the stream, or the stream that it describes, is a system stream or begins with a prefix of the list `exclude`.
 pub(crate) fn is_excluded(stream: &str, exclude: &str) -> bool {
     let name = stream.strip_prefix(METADATA_PREFIX).unwrap_or(stream);
-    exclude.split(',').map(str::trim).chain(["$"]).any(|prefix| !prefix.is_empty() && name.starts_with(prefix))
+    exclude.split(',').map(str::trim_ascii).chain(["$"]).any(|prefix| !prefix.is_empty() && name.starts_with(prefix))
 }
 
 impl AllPosition {

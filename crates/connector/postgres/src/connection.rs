@@ -86,7 +86,7 @@ impl Connection {
 /// The complete connection string. Default timeouts come before the user's parameters, so that the user can override
 /// them; other additions come after.
 fn conninfo(options: &ConnectorOptions, purpose: Purpose) -> String {
-    let given = options.text("connection").unwrap_or_default().trim();
+    let given = options.text("connection").unwrap_or_default().trim_ascii();
     let before = [("connect_timeout", "10"), ("tcp_user_timeout", "60000")];
     let mut after = Vec::from_iter(options.text("password").map(|password| ("password", password.to_owned())));
     if purpose == Purpose::Replication {

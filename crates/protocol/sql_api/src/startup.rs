@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::{Buf, BufMut, BytesMut};
 use daybook_session::SqlError;
 use daybook_text::sqlstate;
+use daybook_types::is_space;
 use pgwire::messages::PgWireBackendMessage;
 use pgwire::messages::startup::NegotiateProtocolVersion;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -145,7 +146,7 @@ fn command_line_settings(options: &str) -> Vec<(String, String)> {
         let last = words.len() - 1;
         match c {
             '\\' => words[last].extend(chars.next()),
-            c if c.is_whitespace() => words.push(String::new()),
+            c if is_space(c) => words.push(String::new()),
             c => words[last].push(c),
         }
     }

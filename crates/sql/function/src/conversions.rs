@@ -10,10 +10,12 @@ use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::{ColumnarValue, Expr, ExprSchemable, ScalarUDF, Signature, Volatility, lit};
 use daybook_text::sqlstate;
+use daybook_types::is_space;
+use daybook_value::array_elements;
 
 use crate::json::time_zone;
 use crate::text::outputs;
-use crate::{Function, Type, array_elements, corrected, external, failure, numbers};
+use crate::{Function, Type, corrected, external, failure, numbers};
 
 /// Converts its first argument to the type of the second. Text has the type's output format, so true becomes `t`.
 static CONVERT: LazyLock<Arc<ScalarUDF>> = LazyLock::new(|| {
@@ -98,8 +100,8 @@ fn function(call: &ScalarFunction, schema: &DFSchema) -> Option<Expr> {
 fn refuse_float_overflow(value: &Expr, to: &DataType) -> Result<()> {
     let Expr::Literal(ScalarValue::Utf8(Some(text)), _) = value else { return Ok(()) };
     let number = match to {
-        DataType::Float32 => text.trim().parse::<f32>().map(f64::from),
-        DataType::Float64 => text.trim().parse(),
+        DataType::Float32 => text.trim_matches(is_space).parse::<f32>().map(f64::from),
+        DataType::Float64 => text.trim_matches(is_space).parse(),
         _ => return Ok(()),
     };
     let has_digits = text.chars().take_while(|c| !matches!(c, 'e' | 'E')).any(|c| matches!(c, '1'..='9'));

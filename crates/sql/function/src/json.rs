@@ -152,7 +152,7 @@ fn has(value: &Json<'_>, key: &str) -> bool {
 }
 
 fn members(text: &str, bracket: char) -> Option<Vec<(Cow<'_, str>, &str)>> {
-    text.trim_start().starts_with(bracket).then(|| Json::members(text))?
+    text.trim_ascii_start().starts_with(bracket).then(|| Json::members(text))?
 }
 
 fn raw_output(row: &Row<'_>, text: Option<&str>) -> Datum {
@@ -179,7 +179,7 @@ fn position(index: i64, length: usize) -> Option<usize> {
 }
 
 fn raw_at_path(row: &Row<'_>) -> Answer {
-    let found = row.texts(1).into_iter().try_fold(row.text(0).trim(), |text, step| {
+    let found = row.texts(1).into_iter().try_fold(row.text(0).trim_ascii(), |text, step| {
         raw_field(text, step?).or_else(|| raw_element(text, step?.parse().ok()?))
     });
     Ok(raw_output(row, found))

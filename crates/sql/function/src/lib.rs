@@ -5,7 +5,6 @@
 //! `crates/sql/query/src/tests`.
 
 mod aggregates;
-mod array_text;
 mod as_of;
 mod builder;
 mod checked;
@@ -44,7 +43,6 @@ use datafusion::execution::FunctionRegistry;
 use datafusion::execution::session_state::SessionState;
 
 pub use aggregates::{NUMERIC_SUM, ORDERED_AGGREGATES, accurate, spread};
-pub use array_text::array_elements;
 pub use as_of::{ASOF_MARK, SYSTEM_TIME_MARK, latest};
 pub use builder::Function;
 use builder::{Call, Returns};

@@ -9,6 +9,7 @@ use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::common::{Result, exec_datafusion_err, exec_err};
 use datafusion::logical_expr::simplify::ExprSimplifyResult;
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, Signature, Volatility};
+use daybook_types::is_space;
 use daybook_value::{Cells, Zone, write_text};
 
 use crate::Function;
@@ -95,7 +96,8 @@ fn parse_idents(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
             parts.append(false);
             continue;
         };
-        let (mut part, mut is_quoted, mut characters) = (String::new(), false, text.trim().chars().peekable());
+        let (mut part, mut is_quoted, mut characters) =
+            (String::new(), false, text.trim_matches(is_space).chars().peekable());
         while let Some(character) = characters.next() {
             match character {
                 '"' if is_quoted && characters.next_if_eq(&'"').is_some() => part.push('"'),

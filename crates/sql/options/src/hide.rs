@@ -60,7 +60,7 @@ pub(crate) fn secrets_in(name: &str, value: &str) -> Vec<Range<usize>> {
 fn end_of_value(value: &str) -> Option<usize> {
     let (mut is_quoted, mut is_escaped) = (false, false);
     value.find(|c: char| {
-        let ends = c.is_whitespace() && !is_quoted && !is_escaped;
+        let ends = c.is_ascii_whitespace() && !is_quoted && !is_escaped;
         is_quoted ^= c == '\'' && !is_escaped;
         is_escaped = c == '\\' && !is_escaped;
         ends

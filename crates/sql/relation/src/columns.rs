@@ -15,7 +15,7 @@ use datafusion::arrow::datatypes::{DataType, FieldRef, IntervalMonthDayNano, Int
 use datafusion::arrow::error::ArrowError;
 use daybook_format::json::{self, Kind, Slot};
 use daybook_format::{Typed, value};
-use daybook_types::uuid_of_text;
+use daybook_types::{is_space, uuid_of_text};
 use daybook_value::write_json_string;
 use daybook_value::{NUMERIC, Numeric};
 
@@ -92,7 +92,7 @@ impl<'a> Cell<'a> {
     fn digits(&self) -> Option<Cow<'_, str>> {
         match self {
             Self::Number(_) | Self::Integer(_) | Self::Millis(_) | Self::Micros(_) => self.text(),
-            Self::Text(text) => Some(text.trim().into()),
+            Self::Text(text) => Some(text.trim_matches(is_space).into()),
             // A plain key is bytes.
             Self::Bytes(_) => self.text(),
             _ => None,
@@ -194,7 +194,7 @@ impl Builder {
                 Ok(())
             }
             (Self::Json(_) | Self::Jsonb(_), Cell::Text(text))
-                if text.trim_start().starts_with(['[', '{']) || json::whole(text).is_some() =>
+                if text.trim_start_matches(is_space).starts_with(['[', '{']) || json::whole(text).is_some() =>
             {
                 self.try_push(&Cell::Bytes(text.as_bytes()))
             }

@@ -107,7 +107,7 @@ fn items(setting: &str) -> impl Iterator<Item = String> {
         character == ',' && !is_quoted
     });
 
-    items.map(str::trim).map(|item| match item.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
+    items.map(str::trim_ascii).map(|item| match item.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
         Some(name) => name.replace("\"\"", "\""),
         None => item.to_lowercase(),
     })

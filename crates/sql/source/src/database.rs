@@ -230,7 +230,7 @@ fn outbox(options: &ConnectorOptions) -> Result<Option<Outbox>, SqlError> {
 
 fn skipped(text: &str) -> Result<SkippedOperations, SqlError> {
     let mut skip = SkippedOperations::default();
-    for word in text.split(',').map(str::trim).filter(|word| !word.is_empty()) {
+    for word in text.split(',').map(str::trim_ascii).filter(|word| !word.is_empty()) {
         match word.to_ascii_lowercase().as_str() {
             "insert" => skip.insert = true,
             "update" => skip.update = true,

@@ -80,7 +80,7 @@ impl Comparison {
 
 /// An amount of money in the syntax of `numeric`.
 pub fn money_digits(text: &str) -> String {
-    text.trim().replace(['$', ','], "")
+    text.trim_ascii().replace(['$', ','], "")
 }
 
 /// Rounds half away from zero.

@@ -1,6 +1,7 @@
 //! Reads intervals in PostgreSQL's formats: `1.5 weeks ago`, `1-2 3 04:05:06` and `P1Y2M3DT4H`.
 
 use arrow::datatypes::IntervalMonthDayNano;
+use daybook_types::is_space;
 
 use crate::TimeError;
 use crate::calendar::{DAY_MICROS, HOUR_MICROS, MINUTE_MICROS, SECOND_MICROS};
@@ -93,7 +94,7 @@ fn sum(parts: &[(i128, Unit)]) -> Option<IntervalMonthDayNano> {
 
 /// Reads from the end, because a unit follows its number. A bare number before hours is days.
 fn parts(text: &str, mut unit: Unit, lacks_hours: bool) -> Option<Vec<(i128, Unit)>> {
-    let (text, direction) = text.trim_end().strip_suffix(" ago").map_or((text, 1), |text| (text, -1));
+    let (text, direction) = text.trim_end_matches(is_space).strip_suffix(" ago").map_or((text, 1), |text| (text, -1));
     let mut parts = Vec::new();
     for token in tokens(text)?.into_iter().rev() {
         let (sign, digits) = match token {

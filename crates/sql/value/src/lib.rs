@@ -4,6 +4,7 @@
 //! sessions or the log.
 
 mod array;
+mod array_input;
 mod binary;
 pub mod calendar;
 mod cells;
@@ -22,6 +23,7 @@ mod time_input;
 mod time_tokens;
 mod time_zone;
 
+pub use array_input::array_elements;
 pub use binary::{put_counted, put_sized, write_binary};
 pub use cells::Cells;
 pub use comparison::{COMPARISON_KEY, Comparison, money_digits};

@@ -1,5 +1,7 @@
 //! Reads dates and times as "Date/Time Input Interpretation" in PostgreSQL's documentation describes, in the order MDY.
 
+use daybook_types::is_space;
+
 use crate::TimeError::{self, Field, Range, Syntax};
 use crate::Zone;
 use crate::calendar::{
@@ -43,7 +45,7 @@ pub fn timestamp_of_text(text: &str, session: Option<Zone>) -> Result<i64> {
 
 fn special(text: &str) -> Option<i64> {
     let words = [("epoch", 0), ("infinity", i64::MAX), ("+infinity", i64::MAX), ("-infinity", i64::MIN)];
-    words.into_iter().find(|(word, _)| word.eq_ignore_ascii_case(text.trim())).map(|(_, value)| value)
+    words.into_iter().find(|(word, _)| word.eq_ignore_ascii_case(text.trim_matches(is_space))).map(|(_, value)| value)
 }
 
 /// What the text has named so far. Each part can be named once.

@@ -1,5 +1,7 @@
 //! Splits the text of a date, time or interval into tokens. Spaces and other punctuation only separate them.
 
+use daybook_types::is_space;
+
 use crate::calendar::{MONTHS, WEEKDAYS};
 
 /// No valid value has more.
@@ -22,14 +24,14 @@ pub(crate) enum Token<'a> {
 pub(crate) fn tokens(text: &str) -> Option<Vec<Token<'_>>> {
     let (mut tokens, mut rest) = (Vec::new(), text);
     loop {
-        take(&mut rest, |c| c.is_ascii_whitespace() || c.is_ascii_punctuation() && !"+-.".contains(c));
+        take(&mut rest, |c| is_space(c) || c.is_ascii_punctuation() && !"+-.".contains(c));
         let token = match rest.chars().next() {
             None => return Some(tokens),
             _ if tokens.len() == TOKENS_MAX => return None,
             Some('0'..='9' | '.') => numeric(&mut rest),
             Some('a'..='z') => alphabetic(&mut rest),
             Some(sign @ ('+' | '-')) => {
-                rest = Some(rest[1..].trim_start()).filter(|rest| rest.starts_with(is_digit))?;
+                rest = Some(rest[1..].trim_start_matches(is_space)).filter(|rest| rest.starts_with(is_digit))?;
                 Token::Signed(sign, take(&mut rest, |c| is_digit(c) || ":.-".contains(c)))
             }
             Some(_) => return None,

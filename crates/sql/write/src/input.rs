@@ -15,12 +15,13 @@ use datafusion::arrow::datatypes::{
     TimestampMicrosecondType, i256,
 };
 use daybook_format::value;
-use daybook_function::{array_elements, bytea_of_text};
+use daybook_function::bytea_of_text;
 use daybook_text::{SqlError, sqlstate};
-use daybook_types::uuid_of_text;
+use daybook_types::{is_space, uuid_of_text};
 use daybook_value::calendar::{DATES, TIMESTAMPS};
 use daybook_value::{
-    Json, Numeric, PG_TYPE_KEY, TimeError, Zone, date_of_text, interval_of_text, time_of_text, timestamp_of_text,
+    Json, Numeric, PG_TYPE_KEY, TimeError, Zone, array_elements, date_of_text, interval_of_text, time_of_text,
+    timestamp_of_text,
 };
 
 use crate::assign::type_name;
@@ -179,14 +180,14 @@ fn inner_arrays(text: &str) -> Result<Vec<Option<String>>, SqlError> {
 }
 
 fn integer<T: FromStr<Err = ParseIntError>>(text: &str) -> Result<T, Fault> {
-    text.trim_ascii().parse().map_err(|error: ParseIntError| match error.kind() {
+    text.trim_matches(is_space).parse().map_err(|error: ParseIntError| match error.kind() {
         IntErrorKind::PosOverflow | IntErrorKind::NegOverflow => RANGE,
         _ => SYNTAX,
     })
 }
 
 fn number<T>(text: &str, read: impl Fn(&str) -> Option<T>) -> Result<T, Fault> {
-    let text = text.trim_ascii();
+    let text = text.trim_matches(is_space);
     read(text).ok_or_else(|| if text.parse::<f64>().is_ok() { RANGE } else { SYNTAX })
 }
 

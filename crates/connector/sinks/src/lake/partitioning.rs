@@ -40,8 +40,8 @@ impl Partitioning {
     }
 
     fn parse(text: &str, schema: &Schema) -> Option<Self> {
-        let (period, column) = text.trim().strip_suffix(')')?.split_once('(')?;
-        let (period, column) = (Period::named(period.trim())?, column.trim().trim_matches('"').to_owned());
+        let (period, column) = text.trim_ascii().strip_suffix(')')?.split_once('(')?;
+        let (period, column) = (Period::named(period.trim_ascii())?, column.trim_ascii().trim_matches('"').to_owned());
 
         match schema.field_with_name(&column).ok()?.data_type() {
             DataType::Timestamp(..) => Some(Self { period, column }),

@@ -3,7 +3,7 @@
 use datafusion::arrow::datatypes::DataType;
 use datafusion::scalar::ScalarValue;
 use daybook_session::{SqlError, to_sql_error};
-use daybook_value::{NUMERIC, Numeric, data_type_of};
+use daybook_value::{NUMERIC, Numeric, array_elements, data_type_of};
 use postgres_types::Type;
 
 use super::{invalid_binary, invalid_text, text, unsupported};
@@ -14,67 +14,12 @@ pub(super) fn array_of_text(
     input: &str,
     time_zone: &str,
 ) -> Result<ScalarValue, SqlError> {
-    let items = split(input).ok_or_else(|| invalid_text(pg_type, input))?;
+    let items = array_elements(input).map_err(|_| invalid_text(pg_type, input))?;
     let items = items.iter().map(|item| match item {
         None => Ok(None),
         Some(item) => text::decode(element, item, time_zone).map(Some),
     });
     list(element, items.collect::<Result<_, _>>()?, time_zone)
-}
-
-/// Splits the items between the braces; a `None` item is NULL. Returns `None` unless the input is a one-dimensional
-/// array.
-fn split(input: &str) -> Option<Vec<Option<String>>> {
-    let inner = input.trim().strip_prefix('{')?.strip_suffix('}')?;
-    let mut items = Vec::new();
-    if inner.trim().is_empty() {
-        return Some(items);
-    }
-    let mut rest = inner.chars().peekable();
-    loop {
-        let mut item = String::new();
-        let mut was_quoted = false;
-        loop {
-            match rest.next() {
-                None | Some(',') if !was_quoted => {
-                    let plain = item.trim();
-                    if plain.is_empty() {
-                        return None;
-                    }
-                    items.push((!plain.eq_ignore_ascii_case("null")).then(|| plain.to_owned()));
-                    break;
-                }
-                None | Some(',') => {
-                    items.push(Some(std::mem::take(&mut item)));
-                    break;
-                }
-                Some('"') if item.trim().is_empty() && !was_quoted => {
-                    item.clear();
-                    was_quoted = true;
-                    quoted(&mut rest, &mut item)?;
-                }
-                Some(c) if was_quoted && c.is_whitespace() => {}
-                Some('{' | '}' | '"') => return None,
-                Some(_) if was_quoted => return None,
-                Some('\\') => item.push(rest.next()?),
-                Some(c) => item.push(c),
-            }
-        }
-        // The comma after the item, if any, is already consumed, so no input remains after the last item.
-        if rest.peek().is_none() {
-            return (!inner.trim_end().ends_with(',')).then_some(items);
-        }
-    }
-}
-
-fn quoted(rest: &mut impl Iterator<Item = char>, item: &mut String) -> Option<()> {
-    loop {
-        match rest.next()? {
-            '"' => return Some(()),
-            '\\' => item.push(rest.next()?),
-            c => item.push(c),
-        }
-    }
 }
 
 pub(super) fn array_of_binary(

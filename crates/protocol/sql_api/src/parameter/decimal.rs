@@ -4,6 +4,7 @@ use datafusion::arrow::datatypes::DataType;
 use datafusion::scalar::ScalarValue;
 use daybook_session::SqlError;
 use daybook_text::sqlstate;
+use daybook_types::is_space;
 use daybook_value::{Numeric, decimal_text};
 use postgres_types::Type;
 
@@ -16,7 +17,7 @@ const PRECISION_MAX: u8 = 38;
 /// Decodes a `numeric` of any size, including NaN and the infinities.
 pub(super) fn any_numeric(format: Format, bytes: &[u8]) -> Result<ScalarValue, SqlError> {
     let text = match format {
-        Format::Text => super::utf8(bytes)?.trim().to_owned(),
+        Format::Text => super::utf8(bytes)?.trim_matches(is_space).to_owned(),
         Format::Binary => decimal_text(bytes).ok_or_else(|| super::invalid_binary(&Type::NUMERIC))?,
     };
 
@@ -27,7 +28,7 @@ pub(super) fn any_numeric(format: Format, bytes: &[u8]) -> Result<ScalarValue, S
 
 /// Parses a decimal with the scale given by its text. An exponent is allowed.
 pub(super) fn parse_decimal(text: &str) -> Result<ScalarValue, SqlError> {
-    let trimmed = text.trim();
+    let trimmed = text.trim_matches(is_space);
     let invalid = || {
         SqlError::new(
             sqlstate::INVALID_TEXT_REPRESENTATION,

@@ -26,6 +26,22 @@ fn texts_are_read_as_postgresql_reads_them() {
 }
 
 #[test]
+fn only_the_spaces_of_ascii_are_ignored() {
+    let list = |items: &[&str]| {
+        let items = Vec::from_iter(items.iter().map(|item| ScalarValue::from(*item)));
+        ScalarValue::List(ScalarValue::new_list(&items, &DataType::Utf8, true))
+    };
+    let expected = list(&["a\u{a0}", "\u{3000}", "c ", "NULL", "d"]);
+    let read = text(&Type::TEXT_ARRAY, "{a\u{a0}, \u{3000} ,c\\ ,\\NULL,\u{b}d\t}", &expected.data_type());
+    assert_eq!(read.unwrap(), expected);
+
+    for pg_type in [Type::BOOL, Type::INT4, Type::FLOAT8, Type::NUMERIC] {
+        assert_eq!(text(&pg_type, "1\u{a0}", &DataType::Utf8).unwrap_err().sqlstate, "22P02", "{pg_type}");
+        text(&pg_type, "\u{b}1 ", &DataType::Utf8).unwrap();
+    }
+}
+
+#[test]
 fn a_moment_without_a_zone_is_of_the_session() {
     let wanted = data_type_of_moment();
     let at = |input: &str| match text(&Type::TIMESTAMPTZ, input, &wanted).unwrap() {

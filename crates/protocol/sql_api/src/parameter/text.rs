@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use datafusion::scalar::ScalarValue;
 use daybook_session::{SqlError, bytea_of_text};
-use daybook_types::uuid_of_text;
+use daybook_types::{is_space, uuid_of_text};
 use daybook_value::{TimeError, Zone, date_of_text, interval_of_text, time_of_text, timestamp_of_text};
 use postgres_types::{Kind, Type};
 
@@ -50,11 +50,11 @@ pub(super) fn decode(pg_type: &Type, text: &str, time_zone: &str) -> Result<Scal
 }
 
 fn number<T: FromStr>(pg_type: &Type, text: &str) -> Result<T, SqlError> {
-    text.trim().parse().map_err(|_| invalid_text(pg_type, text))
+    text.trim_matches(is_space).parse().map_err(|_| invalid_text(pg_type, text))
 }
 
 fn parse_bool(text: &str) -> Option<bool> {
-    match text.trim().to_ascii_lowercase().as_str() {
+    match text.trim_matches(is_space).to_ascii_lowercase().as_str() {
         "t" | "tr" | "tru" | "true" | "y" | "ye" | "yes" | "on" | "1" => Some(true),
         "f" | "fa" | "fal" | "fals" | "false" | "n" | "no" | "of" | "off" | "0" => Some(false),
         _ => None,

@@ -49,7 +49,7 @@ pub(super) const TABLE: Table = &[
     ("jsonb_insert(jsonb_in jsonb, path text[], replacement jsonb, insert_after bool = false) jsonb", |row| {
         edited(row, Edit::Insert { after: row.flag(3) }, row.text(2))
     }),
-    ("json_strip_nulls(json) json", |row| Ok(without_nulls(row.text(0).trim())?.into())),
+    ("json_strip_nulls(json) json", |row| Ok(without_nulls(row.text(0).trim_ascii())?.into())),
     ("jsonb_strip_nulls(jsonb) jsonb", |row| Ok(parse(&without_nulls(&parse(row.text(0))?.to_string())?)?.into())),
     ("jsonb_pretty(jsonb) text", |row| Ok(pretty(&parse(row.text(0))?, "\n").into())),
 ];

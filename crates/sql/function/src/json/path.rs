@@ -9,6 +9,7 @@ use std::cell::Cell;
 use std::cmp::Ordering;
 
 use daybook_text::{SqlError, sqlstate};
+use daybook_types::is_space;
 use daybook_value::{Json, Numeric, Rounding};
 
 use super::{is_scalar, order, parse};
@@ -345,8 +346,10 @@ fn numeric(method: &str, item: &Json<'_>) -> Flow<Numeric> {
         )
     };
     if method == "double" {
-        let double =
-            item.as_text().and_then(|text| text.trim().parse::<f64>().ok()).filter(|double| double.is_finite());
+        let double = item
+            .as_text()
+            .and_then(|text| text.trim_matches(is_space).parse::<f64>().ok())
+            .filter(|double| double.is_finite());
         let rounded =
             double.and_then(|double| format!("{double:.14e}").parse::<Numeric>().ok()).ok_or_else(mismatch)?;
         if let Json::String(_) = item {

@@ -125,7 +125,9 @@ impl<'a> Syntax<'a> {
     fn skip_comments(&mut self) {
         loop {
             if self.is_expanded {
-                self.rest = self.rest.trim_start();
+                // PostgreSQL asks the locale here, for which a no-break space is not a space.
+                let is_ignored = |c: char| c.is_whitespace() && !"\u{85}\u{a0}\u{2007}\u{202f}".contains(c);
+                self.rest = self.rest.trim_start_matches(is_ignored);
             }
             let end = if self.eat("(?#") {
                 ')'

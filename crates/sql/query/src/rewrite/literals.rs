@@ -1,7 +1,7 @@
 //! String constants and array literals.
 
 use datafusion::sql::sqlparser::ast::{Expr, Value, ValueWithSpan};
-use daybook_function::array_elements;
+use daybook_value::array_elements;
 
 use crate::SqlError;
 

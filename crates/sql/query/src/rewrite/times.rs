@@ -2,6 +2,7 @@
 
 use datafusion::sql::sqlparser::ast::{BinaryOperator, DataType, Expr, Interval, Value};
 use daybook_function::time_input_error;
+use daybook_types::is_space;
 use daybook_value::{Unit, interval_of_text};
 
 use super::literals::{string, text};
@@ -49,7 +50,7 @@ fn converted(value: &Expr, to: &DataType) -> Result<Option<Expr>, SqlError> {
         _ => return Ok(None),
     };
     let day = |op, days| rows::binary(cast(call("now", vec![]), DataType::Date), op, number(days));
-    let value = match string(value).map(|word| word.trim().to_lowercase()).as_deref() {
+    let value = match string(value).map(|word| word.trim_matches(is_space).to_lowercase()).as_deref() {
         Some("now") => call("now", vec![]),
         Some("today") => day(BinaryOperator::Plus, 0),
         Some("tomorrow") => day(BinaryOperator::Plus, 1),

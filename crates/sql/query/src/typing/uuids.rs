@@ -39,7 +39,7 @@ pub(super) fn read_constants(operands: &mut [Operand<'_>]) -> Result<()> {
     let is_array = type_of(other, schema).is_nested();
     for (value, _) in operands.iter_mut().filter(|(value, _)| is_constant(value)) {
         **value = match &**value {
-            Expr::Literal(ScalarValue::Utf8(Some(text)), _) if is_array && text.trim_start().starts_with('{') => {
+            Expr::Literal(ScalarValue::Utf8(Some(text)), _) if is_array && text.trim_ascii_start().starts_with('{') => {
                 uuid_input().call(vec![cast(take(*value), DataType::new_list(DataType::Utf8, true))])
             }
             Expr::Literal(ScalarValue::Utf8(Some(text)), _) => {

@@ -65,7 +65,7 @@ pub(super) fn call(names: &SessionNames, object: Object, args: &ScalarFunctionAr
         let has_any = |user: &Identity| {
             row[row.len() - 1]
                 .split(',')
-                .any(|privilege| has(names, user, object, &name, &privilege.trim().to_uppercase()))
+                .any(|privilege| has(names, user, object, &name, &privilege.trim_ascii().to_uppercase()))
         };
 
         let user = match &users {

@@ -8,6 +8,7 @@ use std::fmt;
 use std::io::Write as _;
 use std::str::FromStr;
 
+use daybook_types::is_space;
 use num_bigint::BigInt;
 
 use super::Numeric::{self, Finite, Infinite, NaN};
@@ -143,7 +144,7 @@ impl FromStr for Numeric {
 
     fn from_str(text: &str) -> Result {
         let invalid = || NumericError::Syntax(text.to_owned());
-        let signed = text.trim_ascii();
+        let signed = text.trim_matches(is_space);
         let sign = if signed.starts_with('-') { -1 } else { 1 };
         let unsigned = signed.strip_prefix(['+', '-']).unwrap_or(signed);
         if signed.eq_ignore_ascii_case("nan") {

@@ -3,6 +3,7 @@
 use std::cmp::Ordering;
 
 use daybook_text::SqlError;
+use daybook_types::is_space;
 use daybook_value::{Json, take};
 
 use crate::overloads::Answer;
@@ -70,7 +71,7 @@ pub(super) fn parse(text: &str) -> Answer<Path> {
     let mut parser = Parser { rest: text, parts: 0, filters: 0, subscripts: 0, unsupported: None };
     let is_lax = parser.accept("lax") || !parser.accept("strict");
     match (parser.or(), parser.unsupported) {
-        (Some(value), _) if parser.rest.trim().is_empty() => Ok(Path { is_lax, value }),
+        (Some(value), _) if parser.rest.trim_matches(is_space).is_empty() => Ok(Path { is_lax, value }),
         (_, Some(what)) => Err(SqlError::unsupported(format!("{what} is not supported in a JSON path"))),
         _ => Err(SqlError::syntax(format!(
             "syntax error in the JSON path \"{text:.80}\" before \"{:.20}\"",
@@ -253,7 +254,7 @@ impl Parser<'_> {
     }
 
     fn string(&mut self) -> Option<String> {
-        let text = self.rest.trim_start();
+        let text = self.rest.trim_start_matches(is_space);
         let mut is_escaped = false;
         let end = text.strip_prefix('"')?.find(|c| {
             let is_end = c == '"' && !is_escaped;
@@ -265,7 +266,7 @@ impl Parser<'_> {
     }
 
     fn accept(&mut self, token: &str) -> bool {
-        self.rest = self.rest.trim_start();
+        self.rest = self.rest.trim_start_matches(is_space);
         let after =
             self.rest.strip_prefix(token).filter(|after| !(token.starts_with(is_name) && after.starts_with(is_name)));
         self.rest = after.unwrap_or(self.rest);

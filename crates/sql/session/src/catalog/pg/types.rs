@@ -68,7 +68,7 @@ pub(crate) fn type_name(oid: i32, modifier: i32) -> String {
 
 /// Looks up a type's OID by any of its names.
 pub(crate) fn type_oid(name: &str) -> Option<i32> {
-    let name = name.trim().trim_start_matches("pg_catalog.").to_lowercase();
+    let name = name.trim_ascii().trim_start_matches("pg_catalog.").to_lowercase();
     let known = |name: &str| TYPES.iter().find(|known| known.1 == name || known.5 == name);
     match name.strip_suffix("[]").or_else(|| name.strip_prefix('_')) {
         Some(element) => known(element).map(|known| known.4),
