@@ -1,14 +1,20 @@
 //! Reads Parquet. A list of simple values becomes an array, and other nested values become `jsonb`.
 
+#[cfg(test)]
+mod tests;
+mod types;
+
 use std::fs::File;
 use std::ops::Range;
 
 use anyhow::{Context, ensure};
-use arrow::datatypes::{DataType, Field};
+use arrow::array::ArrayRef;
+use arrow::compute::{CastOptions, cast_with_options};
+use arrow::datatypes::{DataType, Field, Fields};
 use bytes::BytesMut;
-use daybook_value::{Cells, PG_TYPE_KEY, Zone, type_of_field, write_json, write_text};
-use parquet::arrow::arrow_reader::{ArrowReaderOptions, ParquetRecordBatchReader, ParquetRecordBatchReaderBuilder};
-use parquet::basic::{Compression, LogicalType};
+use daybook_value::{Cells, Zone, type_of_field, write_json, write_text};
+use parquet::arrow::arrow_reader::{ParquetRecordBatchReader, ParquetRecordBatchReaderBuilder};
+use parquet::basic::Compression;
 use postgres_types::Type;
 
 use super::row::{Notation, Row, RowReader};
@@ -19,7 +25,7 @@ const BATCH_BYTES: i64 = 8 * 1024 * 1024;
 
 pub struct ParquetRows {
     batches: ParquetRecordBatchReader,
-    fields: Vec<Field>,
+    fields: Fields,
     names: Vec<String>,
     types: Vec<String>,
     batch: Vec<Cells>,
@@ -32,9 +38,9 @@ pub struct ParquetRows {
 
 impl ParquetRows {
     pub fn new(file: File) -> anyhow::Result<Self> {
-        // The writer's Arrow schema can have types that have another meaning in Daybook.
-        let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
-        let builder = ParquetRecordBatchReaderBuilder::try_new_with_options(file, options)?;
+        let metadata = types::exact_metadata(&file)?;
+        let fields = types::marked_fields(&metadata);
+        let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file, metadata);
 
         for column in builder.metadata().row_groups().iter().flat_map(|group| group.columns()) {
             ensure!(
@@ -43,17 +49,13 @@ impl ParquetRows {
             );
         }
 
-        let declared = builder.schema().fields().iter().zip(builder.parquet_schema().root_schema().get_fields());
-        let fields: Vec<_> =
-            declared.map(|(field, column)| marked(field, column.get_basic_info().logical_type_ref())).collect();
-
         let row_bytes =
             builder.metadata().row_groups().iter().map(|group| group.total_byte_size() / group.num_rows().max(1));
         let batch_rows = (BATCH_BYTES / row_bytes.fold(1, i64::max)).clamp(1, BATCH_ROWS_MAX);
         Ok(Self {
             batches: builder.with_batch_size(batch_rows as usize).build()?,
             names: fields.iter().map(|field| field.name().clone()).collect(),
-            types: fields.iter().map(sql_type).collect(),
+            types: fields.iter().map(|field| sql_type(field)).collect(),
             fields,
             batch: Vec::new(),
             unread: 0..0,
@@ -69,7 +71,7 @@ impl ParquetRows {
                 break at;
             }
             let Some(batch) = self.batches.next().transpose()? else { return Ok(false) };
-            let columns = self.fields.iter().zip(batch.columns()).map(|(field, array)| Cells::of(field, array));
+            let columns = self.fields.iter().zip(batch.columns()).map(|(field, array)| cells_of(field, array));
             (self.batch, self.unread) = (columns.collect::<Result<_, _>>()?, 0..batch.num_rows());
         };
 
@@ -107,14 +109,24 @@ impl RowReader for ParquetRows {
     }
 }
 
-/// Adds the types that Arrow does not have.
-fn marked(field: &Field, logical: Option<&LogicalType>) -> Field {
-    let with_type = |name: &str| field.clone().with_metadata([(PG_TYPE_KEY.to_owned(), name.to_owned())].into());
-    match logical {
-        Some(LogicalType::Uuid) => with_type("uuid"),
-        Some(LogicalType::Json) => with_type("jsonb"),
-        Some(LogicalType::Enum) => field.clone().with_data_type(DataType::Utf8),
-        _ => field.clone(),
+fn cells_of(field: &Field, array: &ArrayRef) -> anyhow::Result<Cells> {
+    let marked = cast_with_options(array, field.data_type(), &CastOptions { safe: false, ..CastOptions::default() })?;
+    let mut cells = Cells::of(field, &marked)?;
+    restore_names(&mut cells);
+    Ok(cells)
+}
+
+/// [`Cells`] takes a struct with the fields `c0`, `c1` and so on for the result of `ROW(…)`, and renames them.
+fn restore_names(cells: &mut Cells) {
+    match cells {
+        Cells::Struct(array, parts) => {
+            for ((name, part), field) in parts.iter_mut().zip(array.fields()) {
+                name.clone_from(field.name());
+                restore_names(part);
+            }
+        }
+        Cells::Array(_, items, _) | Cells::Map(_, _, items) => restore_names(items),
+        _ => {}
     }
 }
 
