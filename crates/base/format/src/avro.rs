@@ -2,6 +2,7 @@
 //!
 //! The given schema is used as the writer schema. Fields are found by name.
 
+mod patch;
 mod read;
 mod reduce;
 mod resolve;
@@ -12,6 +13,7 @@ use schema::Schema;
 
 use crate::extract::{Extractor, Target};
 use crate::input::Input;
+use crate::path::Step;
 use crate::schema_error::{SchemaError, refuse_on_panic};
 use crate::shape::Shape;
 
@@ -37,6 +39,10 @@ impl Avro {
 
     pub(crate) fn write(&self, input: Input<'_>, out: &mut Vec<u8>) -> Result<(), String> {
         write::Writer::new(&self.schema, input.json().len(), out).value(self.schema.root, input)
+    }
+
+    pub(crate) fn patch(&self, value: &[u8], steps: &[Step], new: &str) -> Result<Vec<u8>, String> {
+        patch::value(&self.schema, self.schema.root, value, steps, new)
     }
 
     pub(crate) fn resolve(&mut self, reader: &Self) {

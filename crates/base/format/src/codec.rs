@@ -8,7 +8,7 @@ use daybook_types::{SchemaId, SchemaSource, SchemaType};
 use crate::input::Input;
 use crate::json_schema::JsonSchema;
 use crate::protobuf::Protobuf;
-use crate::{Mismatch, Payload, SchemaError, Shape};
+use crate::{JsonPath, Mismatch, Payload, SchemaError, Shape};
 
 #[derive(Debug)]
 pub struct Codec {
@@ -47,6 +47,11 @@ impl Codec {
         }
     }
 
+    /// The id in the prefix of its values.
+    pub fn id(&self) -> Option<SchemaId> {
+        self.id
+    }
+
     /// Reads the bytes after the prefix.
     pub fn payload(&self) -> &Payload {
         &self.payload
@@ -76,6 +81,29 @@ impl Codec {
             Payload::Json | Payload::Whole => self.json.write(input, &mut out)?,
         }
         Ok(out)
+    }
+
+    /// Like [`Payload::patch`], and also follows a JSON Schema. `body` has no prefix.
+    pub fn patch(&self, body: &[u8], path: &JsonPath, new: Option<&str>) -> Result<Vec<u8>, Mismatch> {
+        if !matches!(self.payload, Payload::Json) {
+            return self.payload.patch(body, path, new);
+        }
+
+        let (path, new) = self.json.adapted(path, new)?;
+        let patched = self.payload.patch(body, &path, new.as_deref())?;
+        // Nothing forces producers to follow the schema, so the stored value can be invalid already.
+        match self.encode(&patched) {
+            Err(cause) if self.encode(body).is_ok() => Err(cause),
+            _ => Ok(patched),
+        }
+    }
+
+    /// Whether the JSON of `value`, which has a prefix, contains all that the value does. It lacks the unknown fields of
+    /// Protobuf, for example, and the nanoseconds of a time.
+    pub fn is_kept_in_json(&self, value: &[u8]) -> bool {
+        let json = split_prefix(value).and_then(|(_, body)| self.payload.to_json(body).ok()?);
+        matches!(self.payload, Payload::Json)
+            || json.is_some_and(|json| self.encode(json.as_bytes()).is_ok_and(|encoded| encoded == value))
     }
 }
 

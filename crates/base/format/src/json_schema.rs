@@ -6,7 +6,7 @@ use daybook_types::SchemaSource;
 use crate::input::{Input, find, in_field, missing_field, unknown_field};
 use crate::json::Kind;
 use crate::shape::{FIELDS_MAX, RECORD_DEPTH_MAX, Shape};
-use crate::{Mismatch, SchemaError, value};
+use crate::{JsonPath, Mismatch, SchemaError, Step, value};
 
 /// References can be recursive. A part beyond these limits accepts any value.
 const DEPTH_MAX: usize = 12;
@@ -42,6 +42,31 @@ impl JsonSchema {
 
         out.extend_from_slice(text.as_bytes());
         Ok(())
+    }
+
+    /// The path and the value `new` of one part, as [`Self::write`] would write them. `None` is a missing field.
+    pub fn adapted(&self, path: &JsonPath, new: Option<&str>) -> Result<(JsonPath, Option<String>), Mismatch> {
+        let any = Self::default();
+        let mut schema = self;
+        let mut spelled = path.clone();
+        for step in &mut spelled.steps {
+            schema = match step {
+                Step::Element(_) => schema.items.as_deref().unwrap_or(&any),
+                Step::Field(name) => match find(&schema.properties, |(name, _)| name, name, 0) {
+                    Some(at) => {
+                        name.clone_from(&schema.properties[at].0);
+                        &schema.properties[at].1
+                    }
+                    None => &any,
+                },
+            };
+        }
+
+        let input = new.map(Input::parse).transpose()?.filter(|input| !input.is_null() || schema.allows(*input));
+        let Some(input) = input else { return Ok((spelled, None)) };
+        let mut text = String::new();
+        schema.value(input, &mut text).map_err(|cause| format!("{path}: {cause}"))?;
+        Ok((spelled, Some(text)))
     }
 
     fn shape_at(&self, depth: usize) -> Shape {

@@ -1,6 +1,6 @@
 //! Decoders and encoders for record values in JSON, Avro and Protobuf. Safe on arbitrary values and schemas.
 //!
-//! A [`Payload`] reads the values of one [`Format`]. It extracts the parts at given paths, or converts a whole value to JSON.
+//! A [`Payload`] reads the values of one [`Format`]. It extracts the parts at given paths, replaces one part, or converts a whole value to JSON.
 //! A [`Codec`] reads and writes the values of one registered schema.
 //! This crate does not depend on SQL types, Arrow or the log, and it opens no files.
 
@@ -11,6 +11,7 @@ mod extract;
 mod input;
 pub mod json;
 mod json_schema;
+mod patch;
 mod path;
 mod payload;
 mod protobuf;

@@ -27,6 +27,11 @@ impl JsonPath {
         Self { steps }
     }
 
+    /// The path of only the first step, if there are more.
+    pub fn first_of_several(&self) -> Option<Self> {
+        (self.steps.len() > 1).then(|| Self { steps: self.steps[..1].to_vec() })
+    }
+
     /// Reads `$`, then any of `.name`, `."any name"`, `['any name']` and `[0]`. The error says what is wrong.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut rest = text.strip_prefix('$').ok_or_else(|| format!("the path {text:?} does not begin with $"))?;

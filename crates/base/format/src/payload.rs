@@ -7,6 +7,8 @@ use daybook_types::{SchemaId, SchemaType};
 use crate::avro::Avro;
 use crate::extract::{Extractor, Target};
 use crate::json::{self, Slot, WantedPaths};
+use crate::patch::{self, STEPS_MAX};
+use crate::path::JsonPath;
 use crate::protobuf::Protobuf;
 use crate::schema_error::SchemaError;
 
@@ -106,6 +108,18 @@ impl Payload {
         match self {
             Self::Json => Ok(Some(utf8(value)?.into())),
             _ => Ok(self.read_binary(value, Target::Json, &mut [])?.map(|read| read.text.into())),
+        }
+    }
+
+    /// The value with the JSON `new` at `path`. All other parts keep their bytes. `None` removes a field of JSON, and is
+    /// null in the other formats.
+    pub fn patch(&self, value: &[u8], path: &JsonPath, new: Option<&str>) -> Result<Vec<u8>, Mismatch> {
+        match self {
+            _ if path.steps.len() > STEPS_MAX => Err(format!("the path has more than {STEPS_MAX} steps")),
+            Self::Json => patch::json(utf8(value)?, &path.steps, new).map(String::into_bytes),
+            Self::Avro(avro) => avro.patch(value, &path.steps, new.unwrap_or("null")),
+            Self::Protobuf(protobuf) => protobuf.patch(value, &path.steps, new.unwrap_or("null")),
+            Self::Whole => Err("the value has no fields".to_owned()),
         }
     }
 

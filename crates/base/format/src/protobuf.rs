@@ -1,6 +1,7 @@
 //! Reads and writes values in the binary encoding of Protocol Buffers. Field names come from the `.proto` text.
 
 mod compile;
+mod patch;
 mod read;
 mod reduce;
 mod schema;
@@ -13,6 +14,7 @@ use wire::{Wire, put_zigzag, zigzag};
 
 use crate::extract::{Extractor, Target};
 use crate::input::Input;
+use crate::path::Step;
 use crate::schema_error::{SchemaError, refuse_on_panic};
 use crate::shape::Shape;
 
@@ -60,6 +62,14 @@ impl Protobuf {
             indexes => [indexes.len() as i64].iter().chain(indexes).for_each(|number| put_zigzag(out, *number)),
         }
         write::message(&self.schema, self.message, input, 0, out)
+    }
+
+    pub(crate) fn patch(&self, value: &[u8], steps: &[Step], new: &str) -> Result<Vec<u8>, String> {
+        let mut wire = Wire::new(value);
+        let message = if self.has_indexes { self.read_indexes(&mut wire)? } else { self.message };
+
+        let (indexes, fields) = value.split_at(value.len() - wire.rest().len());
+        Ok([indexes, &patch::message(&self.schema, message, fields, steps, new)?].concat())
     }
 
     pub(crate) fn resolve(&mut self, reader: &Self) {

@@ -283,12 +283,12 @@ pub(crate) fn duration(text: &str) -> Option<(i64, i64, i64)> {
     Some((months.try_into().ok()?, days.try_into().ok()?, micros.try_into().ok()?))
 }
 
-/// Microseconds of a number of milliseconds, which may have a fraction.
-pub fn millis(text: &str) -> Option<i64> {
-    if let Ok(millis) = text.parse::<i64>() {
-        return millis.checked_mul(1000);
+/// The number times `10^places`, rounded to an integer. With 3 places, it converts milliseconds into microseconds.
+pub fn scaled(text: &str, places: i64) -> Option<i64> {
+    if let (Ok(number), Ok(places)) = (text.parse::<i64>(), u32::try_from(places)) {
+        return number.checked_mul(10_i64.checked_pow(places)?);
     }
-    let (is_negative, digits) = Digits::read(text)?.at_scale(3)?;
+    let (is_negative, digits) = Digits::read(text)?.at_scale(places)?;
     let value = digits.iter().try_fold(0_i64, |value, digit| value.checked_mul(10)?.checked_add((*digit).into()))?;
     Some(if is_negative { -value } else { value })
 }

@@ -15,11 +15,13 @@ use datafusion::arrow::datatypes::{DataType, FieldRef, IntervalMonthDayNano, Int
 use datafusion::arrow::error::ArrowError;
 use daybook_format::json::{self, Kind, Slot};
 use daybook_format::{Typed, value};
+use daybook_types::calendar::DAY_MICROS;
 use daybook_types::{is_space, uuid_of_text};
 use daybook_value::write_json_string;
 use daybook_value::{NUMERIC, Numeric};
 
 use crate::jsonb;
+use crate::time_unit::{self, Measure};
 
 /// Maximum characters of an invalid value shown in an error.
 const SHOWN_CHARACTERS_MAX: usize = 80;
@@ -45,6 +47,8 @@ pub(crate) enum Cell<'a> {
 
 /// Why a value doesn't fit its column, without the column's name.
 pub(crate) type Mismatch = String;
+
+type Unit = Option<time_unit::TimeUnit>;
 
 impl<'a> Cell<'a> {
     /// The value in a slot of `text`.
@@ -103,6 +107,18 @@ impl<'a> Cell<'a> {
         matches!(self, Self::Text(_) | Self::Bytes(_)).then(|| self.text()).flatten()
     }
 
+    /// The microseconds that a number stands for. `None` for other values. With a `unit`, a string can be a number too.
+    fn micros(&self, measure: Measure, unit: Unit) -> Result<Option<i64>, Mismatch> {
+        let number = match self {
+            Self::Micros(micros) => return Ok(Some(*micros)),
+            Self::Millis(millis) => return Ok(millis.checked_mul(1000)),
+            Self::Number(digits) => Some((*digits).into()),
+            _ => unit.and_then(|_| self.digits()).filter(|text| value::float(text).is_some_and(f64::is_finite)),
+        };
+        let micros = number.map(|number| measure.micros(&number, unit)).transpose();
+        micros.map_err(|cause| format!("{} {cause}", self.shown()))
+    }
+
     fn shown(&self) -> String {
         let text = self.text().unwrap_or("the binary value".into());
         match text.char_indices().nth(SHOWN_CHARACTERS_MAX) {
@@ -129,10 +145,10 @@ pub(crate) enum Builder {
     Json(StringBuilder),
     Jsonb(StringBuilder),
     Bytea(BinaryBuilder),
-    Date(Date32Builder),
-    Time(Time64MicrosecondBuilder),
+    Date(Date32Builder, Unit),
+    Time(Time64MicrosecondBuilder, Unit),
     /// With a time zone, text without an offset is UTC. Without one, the local time in the text is used.
-    Timestamp(TimestampMicrosecondBuilder, bool),
+    Timestamp(TimestampMicrosecondBuilder, bool, Unit),
     Interval(IntervalMonthDayNanoBuilder),
     List(Box<Lists>),
 }
@@ -147,7 +163,7 @@ pub(crate) struct Lists {
 
 impl Builder {
     /// `None`: no column can have this type.
-    pub fn new(data_type: &DataType, pg_type: Option<&str>) -> Option<Self> {
+    pub fn new(data_type: &DataType, pg_type: Option<&str>, unit: Unit) -> Option<Self> {
         Some(match (data_type, pg_type) {
             (DataType::Boolean, _) => Self::Bool(BooleanBuilder::new()),
             (DataType::Int16, _) => Self::Int16(Int16Builder::new()),
@@ -167,16 +183,16 @@ impl Builder {
             (DataType::Utf8, _) => Self::Text(StringBuilder::new()),
             _ if *data_type == NUMERIC => Self::Numeric(LargeBinaryBuilder::new()),
             (DataType::Binary, _) => Self::Bytea(BinaryBuilder::new()),
-            (DataType::Date32, _) => Self::Date(Date32Builder::new()),
-            (DataType::Time64(TimeUnit::Microsecond), _) => Self::Time(Time64MicrosecondBuilder::new()),
+            (DataType::Date32, _) => Self::Date(Date32Builder::new(), unit),
+            (DataType::Time64(TimeUnit::Microsecond), _) => Self::Time(Time64MicrosecondBuilder::new(), unit),
             (DataType::Timestamp(TimeUnit::Microsecond, zone), _) => {
                 let builder = TimestampMicrosecondBuilder::new().with_data_type(data_type.clone());
-                Self::Timestamp(builder, zone.is_some())
+                Self::Timestamp(builder, zone.is_some(), unit)
             }
             (DataType::Interval(IntervalUnit::MonthDayNano), _) => Self::Interval(IntervalMonthDayNanoBuilder::new()),
             (DataType::List(field), _) => {
                 let pg_type = field.metadata().get(crate::PG_TYPE_KEY).map(String::as_str);
-                let items = Self::new(field.data_type(), pg_type)?;
+                let items = Self::new(field.data_type(), pg_type, unit)?;
                 let nulls = NullBufferBuilder::new(0);
                 Self::List(Box::new(Lists { field: Arc::clone(field), items, ends: Vec::new(), nulls }))
             }
@@ -241,7 +257,7 @@ impl Builder {
             (Self::Text(builder), Kind::Plain) => {
                 Some(slot.of(text)).filter(|text| !text.as_bytes().contains(&0)).map(|text| builder.append_value(text))
             }
-            (Self::Timestamp(builder, has_zone), Kind::Plain) => {
+            (Self::Timestamp(builder, has_zone, _), Kind::Plain) => {
                 micros_of_text(slot.of(text), *has_zone).map(|micros| builder.append_value(micros))
             }
             (builder, Kind::Typed(value)) => builder.push_same_type(value),
@@ -276,10 +292,12 @@ impl Builder {
             {
                 builder.append_value(digits.into());
             }
-            (Self::Date(builder), Typed::Date(days)) => builder.append_value(days.try_into().ok()?),
-            (Self::Time(builder), Typed::Time(micros)) => builder.append_value(micros),
-            (Self::Timestamp(builder, _), Typed::Timestamp { micros, .. }) => builder.append_value(micros),
-            (Self::Timestamp(builder, _), Typed::Integer(millis)) => builder.append_value(millis.checked_mul(1000)?),
+            (Self::Date(builder, _), Typed::Date(days)) => builder.append_value(days.try_into().ok()?),
+            (Self::Time(builder, _), Typed::Time(micros)) => builder.append_value(micros),
+            (Self::Timestamp(builder, ..), Typed::Timestamp { micros, .. }) => builder.append_value(micros),
+            (Self::Timestamp(builder, _, None), Typed::Integer(millis)) => {
+                builder.append_value(millis.checked_mul(1000).filter(|at| Measure::Timestamp.is_plausible(*at))?);
+            }
             _ => return None,
         }
         Some(())
@@ -343,28 +361,22 @@ impl Builder {
                 Cell::Text(text) => builder.append_value(value::bytes(text).ok_or_else(|| mismatch("bytea"))?),
                 _ => return Err(mismatch("bytea")),
             },
-            Self::Date(builder) => {
-                let days = match cell {
-                    Cell::Millis(millis) => i32::try_from(millis.div_euclid(86_400_000)).ok(),
-                    Cell::Micros(micros) => i32::try_from(micros.div_euclid(86_400_000_000)).ok(),
-                    Cell::Number(_) | Cell::Integer(_) => {
-                        integer("date").ok().and_then(|days| i32::try_from(days).ok())
-                    }
-                    _ => cell.words().and_then(|text| value::date(&text)),
+            Self::Date(builder, unit) => {
+                let days = match cell.micros(Measure::Date, *unit)? {
+                    Some(micros) => i32::try_from(micros.div_euclid(DAY_MICROS)).ok(),
+                    None => cell.words().and_then(|text| value::date(&text)),
                 };
                 builder.append_value(days.ok_or_else(|| mismatch("date"))?);
             }
-            Self::Time(builder) => {
-                let micros = match cell {
-                    Cell::Number(digits) => value::millis(digits),
-                    Cell::Micros(micros) => Some(*micros),
-                    _ => cell.words().and_then(|text| value::time(&text)),
-                };
-                let micros = micros.filter(|micros| (0..=86_400_000_000).contains(micros));
+            Self::Time(builder, unit) => {
+                let micros = cell.micros(Measure::Time, *unit)?.or_else(|| value::time(&cell.words()?));
+                let micros = micros.filter(|micros| Measure::Time.is_plausible(*micros));
                 builder.append_value(micros.ok_or_else(|| mismatch("time"))?);
             }
-            Self::Timestamp(builder, has_zone) => {
-                builder.append_value(micros(cell, *has_zone).ok_or_else(|| mismatch("timestamp"))?);
+            Self::Timestamp(builder, has_zone, unit) => {
+                let micros = cell.micros(Measure::Timestamp, *unit)?;
+                let micros = micros.or_else(|| micros_of_text(&cell.words()?, *has_zone));
+                builder.append_value(micros.ok_or_else(|| mismatch("timestamp"))?);
             }
             Self::Interval(builder) => {
                 let parsed = cell.words().and_then(|text| interval(&text));
@@ -393,9 +405,9 @@ impl Builder {
             }
             Self::Numeric(builder) => builder.append_null(),
             Self::Bytea(builder) => builder.append_null(),
-            Self::Date(builder) => builder.append_null(),
-            Self::Time(builder) => builder.append_null(),
-            Self::Timestamp(builder, _) => builder.append_null(),
+            Self::Date(builder, _) => builder.append_null(),
+            Self::Time(builder, _) => builder.append_null(),
+            Self::Timestamp(builder, ..) => builder.append_null(),
             Self::Interval(builder) => builder.append_null(),
             Self::List(lists) => {
                 lists.ends.push(lists.items.len() as i32);
@@ -418,9 +430,9 @@ impl Builder {
             Self::Text(builder) | Self::Uuid(builder) | Self::Json(builder) | Self::Jsonb(builder) => builder.len(),
             Self::Numeric(builder) => builder.len(),
             Self::Bytea(builder) => builder.len(),
-            Self::Date(builder) => builder.len(),
-            Self::Time(builder) => builder.len(),
-            Self::Timestamp(builder, _) => builder.len(),
+            Self::Date(builder, _) => builder.len(),
+            Self::Time(builder, _) => builder.len(),
+            Self::Timestamp(builder, ..) => builder.len(),
             Self::Interval(builder) => builder.len(),
             Self::List(lists) => lists.ends.len(),
         }
@@ -429,7 +441,7 @@ impl Builder {
     /// The last value in microseconds since 1970, if it is a finite timestamp.
     pub fn last_micros(&self) -> Option<i64> {
         match self {
-            Self::Timestamp(builder, _) => {
+            Self::Timestamp(builder, ..) => {
                 let is_null = builder.validity_slice().is_some_and(|bits| {
                     let last = builder.values_slice().len().wrapping_sub(1);
                     bits.get(last / 8).is_none_or(|byte| byte >> (last % 8) & 1 == 0)
@@ -456,9 +468,9 @@ impl Builder {
             }
             Self::Numeric(builder) => Arc::new(builder.finish()),
             Self::Bytea(builder) => Arc::new(builder.finish()),
-            Self::Date(builder) => Arc::new(builder.finish()),
-            Self::Time(builder) => Arc::new(builder.finish()),
-            Self::Timestamp(builder, _) => Arc::new(builder.finish()),
+            Self::Date(builder, _) => Arc::new(builder.finish()),
+            Self::Time(builder, _) => Arc::new(builder.finish()),
+            Self::Timestamp(builder, ..) => Arc::new(builder.finish()),
             Self::Interval(builder) => Arc::new(builder.finish()),
             Self::List(lists) => lists.finish()?,
         })
@@ -530,16 +542,6 @@ fn interval(text: &str) -> Option<IntervalMonthDayNano> {
 
 fn float(cell: &Cell<'_>) -> Option<f64> {
     cell.digits().and_then(|digits| value::float(&digits))
-}
-
-fn micros(cell: &Cell<'_>, has_zone: bool) -> Option<i64> {
-    match cell {
-        Cell::Micros(micros) => Some(*micros),
-        Cell::Millis(millis) => millis.checked_mul(1000),
-        Cell::Integer(millis) => millis.checked_mul(1000),
-        Cell::Number(digits) => value::millis(digits),
-        _ => micros_of_text(&cell.words()?, has_zone),
-    }
 }
 
 #[inline]

@@ -1,7 +1,7 @@
 //! Debezium change events: the old row, the new row and the operation, with or without a Kafka Connect schema wrapper.
 //!
 //! With a schema, types are known that JSON can't show (Connect's decimals, microseconds). Without one, numbers are read as in other
-//! tables: milliseconds for a timestamp, days for a date, digits for a decimal.
+//! tables: a time in the unit of its column, and a decimal by its digits.
 
 use daybook_format::json::{self, Kind, Slot, WantedPaths};
 use daybook_format::{JsonPath, Step};
@@ -13,7 +13,9 @@ const OPERATION: usize = 0;
 const BEFORE: usize = 1;
 const AFTER: usize = 2;
 const SCHEMA: usize = 3;
-const OTHERS: usize = 4;
+/// Filled if the new row has a field with which a longer path begins.
+const PARENT: usize = 4;
+const OTHERS: usize = 5;
 
 /// The placeholder for a large value that an update did not change.
 const UNAVAILABLE: &str = "__debezium_unavailable_value";
@@ -50,6 +52,7 @@ pub(crate) enum Operation {
 enum Semantic {
     Decimal { scale: i64 },
     VariableDecimal,
+    Millis,
     Micros,
     Nanos,
 }
@@ -72,6 +75,10 @@ impl Debezium {
         for (row, slot) in [(JsonPath::field("before"), BEFORE), (JsonPath::field("after"), AFTER)] {
             wanted.add_kind(&row.below("payload"), 2 * columns + slot);
             wanted.add_kind(&row, 2 * columns + slot);
+        }
+        for parent in paths.iter().copied().flatten().filter_map(JsonPath::first_of_several) {
+            wanted.add_kind(&parent.below("after").below("payload"), 2 * columns + PARENT);
+            wanted.add_kind(&parent.below("after"), 2 * columns + PARENT);
         }
         wanted.add(&JsonPath::field("schema"), 2 * columns + SCHEMA);
         let field = |paths: &&[JsonPath]| match &paths.first()?.steps[..] {
@@ -109,6 +116,11 @@ impl Debezium {
         (slots[2 * self.columns + BEFORE].kind == Kind::Object).then_some(self.columns)
     }
 
+    /// Whether the new row has none of the fields that the columns read.
+    pub fn matches_no_column(&self, slots: &[Slot]) -> bool {
+        slots[..self.columns].iter().chain([&slots[2 * self.columns + PARENT]]).all(|slot| slot.kind == Kind::Missing)
+    }
+
     /// Whether an update omits a large unchanged value: it is missing or replaced by Debezium's placeholder.
     pub fn is_unchanged(text: &str, slot: Slot) -> bool {
         match slot.kind {
@@ -141,6 +153,7 @@ impl Debezium {
             (Semantic::VariableDecimal, Cell::Nested(..)) => {
                 variable_decimal(slot.of(text)).map(|text| Cell::Text(text.into()))
             }
+            (Semantic::Millis, _) => plain.whole_number().map(Cell::Millis),
             (Semantic::Micros, _) => plain.whole_number().map(Cell::Micros),
             (Semantic::Nanos, _) => plain.whole_number().map(|nanos| Cell::Micros(nanos.div_euclid(1000))),
             _ => None,
@@ -167,6 +180,7 @@ fn semantic(schema: &str, name: &str) -> Option<Semantic> {
             Some(Semantic::Decimal { scale })
         }
         "io.debezium.data.VariableScaleDecimal" => Some(Semantic::VariableDecimal),
+        "io.debezium.time.Timestamp" | "org.apache.kafka.connect.data.Timestamp" => Some(Semantic::Millis),
         "io.debezium.time.MicroTimestamp" | "io.debezium.time.MicroTime" => Some(Semantic::Micros),
         "io.debezium.time.NanoTimestamp" | "io.debezium.time.NanoTime" => Some(Semantic::Nanos),
         _ => None,

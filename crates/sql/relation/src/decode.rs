@@ -74,7 +74,8 @@ pub struct Rejected {
     /// The record's timestamp.
     pub time: TimestampMs,
     pub reason: String,
-    /// The columns that are NULL because their values do not fit. Empty if the whole row is omitted.
+    /// The columns that are NULL because their values do not fit, or because the record has none of their fields.
+    /// Empty if the whole row is omitted.
     pub null_columns: Vec<usize>,
     /// The first bytes of its value.
     pub value: Option<Bytes>,
@@ -115,12 +116,6 @@ impl Decoder {
             Kind::Table(table) => table.decode(records, partition),
             Kind::Events(events) => events.decode(records, partition),
         }
-    }
-
-    /// The value of a table's record as JSON, with the fields that the table does not declare.
-    pub fn value_json(&mut self, record: &Record, partition: PartitionId) -> Option<String> {
-        let Kind::Table(table) = &mut self.0 else { return None };
-        table.value_reader.json_of(record, partition).map(Into::into)
     }
 
     /// Encodes the decoder's state for [`Self::restore`].

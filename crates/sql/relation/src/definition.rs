@@ -13,6 +13,7 @@ pub use daybook_value::PG_TYPE_KEY;
 use daybook_value::{COMPARISON_KEY, Comparison};
 
 use crate::records::RecordPart;
+use crate::time_unit::TimeUnit;
 use crate::versions::VersionRows;
 
 /// A table over a topic.
@@ -53,6 +54,8 @@ pub struct Column {
     pub default: Option<String>,
     /// The length of a `varchar`, or the decimal places of a time. Only writes with SQL use it.
     pub modifier: Option<u32>,
+    /// The unit of a date or time that a record has as a plain number.
+    pub unit: Option<TimeUnit>,
 }
 
 /// The `WITH` clause of a table without `FROM TOPIC`.
@@ -142,11 +145,7 @@ impl TableDefinition {
             has_prefix && steps.next().is_none()
         };
 
-        self.columns.iter().filter(|column| !column.nullable).find(|column| match &column.place {
-            ColumnOrigin::Value(path) => is_within(path),
-            ColumnOrigin::AnyValue(paths) => paths.iter().any(is_within),
-            _ => false,
-        })
+        self.columns.iter().filter(|column| !column.nullable).find(|column| column.value_paths().iter().any(is_within))
     }
 
     /// Whether a column has its JSON values as strings. That keeps the spelling of `json`, and distinguishes NULL from
@@ -161,7 +160,7 @@ impl TableDefinition {
         self.has_own_json() && (column.pg_type == Some("json") || has_json(&column.data_type))
     }
 
-    /// If so, `null` is a value of `jsonb`, and NULL is a missing field.
+    /// Whether the table owns a topic of plain JSON. If so, `null` is a value of `jsonb`, and NULL is a missing field.
     pub(crate) fn has_own_json(&self) -> bool {
         self.own_topic.is_some() && self.format == Format::Json
     }
@@ -173,6 +172,15 @@ impl TableDefinition {
 }
 
 impl Column {
+    /// The places in the value from which the column is read. Empty if it comes from another part of the record.
+    pub fn value_paths(&self) -> &[JsonPath] {
+        match &self.place {
+            ColumnOrigin::Value(path) => std::slice::from_ref(path),
+            ColumnOrigin::AnyValue(paths) => paths,
+            _ => &[],
+        }
+    }
+
     pub fn field(&self) -> Field {
         let pg_type = self.pg_type.map(|pg_type| (PG_TYPE_KEY.to_owned(), pg_type.to_owned()));
         let comparison = self.comparison.as_ref().map(|comparison| (COMPARISON_KEY.to_owned(), comparison.encode()));

@@ -201,7 +201,7 @@ impl FieldType {
         const FLOAT_DIGITS_MAX: usize = 17;
         let value = slot.of(text);
         let fits = |data_type| {
-            Builder::new(&data_type, None).is_some_and(|mut column| column.push(&Cell::of(text, slot)).is_ok())
+            Builder::new(&data_type, None, None).is_some_and(|mut column| column.push(&Cell::of(text, slot)).is_ok())
         };
         let digits = || {
             let mantissa = value.split(['e', 'E']).next().unwrap_or(value);

@@ -17,6 +17,7 @@ mod jsonb;
 mod parse;
 mod reader;
 mod record_encoder;
+mod record_patcher;
 mod records;
 mod rejected_rows;
 mod relation;
@@ -25,6 +26,7 @@ mod scan;
 mod scan_report;
 mod subject;
 mod table;
+mod time_unit;
 mod uncommitted;
 mod upsert;
 mod versions;
@@ -37,6 +39,7 @@ pub use definition::{
 };
 pub use infer::{Inferred, TableWithoutColumns};
 pub use record_encoder::{RecordEncoder, schema_text};
+pub use record_patcher::{Assignment, RecordPatcher};
 pub use records::RecordPart;
 pub use rejected_rows::RejectedRowCounter;
 pub use relation::{Relation, RelationError, RelationId};
@@ -44,6 +47,7 @@ pub use renamed_fields::refuse_renamed_fields;
 pub use scan::RelationTable;
 pub use scan_report::{RecordCounts, ScanReport};
 pub use subject::with_schema_ids;
+pub use time_unit::TimeUnit;
 pub use uncommitted::{UNCOMMITTED_OFFSET, Uncommitted};
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 //! ```sql
 //! CREATE TABLE [IF NOT EXISTS] name (
 //!     column type [COMPARED AS comparison] [NOT NULL] [DEFAULT expression] [PRIMARY KEY]
+//!         [UNIT SECONDS | MILLISECONDS | MICROSECONDS | NANOSECONDS]
 //!         [PATH '$.a.b[0]' [OR '$.c' …] | FROM KEY ['$.path']
 //!          | FROM HEADER 'name' | FROM TIMESTAMP | FROM PARTITION | FROM OFFSET],
 //!     …
@@ -192,6 +193,7 @@ impl Body {
             place: ColumnOrigin::Value(JsonPath::default()),
             default: None,
             modifier: types::modifier(&sql_type),
+            unit: None,
         };
         let mut place = None;
         loop {
@@ -205,6 +207,8 @@ impl Body {
                 column.nullable = true;
             } else if cursor.accept(&["PRIMARY", "KEY"]) {
                 self.keys.push((column.name.clone(), option_at));
+            } else if column.unit.is_none() && cursor.accept(&["UNIT"]) {
+                types::read_unit(cursor, &mut column)?;
             } else if let Some(found) = read_place(cursor)? {
                 if place.replace(found).is_some() {
                     return Err(SqlError::syntax("a column can have only one FROM or PATH clause").at(option_at));

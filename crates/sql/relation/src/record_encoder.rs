@@ -15,7 +15,7 @@ use daybook_text::{SqlError, sqlstate};
 use daybook_types::{Schema, SchemaId, SchemaKey, SchemaType};
 use daybook_value::PG_TYPE_KEY;
 
-use crate::definition::{ColumnOrigin, TableDefinition};
+use crate::definition::{Column, ColumnOrigin, TableDefinition};
 use crate::reader::{invalid_schema, payload_of};
 use crate::subject::{Part, codec_of, reader_of, schema_of};
 
@@ -35,7 +35,7 @@ impl RecordEncoder {
     ) -> Result<Self, SqlError> {
         refuse_other_subject(table, shard)?;
         let in_value = table.columns.iter().filter(|column| matches!(column.place, ColumnOrigin::Value(_)));
-        let fields: Vec<_> = in_value.map(|column| (column.name.clone(), shape_of(&column.field()))).collect();
+        let fields: Vec<_> = in_value.map(|column| (column.name.clone(), shape_of_column(column))).collect();
 
         Target { shard, topic: &table.topic, fields: &fields, owns_schema: table.own_topic.is_some(), may_register }
             .encoder(&table.format)
@@ -70,6 +70,11 @@ impl RecordEncoder {
     pub fn with_schema(schema_type: SchemaType, text: &str, id: SchemaId) -> Result<Self, SqlError> {
         let codec = Codec::new(id, &Schema::new(schema_type, text).into(), None).map_err(invalid_schema)?;
         Ok(Self(Some(Arc::new(codec))))
+    }
+
+    /// The id in the prefix of its values.
+    pub(crate) fn schema_id(&self) -> Option<SchemaId> {
+        self.0.as_ref()?.id()
     }
 
     /// `json` is in the notation of `to_json`.
@@ -192,6 +197,16 @@ fn has_all(shape: &Shape, fields: &[NamedShape]) -> bool {
 
 fn shapes_of(columns: &Fields) -> Vec<NamedShape> {
     columns.iter().map(|column| (column.name().clone(), shape_of(column))).collect()
+}
+
+/// A time with a `UNIT` is a plain number.
+fn shape_of_column(column: &Column) -> Shape {
+    fn as_number(shape: Shape) -> Shape {
+        if let Shape::List(item) = shape { Shape::List(Box::new(as_number(*item))) } else { Shape::Long }
+    }
+
+    let shape = shape_of(&column.field());
+    if column.unit.is_some() { as_number(shape) } else { shape }
 }
 
 fn shape_of(field: &Field) -> Shape {

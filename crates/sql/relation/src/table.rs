@@ -12,6 +12,7 @@ use datafusion::arrow::compute::filter_record_batch;
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::arrow::error::ArrowError;
 use datafusion::arrow::row::{RowConverter, SortField};
+use daybook_format::JsonPath;
 use daybook_format::json::{self, Slot, WantedPaths};
 use daybook_record::Record;
 use daybook_shards::ShardClient;
@@ -32,6 +33,9 @@ use crate::watermark::Lateness;
 
 /// The reason for a late record, which is valid but ignored.
 const LATE: &str = "late";
+/// The reason for a record whose row is kept, although the table is probably not meant for it.
+const NO_COLUMN: &str = "the value has none of the table's fields, so their columns are NULL; compare the names, PATH and \
+                         ENVELOPE with the records";
 /// Maximum bytes of a record key in a reason.
 const SHOWN_KEY_BYTES_MAX: usize = 100;
 
@@ -182,6 +186,12 @@ impl TableDecoder {
                 for (slot, (_, paths)) in values.iter().enumerate() {
                     paths.iter().for_each(|path| value.add(path, slot));
                 }
+
+                // A value that has `customer` matches the path `$.customer.name`, even if that field is null.
+                for parent in values.iter().flat_map(|(_, paths)| *paths).filter_map(JsonPath::first_of_several) {
+                    value.add_kind(&parent, values.len());
+                    slots = values.len() + 1;
+                }
             }
         }
         Ok(Self {
@@ -240,6 +250,11 @@ impl TableDecoder {
         self.read_key(record, partition)?;
         let first = 0;
         self.push(record, partition, text.as_deref(), first, output)?;
+        if self.value_slots.iter().all(|slot| slot.kind == json::Kind::Missing)
+            && text.is_some_and(|text| !is_empty_object(&text))
+        {
+            self.report_no_column(record, partition, output);
+        }
         if let Some(key) = key {
             output.change(KeyFrom::Record(key.clone()), Some(output.kept - 1), record.offset);
         }
@@ -266,6 +281,7 @@ impl TableDecoder {
             return Ok(());
         }
         let before = debezium.before(&self.value_slots);
+        let matches_no_column = debezium.matches_no_column(&self.value_slots);
         let is_copy = of_record.is_none() && !keys.are_unique;
         if is_copy && operation != Operation::Nothing && (partition.index.0 != 0 || keys.indexes.is_empty()) {
             return Err(
@@ -293,11 +309,24 @@ impl TableDecoder {
                     output.change(KeyFrom::BuiltRow(built), None, record.offset);
                 }
             })?;
+            if matches_no_column && is_valid && !is_update {
+                self.report_no_column(record, partition, output);
+            }
             let (key, row) = (key(built, is_valid), Some(output.kept - 1));
             let kept = if is_update && !is_copy { self.unchanged(&text, first) } else { Vec::new() };
             output.changes.push(PendingChange { key, row, offset: record.offset, kept, clears: false });
         }
         Ok(())
+    }
+
+    /// Reports a record that has none of the table's fields. Its row stays, so that `ADD COLUMN` cannot add rows.
+    fn report_no_column(&self, record: &Record, partition: PartitionId, output: &mut Output) {
+        let is_field =
+            |at: &usize| matches!(self.columns[*at].source, Source::Value(_) | Source::JsonText(_) | Source::Jsonb(_));
+        let null_columns = Vec::from_iter((0..self.columns.len()).filter(is_field));
+        if !null_columns.is_empty() {
+            output.rejected.push(Rejected { null_columns, ..Rejected::new(record, partition, NO_COLUMN.to_owned()) });
+        }
     }
 
     /// Columns whose values an update leaves out.
@@ -458,7 +487,7 @@ impl TableDecoder {
 
 impl ColumnBuilder {
     fn new(column: &Column, source: Source) -> Result<Self, SqlError> {
-        let builder = Builder::new(&column.data_type, column.pg_type).ok_or_else(|| {
+        let builder = Builder::new(&column.data_type, column.pg_type, column.unit).ok_or_else(|| {
             SqlError::syntax(format!("column \"{}\" can't have the type {}", column.name, column.data_type))
         })?;
         Ok(Self { name: column.name.clone(), nullable: column.nullable, source, builder })
@@ -517,6 +546,11 @@ fn resolve(changes: Vec<PendingChange>, records: &[Record], of_row: impl Fn(usiz
         key.map(|key| Change { key, row, offset, time, kept, clears, is_copy })
     };
     changes.into_iter().filter_map(resolved).collect()
+}
+
+/// A producer that omits nulls writes `{}` for a row of NULLs.
+fn is_empty_object(json: &str) -> bool {
+    json.bytes().filter(|byte| !byte.is_ascii_whitespace()).eq(*b"{}")
 }
 
 fn header<'r>(record: &'r Record, name: &str) -> Option<&'r [u8]> {

@@ -1,7 +1,7 @@
 //! Encodes the rows of a table as records (decision 86).
 //!
 //! A value is a JSON object. A key is the text of its only column, or a JSON object. Equal keys have equal bytes, and
-//! those bytes must never change between releases.
+//! those bytes must never change between releases. An update changes the stored value instead (decision 140).
 
 use std::borrow::Cow;
 use std::collections::HashSet;
@@ -9,15 +9,16 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use datafusion::arrow::array::{Array, ArrayRef, RecordBatch};
+use datafusion::arrow::array::{Array, ArrayRef, RecordBatch, StringArray};
 use datafusion::arrow::datatypes::DataType;
-use daybook_record::Record;
+use daybook_record::{Record, RecordHeader};
 use daybook_relation::{
-    Column, ColumnOrigin, Decoded, Decoder, Envelope, Format, JsonPath, RecordEncoder, Relation, TableDefinition,
-    UNCOMMITTED_OFFSET,
+    Assignment, Column, ColumnOrigin, Decoded, Envelope, Format, JsonPath, RecordEncoder, RecordPatcher, Relation,
+    TableDefinition, TimeUnit, UNCOMMITTED_OFFSET,
 };
 use daybook_shards::ShardClient;
 use daybook_text::{SqlError, sqlstate};
+use daybook_types::calendar::DAY_MICROS;
 use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
 use daybook_value::{Cells, EncodeError, Json, Numeric, Zone, write_json, write_json_string, write_text};
 
@@ -48,6 +49,8 @@ pub struct Encoded {
     keys: Pieces,
     /// Empty for deletions.
     values: Pieces,
+    /// Empty unless the records replace others.
+    headers: Vec<Vec<RecordHeader>>,
 }
 
 #[derive(Debug, Default)]
@@ -64,8 +67,7 @@ impl Table {
         let has_key_path = columns.iter().any(|column| matches!(column.place, ColumnOrigin::Key(Some(_))));
         let key = if in_key.is_empty() { definition.primary_key.clone() } else { in_key };
         if let Some(cause) = obstacle(definition, &key) {
-            return Err(SqlError::unsupported(format!("SQL cannot write to table \"{}\": {cause}", definition.name))
-                .with_hint("define the table without that, or write to a topic with a Kafka client"));
+            return Err(unwritable("write to", definition, &cause));
         }
 
         let label = |column: &Column| {
@@ -81,6 +83,25 @@ impl Table {
             key,
             labels: columns.iter().map(label).collect(),
         })
+    }
+
+    /// Fails unless a row determines a whole new record. The rows of other tables can only be updated and deleted.
+    pub fn check_insertable(&self) -> Result<(), SqlError> {
+        let is_plain = |column: &&Column| match &column.place {
+            ColumnOrigin::Value(path) => *path == JsonPath::field(&column.name),
+            place => matches!(place, ColumnOrigin::Key(_)),
+        };
+        match self.definition.columns.iter().find(|column| !is_plain(column)) {
+            Some(column) => Err(unwritable("insert into", &self.definition, &not_plain(column))),
+            None => Ok(()),
+        }
+    }
+
+    /// Fails if an update cannot assign to the column with this index.
+    pub fn check_assignable(&self, at: usize) -> Result<(), SqlError> {
+        let Column { name, place: ColumnOrigin::Header(_), .. } = &self.definition.columns[at] else { return Ok(()) };
+        Err(SqlError::unsupported(format!("SQL cannot change column \"{name}\", which is a header"))
+            .with_hint("write the record with a Kafka client"))
     }
 
     /// Converts one array per column to the table's types, and checks NOT NULL.
@@ -103,6 +124,7 @@ impl Table {
         Ok(RecordBatch::try_new(Arc::clone(self.relation.schema()), arrays).map_err(internal)?)
     }
 
+    /// The new records for `rows`. The table must pass [`Self::check_insertable`].
     pub fn encode(&self, rows: &RecordBatch, format: &RecordEncoder) -> Result<Encoded, RowError> {
         let columns = &self.definition.columns;
         let in_value = (0..columns.len()).filter(|at| matches!(columns[*at].place, ColumnOrigin::Value(_)));
@@ -120,11 +142,46 @@ impl Table {
         })?;
 
         let encoded = Encoded { values, ..self.deletions(rows)? };
-        let is_complex =
-            |column: &Column| column.data_type.is_nested() || matches!(column.pg_type, Some("json" | "jsonb"));
+        let is_complex = |column: &Column| {
+            column.data_type.is_nested() || column.unit.is_some() || matches!(column.pg_type, Some("json" | "jsonb"))
+        };
         if self.definition.format != Format::Json || columns.iter().any(is_complex) {
             self.verify(rows, &encoded)?;
         }
+        Ok(encoded)
+    }
+
+    /// The records for `rows`, each of which differs from the row of its `old` record only in the `assigned` columns.
+    /// They keep the headers and all other fields.
+    pub fn patch(
+        &self,
+        old: &[Record],
+        rows: &RecordBatch,
+        assigned: &[usize],
+        format: &RecordEncoder,
+    ) -> Result<Encoded, RowError> {
+        assert_eq!(old.len(), rows.num_rows(), "each row has a record");
+        let columns = &self.definition.columns;
+        let cells = assigned.iter().map(|at| Ok((&columns[*at], self.cells(*at, rows.column(*at))?)));
+        let cells = cells.collect::<Result<Vec<_>, SqlError>>()?;
+
+        let partition = self.partition();
+        let mut patcher = RecordPatcher::new(&self.definition, &self.shard, format)?;
+        let values = Pieces::build(rows.num_rows(), |out, row| {
+            let mut assignments = Vec::with_capacity(cells.len());
+            for (column, cells) in &cells {
+                let mut json = BytesMut::new();
+                write_field(&mut json, cells, row).map_err(internal)?;
+                let json = (!cells.is_null(row)).then(|| String::from_utf8_lossy(&json).into_owned());
+                assignments.push(Assignment { column, json });
+            }
+            out.extend_from_slice(&patcher.patch(&old[row], partition, &assignments)?);
+            Ok(())
+        })?;
+
+        let headers = old.iter().map(|record| record.headers.clone()).collect();
+        let encoded = Encoded { values, headers, ..self.deletions(rows)? };
+        self.verify(rows, &encoded)?;
         Ok(encoded)
     }
 
@@ -154,7 +211,7 @@ impl Table {
         })?;
 
         let hashes = keys.ranges.iter().map(|range| KeyHash::of(&keys.bytes[range.clone()])).collect();
-        Ok(Encoded { hashes, keys, values: Pieces::default() })
+        Ok(Encoded { hashes, keys, ..Encoded::default() })
     }
 
     pub fn constraint_name(&self) -> String {
@@ -171,32 +228,15 @@ impl Table {
         RowError::new(row, SqlError::new(sqlstate::UNIQUE_VIOLATION, message).with_detail(detail))
     }
 
-    /// A new record has only the declared columns, so it must not replace one that has other fields.
-    pub fn check_replaceable(&self, records: &[Record]) -> Result<(), SqlError> {
-        let (mut decoder, partition) = self.decoder()?;
-        let is_declared =
-            |name: &str| self.definition.columns.iter().any(|column| column.name.eq_ignore_ascii_case(name));
-        let is_complete = |json: String| Json::members(&json).iter().flatten().all(|(name, _)| is_declared(name));
-        if records.iter().filter_map(|record| decoder.value_json(record, partition)).all(is_complete) {
-            return Ok(());
-        }
-
-        let message =
-            format!("the update would remove fields that table \"{}\" does not declare", self.definition.name);
-        Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-            .with_hint("add them with ALTER TABLE … ADD COLUMN"))
-    }
-
     /// The records must have ascending offsets from [`UNCOMMITTED_OFFSET`].
     pub(crate) fn decode(&self, records: &[Record]) -> Result<Decoded, SqlError> {
-        let (mut decoder, partition) = self.decoder()?;
-        decoder.decode(records, partition).map_err(unreadable)
+        self.relation.decoder(&self.shard).map_err(unreadable)?.decode(records, self.partition()).map_err(unreadable)
     }
 
-    fn decoder(&self) -> Result<(Decoder, PartitionId), SqlError> {
+    fn partition(&self) -> PartitionId {
         let topic =
             self.shard.catalog().topic(&self.definition.topic).map_or(TopicId(uuid::Uuid::nil()), |topic| topic.id);
-        Ok((self.relation.decoder(&self.shard).map_err(unreadable)?, PartitionId { topic, index: PartitionIndex(0) }))
+        PartitionId { topic, index: PartitionIndex(0) }
     }
 
     /// Fails unless the table reads `rows` from the records. A schema can have narrower types than the table, and
@@ -208,7 +248,7 @@ impl Table {
         };
 
         let decoded = self.decode(&(0..rows.num_rows()).map(|row| encoded.record(row)).collect::<Vec<_>>())?;
-        if let Some(rejected) = decoded.rejected.first() {
+        if let Some(rejected) = decoded.rejected.iter().find(|rejected| rejected.null_columns.is_empty()) {
             return Err(lost((rejected.offset.0 - UNCOMMITTED_OFFSET.0) as usize, &rejected.reason));
         }
 
@@ -240,7 +280,11 @@ impl Table {
         }
 
         let cells = Cells::of(self.relation.schema().field(at), values).map_err(internal)?;
-        Ok(if self.definition.stores_json_as_text(at) { as_strings(cells) } else { cells })
+        Ok(match self.definition.columns[at].unit {
+            Some(unit) => as_numbers(cells, unit),
+            None if self.definition.stores_json_as_text(at) => as_strings(cells),
+            None => cells,
+        })
     }
 
     fn write_object(&self, out: &mut BytesMut, columns: &[(usize, Cells)], row: usize) -> Result<(), EncodeError> {
@@ -254,12 +298,7 @@ impl Table {
 
             let is_first = out.len() == start;
             out.extend_from_slice(&self.labels[*at].as_bytes()[usize::from(is_first)..]);
-            match cells {
-                Cells::Float8(values) if values.is_valid(row) && values.value(row).is_finite() => {
-                    out.extend_from_slice(ryu::Buffer::new().format_finite(values.value(row)).as_bytes());
-                }
-                _ => write_json(out, cells, row, Zone::UTC)?,
-            }
+            write_field(out, cells, row)?;
         }
         out.put_u8(b'}');
         Ok(())
@@ -275,19 +314,26 @@ impl Encoded {
         self.values.get(row)
     }
 
+    pub(crate) fn headers(&self, row: usize) -> &[RecordHeader] {
+        self.headers.get(row).map_or(&[], Vec::as_slice)
+    }
+
     fn record(&self, row: usize) -> Record {
         Record {
             offset: Offset(UNCOMMITTED_OFFSET.0 + row as i64),
             timestamp: TimestampMs::NONE,
             key: self.key(row).map(|key| self.keys.bytes.slice_ref(key)),
             value: self.value(row).map(|value| self.values.bytes.slice_ref(value)),
-            headers: Vec::new(),
+            headers: self.headers(row).to_vec(),
         }
     }
 }
 
 impl Pieces {
-    fn build(rows: usize, write: impl Fn(&mut BytesMut, usize) -> Result<(), SqlError>) -> Result<Self, RowError> {
+    fn build(
+        rows: usize,
+        mut write: impl FnMut(&mut BytesMut, usize) -> Result<(), SqlError>,
+    ) -> Result<Self, RowError> {
         let (mut out, mut ranges) = (BytesMut::new(), Vec::with_capacity(rows));
         for row in 0..rows {
             let start = out.len();
@@ -307,6 +353,35 @@ impl Pieces {
     }
 }
 
+fn write_field(out: &mut BytesMut, cells: &Cells, row: usize) -> Result<(), EncodeError> {
+    match cells {
+        Cells::Float8(values) if values.is_valid(row) && values.value(row).is_finite() => {
+            out.extend_from_slice(ryu::Buffer::new().format_finite(values.value(row)).as_bytes());
+            Ok(())
+        }
+        _ => write_json(out, cells, row, Zone::UTC),
+    }
+}
+
+/// Converts dates and times into numbers of `unit`. An infinite one remains a string.
+fn as_numbers(cells: Cells, unit: TimeUnit) -> Cells {
+    let json = |micros: Option<i64>| {
+        let micros = micros?;
+        Some(
+            unit.number(micros).unwrap_or_else(|| if micros < 0 { "\"-infinity\"" } else { "\"infinity\"" }.to_owned()),
+        )
+    };
+    let of_days = |days: Option<i32>| json(days.map(|days| i64::from(days).saturating_mul(DAY_MICROS)));
+
+    match cells {
+        Cells::Date(days) => Cells::Json(days.iter().map(of_days).collect::<StringArray>()),
+        Cells::Time(times) => Cells::Json(times.iter().map(json).collect()),
+        Cells::Timestamp(times) | Cells::TimestampTz(times) => Cells::Json(times.iter().map(json).collect()),
+        Cells::Array(lists, items, kind) => Cells::Array(lists, Box::new(as_numbers(*items, unit)), kind),
+        other => other,
+    }
+}
+
 /// 1.0 and 1.00 are the same key, and so are 0 and -0.
 fn canonical(cells: Cells) -> Cells {
     match cells {
@@ -319,15 +394,26 @@ fn canonical(cells: Cells) -> Cells {
     }
 }
 
-/// Why a row does not determine its record.
+fn unwritable(action: &str, table: &TableDefinition, cause: &str) -> SqlError {
+    SqlError::unsupported(format!("SQL cannot {action} table \"{}\": {cause}", table.name))
+        .with_hint("define the table without that, or write to a topic with a Kafka client")
+}
+
+fn not_plain(column: &Column) -> String {
+    format!("column \"{}\" is neither the key nor a field with the same name", column.name)
+}
+
+/// Why no statement can write to the table.
 fn obstacle(table: &TableDefinition, key: &[usize]) -> Option<String> {
-    let is_plain = |column: &&Column| match &column.place {
-        ColumnOrigin::Value(path) | ColumnOrigin::Key(Some(path)) => *path == JsonPath::field(&column.name),
+    let is_supported = |(at, column): &(usize, &Column)| match &column.place {
+        ColumnOrigin::Key(Some(path)) => *path == JsonPath::field(&column.name),
         ColumnOrigin::Key(None) => key.len() == 1,
+        ColumnOrigin::Value(_) | ColumnOrigin::AnyValue(_) => !table.format.is_whole(),
+        ColumnOrigin::Header(_) => !key.contains(at),
         _ => false,
     };
-    if let Some(column) = table.columns.iter().find(|column| !is_plain(column)) {
-        return Some(format!("column \"{}\" is neither the key nor a field with the same name", column.name));
+    if let Some((_, column)) = table.columns.iter().enumerate().find(|column| !is_supported(column)) {
+        return Some(not_plain(column));
     }
 
     // Fields are matched without regard to case.

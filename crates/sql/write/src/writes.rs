@@ -15,7 +15,7 @@ use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
 use parking_lot::Mutex;
 
 use crate::buffer::Buffer;
-use crate::error::{RowError, internal};
+use crate::error::{RowError, conflict, internal};
 use crate::key_map::KeyMap;
 use crate::{Encoded, KeyHash, KeyIndexes, Reads, Table};
 
@@ -23,6 +23,8 @@ use crate::{Encoded, KeyHash, KeyIndexes, Reads, Table};
 pub(crate) const BATCH_BYTES: usize = 64 * 1024;
 /// More than the header of a batch and the lengths of one record.
 const OVERHEAD_BYTES: usize = 96;
+/// The two lengths of a record's header.
+const HEADER_BYTES: usize = 10;
 /// Keeps an entry of the log small enough for other members, whatever the topic allows.
 pub const ROW_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The temporary file shares its disk with the log.
@@ -70,7 +72,7 @@ pub struct Found {
     pub exists: Vec<bool>,
     /// In the order of the keys.
     pub rows: RecordBatch,
-    pub records: Vec<Record>,
+    records: Vec<Record>,
 }
 
 impl Writes {
@@ -244,7 +246,10 @@ impl TopicWrites {
         let mut batch = BatchBuilder::new(Compression::None).capacity(BATCH_BYTES.min(rows.len() * 256));
         for row in rows {
             let (key, value) = (records.key(*row), records.value(*row));
-            let bytes = key.map_or(0, <[u8]>::len) + value.map_or(0, <[u8]>::len) + OVERHEAD_BYTES;
+            let headers = records.headers(*row);
+            let length = |part: Option<&[u8]>| part.map_or(0, <[u8]>::len);
+            let header_bytes = headers.iter().map(|(name, value)| name.len() + length(value.as_deref()) + HEADER_BYTES);
+            let bytes = length(key) + length(value) + header_bytes.sum::<usize>() + OVERHEAD_BYTES;
             if bytes > bytes_max {
                 let message = format!("a row has {bytes} bytes, but topic \"{}\" accepts {bytes_max}", self.topic.name);
                 let hint = format!("the limit is its config max.message.bytes, and at most {ROW_BYTES_MAX}");
@@ -256,7 +261,7 @@ impl TopicWrites {
             if !batch.is_empty() && batch.bytes() + bytes > bytes_max.min(BATCH_BYTES) {
                 break;
             }
-            batch.push(time, key, value, &[]);
+            batch.push(time, key, value, headers);
         }
 
         let (count, number) = (batch.len(), self.batches.len() as u32);
@@ -268,6 +273,11 @@ impl TopicWrites {
 }
 
 impl Found {
+    /// The record of each key. Fails with SQLSTATE 40001 if a key has no row.
+    pub fn into_all_records(self) -> Result<Vec<Record>, SqlError> {
+        if self.exists.contains(&false) { Err(conflict()) } else { Ok(self.records) }
+    }
+
     fn decode(table: &Table, keys: usize, found: Vec<(usize, Record)>) -> Result<Self, SqlError> {
         let numbered = |(number, record)| Record { offset: Offset(UNCOMMITTED_OFFSET.0 + number as i64), ..record };
         let (records, mut exists): (Vec<_>, _) = (found.into_iter().map(numbered).collect(), vec![false; keys]);

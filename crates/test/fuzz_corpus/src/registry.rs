@@ -23,7 +23,8 @@ pub fn registry_schema(bytes: &[u8]) -> DecodeOutcome {
     DecodeOutcome::Accepted
 }
 
-/// Reads the value, which has no schema id, as JSON and as the columns of a table. Then encodes that JSON again.
+/// Reads the value, which has no schema id, as JSON and as the columns of a table. Also encodes that JSON again, and
+/// replaces each field.
 pub fn registry_value(bytes: &[u8]) -> DecodeOutcome {
     let Some((sources, value)) = split(bytes) else { return DecodeOutcome::Refused };
     let [Ok(mut writer), Ok(reader)] = sources.map(|source| Codec::new(SchemaId(1), &source, None)) else {
@@ -41,6 +42,10 @@ pub fn registry_value(bytes: &[u8]) -> DecodeOutcome {
     };
     let (mut wanted, mut slots) = (WantedPaths::default(), vec![Slot::default(); paths.len()]);
     paths.iter().enumerate().for_each(|(slot, path)| wanted.add(path, slot));
+
+    for path in &paths {
+        drop(writer.patch(value, path, Some("1")));
+    }
 
     let extracted = writer.payload().extract(value, &wanted, &mut slots);
     if let Ok(Some(text)) = &extracted {

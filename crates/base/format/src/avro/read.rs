@@ -20,6 +20,20 @@ pub(super) fn value(schema: &Schema, id: TypeId, bytes: &[u8], to: Target<'_>, o
     if reader.rest.is_empty() { Ok(()) } else { Err(format!("{} bytes are left over", reader.rest.len())) }
 }
 
+/// The number of bytes of the value with which `bytes` begins.
+pub(super) fn length(schema: &Schema, id: TypeId, bytes: &[u8]) -> Result<usize, String> {
+    let mut reader = Reader { schema, rest: bytes, out: &mut Extractor::new(&mut [], bytes.len()), depth: 0 };
+    reader.value(id, Target::Skip)?;
+    Ok(bytes.len() - reader.rest.len())
+}
+
+/// The type of the union's value with which `bytes` begins, and the bytes after its index.
+pub(super) fn branch<'b>(schema: &Schema, branches: &[TypeId], bytes: &'b [u8]) -> Result<(TypeId, &'b [u8]), String> {
+    let mut reader = Reader { schema, rest: bytes, out: &mut Extractor::new(&mut [], 0), depth: 0 };
+    let branch = reader.branch(branches)?;
+    Ok((branch, &bytes[bytes.len() - reader.rest.len()..]))
+}
+
 struct Reader<'a, 's> {
     schema: &'a Schema,
     rest: &'a [u8],
@@ -64,8 +78,7 @@ impl<'a> Reader<'a, '_> {
                 self.out.string(to, symbol);
             }
             Type::Union(branches) => {
-                let index = usize::try_from(self.long()?).ok();
-                let branch = *index.and_then(|index| branches.get(index)).ok_or("a union index is out of range")?;
+                let branch = self.branch(branches)?;
                 self.value(branch, to)?;
             }
             Type::Record(record) => self.record(record, to)?,
@@ -74,6 +87,11 @@ impl<'a> Reader<'a, '_> {
         }
         self.depth -= 1;
         Ok(())
+    }
+
+    fn branch(&mut self, branches: &[TypeId]) -> Result<TypeId, String> {
+        let index = usize::try_from(self.long()?).ok();
+        Ok(*index.and_then(|index| branches.get(index)).ok_or("a union index is out of range")?)
     }
 
     fn record(&mut self, record: &Record, to: Target<'_>) -> Visited {

@@ -175,6 +175,7 @@ impl Types<'_> {
             has_presence,
             is_required: field.cardinality() == Cardinality::Required,
             oneof: field.field_descriptor_proto().oneof_index,
+            is_only_in_reader: false,
         })
     }
 

@@ -200,7 +200,7 @@ fn first_fields<const N: usize>(message: &[u8]) -> Result<[Option<Raw<'_>>; N], 
     Ok(found)
 }
 
-fn bytes_of<'a>(raw: &Raw<'a>) -> Option<&'a [u8]> {
+pub(super) fn bytes_of<'a>(raw: &Raw<'a>) -> Option<&'a [u8]> {
     match raw {
         Raw::Bytes(bytes) => Some(bytes),
         _ => None,

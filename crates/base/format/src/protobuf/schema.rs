@@ -33,6 +33,8 @@ pub(super) struct Field {
     pub has_presence: bool,
     pub is_required: bool,
     pub oneof: Option<i32>,
+    /// Whether [`Schema::resolve`] has added it. Other readers of the value would not find it.
+    pub is_only_in_reader: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -106,7 +108,7 @@ impl Schema {
             }
 
             missing.retain(|wanted| written.fields.iter().all(|field| field.name != wanted.name));
-            written.fields.extend(missing);
+            written.fields.extend(missing.into_iter().map(|field| Field { is_only_in_reader: true, ..field }));
         }
     }
 

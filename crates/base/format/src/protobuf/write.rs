@@ -28,13 +28,28 @@ pub(super) fn message(schema: &Schema, id: MessageId, input: Input<'_>, depth: u
             None if field.is_required => return Err(missing_field(&field.name)),
             None => continue,
             Some(_) if field.oneof.is_some_and(|oneof| oneofs.contains(&oneof)) => {
-                return Err(format!("field \"{}\" and another field of its oneof both have a value", field.name));
+                return Err(oneof_conflict(field));
             }
             Some(value) => writer.field(field, value, out).map_err(in_field(&field.name))?,
         }
         oneofs.extend(field.oneof);
     }
     Ok(())
+}
+
+/// All occurrences of one field.
+pub(super) fn field(schema: &Schema, field: &Field, input: Input<'_>) -> Result<Vec<u8>, String> {
+    let mut out = Vec::new();
+    if !input.is_null() {
+        Writer { schema, depth: 0 }.field(field, input, &mut out)?;
+    } else if field.is_required {
+        return Err(missing_field(&field.name));
+    }
+    Ok(out)
+}
+
+pub(super) fn oneof_conflict(field: &Field) -> String {
+    format!("field \"{}\" and another field of its oneof both have a value", field.name)
 }
 
 struct Writer<'a> {

@@ -2,7 +2,7 @@ use crate::text::{date_text, decimal_text, digits, timestamp_text};
 use proptest::prelude::*;
 
 use super::{
-    boolean, bytes, date, decimal128, float, integer, iso_interval, long_decimal, millis, short_decimal, time,
+    boolean, bytes, date, decimal128, float, integer, iso_interval, long_decimal, scaled, short_decimal, time,
     timestamp, unscaled,
 };
 
@@ -70,8 +70,8 @@ fn moments_are_read_in_iso_8601() {
     for nonsense in ["1970-01-01T", "1970-1-1", "1970-01-01T25:00:00", "1970-01-01T00:00:00+99", "now", "1970-01-01x"] {
         assert_eq!(timestamp(nonsense), None, "of {nonsense:?}");
     }
-    assert_eq!(millis("1700000000123.4567"), Some(1_700_000_000_123_457));
-    assert_eq!(millis("-1"), Some(-1000));
+    assert_eq!(scaled("1700000000123.4567", 3), Some(1_700_000_000_123_457));
+    assert_eq!(scaled("-1", 3), Some(-1000));
     assert_eq!(timestamp_text(-1), "1969-12-31T23:59:59.999999");
     assert_eq!(timestamp(&timestamp_text(1_709_213_400_000_001)), Some((1_709_213_400_000_001, None)));
 }
@@ -126,7 +126,7 @@ proptest! {
     fn no_text_makes_a_reader_fail(text in ".*") {
         let _ = (integer(&text), float(&text), decimal128(&text, 10, 2), unscaled(&text, 70, 2), boolean(&text));
         let _ = (iso_interval(&text), iso_interval(&format!("P{text}")));
-        let _ = (date(&text), time(&text), timestamp(&text), millis(&text), bytes(&text));
+        let _ = (date(&text), time(&text), timestamp(&text), scaled(&text, 3), bytes(&text));
     }
 
     #[test]

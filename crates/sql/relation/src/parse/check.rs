@@ -38,6 +38,11 @@ pub(super) fn check(mut definition: TableDefinition) -> Result<TableDefinition, 
 }
 
 fn check_place(column: &Column) -> Result<(), SqlError> {
+    if column.place == ColumnOrigin::Timestamp && column.unit.is_some() {
+        let what = format!("column \"{}\" cannot have a UNIT, because it is the timestamp of the record", column.name);
+        return Err(SqlError::syntax(what));
+    }
+
     let fits = match column.place {
         ColumnOrigin::Timestamp => {
             matches!(column.data_type, DataType::Timestamp(..) | DataType::Date32 | DataType::Int64)

@@ -10,8 +10,8 @@ use crate::definition::OwnTopic;
 const PARTITIONS_MAX: i32 = 1000;
 /// Leaves room for a number within the limit of Kafka.
 const DERIVED_NAME_BYTES_MAX: usize = 240;
-const AFTER_DEFAULT: [&str; 9] =
-    ["NOT", "NULL", "PRIMARY", "CONSTRAINT", "CHECK", "UNIQUE", "REFERENCES", "FROM", "PATH"];
+const AFTER_DEFAULT: [&str; 10] =
+    ["NOT", "NULL", "PRIMARY", "CONSTRAINT", "CHECK", "UNIQUE", "REFERENCES", "FROM", "PATH", "UNIT"];
 
 /// Reads the optional `WITH (…)`, and returns the name of the topic too.
 pub(super) fn read(cursor: &mut TokenCursor<'_>, table: &str) -> Result<(String, Option<Box<OwnTopic>>), SqlError> {

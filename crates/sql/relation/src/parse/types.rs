@@ -48,6 +48,25 @@ pub(super) fn read_comparison(cursor: &mut TokenCursor<'_>, sql: &SqlType) -> Re
     }))
 }
 
+/// Reads the word after `UNIT`.
+pub(super) fn read_unit(cursor: &mut TokenCursor<'_>, column: &mut Column) -> Result<(), SqlError> {
+    let mut element = &column.data_type;
+    while let DataType::List(item) = element {
+        element = item.data_type();
+    }
+    if !matches!(element, DataType::Date32 | DataType::Time64(_) | DataType::Timestamp(..)) {
+        let what = "UNIT needs the type DATE, TIME, TIMESTAMP or TIMESTAMPTZ, or an array of it";
+        return Err(SqlError::syntax(what).at(cursor.position()));
+    }
+
+    let unit = crate::TimeUnit::ALL.into_iter().find(|unit| cursor.accept(&[unit.name()]));
+    let unit = unit.ok_or_else(|| cursor.unexpected("SECONDS, MILLISECONDS, MICROSECONDS or NANOSECONDS"))?;
+    column.unit = Some(unit);
+    // SQL rounds a time as for `timestamp(3)`, so that it writes a whole number.
+    column.modifier = Some(unit.places().min(column.modifier.unwrap_or(6)));
+    Ok(())
+}
+
 pub(super) fn modifier(sql: &SqlType) -> Option<u32> {
     match sql {
         SqlType::Varchar(length) | SqlType::CharacterVarying(length) | SqlType::CharVarying(length) => match length {

@@ -151,3 +151,63 @@ fn jsonb_columns_are_normalized() {
     let decoded = decode("CREATE TABLE t (a JSONB) FROM TOPIC t", &[r#"{"a": [1e3,-0,1.50,"\ud800"]}"#]);
     assert_eq!(rows(&decoded), ["[1000, 0, 1.50, \"\u{fffd}\"]"]);
 }
+
+#[test]
+fn a_number_is_a_time_in_the_unit_of_its_column() {
+    let decoded = decode(
+        "CREATE TABLE t (s TIMESTAMP UNIT SECONDS, ms TIMESTAMP UNIT MILLISECONDS, us TIMESTAMP[] UNIT MICROSECONDS,
+            ns TIMESTAMP UNIT NANOSECONDS, t TIME UNIT MICROSECONDS, d DATE UNIT SECONDS) FROM TOPIC x",
+        &[
+            r#"{"s": 1700000000.5, "ms": 1700000000, "us": [1700000000000001], "ns": "1700000000000002000",
+                "t": 3600000000, "d": -1}"#,
+            r#"{"s": "2020-01-01 10:00"}"#,
+            r#"{"s": 1e18}"#,
+        ],
+    );
+    let first = "2023-11-14T22:13:20.500|1970-01-20T16:13:20|[2023-11-14T22:13:20.000001]|2023-11-14T22:13:20.000002|\
+                 01:00:00|1969-12-31";
+    assert_eq!(rows(&decoded), [first, "2020-01-01T10:00:00|∅|∅|∅|∅|∅"]);
+    assert_eq!(reasons(&decoded), [(2, "column \"s\": 1e18 is not a valid timestamp in seconds")]);
+
+    for column in ["a INT UNIT SECONDS", "a DATE UNIT WEEKS", "a TIMESTAMPTZ UNIT SECONDS FROM TIMESTAMP"] {
+        TableDefinition::parse(&format!("CREATE TABLE t ({column}) FROM TOPIC x")).unwrap_err();
+    }
+}
+
+#[test]
+fn a_number_that_suggests_another_unit_is_reported() {
+    for (kind, number, result, unit) in [
+        ("TIMESTAMP", "1700000000", "in the year 1970", "SECONDS"),
+        ("TIMESTAMP", "1700000000000000", "in the year 55840", "MICROSECONDS"),
+        ("TIMESTAMPTZ", "1700000000000000000", "not a valid timestamp", "NANOSECONDS"),
+        ("DATE", "1700000000", "not a valid date", "SECONDS"),
+        ("DATE", "1700000000000", "not a valid date", "MILLISECONDS"),
+        ("TIME", "3600000000", "not a valid time", "MICROSECONDS"),
+    ] {
+        let change = format!(r#"{{"op": "c", "after": {{"at": {number}}}}}"#);
+        for (place, envelope) in [("PATH '$.after.at'", "APPEND"), ("", "DEBEZIUM")] {
+            let sql = format!("CREATE TABLE t (at {kind} {place}) FROM TOPIC x ENVELOPE {envelope}");
+            let reason = decode(&sql, &[&change]).rejected.remove(0).reason;
+            assert!(reason.contains(result) && reason.ends_with(&format!("UNIT {unit}")), "{reason}");
+        }
+    }
+
+    let plausible = [r#"{"at": 0}"#, r#"{"at": -1700000000000}"#, r#"{"at": 253402300799999}"#];
+    assert_eq!(reasons(&decode("CREATE TABLE t (at TIMESTAMP) FROM TOPIC x", &plausible)), []);
+}
+
+#[test]
+fn a_record_that_matches_no_column_is_reported() {
+    let table = "CREATE TABLE t (k TEXT FROM KEY, id INT, city TEXT PATH '$.to.city') FROM TOPIC x";
+    let values = [r#"{"other": 1}"#, r#"{"ID": null}"#, r#"{"to": null}"#, "{ }"];
+    let changes = values.map(|row| format!(r#"{{"op": "c", "after": {row}}}"#));
+    let changes = Vec::from_iter(changes[..3].iter().map(String::as_str));
+
+    for (decoded, count) in [(decode(table, &values), 4), (decode(&format!("{table} ENVELOPE DEBEZIUM"), &changes), 3)]
+    {
+        assert_eq!(rows(&decoded), vec![r#"{"k": 7}|∅|∅"#; count]);
+        let [(0, reason)] = reasons(&decoded)[..] else { panic!("{:?}", decoded.rejected) };
+        assert!(reason.contains("none of the table's fields"), "{reason}");
+    }
+    assert_eq!(reasons(&decode("CREATE TABLE t (k TEXT FROM KEY) FROM TOPIC x", &values)), []);
+}

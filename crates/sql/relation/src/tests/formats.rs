@@ -81,7 +81,7 @@ proptest! {
                      i TIMESTAMP, j TIMESTAMPTZ) FROM TOPIC t";
         let number = bits >> shift;
         for column in TableDefinition::parse(table).unwrap().columns {
-            let [mut direct, mut parsed] = [(); 2].map(|()| Builder::new(&column.data_type, None).unwrap());
+            let [mut direct, mut parsed] = [(); 2].map(|()| Builder::new(&column.data_type, None, None).unwrap());
             for value in [
                 Typed::Integer(number),
                 Typed::Float(f32::from_bits(number as u32)),

@@ -19,5 +19,6 @@ mod sessions;
 mod subscriptions;
 mod tables;
 mod time_zones;
+mod updates;
 mod view_results;
 mod writes;

@@ -92,7 +92,7 @@ async fn writes_take_account_of_other_tables_over_the_topic() {
         CREATE MATERIALIZED VIEW total AS SELECT count(*) FROM second; SELECT * FROM total => 1
         TRUNCATE log; SELECT * FROM total => 0
         CREATE TABLE wide (id int PRIMARY KEY, n int, "é""x" int) FROM TOPIC t ENVELOPE UPSERT => CREATE TABLE
-        INSERT INTO wide VALUES (3, 0, 7); UPDATE t SET n = 1 WHERE id = 3 => 55000
+        INSERT INTO wide VALUES (3, 0, 7); UPDATE t SET n = 2 WHERE id = 3 => UPDATE 1
         ALTER TABLE t ADD COLUMN "é""x" int; UPDATE t SET n = 1 WHERE id = 3 RETURNING * => 3|1|7"#;
     run(&with_counters().await.0, script).await;
 }
@@ -163,9 +163,10 @@ async fn the_records_of_kafka_producers_are_rows_too() {
     node.append(topic, "nine", None).await;
     let script = "
         UPDATE t SET n = n + 1 WHERE id = 1 RETURNING n => 8
-        CREATE TABLE ids (id int PRIMARY KEY) FROM TOPIC t ENVELOPE UPSERT; UPDATE ids SET id = 5 WHERE id = 1 => 55000
+        CREATE TABLE ids (id int PRIMARY KEY) FROM TOPIC t ENVELOPE UPSERT; UPDATE ids SET id = 5 WHERE id = 1 => UPDATE 1
+        SELECT n FROM t WHERE id = 5 => 8
         CREATE TABLE changes (id int PRIMARY KEY) FROM TOPIC t ENVELOPE DEBEZIUM; DELETE FROM changes => 0A000
-        DELETE FROM ids WHERE id = 2; DROP TABLE t; SELECT * FROM ids => 1
+        DELETE FROM ids WHERE id = 2; DROP TABLE t; SELECT * FROM ids => 5
         CREATE TABLE t (a int) => 42P07";
     run(&node, script).await;
 }

@@ -149,6 +149,7 @@ impl WritePlan {
         let Write { with, alias, .. } = write;
         let (tag, columns, source, conflict) = match &write.action {
             WriteAction::Insert { columns, source, conflict } => {
+                table.check_insertable()?;
                 let columns = columns.as_ref().map(|names| planner.columns(names.iter())).transpose()?;
                 let source = match source {
                     InsertSource::Values(rows) => planner.values(rows, columns.as_deref())?,
@@ -244,6 +245,7 @@ impl Planner<'_> {
         let old = |(at, column): (usize, &Column)| format!("{alias}.{} AS pg_{at}", quoted(&column.name));
         let mut list: Vec<_> = definition.columns.iter().enumerate().map(old).collect();
         let columns = self.columns(modification.assignments.iter().map(|(name, _)| name))?;
+        columns.iter().try_for_each(|at| self.table.check_assignable(*at))?;
         let assignments = columns.into_iter().zip(&modification.assignments);
         let assignments = assignments.map(|(at, (_, value))| (at, self.operand(value, at, &mut list))).collect();
 

@@ -9,7 +9,7 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::scalar::ScalarValue;
 use daybook_auth::Operation;
 use daybook_query::to_sql_error;
-use daybook_relation::{Format, RecordEncoder};
+use daybook_relation::RecordEncoder;
 use daybook_text::sqlstate;
 use daybook_types::TimestampMs;
 use daybook_value::Zone;
@@ -215,7 +215,6 @@ impl Session {
     async fn change_rows(&mut self, run: &mut Run, changes: &Changes) -> Result<(), SqlError> {
         let table = Arc::clone(&run.plan.table);
         let (_, mut rows) = self.query_part(&changes.query, &run.parameters).await?;
-        self.check_columns(run)?;
         // Fails if the table has rows that their keys do not identify.
         self.find_rows(run, Vec::new()).await?;
 
@@ -242,32 +241,25 @@ impl Session {
             if changes.assignments.is_empty() {
                 self.push(run, &old_keys, &vec![true; count]).await?;
             } else {
-                self.replace_rows(run, &old_keys, &rows).await?;
+                self.replace_rows(run, changes, &old_keys, &rows).await?;
             }
         }
         Ok(())
     }
 
-    /// With a definition from before the snapshot, an update would remove the values of a new column.
-    fn check_columns(&self, run: &Run) -> Result<(), SqlError> {
+    /// Changes the assigned fields in the records of `old_keys`. A row whose key changes is deleted and inserted.
+    async fn replace_rows(
+        &mut self,
+        run: &Run,
+        changes: &Changes,
+        old_keys: &Encoded,
+        rows: &RecordBatch,
+    ) -> Result<(), RowError> {
         let table = &run.plan.table;
-        let name = (Some("public".to_owned()), table.definition.name.clone());
-        if Arc::ptr_eq(&self.target(&name, Some(table))?, table) {
-            return Ok(());
-        }
-        Err(crate::define_error::refusal(&daybook_command::DefinitionRefusal::Changed { name: name.1 }))
-    }
+        let old = self.find_rows(run, old_keys.hashes.clone()).await?.into_all_records()?;
+        let assigned = Vec::from_iter(changes.assignments.iter().map(|(at, _)| *at));
+        let records = table.patch(&old, rows, &assigned, &run.format)?;
 
-    /// A row whose key changes is deleted and inserted.
-    async fn replace_rows(&mut self, run: &Run, old_keys: &Encoded, rows: &RecordBatch) -> Result<(), RowError> {
-        let table = &run.plan.table;
-        // Only a schema that is derived from the columns has no other fields.
-        if table.definition.own_topic.is_none() || table.definition.format == Format::Json {
-            let old = self.find_rows(run, old_keys.hashes.clone()).await?;
-            table.check_replaceable(&old.records)?;
-        }
-
-        let records = table.encode(rows, &run.format)?;
         let is_moved: Vec<_> = old_keys.hashes.iter().zip(&records.hashes).map(|(old, new)| old != new).collect();
         if is_moved.contains(&true) {
             self.push(run, old_keys, &is_moved).await?;
