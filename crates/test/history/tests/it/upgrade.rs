@@ -46,8 +46,8 @@ fn reencode_commands(root: &Path) -> BTreeSet<&'static str> {
     names
 }
 
-/// The spaces that the old program had.
-fn old_spaces() -> impl Iterator<Item = Space> {
+/// The spaces in which the directory `crashed` has keys. The directory `sharded` uses most of the others.
+fn filled_spaces() -> impl Iterator<Item = Space> {
     Space::ALL.into_iter().filter(|space| space.tag() <= Space::Access.tag())
 }
 
@@ -55,7 +55,7 @@ fn old_spaces() -> impl Iterator<Item = Space> {
 fn an_old_checkpoint_is_restored() {
     let dir = unpack();
     let (storage, state) = open(&dir.path().join("crashed"));
-    for space in old_spaces() {
+    for space in filled_spaces() {
         assert!(!values(&storage.kv, space).is_empty(), "space {space}");
     }
     let state = state.derived();
@@ -89,12 +89,11 @@ async fn replaying_an_old_log_writes_the_checkpoint_that_the_old_program_wrote()
     start(storage, replayed.clone()).await.unwrap().stop().await;
 
     let (old_storage, old_state) = open(&old_root);
-    for space in old_spaces() {
+    for space in Space::ALL {
         let [new, old] = [&kv, &old_storage.kv].map(|kv| {
             let mut all = values(kv, space);
             // At its start, the old server appended a command that was refused. Its LSN and time are therefore later.
-            // It did not store the clock.
-            all.retain(|(key, _)| space != Space::Meta || !matches!(&key[..], b"raft" | b"state" | b"time" | b"clock"));
+            all.retain(|(key, _)| space != Space::Meta || !matches!(&key[..], b"raft" | b"state" | b"time"));
             all
         });
         assert_eq!(new, old, "space {space}");

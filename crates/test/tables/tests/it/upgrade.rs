@@ -49,7 +49,7 @@ async fn views_continue_from_a_backup() {
 
 #[tokio::test]
 async fn a_data_shard_a_written_table_and_a_sink_continue_after_a_crash() {
-    for program in &FIXTURES[1..] {
+    for program in FIXTURES {
         let root = tempfile::tempdir().unwrap();
         unpack_fixture(program, root.path());
         let server = Launch::on(&root.path().join("sharded")).start().unwrap();
