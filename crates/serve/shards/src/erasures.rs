@@ -19,6 +19,8 @@ use crate::{DefinitionKind, ShardHandle};
 
 /// The place that every report has, for what no server can know.
 const OUTSIDE: &str = "outside Daybook";
+/// The start of the place that only reminds the user of keys that the erasure may not have selected.
+const MOVED_ROWS: &str = "moved rows in topic ";
 /// The place with which the SQL process confirms that its other places reflect an erasure.
 const VIEWS: &str = "views";
 
@@ -90,6 +92,13 @@ impl ErasurePlace {
         )
     }
 
+    /// The note for an erased topic in which rows were copied to other keys. It does not make the erasure incomplete.
+    pub fn of_moved_rows(topic: &Topic) -> Self {
+        let reason = "a statement has changed keys or copied rows within this topic; if a row of the person has got \
+            another key in that way, erase that key too";
+        Self::out_of_reach(format!("{MOVED_ROWS}{}", topic.name), reason.to_owned())
+    }
+
     /// The place of a topic that an erasure does not clean.
     pub fn of_topic(unreached: &UnreachedTopic) -> Self {
         Self::out_of_reach(format!("topic {}", unreached.topic.name), unreached.reason.clone())
@@ -103,7 +112,7 @@ impl ErasurePlace {
 
     /// Whether the place is known to the server, and can keep erased data although nothing more is done there.
     pub fn keeps_data(&self) -> bool {
-        self.state == PlaceState::OutOfReach && self.place != OUTSIDE
+        self.state == PlaceState::OutOfReach && self.place != OUTSIDE && !self.place.starts_with(MOVED_ROWS)
     }
 
     fn out_of_reach(place: String, reason: String) -> Self {
@@ -180,7 +189,8 @@ impl ShardHandle {
         let is_waiting = |state: &Option<ErasurePlace>| state.iter().any(|found| found.state == PlaceState::Waiting);
         let waiting = reports.iter().zip(&states).filter(|(_, state)| is_waiting(state));
         let waiting = Vec::from_iter(waiting.map(|((_, report), _)| report));
-        let unreached = catalog.unreached_topics(&erased_topics(&related), |topic| {
+        let erased = erased_topics(&related);
+        let unreached = catalog.unreached_topics(&erased, |topic| {
             related.iter().any(|erasure| erasure.rewritten_topic() == Some(topic.id))
                 || waiting.iter().any(|report| report.rewrites == Some(topic.id) || report.place == VIEWS)
         });
@@ -195,6 +205,7 @@ impl ShardHandle {
         let with_keys = related.iter().flat_map(|erasure| &erasure.rules).filter(|rule| rule.keeps_keys);
         places.extend(with_keys.filter_map(|rule| Some(ErasurePlace::of_keys(catalog.topic_by_id(rule.topic)?))));
         places.extend(unreached.iter().map(ErasurePlace::of_topic));
+        places.extend(catalog.topics_with_moved_rows(&erased).iter().map(|topic| ErasurePlace::of_moved_rows(topic)));
 
         let outside = "earlier backups, removed members, freed disk blocks, and the copies of consumers";
         places.push(ErasurePlace::out_of_reach(OUTSIDE.to_owned(), outside.to_owned()));

@@ -60,7 +60,9 @@ impl Reads {
     pub(crate) fn derivation_from_all(&self, target: TopicId) -> NoteDerivation {
         let mut from = DerivedFrom::default();
         for (topic, read_at) in self.topics.values() {
-            from.add(topic.name.as_str(), Derivation::Copy, *read_at);
+            // A copy within a topic would be only a note in the report. Rows that no writer replaces keep it incomplete.
+            let derivation = if topic.id == target { Derivation::Rows } else { Derivation::Copy };
+            from.add(topic.name.as_str(), derivation, *read_at);
         }
         NoteDerivation { topic: target, from }
     }

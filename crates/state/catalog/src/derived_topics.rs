@@ -28,7 +28,8 @@ impl Catalog {
     /// The topics that an erasure does not clean although they can have its data, and all that are derived from them.
     ///
     /// `erased` has the topics that it does clean, each with the LSN at which that happens. `is_rewritten` says whether a
-    /// changelog or a sink replaces the rows of a topic for this erasure.
+    /// changelog or a sink replaces the rows of a topic for this erasure. A copy within one topic does not count, because
+    /// the erasure has searched those records too; see [`Self::topics_with_moved_rows`].
     pub fn unreached_topics(
         &self,
         erased: &BTreeMap<String, Lsn>,
@@ -36,7 +37,7 @@ impl Catalog {
     ) -> Vec<UnreachedTopic> {
         let begins = |topic: &Topic, from: &str, derivation: Derivation, read_at: Lsn| {
             let stays = || match derivation {
-                Derivation::Copy => true,
+                Derivation::Copy => from != topic.name.as_str(),
                 Derivation::Rows => !is_rewritten(topic),
                 Derivation::Letters => false,
             };
@@ -46,6 +47,10 @@ impl Catalog {
         let unreached = |(topic, from, derivation): (&Arc<Topic>, &str, Derivation)| {
             let reason = match derivation {
                 Derivation::Copy => format!("a statement or a sink has copied data of topic {from}; erase it here too"),
+                Derivation::Rows if from == topic.name.as_str() => {
+                    "an erasure has rolled back a large transaction, which has left aborted records; repeat that erasure"
+                        .to_owned()
+                }
                 Derivation::Rows => format!(
                     "a view or a sink has written rows from topic {from}, and this erasure does not remove them; erase \
                      them there or here, or delete this topic"
@@ -55,6 +60,15 @@ impl Catalog {
             UnreachedTopic { topic: Arc::clone(topic), reason }
         };
         self.walk(begins, |_| true).into_iter().map(unreached).collect()
+    }
+
+    /// The topics of `erased` in which a statement has copied rows to other keys before the erasure.
+    pub fn topics_with_moved_rows(&self, erased: &BTreeMap<String, Lsn>) -> Vec<Arc<Topic>> {
+        let begins = |topic: &Topic, from: &str, derivation: Derivation, read_at: Lsn| {
+            let is_own_copy = derivation == Derivation::Copy && from == topic.name.as_str();
+            is_own_copy && erased.get(from).is_some_and(|lsn| *lsn > read_at)
+        };
+        self.walk(begins, |_| false).into_iter().map(|(found, ..)| Arc::clone(found)).collect()
     }
 
     /// Finds the topics with a derivation that `begins` accepts, and then those that are derived from a found topic in a way

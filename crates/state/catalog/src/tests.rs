@@ -180,6 +180,8 @@ fn data_that_an_erasure_cannot_remove_is_followed_to_the_end() {
         ("letters_of_copy", "copy", Letters, 80),
         ("letters_of_letters", "letters", Letters, 5),
         ("log", "people", Rows, 5),
+        ("people", "people", Copy, 5),
+        ("staged", "staged", Rows, 5),
         ("unrelated", "other", Copy, 5),
     ];
     for (number, (name, from, derivation, read_at)) in (1..).zip(derivations) {
@@ -189,10 +191,13 @@ fn data_that_an_erasure_cannot_remove_is_followed_to_the_end() {
         catalog.restore(topic);
     }
 
-    let erased = [("people".to_owned(), Lsn(10)), ("log".to_owned(), Lsn(20))].into();
+    let erased = [("people".to_owned(), Lsn(10)), ("log".to_owned(), Lsn(20)), ("staged".to_owned(), Lsn(10))].into();
     let unreached = catalog.unreached_topics(&erased, |topic| topic.name.as_str() == "log");
     let names = Vec::from_iter(unreached.iter().map(|found| found.topic.name.as_str()));
-    assert_eq!(names, ["copy", "copy_of_log", "dropped_log", "letters_of_copy", "a_copy_of_letters"]);
+    assert_eq!(names, ["copy", "copy_of_log", "dropped_log", "letters_of_copy", "staged", "a_copy_of_letters"]);
+
+    let moved = Vec::from_iter(catalog.topics_with_moved_rows(&erased).iter().map(|topic| topic.name.to_string()));
+    assert_eq!(moved, ["people"]);
 
     let letters = Vec::from_iter(catalog.letter_topics("people").iter().map(|topic| topic.name.to_string()));
     assert_eq!(letters, ["letters", "letters_of_letters"]);

@@ -247,11 +247,23 @@ async fn copies_and_all_that_is_derived_from_them_are_named() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_table_whose_keys_were_updated_is_a_copy_of_itself() {
+async fn rows_that_were_moved_within_a_table_are_only_a_note() {
     let mut node = Node::start().await;
     node.sql(&format!("INSERT INTO t VALUES (1, '{SECRET}')")).await;
-    node.sql("UPDATE t SET id = 2").await;
-    assert!(matches!(&plan(&node, "t", &[], &[]).unreached[..], [(place, _)] if place == "topic t"));
+    node.sql("INSERT INTO t VALUES (2, 'Bob')").await;
+    node.sql("CREATE MATERIALIZED VIEW reader AS SELECT * FROM t").await;
+    node.create_sink("reader", "").await;
+    node.sql("UPDATE t SET id = 20 WHERE id = 2").await;
+    node.sql("INSERT INTO t SELECT 30, v FROM t WHERE id = 20").await;
+    let planned = Vec::from_iter(plan(&node, "t", &[], &[]).unreached.into_iter().map(|(place, _)| place));
+    assert_eq!(planned, ["moved rows in topic t"]);
+
+    let lsn = erase(&node, "t", 0, Erasure::default()).await;
+    until_waiting(&node, lsn, &[]).await;
+    let report = node.log.handle().erasure_places(lsn);
+    assert!(!report.iter().any(|place| place.keeps_data()), "{report:?}");
+    assert_eq!(report.iter().filter(|place| place.place == planned[0]).count(), 1);
+    assert_eq!(node.delivered().await, ["20|Bob", "30|Bob"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

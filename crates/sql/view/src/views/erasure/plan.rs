@@ -120,7 +120,10 @@ impl Views {
         }
 
         let readers = readers.iter().filter_map(|(place, read)| ErasurePlace::of_reader(place, read, &topics));
-        topics.iter().map(ErasurePlace::of_topic).chain(readers).map(|found| (found.place, found.reason)).collect()
+        let moved = survey.catalog.topics_with_moved_rows(&erased);
+        let notes = moved.iter().map(|topic| ErasurePlace::of_moved_rows(topic));
+        let places = topics.iter().map(ErasurePlace::of_topic).chain(readers).chain(notes);
+        places.map(|found| (found.place, found.reason)).collect()
     }
 
     fn loss(
