@@ -1,4 +1,5 @@
 mod appends;
+mod dropping;
 mod erasure;
 mod faults;
 mod harness;

@@ -42,6 +42,8 @@ pub(crate) struct Shape {
     /// Like `key`, but as the query expresses it, and known more often.
     pub natural_key: Option<Vec<usize>>,
     pub operators: Vec<OperatorStatus>,
+    /// Whether the query keeps more state than the rows of its inputs.
+    pub combines_rows: bool,
     /// Members can copy the state of a view from each other if this is equal.
     pub fingerprint: u64,
     /// The part of the fingerprint that describes the computation, and does not depend on how it is written.
@@ -114,6 +116,7 @@ impl Compiled {
             key: dataflow.key(),
             natural_key: dataflow.unique_keys().into_iter().next(),
             operators: dataflow.operators(),
+            combines_rows: dataflow.combines_rows(),
             fingerprint,
             lineage: dataflow.fingerprint(),
             all_inputs: self.all_inputs.clone(),

@@ -16,6 +16,12 @@ impl Dataflow {
         self.nodes.iter().all(|running| running.node.append_only && running.states().is_empty() && maps_rows(running))
     }
 
+    /// Whether an operator after the sources keeps state, as an aggregate or a join does.
+    pub fn combines_rows(&self) -> bool {
+        let mut operators = self.nodes.iter().filter(|running| matches!(running.node.operator, NodeOperator::Other(_)));
+        operators.any(|running| !running.states().is_empty())
+    }
+
     /// For a stateless query over one source. The weight of each result, and of each failure, is the number of its row in
     /// `rows`, from 1. Results are in that order, and a row that has a failure has no results.
     pub fn map_rows(&mut self, rows: RecordBatch) -> Result<ZBatch, DataflowError> {

@@ -83,22 +83,31 @@ impl Session {
     }
 
     /// Fails if `changes` drop a materialized view that the log cannot produce again, directly or by a cascade.
+    ///
+    /// The view of a sink counts only if it combines rows. A new sink would then write wrong totals over the right ones.
     pub(super) async fn refuse_dropped_loss(&mut self, changes: &[DefinitionChange]) -> Result<(), SqlError> {
         if self.settings.allows_data_loss() {
             return Ok(());
         }
 
-        for name in dropped_views(&self.shared.shard.definitions(), changes) {
+        let definitions = self.shared.shard.definitions();
+        for name in dropped_views(&definitions, changes) {
+            let sink = daybook_sink::sink_of_view(&name);
+            if sink.is_some_and(|sink| reads_no_query(sink, &definitions) || self.shared.views.copies_rows(&name)) {
+                continue;
+            }
             let Some(cause) = self.rebuild_loss(&name).await? else { continue };
 
             let message = format!(
                 "the change would drop {}, which is the only copy of a part of its result",
-                self.view_in_message(&name)
+                self.view_in_message(sink.unwrap_or(&name))
             );
-            let error = SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(
-                "a new view would use only the remaining records; keep this one, or SET daybook.allow_data_loss = on \
-                 to drop it",
-            );
+            let other_way = match sink {
+                Some(_) => "a new sink would use only the remaining records; stop this one with ALTER SINK … PAUSE",
+                None => "a new view would use only the remaining records; keep this one",
+            };
+            let error = SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                .with_hint(format!("{other_way}, or SET daybook.allow_data_loss = on to drop it"));
             return Err(if self.sees_inputs_of(&name) { error.with_detail(cause) } else { error });
         }
         Ok(())
@@ -160,16 +169,22 @@ impl Session {
     }
 }
 
+/// Whether the sink `name` sends a table as it is. That is known even if its view has no plan.
+fn reads_no_query(name: &str, definitions: &Definitions) -> bool {
+    let sink = definitions.get(name).and_then(|stored| daybook_sink::SinkDefinition::parse(&stored.text).ok());
+    sink.is_some_and(|sink| !super::sink::has_query(&sink, definitions))
+}
+
 /// The materialized views of `definitions` that `changes` drop, by their names before the changes.
 ///
-/// Internal views are omitted: a replacement has no readers yet, and the target of a sink keeps its rows.
+/// Replacements are omitted, because they have no readers yet.
 fn dropped_views(definitions: &Definitions, changes: &[DefinitionChange]) -> Vec<String> {
     if !changes.iter().any(|change| matches!(change, DefinitionChange::Drop(_))) {
         return Vec::new();
     }
 
     let views = definitions.of_kind(DefinitionKind::MaterializedView);
-    let views = views.filter(|view| future_name_of(view).is_none() && daybook_sink::sink_of_view(&view.name).is_none());
+    let views = views.filter(|view| future_name_of(view).is_none());
     let mut original_names: BTreeMap<_, _> = views.map(|view| (view.name.clone(), view.name.clone())).collect();
 
     let mut trial = definitions.clone();

@@ -167,6 +167,7 @@ impl Session {
         if stored.uses.contains(&sink.view_name()) {
             changes.push(drop(DefinitionKind::MaterializedView, sink.view_name()));
         }
+        self.refuse_dropped_loss(&changes).await?;
         self.change_sink(vec![(sink.name, stored.altered)], changes).await
     }
 
@@ -274,7 +275,7 @@ fn without_position(error: SqlError) -> SqlError {
 }
 
 /// Whether the sink computes its rows with its own query, or with that of a plain view.
-fn has_query(sink: &SinkDefinition, definitions: &daybook_shards::Definitions) -> bool {
+pub(super) fn has_query(sink: &SinkDefinition, definitions: &daybook_shards::Definitions) -> bool {
     match &sink.input {
         SinkInput::Query(_) => true,
         SinkInput::Relation(name) => definitions.get(name).is_some_and(|found| found.kind == DefinitionKind::View),

@@ -36,6 +36,11 @@ impl Views {
         }
     }
 
+    /// Whether the view only filters and converts single rows of its inputs. False if it has no plan.
+    pub fn copies_rows(&self, name: &str) -> bool {
+        self.planner(self.inner.shard.definitions()).shape_of(name, true).is_ok_and(|shape| !shape.combines_rows)
+    }
+
     /// Fails if the query of the materialized view `name` has another plan in `time_zone` than in the view's own zone.
     pub fn check_time_zone(&self, name: &str, time_zone: &str) -> Result<(), SqlError> {
         let definitions = self.inner.shard.definitions();
@@ -96,8 +101,7 @@ impl Views {
         let definitions = self.inner.shard.definitions();
         let view = definitions.get(name).filter(|view| view.kind == DefinitionKind::MaterializedView)?;
 
-        let binding = Binding::of(view);
-        Some(ViewOrigin { lsn: binding.origin_lsn(), topics: binding.topics })
+        Some(ViewOrigin::of(&Binding::of(view), &definitions))
     }
 
     /// What the view has read. `None` if it is not run.
