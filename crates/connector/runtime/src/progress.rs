@@ -1,15 +1,19 @@
 //! What the log stores about a sink (`docs/formats/sinks.md`), and where a new connection continues.
 
+use arrow::datatypes::Schema;
 use bytes::Bytes;
 use daybook_command::{SinkChange, UpdateSink};
 use daybook_shards::{Definition, ShardClient, StoredSink};
-use daybook_sink::SinkState;
+use daybook_sink::{SinkOptions, SinkState, WrittenPlaces, shown_option};
 use daybook_sink_target::{Epoch, SinkPosition, TargetError, WriteVersion};
 use daybook_types::{Lsn, Offset, TimestampMs};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::fault::Fault;
+
+/// The options that say where the rows are, in the kinds of targets that an erasure can clean.
+const LOCATION_OPTIONS: [&str; 7] = ["connection", "database", "index", "prefix", "stream", "table", "url"];
 
 /// Reads and changes the stored state of one sink.
 #[derive(Clone)]
@@ -54,6 +58,9 @@ pub(crate) struct Report {
     pub error: Option<String>,
     /// Since when the state is `Failed`.
     pub failed_at: Option<TimestampMs>,
+    /// Erasures read this field by its name. It is not in [`Progress`], which every commit writes to the log.
+    #[serde(default)]
+    pub written: WrittenPlaces,
 }
 
 impl SinkLog {
@@ -74,14 +81,30 @@ impl SinkLog {
     /// Returns false if the log already has this report.
     pub async fn report(&self, state: SinkState, error: Option<String>) -> Result<bool, Fault> {
         let stored = self.stored().report;
-        let earlier = from_json::<Report>(&stored).unwrap_or_default().failed_at;
+        let Report { failed_at: earlier, written, .. } = from_json(&stored).unwrap_or_default();
         let failed_at = (state == SinkState::Failed).then(|| earlier.unwrap_or_else(|| self.shard.now()));
 
-        let report = to_json(&Report { state, error, failed_at });
+        let report = to_json(&Report { state, error, failed_at, written });
         if stored == report {
             return Ok(false);
         }
         self.update(SinkChange::Report { report }).await.map(|_| true)
+    }
+
+    /// Records the target and the columns of a connection. Call it before the first write.
+    pub async fn note_target(&self, options: &SinkOptions, schema: &Schema) -> Result<(), Fault> {
+        // A new password does not change the target, and its hash must not be stored.
+        let location = LOCATION_OPTIONS.map(|name| options.text(name).map(|value| shown_option(name, value)));
+        let location = xxhash_rust::xxh3::xxh3_64(&to_json(&location));
+        let columns = schema.fields().iter().map(|field| field.name().clone()).collect();
+
+        let stored: Report = from_json(&self.stored().report)?;
+        let mut report = stored.clone();
+        report.written.begin(location, columns, self.shard.applied());
+        if report == stored {
+            return Ok(());
+        }
+        self.update(SinkChange::Report { report: to_json(&report) }).await.map(drop)
     }
 }
 

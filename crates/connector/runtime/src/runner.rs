@@ -198,6 +198,8 @@ impl Runner {
             return Err(TargetError::Fenced(used).into());
         }
 
+        log.note_target(&options, plan.keys.schema()).await?;
+
         let SinkDefinition { id: sink, reloads, .. } = self.sink;
         let connection = Connection {
             target,

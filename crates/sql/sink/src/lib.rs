@@ -5,11 +5,13 @@
 mod control;
 mod definition;
 mod statement;
+mod written;
 
 pub use control::{ParkedRow, SinkControl, SinkState, SinkStatus, Verification};
-pub use daybook_options::{ConnectorOptions as SinkOptions, ConnectorPolicy, SecretReference};
+pub use daybook_options::{ConnectorOptions as SinkOptions, ConnectorPolicy, SecretReference, shown_option};
 pub use definition::{SinkDefinition, SinkInput, SinkMode, sink_of_view};
 pub use statement::{SinkAction, SinkAlteration, SinkStatement, WaitToken};
+pub use written::WrittenPlaces;
 
 #[cfg(test)]
 mod tests;

@@ -32,7 +32,9 @@ async fn erase(node: &Node, topic: &str, offset: i64, choices: Erasure) -> Lsn {
 /// The places of views and sinks that have this state, sorted.
 fn places(node: &Node, lsn: Lsn, state: PlaceState) -> Vec<String> {
     let is_sql = |name: &String| {
-        ["view", "changelog", "tombstones", "sink", "target", "topic", "table"].iter().any(|s| name.starts_with(s))
+        ["view", "changelog", "earlier", "tombstones", "sink", "target", "topic", "table"]
+            .iter()
+            .any(|s| name.starts_with(s))
     };
     let found = node.log.handle().erasure_places(lsn).into_iter().filter(|place| place.state == state);
     let mut names = Vec::from_iter(found.map(|place| place.place).filter(is_sql));
@@ -301,4 +303,44 @@ async fn a_part_of_a_key_cannot_be_erased_below_a_table_with_keys() {
     node.sql("CREATE TABLE latest (v text) FROM TOPIC e ENVELOPE UPSERT").await;
     let refusals = node.views.plan_erasure(&request).unwrap().refusals;
     assert!(matches!(&refusals[..], [only] if only.contains("0:4") && only.contains("latest")), "{refusals:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn columns_and_targets_that_a_sink_has_abandoned_are_named() {
+    const PLACE: [&str; 1] = ["earlier data of sink s"];
+    let mut node = Node::start().await;
+    for id in 0..4 {
+        node.sql(&format!("INSERT INTO t VALUES ({id}, '{SECRET}')")).await;
+    }
+    node.sql("CREATE MATERIALIZED VIEW people AS SELECT id, v FROM t").await;
+    node.create_sink("people", "").await;
+    let first = erase(&node, "t", 0, Erasure::default()).await;
+    until_waiting(&node, first, &[]).await;
+
+    node.sql("CREATE OR REPLACE MATERIALIZED VIEW people AS SELECT id FROM t").await;
+    node.sql("WAIT FOR SINK s").await;
+    let second = erase(&node, "t", 1, Erasure::default()).await;
+    until_waiting(&node, second, &[]).await;
+    assert_eq!(places(&node, second, PlaceState::OutOfReach), PLACE);
+    assert!(places(&node, first, PlaceState::OutOfReach).is_empty());
+    let planned = plan(&node, "t", &[], &[]).unreached;
+    assert!(matches!(&planned[..], [(_, reason)] if reason.contains(r#"column "v""#)), "{planned:?}");
+
+    // The sink corrects a column that has returned. An option that does not locate the target changes nothing.
+    node.sql("CREATE OR REPLACE MATERIALIZED VIEW people AS SELECT id, v FROM t").await;
+    node.sql("ALTER SINK s SET (interval = '1 ms')").await;
+    until(|| places(&node, second, PlaceState::OutOfReach).is_empty()).await;
+
+    // The former target misses an erasure that is earlier than the change.
+    node.sql("ALTER SINK s PAUSE").await;
+    let third = erase(&node, "t", 2, Erasure::default()).await;
+    node.sql("ALTER SINK s SET (table = 'other')").await;
+    node.sql("ALTER SINK s RESUME").await;
+    until_waiting(&node, third, &[]).await;
+    assert_eq!(places(&node, third, PlaceState::OutOfReach), PLACE);
+
+    node = node.crash(100).await;
+    let fourth = erase(&node, "t", 3, Erasure::default()).await;
+    until_waiting(&node, fourth, &[]).await;
+    assert_eq!(places(&node, fourth, PlaceState::OutOfReach), PLACE);
 }

@@ -14,11 +14,12 @@ use parking_lot::Mutex;
 
 pub const KINDS: &[TargetKind] = &[TargetKind {
     names: &["memory"],
-    options: &["store", "interval", "format"],
+    options: &["store", "table", "interval", "format"],
     secret_options: &[],
     connect: |spec| {
         Box::pin(async {
-            let store = store(spec.options.required("store")?);
+            let table = spec.options.0.get("table").map_or("", String::as_str);
+            let store = store(&format!("{}{table}", spec.options.required("store")?));
             Ok(Box::new(Memory { store, spec, pending: Vec::new() }) as _)
         })
     },

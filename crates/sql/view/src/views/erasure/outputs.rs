@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use daybook_shards::{Definition, DefinitionKind, Erasure, PlaceReport};
-use daybook_sink::SinkDefinition;
+use daybook_sink::{SinkDefinition, WrittenPlaces};
 use daybook_types::{Lsn, TopicId};
+use serde::Deserialize;
 use uuid::Uuid;
 
 use super::affected::{Condition, Survey, SurveyedView};
@@ -37,6 +38,12 @@ pub(super) struct Output<'s> {
     pub topic: Option<(TopicId, String)>,
     /// What remains in the target of a sink.
     pub remains: Option<String>,
+}
+
+/// The part of the stored report of a sink that concerns erasures.
+#[derive(Deserialize)]
+struct SinkReport {
+    written: WrittenPlaces,
 }
 
 impl Views {
@@ -75,6 +82,10 @@ impl Views {
             }
 
             let mut parents = output.unhandled(survey);
+            if let Some((abandoned_at, name, reason)) = self.abandoned_data(&output) {
+                let done = output.last_handled(survey, abandoned_at).unwrap_or(before(since));
+                places.push(PlaceReport { done, ..out_of_reach(name, &reason) });
+            }
             if let Some(reason) = parents.first().and_then(|_| self.foreign_records(&output)) {
                 places.push(out_of_reach(output.place, &reason));
                 continue;
@@ -101,6 +112,18 @@ impl Views {
 
         *self.inner.sink_follow_ups.lock() = of_sinks;
         places
+    }
+
+    /// If a sink has abandoned a target or columns that it would otherwise clean: since when, the place, and the reason.
+    pub(super) fn abandoned_data(&self, output: &Output<'_>) -> Option<(Lsn, String, String)> {
+        // A topic records by itself who has written it.
+        if output.view.is_none() || output.topic.is_some() || output.remains.is_some() {
+            return None;
+        }
+
+        let stored = self.shard().sink(output.definition.name.clone()).report;
+        let (since, reason) = serde_json::from_slice::<SinkReport>(&stored).ok()?.written.abandoned()?;
+        Some((since, format!("earlier data of {}", output.place), reason))
     }
 
     /// Why the earlier records of a changelog topic must stay.
@@ -169,6 +192,12 @@ impl Output<'_> {
         }
         found.reverse();
         found
+    }
+
+    /// The last erasure that it had handled at the LSN `at`.
+    fn last_handled(&self, survey: &Survey, at: Lsn) -> Option<Lsn> {
+        let is_handled = |id: Uuid| survey.erasures.get(follow_up_id(id, self.id)).is_some_and(|own| own.lsn <= at);
+        erasures_of(&survey.erasures, &self.inputs).find(|erasure| is_handled(erasure.id)).map(|erasure| erasure.lsn)
     }
 
     fn reason(&self, condition: Condition) -> &'static str {

@@ -66,6 +66,7 @@ impl Views {
                 let step = if is_kept { "keeps the erased data" } else { "is built again" };
                 plan.steps.push((format!("view {name}"), step.to_owned()));
             } else if let Some(output) = output.map(|at| outputs.remove(at)) {
+                plan.unreached.extend(self.abandoned_data(&output).map(|(_, place, reason)| (place, reason)));
                 let remains = self.foreign_records(&output).or(output.remains);
                 let cleaned = output.topic.filter(|_| remains.is_none());
                 let effect = match (&cleaned, output.view) {
@@ -88,7 +89,7 @@ impl Views {
             }
         }
 
-        plan.unreached = self.unreached(&survey, &erased, &rewritten);
+        plan.unreached.extend(self.unreached(&survey, &erased, &rewritten));
         for name in rebuilt.into_iter().filter(|name| !request.rebuild.contains(name)) {
             plan.refusals.extend(self.loss(&survey, &survey.views[name], &rewritten)?.map(|cause| {
                 format!(
