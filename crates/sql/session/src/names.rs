@@ -49,6 +49,8 @@ pub(crate) struct Uses {
     pub topics: bool,
     /// Whether the plan reads system relations, which show current state and cannot be maintained.
     pub system: bool,
+    /// The names of those in the schema `daybook`.
+    pub daybook_relations: Vec<String>,
     /// What the query names. The user must be allowed to read it.
     pub reads: Vec<Readable>,
     /// What the views in the query read.
@@ -288,7 +290,11 @@ impl Names for SessionNames {
 
         match self.system(schema, name)? {
             None if !is_system => self.missing(&stored),
-            found => Ok(found.map(|(_, named)| named)),
+            None => Ok(None),
+            Some((schema, named)) => {
+                self.uses.lock().daybook_relations.extend((schema == "daybook").then(|| name.to_owned()));
+                Ok(Some(named))
+            }
         }
     }
 

@@ -344,3 +344,25 @@ async fn columns_and_targets_that_a_sink_has_abandoned_are_named() {
     until_waiting(&node, fourth, &[]).await;
     assert_eq!(places(&node, fourth, PlaceState::OutOfReach), PLACE);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn copies_of_errors_and_parked_rows_are_named() {
+    let mut node = Node::start().await;
+    node.store.lock().refuses = Some("Ada");
+    node.create_sink("e", "").await;
+    node.sql("CREATE TABLE numbers (v int) FROM TOPIC e").await;
+    node.sql("CREATE MATERIALIZED VIEW total AS SELECT sum(v) AS n FROM numbers").await;
+    node.sql("CREATE MATERIALIZED VIEW other AS SELECT count(*) AS n FROM t").await;
+    node.sql(&format!("INSERT INTO e VALUES (1, '{SECRET}')")).await;
+    node.sql("WAIT FOR SINK s").await;
+    node.wait_for_views().await;
+
+    node.sql("CREATE TABLE reasons AS SELECT reason FROM daybook.errors WHERE view = 'total'").await;
+    node.sql("CREATE TABLE parked AS SELECT data FROM daybook.parked_rows").await;
+    node.sql("CREATE TABLE names AS SELECT name FROM daybook.sinks").await;
+    assert!(plan(&node, "t", &[], &[]).unreached.is_empty());
+
+    let lsn = erase(&node, "e", 0, Erasure::default()).await;
+    until_waiting(&node, lsn, &[]).await;
+    assert_eq!(places(&node, lsn, PlaceState::OutOfReach), ["target of sink s", "topic parked", "topic reasons"]);
+}

@@ -1,8 +1,10 @@
 //! Notes from which topics a write has computed its rows, so that an erasure can follow them (decisions 144 and 145).
 
 use daybook_command::{Derivation, DerivedFrom};
+use daybook_sink::SinkDefinition;
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
+use daybook_view::ViewHandle;
 
 use super::plan::Source;
 use super::rows::Run;
@@ -20,6 +22,7 @@ pub(crate) struct StatementReads {
     from: DerivedFrom,
     /// A view that still has erased records.
     outdated_view: Option<String>,
+    daybook_relations: Vec<String>,
 }
 
 impl Session {
@@ -56,11 +59,53 @@ impl Session {
                 reads.outdated_view = Some(name.clone());
             }
         }
+
+        reads.daybook_relations.extend(uses.daybook_relations.iter().cloned());
+        self.add_quoted_records();
+    }
+
+    /// Adds the inputs of the views and sinks whose errors or parked rows the write can have read in the schema `daybook`.
+    fn add_quoted_records(&mut self) {
+        let reads = &mut self.transaction.reads;
+        let shared = &self.shared;
+        let is_read = |relation: &str| reads.daybook_relations.iter().any(|name| name == relation);
+
+        let mut views = Vec::new();
+        if is_read("errors") {
+            let has_errors = |view: &ViewHandle| view.rejected_summary().is_some() || view.failing_count() > 0;
+            views.extend(shared.views.all().into_iter().filter(has_errors));
+        }
+        if is_read("views") {
+            views.extend(shared.views.all().into_iter().filter(|view| view.inputs().has_failed));
+        }
+
+        let control = shared.sinks.as_ref().filter(|_| is_read("parked_rows") || is_read("sinks"));
+        let mut sinks = control.and_then(|control| control.statuses().ok()).unwrap_or_default();
+        sinks.retain(|sink| {
+            is_read("parked_rows") && sink.parked_rows > 0 || is_read("sinks") && sink.last_error.is_some()
+        });
+        for status in sinks {
+            let sink = shared.shard.definitions().get(&status.name).map(|stored| SinkDefinition::parse(&stored.text));
+            views.extend(sink.and_then(|sink| shared.views.view_of_sink(&sink.ok()?)));
+
+            let catalog = shared.shard.catalog();
+            if let Some(topic) =
+                shared.shard.sink(status.name).needed.and_then(|needed| catalog.topic_by_id(needed.topic))
+            {
+                // A sink removes the erased values from its parked rows only some time after the erasure.
+                reads.from.add(topic.name.as_str(), Derivation::Copy, Lsn(0));
+            }
+        }
+
+        // These relations do not wait for a view, so they are also readable while an erasure builds it again.
+        views.iter().for_each(|view| reads.from.add_all(&view.derived_from(Derivation::Copy)));
     }
 
     /// Adds the reads of a write that has ended to its transaction.
     pub(super) fn end_reads(&mut self, run: &Run) -> Result<(), SqlError> {
-        let StatementReads { began_at, mut from, outdated_view } = std::mem::take(&mut self.transaction.reads);
+        // An error can have appeared while the query ran.
+        self.add_quoted_records();
+        let StatementReads { began_at, mut from, outdated_view, .. } = std::mem::take(&mut self.transaction.reads);
         let key = &run.plan.table.definition.primary_key;
         let (updates, changes_keys) = match &run.plan.source {
             // A deletion writes only keys that the table already has.
