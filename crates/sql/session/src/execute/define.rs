@@ -74,6 +74,7 @@ impl Session {
         // The statement is stored with the zone, so that it has the same meaning in every session and on every member.
         let zoned = self.in_time_zone(view)?;
         let text = &if zoned == *view { text.to_owned() } else { with_time_zone(text, zoned.time_zone())? };
+        let notice = self.notice_of_other_zone(view, zoned.time_zone());
         let view = &zoned;
 
         let (stored, uses) = if view.materialized {
@@ -88,10 +89,28 @@ impl Session {
         let exists = self.definitions().get(&view.name).map(|found| found.kind);
         if view.or_replace && exists == Some(kind) {
             let alter = AlterDefinition { kind, name: view.name.clone(), text: text.to_owned(), uses };
-            return self.alter(alter, tag).await;
+            return self.alter(alter, tag).await.map(|_| Answer::Done { tag: tag.to_owned(), notice });
         }
         let create = CreateDefinition { kind, name: view.name.clone(), text: stored, uses };
         self.create(create, view.if_not_exists, tag, None).await
+    }
+
+    /// The notice for a statement that moves an existing materialized view to `zone` without naming that zone.
+    fn notice_of_other_zone(&self, view: &CreateView, zone: &str) -> Option<String> {
+        if !view.materialized || view.options.contains_key("time_zone") {
+            return None;
+        }
+
+        let stored = CreateView::parse(daybook_view::statement_of(self.definitions().get(&view.name)?)).ok()?;
+        let earlier = stored.time_zone();
+        (earlier != zone).then(|| {
+            format!(
+                "materialized view \"{}\" had the time zone {earlier}, and now has that of this session, {zone}; dates \
+                 and local times in its result can change; to keep the earlier zone, repeat the statement with the \
+                 option time_zone = '{earlier}'",
+                view.name
+            )
+        })
     }
 
     /// The view with the time zone that it will keep if it is materialized: that of its option, or else the session's.
@@ -195,7 +214,9 @@ impl Session {
             let command = DropDefinition { kind, name: name.clone(), cascade: drop.cascade };
             match self.change(Change::Drop(command)).await? {
                 Ok(gone) => {
-                    let others: Vec<_> = gone.iter().filter(|other| *other != name).map(String::as_str).collect();
+                    // The view of a sink is dropped with the sink, which is also listed.
+                    let is_listed = |other: &&String| *other != name && daybook_sink::sink_of_view(other).is_none();
+                    let others: Vec<_> = gone.iter().filter(is_listed).map(String::as_str).collect();
                     if !others.is_empty() {
                         notices.push(format!("drop cascades to {}", others.join(", ")));
                     }

@@ -155,3 +155,22 @@ async fn a_date_style_that_would_be_ignored_is_refused() {
     assert_eq!(client.rows("SHOW DateStyle").await, ["ISO, MDY"]);
     assert_eq!(client.error("SET DateStyle = 'ISO, DMY'").await.sqlstate, "0A000");
 }
+
+#[tokio::test]
+async fn a_replacement_in_another_zone_gives_a_notice() {
+    let (node, mut tokyo) = with_sales("Asia/Tokyo").await;
+    tokyo.done(&format!("CREATE MATERIALIZED VIEW daily AS {DAILY}")).await;
+    let mut utc = node.client();
+    let mut replace = async |options: &str| {
+        let statement = format!("CREATE OR REPLACE MATERIALIZED VIEW daily {options} AS {DAILY}");
+        match utc.answer(&statement, &[]).await.unwrap() {
+            daybook_session::Answer::Done { notice, .. } => notice,
+            other => panic!("{other:?}"),
+        }
+    };
+
+    let notice = replace("").await.unwrap();
+    assert!(notice.contains("UTC") && notice.contains("time_zone = 'Asia/Tokyo'"), "{notice}");
+    assert_eq!(replace("").await, None);
+    assert_eq!(replace("WITH (time_zone = 'Asia/Tokyo')").await, None);
+}
