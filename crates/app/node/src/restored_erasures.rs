@@ -88,7 +88,7 @@ pub(crate) async fn apply_pending(data: &Path, shard: &ShardHandle) -> anyhow::R
 
 fn unfinished_shard(shard: &ShardHandle) -> Option<String> {
     let erasures = shard.erasures();
-    let mut places = erasures.iter().rev().flat_map(|erasure| shard.erasure_places(erasure.lsn));
+    let mut places = erasures.iter().rev().flat_map(|erasure| shard.erasure_places_of_entry(erasure.lsn));
     let waiting = places.find(|place| place.state == PlaceState::Waiting && place.place.starts_with("shard "))?;
     Some(format!("{}: {}", waiting.place, waiting.reason))
 }

@@ -175,12 +175,21 @@ impl ShardHandle {
         self.log.erasures.places.lock().values().flatten().cloned().collect()
     }
 
-    /// The state on all members of the erasures at `lsn`, including those derived from them. Empty if there are none.
+    /// The state on all members of the erasure that was requested at `lsn`, including its follow-ups. Empty if there is none.
     pub fn erasure_places(&self, lsn: Lsn) -> Vec<ErasurePlace> {
+        self.places_of_erasures(lsn, |erasure| erasure.parent.is_none())
+    }
+
+    /// Like [`Self::erasure_places`], but also for the follow-ups of earlier erasures that are in the entry `lsn`.
+    pub fn erasure_places_of_entry(&self, lsn: Lsn) -> Vec<ErasurePlace> {
+        self.places_of_erasures(lsn, |_| true)
+    }
+
+    fn places_of_erasures(&self, lsn: Lsn, is_wanted: fn(&Erasure) -> bool) -> Vec<ErasurePlace> {
         // In this order, because a place reports that it is done after it has derived its erasures.
         let (reports, all) = (self.all_places(), self.erasures());
         let catalog = self.catalog();
-        let related = related(&all, &catalog, lsn);
+        let related = related(&all, &catalog, lsn, is_wanted);
         if related.is_empty() {
             return Vec::new();
         }
@@ -251,12 +260,15 @@ impl ShardHandle {
     }
 }
 
-/// The erasures at `lsn`, and the follow-ups that remove their data, in the order of the log.
-fn related<'a>(all: &'a Erasures, catalog: &Catalog, lsn: Lsn) -> Vec<&'a Erasure> {
+/// The wanted erasures at `lsn`, and the follow-ups that remove their data, in the order of the log.
+fn related<'a>(all: &'a Erasures, catalog: &Catalog, lsn: Lsn, is_wanted: fn(&Erasure) -> bool) -> Vec<&'a Erasure> {
     let mut related: Vec<&Erasure> = Vec::new();
     for erasure in all.iter().skip_while(|erasure| erasure.lsn < lsn) {
         let is_child = related.iter().any(|earlier| erasure.parent == Some(earlier.id));
-        if erasure.lsn == lsn || is_child || takes_place_of_follow_up(all, catalog, &related, erasure) {
+        if erasure.lsn == lsn && is_wanted(erasure)
+            || is_child
+            || takes_place_of_follow_up(all, catalog, &related, erasure)
+        {
             related.push(erasure);
         }
     }

@@ -4,7 +4,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use daybook::{Daybook, Lsn, Options, StreamName, StreamState};
-use daybook_command::{AppendBatch, CommitRefusal, CommitWrites, PutSharePartition, ShareRefusal, WriteDeadLetters};
+use daybook_command::{
+    AppendBatch, CommitRefusal, CommitWrites, Erase, PutSharePartition, ShareRefusal, WriteDeadLetters,
+};
 use daybook_erasure::{EraseError, Plan, Request, Selector, reapply};
 use daybook_record::{BatchBuilder, Compression, Record, batches, decode};
 use daybook_shards::{Erasure, ErasureRule, PartitionCut, PlaceState, ShardClient, ShardHandle};
@@ -210,6 +212,26 @@ async fn keys_that_stay_are_named_and_a_removed_part_of_a_key_is_found() {
 
     assert!(remains(erase(shard, "ada", None).await).is_empty());
     assert_eq!(remains(erase(shard, "bob", None).await), ["keys in topic t"]);
+    daybook.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_follow_up_of_another_erasure_in_the_same_entry_is_not_reported() {
+    let directory = tempfile::tempdir().unwrap();
+    let daybook = open(directory.path()).await;
+    let shard = daybook.store().shard();
+    create(shard, "delete").await;
+
+    let first = plan(shard, Selector::Key("ada".into()), None).await.unwrap().erasure;
+    let first_lsn = shard.propose(Erase(first.clone())).await.unwrap();
+    let rules = vec![ErasureRule { keeps_keys: true, ..first.rules[0].clone() }];
+    let follow_up = Erasure { rules, ..first.for_refused_entry(first_lsn) };
+    let second = plan(shard, Selector::Key("bob".into()), None).await.unwrap().erasure;
+    let lsns: Vec<Lsn> = shard.propose_all(vec![Erase(follow_up), Erase(second)]).await.unwrap();
+    assert_eq!(lsns[0], lsns[1]);
+
+    let keeps_data = |lsn| shard.erasure_places(lsn).iter().any(|place| place.keeps_data());
+    assert!(keeps_data(first_lsn) && !keeps_data(lsns[1]));
     daybook.close().await;
 }
 

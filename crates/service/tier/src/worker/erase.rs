@@ -176,7 +176,9 @@ impl Worker {
 }
 
 fn waits_for(main: &ShardHandle, erasure: Lsn, is_relevant: &dyn Fn(&str) -> bool) -> bool {
-    main.erasure_places(erasure).iter().any(|place| place.state == PlaceState::Waiting && is_relevant(&place.place))
+    main.erasure_places_of_entry(erasure)
+        .iter()
+        .any(|place| place.state == PlaceState::Waiting && is_relevant(&place.place))
 }
 
 /// The last erasure up to `last` that was given `--now`, or 0.
