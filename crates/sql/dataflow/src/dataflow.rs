@@ -312,6 +312,7 @@ impl RunningNode {
                 source.origins.clear();
                 let Some(inputs) = given.remove(&source.id) else { return Ok(None) };
                 let parts = inputs.into_iter().map(|input| source.take_in(input)).collect::<Result<_, _>>()?;
+                source.confirm_outranked()?;
                 ZBatch::concat(&source.schema, parts)?
             }
             NodeOperator::Other(operator) => {

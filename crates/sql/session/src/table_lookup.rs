@@ -10,8 +10,9 @@ use datafusion::logical_expr::{BinaryExpr, Expr, Operator};
 use daybook_query::SqlError;
 use daybook_relation::{Column, Relation};
 use daybook_shards::Cut;
+use daybook_types::TimestampMs;
 use daybook_value::{NUMERIC, Numeric, Zone};
-use daybook_write::{Found, KeyHash, Table, Writes, assign, in_background};
+use daybook_write::{Destination, Found, KeyHash, Table, Writes, assign, in_background};
 
 use crate::engine::Shared;
 use crate::read_at::ReadAt;
@@ -54,6 +55,22 @@ impl TableLookup {
         in_background(move || {
             let (writes, none) = (at.writes.lock(), Writes::new(Default::default()));
             writes.as_ref().unwrap_or(&none).find(&table, &shared.key_indexes, &snapshot, &keys)
+        })
+        .await
+    }
+
+    /// See [`Writes::destinations`].
+    pub async fn destinations(
+        &self,
+        snapshot: Cut,
+        keys: Vec<KeyHash>,
+        now: TimestampMs,
+    ) -> Result<Vec<Option<Destination>>, SqlError> {
+        let Self { table, shared, at } = self.clone();
+        in_background(move || {
+            let writes = at.writes.lock();
+            let none = Writes::new(Default::default());
+            writes.as_ref().unwrap_or(&none).destinations(&table, &shared.key_indexes, &snapshot, &keys, now)
         })
         .await
     }

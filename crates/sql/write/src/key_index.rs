@@ -1,20 +1,20 @@
-//! Finds the last record of a key without a scan.
+//! Finds the last records of a key without a scan.
 //!
 //! An index is a cache in memory. It is built on first use, and reads the new records of its topic before each lookup.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
 use daybook_record::{DecodedRecords, Record};
 use daybook_relation::{Relation, TableDefinition};
 use daybook_shards::{Cut, PartitionCut, PickedRecord, ShardClient};
 use daybook_text::{SqlError, sqlstate};
-use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, TopicId};
+use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
 use parking_lot::Mutex;
 
-use crate::Table;
 use crate::error::{check_interruption, conflict, unreadable};
-use crate::key_map::{KeyHash, KeyMap, KeySet};
+use crate::key_map::{KeyHash, KeyMap};
+use crate::{Destination, Table};
 
 /// Beyond these limits, the least recently used indexes are removed. The one in use always remains.
 const INDEXES_MAX: usize = 256;
@@ -31,19 +31,24 @@ type IndexId = (TopicId, Lsn, String);
 struct KeyIndex {
     /// `None` until it is built completely.
     cut: Option<Cut>,
+    /// The record that determines the row of each key.
     last: KeyMap<Place>,
-    /// Keys whose last record has a row with another primary key.
-    mismatched: KeySet,
+    /// For a key in several partitions, its last record in each of the others.
+    superseded: HashMap<KeyHash, Vec<Place>>,
+    /// Keys whose last record in a partition has a row with another primary key.
+    mismatched: HashSet<(KeyHash, PartitionIndex)>,
 }
 
+/// The last record of a key in one partition.
 #[derive(Clone, Copy, Debug)]
-struct Place {
+pub(crate) struct Place {
     offset: Offset,
-    partition: PartitionIndex,
+    pub time: TimestampMs,
+    pub partition: PartitionIndex,
     /// The low bits of the producer id, if `is_transactional`.
     producer: u16,
     is_transactional: bool,
-    has_value: bool,
+    pub has_value: bool,
 }
 
 impl KeyIndexes {
@@ -62,18 +67,39 @@ impl KeyIndexes {
         index.check_keys(&table.definition)?;
 
         let mut places = Vec::new();
-        for (number, place) in keys.iter().filter_map(|(number, key)| Some((*number, index.last.get(key)?))) {
-            let partition = PartitionId { topic, index: place.partition };
-            if !snapshot.partition(partition).is_some_and(|cut| place.is_visible(cut)) {
-                return Err(conflict());
+        for (number, key) in keys {
+            if let Some((place, _)) = index.places(key, topic, snapshot)?
+                && place.has_value
+            {
+                places.push(((PartitionId { topic, index: place.partition }, place.offset), *number));
             }
-            places.extend(place.has_value.then_some(((partition, place.offset), number)));
         }
         drop(index);
 
         places.sort_unstable();
         let (places, numbers): (Vec<_>, Vec<_>) = places.into_iter().unzip();
         Ok(numbers.into_iter().zip(read(&table.shard, &places)?).collect())
+    }
+
+    /// The destination of each key that has records at `snapshot`. Fails and blocks like [`Self::records`].
+    pub(crate) fn destinations(
+        &self,
+        table: &Table,
+        topic: TopicId,
+        snapshot: &Cut,
+        keys: &[KeyHash],
+        now: TimestampMs,
+    ) -> Result<Vec<Option<Destination>>, SqlError> {
+        let index = self.index(table, topic);
+        let mut index = index.lock();
+        index.advance(table, topic, snapshot)?;
+
+        let mut destinations = Vec::with_capacity(keys.len());
+        for key in keys {
+            let places = index.places(key, topic, snapshot)?;
+            destinations.push(places.map(|(current, superseded)| Destination::after(current, superseded, now)));
+        }
+        Ok(destinations)
     }
 
     fn index(&self, table: &Table, topic: TopicId) -> Arc<Mutex<KeyIndex>> {
@@ -128,35 +154,77 @@ impl KeyIndex {
         for record in &chunk.records {
             let primary = primary_keys.next_if(|(offset, _)| *offset == record.offset);
             let Some(key) = record.key.as_deref().map(KeyHash::of) else { continue };
-            if let Some(last) = self.last.get(&key)
-                && !last.is_superseded_by(&table.shard, partition, record)?
-            {
-                continue;
-            }
 
             let batches = &chunk.batches[..chunk.batches.partition_point(|(base, _)| *base <= record.offset)];
             let producer = batches.last().and_then(|(_, producer)| *producer);
             let place = Place {
                 offset: record.offset,
+                time: record.timestamp,
                 partition: partition.index,
                 producer: producer.map_or(0, |producer| producer.0 as u16),
                 is_transactional: producer.is_some(),
                 has_value: record.value.is_some(),
             };
-            self.last.insert(key, place);
+            if !self.set(key, place) {
+                continue;
+            }
 
             if primary.is_some_and(|(_, primary)| primary != key) {
-                self.mismatched.insert(key);
+                self.mismatched.insert((key, partition.index));
             } else if !self.mismatched.is_empty() {
-                self.mismatched.remove(&key);
+                self.mismatched.remove(&(key, partition.index));
             }
         }
         Ok(())
     }
 
+    /// Makes `new` the last record of `key` in its partition. Returns false if a later one is known, which happens when
+    /// a transaction commits.
+    fn set(&mut self, key: KeyHash, new: Place) -> bool {
+        let current = self.last.get(&key).copied();
+        let mut known = current.iter().chain(self.superseded.get(&key).into_iter().flatten());
+        if known.any(|old| old.partition == new.partition && old.offset > new.offset) {
+            return false;
+        }
+
+        let mut places = self.superseded.remove(&key).unwrap_or_default();
+        places.retain(|old| old.partition != new.partition);
+        places.extend(current.filter(|old| old.partition != new.partition));
+
+        // With an early timestamp, the new record can make that of another partition the row again.
+        let mut highest = new;
+        for place in &mut places {
+            if place.rank() > highest.rank() {
+                std::mem::swap(place, &mut highest);
+            }
+        }
+
+        self.last.insert(key, highest);
+        if !places.is_empty() {
+            self.superseded.insert(key, places);
+        }
+        true
+    }
+
+    /// The record that determines the row of `key`, and those that it supersedes. Fails if `snapshot` lacks one of them.
+    fn places(&self, key: &KeyHash, topic: TopicId, snapshot: &Cut) -> Result<Option<(&Place, &[Place])>, SqlError> {
+        let Some(current) = self.last.get(key) else { return Ok(None) };
+        let superseded = self.superseded.get(key).map_or(&[][..], Vec::as_slice);
+        let is_visible = |place: &Place| {
+            snapshot.partition(PartitionId { topic, index: place.partition }).is_some_and(|cut| place.is_visible(cut))
+        };
+        if is_visible(current) && superseded.iter().all(is_visible) {
+            Ok(Some((current, superseded)))
+        } else {
+            Err(conflict())
+        }
+    }
+
     /// A row under another key could be neither found nor replaced.
     fn check_keys(&self, table: &TableDefinition) -> Result<(), SqlError> {
-        let Some(place) = self.mismatched.iter().find_map(|key| self.last.get(key)) else { return Ok(()) };
+        let mut mismatched = self.mismatched.iter();
+        let row = mismatched.find_map(|(key, index)| self.last.get(key).filter(|place| place.partition == *index));
+        let Some(place) = row else { return Ok(()) };
         let message = format!(
             "the key of the record at offset {} in partition {} of topic \"{}\" is not the primary key of its row",
             place.offset, place.partition, table.topic
@@ -174,15 +242,9 @@ impl Place {
         self.offset < cut.end && !(self.is_transactional && is_open)
     }
 
-    /// As in a scan (decision 23).
-    fn is_superseded_by(&self, shard: &ShardClient, partition: PartitionId, new: &Record) -> Result<bool, SqlError> {
-        if self.partition == partition.index {
-            return Ok(new.offset > self.offset);
-        }
-
-        let old = read(shard, &[(PartitionId { index: self.partition, ..partition }, self.offset)])?;
-        let rank = |record: &Record, index| (record.timestamp, record.value.is_some(), index);
-        Ok(old.iter().all(|old| rank(new, partition.index) > rank(old, self.partition)))
+    /// Orders the records of different partitions as a scan does (decision 23).
+    fn rank(&self) -> (TimestampMs, bool, PartitionIndex) {
+        (self.time, self.has_value, self.partition)
     }
 }
 

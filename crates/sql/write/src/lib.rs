@@ -6,6 +6,7 @@
 mod assign;
 mod buffer;
 mod commit;
+mod destination;
 mod error;
 mod input;
 mod key_index;
@@ -17,6 +18,7 @@ mod writes;
 
 pub use assign::{assign, assigned_text, type_name};
 pub use commit::Commit;
+pub use destination::Destination;
 pub use error::{CommitError, RowError};
 pub use key_index::KeyIndexes;
 pub use key_map::{KeyHash, KeySet};

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use crate::buffer::Buffer;
 use crate::error::{RowError, conflict, internal};
 use crate::key_map::KeyMap;
-use crate::{Encoded, KeyHash, KeyIndexes, Reads, Table};
+use crate::{Destination, Encoded, KeyHash, KeyIndexes, Reads, Table};
 
 /// A lookup by key reads a whole batch.
 pub(crate) const BATCH_BYTES: usize = 64 * 1024;
@@ -46,6 +46,9 @@ pub(crate) struct TopicWrites {
     pub batches: Vec<(PartitionIndex, Range<usize>)>,
     /// The last record of each key: the number of its batch, and its number in that batch.
     pub keys: KeyMap<(u32, u32)>,
+    /// The keys that are not written like new ones. A key keeps its destination, even if a compaction removes the
+    /// records that it follows, so that the records of the transaction stay in order.
+    destinations: KeyMap<Destination>,
     /// Whether a concurrent write to one of the keys is a conflict. After a truncation, any write is one.
     pub is_contested: bool,
 }
@@ -94,12 +97,13 @@ impl Writes {
         Ok(())
     }
 
-    /// Appends the given `rows` of `records`.
+    /// Appends the given `rows` of `records`. `destinations` is empty, or comes from [`Self::destinations`] for these rows.
     pub fn push(
         &mut self,
         table: &Table,
         records: &Encoded,
         rows: &[usize],
+        destinations: Vec<Option<Destination>>,
         time: TimestampMs,
     ) -> Result<(), RowError> {
         let buffer = Arc::clone(&self.buffer);
@@ -109,24 +113,55 @@ impl Writes {
             return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message).with_hint("COMMIT more often").into());
         }
 
-        // Records without keys stay together, and so in order.
         let count = writes.topic.partitions;
+        for (row, destination) in rows.iter().zip(destinations) {
+            if let (Some(key), Some(destination)) = (records.key(*row), destination)
+                && !destination.is_default(key, count, time)
+                && writes.destinations.get(&records.hashes[*row]).is_none()
+            {
+                writes.destinations.insert(records.hashes[*row], destination);
+            }
+        }
+
+        // Records without keys stay together, and so in order.
         let shared =
             writes.batches.first().map_or_else(|| partition_of_key(&time.0.to_be_bytes(), count), |(first, _)| *first);
         let mut by_partition = BTreeMap::<_, Vec<_>>::new();
         for row in rows {
+            if let Some(destination) = records.hashes.get(*row).and_then(|key| writes.destinations.get(key)) {
+                for partition in &destination.partitions {
+                    by_partition.entry(*partition).or_default().push((*row, destination.time));
+                }
+                continue;
+            }
+
             let partition = records.key(*row).filter(|_| count > 1).map_or(shared, |key| partition_of_key(key, count));
-            by_partition.entry(partition).or_default().push(*row);
+            by_partition.entry(partition).or_default().push((*row, time));
         }
 
         writes.is_contested |= table.definition.is_keyed();
         for (partition, rows) in by_partition {
             let mut rest = &rows[..];
             while !rest.is_empty() {
-                rest = &rest[writes.push_batch(&mut buffer, partition, records, rest, time)?..];
+                rest = &rest[writes.push_batch(&mut buffer, partition, records, rest)?..];
             }
         }
         Ok(())
+    }
+
+    /// Finds where the records of `keys` must go to replace the stored ones. `now` is the time of the transaction. Blocks.
+    pub fn destinations(
+        &self,
+        table: &Table,
+        indexes: &KeyIndexes,
+        snapshot: &Cut,
+        keys: &[KeyHash],
+        now: TimestampMs,
+    ) -> Result<Vec<Option<Destination>>, SqlError> {
+        match self.stored_topic(table)? {
+            Some(topic) => indexes.destinations(table, topic, snapshot, keys, now),
+            None => Ok(Vec::new()),
+        }
     }
 
     /// Looks up keys at `snapshot`, with the changes of this transaction. Blocks.
@@ -149,10 +184,9 @@ impl Writes {
             }
         }
 
-        let mut found = match writes {
-            Some(writes) if writes.start != Start::Existing => Vec::new(),
-            Some(writes) => indexes.records(table, writes.topic.id, snapshot, &others)?,
-            None => indexes.records(table, topic_of(table)?.id, snapshot, &others)?,
+        let mut found = match self.stored_topic(table)? {
+            Some(topic) => indexes.records(table, topic, snapshot, &others)?,
+            None => Vec::new(),
         };
         for ((start, end), wanted) in by_batch {
             let records = self.buffer.lock().records(&(start..end))?;
@@ -197,6 +231,14 @@ impl Writes {
         self.topics.iter().any(|writes| writes.start != Start::Existing)
     }
 
+    /// The topic with the stored rows of `table`. `None` if this transaction has created or truncated it.
+    fn stored_topic(&self, table: &Table) -> Result<Option<TopicId>, SqlError> {
+        match self.of_topic(&table.definition.topic) {
+            Some(writes) => Ok((writes.start == Start::Existing).then_some(writes.topic.id)),
+            None => Ok(Some(topic_of(table)?.id)),
+        }
+    }
+
     fn of_topic(&self, name: &str) -> Option<&TopicWrites> {
         self.topics.iter().rfind(|writes| writes.topic.name.as_str() == name)
     }
@@ -227,6 +269,7 @@ impl Writes {
             start,
             batches: Vec::new(),
             keys: KeyMap::default(),
+            destinations: KeyMap::default(),
             is_contested: false,
         });
     }
@@ -239,12 +282,11 @@ impl TopicWrites {
         buffer: &mut Buffer,
         partition: PartitionIndex,
         records: &Encoded,
-        rows: &[usize],
-        time: TimestampMs,
+        rows: &[(usize, TimestampMs)],
     ) -> Result<usize, RowError> {
         let bytes_max = self.topic.settings.max_message_bytes.min(ROW_BYTES_MAX);
         let mut batch = BatchBuilder::new(Compression::None).capacity(BATCH_BYTES.min(rows.len() * 256));
-        for row in rows {
+        for (row, time) in rows {
             let (key, value) = (records.key(*row), records.value(*row));
             let headers = records.headers(*row);
             let length = |part: Option<&[u8]>| part.map_or(0, <[u8]>::len);
@@ -261,12 +303,12 @@ impl TopicWrites {
             if !batch.is_empty() && batch.bytes() + bytes > bytes_max.min(BATCH_BYTES) {
                 break;
             }
-            batch.push(time, key, value, headers);
+            batch.push(*time, key, value, headers);
         }
 
         let (count, number) = (batch.len(), self.batches.len() as u32);
         self.batches.push((partition, buffer.push(batch.build().map_err(internal)?)?));
-        let hashes = rows[..count].iter().filter_map(|row| records.hashes.get(*row));
+        let hashes = rows[..count].iter().filter_map(|(row, _)| records.hashes.get(*row));
         self.keys.extend(hashes.zip(0..).map(|(hash, record)| (*hash, (number, record))));
         Ok(count)
     }

@@ -57,6 +57,18 @@ impl SourceOperator {
         }
     }
 
+    /// Removes from `outranked` the changes whose partition has agreed with the row since. One transaction can change a
+    /// key repeatedly in several partitions, and these are read one after another.
+    pub fn confirm_outranked(&mut self) -> Result<(), DataflowError> {
+        let SourceKind::Keyed { rows, .. } = &mut self.kind else { return Ok(()) };
+        for change in std::mem::take(&mut self.outranked) {
+            if change.is_copy || rows.last.get(&change.key)?.is_some_and(|last| last.is_outranked(change.partition)) {
+                self.outranked.push(change);
+            }
+        }
+        Ok(())
+    }
+
     fn wrong(&self, given: &'static str, wanted: &'static str) -> DataflowError {
         DataflowError::WrongInput { source_id: self.id.0, given, wanted }
     }

@@ -10,6 +10,7 @@ mod definitions;
 mod harness;
 mod hidden_data;
 mod key_lookups;
+mod partitioned_writes;
 mod positions;
 mod privileges;
 mod queries;

@@ -274,13 +274,29 @@ impl Session {
 
     async fn push(&mut self, run: &Run, records: &Encoded, is_included: &[bool]) -> Result<(), RowError> {
         check_interruption()?;
-        if run.plan.table.definition.is_keyed() {
-            self.snapshot().await?;
-        }
-
         let rows: Vec<_> = (0..is_included.len()).filter(|row| is_included[*row]).collect();
         let time = TimestampMs(self.transaction.now_ms.unwrap_or_default());
-        self.with_writes(|writes| writes.push(&run.plan.table, records, &rows, time))
+
+        let mut destinations = Vec::new();
+        if run.plan.table.definition.is_keyed() {
+            let snapshot = self.snapshot().await?;
+            if !rows.is_empty() && !self.replaces_in_one_partition(run) {
+                let keys = rows.iter().map(|row| records.hashes[*row]).collect();
+                destinations = self.table_lookup(run).destinations(snapshot, keys, time).await?;
+            }
+        }
+        self.with_writes(|writes| writes.push(&run.plan.table, records, &rows, destinations, time))
+    }
+
+    /// Such a load needs no index of the keys, because the offsets alone make its records win.
+    fn replaces_in_one_partition(&self, run: &Run) -> bool {
+        matches!(run.plan.conflict, ConflictAction::Replace)
+            && self
+                .shared
+                .shard
+                .catalog()
+                .topic(&run.plan.table.definition.topic)
+                .is_some_and(|topic| topic.partitions == 1)
     }
 
     /// Counts the rows, and computes RETURNING.
@@ -294,12 +310,12 @@ impl Session {
     }
 
     async fn find_rows(&mut self, run: &Run, keys: Vec<KeyHash>) -> Result<Found, SqlError> {
-        let lookup = TableLookup {
-            table: Arc::clone(&run.plan.table),
-            shared: Arc::clone(&self.shared),
-            at: Arc::clone(&self.at),
-        };
-        lookup.find(self.snapshot().await?, keys).await
+        let snapshot = self.snapshot().await?;
+        self.table_lookup(run).find(snapshot, keys).await
+    }
+
+    fn table_lookup(&self, run: &Run) -> TableLookup {
+        TableLookup { table: Arc::clone(&run.plan.table), shared: Arc::clone(&self.shared), at: Arc::clone(&self.at) }
     }
 
     pub(super) async fn query_part(&mut self, query: &Query, parameters: &[ScalarValue]) -> Result<Rows, SqlError> {
