@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use datafusion::arrow::array::{Array, ArrayRef, RecordBatch, StringArray};
+use datafusion::arrow::compute::cast;
 use datafusion::arrow::datatypes::DataType;
 use daybook_record::{Record, RecordHeader};
 use daybook_relation::{
@@ -20,7 +21,7 @@ use daybook_shards::ShardClient;
 use daybook_text::{SqlError, sqlstate};
 use daybook_types::calendar::DAY_MICROS;
 use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
-use daybook_value::{Cells, EncodeError, Json, Numeric, Zone, write_json, write_json_string, write_text};
+use daybook_value::{Cells, EncodeError, Numeric, Zone, write_json, write_json_string, write_text};
 
 use crate::assign::{assign, assigned_text, type_name};
 use crate::error::{RowError, internal, unreadable};
@@ -122,6 +123,13 @@ impl Table {
             }
         }
         Ok(RecordBatch::try_new(Arc::clone(self.relation.schema()), arrays).map_err(internal)?)
+    }
+
+    /// The columns of the table, from a result of a query that begins with them. In such a result, the type of a
+    /// `timestamptz` has the zone of the session.
+    pub fn stored_columns(&self, result: &RecordBatch) -> Result<Vec<ArrayRef>, SqlError> {
+        let columns = result.columns().iter().zip(&self.definition.columns);
+        columns.map(|(values, column)| cast(values, &column.data_type).map_err(internal)).collect()
     }
 
     /// The new records for `rows`. The table must pass [`Self::check_insertable`].

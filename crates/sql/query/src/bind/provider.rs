@@ -130,14 +130,12 @@ impl<'a> Provider<'a> {
     fn in_session_zone(&self, name: &str, table: Arc<dyn TableProvider>) -> Result<Arc<dyn TableProvider>, SqlError> {
         let zone = &self.context.settings().time_zone;
         let schema = table.schema();
-        let zoned = |data_type: &DataType| matches!(data_type, DataType::Timestamp(_, Some(zone)) if &**zone == "UTC");
-        if zone == "UTC" || !schema.fields().iter().any(|field| zoned(field.data_type())) {
+        if zone == "UTC" || schema.fields().iter().all(|field| in_zone(field.data_type(), zone).is_none()) {
             return Ok(table);
         }
-        let local = DataType::Timestamp(TimeUnit::Microsecond, Some(zone.as_str().into()));
-        let columns = schema.fields().iter().map(|field| {
-            let column = ident(field.name());
-            if zoned(field.data_type()) { cast(column, local.clone()).alias(field.name()) } else { column }
+        let columns = schema.fields().iter().map(|field| match in_zone(field.data_type(), zone) {
+            Some(local) => cast(ident(field.name()), local).alias(field.name()),
+            None => ident(field.name()),
         });
         let plan = LogicalPlanBuilder::scan(TableReference::bare(name), crate::typing::source(table), None)
             .and_then(|scan| scan.project(columns)?.build())
@@ -163,6 +161,20 @@ impl<'a> Provider<'a> {
             (_, None) => return plan_err!("records() takes the name of a topic as a string constant"),
         };
         rows.and_then(|rows| self.in_session_zone(function, rows)).map_err(external)
+    }
+}
+
+/// The type that a stored `timestamptz`, or an array of them, has in `zone`. `None` for other types.
+fn in_zone(stored: &DataType, zone: &str) -> Option<DataType> {
+    match stored {
+        DataType::Timestamp(_, Some(utc)) if &**utc == "UTC" => {
+            Some(DataType::Timestamp(TimeUnit::Microsecond, Some(zone.into())))
+        }
+        DataType::List(item) => {
+            let local = in_zone(item.data_type(), zone)?;
+            Some(DataType::List(Arc::new(item.as_ref().clone().with_data_type(local))))
+        }
+        _ => None,
     }
 }
 

@@ -98,6 +98,22 @@ async fn writes_take_account_of_other_tables_over_the_topic() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn writes_keep_the_instants_in_any_time_zone() {
+    let script = r#"
+        CREATE TABLE t (at timestamptz PRIMARY KEY, n int, times timestamptz[]) => CREATE TABLE
+        INSERT INTO t VALUES ('2020-01-01 12:00Z', 1, '{2020-07-01 12:00Z}'); SET TIME ZONE 'Europe/Berlin' => SET
+        UPDATE t SET n = 2 RETURNING at::text, times::text => 2020-01-01 13:00:00+01|{"2020-07-01 14:00:00+02"}
+        INSERT INTO t VALUES ('2020-01-01 13:00') ON CONFLICT (at) DO UPDATE SET n = t.n + 1 RETURNING n => 3
+        UPDATE t SET at = at + interval '1 hour', times = array_append(times, at) WHERE at = '2020-01-01 13:00' => UPDATE 1
+        CREATE MATERIALIZED VIEW v AS SELECT times, times[1]::text AS one FROM t; SELECT one FROM v => 2020-07-01 14:00:00+02
+        B: SELECT at::text, times::text FROM t => 2020-01-01 13:00:00+00|{"2020-07-01 12:00:00+00","2020-01-01 12:00:00+00"}
+        B: SELECT times[2]::text FROM v => 2020-01-01 12:00:00+00
+        DELETE FROM t RETURNING at::text, times[2]::text => 2020-01-01 14:00:00+01|2020-01-01 13:00:00+01
+        SELECT count(*) FROM t => 0"#;
+    run(&Node::start().await, script).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_new_table_does_not_hide_the_input_of_its_query() {
     let script = "
         CREATE SCHEMA dev; SET search_path = dev, public; CREATE TABLE t AS SELECT * FROM t => SELECT 2

@@ -225,7 +225,7 @@ impl Session {
             let batch = selected(&batch, &is_first)?;
             let (old_keys, count) = (table.deletions(&batch)?, batch.num_rows());
 
-            let mut values = batch.columns()[..table.definition.columns.len()].to_vec();
+            let mut values = table.stored_columns(&batch)?;
             for (at, operand) in &changes.assignments {
                 let assigned = match operand {
                     Operand::Default => self.defaults(run, *at, count).await?,
