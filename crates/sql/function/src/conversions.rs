@@ -60,7 +60,7 @@ fn differs(from: &DataType, to: &DataType) -> bool {
                 || to.is_temporal() && from != to
                 || (from.is_floating() || from.is_decimal()) && to.is_integer()
         }
-        (_, DataType::List(_)) => from.is_string(),
+        (_, DataType::List(_) | DataType::Boolean) => from.is_string(),
         (
             DataType::List(_)
             | DataType::Date32
@@ -131,6 +131,15 @@ pub(super) fn convert(values: &ArrayRef, to: &DataType, zone: &str) -> Result<Ar
                 lists.append_option(text.map(array_elements).transpose().map_err(external)?);
             }
             return convert(&(Arc::new(lists.finish()) as ArrayRef), to, zone);
+        }
+        (from, DataType::Boolean) if from.is_string() => {
+            // Arrow ignores all the spaces of Unicode.
+            let texts = cast(values, &DataType::Utf8)?;
+            if let Some(text) = texts.as_string::<i32>().iter().flatten().find(|text| !text.is_ascii()) {
+                let message = format!("invalid input syntax for type boolean: \"{text:.80}\"");
+                return Err(failure(sqlstate::INVALID_TEXT_REPRESENTATION, message));
+            }
+            texts
         }
         (from, _) if to.is_temporal() => Type::of(from).convert(values, &Type::of(to), zone)?,
         _ if to.is_string() => Arc::new(outputs(values)?),
