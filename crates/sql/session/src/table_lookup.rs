@@ -28,7 +28,7 @@ pub(crate) struct TableLookup {
 }
 
 impl TableLookup {
-    /// A table over the topic of other producers gets an index only when SQL writes to it.
+    /// A table over the topic of other producers has an index only in the statements that write to it.
     pub fn new(relation: &Relation, shared: &Arc<Shared>, at: &Arc<ReadAt>) -> Option<Self> {
         let Relation::Table { definition, .. } = relation else { return None };
         let table = Arc::new(Table::new(Some(definition).filter(|table| table.is_keyed())?, &shared.shard).ok()?);
