@@ -295,6 +295,8 @@ class Kafka(Upstream):
         registry(origin, "/subjects/deleted", method="DELETE")
         register(origin, "avro-value", "Row")
         registry(origin, "/config/avro-value", {"compatibility": "FULL"}, "PUT")
+        shared_field = {"name": "k", "type": "long", "default": 0}
+        shared = register(origin, "other-value", "Row", shared_field)
 
         self.old.create("avro")
         self.mirror("avro", registry_url=f"http://{origin.member.addresses['http']}")
@@ -304,6 +306,12 @@ class Kafka(Upstream):
         self.old.write("avro", [newer.to_bytes(5, "big") + b"\x0e\x02"])
         self.compare("avro")
         assert self.daybook.sql("SELECT n FROM decoded") == [{"n": "7"}]
+
+        # The mirror already has this id, but not yet in the subject of the table.
+        assert register(origin, "avro-value", "Row", shared_field) == shared
+        self.old.write("avro", [shared.to_bytes(5, "big") + b"\x10\x02"])
+        self.compare("avro")
+        assert self.daybook.sql("SELECT n FROM decoded ORDER BY n") == [{"n": "7"}, {"n": "8"}]
         for path in ("/subjects", "/config/avro-value", *(f"/schemas/ids/{id}/{part}?deleted=true" for id in range(1, newer + 1) for part in ("schema", "versions"))):
             assert registry(self.daybook, path) == registry(origin, path), path
 

@@ -1,6 +1,7 @@
 //! Copies the subjects of the upstream schema registry with their ids and versions.
 //!
-//! A table rejects a record that is older than its schema (decision 91), so a schema is copied before its first record.
+//! A table rejects a record that is older than the version of its schema in the table's subject (decisions 91 and 139).
+//! So the versions of a schema are copied before its first record in each topic.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -12,7 +13,7 @@ use daybook_format::split_prefix;
 use daybook_record::{batches, records};
 use daybook_registry::{Deletion, Registry, RegistryError, WhichVersion};
 use daybook_sink_target::{TargetOptions, exchange};
-use daybook_types::{Schema, SchemaId, SchemaReference, SchemaType, SchemaVersion};
+use daybook_types::{Schema, SchemaId, SchemaReference, SchemaType, SchemaVersion, TopicId};
 use futures::future::try_join_all;
 use parking_lot::Mutex;
 use reqwest::{StatusCode, Url};
@@ -47,8 +48,17 @@ pub(crate) struct SchemaMirror<'a> {
 struct Seen {
     versions: BTreeSet<Version>,
     ids: BTreeSet<SchemaId>,
+    uses: BTreeSet<SchemaUse>,
     /// Ids in records that it did not have, since the last copy of all subjects.
     absent: BTreeSet<SchemaId>,
+}
+
+/// A schema id in the keys or values of a topic. An id that is known from another subject can be new in theirs.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct SchemaUse {
+    topic: TopicId,
+    is_key: bool,
+    id: SchemaId,
 }
 
 #[derive(Clone, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
@@ -113,33 +123,52 @@ impl<'a> SchemaMirror<'a> {
 
     /// Copies the schemas that the keys and values of `appends` name.
     pub async fn copy_used(&self, appends: &[MirrorAppend]) -> Result<(), CaptureError> {
-        let unknown = self.unknown_ids(appends);
-        if unknown.len() > LOOKUPS_MAX {
+        let uses = self.new_uses(appends);
+        let ids: BTreeSet<SchemaId> = uses.iter().map(|used| used.id).collect();
+        if ids.len() > LOOKUPS_MAX {
             self.copy_all().await?;
         } else {
-            for id in &unknown {
+            for id in ids {
                 let found: Option<Vec<Version>> =
                     self.get(&["schemas", "ids", &id.to_string(), "versions"], true).await?;
                 for version in found.unwrap_or_default() {
-                    self.copy_version(version).await?;
+                    if !self.seen.lock().versions.contains(&version) {
+                        self.copy_version(version).await?;
+                    }
                 }
             }
         }
 
-        self.seen.lock().absent.extend(unknown);
+        let mut seen = self.seen.lock();
+        for used in uses {
+            if seen.ids.contains(&used.id) {
+                seen.uses.insert(used);
+            } else {
+                seen.absent.insert(used.id);
+            }
+        }
         Ok(())
     }
 
-    fn unknown_ids(&self, appends: &[MirrorAppend]) -> BTreeSet<SchemaId> {
+    fn new_uses(&self, appends: &[MirrorAppend]) -> BTreeSet<SchemaUse> {
         let seen = self.seen.lock();
         let id_max = seen.ids.last().map_or(0, |id| id.0).saturating_add(ID_DISTANCE_MAX);
+        let is_new = |used: &SchemaUse| {
+            (1..=id_max).contains(&used.id.0) && !seen.uses.contains(used) && !seen.absent.contains(&used.id)
+        };
 
-        let all_batches = appends.iter().flat_map(|append| batches(append.batches.clone()).flatten());
-        let decoded =
-            all_batches.filter_map(|(_, batch)| records(&batch).ok()).flat_map(|all| all.map_while(Result::ok));
-        let ids =
-            decoded.flat_map(|record| [record.key, record.value]).filter_map(|part| Some(split_prefix(&part?)?.0));
-        ids.filter(|id| (1..=id_max).contains(&id.0) && !seen.ids.contains(id) && !seen.absent.contains(id)).collect()
+        let mut uses = BTreeSet::new();
+        for append in appends {
+            let topic = append.partition.topic;
+            let decoded = batches(append.batches.clone()).flatten().filter_map(|(_, batch)| records(&batch).ok());
+            for record in decoded.flat_map(|all| all.map_while(Result::ok)) {
+                let parts = [(true, record.key), (false, record.value)].into_iter();
+                let named =
+                    parts.filter_map(|(is_key, part)| Some(SchemaUse { topic, is_key, id: split_prefix(&part?)?.0 }));
+                uses.extend(named.filter(is_new));
+            }
+        }
+        uses
     }
 
     /// Returns the versions that are soft deleted only upstream.
