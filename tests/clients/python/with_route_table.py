@@ -4,13 +4,14 @@ The routes are read from `/openapi.json` and the methods from the `.proto` files
 """
 
 import functools
+import os
 import pathlib
 import re
 
 import grpc
 
 from scenario import PATIENCE_S, equal, main, scenario, that
-from secured_server import SecuredServer, basic
+from secured_server import PASSWORD, SecuredServer, basic, run
 
 CRATES = pathlib.Path(__file__).parents[3] / "crates"
 
@@ -240,6 +241,16 @@ def every_grpc_method(server):
 
     for method, need, message in METHODS:
         check(server, f"{method} {message}", need, functools.partial(call, method, message))
+
+
+@scenario
+def one_address_is_enough(server):
+    """With TLS, a user without rights finds every listener from each of the others."""
+    credentials = {"DAYBOOK_CA": server.ca, "DAYBOOK_USER": server.user(), "DAYBOOK_PASSWORD": PASSWORD}
+    for flag, address in [("--bootstrap", server.kafka), ("--http", server.http), ("--sql", server.sql)]:
+        for words in [["topic", "list"], ["stream", "list"], ["sql", "-c", "SELECT 1"]]:
+            done = run(os.environ["CLIENTS_DAYBOOK"], flag, address, *words, **credentials)
+            equal(0, done.returncode, f"{flag} {words}: {done.stderr}")
 
 
 if __name__ == "__main__":
