@@ -39,13 +39,8 @@ impl Proxied {
     }
 }
 
-fn seed() -> u64 {
-    let seed = daybook_test_server::seed();
-    seed
-}
-
 fn through_cuts(settings: &[(&str, &str)]) {
-    let Some(broker) = Proxied::start(seed()) else { return };
+    let Some(broker) = Proxied::start(daybook_test_server::seed()) else { return };
     let address = broker.proxy.address();
     let topic = unique("cut");
     create_topic(address, &topic, PARTITIONS as i32, &[]).unwrap();
