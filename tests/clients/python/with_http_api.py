@@ -198,9 +198,14 @@ def sql_statements(server):
 
     sql("BEGIN; INSERT INTO amounts VALUES (1)", 400)
     sql("INSERT INTO amounts VALUES (2)")
-    for position, count in [({}, 3), ({"as_of_lsn": before["lsn"]}, 2), ({"as_of_time_ms": history["time_ms"]}, 2),
-                            ({"as_of_time_ms": history["first_time_ms"]}, 0)]:
+    for position, count in [({}, 3), ({"as_of_lsn": before["lsn"]}, 2), ({"as_of_time_ms": history["time_ms"]}, 2)]:
         equal([[str(count)]], sql("SELECT count(*) FROM amounts; -- all", **position)["rows"], f"the count at {position}")
+
+    # Before its topic was created, another topic can have had that name.
+    first = {"as_of_time_ms": history["first_time_ms"]}
+    that("partial_history" in sql("SELECT count(*) FROM amounts", 400, **first)["hint"], "a time before the topic is refused")
+    equal([["0"]], sql("SET daybook.partial_history = on; SELECT count(*) FROM amounts", **first)["rows"], "the records that remain")
+
     equal([True, False], [sql("SELECT * FROM amounts", limit=limit)["truncated"] for limit in [2, 3]], "truncation")
     equal("0A000", sql("SUBSCRIBE (SELECT 1)", 400)["sqlstate"], "a result without an end")
 
