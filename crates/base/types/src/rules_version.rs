@@ -26,8 +26,11 @@ pub enum UnsupportedRules {
 impl RulesVersion {
     /// The rules of release 0.1, with which every log starts. Lower versions were never released, and are refused.
     pub const INITIAL: Self = Self(5);
+    /// Adds the commands and the state for operating a cluster. Members of release 0.1 cannot read them, so they are not
+    /// proposed or stored before this version is in force.
+    pub const CLUSTER_OPERATIONS: Self = Self(6);
     /// The newest rules that this program implements.
-    pub const LATEST: Self = Self::INITIAL;
+    pub const LATEST: Self = Self::CLUSTER_OPERATIONS;
 }
 
 impl fmt::Display for RulesVersion {
