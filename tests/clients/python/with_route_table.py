@@ -100,6 +100,7 @@ ROUTES = [
     ("POST", "/scavenge", OPERATE),
     ("DELETE", "/scavenge", OPERATE),
     ("GET", "/cluster", MONITOR),
+    ("GET", "/cluster/members/{node}/can-stop", MONITOR),
     ("DELETE", "/cluster/members/{node}", ADMINISTRATOR),
     ("POST", "/cluster/members/{node}/lead", ADMINISTRATOR),
     ("POST", "/cluster/upgrade", ADMINISTRATOR),

@@ -133,6 +133,7 @@ impl LocalMember {
             replicas: Default::default(),
             info: watch::Sender::new(own_info(settings, id)),
             file: Arc::new(file),
+            readiness: Default::default(),
             store: engine.store().clone(),
             views: Default::default(),
             sinks: Default::default(),
@@ -185,12 +186,6 @@ impl LocalMember {
     /// This member's access to its shards and to the other members.
     pub fn local(&self) -> Arc<Local> {
         Arc::clone(&self.cluster.local)
-    }
-
-    /// Returns a function that says whether replicas still have to catch up after the start, so that a rolling restart
-    /// does not stop the next member too early. Once it has returned `None`, it always does.
-    pub fn awaited_replicas(&self) -> impl Fn() -> Option<&'static str> + Send + Sync + use<> {
-        self.replicas.awaited()
     }
 
     /// The advertised address of the member port, as `HOST:PORT`.
@@ -379,6 +374,7 @@ async fn run_background(cluster: Arc<Cluster>, ending: watch::Sender<Option<Endi
         }),
         ending = maintain_files(&cluster.local.main) => ending,
         () = cluster.local.remember_peers() => None,
+        () = cluster.local.note_first_readiness() => None,
         () = cluster.local.report_metrics() => None,
         () = cluster.local.exchange_reports() => None,
         () = scavenge_when_requested(&cluster.local) => None,

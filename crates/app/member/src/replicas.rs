@@ -7,8 +7,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use daybook::{DataDir, ReplicaFile, ShardBudget};
 use daybook_cluster_api::{Local, LocalShard, StoredReplica};
@@ -30,8 +29,6 @@ use crate::replica::Replica;
 const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 /// The pause after a replica could not be created, opened or deleted.
 pub(crate) const FAILURE_PAUSE: Duration = Duration::from_secs(5);
-/// After its start, a member waits for this many election timeouts for shards that have no leader, which may be lost.
-const READY_TIMEOUTS: u32 = 5;
 
 /// What the replicas of a member have in common.
 pub(crate) struct Replicas {
@@ -85,24 +82,6 @@ impl Replicas {
             hand_over(&open).await;
         };
         join_all(self.open().into_iter().map(hand_over_one)).await;
-    }
-
-    /// See [`crate::LocalMember::awaited_replicas`].
-    pub fn awaited(&self) -> impl Fn() -> Option<&'static str> + Send + Sync + use<> {
-        let (local, was_ready) = (Arc::clone(&self.local), AtomicBool::new(false));
-        let patient_until = Instant::now() + self.cluster.election_timeout * READY_TIMEOUTS;
-
-        move || {
-            let is_behind = |replica: &StoredReplica| {
-                let status = replica.open().map(|open| open.shard.status().borrow().clone()).unwrap_or_default();
-                let votes = status.members.iter().any(|one| one.id == status.member && one.role == Role::Voter);
-                !status.caught_up && if status.leader.is_some() { votes } else { Instant::now() < patient_until }
-            };
-
-            let waits = !was_ready.load(Ordering::Relaxed) && local.replicas.lock().values().any(is_behind);
-            was_ready.fetch_or(!waits, Ordering::Relaxed);
-            waits.then_some("waiting for its data shards to catch up")
-        }
     }
 
     /// Shows the state of a replica to the other members; `None` after its deletion.

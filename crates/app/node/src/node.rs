@@ -260,12 +260,11 @@ fn operator_routes(
     addresses: Option<Addresses>,
     metrics: impl Fn() -> String + Send + Sync + 'static,
 ) -> daybook_route::Routes {
-    let awaited_vote = daybook_membership::awaited_vote(member.engine().store().shard().clone());
-    let awaited_replicas = member.awaited_replicas();
+    let local = member.local();
     let shard_view = ShardView {
         status: member.engine().status(),
         wal_sync: wal_sync_name(settings.wal.sync),
-        waiting_for: Arc::new(move || awaited_vote().or_else(&awaited_replicas)),
+        waiting_for: Arc::new(move || local.awaited()),
     };
     daybook_admin_api::routes(OperatorOptions { shards: vec![shard_view], metrics: Arc::new(metrics), addresses })
         .merge(crate::console::routes())

@@ -30,7 +30,7 @@ pub struct ShardView {
     /// The value of `wal.sync`, which defines what an acknowledgement means.
     pub wal_sync: &'static str,
     /// Why this member is not ready although it has caught up.
-    pub waiting_for: Arc<dyn Fn() -> Option<&'static str> + Send + Sync>,
+    pub waiting_for: Arc<dyn Fn() -> Option<String> + Send + Sync>,
 }
 
 /// The routes, including the fallback for unknown paths. Routers merged with this one must not have their own fallback.
@@ -82,7 +82,7 @@ fn readiness(options: &OperatorOptions) -> (StatusCode, String) {
         } else if !status.serving {
             is_ready = false;
             reasons += &format!("shard {number} is replaying its log\n");
-        } else if let Some(reason) = status.waiting_for().or(starting).or_else(&*shard.waiting_for) {
+        } else if let Some(reason) = status.waiting_for().or(starting).map(str::to_owned).or_else(&*shard.waiting_for) {
             is_ready = false;
             reasons += &format!("shard {number} is {reason}\n");
         }

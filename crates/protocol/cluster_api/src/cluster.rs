@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use daybook_command::{MemberId, MemberInfo};
 use daybook_event_store::EventStore;
 use daybook_listen::Task;
-use daybook_membership::{ChangeError, Leader, MemberFile, RETRY_PAUSE, Refusal};
+use daybook_membership::{ChangeError, Leader, MemberFile, RETRY_PAUSE, Readiness, Refusal};
 use daybook_peer::wire::{ChangeAnswer, Changed, Retry, change, change_answer, request};
 use daybook_peer::{Host, Incoming};
 use daybook_shards::ServiceHandle;
@@ -34,6 +34,7 @@ pub struct Local {
     pub replicas: Mutex<BTreeMap<ShardId, StoredReplica>>,
     pub info: watch::Sender<MemberInfo>,
     pub file: Arc<MemberFile>,
+    pub readiness: Readiness,
     pub store: EventStore,
     /// Set when the views have started.
     pub views: OnceLock<Arc<dyn ViewStates>>,
@@ -113,6 +114,9 @@ impl Cluster {
 
     async fn change_as_leader(&self, leader: &Leader, change: change::Kind) -> Result<Changed, ChangeError> {
         self.require_fsync(&change).await?;
+        if let change::Kind::Remove(node) = change {
+            self.local.require_safe_removal(NodeId(node)).await?;
+        }
 
         let node = leader.change(decode(change)?).await?;
         let cluster_id = self.local.main.network.credentials().cluster_id.clone();

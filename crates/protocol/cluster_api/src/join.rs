@@ -59,7 +59,10 @@ pub async fn join(
     for (attempt, address) in addresses.iter().cycle().enumerate() {
         match send(&credentials, address, shard, &request).await {
             Ok(joined) => {
-                file.update(|file| file.secret = file.secret.take().or(joined.secret))?;
+                file.update(|file| {
+                    file.secret = file.secret.take().or(joined.secret);
+                    file.is_new_member = true;
+                })?;
                 tracing::info!(node = joined.node, cluster_id = joined.cluster_id, "joined the cluster");
                 return Ok(Joined { node_id: joined.node, incarnation, cluster_id: joined.cluster_id });
             }

@@ -8,12 +8,12 @@ use daybook_membership::{ChangeError, abandon_shard};
 use daybook_peer::wire::{Changed, Empty, change};
 use daybook_route::Permission::{self, Administrator};
 use daybook_route::{Json, Path, Problem, Route, Routes, State};
-use daybook_types::{Offset, PartitionId, ShardId};
+use daybook_types::{NodeId, Offset, PartitionId, ShardId};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::ClusterStatus;
 use crate::cluster::Cluster;
+use crate::{CanStop, ClusterStatus};
 
 type Shared = State<Arc<Cluster>>;
 
@@ -52,6 +52,14 @@ pub fn routes(cluster: Arc<Cluster>) -> Routes {
             status,
         )
         .add(
+            Route::get(
+                "/cluster/members/{node}/can-stop",
+                "Check that every shard keeps a majority without a member",
+                Permission::Cluster(Operation::Describe),
+            ),
+            can_stop,
+        )
+        .add(
             Route::delete("/cluster/members/{node}", "Remove a member", Administrator).audited("remove_member"),
             |cluster: Shared, Path(node): Path<u32>| change(cluster, change::Kind::Remove(node)),
         )
@@ -85,6 +93,11 @@ async fn status(State(cluster): Shared) -> Json<ClusterStatus> {
     Json(cluster.local.cluster_status().await)
 }
 
+async fn can_stop(State(cluster): Shared, Path(node): Path<u32>) -> Result<Json<CanStop>, Problem> {
+    require_caught_up(&cluster).await?;
+    Ok(Json(cluster.local.can_stop(NodeId(node)).await.map_err(problem)?))
+}
+
 async fn change(State(cluster): Shared, change: change::Kind) -> Result<Json<ClusterChanged>, Problem> {
     require_caught_up(&cluster).await?;
     let Changed { node, rules, .. } = cluster.change(&change).await.map_err(problem)?;
@@ -93,11 +106,7 @@ async fn change(State(cluster): Shared, change: change::Kind) -> Result<Json<Clu
 
 async fn abandon(State(cluster): Shared, Path(shard): Path<u32>) -> Result<Json<ShardAbandoned>, Problem> {
     require_caught_up(&cluster).await?;
-    let rows = cluster.local.cluster_status().await.shards;
-    if let Some(leader) = rows.iter().find(|row| row.id == shard).and_then(|row| row.leader) {
-        let cause = format!("shard {shard} is not lost: node {leader} leads it; to remove records, delete their topic");
-        return Err(Problem::change_refused(cause));
-    }
+    cluster.local.require_lost(ShardId(shard)).await.map_err(problem)?;
 
     let main = &cluster.local.main.shard;
     let lost = abandon_shard(main, ShardId(shard)).await.map_err(problem)?;

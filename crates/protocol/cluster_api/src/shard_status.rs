@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use daybook_membership::is_moving;
+use daybook_membership::{Safety, is_moving};
 use daybook_peer::wire::{Description, PartitionSize, ReplicaDescription};
 use daybook_shards::{ShardHandle, ShardInfo, Stager};
 use daybook_types::{NodeId, PartitionId, ShardId};
@@ -42,26 +42,42 @@ pub(crate) type Descriptions = BTreeMap<NodeId, Result<Description, String>>;
 impl Local {
     pub(crate) fn describe_replicas(&self) -> Vec<ReplicaDescription> {
         let describe = |(id, replica): (&ShardId, &StoredReplica)| {
-            let open = replica.open();
-            let leads = self.main.shard.stager(*id).ok().filter(Stager::is_open).map(|stager| stager.term().0);
-            ReplicaDescription {
-                shard: id.0,
-                problem: replica.problem(),
-                leads,
-                partitions: open.filter(|_| leads.is_some()).map(|open| sizes(&open.shard)).unwrap_or_default(),
-                copied_bytes: open.map_or(0, |open| open.snapshots.received_bytes.load(Ordering::Relaxed)),
-            }
+            let described = self.describe_replica(*id)?;
+            let leading = replica.open().filter(|_| described.leads.is_some());
+            Some(ReplicaDescription {
+                partitions: leading.map(|open| sizes(&open.shard)).unwrap_or_default(),
+                ..described
+            })
         };
 
         let replicas = self.replicas.lock().clone();
-        replicas.iter().map(describe).collect()
+        replicas.iter().filter_map(describe).collect()
     }
 
-    pub(crate) fn shard_rows(&self, descriptions: &Descriptions) -> Vec<ShardRow> {
+    /// Omits the sizes of the partitions. `None` if this member does not store the shard.
+    pub(crate) fn describe_replica(&self, id: ShardId) -> Option<ReplicaDescription> {
+        let replica = self.replicas.lock().get(&id)?.clone();
+        let open = replica.open();
+        let stager = self.main.shard.stager(id).ok();
+        let contradicts_main_shard = stager.as_ref().is_some_and(Stager::has_refused);
+        let contradiction = contradicts_main_shard.then(|| "its log or that of shard 0 has lost entries".to_owned());
+
+        Some(ReplicaDescription {
+            shard: id.0,
+            problem: replica.problem().or(contradiction),
+            leads: stager.filter(Stager::is_open).map(|stager| stager.term().0),
+            partitions: Vec::new(),
+            copied_bytes: open.map_or(0, |open| open.snapshots.received_bytes.load(Ordering::Relaxed)),
+            applied_lsn: open.map(|open| open.shard.applied().0),
+            contradicts_main_shard,
+        })
+    }
+
+    pub(crate) fn shard_rows(&self, descriptions: &Descriptions, safety: &Safety) -> Vec<ShardRow> {
         let main = &self.main.shard;
         let map = main.shard_map().borrow().clone();
         let mut rows: BTreeMap<_, _> =
-            map.shards.iter().map(|(id, info)| (*id, row(*id, info, descriptions))).collect();
+            map.shards.iter().map(|(id, info)| (*id, row(*id, info, descriptions, safety))).collect();
 
         for placement in
             main.catalog().topics().flat_map(|topic| topic.partition_ids()).filter_map(|id| main.placement(id))
@@ -80,7 +96,7 @@ fn sizes(replica: &ShardHandle) -> Vec<PartitionSize> {
     replica.catalog().topics().flat_map(|topic| topic.partition_ids()).filter_map(size).collect()
 }
 
-fn row(id: ShardId, info: &ShardInfo, descriptions: &Descriptions) -> ShardRow {
+fn row(id: ShardId, info: &ShardInfo, descriptions: &Descriptions, safety: &Safety) -> ShardRow {
     let replica_on = |node: NodeId| -> Result<&ReplicaDescription, &str> {
         let described = descriptions.get(&node).ok_or("removed")?.as_ref().map_err(String::as_str)?;
         described.replicas.iter().find(|replica| replica.shard == id.0).ok_or("starting")
@@ -98,8 +114,10 @@ fn row(id: ShardId, info: &ShardInfo, descriptions: &Descriptions) -> ShardRow {
         (replica.leads == Some(report.term.0)).then_some((report.leader.node, replica))
     });
 
-    // Without a leader, the report is not updated.
-    let in_sync = report.iter().flat_map(|report| &report.in_sync).filter(|node| replica_on(**node).is_ok());
+    // Without a leader, the report is not updated. It then shows which of the running replicas were in sync last.
+    let is_in_sync =
+        |node: NodeId| if leader.is_some() { safety.is_in_sync(id, node) } else { replica_on(node).is_ok() };
+    let in_sync = report.iter().flat_map(|report| &report.in_sync).filter(|node| is_in_sync(**node));
     // An absent replica is the cause, if the others wait for a leader.
     let absent = wanted().filter(|node| replica_on(*node).is_err());
 

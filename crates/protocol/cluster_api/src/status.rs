@@ -3,15 +3,16 @@
 use std::time::Duration;
 
 use daybook_command::{MemberStatus, Role};
+use daybook_membership::Safety;
 use daybook_peer::wire::{Description, Empty, Request, request};
 use daybook_world::{Disk, RealDisk};
-use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::cluster::Local;
 use crate::local_shard::LocalShard;
-use crate::shard_status::{Descriptions, ShardRow};
+use crate::safety::{StopRisk, stop_risks};
+use crate::shard_status::ShardRow;
 
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -44,6 +45,11 @@ pub struct MemberRow {
     pub role: MemberRole,
     /// Why the member is not ready, if it is not.
     pub problem: Option<String>,
+    /// What it needs before its `/readyz` succeeds, although it has no problem: its vote, a replica or a view.
+    pub waiting_for: Option<String>,
+    /// Empty if the cluster can do without this member at the moment.
+    #[serde(default)]
+    pub stop_risks: Vec<StopRisk>,
     /// The last applied entry.
     pub lsn: Option<u64>,
     /// Entries behind the most advanced member.
@@ -72,15 +78,15 @@ pub enum MemberRole {
 impl Local {
     pub async fn cluster_status(&self) -> ClusterStatus {
         let status = self.main.shard.status().borrow().clone();
-        let answers = join_all(status.members.iter().map(|member| self.description_of(member))).await;
-        let rows = status.members.iter().zip(&answers);
-        let mut members: Vec<_> =
-            rows.map(|(member, answer)| self.row(member, status.leader == Some(member.id), answer)).collect();
+        let (safety, descriptions) = self.survey(&status.members).await;
+        let row = |member: &MemberStatus| {
+            self.row(member, status.leader == Some(member.id), &descriptions[&member.id.node], &safety)
+        };
+        let mut members: Vec<_> = status.members.iter().map(row).collect();
         members.sort_by_key(|member| member.node);
         let last = members.iter().filter_map(|member| member.lsn).max().unwrap_or(0);
         members.iter_mut().for_each(|member| member.lag = member.lsn.map(|lsn| last - lsn));
 
-        let descriptions: Descriptions = status.members.iter().map(|member| member.id.node).zip(answers).collect();
         let draining = self.main.shard.shard_map().borrow().draining.iter().map(|node| node.0).collect();
         ClusterStatus {
             cluster_id: self.main.network.credentials().cluster_id.clone(),
@@ -90,7 +96,7 @@ impl Local {
             rules: self.main.shard.rules().0,
             changing: status.changing_members,
             members,
-            shards: self.shard_rows(&descriptions),
+            shards: self.shard_rows(&descriptions, &safety),
             draining,
         }
     }
@@ -102,6 +108,7 @@ impl Local {
             problem: self.main.problem().or_else(|| is_starting.then(|| "starting".to_owned())),
             is_unsynced: self.file.get().unsynced_boot.is_some(),
             replicas: self.describe_replicas(),
+            waiting_for: self.awaited(),
             ..self.main.describe()
         }
     }
@@ -110,7 +117,13 @@ impl Local {
         if member.id == self.main.member.id { Ok(self.describe()) } else { self.main.ask_description(member).await }
     }
 
-    fn row(&self, member: &MemberStatus, leads: bool, described: &Result<Description, String>) -> MemberRow {
+    fn row(
+        &self,
+        member: &MemberStatus,
+        leads: bool,
+        described: &Result<Description, String>,
+        safety: &Safety,
+    ) -> MemberRow {
         let cluster = self.main.address_of(member);
         let info = match member.id == self.main.member.id {
             true => Some(self.info()),
@@ -129,6 +142,8 @@ impl Local {
             lag: None,
             disk_free_bytes: answer.and_then(|answer| answer.disk_free_bytes),
             problem: described.as_ref().map_or_else(|cause| Some(cause.clone()), |answer| answer.problem.clone()),
+            waiting_for: answer.and_then(|answer| answer.waiting_for.clone()),
+            stop_risks: stop_risks(safety, member.id.node),
             version: info.map(|info| info.version.clone()),
             rules_max: info.map(|info| info.rules_max.0),
             rack: info.and_then(|info| info.rack.clone()),

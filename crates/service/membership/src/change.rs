@@ -79,6 +79,12 @@ pub enum Refusal {
     ShardCount { count: u32, min: usize, max: usize },
     #[error("data shard {shard} does not exist or was abandoned; `daybook cluster status` lists the shards")]
     NotShard { shard: ShardId },
+    #[error(
+        "data shard {shard} is not lost, because the nodes {} run a majority of its replicas; to remove records, \
+         delete their topic",
+        Vec::from_iter(.nodes.iter().map(NodeId::to_string)).join(", ")
+    )]
+    NotLost { shard: ShardId, nodes: Vec<NodeId> },
     #[error("the registration of the member is malformed")]
     Malformed,
     #[error("the leader does not support this operation; upgrade it")]

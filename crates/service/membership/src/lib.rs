@@ -13,6 +13,7 @@ mod placement;
 mod plan;
 mod readiness;
 mod replicas;
+mod safety;
 
 pub use balance::{BalanceService, abandon_shard};
 pub use change::{Change, ChangeError, RETRY_PAUSE, Refusal};
@@ -20,5 +21,6 @@ pub use compare_states::{DigestService, OtherDigest, differing_majority};
 pub use leader::{Leader, MembershipService};
 pub use member_file::{MemberFile, MemberFileError, Remembered, boot_id};
 pub use plan::voters_of;
-pub use readiness::awaited_vote;
+pub use readiness::Readiness;
 pub use replicas::{ReplicaAction, ReplicaService, avoid_leading_without_main, is_moving, replica_action};
+pub use safety::{ReplicaAnswer, Risk, Safety};

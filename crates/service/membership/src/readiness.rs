@@ -1,34 +1,93 @@
-//! Keeps a new member from reporting that it is ready before it has the vote that is meant for it. Otherwise a rolling
-//! replacement would stop the next voter too early.
+//! Decides whether this member is ready (decision 150). Operators and Kubernetes stop the next member as soon as it is,
+//! so it must by then have all that the cluster expects it to hold.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use daybook_command::Role;
 use daybook_shards::ShardHandle;
+use daybook_types::ShardId;
 
+use crate::member_file::MemberFile;
 use crate::plan;
+use crate::safety::{ReplicaAnswer, Safety};
 
-/// Returns a function that says what this member still waits for. Once that was nothing, it remains so: a spare must not
-/// leave the load balancer when a voter fails.
-pub fn awaited_vote(shard: ShardHandle) -> impl Fn() -> Option<&'static str> + Send + Sync {
-    let was_ready = AtomicBool::new(false);
-    move || {
-        if was_ready.load(Ordering::Relaxed) || !shard.is_replicated() {
-            return None;
+/// Remembers whether the member has been ready since its start.
+#[derive(Debug, Default)]
+pub struct Readiness {
+    was_ready: AtomicBool,
+}
+
+impl Readiness {
+    /// Says what this member still waits for, or `None` if it is ready. `own_replica` describes its replica of a data shard.
+    ///
+    /// Once the member was ready, only the failure of one of its own replicas changes that. Otherwise the failure of one
+    /// member could take all others out of the load balancer.
+    pub fn awaited(
+        &self,
+        main: &ShardHandle,
+        file: &MemberFile,
+        own_replica: impl Fn(ShardId) -> ReplicaAnswer,
+    ) -> Option<String> {
+        // The vote is checked first, because shard 0 is current only once this member has caught up.
+        let was_ready = self.was_ready.load(Ordering::Relaxed);
+        if !was_ready && let Some(awaited) = awaited_vote(main) {
+            return Some(awaited.to_owned());
         }
 
-        let (mut status, reports) = (shard.status().borrow().clone(), shard.member_reports());
-        let map = shard.shard_map().borrow().clone();
-        status.members.retain(|member| member.role == Role::Voter || !map.draining.contains(&member.id.node));
-        for member in &mut status.members {
-            member.in_sync = reports.get(&member.id.node).is_some_and(|report| report.in_sync);
-        }
-        let awaited = status
-            .waiting_for()
-            .or(status.changing_members.then_some("waiting for a change of members"))
-            .or(plan::awaited_vote(&status.members, status.member));
+        let node = main.node();
+        let mut safety = Safety::recorded(main);
+        safety.hear(node, own_replica);
+        let of_replica = |shard| format!("waiting for its replica of data shard {shard}");
 
-        was_ready.fetch_or(awaited.is_none(), Ordering::Relaxed);
+        if was_ready {
+            return safety.failed_replica(node).map(of_replica);
+        }
+
+        let mut awaited = safety.awaited_replica(node).map(of_replica);
+        if awaited.is_none() && file.get().is_new_member {
+            awaited = awaited_as_new_member(main, &safety);
+        }
+        self.was_ready.fetch_or(awaited.is_none(), Ordering::Relaxed);
         awaited
     }
+}
+
+fn awaited_vote(main: &ShardHandle) -> Option<&'static str> {
+    let mut status = main.status().borrow().clone();
+    if !main.is_replicated() {
+        // A joining member looks like this until it has received the list of members.
+        return status.waiting_for();
+    }
+
+    let reports = main.member_reports();
+    let map = main.shard_map().borrow().clone();
+    status.members.retain(|member| member.role == Role::Voter || !map.draining.contains(&member.id.node));
+    for member in &mut status.members {
+        member.in_sync = reports.get(&member.id.node).is_some_and(|report| report.in_sync);
+    }
+
+    status
+        .waiting_for()
+        .or(status.changing_members.then_some("waiting for a change of members"))
+        .or(plan::awaited_vote(&status.members, status.member))
+}
+
+/// A new member may be the replacement of a lost one, whose replicas are planned for it only one at a time. So it waits
+/// until no shard lacks a replica. It also waits for its views, because their input may no longer exist.
+fn awaited_as_new_member(main: &ShardHandle, safety: &Safety) -> Option<String> {
+    let reports = main.member_reports();
+    let Some(own) = reports.get(&main.node()).filter(|own| own.in_sync) else {
+        return Some("waiting for the leader to confirm that it is in sync".to_owned());
+    };
+
+    if let Some(shard) = safety.incomplete_shard() {
+        return Some(format!("waiting until data shard {shard} has all its replicas"));
+    }
+
+    let of_others = reports.values().filter(|report| report.in_sync).flat_map(|report| &report.views);
+    let mut complete = of_others.filter(|(_, view)| view.is_live).map(|(name, _)| own.views.get(name));
+    // A view that has lost its input is copied from a member that has it. Any other stall needs an operator.
+    let is_awaited =
+        complete.any(|own| own.is_none_or(|view| view.has_lost_input || !(view.is_live || view.is_stalled)));
+    is_awaited.then(|| "waiting for its materialized views".to_owned())
 }

@@ -90,6 +90,7 @@ spec:
             httpGet: { path: /healthz, port: http, scheme: HTTPS }
             timeoutSeconds: 5
             failureThreshold: 18
+          # It succeeds only when all replicas of this member are in sync. Updates and the disruption budget rely on that.
           readinessProbe:
             httpGet: { path: /readyz, port: http, scheme: HTTPS }
             periodSeconds: 3

@@ -1,5 +1,6 @@
 //! `daybook cluster`.
 
+mod can_stop;
 mod recover;
 mod shards;
 
@@ -27,6 +28,14 @@ pub struct ClusterArguments {
 enum ClusterCommand {
     /// Show each member's role, position, free disk space and version, and the data shards with their moves.
     Status,
+    /// Check that every shard keeps a majority, with all its data, without a member. Fails if not.
+    CanStop {
+        /// Node id of the member. By default, the member that answers.
+        node: Option<u32>,
+        /// Wait until the member can stop.
+        #[arg(long)]
+        wait: bool,
+    },
     /// Create data shards, which divide the records of new topics among the members.
     Shards {
         /// The total number. It cannot be reduced later.
@@ -74,6 +83,7 @@ pub fn run(session: &Session, arguments: ClusterArguments) -> anyhow::Result<()>
     let (text, document): (String, Value) = match arguments.command {
         ClusterCommand::Status if session.is_json => return print_json(&client.get::<ClusterStatus>("/cluster")?),
         ClusterCommand::Status => return print_status(&client.get("/cluster")?),
+        ClusterCommand::CanStop { node, wait } => return can_stop::run(session, node, wait),
         ClusterCommand::Shards { count } => shards::create(session, count)?,
         ClusterCommand::Remove { node, no_wait } => shards::remove_member(session, node, !no_wait)?,
         ClusterCommand::Abandon { shard, accept_loss } => shards::abandon(&client, shard, accept_loss)?,
@@ -120,7 +130,7 @@ fn print_status(status: &ClusterStatus) -> anyhow::Result<()> {
             cell(member.version.as_ref()),
             member.cluster.clone(),
             cell(member.http.as_ref()),
-            member.problem.clone().unwrap_or_else(|| "ready".to_owned()),
+            member.problem.clone().or(member.waiting_for.clone()).unwrap_or_else(|| "ready".to_owned()),
         ]);
     }
     table.print()?;

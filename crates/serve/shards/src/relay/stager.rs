@@ -60,6 +60,11 @@ impl Stager {
         *self.0.is_open.borrow()
     }
 
+    /// Whether the relay has ended without opening, because the two logs do not agree.
+    pub fn has_refused(&self) -> bool {
+        self.0.is_open.has_changed().is_err() && !self.is_open()
+    }
+
     /// Queues batches, which are ordered as these calls return. Their answer also waits until `replicas` voters have them.
     ///
     /// Without room it waits until the term ends. A timeout would let a producer's next batch overtake this one.

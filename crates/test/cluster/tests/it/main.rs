@@ -16,6 +16,7 @@ mod recovery;
 mod removal;
 mod replicas;
 mod restoring_shards;
+mod safety;
 mod snapshots;
 mod upgrade_and_compare;
 mod views;

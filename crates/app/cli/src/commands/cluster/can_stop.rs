@@ -1,0 +1,60 @@
+//! `daybook cluster can-stop`.
+
+use std::io::{self, Write};
+use std::thread::sleep;
+use std::time::Duration;
+
+use anyhow::ensure;
+use daybook_member::{CanStop, ClusterStatus};
+
+use crate::commands::stream::client::Client;
+use crate::output::{print_json, print_line};
+use crate::session::Session;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Fails unless the member can stop. Without `node`, it asks about the member that answers.
+pub(super) fn run(session: &Session, node: Option<u32>, waits: bool) -> anyhow::Result<()> {
+    let client = Client::new(session)?;
+    let node = match node {
+        Some(node) => node,
+        None => client.get::<ClusterStatus>("/cluster")?.node,
+    };
+
+    let answer = if waits { wait(&client, node)? } else { client.get(&path(node))? };
+    let printed = match (session.is_json, answer.can_stop) {
+        (true, _) => print_json(&answer),
+        (false, true) => print_line(&format!("node {node} can stop")),
+        (false, false) => Ok(()),
+    };
+
+    // A closed pipe counts as success, so the refusal is returned first.
+    let reasons: String = answer.risks.iter().map(|risk| format!("\n  {}", risk.reason)).collect();
+    ensure!(answer.can_stop, "node {node} cannot stop now; use --wait to wait until it can{reasons}");
+    printed
+}
+
+/// Prints the first reason whenever it changes.
+fn wait(client: &Client, node: u32) -> anyhow::Result<CanStop> {
+    let mut printed = String::new();
+    loop {
+        let reason = match client.get::<CanStop>(&path(node)) {
+            Ok(answer) => match answer.risks.first() {
+                Some(risk) => risk.reason.clone(),
+                None => return Ok(answer),
+            },
+            Err(error) if error.is_retriable() => error.to_string(),
+            Err(error) => return Err(error.into()),
+        };
+
+        if reason != printed {
+            writeln!(io::stderr(), "waiting: {reason}")?;
+            printed = reason;
+        }
+        sleep(POLL_INTERVAL);
+    }
+}
+
+fn path(node: u32) -> String {
+    format!("/cluster/members/{node}/can-stop")
+}

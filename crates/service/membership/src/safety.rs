@@ -1,0 +1,262 @@
+//! Judges whether the cluster can do without a member (decision 150). Readiness, `can-stop`, removals and `abandon` all
+//! ask here.
+//!
+//! Shard 0 says which voters each shard has, and which entry they must contain. The files of a member never add a voter
+//! to that list. A member's own answer can only show that its replica is in a worse state than shard 0 has recorded.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use daybook_command::{MemberStatus, REPLICAS, Role};
+use daybook_shards::{MemberReport, ShardHandle, ShardInfo};
+use daybook_types::{Lsn, NodeId, ShardId};
+
+use crate::replicas::is_moving;
+
+const MAIN: ShardId = ShardId(0);
+
+/// The voters of all shards at one moment, including those of shard 0.
+#[derive(Clone, Debug, Default)]
+pub struct Safety {
+    shards: BTreeMap<ShardId, Quorum>,
+    /// The members that are not being removed.
+    staying: BTreeSet<NodeId>,
+    /// For each member, the number of materialized views that no other member in sync has.
+    sole_views: BTreeMap<NodeId, usize>,
+}
+
+/// What a member says about its replica of one shard.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ReplicaAnswer {
+    /// The member does not answer, or has no data of the shard. The text is a few words for the operator.
+    Absent(String),
+    /// `applied` is `None` if the replica is not open, or if its program does not report that.
+    Running { applied: Option<Lsn>, problem: Option<String> },
+}
+
+/// A reason why the cluster cannot do without a member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Risk {
+    pub shard: ShardId,
+    /// A complete statement for the operator.
+    pub reason: String,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Quorum {
+    /// A replica that has applied this entry has all batches that shard 0 has ordered.
+    required: Lsn,
+    voters: BTreeMap<NodeId, Voter>,
+    /// The members that will vote when the current plan is completed.
+    wanted: BTreeSet<NodeId>,
+    /// The listed voters may not be committed yet, so a majority of them proves nothing.
+    is_changing: bool,
+}
+
+#[derive(Clone, Debug)]
+struct Voter {
+    is_recorded_in_sync: bool,
+    answer: Option<ReplicaAnswer>,
+}
+
+impl Safety {
+    /// Reads what this member's copy of shard 0 has recorded. Call [`ShardHandle::catch_up`] first if the result must
+    /// be current. A data shard without a leader records nothing, so also [`Self::hear`] the members if you can.
+    pub fn recorded(main: &ShardHandle) -> Self {
+        let members = main.members_with_health();
+        let map = main.shard_map().borrow().clone();
+        // A member counts as in sync for a moment after it has stopped. A newer one at its address shows that it is gone.
+        let is_replaced = |member: &MemberStatus| {
+            members.iter().any(|other| other.address == member.address && other.id.node > member.id.node)
+        };
+        let leader = main.leader();
+        let working =
+            members.iter().filter(|member| (member.in_sync || leader == Some(member.id)) && !is_replaced(member));
+        let working: BTreeSet<_> = working.map(|member| member.id.node).collect();
+
+        let voters = members.iter().filter(|member| member.role == Role::Voter).map(|member| member.id.node);
+        let of_main = Quorum {
+            required: main.applied(),
+            voters: voters.map(|node| (node, Voter::recorded(working.contains(&node)))).collect(),
+            wanted: BTreeSet::new(),
+            is_changing: main.status().borrow().changing_members,
+        };
+
+        let mut shards = BTreeMap::from([(MAIN, of_main)]);
+        for (id, info) in map.active() {
+            let required = main.order_progress(id).map_or(Lsn(0), |progress| progress.borrow().at);
+            shards.insert(id, Quorum::of_data_shard(info, required, &working));
+        }
+
+        let staying = members.iter().map(|member| member.id.node).filter(|node| !map.draining.contains(node));
+        Self { shards, staying: staying.collect(), sole_views: sole_views(&main.member_reports()) }
+    }
+
+    /// Adds the answers of one member. `answer` is called for each shard in which that member votes.
+    pub fn hear(&mut self, node: NodeId, answer: impl Fn(ShardId) -> ReplicaAnswer) {
+        for (id, quorum) in &mut self.shards {
+            if let Some(voter) = quorum.voters.get_mut(&node) {
+                voter.answer = Some(answer(*id));
+            }
+        }
+    }
+
+    /// Whether a replica of `node` works, but has not applied its required entry. Under load, a follower applies an
+    /// entry slightly later than its leader, so it is worth asking such a member again.
+    pub fn is_lagging(&self, node: NodeId) -> bool {
+        self.shards.values().any(|quorum| quorum.voters.get(&node).is_some_and(|voter| voter.lags(quorum.required)))
+    }
+
+    /// Whether `node` votes in `shard`, and has all its data.
+    pub fn is_in_sync(&self, shard: ShardId, node: NodeId) -> bool {
+        self.shards.get(&shard).is_some_and(|quorum| quorum.is_in_sync(node))
+    }
+
+    /// Answers whether every shard keeps a majority, with all its data, if `node` stops or loses its disk. The result
+    /// is empty if so. A shard in which `node` has no vote is not affected, even if it is already down.
+    pub fn stop_risks(&self, node: NodeId) -> Vec<Risk> {
+        self.risks(node, |id, quorum| {
+            if quorum.is_changing && (quorum.voters.contains_key(&node) || quorum.wanted.contains(&node)) {
+                return Some(format!("the voters of shard {id} are changing"));
+            }
+            quorum.lacking_majority(id, node, quorum.voters.len())
+        })
+    }
+
+    /// Like [`Self::stop_risks`], for a member that is removed. Its vote is then no longer counted.
+    pub fn removal_risks(&self, node: NodeId) -> Vec<Risk> {
+        self.risks(node, |id, quorum| {
+            // The only replica is copied to another member before the removal.
+            let is_copied = quorum.voters.len() == 1 && quorum.is_in_sync(node);
+            quorum.lacking_majority(id, node, quorum.voters.len().saturating_sub(1)).filter(|_| !is_copied)
+        })
+    }
+
+    /// The voters of `shard` that have answered and have data, if they are a majority. They can then elect a leader,
+    /// so the shard is not lost.
+    pub fn running_majority(&self, shard: ShardId) -> Option<Vec<NodeId>> {
+        let voters = &self.shards.get(&shard)?.voters;
+        let running = voters.iter().filter(|(_, voter)| matches!(voter.answer, Some(ReplicaAnswer::Running { .. })));
+        let running: Vec<_> = running.map(|(node, _)| *node).collect();
+        (2 * running.len() > voters.len()).then_some(running)
+    }
+
+    /// The first data shard that `node` should have, and in which it is not yet a voter that is in sync.
+    pub(crate) fn awaited_replica(&self, node: NodeId) -> Option<ShardId> {
+        let is_awaited = |quorum: &Quorum| quorum.wanted.contains(&node) && !quorum.is_in_sync(node);
+        self.data_shards().find(|(_, quorum)| is_awaited(quorum)).map(|(id, _)| id)
+    }
+
+    /// The first data shard that continues without the replica of `node`, because that replica has a problem.
+    pub(crate) fn failed_replica(&self, node: NodeId) -> Option<ShardId> {
+        let has_failed = |voter: &Voter| !voter.is_recorded_in_sync && voter.problem().is_some();
+        let is_failed =
+            |quorum: &Quorum| quorum.wanted.contains(&node) && quorum.voters.get(&node).is_some_and(has_failed);
+        self.data_shards().find(|(_, quorum)| is_failed(quorum)).map(|(id, _)| id)
+    }
+
+    /// The first data shard with fewer good replicas than the cluster has room for. A replica is good if it is in sync
+    /// and its member stays.
+    pub(crate) fn incomplete_shard(&self) -> Option<ShardId> {
+        let expected = if self.staying.len() >= REPLICAS { REPLICAS } else { 1 };
+        let good = |quorum: &Quorum| self.staying.iter().filter(|node| quorum.is_in_sync(**node)).count();
+        self.data_shards().find(|(_, quorum)| good(quorum) < expected).map(|(id, _)| id)
+    }
+
+    fn risks(&self, node: NodeId, reason: impl Fn(ShardId, &Quorum) -> Option<String>) -> Vec<Risk> {
+        let of_shard = |(id, quorum): (&ShardId, &Quorum)| Some(Risk { shard: *id, reason: reason(*id, quorum)? });
+        let mut risks: Vec<_> = self.shards.iter().filter_map(of_shard).collect();
+
+        if let Some(count) = self.sole_views.get(&node) {
+            let reason = format!("no other member has finished building or copying {count} of the materialized views");
+            risks.push(Risk { shard: MAIN, reason });
+        }
+        risks
+    }
+
+    fn data_shards(&self) -> impl Iterator<Item = (ShardId, &Quorum)> {
+        self.shards.iter().filter(|(id, _)| **id != MAIN).map(|(id, quorum)| (*id, quorum))
+    }
+}
+
+impl Quorum {
+    /// `working` are the members that are in sync with shard 0.
+    fn of_data_shard(info: &ShardInfo, required: Lsn, working: &BTreeSet<NodeId>) -> Self {
+        let mut voters = BTreeMap::new();
+        if let Some(report) = &info.report {
+            for node in &report.voters {
+                voters.insert(*node, Voter::recorded(report.in_sync.contains(node) && working.contains(node)));
+            }
+        }
+
+        // While a new replica is being copied, the old voters are still in force.
+        let wanted: BTreeSet<_> = info.wanted.iter().map(|replica| replica.node).collect();
+        let is_switching = is_moving(info) && wanted.iter().all(|node| voters.contains_key(node));
+        Self { required, voters, wanted, is_changing: !info.is_formed || is_switching }
+    }
+
+    fn is_in_sync(&self, node: NodeId) -> bool {
+        self.voters.get(&node).is_some_and(|voter| voter.fault(self.required).is_none())
+    }
+
+    /// Explains why the voters other than `node` that are in sync are not a majority of `voters`. `None` if they are.
+    fn lacking_majority(&self, id: ShardId, node: NodeId, voters: usize) -> Option<String> {
+        self.voters.get(&node)?;
+        let others = || self.voters.iter().filter(|(other, _)| **other != node);
+        let describe =
+            |(other, voter): (&NodeId, &Voter)| Some(format!("node {other}: {}", voter.fault(self.required)?));
+        let faults: Vec<_> = others().filter_map(describe).collect();
+
+        let in_sync = others().count() - faults.len();
+        let needed = voters / 2 + 1;
+        let cause = match faults.is_empty() {
+            true => "a shard needs three voters to continue without one".to_owned(),
+            false => faults.join("; "),
+        };
+        (in_sync < needed)
+            .then(|| format!("shard {id} would have {in_sync} of the {needed} voters in sync that it needs ({cause})"))
+    }
+}
+
+impl Voter {
+    fn recorded(is_recorded_in_sync: bool) -> Self {
+        Self { is_recorded_in_sync, answer: None }
+    }
+
+    /// Why this voter does not count, if it does not.
+    fn fault(&self, required: Lsn) -> Option<&str> {
+        let is_behind = !self.is_recorded_in_sync || self.lags(required);
+        self.problem().or(is_behind.then_some("not in sync"))
+    }
+
+    fn problem(&self) -> Option<&str> {
+        match self.answer.as_ref()? {
+            ReplicaAnswer::Absent(cause) => Some(cause),
+            ReplicaAnswer::Running { problem, .. } => problem.as_deref(),
+        }
+    }
+
+    fn lags(&self, required: Lsn) -> bool {
+        matches!(self.answer, Some(ReplicaAnswer::Running { applied: Some(applied), problem: None }) if applied < required)
+    }
+}
+
+/// A view whose input was removed cannot be built again, so its last complete state is data.
+fn sole_views(reports: &BTreeMap<NodeId, MemberReport>) -> BTreeMap<NodeId, usize> {
+    let mut holders: BTreeMap<&str, Vec<NodeId>> = BTreeMap::new();
+    for (node, report) in reports.iter().filter(|(_, report)| report.in_sync) {
+        for (name, _) in report.views.iter().filter(|(_, view)| view.is_live) {
+            holders.entry(name).or_default().push(*node);
+        }
+    }
+
+    let mut counts = BTreeMap::new();
+    for nodes in holders.values() {
+        if let [node] = nodes[..] {
+            *counts.entry(node).or_default() += 1;
+        }
+    }
+    counts
+}
+
+#[cfg(test)]
+mod tests;
