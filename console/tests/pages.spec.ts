@@ -85,6 +85,7 @@ test("data shards show their replicas, problems and moves", async ({ page }) => 
     ...cluster.members[0],
     node,
     role: ["leader", "follower", "follower", "learner"][node - 1],
+    stop_risks: node === 1 ? [{ shard: 3, reason: "shard 3 would have 1 of the 2 voters in sync that it needs" }] : [],
   }));
   const nodes = [1, 2, 3];
   const shard = { leader: 1, voters: nodes, in_sync: nodes, wanted: nodes, partitions: 4, bytes: 8e9, copied_bytes: 0 };
@@ -102,7 +103,8 @@ test("data shards show their replicas, problems and moves", async ({ page }) => 
     /Moving.*Node 3 to node 4.*25%/,
     /Degraded.*Node 2 is behind/,
   ]);
-  await expect(rows(page, "Members").nth(2)).toContainText("Leaving");
+  await expect(rows(page, "Members").nth(0)).toContainText(/No\s*shard 3 would have/);
+  await expect(rows(page, "Members").nth(2)).toContainText(/Leaving.*Yes/);
   await expect(page.locator("main")).toContainText(/Failures tolerated\s*0/);
   await inspect(page, "data shards");
 });

@@ -82,13 +82,14 @@ function Members({ cluster }: { cluster: Cluster }) {
             {
               title: "Health",
               kind: "wrap",
-              cell: ({ node, problem }) => (
+              cell: ({ node, problem, waiting_for }) => (
                 <>
-                  <Status word={problem ? "not ready" : draining.includes(node) ? "leaving" : "ready"} />
-                  <small>{problem}</small>
+                  <Status word={problem || waiting_for ? "not ready" : draining.includes(node) ? "leaving" : "ready"} />
+                  <small>{problem ?? waiting_for}</small>
                 </>
               ),
             },
+            members.length > 1 && { title: "Can stop", kind: "wrap", cell: canStop },
             { title: "Version", cell: (member) => member.version },
             hasShards && {
               title: "Replicas",
@@ -117,6 +118,20 @@ function Members({ cluster }: { cluster: Cluster }) {
           ]}
         />
       </Card>
+    </>
+  );
+}
+
+function canStop({ stop_risks: risks = [] }: Member) {
+  const [first, ...more] = risks;
+  if (!first) return <Badge tone="good">Yes</Badge>;
+  return (
+    <>
+      <Badge tone="warning">No</Badge>
+      <small>
+        {first.reason}
+        {more.length > 0 && `, and ${count(more.length)} more`}
+      </small>
     </>
   );
 }
