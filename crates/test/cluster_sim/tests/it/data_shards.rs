@@ -6,6 +6,7 @@
 mod moves;
 mod node;
 mod one_log;
+mod operator;
 mod random;
 mod writes;
 

@@ -4,7 +4,7 @@
 use std::error::Error;
 use std::path::Path;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use daybook_apply::ShardState;
@@ -58,6 +58,8 @@ pub struct Machine {
     shard: ShardId,
     mode: StartMode,
     clock: Arc<WallClock>,
+    /// Set if the machine has replaced another. Messages are still delivered by node id.
+    inherited_address: OnceLock<String>,
     pub state: Mutex<State>,
 }
 
@@ -120,11 +122,24 @@ pub fn true_time_ms() -> i64 {
 
 impl Machine {
     pub fn new(id: MemberId, shard: ShardId, mode: StartMode) -> Arc<Self> {
-        Arc::new(Self { id, shard, mode, clock: Arc::default(), state: Mutex::default() })
+        Arc::new(Self {
+            id,
+            shard,
+            mode,
+            clock: Arc::default(),
+            inherited_address: OnceLock::new(),
+            state: Mutex::default(),
+        })
     }
 
     pub fn member(&self) -> Member {
-        Member { id: self.id, address: self.id.node.to_string().into() }
+        let address = self.inherited_address.get().cloned().unwrap_or_else(|| self.id.node.to_string());
+        Member { id: self.id, address: address.into() }
+    }
+
+    /// Call this before the first process of the machine has run.
+    pub fn take_address_of(&self, old: &Self) {
+        self.inherited_address.set(old.member().address.to_string()).unwrap();
     }
 
     pub fn running(&self) -> Option<Running> {
