@@ -34,15 +34,22 @@ class Campaign:
         # An older program may not know these settings.
         self.settings = SETTINGS | {"cluster.compare_interval_ms": 1000} | dict(options.set)
         settings, binary = (SETTINGS, options.upgrade_from) if options.upgrade_from else (self.settings, BINARY)
-        self.cluster = Cluster(directory, settings, options.members, binary, self.network.attach)
+        self.cluster = self.start_cluster(directory, settings, binary)
         self.prepare()
         produced = [workloads.Idempotent(self.cluster), workloads.Transactional(self.cluster)]
         self.writers = [*produced, workloads.Appends(self.cluster), workloads.Source(self.cluster, postgres)]
         self.workloads = [*self.writers, workloads.Views(self.cluster, *produced)]
+        self.add_workloads()
         self.is_over, self.errors, self.wait_seconds_max = threading.Event(), [], 0
+
+    def start_cluster(self, directory, settings, binary):
+        return Cluster(directory, settings, self.options.members, binary, self.network.attach)
 
     def prepare(self):
         """Runs before the topics are created."""
+
+    def add_workloads(self):
+        """Runs after the usual workloads were created."""
 
     def voters(self):
         """The leader and its followers, when they are ready for the next fault."""
@@ -53,14 +60,17 @@ class Campaign:
         for thread in threads:
             thread.start()
         self.await_progress()
-        if self.options.upgrade_from:
-            self.upgrade()
-        self.inject_until(self.options.kills)
+        self.disturb()
         self.is_over.set()
         for thread in threads:
             thread.join()
         self.raise_errors()
         self.judge()
+
+    def disturb(self):
+        if self.options.upgrade_from:
+            self.upgrade()
+        self.inject_until(self.options.kills)
 
     def repeat(self, step):
         try:
@@ -127,15 +137,24 @@ class Campaign:
         for workload in self.workloads:
             workload.finish()
         # Clients read from the leader, so each voter leads once.
-        for number, member in enumerate(self.cluster.settle()):
-            if number < self.options.members:
+        members = self.cluster.settle()
+        roles = {row["node"]: row["role"] for row in wait_until("the status of the leader", self.cluster.status)["members"]}
+        for member in members:
+            if roles[member.node] != "learner":
                 self.lead(member)
             summaries = [f"{type(workload).__name__}: {workload.judge(member)}" for workload in self.workloads]
         terms = member.status()["term"]
         self.cluster.stop()
+        print(*summaries, sep="\n")
+        self.report(terms)
+
+    def report(self, terms):
         snapshots = sum(member.log.read_text().count("installed a snapshot") for member in self.cluster.members + self.cluster.removed)
-        print(*summaries, f"Kills: {dict(self.kills)}", f"Faults: {dict(self.faults)}", sep="\n")
+        print(f"Kills: {dict(self.kills)}", f"Faults: {dict(self.faults)}", sep="\n")
         print(f"{terms} terms, {snapshots} snapshots installed; the longest wait for all writers was {self.wait_seconds_max:.1f} s")
+
+    def summary(self):
+        return f"{self.kills.total()} kills among {self.options.members} members"
 
     def kill(self, *members, role=None):
         for member in members:

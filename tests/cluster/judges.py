@@ -1,5 +1,6 @@
 """Decides whether what the clients saw could have come from one log. No I/O. The examples are run before each campaign."""
 
+import collections
 import itertools
 import math
 import typing
@@ -19,6 +20,35 @@ class Operation(typing.NamedTuple):
     event: str
     begin: float
     end: float
+
+
+class PauseMeter:
+    """Finds a partition whose count of acknowledged writes stays the same for too long.
+
+    >>> meter = PauseMeter(30)
+    >>> for count, now in [(1, 0), (1, 20), (2, 25), (2, 50)]:
+    ...     meter.note("a", count, now)
+    >>> meter.longest["a"]
+    25
+    >>> meter.note("a", 3, 56)
+    Traceback (most recent call last):
+    judges.Violation: a had no acknowledged write for 31 s
+    """
+
+    def __init__(self, seconds_max):
+        self.seconds_max = seconds_max
+        self.longest = collections.Counter()
+        # For each partition, its count and the time at which that count was first seen.
+        self.latest = {}
+
+    def note(self, partition, count, now):
+        before, since = self.latest.setdefault(partition, (count, now))
+        if count != before:
+            self.latest[partition] = count, now
+
+        seconds = now - since
+        self.longest[partition] = max(self.longest[partition], seconds)
+        require(seconds <= self.seconds_max, f"{partition} had no acknowledged write for {seconds:.0f} s")
 
 
 def require(holds, problem):

@@ -45,6 +45,9 @@ def wait_until(what, look, seconds_max=WAIT_SECONDS_MAX, pause_seconds=0.1):
 class Member:
     """A server that keeps its addresses across restarts. Changes of `binary`, `settings` and `environment` apply to its next start."""
 
+    # The words before the program, such as a command that enters a namespace.
+    launcher = ()
+
     def __init__(self, directory, node, settings, binary):
         self.node, self.binary, self.process, self.is_ready = node, binary, None, False
         self.data, self.log = pathlib.Path(directory, str(node)), pathlib.Path(directory, f"{node}.log")
@@ -55,7 +58,7 @@ class Member:
         atexit.register(self.kill)
 
     def spawn(self):
-        words = [self.binary, "serve", "--data", self.data, *(f"--{name}={address}" for name, address in self.addresses.items()),
+        words = [*self.launcher, self.binary, "serve", "--data", self.data, *(f"--{name}={address}" for name, address in self.addresses.items()),
                  *(f"--set={key}={value}" for key, value in self.settings.items())]
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=log, text=True, env=self.environment)

@@ -2,6 +2,7 @@
 
 - `steps`: functions that are called repeatedly, each on its own thread;
 - `progress()`, if it writes: a number that grows while the cluster serves it;
+- `acknowledged()`, if it writes: such a number for each of its partitions;
 - `finish()`: waits for outstanding answers after the last step;
 - `judge(member)`: compares its history with the data of a member that leads, and returns a summary.
 
@@ -16,17 +17,20 @@ import logging
 import random
 import time
 import uuid
+import zlib
 
 import confluent_kafka as ck
 import psycopg
 from confluent_kafka import admin
 from kurrentdbclient import KurrentDBClient, NewEvent, StreamState, exceptions
 
-from judges import Operation, linearizable, require, same
+from judges import Operation, PauseMeter, Violation, linearizable, require, same
 from members import WAIT_SECONDS_MAX, wait_until
 
 PARTITIONS = 3
 ACCOUNTS = 20
+# The longest time for which an operation may leave a partition without writes.
+PAUSE_SECONDS_MAX = 30
 
 
 def kafka_config(cluster):
@@ -36,9 +40,9 @@ def kafka_config(cluster):
             "reconnect.backoff.max.ms": 200, "retry.backoff.max.ms": 200, "metadata.recovery.strategy": "none"}
 
 
-def create_topic(cluster, name):
+def create_topic(cluster, name, partitions=PARTITIONS):
     client = admin.AdminClient(kafka_config(cluster))
-    client.create_topics([admin.NewTopic(name, PARTITIONS, 3)])[name].result(WAIT_SECONDS_MAX)
+    client.create_topics([admin.NewTopic(name, partitions, min(3, len(cluster.members)))])[name].result(WAIT_SECONDS_MAX)
 
 
 def connect(member):
@@ -83,6 +87,7 @@ class Produced:
 
     def __init__(self, cluster, topic, config):
         create_topic(cluster, topic)
+        self.deliveries = dict.fromkeys(range(PARTITIONS), 0)
         self.cluster, self.topic, self.producer = cluster, topic, ck.Producer(kafka_config(cluster) | config)
         self.readers = [Reader(cluster, topic), Reader(cluster, topic, **{"client.rack": "rack-2"})]
         self.steps = [self.step, *(reader.poll for reader in self.readers)]
@@ -97,9 +102,13 @@ class Produced:
     def delivered(self, error, message):
         if not error:
             self.offsets[message.value()] = message.offset()
+            self.deliveries[message.partition()] += 1
 
     def progress(self):
         return len(self.readers[0].records)
+
+    def acknowledged(self):
+        return {f"{self.topic}/{partition}": count for partition, count in self.deliveries.items()}
 
     def compare(self, what, records):
         # If a batch has an unknown result and the next one succeeds, librdkafka reports the first as delivered, without offsets.
@@ -178,6 +187,82 @@ class Transactional(Produced):
         return super().judge(member)
 
 
+class History:
+    """A topic with a partition for each data shard. It has records from the beginning, so a new replica has something to copy.
+
+    Each step then adds a record to every partition.
+    """
+
+    TOPIC = "history"
+    FIRST_RECORDS = 8
+    FIRST_RECORD_BYTES = 64 * 1024
+
+    def __init__(self, cluster, partitions):
+        create_topic(cluster, self.TOPIC, partitions)
+        self.cluster = cluster
+        self.producer = ck.Producer(kafka_config(cluster) | {"enable.idempotence": True, "message.timeout.ms": 0})
+        self.values = [[] for _ in range(partitions)]
+        self.deliveries = [0] * partitions
+        self.steps = [self.step]
+
+        for _ in range(self.FIRST_RECORDS):
+            self.step(self.FIRST_RECORD_BYTES)
+        self.finish()
+
+    def step(self, size=16):
+        for partition, values in enumerate(self.values):
+            values.append(random.randbytes(size))
+            self.producer.produce(self.TOPIC, values[-1], partition=partition, on_delivery=self.delivered)
+        self.producer.poll(0)
+
+    def delivered(self, error, message):
+        require(not error, f"the producer of {self.TOPIC} got {error}")
+        self.deliveries[message.partition()] += 1
+
+    def progress(self):
+        return min(self.deliveries)
+
+    def acknowledged(self):
+        return {f"{self.TOPIC}/{partition}": count for partition, count in enumerate(self.deliveries)}
+
+    def finish(self):
+        require(self.producer.flush(WAIT_SECONDS_MAX) == 0, f"records for {self.TOPIC} were not answered")
+
+    def judge(self, member):
+        expected = [(partition, offset, zlib.crc32(value)) for partition, values in enumerate(self.values) for offset, value in enumerate(values)]
+        found = Reader(self.cluster, self.TOPIC, len(self.values)).read()
+        same(self.TOPIC, expected, [(partition, offset, zlib.crc32(value)) for partition, offset, value in found])
+        return f"{len(expected)} records stored once"
+
+    def count_readable(self):
+        """After a failure, says how many of the acknowledged records a consumer still gets."""
+        acknowledged = sum(self.deliveries)
+        reader = Reader(self.cluster, self.TOPIC, len(self.values))
+        with contextlib.closing(reader.consumer), contextlib.suppress(TimeoutError, Violation):
+            wait_until("the end", lambda: reader.poll() or not reader.unfinished, PAUSE_SECONDS_MAX)
+        return f"a consumer gets {len(reader.records)} records of {self.TOPIC}, and {acknowledged} were acknowledged"
+
+
+class Pauses:
+    """Measures how long each partition of the writers stays without an acknowledged write."""
+
+    def __init__(self, writers):
+        self.writers = writers
+        self.meter = PauseMeter(PAUSE_SECONDS_MAX)
+        self.steps = [self.step]
+
+    def step(self):
+        for writer in self.writers:
+            for partition, count in writer.acknowledged().items():
+                self.meter.note(partition, count, time.monotonic())
+
+    def finish(self):
+        pass
+
+    def judge(self, member):
+        return "the longest were " + ", ".join(f"{seconds:.1f} s in {partition}" for partition, seconds in self.meter.longest.most_common())
+
+
 class Appends:
     """Two KurrentDB clients compete for one stream: each reads its end, and appends on that version in its next step."""
 
@@ -221,6 +306,9 @@ class Appends:
     def progress(self):
         return self.counts["appended"]
 
+    def acknowledged(self):
+        return {self.STREAM: self.progress()}
+
     def finish(self):
         pass
 
@@ -255,6 +343,9 @@ class Source:
     def progress(self):
         return len(self.reader.records)
 
+    def acknowledged(self):
+        return {self.reader.topic: self.progress()}
+
     def finish(self):
         self.check_journal(self.reader)
 
@@ -281,13 +372,15 @@ class Views:
         self.cluster, self.counts, self.steps = cluster, collections.Counter(), [self.step]
         self.acknowledged = {"numbers": lambda: len(numbers.offsets), "transfers": lambda: len(transfers.promised), "accounts": lambda: ACCOUNTS}
         columns = "% 7 AS class, count(*) AS records, sum(amount) AS total"
-        sql(cluster.members[1], *(f"CREATE TABLE {topic} (n INT, amount INT) FROM TOPIC {topic} FORMAT JSON" for topic in self.NAMES[:2]),
+        sql(cluster.members[-1], *(f"CREATE TABLE {topic} (n INT, amount INT) FROM TOPIC {topic} FORMAT JSON" for topic in self.NAMES[:2]),
             f"CREATE MATERIALIZED VIEW numbers_view WITH (topic = 'changelog') AS SELECT n {columns} FROM numbers GROUP BY 1",
             f"CREATE MATERIALIZED VIEW transfers_view AS SELECT n {columns} FROM transfers GROUP BY 1",
             f"CREATE MATERIALIZED VIEW accounts_view AS SELECT id {columns} FROM accounts GROUP BY 1")
 
     def step(self):
-        name, (first, second) = random.choice(self.NAMES), random.sample(self.cluster.members, 2)
+        name = random.choice(self.NAMES)
+        members = self.cluster.members
+        first, second = random.sample(members, 2) if len(members) > 1 else members * 2
         acknowledged, query = self.acknowledged[name](), f"SELECT * FROM {name}_view"
         try:
             with connect(first) as db:

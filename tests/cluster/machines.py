@@ -1,0 +1,93 @@
+"""Five machines with fixed addresses and disks of limited size, and the cluster that runs on some of them."""
+
+import atexit
+import http.client
+import subprocess
+
+from members import Cluster, Member
+
+MACHINES = 5
+
+
+class Disk:
+    """A tmpfs that outlasts the processes of its member.
+
+    It is mounted in a namespace of its own, which needs no privileges. A process keeps that namespace until its input is closed,
+    so the disk also disappears if the checker is killed.
+    """
+
+    def __init__(self, path, mebibytes):
+        path.mkdir(exist_ok=True)
+        script = f'mount -t tmpfs -o size={mebibytes}m tmpfs "$0" && echo mounted && exec cat'
+        self.holder = subprocess.Popen(["unshare", "-rm", "sh", "-c", script, path], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        atexit.register(self.destroy)
+        if not self.holder.stdout.readline():
+            raise RuntimeError("cannot mount a tmpfs under `unshare -rm`")
+
+        # These words run a program in that namespace.
+        self.launcher = ["nsenter", f"--target={self.holder.pid}", "--user", "--mount", "--preserve-credentials", "--wd=."]
+
+    def destroy(self):
+        if self.holder.returncode is None:
+            self.holder.communicate()
+
+
+class Machine(Member):
+    """With each new disk, it joins as a new member and gets another node id. Its addresses and its log file stay the same."""
+
+    disk = None
+
+    def __init__(self, directory, number, settings, binary):
+        super().__init__(directory, number, settings, binary)
+        self.number = number
+        self.mount_point = self.data
+        self.data = self.mount_point / "data"
+
+    def insert_disk(self, mebibytes):
+        """Destroys the previous disk. The machine must be stopped."""
+        assert not self.process
+        if self.disk:
+            self.disk.destroy()
+        self.disk = Disk(self.mount_point, mebibytes)
+        self.launcher = self.disk.launcher
+        self.node = None
+
+    def passes_probe(self):
+        """Whether `/readyz` returns 200. The first success with a new disk also gives the node id."""
+        try:
+            self.get("/readyz")
+        except (OSError, http.client.HTTPException):
+            return False
+
+        self.node = self.node or (self.status() or {}).get("node")
+        return self.node is not None
+
+    def start_command(self, *words):
+        """Starts `daybook cluster` with these words against this machine."""
+        words = [self.binary, "cluster", *map(str, words), f"--http={self.addresses['http']}"]
+        return subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, env=self.environment)
+
+
+class MachineCluster(Cluster):
+    """Begins as a single node. Clients are given the addresses of all machines, including those that are not members."""
+
+    def __init__(self, directory, settings, binary, mebibytes):
+        self.machines = [Machine(directory, number + 1, settings, binary) for number in range(MACHINES)]
+        self.members = self.machines[:1]
+        self.leaving = []
+        self.removed = []
+
+        first = self.members[0]
+        first.insert_disk(mebibytes)
+        first.spawn()
+        first.wait_ready()
+        first.node = 1
+
+    def addresses(self, listener):
+        return ",".join(machine.addresses[listener] for machine in self.machines)
+
+    def start(self, machine):
+        others = [member.addresses["cluster"] for member in self.members if member is not machine]
+        if others:
+            machine.settings["cluster.join"] = ",".join(others)
+        machine.spawn()
