@@ -79,8 +79,7 @@ def token_of(daybook, event):
             raise TimeoutError(f"the event {event} has not arrived; see `daybook source list`")
         time.sleep(0.01)
 
-    (lsn,) = daybook.execute("SHOW daybook.lsn").fetchone()
-    return f"0:{lsn}"
+    return daybook.execute("SHOW daybook.last_token").fetchone()[0]
 
 
 def wait(daybook, sink, token):

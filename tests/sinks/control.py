@@ -71,7 +71,7 @@ class ControlChecks:
         table.fill([1])
         with psycopg.connect(f"postgresql://test@{daybook.member.addresses['sql']}/daybook", autocommit=True) as connection:
             connection.execute(f"SELECT * FROM {table.name}")
-            token = f"0:{connection.execute('SHOW daybook.lsn').fetchone()[0]}"
+            token = connection.execute("SHOW daybook.last_token").fetchone()[0]
             path = f"/sinks/{sink.name}/wait?token={token}&timeout_ms="
             refuses(connection.execute, f"WAIT FOR SINK {sink.name} TOKEN '{token}' TIMEOUT 50", "paused")
             assert "paused" in daybook.command("sink", "wait", sink.name, "--token", token, "--timeout-ms=50", check=False).stderr

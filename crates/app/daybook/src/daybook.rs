@@ -125,6 +125,7 @@ impl Daybook {
             OpenShard::open(&data, SHARD, &budget, cluster, tier.as_ref()).await?;
         let (wal, index) = (stores.wal(), stores.index());
         drop(stores);
+        handle.set_cluster_id(&data.cluster_id);
 
         // In a cluster the operator decides, after all members have been upgraded.
         if is_alone(&handle)

@@ -1,6 +1,6 @@
-//! Lets a stopped node continue alone after entries were lost: in a restore, a recovery or a repair (decision 72).
+//! Lets a stopped node continue alone after entries were lost: in a restore, a recovery or a repair (decisions 72 and 157).
 //!
-//! Clients can still hold identities that the lost entries gave out. The new history must not give them out again.
+//! Clients can still hold identities that the lost entries gave out. The node therefore begins a new timeline.
 //! Each data shard is brought to the state that shard 0 expects (decision 129).
 
 use std::ops::Range;
@@ -8,21 +8,20 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use daybook::{DataDir, SHARD};
-use daybook_apply::{MEMBERS_KEY, Mismatch, ShardState};
+use daybook_apply::{MEMBERS_KEY, Mismatch, NewTimeline, ShardState};
 use daybook_command::Entry;
-use daybook_kv::{Op, Space, Store};
+use daybook_kv::{Op, Space};
 use daybook_shard::{MemberId, Storage, record_kind};
-use daybook_state_machine::EntryId;
+use daybook_state_machine::{EntryId, StateMachine};
 use daybook_tier::TierOptions;
-use daybook_types::{Lsn, NodeId, ShardId};
+use daybook_types::{Lsn, NodeId, ShardId, TimelineId, TimestampMs};
 use daybook_wal::{Record, Salvage};
-use daybook_world::{Disk, RealDisk};
+use daybook_world::{Clock, Disk, RealClock, RealDisk};
 
 use crate::stopped_shard::{StoppedShard, WHOLE_LOG};
 
-/// New producer ids follow the clock. If that is behind the log, they continue from the counter, which then must be above
-/// the ids of the lost history. The number is random, so that two restores of one backup differ too. A working clock passes
-/// it in about a minute.
+/// A producer id has only nine bits of its timeline, which two restores of one backup can share. The other bits follow the
+/// clock. If that is behind the log, they continue from the counter, of which each restore skips a random part.
 const SKIPPED_PRODUCER_IDS: Range<i64> = 1 << 24..1 << 26;
 /// A term is Kafka's leader epoch, and clients ignore a leader whose epoch is below one that they have seen.
 const SKIPPED_TERMS: u64 = 1000;
@@ -39,11 +38,17 @@ pub(crate) fn begin_after_logs(data: &DataDir, tier: &TierOptions) -> anyhow::Re
         anyhow::Ok(shard)
     };
 
-    begin(data, &replay(SHARD, WHOLE_LOG)?, &mut |id, at| replay(id, at).map(Some))
+    begin(data, &data.cluster_id, &replay(SHARD, WHOLE_LOG)?, &mut |id, at| replay(id, at).map(Some))
 }
 
-/// Makes the node the only member of every shard, with an empty log after each checkpoint. It can be repeated.
-pub(crate) fn begin(data: &DataDir, main: &StoppedShard, replicas: ReplicaSource<'_>) -> anyhow::Result<Vec<Mismatch>> {
+/// Begins a timeline, and makes the node the only member of every shard, with an empty log after each checkpoint.
+/// `origin` is the id of the cluster that wrote `main`. The call can be repeated.
+pub(crate) fn begin(
+    data: &DataDir,
+    origin: &str,
+    main: &StoppedShard,
+    replicas: ReplicaSource<'_>,
+) -> anyhow::Result<Vec<Mismatch>> {
     let (node, mut state) = (NodeId(data.node_id), ShardState::restore(&main.kv)?);
     let (positions, mut mismatches) = (state.data_shard_positions(), Vec::new());
 
@@ -63,11 +68,21 @@ pub(crate) fn begin(data: &DataDir, main: &StoppedShard, replicas: ReplicaSource
     }
 
     // Last, so that a repetition still has the decisions for the replicas.
-    if !positions.is_empty() {
+    state.begin_timeline(NewTimeline {
+        first: TimelineId::first_of(origin),
+        random: rand::random(),
+        now: TimestampMs(RealClock.now_ms()),
+        skipped_producer_ids: rand::random_range(SKIPPED_PRODUCER_IDS),
+    });
+    // Without a checkpoint, new members would replay the log and miss the timeline.
+    if positions.is_empty() && Storage::checkpoint_id(&main.kv)?.is_some() {
+        main.kv.commit(state.take_checkpoint().ops)?;
+    } else {
         let last = last_entry(main)?;
         store(main, state, EntryId { lsn: last.lsn.next(), ..last })?;
     }
-    retire_identities(&main.kv)?;
+
+    main.kv.commit(vec![Op::Remove { space: Space::Meta, key: MEMBERS_KEY.into() }])?;
     continue_alone(data, main, MemberId { node, incarnation: data.incarnation })?;
     Ok(mismatches)
 }
@@ -82,14 +97,6 @@ fn last_entry(shard: &StoppedShard) -> anyhow::Result<EntryId> {
 fn store(shard: &StoppedShard, state: ShardState, EntryId { term, lsn }: EntryId) -> anyhow::Result<()> {
     let entry = Entry { time: Storage::checkpoint_time(&shard.kv)?, commands: Vec::new() };
     shard.apply(state, [Ok(Record { term, lsn, kind: record_kind::COMMANDS, payload: entry.encode().concat().into() })])
-}
-
-fn retire_identities(kv: &Arc<Store>) -> anyhow::Result<()> {
-    // Without a checkpoint, new members would replay the log and miss this change.
-    if Storage::checkpoint_id(kv)?.is_some() {
-        ShardState::retire_producers(kv, rand::random_range(SKIPPED_PRODUCER_IDS))?;
-    }
-    Ok(kv.commit(vec![Op::Remove { space: Space::Meta, key: MEMBERS_KEY.into() }])?)
 }
 
 fn continue_alone(data: &DataDir, shard: &StoppedShard, member: MemberId) -> anyhow::Result<()> {

@@ -1,4 +1,5 @@
 //! Makes the directory of a stopped member the only member of a new cluster (decision 73).
+//! The file copy of a single node needs the same, because it lacks what the original has written since (decision 157).
 //!
 //! The member file is marked before anything else changes, and a server refuses a marked directory. So entries that were
 //! applied here without a commit never reach the old cluster, and an interrupted recovery can be repeated.
@@ -7,7 +8,7 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use daybook::{DataDir, MEMBER_FILE, SHARD, incoming_snapshot_dir, new_cluster_id};
 use daybook_apply::{Mismatch, ShardState};
 use daybook_kv::Store;
@@ -56,7 +57,6 @@ pub fn recover(
     let file = MemberFile::read(path, MEMBER_FILE)?;
     let mut remembered = file.get();
     remembered.note_start(boot_id(), true);
-    ensure!(remembered.in_cluster, "{} is not a member of a cluster; start it with `daybook serve`", path.display());
 
     let options = tier_options(tier);
     let found = examine(&data, &options, StoppedShard::open(&data, &options, SHARD)?, &remembered);
@@ -81,8 +81,8 @@ pub fn recover(
     }
     data.set_cluster_id(cluster_id)?;
 
-    let Remembered { secret, address, ports, .. } = remembered;
-    file.update(|file| *file = Remembered { secret, address, ports, in_cluster: true, ..Remembered::default() })?;
+    let Remembered { secret, address, ports, in_cluster, .. } = remembered;
+    file.update(|file| *file = Remembered { secret, address, ports, in_cluster, ..Remembered::default() })?;
     Ok(Recovery { new_cluster_id: Some(data.cluster_id.clone()), ..found })
 }
 

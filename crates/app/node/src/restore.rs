@@ -50,7 +50,7 @@ pub fn restore(
             .map_err(|error| anyhow::anyhow!("can't restore the materialized views: {error}"))?;
 
         let parts = backup.data_shards()?;
-        new_history::begin(data, &main, &mut |id, at| {
+        new_history::begin(data, &backup.origin().cluster_id, &main, &mut |id, at| {
             let Some((_, part)) = parts.iter().find(|(shard, _)| *shard == id) else { return Ok(None) };
             let shard = copy(id, part)?;
             apply_attached_log(&shard, part, at)?;
@@ -85,7 +85,7 @@ pub fn restore_from_bucket(
             bucket.restore(&tier_directory(data, SHARD), Some(views_dir), target, keep_in_bucket, progress)?;
         let main = StoppedShard { id: SHARD, disk, kv, uncommitted_term: None };
 
-        let mismatches = new_history::begin(data, &main, &mut |id, at| {
+        let mismatches = new_history::begin(data, &origin.cluster_id, &main, &mut |id, at| {
             let restore = || bucket.restore_data_shard(&tier_directory(data, id), at, keep_in_bucket, progress);
             let restored = (at > Lsn(0)).then(restore).transpose()?;
             Ok(restored.map(|RestoredShard { disk, kv, .. }| StoppedShard { id, disk, kv, uncommitted_term: None }))

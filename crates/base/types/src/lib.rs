@@ -12,6 +12,7 @@ mod rules_version;
 mod schema;
 mod space;
 mod time;
+mod timeline;
 mod uuid;
 
 pub use constant_text::{ConstantText, intern};
@@ -27,6 +28,7 @@ pub use schema::{
 };
 pub use space::is_space;
 pub use time::TimestampMs;
+pub use timeline::{Branch, OtherHistory, TimelineId, TimelineLsn, Timelines};
 pub use uuid::uuid_of_text;
 
 /// Largest number of bytes an entry gathers before it is proposed; one larger command makes an entry of its own.

@@ -49,9 +49,14 @@ async fn page(
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let publication = Publication::open(store.for_caller(client.0.clone()), &category).await?;
-    let range = PageRange::parse(&positions).ok_or_else(|| {
+    let (range, timeline) = positions.split_at(positions.find('.').unwrap_or(positions.len()));
+    let range = PageRange::parse(range).ok_or_else(|| {
         Problem::not_found("unknown-page", format!("page {positions:.50} does not exist; begin at /ldes/{category}"))
     })?;
+    if timeline != publication.timeline {
+        let detail = format!("page {positions:.50} is from before a restore; begin at /ldes/{category}");
+        return Err(Problem::new(StatusCode::GONE, "lost-page", "the page belongs to another history", detail));
+    }
 
     let content = range.read(&publication.store, &publication.topic).await?;
     blocking(move || respond(&client, &headers, &publication.page(range, &content))).await

@@ -17,6 +17,8 @@ pub(crate) struct Publication {
     /// Limited to the rights of the client.
     pub store: EventStore,
     pub topic: Arc<Topic>,
+    /// Ends the name of each page, because a new timeline uses positions again. Empty in the first timeline.
+    pub timeline: String,
     data_context: Option<Value>,
 }
 
@@ -44,7 +46,8 @@ impl Publication {
                 Problem::new(StatusCode::CONFLICT, "invalid-context", "the JSON-LD context is invalid", detail)
             })?),
         };
-        Ok(Self { store, topic, data_context })
+        let timeline = store.shard().timelines().current_branch().map(|branch| format!(".{}", branch.id));
+        Ok(Self { store, topic, timeline: timeline.unwrap_or_default(), data_context })
     }
 
     /// Reads files.
@@ -72,7 +75,7 @@ impl Publication {
         stream["tree:member"] =
             content.events.iter().map(|event| member::of(event, self.data_context.as_ref())).collect();
 
-        let mut page = self.node(&range.to_string(), stream, "", &content.links);
+        let mut page = self.node(&format!("{range}{}", self.timeline), stream, "", &content.links);
         if content.is_complete {
             page["ldes:immutable"] = true.into();
         }
@@ -100,7 +103,7 @@ impl Publication {
     }
 
     fn relations(&self, folder: &str, link: PageRange) -> Vec<Value> {
-        let node = json!({ "@id": format!("{folder}{link}") });
+        let node = json!({ "@id": format!("{folder}{link}{}", self.timeline) });
         // When ldes-client 0.3 orders by time, it reads every bound as a date, and skips the links that appear to go back.
         if self.is_chronological() {
             return vec![json!({ "@type": "tree:Relation", "tree:node": node })];

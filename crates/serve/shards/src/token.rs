@@ -1,22 +1,27 @@
-//! The token that lets a read see an earlier write.
+//! The token that lets a read see an earlier write, and the timelines that say whether that write still exists.
 
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
 
-use daybook_types::{Lsn, ShardId};
+use daybook_types::{Lsn, ShardId, TimelineId, TimelineLsn, Timelines};
 
+use crate::client::ShardClient;
 use crate::handle::ShardHandle;
 
-/// Names an LSN of a shard: every write returns one, a read that is given one waits until it is applied. Text `shard:lsn`.
+/// Names an entry of a shard: every write returns one, and a read that is given one waits until it is applied.
+///
+/// Its text is `shard:lsn` in the first timeline, and `shard:lsn:timeline` in later ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Token {
     pub shard: ShardId,
-    pub lsn: Lsn,
+    /// Pass it to [`Timelines::check`] to get the LSN to wait for.
+    pub entry: TimelineLsn,
 }
 
 impl fmt::Display for Token {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.shard, self.lsn)
+        write!(f, "{}:{}", self.shard, self.entry)
     }
 }
 
@@ -24,14 +29,32 @@ impl FromStr for Token {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
-        let (shard, lsn) = text.split_once(':').ok_or(())?;
-        Ok(Self { shard: ShardId(shard.parse().map_err(drop)?), lsn: Lsn(lsn.parse().map_err(drop)?) })
+        let (shard, entry) = text.split_once(':').ok_or(())?;
+        Ok(Self { shard: ShardId(shard.parse().map_err(drop)?), entry: entry.parse()? })
     }
 }
 
 impl ShardHandle {
     /// The token for an LSN of this shard.
     pub fn token(&self, lsn: Lsn) -> Token {
-        Token { shard: self.id(), lsn }
+        Token { shard: self.id(), entry: self.timelines().locate(lsn) }
+    }
+
+    /// The history of the cluster. Only shard 0 has it.
+    pub fn timelines(&self) -> Arc<Timelines> {
+        self.derived.timelines().or_else(|| self.derived.first_timeline.get().cloned()).unwrap_or_default()
+    }
+
+    /// Names the first timeline after the cluster. Only the first call has an effect.
+    pub fn set_cluster_id(&self, cluster_id: &str) {
+        let first = TimelineId::first_of(cluster_id);
+        self.derived.first_timeline.get_or_init(|| Arc::new(Timelines { first, branches: Vec::new() }));
+    }
+}
+
+impl ShardClient {
+    /// The token for an LSN of this shard.
+    pub fn token(&self, lsn: Lsn) -> Token {
+        Token { shard: self.id(), entry: self.timelines().locate(lsn) }
     }
 }

@@ -43,7 +43,7 @@ impl<'a> WaitLimit<'a> {
     }
 }
 
-/// The LSN in a token, as every write returns it: `shard:lsn`.
+/// The LSN in a token. Fails if the token is from a history that this cluster does not have.
 pub(crate) fn token_lsn(shard: &ShardClient, token: &str) -> Result<Lsn, SqlError> {
     let invalid = || {
         SqlError::invalid_parameter(format!("\"{token}\" is not a valid token"))
@@ -57,7 +57,11 @@ pub(crate) fn token_lsn(shard: &ShardClient, token: &str) -> Result<Lsn, SqlErro
             shard.id()
         )));
     }
-    Ok(token.lsn)
+
+    shard.timelines().check(token.entry).map_err(|cause| {
+        SqlError::invalid_parameter(format!("the write of token {token} does not exist here: {cause}"))
+            .with_hint("check whether the write must be repeated, and continue without this token")
+    })
 }
 
 /// Chooses the position for a statement that reads `uses`. Attempt 0 uses the LSN that all views have already reached.

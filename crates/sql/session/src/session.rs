@@ -11,7 +11,7 @@ use daybook_auth::{Identity, Operation};
 use daybook_query::{Extras, QueryContext};
 use daybook_shards::{Cut, Definitions};
 use daybook_text::sqlstate;
-use daybook_types::Lsn;
+use daybook_types::{Lsn, Timelines};
 
 use crate::backend::Backend;
 use crate::cursor::Cursor;
@@ -243,6 +243,11 @@ impl Session {
     /// The session time zone, used to format `timestamptz` values as text.
     pub fn time_zone(&self) -> &str {
         self.settings.time_zone()
+    }
+
+    /// The history of the cluster, for positions that a client keeps.
+    pub fn timelines(&self) -> Arc<Timelines> {
+        self.shared.shard.timelines()
     }
 
     /// The process id reported to clients.

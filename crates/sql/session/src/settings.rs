@@ -109,6 +109,7 @@ const ROWS: &[Row] = &[
         Kind::Fixed,
         "The LSN of this session's last result; before the first result, the log's LSN.",
     ),
+    row("daybook.last_token", "", Kind::Fixed, "The token for daybook.lsn."),
     reported("application_name", "", Kind::Text, "The name of the client application."),
     reported(
         "client_encoding",

@@ -47,16 +47,6 @@ impl ShardState {
         Self::empty().load(kv)
     }
 
-    /// Changes the checkpoint of a stopped shard that has lost entries: skips `skipped_ids` producer ids, fences all
-    /// transactional producers, and marks the sinks. The log must have no entry after the checkpoint.
-    pub fn retire_producers(kv: &Arc<Store>, skipped_ids: i64) -> Result<(), RestoreError> {
-        let mut state = Self::restore(kv)?;
-        state.counters.next_producer_id += skipped_ids;
-        state.derived.transactions.write().fence_all();
-        state.warn_sinks_of_lost_entries();
-        Ok(kv.commit(state.take_checkpoint_content().ops)?)
-    }
-
     pub(crate) fn load(mut self, kv: &Arc<Store>) -> Result<Self, RestoreError> {
         for kind in KINDS {
             kind.restore(&mut self, kv)?;

@@ -17,7 +17,7 @@ use daybook_event_stream::StreamIndex;
 use daybook_partition::{DecisionQueue, PartitionLog};
 use daybook_subject::Subjects;
 use daybook_transaction::Transactions;
-use daybook_types::{GroupId, LeaderEpoch, Lsn, PartitionId, RulesVersion, ShardId, Term, TopicId};
+use daybook_types::{GroupId, LeaderEpoch, Lsn, PartitionId, RulesVersion, ShardId, Term, Timelines, TopicId};
 use hashbrown::HashMap;
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use tokio::sync::watch;
@@ -68,6 +68,9 @@ pub struct DerivedState {
     trims: AtomicU64,
     term: AtomicU64,
     pub(crate) rules: RwLock<RulesVersion>,
+    pub(crate) timelines: RwLock<Option<Arc<Timelines>>>,
+    /// The history while [`Self::timelines`] is `None`. It follows from the cluster id, so apply must not read it.
+    pub first_timeline: OnceLock<Arc<Timelines>>,
 }
 
 impl DerivedState {
@@ -106,6 +109,8 @@ impl DerivedState {
             trims: AtomicU64::new(0),
             term: AtomicU64::new(0),
             rules: RwLock::new(RulesVersion::INITIAL),
+            timelines: RwLock::default(),
+            first_timeline: OnceLock::new(),
         }
     }
 
@@ -256,6 +261,11 @@ impl DerivedState {
     /// The version of the apply rules that is in force.
     pub fn rules(&self) -> RulesVersion {
         *self.rules.read()
+    }
+
+    /// The history of timelines. `None` if the cluster is in its first one.
+    pub fn timelines(&self) -> Option<Arc<Timelines>> {
+        self.timelines.read().clone()
     }
 
     /// Keeps `counters` current from now on. Only the first call has an effect.

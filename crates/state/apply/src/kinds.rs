@@ -26,6 +26,7 @@ mod staged;
 mod streams;
 mod subscriptions;
 mod time;
+mod timelines;
 mod topics;
 mod transactions;
 
@@ -47,6 +48,7 @@ use crate::stored::{Key, put_or_remove, scan};
 pub(crate) const KINDS: &[&dyn Kind] = &[
     &rules_version::RulesVersionKind,
     &counters::CountersKind,
+    &timelines::TimelinesKind,
     &members::MembersKind,
     &access::AccessKind,
     &configs::ConfigsKind,

@@ -186,7 +186,8 @@ impl ShardState {
             Command::AlterTopicConfigs(alter) => Outcome::AlterTopicConfigs(self.alter_topic_configs(alter)),
             Command::CreatePartitions(create) => Outcome::CreatePartitions(self.add_partitions(*create)),
             Command::AllocateProducerId(_) => {
-                let id = self.counters.allocate_producer_id(time);
+                let base = self.producer_id_base();
+                let id = self.counters.allocate_producer_id(base, time);
                 Outcome::AllocateProducerId(ProducerIdAllocated { id, epoch: ProducerEpoch(0) })
             }
             Command::CommitOffsets(commit) => {

@@ -13,7 +13,7 @@ use crate::events::circumstances;
 use crate::sources::source_of;
 use crate::state::{Counters, ShardState};
 
-/// Leaves room for 2^62 further ids after any time.
+/// Leaves room for the base of a timeline and for 2^53 further ids after any time.
 const PRODUCER_ID_TIME_MS_MAX: i64 = (1 << 62) / 1000;
 
 impl ShardState {
@@ -23,11 +23,25 @@ impl ShardState {
         time: TimestampMs,
         init: &InitProducer,
     ) -> Result<ProducerIdAllocated, TransactionRefusal> {
-        let counters = &mut self.counters;
-        let initialised = self.derived.transactions.write().init(init, time, || counters.allocate_producer_id(time));
+        self.refuse_lost_producer(init)?;
+
+        let base = self.producer_id_base();
+        let allocate = || self.counters.allocate_producer_id(base, time);
+        let initialised = self.derived.transactions.write().init(init, time, allocate);
         let (producer_identity, ending) = initialised?;
         self.end_if(at, time, ending);
         Ok(producer_identity)
+    }
+
+    /// Fences a producer whose transactional id existed only in lost entries. It would otherwise get that id again as if
+    /// it had expired, although another producer may have replaced it. The known ids were fenced when the timeline began.
+    fn refuse_lost_producer(&self, init: &InitProducer) -> Result<(), TransactionRefusal> {
+        let Some((producer, epoch)) = init.expected else { return Ok(()) };
+        let is_earlier = self.derived.timelines().is_some_and(|timelines| timelines.is_earlier_producer(producer));
+        if is_earlier && self.derived.transactions.read().get(&init.transactional_id).is_none() {
+            return Err(TransactionRefusal::Fenced { epoch, current: ProducerEpoch::NONE });
+        }
+        Ok(())
     }
 
     pub(crate) fn append_to_transaction(
@@ -96,8 +110,9 @@ impl ShardState {
         time: TimestampMs,
         end: &EndTransaction,
     ) -> Result<ProducerIdAllocated, TransactionRefusal> {
-        let counters = &mut self.counters;
-        let ended = self.derived.transactions.write().end(end, time, || counters.allocate_producer_id(time));
+        let base = self.producer_id_base();
+        let allocate = || self.counters.allocate_producer_id(base, time);
+        let ended = self.derived.transactions.write().end(end, time, allocate);
         let (producer_identity, ending) = ended?;
         // A repeated end counts too, because an earlier repetition can still be on its way.
         if end.seen.is_some() {
@@ -210,11 +225,12 @@ impl Counters {
     ///
     /// A node that starts from an older copy of its files has an older counter, while producers still use the ids that
     /// were given out after the copy. Its time is later than theirs, so it does not repeat these ids (decision 72).
-    pub(crate) fn allocate_producer_id(&mut self, time: TimestampMs) -> ProducerId {
+    /// `base` separates the ids of a timeline from those of the one before it, whatever the clock says.
+    pub(crate) fn allocate_producer_id(&mut self, base: i64, time: TimestampMs) -> ProducerId {
         let time_us = time.0.clamp(0, PRODUCER_ID_TIME_MS_MAX) * 1000;
-        let id = ProducerId(self.next_producer_id.max(time_us));
-        self.next_producer_id = id.0 + 1;
-        id
+        let count = self.next_producer_id.max(time_us);
+        self.next_producer_id = count + 1;
+        ProducerId(base + count)
     }
 }
 

@@ -65,7 +65,7 @@ enum ClusterCommand {
     },
     /// Complete a rolling upgrade. Afterwards, older releases cannot be members.
     Upgrade,
-    /// Make a new cluster from one stopped member, after the majority was lost permanently.
+    /// Make a new cluster from one stopped member after the majority was lost permanently, or from a file copy of a node.
     Recover(recover::RecoverArguments),
     /// Print the value for --join, which contains the secret. Reads the data directory of a member on this machine.
     Token {

@@ -17,4 +17,5 @@ mod sql;
 mod storage;
 mod streams;
 mod tables;
+mod timelines;
 mod topics;

@@ -25,7 +25,7 @@ pub fn of(api: &Api, lsn: Lsn) -> Token {
 }
 
 pub fn into_header(mut response: Response, token: Token) -> Response {
-    let value = HeaderValue::from_str(&token.to_string()).expect("digits and a colon");
+    let value = HeaderValue::from_str(&token.to_string()).expect("digits, letters and colons");
     response.headers_mut().insert(HEADER, value);
     response
 }
@@ -49,8 +49,13 @@ pub async fn wait(api: &Api, parameters: &Parameters, headers: &HeaderMap) -> Re
         );
         return Err(Problem::unprocessable(detail));
     }
+    let lsn = api.store.shard().timelines().check(token.entry).map_err(|cause| {
+        let detail = format!("the write of token {token} does not exist here: {cause}");
+        Problem::new(StatusCode::GONE, "lost-write", "the token belongs to another history", detail)
+    })?;
+
     let limit = api.shared.options.token_wait_max;
-    timeout(limit, api.store.wait_applied(token.lsn)).await.map_err(|_| {
+    timeout(limit, api.store.wait_applied(lsn)).await.map_err(|_| {
         let detail = format!("{token} was not applied after {} ms; try again", limit.as_millis());
         let title = "the write that the token refers to is not applied yet";
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, "not-yet-applied", title, detail)

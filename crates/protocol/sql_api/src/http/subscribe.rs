@@ -2,7 +2,7 @@
 //!
 //! Each change is a message `{"lsn": 7, "diff": 1, "row": {…}}`. A `progress` message follows once all changes up to an
 //! LSN have been sent. Only progress messages have an id, so a client that reconnects with `last-event-id` resumes
-//! without gaps or duplicates.
+//! without gaps or duplicates. The id includes the timeline, so the client is refused if a restore has lost that LSN.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -18,6 +18,7 @@ use datafusion::execution::SendableRecordBatchStream;
 use daybook_route::{Client, Query};
 use daybook_session::{Answer, Notices, Session, SqlError, to_sql_error};
 use daybook_text::sqlstate;
+use daybook_types::{Lsn, TimelineLsn, Timelines};
 use daybook_value::{JsonRows, JsonStyle, Zone};
 use futures::{StreamExt, stream};
 use serde::Deserialize;
@@ -91,7 +92,8 @@ async fn open(
             format!("the limit of {max} open subscriptions has been reached"),
         ));
     };
-    let statement = statement(parameters, headers)?;
+    let timelines = session.timelines();
+    let statement = statement(parameters, headers, &timelines)?;
     configure(&mut session, &parameters.token, &parameters.time_zone).await?;
     let rows = match run(&mut session, &statement).await? {
         Answer::Changes { rows, .. } => rows,
@@ -101,6 +103,7 @@ async fn open(
     Ok(Subscriber {
         zone: Zone::named(session.time_zone()),
         rows,
+        timelines,
         stopping: api.stopping.clone(),
         keep_alive: api.options.keep_alive,
         is_over: false,
@@ -112,25 +115,35 @@ async fn open(
 }
 
 /// Accepts a complete SUBSCRIBE statement or only its SELECT.
-fn statement(parameters: &Parameters, headers: &HeaderMap) -> Result<String, SqlError> {
+fn statement(parameters: &Parameters, headers: &HeaderMap, timelines: &Timelines) -> Result<String, SqlError> {
     let query = parameters.query.as_ref().map(|query| query.trim().trim_end_matches(';')).unwrap_or_default();
     if query.is_empty() {
         return Err(SqlError::invalid_parameter("the parameter query is missing")
             .with_hint("For example /sql/subscribe?query=SELECT%20*%20FROM%20spend"));
     }
-    let last_id = headers.get("last-event-id").and_then(|id| id.to_str().ok()).filter(|id| !id.is_empty());
-    let from = match last_id.or(parameters.from.as_deref()) {
-        None => String::new(),
-        Some(lsn) => {
-            let lsn: u64 = lsn.parse().map_err(|_| SqlError::invalid_parameter(format!("{lsn} is not a valid LSN")))?;
-            format!(" AS OF LSN {lsn}")
-        }
-    };
+    let from = start(parameters, headers, timelines)?.map(|lsn| format!(" AS OF LSN {lsn}")).unwrap_or_default();
     let begins_with = |word: &str| query.get(..word.len()).is_some_and(|start| start.eq_ignore_ascii_case(word));
     Ok(match begins_with("subscribe") {
         true => format!("{query}{from}"),
         // The newline terminates any trailing comment in the query.
         false => format!("SUBSCRIBE ({query}\n) WITH (SNAPSHOT, PROGRESS){from}"),
+    })
+}
+
+/// The LSN after which the client continues, if it has named one.
+fn start(parameters: &Parameters, headers: &HeaderMap, timelines: &Timelines) -> Result<Option<Lsn>, SqlError> {
+    let last_id = headers.get("last-event-id").and_then(|id| id.to_str().ok()).filter(|id| !id.is_empty());
+    let Some(text) = last_id.or(parameters.from.as_deref()) else { return Ok(None) };
+    let start: TimelineLsn =
+        text.parse().map_err(|()| SqlError::invalid_parameter(format!("{text} is not a valid LSN")))?;
+
+    // A plain number in `from` is an LSN of this history, as in AS OF LSN.
+    if last_id.is_none() && start.branch.is_none() {
+        return Ok(Some(start.lsn));
+    }
+    timelines.check(start).map(Some).map_err(|cause| {
+        SqlError::invalid_parameter(format!("the subscription cannot continue: {cause}"))
+            .with_hint("discard the rows that you have received, and subscribe again without last-event-id and from")
     })
 }
 
@@ -154,6 +167,7 @@ fn problem_event(error: &SqlError) -> String {
 
 struct Subscriber {
     rows: SendableRecordBatchStream,
+    timelines: Arc<Timelines>,
     zone: Zone,
     stopping: watch::Receiver<bool>,
     keep_alive: std::time::Duration,
@@ -219,7 +233,7 @@ impl Subscriber {
             for row in 0..batch.num_rows() {
                 let diff = (!diffs.is_null(row)).then(|| diffs.value(row));
                 let is_progress = progress.is_valid(row) && progress.value(row);
-                Self::push(&mut out, lsns.value(row), diff.filter(|_| !is_progress), &rows, row)?;
+                self.push(&mut out, lsns.value(row), diff.filter(|_| !is_progress), &rows, row)?;
             }
             Ok(())
         });
@@ -231,9 +245,17 @@ impl Subscriber {
     }
 
     /// A row without a diff is a progress message.
-    fn push(out: &mut BytesMut, lsn: i64, diff: Option<i64>, rows: &JsonRows, row: usize) -> Result<(), SqlError> {
+    fn push(
+        &self,
+        out: &mut BytesMut,
+        lsn: i64,
+        diff: Option<i64>,
+        rows: &JsonRows,
+        row: usize,
+    ) -> Result<(), SqlError> {
         let Some(diff) = diff else {
-            out.put_slice(format!("event: progress\nid: {lsn}\ndata: {{\"lsn\":{lsn}}}\n\n").as_bytes());
+            let id = self.timelines.locate(Lsn(lsn.unsigned_abs()));
+            out.put_slice(format!("event: progress\nid: {id}\ndata: {{\"lsn\":{lsn}}}\n\n").as_bytes());
             return Ok(());
         };
         out.put_slice(format!("data: {{\"lsn\":{lsn},\"diff\":{diff},\"row\":").as_bytes());

@@ -12,8 +12,8 @@ use daybook_definition::{StoredParkedRow, StoredSink};
 use daybook_record::EXPANDED_BYTES_MAX;
 use daybook_subject::SubjectState;
 use daybook_types::{
-    Lsn, NodeId, Offset, PartitionId, PartitionIndex, Position, ProducerId, RegisteredSchema, Schema, SchemaId,
-    SchemaKey, SchemaSource, ShardId, StreamVersion, TimestampMs, TopicId,
+    Lsn, NodeId, Offset, PartitionId, PartitionIndex, Position, ProducerId, RegisteredSchema, RulesVersion, Schema,
+    SchemaId, SchemaKey, SchemaSource, ShardId, StreamVersion, Timelines, TimestampMs, TopicId,
 };
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -146,6 +146,9 @@ queries! {
 
     ReportPlaces pub fn report_places(reporter: String, places: Vec<PlaceReport>) -> () = shard.report_places(reporter, places);
     ErasurePlaces pub fn erasure_places(lsn: Lsn) -> Vec<ErasurePlace> = shard.erasure_places(lsn);
+
+    Timelines pub fn timelines() -> Arc<Timelines> = shard.timelines();
+    Rules pub fn rules() -> RulesVersion = shard.rules();
 
     Node pub fn node() -> NodeId = shard.node();
     NodeDescription pub fn node_description() -> Option<String> = shard.node_description();

@@ -129,8 +129,12 @@ impl Session {
     }
 
     fn shown(&self, name: &str) -> Result<String, SqlError> {
+        let last_lsn = || self.last_lsn.unwrap_or(self.shared.shard.applied());
         if name.eq_ignore_ascii_case("daybook.lsn") {
-            return Ok(self.last_lsn.unwrap_or(self.shared.shard.applied()).to_string());
+            return Ok(last_lsn().to_string());
+        }
+        if name.eq_ignore_ascii_case("daybook.last_token") {
+            return Ok(self.shared.shard.token(last_lsn()).to_string());
         }
         self.shown_settings().get(name).map(str::to_owned)
     }

@@ -132,7 +132,7 @@ fn wait_evicted(server: &Server, lines: u64) {
 fn wait_lsn(server: &Server, name: &str) -> u64 {
     let append = format!("stream append mark-1 --type marked --data 1 --json --http {}", server.http());
     let answer = eventually("an append", WAIT_MAX, || run(&append));
-    let lsn = answer.split_once("\"0:").unwrap().1.split_once('"').unwrap().0.parse().unwrap();
+    let lsn = answer.split_once("\"0:").unwrap().1.split_once(['"', ':']).unwrap().0.parse().unwrap();
     until(name, || metric(server, name) >= lsn);
     lsn
 }
