@@ -2,11 +2,14 @@
 
 import contextlib
 import random
+import re
 import signal
 import threading
 import time
 
+from control import refuses
 from members import wait_until
+from node import Daybook
 from target import process_tree, send_signal
 from values import COLUMNS, EXTREMES, differences
 
@@ -271,6 +274,69 @@ def restore(test):
     table.fill([2, 15, 40])
     test.each(lambda sink: sink.compare() if sink.target.removes_stale_rows else sink.wait())
     table.fill(range(20, 30))
+    test.compare()
+
+
+@scenario("verifies")
+def other_clusters(test):
+    """An unrelated cluster is refused. A restored copy stops the original, which can take its targets back."""
+    table, backup = test.table(), test.directory / "backup-for-copy"
+    table.fill(range(5))
+    test.sinks_of(table)
+    test.compare()
+    test.daybook.command("backup", backup)
+
+    def create_in_other(sink):
+        twin = type(sink)(test, sink.target, table, sink.key, sink.name)
+        twin.daybook = other
+        assert "of another cluster" in refuses(lambda _: twin.create(overwrite="true"), None, "set take_over")
+
+    def take_back(sink):
+        def refusal():
+            table.fill([1])
+            return re.search(r"take_over = '\d+'", sink.status()["last_error"] or "")
+
+        sink.alter(f"SET ({wait_until(sink.status, refusal)[0]})")
+        sink.compare()
+        status = f"SELECT last_error FROM daybook.sinks WHERE name = '{sink.name}'"
+        other.sql(f"INSERT INTO {table.name} (id) VALUES ({next(table.versions) + 100})")
+        wait_until(lambda: other.sql(status), lambda: "take_over" in str(other.sql(status)))
+        sink.compare()
+
+    other = Daybook(test.directory / "other-cluster", test.daybook.cluster.settings, 1)
+    try:
+        other.sql(f"CREATE TABLE {table.view} (id bigint PRIMARY KEY, n int, note text)")
+        test.each(create_in_other)
+
+        other.restore(backup)
+        test.each(lambda sink: other.sql(f"WAIT FOR SINK {sink.name} TIMEOUT 60000"))
+        test.each(take_back)
+    finally:
+        other.cluster.stop()
+
+
+@scenario("parks")
+def restore_with_parked_row(test):
+    """A record is in the backup, but the entry that parks its row is not. The row is parked again, and none is repeated."""
+    backup = test.directory / "backup-before-parking"
+    for target in test.targets:
+        # The others store their position in the log, so a restore takes it back too.
+        if target.appends and target.kind.upper() not in ("TOPIC", "WEBHOOK"):
+            table = test.table(dict.fromkeys(["id", "n", "note", *EXTREMES[next(iter(target.parks))]]), upserts=False)
+            table.fill([1])
+            test.sink(target, table)
+    test.compare()
+
+    with paused(test):
+        for sink in test.sinks:
+            sink.table.put(2, **EXTREMES[next(iter(sink.target.parks))])
+            sink.table.fill([3])
+            sink.parked_ids = {2}
+        test.daybook.command("backup", backup)
+    test.compare()
+
+    test.daybook.restore(backup)
+    test.each(lambda sink: sink.alter("RESUME"))
     test.compare()
 
 

@@ -7,10 +7,11 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use bytes::Bytes;
 use daybook_shards::StoredParkedRow;
-use daybook_sink_target::{Origin, TargetError};
+use daybook_sink_target::{Origin, ParkedAppend, ParkedAppends, RefusedRow, TargetError};
 use daybook_types::{Lsn, TimestampMs};
 use daybook_view::RowKey;
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use crate::fault::Fault;
 use crate::progress::unreadable;
@@ -20,6 +21,9 @@ const ROWS_MAX: usize = 10_000;
 const BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Of the shown row, and of the reason.
 const TEXT_BYTES_MAX: usize = 1024;
+/// How many parked appends a position names. Every commit stores them in the target.
+const LISTED_MAX: usize = 32;
+const LOST_REASON: &str = "it was parked in entries that a restore has lost; retry it to see its data and the reason";
 /// The ordinal of a parked record whose rows are unknown.
 pub(crate) const WHOLE_RECORD: u32 = u32::MAX;
 
@@ -63,6 +67,20 @@ impl Parked {
         }
     }
 
+    /// The row for one that only the target's position still names.
+    pub fn lost(listed: ParkedAppend, lsn: Lsn, time: TimestampMs) -> Self {
+        Self {
+            row: RowId::Append(listed.origin),
+            order_key: listed.order_key.map(|key| key.as_u128()),
+            is_waiting: listed.is_waiting,
+            is_delete: false,
+            lsn,
+            time,
+            shown: format!(r#"{{"partition":{},"offset":{}}}"#, listed.origin.partition.0, listed.origin.offset),
+            reason: if listed.is_waiting { RefusedRow::WAITING } else { LOST_REASON }.to_owned(),
+        }
+    }
+
     pub fn origin(&self) -> Option<Origin> {
         if let RowId::Append(origin) = self.row { Some(origin) } else { None }
     }
@@ -97,6 +115,26 @@ impl Parking {
 
     pub fn rows(&self) -> impl Iterator<Item = &Parked> {
         self.rows.values()
+    }
+
+    /// Describes the parked appends for the position in the target.
+    pub fn appends(&self) -> ParkedAppends {
+        let mut appends = ParkedAppends::default();
+        for parked in self.rows.values().rev() {
+            // A sink has either only appends or only upserts.
+            let Some(origin) = parked.origin() else { break };
+            if appends.latest.len() < LISTED_MAX {
+                let order_key = parked.order_key.map(Uuid::from_u128);
+                appends.latest.push(ParkedAppend { origin, order_key, is_waiting: parked.is_waiting });
+            } else {
+                let offset = origin.offset.0;
+                let range = appends.earlier.entry(origin.partition.0).or_insert(offset..offset);
+                *range = range.start.min(offset)..range.end.max(offset + 1);
+            }
+        }
+
+        appends.latest.reverse();
+        appends
     }
 
     /// The keys whose later appends must wait.

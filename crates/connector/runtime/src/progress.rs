@@ -5,7 +5,7 @@ use bytes::Bytes;
 use daybook_command::{SinkChange, UpdateSink};
 use daybook_shards::{Definition, ShardClient, StoredSink};
 use daybook_sink::{SinkOptions, SinkState, WrittenPlaces, shown_option};
-use daybook_sink_target::{Epoch, SinkPosition, TargetError, WriteVersion};
+use daybook_sink_target::{Epoch, Origin, ParkedAppend, ParkedAppends, SinkPosition, TargetError, WriteVersion};
 use daybook_types::{Lsn, Offset, TimestampMs};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -148,6 +148,25 @@ impl Progress {
         self.begin_generation(epoch);
         self.start = position.offsets.iter().zip(ends).map(|(next, end)| end.min(*next)).collect();
         SinkPosition { offsets: self.start.clone(), ..SinkPosition::default() }
+    }
+
+    /// Returns the rows of the target's position that were parked only in lost entries. Call it when
+    /// [`Self::resume_appends`] has begun a generation. The log knew the parked rows before the offsets `known`.
+    ///
+    /// If the position does not name all such rows of a partition, the generation begins before them instead. Rows after
+    /// them are then sent a second time.
+    pub fn find_lost_rows(&mut self, parked: ParkedAppends, known: &[i64]) -> Vec<ParkedAppend> {
+        let known = |partition: i32| known.get(partition as usize).copied().unwrap_or(0);
+        for (partition, offsets) in parked.earlier {
+            let first_lost = offsets.start.max(known(partition));
+            if let Some(start) = self.start.get_mut(partition as usize).filter(|_| first_lost < offsets.end) {
+                *start = first_lost.min(*start);
+            }
+        }
+
+        let start = |partition: i32| self.start.get(partition as usize).copied().unwrap_or(0);
+        let is_lost = |Origin { partition, offset, .. }| (known(partition.0)..start(partition.0)).contains(&offset.0);
+        parked.latest.into_iter().filter(|row| is_lost(row.origin)).collect()
     }
 
     /// The epoch makes the number higher than those of lost entries.

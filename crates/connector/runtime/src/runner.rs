@@ -10,10 +10,11 @@ use daybook_lifecycle::{Attempts, Connectors, DefinitionVersions};
 use daybook_shards::{Definition, DefinitionKind, Definitions, ShardClient};
 use daybook_sink::{ConnectorPolicy, SinkDefinition, SinkInput, SinkOptions, SinkState};
 use daybook_sink_target::{
-    Epoch, SinkMode, TLS_OPTIONS, Target, TargetError, TargetKind, TargetOptions, TargetSpec, record_schema,
+    Epoch, SinkCluster, SinkMode, TAKE_OVER_OPTION, TLS_OPTIONS, Target, TargetError, TargetKind, TargetOptions,
+    TargetSpec, record_schema,
 };
 use daybook_text::{SqlError, sqlstate};
-use daybook_types::Term;
+use daybook_types::{RulesVersion, Term};
 use daybook_view::{DraftError, RowKeys, SinkFeed, SinkPlan, Views};
 use tokio::sync::mpsc;
 
@@ -29,6 +30,8 @@ use crate::{appends, upserts};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often a sink checks whether the copies of its tables have ended.
 const COPY_INTERVAL: Duration = Duration::from_millis(200);
+/// How often a sink in a cluster with older rules checks whether they were upgraded.
+const UPGRADE_INTERVAL: Duration = Duration::from_secs(1);
 const AWAITS_ERASURE: &str = "its restored view has erased records; daybook.erasures shows the progress";
 const REQUESTS_MAX: usize = 4;
 const PAUSE_MIN: Duration = Duration::from_millis(50);
@@ -187,6 +190,7 @@ impl Runner {
 
         let (kind, spec) = environment.target_of(&self.sink, &plan, &options)?;
         let scratch = spec.scratch_directory.clone();
+        let lacks_timeline = kind.is_some() && !spec.cluster.stores_timeline;
         let mut target = match kind {
             Some(kind) => connect(kind, spec).await?,
             None => Box::new(TopicTarget::connect(log.clone(), spec, &plan).await?),
@@ -213,11 +217,22 @@ impl Runner {
             epoch,
             found,
         };
-        match (plan.feed, &plan.topics[..]) {
-            (SinkFeed::View(view), _) => upserts::run(connection, *view, scratch, &mut self.requests).await,
-            (SinkFeed::Records(query), [topic]) => appends::run(connection, *topic, query).await,
-            _ => {
-                Err(TargetError::invalid("its input now needs stored state; drop the sink and create it again").into())
+        let write = async {
+            match (plan.feed, &plan.topics[..]) {
+                (SinkFeed::View(view), _) => upserts::run(connection, *view, scratch, &mut self.requests).await,
+                (SinkFeed::Records(query), [topic]) => appends::run(connection, *topic, query).await,
+                _ => {
+                    Err(TargetError::invalid("its input now needs stored state; drop the sink and create it again")
+                        .into())
+                }
+            }
+        };
+
+        tokio::select! {
+            ended = write => ended,
+            // Until the next claim, any cluster with a sink of this name could adopt the target.
+            () = environment.upgraded(), if lacks_timeline => {
+                Err(TargetError::unavailable("the cluster was upgraded, so the sink claims its target again").into())
             }
         }
     }
@@ -314,13 +329,16 @@ impl Environment {
             .with_hint(format!("the kinds are {}", names.join(", "))));
         }
 
-        let known = kind
-            .map_or(topic_target::OPTIONS.to_vec(), |kind| [kind.options, kind.secret_options, TLS_OPTIONS].concat());
+        let known = kind.map_or(topic_target::OPTIONS.to_vec(), |kind| {
+            [kind.options, kind.secret_options, TLS_OPTIONS, &[TAKE_OVER_OPTION]].concat()
+        });
         if let Some(name) = options.values().keys().find(|name| !known.contains(&name.as_str())) {
             return Err(SqlError::invalid_parameter(format!("a sink into {} has no option \"{name}\"", sink.kind))
                 .with_hint(format!("the options are mode, key, {}", known.join(", "))));
         }
 
+        let options = TargetOptions(options.values().clone());
+        let take_over = options.parsed(TAKE_OVER_OPTION).map_err(Fault::from)?.unwrap_or(0);
         let spec = TargetSpec {
             id: sink.id,
             name: sink.name.clone(),
@@ -328,10 +346,11 @@ impl Environment {
             schema: Arc::clone(plan.keys.schema()),
             key: plan.keys.columns().to_vec(),
             is_records: matches!(plan.feed, SinkFeed::Records(None)),
-            options: TargetOptions(options.values().clone()),
+            options,
             files_directory: self.policy.directory.clone(),
             may_use_aws_role: self.policy.may_use_aws_role,
             active_sinks: self.active_sinks(),
+            cluster: SinkCluster::new(&self.shard.timelines(), take_over, self.stores_timelines()),
             scratch_directory: self.scratch_of(sink),
         };
         Ok((kind, spec))
@@ -341,6 +360,18 @@ impl Environment {
     pub fn scratch_of(&self, sink: &SinkDefinition) -> PathBuf {
         let suffix = self.views.sink_rebuilt_at(sink).map(|lsn| format!("-{lsn}")).unwrap_or_default();
         self.scratch.join(format!("{}{suffix}", sink.id))
+    }
+
+    /// Whether all members can read an owner that includes a timeline.
+    fn stores_timelines(&self) -> bool {
+        self.shard.rules() >= RulesVersion::CLUSTER_OPERATIONS
+    }
+
+    /// Waits until [`Self::stores_timelines`] is true.
+    async fn upgraded(&self) {
+        while !self.stores_timelines() {
+            tokio::time::sleep(UPGRADE_INTERVAL).await;
+        }
     }
 
     fn active_sinks(&self) -> Vec<String> {

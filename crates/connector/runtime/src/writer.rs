@@ -11,7 +11,9 @@ use daybook_command::{NeededRecords, SinkChange};
 use daybook_lifecycle::DefinitionVersions;
 use daybook_shards::Cut;
 use daybook_sink::{SinkOptions, SinkState};
-use daybook_sink_target::{Epoch, Origin, RefusedRow, SinkBatch, SinkPosition, Target, TargetError, WriteVersion};
+use daybook_sink_target::{
+    Epoch, Origin, ParkedAppend, RefusedRow, SinkBatch, SinkPosition, Target, TargetError, WriteVersion,
+};
 use daybook_types::{Lsn, Offset, TopicId};
 use daybook_view::{FollowUps, RowKeys, Views};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -75,12 +77,21 @@ impl Writer {
         let mut progress: Progress = from_json(&stored.progress)?;
         let found =
             if connection.target.stores_position() { connection.found.take() } else { progress.committed.clone() };
-        let found = found.filter(|found| found.sink == connection.sink);
+        let mut found = found.filter(|found| found.sink == connection.sink);
+        let parked_in_target = found.as_mut().map(|found| std::mem::take(&mut found.parked)).unwrap_or_default();
+        let mut lost_rows = Vec::new();
 
         let basis = Some(Basis { input, reloads: connection.reloads });
         let position = match topic {
             Some(_) if progress.basis == basis => {
-                Some(progress.resume_appends(found.as_ref(), stored.restored_ends.as_deref(), epoch))
+                let generation = progress.generation;
+                let known = progress.committed.as_ref().map(|committed| committed.offsets.clone()).unwrap_or_default();
+                let mut position = progress.resume_appends(found.as_ref(), stored.restored_ends.as_deref(), epoch);
+                if progress.generation != generation {
+                    lost_rows = progress.find_lost_rows(parked_in_target, &known);
+                    position.offsets.clone_from(&progress.start);
+                }
+                Some(position)
             }
             None if progress.basis == basis => progress.resume_upserts(found.as_ref(), stored.restored_ends.is_some()),
             _ => None,
@@ -114,8 +125,21 @@ impl Writer {
             state: SinkState::Starting,
         };
         writer.settle_parked(found.map(|found| found.version).unwrap_or_default());
+        writer.park_lost_rows(lost_rows)?;
         writer.save().await?;
         Ok(writer)
+    }
+
+    /// Parks the rows again that the log has forgotten in a restore.
+    fn park_lost_rows(&mut self, rows: Vec<ParkedAppend>) -> Result<(), Fault> {
+        let shard = &self.connection.log.shard;
+        for row in rows {
+            if !self.parking.contains(&RowId::Append(row.origin)) {
+                self.parking
+                    .park(Parked::lost(row, shard.applied(), shard.now()), &mut self.progress.last_parked_id)?;
+            }
+        }
+        Ok(())
     }
 
     /// Removes the parked rows that the target's last commit has delivered, and the appends that will be read again.
@@ -284,7 +308,8 @@ impl Writer {
                 "a position is committed only after the log has announced it"
             );
             assert!(self.parking.is_saved(), "a refused row is in the log before the position passes it");
-            self.connection.target.commit(&self.position).await?;
+            let position = SinkPosition { parked: self.parking.appends(), ..self.position.clone() };
+            self.connection.target.commit(&position).await?;
             self.progress.rows_written += rows;
         }
 

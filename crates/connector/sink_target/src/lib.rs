@@ -29,8 +29,8 @@ pub use batch::{Origin, RefusedRow, SinkBatch, record_schema};
 pub use error::{TargetError, with_causes};
 pub use http::exchange;
 pub use options::TargetOptions;
-pub use ownership::check_owner;
-pub use position::{Epoch, SinkPosition, WriteVersion};
+pub use ownership::{SinkCluster, TAKE_OVER_OPTION, check_owner};
+pub use position::{Epoch, ParkedAppend, ParkedAppends, SinkPosition, WriteVersion};
 pub use tls::TLS_OPTIONS;
 
 /// A connection that is being made.
@@ -41,7 +41,7 @@ pub type Connecting = BoxFuture<'static, Result<Box<dyn Target>, TargetError>>;
 pub struct TargetKind {
     /// The name and its synonyms, in lower case.
     pub names: &'static [&'static str],
-    /// The options besides `secret_options` and [`TLS_OPTIONS`].
+    /// The options besides `secret_options`, [`TLS_OPTIONS`] and [`TAKE_OVER_OPTION`].
     pub options: &'static [&'static str],
     /// The options that hold secrets. They are hidden by a word in their names (`crates/sql/options/src/hide.rs`).
     pub secret_options: &'static [&'static str],
@@ -70,6 +70,7 @@ pub struct TargetSpec {
     pub may_use_aws_role: bool,
     /// The names of the sinks of this cluster that are not paused.
     pub active_sinks: Vec<String>,
+    pub cluster: SinkCluster,
     /// For caches of this sink on this member, until it is dropped. The target creates it if needed.
     pub scratch_directory: PathBuf,
 }

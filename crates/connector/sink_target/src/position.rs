@@ -1,10 +1,13 @@
 //! What a target stores besides the rows: who may write, and how far the sink is.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
+
 use daybook_types::Lsn;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::TargetError;
+use crate::{Origin, TargetError};
 
 /// The fencing token of one connection, below 2³¹. Only a leader can obtain one, and it is higher than all earlier ones,
 /// also after a restore.
@@ -26,6 +29,33 @@ pub struct SinkPosition {
     pub lsn: Lsn,
     /// The next offset of each partition, if the sink reads records.
     pub offsets: Vec<i64>,
+    /// Only in the copy that a target stores.
+    #[serde(default, skip_serializing_if = "ParkedAppends::is_empty")]
+    pub parked: ParkedAppends,
+}
+
+/// The appended rows before a position that the target lacks. The log has them too, but a restore can lose those entries.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ParkedAppends {
+    /// The rows that were parked last, oldest first.
+    pub latest: Vec<ParkedAppend>,
+    /// For each partition with further rows, offsets that include all of them.
+    pub earlier: BTreeMap<i32, Range<i64>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ParkedAppend {
+    pub origin: Origin,
+    /// A hash of its key, if its order matters. It is a UUID because JSON's numbers are too small.
+    pub order_key: Option<Uuid>,
+    /// Whether it only waits for an earlier row with its key.
+    pub is_waiting: bool,
+}
+
+impl ParkedAppends {
+    pub fn is_empty(&self) -> bool {
+        self.latest.is_empty()
+    }
 }
 
 impl WriteVersion {

@@ -200,11 +200,15 @@ impl ClickHouse {
     /// Returns the stored position, or an empty text.
     async fn check_claim(&self) -> Result<String, TargetError> {
         let Table { positions, target, uuid, .. } = &self.table;
-        let query =
-            format!("SELECT version, if(uuid = {uuid}, position, '') FROM {positions} FINAL WHERE target = {target}");
-        let (version, position): (WriteVersion, String) = self.client.select(query).await?.pop().unwrap_or_default();
+        let query = format!(
+            "SELECT version, sink, if(uuid = {uuid}, position, '') FROM {positions} FINAL WHERE target = {target}"
+        );
+        let (version, owner, position): (WriteVersion, String, String) =
+            self.client.select(query).await?.pop().unwrap_or_default();
 
-        if version.epoch() > self.epoch { Err(TargetError::Fenced(version.epoch())) } else { Ok(position) }
+        // Two clusters can choose the same epoch.
+        let is_fenced = version.epoch() > self.epoch || version.epoch() == self.epoch && owner != self.spec.owner();
+        if is_fenced { Err(TargetError::Fenced(version.epoch())) } else { Ok(position) }
     }
 
     async fn store_position(&self, version: WriteVersion, position: &str) -> Result<(), TargetError> {

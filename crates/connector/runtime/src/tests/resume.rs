@@ -1,8 +1,9 @@
 //! Where a sink continues when the log and the target disagree.
 
-use daybook_sink_target::{Epoch, SinkPosition, WriteVersion};
-use daybook_types::{Lsn, Offset};
+use daybook_sink_target::{Epoch, Origin, ParkedAppend, SinkPosition, WriteVersion};
+use daybook_types::{Lsn, Offset, PartitionIndex, TimestampMs};
 
+use crate::parking::{Parked, Parking};
 use crate::progress::Progress;
 
 fn at(step: u64) -> SinkPosition {
@@ -38,4 +39,28 @@ fn appends_continue_where_the_target_or_the_restored_log_ends() {
     // The target still has the position of the lost history.
     assert_eq!(progress.resume_appends(Some(&at(8)), None, Epoch(10)).offsets, [7, 8]);
     assert_eq!(progress.generation, 9);
+}
+
+#[test]
+fn appends_that_were_parked_only_in_lost_entries_are_parked_or_sent_again() {
+    // The restored log has committed up to offset 5 and ends at 100. Returns where it continues, and what it parks.
+    let restore = |parked: &[i64]| {
+        let mut parking = Parking::default();
+        let mut last_id = 0;
+        for offset in parked {
+            let origin = Origin { partition: PartitionIndex(1), offset: Offset(*offset), ordinal: 0 };
+            let row = ParkedAppend { origin, order_key: Some(uuid::Uuid::max()), is_waiting: false };
+            parking.park(Parked::lost(row, Lsn(1), TimestampMs(1)), &mut last_id).unwrap();
+        }
+        let found = SinkPosition::decode(&SinkPosition { parked: parking.appends(), ..at(200) }.encode()).unwrap();
+
+        let mut progress = progress();
+        progress.resume_appends(Some(&found), Some(&[Offset(100); 2]), Epoch(9));
+        let lost = progress.find_lost_rows(found.parked, &[5, 5]);
+        (progress.start, Vec::from_iter(lost.iter().map(|row| row.origin.offset.0)))
+    };
+
+    assert_eq!(restore(&[4, 5, 99, 100]), (vec![100, 100], vec![5, 99]));
+    assert_eq!(restore(&Vec::from_iter(3..37)), (vec![100, 100], Vec::from_iter(5..37)));
+    assert_eq!(restore(&Vec::from_iter(10..50)), (vec![100, 10], Vec::new()));
 }

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use daybook_sink_target::Target;
+use daybook_sink_target::{SinkCluster, Target};
 use daybook_types::Lsn;
 
 use super::*;
@@ -33,6 +33,7 @@ async fn connect(root: &Path, path: &str) -> Result<Box<dyn Target>> {
         files_directory: Some(root.join("allowed")),
         may_use_aws_role: false,
         active_sinks: Vec::new(),
+        cluster: SinkCluster::default(),
         scratch_directory: root.join("scratch"),
     };
     (KIND.connect)(spec).await

@@ -17,7 +17,7 @@ const KEY: &str = STATE_PREFIX;
 /// Writes before it checks, so that two sinks that start together cannot both succeed.
 pub(super) async fn register(nodes: &Nodes, spec: &TargetSpec, layout: &Layout) -> Result<(), TargetError> {
     let kind = if layout.mode == SinkMode::Upsert { "prefix" } else { "stream" };
-    run::<u64>(nodes, cmd("HSET").arg(KEY).arg(format!("{kind} {}", layout.name)).arg(&spec.name)).await?;
+    run::<u64>(nodes, cmd("HSET").arg(KEY).arg(format!("{kind} {}", layout.name)).arg(spec.owner())).await?;
 
     for field in check_overlaps(nodes, spec, layout).await? {
         run::<u64>(nodes, cmd("HSET").arg(KEY).arg(field).arg("")).await?;
