@@ -27,6 +27,6 @@ pub use erasure_routes::{EraseAnswer, EraseRequest, ErasureReport, HeaderSelecto
 pub use node::Node;
 pub use recover::{Recovery, recover};
 pub use restore::{restore, restore_from_bucket};
-pub use restored_erasures::ExportedErasures;
+pub use restored_erasures::{ExportedErasures, RepeatedErasures};
 pub use serve::{AfterServe, ServeOptions, serve, stop_requested};
 pub use sql_process::run_sql_process;

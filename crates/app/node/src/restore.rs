@@ -14,14 +14,13 @@ use daybook::{DataDir, NODE_FILE, SHARD, create_private};
 use daybook_apply::{Mismatch, ShardState};
 use daybook_member::tier_directory;
 use daybook_shard::Storage;
-use daybook_shards::Erasure;
 use daybook_snapshot::{Backup, Origin};
 use daybook_tier::{BucketRestore, RestoreTarget, RestoredShard, decode_entries};
 use daybook_types::{Lsn, ShardId};
 use daybook_world::RealDisk;
 
 use crate::new_history;
-use crate::restored_erasures::ExportedErasures;
+use crate::restored_erasures::{ExportedErasures, RepeatedErasures};
 use crate::sql_process::VIEWS_DIR;
 use crate::stopped_shard::{SHARD_PREFIX, StoppedShard};
 
@@ -35,7 +34,7 @@ pub fn restore(
     backup: &Backup,
     path: &Path,
     node_id: u32,
-    erasures: Vec<Erasure>,
+    erasures: RepeatedErasures,
     mut progress: impl FnMut(u64),
 ) -> anyhow::Result<Vec<Mismatch>> {
     restore_with(path, node_id, erasures, |data, views_dir| {
@@ -77,7 +76,7 @@ pub fn restore_from_bucket(
     keep_in_bucket: bool,
     path: &Path,
     node_id: u32,
-    erasures: Vec<Erasure>,
+    erasures: RepeatedErasures,
     progress: &mut dyn FnMut(u64),
 ) -> anyhow::Result<(Origin, Option<ShardId>)> {
     restore_with(path, node_id, erasures, |data, views_dir| {
@@ -103,7 +102,7 @@ pub fn restore_from_bucket(
 fn restore_with<T>(
     path: &Path,
     node_id: u32,
-    erasures: Vec<Erasure>,
+    erasures: RepeatedErasures,
     fill: impl FnOnce(&DataDir, &Path) -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
     let cannot_write = || format!("can't write to {}", path.display());
@@ -125,7 +124,12 @@ fn restore_with<T>(
     }
     let data = DataDir::open(&staging, node_id)?;
     let result = fill(&data, &staging.join(Storage::shard_dir(SHARD)).join(VIEWS_DIR))?;
-    let pending = ExportedErasures { cluster_id: data.cluster_id.clone(), erasures };
+    if erasures.needs_check() {
+        let main = StoppedShard::on(Arc::new(RealDisk::open(&data.path)?), &data, SHARD)?;
+        erasures.check_tables(&ShardState::restore(&main.kv)?.derived())?;
+    }
+
+    let pending = ExportedErasures { cluster_id: data.cluster_id.clone(), erasures: erasures.erasures };
     pending.write_pending(&staging).with_context(cannot_write)?;
     drop(data);
 

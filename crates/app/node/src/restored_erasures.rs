@@ -6,11 +6,13 @@
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use bytes::Bytes;
 use daybook::SHARD;
+use daybook_apply::DerivedState;
 use daybook_erasure::EraseError;
 use daybook_shard::Storage;
 use daybook_shards::{Erasure, PlaceState, ShardHandle};
@@ -25,6 +27,43 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 pub struct ExportedErasures {
     pub cluster_id: String,
     pub erasures: Vec<Erasure>,
+}
+
+/// The erasures that a restore repeats.
+#[derive(Debug)]
+pub struct RepeatedErasures {
+    pub erasures: Vec<Erasure>,
+    /// Whether they may erase a field that a restored table requires.
+    pub allows_rejected_rows: bool,
+}
+
+impl RepeatedErasures {
+    /// Whether [`Self::check_tables`] can fail.
+    pub(crate) fn needs_check(&self) -> bool {
+        let mut rules = self.erasures.iter().flat_map(|erasure| &erasure.rules);
+        !self.allows_rejected_rows && rules.any(|rule| !rule.fields.is_empty())
+    }
+
+    /// Fails if a table of the restored state would reject the changed records. Each erasure was checked only against
+    /// the tables of its own time.
+    pub(crate) fn check_tables(&self, restored: &DerivedState) -> anyhow::Result<()> {
+        let definitions = Arc::clone(&restored.definitions().borrow());
+        let applied = restored.erasures();
+        let pending =
+            self.erasures.iter().filter(|erasure| erasure.parent.is_none() && applied.get(erasure.id).is_none());
+
+        for rule in pending.flat_map(|erasure| &erasure.rules) {
+            let is_erased = |topic: &str| topic == rule.topic_name;
+            if let Some((table, column)) = daybook_view::required_columns(&definitions, is_erased, &rule.fields).pop() {
+                bail!(
+                    "a later erasure sets column \"{column}\" of table \"{table}\" to NULL, which the restored table does \
+                     not allow, so it would omit those rows; repeat with --allow-rejected-rows, and then define the table \
+                     again without NOT NULL"
+                );
+            }
+        }
+        Ok(())
+    }
 }
 
 impl ExportedErasures {

@@ -74,7 +74,7 @@ pub use sink_input::{
 pub use snapshot::Snapshot;
 pub use status::{ViewState, ViewStatus};
 pub use subscription::{Subscription, SubscriptionEvent};
-pub use views::{Checked, ErasurePlan, ErasureRequest, FollowUps, Views};
+pub use views::{Checked, ErasurePlan, ErasureRequest, FollowUps, Views, required_columns};
 
 #[cfg(test)]
 mod tests;

@@ -22,7 +22,7 @@ use futures::future::select;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-pub use self::erasure::{ErasurePlan, ErasureRequest, FollowUps};
+pub use self::erasure::{ErasurePlan, ErasureRequest, FollowUps, required_columns};
 use self::follow::Planned;
 pub(crate) use self::follow::REPLACED_KEPT;
 use crate::binding::Binding;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::{Context, bail, ensure};
 use clap::Args;
 use daybook_member::tier_options;
-use daybook_node::ExportedErasures;
+use daybook_node::{ExportedErasures, RepeatedErasures};
 use daybook_settings::{BucketUrl, SettingValue};
 use daybook_snapshot::{Backup, Origin};
 use daybook_tier::{BucketRestore, RestoreTarget};
@@ -34,6 +34,9 @@ pub struct RestoreArguments {
     /// The newest file of `daybook erase --export`. Without it, a backup brings back what was erased after it was taken.
     #[arg(long, value_name = "FILE")]
     erasures: Option<PathBuf>,
+    /// Continue although an erasure removes a field that a restored table declares NOT NULL. That table omits those rows.
+    #[arg(long)]
+    allow_rejected_rows: bool,
     #[command(flatten)]
     bucket: BucketArguments,
     #[command(flatten)]
@@ -76,6 +79,7 @@ pub fn run(session: &Session, arguments: &RestoreArguments) -> anyhow::Result<()
     let erasures = read_erasures(arguments, &backup.origin().cluster_id, &mut warnings)?.erasures;
 
     let (data, node_id, count) = (&arguments.data, arguments.node_id, erasures.len());
+    let erasures = RepeatedErasures { erasures, allows_rejected_rows: arguments.allow_rejected_rows };
     let mismatches = with_progress(|progress| daybook_node::restore(&backup, data, node_id, erasures, progress))?;
     warnings.extend(mismatches.iter().map(ToString::to_string));
     report(session, arguments, backup.origin(), "", count, &warnings)
@@ -124,6 +128,7 @@ fn from_bucket(session: &Session, arguments: &RestoreArguments, url: &BucketUrl)
     erasures.extend(exported);
 
     let (data, node_id, count) = (&arguments.data, arguments.node_id, erasures.len());
+    let erasures = RepeatedErasures { erasures, allows_rejected_rows: arguments.allow_rejected_rows };
     let (origin, limited_by) = with_progress(|progress| {
         daybook_node::restore_from_bucket(cluster, target, flags.keep_in_bucket, data, node_id, erasures, progress)
     })?;

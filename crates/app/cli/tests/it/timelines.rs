@@ -99,3 +99,22 @@ fn positions_from_a_lost_history_are_refused() {
     }
     assert_refused(&recovered, &format!("0:1000000:{timeline}"), "was lost in a restore");
 }
+
+#[test]
+fn a_restore_refuses_to_erase_a_field_that_a_restored_table_requires() {
+    let [data, backup, exports, restored] = [(); 4].map(|()| dir());
+    let server = Server::start(data.path());
+    server.run_with(&["produce", "people", "--key-separator", "="], br#"ann={"name":"Ann"}"#);
+    sql(&server, "CREATE TABLE people (name text NOT NULL) FROM TOPIC people FORMAT JSON ENVELOPE APPEND");
+    server.run(&["backup", text(backup.path())]);
+
+    let erasures = exports.path().join("erasures");
+    sql(&server, "DROP TABLE people");
+    server.run(&["erase", "--topic", "people", "--key", "ann", "--fields", "$.name"]);
+    server.run(&["erase", "--export", text(&erasures)]);
+
+    let restore = ["restore", text(backup.path()), "--erasures", text(&erasures), "--data", text(restored.path())];
+    let refusal = String::from_utf8(alone(&restore).stderr).unwrap();
+    assert!(refusal.contains("column \"name\" of table \"people\""), "{refusal}");
+    assert!(alone(&[&restore[..], &["--allow-rejected-rows"]].concat()).status.success());
+}

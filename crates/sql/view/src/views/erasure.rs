@@ -24,7 +24,7 @@ use uuid::Uuid;
 
 use self::affected::{Condition, Survey};
 pub use self::follow_ups::FollowUps;
-pub use self::plan::{ErasurePlan, ErasureRequest};
+pub use self::plan::{ErasurePlan, ErasureRequest, required_columns};
 use super::{Inner, TEMPORARY, Views};
 
 /// The pause between rounds for `BUSY_FOR` after a change, and afterwards.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use daybook_query::SqlError;
 use daybook_relation::TableDefinition;
-use daybook_shards::{DefinitionKind, ErasurePlace};
+use daybook_shards::{DefinitionKind, Definitions, ErasurePlace};
 use daybook_types::{Lsn, Offset, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 
@@ -43,7 +43,7 @@ impl Views {
     pub fn plan_erasure(&self, request: &ErasureRequest) -> Result<ErasurePlan, SqlError> {
         let survey = self.survey().ok_or_else(|| SqlError::internal("the server is stopping; try again"))?;
         let mut plan = check_names(&survey, request);
-        plan.refusals.extend(required_columns(&survey, request));
+        plan.refusals.extend(rejected_rows(&survey, request));
         plan.refusals.extend(revived_rows(&survey, request));
         let mut erased = BTreeSet::from_iter(request.topics.iter().copied());
         let (mut views, mut outputs) = (Vec::from_iter(survey.named_views()), self.outputs(&survey));
@@ -171,16 +171,27 @@ fn revived_rows(survey: &Survey, request: &ErasureRequest) -> Vec<String> {
 }
 
 /// A table would reject the changed records, and so lose their other columns too.
-fn required_columns(survey: &Survey, request: &ErasureRequest) -> Vec<String> {
-    let refusal = |table: TableDefinition| {
-        survey.catalog.topic(&table.topic).filter(|topic| request.topics.contains(&topic.id))?;
-        let column = request.fields.iter().find_map(|steps| table.column_requiring(steps))?;
-        Some(format!(
-            "table \"{}\" would lose whole rows, because its column \"{}\" is NOT NULL; define it without that, or erase \
-             whole records and write them again without the data",
-            table.name, column.name
-        ))
+fn rejected_rows(survey: &Survey, request: &ErasureRequest) -> Vec<String> {
+    let is_erased = |name: &str| survey.catalog.topic(name).is_some_and(|topic| request.topics.contains(&topic.id));
+    let refusal = |(table, column): (String, String)| {
+        format!(
+            "table \"{table}\" would lose whole rows, because its column \"{column}\" is NOT NULL; define it without that, \
+             or erase whole records and write them again without the data"
+        )
     };
-    let tables = survey.definitions.of_kind(DefinitionKind::Table);
-    tables.filter_map(|table| refusal(TableDefinition::of(table).ok()?)).collect()
+    required_columns(&survey.definitions, is_erased, &request.fields).into_iter().map(refusal).collect()
+}
+
+/// The tables in which one of `fields` cannot become null, each with that column. `is_erased` selects topics by name.
+pub fn required_columns(
+    definitions: &Definitions,
+    is_erased: impl Fn(&str) -> bool,
+    fields: &[Vec<String>],
+) -> Vec<(String, String)> {
+    let required = |table: TableDefinition| {
+        let column = fields.iter().find_map(|steps| table.column_requiring(steps))?;
+        is_erased(&table.topic).then(|| (table.name.clone(), column.name.clone()))
+    };
+    let tables = definitions.of_kind(DefinitionKind::Table);
+    tables.filter_map(|table| required(TableDefinition::of(table).ok()?)).collect()
 }
