@@ -115,7 +115,10 @@ pub enum RestoreError {
     Gap { lsn: Lsn },
     #[error("the bucket does not have the records of data shard {shard} after LSN {lsn}; use --to-lsn {lsn}")]
     DataShardBehind { shard: ShardId, lsn: Lsn },
-    #[error("the log of data shard {shard} has a gap at that LSN or time; use --to-lsn with a FROM LSN of --list")]
+    #[error(
+        "the bucket cannot restore data shard {shard} at that LSN or time, because its log has a gap there or its first \
+         restore point is later; use --to-lsn with a FROM LSN of --list"
+    )]
     DataShardGap { shard: ShardId },
     #[error("can't restore beyond LSN {lsn}: {cause}")]
     UnreadableLog { lsn: Lsn, cause: BucketError },
