@@ -161,7 +161,10 @@ impl Replicas {
         let (is_needed, needed) = watch::channel(());
         let judge = async {
             let _is_needed = is_needed;
-            self.next_action(shard, Some(id), stop).await
+            tokio::select! {
+                action = self.next_action(shard, Some(id), stop) => action,
+                () = self.until_reported_obsolete(shard, id) => Some(ReplicaAction::Delete),
+            }
         };
 
         self.publish(shard, Some(StoredReplica::Closed("starting".to_owned())));
@@ -171,6 +174,16 @@ impl Replicas {
         self.on_disk(move |data| data.delete_replica(shard)).await?;
         tracing::info!("deleted a replica");
         Ok(true)
+    }
+
+    /// Waits until the leader of shard 0 says that the replica must be deleted. It does so for a member whose disk is
+    /// full, because that member may be unable to store the new plan.
+    async fn until_reported_obsolete(&self, shard: ShardId, id: MemberId) {
+        let obsolete =
+            || self.local.main.shard.member_reports().get(&id.node)?.obsolete_replicas.get(&shard.0).copied();
+        while obsolete() != Some(id.incarnation) {
+            sleep(REFRESH_INTERVAL).await;
+        }
     }
 
     /// Waits until the current plan requires a change. Returns `None` if the member stops first.

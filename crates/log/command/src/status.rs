@@ -38,6 +38,8 @@ pub struct ShardStatus {
     pub caught_up: bool,
     /// This member's disk has no room for records.
     pub is_disk_full: bool,
+    /// The disk is full, and this member is behind because it has refused entries.
+    pub is_waiting_for_space: bool,
     /// This member no longer has the first entry, so it can add a member only by a snapshot.
     pub is_log_purged: bool,
     pub snapshot_needed: Option<SnapshotNeeded>,
@@ -58,6 +60,7 @@ impl ShardStatus {
     pub fn waiting_for(&self) -> Option<&'static str> {
         match self.leader {
             _ if self.snapshot_needed.is_some() => Some("pulling a snapshot"),
+            _ if self.is_waiting_for_space => Some("disk full"),
             None => Some("waiting for a leader"),
             Some(_) => (!self.caught_up).then_some("catching up"),
         }

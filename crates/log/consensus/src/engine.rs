@@ -23,6 +23,7 @@ use crate::openraft_state_machine::{ApplyTarget, Machine};
 use crate::options::ClusterOptions;
 use crate::peers::{Inbound, Peers};
 use crate::probe::Probes;
+use crate::receive::HasSpace;
 
 /// One shard's consensus. Lives on the shard's thread.
 pub struct Consensus<M: ApplyTarget> {
@@ -37,6 +38,7 @@ pub struct Consensus<M: ApplyTarget> {
     pub(crate) recent: Arc<Mutex<RecentOutcomes>>,
     pub(crate) term_at_start: Term,
     pub(crate) is_log_full: Box<dyn Fn(Lsn) -> bool + Send + Sync>,
+    pub(crate) has_space: HasSpace,
     pub(crate) local: Mutex<Local>,
     pub(crate) local_changed: Notify,
     pub(crate) append_turn: tokio::sync::Mutex<()>,
@@ -64,6 +66,8 @@ pub(crate) struct Local {
     /// With `may_have_lost_writes`: the end of the longest log among the voters, if enough of them have answered.
     pub longest_log: Option<LogId>,
     pub snapshot_needed: Option<SnapshotNeeded>,
+    /// The first entry of the last append for which the disk had no space.
+    pub refused_entry: Lsn,
     pub forwarded: SeenCalls,
     pub failure: Option<Arc<str>>,
 }

@@ -99,7 +99,8 @@ impl<M: ApplyTarget> Consensus<M> {
             return Ok(());
         }
 
-        let cause = format!("member {member} has a wrong clock or damaged files; see its log, or choose another");
+        let cause =
+            format!("member {member} has a wrong clock, a full disk or damaged files; see its log, or choose another");
         Err(ControlError::Refused { cause })
     }
 

@@ -42,7 +42,7 @@ pub use message::MESSAGE_BYTES_MAX;
 pub use openraft_state_machine::{ApplyTarget, Checkpoint, CheckpointError, Flush, RaftMeta};
 pub use options::{ClusterOptions, Execution, Lane, StartMode, Transport};
 pub use peers::{Inbound, MalformedMessage};
-pub use receive::ROOM_CHECK_INTERVAL;
+pub use receive::{HasSpace, ROOM_CHECK_INTERVAL};
 pub use runtime::TaskGroup;
 pub use start::{Parts, StartError};
 

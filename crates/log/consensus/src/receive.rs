@@ -3,9 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use daybook_command::{Member, SnapshotNeeded};
+use daybook_command::{Command, Member, SnapshotNeeded};
+use openraft::EntryPayload;
 use openraft::raft::{AppendEntriesRequest, AppendError};
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 use crate::config::{LogId, Types, Vote, lsn_of, term_of};
 use crate::engine::Consensus;
@@ -17,6 +19,9 @@ use crate::runtime;
 
 /// How often a writer that waits for [`Consensus::has_room`] checks again.
 pub const ROOM_CHECK_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Returns whether a follower may store entries with these commands now. If so, it counts them as stored.
+pub type HasSpace = Box<dyn Fn(&[&Command]) -> bool + Send + Sync>;
 
 impl<M: ApplyTarget> Consensus<M> {
     pub(crate) async fn serve_peers(self: Arc<Self>, mut requests: mpsc::UnboundedReceiver<Received>) {
@@ -71,10 +76,14 @@ impl<M: ApplyTarget> Consensus<M> {
         request: AppendEntriesRequest<Types>,
     ) -> Option<Answer> {
         if purpose == Purpose::Replicate {
+            let deadline = Instant::now() + self.options().election_timeout;
             // The lock is fair, so appends that had to wait keep their order.
             let _turn = self.append_turn.lock().await;
             while !self.has_room(&self.status().ok()?) {
                 tokio::time::sleep(ROOM_CHECK_INTERVAL).await;
+            }
+            if !self.wait_for_space(&request, deadline).await {
+                return None;
             }
         }
 
@@ -110,6 +119,33 @@ impl<M: ApplyTarget> Consensus<M> {
                 Some(Answer::Conflict { number })
             }
         }
+    }
+
+    /// Whether this member lacks an entry that it has refused because of its disk.
+    pub fn lacks_refused_entry(&self) -> bool {
+        let applied = self.applied();
+        self.local.lock().refused_entry > applied
+    }
+
+    /// Returns false if the disk has no space for the entries by `deadline`. The request is then dropped, as if the network
+    /// had lost it, and the leader repeats it. Heartbeats and votes are still answered.
+    async fn wait_for_space(&self, request: &AppendEntriesRequest<Types>, deadline: Instant) -> bool {
+        let Some(first) = request.entries.first() else { return true };
+        let mut commands: Vec<&Command> = Vec::new();
+        for entry in &request.entries {
+            if let EntryPayload::Normal(normal) = &entry.payload {
+                commands.extend(&normal.entry.commands);
+            }
+        }
+
+        while !(self.has_space)(&commands) {
+            if Instant::now() >= deadline {
+                self.local.lock().refused_entry = lsn_of(&first.log_id);
+                return false;
+            }
+            tokio::time::sleep(ROOM_CHECK_INTERVAL).await;
+        }
+        true
     }
 
     /// openraft handles no heartbeat while the log store waits for an fsync, as it does for a change of members. That

@@ -24,6 +24,7 @@ use crate::network::Network;
 use crate::openraft_state_machine::{ApplyTarget, Machine};
 use crate::options::{ClusterOptions, StartMode};
 use crate::peers::Peers;
+use crate::receive::HasSpace;
 use crate::runtime;
 
 /// What the shard provides.
@@ -39,6 +40,7 @@ pub struct Parts<M> {
     pub proposals: ProposalSender,
     /// Given the LSN of the last checkpoint, whether appends must wait for the next one.
     pub is_log_full: Box<dyn Fn(Lsn) -> bool + Send + Sync>,
+    pub has_space: HasSpace,
 }
 
 /// Why consensus can't start.
@@ -56,7 +58,7 @@ impl<M: ApplyTarget> Consensus<M> {
     /// Starts a member in the caller's [`TaskGroup`](crate::TaskGroup). A group's only voter waits until it leads and
     /// has applied its log. Any other member returns at once, with the state of its checkpoint.
     pub async fn start(parts: Parts<M>, options: ClusterOptions) -> Result<Arc<Self>, StartError> {
-        let Parts { node, wal, witness, clock, target, meta, proposals, is_log_full } = parts;
+        let Parts { node, wal, witness, clock, target, meta, proposals, is_log_full, has_space } = parts;
         let config = Arc::new(engine_config(&options).map_err(|cause| StartError::Engine { cause })?);
         let id = MemberId { node, incarnation: options.incarnation };
         let log = LogStore::open(Arc::clone(&wal), witness, id.to_u64()).map_err(StartError::Storage)?;
@@ -99,6 +101,7 @@ impl<M: ApplyTarget> Consensus<M> {
             recent,
             term_at_start,
             is_log_full,
+            has_space,
             local: Mutex::new(local),
             local_changed: Default::default(),
             append_turn: Default::default(),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use daybook_command::{Member, MemberId};
 use daybook_consensus::{ControlError, Fitness, MemberChange};
@@ -13,6 +13,7 @@ use tokio::time::timeout;
 
 use crate::apply::Engine;
 use crate::checkpoint_trigger::checkpoint_now;
+use crate::disk_space::Admission;
 
 /// Operations that run at the same time. As many again may be queued.
 pub(crate) const OPERATIONS_MAX: usize = 64;
@@ -24,7 +25,7 @@ pub struct ShardControl {
     pub(crate) requests: mpsc::Sender<(Operation, Completion)>,
     pub(crate) fitness: Fitness,
     pub(crate) holds: Arc<AtomicUsize>,
-    pub(crate) is_other_disk_full: Arc<AtomicBool>,
+    pub(crate) admission: Arc<Admission>,
 }
 
 /// While it exists, up to four times `log_keep_bytes` of the log are kept.
@@ -84,7 +85,13 @@ impl ShardControl {
 
     /// While set, records are refused as if this member's own disk were full. Returns the previous value.
     pub fn set_other_disk_full(&self, is_full: bool) -> bool {
-        self.is_other_disk_full.swap(is_full, Ordering::Relaxed)
+        self.admission.is_other_full.swap(is_full, Ordering::Relaxed)
+    }
+
+    /// Says whether the shard can do without this member. If it can, the member stores no records while its disk is full.
+    /// Otherwise it uses its margin, so that a deletion can be committed.
+    pub fn set_dispensable(&self, is_dispensable: bool) {
+        self.admission.is_dispensable.store(is_dispensable, Ordering::Relaxed);
     }
 
     /// Adds or removes a reason why this member should not lead. While it has one, it hands over to a voter that has none,

@@ -1,5 +1,5 @@
 //! Refuses records before the disk is full, so that the entry and the checkpoint that free space can still be written
-//! (decision 0025).
+//! (decision 0025). A follower refuses the leader's entries in the same way (decision 0155).
 //!
 //! The shards of a process share the disk. Each needs room for the checkpoints of all, and one keeps the reserve for all.
 
@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use daybook_command::Command;
 use daybook_world::{Disk, DiskError, DiskFile};
+use parking_lot::Mutex;
 
 use crate::storage::Storage;
 
@@ -20,6 +21,8 @@ const FREE_BYTES_MIN: u64 = 8 * MIB;
 /// The reserve exceeds the next checkpoint by about this much, and changes in steps of this size.
 const RESERVE_STEP_BYTES: u64 = 16 * MIB;
 const RESERVE_FILE: &str = "reserve";
+/// A follower without any room still stores this many bytes of commands at a time, because they may lead to a deletion.
+const SMALL_APPEND_BYTES_MAX: u64 = MIB;
 
 /// The free space of a shard's disk. The default value does not measure, and accepts everything.
 #[derive(Debug, Default)]
@@ -34,8 +37,88 @@ pub struct DiskSpace {
     free_bytes: Option<u64>,
     wal_free_bytes: Option<u64>,
     is_full: bool,
+    pub(crate) admission: Arc<Admission>,
+}
+
+/// Decides which of the leader's entries a follower stores. The default value admits all.
+#[derive(Debug, Default)]
+pub(crate) struct Admission {
     /// See [`crate::ShardControl::set_other_disk_full`].
-    pub(crate) is_other_full: Arc<AtomicBool>,
+    pub is_other_full: AtomicBool,
+    /// See [`crate::ShardControl::set_dispensable`].
+    pub is_dispensable: AtomicBool,
+    room: Mutex<Room>,
+}
+
+/// The last measurement, and what was admitted after it.
+#[derive(Debug, Default)]
+struct Room {
+    is_full: bool,
+    /// What can be written until only [`FREE_BYTES_MIN`] would remain after the next checkpoint.
+    bytes: Option<u64>,
+    wants_reserve: bool,
+}
+
+impl Admission {
+    /// See [`daybook_consensus::HasSpace`].
+    pub fn admits(&self, commands: &[&Command]) -> bool {
+        let is_needed = !self.is_dispensable.load(Ordering::Relaxed);
+        let bytes: u64 = commands.iter().map(|command| command.bytes() as u64).sum();
+        let has_records = || commands.iter().copied().any(adds_records);
+
+        let mut room = self.room.lock();
+        let is_admitted = match room.bytes {
+            Some(0) => is_needed && bytes <= SMALL_APPEND_BYTES_MAX && !has_records(),
+            _ => !room.is_full || is_needed || !has_records(),
+        };
+
+        if is_admitted {
+            // Records are written to the WAL, and then to a segment.
+            room.bytes = room.bytes.map(|room| room.saturating_sub(2 * bytes));
+            room.wants_reserve |= room.is_full && commands.iter().copied().any(frees_space);
+        } else {
+            // No deletion can be committed before these entries are.
+            room.wants_reserve |= room.is_full && is_needed;
+        }
+        is_admitted
+    }
+}
+
+fn adds_records(command: &Command) -> bool {
+    match command {
+        Command::AppendBatch(_)
+        | Command::StageBatch(_)
+        | Command::AppendEvents(_)
+        | Command::AppendAudit(_)
+        | Command::AppendToTransaction(_)
+        | Command::AdvanceSource(_)
+        | Command::AdvanceCopies(_)
+        | Command::AdvanceMirror(_)
+        | Command::WriteDeadLetters(_)
+        | Command::IndexRecords(_) => true,
+        Command::CommitWrites(commit) => !commit.batches.is_empty(),
+        Command::UpdateSink(update) => !update.batches().is_empty(),
+        Command::PutSpreadShare(share) => share.letters.is_some(),
+        _ => false,
+    }
+}
+
+fn stores_progress(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::UpdateSink(_)
+            | Command::PutSpreadShare(_)
+            | Command::CommitOffsets(_)
+            | Command::PutSharePartition(_)
+            | Command::PutSubscription(_)
+    )
+}
+
+fn frees_space(command: &Command) -> bool {
+    match command {
+        Command::CommitWrites(commit) => commit.delete_topics.len() + commit.truncate_topics.len() > 0,
+        _ => matches!(command, Command::DeleteTopic(_) | Command::TrimPartition(_)),
+    }
 }
 
 /// One part of the bytes that a process has accepted and must still write to its disk. It counts until it is dropped.
@@ -89,6 +172,10 @@ impl DiskSpace {
     /// Measures the free space, and adjusts the reserve.
     pub(crate) fn measure(&mut self, pending_bytes: u64) {
         let Some((disk, wal_dir)) = self.measured.clone() else { return };
+        if std::mem::take(&mut self.admission.room.lock().wants_reserve) {
+            self.release_reserve();
+        }
+
         let Ok(mut free_bytes) = disk.bytes_free() else { return };
         self.pending.set(pending_bytes);
 
@@ -106,12 +193,17 @@ impl DiskSpace {
             (false, true) => tracing::error!(
                 free_bytes,
                 wal_free_bytes,
-                "the disk is full; records are refused until you delete a topic or free other space"
+                "the disk is full; this node stores no more records until you delete a topic or free other space"
             ),
             (true, false) => tracing::info!(free_bytes, "the disk has room again; records are accepted"),
             _ => {}
         }
         (self.free_bytes, self.wal_free_bytes, self.is_full) = (Some(free_bytes), Some(wal_free_bytes), is_full);
+
+        let usable_bytes = free_bytes.saturating_sub(self.pending.total()).min(wal_free_bytes);
+        let mut room = self.admission.room.lock();
+        room.is_full = is_full;
+        room.bytes = Some(usable_bytes.saturating_sub(FREE_BYTES_MIN));
     }
 
     /// Returns whether space was released.
@@ -144,40 +236,22 @@ impl DiskSpace {
     /// Releases the reserve if the disk is full and `commands` free space. If it were released earlier, the program that
     /// fills the disk would take it.
     pub(crate) fn make_room_for(&mut self, commands: &[Command]) {
-        let frees = |command: &Command| match command {
-            Command::CommitWrites(commit) => commit.delete_topics.len() + commit.truncate_topics.len() > 0,
-            _ => matches!(command, Command::DeleteTopic(_) | Command::TrimPartition(_)),
-        };
-        if self.is_full
-            && commands.iter().any(frees)
-            && self.reserve.as_ref().is_some_and(|reserve| reserve.set_len(0).is_ok())
-        {
+        if self.is_full && commands.iter().any(frees_space) {
+            self.release_reserve();
+        }
+    }
+
+    fn release_reserve(&mut self) {
+        if self.reserve.as_ref().is_some_and(|reserve| reserve.set_len(0).is_ok()) {
             self.reserved_bytes = 0;
         }
     }
 
     /// Whether there is no room for `commands`.
     pub(crate) fn refuses(&self, commands: &[Command]) -> bool {
-        let is_refused = |command: &Command| match command {
-            Command::AppendBatch(_)
-            | Command::StageBatch(_)
-            | Command::AppendEvents(_)
-            | Command::AppendAudit(_)
-            | Command::AppendToTransaction(_)
-            | Command::AdvanceSource(_)
-            | Command::AdvanceCopies(_)
-            | Command::AdvanceMirror(_)
-            | Command::WriteDeadLetters(_)
-            | Command::IndexRecords(_) => true,
-            Command::CommitWrites(commit) => !commit.batches.is_empty(),
-            Command::UpdateSink(update) => !update.batches().is_empty() || self.is_below(FREE_BYTES_MIN),
-            Command::PutSpreadShare(share) => share.letters.is_some() || self.is_below(FREE_BYTES_MIN),
-            Command::CommitOffsets(_) | Command::PutSharePartition(_) | Command::PutSubscription(_) => {
-                self.is_below(FREE_BYTES_MIN)
-            }
-            _ => false,
-        };
-        (self.is_full || self.is_other_full.load(Ordering::Relaxed)) && commands.iter().any(is_refused)
+        let is_refused =
+            |command: &Command| adds_records(command) || (stores_progress(command) && self.is_below(FREE_BYTES_MIN));
+        (self.is_full || self.admission.is_other_full.load(Ordering::Relaxed)) && commands.iter().any(is_refused)
     }
 
     /// Whether a checkpoint is due early, because records need twice their space until it is written.

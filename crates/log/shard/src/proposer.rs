@@ -226,6 +226,8 @@ impl Proposer {
         self.checkpoints.measure_space(self.status.checkpoint);
         self.checkpoints.sync_old_entries(self.status.checkpoint, now);
 
+        let is_unfit = self.checkpoints.space.is_full() && !self.status.is_alone;
+        self.consensus.fitness().set_unfit("its disk is full", is_unfit);
         self.publisher.publish_storage(self.checkpoints.space.is_full(), self.checkpoints.wal.purged().is_some());
         if self.publisher.sets_gauges {
             self.set_gauges();

@@ -58,6 +58,7 @@ impl Publisher {
             shown.changing_members = status.is_changing_members;
             shown.applied = status.applied;
             shown.caught_up = self.caught_up;
+            shown.is_waiting_for_space = shown.is_disk_full && consensus.lacks_refused_entry();
             shown.snapshot_needed = consensus.snapshot_needed();
             if let Some(leader) = shown.leader.filter(|_| !status.is_alone && shown.leader != before.leader) {
                 tracing::info!(leader = leader.node.0, term = status.term.0, "the shard has a leader");

@@ -249,6 +249,10 @@ async fn begin(
         },
         meta: raft_meta,
         proposals: sender.clone(),
+        has_space: {
+            let admission = Arc::clone(&space.admission);
+            Box::new(move |commands| admission.admits(commands))
+        },
         is_log_full: {
             let (wal, flusher, share) = (Arc::clone(&wal), Arc::clone(&flusher), cluster.share.clone());
             Box::new(move |checkpoint| is_log_full(&wal, &flusher, checkpoint, threshold(checkpoint_bytes, &share)))
@@ -266,11 +270,10 @@ async fn begin(
 
     let (stop_sender, stop) = watch::channel(false);
     let (request_sender, requests) = mpsc::channel(OPERATIONS_MAX);
-    let is_other_disk_full = Arc::clone(&space.is_other_full);
     let control = ShardControl {
         requests: request_sender,
         fitness: consensus.fitness().clone(),
-        is_other_disk_full,
+        admission: Arc::clone(&space.admission),
         holds: Arc::default(),
     };
     let (holds, last) = (Arc::clone(&control.holds), (Lsn(0), Instant::now()));

@@ -8,6 +8,7 @@ mod change;
 mod cluster;
 mod digests;
 mod forward_http;
+mod full_members;
 mod join;
 mod local_shard;
 mod remote_reads;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use daybook_command::{MemberStatus, Role, ShardStatus};
+use daybook_command::{MemberStatus, ShardStatus};
 use daybook_membership::RETRY_PAUSE;
 use daybook_peer::wire::{CompactedPartition, Empty, Report, ReportedPlace, ReportedView, Reports, Request, request};
 use daybook_peer::{PeerError, PeerStream};
@@ -18,6 +18,8 @@ use crate::local_shard::{LocalShard, partition_of};
 
 /// A full disk is reported at once.
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
+/// After this many, a member no longer relies on what an earlier leader has said about full disks.
+const FAILED_REPORTS_MAX: u64 = 5;
 
 /// The reports that this member has received as the leader of one term.
 #[derive(Default)]
@@ -43,6 +45,7 @@ impl Local {
             views: self.views.get().into_iter().flat_map(|views| views.reports()).map(encode_view).collect(),
             sources: self.main.shard.own_source_reports().into_iter().collect(),
             places: self.main.shard.own_places().into_iter().map(encode_place).collect(),
+            incarnations: self.replicas_if_full().into_iter().collect(),
             ..Report::default()
         }
     }
@@ -51,13 +54,19 @@ impl Local {
 impl LocalShard {
     pub(crate) async fn exchange_reports(&self, of_node: NodeReport<'_>) {
         let mut status = self.shard.status();
+        let mut failures = 0;
         let has_leader = |status: &ShardStatus| status.leader.is_some() && self.shard.is_replicated();
         while let Ok(seen) = status.wait_for(has_leader).await.map(|status| (status.term, status.leader)) {
             let changed = async { status.wait_for(|status| (status.term, status.leader) != seen).await.is_ok() };
             tokio::select! {
-                is_running = changed => if !is_running { return },
+                is_running = changed => if is_running { failures = 0 } else { return },
                 result = self.report_to_leader(of_node) => {
                     tracing::debug!(?result, "cannot report to the leader");
+                    // A new leader answers only after a majority has its entries, for which it may need this member.
+                    failures += 1;
+                    if failures >= FAILED_REPORTS_MAX {
+                        self.follow_full_members(&[]);
+                    }
                     sleep(RETRY_PAUSE).await;
                 }
             }
@@ -117,23 +126,14 @@ impl LocalShard {
             silent_ms: member.silent_for.unwrap_or_default().as_millis() as u64,
             ..received.by_node.get(&member.id.node.0).cloned().unwrap_or_default()
         };
-        let reports: Vec<_> = members.iter().map(complete).collect();
+        let mut reports: Vec<_> = members.iter().map(complete).collect();
+        self.judge_full_members(&members, &mut reports);
         self.publish_reports(&reports);
         Some(reports)
     }
 
     fn publish_reports(&self, reports: &[Report]) {
-        // With data shards, a learner must store what shard 0 decides for its replicas.
-        let (mut others, needs_learners) = (self.shard.members(), self.shard.has_data_shards());
-        others.retain(|member| (member.role == Role::Voter || needs_learners) && member.id != self.member.id);
-        let is_needed = |node| others.iter().any(|member| member.id.node.0 == node);
-        let full = reports.iter().find(|report| report.is_disk_full && report.in_sync && is_needed(report.node));
-
-        if let (false, Some(full)) = (self.control.set_other_disk_full(full.is_some()), full)
-            && self.is_main()
-        {
-            tracing::error!(node = full.node, "records are refused until this voter has free disk space or is stopped");
-        }
+        self.follow_full_members(reports);
         self.shard.set_member_reports(reports.iter().map(|report| (NodeId(report.node), decode(report))).collect());
     }
 
@@ -145,6 +145,7 @@ impl LocalShard {
         Report {
             node: self.member.id.node.0,
             is_disk_full: status.is_disk_full,
+            can_fall_behind: true,
             compacted: if is_final { self.compacted() } else { Vec::new() },
             ..of_node()
         }
@@ -198,6 +199,7 @@ fn decode(report: &Report) -> MemberReport {
         in_sync: report.in_sync,
         silent_for: Duration::from_millis(report.silent_ms),
         is_disk_full: report.is_disk_full,
+        obsolete_replicas: report.incarnations.clone().into_iter().collect(),
         compacted: report.compacted.iter().filter_map(compacted).collect(),
         scavenged: Scavenged { ended: Lsn(report.scavenge_ended), finished: Lsn(report.scavenge_finished) },
         views: report.views.iter().map(view).collect(),

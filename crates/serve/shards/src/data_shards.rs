@@ -151,6 +151,10 @@ impl ShardHandle {
         let has_room = |progress: &OrderProgress| progress.backlog_bytes < BACKLOG_BYTES_MAX;
 
         for shard in self.written_shards(commands) {
+            if self.needs_full_member(shard) {
+                return Err(ProposeError::DiskFull);
+            }
+
             let Some(mut progress) = self.order_progress(shard).filter(|now| !has_room(&now.borrow())) else {
                 continue;
             };
@@ -163,6 +167,18 @@ impl ShardHandle {
             }
         }
         Ok(())
+    }
+
+    /// Whether the data shard has no majority without its full members. It could then not place more records, and the
+    /// deletions that free its space would wait behind them.
+    fn needs_full_member(&self, shard: ShardId) -> bool {
+        let reports = self.member_reports();
+        let is_full = |node: &NodeId| reports.get(node).is_some_and(|report| report.is_disk_full);
+        let map = self.shard_map().borrow().clone();
+        let Some(report) = map.shards.get(&shard).and_then(|info| info.report.as_ref()) else { return false };
+
+        let with_space = report.in_sync.iter().filter(|node| !is_full(node)).count();
+        report.voters.iter().any(is_full) && 2 * with_space <= report.voters.len()
     }
 
     /// A transaction can always end. Its markers count when it adds their partitions.

@@ -18,6 +18,8 @@ pub struct MemberReport {
     pub in_sync: bool,
     pub silent_for: Duration,
     pub is_disk_full: bool,
+    /// The replicas that a full member must delete: their incarnations by the number of the data shard.
+    pub obsolete_replicas: BTreeMap<u32, u32>,
     /// How far its files are compacted. Only the leader receives this, and only for partitions with aborted transactions.
     pub compacted: BTreeMap<PartitionId, Offset>,
     pub scavenged: Scavenged,

@@ -1,0 +1,88 @@
+//! Decides whether a shard continues without a member whose disk is full (decision 0155).
+//!
+//! The leader marks each member as dispensable or not. A full member that is dispensable falls behind. If a full member is
+//! needed, the leader refuses records, and that member uses its margin for the other entries.
+
+use daybook_command::{MemberId, MemberStatus, Role};
+use daybook_membership::{ReplicaAction, replica_action};
+use daybook_peer::wire::Report;
+use daybook_types::{NodeId, ShardId};
+
+use crate::cluster::Local;
+use crate::local_shard::LocalShard;
+
+impl Local {
+    /// The shard and the incarnation of each open replica. Empty unless the disk is full.
+    pub(crate) fn replicas_if_full(&self) -> Vec<(u32, u32)> {
+        if !self.main.shard.status().borrow().is_disk_full {
+            return Vec::new();
+        }
+
+        let replicas = self.replicas.lock();
+        replicas.iter().filter_map(|(id, replica)| Some((id.0, replica.open()?.member.id.incarnation))).collect()
+    }
+}
+
+impl LocalShard {
+    /// Completes the `reports` that the leader has received from `members`.
+    pub(crate) fn judge_full_members(&self, members: &[MemberStatus], reports: &mut [Report]) {
+        let voters = members.iter().filter(|member| member.role == Role::Voter);
+        let voters: Vec<_> = voters.map(|member| member.id.node).collect();
+        let map = self.shard.shard_map().borrow().clone();
+        let data_shards = map.active().filter_map(|(_, info)| Some(&info.report.as_ref()?.voters[..]));
+        mark_dispensable(reports, &voters, &data_shards.collect::<Vec<_>>());
+
+        // A full member may not receive the plan that frees its disk. This map has the plan that created each replica,
+        // because that required a read barrier, and an incarnation that was dropped never returns.
+        for report in reports {
+            let node = NodeId(report.node);
+            report.incarnations.retain(|shard, incarnation| {
+                let stored = Some(MemberId { node, incarnation: *incarnation });
+                let action = map.shards.get(&ShardId(*shard)).map(|info| replica_action(info, node, stored));
+                matches!(action, Some(ReplicaAction::Delete))
+            });
+        }
+    }
+
+    /// Acts on the reports of the leader, which can be this member.
+    pub(crate) fn follow_full_members(&self, reports: &[Report]) {
+        let own = self.member.id.node.0;
+        self.control.set_dispensable(reports.iter().any(|report| report.node == own && report.is_dispensable));
+
+        // A follower forwards records, and receives the leader's refusal.
+        let leads = self.shard.leads().is_some();
+        let full = reports.iter().find(|report| leads && report.node != own && stops_records(report));
+        if let (false, Some(full)) = (self.control.set_other_disk_full(full.is_some()), full) {
+            tracing::error!(
+                node = full.node,
+                "records are refused, because the shard cannot do without this member and its disk is full; delete a topic \
+                 or free other space"
+            );
+        }
+    }
+}
+
+/// `data_shards` has the voters of each data shard, if the reports are those of shard 0.
+fn mark_dispensable(reports: &mut [Report], voters: &[NodeId], data_shards: &[&[NodeId]]) {
+    let working = reports.iter().filter(|report| report.in_sync && !report.is_disk_full);
+    let working: Vec<_> = working.map(|report| NodeId(report.node)).collect();
+
+    for report in reports {
+        let node = NodeId(report.node);
+        let others = |group: &[NodeId]| group.iter().filter(|other| **other != node && working.contains(other)).count();
+
+        let is_in_majority = voters.contains(&node) && 2 * others(voters) <= voters.len();
+        // A data shard learns of deletions through its leader's copy of shard 0, so one of its voters must stay in sync.
+        let is_last_link =
+            report.in_sync && data_shards.iter().any(|shard| shard.contains(&node) && others(shard) == 0);
+        report.is_dispensable = report.can_fall_behind && !is_in_majority && !is_last_link;
+    }
+}
+
+/// The last report of an earlier program counts only while that member is running.
+fn stops_records(report: &Report) -> bool {
+    report.is_disk_full && !report.is_dispensable && (report.can_fall_behind || report.in_sync)
+}
+
+#[cfg(test)]
+mod tests;
