@@ -9,6 +9,8 @@ use daybook_types::Lsn;
 pub enum Ending {
     /// A snapshot at this LSN has been pulled. The next start installs it.
     Snapshot(Lsn),
+    /// A snapshot fits on the disk only in place of the old files. The next start pulls it.
+    SnapshotInPlace,
     /// The majority, which has these member ports, has another state. The next start pulls it.
     DifferentState(Vec<String>),
     /// An entry of the log is damaged and not applied. The next start removes it, and the leader sends it again.
@@ -22,7 +24,7 @@ pub enum Ending {
 pub(crate) async fn maintain_files(local: &LocalShard) -> Option<Ending> {
     tokio::select! {
         majority = local.compare_until_different() => Some(Ending::DifferentState(majority)),
-        lsn = local.pull_when_needed() => Some(Ending::Snapshot(lsn)),
+        lsn = local.pull_when_needed() => Some(lsn.map_or(Ending::SnapshotInPlace, Ending::Snapshot)),
         true = async { local.shard.status().wait_for(needs_log_repair).await.is_ok() } => Some(Ending::DamagedLog),
         () = local.repair_damage() => None,
     }

@@ -93,6 +93,7 @@ impl LocalMember {
         let replacement =
             StateReplacement { data: &data, file: &file, snapshots: &snapshots, credentials: credentials.clone() };
         replacement.replace_if_different().await?;
+        replacement.replace_in_place().await?;
 
         let network = Network::new(credentials, SHARD, Handle::current());
         let election_timeout = Duration::from_millis(settings.cluster.election_timeout_ms);

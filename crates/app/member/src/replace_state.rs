@@ -1,7 +1,7 @@
 //! Replaces an unusable checkpoint by a snapshot before the shard starts (decision 69).
 //!
-//! The old files stay until the snapshot is complete and verified. The WAL and the vote are kept, so the member forgets
-//! nothing that it has acknowledged.
+//! The old files stay until the snapshot is complete and verified, unless it needs their space. The WAL and the vote are
+//! kept, so the member forgets nothing that it has acknowledged.
 
 use daybook::{DataDir, OpenError, SHARD};
 use daybook_cluster_api::SnapshotTarget;
@@ -24,6 +24,18 @@ impl StateReplacement<'_> {
             self.pull(remembered.replace_state_from, Lsn(remembered.replace_state_at)).await?;
             self.data.replace_state(SHARD)?;
             self.file.update(|file| file.replace_state_from.clear())?;
+        }
+        Ok(())
+    }
+
+    /// Takes a snapshot if the last run found that it fits only in place of the old files.
+    pub async fn replace_in_place(&self) -> anyhow::Result<()> {
+        if self.snapshots.awaits_pull_in_place()
+            && self.snapshots.pull_in_place(self.data.purged_lsn(SHARD)?, &self.credentials).await
+        {
+            // The sender may not have finished its scavenge.
+            self.file.update(|file| file.scavenged = 0)?;
+            self.data.install_snapshot(SHARD)?;
         }
         Ok(())
     }

@@ -117,6 +117,11 @@ impl Replica<'_> {
             return Ok(None);
         }
 
+        if snapshots.awaits_pull_in_place() {
+            self.replace_in_place(snapshots).await?;
+            return Ok(None);
+        }
+
         let cluster = ClusterOptions {
             incarnation: self.id.incarnation,
             mode: if self.file.founds { StartMode::Found } else { StartMode::Join },
@@ -152,6 +157,18 @@ impl Replica<'_> {
         }
 
         self.all.on_disk(move |data| data.install_snapshot(id)).await.map(|()| true)
+    }
+
+    /// Takes the snapshot that did not fit beside the old files, unless that fails.
+    async fn replace_in_place(&self, target: &SnapshotTarget) -> anyhow::Result<()> {
+        let id = self.shard;
+        self.all.publish(id, Some(StoredReplica::Closed("pulling a snapshot".to_owned())));
+
+        let pull = target.pull_in_place(self.purged_lsn().await?, self.all.local.main.network.credentials());
+        if self.while_needed(pull).await == Some(true) {
+            self.all.on_disk(move |data| data.install_snapshot(id)).await?;
+        }
+        Ok(())
     }
 
     /// Makes the open replica available, until it must be closed.

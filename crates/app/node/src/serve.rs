@@ -107,6 +107,12 @@ async fn run(settings: &Settings, options: ServeOptions) -> anyhow::Result<After
             tracing::info!(lsn = lsn.0, "restarting to install the snapshot");
             Ok(AfterServe::Restart { is_announced: options.is_announced || has_caught_up })
         }
+        Some(Ending::SnapshotInPlace) if stop.clone().now_or_never().is_none() => {
+            tracing::info!(
+                "restarting to pull the snapshot in place of the old files, because the disk has no room for both"
+            );
+            Ok(AfterServe::Restart { is_announced: options.is_announced || has_caught_up })
+        }
         Some(Ending::DifferentState(_)) if stop.now_or_never().is_none() => {
             tracing::warn!("restarting to replace the state with that of the majority");
             Ok(AfterServe::Restart { is_announced: options.is_announced || has_caught_up })

@@ -24,6 +24,10 @@ pub enum SnapshotError {
     NotPinned,
     #[error("can't pin a checkpoint because too many transfers or checkpoints are running; try again later")]
     Busy,
+    #[error("the snapshot needs {} MiB of free disk space, but {} MiB are free", needed.div_ceil(1 << 20), free >> 20)]
+    NoRoom { needed: u64, free: u64 },
+    #[error("the snapshot fits only in place of the old files, which are in use")]
+    OldStateInUse,
     #[error("{} is damaged: its length or checksum is wrong; use another backup", file.display())]
     Damaged { file: PathBuf },
     #[error(

@@ -9,6 +9,7 @@ mod error;
 mod file;
 mod import;
 mod message;
+mod old_state;
 mod pin;
 mod pull;
 #[cfg(test)]
@@ -18,5 +19,6 @@ pub use backup::{Backup, BackupPins, Origin};
 pub use error::SnapshotError;
 pub use import::{Import, ImportedFile};
 pub use message::{ANSWER_BYTES_MAX, PinId, seal, unseal};
+pub use old_state::{Meta, OldState};
 pub use pin::{DataPin, PINS_DIR, PinnedCheckpoint, Pins};
 pub use pull::{Exchange, HoldChunks, Transferred, pull};

@@ -1,6 +1,7 @@
 //! Transfers between directories. The tests of the `daybook` program cover backups of real servers.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use daybook_world::RealDisk;
 use tempfile::{TempDir, tempdir};
 
 use crate::message::{CHUNK_BYTES, Request};
-use crate::{PinId, Pins, SnapshotError, Transferred, pull};
+use crate::{OldState, PinId, Pins, SnapshotError, Transferred, pull};
 
 struct Sender {
     pins: Pins,
@@ -51,13 +52,31 @@ impl Sender {
     }
 
     fn pull(&self, pin: PinId, to: &Path, local: Option<&Path>, requests: usize) -> Result<Transferred, SnapshotError> {
+        self.pull_over(pin, to, local.map(|dir| old_state(dir, true, &|| 1 << 40)).as_ref(), requests)
+    }
+
+    fn pull_over(
+        &self,
+        pin: PinId,
+        to: &Path,
+        old: Option<&OldState<'_>>,
+        requests: usize,
+    ) -> Result<Transferred, SnapshotError> {
         let mut allowed = 0..requests;
         let mut exchange = |request: Bytes| {
             allowed.next().ok_or("disconnected")?;
             self.pins.answer(request).map_err(|error| error.to_string())
         };
-        pull(pin, &mut exchange, to, local, Options::default(), None)
+        pull(pin, &mut exchange, to, old, Options::default(), None)
     }
+}
+
+fn old_state<'a>(dir: &'a Path, is_open: bool, free_bytes: &'a dyn Fn() -> u64) -> OldState<'a> {
+    OldState { dir, is_open, must_shrink: false, check: &|_| Ok(()), free_bytes, on_fit: &|| {} }
+}
+
+fn inode(path: &Path) -> u64 {
+    path.metadata().unwrap().ino()
 }
 
 fn batch(value: &[u8]) -> Bytes {
@@ -124,6 +143,49 @@ fn a_local_file_is_used_only_if_its_content_matches() {
         let to = tempdir().unwrap();
         let transferred = sender.pull(sender.pins.pin(()).unwrap(), to.path(), Some(local.dir.path()), 100).unwrap();
         assert_eq!(transferred.bytes_reused, reused);
-        assert_eq!(fs::read(to.path().join(&path)).unwrap(), batch(b"content"));
+        assert!(fs::read(to.path().join(&path)).unwrap().starts_with(&batch(b"content")));
+        assert_eq!(inode(&to.path().join(&path)) == inode(&local.dir.path().join(&path)), reused > 0);
     }
+}
+
+#[test]
+fn a_shorter_file_is_extended_only_while_its_shard_is_closed() {
+    let (sender, local) = (Sender::new(), Sender::new());
+    let content = vec![7; 3 * CHUNK_BYTES as usize];
+    let path = sender.checkpoint(0, &content);
+    let old_file = local.dir.path().join(local.checkpoint(0, b""));
+    fs::write(&old_file, &batch(&content)[..2 * CHUNK_BYTES as usize]).unwrap();
+
+    let attempt = |is_open, free_mib: u64| {
+        let to = tempdir().unwrap();
+        let free_bytes = || free_mib << 20;
+        let old = old_state(local.dir.path(), is_open, &free_bytes);
+        sender.pull_over(sender.pins.pin(()).unwrap(), to.path(), Some(&old), 100)?;
+        assert!(fs::read(to.path().join(&path)).unwrap() == batch(&content));
+        Ok::<_, SnapshotError>(inode(&to.path().join(&path)) == inode(&old_file))
+    };
+
+    assert!(matches!(attempt(true, 100), Ok(false)));
+    assert!(matches!(attempt(true, 34), Err(SnapshotError::OldStateInUse)));
+    assert!(matches!(attempt(false, 10), Err(SnapshotError::NoRoom { .. })));
+    assert_eq!(old_file.metadata().unwrap().len(), 2 * CHUNK_BYTES);
+    assert!(matches!(attempt(false, 34), Ok(true)));
+}
+
+#[test]
+fn obsolete_files_are_deleted_only_for_a_usable_snapshot_that_needs_their_space() {
+    let (sender, local, to) = (Sender::new(), Sender::new(), tempdir().unwrap());
+    sender.checkpoint(1, &vec![1; 2 * CHUNK_BYTES as usize]);
+    let old_file = local.dir.path().join(local.checkpoint(0, &vec![0; 8 * CHUNK_BYTES as usize]));
+    let attempt = |old: OldState<'_>| sender.pull_over(sender.pins.pin(()).unwrap(), to.path(), Some(&old), 100);
+    let free_bytes = || if old_file.exists() { 6_u64 << 20 } else { 14 << 20 };
+    let old = |is_open| old_state(local.dir.path(), is_open, &free_bytes);
+
+    assert!(matches!(attempt(old(true)), Err(SnapshotError::OldStateInUse)));
+    attempt(OldState { check: &|_| Err("too old".to_owned()), ..old(false) }).unwrap_err();
+    attempt(OldState { free_bytes: &|| 1 << 30, ..old(false) }).unwrap();
+    assert!(old_file.exists());
+
+    attempt(old(false)).unwrap();
+    assert!(!old_file.exists() && local.dir.path().join("index").exists());
 }

@@ -2,11 +2,13 @@
 //! state is damaged pulls one from any other member.
 //!
 //! A pull only fills the incoming directory. The running shard is never switched to it: the next start installs it.
+//! If the snapshot fits only in place of the old files, the shard is closed first (decision 0156).
 
-use std::path::PathBuf;
+use std::cell::Cell;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use daybook_command::{ProposeError, ShardStatus};
@@ -14,9 +16,11 @@ use daybook_peer::wire::snapshot_part::Kind;
 use daybook_peer::wire::{Empty, Request, SnapshotPart, request};
 use daybook_peer::{Credentials, PeerError, PeerStream};
 use daybook_shard::{ControlError, Storage};
-use daybook_snapshot::{HoldChunks, PinId, SnapshotError};
+use daybook_snapshot::{HoldChunks, Meta, OldState, PinId, SnapshotError};
 use daybook_tier::Tier;
 use daybook_types::{Lsn, ShardId};
+use daybook_world::{Disk, RealDisk};
+use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
@@ -28,6 +32,16 @@ const HOLD_AFTER_PULL_MAX: Duration = Duration::from_secs(600);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The sender may first have to write a checkpoint or hash a large file.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(120);
+/// A full disk often has room again after the next checkpoint, so its member waits this long before it asks for a snapshot.
+const FULL_DISK_PATIENCE: Duration = Duration::from_secs(3);
+/// The pause after a snapshot did not fit doubles up to this.
+const SHORTAGE_PAUSE_MAX: Duration = Duration::from_secs(16);
+/// Each attempt reads the sender's index store, so the pause is also at least this many times as long as the attempt.
+const SHORTAGE_PAUSE_FACTOR: u32 = 10;
+/// In the incoming directory. It contains the lowest acceptable LSN and the member port of the sender.
+const IN_PLACE_FILE: &str = "in-place";
+/// The first attempt may only make room for the index store.
+const IN_PLACE_ATTEMPTS: usize = 3;
 
 /// Where a pulled snapshot is stored.
 pub struct SnapshotTarget {
@@ -37,6 +51,35 @@ pub struct SnapshotTarget {
     pub tier: Option<Arc<Tier>>,
     /// The progress of the pulls so far.
     pub received_bytes: AtomicU64,
+    /// Set while the snapshot does not fit.
+    pub shortage: Arc<Mutex<Option<Shortage>>>,
+}
+
+/// The bytes that a snapshot needed and found, and the pause before the next attempt.
+#[derive(Clone, Copy)]
+pub struct Shortage {
+    needed: u64,
+    free: u64,
+    pause: Duration,
+}
+
+/// What a pull may do with the old state.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    /// The shard is running.
+    Beside,
+    /// The shard is running, and wants the snapshot only if that frees space.
+    Shrink,
+    /// The shard is closed.
+    InPlace,
+}
+
+/// The result of an attempt.
+enum Pulled {
+    Complete(Lsn),
+    /// The shard must be closed first.
+    NeedsOldSpace,
+    Nothing,
 }
 
 /// Why a snapshot or a view was not transferred. The receiver asks again.
@@ -56,6 +99,8 @@ pub(crate) enum TransferError {
     Cancelled,
     #[error("{0}")]
     View(String),
+    #[error("cannot write to the directory of the snapshot: {0}")]
+    Io(#[from] std::io::Error),
     #[error(transparent)]
     Peer(#[from] PeerError),
     #[error(transparent)]
@@ -122,40 +167,40 @@ impl LocalShard {
         Ok(spawn_blocking(move || pins.pin(())).await??)
     }
 
-    /// Waits until the shard needs a snapshot, and pulls it. Returns the snapshot's LSN once it is complete and durable.
-    pub async fn pull_when_needed(&self) -> Lsn {
+    /// Waits until the shard needs a snapshot, and pulls it. Returns the snapshot's LSN once it is complete and durable, or
+    /// `None` if the shard must be closed for [`SnapshotTarget::pull_in_place`].
+    pub async fn pull_when_needed(&self) -> Option<Lsn> {
         let (mut status, mut may_have_files) = (self.shard.status(), true);
         let mut is_unusable = self.repairs.needs_snapshot.subscribe();
+        let is_behind = |status: &ShardStatus| status.snapshot_needed.is_some() || status.is_waiting_for_space;
         loop {
-            let is_due =
-                |status: &ShardStatus| status.snapshot_needed.is_some() || (status.caught_up && may_have_files);
-            let needed = tokio::select! {
+            let is_due = |status: &ShardStatus| is_behind(status) || (status.caught_up && may_have_files);
+            let is_repair = tokio::select! {
                 biased;
-                true = async { is_unusable.wait_for(|is| *is).await.is_ok() } => match self.pull_for_repair().await {
-                    Some(lsn) => return lsn,
-                    None => {
-                        may_have_files = true;
-                        continue;
-                    }
-                },
-                Ok(needed) = async { status.wait_for(is_due).await.map(|status| status.snapshot_needed.clone()) } => needed,
+                true = async { is_unusable.wait_for(|is| *is).await.is_ok() } => true,
+                true = async { status.wait_for(is_due).await.is_ok() } => false,
                 else => break,
             };
 
-            may_have_files = needed.is_some();
-            let Some(needed) = needed else {
+            may_have_files = is_repair || is_behind(&status.borrow());
+            if !may_have_files {
                 // The log was enough after all. Usually the directory does not exist.
-                let incoming = self.snapshots.incoming_dir.clone();
-                let _ = spawn_blocking(move || std::fs::remove_dir_all(incoming)).await;
+                self.snapshots.shortage.lock().take();
+                self.snapshots.remove_incoming().await;
                 continue;
-            };
-            let from = needed.from.id.node.0;
-            tracing::info!(from, applied_lsn = self.shard.applied().0, "pulling a snapshot");
-            match pull(self.network.credentials(), &self.network.address_of(&needed.from), &self.snapshots).await {
-                Ok(lsn) => return lsn,
-                Err(error) => tracing::warn!(from, %error, "cannot pull the snapshot; retrying"),
             }
-            sleep(RETRY_PAUSE).await;
+
+            let pulled = if is_repair { self.pull_for_repair().await } else { self.pull_from_leader().await };
+            match pulled {
+                Pulled::Complete(lsn) => return Some(lsn),
+                Pulled::NeedsOldSpace => return None,
+                Pulled::Nothing => {}
+            }
+
+            tokio::select! {
+                () = self.snapshots.pause() => {}
+                _ = async { status.wait_for(|status| !is_behind(status)).await.is_ok() }, if !is_repair => {}
+            }
         }
         std::future::pending().await
     }
@@ -165,43 +210,153 @@ impl LocalShard {
         self.repairs.log_hold.lock().is_some()
     }
 
+    /// A member whose disk is full cannot reach the entries that would free space. It looks for a smaller state instead.
+    async fn pull_from_leader(&self) -> Pulled {
+        let needed = self.shard.status().borrow().snapshot_needed.clone();
+        if let Some(needed) = needed {
+            if self.snapshots.shortage().is_none() {
+                tracing::info!(
+                    from = needed.from.id.node.0,
+                    applied_lsn = self.shard.applied().0,
+                    "pulling a snapshot"
+                );
+            }
+            let from = self.network.address_of(&needed.from);
+            return self.snapshots.attempt(&from, Lsn(0), Mode::Beside, self.network.credentials()).await;
+        }
+
+        sleep(FULL_DISK_PATIENCE).await;
+        let is_waiting = self.shard.status().borrow().is_waiting_for_space;
+        let Some(from) = self.leader_address().filter(|_| is_waiting) else { return Pulled::Nothing };
+        self.snapshots.attempt(&from, self.shard.applied().next(), Mode::Shrink, self.network.credentials()).await
+    }
+
     /// The leader is asked last, because it has the most work.
-    async fn pull_for_repair(&self) -> Option<Lsn> {
+    async fn pull_for_repair(&self) -> Pulled {
         let (mut addresses, leader) = (self.peer_addresses(), self.leader_address());
         addresses.sort_by_key(|address| Some(address) == leader.as_ref());
         let hold = (!addresses.is_empty()).then(|| self.control.hold_log());
         let checkpoint = self.shard.status().borrow().checkpoint;
 
-        let lsn = self.snapshots.pull_from_any(&addresses, checkpoint, self.network.credentials()).await?;
-        *self.repairs.log_hold.lock() = hold;
-        Some(lsn)
+        let pulled = self.snapshots.ask_each(&addresses, checkpoint, Mode::Beside, self.network.credentials()).await;
+        if let Pulled::Complete(_) = pulled {
+            *self.repairs.log_hold.lock() = hold;
+        }
+        pulled
     }
 }
 
 impl SnapshotTarget {
-    /// Asks each member port once for a snapshot at `lsn_min` or later, and returns its LSN. Pauses before it fails.
+    /// Asks each member port once for a snapshot at `lsn_min` or later, and returns its LSN. Pauses before it fails. The
+    /// shard must be closed.
     pub async fn pull_from_any(&self, addresses: &[String], lsn_min: Lsn, credentials: &Credentials) -> Option<Lsn> {
-        for from in addresses {
-            tracing::info!(from, "pulling a snapshot to replace the state");
-            match pull(credentials, from, self).await {
-                Ok(lsn) if lsn >= lsn_min => return Some(lsn),
-                // The WAL may no longer contain the entries after it.
-                Ok(lsn) => tracing::warn!(from, lsn = lsn.0, needed = lsn_min.0, "the snapshot is too old; retrying"),
-                Err(error) => tracing::warn!(
-                    from,
-                    %error,
-                    "cannot pull the snapshot; retrying. If the other members have moved, set cluster.join to their addresses"
-                ),
-            }
+        if let Pulled::Complete(lsn) = self.ask_each(addresses, lsn_min, Mode::InPlace, credentials).await {
+            return Some(lsn);
         }
 
-        sleep(RETRY_PAUSE).await;
+        self.pause().await;
         None
+    }
+
+    /// Whether the shard was closed for [`Self::pull_in_place`].
+    pub fn awaits_pull_in_place(&self) -> bool {
+        self.incoming_dir.join(IN_PLACE_FILE).exists()
+    }
+
+    /// Pulls the snapshot for which the shard was closed, and returns whether it must be installed. If not, the shard can
+    /// open, and asks again. `purged` is the last entry that its WAL no longer has.
+    pub async fn pull_in_place(&self, purged: Lsn, credentials: &Credentials) -> bool {
+        let path = self.incoming_dir.join(IN_PLACE_FILE);
+        let request = std::fs::read_to_string(&path).unwrap_or_default();
+        let request = request.split_once(' ').and_then(|(lsn, from)| Some((Lsn(lsn.parse().ok()?), from)));
+
+        let mut pulled = Pulled::Nothing;
+        if let Some((lsn, from)) = request {
+            let addresses = vec![from.to_owned(); IN_PLACE_ATTEMPTS];
+            pulled = self.ask_each(&addresses, lsn.max(purged), Mode::InPlace, credentials).await;
+        }
+        let _ = std::fs::remove_file(path);
+        matches!(pulled, Pulled::Complete(_))
+    }
+
+    /// Why the last snapshot did not fit, with the figures.
+    pub(crate) fn shortage(&self) -> Option<String> {
+        let Shortage { needed, free, .. } = *self.shortage.lock().as_ref()?;
+        Some(format!("disk full: {}", SnapshotError::NoRoom { needed, free }))
+    }
+
+    async fn ask_each(&self, addresses: &[String], lsn_min: Lsn, mode: Mode, credentials: &Credentials) -> Pulled {
+        for from in addresses {
+            if self.shortage().is_none() {
+                tracing::info!(from, "pulling a snapshot to replace the state");
+            }
+            match self.attempt(from, lsn_min, mode, credentials).await {
+                Pulled::Nothing => {}
+                pulled => return pulled,
+            }
+        }
+        Pulled::Nothing
+    }
+
+    /// Pulls once, and reports a failure.
+    async fn attempt(&self, from: &str, lsn_min: Lsn, mode: Mode, credentials: &Credentials) -> Pulled {
+        let began = Instant::now();
+        match pull(credentials, from, self, lsn_min, mode).await {
+            Ok(pulled) => return pulled,
+            Err(TransferError::Snapshot(error @ SnapshotError::NoRoom { needed, free })) => {
+                self.remove_incoming().await;
+
+                let mut shortage = self.shortage.lock();
+                if shortage.is_none() {
+                    tracing::error!(
+                        %error,
+                        "this member cannot catch up until you delete a topic, free other space or enlarge the disk"
+                    );
+                }
+                let pause = shortage.as_ref().map_or(RETRY_PAUSE, |last| SHORTAGE_PAUSE_MAX.min(2 * last.pause));
+                *shortage = Some(Shortage { needed, free, pause: pause.max(SHORTAGE_PAUSE_FACTOR * began.elapsed()) });
+            }
+            Err(error) if mode == Mode::InPlace => tracing::warn!(
+                from,
+                %error,
+                "cannot pull the snapshot; retrying. If the other members have moved, set cluster.join to their addresses"
+            ),
+            Err(error) => tracing::warn!(from, %error, "cannot pull the snapshot; retrying"),
+        }
+        Pulled::Nothing
+    }
+
+    /// Waits for the next attempt. After a shortage, that is when the disk has room, or the snapshot may have become smaller.
+    async fn pause(&self) {
+        let shortage = *self.shortage.lock();
+        let began = Instant::now();
+        let is_short = |last: Shortage| began.elapsed() < last.pause && free_bytes(&self.data_dir) < last.needed;
+
+        sleep(RETRY_PAUSE).await;
+        while shortage.is_some_and(is_short) {
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    async fn remove_incoming(&self) {
+        let incoming = self.incoming_dir.clone();
+        let _ = spawn_blocking(move || std::fs::remove_dir_all(incoming)).await;
     }
 }
 
+/// A disk that cannot be measured counts as large enough.
+fn free_bytes(dir: &Path) -> u64 {
+    RealDisk::open(dir).and_then(|disk| disk.bytes_free()).unwrap_or(u64::MAX)
+}
+
 /// Fills the incoming directory from the member port at `address`.
-async fn pull(credentials: &Credentials, address: &str, target: &SnapshotTarget) -> Result<Lsn, TransferError> {
+async fn pull(
+    credentials: &Credentials,
+    address: &str,
+    target: &SnapshotTarget,
+    lsn_min: Lsn,
+    mode: Mode,
+) -> Result<Pulled, TransferError> {
     let request = Request { shard: target.shard.0, kind: Some(request::Kind::Snapshot(Empty {})) };
     let mut stream = credentials.open(address, &request).await?;
     let Kind::Pin(pin) = receive(&mut stream).await? else { return Err(PeerError::Protocol.into()) };
@@ -210,6 +365,9 @@ async fn pull(credentials: &Credentials, address: &str, target: &SnapshotTarget)
     // The connection stays in this task, so that cancelling the task also ends the blocking thread.
     let (sender, mut requests) = mpsc::channel(1);
     let hold = target.tier.clone().map(|tier| move || tier.hold_incoming().map_err(|error| error.to_string()));
+    let data_dir = target.data_dir.clone();
+    let shortage = Arc::clone(&target.shortage);
+    let address = address.to_owned();
     let span = tracing::Span::current();
     let pulling = spawn_blocking(move || {
         let _entered = span.enter();
@@ -218,25 +376,49 @@ async fn pull(credentials: &Credentials, address: &str, target: &SnapshotTarget)
             let _ = sender.blocking_send((request, answer_sender));
             answer.blocking_recv().map_err(|_| "the node is stopping".to_owned())?
         };
-        let options = daybook_kv::Options::default;
+        let lsn = Cell::new(Lsn(0));
+        let old = OldState {
+            dir: &own,
+            is_open: mode != Mode::InPlace,
+            must_shrink: mode == Mode::Shrink,
+            check: &|meta| usable_lsn(meta, lsn_min).map(|usable| lsn.set(usable)),
+            free_bytes: &|| free_bytes(&data_dir),
+            on_fit: &|| *shortage.lock() = None,
+        };
+
         let hold = hold.as_ref().map(|hold| hold as HoldChunks<'_>);
-        let pulled = daybook_snapshot::pull(PinId(pin), &mut exchange, &to, Some(&own), options(), hold)?;
-        let lsn = Storage::checkpoint_lsn(&daybook_kv::Store::open(&to.join("index"), options())?)?;
-        let lsn = lsn.ok_or(TransferError::NoCheckpoint)?;
+        let options = daybook_kv::Options::default();
+        let pulled = match daybook_snapshot::pull(PinId(pin), &mut exchange, &to, Some(&old), options, hold) {
+            Err(SnapshotError::OldStateInUse) => {
+                // Without an fsync: if the file is lost, the shard opens and asks again.
+                std::fs::write(to.join(IN_PLACE_FILE), format!("{} {address}", lsn.get().0))?;
+                return Ok(Pulled::NeedsOldSpace);
+            }
+            pulled => pulled?,
+        };
         tracing::info!(
-            lsn = lsn.0,
+            lsn = lsn.get().0,
             bytes_received = pulled.bytes_received,
             bytes_reused = pulled.bytes_reused,
             bytes_in_bucket = pulled.bytes_in_bucket,
             "pulled a snapshot"
         );
-        Ok(lsn)
+        Ok(Pulled::Complete(lsn.get()))
     });
 
     while let Some((request, answer)) = requests.recv().await {
         let _ = answer.send(exchange(&mut stream, request, target).await.map_err(|error| error.to_string()));
     }
     pulling.await?
+}
+
+/// Returns the LSN of a snapshot, unless it is before `lsn_min`. The WAL may no longer contain the entries after that one.
+fn usable_lsn(meta: &Meta, lsn_min: Lsn) -> Result<Lsn, String> {
+    match Storage::checkpoint_id_in(|key| meta.get(key).cloned()).map_err(|error| error.to_string())? {
+        Some((_, lsn)) if lsn >= lsn_min => Ok(lsn),
+        Some((_, lsn)) => Err(format!("the snapshot is too old: it is at LSN {lsn}, but {lsn_min} is needed")),
+        None => Err(TransferError::NoCheckpoint.to_string()),
+    }
 }
 
 async fn exchange(stream: &mut PeerStream, request: Bytes, target: &SnapshotTarget) -> Result<Bytes, TransferError> {

@@ -185,11 +185,13 @@ impl LocalShard {
 
     pub(crate) fn problem(&self) -> Option<String> {
         let status = self.shard.status().borrow().clone();
+        let shortage = self.snapshots.shortage();
         let problem = status
             .failure
             .as_deref()
-            .or(status.waiting_for())
+            .or(shortage.as_deref())
             .or(status.is_disk_full.then_some("disk full"))
+            .or(status.waiting_for())
             .or(self.is_damaged().then_some("repairing damage"));
         problem.map(str::to_owned)
     }

@@ -123,7 +123,7 @@ fn data_shards_are_refused_while_a_member_does_not_fsync() {
 
 #[requires(mount)]
 #[test]
-fn a_full_replica_stops_staging_until_the_topic_is_deleted() {
+fn a_full_replica_falls_behind_until_the_topic_is_deleted() {
     let (root, small) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let mut cluster = Cluster::start(launch(root.path()), 1);
     cluster.add();
@@ -133,9 +133,11 @@ fn a_full_replica_stops_staging_until_the_topic_is_deleted() {
 
     let member = cluster.member(1);
     operate(member, "shards 1").unwrap();
-    run_at(member, "topic create large --config min.insync.replicas=3").unwrap();
-    let refusal = (0..56).find_map(|_| write_megabyte(member).err()).unwrap();
-    assert!(refusal.contains("disk is full"), "{refusal}");
+    run_at(member, "topic create large").unwrap();
+    for _ in 0..56 {
+        eventually("a write", WAIT_MAX, || write_megabyte(member));
+    }
+    wait_for_status(member, "node 3: disk full");
 
     run_at(member, "topic delete large").unwrap();
     run_at(member, "topic create next --config min.insync.replicas=3").unwrap();
