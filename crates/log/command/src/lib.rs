@@ -20,6 +20,7 @@ mod entry;
 mod erase;
 mod events;
 mod group_membership;
+mod jobs;
 mod member_info;
 mod member_status;
 mod mirror;
@@ -68,6 +69,7 @@ pub use events::{
     IndexRecords, StreamCheck, StreamConflict, StreamSpan, TermQuery,
 };
 pub use group_membership::{DeleteGroupMembership, PutGroupMembership};
+pub use jobs::{ExtendJob, SetDownShards, StopJob};
 pub use member_info::{HostPort, Listeners, MemberInfo, MemberRefusal, PutMember, RemoveMember, RequestScavenge};
 pub use member_status::{Member, MemberId, MemberStatus, Role, SnapshotNeeded};
 pub use mirror::{AdvanceMirror, MirrorAppend, MirrorRefusal, ReleaseTopics};
@@ -173,5 +175,9 @@ declare::commands! {
     /// The LSN at which the erasure was first applied.
     130 "erase" Erase -> daybook_types::Lsn;
     131 "note_derivation" NoteDerivation -> ();
+    136 "extend_job" ExtendJob -> ();
+    /// Whether the job was running.
+    137 "stop_job" StopJob -> bool;
+    138 "set_down_shards" SetDownShards -> ();
     148 "clock_ahead" ClockAhead -> ();
 }

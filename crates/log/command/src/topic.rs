@@ -80,6 +80,10 @@ pub enum SpreadConflict {
     Compacted,
     #[error("the topic has records from before it was spread; it can be compacted after these are deleted")]
     EarlierRecords,
+    #[error(
+        "all data shards are down, so new partitions would take no writes; see daybook cluster status, and try again"
+    )]
+    AllShardsDown,
 }
 
 impl Body for CreateTopic {

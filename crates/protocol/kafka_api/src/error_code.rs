@@ -4,7 +4,9 @@
 //! any other code to the application.
 
 use daybook_auth::{AccessRefusal, ChangeError, ResourceType};
-use daybook_command::{AppendRefusal, ProposeError, ShareRefusal, TopicRefusal, TransactionRefusal, TrimRefusal};
+use daybook_command::{
+    AppendRefusal, ProposeError, ShareRefusal, SpreadConflict, TopicRefusal, TransactionRefusal, TrimRefusal,
+};
 use daybook_group_coordinator::GroupError;
 use daybook_record::BatchError;
 use daybook_shards::ReadError;
@@ -155,6 +157,7 @@ pub(crate) fn of_topic(refusal: &TopicRefusal) -> ErrorCode {
         TopicRefusal::NotMorePartitions { .. } | TopicRefusal::PartitionCount { .. } => ErrorCode::InvalidPartitions,
         TopicRefusal::ReadOnly(_) | TopicRefusal::Captured { .. } => ErrorCode::PolicyViolation,
         TopicRefusal::Internal { .. } => ErrorCode::InvalidTopicException,
+        TopicRefusal::Spread { cause: SpreadConflict::AllShardsDown, .. } => ErrorCode::LeaderNotAvailable,
         TopicRefusal::OpenTransaction { .. } | TopicRefusal::Spread { .. } => ErrorCode::InvalidConfig,
     }
 }

@@ -4,6 +4,7 @@
 //! `ShardState`, but its log only stages batches and places decisions (`replica`).
 
 mod align;
+mod jobs;
 mod order;
 mod replica;
 mod spread;
@@ -69,9 +70,13 @@ impl DerivedState {
 }
 
 impl ShardState {
-    pub(crate) fn plan_shard(&mut self, plan: &PlanShard) -> Result<(), ShardRefusal> {
+    pub(crate) fn plan_shard(&mut self, time: TimestampMs, plan: &PlanShard) -> Result<(), ShardRefusal> {
         let mut map = self.derived.copy_shard_map();
         map.plan(plan, &mut self.counters.last_incarnation)?;
+        if self.has_jobs() {
+            map.start_move(plan.shard, &self.derived.shard_map.borrow(), time);
+            map.end_jobs(time);
+        }
 
         if plan.generation == 0 {
             self.derived.queues.write().insert(plan.shard, Arc::default());
@@ -81,21 +86,27 @@ impl ShardState {
         Ok(())
     }
 
-    pub(crate) fn report_shard(&mut self, report: &ReportShard) -> Result<(), ShardRefusal> {
+    pub(crate) fn report_shard(&mut self, time: TimestampMs, report: &ReportShard) -> Result<(), ShardRefusal> {
         let mut map = self.derived.copy_shard_map();
         map.report(report)?;
+        map.end_jobs(time);
 
         self.queue(report.shard).lock().term = map.find(report.shard)?.term();
         self.derived.set_shard_map(map);
         Ok(())
     }
 
-    pub(crate) fn set_draining(&mut self, node: NodeId, is_draining: bool) {
+    pub(crate) fn set_draining(&mut self, time: TimestampMs, node: NodeId, is_draining: bool) {
         let mut map = self.derived.copy_shard_map();
         if is_draining && !map.shards.is_empty() && !self.derived.members().is_removed(node) {
             map.draining.insert(node);
         } else {
             map.draining.remove(&node);
+        }
+
+        if self.has_jobs() {
+            map.start_removal(node, time);
+            map.end_jobs(time);
         }
         self.derived.set_shard_map(map);
     }
@@ -108,6 +119,7 @@ impl ShardState {
     ) -> Result<LostOffsets, ShardRefusal> {
         let mut map = self.derived.copy_shard_map();
         map.abandon(abandon)?;
+        map.end_jobs(time);
 
         let catalog = self.derived.catalog();
         let all = catalog.topics().flat_map(|topic| topic.partition_ids());

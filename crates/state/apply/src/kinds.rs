@@ -11,6 +11,7 @@ mod definitions;
 mod erasures;
 mod group_configs;
 mod history;
+mod jobs;
 pub(crate) mod members;
 mod memberships;
 pub(crate) mod partitions;
@@ -44,7 +45,7 @@ use crate::state::ShardState;
 use crate::stored::{Key, put_or_remove, scan};
 
 /// Every kind, in the order of restore. Topics need the configs for their defaults, and partitions need their topics
-/// and data shards. The rules version is first, so that data from a newer program is reported as such.
+/// and data shards, as jobs do. The rules version is first, so that data from a newer program is reported as such.
 pub(crate) const KINDS: &[&dyn Kind] = &[
     &rules_version::RulesVersionKind,
     &counters::CountersKind,
@@ -55,6 +56,7 @@ pub(crate) const KINDS: &[&dyn Kind] = &[
     &topics::TopicsKind,
     &data_shards::DataShardsKind,
     &data_shards::DecisionsKind,
+    &jobs::JobsKind,
     &staged::StagedKind,
     &partitions::PartitionsKind,
     &streams::StreamsKind,

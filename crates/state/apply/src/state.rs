@@ -223,7 +223,7 @@ impl ShardState {
             Command::PutMember(put) => Outcome::PutMember(Arc::make_mut(&mut self.derived.members_mut()).put(&put.0)),
             Command::RemoveMember(remove) => {
                 Arc::make_mut(&mut self.derived.members_mut()).remove(remove.node);
-                self.set_draining(remove.node, false);
+                self.set_draining(time, remove.node, false);
                 Outcome::RemoveMember(())
             }
             Command::RequestScavenge(_) => {
@@ -305,11 +305,20 @@ impl ShardState {
             Command::StageBatch(stage) => Outcome::StageBatch(self.stage_batch(stage)),
             Command::PlaceDecisions(place) => Outcome::PlaceDecisions(self.place_decisions(at.lsn, place)?),
             Command::OrderBatches(order) => Outcome::OrderBatches(self.order_batches(at, time, order)),
-            Command::PlanShard(plan) => Outcome::PlanShard(self.plan_shard(plan)),
-            Command::ReportShard(report) => Outcome::ReportShard(self.report_shard(report)),
+            Command::PlanShard(plan) => Outcome::PlanShard(self.plan_shard(time, plan)),
+            Command::ReportShard(report) => Outcome::ReportShard(self.report_shard(time, report)),
             Command::DrainMember(drain) => {
-                self.set_draining(drain.node, true);
+                self.set_draining(time, drain.node, true);
                 Outcome::DrainMember(())
+            }
+            Command::ExtendJob(extend) => {
+                self.extend_job(time, *extend);
+                Outcome::ExtendJob(())
+            }
+            Command::StopJob(stop) => Outcome::StopJob(self.stop_job(time, *stop)),
+            Command::SetDownShards(down) => {
+                self.set_down_shards(&down.shards);
+                Outcome::SetDownShards(())
             }
             Command::AbandonShard(abandon) => Outcome::AbandonShard(self.abandon_shard(at, time, *abandon)),
             Command::PutSpreadShare(put) => Outcome::PutSpreadShare(self.put_spread_share(at, time, put)?),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use daybook_catalog::{OFFSETS_TOPIC, SPREAD_CONFIG, Topic};
 use daybook_command::{
     AlterConfigs, AlterTopicConfigs, ConfigsRefusal, CreatePartitions, CreateTopic, DeleteTopic, DerivedFrom,
-    TopicRefusal,
+    SpreadConflict, TopicRefusal,
 };
 use daybook_state_machine::EntryId;
 use daybook_types::{TimestampMs, TopicId};
@@ -20,7 +20,13 @@ impl ShardState {
         create: &CreateTopic,
     ) -> Result<(), TopicRefusal> {
         self.check_partition_count(create.partitions)?;
-        let is_spread = self.creates_spread(create)?;
+        let is_spread = match (self.creates_spread(create), self.derived.catalog().topic(create.name.as_str())) {
+            // A client that only makes sure that its topic exists must not fail because the data shards are down.
+            (Err(TopicRefusal::Spread { cause: SpreadConflict::AllShardsDown, .. }), Some(existing)) => {
+                return Err(TopicRefusal::Exists { name: existing.name.clone(), id: existing.id });
+            }
+            (is_spread, _) => is_spread?,
+        };
 
         let topic = self.change_catalog(|catalog| catalog.create(create))?;
         self.create_partitions(topic.partition_ids());
@@ -98,6 +104,9 @@ impl ShardState {
 
     pub(crate) fn add_partitions(&mut self, create: CreatePartitions) -> Result<(), TopicRefusal> {
         self.check_partition_count(create.total.max(1))?;
+        if self.is_spread(create.id) && self.are_all_shards_down() {
+            return Err(TopicRefusal::Spread { id: create.id, cause: SpreadConflict::AllShardsDown });
+        }
 
         let mut before = 0;
         let topic = self.change_catalog(|catalog| {

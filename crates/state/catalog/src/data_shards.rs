@@ -9,6 +9,8 @@ use daybook_codec::{DecodeError, Reader, Writer};
 use daybook_command::{AbandonShard, MemberId, PlanShard, ReportShard, ShardRefusal};
 use daybook_types::{NodeId, ShardId, Term};
 
+use crate::Jobs;
+
 /// Data shards have the ids from 1 to this.
 pub const DATA_SHARDS_MAX: u32 = 64;
 
@@ -18,6 +20,9 @@ pub struct ShardMap {
     pub shards: BTreeMap<ShardId, ShardInfo>,
     /// The members whose replicas must move.
     pub draining: BTreeSet<NodeId>,
+    /// The shards that take no writes, as the leader of shard 0 has last seen them.
+    pub down: BTreeSet<ShardId>,
+    pub jobs: Jobs,
 }
 
 /// One data shard.
@@ -40,6 +45,11 @@ impl ShardMap {
     /// The shards that are not abandoned. There is at least one, unless the map is empty.
     pub fn active(&self) -> impl Iterator<Item = (ShardId, &ShardInfo)> {
         self.shards.iter().filter(|(_, info)| !info.is_abandoned).map(|(id, info)| (*id, info))
+    }
+
+    /// The shards that can get new partitions.
+    pub fn working(&self) -> impl Iterator<Item = ShardId> {
+        self.active().map(|(id, _)| id).filter(|id| !self.down.contains(id))
     }
 
     /// The shard, unless it is abandoned.
@@ -124,9 +134,11 @@ impl ShardMap {
             ShardInfo { generation, wanted: vec![member], report, is_formed: true, ..ShardInfo::default() },
         );
         self.draining.clear();
+        self.down.clear();
+        self.jobs.by_id.clear();
     }
 
-    /// Writes the layout of checkpoints (`docs/formats/index.md`).
+    /// Writes the layout of checkpoints (`docs/formats/index.md`). `down` and `jobs` are stored in another value.
     pub fn write(&self, out: &mut Writer) {
         out.count(self.shards.len());
         for (id, info) in &self.shards {
@@ -142,6 +154,7 @@ impl ShardMap {
         Ok(Self {
             shards: from.list(|from| Ok((ShardId(from.u32()?), ShardInfo::read(from)?)))?.into_iter().collect(),
             draining: from.list(Reader::u32)?.into_iter().map(NodeId).collect(),
+            ..Self::default()
         })
     }
 }

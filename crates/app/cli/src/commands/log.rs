@@ -342,6 +342,9 @@ fn describe(command: &Command) -> String {
         Command::Erase(erase) => format!("{name} {} with {} rules", erase.0.id, erase.0.rules.len()),
         Command::NoteDerivation(note) => format!("{name} topic {}", note.topic),
         Command::DrainMember(drain) => format!("{name} node {}", drain.node),
+        Command::ExtendJob(extend) => format!("{name} job {}", extend.job),
+        Command::StopJob(stop) => format!("{name} job {}", stop.job),
+        Command::SetDownShards(down) => format!("{name} {:?}", Vec::from_iter(down.shards.iter().map(|shard| shard.0))),
         Command::AbandonShard(abandon) => format!("{name} shard {} successor {}", abandon.shard, abandon.successor),
         Command::PutSpreadShare(share) => format!("{name} group {} {}", share.put.group, share.put.partition),
         Command::SweepTransaction(sweep) => match sweep {

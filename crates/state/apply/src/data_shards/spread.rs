@@ -56,15 +56,22 @@ impl ShardState {
             SpreadConflict::Compacted
         } else if begins_compaction && any(&Partition::has_unspread_records) {
             SpreadConflict::EarlierRecords
+        } else if begins && self.are_all_shards_down() {
+            SpreadConflict::AllShardsDown
         } else {
             return Ok(true);
         };
         Err(TopicRefusal::Spread { id, cause })
     }
 
-    /// Sends the topic to its data shards, and assigns the partitions that have none, to each shard in turn.
+    pub(crate) fn are_all_shards_down(&self) -> bool {
+        self.derived.shard_map.borrow().working().next().is_none()
+    }
+
+    /// Sends the topic to its data shards, and assigns the partitions that have none, to each working shard in turn.
+    /// The caller must refuse such partitions while all shards are down.
     pub(crate) fn spread(&mut self, topic: &Topic) {
-        let shards: Vec<_> = self.derived.shard_map.borrow().active().map(|(id, _)| id).collect();
+        let shards: Vec<_> = self.derived.shard_map.borrow().working().collect();
         let turns = (self.counters.spread_partitions..).map(|turn| shards[(turn % shards.len() as u64) as usize]);
         let assigned: Vec<_> = topic.partition_ids().filter(|id| self.shard_of(*id).is_none()).zip(turns).collect();
 

@@ -2,6 +2,7 @@
 
 mod aligning;
 mod as_one_shard;
+mod jobs;
 mod plans;
 mod rules;
 

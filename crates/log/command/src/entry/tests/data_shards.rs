@@ -67,6 +67,9 @@ fn plans_reports_and_share_groups() {
     check(PlanShard { shard, generation: 2, nodes: vec![node] }, 123, "4:3 8:2 4:1 4:5");
     check(DrainMember { node }, 125, "4:5");
     check(AbandonShard { shard, successor: ShardId(1) }, 126, "4:3 4:1");
+    check(crate::ExtendJob { job: 2, copied_bytes: 7, timeout_ms: 9 }, 136, "8:2 8:7 8:9");
+    check(crate::StopJob { job: 2, is_overdue: true }, 137, "8:2 1:1");
+    check(crate::SetDownShards { shards: vec![shard] }, 138, "4:1 4:3");
 
     let leader = MemberId { node, incarnation: 6 };
     let report = ReportShard { shard, term, leader, voters: vec![node], in_sync: vec![], completed: 7 };

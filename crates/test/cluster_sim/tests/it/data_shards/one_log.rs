@@ -66,6 +66,7 @@ fn replay(cluster: &Sharded) -> ShardHandle {
 fn translate(mut command: Command, outcome: Outcome, staged: &mut Staged) -> Vec<(Command, Expected)> {
     match &mut command {
         Command::PlanShard(_) | Command::ReportShard(_) | Command::DrainMember(_) => return Vec::new(),
+        Command::ExtendJob(_) | Command::StopJob(_) | Command::SetDownShards(_) => return Vec::new(),
         Command::CreateTopic(create) => create.configs.retain(|(name, _)| name != "daybook.spread"),
         Command::OrderBatches(order) => {
             let answers = OrderBatches::answer(outcome).unwrap().map(|ordered| ordered.answers).unwrap_or_default();

@@ -187,6 +187,9 @@ impl Generator {
             }
             .into(),
             "drain_member" => DrainMember { node: self.node() }.into(),
+            "extend_job" => ExtendJob { job: self.u64(1), copied_bytes: self.u64(9), timeout_ms: self.u64(9) }.into(),
+            "stop_job" => StopJob { job: self.u64(1), is_overdue: self.flag() }.into(),
+            "set_down_shards" => SetDownShards { shards: self.list(Self::shard) }.into(),
             "abandon_shard" => AbandonShard { shard: self.shard(), successor: self.shard() }.into(),
             "put_spread_share" => PutSpreadShare {
                 shard: self.shard(),

@@ -1,0 +1,288 @@
+//! Moves of replicas and removals of members as jobs (decision 154). The plan of a shard and the set of draining members
+//! say what must happen. A job adds an id, a deadline, the way back and the outcome.
+//!
+//! Invariants: a move runs only while its plan is the shard's current one and is not completed. A removal runs only
+//! while its member is draining.
+
+use std::collections::BTreeMap;
+
+use daybook_codec::{DecodeError, Reader, Writer};
+use daybook_command::{ExtendJob, PlanShard, StopJob};
+use daybook_types::{NodeId, ShardId, TimestampMs};
+
+use crate::ShardMap;
+
+/// A job starts with this timeout. The leader then replaces it if `cluster.job_timeout_ms` differs.
+const FIRST_TIMEOUT_MS: u64 = 300_000;
+/// The jobs that ended last are kept.
+const ENDED_JOBS_MAX: usize = 100;
+/// The target of a move that was stopped is avoided for this many timeouts.
+const PAUSE_TIMEOUTS: u64 = 2;
+
+/// The running jobs, and the last ones that have ended.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Jobs {
+    pub by_id: BTreeMap<u64, Job>,
+    last_id: u64,
+}
+
+/// One move or removal.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Job {
+    pub kind: JobKind,
+    pub state: JobState,
+    pub started_at: TimestampMs,
+    /// When it last made progress, or when it ended.
+    pub updated_at: TimestampMs,
+    pub timeout_ms: u64,
+    /// The most that the targets of a move had stored when its deadline was extended.
+    pub copied_bytes: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum JobKind {
+    Move(Move),
+    Removal(NodeId),
+}
+
+/// A plan that needs a copy of a shard on another member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Move {
+    pub shard: ShardId,
+    /// Of its plan.
+    pub generation: u64,
+    /// The plan to which the shard returns if the move is stopped.
+    pub previous: Vec<NodeId>,
+    /// The members that receive a copy.
+    pub targets: Vec<NodeId>,
+}
+
+/// The numbers are stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum JobState {
+    Running = 0,
+    Completed = 1,
+    Canceled = 2,
+    Overdue = 3,
+    /// Another plan has replaced the move, or the removal that needed it was stopped.
+    Superseded = 4,
+}
+
+impl ShardMap {
+    /// Starts a job if the plan that was just applied to `shard` needs a copy. `before` is the map without that plan.
+    pub fn start_move(&mut self, shard: ShardId, before: &Self, time: TimestampMs) {
+        let Some(earlier) = before.shards.get(&shard).filter(|info| info.is_formed) else { return };
+        let info = &self.shards[&shard];
+        let is_voter = |node: &NodeId| info.report.as_ref().is_some_and(|report| report.voters.contains(node));
+        let targets: Vec<_> = info.wanted.iter().map(|replica| replica.node).filter(|node| !is_voter(node)).collect();
+        if targets.is_empty() {
+            return;
+        }
+
+        // The shard has never reached the plan of an unfinished move, so it cannot return to that.
+        let previous = match before.jobs.running_moves().find(|(_, running)| running.shard == shard) {
+            Some((_, running)) => running.previous.clone(),
+            None => earlier.wanted.iter().map(|replica| replica.node).collect(),
+        };
+        let started = Move { shard, generation: info.generation, previous, targets };
+        self.jobs.start(JobKind::Move(started), time);
+    }
+
+    /// Starts a job for a member that is draining, unless it has one.
+    pub fn start_removal(&mut self, node: NodeId, time: TimestampMs) {
+        let kind = JobKind::Removal(node);
+        if self.draining.contains(&node) && !self.jobs.running().any(|(_, job)| job.kind == kind) {
+            self.jobs.start(kind, time);
+        }
+    }
+
+    /// Ends the jobs that the map shows as done or replaced. Call it after each change of the map.
+    pub fn end_jobs(&mut self, time: TimestampMs) {
+        let ended: Vec<_> = self.jobs.running().filter_map(|(id, job)| Some((id, self.outcome(job)?))).collect();
+        for (id, state) in ended {
+            self.jobs.end(id, state, time);
+        }
+    }
+
+    /// Applies `StopJob`. Returns whether the job was running.
+    pub fn stop_job(&mut self, stop: StopJob, time: TimestampMs, last_incarnation: &mut u32) -> bool {
+        self.end_jobs(time);
+        let Some((_, job)) = self.jobs.running().find(|(id, _)| *id == stop.job) else { return false };
+
+        let moves = match job.kind.clone() {
+            JobKind::Move(stopped) => vec![stopped],
+            JobKind::Removal(node) => {
+                self.draining.remove(&node);
+                let moves = self.jobs.running_moves().map(|(_, running)| running);
+                moves.filter(|running| self.sources(running).contains(&node)).cloned().collect()
+            }
+        };
+        self.jobs.end(stop.job, if stop.is_overdue { JobState::Overdue } else { JobState::Canceled }, time);
+
+        for Move { shard, generation, previous, .. } in moves {
+            let planned = self.plan(&PlanShard { shard, generation, nodes: previous }, last_incarnation);
+            assert_eq!(planned, Ok(()), "a running move has the current generation, and returns to a valid plan");
+        }
+        self.end_jobs(time);
+        true
+    }
+
+    /// The members that lose their replica through a running move.
+    pub fn sources(&self, running: &Move) -> Vec<NodeId> {
+        let wanted = &self.shards[&running.shard].wanted;
+        running.previous.iter().copied().filter(|node| wanted.iter().all(|replica| replica.node != *node)).collect()
+    }
+
+    fn outcome(&self, job: &Job) -> Option<JobState> {
+        match &job.kind {
+            JobKind::Removal(node) => (!self.draining.contains(node)).then_some(JobState::Completed),
+            JobKind::Move(Move { shard, generation, .. }) => {
+                let info = &self.shards[shard];
+                let is_completed = info.report.as_ref().is_some_and(|report| report.completed == *generation);
+                match info.generation == *generation {
+                    true => is_completed.then_some(JobState::Completed),
+                    false => Some(JobState::Superseded),
+                }
+            }
+        }
+    }
+}
+
+impl Jobs {
+    pub fn running(&self) -> impl Iterator<Item = (u64, &Job)> {
+        self.by_id.iter().filter(|(_, job)| job.state == JobState::Running).map(|(id, job)| (*id, job))
+    }
+
+    pub fn running_moves(&self) -> impl Iterator<Item = (u64, &Move)> {
+        self.running().filter_map(|(id, job)| Some((id, job.as_move()?)))
+    }
+
+    /// The stopped moves whose targets the planner avoids at `now`. The start of a removal ends all these pauses,
+    /// because the removal may need those members.
+    pub fn paused_moves(&self, now: TimestampMs) -> impl Iterator<Item = &Move> {
+        let removals = self.by_id.values().filter(|job| job.as_move().is_none());
+        let last_removal = removals.map(|job| job.started_at).max();
+
+        let is_paused = move |job: &&Job| {
+            let until = later(job.updated_at, job.timeout_ms.saturating_mul(PAUSE_TIMEOUTS));
+            let was_stopped = matches!(job.state, JobState::Canceled | JobState::Overdue);
+            was_stopped && now < until && last_removal < Some(job.updated_at)
+        };
+        self.by_id.values().filter(is_paused).filter_map(Job::as_move)
+    }
+
+    /// Applies `ExtendJob`.
+    pub fn extend(&mut self, extend: ExtendJob, time: TimestampMs) {
+        if let Some(job) = self.by_id.get_mut(&extend.job).filter(|job| job.state == JobState::Running) {
+            job.updated_at = time;
+            job.timeout_ms = extend.timeout_ms;
+            job.copied_bytes = extend.copied_bytes;
+        }
+    }
+
+    /// Writes the layout of checkpoints (`docs/formats/index.md`).
+    pub fn write(&self, out: &mut Writer) {
+        out.u64(self.last_id);
+        out.count(self.by_id.len());
+        for (id, job) in &self.by_id {
+            out.u64(*id);
+            job.write(out);
+        }
+    }
+
+    pub fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+        let last_id = from.u64()?;
+        let jobs = from.list(|from| Ok((from.u64()?, Job::read(from)?)))?;
+        Ok(Self { by_id: jobs.into_iter().collect(), last_id })
+    }
+
+    fn start(&mut self, kind: JobKind, time: TimestampMs) {
+        let job = Job {
+            kind,
+            state: JobState::Running,
+            started_at: time,
+            updated_at: time,
+            timeout_ms: FIRST_TIMEOUT_MS,
+            copied_bytes: 0,
+        };
+        self.last_id += 1;
+        self.by_id.insert(self.last_id, job);
+    }
+
+    fn end(&mut self, id: u64, state: JobState, time: TimestampMs) {
+        let ended = || self.by_id.iter().filter(|(_, job)| job.state != JobState::Running);
+        let oldest = ended().min_by_key(|(_, job)| job.updated_at).map(|(id, _)| *id);
+        if let Some(oldest) = oldest.filter(|_| ended().count() >= ENDED_JOBS_MAX) {
+            self.by_id.remove(&oldest);
+        }
+
+        let job = self.by_id.get_mut(&id).expect("a running job is never forgotten");
+        job.state = state;
+        job.updated_at = time;
+    }
+}
+
+impl Job {
+    /// When a running job is overdue, unless it makes progress before.
+    pub fn deadline(&self) -> TimestampMs {
+        later(self.updated_at, self.timeout_ms)
+    }
+
+    pub fn as_move(&self) -> Option<&Move> {
+        if let JobKind::Move(found) = &self.kind { Some(found) } else { None }
+    }
+
+    fn write(&self, out: &mut Writer) {
+        out.bool(self.as_move().is_some());
+        match &self.kind {
+            JobKind::Removal(node) => out.u32(node.0),
+            JobKind::Move(Move { shard, generation, previous, targets }) => {
+                out.u32(shard.0);
+                out.u64(*generation);
+                for nodes in [previous, targets] {
+                    out.count(nodes.len());
+                    nodes.iter().for_each(|node| out.u32(node.0));
+                }
+            }
+        }
+
+        out.u8(self.state as u8);
+        out.i64(self.started_at.0);
+        out.i64(self.updated_at.0);
+        out.u64(self.timeout_ms);
+        out.u64(self.copied_bytes);
+    }
+
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+        let kind = match from.bool()? {
+            false => JobKind::Removal(NodeId(from.u32()?)),
+            true => JobKind::Move(Move {
+                shard: ShardId(from.u32()?),
+                generation: from.u64()?,
+                previous: from.list(|from| from.u32().map(NodeId))?,
+                targets: from.list(|from| from.u32().map(NodeId))?,
+            }),
+        };
+        let state = match from.u8()? {
+            0 => JobState::Running,
+            1 => JobState::Completed,
+            2 => JobState::Canceled,
+            3 => JobState::Overdue,
+            4 => JobState::Superseded,
+            tag => return Err(DecodeError::UnknownTag { tag }),
+        };
+
+        Ok(Self {
+            kind,
+            state,
+            started_at: TimestampMs(from.i64()?),
+            updated_at: TimestampMs(from.i64()?),
+            timeout_ms: from.u64()?,
+            copied_bytes: from.u64()?,
+        })
+    }
+}
+
+fn later(time: TimestampMs, by_ms: u64) -> TimestampMs {
+    TimestampMs(time.0.saturating_add_unsigned(by_ms))
+}
