@@ -124,6 +124,29 @@ impl Cluster {
         }
     }
 
+    /// The topic as it is now, once the `wanted` partitions have leaders, or all if none is named. If that takes longer
+    /// than `wait_ms`, it is returned with the partitions that have none.
+    pub async fn topic_within(
+        &mut self,
+        name: &str,
+        wanted: &[PartitionIndex],
+        wait_ms: u64,
+    ) -> Result<TopicView, ClientError> {
+        let mut retry = Retry::new(wait_ms);
+        loop {
+            self.refresh(Some(&[name]), false).await?;
+            let Some(topic) = self.view.topic(name).filter(|topic| topic.code == KafkaCode::NONE).cloned() else {
+                return self.topic(name, false).await;
+            };
+
+            let is_wanted = |index: &PartitionIndex| wanted.is_empty() || wanted.contains(index);
+            let is_led = topic.partitions.iter().all(|p| p.is_led() || !is_wanted(&p.partition));
+            if is_led || !retry.back_off().await {
+                return Ok(topic);
+            }
+        }
+    }
+
     /// A new connection to the leader of a partition, for the caller alone.
     pub async fn open_leader(&mut self, topic: &str, partition: PartitionIndex) -> Result<Wire, ClientError> {
         let leader = self.leader(topic, partition).await?;

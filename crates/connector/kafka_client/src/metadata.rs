@@ -39,6 +39,13 @@ pub struct PartitionView {
     pub in_sync: Vec<NodeId>,
 }
 
+impl PartitionView {
+    /// Whether it has a leader that works. While a data shard is down, Daybook lists no replica as in sync.
+    pub fn is_led(&self) -> bool {
+        self.leader.is_some() && !self.in_sync.is_empty()
+    }
+}
+
 #[derive(Clone, Debug)]
 pub struct TopicView {
     pub name: String,

@@ -142,9 +142,15 @@ impl Cluster {
         };
 
         let leader = spread.node.map(broker_id).filter(|node| self.endpoint(*node).is_some()).unwrap_or(BrokerId(-1));
-        let [mut replicas, in_sync] =
+        let [mut replicas, mut in_sync] =
             [spread.replicas, spread.in_sync].map(|nodes| nodes.into_iter().map(broker_id).collect::<Vec<_>>());
         replicas.sort_by_key(|node| *node != leader);
+
+        // A shard that is down cannot correct its last report. Its leader stays listed, so that clients retry there.
+        let shard = self.main.placement(id).map(|placement| placement.shard);
+        if shard.is_some_and(|shard| self.main.shard_map().borrow().down.contains(&shard)) {
+            in_sync.clear();
+        }
         PartitionBrokers { leader, leader_epoch: spread.epoch.0, replicas, in_sync }
     }
 

@@ -58,7 +58,17 @@ pub struct ConsumeArguments {
 pub async fn run(session: &Session, arguments: ConsumeArguments) -> anyhow::Result<()> {
     let mut cluster = session.connect_with_retries().await?;
     let wanted: Vec<_> = arguments.partitions.iter().copied().map(PartitionIndex).collect();
-    let partitions = positions::select(&mut cluster, &arguments.topic, &wanted).await?;
+    let (partitions, leaderless) = positions::select_led(&mut cluster, &arguments.topic, &wanted).await?;
+    let leaderless: Vec<_> = leaderless.iter().map(|one| one.partition.0).collect();
+    let all_are_led = || {
+        anyhow::ensure!(leaderless.is_empty(), "records are missing; {}", super::status::leaderless_text(&leaderless));
+        Ok(())
+    };
+    // A command that follows does not end, so it must report this now.
+    if arguments.follow || partitions.is_empty() {
+        all_are_led()?;
+    }
+
     let start = start(&arguments);
     let positions = positions::find(&mut cluster, &partitions, &start).await?;
     let ends = match arguments.follow {
@@ -88,7 +98,7 @@ pub async fn run(session: &Session, arguments: ConsumeArguments) -> anyhow::Resu
     if let Some(group) = &arguments.group {
         reader.cluster.commit_offsets(group, &reader.positions).await?;
     }
-    Ok(())
+    all_are_led()
 }
 
 fn start(arguments: &ConsumeArguments) -> Start {

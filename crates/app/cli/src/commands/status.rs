@@ -1,9 +1,10 @@
-//! `daybook status`: the first page of each list below `/distances`.
+//! `daybook status`: the first page of each list below `/distances`, and the data shards that are down.
 
 use std::collections::BTreeMap;
 
 use clap::Args;
 use daybook_distance::{ContractCheck, ContractResult, duration_text};
+use daybook_member::{ClusterStatus, ShardRow};
 use indicatif::HumanBytes;
 use serde::Deserialize;
 use serde_json::Value;
@@ -11,7 +12,7 @@ use serde_json::Value;
 use crate::commands::check::print_check;
 use crate::commands::stream::client::{Client, HttpError, Page, Target, encoded};
 use crate::output::Column::{Number, Text};
-use crate::output::{Column, Table, cell, print_json, print_line};
+use crate::output::{Column, Table, cell, counted, print_json, print_line};
 use crate::session::Session;
 
 #[derive(Debug, Args)]
@@ -51,7 +52,13 @@ const PARTITIONS: &[Field] =
 const KEYS: &[Field] = &[(Text("KEY"), "key", None), PARTITION, (Number("SHARE"), "share", Some(percent)), WRITE_RATE];
 
 pub fn run(session: &Session, arguments: &StatusArguments) -> anyhow::Result<()> {
-    let lists = read_lists(&Client::new(session)?, arguments)?;
+    let client = Client::new(session)?;
+    let mut lists = read_lists(&client, arguments)?;
+    let down = down_shards(&client)?;
+    if !down.is_empty() {
+        let items = down.iter().map(serde_json::to_value).collect::<Result<_, _>>()?;
+        lists.insert("down_shards", Page { items, total: down.len() });
+    }
     if session.is_json {
         return print_json(&lists);
     }
@@ -59,7 +66,9 @@ pub fn run(session: &Session, arguments: &StatusArguments) -> anyhow::Result<()>
     for (name, fields) in [("readers", READERS), ("topics", TOPICS), ("partitions", PARTITIONS), ("keys", KEYS)] {
         lists.get(name).map_or(Ok(()), |page| print_table(name, page, fields))?;
     }
-    lists.get("stuck").map_or(Ok(()), print_stuck)?;
+    down.iter().try_for_each(print_down_shard)?;
+    let stuck = lists.get("stuck").filter(|page| down.is_empty() || !page.items.is_empty());
+    stuck.map_or(Ok(()), print_stuck)?;
 
     for item in &lists["contracts"].items {
         let check = ContractCheck::deserialize(item)?;
@@ -68,6 +77,29 @@ pub fn run(session: &Session, arguments: &StatusArguments) -> anyhow::Result<()>
         }
     }
     Ok(())
+}
+
+/// Explains why these partitions cannot be read.
+pub fn leaderless_text(partitions: &[i32]) -> String {
+    let list = Vec::from_iter(partitions.iter().map(i32::to_string)).join(", ");
+    format!("no leader: partition {list}; `daybook status` names the data shards that are down")
+}
+
+/// Empty for a user who may not describe the cluster.
+fn down_shards(client: &Client) -> Result<Vec<ShardRow>, HttpError> {
+    let mut shards = match client.get::<ClusterStatus>("/cluster") {
+        Err(HttpError::Problem { status: 403, .. }) => Vec::new(),
+        status => status?.shards,
+    };
+    shards.retain(|shard| shard.leader.is_none() && !shard.abandoned);
+    Ok(shards)
+}
+
+fn print_down_shard(shard: &ShardRow) -> anyhow::Result<()> {
+    let cause = shard.problem.as_deref().unwrap_or("it has no leader");
+    let partitions = counted(shard.partitions.into(), "partition");
+    print_line(&format!("{:<8} data shard {} takes no writes for its {partitions}: {cause}", "down", shard.id))?;
+    print_line(&format!("{:<8} fix: start a majority of its replicas, which `daybook cluster status` lists", ""))
 }
 
 fn read_lists(client: &Client, arguments: &StatusArguments) -> Result<BTreeMap<&'static str, Page<Value>>, HttpError> {

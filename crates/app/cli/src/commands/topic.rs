@@ -233,8 +233,11 @@ struct ConfigRow {
     source: &'static str,
 }
 
+/// How long `describe` waits for partitions without a leader. An election takes less time.
+const ELECTION_WAIT_MS: u64 = 5_000;
+
 async fn describe(session: &Session, cluster: &mut Cluster, arguments: &DescribeArguments) -> anyhow::Result<()> {
-    let topic = cluster.topic(&arguments.topic, false).await?;
+    let topic = cluster.topic_within(&arguments.topic, &[], ELECTION_WAIT_MS).await?;
     let partitions = partition_rows(cluster, &topic).await?;
     let configs = match cluster.topic_configs(&topic.name).await {
         Err(error) if !arguments.all_configs && error.code().is_some_and(KafkaCode::is_denial) => {
@@ -256,7 +259,8 @@ async fn describe(session: &Session, cluster: &mut Cluster, arguments: &Describe
 
 async fn partition_rows(cluster: &mut Cluster, topic: &TopicView) -> anyhow::Result<Vec<PartitionRow>> {
     let asked = |query: OffsetQuery| -> BTreeMap<TopicPartition, OffsetQuery> {
-        topic.partitions.iter().map(|p| (TopicPartition::new(&topic.name, p.partition), query)).collect()
+        let led = topic.partitions.iter().filter(|p| p.is_led());
+        led.map(|p| (TopicPartition::new(&topic.name, p.partition), query)).collect()
     };
     let starts = cluster.list_offsets(&asked(OffsetQuery::Earliest)).await?;
     let ends = cluster.list_offsets(&asked(OffsetQuery::Latest)).await?;
@@ -268,7 +272,7 @@ async fn partition_rows(cluster: &mut Cluster, topic: &TopicView) -> anyhow::Res
         };
         PartitionRow {
             partition: p.partition.0,
-            leader: p.leader.map(|node| node.0),
+            leader: p.leader.filter(|_| p.is_led()).map(|node| node.0),
             replicas: numbers(&p.replicas),
             in_sync: numbers(&p.in_sync),
             start_offset: offset(&starts),
@@ -312,6 +316,11 @@ fn print_description(description: &Description) -> anyhow::Result<()> {
         ]);
     }
     table.print()?;
+
+    let leaderless: Vec<_> = partitions.iter().filter(|row| row.leader.is_none()).map(|row| row.partition).collect();
+    if !leaderless.is_empty() {
+        print_line(&format!("\n{}", super::status::leaderless_text(&leaderless)))?;
+    }
     if configs.is_empty() {
         return Ok(());
     }

@@ -3,8 +3,11 @@
 use std::collections::BTreeMap;
 
 use anyhow::bail;
-use daybook_kafka_client::{Cluster, OffsetQuery, TopicPartition};
+use daybook_kafka_client::{Cluster, OffsetQuery, TopicPartition, TopicView};
 use daybook_types::{Offset, PartitionIndex, TimestampMs};
+
+/// Covers several elections on a busy machine.
+const LEADER_WAIT_MS: u64 = 30_000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Start {
@@ -25,6 +28,22 @@ pub async fn select(
     wanted: &[PartitionIndex],
 ) -> anyhow::Result<Vec<TopicPartition>> {
     let view = cluster.topic(topic, false).await?;
+    selected(&view, wanted)
+}
+
+/// Like [`select`], but waits only for a limited time for leaders. Also returns the partitions that have none.
+pub async fn select_led(
+    cluster: &mut Cluster,
+    topic: &str,
+    wanted: &[PartitionIndex],
+) -> anyhow::Result<(Vec<TopicPartition>, Vec<TopicPartition>)> {
+    let view = cluster.topic_within(topic, wanted, LEADER_WAIT_MS).await?;
+    let has_leader = |one: &TopicPartition| view.partitions.iter().any(|p| p.partition == one.partition && p.is_led());
+    Ok(selected(&view, wanted)?.into_iter().partition(has_leader))
+}
+
+fn selected(view: &TopicView, wanted: &[PartitionIndex]) -> anyhow::Result<Vec<TopicPartition>> {
+    let topic = &view.name;
     if let Some(missing) = wanted.iter().find(|index| !view.partitions.iter().any(|p| p.partition == **index)) {
         bail!("topic {topic} has no partition {missing}; its partition count is {}", view.partitions.len());
     }
