@@ -27,7 +27,7 @@ EVENTS = [{"type": "t", "data": 1}]
 RULES = [{"principal": "User:routes", "permission": "allow", "operation": "read", "resource_type": "topic", "pattern": "literal",
           "name": "routes", "host": "*"}]
 VALUES = {"stream": "routes-1", "version": "0", "node": "99", "shard": "99", "lsn": "1", "name": "routes", "subject": "routes", "schema": "1", "namespace": "-", "topic": "routes",
-          "group": "routes", "partition": "0", "offset": "0", "category": "routes", "positions": "0-256"}
+          "group": "routes", "partition": "0", "offset": "0", "category": "routes", "positions": "0-256", "job": "99"}
 
 # Method, path with any query, need, and body.
 ROUTES = [
@@ -103,6 +103,7 @@ ROUTES = [
     ("GET", "/cluster/members/{node}/can-stop", MONITOR),
     ("DELETE", "/cluster/members/{node}", ADMINISTRATOR),
     ("POST", "/cluster/members/{node}/lead", ADMINISTRATOR),
+    ("POST", "/cluster/jobs/{job}/cancel", ADMINISTRATOR),
     ("POST", "/cluster/upgrade", ADMINISTRATOR),
     ("POST", "/cluster/shards", ADMINISTRATOR),
     ("POST", "/cluster/shards/{shard}/abandon", ADMINISTRATOR),

@@ -349,7 +349,8 @@ fn start_services(settings: &Settings, local: &Arc<Local>) -> (Services, Arc<Clu
     services.add(DigestService { interval: Duration::from_millis(settings.cluster.compare_interval_ms) });
 
     let replace_after = Duration::from_millis(settings.cluster.replace_after_ms);
-    services.add(BalanceService { replace_after });
+    let job_timeout = Duration::from_millis(settings.cluster.job_timeout_ms);
+    services.add(BalanceService { replace_after, job_timeout });
     let leader = services.add(MembershipService {
         member: main.member.clone(),
         info: local.info.subscribe(),

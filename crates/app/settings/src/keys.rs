@@ -129,6 +129,8 @@ settings! {
         rules_max: Option<u32> = "" in 5 ..= 4294967295;
         /// Milliseconds after which an unreachable voter is replaced by a learner that has caught up, if there is one.
         replace_after_ms: u64 = "1800000" in 1000 ..= 9223372036854775807;
+        /// Milliseconds after which a move of a replica, or the removal of a member, is stopped if it makes no progress.
+        job_timeout_ms: u64 = "300000" in 1000 ..= 31536000000;
         /// Bytes of log kept for members that are behind. A member that is further behind pulls a snapshot.
         log_keep_bytes: ByteSize = "1GiB" in 1048576 ..= 1099511627776;
         /// Bytes per second that this member sends as snapshots and copies of views. It must exceed the rate of writes.

@@ -62,5 +62,6 @@ pub(crate) fn decode(change: change::Kind) -> Result<Change, ChangeError> {
         change::Kind::Lead(node) => Change::Lead(NodeId(node)),
         change::Kind::Upgrade(_) => Change::Upgrade,
         change::Kind::Shards(count) => Change::Shards(count),
+        change::Kind::Cancel(job) => Change::Cancel(job),
     })
 }

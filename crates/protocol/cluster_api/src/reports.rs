@@ -11,10 +11,12 @@ use daybook_peer::wire::{CompactedPartition, Empty, Report, ReportedPlace, Repor
 use daybook_peer::{PeerError, PeerStream};
 use daybook_shards::{MemberReport, MissedOffsets, PlaceReport, Scavenged, ViewReport};
 use daybook_types::{Lsn, NodeId, Offset, PartitionId, Term, TopicId};
+use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::Local;
 use crate::local_shard::{LocalShard, partition_of};
+use crate::replica_reports::{DiskUsage, decode_replica};
 
 /// A full disk is reported at once.
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
@@ -34,7 +36,12 @@ type NodeReport<'a> = &'a (dyn Fn() -> Report + Sync);
 impl Local {
     /// Runs until shard 0 stops.
     pub async fn exchange_reports(&self) {
-        self.main.exchange_reports(&|| self.node_report()).await;
+        let usage = Mutex::new(DiskUsage::default());
+        let of_node = || self.with_replicas(self.node_report(), &usage.lock());
+        tokio::select! {
+            () = self.main.exchange_reports(&of_node) => {}
+            () = self.measure_disk(&usage) => {}
+        }
     }
 
     fn node_report(&self) -> Report {
@@ -97,11 +104,25 @@ impl LocalShard {
     }
 
     pub(crate) async fn answer_reports(&self, mut stream: PeerStream) -> Result<(), PeerError> {
-        while let Some(mut members) = self.receive_report(Some(stream.receive().await?)) {
+        let mut sender = None;
+        let answered = self.answer_each_report(&mut stream, &mut sender).await;
+
+        if let Some(node) = sender {
+            self.reports.lock().by_node.entry(node).and_modify(|report| report.is_disconnected = true);
+            self.receive_report(None);
+        }
+        answered
+    }
+
+    async fn answer_each_report(&self, stream: &mut PeerStream, sender: &mut Option<u32>) -> Result<(), PeerError> {
+        loop {
+            let report: Report = stream.receive().await?;
+            *sender = Some(report.node);
+
+            let Some(mut members) = self.receive_report(Some(report)) else { return Ok(()) };
             members.iter_mut().for_each(|report| report.compacted.clear());
             stream.send(&Reports { members }).await?;
         }
-        Ok(())
     }
 
     /// Call before sending a snapshot, whose files can be less compacted than those that its receiver has reported.
@@ -203,5 +224,8 @@ fn decode(report: &Report) -> MemberReport {
         compacted: report.compacted.iter().filter_map(compacted).collect(),
         scavenged: Scavenged { ended: Lsn(report.scavenge_ended), finished: Lsn(report.scavenge_finished) },
         views: report.views.iter().map(view).collect(),
+        disk_free_bytes: report.disk_free_bytes,
+        replicas: report.replicas.iter().map(decode_replica).collect(),
+        is_disconnected: report.is_disconnected,
     }
 }

@@ -48,7 +48,7 @@ struct LostOffsets {
 pub fn routes(cluster: Arc<Cluster>) -> Routes {
     Routes::group("Cluster", cluster)
         .add(
-            Route::get("/cluster", "List the members and the data shards", Permission::Cluster(Operation::Describe)),
+            Route::get("/cluster", "List the members, data shards and jobs", Permission::Cluster(Operation::Describe)),
             status,
         )
         .add(
@@ -67,6 +67,11 @@ pub fn routes(cluster: Arc<Cluster>) -> Routes {
             Route::post("/cluster/members/{node}/lead", "Make a member the leader", Administrator)
                 .audited("transfer_leadership"),
             |cluster: Shared, Path(node): Path<u32>| change(cluster, change::Kind::Lead(node)),
+        )
+        .add(
+            Route::post("/cluster/jobs/{job}/cancel", "Cancel a move or a removal", Administrator)
+                .audited("cancel_job"),
+            |cluster: Shared, Path(job): Path<u64>| change(cluster, change::Kind::Cancel(job)),
         )
         .add(
             Route::post("/cluster/upgrade", "Use the newest apply rules", Administrator).audited("upgrade_cluster"),

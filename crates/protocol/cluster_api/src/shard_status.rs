@@ -88,7 +88,7 @@ impl Local {
     }
 }
 
-fn sizes(replica: &ShardHandle) -> Vec<PartitionSize> {
+pub(crate) fn sizes(replica: &ShardHandle) -> Vec<PartitionSize> {
     let size = |id: PartitionId| {
         let bytes = replica.partition_bytes(id)?;
         Some(PartitionSize { topic_id: Bytes::copy_from_slice(id.topic.as_bytes()), index: id.index.0, bytes })

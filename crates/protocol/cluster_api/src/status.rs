@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::cluster::Local;
+use crate::hints::hints;
+use crate::job_status::{JobRow, job_rows};
 use crate::local_shard::LocalShard;
 use crate::safety::{StopRisk, stop_risks};
 use crate::shard_status::ShardRow;
@@ -36,6 +38,12 @@ pub struct ClusterStatus {
     /// The members whose replicas are moving away before their removal.
     #[serde(default)]
     pub draining: Vec<u32>,
+    /// The moves and removals that are running, and the last 100 that have ended, ordered by id.
+    #[serde(default)]
+    pub jobs: Vec<JobRow>,
+    /// Why data is not divided evenly among the members, and what to do about it.
+    #[serde(default)]
+    pub hints: Vec<String>,
 }
 
 /// One member. What only the member itself knows is `None` if it does not answer.
@@ -98,6 +106,8 @@ impl Local {
             members,
             shards: self.shard_rows(&descriptions, &safety),
             draining,
+            jobs: job_rows(&self.main.shard),
+            hints: hints(&self.main.shard),
         }
     }
 

@@ -37,7 +37,7 @@ pub use client::{Answer, BatchRange, ProposalTerms, Proposed, Query, QueryError,
 pub use cut::Cut;
 pub use data_shards::{PartitionLeader, Replica};
 pub use daybook_apply::{CLOCK_TOPIC, Digest, OrderProgress, StageProgress};
-pub use daybook_catalog::{Members, ShardInfo, ShardMap};
+pub use daybook_catalog::{Job, JobKind, JobState, Members, SPREAD_CONFIG, ShardInfo, ShardMap};
 pub use daybook_command::WatermarkId;
 pub use daybook_consumer_group::{ConfigsOfGroup, GroupOffsets, Membership, Memberships, SharePartitions};
 pub use daybook_definition::{Definition, DefinitionKind, Definitions, Progress, StoredParkedRow, StoredSink};
@@ -52,7 +52,7 @@ pub use decoding::{BLOCKING_BYTES_MAX, INLINE_BYTES_MAX, on_decoding_thread, rep
 pub use erasures::{ErasurePlace, PlaceReport, PlaceState};
 pub use handle::ShardHandle;
 pub use leader_service::{Service, ServiceHandle, Services, StopSignal};
-pub use member_reports::{MemberReport, MissedOffsets, Scavenged, ViewReport};
+pub use member_reports::{MemberReport, MissedOffsets, ReplicaReport, Scavenged, ViewReport};
 pub use partition_leader::LeadingTerm;
 pub use past_cuts::{NearestCut, PastPosition, TopicHistory};
 pub use picked::{PickedRecord, RecordPicker};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use daybook_command::MemberStatus;
-use daybook_types::{Lsn, NodeId, Offset, PartitionId};
+use daybook_types::{Lsn, NodeId, Offset, PartitionId, ShardId};
 use serde::{Deserialize, Serialize};
 
 use crate::erasures::PlaceReport;
@@ -29,6 +29,22 @@ pub struct MemberReport {
     pub sources: BTreeMap<String, String>,
     /// The progress of erasures.
     pub places: Vec<PlaceReport>,
+    /// `None` until it has reported, and from a program of release 0.1.
+    pub disk_free_bytes: Option<u64>,
+    /// Its replicas of data shards.
+    pub replicas: BTreeMap<ShardId, ReplicaReport>,
+    /// The connection on which it reported has ended. If its process has died, this is known before `in_sync` changes.
+    pub is_disconnected: bool,
+}
+
+/// One replica of a data shard on one member.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaReport {
+    /// The size of its records, including those that are only in a bucket.
+    pub record_bytes: u64,
+    /// The size of its local files, including its log and a snapshot that it is pulling.
+    pub disk_bytes: u64,
+    pub has_leader: bool,
 }
 
 /// The requests for a scavenge, named by their LSNs, that a member has handled.

@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use daybook_catalog::DATA_SHARDS_MAX;
 use daybook_command::{AbandonShard, LostOffsets, MemberStatus, PlanShard, Role, ShardRefusal};
-use daybook_shards::{Service, ShardHandle, ShardInfo, StopSignal};
-use daybook_types::{NodeId, ShardId};
+use daybook_shards::{MemberReport, Service, ShardHandle, ShardInfo, StopSignal};
+use daybook_types::{NodeId, RulesVersion, ShardId, TimestampMs};
 use tokio::time::{Instant, sleep};
 
 use crate::change::ChangeError::{self, Refused, Retry};
 use crate::change::Refusal;
+use crate::health::record_health;
+use crate::jobs::supervise;
 use crate::placement::{Host, Layout, Phase, PlacedShard};
 use crate::replicas::is_moving;
 
@@ -23,6 +25,8 @@ const FORMING_TIME_MAX: Duration = Duration::from_secs(30);
 pub struct BalanceService {
     /// The replicas of a member that is silent for this long are replaced, and so is a replica that is behind for this long.
     pub replace_after: Duration,
+    /// A move or a removal that makes no progress for this long is stopped.
+    pub job_timeout: Duration,
 }
 
 /// Since when each shard, in one generation, has been forming or has had a certain failed replica.
@@ -33,7 +37,16 @@ impl Service for BalanceService {
     type Api = ();
 
     fn start(&self, main: ShardHandle, stop: StopSignal) -> ((), impl Future<Output = ()> + Send + 'static) {
-        ((), stop.cancel(balance(main, self.replace_after)))
+        let planning = balance(main.clone(), self.replace_after, self.job_timeout);
+        let both = async move {
+            // Without `biased`, the order would be random, and a simulation could not be repeated.
+            tokio::select! {
+                biased;
+                () = record_health(main) => {}
+                () = planning => {}
+            }
+        };
+        ((), stop.cancel(both))
     }
 }
 
@@ -68,14 +81,40 @@ pub(crate) async fn create_shards(main: &ShardHandle, count: u32) -> Result<(), 
     propose(main, plans.ok_or_else(too_few_members)?).await
 }
 
-async fn balance(main: ShardHandle, replace_after: Duration) {
+/// Refuses to start the removal of a member whose replicas do not fit on the others.
+pub(crate) fn check_room(main: &ShardHandle, node: NodeId) -> Result<(), ChangeError> {
+    observe(main, Duration::MAX).check_removal(node)
+}
+
+/// Says for each member that should get a replica now why it does not. Any member can call this.
+pub fn placement_problems(main: &ShardHandle) -> Vec<String> {
+    let layout = observe(main, Duration::MAX);
+    layout.hosts.keys().filter_map(|node| layout.why_no_replica(*node)).collect()
+}
+
+/// The space that a new replica of a shard needs. `None` if no voter has reported on it.
+pub(crate) fn shard_bytes(id: ShardId, info: &ShardInfo, reports: &BTreeMap<NodeId, MemberReport>) -> Option<u64> {
+    let voters = info.report.iter().flat_map(|report| &report.voters);
+    let replicas = voters.filter_map(|node| reports.get(node)?.replicas.get(&id));
+    // A new replica receives neither the records that are only in a bucket, nor the log.
+    replicas.map(|replica| replica.record_bytes.min(replica.disk_bytes)).max()
+}
+
+async fn balance(main: ShardHandle, replace_after: Duration, job_timeout: Duration) {
+    let leads_since = Instant::now();
     let (mut map, mut troubles) = (main.shard_map(), Troubles::new());
     while map.wait_for(|map| !map.shards.is_empty()).await.is_ok() {
         sleep(PLAN_INTERVAL).await;
 
         let mut layout = observe(&main, replace_after);
         troubles = mark_overdue(&mut layout, &troubles, replace_after);
-        if let Err(error) = propose(&main, layout.next_plans()).await {
+        let plans = layout.next_plans();
+        // A removal whose move was just stopped is not overdue if another move can start.
+        let result = match plans.is_empty() {
+            true => supervise(&main, job_timeout, leads_since.elapsed()).await,
+            false => propose(&main, plans).await,
+        };
+        if let Err(error) = result {
             tracing::debug!(%error, "cannot plan a data shard yet");
         }
     }
@@ -83,24 +122,35 @@ async fn balance(main: ShardHandle, replace_after: Duration) {
 
 fn observe(main: &ShardHandle, replace_after: Duration) -> Layout {
     let (map, infos, reports) = (main.shard_map().borrow().clone(), main.member_infos(), main.member_reports());
+    let paused: Vec<_> = map.jobs.paused_moves(TimestampMs(main.clock().now_ms())).collect();
+    // A single node has no reports, and those of release 0.1 have no sizes. Everything then counts as fitting.
+    let awaits_sizes = !reports.is_empty() && main.rules() >= RulesVersion::CLUSTER_OPERATIONS;
+
     let host = |member: &MemberStatus| {
         let (node, info) = (member.id.node, infos.get(member.id.node));
+        let report = reports.get(&node);
+        let replicas = report.iter().flat_map(|report| &report.replicas);
         let host = Host {
             rack: info.and_then(|info| info.rack.clone()),
             is_voter: member.role == Role::Voter,
             works: member.in_sync && info.is_none_or(|info| info.listeners.is_some()),
             is_lost: !member.in_sync && member.silent_for >= Some(replace_after),
             is_draining: map.draining.contains(&node),
-            is_disk_full: reports.get(&node).is_some_and(|report| report.is_disk_full),
+            is_disk_full: report.is_some_and(|report| report.is_disk_full),
+            free_bytes: report.and_then(|report| report.disk_free_bytes).or((!awaits_sizes).then_some(u64::MAX)),
+            stored_bytes: replicas.map(|(id, replica)| (*id, replica.disk_bytes)).collect(),
+            paused: paused.iter().filter(|paused| paused.targets.contains(&node)).map(|paused| paused.shard).collect(),
         };
         (!infos.is_removed(node)).then_some((node, host))
     };
 
-    let shards = map.active().map(|(id, info)| placed(id, info));
+    let bytes =
+        |id, info: &ShardInfo| shard_bytes(id, info, &reports).or((!awaits_sizes || !info.is_formed).then_some(0));
+    let shards = map.active().map(|(id, info)| placed(id, info, bytes(id, info)));
     Layout { hosts: main.members_with_health().iter().filter_map(host).collect(), shards: shards.collect() }
 }
 
-fn placed(id: ShardId, info: &ShardInfo) -> PlacedShard {
+fn placed(id: ShardId, info: &ShardInfo, bytes: Option<u64>) -> PlacedShard {
     let (voters, in_sync) = info.report.clone().map(|report| (report.voters, report.in_sync)).unwrap_or_default();
     let phase = match (info.is_formed, is_moving(info)) {
         (false, _) => Phase::Forming,
@@ -109,7 +159,7 @@ fn placed(id: ShardId, info: &ShardInfo) -> PlacedShard {
     };
 
     let wanted = info.wanted.iter().map(|replica| replica.node).collect();
-    PlacedShard { id, generation: info.generation, wanted, voters, in_sync, phase, is_overdue: false }
+    PlacedShard { id, generation: info.generation, wanted, voters, in_sync, phase, is_overdue: false, bytes }
 }
 
 fn mark_overdue(layout: &mut Layout, before: &Troubles, replace_after: Duration) -> Troubles {

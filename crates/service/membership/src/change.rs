@@ -29,6 +29,8 @@ pub enum Change {
     Upgrade,
     /// Raises the number of data shards. They form afterwards.
     Shards(u32),
+    /// Stops the move or removal with this id.
+    Cancel(u64),
 }
 
 #[derive(Debug, Error)]
@@ -85,6 +87,15 @@ pub enum Refusal {
         Vec::from_iter(.nodes.iter().map(NodeId::to_string)).join(", ")
     )]
     NotLost { shard: ShardId, nodes: Vec<NodeId> },
+    #[error(
+        "node {node} cannot be removed, because no other member can take its replica of shard {shard}: {reasons}; add a \
+         member, or free disk space"
+    )]
+    NoRoom { node: NodeId, shard: ShardId, reasons: String },
+    #[error("job {job} is not running; `daybook cluster jobs` lists the jobs")]
+    NotRunning { job: u64 },
+    #[error("moves and removals are not recorded as jobs yet; run `daybook cluster upgrade` first")]
+    NoJobs,
     #[error("the registration of the member is malformed")]
     Malformed,
     #[error("the leader does not support this operation; upgrade it")]

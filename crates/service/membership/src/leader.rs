@@ -15,9 +15,10 @@ use daybook_shards::{Service, ShardHandle, StopSignal};
 use daybook_types::{NodeId, RulesVersion};
 use tokio::sync::{Mutex, watch};
 
-use crate::balance::create_shards;
+use crate::balance::{check_room, create_shards};
 use crate::change::ChangeError::{self, Refused, Retry};
 use crate::change::{Change, RETRY_PAUSE, Refusal};
+use crate::jobs::cancel;
 use crate::member_file::MemberFile;
 use crate::plan::{self, Plan};
 use crate::replicas::replicas;
@@ -66,6 +67,7 @@ impl Leader {
             Change::Lead(node) => self.transfer(node).await.map(|()| node),
             Change::Upgrade => self.upgrade().await.map(|()| self.local.member.id.node),
             Change::Shards(count) => create_shards(&self.shard, count).await.map(|()| self.local.member.id.node),
+            Change::Cancel(job) => cancel(&self.shard, job).await.map(|()| self.local.member.id.node),
         }
     }
 
@@ -223,6 +225,7 @@ impl Leader {
         if members.iter().all(|other| other.id == member.id) {
             return Err(Refused(Refusal::OnlyMember { node }));
         }
+        check_room(&self.shard, node)?;
 
         // A new leader may not have heard from all voters yet.
         let plan = plan::removal(&members, &self.racks(), member.id).ok_or_else(|| {

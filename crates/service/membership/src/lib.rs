@@ -7,6 +7,8 @@
 mod balance;
 mod change;
 mod compare_states;
+mod health;
+mod jobs;
 mod leader;
 mod member_file;
 mod placement;
@@ -15,9 +17,10 @@ mod readiness;
 mod replicas;
 mod safety;
 
-pub use balance::{BalanceService, abandon_shard};
+pub use balance::{BalanceService, abandon_shard, placement_problems};
 pub use change::{Change, ChangeError, RETRY_PAUSE, Refusal};
 pub use compare_states::{DigestService, OtherDigest, differing_majority};
+pub use jobs::{Progress, job_progress};
 pub use leader::{Leader, MembershipService};
 pub use member_file::{MemberFile, MemberFileError, Remembered, boot_id};
 pub use plan::voters_of;

@@ -1,13 +1,18 @@
 //! Decides which members hold each data shard, and which of them leads it (decision 0126). Pure: the leader of shard 0
 //! passes what it knows, and proposes the result.
 //!
-//! Invariants: a member receives one replica at a time, and a shard without a working majority is left as it is.
+//! Invariants: a replica is planned only where it fits (`room`), and a shard without a working majority is left as it
+//! is. A member receives one replica at a time, except for small ones that shards lack.
+
+mod room;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use daybook_command::{PlanShard, REPLICAS};
 use daybook_types::{NodeId, ShardId};
+
+use self::room::Purpose;
 
 /// The members and the data shards. A node that is not listed was removed.
 #[derive(Clone, Debug, Default)]
@@ -28,6 +33,12 @@ pub(crate) struct Host {
     pub is_lost: bool,
     pub is_draining: bool,
     pub is_disk_full: bool,
+    /// `None` until the member has reported it.
+    pub free_bytes: Option<u64>,
+    /// What it has on its disk of each shard.
+    pub stored_bytes: BTreeMap<ShardId, u64>,
+    /// The shards whose move to this member was recently stopped.
+    pub paused: BTreeSet<ShardId>,
 }
 
 #[derive(Clone, Debug)]
@@ -41,6 +52,8 @@ pub(crate) struct PlacedShard {
     pub phase: Phase,
     /// Its trouble has lasted too long: it does not form, or has a [`Layout::failed_replica`].
     pub is_overdue: bool,
+    /// The size of a new replica. `None` until a voter has reported it.
+    pub bytes: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,8 +67,16 @@ impl Layout {
     /// Places a new shard, and adds it to the layout. `None` if too few members work.
     pub fn create(&mut self, id: ShardId) -> Option<PlanShard> {
         let (wanted, phase) = (self.first_nodes()?, Phase::Forming);
-        let shard =
-            PlacedShard { id, generation: 0, wanted, voters: vec![], in_sync: vec![], phase, is_overdue: false };
+        let shard = PlacedShard {
+            id,
+            generation: 0,
+            wanted,
+            voters: vec![],
+            in_sync: vec![],
+            phase,
+            is_overdue: false,
+            bytes: Some(0),
+        };
 
         let plan = shard.plan(shard.wanted.clone());
         self.shards.push(shard);
@@ -64,12 +85,17 @@ impl Layout {
 
     /// The next changes, which belong in one entry. Empty if there is nothing to do now.
     pub fn next_plans(&self) -> Vec<PlanShard> {
+        let repairs = self.repairs();
+        if !repairs.is_empty() {
+            return repairs;
+        }
+
         let first = |rule: fn(&Self, &PlacedShard) -> Option<Vec<NodeId>>| {
             self.changeable().find_map(|shard| {
                 rule(self, shard).filter(|nodes| self.can_start(shard, nodes)).map(|nodes| shard.plan(nodes))
             })
         };
-        let by_urgency = [Self::replace_lost, Self::drop_failed, Self::grow, Self::drain, Self::spread_over_racks];
+        let by_urgency = [Self::drop_failed, Self::drain, Self::spread_over_racks];
 
         match self.found_again().or_else(|| by_urgency.into_iter().find_map(first)).or_else(|| self.even_replicas()) {
             Some(plan) => vec![plan],
@@ -85,11 +111,32 @@ impl Layout {
         self.is_complete(shard).then_some(node)
     }
 
+    /// Plans a replica for all shards that lack one. A new member is ready only when it has them, so small ones do not
+    /// wait for each other.
+    fn repairs(&self) -> Vec<PlanShard> {
+        let mut after = self.clone();
+        let mut plans = Vec::new();
+        for shard in self.changeable() {
+            let repaired = after.replace_lost(shard).or_else(|| after.grow(shard));
+            let is_busy = |node: &NodeId| !shard.voters.contains(node) && after.is_busy(*node);
+            if let Some(nodes) = repaired.filter(|nodes| !nodes.is_empty() && !nodes.iter().any(is_busy)) {
+                after.assume(shard.id, &nodes);
+                plans.push(shard.plan(nodes));
+            }
+        }
+        plans
+    }
+
+    /// Changes a plan in this layout only, so that further decisions count its replicas.
+    fn assume(&mut self, id: ShardId, nodes: &[NodeId]) {
+        self.shards.iter_mut().filter(|shard| shard.id == id).for_each(|shard| shard.wanted = nodes.to_vec());
+    }
+
     /// In a cluster of fewer than three, only voters get replicas, so that the failure of a learner stops nothing.
     fn first_nodes(&self) -> Option<Vec<NodeId>> {
         let staying = || self.hosts.iter().filter(|(_, host)| !host.is_draining);
         let mut nodes = match staying().count() {
-            REPLICAS.. => self.filled(Vec::new())?,
+            REPLICAS.. => self.filled(Vec::new(), |node| self.accepts(node))?,
             _ => staying().filter(|(_, host)| host.is_voter).map(|(node, _)| *node).collect(),
         };
 
@@ -109,7 +156,8 @@ impl Layout {
     fn replace_lost(&self, shard: &PlacedShard) -> Option<Vec<NodeId>> {
         let is_lost = |host: &Host| host.is_lost || (host.is_draining && !host.works);
         let lost = *shard.wanted.iter().find(|node| self.hosts.get(node).is_none_or(is_lost))?;
-        self.replaced(shard, lost).or_else(|| (!shard.voters.contains(&lost)).then(|| shard.without(lost)))
+        self.replaced(shard, lost, Purpose::Repair)
+            .or_else(|| (!shard.voters.contains(&lost)).then(|| shard.without(lost)))
     }
 
     /// The shard then grows again, possibly on the same member, with a new incarnation.
@@ -119,21 +167,23 @@ impl Layout {
 
     fn grow(&self, shard: &PlacedShard) -> Option<Vec<NodeId>> {
         let is_short = shard.phase == Phase::Settled && shard.wanted.len() < REPLICAS;
-        is_short.then(|| self.filled(shard.wanted.clone()))?
+        is_short.then(|| self.filled(shard.wanted.clone(), |node| self.takes(node, shard, Purpose::Repair)))?
     }
 
     /// The shard shrinks only if no other member remains that could take the replica later.
     fn drain(&self, shard: &PlacedShard) -> Option<Vec<NodeId>> {
         let leaving = *shard.wanted.iter().find(|node| self.hosts.get(node).is_none_or(|host| host.is_draining))?;
-        let has_spare = self.hosts.iter().any(|(node, host)| !host.is_draining && !shard.wanted.contains(node));
-        if has_spare { self.replaced(shard, leaving) } else { Some(shard.without(leaving)) }
+        match self.spares(shard).next() {
+            Some(_) => self.replaced(shard, leaving, Purpose::Removal),
+            None => Some(shard.without(leaving)),
+        }
     }
 
     fn spread_over_racks(&self, shard: &PlacedShard) -> Option<Vec<NodeId>> {
         let mut sources = self.is_healthy(shard).then(|| shard.wanted.clone())?;
         sources.sort_by_key(|node| Reverse(self.replicas_on(*node)));
 
-        let mut choices = sources.into_iter().filter_map(|source| self.replaced(shard, source));
+        let mut choices = sources.into_iter().filter_map(|source| self.replaced(shard, source, Purpose::Balance));
         choices.find(|nodes| self.racks_of(nodes) > self.racks_of(&shard.wanted))
     }
 
@@ -143,8 +193,9 @@ impl Layout {
         let mut moves = Vec::new();
 
         for shard in self.shards.iter().filter(|shard| self.is_healthy(shard)) {
+            let targets: Vec<_> = self.targets(shard, Purpose::Balance).collect();
             for source in &shard.wanted {
-                for target in self.targets(&shard.wanted).filter(|target| counts[target] + 1 < counts[source]) {
+                for target in targets.iter().copied().filter(|target| counts[target] + 1 < counts[source]) {
                     let nodes = shard.swapped(*source, target);
                     if self.racks_of(&nodes) >= self.racks_of(&shard.wanted) {
                         moves.push((
@@ -180,27 +231,35 @@ impl Layout {
         None
     }
 
-    fn filled(&self, mut nodes: Vec<NodeId>) -> Option<Vec<NodeId>> {
+    fn filled(&self, mut nodes: Vec<NodeId>, is_possible: impl Fn(NodeId) -> bool) -> Option<Vec<NodeId>> {
         while nodes.len() < REPLICAS {
-            let best = self.targets(&nodes).min_by_key(|target| self.cost(&nodes, *target))?;
+            let targets = self.hosts.keys().copied().filter(|node| !nodes.contains(node) && is_possible(*node));
+            let best = targets.min_by_key(|target| self.cost(&nodes, *target))?;
             nodes.push(best);
         }
         Some(nodes)
     }
 
     /// Prefers a voter that was about to leave, because it needs no copy.
-    fn replaced(&self, shard: &PlacedShard, source: NodeId) -> Option<Vec<NodeId>> {
+    fn replaced(&self, shard: &PlacedShard, source: NodeId, purpose: Purpose) -> Option<Vec<NodeId>> {
         let others = shard.without(source);
         let cost = |target: &NodeId| (!shard.voters.contains(target), self.cost(&others, *target));
-        Some(shard.swapped(source, self.targets(&shard.wanted).min_by_key(cost)?))
+        Some(shard.swapped(source, self.targets(shard, purpose).min_by_key(cost)?))
     }
 
-    fn targets(&self, taken: &[NodeId]) -> impl Iterator<Item = NodeId> {
-        self.hosts.keys().copied().filter(move |node| self.accepts(*node) && !taken.contains(node))
+    fn targets(&self, shard: &PlacedShard, purpose: Purpose) -> impl Iterator<Item = NodeId> {
+        self.spares(shard).filter(move |node| self.takes(*node, shard, purpose))
     }
 
-    fn cost(&self, others: &[NodeId], target: NodeId) -> (bool, usize) {
-        (others.iter().any(|other| self.rack(*other) == self.rack(target)), self.replicas_on(target))
+    /// The members that stay and do not have the shard, whether or not they can take it now.
+    fn spares(&self, shard: &PlacedShard) -> impl Iterator<Item = NodeId> {
+        let staying = self.hosts.iter().filter(|(_, host)| !host.is_draining).map(|(node, _)| *node);
+        staying.filter(move |node| !shard.wanted.contains(node))
+    }
+
+    fn cost(&self, others: &[NodeId], target: NodeId) -> (bool, bool, usize) {
+        let shares_rack = others.iter().any(|other| self.rack(*other) == self.rack(target));
+        (self.is_nearly_full(target), shares_rack, self.replicas_on(target))
     }
 
     fn can_start(&self, shard: &PlacedShard, nodes: &[NodeId]) -> bool {

@@ -1,6 +1,7 @@
 //! `daybook cluster`.
 
 mod can_stop;
+mod jobs;
 mod recover;
 mod shards;
 
@@ -50,6 +51,13 @@ enum ClusterCommand {
         #[arg(long)]
         no_wait: bool,
     },
+    /// List the moves of replicas and the removals of members that are running or have ended recently.
+    Jobs,
+    /// Stop a move or a removal. The replicas stay where they were, and the member stays in the cluster.
+    Cancel {
+        /// Id of the job.
+        job: u64,
+    },
     /// Continue without the records of a data shard whose majority is lost permanently.
     Abandon {
         /// Id of the data shard.
@@ -86,6 +94,11 @@ pub fn run(session: &Session, arguments: ClusterArguments) -> anyhow::Result<()>
         ClusterCommand::CanStop { node, wait } => return can_stop::run(session, node, wait),
         ClusterCommand::Shards { count } => shards::create(session, count)?,
         ClusterCommand::Remove { node, no_wait } => shards::remove_member(session, node, !no_wait)?,
+        ClusterCommand::Jobs => return jobs::list(session, &client.get::<ClusterStatus>("/cluster")?.jobs),
+        ClusterCommand::Cancel { job } => {
+            client.post::<Value>(&format!("/cluster/jobs/{job}/cancel"), "")?;
+            (format!("canceled job {job}"), json!({ "job": job }))
+        }
         ClusterCommand::Abandon { shard, accept_loss } => shards::abandon(&client, shard, accept_loss)?,
         ClusterCommand::Lead { node } => {
             (format!("node {node} is the leader"), client.post(&format!("/cluster/members/{node}/lead"), "")?)
@@ -151,7 +164,11 @@ fn print_status(status: &ClusterStatus) -> anyhow::Result<()> {
         print_line("all members support newer apply rules; run `daybook cluster upgrade`")?;
     }
 
-    if status.shards.is_empty() { Ok(()) } else { shards::print_shards(status) }
+    if !status.shards.is_empty() {
+        shards::print_shards(status)?;
+    }
+    jobs::print_running(&status.jobs)?;
+    status.hints.iter().try_for_each(|hint| print_line(&format!("\n{hint}")))
 }
 
 fn cell(value: Option<impl ToString>) -> String {

@@ -2,6 +2,8 @@
 
 use super::*;
 
+const GIB: u64 = 1 << 30;
+
 fn cluster(racks: &str, shards: u8) -> Layout {
     let mut layout = Layout::default();
     join(&mut layout, racks);
@@ -14,7 +16,13 @@ fn cluster(racks: &str, shards: u8) -> Layout {
 
 fn join(layout: &mut Layout, racks: &str) {
     for rack in racks.chars() {
-        let host = Host { rack: Some(rack.into()), works: true, is_voter: layout.hosts.is_empty(), ..Host::default() };
+        let host = Host {
+            rack: Some(rack.into()),
+            works: true,
+            is_voter: layout.hosts.is_empty(),
+            free_bytes: Some(u64::MAX),
+            ..Host::default()
+        };
         layout.hosts.insert(NodeId(layout.hosts.len() as u32 + 1), host);
     }
 }
@@ -57,11 +65,13 @@ fn complete_moves(layout: &mut Layout) -> Vec<NodeId> {
 fn balance(layout: &mut Layout) -> usize {
     let mut copies = 0;
     for _ in 0..1000 {
+        let is_repair = !layout.repairs().is_empty();
         if !start_moves(layout) {
             return copies;
         }
         let receivers = complete_moves(layout);
-        assert_eq!(receivers.len(), BTreeSet::from_iter(&receivers).len(), "a member receives two copies at once");
+        let are_distinct = receivers.len() == BTreeSet::from_iter(&receivers).len();
+        assert!(are_distinct || is_repair, "a member receives two copies at once");
         copies += receivers.len();
     }
     panic!("the moves do not end: {layout:?}");
@@ -188,4 +198,67 @@ fn a_replica_that_stays_behind_on_a_working_member_is_copied_again() {
 
     layout.shards[0].is_overdue = true;
     assert_eq!((balance(&mut layout), replicas(&layout)), (1, vec![1; 3]));
+}
+
+/// Three members with six shards of 10 GiB, and a fourth one that has just joined.
+fn with_new_member(free_gib: u64) -> Layout {
+    let mut layout = cluster("aaa", 6);
+    layout.shards.iter_mut().for_each(|shard| shard.bytes = Some(10 * GIB));
+    join(&mut layout, "a");
+    host(&mut layout, 4).free_bytes = Some(free_gib * GIB);
+    layout
+}
+
+#[test]
+fn a_member_gets_only_the_replicas_that_fit_with_those_that_are_still_arriving() {
+    for (free_gib, expected) in [(12, 0), (13, 1), (26, 2), (1000, 4)] {
+        let mut layout = with_new_member(free_gib);
+        assert_eq!(layout.why_no_replica(NodeId(4)).is_some(), expected == 0);
+        assert_eq!(balance(&mut layout), expected);
+        assert_eq!(layout.why_no_replica(NodeId(4)).is_some(), expected < 4);
+    }
+
+    let mut layout = with_new_member(1000);
+    host(&mut layout, 4).free_bytes = None;
+    assert_eq!(layout.next_plans(), []);
+}
+
+#[test]
+fn a_removal_is_refused_unless_all_replicas_fit() {
+    let refusal = with_new_member(66).check_removal(NodeId(1)).unwrap_err().to_string();
+    assert!(refusal.contains("shard 6: the replica has 10.00 GiB, so node 4 needs 66.05 GiB free"), "{refusal}");
+
+    let mut layout = with_new_member(67);
+    layout.check_removal(NodeId(1)).unwrap();
+    host(&mut layout, 1).is_draining = true;
+    balance(&mut layout);
+    assert_eq!(replicas(&layout), [0, 6, 6, 6]);
+}
+
+#[test]
+fn the_replicas_of_a_lost_member_are_replaced_as_far_as_they_fit_and_small_ones_at_once() {
+    for (bytes, at_once, in_all) in [(GIB / 10, 6, 6), (10 * GIB, 1, 2)] {
+        let mut layout = with_new_member(23);
+        layout.shards.iter_mut().for_each(|shard| shard.bytes = Some(bytes));
+        lose(&mut layout, 1);
+        assert_eq!(layout.next_plans().len(), at_once);
+        assert_eq!(balance(&mut layout), in_all);
+    }
+}
+
+#[test]
+fn the_target_of_a_stopped_move_gets_only_repairs_of_other_shards() {
+    let mut layout = with_new_member(1000);
+    host(&mut layout, 4).paused.insert(ShardId(2));
+    assert_eq!(balance(&mut layout), 0);
+    assert!(layout.why_no_replica(NodeId(4)).unwrap().contains("was stopped"));
+
+    lose(&mut layout, 1);
+    assert_eq!(balance(&mut layout), 5);
+}
+
+#[test]
+fn a_new_shard_avoids_a_member_that_is_nearly_full() {
+    let mut layout = with_new_member(0);
+    assert!(!layout.create(ShardId(7)).unwrap().nodes.contains(&NodeId(4)));
 }

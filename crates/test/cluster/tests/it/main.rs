@@ -12,6 +12,7 @@ mod joining;
 mod object_storage;
 mod one_command;
 mod operations;
+mod placement;
 mod recovery;
 mod removal;
 mod replicas;

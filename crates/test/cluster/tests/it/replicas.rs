@@ -160,7 +160,7 @@ fn records_are_refused_while_only_the_device_of_the_log_is_full() {
     eventually("a write", WAIT_MAX, || write_megabyte(&server));
 }
 
-fn start_with_tmpfs(launch: &Launch, dir: &Path) -> Server {
+pub fn start_with_tmpfs(launch: &Launch, dir: &Path) -> Server {
     let mount = format!("mount -t tmpfs -o size=56m tmpfs {}", dir.display());
     let in_namespace = format!(r#"exec unshare -rm sh -c '{mount} && exec "$@"' sh "$@""#);
     launch.spawn_after(&in_namespace).unwrap().wait_ready().unwrap()

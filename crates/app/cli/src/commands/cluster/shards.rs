@@ -1,17 +1,18 @@
 //! The parts of `daybook cluster` that concern data shards. The server does the work; a command only waits for it.
 
 use std::io::{self, Write};
-use std::thread::sleep;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use daybook_command::REPLICAS;
-use daybook_member::{ClusterStatus, ShardRow};
+use daybook_member::{ClusterStatus, JobRowState, ShardRow};
 use indicatif::HumanBytes;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::cell;
+use super::{cell, jobs};
 use crate::addresses::Protocol;
 use crate::commands::stream::client::Client;
 use crate::output::Column::{Number, Text};
@@ -37,7 +38,7 @@ pub(super) fn create(session: &Session, count: u32) -> anyhow::Result<(String, V
 
     wait(session, &client.get("/cluster")?, |status| {
         let started = used(status).filter(|shard| shard.leader.is_some()).count();
-        (started < count as usize).then(|| format!("{started} of {count} data shards have started"))
+        Ok((started < count as usize).then(|| format!("{started} of {count} data shards have started")))
     })?;
 
     let text = format!("the cluster has {}; new topics are spread", counted(count.into(), "data shard"));
@@ -47,7 +48,7 @@ pub(super) fn create(session: &Session, count: u32) -> anyhow::Result<(String, V
 pub(super) fn remove_member(session: &Session, node: u32, waits: bool) -> anyhow::Result<(String, Value)> {
     let client = Client::new(session)?;
     let before: ClusterStatus = client.get("/cluster")?;
-    let document = client.delete(&format!("/cluster/members/{node}"))?;
+    let document = request_removal(&client, node)?;
 
     if !before.shards.is_empty() {
         if !waits {
@@ -56,7 +57,7 @@ pub(super) fn remove_member(session: &Session, node: u32, waits: bool) -> anyhow
                 document,
             ));
         }
-        wait(session, &before, |status| draining_text(status, node))?;
+        wait(session, &before, |status| removal_progress(&before, status, node))?;
     }
     Ok((format!("removed node {node}"), document))
 }
@@ -127,12 +128,51 @@ pub(super) fn weakest(status: &ClusterStatus) -> Option<(Option<usize>, u32)> {
     used(status).map(|shard| (spare(shard), shard.id)).min()
 }
 
+/// Asks for the removal. The server retries for some seconds while it lacks a leader or a majority, so this says why
+/// nothing has happened yet.
+fn request_removal(client: &Client, node: u32) -> anyhow::Result<Value> {
+    let (done, is_done) = mpsc::channel::<()>();
+    thread::scope(|scope| {
+        scope.spawn(move || {
+            if is_done.recv_timeout(REPORT_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                let text = format!("waiting for a leader, and for a majority of the voters without node {node}\n");
+                crate::standard_error::write(&text);
+            }
+        });
+
+        let answer = client.delete(&format!("/cluster/members/{node}"));
+        drop(done);
+        Ok(answer?)
+    })
+}
+
+/// What the removal of `node` still has to do, or `None` when it is done. Fails if its job was stopped.
+fn removal_progress(before: &ClusterStatus, status: &ClusterStatus, node: u32) -> anyhow::Result<Option<String>> {
+    let Some(text) = draining_text(status, node) else { return Ok(None) };
+
+    // The member that answers may not know the new job yet, and then shows an earlier attempt.
+    let earlier = jobs::removal(&before.jobs, node).filter(|job| job.state != JobRowState::Running).map(|job| job.id);
+    let Some(job) = jobs::removal(&status.jobs, node).filter(|job| Some(job.id) > earlier) else {
+        return Ok(Some(text));
+    };
+
+    match job.state {
+        JobRowState::Canceled => bail!("node {node} remains a member, because job {} was canceled", job.id),
+        JobRowState::Overdue => bail!(
+            "node {node} remains a member, because job {} made no progress for cluster.job_timeout_ms; `daybook cluster \
+             status` and `daybook cluster jobs` show the cause",
+            job.id
+        ),
+        _ => Ok(Some(format!("job {}: {text}", job.id))),
+    }
+}
+
 /// Polls until `remaining` returns `None`. The member that the user has named may be the one that leaves, so the others in `known`
 /// are asked if it does not answer.
 fn wait(
     session: &Session,
     known: &ClusterStatus,
-    remaining: impl Fn(&ClusterStatus) -> Option<String>,
+    remaining: impl Fn(&ClusterStatus) -> anyhow::Result<Option<String>>,
 ) -> anyhow::Result<()> {
     let scheme = if session.address(Protocol::Http)?.starts_with("https://") { "https://" } else { "" };
     let mut clients = vec![Client::new(session)?];
@@ -143,8 +183,8 @@ fn wait(
     let (mut answered, mut reported) = (Instant::now(), (Instant::now(), String::new()));
     loop {
         match clients[0].get("/cluster").map(|status| remaining(&status)) {
-            Ok(None) => return Ok(()),
-            Ok(Some(text)) => {
+            Ok(text) => {
+                let Some(text) = text? else { return Ok(()) };
                 answered = Instant::now();
                 if text != reported.1 && reported.0.elapsed() >= REPORT_INTERVAL {
                     writeln!(io::stderr(), "{text}")?;
@@ -165,6 +205,14 @@ fn draining_text(status: &ClusterStatus, node: u32) -> Option<String> {
     let stored: Vec<_> =
         used(status).filter(|shard| shard.voters.contains(&node) || shard.wanted.contains(&node)).collect();
     let text = format!("node {node} is being removed, and still stores {}", counted(stored.len() as u64, "replica"));
+    if status.leader.is_none() {
+        return Some(format!("{text}; waiting for a majority of the voters to elect a leader"));
+    }
+    if let Some(down) =
+        stored.iter().find(|shard| shard.leader.is_none() && 2 * shard.in_sync.len() <= shard.voters.len())
+    {
+        return Some(format!("{text}; shard {} waits for a majority of the nodes {}", down.id, nodes(&down.voters)));
+    }
     if !stored.is_empty()
         && stored.iter().all(|shard| !shard.moving)
         && let Some(other) = status.members.iter().find(|member| member.node != node && member.problem.is_some())

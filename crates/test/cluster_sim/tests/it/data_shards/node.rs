@@ -54,7 +54,7 @@ impl Node {
             replace_after,
         };
         let mut services = Services::new(main.clone());
-        services.add(turns.service(BalanceService { replace_after }));
+        services.add(turns.service(BalanceService { replace_after, job_timeout: std::time::Duration::from_secs(300) }));
         self.cluster.nodes.lock().insert(self.id, Some(services.add(turns.service(membership))));
 
         self.stored().into_iter().for_each(|(group, replica)| self.open(group, replica));

@@ -1,0 +1,51 @@
+//! What `daybook cluster status` and the console say if data is not divided among the members.
+
+use daybook_command::REPLICAS;
+use daybook_membership::placement_problems;
+use daybook_shards::ShardHandle;
+
+/// With more than one shard for each member, a new member can take over a part of the load.
+const SHARDS_PER_MEMBER: usize = 2;
+
+/// One sentence for each cause, with the command that ends it. Empty without a leader, because nothing can be
+/// changed then.
+pub(crate) fn hints(main: &ShardHandle) -> Vec<String> {
+    if main.leader().is_none() {
+        return Vec::new();
+    }
+
+    let members = main.members().len();
+    if !main.has_data_shards() {
+        let hint = format!(
+            "one member leads all partitions, and every member stores all of them; to divide new topics among the \
+             members, run `daybook cluster shards {}`",
+            members * SHARDS_PER_MEMBER
+        );
+        return Vec::from_iter((members >= REPLICAS).then_some(hint));
+    }
+
+    let mut hints = placement_problems(main);
+    let topics = match unspread_topics(main) {
+        0 => return hints,
+        1 => "1 topic is".to_owned(),
+        count => format!("{count} topics are"),
+    };
+    hints.push(format!(
+        "{topics} not in the data shards; to spread a topic, run `daybook topic alter TOPIC --config \
+         daybook.spread=true`, or set it to false to keep the topic on all members"
+    ));
+    hints
+}
+
+/// Counts the topics that could be spread, unless a user has decided against that. Their names are not shown, because
+/// the caller may lack the right to see them.
+fn unspread_topics(main: &ShardHandle) -> usize {
+    let catalog = main.catalog();
+    let unspread = catalog.topics().filter(|topic| {
+        let settings = &topic.settings;
+        let is_special = settings.streams || settings.internal || settings.mirror_of.is_some();
+        let can_spread = !is_special && !settings.is_compacted() && !catalog.is_reserved(topic.name.as_str());
+        can_spread && !topic.configs.contains_key(daybook_shards::SPREAD_CONFIG)
+    });
+    unspread.count()
+}
