@@ -95,7 +95,12 @@ test("data shards show their replicas, problems and moves", async ({ page }) => 
     { ...shard, id: 3, in_sync: [1, 3], problem: "a replica is behind" },
     { ...shard, id: 4, abandoned: true },
   ];
-  await page.route("**/cluster", (route) => route.fulfill({ json: { ...cluster, members, shards, draining: [3] } }));
+  const jobs = [
+    { id: 1, state: "overdue", description: "copy shard 1 to node 4", shard: 1, started_at_ms: 1e12 },
+    { id: 2, state: "running", description: "remove node 3", node: 3, started_at_ms: 1e12, remaining_bytes: 22e9 },
+  ];
+  const json = { ...cluster, members, shards, draining: [3], jobs, hints: ["run `daybook cluster jobs`"] };
+  await page.route("**/cluster", (route) => route.fulfill({ json }));
 
   await open(page, "members");
   await expect(rows(page, "Data shards")).toHaveText([
@@ -106,6 +111,8 @@ test("data shards show their replicas, problems and moves", async ({ page }) => 
   await expect(rows(page, "Members").nth(0)).toContainText(/No\s*shard 3 would have/);
   await expect(rows(page, "Members").nth(2)).toContainText(/Leaving.*Yes/);
   await expect(page.locator("main")).toContainText(/Failures tolerated\s*0/);
+  await expect(rows(page, "Jobs")).toHaveText([/Running.*Remove node 3/, /Overdue.*Copy shard 1/]);
+  await expect(page.locator("main")).toContainText("Run daybook cluster jobs");
   await inspect(page, "data shards");
 });
 

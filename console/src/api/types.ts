@@ -23,7 +23,8 @@ export type User = Get<"/users">[number];
 export type Rule = Get<"/acls">[number];
 export type Token = Get<"/tokens">[number];
 /** Only older servers omit the two lists. */
-export type Cluster = Get<"/cluster"> & Required<Pick<Get<"/cluster">, "shards" | "draining">>;
+export type Cluster = Get<"/cluster"> & Required<Pick<Get<"/cluster">, "shards" | "draining" | "jobs" | "hints">>;
+export type Job = Cluster["jobs"][number];
 export type Shard = Cluster["shards"][number];
 export type Member = Cluster["members"][number];
 

@@ -5,12 +5,13 @@ import { useGet } from "../../api/hooks";
 import { path, request } from "../../api/request";
 import { lacksAdministrator } from "../../api/rights";
 import type { Cluster, Member } from "../../api/types";
-import { bytes, count, words } from "../../format";
+import { bytes, count, sentence, words } from "../../format";
 import { DialogButton, FormDialog } from "../../ui/dialog";
 import { Card, Figures, Page } from "../../ui/layout";
 import { Badge, Loaded, Notice } from "../../ui/states";
 import { Status } from "../../ui/status";
 import { Table } from "../../ui/table";
+import { Jobs } from "./jobs";
 import { Shards } from "./shards";
 
 export function MembersPage() {
@@ -69,6 +70,9 @@ function Members({ cluster }: { cluster: Cluster }) {
           <code>daybook serve --join {members[0]!.cluster}</code>
         </Notice>
       )}
+      {cluster.hints.map((hint) => (
+        <Notice tone="info">{withCode(sentence(hint))}</Notice>
+      ))}
       <Card title="State">
         <Table
           label="Members"
@@ -104,6 +108,7 @@ function Members({ cluster }: { cluster: Cluster }) {
         />
       </Card>
       {(hasShards || members.length > 1) && <Shards shards={shards} />}
+      {cluster.jobs.length > 0 && <Jobs jobs={cluster.jobs} />}
       <Card title="Addresses">
         <Table
           label="Addresses"
@@ -134,6 +139,11 @@ function canStop({ stop_risks: risks = [] }: Member) {
       </small>
     </>
   );
+}
+
+/** Shows the parts between backticks as code. */
+function withCode(text: string) {
+  return text.split("`").map((part, index) => (index % 2 === 1 ? <code>{part}</code> : part));
 }
 
 function actions({ node, role }: Member, hasShards: boolean) {
