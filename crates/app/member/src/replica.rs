@@ -11,7 +11,7 @@ use daybook_command::{Member, MemberId};
 use daybook_erasure::Eraser;
 use daybook_membership::{DigestService, ReplicaService, avoid_leading_without_main};
 use daybook_peer::Network;
-use daybook_shard::{ClusterOptions, StartMode};
+use daybook_shard::{ClusterOptions, ElectionFloor, StartMode};
 use daybook_shards::{Relay, Services, StopSignal};
 use daybook_tier::{Tier, TierDirectory, TierOptions};
 use daybook_types::{Lsn, ShardId};
@@ -122,7 +122,10 @@ impl Replica<'_> {
             return Ok(None);
         }
 
+        let main = self.all.local.main.shard.clone();
+        let shard = self.shard;
         let cluster = ClusterOptions {
+            floor: Some(ElectionFloor(Arc::new(move || main.election_floor(shard)))),
             incarnation: self.id.incarnation,
             mode: if self.file.founds { StartMode::Found } else { StartMode::Join },
             transport: Arc::new(network.clone()),

@@ -4,6 +4,7 @@
 //! - A member that may have lost acknowledged entries cannot judge a candidate by its own log. Until it has caught up, it
 //!   votes only for the longest log among all voters.
 //! - Not every loss can be detected, so a member that has just started votes only for the longest log that it knows of.
+//! - In a data shard, a candidate must have all entries to which shard 0 refers (decision 151).
 //! - A member that is unfit to lead lets the others campaign first.
 
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use openraft::raft::TransferLeaderRequest;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::change_members::ControlError;
-use crate::config::{LogId, Vote, log_id, lsn_of};
+use crate::config::{LogId, Vote, log_id, lsn_of, term_of};
 use crate::engine::Consensus;
 use crate::message::Probed;
 use crate::openraft_state_machine::ApplyTarget;
@@ -156,12 +157,23 @@ impl<M: ApplyTarget> Consensus<M> {
 
     /// Whether a candidate whose log ends at `last` may be considered at all.
     pub(crate) fn may_vote_for(&self, last: Option<LogId>) -> bool {
+        if !self.reaches_floor(last) {
+            return false;
+        }
+
         let (is_starting, local) = (self.is_starting(), self.local.lock());
         if local.may_have_lost_writes {
             local.longest_log.is_some() && last >= local.longest_log
         } else {
             !is_starting || local.probes.values().all(|probed| last >= probed.last)
         }
+    }
+
+    /// Whether a log that ends at `last` has the entries to which another log refers. False while those are not known.
+    pub(crate) fn reaches_floor(&self, last: Option<LogId>) -> bool {
+        let Some(floor) = &self.options().floor else { return true };
+        let (last_term, last_lsn) = last.map(|id| (term_of(&id), lsn_of(&id))).unwrap_or_default();
+        (floor.0)().is_some_and(|(term, lsn)| last_term >= term && last_lsn >= lsn)
     }
 
     /// Whether this member has started recently, and has not caught up.

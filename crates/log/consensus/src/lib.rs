@@ -40,7 +40,7 @@ pub use engine::{Consensus, Done, Status, Stopped};
 pub use fitness::Fitness;
 pub use message::MESSAGE_BYTES_MAX;
 pub use openraft_state_machine::{ApplyTarget, Checkpoint, CheckpointError, Flush, RaftMeta};
-pub use options::{ClusterOptions, Execution, Lane, StartMode, Transport};
+pub use options::{ClusterOptions, ElectionFloor, Execution, Lane, StartMode, Transport};
 pub use peers::{Inbound, MalformedMessage};
 pub use receive::{HasSpace, ROOM_CHECK_INTERVAL};
 pub use runtime::TaskGroup;

@@ -1,11 +1,12 @@
 //! What a member needs in addition to a single node: a transport, an identity and timeouts.
 
-use std::fmt::Debug;
+use std::fmt::{self, Debug};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use daybook_command::Member;
+use daybook_types::{Lsn, Term};
 
 use crate::budget_share::BudgetShare;
 
@@ -29,10 +30,17 @@ pub struct ClusterOptions {
     /// The WAL may lack entries that this member acknowledged, as after a power failure with `wal.sync=os`. Until the
     /// member has caught up, it votes only for the longest log. Pass it at every start until `caught_up` was reported.
     pub may_have_lost_writes: bool,
+    /// Set if another log refers to the entries of this one.
+    pub floor: Option<ElectionFloor>,
     /// Divides the kept log, the memory for entries and records, and the expected speed of links.
     pub share: BudgetShare,
     pub execution: Execution,
 }
+
+/// Returns a term in which an entry was committed, and the LSN of a committed entry. The last entry of a candidate must
+/// reach both. While it returns `None`, the member neither votes nor campaigns.
+#[derive(Clone)]
+pub struct ElectionFloor(pub Arc<dyn Fn() -> Option<(Term, Lsn)> + Send + Sync>);
 
 /// Carries one-way messages to other members, where they are passed to [`Inbound::deliver`](crate::Inbound::deliver).
 ///
@@ -76,6 +84,12 @@ impl Transport for NoPeers {
     fn send(&self, _to: &Member, _lane: Lane, _message: Vec<Bytes>) {}
 }
 
+impl Debug for ElectionFloor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ElectionFloor(..)")
+    }
+}
+
 impl ClusterOptions {
     /// For this long after a message of its leader, a member votes for no other.
     pub(crate) fn lease(&self) -> Duration {
@@ -100,6 +114,7 @@ impl Default for ClusterOptions {
             leader_wait: Duration::from_secs(10),
             log_keep_bytes: 1 << 30,
             may_have_lost_writes: false,
+            floor: None,
             share: BudgetShare::default(),
             execution: Execution::Thread,
         }

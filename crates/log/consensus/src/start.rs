@@ -127,8 +127,9 @@ impl<M: ApplyTarget> Consensus<M> {
         if !is_initialized && !self.is_log_incomplete() && self.options().mode == StartMode::Found {
             let members = BTreeMap::from([(id, BasicNode::new(&self.options().address))]);
             self.raft.initialize(members).await.map_err(|error| self.stopped(&error))?;
-        } else if self.is_only_voter() {
-            // No other member can lead, so do not wait for an election timeout.
+        } else if self.is_only_voter() && self.reaches_floor(self.last_entry()) {
+            // No other member can lead, so do not wait for an election timeout. An older copy of a replica can be from
+            // a time when it had no other voters.
             self.raft.trigger().elect(false).await.map_err(|error| self.stopped(&error))?;
         } else {
             return Ok(());

@@ -33,6 +33,6 @@ pub use storage::{OpenStorageError, Storage, StorageOptions};
 
 pub use daybook_command::{Member, MemberId, MemberStatus, Role, SnapshotNeeded};
 pub use daybook_consensus::{
-    BudgetShare, ClusterOptions, ControlError, Execution, Inbound, Lane, MESSAGE_BYTES_MAX, MalformedMessage,
-    StartMode, Transport, record_kind,
+    BudgetShare, ClusterOptions, ControlError, ElectionFloor, Execution, Inbound, Lane, MESSAGE_BYTES_MAX,
+    MalformedMessage, StartMode, Transport, record_kind,
 };

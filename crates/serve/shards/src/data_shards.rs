@@ -11,7 +11,7 @@ use daybook_apply::{OrderProgress, StageProgress};
 use daybook_catalog::ShardMap;
 use daybook_command::{Command, ProposeError};
 use daybook_partition::Placement;
-use daybook_types::{LeaderEpoch, NodeId, Offset, PartitionId, ShardId, Term};
+use daybook_types::{LeaderEpoch, Lsn, NodeId, Offset, PartitionId, ShardId, Term};
 use parking_lot::{Mutex, RwLock};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -70,6 +70,19 @@ impl ShardHandle {
     /// Watches how far the batches of a data shard are ordered. `None` if that shard does not exist.
     pub fn order_progress(&self, shard: ShardId) -> Option<watch::Receiver<OrderProgress>> {
         self.derived.order_progress(shard)
+    }
+
+    /// The recorded term of a data shard, and its last ordered entry. Only a replica that has reached both may be elected.
+    ///
+    /// `None` until this member has caught up after its start. From then on, the result covers all that its replica
+    /// can have forgotten while the member was stopped.
+    pub fn election_floor(&self, shard: ShardId) -> Option<(Term, Lsn)> {
+        let has_caught_up = self.status().borrow().caught_up;
+        has_caught_up.then(|| {
+            let term = self.shard_map().borrow().shards.get(&shard).map(|info| info.term());
+            let at = self.order_progress(shard).map(|progress| progress.borrow().at);
+            (term.unwrap_or_default(), at.unwrap_or_default())
+        })
     }
 
     /// On a replica, watches how far it has staged batches and placed decisions.

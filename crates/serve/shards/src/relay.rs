@@ -78,7 +78,9 @@ impl Link {
 
     /// Waits until batches may be staged. `None` if they never may.
     async fn prepare(&self) -> Option<watch::Receiver<OrderProgress>> {
-        self.until(|info| info.is_formed && !info.is_abandoned).await;
+        // Elections assume that no ordered entry is from a later term than the recorded one.
+        let term = self.replica.terms.term.unwrap_or_default();
+        self.until(|info| info.is_formed && !info.is_abandoned && info.term() >= term).await;
         let (progress, mut backoff) = (self.main.order_progress(self.replica.id())?, backoff());
 
         loop {
@@ -110,8 +112,8 @@ impl Link {
         Ok(agree)
     }
 
-    async fn until(&self, holds: fn(&ShardInfo) -> bool) {
-        let holds = |map: &Arc<ShardMap>| map.shards.get(&self.replica.id()).is_some_and(holds);
+    async fn until(&self, holds: impl Fn(&ShardInfo) -> bool) {
+        let holds = |map: &Arc<ShardMap>| map.shards.get(&self.replica.id()).is_some_and(&holds);
         // This cannot fail, because the handle has the sender.
         let _ = self.main.shard_map().wait_for(holds).await;
     }

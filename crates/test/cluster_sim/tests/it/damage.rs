@@ -45,6 +45,14 @@ impl Files {
         self.0.keys().cloned().collect()
     }
 
+    /// Replaces the log and the witness of a stopped member together, which leaves no sign of damage.
+    pub fn put_back(&self, machine: &Machine) {
+        let disk = machine.state.lock().disk.clone();
+        Self::of(machine).0.keys().for_each(|path| disk.remove(path).unwrap());
+        self.0.iter().for_each(|(path, bytes)| disk.plant(path, bytes.clone()));
+        machine.state.lock().is_damaged = true;
+    }
+
     fn segments(&self) -> Vec<PathBuf> {
         self.paths().into_iter().filter(|path| path.extension().is_some_and(|extension| extension == "wal")).collect()
     }

@@ -133,6 +133,7 @@ async fn inline_writes_are_refused_while_too_many_decisions_are_not_placed() {
     assert_eq!(main.propose(append.clone()).await, Err(ProposeError::Backlog { shard: DATA }));
 
     replica.log.campaign().await;
+    replica.report().await;
     placed(&main).await;
     assert_eq!(main.propose(append).await.unwrap().unwrap().base_offset, Offset(16));
 }

@@ -119,6 +119,10 @@ async fn a_replica_without_the_marker_does_not_serve_aborted_records() {
     assert!(matches!(read_below(2), Err(QueryError::Unavailable { .. })));
 
     replica.log.campaign().await;
+    // `TestReplica::report` would wait for a local replica, and this one is remote.
+    let term = replica.log.handle().leads().unwrap().term;
+    let recorded = main.shard_map().borrow().shards[&DATA].report.clone().unwrap();
+    main.propose(daybook_command::ReportShard { term, ..recorded }).await.unwrap().unwrap();
     placed(&main).await;
     assert_eq!(read_below(2).unwrap().aborted, [Offset(1)]);
 }

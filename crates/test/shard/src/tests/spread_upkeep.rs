@@ -29,6 +29,7 @@ async fn the_data_leader_applies_one_size_limit_to_the_segments_of_both_shards()
     replica.log.step_down().await;
     assert_eq!(run(&main, Worker::retain).await.unwrap().unwrap(), 0);
     replica.log.campaign().await;
+    replica.report().await;
     run(&main, Worker::retain).await.unwrap().unwrap();
     assert_eq!(visible(&main).unwrap(), [2, 3, 4, 5]);
 

@@ -9,7 +9,7 @@ use daybook_membership::{
     BalanceService, MemberFile, MembershipService, ReplicaAction, ReplicaService, avoid_leading_without_main,
     replica_action,
 };
-use daybook_shard::StartMode;
+use daybook_shard::{ElectionFloor, StartMode};
 use daybook_shards::{Relay, Replica, Services, ShardHandle, ShardInfo};
 use daybook_types::{NodeId, ShardId};
 use tokio::sync::watch;
@@ -104,6 +104,10 @@ impl Node {
     }
 
     fn open(&self, group: Arc<Cluster>, replica: Arc<Machine>) {
+        let main = self.main.shard.clone();
+        let shard = group.settings.shard;
+        replica.state.lock().floor = Some(ElectionFloor(Arc::new(move || main.election_floor(shard))));
+
         let this = self.clone();
         tokio::spawn(async move { this.main.process.unless_crashed(this.keep_open(&group, &replica)).await });
     }

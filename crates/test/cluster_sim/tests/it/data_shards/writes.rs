@@ -15,6 +15,7 @@ use daybook_types::{NodeId, Offset, PartitionId, PartitionIndex, TimestampMs, To
 use super::random::repeat_commands;
 use super::{NEVER, Sharded, destroy};
 use crate::cluster::Cluster;
+use crate::damage::Files;
 use crate::run::{check_once, simulate, sleep_ms, within};
 use crate::scenarios::write_for_a_moment;
 use crate::workload::{Topic, Workload, read};
@@ -392,6 +393,51 @@ fn a_topic_that_is_spread_later_survives_trims_and_power_failures() {
             assert_eq!(segments, usize::from(start < 2), "the segments of shard 0 with the start at {start}");
         }
     });
+}
+
+#[test]
+fn an_older_copy_of_a_replica_elects_no_candidate_that_lacks_ordered_batches() {
+    for is_main_stale in [false, true] {
+        check_once(async || {
+            let setup = Setup::start(Settings { checkpoint_wal_bytes: 1 << 20, ..Settings::default() }).await;
+            let Setup { cluster, group, .. } = &setup;
+            let partition = setup.partitions[0];
+            let other = group.nodes().into_iter().find(|node| ![setup.leader, MAIN_LEADER].contains(node));
+            let [intact, copied, behind] =
+                [setup.leader, other.unwrap(), MAIN_LEADER].map(|node| group.machine(node).unwrap());
+
+            setup.write(plain(partition, "first")).await;
+            sleep_ms(1000).await;
+            let older = Files::of(&copied);
+            group.isolate(&behind, Link::Cut);
+            setup.write(plain(partition, "second")).await;
+
+            cluster.crash(copied.id.node, Crash::Kill);
+            sleep_ms(100).await;
+            older.put_back(&copied);
+            group.network.heal();
+            group.isolate(&intact, Link::Cut);
+
+            let restarted = cluster.main.machine(copied.id.node).unwrap();
+            if is_main_stale {
+                // Neither the candidate nor the voter can learn what was ordered.
+                cluster.crash(MAIN_LEADER, Crash::Kill);
+                sleep_ms(100).await;
+                cluster.main.network.set(&cluster.main.nodes(), &cluster.main.nodes(), Link::Cut);
+                cluster.main.machine(MAIN_LEADER).unwrap().start(&cluster.main);
+            }
+            restarted.start(&cluster.main);
+            sleep_ms(20_000).await;
+            assert!(group.leader().is_none(), "a replica without an ordered batch leads");
+
+            // The replica that only lags votes for the intact one.
+            cluster.main.network.heal();
+            group.network.heal();
+            group.isolate(&copied, Link::Cut);
+            setup.write(plain(partition, "third")).await;
+            setup.expect_committed(partition, &["first", "second", "third"]).await;
+        });
+    }
 }
 
 #[test]

@@ -10,7 +10,7 @@ use std::time::Duration;
 use daybook_apply::ShardState;
 use daybook_command::{Member, MemberId, SnapshotNeeded};
 use daybook_kv::Store;
-use daybook_shard::{ClusterOptions, Execution, Shard, ShardControl, ShardOptions, StartMode, Storage};
+use daybook_shard::{ClusterOptions, ElectionFloor, Execution, Shard, ShardControl, ShardOptions, StartMode, Storage};
 use daybook_shards::ShardHandle;
 use daybook_sim::FaultDisk;
 use daybook_types::ShardId;
@@ -75,6 +75,8 @@ pub struct State {
     pub may_fail: bool,
     pub failure: Option<String>,
     pub may_have_lost_writes: bool,
+    /// For a replica of a data shard.
+    pub floor: Option<ElectionFloor>,
     /// Files were damaged, and the member has not caught up since.
     pub is_damaged: bool,
     /// Without this, a member that considers its log incomplete is a violation.
@@ -288,7 +290,9 @@ impl Machine {
             checkpoint_wal_bytes,
             checkpoint_interval: Duration::from_secs(3600),
         };
+        let floor = self.state.lock().floor.clone();
         let membership = ClusterOptions {
+            floor,
             incarnation: self.id.incarnation,
             address: self.member().address,
             transport: Arc::new(Socket {
