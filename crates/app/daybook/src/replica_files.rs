@@ -52,6 +52,17 @@ impl DataDir {
         write_durably(&self.path, &self.replica_path(shard), &toml::to_string(file).map_err(io::Error::other)?, 0o666)
     }
 
+    /// Whether the directory of the replica exists. If that cannot be determined, opening it reports the error.
+    pub fn has_replica_directory(&self, shard: ShardId) -> bool {
+        self.path.join(Storage::shard_dir(shard)).try_exists().unwrap_or(true)
+    }
+
+    /// Whether the replica has one of the two places that store its vote.
+    pub fn has_log_or_witness(&self, shard: ShardId) -> bool {
+        let dir = self.path.join(Storage::shard_dir(shard));
+        [Storage::wal_dir(&dir), Storage::witness_path(&dir)].iter().any(|path| path.try_exists().unwrap_or(true))
+    }
+
     /// Replaces a missing or damaged copy of the replica's file. Returns whether there was one.
     pub fn repair_replica_file(&self, shard: ShardId) -> io::Result<bool> {
         repair_durable(&self.path, &self.replica_path(shard))

@@ -9,7 +9,7 @@ use daybook::{EngineStorage, OpenShard, ReplicaFile, ShardStores};
 use daybook_cluster_api::{LocalShard, Repairs, SnapshotTarget, StoredReplica};
 use daybook_command::{Member, MemberId};
 use daybook_erasure::Eraser;
-use daybook_membership::{DigestService, ReplicaService, avoid_leading_without_main};
+use daybook_membership::{DigestService, ReplicaAction, ReplicaService, avoid_leading_without_main};
 use daybook_peer::Network;
 use daybook_shard::{ClusterOptions, ElectionFloor, StartMode};
 use daybook_shards::{Relay, Services, StopSignal};
@@ -52,6 +52,10 @@ impl Replica<'_> {
     }
 
     async fn run_once(&mut self) -> anyhow::Result<()> {
+        if !self.may_open().await {
+            return Ok(());
+        }
+
         let (all, id) = (self.all, self.shard);
         let (snapshots, network) = (self.open_tier().await?, all.local.main.network.for_data_shard(id));
         let Some(OpenShard { shard, handle, pins, stores }) = self.open(&snapshots, &network).await? else {
@@ -96,6 +100,23 @@ impl Replica<'_> {
                 self.store(ReplicaFile { replace_state_from, replace_state_at: applied.0, ..self.file.clone() })
             }
             _ => Ok(()),
+        }
+    }
+
+    /// A voter that has lost its files must not start empty under its old incarnation. It returns false when the plan no
+    /// longer has that incarnation. The remaining files are kept until then, because the directory may return.
+    async fn may_open(&self) -> bool {
+        let data = &self.all.data;
+        let has_vote = data.has_log_or_witness(self.shard) || self.other_voters().is_empty();
+        if data.has_replica_directory(self.shard) && has_vote {
+            return true;
+        }
+
+        // The other members must not count it as a replica with data.
+        self.all.publish(self.shard, None);
+        match self.while_needed(self.all.next_action(self.shard, None, self.stop)).await {
+            Some(Some(ReplicaAction::Start { id, .. })) if id == self.id => true,
+            _ => self.while_needed(std::future::pending()).await.unwrap_or(false),
         }
     }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 use daybook::{DataDir, ReplicaFile, ShardBudget};
 use daybook_cluster_api::{Local, LocalShard, StoredReplica};
 use daybook_command::{MemberId, Role};
-use daybook_membership::{RETRY_PAUSE, ReplicaAction, replica_action};
+use daybook_membership::{RETRY_PAUSE, ReplicaAction, ask_for_new_copy, replica_action};
 use daybook_settings::Settings;
 use daybook_shard::ClusterOptions;
 use daybook_shards::StopSignal;
@@ -186,8 +186,14 @@ impl Replicas {
         }
     }
 
-    /// Waits until the current plan requires a change. Returns `None` if the member stops first.
-    async fn next_action(&self, shard: ShardId, stored: Option<MemberId>, stop: &StopSignal) -> Option<ReplicaAction> {
+    /// Waits until the current plan requires a change of the files. Without a `stored` replica, a voter asks for a new
+    /// copy meanwhile. Returns `None` if the member stops first.
+    pub async fn next_action(
+        &self,
+        shard: ShardId,
+        stored: Option<MemberId>,
+        stop: &StopSignal,
+    ) -> Option<ReplicaAction> {
         let (main, node) = (&self.local.main.shard, self.local.main.member.id.node);
         let planned = || {
             let action = replica_action(main.shard_map().borrow().shards.get(&shard)?, node, stored);
@@ -201,7 +207,11 @@ impl Replicas {
                     map.changed().await.ok()?;
                 } else if main.read_barrier().await.is_err() {
                     sleep(RETRY_PAUSE).await;
-                } else if let Some(action) = planned() {
+                } else if planned() == Some(ReplicaAction::AskForCopy) {
+                    if ask_for_new_copy(main, shard, node).await.is_err() {
+                        sleep(RETRY_PAUSE).await;
+                    }
+                } else if let Some(action) = planned().filter(|action| *action != ReplicaAction::AskForCopy) {
                     return Some(action);
                 }
             }

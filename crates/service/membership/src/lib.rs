@@ -25,5 +25,7 @@ pub use leader::{Leader, MembershipService};
 pub use member_file::{MemberFile, MemberFileError, Remembered, boot_id};
 pub use plan::voters_of;
 pub use readiness::Readiness;
-pub use replicas::{ReplicaAction, ReplicaService, avoid_leading_without_main, is_moving, replica_action};
+pub use replicas::{
+    ReplicaAction, ReplicaService, ask_for_new_copy, avoid_leading_without_main, is_moving, replica_action,
+};
 pub use safety::{ReplicaAnswer, Risk, Safety};

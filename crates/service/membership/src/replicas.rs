@@ -9,10 +9,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use daybook_command::{Member, MemberId, MemberStatus, ReportShard, Role, ShardStatus};
+use daybook_command::{Member, MemberId, MemberStatus, PlanShard, ReportShard, Role, ShardStatus};
 use daybook_shard::ShardControl;
 use daybook_shards::{Service, ShardHandle, ShardInfo, StopSignal};
-use daybook_types::NodeId;
+use daybook_types::{NodeId, ShardId};
 use tokio::time::{Instant, sleep};
 
 use crate::change::ChangeError;
@@ -46,6 +46,8 @@ pub enum ReplicaAction {
         founds: bool,
     },
     Delete,
+    /// It is a voter without files, and calls [`ask_for_new_copy`].
+    AskForCopy,
 }
 
 /// The service in one term.
@@ -69,8 +71,31 @@ pub fn replica_action(info: &ShardInfo, node: NodeId, stored: Option<MemberId>) 
         (None, Some(at)) if !is_voter => {
             ReplicaAction::Start { id: info.wanted[at], founds: at == 0 && !info.is_formed && info.report.is_none() }
         }
+        (None, Some(_)) if works_without(info, node) => ReplicaAction::AskForCopy,
         _ => ReplicaAction::Keep,
     }
+}
+
+/// Takes the replica of `node`, which has no files, out of the plan. The shard then grows again, with a new incarnation.
+///
+/// This cannot lose data: only an elected leader carries out a plan, and no replica is deleted before that.
+pub async fn ask_for_new_copy(main: &ShardHandle, shard: ShardId, node: NodeId) -> Result<(), ChangeError> {
+    let map = main.shard_map().borrow().clone();
+    let is_due = |info: &&ShardInfo| replica_action(info, node, None) == ReplicaAction::AskForCopy;
+    let Some(info) = map.shards.get(&shard).filter(is_due) else { return Ok(()) };
+
+    let nodes = info.wanted.iter().map(|replica| replica.node).filter(|other| *other != node).collect();
+    let plan = PlanShard { shard, generation: info.generation, nodes };
+    main.propose(plan).await?.map_err(|refusal| ChangeError::Retry(refusal.to_string()))?;
+    tracing::warn!(shard = shard.0, "this member has lost the files of a replica, and has asked for a new copy");
+    Ok(())
+}
+
+/// Whether a leader has reported a majority in sync that does not include `node`.
+fn works_without(info: &ShardInfo, node: NodeId) -> bool {
+    let works =
+        |report: &ReportShard| !report.in_sync.contains(&node) && 2 * report.in_sync.len() > report.voters.len();
+    info.is_formed && info.wanted.len() > 1 && info.report.as_ref().is_some_and(works)
 }
 
 /// Whether the shard's latest plan is still to be completed.

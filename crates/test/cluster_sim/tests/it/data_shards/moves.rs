@@ -192,15 +192,17 @@ fn a_lost_member_is_replaced_and_then_removed() {
 
 #[test]
 fn a_replica_that_has_lost_its_files_returns_with_a_new_incarnation() {
-    check_once(async || {
-        let (cluster, workload) = under_load(3, 1, Duration::from_secs(3)).await;
-        let group = cluster.group(SHARD);
-        let lost = pick(&group.machines());
-        destroy(&group, &lost);
+    for node in [SOURCE, FOLLOWER] {
+        check_once(async || {
+            let (cluster, workload) = under_load(3, 1, NEVER).await;
+            let group = cluster.group(SHARD);
+            let lost = group.machine(node).unwrap();
+            destroy(&group, &lost);
 
-        cluster.finish(&workload).await;
-        assert_ne!(group.machine(lost.id.node).unwrap().id, lost.id);
-    });
+            cluster.finish(&workload).await;
+            assert_ne!(group.machine(node).unwrap().id, lost.id);
+        });
+    }
 }
 
 #[test]

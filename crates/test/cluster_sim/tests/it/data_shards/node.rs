@@ -6,8 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use daybook_membership::{
-    BalanceService, MemberFile, MembershipService, ReplicaAction, ReplicaService, avoid_leading_without_main,
-    replica_action,
+    BalanceService, MemberFile, MembershipService, ReplicaAction, ReplicaService, ask_for_new_copy,
+    avoid_leading_without_main, replica_action,
 };
 use daybook_shard::{ElectionFloor, StartMode};
 use daybook_shards::{Relay, Replica, Services, ShardHandle, ShardInfo};
@@ -88,6 +88,14 @@ impl Node {
     }
 
     fn act(&self, shard: ShardId, info: &ShardInfo, action: ReplicaAction) {
+        if action == ReplicaAction::AskForCopy {
+            let this = self.clone();
+            tokio::spawn(async move {
+                this.main.process.unless_crashed(ask_for_new_copy(&this.main.shard, shard, this.id)).await;
+            });
+            return;
+        }
+
         let ReplicaAction::Start { id, founds } = action else {
             let (group, replica) = self.stored_of(shard).unwrap();
             return self.cluster.delete(&group, &replica);
