@@ -41,7 +41,7 @@ pub struct DrainMember {
     pub node: NodeId,
 }
 
-/// Gives up all records of the partitions of a lost data shard. They continue on `successor`, at their next offsets.
+/// Gives up the records of a lost data shard. Its partitions continue on `successor`, at their next offsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AbandonShard {
     pub shard: ShardId,

@@ -29,6 +29,8 @@ pub enum Decision {
     Compact { compacted: CompactedTo, time: TimestampMs, grace_ms: i64 },
     /// Deletes a topic with its partitions.
     Delete(TopicId),
+    /// Extends a partition to `stamp.offset` with batches without records, because these offsets were abandoned.
+    Fill { partition: PartitionId, stamp: Stamp },
 }
 
 /// The values that the main shard has assigned to a batch.
@@ -106,6 +108,11 @@ impl Decision {
                 out.u8(9);
                 out.topic(*topic);
             }
+            Self::Fill { partition, stamp } => {
+                out.u8(10);
+                out.partition(*partition);
+                stamp.write(out);
+            }
         }
     }
 
@@ -134,6 +141,7 @@ impl Decision {
                 grace_ms: from.i64()?,
             },
             9 => Self::Delete(from.topic()?),
+            10 => Self::Fill { partition: from.partition()?, stamp: Stamp::read(from)? },
             tag => return Err(DecodeError::UnknownTag { tag }),
         })
     }

@@ -57,6 +57,7 @@ pub async fn abandon_shard(main: &ShardHandle, shard: ShardId) -> Result<LostOff
     let mut layout = observe(main, Duration::MAX);
     let at = layout.shards.iter().position(|known| known.id == shard).ok_or(Refused(Refusal::NotShard { shard }))?;
     layout.shards.remove(at);
+    crate::replicas::require_earlier_records_stay(main, shard)?;
 
     let successor = match unused_ids(main).next().and_then(|id| layout.create(id)) {
         Some(plan) => propose(main, vec![plan.clone()]).await.map(|()| plan.shard)?,

@@ -19,7 +19,7 @@ use daybook_command::{
 use daybook_kv::KvError;
 use daybook_partition::{DecisionQueue, OrderProgress, Placement};
 use daybook_state_machine::EntryId;
-use daybook_types::{DecisionNumber, NodeId, PartitionId, ShardId, TimestampMs};
+use daybook_types::{DecisionNumber, NodeId, PartitionId, RulesVersion, ShardId, TimestampMs};
 use tokio::sync::watch;
 
 pub use self::align::{Mismatch, MismatchKind};
@@ -130,9 +130,19 @@ impl ShardState {
 
         let mut lost = Vec::new();
         for &id in &affected {
-            let stored = self.partitions[&id].stored();
-            lost.extend((stored.start < stored.end).then_some((id, stored.start..stored.end)));
-            self.advance_start(at.lsn, id, None).expect("an existing partition can be trimmed to its end");
+            let partition = &self.partitions[&id];
+            let stored = partition.stored();
+            let keeps_earlier = partition.has_unspread_records() && self.rules() >= RulesVersion::CLUSTER_OPERATIONS;
+            let start =
+                partition.placement().filter(|_| keeps_earlier).map_or(stored.start, |placement| placement.from);
+
+            if start < stored.end {
+                lost.push((id, start..stored.end));
+                self.derived.removals.write().of(id.topic).trimmed = at.lsn;
+            }
+            if !keeps_earlier {
+                self.advance_start(at.lsn, id, None).expect("an existing partition can be trimmed to its end");
+            }
         }
 
         for ids in affected.chunk_by(|a, b| a.topic == b.topic) {

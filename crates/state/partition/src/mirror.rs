@@ -52,8 +52,9 @@ impl Partition {
         self.fill_to(append.end, at.time, at);
     }
 
-    /// A filler is not newer than the records around it, so that it does not delay their retention.
-    pub(crate) fn fill_to(&mut self, to: Offset, time_max: TimestampMs, at: AppendContext) {
+    /// Extends the partition with batches without records. Such a filler is not newer than the records around it, so that
+    /// it does not delay their retention.
+    pub fn fill_to(&mut self, to: Offset, time_max: TimestampMs, at: AppendContext) {
         let (mut end, latest) = self.log.look(|tail| (tail.end, tail.max_timestamp));
         let time = latest.map_or(time_max, |(latest, _)| latest.min(time_max));
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use daybook_codec::DecodeError;
 use daybook_command::{AppendRefusal, Decision, Stamp};
 use daybook_record::BatchHeader;
-use daybook_types::{LeaderEpoch, Offset, PartitionId, ShardId, Term};
+use daybook_types::{LeaderEpoch, Offset, PartitionId, ShardId, Term, TimestampMs};
 
 use crate::{AbortedIndex, AppendContext, Compaction, DecisionQueue, Partition, StoredPartition};
 
@@ -88,11 +88,23 @@ impl Partition {
 
     /// Stores all later records in `shard`. `main_epoch` is the leader epoch of the main shard. No transaction may be
     /// open, and no compacted records may remain.
+    ///
+    /// If the partition leaves an abandoned shard and has earlier records in the main shard, these stay. The offsets
+    /// after them become a gap in `shard`.
     pub fn spread_to(&mut self, shard: ShardId, queue: Arc<DecisionQueue>, main_epoch: LeaderEpoch) {
         let epoch = self.spread.as_ref().map_or(main_epoch, |(placement, old)| placement.epoch(old.lock().term));
-        let from = self.stored().end;
+        let stored = self.stored();
+        let from = self.placement().filter(|_| self.has_unspread_records()).map_or(stored.end, |before| before.from);
+        let placement = Placement { shard, from, epoch_base: LeaderEpoch(epoch.0.saturating_add(1)) };
+
         queue.push(Decision::Open { partition: self.log.id, from });
-        self.set_placement(Placement { shard, from, epoch_base: LeaderEpoch(epoch.0.saturating_add(1)) }, queue);
+        if from < stored.end {
+            let time = stored.max_timestamp.map_or(TimestampMs::NONE, |(latest, _)| latest);
+            let epoch = placement.epoch(queue.lock().term);
+            let stamp = Stamp { offset: stored.end, epoch, time, log_append_time: false };
+            queue.push(Decision::Fill { partition: self.log.id, stamp });
+        }
+        self.set_placement(placement, queue);
 
         // Both copies must derive the same bounds from later compactions.
         self.changed.compaction |= !std::mem::take(&mut self.compaction).is_none();

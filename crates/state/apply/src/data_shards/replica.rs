@@ -131,6 +131,12 @@ impl ShardState {
                 let topic = self.change_catalog(|catalog| catalog.delete(DeleteTopic { id })).ok()?;
                 self.delete_partitions(&topic);
             }
+            Decision::Fill { partition: id, stamp } => {
+                let partition = self.partitions.get_mut(&id)?;
+                partition.fill_to(stamp.offset, stamp.time, stamp.into());
+                partition.log().wake();
+                self.changed.append(id);
+            }
         }
         Some(())
     }

@@ -55,6 +55,7 @@ fn decisions() {
         (Decision::Trim { partition, to: Offset(2) }, "1:7 T 4:1 8:2"),
         (Decision::Compact { compacted, time, grace_ms: 6 }, "1:8 T 4:1 8:5 8:4 8:9 8:6"),
         (Decision::Delete(partition.topic), "1:9 T"),
+        (Decision::Fill { partition, stamp }, "1:10 T 4:1 8:7 4:8 8:9 1:1"),
     ] {
         let place = PlaceDecisions { from: DecisionNumber(5), decisions: vec![decision; 2] };
         check(place, 121, &format!("8:5 4:2 {fields} {fields}"));
