@@ -107,6 +107,7 @@ ROUTES = [
     ("POST", "/cluster/upgrade", ADMINISTRATOR),
     ("POST", "/cluster/shards", ADMINISTRATOR),
     ("POST", "/cluster/shards/{shard}/abandon", ADMINISTRATOR),
+    ("POST", "/cluster/shards/{shard}/recover", ADMINISTRATOR),
     ("POST", "/erasures", ADMINISTRATOR, {"topic": "routes", "keys": ["routes-1"], "dry_run": True}),
     ("GET", "/erasures", ADMINISTRATOR),
     ("GET", "/erasures/{lsn}", ADMINISTRATOR),

@@ -118,7 +118,7 @@ async fn drop_last<T: Send + Sync + 'static>(mut shared: Arc<T>) {
 }
 
 /// Restores the checkpoint first, so that unsupported rules are refused before recovery changes the WAL and the partition files.
-fn open_storage(
+pub(crate) fn open_storage(
     data: &DataDir,
     id: ShardId,
     budget: &ShardBudget,

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use daybook::{EngineStorage, OpenShard, ReplicaFile, ShardStores};
+use daybook::{EngineStorage, OpenShard, ReplicaFile, ShardStores, recover_replica};
 use daybook_cluster_api::{LocalShard, Repairs, SnapshotTarget, StoredReplica};
 use daybook_command::{Member, MemberId};
 use daybook_erasure::Eraser;
@@ -85,6 +85,7 @@ impl Replica<'_> {
         shard.stop().await;
         local.pins.release_all();
         let (applied, is_repair) = (local.shard.applied(), local.has_pulled_for_repair());
+        let must_recover = self.must_recover(&local);
         drop(local);
         tokio::select! {
             () = stores.close() => {}
@@ -92,6 +93,7 @@ impl Replica<'_> {
         }
 
         match ending? {
+            _ if must_recover => self.recover().await,
             // As for shard 0: only a damaged state may go back, and the WAL must have the entries after the snapshot.
             Some(Ending::Snapshot(lsn)) if lsn > applied || (is_repair && lsn >= self.purged_lsn().await?) => {
                 all.on_disk(move |data| data.install_snapshot(id)).await
@@ -215,6 +217,7 @@ impl Replica<'_> {
             ending = maintain_files(local) => ending,
             _ = needed.changed() => None,
             () = until_failed(local) => None,
+            () = self.until_recovery(local) => None,
             _ = background => None,
         };
 
@@ -222,6 +225,37 @@ impl Replica<'_> {
         all.publish(id, Some(StoredReplica::Closed("reopening".to_owned())));
         services.stop().await;
         ending
+    }
+
+    /// Whether an operator has chosen this replica to continue the shard alone, and it has not done so yet.
+    fn must_recover(&self, local: &LocalShard) -> bool {
+        let placed = local.shard.stage_progress().borrow().placed;
+        let pending = self.all.local.main.shard.pending_recovery(self.shard);
+        pending.is_some_and(|(number, replica)| replica == self.id && placed <= number)
+    }
+
+    async fn until_recovery(&self, local: &LocalShard) {
+        let mut map = self.all.local.main.shard.shard_map();
+        while !self.must_recover(local) {
+            // This cannot fail, because the handle has the sender.
+            let _ = map.changed().await;
+        }
+    }
+
+    async fn recover(&self) -> anyhow::Result<()> {
+        let Self { all, shard, id, .. } = *self;
+        all.publish(shard, Some(StoredReplica::Closed("recovering the shard".to_owned())));
+        let plan = self.while_needed(all.local.main.shard.recovery_plan(shard)).await;
+        let Some(plan) = plan.transpose()?.flatten() else { return Ok(()) };
+
+        let disk = self.open_tier().await?.tier.map(|tier| tier_connection(&tier).disk);
+        let budget = all.budget.clone();
+        let lost = all.on_disk(move |data| recover_replica(data, shard, id, &budget, disk, &plan)).await?;
+        for (partition, offsets) in lost.iter().flatten() {
+            tracing::warn!(%partition, from = offsets.start.0, to = offsets.end.0, "gave up lost records");
+        }
+        tracing::info!("the data shard continues from this replica");
+        Ok(())
     }
 
     fn start_services(&self, local: &LocalShard, stores: &ShardStores) -> Services {

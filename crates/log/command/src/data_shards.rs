@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use daybook_codec::{DecodeError, Reader, Writer};
-use daybook_types::{BatchNumber, NodeId, Offset, PartitionId, ShardId, Term};
+use daybook_types::{BatchNumber, NodeId, Offset, PartitionId, ShardId, Term, TopicId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -50,6 +50,19 @@ pub struct AbandonShard {
 
 /// The offsets that [`AbandonShard`] has removed, for each partition that had any.
 pub type LostOffsets = Vec<(PartitionId, Range<Offset>)>;
+
+/// Makes `replica` the only member of a data shard that has lost its majority (decision 152).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecoverShard {
+    pub shard: ShardId,
+    pub replica: MemberId,
+    /// The term of the last entry of that replica.
+    pub term: Term,
+    /// The next batch to order when the loss was determined. The command is refused if that has changed.
+    pub ordered: BatchNumber,
+    /// The topics that lose records.
+    pub damaged: Vec<TopicId>,
+}
 
 /// Stores the progress of a share group in a spread partition, if `term` is the recorded term of its data shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -149,6 +162,27 @@ impl Body for AbandonShard {
 
     fn read(from: &mut Reader) -> Result<Self, DecodeError> {
         Ok(Self { shard: ShardId(from.u32()?), successor: ShardId(from.u32()?) })
+    }
+}
+
+impl Body for RecoverShard {
+    fn write(&self, out: &mut Writer) {
+        out.u32(self.shard.0);
+        self.replica.write(out);
+        out.u64(self.term.0);
+        out.u64(self.ordered.0);
+        out.count(self.damaged.len());
+        self.damaged.iter().for_each(|topic| out.topic(*topic));
+    }
+
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Self {
+            shard: ShardId(from.u32()?),
+            replica: MemberId::read(from)?,
+            term: Term(from.u64()?),
+            ordered: BatchNumber(from.u64()?),
+            damaged: from.list(Reader::topic)?,
+        })
     }
 }
 

@@ -1,10 +1,12 @@
 //! What the main shard tells a data shard to do. The tags are part of the disk format: never change or reuse one.
 
 use daybook_codec::{DecodeError, Reader, Writer};
-use daybook_types::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, TimestampMs, TopicId};
+use daybook_types::{
+    BatchNumber, LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, Term, TimestampMs, TopicId,
+};
 
 use crate::declare::Body;
-use crate::{AppendBatch, CompactedTo, CreateTopic};
+use crate::{AppendBatch, CompactedTo, CreateTopic, MemberId};
 
 /// A change that the main shard has already made to its own copy of the partitions. A data shard cannot refuse it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,6 +33,9 @@ pub enum Decision {
     Delete(TopicId),
     /// Extends a partition to `stamp.offset` with batches without records, because these offsets were abandoned.
     Fill { partition: PartitionId, stamp: Stamp },
+    /// The shard continues from `replica` alone, which carries this out while it is closed. It is never placed by an entry.
+    /// `ordered` and `term` are the values that the main shard had before.
+    Recover { replica: MemberId, ordered: BatchNumber, term: Term },
 }
 
 /// The values that the main shard has assigned to a batch.
@@ -113,6 +118,12 @@ impl Decision {
                 out.partition(*partition);
                 stamp.write(out);
             }
+            Self::Recover { replica, ordered, term } => {
+                out.u8(11);
+                replica.write(out);
+                out.u64(ordered.0);
+                out.u64(term.0);
+            }
         }
     }
 
@@ -142,6 +153,11 @@ impl Decision {
             },
             9 => Self::Delete(from.topic()?),
             10 => Self::Fill { partition: from.partition()?, stamp: Stamp::read(from)? },
+            11 => Self::Recover {
+                replica: MemberId::read(from)?,
+                ordered: BatchNumber(from.u64()?),
+                term: Term(from.u64()?),
+            },
             tag => return Err(DecodeError::UnknownTag { tag }),
         })
     }

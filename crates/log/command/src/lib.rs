@@ -51,7 +51,8 @@ pub use append::{AppendBatch, AppendRefusal, Appended};
 pub use compaction::{CompactedTo, CompactionBounds, CompactionRefusal};
 pub use config::{AlterConfigs, ConfigResource, ConfigsRefusal, ResourceKind};
 pub use data_shards::{
-    AbandonShard, DrainMember, LostOffsets, PlanShard, PutSpreadShare, REPLICAS, ReportShard, ShardRefusal,
+    AbandonShard, DrainMember, LostOffsets, PlanShard, PutSpreadShare, REPLICAS, RecoverShard, ReportShard,
+    ShardRefusal,
 };
 pub use daybook_codec::DecodeError;
 pub use decision::{Decision, Stamp};
@@ -175,6 +176,7 @@ declare::commands! {
     /// The LSN at which the erasure was first applied.
     130 "erase" Erase -> daybook_types::Lsn;
     131 "note_derivation" NoteDerivation -> ();
+    132 "recover_shard" RecoverShard -> Result<(), ShardRefusal>;
     136 "extend_job" ExtendJob -> ();
     /// Whether the job was running.
     137 "stop_job" StopJob -> bool;

@@ -8,8 +8,8 @@ use daybook_command::{Command, CompactedTo, Decision, Entry};
 use daybook_consensus::{ApplyTarget, BudgetShare, RaftMeta, record_kind};
 use daybook_kv::{Space, Store};
 use daybook_state_machine::{EntryId, StateMachine};
-use daybook_types::TimestampMs;
-use daybook_wal::{Record, SyncPolicy};
+use daybook_types::{Lsn, Term, TimestampMs};
+use daybook_wal::{Record, SyncPolicy, Wal};
 use daybook_world::Disk;
 
 use crate::apply::{Applier, Crash};
@@ -48,6 +48,36 @@ impl Replay {
             crash: Crash::default(),
         };
         Ok(Self { applier, unsaved: None })
+    }
+
+    /// The entries of `wal` that follow a checkpoint, including those that are not known to be committed.
+    pub fn entries_after(wal: &Wal, checkpoint: Option<(Term, Lsn)>) -> io::Result<Vec<Record>> {
+        let mut entries = Vec::<Record>::new();
+        loop {
+            let last = entries.last().map(|entry| (entry.term, entry.lsn)).or(checkpoint);
+            let next = last.map_or(Lsn(0), |(_, lsn)| lsn.next());
+            let read = wal.read(next, Lsn(u64::MAX), CHECKPOINT_BYTES).map_err(io::Error::other)?;
+
+            // Directly after a snapshot was installed, the log can still have the entries of a replaced leader.
+            if read.first().is_none_or(|first| Some((first.term, first.lsn)) <= last) {
+                return Ok(entries);
+            }
+            entries.extend(read);
+        }
+    }
+
+    /// Applies entries to a copy of a state, and writes no file.
+    pub fn in_memory(machine: &mut dyn StateMachine, entries: &[Record]) -> io::Result<()> {
+        for record in entries {
+            let at = EntryId { term: record.term, lsn: record.lsn };
+            if record.kind == record_kind::COMMANDS {
+                let entry = Entry::decode(record.payload.clone()).map_err(io::Error::other)?;
+                machine.apply(at, &entry).map_err(io::Error::other)?;
+            } else {
+                machine.apply_empty(at);
+            }
+        }
+        Ok(())
     }
 
     /// Applies the next entry. Returns false instead if its time is after `until`.

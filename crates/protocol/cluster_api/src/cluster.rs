@@ -216,6 +216,10 @@ impl Host for Cluster {
                     stream.send(&self.local.describe()).await
                 }
                 request::Kind::Change(change) => stream.send(&self.answer_change(change.kind, has_secret).await).await,
+                request::Kind::Remaining(_) => match self.local.examine_replica(shard).await {
+                    Some(replica) => stream.send(&replica).await,
+                    None => Ok(()),
+                },
                 request::Kind::Reads(_) => self.local.answer_reads(stream).await,
                 request::Kind::VerifySink(sink) => self.local.verify_sink(stream, sink).await,
                 request::Kind::Http(message) if has_secret => self.local.answer_http(stream, message).await,

@@ -13,6 +13,7 @@ mod hints;
 mod job_status;
 mod join;
 mod local_shard;
+mod recover_shard;
 mod remote_reads;
 mod repair;
 mod replica_reports;

@@ -31,7 +31,7 @@ const RETRY_PAUSES: Range<Duration> = Duration::from_secs(1)..Duration::from_sec
 
 /// What the repair shares with the pull of snapshots.
 pub struct Repairs {
-    index: Weak<Store>,
+    pub(crate) index: Weak<Store>,
     /// Only a snapshot can repair this member.
     pub(crate) needs_snapshot: watch::Sender<bool>,
     /// Keeps the entries after that snapshot until the shard has stopped.

@@ -36,6 +36,23 @@ struct ShardAbandoned {
     lost: Vec<LostOffsets>,
 }
 
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct ShardRecovery {
+    /// Continue even if the remaining replica lacks records.
+    #[serde(default)]
+    accept_loss: bool,
+}
+
+#[derive(Serialize, ToSchema)]
+struct ShardRecovered {
+    /// The member with the remaining replica.
+    node: u32,
+    /// False if nothing was changed, because the loss was not accepted.
+    started: bool,
+    lost: Vec<LostOffsets>,
+}
+
 #[derive(Serialize, ToSchema)]
 struct LostOffsets {
     topic: String,
@@ -86,6 +103,11 @@ pub fn routes(cluster: Arc<Cluster>) -> Routes {
                 .audited("abandon_shard"),
             abandon,
         )
+        .add(
+            Route::post("/cluster/shards/{shard}/recover", "Continue a data shard from one replica", Administrator)
+                .audited("recover_shard"),
+            recover,
+        )
         .finish()
 }
 
@@ -115,15 +137,29 @@ async fn abandon(State(cluster): Shared, Path(shard): Path<u32>) -> Result<Json<
 
     let main = &cluster.local.main.shard;
     let lost = abandon_shard(main, ShardId(shard)).await.map_err(problem)?;
+    Ok(Json(ShardAbandoned { lost: describe_loss(&cluster, lost) }))
+}
 
-    let catalog = main.catalog();
+async fn recover(
+    State(cluster): Shared,
+    Path(shard): Path<u32>,
+    Json(body): Json<ShardRecovery>,
+) -> Result<Json<ShardRecovered>, Problem> {
+    require_caught_up(&cluster).await?;
+    let recovery = cluster.local.recover_shard(ShardId(shard), body.accept_loss).await.map_err(problem)?;
+    let lost = describe_loss(&cluster, recovery.lost);
+    Ok(Json(ShardRecovered { node: recovery.node.0, started: recovery.is_started, lost }))
+}
+
+fn describe_loss(cluster: &Cluster, lost: daybook_command::LostOffsets) -> Vec<LostOffsets> {
+    let catalog = cluster.local.main.shard.catalog();
     let describe = |(id, offsets): (PartitionId, Range<Offset>)| LostOffsets {
         topic: catalog.topic_by_id(id.topic).map_or_else(|| id.topic.to_string(), |topic| topic.name.to_string()),
         partition: id.index.0,
         start: offsets.start.0,
         end: offsets.end.0,
     };
-    Ok(Json(ShardAbandoned { lost: lost.into_iter().map(describe).collect() }))
+    lost.into_iter().map(describe).collect()
 }
 
 /// The leader trusts this member, which does not know the current users before it has caught up.

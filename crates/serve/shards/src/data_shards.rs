@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use daybook_apply::{OrderProgress, StageProgress};
+use daybook_apply::{OrderProgress, RecoveryPlan, StageProgress};
 use daybook_catalog::ShardMap;
-use daybook_command::{Command, ProposeError};
+use daybook_command::{Command, MemberId, ProposeError};
 use daybook_partition::Placement;
-use daybook_types::{LeaderEpoch, Lsn, NodeId, Offset, PartitionId, ShardId, Term};
+use daybook_types::{DecisionNumber, LeaderEpoch, Lsn, NodeId, Offset, PartitionId, ShardId, Term, TimestampMs};
 use parking_lot::{Mutex, RwLock};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -83,6 +83,20 @@ impl ShardHandle {
             let at = self.order_progress(shard).map(|progress| progress.borrow().at);
             (term.unwrap_or_default(), at.unwrap_or_default())
         })
+    }
+
+    /// The number of the decision that recovers a data shard, and its replica, until that has reported its completion.
+    pub fn pending_recovery(&self, shard: ShardId) -> Option<(DecisionNumber, MemberId)> {
+        self.derived.pending_recovery(shard)
+    }
+
+    /// What a replica needs to continue a data shard alone. `None` if that shard does not exist.
+    pub async fn recovery_plan(&self, shard: ShardId) -> Result<Option<RecoveryPlan>, ProposeError> {
+        self.read_barrier().await?;
+        let outline = self.derived.shard_outline(shard);
+        // The outline can show a part of an entry whose decisions are not queued yet.
+        self.read_barrier().await?;
+        Ok(self.derived.recovery_plan(outline, TimestampMs(self.clock().now_ms())))
     }
 
     /// On a replica, watches how far it has staged batches and placed decisions.

@@ -36,7 +36,7 @@ pub use applied_state::PartitionEnds;
 pub use client::{Answer, BatchRange, ProposalTerms, Proposed, Query, QueryError, ShardClient, ShardConnection};
 pub use cut::Cut;
 pub use data_shards::{PartitionLeader, Replica};
-pub use daybook_apply::{CLOCK_TOPIC, Digest, OrderProgress, StageProgress};
+pub use daybook_apply::{CLOCK_TOPIC, Digest, OrderProgress, RecoveryPlan, StageProgress};
 pub use daybook_catalog::{Job, JobKind, JobState, Members, SPREAD_CONFIG, ShardInfo, ShardMap};
 pub use daybook_command::WatermarkId;
 pub use daybook_consumer_group::{ConfigsOfGroup, GroupOffsets, Membership, Memberships, SharePartitions};

@@ -321,6 +321,7 @@ impl ShardState {
                 Outcome::SetDownShards(())
             }
             Command::AbandonShard(abandon) => Outcome::AbandonShard(self.abandon_shard(at, time, *abandon)),
+            Command::RecoverShard(recover) => Outcome::RecoverShard(self.recover_shard(at.lsn, time, recover)),
             Command::PutSpreadShare(put) => Outcome::PutSpreadShare(self.put_spread_share(at, time, put)?),
         })
     }

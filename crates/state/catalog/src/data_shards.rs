@@ -117,8 +117,16 @@ impl ShardMap {
         Ok(())
     }
 
-    /// Makes `member` the only replica of a shard and its leader in `term`, after a restore.
+    /// Calls [`Self::keep_only`] after a restore, when the other members no longer exist.
     pub fn adopt(&mut self, shard: ShardId, member: MemberId, term: Term) {
+        self.keep_only(shard, member, term);
+        self.draining.clear();
+        self.down.clear();
+        self.jobs.by_id.clear();
+    }
+
+    /// Makes `member` the only replica of a shard, and its leader in `term`.
+    pub fn keep_only(&mut self, shard: ShardId, member: MemberId, term: Term) {
         let (generation, nodes) = (self.shards.get(&shard).map_or(0, |info| info.generation) + 1, vec![member.node]);
         let report = Some(ReportShard {
             shard,
@@ -133,9 +141,6 @@ impl ShardMap {
             shard,
             ShardInfo { generation, wanted: vec![member], report, is_formed: true, ..ShardInfo::default() },
         );
-        self.draining.clear();
-        self.down.clear();
-        self.jobs.by_id.clear();
     }
 
     /// Writes the layout of checkpoints (`docs/formats/index.md`). `down` and `jobs` are stored in another value.

@@ -1,10 +1,27 @@
 //! Gives both copies of a spread partition the same end, after one of their logs has lost entries (decision 129).
 
-use daybook_types::ProducerEpoch;
+use daybook_types::{Offset, ProducerEpoch, ProducerId};
 
 use crate::{AppendContext, Partition, show};
 
 impl Partition {
+    /// Extends a replica to `to`, over offsets whose batches it lacks. For an open transaction and its first offset,
+    /// `lost_outcome` says whether it commits, if its marker is among them. It is never called by apply.
+    pub fn skip_lost(
+        &mut self,
+        to: Offset,
+        at: AppendContext,
+        lost_outcome: impl Fn(ProducerId, Offset) -> Option<bool>,
+    ) {
+        for (first, producer) in self.open.clone() {
+            if let Some(commits) = lost_outcome(producer, first).filter(|_| self.stored().end < to) {
+                let epoch = self.producer(producer).map_or(ProducerEpoch(0), |(epoch, _)| epoch);
+                show(&[self.end_transaction(producer, epoch, commits, at)]);
+            }
+        }
+        self.fill_to(to, at.time, at);
+    }
+
     /// Extends the shorter of this partition and `replica` with fillers. No record is removed. It is never called by apply.
     pub fn align(&mut self, replica: &mut Self, at: AppendContext) {
         // These transactions would never get their markers. If the replica is behind, each has one among its missing offsets.

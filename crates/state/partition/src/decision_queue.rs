@@ -58,6 +58,7 @@ impl DecisionQueue {
     }
 
     /// The decision `from`, and the following ones that fit in `bytes_max`. `None` if it is not in the queue.
+    /// They end before a [`Decision::Recover`], so that the former replicas never get beyond it.
     pub fn read(&self, from: DecisionNumber, bytes_max: usize) -> Option<PlaceDecisions> {
         let decided = self.progress.borrow().decided;
         let state = self.lock();
@@ -68,9 +69,10 @@ impl DecisionQueue {
         let mut bytes = 0;
         let fitting = state.decisions.range(from.0..decided.0).take_while(|(number, decision)| {
             bytes += decision.bytes();
-            *number == from.0 || bytes <= bytes_max
+            (*number == from.0 || bytes <= bytes_max) && !matches!(decision, Decision::Recover { .. })
         });
-        Some(PlaceDecisions { from, decisions: fitting.map(|(_, decision)| decision.clone()).collect() })
+        let decisions: Vec<_> = fitting.map(|(_, decision)| decision.clone()).collect();
+        (!decisions.is_empty()).then_some(PlaceDecisions { from, decisions })
     }
 
     pub fn lock(&self) -> MutexGuard<'_, OrderState> {

@@ -66,6 +66,14 @@ enum ClusterCommand {
         #[arg(long)]
         accept_loss: bool,
     },
+    /// Continue a data shard whose majority is lost permanently from its remaining replica.
+    RecoverShard {
+        /// Id of the data shard.
+        shard: u32,
+        /// Continue even if that replica lacks records. Without this flag, they are listed and nothing is changed.
+        #[arg(long)]
+        accept_loss: bool,
+    },
     /// Make a voter the leader.
     Lead {
         /// Node id of the member.
@@ -100,6 +108,7 @@ pub fn run(session: &Session, arguments: ClusterArguments) -> anyhow::Result<()>
             (format!("canceled job {job}"), json!({ "job": job }))
         }
         ClusterCommand::Abandon { shard, accept_loss } => shards::abandon(&client, shard, accept_loss)?,
+        ClusterCommand::RecoverShard { shard, accept_loss } => shards::recover(session, shard, accept_loss)?,
         ClusterCommand::Lead { node } => {
             (format!("node {node} is the leader"), client.post(&format!("/cluster/members/{node}/lead"), "")?)
         }

@@ -346,6 +346,7 @@ fn describe(command: &Command) -> String {
         Command::StopJob(stop) => format!("{name} job {}", stop.job),
         Command::SetDownShards(down) => format!("{name} {:?}", Vec::from_iter(down.shards.iter().map(|shard| shard.0))),
         Command::AbandonShard(abandon) => format!("{name} shard {} successor {}", abandon.shard, abandon.successor),
+        Command::RecoverShard(recover) => format!("{name} shard {} node {}", recover.shard, recover.replica.node),
         Command::PutSpreadShare(share) => format!("{name} group {} {}", share.put.group, share.put.partition),
         Command::SweepTransaction(sweep) => match sweep {
             SweepTransaction::TimedOut { producer: of, .. } => format!("{name} timed out: {}", producer(of)),

@@ -96,6 +96,11 @@ impl<'a> Orders<'a> {
 
     async fn send(&mut self) -> Result<(), Interrupted> {
         let Link { main, replica, .. } = self.link;
+        // Only a replaced leader lacks ordered batches. After a recovery, its progress is that of another history.
+        if replica.stage_progress().borrow().staged < self.next {
+            return Err(Interrupted);
+        }
+
         let order = replica.derived.next_order(replica.id(), self.next, HEADERS_MAX);
         assert!(order.from >= self.next, "batches are ordered in the order of their numbers");
         let next = order.from.plus(order.headers.len() as u64);

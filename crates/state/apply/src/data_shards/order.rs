@@ -5,6 +5,7 @@ use daybook_partition::Offered;
 use daybook_state_machine::EntryId;
 use daybook_types::{ShardId, TimestampMs};
 
+use super::recover::SKIPPED_BATCHES;
 use crate::ShardState;
 use crate::events::circumstances;
 
@@ -20,6 +21,10 @@ impl ShardState {
         let before = queue.lock().progress();
         let repeated =
             before.ordered.0.checked_sub(order.from.0).ok_or(ShardRefusal::Gap { expected: before.ordered })?;
+        if repeated >= SKIPPED_BATCHES / 2 {
+            // It comes from a leader of the time before a recovery.
+            return Err(ShardRefusal::Stale);
+        }
         if order.placed > before.decided {
             return Err(ShardRefusal::Invalid);
         }

@@ -131,6 +131,7 @@ impl ShardState {
                 let topic = self.change_catalog(|catalog| catalog.delete(DeleteTopic { id })).ok()?;
                 self.delete_partitions(&topic);
             }
+            Decision::Recover { .. } => return None,
             Decision::Fill { partition: id, stamp } => {
                 let partition = self.partitions.get_mut(&id)?;
                 partition.fill_to(stamp.offset, stamp.time, stamp.into());

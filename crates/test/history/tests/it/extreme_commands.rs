@@ -9,12 +9,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use daybook_apply::ShardState;
-use daybook_command::{Command, CreateDefinition, DefinitionKind, Entry, SyncLog};
+use daybook_command::{
+    Command, CreateDefinition, DefinitionKind, Entry, RecoverShard, ReportShard, SyncLog, UpgradeRules,
+};
 use daybook_history::Journal;
 use daybook_shard::{Shard, ShardOptions, Storage, StorageOptions};
 use daybook_shards::ShardHandle;
 use daybook_sim::FaultDisk;
-use daybook_types::{NodeId, ShardId, TimestampMs};
+use daybook_types::{NodeId, RulesVersion, ShardId, Term, TimestampMs};
 use daybook_world::{Clock, Disk};
 use tempfile::TempDir;
 
@@ -89,6 +91,10 @@ async fn history(mut generator: Generator, never_accepted: &mut BTreeSet<&str>) 
             }
         }
 
+        if start == STARTS - 1 && recover_a_shard(&handle).await {
+            never_accepted.remove("recover_shard");
+        }
+
         // After an even start, the next one replays half of the commands.
         if start % 2 == 1 {
             shard.control().checkpoint().await.unwrap();
@@ -98,6 +104,26 @@ async fn history(mut generator: Generator, never_accepted: &mut BTreeSet<&str>) 
 
     let restored = open(&disk, index.path()).1.digest();
     assert_eq!(restored.to_string(), journal.replay(restored.lsn()).to_string());
+}
+
+/// A generated `RecoverShard` is always refused, because it must name a planned replica and the next batch. This one
+/// takes them from the state. Returns whether it was accepted.
+async fn recover_a_shard(handle: &ShardHandle) -> bool {
+    let map = handle.shard_map().borrow().clone();
+    let Some((shard, info)) = map.active().next() else { return false };
+    handle.propose(UpgradeRules { version: RulesVersion::LATEST }).await.unwrap().unwrap();
+
+    let replica = info.wanted[0];
+    let term = Term(u64::MAX);
+    let voters = vec![replica.node];
+    let formed =
+        ReportShard { shard, term, leader: replica, in_sync: voters.clone(), voters, completed: info.generation };
+    handle.propose(formed).await.unwrap().unwrap();
+
+    let ordered = handle.order_progress(shard).unwrap().borrow().ordered;
+    let damaged = handle.catalog().topics().map(|topic| topic.id).collect();
+    let recover = RecoverShard { shard, replica, term, ordered, damaged };
+    handle.propose(recover).await.unwrap().is_ok()
 }
 
 /// The command as it is read from the log.

@@ -74,21 +74,49 @@ pub(super) fn abandon(client: &Client, id: u32, accept_loss: bool) -> anyhow::Re
     );
     ensure!(
         accept_loss,
-        "nothing was changed, because all records of {} would be lost, including those from before their topic was \
-         spread; start a majority of the nodes {}, or run `daybook backup --allow-stale` and repeat with --accept-loss",
+        "nothing was changed, because all records of {} in this shard would be lost; \
+         start a majority of the nodes {}; if one replica remains, keep its records with `daybook cluster recover-shard \
+         {id}`; otherwise repeat with --accept-loss",
         counted(shard.partitions.into(), "partition"),
         nodes(&shard.voters)
     );
 
     let document: Value = client.post(&format!("/cluster/shards/{id}/abandon"), "")?;
-    let mut lines = vec![format!("abandoned data shard {id}; its partitions continue at their next offsets")];
-    for LostOffsets { topic, partition, start, end } in Vec::deserialize(&document["lost"])? {
-        lines.extend(
-            (start < end)
-                .then(|| format!("  lost: topic {topic} partition {partition}, offsets {start} to {}", end - 1)),
-        );
+    let lost = lost_lines(&document)?;
+    Ok((format!("abandoned data shard {id}; its partitions continue at their next offsets{lost}"), document))
+}
+
+pub(super) fn recover(session: &Session, id: u32, accept_loss: bool) -> anyhow::Result<(String, Value)> {
+    let client = Client::new(session)?;
+    let body = json!({ "accept_loss": accept_loss }).to_string();
+    let document: Value = client.post_without_timeout(&format!("/cluster/shards/{id}/recover"), &body)?;
+    let node = &document["node"];
+    let lost = lost_lines(&document)?;
+    ensure!(
+        document["started"] == true,
+        "nothing was changed, because the replica on node {node} lacks records; start a member that has them, or repeat \
+         with --accept-loss{lost}"
+    );
+
+    // The loss is printed first, because the wait can be interrupted.
+    if !session.is_json {
+        let loss = if lost.is_empty() { "; no acknowledged record is lost" } else { lost.as_str() };
+        print_line(&format!("recovering data shard {id} from node {node}{loss}"))?;
     }
-    Ok((lines.join("\n"), document))
+    wait(session, &client.get("/cluster")?, |status| {
+        let shard = used(status).find(|shard| shard.id == id && shard.leader.is_none());
+        Ok(shard.map(|shard| shard.problem.clone().unwrap_or_else(|| "waiting for a leader".to_owned())))
+    })?;
+    Ok((format!("data shard {id} takes writes again; `daybook cluster status` shows its new replicas"), document))
+}
+
+/// One line for each range of lost offsets. Each begins with a line break.
+fn lost_lines(document: &Value) -> anyhow::Result<String> {
+    let mut lines = String::new();
+    for LostOffsets { topic, partition, start, end } in Vec::deserialize(&document["lost"])? {
+        lines += &format!("\n  lost: topic {topic} partition {partition}, offsets {start} to {}", end - 1);
+    }
+    Ok(lines)
 }
 
 pub(super) fn print_shards(status: &ClusterStatus) -> anyhow::Result<()> {

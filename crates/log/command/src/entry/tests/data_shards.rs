@@ -55,6 +55,10 @@ fn decisions() {
         (Decision::Trim { partition, to: Offset(2) }, "1:7 T 4:1 8:2"),
         (Decision::Compact { compacted, time, grace_ms: 6 }, "1:8 T 4:1 8:5 8:4 8:9 8:6"),
         (Decision::Delete(partition.topic), "1:9 T"),
+        (
+            Decision::Recover { replica: MemberId::default(), ordered: BatchNumber(2), term: Term(3) },
+            "1:11 4:0 4:0 8:2 8:3",
+        ),
         (Decision::Fill { partition, stamp }, "1:10 T 4:1 8:7 4:8 8:9 1:1"),
     ] {
         let place = PlaceDecisions { from: DecisionNumber(5), decisions: vec![decision; 2] };
@@ -73,6 +77,10 @@ fn plans_reports_and_share_groups() {
     check(crate::SetDownShards { shards: vec![shard] }, 138, "4:1 4:3");
 
     let leader = MemberId { node, incarnation: 6 };
+    let recover =
+        RecoverShard { shard, replica: leader, term, ordered: BatchNumber(7), damaged: vec![PARTITION.topic] };
+    check(recover, 132, "4:3 4:5 4:6 8:4 8:7 4:1 T");
+
     let report = ReportShard { shard, term, leader, voters: vec![node], in_sync: vec![], completed: 7 };
     check(report, 124, "4:3 8:4 4:5 4:6 4:1 4:5 4:0 8:7");
 

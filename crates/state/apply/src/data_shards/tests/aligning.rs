@@ -104,6 +104,72 @@ fn a_replica_that_is_behind_or_ahead_keeps_its_records_and_commits_only_what_was
     assert_eq!(markers(&ahead), [MarkerKind::Abort, MarkerKind::Abort]);
 }
 
+/// Recovers the first shard after `main_steps` from a replica after `data_steps`, and returns the lost offsets.
+fn recovered(main_steps: usize, data_steps: usize, last_term: Term) -> (Cluster, Vec<(i64, i64)>) {
+    let carry_out = |main: &TestShard, replica: &mut TestShard| {
+        let derived = &main.state.derived;
+        let plan = derived.recovery_plan(derived.shard_outline(FIRST), TimestampMs(100)).unwrap();
+        plan.carry_out(&mut replica.state, last_term).unwrap()
+    };
+    let mut cluster = Cluster { main: after(main_steps).main, data: after(data_steps).data };
+    let reported = carry_out(&cluster.main, &mut after(data_steps).data[0]);
+
+    let former_order = cluster.next_order(FIRST, usize::MAX);
+    let ordered = cluster.progress(FIRST).ordered;
+    let recover =
+        RecoverShard { shard: FIRST, replica: report(FIRST, 1).leader, term: last_term, ordered, damaged: vec![] };
+    assert_eq!(cluster.main.apply(recover.clone()), Err(ShardRefusal::Invalid));
+    cluster.main.apply(UpgradeRules { version: RulesVersion::CLUSTER_OPERATIONS }).unwrap();
+    cluster.main.apply(recover.clone()).unwrap();
+    cluster.main.restart();
+
+    assert_eq!(cluster.main.apply(recover), Err(ShardRefusal::Stale));
+    assert_eq!(cluster.main.apply(former_order), Err(ShardRefusal::Stale));
+    assert_eq!(cluster.main.apply(report(FIRST, 2)), Err(ShardRefusal::Stale));
+
+    assert_eq!(carry_out(&cluster.main, &mut cluster.data[0]), reported);
+    cluster.data[0].apply_all(Vec::new()).unwrap();
+    cluster.data[0].restart();
+    (cluster, reported.iter().map(|(_, offsets)| (offsets.start.0, offsets.end.0)).collect())
+}
+
+#[test]
+fn a_running_main_shard_continues_with_any_earlier_state_of_a_replica() {
+    for (main_steps, data_steps) in (0..=STEPS.len()).flat_map(|main| (0..=main).map(move |data| (main, data))) {
+        let (mut cluster, lost) = recovered(main_steps, data_steps, Term(1));
+        assert!(main_steps != data_steps || lost.is_empty(), "{main_steps}: {lost:?}");
+
+        let _ = cluster.main.apply(create(1, &[SPREAD]));
+        let _ = ["a", "b"].map(|name| cluster.main.apply(init(name)));
+        cluster.data[0].apply(plain(partition(1, 0)));
+        assert!(matches!(cluster.order(FIRST)[..], [Ok(_)]));
+        assert_eq!(cluster.main.state.derived.pending_recovery(FIRST), None);
+        cluster.place(FIRST);
+
+        let offsets = |state: &ShardState, shard| -> BTreeMap<_, _> {
+            let own = state.partitions.iter().filter(|(id, _)| state.shard_of(**id) == shard);
+            own.map(|(id, partition)| (*id, partition.log().look(|tail| (tail.start, tail.stable, tail.end)))).collect()
+        };
+        let expected = offsets(&cluster.main.state, Some(FIRST));
+        assert_eq!(offsets(&cluster.data[0].state, None), expected, "{main_steps} {data_steps}");
+    }
+}
+
+#[test]
+fn a_recovery_keeps_the_records_in_pending_decisions_and_the_outcomes_of_transactions() {
+    // The offsets 10 and 11 were written to the main shard, which still has them.
+    let (cluster, lost) = recovered(STEPS.len() - 1, 7, Term(1));
+    assert_eq!(lost, [(7, 9)]);
+    assert_eq!(cluster.data[0].state.partitions[&partition(1, 0)].log().aborted(Offset(0)..Offset(12)).len(), 1);
+
+    let (cluster, lost) = recovered(STEPS.len(), 7, Term(1));
+    assert_eq!(lost, [(6, 12)]);
+    let aborted = cluster.data[0].state.partitions[&partition(1, 0)].log().aborted(Offset(0)..Offset(12));
+    assert_eq!(Vec::from_iter(aborted.iter().map(|one| one.first_offset)), [Offset(2)]);
+
+    assert_eq!(recovered(6, 6, Term(0)).1, [(0, 6)]);
+}
+
 #[test]
 fn the_staged_batches_of_a_replaced_leader_are_not_placed() {
     assert_eq!(aligned(6, 6, Some(Term(1))).1, []);

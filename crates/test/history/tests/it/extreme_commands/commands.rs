@@ -191,6 +191,14 @@ impl Generator {
             "stop_job" => StopJob { job: self.u64(1), is_overdue: self.flag() }.into(),
             "set_down_shards" => SetDownShards { shards: self.list(Self::shard) }.into(),
             "abandon_shard" => AbandonShard { shard: self.shard(), successor: self.shard() }.into(),
+            "recover_shard" => RecoverShard {
+                shard: self.shard(),
+                replica: MemberId { node: self.node(), incarnation: self.i32(1) as u32 },
+                term: Term(self.u64(0)),
+                ordered: BatchNumber(self.u64(0)),
+                damaged: self.list(Self::topic),
+            }
+            .into(),
             "put_spread_share" => PutSpreadShare {
                 shard: self.shard(),
                 term: Term(self.u64(0)),

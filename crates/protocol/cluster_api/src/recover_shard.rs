@@ -1,0 +1,187 @@
+//! Continues a data shard that has lost its majority from the replica with the longest log (decision 152).
+//!
+//! Any member asks the remaining replicas what they lack, and records the choice in shard 0. The member of the chosen
+//! replica then changes its files.
+
+use std::collections::BTreeSet;
+use std::io::{self, Error};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use daybook_apply::{RecoveryPlan, ShardState};
+use daybook_command::{LostOffsets, MemberId, RecoverShard};
+use daybook_membership::ChangeError::{self, Refused, Retry};
+use daybook_membership::Refusal;
+use daybook_peer::wire::{BatchRange, Empty, RemainingReplica, Request, request};
+use daybook_shard::{Replay, Storage};
+use daybook_shards::ShardInfo;
+use daybook_types::{BatchNumber, NodeId, Offset, RulesVersion, ShardId, Term};
+use daybook_wal::Witness;
+use daybook_world::RealDisk;
+use futures::future::join_all;
+use tokio::task::spawn_blocking;
+
+use crate::cluster::Local;
+use crate::local_shard::{LocalShard, partition_of};
+
+/// A replica applies its log since the last checkpoint before it answers.
+const EXAMINE_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The replica from which a shard continues, or would continue.
+pub(crate) struct Recovery {
+    pub node: NodeId,
+    pub lost: LostOffsets,
+    /// False if nothing was changed, because the loss was not accepted.
+    pub is_started: bool,
+}
+
+impl Local {
+    /// Starts the recovery of a shard, unless it would lose records and `accept_loss` is not set.
+    pub(crate) async fn recover_shard(&self, shard: ShardId, accept_loss: bool) -> Result<Recovery, ChangeError> {
+        let main = &self.main.shard;
+        main.catch_up().await?;
+        let map = main.shard_map().borrow().clone();
+        let info = map.find(shard).map_err(|_| Refused(Refusal::NotShard { shard }))?;
+        self.require_recoverable(shard, info).await?;
+
+        let best = self.best_replica(shard, info).await?;
+        let replica = MemberId::from_u64(best.member);
+        let decode = |range: &BatchRange| {
+            Some((partition_of(&range.topic_id, range.index)?, Offset(range.start)..Offset(range.end)))
+        };
+        let lost: LostOffsets = best.lost.iter().filter_map(decode).collect();
+
+        let is_started = accept_loss || lost.is_empty();
+        if is_started {
+            let damaged = Vec::from_iter(BTreeSet::from_iter(lost.iter().map(|(id, _)| id.topic)));
+            let recover =
+                RecoverShard { shard, replica, term: Term(best.term), ordered: BatchNumber(best.ordered), damaged };
+            main.propose(recover).await?.map_err(|refusal| Retry(refusal.to_string()))?;
+        }
+        Ok(Recovery { node: replica.node, lost, is_started })
+    }
+
+    /// Determines what a shard would lose if it continued from this member's replica. Changes nothing. `None` if no replica
+    /// with data is open.
+    pub(crate) async fn examine_replica(&self, shard: ShardId) -> Option<RemainingReplica> {
+        let replica = self.open_shard(shard).filter(|replica| !replica.is_main())?;
+        replica.wal.upgrade()?.last()?;
+
+        let examined = async {
+            let plan = self.main.shard.recovery_plan(shard).await.map_err(Error::other)?;
+            let plan = plan.ok_or_else(|| Error::other("the shard does not exist"))?;
+            spawn_blocking(move || replica.try_plan(&plan)).await?
+        };
+        let failed = |error: Error| RemainingReplica { error: Some(error.to_string()), ..RemainingReplica::default() };
+        Some(examined.await.unwrap_or_else(failed))
+    }
+
+    async fn require_recoverable(&self, shard: ShardId, info: &ShardInfo) -> Result<(), ChangeError> {
+        let main = &self.main.shard;
+        if main.rules() < RulesVersion::CLUSTER_OPERATIONS {
+            return Err(refused(
+                "the apply rules in force cannot recover a shard; run `daybook cluster upgrade` first".to_owned(),
+            ));
+        }
+        if !info.is_formed {
+            return Err(refused(format!("data shard {shard} has no data yet, and is founded again without a command")));
+        }
+        if let Some((_, replica)) = main.pending_recovery(shard) {
+            let node = replica.node;
+            return Err(refused(format!(
+                "data shard {shard} is already being recovered from node {node}; see `daybook cluster status`"
+            )));
+        }
+
+        let rows = self.cluster_status().await.shards;
+        match rows.iter().find(|row| row.id == shard.0).and_then(|row| row.leader) {
+            Some(leader) => Err(refused(format!("data shard {shard} is not lost: node {leader} leads it"))),
+            None => Ok(()),
+        }
+    }
+
+    /// The answer with the longest log. Refused if the replicas that answer can elect a leader.
+    async fn best_replica(&self, shard: ShardId, info: &ShardInfo) -> Result<RemainingReplica, ChangeError> {
+        let planned = info.wanted.iter().chain(&info.leaving);
+        let answers = join_all(planned.map(|id| self.ask_remaining(shard, *id))).await;
+        let answers: Vec<_> = answers.into_iter().flatten().collect();
+        if let Some((node, error)) = answers.iter().find_map(|(node, answer)| Some((node, answer.error.as_ref()?))) {
+            return Err(Retry(format!(
+                "cannot read the replica on node {node}: {error}; try again, or stop that node"
+            )));
+        }
+
+        let voters = info.report.as_ref().map_or(&[][..], |report| &report.voters[..]);
+        let voting: Vec<_> =
+            answers.iter().filter(|(node, answer)| voters.contains(node) && !answer.is_log_incomplete).collect();
+        let (term, at) = self.main.shard.election_floor(shard).unwrap_or_default();
+        let has_candidate = voting.iter().any(|(_, answer)| answer.term >= term.0 && answer.lsn >= at.0);
+        if has_candidate && 2 * voting.len() > voters.len() {
+            return Err(refused(format!(
+                "data shard {shard} is not lost: a majority of its replicas answers; wait until they have elected a leader"
+            )));
+        }
+
+        let best = answers.into_iter().map(|(_, answer)| answer).max_by_key(|answer| (answer.term, answer.lsn));
+        best.ok_or_else(|| {
+            refused(format!(
+                "no replica of data shard {shard} answers with data; start a member that has one, or see `daybook cluster abandon`"
+            ))
+        })
+    }
+
+    async fn ask_remaining(&self, shard: ShardId, id: MemberId) -> Option<(NodeId, RemainingReplica)> {
+        let answer = if id.node == self.main.member.id.node {
+            self.examine_replica(shard).await?
+        } else {
+            let request = Request { shard: shard.0, kind: Some(request::Kind::Remaining(Empty {})) };
+            let address = self.address_of_node(id.node)?;
+            self.main.network.credentials().ask::<RemainingReplica>(&address, &request, EXAMINE_TIMEOUT).await.ok()?
+        };
+        (answer.error.is_some() || answer.member == id.to_u64()).then_some((id.node, answer))
+    }
+}
+
+impl LocalShard {
+    /// Carries out `plan` on a copy of the state in memory.
+    fn try_plan(&self, plan: &RecoveryPlan) -> io::Result<RemainingReplica> {
+        let changed = || Error::other("it has changed meanwhile");
+        let kv = self.repairs.index.upgrade().ok_or_else(changed)?;
+        let wal = self.wal.upgrade().ok_or_else(changed)?;
+
+        let checkpoint = Storage::checkpoint_id(&kv).map_err(Error::other)?;
+        let mut state = ShardState::restore(&kv).map_err(Error::other)?;
+        let entries = Replay::entries_after(&wal, checkpoint)?;
+        if Storage::checkpoint_id(&kv).map_err(Error::other)? != checkpoint {
+            return Err(changed());
+        }
+
+        Replay::in_memory(&mut state, &entries)?;
+        let (term, lsn) = entries.last().map(|entry| (entry.term, entry.lsn)).or(checkpoint).ok_or_else(changed)?;
+        let lost = plan.carry_out(&mut state, term);
+        let lost = lost.ok_or_else(|| Error::other("it and shard 0 have different histories"))?;
+        let lost = lost.into_iter().map(|(id, offsets)| BatchRange {
+            topic_id: Bytes::copy_from_slice(id.topic.as_bytes()),
+            index: id.index.0,
+            start: offsets.start.0,
+            end: offsets.end.0,
+        });
+
+        let disk = Arc::new(RealDisk::open(&self.snapshots.data_dir).map_err(Error::other)?);
+        let witness = Witness::open(disk, Storage::witness_path(&Storage::shard_dir(self.shard.id())));
+        Ok(RemainingReplica {
+            member: self.member.id.to_u64(),
+            term: term.0,
+            lsn: lsn.0,
+            is_log_incomplete: witness.map_err(Error::other)?.get().is_some_and(|known| known.is_log_incomplete),
+            ordered: plan.progress.ordered.0,
+            lost: lost.collect(),
+            error: None,
+        })
+    }
+}
+
+fn refused(cause: String) -> ChangeError {
+    Refused(Refusal::Reported(cause))
+}
