@@ -3,6 +3,7 @@
 //! Every server is a member. One that no other node has joined only listens on its member port, and writes nothing about
 //! the cluster to its log. `docs/decisions/0028-joining-and-snapshots.md` explains the design.
 
+mod copied_directory;
 mod ending;
 mod local_member;
 mod ports;

@@ -32,6 +32,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet, spawn_blocking};
 
+use crate::copied_directory::{distrust_copy, remember_directory};
 use crate::ending::{Ending, hand_over, maintain_files, needs_log_repair};
 use crate::ports::Port;
 use crate::replace_state::StateReplacement;
@@ -73,6 +74,7 @@ impl LocalMember {
         let Transports { clients: transport, members } = Transports::load(settings, &mut tasks)?;
         let (data, file, port) = open_directory(settings, &members, expects_members).await?;
         repair_text_files(&data.path);
+        distrust_copy(&data.path, &file)?;
         let stored = data.shards().with_context(|| format!("can't list {}", data.path.display()))?;
         require_fsync(settings, !stored.is_empty())?;
 
@@ -115,6 +117,7 @@ impl LocalMember {
                 open().await?
             }
         };
+        remember_directory(&data.path, &file)?;
         network.deliver_to(engine.log().inbound());
 
         let main = Arc::new(LocalShard {

@@ -5,6 +5,7 @@
 use std::io;
 use std::sync::Arc;
 
+use daybook_command::Member;
 use daybook_types::{Lsn, Term};
 use daybook_wal::{Wal, Witness, Witnessed};
 use tokio::time::{sleep, timeout};
@@ -13,6 +14,7 @@ use crate::engine::{Consensus, Stopped};
 use crate::membership::decode_vote;
 use crate::openraft_state_machine::ApplyTarget;
 use crate::options::StartMode;
+use crate::probe::Probes;
 use crate::runtime;
 
 /// Replaces a vote that is missing or older than its second copy.
@@ -81,6 +83,28 @@ impl<M: ApplyTarget> Consensus<M> {
             witness.remove()
         };
         stored.map_err(io::Error::other)
+    }
+
+    /// Marks the log as incomplete if a longer one has an address for this member that this directory has never had. A
+    /// copy of the directory has then run there, and this member does not know what the copy has acknowledged.
+    pub(crate) fn check_other_address(&self, probes: &Probes) {
+        let own = self.last_entry();
+        let known = self.voters();
+        let longer = probes.values().filter(|probed| probed.last > own);
+        let mut listed = longer.flat_map(|probed| &probed.voters).filter(|voter| voter.id == self.id());
+        let is_unknown = |voter: &&Member| !known.contains(voter) && voter.address != self.options().address;
+        let Some(other) = listed.find(is_unknown).filter(|_| self.is_voter(self.id())) else { return };
+
+        let mut local = self.local.lock();
+        if local.started_at.is_some() && !local.is_log_incomplete {
+            tracing::warn!(
+                address = %other.address,
+                "a copy of this member has run at another address; until this member has caught up, it votes only if all \
+                 voters answer"
+            );
+            local.may_have_lost_writes = true;
+            local.is_log_incomplete = true;
+        }
     }
 
     /// Limits how old the witness can be after a power failure.

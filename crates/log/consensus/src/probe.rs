@@ -25,6 +25,7 @@ impl<M: ApplyTarget> Consensus<M> {
                 self.clock.follow_system();
             } else {
                 let (probes, samples) = self.probe_with_clocks(&voters).await;
+                self.check_other_address(&probes);
                 self.local.lock().probes = probes;
                 self.clock.compare(&samples, voters.len());
             }

@@ -35,6 +35,8 @@ pub struct Remembered {
     pub unsynced_boot: Option<String>,
     /// Acknowledged writes may be missing from the WAL. Cleared when the member has caught up.
     pub may_have_lost_writes: bool,
+    /// Identifies the directory of shard 0 in its file system, so that a copy of it is recognized.
+    pub directory: Option<String>,
     /// The LSN of the last request for a scavenge that this member has completed.
     pub scavenged: u64,
     /// The ports of the last run, by the name of the listener.
