@@ -9,6 +9,7 @@ mod damage;
 mod erasure;
 mod full_disk;
 mod joining;
+mod lost_replicas;
 mod object_storage;
 mod one_command;
 mod operations;
