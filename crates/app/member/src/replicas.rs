@@ -208,6 +208,8 @@ impl Replicas {
                 } else if main.read_barrier().await.is_err() {
                     sleep(RETRY_PAUSE).await;
                 } else if planned() == Some(ReplicaAction::AskForCopy) {
+                    // For a moment no plan will name this member, and it must not count as ready then.
+                    let _ = self.local.file.update(|file| file.awaits_copies = true);
                     if ask_for_new_copy(main, shard, node).await.is_err() {
                         sleep(RETRY_PAUSE).await;
                     }

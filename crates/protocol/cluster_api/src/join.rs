@@ -61,7 +61,7 @@ pub async fn join(
             Ok(joined) => {
                 file.update(|file| {
                     file.secret = file.secret.take().or(joined.secret);
-                    file.is_new_member = true;
+                    file.awaits_copies = true;
                 })?;
                 tracing::info!(node = joined.node, cluster_id = joined.cluster_id, "joined the cluster");
                 return Ok(Joined { node_id: joined.node, incarnation, cluster_id: joined.cluster_id });

@@ -41,18 +41,18 @@ impl Local {
         self.readiness.awaited(&self.main.shard, &self.file, own_replica)
     }
 
-    /// Records the first readiness of a new member, also if no client asks for it. Never returns.
+    /// Records that a new member has become ready, also if no client asks for that. Never returns.
     pub async fn note_first_readiness(&self) {
-        while self.file.get().is_new_member {
-            if self.awaited().is_none()
-                && let Err(error) = self.file.update(|file| file.is_new_member = false)
+        loop {
+            if self.file.get().awaits_copies
+                && self.awaited().is_none()
+                && let Err(error) = self.file.update(|file| file.awaits_copies = false)
                 && daybook_shards::is_new_error(&error)
             {
                 tracing::warn!(%error, "cannot record that this member is ready");
             }
             sleep(READY_CHECK_INTERVAL).await;
         }
-        std::future::pending().await
     }
 
     /// Asks all `members`, and compares their answers with what this member's copy of shard 0 has recorded.

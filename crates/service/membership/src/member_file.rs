@@ -17,8 +17,8 @@ pub struct Remembered {
     pub address: String,
     /// Whether this node has joined another, or was joined.
     pub in_cluster: bool,
-    /// It has joined with an empty directory, and has not been ready since.
-    pub is_new_member: bool,
+    /// It has joined with an empty directory or has lost a replica, and has not been ready since.
+    pub awaits_copies: bool,
     pub removed: bool,
     /// `daybook cluster recover` has begun and not ended.
     pub recovering: bool,

@@ -44,7 +44,7 @@ impl Readiness {
         }
 
         let mut awaited = safety.awaited_replica(node).map(of_replica);
-        if awaited.is_none() && file.get().is_new_member {
+        if awaited.is_none() && file.get().awaits_copies {
             awaited = awaited_as_new_member(main, &safety);
         }
         self.was_ready.fetch_or(awaited.is_none(), Ordering::Relaxed);
