@@ -24,13 +24,20 @@ impl Local {
 }
 
 impl LocalShard {
-    /// Completes the `reports` that the leader has received from `members`.
-    pub(crate) fn judge_full_members(&self, members: &[MemberStatus], reports: &mut [Report]) {
+    /// Whether this member is full while all others work. A larger state would then only use up its margin.
+    pub(crate) fn is_only_full_member(&self) -> bool {
+        let reports = self.shard.member_reports();
+        let mut others = reports.iter().filter(|(node, _)| **node != self.member.id.node);
+        self.shard.status().borrow().is_disk_full && others.all(|(_, other)| other.in_sync && !other.is_disk_full)
+    }
+
+    /// Completes the `reports` that the leader has received from `members`. A new leader does not know yet who is in sync.
+    pub(crate) fn judge_full_members(&self, members: &[MemberStatus], reports: &mut [Report], is_new_leader: bool) {
         let voters = members.iter().filter(|member| member.role == Role::Voter);
         let voters: Vec<_> = voters.map(|member| member.id.node).collect();
         let map = self.shard.shard_map().borrow().clone();
         let data_shards = map.active().filter_map(|(_, info)| Some(&info.report.as_ref()?.voters[..]));
-        mark_dispensable(reports, &voters, &data_shards.collect::<Vec<_>>());
+        mark_dispensable(reports, &voters, &data_shards.collect::<Vec<_>>(), is_new_leader);
 
         // A full member may not receive the plan that frees its disk. This map has the plan that created each replica,
         // because that required a read barrier, and an incarnation that was dropped never returns.
@@ -63,8 +70,8 @@ impl LocalShard {
 }
 
 /// `data_shards` has the voters of each data shard, if the reports are those of shard 0.
-fn mark_dispensable(reports: &mut [Report], voters: &[NodeId], data_shards: &[&[NodeId]]) {
-    let working = reports.iter().filter(|report| report.in_sync && !report.is_disk_full);
+fn mark_dispensable(reports: &mut [Report], voters: &[NodeId], data_shards: &[&[NodeId]], is_new_leader: bool) {
+    let working = reports.iter().filter(|report| (report.in_sync || is_new_leader) && !report.is_disk_full);
     let working: Vec<_> = working.map(|report| NodeId(report.node)).collect();
 
     for report in reports {

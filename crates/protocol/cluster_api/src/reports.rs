@@ -12,7 +12,7 @@ use daybook_peer::{PeerError, PeerStream};
 use daybook_shards::{MemberReport, MissedOffsets, PlaceReport, Scavenged, ViewReport};
 use daybook_types::{Lsn, NodeId, Offset, PartitionId, Term, TopicId};
 use parking_lot::Mutex;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::Local;
 use crate::local_shard::{LocalShard, partition_of};
@@ -22,11 +22,14 @@ use crate::replica_reports::{DiskUsage, decode_replica};
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 /// After this many, a member no longer relies on what an earlier leader has said about full disks.
 const FAILED_REPORTS_MAX: u64 = 5;
+/// Within this time, the members that work have answered a new leader.
+const NEW_LEADER_TIME: Duration = Duration::from_secs(1);
 
 /// The reports that this member has received as the leader of one term.
 #[derive(Default)]
 pub struct ReceivedReports {
     term: Term,
+    began: Option<Instant>,
     by_node: BTreeMap<u32, Report>,
 }
 
@@ -137,6 +140,7 @@ impl LocalShard {
         let term = self.shard.leads()?.term;
         if std::mem::replace(&mut received.term, term) != term {
             received.by_node.clear();
+            received.began = Some(Instant::now());
         }
         received.by_node.extend(report.map(|report| (report.node, report)));
         let members = self.shard.members();
@@ -148,7 +152,8 @@ impl LocalShard {
             ..received.by_node.get(&member.id.node.0).cloned().unwrap_or_default()
         };
         let mut reports: Vec<_> = members.iter().map(complete).collect();
-        self.judge_full_members(&members, &mut reports);
+        let is_new_leader = received.began.is_some_and(|began| began.elapsed() < NEW_LEADER_TIME);
+        self.judge_full_members(&members, &mut reports, is_new_leader);
         self.publish_reports(&reports);
         Some(reports)
     }

@@ -37,7 +37,7 @@ const FULL_DISK_PATIENCE: Duration = Duration::from_secs(3);
 /// The pause after a snapshot did not fit doubles up to this.
 const SHORTAGE_PAUSE_MAX: Duration = Duration::from_secs(16);
 /// Each attempt reads the sender's index store, so the pause is also at least this many times as long as the attempt.
-const SHORTAGE_PAUSE_FACTOR: u32 = 10;
+const SHORTAGE_PAUSE_FACTOR: u32 = 4;
 /// In the incoming directory. It contains the lowest acceptable LSN and the member port of the sender.
 const IN_PLACE_FILE: &str = "in-place";
 /// The first attempt may only make room for the index store.
@@ -222,7 +222,8 @@ impl LocalShard {
                 );
             }
             let from = self.network.address_of(&needed.from);
-            return self.snapshots.attempt(&from, Lsn(0), Mode::Beside, self.network.credentials()).await;
+            let mode = if self.is_only_full_member() { Mode::Shrink } else { Mode::Beside };
+            return self.snapshots.attempt(&from, Lsn(0), mode, self.network.credentials()).await;
         }
 
         sleep(FULL_DISK_PATIENCE).await;

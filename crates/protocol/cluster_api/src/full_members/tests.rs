@@ -13,7 +13,7 @@ fn stopping(nodes: &str, data_shard: &[u32]) -> Vec<u32> {
     let mut reports: Vec<_> = (1..).zip(nodes.chars()).map(report).collect();
     let data_shard: Vec<_> = data_shard.iter().copied().map(NodeId).collect();
 
-    mark_dispensable(&mut reports, &[1, 2, 3].map(NodeId), &[&data_shard[..]]);
+    mark_dispensable(&mut reports, &[1, 2, 3].map(NodeId), &[&data_shard[..]], false);
     reports.iter().filter(|report| stops_records(report)).map(|report| report.node).collect()
 }
 

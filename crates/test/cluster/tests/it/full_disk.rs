@@ -74,7 +74,10 @@ fn a_full_leader_hands_over_and_returns_after_a_deletion() {
     write_megabytes(member, "next", 4).unwrap();
     run_at(member, "topic delete large").unwrap();
     small.wait_for_bytes("next", 4_000_000);
-    assert_eq!(small.server.log().matches("cannot catch up until").count(), 1);
+
+    // The message is repeated only if the member restarts without getting the snapshot.
+    let log = small.server.log();
+    assert!(log.matches("cannot catch up until").count() <= log.matches("restarting to").count(), "{log}");
 }
 
 #[requires(mount)]
@@ -101,15 +104,17 @@ fn records_are_refused_while_the_majority_needs_a_full_member_and_a_deletion_end
 fn a_learner_reuses_its_segment_when_the_rest_fits() {
     let root = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(launch(root.path()), 1);
-    let small = SmallMember::join(&cluster, 120);
+    let small = SmallMember::join(&cluster, 126);
     run_at(cluster.member(1), "topic create large").unwrap();
-    write_megabytes(cluster.member(1), "large", 40).unwrap();
+    for _ in 0..10 {
+        write_megabytes(cluster.member(1), "large", 4).unwrap();
+    }
     small.wait_for_bytes("large", 40_000_000);
 
     small.server.signal(Signal::STOP);
     let disk = rustix::fs::statvfs(small.filler().parent().unwrap()).unwrap();
     fs::write(small.filler(), vec![1; (disk.f_bavail * disk.f_frsize) as usize - (20 << 20)]).unwrap();
-    for _ in 0..4 {
+    for _ in 0..6 {
         write_megabytes(cluster.member(1), "large", 4).unwrap();
     }
     // The restart drops the entries that wait for the learner in the leader's memory.
@@ -121,6 +126,6 @@ fn a_learner_reuses_its_segment_when_the_rest_fits() {
 
     // The disk has no room for a second copy of the segment.
     fs::remove_file(small.filler()).unwrap();
-    small.wait_for_bytes("large", 57_000_000);
+    small.wait_for_bytes("large", 65_000_000);
     assert!(small.server.log().contains("in place of the old files"), "{}", small.server.log());
 }
