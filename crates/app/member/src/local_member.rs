@@ -424,6 +424,8 @@ async fn open_directory(
         );
     }
 
+    // A restored directory has not run yet. With identical settings, it is the node that the empty ones join.
+    let founds_cluster = settings.cluster.bootstrap && before.address.is_empty();
     let (data, port) = match token {
         Some(token) if lock.is_new() => {
             let secret = secret.or(token.secret.as_ref().map(|secret| secret.0.clone()));
@@ -439,9 +441,9 @@ async fn open_directory(
             }
             (lock.open(settings.node.id)?, port)
         }
-        Some(_) if !before.in_cluster => bail!(
-            "{shown} holds the data of a single node, which cannot be merged into a cluster; use --join with an empty \
-             directory, or start this node without --join and let the others join it"
+        Some(_) if !before.in_cluster && !founds_cluster => bail!(
+            "{shown} holds the data of a single node, which cannot be merged into a cluster; to keep the data, start \
+             this node without --join and let the others join it; otherwise use --join with an empty directory"
         ),
         None if lock.is_new() && before.in_cluster => {
             bail!(
@@ -450,8 +452,10 @@ async fn open_directory(
         }
         _ => {
             let data = lock.open(settings.node.id)?;
-            let secret = secret.or(before.secret.clone()).or_else(|| Some(Secret::generate().0));
-            let remembered = Remembered { in_cluster: before.in_cluster || expects_members, secret, ..before };
+            let of_token = token.and_then(|token| Some(token.secret.as_ref()?.0.clone()));
+            let secret = secret.or(before.secret.clone()).or(of_token).or_else(|| Some(Secret::generate().0));
+            let in_cluster = before.in_cluster || expects_members || token.is_some();
+            let remembered = Remembered { in_cluster, secret, ..before };
             (data, bind_member_port(settings, transport, &file, remembered).await?)
         }
     };

@@ -6,7 +6,7 @@ use std::fs;
 use daybook_test_server::{Server, eventually, http_get, reserved_port};
 use serde_json::Value;
 
-use crate::client::{Ledger, WAIT_MAX, launch};
+use crate::client::{Ledger, WAIT_MAX, daybook, launch};
 
 /// The cluster as a member sees it directly after `/readyz` has first succeeded.
 fn status_when_ready(member: &Server) -> Value {
@@ -58,4 +58,15 @@ fn empty_nodes_form_one_cluster_whose_disks_can_be_replaced_as_fast_as_readiness
     ledger.append(replacements[0].http());
     ledger.check_at(replacements[2].http());
     assert_eq!(cluster_ids.len(), 1);
+
+    // A backup is restored into one of the directories, and all three start with the same settings as before.
+    let backup = root.path().join("backup").display().to_string();
+    daybook(&["backup", &backup, "--http", replacements[0].http()]).unwrap();
+    for (member, launch) in replacements.into_iter().zip(&launches) {
+        member.kill();
+        fs::remove_dir_all(launch.data()).unwrap();
+    }
+    daybook(&["restore", &backup, "--data", launches[1].data().to_str().unwrap()]).unwrap();
+    let members = launches.each_ref().map(|launch| launch.spawn().unwrap()).map(|node| node.wait_ready().unwrap());
+    ledger.check_at(members[0].http());
 }
