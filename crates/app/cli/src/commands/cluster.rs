@@ -161,11 +161,13 @@ fn print_status(status: &ClusterStatus) -> anyhow::Result<()> {
     let outlook = match ready.checked_sub(all / 2 + 1) {
         None => format!("writes need {}", all / 2 + 1),
         Some(spare) => match shards::weakest(status) {
-            Some((None, shard)) => format!("data shard {shard} takes no writes"),
+            Some((None, _)) => shards::down_text(status),
             _ if spare == 0 => "writes stop if one of them fails".to_owned(),
             Some((Some(0), shard)) => format!("data shard {shard} stops if one of its replicas fails"),
-            Some((Some(of_shard), _)) => format!("{} can fail", spare.min(of_shard)),
-            None => format!("{spare} can fail"),
+            Some((Some(of_shard), _)) if of_shard < spare => {
+                format!("{of_shard} can fail, because a data shard has only three replicas")
+            }
+            _ => format!("{spare} can fail"),
         },
     };
     print_line(&format!("\n{ready} of {all} voters ready; {outlook}"))?;

@@ -99,7 +99,8 @@ fn print_down_shard(shard: &ShardRow) -> anyhow::Result<()> {
     let cause = shard.problem.as_deref().unwrap_or("it has no leader");
     let partitions = counted(shard.partitions.into(), "partition");
     print_line(&format!("{:<8} data shard {} takes no writes for its {partitions}: {cause}", "down", shard.id))?;
-    print_line(&format!("{:<8} fix: start a majority of its replicas, which `daybook cluster status` lists", ""))
+    let fix = "start a majority of the replicas that `daybook cluster status` lists";
+    print_line(&format!("{:<8} fix: {fix}; if they are lost, run `daybook cluster recover-shard {}`", "", shard.id))
 }
 
 fn read_lists(client: &Client, arguments: &StatusArguments) -> Result<BTreeMap<&'static str, Page<Value>>, HttpError> {

@@ -195,6 +195,15 @@ fn removal_progress(before: &ClusterStatus, status: &ClusterStatus, node: u32) -
     }
 }
 
+/// Names the shards that have no leader.
+pub(super) fn down_text(status: &ClusterStatus) -> String {
+    let down: Vec<_> = used(status).filter(|shard| shard.leader.is_none()).map(|shard| shard.id).collect();
+    match down[..] {
+        [shard] => format!("data shard {shard} takes no writes"),
+        _ => format!("the data shards {} take no writes", nodes(&down)),
+    }
+}
+
 /// Polls until `remaining` returns `None`. The member that the user has named may be the one that leaves, so the others in `known`
 /// are asked if it does not answer.
 fn wait(
@@ -271,6 +280,7 @@ fn state_text(status: &ClusterStatus, shard: &ShardRow) -> String {
         (None, None) if shard.voters.len() < REPLICAS && status.members.len() >= REPLICAS + status.draining.len() => {
             format!("{} of {REPLICAS} replicas; waiting for more", shard.voters.len())
         }
+        (None, None) if shard.leader.is_none() => "changing its leader".to_owned(),
         (problem, moving) => problem.or(moving).unwrap_or_else(|| "ready".to_owned()),
     }
 }
