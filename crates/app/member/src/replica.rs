@@ -26,6 +26,7 @@ use crate::tier::{snapshot_target, tier_connection, tier_directory, tier_options
 
 /// How long a replica that has failed keeps serving reads before it is reopened. It looks for damage meanwhile.
 const FAILED_PAUSE: Duration = Duration::from_secs(30);
+const DIRECTORY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a member that stops waits for the readers of a replica.
 const READERS_WAIT_MAX: Duration = Duration::from_secs(2);
 
@@ -217,6 +218,7 @@ impl Replica<'_> {
             ending = maintain_files(local) => ending,
             _ = needed.changed() => None,
             () = until_failed(local) => None,
+            () = until_deleted(local) => None,
             () = self.until_recovery(local) => None,
             _ = background => None,
         };
@@ -323,6 +325,14 @@ async fn write_first_checkpoint(local: &LocalShard) {
     if is_due {
         let _ = local.control.checkpoint().await;
     }
+}
+
+/// Without another voter, the open files are the only copy, so the replica keeps serving them.
+async fn until_deleted(local: &LocalShard) {
+    while !local.is_deleted() || local.shard.members().len() < 2 {
+        sleep(DIRECTORY_CHECK_INTERVAL).await;
+    }
+    tracing::error!("the directory of this replica was deleted; it is copied again from the other members");
 }
 
 /// A damaged index store is left to the repair, whose snapshot can take longer.

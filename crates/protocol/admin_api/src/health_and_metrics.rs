@@ -84,7 +84,7 @@ fn readiness(options: &OperatorOptions) -> (StatusCode, String) {
             reasons += &format!("shard {number} is replaying its log\n");
         } else if let Some(reason) = status.waiting_for().or(starting).map(str::to_owned).or_else(&*shard.waiting_for) {
             is_ready = false;
-            reasons += &format!("shard {number} is {reason}\n");
+            reasons += &format!("this node is {reason}\n");
         }
         let (term, checkpoint) = (status.term, status.checkpoint);
         writeln!(shards, "shard {number}: wal.sync={}, term {term}, checkpoint lsn {checkpoint}", shard.wal_sync)

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use daybook_command::{Member, MemberStatus};
 use daybook_peer::wire::{Report, request};
 use daybook_peer::{Network, PeerError, PeerStream};
-use daybook_shard::ShardControl;
+use daybook_shard::{ShardControl, Storage};
 use daybook_shards::ShardHandle;
 use daybook_snapshot::Pins;
 use daybook_types::{PartitionId, PartitionIndex, ShardId, TopicId};
@@ -95,6 +95,11 @@ impl LocalShard {
     /// Exchanges the reports of a data shard until it stops.
     pub async fn exchange_replica_reports(&self) {
         self.exchange_reports(&Report::default).await;
+    }
+
+    /// Whether the directory of this shard was deleted. Writes to its open files still succeed, but they are lost.
+    pub fn is_deleted(&self) -> bool {
+        matches!(self.snapshots.data_dir.join(Storage::shard_dir(self.shard.id())).try_exists(), Ok(false))
     }
 
     pub(crate) fn is_main(&self) -> bool {

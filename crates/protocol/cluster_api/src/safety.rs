@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use daybook_command::MemberStatus;
+use daybook_command::{MemberStatus, REPLICAS};
 use daybook_membership::{ChangeError, Refusal, ReplicaAnswer, Risk, Safety};
 use daybook_peer::wire::{Description, ReplicaDescription};
-use daybook_types::{Lsn, NodeId, ShardId};
+use daybook_types::{Lsn, NodeId, PartitionId, ShardId};
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
@@ -25,6 +25,9 @@ pub struct CanStop {
     /// Whether every shard keeps a majority, with all its data, without the member.
     pub can_stop: bool,
     pub risks: Vec<StopRisk>,
+    /// How many topics refuse writes without the member, because their `min.insync.replicas` is above a majority.
+    /// They do not change the answer, because a topic that needs all replicas would prevent every restart.
+    pub blocked_topics: u32,
 }
 
 /// A reason why a member must not be stopped now.
@@ -79,14 +82,18 @@ impl Local {
 
     /// Fails only if `node` is not a member. Without a leader, the answer is no.
     pub(crate) async fn can_stop(&self, node: NodeId) -> Result<CanStop, ChangeError> {
+        let mut blocked_topics = 0;
         let risks = match self.current_survey().await {
             Ok((_, descriptions)) if !descriptions.contains_key(&node) => {
                 return Err(ChangeError::Refused(Refusal::NotMember { node }));
             }
-            Ok((safety, _)) => stop_risks(&safety, node),
+            Ok((safety, _)) => {
+                blocked_topics = self.blocked_topics(&safety, node);
+                stop_risks(&safety, node)
+            }
             Err(error) => vec![StopRisk { shard: 0, reason: format!("shard 0 cannot confirm its state: {error}") }],
         };
-        Ok(CanStop { can_stop: risks.is_empty(), risks })
+        Ok(CanStop { can_stop: risks.is_empty(), risks, blocked_topics })
     }
 
     /// Fails if a shard would have no majority after the removal of `node`. A removal that has begun is not judged again.
@@ -117,6 +124,17 @@ impl Local {
             None => Ok(()),
             Some(nodes) => Err(ChangeError::Refused(Refusal::NotLost { shard, nodes })),
         }
+    }
+
+    fn blocked_topics(&self, safety: &Safety, node: NodeId) -> u32 {
+        let main = &self.main.shard;
+        let shard_of = |id: PartitionId| main.placement(id).map_or(main.id(), |placement| placement.shard);
+        let catalog = main.catalog();
+        let blocked = catalog.topics().filter(|topic| {
+            let wanted = topic.settings.min_insync_replicas;
+            wanted >= REPLICAS && topic.partition_ids().any(|id| safety.falls_below(shard_of(id), node, wanted))
+        });
+        blocked.count() as u32
     }
 
     async fn current_survey(&self) -> Result<(Safety, Descriptions), ChangeError> {

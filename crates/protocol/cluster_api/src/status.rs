@@ -199,6 +199,7 @@ impl LocalShard {
         let problem = status
             .failure
             .as_deref()
+            .or(self.is_deleted().then_some("its directory was deleted"))
             .or(shortage.as_deref())
             .or(status.is_disk_full.then_some("disk full"))
             .or(status.waiting_for())

@@ -37,7 +37,10 @@ impl Readiness {
         let node = main.node();
         let mut safety = Safety::recorded(main);
         safety.hear(node, own_replica);
-        let of_replica = |shard| format!("waiting for its replica of data shard {shard}");
+        let of_replica = |shard| {
+            let problem = safety.problem(shard, node).unwrap_or("not in sync yet");
+            format!("waiting for its replica of data shard {shard}: {problem}")
+        };
 
         if was_ready {
             return safety.failed_replica(node).map(of_replica);

@@ -131,6 +131,15 @@ impl Safety {
         })
     }
 
+    /// Whether the stop of `node` would leave `shard` with fewer than `wanted` voters in sync. As for
+    /// `min.insync.replicas`, a number above that of the voters means all of them.
+    pub fn falls_below(&self, shard: ShardId, node: NodeId, wanted: usize) -> bool {
+        self.shards.get(&shard).is_some_and(|quorum| {
+            let in_sync = quorum.voters.keys().filter(|voter| quorum.is_in_sync(**voter)).count();
+            quorum.is_in_sync(node) && in_sync <= wanted.min(quorum.voters.len())
+        })
+    }
+
     /// The voters of `shard` that have answered and have data, if they are a majority. They can then elect a leader,
     /// so the shard is not lost.
     pub fn running_majority(&self, shard: ShardId) -> Option<Vec<NodeId>> {
@@ -144,6 +153,11 @@ impl Safety {
     pub(crate) fn awaited_replica(&self, node: NodeId) -> Option<ShardId> {
         let is_awaited = |quorum: &Quorum| quorum.wanted.contains(&node) && !quorum.is_in_sync(node);
         self.data_shards().find(|(_, quorum)| is_awaited(quorum)).map(|(id, _)| id)
+    }
+
+    /// What `node` has said is wrong with its replica of `shard`.
+    pub(crate) fn problem(&self, shard: ShardId, node: NodeId) -> Option<&str> {
+        self.shards.get(&shard)?.voters.get(&node)?.problem()
     }
 
     /// The first data shard that continues without the replica of `node`, because that replica has a problem.

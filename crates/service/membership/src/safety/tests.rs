@@ -97,6 +97,12 @@ fn a_removal_needs_a_majority_of_the_remaining_voters() {
 }
 
 #[test]
+fn only_a_voter_can_make_a_shard_fall_below_a_number_of_replicas() {
+    let falls = |node, wanted| healthy().falls_below(SHARD, NodeId(node), wanted);
+    assert_eq!([falls(1, 2), falls(1, 3), falls(1, 5), falls(4, 3)], [false, true, true, false]);
+}
+
+#[test]
 fn a_majority_runs_even_while_it_has_no_leader() {
     let mut safety = healthy();
     safety.hear(NodeId(1), |_| ReplicaAnswer::Absent("unreachable".to_owned()));

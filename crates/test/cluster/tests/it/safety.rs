@@ -108,5 +108,30 @@ fn a_shard_whose_leader_hangs_is_not_abandoned_and_its_other_members_must_stay()
 
     cluster.member(hanging).signal(Signal::CONT);
     operate(member, "can-stop --wait").unwrap();
+
+    run_at(member, "topic create strict --config min.insync.replicas=3").unwrap();
+    let answer: Value = serde_json::from_str(&operate(member, "can-stop --wait --json").unwrap()).unwrap();
+    assert_eq!(answer["blocked_topics"], 1);
     assert_eq!(eventually("a read", WAIT_MAX, || run_at(member, "consume orders")), "first");
+}
+
+#[test]
+fn a_replica_that_is_deleted_while_it_runs_does_not_count_until_it_is_copied_again() {
+    let root = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start(launch(root.path()), 3);
+    operate(cluster.member(1), "shards 1").unwrap();
+    run_at(cluster.member(1), "topic create orders").unwrap();
+    produce(cluster.member(1), "orders", "first").unwrap();
+    operate(cluster.member(1), "can-stop --wait").unwrap();
+
+    let replica = cluster.launch(3).data().join("shard-1");
+    fs::rename(&replica, root.path().join("deleted")).unwrap();
+    operate(cluster.member(1), "can-stop --wait").unwrap();
+    assert!(replica.join("index").exists());
+
+    cluster.take(1).terminate();
+    eventually("a write", WAIT_MAX, || produce(cluster.member(3), "orders", "second"));
+    assert!(
+        eventually("a read", WAIT_MAX, || run_at(cluster.member(3), "consume orders")).starts_with("first\nsecond")
+    );
 }

@@ -8,7 +8,7 @@ use anyhow::ensure;
 use daybook_member::{CanStop, ClusterStatus};
 
 use crate::commands::stream::client::Client;
-use crate::output::{print_json, print_line};
+use crate::output::{counted, print_json, print_line};
 use crate::session::Session;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -22,6 +22,14 @@ pub(super) fn run(session: &Session, node: Option<u32>, waits: bool) -> anyhow::
     };
 
     let answer = if waits { wait(&client, node)? } else { client.get(&path(node))? };
+    if answer.blocked_topics > 0 {
+        let topics = counted(answer.blocked_topics.into(), "topic");
+        writeln!(
+            io::stderr(),
+            "warning: while node {node} is stopped, min.insync.replicas prevents writes to {topics}"
+        )?;
+    }
+
     let printed = match (session.is_json, answer.can_stop) {
         (true, _) => print_json(&answer),
         (false, true) => print_line(&format!("node {node} can stop")),
