@@ -1,8 +1,9 @@
 //! Finds the address at which a command reaches its server.
 //!
-//! All addresses come from one source: the flags, or else the profile, or else the environment. If that source lacks the
-//! protocol that a command needs, the server that it names is asked. The default ports are used only if there is no address
-//! at all, so a command never acts on a server that the user has not named.
+//! A command takes all its addresses from one source: the flags, the profile or the environment, in that order. That source
+//! may name only some ports of a server. The command then asks that server for the port that it needs.
+//!
+//! The default ports apply only if the user has set no address. So a command never acts on another server by accident.
 
 use std::net::IpAddr;
 use std::sync::OnceLock;
