@@ -74,6 +74,12 @@ pub fn sql(member: &Server, statement: &str) -> Result<String, String> {
     daybook(&["sql", "--sql", member.sql(), "-c", statement])
 }
 
+/// Repeats `query` until it succeeds, and returns the first number in its result.
+pub fn number(member: &Server, query: &str) -> u64 {
+    let table = eventually(query, WAIT_MAX, || sql(member, query));
+    table.split_whitespace().find_map(|word| word.parse().ok()).unwrap()
+}
+
 /// A command for topics or streams, whose words are separated by spaces.
 pub fn run_at(member: &Server, command: &str) -> Result<String, String> {
     let address =

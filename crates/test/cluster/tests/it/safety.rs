@@ -6,7 +6,7 @@ use daybook_test_server::{Cluster, Server, eventually, http_get};
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::client::{WAIT_MAX, launch, operate, produce, run_at, sql};
+use crate::client::{WAIT_MAX, launch, number, operate, produce, run_at, sql};
 
 fn wait_until_ready(member: &Server) {
     eventually("/readyz", WAIT_MAX, || {
@@ -17,11 +17,6 @@ fn wait_until_ready(member: &Server) {
 
 fn status(member: &Server) -> Value {
     serde_json::from_str(&http_get(member.http(), "/cluster").unwrap().body).unwrap()
-}
-
-fn number(member: &Server, query: &str) -> u64 {
-    let table = eventually(query, WAIT_MAX, || sql(member, query));
-    table.split_whitespace().find_map(|word| word.parse().ok()).unwrap()
 }
 
 #[test]

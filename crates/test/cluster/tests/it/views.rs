@@ -2,7 +2,7 @@
 
 use daybook_test_server::{Cluster, Server, eventually};
 
-use crate::client::{WAIT_MAX, daybook, launch, produce, run_at, sql};
+use crate::client::{WAIT_MAX, daybook, launch, number, produce, run_at, sql};
 
 /// Each topic loses its records in another way. `unread` is empty when the member stops.
 const TOPICS: [(&str, &str); 3] = [
@@ -13,11 +13,6 @@ const TOPICS: [(&str, &str); 3] = [
 
 fn write(member: &Server, topic: &str) {
     produce(member, &format!("{topic} --key-separator ="), "k={\"n\":1}").unwrap();
-}
-
-fn number(member: &Server, query: &str) -> u64 {
-    let table = eventually(query, WAIT_MAX, || sql(member, query));
-    table.split_whitespace().find_map(|word| word.parse().ok()).unwrap()
 }
 
 /// The first answer must be right: a member may refuse a query, but never return another result.
