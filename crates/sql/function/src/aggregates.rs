@@ -8,7 +8,7 @@ mod wide_sum;
 
 use std::sync::{Arc, LazyLock};
 
-use datafusion::arrow::datatypes::{DataType, FieldRef};
+use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::common::{Result, ScalarValue};
 use datafusion::execution::FunctionRegistry;
 use datafusion::execution::session_state::SessionState;
@@ -110,8 +110,13 @@ impl AggregateUDFImpl for Accurate {
         }
     }
 
-    fn is_nullable(&self) -> bool {
-        self.0.inner().is_nullable()
+    fn return_field(&self, arguments: &[FieldRef]) -> Result<FieldRef> {
+        match arguments {
+            [interval] if self.name() == "avg" && matches!(interval.data_type(), DataType::Interval(_)) => {
+                Ok(Arc::new(Field::new(self.name(), interval.data_type().clone(), true)))
+            }
+            _ => self.0.inner().return_field(arguments),
+        }
     }
 
     fn default_value(&self, data_type: &DataType) -> Result<ScalarValue> {

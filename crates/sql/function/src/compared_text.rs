@@ -83,7 +83,7 @@ fn plain_field(args: &ReturnFieldArgs<'_>, _: &str) -> Result<FieldRef> {
 
 fn marked_field(args: &ReturnFieldArgs<'_>, setting: &str) -> Result<FieldRef> {
     let field = Arc::unwrap_or_clone(plain_field(args, setting)?);
-    Ok(Arc::new(field.with_metadata([(COMPARISON_KEY.to_owned(), setting.to_owned())].into())))
+    Ok(Arc::new(field.with_metadata([(COMPARISON_KEY, setting)])))
 }
 
 fn key_field(args: &ReturnFieldArgs<'_>, setting: &str) -> Result<FieldRef> {

@@ -224,7 +224,7 @@ fn now(name: &'static str, session_zone: &str) -> Arc<ScalarUDF> {
     .with_setting(session_zone)
     .simplified(|_, info| {
         let now = info.query_execution_start_time().map(|time| time.timestamp_micros());
-        let zone = info.config_options().execution.time_zone.as_deref().map(Arc::from);
+        let zone = info.config_options().execution.time_zone.as_ref().map(|zone| Arc::from(zone.as_str()));
         let literal = Expr::Literal(ScalarValue::TimestampMicrosecond(now, zone), None);
         Ok(datafusion::logical_expr::simplify::ExprSimplifyResult::Simplified(literal))
     })

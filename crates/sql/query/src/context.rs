@@ -317,7 +317,8 @@ fn session_state(settings: &QuerySettings, runtime: Arc<RuntimeEnv>) -> SessionS
     options.execution.skip_physical_aggregate_schema_check = true;
     // An interleaved union fails if a later rule changes how one branch is partitioned.
     options.optimizer.prefer_existing_union = true;
-    options.execution.time_zone = Some(settings.time_zone.clone());
+    // A session and a view accept only a zone that Arrow can parse.
+    options.execution.time_zone = settings.time_zone.parse().ok();
 
     let mut state = SessionStateBuilder::new().with_config(config).with_runtime_env(runtime).with_default_features();
     let operators = operators::Operators { session_zone: settings.time_zone.clone() };

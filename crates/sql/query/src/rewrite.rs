@@ -28,7 +28,7 @@ use std::ops::ControlFlow;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::sql::sqlparser::ast::{
     AccessExpr, BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList, FunctionArguments,
-    Ident, ObjectName, Query, Select, SetExpr, TableFactor, Value, ValueWithSpan,
+    Ident, ObjectName, Query, Select, SetExpr, TableFactor, Value,
 };
 use daybook_text::sqlstate;
 
@@ -205,10 +205,11 @@ impl Pass for Rewriter {
             Expr::BinaryOp { op, .. } => plain_operator(op),
             Expr::InSubquery { .. } => subqueries::row_in(expr),
             Expr::Like { pattern, escape_char, .. } | Expr::ILike { pattern, escape_char, .. } => {
-                let is_other = |escape: &mut ValueWithSpan| escape.value != Value::SingleQuotedString("\\".to_owned());
+                let is_other =
+                    |escape: &mut Box<Expr>| **escape != Expr::value(Value::SingleQuotedString("\\".to_owned()));
                 if let Some(escape) = escape_char.take_if(is_other) {
                     let given = std::mem::replace(&mut **pattern, Expr::value(Value::Null));
-                    **pattern = call("like_escape", vec![given, Expr::Value(escape)]);
+                    **pattern = call("like_escape", vec![given, *escape]);
                 }
             }
             Expr::CompoundFieldAccess { root, access_chain } => {

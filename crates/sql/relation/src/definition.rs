@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
+use datafusion::arrow::datatypes::{DataType, Field, Metadata, Schema, SchemaRef};
 pub use daybook_format::Format;
 use daybook_format::{JsonPath, Step};
 use daybook_shards::{Definition, DefinitionKind, Definitions};
@@ -185,6 +185,6 @@ impl Column {
         let pg_type = self.pg_type.map(|pg_type| (PG_TYPE_KEY.to_owned(), pg_type.to_owned()));
         let comparison = self.comparison.as_ref().map(|comparison| (COMPARISON_KEY.to_owned(), comparison.encode()));
         Field::new(&self.name, self.data_type.clone(), self.nullable)
-            .with_metadata(pg_type.into_iter().chain(comparison).collect())
+            .with_metadata(Metadata::from_iter(pg_type.into_iter().chain(comparison)))
     }
 }

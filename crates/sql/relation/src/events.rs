@@ -29,9 +29,7 @@ use crate::relation::RelationError;
 const STREAM_BLOCK: usize = 256;
 
 pub(crate) fn schema() -> SchemaRef {
-    let jsonb = |name: &str| {
-        Field::new(name, DataType::Utf8, true).with_metadata([(PG_TYPE_KEY.to_owned(), "jsonb".to_owned())].into())
-    };
+    let jsonb = |name: &str| Field::new(name, DataType::Utf8, true).with_metadata([(PG_TYPE_KEY, "jsonb")]);
     let text = |name: &str, nullable: bool| Field::new(name, DataType::Utf8, nullable);
     let number = |name: &str| Field::new(name, DataType::Int64, true);
     Arc::new(Schema::new(vec![

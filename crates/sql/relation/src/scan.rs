@@ -132,7 +132,7 @@ impl TableProvider for RelationTable {
     async fn scan(
         &self,
         state: &dyn Session,
-        projection: Option<&Vec<usize>>,
+        projection: Option<&[usize]>,
         _filters: &[Expr],
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
@@ -157,7 +157,7 @@ impl TableProvider for RelationTable {
                 table: self.clone(),
                 partitions,
                 schema: Arc::clone(&schema),
-                projection: projection.cloned(),
+                projection: projection.map(<[usize]>::to_vec),
                 limit,
                 threads,
             }) as Arc<dyn PartitionStream>

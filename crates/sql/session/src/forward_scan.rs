@@ -9,7 +9,7 @@ macro_rules! forward_scan {
         fn scan<'table, 'state, 'projection, 'filters, 'future>(
             &'table self,
             state: &'state dyn Session,
-            projection: Option<&'projection Vec<usize>>,
+            projection: Option<&'projection [usize]>,
             filters: &'filters [Expr],
             limit: Option<usize>,
         ) -> futures::future::BoxFuture<'future, Result<Arc<dyn ExecutionPlan>>>
@@ -22,7 +22,7 @@ macro_rules! forward_scan {
             fn boxed<'a>(
                 table: &'a $provider,
                 state: &'a dyn Session,
-                projection: Option<&'a Vec<usize>>,
+                projection: Option<&'a [usize]>,
                 filters: &'a [Expr],
                 limit: Option<usize>,
             ) -> futures::future::BoxFuture<'a, Result<Arc<dyn ExecutionPlan>>> {

@@ -127,7 +127,7 @@ impl TopicScan {
     async fn plan_scan(
         &self,
         state: &dyn Session,
-        projection: Option<&Vec<usize>>,
+        projection: Option<&[usize]>,
         filters: &[Expr],
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
@@ -138,7 +138,11 @@ impl TopicScan {
             if let Some(lookup) = &self.lookup
                 && let Some(rows) = lookup.rows(state, filters).await?
             {
-                return Ok(MemorySourceConfig::try_new_exec(&[vec![rows]], self.schema(), projection.cloned())?);
+                return Ok(MemorySourceConfig::try_new_exec(
+                    &[vec![rows]],
+                    self.schema(),
+                    projection.map(<[usize]>::to_vec),
+                )?);
             }
             uncommitted = self.at.writes.lock().as_ref().and_then(|writes| writes.uncommitted(&definition.topic));
         }
@@ -222,7 +226,7 @@ impl ViewScan {
     async fn plan_scan(
         &self,
         _state: &dyn Session,
-        projection: Option<&Vec<usize>>,
+        projection: Option<&[usize]>,
         filters: &[Expr],
         _limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
@@ -230,7 +234,7 @@ impl ViewScan {
         let failed = |error: SnapshotError| DataFusionError::External(Box::new(snapshot_error(&error)));
         let schema = self.view.schema();
         if let Some(rows) = self.lookup(filters).map_err(failed)? {
-            return Ok(MemorySourceConfig::try_new_exec(&[rows], schema, projection.cloned())?);
+            return Ok(MemorySourceConfig::try_new_exec(&[rows], schema, projection.map(<[usize]>::to_vec))?);
         }
         let first = Mutex::new(Some(self.view.scan(at).map_err(failed)?));
         let rows = Arc::new(ViewRows { schema: Arc::clone(&schema), view: self.view.clone(), at, first });

@@ -88,7 +88,7 @@ impl Column {
 }
 
 pub(super) fn with_id(field: Field, id: i32) -> Field {
-    field.with_metadata([(PARQUET_FIELD_ID_META_KEY.to_owned(), id.to_string())].into())
+    field.with_metadata([(PARQUET_FIELD_ID_META_KEY, id.to_string())])
 }
 
 pub(super) fn id_of(field: &Field) -> Option<i32> {

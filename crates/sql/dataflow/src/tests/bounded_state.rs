@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use datafusion::arrow::datatypes::Metadata;
 use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::TestRunner;
 
@@ -55,7 +56,7 @@ fn top_queries() -> [String; 3] {
 fn stored(sql: &str, has_watermarks: bool) -> Harness {
     let marks =
         [APPEND_ONLY, EVENT_TIME].into_iter().filter(|_| has_watermarks).map(|mark| (mark.to_owned(), String::new()));
-    let schema = Arc::new(schema(true).as_ref().clone().with_metadata(marks.collect()));
+    let schema = Arc::new(schema(true).as_ref().clone().with_metadata(marks.collect::<Metadata>()));
     Harness::build(sql, [Arc::clone(&schema), schema], [false; 2], Some(usize::MAX)).expect(sql)
 }
 

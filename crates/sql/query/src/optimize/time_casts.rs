@@ -21,7 +21,7 @@ impl AnalyzerRule for TimeCasts {
     }
 
     fn analyze(&self, plan: LogicalPlan, options: &ConfigOptions) -> Result<LogicalPlan> {
-        let zone = options.execution.time_zone.as_deref().unwrap_or("UTC");
+        let zone = options.execution.time_zone.as_ref().map_or("UTC", |zone| zone.as_str());
         rewrite(plan, &|expr, schema| {
             let Expr::Cast(cast) = &expr else { return Ok(Transformed::no(expr)) };
             let (from, to) = (Type::of_expr(&cast.expr, schema), Type::of(cast.field.data_type()));

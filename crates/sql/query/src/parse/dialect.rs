@@ -155,7 +155,7 @@ fn missing_prefix(parser: &mut Parser<'_>) -> Result<Option<Expr>, ParserError> 
         || first == "interval" && *token(3) == Token::RParen && is_string(4)
     {
         let (data_type, expr) = (parser.parse_data_type()?, Box::new(Expr::Value(parser.parse_value()?)));
-        return Ok(Some(Expr::Cast { kind: CastKind::Cast, expr, data_type, format: None, array: false }));
+        return Ok(Some(Expr::Cast { kind: CastKind::Cast, expr, data_type, format: None }));
     }
     if first == "trim"
         && *token(1) == Token::LParen

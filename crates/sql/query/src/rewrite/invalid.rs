@@ -44,6 +44,7 @@ impl Pass for Invalid {
         flow(match expr {
             Expr::Function(function) => check_call(function),
             Expr::Case { .. } => refuse_sets(expr, "CASE"),
+            Expr::IsJson { .. } => Err(SqlError::unsupported("IS JSON is not supported")),
             Expr::Collate { collation, .. }
                 if !matches!(last(collation).as_deref(), Some("C" | "POSIX" | "default" | "ucs_basic")) =>
             {

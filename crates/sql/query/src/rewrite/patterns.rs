@@ -18,7 +18,7 @@ pub(super) fn as_call(expr: &mut Expr) {
             (left, (**right).clone(), flags, matches!(op, PGRegexNotMatch | PGRegexNotIMatch))
         }
         Expr::SimilarTo { negated, expr: value, pattern, escape_char } => {
-            let escape = escape_char.clone().map_or_else(|| text("\\"), Expr::Value);
+            let escape = escape_char.clone().map_or_else(|| text("\\"), |escape| *escape);
             (value, call("similar_to_escape", vec![(**pattern).clone(), escape]), "", *negated)
         }
         Expr::Substring {

@@ -3,7 +3,7 @@
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, CastKind, DataType, DuplicateTreatment, ExactNumberInfo, Expr, Function, FunctionArg,
     FunctionArgExpr, FunctionArgumentClause, FunctionArgumentList, FunctionArguments, Ident, LimitClause,
-    ObjectNamePart, Query, SetExpr, TimezoneInfo, UnaryOperator, Value,
+    ObjectNamePart, OrderBySort, Query, SetExpr, TimezoneInfo, UnaryOperator, Value,
 };
 
 use super::literals::{string, text};
@@ -191,7 +191,8 @@ pub(super) fn approx_percentile(function: &mut Function) -> Result<(), SqlError>
     }
 
     let is_plain = matches!(&function.args, FunctionArguments::List(list) if list.duplicate_treatment.is_none());
-    let is_ascending = function.within_group.iter().all(|key| key.options.asc != Some(false));
+    let is_ascending =
+        function.within_group.iter().all(|key| matches!(key.options.sort, None | Some(OrderBySort::Asc)));
     let mut given = Vec::from_iter(function.within_group.drain(..).map(|key| key.expr));
     given.extend(arguments::values(function).into_iter().map(|value| value.clone()));
 
@@ -208,7 +209,7 @@ pub(super) fn approx_percentile(function: &mut Function) -> Result<(), SqlError>
 }
 
 pub(super) fn cast(expr: Expr, data_type: DataType) -> Expr {
-    Expr::Cast { kind: CastKind::Cast, expr: Box::new(expr), data_type, format: None, array: false }
+    Expr::Cast { kind: CastKind::Cast, expr: Box::new(expr), data_type, format: None }
 }
 
 /// Clauses after a parenthesized query belong to that query, so `(SELECT … LIMIT 3) ORDER BY a` sorts before it limits.

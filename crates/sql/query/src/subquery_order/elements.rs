@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::datatypes::{DataType, Field};
+use datafusion::arrow::datatypes::{DataType, Field, Metadata};
 use datafusion::common::{Column, DFSchema, Result};
 use datafusion::functions_window::expr_fn::row_number;
 use datafusion::logical_expr::{Expr, LogicalPlan, Sort, SortExpr, Unnest, Values, Window, lit};
@@ -111,7 +111,7 @@ fn unnest(own: &Unnest, wanted: Elements) -> Result<Option<(LogicalPlan, Vec<Sor
 
 fn values(own: &Values) -> Result<LogicalPlan> {
     let field = Field::new(format!("column{}", own.schema.fields().len() + 1), DataType::Int64, true);
-    let schema = own.schema.join(&DFSchema::from_unqualified_fields(vec![field].into(), Default::default())?)?;
+    let schema = own.schema.join(&DFSchema::from_unqualified_fields(vec![field].into(), Metadata::new())?)?;
     let values =
         own.values.iter().zip(1_i64..).map(|(row, at)| row.iter().cloned().chain([lit(at)]).collect()).collect();
     Ok(LogicalPlan::Values(Values { schema: Arc::new(schema), values }))

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::datatypes::{DataType, Field, IntervalUnit, TimeUnit};
+use datafusion::arrow::datatypes::{DataType, Field, IntervalUnit, Metadata, TimeUnit};
 use datafusion::sql::sqlparser::ast::{
     ArrayElemTypeDef, CharacterLength, DataType as SqlType, ExactNumberInfo, TimezoneInfo,
 };
@@ -114,7 +114,7 @@ pub(super) fn column_type(sql: &SqlType) -> Result<(DataType, Option<&'static st
         SqlType::Array(ArrayElemTypeDef::SquareBracket(element, _)) => {
             let (data_type, pg_type) = column_type(element)?;
             let metadata = pg_type.map(|pg_type| (PG_TYPE_KEY.to_owned(), pg_type.to_owned()));
-            let field = Field::new("item", data_type, true).with_metadata(metadata.into_iter().collect());
+            let field = Field::new("item", data_type, true).with_metadata(Metadata::from_iter(metadata));
             plain(DataType::List(Arc::new(field)))
         }
         SqlType::Custom(name, arguments) if arguments.is_empty() => {

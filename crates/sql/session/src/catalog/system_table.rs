@@ -67,7 +67,7 @@ impl TableProvider for SystemTable {
     async fn scan(
         &self,
         _state: &dyn Session,
-        projection: Option<&Vec<usize>>,
+        projection: Option<&[usize]>,
         _filters: &[Expr],
         _limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
@@ -84,7 +84,11 @@ impl TableProvider for SystemTable {
             rows = filled.await.unwrap_or_else(|error| Err(SqlError::internal(error.to_string()))).map_err(external)?;
         }
         let batch = batch(&self.schema, rows)?;
-        Ok(MemorySourceConfig::try_new_exec(&[vec![batch]], Arc::clone(&self.schema), projection.cloned())?)
+        Ok(MemorySourceConfig::try_new_exec(
+            &[vec![batch]],
+            Arc::clone(&self.schema),
+            projection.map(<[usize]>::to_vec),
+        )?)
     }
 }
 

@@ -48,5 +48,5 @@ fn column(name: &str, array: ArrayRef) -> (Field, ArrayRef) {
 
 fn jsonb(name: &str, text: &str) -> (Field, ArrayRef) {
     let (field, array) = column(name, Arc::new(StringArray::from(vec![text])));
-    (field.with_metadata([("pg_type".to_owned(), "jsonb".to_owned())].into()), array)
+    (field.with_metadata([("pg_type", "jsonb")]), array)
 }

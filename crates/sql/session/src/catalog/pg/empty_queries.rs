@@ -45,13 +45,8 @@ pub(crate) fn fill(query: &mut Query) {
             _ => return,
         };
         if nothing(subquery).is_some() {
-            *expr = Expr::Cast {
-                kind: CastKind::Cast,
-                expr: Box::new(Expr::value(Value::Null)),
-                data_type,
-                format: None,
-                array: false,
-            };
+            *expr =
+                Expr::Cast { kind: CastKind::Cast, expr: Box::new(Expr::value(Value::Null)), data_type, format: None };
         }
     });
 }

@@ -72,14 +72,12 @@ fn hashed(schema: &str, name: &str) -> u32 {
 
 /// A field of type `oid`.
 pub(crate) fn oid(name: &str) -> Field {
-    let metadata = [(PG_TYPE_KEY.to_owned(), "oid".to_owned()), ("pg.oid_alias".to_owned(), "oid".to_owned())];
-    Field::new(name, DataType::Int32, true).with_metadata(metadata.into())
+    Field::new(name, DataType::Int32, true).with_metadata([(PG_TYPE_KEY, "oid"), ("pg.oid_alias", "oid")])
 }
 
 /// A field that holds names.
 pub(crate) fn name(name: &str) -> Field {
-    let metadata = [(PG_TYPE_KEY.to_owned(), "name".to_owned())];
-    Field::new(name, DataType::Utf8, true).with_metadata(metadata.into())
+    Field::new(name, DataType::Utf8, true).with_metadata([(PG_TYPE_KEY, "name")])
 }
 
 pub(crate) fn int(value: i32) -> ScalarValue {

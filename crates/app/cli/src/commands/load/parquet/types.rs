@@ -42,7 +42,7 @@ pub fn exact_metadata(file: &File) -> anyhow::Result<ArrowReaderMetadata> {
 /// The columns, with the types that Arrow does not have.
 pub fn marked_fields(metadata: &ArrowReaderMetadata) -> Fields {
     map_leaves(metadata, |_, column, leaf| {
-        let with_type = |name: &str| leaf.clone().with_metadata([(PG_TYPE_KEY.to_owned(), name.to_owned())].into());
+        let with_type = |name: &str| leaf.clone().with_metadata([(PG_TYPE_KEY, name)]);
         match (column.logical_type_ref(), column.converted_type()) {
             (Some(LogicalType::Uuid), _) => with_type("uuid"),
             (Some(LogicalType::Json), _) | (_, ConvertedType::JSON) => with_type("jsonb"),
