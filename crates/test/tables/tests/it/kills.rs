@@ -1,7 +1,10 @@
 //! Views must equal their queries at every check, while records arrive and the server is killed.
+//!
+//! A changed account costs the join one step for each of its bookings, so views become slower as bookings accumulate.
+//! If the writer followed the clock, a slow machine would get more bookings and never catch up. The writer therefore
+//! gets a fixed number of rounds for each check and each kill.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use daybook_test_server::Launch;
@@ -10,6 +13,7 @@ use rand::{Rng, SeedableRng};
 use rdkafka::ClientConfig;
 use rdkafka::producer::{FutureProducer, FutureRecord};
 use rdkafka::util::Timeout;
+use tokio::sync::Semaphore;
 
 use crate::database::Database;
 
@@ -18,6 +22,12 @@ const KILLS: usize = 4;
 /// Checks between two kills.
 const LOOKS: usize = 4;
 const ACCOUNTS: i64 = 20;
+/// The pause before each round of writes.
+const ROUND_INTERVAL: Duration = Duration::from_millis(25);
+/// Rounds that are written while one view is checked.
+const ROUNDS_PER_CHECK: usize = 4;
+/// Rounds that are written around a kill, which happens during one of them.
+const ROUNDS_PER_KILL: u32 = 16;
 
 const TABLES: [&str; 2] = [
     "CREATE TABLE bookings (id BIGINT, account BIGINT, amount DECIMAL(18,2)) \
@@ -55,7 +65,7 @@ const VIEWS: [(&str, &str); 4] = [
 async fn a_view_is_its_query_whenever_the_server_is_killed() {
     let kills = std::env::var("DAYBOOK_TABLES_KILLS").ok().map_or(KILLS, |kills| kills.parse().unwrap());
     let data = tempfile::tempdir().unwrap();
-    let launch = Launch::on(data.path()).reserve_ports();
+    let launch = Launch::on(data.path()).set("sql.view_checkpoint_interval_ms", "1000").reserve_ports();
     let mut server = launch.start().unwrap();
     let database = Database::connect(&server).await;
     database.create_topic("bookings", 3).await;
@@ -66,24 +76,27 @@ async fn a_view_is_its_query_whenever_the_server_is_killed() {
     for (name, query) in VIEWS {
         database.client.batch_execute(&format!("CREATE MATERIALIZED VIEW {name} AS {query}")).await.unwrap();
     }
-    let stop = Arc::new(AtomicBool::new(false));
-    let writer = tokio::spawn(write(server.kafka().to_owned(), Arc::clone(&stop)));
+
+    let rounds = Arc::new(Semaphore::new(0));
+    let writer = tokio::spawn(write(server.kafka().to_owned(), Arc::clone(&rounds)));
     let mut rng = SmallRng::seed_from_u64(7);
     for kill in 0..=kills {
         let database = Database::connect(&server).await;
         for _ in 0..LOOKS {
-            look(&database, kill).await;
+            look(&database, &rounds, kill).await;
         }
         if kill < kills {
-            tokio::time::sleep(Duration::from_millis(rng.random_range(0..400))).await;
+            rounds.add_permits(ROUNDS_PER_KILL as usize);
+            tokio::time::sleep(ROUND_INTERVAL.mul_f64(rng.random_range(0.0..f64::from(ROUNDS_PER_KILL)))).await;
             server.kill();
             server = launch.start().unwrap();
         }
     }
-    stop.store(true, Ordering::Relaxed);
+
+    rounds.close();
     let acknowledged = writer.await.unwrap();
     let database = Database::connect(&server).await;
-    look(&database, kills).await;
+    look(&database, &rounds, kills).await;
     let counted = database.rows("SELECT sum(n)::bigint FROM balances").await.unwrap();
     let counted: usize = counted[0][0].as_ref().unwrap().parse().unwrap();
     assert!(counted >= acknowledged, "{counted} bookings are in the view, {acknowledged} were acknowledged");
@@ -91,10 +104,11 @@ async fn a_view_is_its_query_whenever_the_server_is_killed() {
 }
 
 /// Checks that each view equals its query, within one transaction and so at one LSN.
-async fn look(database: &Database, kill: usize) {
-    // The writer is throttled, but views can still lag far behind on a slow machine.
+async fn look(database: &Database, rounds: &Semaphore, kill: usize) {
+    // Detects a hang. It is not a performance requirement.
     database.client.batch_execute("SET daybook.wait_ms = '60s'").await.unwrap();
     for (name, query) in VIEWS {
+        rounds.add_permits(ROUNDS_PER_CHECK);
         database.client.batch_execute("BEGIN").await.unwrap();
         let mut kept = database.rows(&format!("SELECT * FROM {name}")).await.unwrap();
         let mut asked = database.rows(query).await.unwrap();
@@ -106,8 +120,8 @@ async fn look(database: &Database, kill: usize) {
     }
 }
 
-/// Writes until stopped. Returns the number of acknowledged bookings.
-async fn write(kafka: String, stop: Arc<AtomicBool>) -> usize {
+/// Writes one round for each permit, until `rounds` is closed. Returns the number of acknowledged bookings.
+async fn write(kafka: String, rounds: Arc<Semaphore>) -> usize {
     let producer: FutureProducer = ClientConfig::new()
         .set("bootstrap.servers", &kafka)
         .set("enable.idempotence", "true")
@@ -118,8 +132,9 @@ async fn write(kafka: String, stop: Arc<AtomicBool>) -> usize {
     let mut rng = SmallRng::seed_from_u64(1);
     let mut acknowledged = 0;
     let mut id = 0;
-    while !stop.load(Ordering::Relaxed) {
-        tokio::time::sleep(Duration::from_millis(25)).await;
+    while let Ok(permit) = rounds.acquire().await {
+        permit.forget();
+        tokio::time::sleep(ROUND_INTERVAL).await;
         let mut sent = Vec::new();
         for _ in 0..20 {
             id += 1;
