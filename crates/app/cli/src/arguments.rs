@@ -1,8 +1,8 @@
 //! Command-line arguments.
 
 use clap::{Parser, Subcommand};
+use daybook_client::session::GlobalFlags;
 
-use crate::addresses::Addresses;
 use crate::bench::BenchArguments;
 use crate::commands::acl::AclArguments;
 use crate::commands::backup::BackupArguments;
@@ -34,16 +34,7 @@ use crate::commands::token::TokenArguments;
 use crate::commands::topic::TopicArguments;
 use crate::commands::transaction::TransactionArguments;
 use crate::commands::user::UserArguments;
-use crate::credentials::Credentials;
 
-/// Environment variable with the server's Kafka address.
-pub const BOOTSTRAP_VARIABLE: &str = "DAYBOOK_BOOTSTRAP";
-/// Environment variable with the server's HTTP address.
-pub const HTTP_VARIABLE: &str = "DAYBOOK_HTTP";
-/// Environment variable with the server's SQL address.
-pub const SQL_VARIABLE: &str = "DAYBOOK_SQL";
-/// Environment variable with the name of a profile.
-pub const PROFILE_VARIABLE: &str = "DAYBOOK_PROFILE";
 /// Path of the configuration file.
 pub const CONFIG_VARIABLE: &str = "DAYBOOK_CONFIG";
 
@@ -51,19 +42,8 @@ pub const CONFIG_VARIABLE: &str = "DAYBOOK_CONFIG";
 #[derive(Debug, Parser)]
 #[command(name = "daybook", version, propagate_version = true, max_term_width = 110)]
 pub struct Arguments {
-    /// Use the addresses and credentials that `daybook profile set` has saved under this name.
-    #[arg(long, global = true, value_name = "NAME", env = PROFILE_VARIABLE)]
-    pub profile: Option<String>,
-
-    /// Print JSON instead of a table.
-    #[arg(long, global = true)]
-    pub json: bool,
-
     #[command(flatten)]
-    pub addresses: Addresses,
-
-    #[command(flatten)]
-    pub credentials: Credentials,
+    pub flags: GlobalFlags,
 
     #[command(subcommand)]
     pub command: Command,

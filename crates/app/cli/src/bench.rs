@@ -23,11 +23,11 @@ mod single;
 mod tests;
 
 use anyhow::Context;
+use daybook_client::session::{Session, block_on};
 
 pub use self::arguments::BenchArguments;
 use self::arguments::BenchCommand;
 use self::report::print_reports;
-use crate::session::{Session, block_on};
 
 pub fn run(session: &Session, arguments: &BenchArguments) -> anyhow::Result<()> {
     match &arguments.command {

@@ -3,25 +3,21 @@
 //! Each command has one file under `commands/` with its arguments; `bench/` has its own folder. Exit codes: 0 for
 //! success, 1 for failure (with the cause and a hint on standard error), 2 for wrong usage.
 
-mod addresses;
-mod advice;
 mod arguments;
 mod bench;
 mod commands;
-mod credentials;
-mod output;
-mod profiles;
-mod progress;
 mod registry_client;
-mod session;
 mod standard_error;
 #[cfg(test)]
 mod tests;
-mod values;
 
 use std::process::ExitCode;
 
+use clap::Parser;
 use daybook_account::CountingAllocator;
+use daybook_client::session::{self, Session};
+use daybook_client::sql::ConnectionLost;
+use daybook_client::{advice, profiles};
 
 use crate::arguments::{Arguments, Command};
 
@@ -31,7 +27,7 @@ use crate::arguments::{Arguments, Command};
 static ALLOCATOR: CountingAllocator = CountingAllocator { process_name: c"daybook-sql" };
 
 fn main() -> ExitCode {
-    let status = match profiles::parse_arguments().and_then(run) {
+    let status = match parse_arguments().and_then(run) {
         Ok(()) => ExitCode::SUCCESS,
         // The reading process closed the pipe, as `head` does.
         Err(error) if is_closed_pipe(&error) => ExitCode::SUCCESS,
@@ -40,7 +36,7 @@ fn main() -> ExitCode {
                 Some(explained) => standard_error::write(explained),
                 None => standard_error::write(format!("error: {}\n", advice::causes(&error))),
             }
-            if let Some(step) = advice::next_step(&error) {
+            if let Some(step) = next_step(&error) {
                 standard_error::write(format!("  {step}\n"));
             }
             ExitCode::FAILURE
@@ -51,8 +47,17 @@ fn main() -> ExitCode {
     status
 }
 
+fn parse_arguments() -> anyhow::Result<Arguments> {
+    let mut arguments = Arguments::parse();
+    // These commands are not clients of a running server.
+    if matches!(arguments.command, Command::Serve(_) | Command::SqlProcess | Command::Demo(_) | Command::Profile(_)) {
+        arguments.flags.profile = None;
+    }
+    profiles::apply(arguments, |arguments| &mut arguments.flags)
+}
+
 fn run(arguments: Arguments) -> anyhow::Result<()> {
-    let session = session::Session::new(arguments.addresses, arguments.credentials, arguments.json);
+    let session = Session::from(arguments.flags);
     match arguments.command {
         Command::Serve(arguments) => commands::serve::run(&arguments),
         Command::SqlProcess => daybook_node::run_sql_process(commands::serve::start_sql_log),
@@ -89,9 +94,16 @@ fn run(arguments: Arguments) -> anyhow::Result<()> {
     }
 }
 
+fn next_step(error: &anyhow::Error) -> Option<&'static str> {
+    if daybook_node::repair::is_index_damage(error) {
+        return Some("run `daybook log repair` to see whether the index store can be rebuilt");
+    }
+    advice::next_step(error)
+}
+
 fn is_closed_pipe(error: &anyhow::Error) -> bool {
     let io = error.chain().find_map(|cause| cause.downcast_ref::<std::io::Error>());
     io.is_some_and(|io| io.kind() == std::io::ErrorKind::BrokenPipe)
-        && !error.is::<commands::sql::ConnectionLost>()
+        && !error.is::<ConnectionLost>()
         && !error.chain().any(|cause| cause.is::<daybook_kafka_client::WireError>())
 }

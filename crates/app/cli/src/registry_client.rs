@@ -4,10 +4,9 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use anyhow::Context;
+use daybook_client::http::{Client, HttpError, encoded};
 use daybook_registry_api::SchemaDocument;
 use daybook_types::{RegisteredSchema, Schema, SchemaId, SchemaKey, SchemaSource};
-
-use crate::commands::stream::client::{Client, HttpError, encoded};
 
 #[derive(Debug)]
 pub struct RegistryClient {

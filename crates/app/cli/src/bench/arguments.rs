@@ -3,10 +3,9 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use daybook_client::values;
 use daybook_kafka_client::Acks;
 use daybook_record::Compression;
-
-use crate::values;
 
 #[derive(Debug, Args)]
 pub struct BenchArguments {

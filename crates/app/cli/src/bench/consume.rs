@@ -5,6 +5,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use bytes::Bytes;
+use daybook_client::positions;
+use daybook_client::progress::{ProgressDisplay, Unit};
+use daybook_client::session::Session;
 use daybook_kafka_client::{FetchLimits, FetchPosition, FetchedPartition, KafkaCode, OffsetQuery, TopicPartition};
 use daybook_record::{BatchHeader, HEADER_BYTES, verify};
 use daybook_types::{Offset, PartitionIndex, TopicId};
@@ -15,9 +18,6 @@ use crate::bench::lanes::{BenchTopic, Lane};
 use crate::bench::process::UsageMonitor;
 use crate::bench::report::{Report, RunCounters};
 use crate::bench::{cold, produce};
-use crate::commands::consume::positions;
-use crate::progress::{ProgressDisplay, Unit};
-use crate::session::Session;
 
 /// Default number of value bytes to write before reading.
 const FILL_BYTES: u64 = 512 * 1024 * 1024;

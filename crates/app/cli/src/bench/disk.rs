@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use daybook_client::output::{Column, Table, print_json};
+use daybook_client::session::Session;
 use rustix::fs::{FallocateFlags, fallocate};
 use serde::Serialize;
 
 use crate::bench::arguments::DiskBench;
 use crate::bench::report::{Latencies, Quantiles};
-use crate::output::{Column, Table, print_json};
-use crate::session::Session;
 
 /// Size of the file; when it is full, writing restarts at the beginning.
 const FILE_BYTES: u64 = 64 * 1024 * 1024;

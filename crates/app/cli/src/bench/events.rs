@@ -5,6 +5,8 @@ mod fill;
 mod read;
 mod reader;
 
+use daybook_client::leaders::wait_for_leaders;
+use daybook_client::session::Session;
 use daybook_event::{NewEvent, header, push};
 use daybook_kafka_client::{Acks, Cluster, NewTopic, TopicView};
 use daybook_record::{BatchBuilder, Compression};
@@ -13,8 +15,6 @@ use rand::Rng;
 use crate::bench::arguments::{EventsBench, EventsCommand, Load};
 use crate::bench::payload;
 use crate::bench::report::Report;
-use crate::commands::topic::wait_for_leaders;
-use crate::session::Session;
 
 pub async fn run(session: &Session, bench: &EventsBench) -> anyhow::Result<Report> {
     match &bench.what {

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use daybook_client::leaders::wait_for_leaders;
+use daybook_client::session::Session;
 use daybook_kafka_client::{Cluster, NewTopic, TopicView, Wire};
 use daybook_types::{NodeId, PartitionIndex};
 
 use crate::bench::arguments::Load;
-use crate::commands::topic::wait_for_leaders;
-use crate::session::Session;
 
 /// The topic of a run; created for the run unless the user specified one.
 #[derive(Debug)]

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
+use daybook_client::session::Session;
 use daybook_kafka_client::Acks;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
@@ -23,7 +24,6 @@ use crate::bench::lanes::BenchTopic;
 use crate::bench::pacer::Pacer;
 use crate::bench::process::UsageMonitor;
 use crate::bench::report::{Latencies, Report, RunCounters};
-use crate::session::Session;
 
 /// How long readers wait for acknowledged records.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(30);

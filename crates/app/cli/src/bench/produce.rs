@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
+use daybook_client::progress::{ProgressDisplay, Unit};
+use daybook_client::session::Session;
 use daybook_kafka_client::{Acks, Answer, KafkaCode, PartitionBatch, ProducedPartition};
 use daybook_types::TopicId;
 use tokio::task::JoinSet;
@@ -14,8 +16,6 @@ use crate::bench::lanes::{BenchTopic, Lane};
 use crate::bench::payload::Pool;
 use crate::bench::process::UsageMonitor;
 use crate::bench::report::{Latencies, Report, RunCounters};
-use crate::progress::{ProgressDisplay, Unit};
-use crate::session::Session;
 
 /// Bytes of a request, batches of several partitions together; Kafka's own default for producers.
 const REQUEST_BYTES_MAX: usize = 1024 * 1024;

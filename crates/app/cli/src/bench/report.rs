@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use daybook_client::addresses::Protocol;
+use daybook_client::output::{Column, Table, print_json};
+use daybook_client::session::Session;
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-use crate::addresses::Protocol;
 use crate::bench::arguments::Load;
 use crate::bench::process::Usage;
-use crate::output::{Column, Table, print_json};
-use crate::session::Session;
 use daybook_kafka_client::Acks;
 
 #[derive(Debug, Serialize)]

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
+use daybook_client::addresses::Protocol;
+use daybook_client::output::{Column, Table, print_json};
+use daybook_client::session::Session;
 use daybook_kafka_client::Wire;
 use serde::Serialize;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
-use crate::addresses::Protocol;
 use crate::bench::arguments::SignInBench;
 use crate::bench::report::{Latencies, Quantiles};
-use crate::output::{Column, Table, print_json};
-use crate::session::Session;
 
 /// Beyond this many unfinished sign-ins, the rate falls instead.
 const UNFINISHED_MAX: usize = 64;

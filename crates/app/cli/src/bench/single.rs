@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use daybook_client::progress::{ProgressDisplay, Unit};
+use daybook_client::session::Session;
 use daybook_kafka_client::{Acks, PartitionBatch};
 
 use crate::bench::arguments::{Load, SyncBench};
@@ -10,8 +12,6 @@ use crate::bench::payload::Pool;
 use crate::bench::process::UsageMonitor;
 use crate::bench::produce::{ANSWER_TIMEOUT_MS, check};
 use crate::bench::report::{Latencies, Report, RunCounters};
-use crate::progress::{ProgressDisplay, Unit};
-use crate::session::Session;
 
 pub async fn run(session: &Session, bench: &SyncBench) -> anyhow::Result<Report> {
     let mut load = bench.load.clone();

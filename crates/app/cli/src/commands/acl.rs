@@ -4,11 +4,10 @@ use anyhow::ensure;
 use clap::{Args, Subcommand};
 use daybook_admin_api::access::AclDocument;
 use daybook_auth::{Acl, Operation, PatternType, Permission, Resource, ResourceType};
-
-use crate::commands::stream::client::Client;
-use crate::output::Column::Text;
-use crate::output::{Table, print_json};
-use crate::session::Session;
+use daybook_client::http::Client;
+use daybook_client::output::Column::Text;
+use daybook_client::output::{Table, print_json};
+use daybook_client::session::Session;
 
 #[derive(Debug, Args)]
 pub struct AclArguments {

@@ -6,15 +6,14 @@ use std::path::PathBuf;
 use anyhow::Context;
 use bytes::Bytes;
 use clap::Args;
+use daybook_client::http::Client;
+use daybook_client::output::{counted, print_json, print_line, time_text};
+use daybook_client::progress::{ProgressDisplay, Unit};
+use daybook_client::session::Session;
 use daybook_snapshot::{Backup, BackupPins, Origin, PinId};
 use daybook_types::{Lsn, ShardId, TimestampMs};
 use serde::Deserialize;
 use serde_json::json;
-
-use super::stream::client::Client;
-use crate::output::{counted, print_json, print_line, time_text};
-use crate::progress::{ProgressDisplay, Unit};
-use crate::session::Session;
 
 #[derive(Debug, Args)]
 pub struct BackupArguments {

@@ -1,11 +1,10 @@
 //! `daybook category`.
 
 use clap::{Args, Subcommand};
+use daybook_client::http::Client;
+use daybook_client::output::{Column, Table, print_json};
+use daybook_client::session::Session;
 use serde::{Deserialize, Serialize};
-
-use crate::commands::stream::client::Client;
-use crate::output::{Column, Table, print_json};
-use crate::session::Session;
 
 #[derive(Debug, Args)]
 pub struct CategoryArguments {

@@ -3,10 +3,9 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use daybook_client::output::{print_json, print_line};
+use daybook_client::session::Session;
 use serde_json::json;
-
-use crate::output::{print_json, print_line};
-use crate::session::Session;
 
 #[derive(Debug, Args)]
 pub struct CertArguments {

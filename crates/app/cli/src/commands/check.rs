@@ -2,11 +2,10 @@
 
 use anyhow::ensure;
 use clap::Args;
+use daybook_client::http::{Client, Target};
+use daybook_client::output::{counted, print_json, print_line, printable};
+use daybook_client::session::Session;
 use daybook_distance::{ContractCheck, ContractResult};
-
-use crate::commands::stream::client::{Client, Target};
-use crate::output::{counted, print_json, print_line, printable};
-use crate::session::Session;
 
 #[derive(Debug, Args)]
 pub struct CheckArguments {

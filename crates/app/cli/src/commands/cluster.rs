@@ -8,16 +8,16 @@ mod shards;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use daybook_client::http::Client;
+use daybook_client::output::Column::{Number, Text};
+use daybook_client::output::{Table, print_json, print_line};
+use daybook_client::session::Session;
 use daybook_member::{ClusterStatus, MemberRole, join_token};
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
 
 use crate::arguments::CONFIG_VARIABLE;
 use crate::commands::config::SettingFlags;
-use crate::commands::stream::client::Client;
-use crate::output::Column::{Number, Text};
-use crate::output::{Table, print_json, print_line};
-use crate::session::Session;
 
 #[derive(Debug, Args)]
 pub struct ClusterArguments {

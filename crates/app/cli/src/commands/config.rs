@@ -4,15 +4,17 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::Args;
+use daybook_client::addresses::{BOOTSTRAP_VARIABLE, HTTP_VARIABLE, SQL_VARIABLE};
+use daybook_client::credentials::CREDENTIAL_VARIABLES;
+use daybook_client::output::{Column, Table, print_json};
+use daybook_client::profiles::PROFILE_VARIABLE;
+use daybook_client::session::Session;
+use daybook_client::values::Pair;
 use daybook_settings::{Layers, Settings, SettingsError, TierSettings};
 use daybook_source::shown_option;
 use serde::Serialize;
 
-use crate::arguments::{BOOTSTRAP_VARIABLE, CONFIG_VARIABLE, HTTP_VARIABLE, PROFILE_VARIABLE, SQL_VARIABLE};
-use crate::credentials::CREDENTIAL_VARIABLES;
-use crate::output::{Column, Table, print_json};
-use crate::session::Session;
-use crate::values::Pair;
+use crate::arguments::CONFIG_VARIABLE;
 
 /// Variables with our prefix that are not settings; the last is read by the scripts under `bench/`.
 const FOREIGN_VARIABLES: [&str; 6] =

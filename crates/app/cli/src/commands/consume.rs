@@ -2,23 +2,22 @@
 
 mod decode;
 pub(crate) mod format;
-pub(crate) mod positions;
 
 use std::collections::BTreeMap;
 use std::io::{self, BufWriter, Write};
 
 use anyhow::Context;
 use clap::Args;
+use daybook_client::positions::{self, Start};
+use daybook_client::progress::{ProgressDisplay, Unit};
+use daybook_client::session::Session;
+use daybook_client::values;
 use daybook_kafka_client::{Cluster, FetchLimits, TopicPartition};
 use daybook_record::{Record, batches, records, verify};
 use daybook_types::{Offset, PartitionIndex, TimestampMs};
 
 use self::decode::{DecodeArguments, RecordDecoder};
 pub(crate) use self::format::Format;
-use self::positions::Start;
-use crate::progress::{ProgressDisplay, Unit};
-use crate::session::Session;
-use crate::values;
 
 #[derive(Debug, Args)]
 pub struct ConsumeArguments {

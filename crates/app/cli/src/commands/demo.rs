@@ -15,17 +15,18 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
+use daybook_client::addresses::Addresses;
+use daybook_client::advice;
+use daybook_client::credentials::Credentials;
+use daybook_client::http::Client;
+use daybook_client::output::print_line;
+use daybook_client::session::Session;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use self::consumers::Consumer;
 use self::shipping::Shipping;
 use self::shop::Shop;
-use crate::addresses::Addresses;
-use crate::commands::stream::client::Client;
-use crate::credentials::Credentials;
-use crate::output::print_line;
-use crate::session::Session;
-use crate::{advice, standard_error};
+use crate::standard_error;
 
 /// Names and passwords.
 const ADMINISTRATOR: (&str, &str) = ("admin", "demo-admin-password");

@@ -8,13 +8,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use clap::{ArgGroup, Args};
+use daybook_client::http::{Client, Target};
+use daybook_client::output::Column::{Number, Text};
+use daybook_client::output::{Table, counted, print_json, print_line, printable, time_text};
+use daybook_client::session::Session;
 use daybook_node::{EraseAnswer, EraseRequest, ErasureReport, ExportedErasures, HeaderSelector, OffsetSelector};
 use serde_json::json;
-
-use super::stream::client::{Client, Target};
-use crate::output::Column::{Number, Text};
-use crate::output::{Table, counted, print_json, print_line, printable, time_text};
-use crate::session::Session;
 
 const PATH: &str = "/erasures";
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

@@ -5,14 +5,14 @@ mod reset;
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
+use daybook_client::output::{Column, Table, print_json, print_line};
+use daybook_client::positions;
+use daybook_client::session::Session;
+use daybook_client::values::Pair;
 use daybook_kafka_client::{Cluster, ConfigChange, GroupDescription, TopicPartition};
 use serde::Serialize;
 
 use self::reset::ResetArguments;
-use crate::commands::consume::positions;
-use crate::output::{Column, Table, print_json, print_line};
-use crate::session::Session;
-use crate::values::Pair;
 
 #[derive(Debug, Args)]
 pub struct GroupArguments {

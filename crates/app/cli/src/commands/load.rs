@@ -20,6 +20,10 @@ use std::sync::mpsc;
 
 use anyhow::Context;
 use clap::Args;
+use daybook_client::output::{counted, print_json, print_line};
+use daybook_client::progress::{ProgressDisplay, Unit};
+use daybook_client::session::Session;
+use daybook_client::sql::ServerError;
 use serde_json::json;
 
 use self::chunks::{Chunk, Chunks};
@@ -27,10 +31,7 @@ use self::infer::FileColumn;
 use self::input::{Input, ReadArguments};
 use self::resume::{FileProgress, ProgressTable};
 use self::target::{Target, TargetArguments};
-use super::sql::{Client, ServerError};
-use crate::output::{counted, print_json, print_line};
-use crate::progress::{ProgressDisplay, Unit};
-use crate::session::Session;
+use super::sql::Client;
 
 #[derive(Debug, Args)]
 pub struct LoadArguments {
@@ -73,7 +74,7 @@ pub fn run(session: &Session, arguments: &LoadArguments) -> anyhow::Result<()> {
         return print_line(&format!("{};", arguments.target.create_statement(&name, &columns, false)?));
     }
 
-    let mut client = session.connect_sql()?;
+    let mut client = Client::new(session)?;
     let existing = Target::find(&mut client, &name)?;
     let (inputs, columns) = survey(arguments, existing.is_none())?;
 

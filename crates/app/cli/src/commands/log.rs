@@ -7,15 +7,15 @@ mod search;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use daybook_client::output::{counted, print_json, print_line};
+use daybook_client::progress::{ProgressDisplay, Unit};
+use daybook_client::session::Session;
 use daybook_command::{Command, StreamCheck, SweepTransaction, TransactionalProducer};
 use daybook_node::inspect::{self, Dumped, Said, Verified};
 use daybook_types::{Lsn, ShardId};
 use serde_json::{Value, json};
 
 use super::config::TierFlags;
-use crate::output::{counted, print_json, print_line};
-use crate::progress::{ProgressDisplay, Unit};
-use crate::session::Session;
 
 #[derive(Debug, Args)]
 pub struct LogArguments {

@@ -10,6 +10,10 @@ use std::time::Instant;
 use anyhow::Context;
 use bytes::Bytes;
 use clap::Args;
+use daybook_client::output::{counted, print_json, print_line};
+use daybook_client::progress::{ProgressDisplay, Unit};
+use daybook_client::session::Session;
+use daybook_client::values::{self, Pair};
 use daybook_kafka_client::Acks;
 use daybook_record::Compression;
 use daybook_types::PartitionIndex;
@@ -18,10 +22,6 @@ use serde::Serialize;
 use self::encode::{EncodeArguments, LineEncoder};
 use self::lines::Lines;
 use self::writer::{PartitionEnd, RecordWriter, WriterOptions};
-use crate::output::{counted, print_json, print_line};
-use crate::progress::{ProgressDisplay, Unit};
-use crate::session::Session;
-use crate::values::{self, Pair};
 
 const NOTHING_WRITTEN: &str = "stopped with 0 lines written";
 

@@ -2,11 +2,10 @@
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
-
-use crate::output::{Column, Table, print_json};
-use crate::profiles::{self, FILE_KEYS};
-use crate::session::Session;
-use crate::values::Pair;
+use daybook_client::output::{Column, Table, print_json};
+use daybook_client::profiles::{self, FILE_KEYS};
+use daybook_client::session::Session;
+use daybook_client::values::Pair;
 
 #[derive(Debug, Args)]
 pub struct ProfileArguments {

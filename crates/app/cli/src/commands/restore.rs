@@ -4,6 +4,9 @@ use std::path::PathBuf;
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
+use daybook_client::output::{Column, Table, counted, print_json, time_text};
+use daybook_client::session::Session;
+use daybook_client::values;
 use daybook_member::tier_options;
 use daybook_node::{ExportedErasures, RepeatedErasures};
 use daybook_settings::{BucketUrl, SettingValue};
@@ -14,9 +17,6 @@ use serde_json::json;
 
 use super::backup::{print, with_progress};
 use super::config::TierFlags;
-use crate::output::{Column, Table, counted, print_json, time_text};
-use crate::session::Session;
-use crate::values;
 
 const WITHOUT_ERASURES: &str = "warning: whatever was erased after this backup is present again; if `daybook erase` \
                                 was used since then, restore with --erasures FILE";

@@ -4,15 +4,15 @@ use std::path::PathBuf;
 
 use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand};
+use daybook_client::http::{Client, encoded};
+use daybook_client::output::Column::{Number, Text};
+use daybook_client::output::{Table, counted, print_json, print_line};
+use daybook_client::session::Session;
 use daybook_registry_api::SchemaDocument;
 use daybook_types::{Schema, SchemaId, SchemaKey, SchemaReference, SchemaType, SchemaVersion};
 use serde_json::{Value, json};
 
-use crate::commands::stream::client::{Client, encoded};
-use crate::output::Column::{Number, Text};
-use crate::output::{Table, counted, print_json, print_line};
 use crate::registry_client::RegistryClient;
-use crate::session::Session;
 
 #[derive(Debug, Args)]
 pub struct SchemaArguments {

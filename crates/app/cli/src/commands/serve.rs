@@ -43,7 +43,7 @@ pub fn run(arguments: &ServeArguments) -> anyhow::Result<()> {
     start_log(settings.log.level.as_str(), false)?;
 
     if let Some(count) = arguments.members {
-        return crate::session::block_on(members::run(&arguments.settings, &settings, count));
+        return daybook_client::session::block_on(members::run(&arguments.settings, &settings, count));
     }
     // Read now, because the path is lost when an upgrade replaces the file.
     let program = std::env::current_exe();

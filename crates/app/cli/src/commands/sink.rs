@@ -2,13 +2,13 @@
 
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
+use daybook_client::output::{Column, counted, print_json, print_line};
+use daybook_client::session::Session;
 use daybook_source::quote_identifier;
 use serde_json::{Value, json};
 
 use super::sql::Client;
 use super::system_rows::{literal, number, print, query, select};
-use crate::output::{Column, counted, print_json, print_line};
-use crate::session::Session;
 
 #[derive(Debug, Args)]
 pub struct SinkArguments {
@@ -65,7 +65,7 @@ enum SinkCommand {
 }
 
 pub fn run(session: &Session, arguments: SinkArguments) -> anyhow::Result<()> {
-    let client = &mut session.connect_sql()?;
+    let client = &mut Client::new(session)?;
     match arguments.command {
         SinkCommand::List => list(session, client),
         SinkCommand::Parked { name } => parked(session, client, &name),

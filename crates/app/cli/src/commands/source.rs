@@ -2,13 +2,13 @@
 
 use anyhow::ensure;
 use clap::{Args, Subcommand};
+use daybook_client::output::{Column, print_json, print_line};
+use daybook_client::session::Session;
 use daybook_source::quote_identifier;
 use serde_json::json;
 
 use super::sql::Client;
 use super::system_rows::{literal, print, select};
-use crate::output::{Column, print_json, print_line};
-use crate::session::Session;
 
 #[derive(Debug, Args)]
 pub struct SourceArguments {
@@ -46,7 +46,7 @@ enum SourceCommand {
 }
 
 pub fn run(session: &Session, arguments: SourceArguments) -> anyhow::Result<()> {
-    let client = &mut session.connect_sql()?;
+    let client = &mut Client::new(session)?;
     let (name, words, verb) = match arguments.command {
         SourceCommand::List => return list(session, client),
         SourceCommand::Tables { name } => return tables(session, client, &name),

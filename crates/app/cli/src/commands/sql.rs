@@ -15,12 +15,13 @@ use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
 use clap::Args;
+use daybook_client::session::Session;
+use daybook_client::sql::ServerError;
 
-use crate::session::Session;
 use print::{OutputFormat, Printer};
 use split::Splitter;
 
-pub use client::{Client, ConnectionLost, ServerError, Unreachable};
+pub use client::Client;
 
 #[derive(Debug, Args)]
 pub struct SqlArguments {
@@ -60,7 +61,7 @@ pub fn run(session: &Session, arguments: &SqlArguments) -> anyhow::Result<()> {
         "Parquet is a binary format; redirect the output, as in `> result.parquet`"
     );
 
-    let client = session.connect_sql()?;
+    let client = Client::new(session)?;
     interrupt::install(client.canceller());
     let as_of = arguments.as_of.as_deref().map(as_of_clause);
     let mut work = SqlSession { client, printer: Printer::new(format), as_of };

@@ -3,6 +3,10 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use daybook_client::http::{Client, HttpError, Page, Target, encoded};
+use daybook_client::output::Column::{Number, Text};
+use daybook_client::output::{Column, Table, cell, counted, print_json, print_line};
+use daybook_client::session::Session;
 use daybook_distance::{ContractCheck, ContractResult, duration_text};
 use daybook_member::{ClusterStatus, ShardRow};
 use indicatif::HumanBytes;
@@ -10,10 +14,6 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::commands::check::print_check;
-use crate::commands::stream::client::{Client, HttpError, Page, Target, encoded};
-use crate::output::Column::{Number, Text};
-use crate::output::{Column, Table, cell, counted, print_json, print_line};
-use crate::session::Session;
 
 #[derive(Debug, Args)]
 pub struct StatusArguments {

@@ -1,7 +1,6 @@
 //! `daybook stream`: the event store from the command line, over its HTTP API.
 
 mod append;
-pub mod client;
 mod delete;
 mod event;
 mod list;
@@ -14,9 +13,8 @@ mod tests;
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
-
-use self::client::Client;
-use crate::session::{Session, block_on};
+use daybook_client::http::Client;
+use daybook_client::session::{Session, block_on};
 
 #[derive(Debug, Args)]
 pub struct StreamArguments {

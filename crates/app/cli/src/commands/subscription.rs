@@ -1,12 +1,11 @@
 //! `daybook subscription`.
 
 use clap::{Args, Subcommand};
+use daybook_client::http::{Client, Target, encoded};
+use daybook_client::output::Column::{Number, Text};
+use daybook_client::output::{Table, cell, print_json, print_line};
+use daybook_client::session::Session;
 use serde_json::{Value, json};
-
-use crate::commands::stream::client::{Client, Target, encoded};
-use crate::output::Column::{Number, Text};
-use crate::output::{Table, cell, print_json, print_line};
-use crate::session::Session;
 
 #[derive(Debug, Args)]
 pub struct SubscriptionArguments {

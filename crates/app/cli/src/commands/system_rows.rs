@@ -1,10 +1,10 @@
 //! Reads and prints the rows of system tables, for the commands that are SQL statements.
 
+use daybook_client::output::{Column, Table, print_json};
+use daybook_client::session::Session;
 use serde_json::{Map, Value, json};
 
 use super::sql::Client;
-use crate::output::{Column, Table, print_json};
-use crate::session::Session;
 
 /// Longer values are cut in a table. `--json` shows them in full.
 const CELL_CHARS_MAX: usize = 200;

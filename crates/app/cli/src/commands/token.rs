@@ -3,12 +3,11 @@
 use anyhow::Context;
 use clap::{Args, Subcommand};
 use daybook_admin_api::access::{TokenDocument, TokenRequest};
+use daybook_client::http::{Client, encoded};
+use daybook_client::output::Column::Text;
+use daybook_client::output::{Table, print_json, print_line, time_text};
+use daybook_client::session::Session;
 use serde_json::Value;
-
-use crate::commands::stream::client::{Client, encoded};
-use crate::output::Column::Text;
-use crate::output::{Table, print_json, print_line, time_text};
-use crate::session::Session;
 
 #[derive(Debug, Args)]
 pub struct TokenArguments {

@@ -4,18 +4,17 @@ mod trim;
 
 use std::collections::BTreeMap;
 
-use anyhow::bail;
 use clap::{Args, Subcommand};
+use daybook_client::leaders::wait_for_leaders;
+use daybook_client::output::{Column, Table, counted, print_json, print_line};
+use daybook_client::session::Session;
+use daybook_client::values::Pair;
 use daybook_kafka_client::{
     ClientError, Cluster, ConfigChange, ConfigEntry, ConfigOrigin, KafkaCode, NewTopic, OffsetQuery, TopicPartition,
     TopicView,
 };
 use daybook_types::NodeId;
 use serde::Serialize;
-
-use crate::output::{Column, Table, counted, print_json, print_line};
-use crate::session::Session;
-use crate::values::Pair;
 
 #[derive(Debug, Args)]
 pub struct TopicArguments {
@@ -153,27 +152,6 @@ async fn create(session: &Session, cluster: &mut Cluster, arguments: CreateArgum
         outcomes.push(Outcome { topic: name, outcome });
     }
     print_outcomes(session, &outcomes)
-}
-
-/// Waits until every partition has a leader. Brokers learn of a new topic gradually, so it may be unknown to some for a
-/// moment.
-pub(crate) async fn wait_for_leaders(cluster: &mut Cluster, name: &str) -> anyhow::Result<TopicView> {
-    const ATTEMPTS_MAX: usize = 100;
-    for _ in 0..ATTEMPTS_MAX {
-        match cluster.topic(name, false).await {
-            Err(error) if error.code() == Some(KafkaCode::UNKNOWN_TOPIC_OR_PARTITION) => {}
-            Err(error) => return Err(error.into()),
-            Ok(topic) => {
-                // A broker answers this only once it knows that it is the leader.
-                let all =
-                    topic.partitions.iter().map(|p| (TopicPartition::new(name, p.partition), OffsetQuery::Latest));
-                cluster.list_offsets(&all.collect()).await?;
-                return Ok(topic);
-            }
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-    }
-    bail!("topic {name} was created, but the server does not list it yet");
 }
 
 #[derive(Serialize)]

@@ -2,12 +2,11 @@
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
+use daybook_client::output::Column::{Number, Text};
+use daybook_client::output::{Table, print_json, print_line, time_text};
+use daybook_client::session::Session;
 use daybook_kafka_client::{OpenTransaction, TransactionalProducer};
 use serde_json::json;
-
-use crate::output::Column::{Number, Text};
-use crate::output::{Table, print_json, print_line, time_text};
-use crate::session::Session;
 
 /// The producer that fences another one begins no transaction, and every server accepts this timeout.
 const FENCING_TIMEOUT_MS: i32 = 1;

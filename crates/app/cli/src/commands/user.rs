@@ -7,14 +7,14 @@ use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use console::Term;
 use daybook_admin_api::access::{UserChange, UserDocument};
+use daybook_client::http::Client;
+use daybook_client::output::Column::Text;
+use daybook_client::output::{Table, print_json, print_line};
+use daybook_client::session::{Session, block_on};
 use serde_json::{Value, json};
 
 use crate::arguments::CONFIG_VARIABLE;
 use crate::commands::config::SettingFlags;
-use crate::commands::stream::client::Client;
-use crate::output::Column::Text;
-use crate::output::{Table, print_json, print_line};
-use crate::session::{Session, block_on};
 
 /// More than the longest password, so that a longer one is refused and not truncated.
 const INPUT_BYTES_MAX: u64 = 4096;

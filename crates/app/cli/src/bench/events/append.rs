@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use daybook_client::session::Session;
 use daybook_kafka_client::{Acks, PartitionBatch, TopicView, Wire};
 use daybook_record::partition_of_key;
 
@@ -11,7 +12,6 @@ use crate::bench::arguments::{EventsBench, Span};
 use crate::bench::process::UsageMonitor;
 use crate::bench::produce::{ANSWER_TIMEOUT_MS, check};
 use crate::bench::report::{Latencies, Report, RunCounters};
-use crate::session::Session;
 
 /// A connection and the writers that share it. Answers come in the order of the requests.
 struct Connection {

@@ -2,6 +2,8 @@
 
 use std::time::Instant;
 
+use daybook_client::progress::{ProgressDisplay, Unit};
+use daybook_client::session::Session;
 use daybook_kafka_client::{Acks, PartitionBatch};
 
 use super::{Events, batch, load, topic};
@@ -9,8 +11,6 @@ use crate::bench::arguments::EventsBench;
 use crate::bench::process::UsageMonitor;
 use crate::bench::produce::{ANSWER_TIMEOUT_MS, check};
 use crate::bench::report::{Report, RunCounters};
-use crate::progress::{ProgressDisplay, Unit};
-use crate::session::Session;
 
 /// Number of events in flight, unless small batches would make that too many requests.
 const EVENTS_IN_FLIGHT: usize = 8000;

@@ -5,15 +5,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use daybook::{Daybook, NODE_FILE};
+use daybook_client::addresses::Protocol;
+use daybook_client::session::Session;
 use rand::Rng;
 
 use super::reader::StreamReader;
 use super::{fill, load};
-use crate::addresses::Protocol;
 use crate::bench::arguments::{EventsBench, EventsRead};
 use crate::bench::process::UsageMonitor;
 use crate::bench::report::{Latencies, Report, RunCounters};
-use crate::session::Session;
 
 pub async fn run(session: &Session, bench: &EventsBench, arguments: &EventsRead) -> anyhow::Result<Report> {
     let EventsRead { readers, events, span, .. } = arguments;

@@ -2,6 +2,7 @@
 
 use anyhow::{Context, ensure};
 use daybook::{Direction, EventStore, StreamFrom, StreamName};
+use daybook_client::credentials::Credentials;
 use daybook_event_api::proto::event_store::client::streams::read_req::{Options, options};
 use daybook_event_api::proto::event_store::client::streams::streams_client::StreamsClient;
 use daybook_event_api::proto::event_store::client::streams::{ReadReq, read_resp};
@@ -12,8 +13,6 @@ use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
-
-use crate::credentials::Credentials;
 
 pub enum StreamReader {
     Http(HttpReader),

@@ -5,11 +5,10 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::ensure;
+use daybook_client::http::Client;
+use daybook_client::output::{counted, print_json, print_line};
+use daybook_client::session::Session;
 use daybook_member::{CanStop, ClusterStatus};
-
-use crate::commands::stream::client::Client;
-use crate::output::{counted, print_json, print_line};
-use crate::session::Session;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 

@@ -2,14 +2,14 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use daybook_client::output::Column::{Number, Text};
+use daybook_client::output::{Table, print_json, print_line};
+use daybook_client::session::Session;
 use daybook_distance::duration_text;
 use daybook_member::{JobRow, JobRowState};
 use indicatif::HumanBytes;
 
 use super::cell;
-use crate::output::Column::{Number, Text};
-use crate::output::{Table, print_json, print_line};
-use crate::session::Session;
 
 pub(super) fn list(session: &Session, jobs: &[JobRow]) -> anyhow::Result<()> {
     match jobs {

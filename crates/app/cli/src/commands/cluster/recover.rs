@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use anyhow::ensure;
 use clap::Args;
+use daybook_client::output::{print_json, print_line, time_text};
+use daybook_client::session::Session;
 use daybook_node::Recovery;
 
 use crate::commands::backup::with_progress;
 use crate::commands::config::TierFlags;
-use crate::output::{print_json, print_line, time_text};
-use crate::session::Session;
 
 #[derive(Debug, Args)]
 pub struct RecoverArguments {

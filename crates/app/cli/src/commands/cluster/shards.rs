@@ -6,6 +6,11 @@ use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
+use daybook_client::addresses::Protocol;
+use daybook_client::http::Client;
+use daybook_client::output::Column::{Number, Text};
+use daybook_client::output::{Table, counted, print_line};
+use daybook_client::session::Session;
 use daybook_command::REPLICAS;
 use daybook_member::{ClusterStatus, JobRowState, ShardRow};
 use indicatif::HumanBytes;
@@ -13,11 +18,6 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{cell, jobs};
-use crate::addresses::Protocol;
-use crate::commands::stream::client::Client;
-use crate::output::Column::{Number, Text};
-use crate::output::{Table, counted, print_line};
-use crate::session::Session;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The shortest time between two lines of progress.

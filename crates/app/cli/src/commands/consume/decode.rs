@@ -5,13 +5,13 @@ use std::collections::HashMap;
 use anyhow::Context;
 use bytes::Bytes;
 use clap::Args;
+use daybook_client::http::Client;
+use daybook_client::session::Session;
 use daybook_format::{Codec, split_prefix};
 use daybook_record::Record;
 use daybook_types::{RegisteredSchema, SchemaId, SchemaKey};
 
-use crate::commands::stream::client::Client;
 use crate::registry_client::RegistryClient;
-use crate::session::Session;
 
 const CODECS_MAX: usize = 1024;
 

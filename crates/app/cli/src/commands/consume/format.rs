@@ -4,11 +4,10 @@ use std::io::{self, Write};
 
 use anyhow::bail;
 use bytes::Bytes;
+use daybook_client::values::unescaped;
 use daybook_kafka_client::TopicPartition;
 use daybook_record::Record;
 use serde::Serialize;
-
-use crate::values::unescaped;
 
 /// A parsed format string.
 #[derive(Clone, Debug, PartialEq, Eq)]

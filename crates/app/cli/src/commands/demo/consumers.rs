@@ -1,10 +1,9 @@
 //! The consumer groups of the demo. Each has one member, which processes a limited number of records in a step.
 
+use daybook_client::positions::{self, Start};
+use daybook_client::session::Session;
 use daybook_kafka_client::{Cluster, FetchLimits, Membership};
 use daybook_record::{batches, records};
-
-use crate::commands::consume::positions::{self, Start};
-use crate::session::Session;
 
 const FETCH_BYTES_MAX: i32 = 8 * 1024;
 

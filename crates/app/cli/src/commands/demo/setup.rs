@@ -5,6 +5,8 @@ use std::net::SocketAddr;
 use anyhow::Context;
 use daybook_admin_api::access::AclDocument;
 use daybook_auth::{Operation, Resource, ResourceType};
+use daybook_client::http::Client;
+use daybook_client::session::Session;
 use daybook_format::Codec;
 use daybook_kafka_client::{Cluster, NewTopic};
 use daybook_types::SchemaKey;
@@ -12,9 +14,7 @@ use serde_json::{Value, json};
 
 use super::{PAGE_VIEWS, PAYMENTS, VIEWER};
 use crate::commands::sql;
-use crate::commands::stream::client::Client;
 use crate::registry_client::RegistryClient;
-use crate::session::Session;
 
 pub fn create_viewer(client: &Client) -> anyhow::Result<()> {
     use Operation::{Describe, DescribeConfigs, Read};

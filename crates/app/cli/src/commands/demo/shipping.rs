@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use daybook_client::session::Session;
 use daybook_event_api::proto::event_store::client::persistent_subscriptions as messages;
 use daybook_event_api::proto::event_store::client::{Empty, StreamIdentifier};
 use futures::SinkExt;
@@ -12,8 +13,6 @@ use serde_json::Value;
 use tonic::Request;
 use tonic::metadata::MetadataMap;
 use tonic::transport::{Channel, Endpoint};
-
-use crate::session::Session;
 
 const GROUP: &str = "shipping";
 const IN_FLIGHT_MAX: u8 = 10;

@@ -3,6 +3,9 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use daybook_client::http::Client;
+use daybook_client::positions;
+use daybook_client::session::Session;
 use daybook_format::Codec;
 use daybook_kafka_client::{Acks, Cluster, partition_of_key};
 use daybook_record::{BatchBuilder, Compression};
@@ -14,10 +17,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::{PAGE_VIEWS, PAYMENTS, setup};
-use crate::commands::consume::positions;
-use crate::commands::stream::client::Client;
 use crate::registry_client::RegistryClient;
-use crate::session::Session;
 
 /// The average.
 pub const PAGE_VIEWS_PER_STEP: usize = 30;

@@ -2,14 +2,13 @@
 
 use anyhow::bail;
 use clap::Args;
+use daybook_client::output::{Column, Table, print_json, print_line};
+use daybook_client::positions::{self, Start};
+use daybook_client::session::Session;
+use daybook_client::values::{self, TopicSelection};
 use daybook_kafka_client::{Cluster, KafkaCode, TopicPartition};
 use daybook_types::{Offset, PartitionIndex, TimestampMs};
 use serde::Serialize;
-
-use crate::commands::consume::positions::{self, Start};
-use crate::output::{Column, Table, print_json, print_line};
-use crate::session::Session;
-use crate::values::{self, TopicSelection};
 
 #[derive(Debug, Args)]
 pub struct ResetArguments {

@@ -1,13 +1,13 @@
 //! Converts rows to the text format of `COPY`, in chunks that are committed separately.
 
 use anyhow::{Context, ensure};
+use daybook_client::sql::ServerError;
 use serde_json::value::RawValue;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::infer::ROWS_PER_PROGRESS;
 use super::input::Pass;
 use super::row::{Notation, Row};
-use crate::commands::sql::ServerError;
 
 /// The estimated size of the records of a chunk. The server commits up to 8 MiB with one entry of the log.
 const CHUNK_BYTES: usize = 3 * 1024 * 1024;

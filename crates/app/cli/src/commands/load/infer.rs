@@ -2,10 +2,10 @@
 
 use anyhow::ensure;
 use chrono::NaiveDate;
+use daybook_client::progress::{ProgressDisplay, Unit};
 
 use super::input::{Input, InputFormat};
 use super::row::{Notation, Row};
-use crate::progress::{ProgressDisplay, Unit};
 
 pub const ROWS_PER_PROGRESS: u64 = 4096;
 /// Longer sequences of digits are not quantities.

@@ -4,13 +4,14 @@
 //! nor a second command can load a row twice.
 
 use anyhow::{Context, ensure};
+use daybook_client::sql::ServerError;
 use daybook_text::{quote_identifier, sqlstate};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::chunks::{Chunk, Prefix};
 use super::input::Input;
 use super::target::{Target, has_code, literal, select, topic_id};
-use crate::commands::sql::{Client, ServerError};
+use crate::commands::sql::Client;
 
 const COLUMNS: &str = "id TEXT PRIMARY KEY, topic TEXT, topic_id TEXT, file TEXT, loaded_rows BIGINT, checksum BIGINT";
 /// Attempts of a transaction that conflicts with other writers.

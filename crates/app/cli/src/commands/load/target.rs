@@ -4,11 +4,12 @@ use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
 use clap::Args;
+use daybook_client::sql::ServerError;
 use daybook_text::{TokenCursor, quote_identifier, quoted, sqlstate, stored_name, tokenize};
 
 use super::chunks::Encoding;
 use super::infer::FileColumn;
-use crate::commands::sql::{Client, ServerError};
+use crate::commands::sql::Client;
 
 #[derive(Debug, Args)]
 pub struct TargetArguments {

@@ -3,12 +3,12 @@
 use std::io::{self, BufWriter, Write};
 
 use anyhow::ensure;
+use daybook_client::output::counted;
 use daybook_node::export::{Exported, Status, export};
 use serde::Serialize;
 
 use super::ReadArguments;
 use crate::commands::consume::format::RecordLine;
-use crate::output::counted;
 
 #[derive(Serialize)]
 struct Line<'a> {

@@ -4,6 +4,9 @@ use std::ops::Range;
 
 use anyhow::{Context, bail};
 use clap::Args;
+use daybook_client::output::{counted, print_json, print_line, time_text};
+use daybook_client::progress::{ProgressDisplay, Unit};
+use daybook_client::session::Session;
 use daybook_member::SHARD;
 use daybook_node::inspect;
 use daybook_node::repair::{IndexDamage, LogDamage, Loss, Report, SegmentDamage, ShardDamage, repair};
@@ -11,9 +14,6 @@ use daybook_types::Offset;
 use serde_json::{Value, json};
 
 use super::{DataArgument, TierFlags};
-use crate::output::{counted, print_json, print_line, time_text};
-use crate::progress::{ProgressDisplay, Unit};
-use crate::session::Session;
 
 const NOTHING_LOST: &str = "  lost: nothing";
 

@@ -15,6 +15,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use clap::Args;
+use daybook_client::output::Column::{Number, Text};
+use daybook_client::output::{Table, counted, print_json, print_line, printable};
+use daybook_client::session::Session;
 use daybook_member::tier_options;
 use daybook_settings::{BucketUrl, SettingValue};
 use serde::Serialize;
@@ -22,9 +25,6 @@ use serde::Serialize;
 use self::scanner::{Content, Scanner, TEXT_BYTES_MAX};
 use crate::commands::backup::with_progress;
 use crate::commands::config::TierFlags;
-use crate::output::Column::{Number, Text};
-use crate::output::{Table, counted, print_json, print_line, printable};
-use crate::session::Session;
 
 #[derive(Debug, Args)]
 pub struct SearchArguments {

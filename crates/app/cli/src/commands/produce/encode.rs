@@ -4,12 +4,12 @@ use std::borrow::Cow;
 
 use anyhow::{Context, anyhow};
 use clap::Args;
+use daybook_client::http::Client;
+use daybook_client::session::Session;
 use daybook_format::Codec;
 use daybook_types::SchemaKey;
 
-use crate::commands::stream::client::Client;
 use crate::registry_client::RegistryClient;
-use crate::session::Session;
 
 #[derive(Debug, Args)]
 pub struct EncodeArguments {

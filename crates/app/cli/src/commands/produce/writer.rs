@@ -1,14 +1,13 @@
 //! Collects records into one batch per partition and sends them.
 
 use anyhow::{Context, bail};
+use daybook_client::output::counted;
 use daybook_kafka_client::{
     Acks, ClientError, Cluster, KafkaCode, ProducerIdentity, TopicView, WireError, partition_of_key,
 };
 use daybook_record::{BatchBuilder, Compression, RecordHeader, sequence_plus};
 use daybook_types::{PartitionIndex, TimestampMs};
 use serde::Serialize;
-
-use crate::output::counted;
 
 /// The same as librdkafka's default. An event topic refuses a batch with too many streams.
 const BATCH_RECORDS_MAX: usize = 10_000;

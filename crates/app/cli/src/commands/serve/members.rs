@@ -9,13 +9,13 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use daybook_client::output::print_line;
 use daybook_member::{NODE_FILE, Port, join_token, voters_of};
 use daybook_settings::{Address, Settings};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use crate::commands::config::SettingFlags;
-use crate::output::print_line;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 

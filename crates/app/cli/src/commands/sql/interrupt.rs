@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use super::client::Canceller;
+use daybook_client::sql::Canceller;
 
 /// The conventional exit code of an interrupted program.
 const INTERRUPTED: i32 = 130;

@@ -4,9 +4,9 @@ use std::io::{self, BufWriter, Stdout, Write};
 use std::time::Instant;
 
 use clap::ValueEnum;
+use daybook_client::sql::ServerError;
 use postgres_types::{Kind, Type};
 
-use super::client::ServerError;
 use super::parquet::{ParquetOutput, elements};
 use super::table::Columns;
 

@@ -2,11 +2,12 @@
 
 use std::ops::ControlFlow;
 
-use super::client::{ConnectionLost, ServerError};
+use daybook_client::advice;
+use daybook_client::sql::{ConnectionLost, ServerError};
+
 use super::split::Splitter;
 use super::terminal::Terminal;
 use super::{SqlSession, meta};
-use crate::advice;
 
 const PROMPT: &str = "daybook=> ";
 /// The prompt while a statement is incomplete.

@@ -5,15 +5,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use clap::Args;
+use daybook_client::http::{Client, HttpError, Target};
+use daybook_client::output::{counted, print_json, print_line};
+use daybook_client::session::Session;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
-use super::client::{Client, HttpError, Target};
 use crate::commands::produce::lines::Lines;
-use crate::output::{counted, print_json, print_line};
-use crate::session::Session;
 
 /// An append is sent when it reaches this many events or data bytes, unless it must be atomic.
 const APPEND_EVENTS_MAX: usize = 1000;

@@ -1,11 +1,10 @@
 //! `daybook stream delete`.
 
 use clap::Args;
+use daybook_client::http::{Client, Target};
+use daybook_client::output::{print_json, print_line};
+use daybook_client::session::Session;
 use serde::{Deserialize, Serialize};
-
-use super::client::{Client, Target};
-use crate::output::{print_json, print_line};
-use crate::session::Session;
 
 #[derive(Debug, Args)]
 pub struct DeleteArguments {

@@ -2,6 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use daybook_client::output::counted;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -41,7 +42,9 @@ impl Event {
         };
         match std::str::from_utf8(&bytes) {
             Ok(text) => one_line(text),
-            Err(_) => format!("<{} of {}>", crate::output::counted(bytes.len() as u64, "byte"), self.content_type),
+            Err(_) => {
+                format!("<{} of {}>", counted(bytes.len() as u64, "byte"), self.content_type)
+            }
         }
     }
 }

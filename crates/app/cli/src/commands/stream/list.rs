@@ -1,11 +1,10 @@
 //! `daybook stream list`.
 
 use clap::Args;
+use daybook_client::http::{Client, Target};
+use daybook_client::output::{Column, Table, print_json};
+use daybook_client::session::Session;
 use serde::{Deserialize, Serialize};
-
-use super::client::{Client, Target};
-use crate::output::{Column, Table, print_json};
-use crate::session::Session;
 
 /// The server's maximum page size.
 const PAGE_MAX: u64 = 1000;

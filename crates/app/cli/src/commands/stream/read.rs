@@ -3,15 +3,15 @@
 use std::io::{self, BufWriter, Write};
 
 use clap::Args;
+use daybook_client::http::{Client, Target};
+use daybook_client::output::{Column, Table};
+use daybook_client::session::Session;
 use serde::Deserialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use super::client::{Client, Target};
 use super::event::{Event, shortened};
 use super::source::SourceArguments;
-use crate::output::{Column, Table};
-use crate::session::Session;
 
 /// Maximum characters of data per table row; `--json` shows all.
 const DATA_LENGTH_MAX: usize = 72;

@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use anyhow::bail;
 use clap::Args;
+use daybook_client::http::Client;
+use daybook_client::output::{counted, print_json, print_line};
+use daybook_client::session::Session;
 use serde::{Deserialize, Serialize};
-
-use super::client::Client;
-use crate::output::{counted, print_json, print_line};
-use crate::session::Session;
 
 const PATH: &str = "/scavenge";
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

@@ -2,8 +2,7 @@
 
 use anyhow::bail;
 use clap::Args;
-
-use super::client::Target;
+use daybook_client::http::Target;
 
 #[derive(Debug, Args)]
 pub struct SourceArguments {

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use clap::Args;
+use daybook_client::http::{Client, HttpError, Target};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::client::{Client, HttpError, Target};
 use super::event::Event;
 use super::source::SourceArguments;
 

@@ -2,14 +2,13 @@
 
 use anyhow::{bail, ensure};
 use clap::Args;
+use daybook_client::output::{Column, Table, print_json, print_line};
+use daybook_client::positions::{self, Start};
+use daybook_client::session::Session;
+use daybook_client::values;
 use daybook_kafka_client::{Cluster, KafkaCode};
 use daybook_types::{Offset, PartitionIndex, TimestampMs};
 use serde_json::json;
-
-use crate::commands::consume::positions::{self, Start};
-use crate::output::{Column, Table, print_json, print_line};
-use crate::session::Session;
-use crate::values;
 
 const POLICY_VIOLATION: KafkaCode = KafkaCode(44);
 

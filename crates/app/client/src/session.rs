@@ -3,13 +3,32 @@
 use std::future::Future;
 
 use anyhow::Context;
+use clap::Args;
 use daybook_kafka_client::{Cluster, ClusterOptions, WireOptions};
 
 use crate::addresses::{Addresses, FoundAddresses, Protocol};
-use crate::commands::sql;
 use crate::credentials::Credentials;
+use crate::profiles::PROFILE_VARIABLE;
 
-/// The global flags.
+/// The flags that every command accepts.
+#[derive(Debug, Args)]
+pub struct GlobalFlags {
+    /// Use the addresses and credentials that `daybook profile set` has saved under this name.
+    #[arg(long, global = true, value_name = "NAME", env = PROFILE_VARIABLE)]
+    pub profile: Option<String>,
+
+    /// Print JSON instead of a table.
+    #[arg(long, global = true)]
+    pub json: bool,
+
+    #[command(flatten)]
+    pub addresses: Addresses,
+
+    #[command(flatten)]
+    pub credentials: Credentials,
+}
+
+/// The server that a command acts on, its credentials, and the form of its output.
 #[derive(Clone, Debug)]
 pub struct Session {
     pub addresses: Addresses,
@@ -18,16 +37,18 @@ pub struct Session {
     pub credentials: Credentials,
 }
 
+impl From<GlobalFlags> for Session {
+    fn from(flags: GlobalFlags) -> Self {
+        Self::new(flags.addresses, flags.credentials, flags.json)
+    }
+}
+
 impl Session {
     pub fn new(addresses: Addresses, mut credentials: Credentials, is_json: bool) -> Self {
         // The other listeners of that server must not receive a password without encryption.
         let is_https = addresses.http.as_ref().is_some_and(|address| address.starts_with("https://"));
         credentials.tls |= is_https && addresses.bootstrap.is_none() && addresses.sql.is_none();
         Self { addresses, found: FoundAddresses::default(), is_json, credentials }
-    }
-
-    pub fn connect_sql(&self) -> anyhow::Result<sql::Client> {
-        sql::Client::connect(self.address(Protocol::Sql)?, &self.credentials)
     }
 
     pub async fn connect(&self) -> anyhow::Result<Cluster> {

@@ -257,3 +257,6 @@ impl Target {
         text
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -8,10 +8,13 @@ use std::io::{ErrorKind, Write};
 use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
-use clap::{Arg, CommandFactory, FromArgMatches, Parser};
+use clap::{Arg, Parser};
 
 use crate::addresses::Addresses;
-use crate::arguments::{Arguments, Command};
+use crate::session::GlobalFlags;
+
+/// Environment variable with the name of a profile.
+pub const PROFILE_VARIABLE: &str = "DAYBOOK_PROFILE";
 
 const ADDRESS_KEYS: [&str; 3] = ["bootstrap", "http", "sql"];
 pub const FILE_KEYS: [&str; 5] = ["ca", "client-cert", "client-key", "password-file", "api-token-file"];
@@ -21,23 +24,22 @@ const OTHER_KEYS: [&str; 3] = ["tls", "user", "sasl-mechanism"];
 pub type Profile = BTreeMap<String, String>;
 pub type Profiles = BTreeMap<String, Profile>;
 
-/// The command line, with the values of its profile or of the environment.
-pub fn parse_arguments() -> anyhow::Result<Arguments> {
-    let mut arguments = Arguments::parse();
-    let is_client =
-        !matches!(arguments.command, Command::Serve(_) | Command::SqlProcess | Command::Demo(_) | Command::Profile(_));
-    let Some(name) = arguments.profile.as_ref().filter(|name| is_client && !name.is_empty()) else {
-        arguments.addresses = arguments.addresses.or(Addresses::from_environment());
+/// Completes the parsed command line with the values of its profile or of the environment. `flags_of` selects its global flags.
+pub fn apply<A: Parser>(mut arguments: A, flags_of: fn(&mut A) -> &mut GlobalFlags) -> anyhow::Result<A> {
+    let flags = flags_of(&mut arguments);
+    let Some(name) = flags.profile.as_ref().filter(|name| !name.is_empty()) else {
+        flags.addresses = flags.addresses.clone().or(Addresses::from_environment());
         return Ok(arguments);
     };
 
     let defaults = flag_values(take(&mut read()?, name)?).with_context(|| format!("can't use the profile {name}"))?;
-    let mut arguments = Arguments::from_arg_matches(&with_defaults(Arguments::command(), &defaults).get_matches())?;
+    let mut arguments = A::from_arg_matches(&with_defaults(A::command(), &defaults).get_matches())?;
+    let flags = flags_of(&mut arguments);
     let [bootstrap, http, sql] = ADDRESS_KEYS.map(|key| defaults.get(key).cloned());
-    arguments.addresses = arguments.addresses.or(Addresses { bootstrap, http, sql });
+    flags.addresses = flags.addresses.clone().or(Addresses { bootstrap, http, sql });
 
     // A token takes precedence over a password, but that of the profile must not override a flag.
-    let credentials = &mut arguments.credentials;
+    let credentials = &mut flags.credentials;
     if credentials.password.as_ref() != defaults.get("password") {
         credentials.api_token.take_if(|token| defaults.get("api-token") == Some(token));
     }

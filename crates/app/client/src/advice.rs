@@ -2,8 +2,8 @@
 
 use daybook_kafka_client::{ClientError, KafkaCode, WireError};
 
-use crate::commands::sql::Unreachable;
-use crate::commands::stream::client::HttpError;
+use crate::http::HttpError;
+use crate::sql::Unreachable;
 
 /// Formats the error and its causes as one line, without repeating a cause that the outer error includes.
 pub fn causes(error: &anyhow::Error) -> String {
@@ -32,9 +32,6 @@ pub fn next_step(error: &anyhow::Error) -> Option<&'static str> {
         return Some(
             "check that the server uses TLS, that --ca names its CA, and that it accepts your --client-cert, if it needs one",
         );
-    }
-    if daybook_node::repair::is_index_damage(error) {
-        return Some("run `daybook log repair` to see whether the index store can be rebuilt");
     }
     for cause in error.chain() {
         if let Some(error) = cause.downcast_ref::<HttpError>() {
@@ -128,3 +125,6 @@ fn for_code(code: KafkaCode) -> Option<&'static str> {
         _ => None,
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -13,9 +13,15 @@ use clap::Args;
 use daybook_kafka_client::Wire;
 use serde::Deserialize;
 
-use crate::arguments::{BOOTSTRAP_VARIABLE, HTTP_VARIABLE, SQL_VARIABLE};
-use crate::commands::{sql, stream};
 use crate::session::{Session, block_on};
+use crate::{http, sql};
+
+/// Environment variable with the server's Kafka address.
+pub const BOOTSTRAP_VARIABLE: &str = "DAYBOOK_BOOTSTRAP";
+/// Environment variable with the server's HTTP address.
+pub const HTTP_VARIABLE: &str = "DAYBOOK_HTTP";
+/// Environment variable with the server's SQL address.
+pub const SQL_VARIABLE: &str = "DAYBOOK_SQL";
 
 const HEADING: &str = "Selecting the server (one address is enough)";
 
@@ -121,10 +127,8 @@ impl Session {
 
         let (address, line) = match protocol {
             Protocol::Kafka => self.describe_broker(address)?,
-            Protocol::Http => {
-                (address, stream::client::Client::at(self, address)?.get::<SessionDocument>("/session")?.node)
-            }
-            Protocol::Sql => (address, sql::Client::connect(address, &self.credentials)?.node_description),
+            Protocol::Http => (address, http::Client::at(self, address)?.get::<SessionDocument>("/session")?.node),
+            Protocol::Sql => (address, sql::Connection::connect(address, &self.credentials)?.node_description),
         };
         let line = line.with_context(|| format!("{address} is still starting, or is not a Daybook server"))?;
         Ok(Description { address: address.to_owned(), line })

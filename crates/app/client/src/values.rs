@@ -113,3 +113,6 @@ pub fn unescaped(text: &str) -> anyhow::Result<Bytes> {
     }
     Ok(bytes.into())
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,17 @@
+//! What the programs `daybook` and `daybook-bench` share as clients of a server.
+//!
+//! [`session::Session`] has the flags that select a server and sign in to it, and opens the connections. The other modules
+//! parse values and print results, so that both programs accept and show them in the same way.
+
+pub mod addresses;
+pub mod advice;
+pub mod credentials;
+pub mod http;
+pub mod leaders;
+pub mod output;
+pub mod positions;
+pub mod profiles;
+pub mod progress;
+pub mod session;
+pub mod sql;
+pub mod values;
