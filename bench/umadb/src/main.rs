@@ -1,6 +1,6 @@
 //! Appends under DCB conditions over UmaDB's gRPC, by writers that wait for each answer. Prints one line of JSON.
 //!
-//! The load matches `daybook bench events append`. All writers run on one thread. Each appends to its own streams in
+//! The load matches `daybook-bench events append`. All writers run on one thread. Each appends to its own streams in
 //! turn, conditional on the last position it knows. Writers have one connection each or share several. A tag represents
 //! a stream.
 

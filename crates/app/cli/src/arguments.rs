@@ -3,7 +3,6 @@
 use clap::{Parser, Subcommand};
 use daybook_client::session::GlobalFlags;
 
-use crate::bench::BenchArguments;
 use crate::commands::acl::AclArguments;
 use crate::commands::backup::BackupArguments;
 use crate::commands::category::CategoryArguments;
@@ -107,8 +106,6 @@ pub enum Command {
     Restore(RestoreArguments),
     /// Inspect and repair the data directory of a stopped node.
     Log(LogArguments),
-    /// Benchmark Daybook or another Kafka server with the same client code.
-    Bench(BenchArguments),
     /// Print a completion script for a shell.
     Completions(CompletionsArguments),
     /// Write man pages to a directory.

@@ -1,4 +1,4 @@
-//! The commands, one per file. `bench` has its own folder.
+//! The commands, one per file.
 
 pub mod acl;
 pub mod backup;

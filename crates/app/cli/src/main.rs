@@ -1,10 +1,9 @@
 //! The `daybook` binary: parses the arguments, runs the command and reports errors.
 //!
-//! Each command has one file under `commands/` with its arguments; `bench/` has its own folder. Exit codes: 0 for
-//! success, 1 for failure (with the cause and a hint on standard error), 2 for wrong usage.
+//! Each command has one file under `commands/` with its arguments. Exit codes: 0 for success, 1 for failure
+//! (with the cause and a hint on standard error), 2 for wrong usage.
 
 mod arguments;
-mod bench;
 mod commands;
 mod registry_client;
 mod standard_error;
@@ -74,7 +73,6 @@ fn run(arguments: Arguments) -> anyhow::Result<()> {
         Command::Acl(arguments) => commands::acl::run(&session, arguments),
         Command::Schema(arguments) => commands::schema::run(&session, arguments),
         Command::Config(arguments) => commands::config::run(&session, &arguments),
-        Command::Bench(arguments) => bench::run(&session, &arguments),
         Command::Erase(arguments) => commands::erase::run(&session, arguments),
         Command::Backup(arguments) => commands::backup::backup(&session, &arguments),
         Command::Restore(arguments) => commands::restore::run(&session, &arguments),

@@ -36,13 +36,6 @@ fn common_command_lines_are_accepted() {
         "daybook group reset g --to-earliest --dry-run",
         "daybook group reset g --topic a --topic b:1 --to-timestamp 1700000000000",
         "daybook group delete g h",
-        "daybook bench produce --record-bytes 100 --partitions 16 --connections 8 --seconds 1 --compression lz4 --rate 5",
-        "daybook bench consume --records 10 --cold /tmp --check-crc",
-        "daybook bench consume --passes 3",
-        "daybook bench latency --rate 100 --linger-ms 1.5 --pid 1",
-        "daybook bench sync --json",
-        "daybook bench disk --dir /tmp",
-        "daybook bench all --record-bytes 100 --partitions 1,2 --connections 1",
     ] {
         assert!(parse(line).is_ok(), "{line}: {:?}", parse(line).err());
     }
@@ -60,7 +53,6 @@ fn lines_that_contradict_themselves_are_wrong_usage() {
         "daybook group reset g --to-earliest --to-latest",
         "daybook consume a --from-beginning --offset 1",
         "daybook consume a --format %s --json",
-        "daybook bench produce --records 1 --seconds 1",
     ] {
         assert_eq!(parse(line).expect_err(line), ErrorKind::ArgumentConflict, "{line}");
     }
@@ -73,9 +65,6 @@ fn lines_that_contradict_themselves_are_wrong_usage() {
         "daybook consume a --format %q",
         "daybook group reset g --to-offset -1",
         "daybook group reset g --topic a:-1 --to-latest",
-        "daybook bench produce --record-bytes 15",
-        "daybook bench latency --rate 0",
-        "daybook bench produce --batch-bytes x",
     ] {
         let kind = parse(line).expect_err(line);
         assert!(matches!(kind, ErrorKind::ValueValidation | ErrorKind::InvalidValue), "{line}: {kind:?}");

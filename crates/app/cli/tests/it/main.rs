@@ -1,7 +1,6 @@
 //! End-to-end tests of the binary: a server on a fresh directory, and commands against it.
 
 mod addresses;
-mod bench;
 mod demo;
 mod follow;
 mod groups;

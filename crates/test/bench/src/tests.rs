@@ -4,11 +4,11 @@ use std::time::{Duration, Instant};
 
 use daybook_types::{Offset, PartitionIndex};
 
-use crate::bench::consume::part;
-use crate::bench::lanes::shares;
-use crate::bench::latency::Schedule;
-use crate::bench::process::{cpu_seconds, cpu_ticks, resident_bytes};
-use crate::bench::report::Latencies;
+use crate::consume::part;
+use crate::lanes::shares;
+use crate::latency::Schedule;
+use crate::process::{cpu_seconds, cpu_ticks, resident_bytes};
+use crate::report::Latencies;
 
 #[test]
 fn every_partition_has_a_connection_and_every_connection_a_partition() {

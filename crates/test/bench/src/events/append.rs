@@ -8,10 +8,10 @@ use daybook_kafka_client::{Acks, PartitionBatch, TopicView, Wire};
 use daybook_record::partition_of_key;
 
 use super::{Events, batch, load, topic};
-use crate::bench::arguments::{EventsBench, Span};
-use crate::bench::process::UsageMonitor;
-use crate::bench::produce::{ANSWER_TIMEOUT_MS, check};
-use crate::bench::report::{Latencies, Report, RunCounters};
+use crate::arguments::{EventsBench, Span};
+use crate::process::UsageMonitor;
+use crate::produce::{ANSWER_TIMEOUT_MS, check};
+use crate::report::{Latencies, Report, RunCounters};
 
 /// A connection and the writers that share it. Answers come in the order of the requests.
 struct Connection {

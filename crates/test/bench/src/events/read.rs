@@ -11,9 +11,9 @@ use rand::Rng;
 
 use super::reader::StreamReader;
 use super::{fill, load};
-use crate::bench::arguments::{EventsBench, EventsRead};
-use crate::bench::process::UsageMonitor;
-use crate::bench::report::{Latencies, Report, RunCounters};
+use crate::arguments::{EventsBench, EventsRead};
+use crate::process::UsageMonitor;
+use crate::report::{Latencies, Report, RunCounters};
 
 pub async fn run(session: &Session, bench: &EventsBench, arguments: &EventsRead) -> anyhow::Result<Report> {
     let EventsRead { readers, events, span, .. } = arguments;

@@ -2,13 +2,19 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand};
+use clap::{Args, Parser, Subcommand};
+use daybook_client::session::GlobalFlags;
 use daybook_client::values;
 use daybook_kafka_client::Acks;
 use daybook_record::Compression;
 
-#[derive(Debug, Args)]
-pub struct BenchArguments {
+/// Benchmark Daybook or another Kafka server with the same client code.
+#[derive(Debug, Parser)]
+#[command(name = "daybook-bench", version, propagate_version = true, max_term_width = 110)]
+pub struct Arguments {
+    #[command(flatten)]
+    pub flags: GlobalFlags,
+
     #[command(subcommand)]
     pub command: BenchCommand,
 }
@@ -309,3 +315,6 @@ fn not_negative(text: &str) -> anyhow::Result<f64> {
     let number: f64 = text.parse()?;
     if (0.0..1e9).contains(&number) { Ok(number) } else { Err(anyhow::anyhow!("a number of 0 or more is expected")) }
 }
+
+#[cfg(test)]
+mod tests;

@@ -10,11 +10,11 @@ use daybook_record::BatchBuilder;
 use tokio::sync::Notify;
 
 use super::Schedule;
-use crate::bench::arguments::LatencyBench;
-use crate::bench::lanes::Lane;
-use crate::bench::payload::now;
-use crate::bench::produce::{ANSWER_TIMEOUT_MS, check};
-use crate::bench::report::Latencies;
+use crate::arguments::LatencyBench;
+use crate::lanes::Lane;
+use crate::payload::now;
+use crate::produce::{ANSWER_TIMEOUT_MS, check};
+use crate::report::Latencies;
 
 pub struct LatencyWriter {
     topic: TopicView,

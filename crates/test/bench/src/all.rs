@@ -1,12 +1,12 @@
-//! `bench all`: produce and consume in every requested combination, then latency and single writes.
+//! `daybook-bench all`: produce and consume in every requested combination, then latency and single writes.
 
 use daybook_client::session::Session;
 
-use crate::bench::arguments::{AllBench, ConsumeBench, LatencyBench, Load, Span, SyncBench};
-use crate::bench::lanes::BenchTopic;
-use crate::bench::process::UsageMonitor;
-use crate::bench::report::Report;
-use crate::bench::{consume, latency, produce, single};
+use crate::arguments::{AllBench, ConsumeBench, LatencyBench, Load, Span, SyncBench};
+use crate::lanes::BenchTopic;
+use crate::process::UsageMonitor;
+use crate::report::Report;
+use crate::{consume, latency, produce, single};
 
 /// Several passes, because data written in a few seconds is read in less than one.
 const HOT_PASSES: u16 = 5;

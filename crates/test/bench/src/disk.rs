@@ -1,4 +1,4 @@
-//! `bench disk`: raw append and sync performance of the disk.
+//! `daybook-bench disk`: raw append and sync performance of the disk.
 
 use std::fs::{File, OpenOptions};
 use std::io::Write;
@@ -12,8 +12,8 @@ use daybook_client::session::Session;
 use rustix::fs::{FallocateFlags, fallocate};
 use serde::Serialize;
 
-use crate::bench::arguments::DiskBench;
-use crate::bench::report::{Latencies, Quantiles};
+use crate::arguments::DiskBench;
+use crate::report::{Latencies, Quantiles};
 
 /// Size of the file; when it is full, writing restarts at the beginning.
 const FILE_BYTES: u64 = 64 * 1024 * 1024;

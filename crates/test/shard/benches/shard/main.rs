@@ -1,11 +1,14 @@
-//! Apply, checkpoint, recovery and fetch of a whole shard: `cargo bench -p daybook-bench`.
+//! Apply, checkpoint, recovery and fetch of a whole shard: `cargo bench -p daybook-test-shard`.
 
-use daybook_bench::{BATCH_RECORDS, PARTITIONS, RECORD_BYTES, Running, copy, partition, state_and_entry};
+mod fixture;
+
 use daybook_state_machine::{EntryId, StateMachine};
 use daybook_types::{Lsn, Offset, Term};
 use divan::Bencher;
 use divan::counter::{BytesCount, ItemsCount};
 use tempfile::TempDir;
+
+use crate::fixture::{BATCH_RECORDS, PARTITIONS, RECORD_BYTES, Running, copy, partition, state_and_entry};
 
 fn main() {
     divan::main();

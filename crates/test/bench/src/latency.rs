@@ -1,4 +1,4 @@
-//! `bench latency`: how long a record takes, at a fixed rate.
+//! `daybook-bench latency`: how long a record takes, at a fixed rate.
 //!
 //! Each record carries its scheduled send time in its value, and latency is measured from that time. When the server
 //! stalls, the results therefore include the delay of all records that were due during the stall.
@@ -19,11 +19,11 @@ use tokio::task::JoinSet;
 
 use self::reader::LatencyReader;
 use self::writer::LatencyWriter;
-use crate::bench::arguments::LatencyBench;
-use crate::bench::lanes::BenchTopic;
-use crate::bench::pacer::Pacer;
-use crate::bench::process::UsageMonitor;
-use crate::bench::report::{Latencies, Report, RunCounters};
+use crate::arguments::LatencyBench;
+use crate::lanes::BenchTopic;
+use crate::pacer::Pacer;
+use crate::process::UsageMonitor;
+use crate::report::{Latencies, Report, RunCounters};
 
 /// How long readers wait for acknowledged records.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(30);

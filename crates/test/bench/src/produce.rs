@@ -1,4 +1,4 @@
-//! `bench produce`: how many records per second a server accepts.
+//! `daybook-bench produce`: how many records per second a server accepts.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,11 +11,11 @@ use daybook_kafka_client::{Acks, Answer, KafkaCode, PartitionBatch, ProducedPart
 use daybook_types::TopicId;
 use tokio::task::JoinSet;
 
-use crate::bench::arguments::{Load, ProduceBench};
-use crate::bench::lanes::{BenchTopic, Lane};
-use crate::bench::payload::Pool;
-use crate::bench::process::UsageMonitor;
-use crate::bench::report::{Latencies, Report, RunCounters};
+use crate::arguments::{Load, ProduceBench};
+use crate::lanes::{BenchTopic, Lane};
+use crate::payload::Pool;
+use crate::process::UsageMonitor;
+use crate::report::{Latencies, Report, RunCounters};
 
 /// Bytes of a request, batches of several partitions together; Kafka's own default for producers.
 const REQUEST_BYTES_MAX: usize = 1024 * 1024;

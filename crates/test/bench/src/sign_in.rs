@@ -1,4 +1,4 @@
-//! `bench sign-in`: opens connections at a fixed rate, signs in on each and closes it.
+//! `daybook-bench sign-in`: opens connections at a fixed rate, signs in on each and closes it.
 
 use std::time::Duration;
 
@@ -10,8 +10,8 @@ use serde::Serialize;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
-use crate::bench::arguments::SignInBench;
-use crate::bench::report::{Latencies, Quantiles};
+use crate::arguments::SignInBench;
+use crate::report::{Latencies, Quantiles};
 
 /// Beyond this many unfinished sign-ins, the rate falls instead.
 const UNFINISHED_MAX: usize = 64;

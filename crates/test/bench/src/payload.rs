@@ -5,7 +5,7 @@ use bytes::Bytes;
 use daybook_record::{BatchBuilder, HEADER_BYTES};
 use daybook_types::TimestampMs;
 
-use crate::bench::arguments::Load;
+use crate::arguments::Load;
 
 /// Batches with the same number of records, sent repeatedly.
 #[derive(Clone, Debug)]

@@ -7,7 +7,7 @@ use daybook_client::session::Session;
 use daybook_kafka_client::{Cluster, NewTopic, TopicView, Wire};
 use daybook_types::{NodeId, PartitionIndex};
 
-use crate::bench::arguments::Load;
+use crate::arguments::Load;
 
 /// The topic of a run; created for the run unless the user specified one.
 #[derive(Debug)]
@@ -25,7 +25,7 @@ impl BenchTopic {
             let topic = cluster.topic(name, false).await?;
             return Ok(Self { cluster, topic, is_created_for_run: false, is_kept: true });
         }
-        let name = format!("daybook-bench-{}-{}", std::process::id(), crate::bench::payload::now());
+        let name = format!("daybook-bench-{}-{}", std::process::id(), crate::payload::now());
         let topic = NewTopic {
             name: name.clone(),
             partitions: Some(load.partitions.into()),

@@ -7,10 +7,10 @@ use daybook_client::session::Session;
 use daybook_kafka_client::{Acks, PartitionBatch};
 
 use super::{Events, batch, load, topic};
-use crate::bench::arguments::EventsBench;
-use crate::bench::process::UsageMonitor;
-use crate::bench::produce::{ANSWER_TIMEOUT_MS, check};
-use crate::bench::report::{Report, RunCounters};
+use crate::arguments::EventsBench;
+use crate::process::UsageMonitor;
+use crate::produce::{ANSWER_TIMEOUT_MS, check};
+use crate::report::{Report, RunCounters};
 
 /// Number of events in flight, unless small batches would make that too many requests.
 const EVENTS_IN_FLIGHT: usize = 8000;

@@ -1,4 +1,4 @@
-//! `bench consume`: how many records per second a server delivers.
+//! `daybook-bench consume`: how many records per second a server delivers.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -13,11 +13,11 @@ use daybook_record::{BatchHeader, HEADER_BYTES, verify};
 use daybook_types::{Offset, PartitionIndex, TopicId};
 use tokio::task::JoinSet;
 
-use crate::bench::arguments::ConsumeBench;
-use crate::bench::lanes::{BenchTopic, Lane};
-use crate::bench::process::UsageMonitor;
-use crate::bench::report::{Report, RunCounters};
-use crate::bench::{cold, produce};
+use crate::arguments::ConsumeBench;
+use crate::lanes::{BenchTopic, Lane};
+use crate::process::UsageMonitor;
+use crate::report::{Report, RunCounters};
+use crate::{cold, produce};
 
 /// Default number of value bytes to write before reading.
 const FILL_BYTES: u64 = 512 * 1024 * 1024;

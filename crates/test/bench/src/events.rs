@@ -1,4 +1,4 @@
-//! `bench events`: measures the event store through its cheapest protocols, conditional produce and HTTP.
+//! `daybook-bench events`: measures the event store through its cheapest protocols, conditional produce and HTTP.
 
 mod append;
 mod fill;
@@ -12,9 +12,9 @@ use daybook_kafka_client::{Acks, Cluster, NewTopic, TopicView};
 use daybook_record::{BatchBuilder, Compression};
 use rand::Rng;
 
-use crate::bench::arguments::{EventsBench, EventsCommand, Load};
-use crate::bench::payload;
-use crate::bench::report::Report;
+use crate::arguments::{EventsBench, EventsCommand, Load};
+use crate::payload;
+use crate::report::Report;
 
 pub async fn run(session: &Session, bench: &EventsBench) -> anyhow::Result<Report> {
     match &bench.what {

@@ -1,4 +1,4 @@
-//! `bench sync`: one writer, one record at a time.
+//! `daybook-bench sync`: one writer, one record at a time.
 
 use std::time::{Duration, Instant};
 
@@ -6,12 +6,12 @@ use daybook_client::progress::{ProgressDisplay, Unit};
 use daybook_client::session::Session;
 use daybook_kafka_client::{Acks, PartitionBatch};
 
-use crate::bench::arguments::{Load, SyncBench};
-use crate::bench::lanes::BenchTopic;
-use crate::bench::payload::Pool;
-use crate::bench::process::UsageMonitor;
-use crate::bench::produce::{ANSWER_TIMEOUT_MS, check};
-use crate::bench::report::{Latencies, Report, RunCounters};
+use crate::arguments::{Load, SyncBench};
+use crate::lanes::BenchTopic;
+use crate::payload::Pool;
+use crate::process::UsageMonitor;
+use crate::produce::{ANSWER_TIMEOUT_MS, check};
+use crate::report::{Latencies, Report, RunCounters};
 
 pub async fn run(session: &Session, bench: &SyncBench) -> anyhow::Result<Report> {
     let mut load = bench.load.clone();

@@ -10,8 +10,8 @@ use daybook_record::{batches, records};
 use daybook_types::{Offset, PartitionIndex};
 
 use super::{Arrivals, Schedule};
-use crate::bench::lanes::Lane;
-use crate::bench::report::Latencies;
+use crate::lanes::Lane;
+use crate::report::Latencies;
 
 pub struct LatencyReader {
     topic: TopicView,

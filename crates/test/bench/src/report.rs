@@ -8,8 +8,8 @@ use daybook_client::session::Session;
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-use crate::bench::arguments::Load;
-use crate::bench::process::Usage;
+use crate::arguments::Load;
+use crate::process::Usage;
 use daybook_kafka_client::Acks;
 
 #[derive(Debug, Serialize)]

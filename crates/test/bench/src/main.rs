@@ -1,4 +1,4 @@
-//! `daybook bench`: benchmarks Daybook or another Kafka server with the same client code.
+//! `daybook-bench`: benchmarks Daybook or another Kafka server with the same client code.
 //!
 //! The goal is to measure the server: batches are built before timing starts, and one task drives each connection.
 //! Every report includes the client's CPU time, which shows when the client is the limit. Latency is measured from a
@@ -22,27 +22,47 @@ mod single;
 #[cfg(test)]
 mod tests;
 
+use std::process::ExitCode;
+
 use anyhow::Context;
+use clap::Parser;
 use daybook_client::session::{Session, block_on};
+use daybook_client::{advice, profiles};
+use mimalloc::MiMalloc;
 
-pub use self::arguments::BenchArguments;
-use self::arguments::BenchCommand;
-use self::report::print_reports;
+use crate::arguments::{Arguments, BenchCommand};
+use crate::report::print_reports;
 
-pub fn run(session: &Session, arguments: &BenchArguments) -> anyhow::Result<()> {
-    match &arguments.command {
+/// The server also uses mimalloc, so `events read --library` can be compared with reads from a server.
+#[global_allocator]
+static ALLOCATOR: MiMalloc = MiMalloc;
+
+fn main() -> ExitCode {
+    let arguments = profiles::apply(Arguments::parse(), |arguments| &mut arguments.flags);
+    let result = arguments.and_then(|arguments| run(&Session::from(arguments.flags), &arguments.command));
+    let Err(error) = result else { return ExitCode::SUCCESS };
+
+    eprintln!("error: {}", advice::causes(&error));
+    if let Some(step) = advice::next_step(&error) {
+        eprintln!("  {step}");
+    }
+    ExitCode::FAILURE
+}
+
+fn run(session: &Session, command: &BenchCommand) -> anyhow::Result<()> {
+    match command {
         BenchCommand::Disk(arguments) => return disk::run(session, arguments),
         BenchCommand::SignIn(arguments) => return block_on(sign_in::run(session, arguments)),
         _ => {}
     }
-    let threads = arguments.command.threads();
+    let threads = command.threads();
     let mut builder = match threads {
         0 | 1 => tokio::runtime::Builder::new_current_thread(),
         _ => tokio::runtime::Builder::new_multi_thread(),
     };
     let runtime = builder.worker_threads(threads.max(1)).enable_all().build().context("starting the runtime")?;
     let reports = runtime.block_on(async {
-        match &arguments.command {
+        match command {
             BenchCommand::Produce(arguments) => Ok(vec![produce::run(session, arguments).await?]),
             BenchCommand::Consume(arguments) => Ok(vec![consume::run(session, arguments).await?]),
             BenchCommand::Latency(arguments) => Ok(vec![latency::run(session, arguments).await?]),
