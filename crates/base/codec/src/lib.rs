@@ -1,16 +1,27 @@
 //! The byte encoding of commands and stored values.
 //!
+//! A type gets its encoding with `#[derive(Codec)]`: see [`Codec`](trait@Codec).
+//!
 //! Integers are big-endian. Text, byte strings and lists are preceded by their length as a `u32`. A stored value begins
 //! with a format version of one byte: see [`encode`] and [`decode`]. No input makes the reader panic.
 
+// The derived code names this crate.
+#[cfg(test)]
+extern crate self as daybook_codec;
+
+mod codec;
 mod json_string;
+mod layout;
 mod reader;
 mod writer;
 
-use bytes::Bytes;
 use thiserror::Error;
 
+pub use bytes::Bytes;
+pub use codec::Codec;
+pub use daybook_codec_derive::Codec;
 pub use json_string::write_json_string;
+pub use layout::{Copied, Each, Framed, Layout, Rest, Shared, ToEnd, Trailing};
 pub use reader::Reader;
 pub use writer::Writer;
 

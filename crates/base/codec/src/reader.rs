@@ -3,7 +3,7 @@
 use bytes::{Buf, Bytes};
 use daybook_types::{PartitionId, PartitionIndex, TopicId};
 
-use crate::DecodeError;
+use crate::{Codec, DecodeError};
 
 /// Byte strings are returned as slices of the input. Reading past the end fails with [`DecodeError::Short`].
 #[derive(Debug)]
@@ -14,6 +14,11 @@ pub struct Reader {
 impl Reader {
     pub fn new(bytes: Bytes) -> Self {
         Self { bytes }
+    }
+
+    /// A value in the encoding of its type.
+    pub fn get<T: Codec>(&mut self) -> Result<T, DecodeError> {
+        T::read(self)
     }
 
     /// One byte, which must not be above `known`.
@@ -71,6 +76,13 @@ impl Reader {
             return Err(DecodeError::Short);
         }
         Ok(self.bytes.split_to(length))
+    }
+
+    /// The next `N` bytes.
+    pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
+        let mut array = [0; N];
+        self.bytes.try_copy_to_slice(&mut array).map_err(|_| DecodeError::Short)?;
+        Ok(array)
     }
 
     /// A length, then UTF-8.

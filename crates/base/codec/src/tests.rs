@@ -1,3 +1,5 @@
+mod derive;
+
 use bytes::Bytes;
 use proptest::prelude::*;
 

@@ -3,6 +3,8 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use daybook_types::{PartitionId, TopicId};
 
+use crate::Codec;
+
 /// Large byte strings stay separate parts, so a record batch goes from the socket's buffer to the WAL without a copy.
 #[derive(Debug, Default)]
 pub struct Writer {
@@ -14,6 +16,17 @@ pub struct Writer {
 }
 
 impl Writer {
+    /// A value in the encoding of its type.
+    pub fn put<T: Codec>(&mut self, value: &T) {
+        value.write(self);
+    }
+
+    /// A count, then the items.
+    pub fn list<'a, T: Codec + 'a>(&mut self, items: impl ExactSizeIterator<Item = &'a T>) {
+        self.count(items.len());
+        items.for_each(|item| self.put(item));
+    }
+
     pub fn u8(&mut self, value: u8) {
         self.open.put_u8(value);
     }
