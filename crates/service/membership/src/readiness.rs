@@ -75,8 +75,10 @@ fn awaited_vote(main: &ShardHandle) -> Option<&'static str> {
         .or(plan::awaited_vote(&status.members, status.member))
 }
 
-/// A new member may be the replacement of a lost one, whose replicas are planned for it only one at a time. So it waits
-/// until no shard lacks a replica. It also waits for its views, because their input may no longer exist.
+/// A new member may be the replacement of a lost one. The planner adds a missing replica to it only while less than
+/// 1 GiB is still to arrive there (`placement/room.rs`), so its own plans may not yet list all that it will get.
+/// It therefore waits until no shard lacks a replica. It also waits for its views, because their input may no longer
+/// exist.
 fn awaited_as_new_member(main: &ShardHandle, safety: &Safety) -> Option<String> {
     let reports = main.member_reports();
     let Some(own) = reports.get(&main.node()).filter(|own| own.in_sync) else {
