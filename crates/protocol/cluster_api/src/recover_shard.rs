@@ -102,6 +102,9 @@ impl Local {
     }
 
     /// The answer with the longest log. Refused if the replicas that answer can elect a leader.
+    ///
+    /// `Safety::running_majority` cannot decide that, because it does not know the logs. A majority that runs still
+    /// elects no leader if its logs are incomplete, or if they all end before the floor of elections.
     async fn best_replica(&self, shard: ShardId, info: &ShardInfo) -> Result<RemainingReplica, ChangeError> {
         let planned = info.wanted.iter().chain(&info.leaving);
         let answers = join_all(planned.map(|id| self.ask_remaining(shard, *id))).await;

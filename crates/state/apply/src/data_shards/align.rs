@@ -1,6 +1,9 @@
 //! Makes a stopped data shard continue the stopped main shard, for a restore, a recovery or a repair (decision 129).
 //!
 //! Apply never calls this. The caller stores both states as the results of new entries, with which new logs begin.
+//!
+//! Either shard can have lost entries, so both states may change. In `recover`, the main shard is complete and keeps
+//! running, so only the replica changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
