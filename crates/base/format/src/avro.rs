@@ -4,17 +4,18 @@
 
 mod patch;
 mod read;
-mod reduce;
 mod resolve;
 mod schema;
 mod write;
 
+use daybook_schema::avro_types;
+use daybook_types::{SchemaSource, SchemaType};
 use schema::Schema;
 
 use crate::extract::{Extractor, Target};
 use crate::input::Input;
 use crate::path::Step;
-use crate::schema_error::{SchemaError, refuse_on_panic};
+use crate::schema_error::SchemaError;
 use crate::shape::Shape;
 
 /// An attribute of a field in a derived schema: its strings contain JSON.
@@ -26,9 +27,15 @@ pub struct Avro {
 }
 
 impl Avro {
-    pub(crate) fn new(schema: &str) -> Result<Self, SchemaError> {
-        let schema = refuse_on_panic(|| Schema::parse(schema)).map_err(SchemaError::Avro)?;
-        Ok(Self { schema })
+    pub(crate) fn new(text: &str) -> Result<Self, SchemaError> {
+        let source = SchemaSource::from(daybook_types::Schema::new(SchemaType::Avro, text));
+        let types = avro_types(&source).map_err(|error| SchemaError::Avro(error.reason))?;
+        Ok(Self { schema: Schema::of(&types).map_err(SchemaError::Avro)? })
+    }
+
+    pub(crate) fn registered(source: &SchemaSource) -> Result<Self, SchemaError> {
+        let types = avro_types(source).map_err(|error| SchemaError::Avro(error.to_string()))?;
+        Ok(Self { schema: Schema::of(&types).map_err(SchemaError::Avro)? })
     }
 
     /// The error describes the mismatch with the schema.

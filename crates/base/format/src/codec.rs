@@ -5,6 +5,7 @@
 
 use daybook_types::{SchemaId, SchemaSource, SchemaType};
 
+use crate::avro::Avro;
 use crate::input::Input;
 use crate::json_schema::JsonSchema;
 use crate::protobuf::Protobuf;
@@ -23,10 +24,7 @@ impl Codec {
     /// Without a `message`, a Protobuf codec reads any message of the file, and writes the first.
     pub fn new(id: SchemaId, source: &SchemaSource, message: Option<&str>) -> Result<Self, SchemaError> {
         let (payload, json) = match source.schema.schema_type {
-            SchemaType::Avro => {
-                let text = daybook_schema::avro_text(source).map_err(|error| SchemaError::Avro(error.to_string()))?;
-                (Payload::avro(&text)?, JsonSchema::default())
-            }
+            SchemaType::Avro => (Payload::Avro(Avro::registered(source)?), JsonSchema::default()),
             SchemaType::Protobuf => (Payload::Protobuf(Protobuf::registered(source, message)?), JsonSchema::default()),
             SchemaType::Json => (Payload::Json, JsonSchema::new(source)?),
         };

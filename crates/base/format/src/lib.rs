@@ -2,7 +2,7 @@
 //!
 //! A [`Payload`] reads the values of one [`Format`]. It extracts the parts at given paths, replaces one part, or converts a whole value to JSON.
 //! A [`Codec`] reads and writes the values of one registered schema.
-//! This crate does not depend on SQL types, Arrow or the log, and it opens no files.
+//! `daybook-schema` parses the Avro and Protobuf schemas. This crate does not depend on SQL types, Arrow or the log, and it opens no files.
 
 mod avro;
 mod codec;
@@ -28,9 +28,6 @@ pub use payload::{Format, Mismatch, Payload, RegistryFormat};
 pub use schema_error::SchemaError;
 pub use shape::{NamedShape, Shape};
 pub use typed::Typed;
-
-/// The longest name in a schema. The schema libraries copy the name of a scope for each item in it.
-const NAME_BYTES_MAX: usize = 1024;
 
 #[cfg(test)]
 mod examples;

@@ -1,13 +1,14 @@
 //! Reads and writes values in the binary encoding of Protocol Buffers. Field names come from the `.proto` text.
 
-mod compile;
+mod convert;
 mod patch;
 mod read;
-mod reduce;
 mod schema;
 pub(crate) mod wire;
 mod write;
 
+use convert::convert;
+use daybook_schema::{PROTOBUF_DEPTH_MAX, protobuf_file, standalone_protobuf};
 use daybook_types::SchemaSource;
 use schema::{MessageId, Schema};
 use wire::{Wire, put_zigzag, zigzag};
@@ -15,7 +16,7 @@ use wire::{Wire, put_zigzag, zigzag};
 use crate::extract::{Extractor, Target};
 use crate::input::Input;
 use crate::path::Step;
-use crate::schema_error::{SchemaError, refuse_on_panic};
+use crate::schema_error::SchemaError;
 use crate::shape::Shape;
 
 #[derive(Debug)]
@@ -29,14 +30,15 @@ pub struct Protobuf {
 }
 
 impl Protobuf {
-    pub(crate) fn new(schema: &str, message: &str) -> Result<Self, SchemaError> {
-        let schema = refuse_on_panic(|| compile::compile(schema)).map_err(SchemaError::Protobuf)?;
+    pub(crate) fn new(text: &str, message: &str) -> Result<Self, SchemaError> {
+        let parsed = standalone_protobuf(text).map_err(|error| SchemaError::Protobuf(error.reason))?;
+        let schema = convert(&parsed.file, Some(parsed.is_proto3)).map_err(SchemaError::Protobuf)?;
         Ok(Self { message: schema.find(message)?, schema, has_indexes: false, reads_any_message: false })
     }
 
     pub(crate) fn registered(source: &SchemaSource, name: Option<&str>) -> Result<Self, SchemaError> {
-        let file = daybook_schema::protobuf_file(source).map_err(|error| error.to_string());
-        let schema = file.and_then(|file| compile::convert(&file, None)).map_err(SchemaError::Protobuf)?;
+        let file = protobuf_file(source).map_err(|error| error.to_string());
+        let schema = file.and_then(|file| convert(&file, None)).map_err(SchemaError::Protobuf)?;
 
         let message = match name {
             Some(name) => schema.find(name)?,
@@ -84,7 +86,7 @@ impl Protobuf {
     fn read_indexes(&self, wire: &mut Wire<'_>) -> Result<MessageId, String> {
         let found = match zigzag(wire.varint()?) {
             0 => self.schema.at(&[0]),
-            count if (1..=reduce::DEPTH_MAX as i64).contains(&count) => {
+            count if (1..=PROTOBUF_DEPTH_MAX as i64).contains(&count) => {
                 self.schema.at(&(0..count).map(|_| wire.varint().map(zigzag)).collect::<Result<Vec<_>, _>>()?)
             }
             _ => None,

@@ -17,27 +17,31 @@ use crate::NAME_BYTES_MAX;
 
 const PRIMITIVES: [&str; 8] = ["null", "boolean", "int", "long", "float", "double", "bytes", "string"];
 
-type TypeId = usize;
+/// An index of [`Types::all`].
+pub type TypeId = usize;
 /// The members of a JSON object that have no field of their own here.
-type Attributes = Map<String, Value>;
+pub type Attributes = Map<String, Value>;
 
-#[derive(Default)]
-pub(crate) struct Types {
-    all: Vec<Type>,
+/// A schema and its references. Types refer to each other by number, since records may contain themselves.
+#[derive(Debug, Default)]
+pub struct Types {
+    pub all: Vec<Type>,
+    pub root: TypeId,
     by_name: HashMap<String, TypeId>,
     /// The types before this one are from references.
     first_own: TypeId,
-    root: TypeId,
 }
 
-struct Type {
+#[derive(Debug)]
+pub struct Type {
     /// The full name of a record, enum or fixed. Otherwise the keyword, such as `int` or `array`.
-    name: String,
-    shape: Shape,
-    attributes: Attributes,
+    pub name: String,
+    pub shape: Shape,
+    pub attributes: Attributes,
 }
 
-enum Shape {
+#[derive(Debug)]
+pub enum Shape {
     Primitive,
     Record { is_error: bool, fields: Vec<Field> },
     Enum(Vec<String>),
@@ -47,14 +51,22 @@ enum Shape {
     Union(Vec<TypeId>),
 }
 
-struct Field {
-    name: String,
-    of: TypeId,
-    attributes: Attributes,
+#[derive(Debug)]
+pub struct Field {
+    pub name: String,
+    pub of: TypeId,
+    pub attributes: Attributes,
+}
+
+impl Type {
+    /// Whether other types can refer to it by its name.
+    pub fn is_named(&self) -> bool {
+        matches!(self.shape, Shape::Record { .. } | Shape::Enum(_) | Shape::Fixed(_))
+    }
 }
 
 impl Types {
-    pub fn parse(source: &SchemaSource) -> Result<Self, String> {
+    pub(crate) fn parse(source: &SchemaSource) -> Result<Self, String> {
         let mut types = Self::default();
         for schema in source.dependencies.iter().map(|(_, schema)| schema).chain([&source.schema]) {
             // serde_json limits the depth, and with it the recursion below.
@@ -144,6 +156,11 @@ impl Types {
         self.all.push(Type { name, shape, attributes });
         self.all.len() - 1
     }
+}
+
+/// The other names of a type or a field.
+pub fn aliases(attributes: &Attributes) -> &[Value] {
+    attributes.get("aliases").and_then(Value::as_array).map_or(&[], Vec::as_slice)
 }
 
 fn symbols(attributes: &mut Attributes) -> Result<Vec<String>, String> {

@@ -1,17 +1,20 @@
 //! Schemas in Avro, JSON Schema and Protobuf: parsing with references, canonical texts, and compatibility.
 //!
+//! Only this crate parses Avro and Protobuf schemas. The decoders and encoders of `daybook-format` are built from its results.
+//!
 //! This runs in the process that takes writes, on texts from clients. So all recursion and all work that can grow faster than
 //! the input has a limit. No schema causes a file or a URL to be read.
 
-mod avro;
+pub mod avro;
 mod incompatibility;
 mod json;
 mod protobuf;
 
-use daybook_types::{SchemaSource, SchemaType};
+use daybook_types::{Schema, SchemaSource, SchemaType};
 use prost_reflect::FileDescriptor;
 
 pub use incompatibility::Incompatibility;
+pub use protobuf::{DEPTH_MAX as PROTOBUF_DEPTH_MAX, StandaloneProtobuf};
 
 /// The longest full name of a type. The name of a scope is copied for each item in it.
 const NAME_BYTES_MAX: usize = 1024;
@@ -72,6 +75,11 @@ impl ParsedSchema {
     }
 }
 
+/// An Avro schema with the types of its references.
+pub fn avro_types(source: &SchemaSource) -> Result<avro::Types, InvalidSchema> {
+    parse(source, || avro::Types::parse(source))
+}
+
 /// An Avro schema as one text that also defines the types of its references.
 pub fn avro_text(source: &SchemaSource) -> Result<String, InvalidSchema> {
     parse(source, || avro::print(&avro::Types::parse(source)?, true))
@@ -80,6 +88,12 @@ pub fn avro_text(source: &SchemaSource) -> Result<String, InvalidSchema> {
 /// A Protobuf schema with its imports. Each text is a `.proto` file, or a file descriptor in base64.
 pub fn protobuf_file(source: &SchemaSource) -> Result<FileDescriptor, InvalidSchema> {
     parse(source, || protobuf::compile(source))
+}
+
+/// A `.proto` text whose imports are not available. Only what affects decoding is checked.
+pub fn standalone_protobuf(text: &str) -> Result<StandaloneProtobuf, InvalidSchema> {
+    let source = SchemaSource::from(Schema::new(SchemaType::Protobuf, text));
+    parse(&source, || protobuf::compile_standalone(&source))
 }
 
 /// The file descriptor of a Protobuf schema in base64.

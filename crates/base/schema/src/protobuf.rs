@@ -4,6 +4,8 @@ mod built_in;
 mod compare;
 mod limits;
 mod print;
+mod standalone;
+mod tokens;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -13,14 +15,17 @@ use prost_reflect::prost_types::FileDescriptorProto;
 use prost_reflect::{DescriptorPool, DynamicMessage, FileDescriptor, ReflectMessage, Value};
 
 pub(crate) use self::compare::compare;
+pub use self::limits::DEPTH_MAX;
 pub(crate) use self::print::print;
+pub use self::standalone::StandaloneProtobuf;
+pub(crate) use self::standalone::compile_standalone;
 
 /// A registered schema has no file name. Confluent's registry uses this one.
 const FILE_NAME: &str = "default";
 const IMPORT_DEPTH_MAX: usize = 32;
 
 pub(crate) fn compile(source: &SchemaSource) -> Result<FileDescriptor, String> {
-    Compiler { source, pool: DescriptorPool::new(), importers: Vec::new() }.add(FILE_NAME, &source.schema.text)
+    Compiler::new(source).add(FILE_NAME, &source.schema.text)
 }
 
 pub(crate) fn serialize(file: &FileDescriptor) -> String {
@@ -33,11 +38,15 @@ struct Compiler<'s> {
     importers: Vec<String>,
 }
 
-impl Compiler<'_> {
+impl<'s> Compiler<'s> {
+    fn new(source: &'s SchemaSource) -> Self {
+        Self { source, pool: DescriptorPool::new(), importers: Vec::new() }
+    }
+
     fn add(&mut self, name: &str, text: &str) -> Result<FileDescriptor, String> {
         let encoded = match BASE64_STANDARD.decode(text.trim()) {
             Ok(descriptor) => read_descriptor(name, &descriptor)?,
-            Err(_) => read_text(name, text)?,
+            Err(_) => read_text(name, text)?.encode_to_vec(),
         };
         self.add_encoded(name, &encoded)
     }
@@ -76,13 +85,13 @@ impl Compiler<'_> {
     }
 }
 
-fn read_text(name: &str, text: &str) -> Result<Vec<u8>, String> {
+fn read_text(name: &str, text: &str) -> Result<FileDescriptorProto, String> {
     let file = protox::file::File::from_source(name, &limits::checked_text(text)?).map_err(|error| {
         // protox shows the position only in `Debug`, as `file:line:column`.
         let line = format!("{error:?}").split(':').nth(1).and_then(|line| line.parse::<usize>().ok());
         line.map_or_else(|| error.to_string(), |line| format!("line {line}: {error}"))
     })?;
-    Ok(FileDescriptorProto { source_code_info: None, ..file.into() }.encode_to_vec())
+    Ok(FileDescriptorProto { source_code_info: None, ..file.into() })
 }
 
 fn read_descriptor(name: &str, encoded: &[u8]) -> Result<Vec<u8>, String> {

@@ -1,15 +1,16 @@
-//! Avro schemas, parsed by apache-avro and converted to the form that the reader and the writer use.
+//! Avro schemas in the form that the reader and the writer use: only the types in use, with their logical types evaluated.
 
 use std::collections::HashMap;
 
-use apache_avro::Schema as Declared;
-use apache_avro::schema::{DecimalSchema, FixedSchema, InnerDecimalSchema, Name, RecordField, UuidSchema};
+use daybook_schema::avro::{self as parsed, Attributes, Shape as Declared};
 use serde_json::Value;
 
 use super::JSON_ATTRIBUTE;
-use super::reduce::{ALIASES_ATTRIBUTE, DEFAULT_ATTRIBUTE, UUID_ATTRIBUTE, reduce};
 use crate::derive::column_name;
 use crate::shape::{FIELDS_MAX, RECORD_DEPTH_MAX, Shape};
+
+/// Deeper schemas are refused.
+pub(super) const DEPTH_MAX: usize = 64;
 
 /// All types of a schema. Types refer to each other by number, since records may contain themselves.
 #[derive(Debug)]
@@ -91,13 +92,9 @@ pub(super) enum Raw {
 }
 
 impl Schema {
-    pub fn parse(text: &str) -> Result<Self, String> {
-        let mut json: Value = serde_json::from_str(text).map_err(|error| error.to_string())?;
-        reduce(&mut json)?;
-        let declared = Declared::parse_str(&json.to_string()).map_err(|error| error.to_string())?;
-
-        let mut converter = Converter::default();
-        let root = converter.add(&declared)?;
+    pub fn of(parsed: &parsed::Types) -> Result<Self, String> {
+        let mut converter = Converter { parsed, types: Vec::new(), names: HashMap::new(), is_json: false };
+        let root = converter.add(parsed.root, 0)?;
         Ok(Self { types: converter.types, root })
     }
 
@@ -145,97 +142,130 @@ impl Schema {
     }
 }
 
-#[derive(Default)]
-struct Converter {
+struct Converter<'p> {
+    parsed: &'p parsed::Types,
     types: Vec<Type>,
-    names: HashMap<Name, TypeId>,
+    names: HashMap<&'p str, TypeId>,
     /// Whether the strings of the current field contain JSON.
     is_json: bool,
 }
 
-impl Converter {
-    fn add(&mut self, declared: &Declared) -> Result<TypeId, String> {
-        if let Declared::Ref { name } = declared {
-            return self.names.get(name).copied().ok_or_else(|| format!("the type \"{name}\" is not defined"));
+impl Converter<'_> {
+    fn add(&mut self, parsed_id: parsed::TypeId, depth: usize) -> Result<TypeId, String> {
+        let declared = &self.parsed.all[parsed_id];
+        let name = declared.is_named().then_some(declared.name.as_str());
+        if let Some(known) = name.and_then(|name| self.names.get(name)) {
+            return Ok(*known);
+        }
+        if depth > DEPTH_MAX {
+            return Err(format!("types are nested more than {DEPTH_MAX} levels deep"));
         }
 
         // Register the type first, so that its fields can refer to it.
         let id = self.types.len();
         self.types.push(Type::Null);
-        self.names.extend(declared.name().map(|name| (name.clone(), id)));
+        self.names.extend(name.map(|name| (name, id)));
 
-        self.types[id] = self.convert(declared)?;
+        self.types[id] = self.convert(declared, depth + 1)?;
         Ok(id)
     }
 
-    fn field(&mut self, record: &str, field: &RecordField) -> Result<Field, String> {
-        let attribute = |name: &str| field.custom_attributes.get(name);
+    /// `depth` is that of the types inside it.
+    fn convert(&mut self, declared: &parsed::Type, depth: usize) -> Result<Type, String> {
+        let parsed::Type { name, shape, attributes } = declared;
+        Ok(match shape {
+            Declared::Primitive => self.primitive(name, attributes),
+            Declared::Fixed(size) => Type::Fixed { size: *size as usize, raw: raw(attributes, Some(*size)) },
+            Declared::Enum(symbols) => Type::Enum(symbols.clone()),
+            Declared::Array(items) => Type::Array(self.add(*items, depth)?),
+            Declared::Map(values) => Type::Map(self.add(*values, depth)?),
+            Declared::Union(branches) => {
+                Type::Union(branches.iter().map(|branch| self.add(*branch, depth)).collect::<Result<_, _>>()?)
+            }
+            Declared::Record { fields, .. } => {
+                let fields = fields.iter().map(|field| self.field(name, field, depth)).collect::<Result<_, _>>()?;
+                Type::Record(Record { name: name.clone(), aliases: aliases(attributes), fields, defaults: Vec::new() })
+            }
+        })
+    }
 
-        self.is_json = attribute(JSON_ATTRIBUTE).is_some();
-        let id = self.add(&field.schema)?;
+    fn field(&mut self, record: &str, field: &parsed::Field, depth: usize) -> Result<Field, String> {
+        self.is_json = field.attributes.contains_key(JSON_ATTRIBUTE);
+        let id = self.add(field.of, depth)?;
         self.is_json = false;
 
         Ok(Field {
             name: column_name(record, &field.name),
             id,
-            aliases: strings(attribute(ALIASES_ATTRIBUTE)),
-            default: attribute(DEFAULT_ATTRIBUTE).map(Value::to_string),
+            aliases: aliases(&field.attributes),
+            default: field.attributes.get("default").map(Value::to_string),
         })
     }
 
-    fn convert(&mut self, declared: &Declared) -> Result<Type, String> {
-        let timestamp = |per_second, is_utc| Type::Integer(Integer::Timestamp { per_second, is_utc });
-        let fixed = |inner: &FixedSchema, raw| Type::Fixed { size: inner.size, raw };
-
-        Ok(match declared {
-            Declared::Null => Type::Null,
-            Declared::Boolean => Type::Boolean,
-            Declared::Int => Type::Integer(Integer::Int),
-            Declared::Long => Type::Integer(Integer::Long),
-            Declared::Float => Type::Float,
-            Declared::Double => Type::Double,
-            Declared::String if self.is_json => Type::Json,
-            Declared::String => Type::String,
-            Declared::Uuid(UuidSchema::String) => Type::Uuid,
-            Declared::Bytes | Declared::BigDecimal => Type::Bytes(Raw::Bytes),
-            Declared::Fixed(inner) if inner.attributes.contains_key(UUID_ATTRIBUTE) => fixed(inner, Raw::Uuid),
-            Declared::Fixed(inner) => fixed(inner, Raw::Bytes),
-            Declared::Duration(inner) => fixed(inner, Raw::Duration),
-            Declared::Uuid(UuidSchema::Fixed(inner)) => fixed(inner, Raw::Uuid),
-            Declared::Uuid(UuidSchema::Bytes) => Type::Bytes(Raw::Uuid),
-            Declared::Decimal(DecimalSchema { precision, scale, inner }) => {
-                let raw = Raw::Decimal { precision: precision.get(), scale: *scale as i64 };
-                match inner {
-                    InnerDecimalSchema::Bytes => Type::Bytes(raw),
-                    InnerDecimalSchema::Fixed(inner) => fixed(inner, raw),
-                }
-            }
-            Declared::Date => Type::Integer(Integer::Date),
-            Declared::TimeMillis => Type::Integer(Integer::Time { per_second: 1_000 }),
-            Declared::TimeMicros => Type::Integer(Integer::Time { per_second: 1_000_000 }),
-            Declared::TimestampMillis => timestamp(1_000, true),
-            Declared::TimestampMicros => timestamp(1_000_000, true),
-            Declared::TimestampNanos => timestamp(1_000_000_000, true),
-            Declared::LocalTimestampMillis => timestamp(1_000, false),
-            Declared::LocalTimestampMicros => timestamp(1_000_000, false),
-            Declared::LocalTimestampNanos => timestamp(1_000_000_000, false),
-            Declared::Enum(inner) => Type::Enum(inner.symbols.clone()),
-            Declared::Array(array) => Type::Array(self.add(&array.items)?),
-            Declared::Map(map) => Type::Map(self.add(&map.types)?),
-            Declared::Union(union) => {
-                Type::Union(union.variants().iter().map(|branch| self.add(branch)).collect::<Result<_, _>>()?)
-            }
-            Declared::Record(record) => {
-                let name = record.name.to_string();
-                let fields = record.fields.iter().map(|field| self.field(&name, field)).collect::<Result<_, _>>()?;
-                let aliases = strings(record.attributes.get(ALIASES_ATTRIBUTE));
-                Type::Record(Record { name, aliases, fields, defaults: Vec::new() })
-            }
-            Declared::Ref { .. } => unreachable!("`add` resolves references"),
-        })
+    fn primitive(&self, keyword: &str, attributes: &Attributes) -> Type {
+        match keyword {
+            "null" => Type::Null,
+            "boolean" => Type::Boolean,
+            "int" => Type::Integer(logical_integer(attributes).unwrap_or(Integer::Int)),
+            "long" => Type::Integer(logical_integer(attributes).unwrap_or(Integer::Long)),
+            "float" => Type::Float,
+            "double" => Type::Double,
+            "bytes" => Type::Bytes(raw(attributes, None)),
+            "string" if logical_type(attributes) == Some("uuid") => Type::Uuid,
+            "string" if self.is_json => Type::Json,
+            _ => Type::String,
+        }
     }
 }
 
-fn strings(list: Option<&Value>) -> Vec<String> {
-    list.and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect()
+/// `int` and `long` have the same encoding, so each logical type is accepted on both.
+fn logical_integer(attributes: &Attributes) -> Option<Integer> {
+    let timestamp = |per_second, is_utc| Integer::Timestamp { per_second, is_utc };
+    Some(match logical_type(attributes)? {
+        "date" => Integer::Date,
+        "time-millis" => Integer::Time { per_second: 1_000 },
+        "time-micros" => Integer::Time { per_second: 1_000_000 },
+        "timestamp-millis" => timestamp(1_000, true),
+        "timestamp-micros" => timestamp(1_000_000, true),
+        "timestamp-nanos" => timestamp(1_000_000_000, true),
+        "local-timestamp-millis" => timestamp(1_000, false),
+        "local-timestamp-micros" => timestamp(1_000_000, false),
+        "local-timestamp-nanos" => timestamp(1_000_000_000, false),
+        _ => return None,
+    })
+}
+
+/// `size` is that of a `fixed`. The precision of a decimal does not affect its encoding, so a wrong one is corrected.
+fn raw(attributes: &Attributes, size: Option<u64>) -> Raw {
+    let number = |key: &str| attributes.get(key).and_then(Value::as_i64).unwrap_or(0);
+    match logical_type(attributes) {
+        Some("decimal") => {
+            let scale = number("scale").max(0);
+            Raw::Decimal { precision: number("precision").max(scale).max(1) as usize, scale }
+        }
+        Some("uuid") => Raw::Uuid,
+        Some("duration") if size == Some(12) => Raw::Duration,
+        _ => Raw::Bytes,
+    }
+}
+
+fn logical_type(attributes: &Attributes) -> Option<&str> {
+    if let Some(standard) = attributes.get("logicalType") {
+        return standard.as_str();
+    }
+
+    // Debezium has its own names for times.
+    Some(match attributes.get("connect.name")?.as_str()?.strip_prefix("io.debezium.time.")? {
+        "Date" => "date",
+        "Time" => "time-millis",
+        "MicroTime" => "time-micros",
+        "Timestamp" => "local-timestamp-millis",
+        "MicroTimestamp" => "local-timestamp-micros",
+        "NanoTimestamp" => "local-timestamp-nanos",
+        _ => return None,
+    })
+}
+
+fn aliases(attributes: &Attributes) -> Vec<String> {
+    parsed::aliases(attributes).iter().filter_map(Value::as_str).map(str::to_owned).collect()
 }

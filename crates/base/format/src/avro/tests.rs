@@ -3,7 +3,8 @@
 use proptest::prelude::*;
 
 use super::Avro;
-use super::reduce::DEPTH_MAX;
+use super::schema::DEPTH_MAX;
+use crate::Shape;
 use crate::examples::avro::{SCHEMA, long, order};
 use crate::extract::{Extractor, Target};
 
@@ -58,12 +59,30 @@ fn only_what_affects_decoding_is_checked() {
 }
 
 #[test]
+fn a_logical_type_applies_only_where_it_fits() {
+    for (attributes, expected) in [
+        (r#""type": "int", "logicalType": "timestamp-millis""#, Shape::TimestampTz),
+        (r#""type": "long", "connect.name": "io.debezium.time.MicroTimestamp""#, Shape::Timestamp),
+        (r#""type": "long", "connect.name": "io.debezium.time.Date", "logicalType": "other""#, Shape::Long),
+        (r#""type": "bytes", "logicalType": "decimal", "scale": 2"#, Shape::Decimal { precision: 2, scale: 2 }),
+        (r#""type": "string", "logicalType": "date""#, Shape::Text),
+        (r#""type": "fixed", "name": "F", "size": 12, "logicalType": "duration""#, Shape::Interval),
+        (r#""type": "fixed", "name": "F", "size": 8, "logicalType": "duration""#, Shape::Bytes),
+    ] {
+        assert_eq!(Avro::new(&format!("{{{attributes}}}")).unwrap().shape(), expected, "{attributes}");
+    }
+}
+
+#[test]
 fn no_schema_overflows_the_stack() {
     let nested = |depth, start: &str, end: &str| format!("{}\"int\"{}", start.repeat(depth), end.repeat(depth));
     let array = r#"{"type": "array", "items": "#;
     Avro::new(&nested(DEPTH_MAX, array, "}")).unwrap();
     // The JSON parser allows 127 levels, and a record takes three.
-    Avro::new(&nested(42, r#"{"type": "record", "name": "A", "fields": [{"name": "a", "type": "#, "}]}")).unwrap();
+    let record = |inner: String, level: usize| {
+        format!(r#"{{"type": "record", "name": "A{level}", "fields": [{{"name": "a", "type": {inner}}}]}}"#)
+    };
+    Avro::new(&(0..42).fold("\"int\"".to_owned(), record)).unwrap();
     for depth in [100, 100_000] {
         assert!(Avro::new(&nested(depth, array, "}")).is_err());
     }

@@ -1,10 +1,9 @@
 #![allow(clippy::unwrap_used)]
 
+use daybook_schema::{PROTOBUF_DEPTH_MAX, standalone_protobuf};
 use proptest::prelude::*;
 
 use super::Protobuf;
-use super::compile::compile;
-use super::reduce::DEPTH_MAX;
 use crate::examples::protobuf::{SCHEMA, order};
 use crate::extract::{Extractor, Target};
 
@@ -99,7 +98,7 @@ fn errors_say_what_to_correct() {
         ("import 'google/protobuf/any.proto'; message A { google.protobuf.Any a = 1; }", "include imported"),
         ("message A { optional group G = 1 {} }", "group"),
     ] {
-        let error = compile(schema).unwrap_err();
+        let error = Protobuf::new(schema, "A").unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
     }
 }
@@ -109,16 +108,17 @@ fn no_schema_overflows_the_stack() {
     let nested = |depth, start: &str| start.repeat(depth) + &"}".repeat(depth);
     let long = "é1".repeat(100_000);
 
-    compile(&nested(DEPTH_MAX, "message A {")).unwrap();
-    compile(&format!("//{long}\n/*{long}*/ option a = '{long}'; option b = {};", nested(100_000, "{a"))).unwrap();
+    standalone_protobuf(&nested(PROTOBUF_DEPTH_MAX, "message A {")).unwrap();
+    standalone_protobuf(&format!("//{long}\n/*{long}*/ option a = '{long}'; option b = {};", nested(100_000, "{a")))
+        .unwrap();
 
     for start in ["message A {", "message A { // }\n", "message A { # }\n", "message A { option a = '}';"] {
-        assert!(compile(&nested(10_000, start)).is_err(), "{start}");
+        assert!(standalone_protobuf(&nested(10_000, start)).is_err(), "{start}");
     }
-    for digits in [crate::NAME_BYTES_MAX, 100_000] {
-        assert!(compile(&format!("message A {{ int32 a = {}; }}", "1".repeat(digits))).is_err());
+    for digits in [1024, 100_000] {
+        assert!(standalone_protobuf(&format!("message A {{ int32 a = {}; }}", "1".repeat(digits))).is_err());
     }
-    assert!(compile(&format!("package a{};", " .a".repeat(10_000))).is_err());
+    assert!(standalone_protobuf(&format!("package a{};", " .a".repeat(10_000))).is_err());
 }
 
 proptest! {
@@ -132,7 +132,7 @@ proptest! {
 
     #[test]
     fn no_text_makes_the_parser_fail(text in r#"[a-z{}=;<>0-9"/* \n.]{0,60}"#) {
-        let _ = compile(&text);
-        let _ = compile(&format!("message a {{ {text} }}"));
+        let _ = Protobuf::new(&text, "a");
+        let _ = Protobuf::new(&format!("message a {{ {text} }}"), "a");
     }
 }

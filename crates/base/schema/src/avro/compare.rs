@@ -5,7 +5,7 @@ use std::mem::discriminant;
 
 use serde_json::Value;
 
-use super::{Attributes, Field, Shape, Type, TypeId, Types, full_name, split_name};
+use super::{Field, Shape, Type, TypeId, Types, aliases, full_name, split_name};
 use crate::incompatibility::{Incompatibility, Search, Verdict};
 
 pub(crate) fn compare(reader: &Types, writer: &Types) -> Verdict {
@@ -118,8 +118,4 @@ fn names_match(reader: &Type, writer: &Type) -> bool {
     let (space, simple) = split_name(&reader.name);
     let mut aliases = aliases(&reader.attributes).iter().filter_map(Value::as_str);
     simple == split_name(&writer.name).1 || aliases.any(|alias| full_name(space, alias) == writer.name)
-}
-
-fn aliases(attributes: &Attributes) -> &[Value] {
-    attributes.get("aliases").and_then(Value::as_array).map_or(&[], Vec::as_slice)
 }

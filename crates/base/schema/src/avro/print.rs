@@ -28,7 +28,7 @@ impl Printer<'_> {
 
         let Type { name, shape, attributes } = &self.types.all[id];
         let (space, simple) = split_name(name);
-        let is_named = matches!(shape, Shape::Record { .. } | Shape::Enum(_) | Shape::Fixed(_));
+        let is_named = self.types.all[id].is_named();
         if is_named && (id < self.first_printed || !self.defined.insert(name)) {
             return Ok(quoted(if space == outer { simple } else { name }));
         }

@@ -4,9 +4,11 @@
 use prost_reflect::prost_types::FileDescriptorProto;
 use prost_reflect::{DynamicMessage, Value};
 
+use super::tokens::{Token, Tokens};
 use crate::NAME_BYTES_MAX;
 
-const DEPTH_MAX: usize = 34;
+/// Allows 32 levels of messages in a top-level message, and an enum or oneof in the innermost one.
+pub const DEPTH_MAX: usize = 34;
 /// A longer string is split into adjacent strings, which mean the same.
 const STRING_PART_BYTES: usize = 256;
 /// Some checks of a message take quadratic time.
@@ -14,24 +16,11 @@ const DECLARATIONS_MAX: usize = 50_000;
 
 /// Returns `text` without comments, indentation and long tokens. Line numbers do not change.
 pub(super) fn checked_text(text: &str) -> Result<String, String> {
-    let (mut out, mut rest) = (String::new(), text.trim_start_matches('\u{feff}'));
+    let mut tokens = Tokens::new(text);
+    let mut out = String::new();
     let (mut open, mut dots, mut declarations) = (Vec::new(), 0, 0);
-    let is_word = |character: char| character.is_ascii_alphanumeric() || character == '_';
 
-    while let Some(first) = rest.chars().next() {
-        let (length, is_blank) = match first {
-            '"' | '\'' => {
-                rest = copy_string(rest, first, &mut out).ok_or("a string has no end")?;
-                continue;
-            }
-            '/' if rest.starts_with("/*") => (rest[2..].find("*/").ok_or("a comment has no end")? + 4, true),
-            _ if first == '#' || rest.starts_with("//") => (rest.find('\n').unwrap_or(rest.len()), true),
-            _ if is_word(first) => (rest.find(|character| !is_word(character)).unwrap_or(rest.len()), false),
-            _ => (first.len_utf8(), first.is_whitespace()),
-        };
-        let token;
-        (token, rest) = rest.split_at(length);
-
+    while let Some(Token { text: token, first, is_blank }) = tokens.read()? {
         if is_blank {
             out.extend(token.matches('\n'));
             out.extend((!out.ends_with([' ', '\n'])).then_some(' '));
@@ -39,33 +28,32 @@ pub(super) fn checked_text(text: &str) -> Result<String, String> {
         }
 
         match (open.last(), first) {
+            (_, '"' | '\'') => {
+                copy_string(token, first, &mut out);
+                continue;
+            }
             (_, '{' | '[' | '<') => open.push(first),
             (Some('{'), '}') | (Some('['), ']') | (Some('<'), '>') => open.truncate(open.len() - 1),
-            (_, '.') => dots += 1,
             (_, ';' | ',' | ':') => (dots, declarations) = (0, declarations + 1),
-            _ => {}
+            _ => dots += token.matches('.').count(),
         }
         limit(open.len().max(dots), DEPTH_MAX, "levels in a definition or a name")?;
-        limit(token.len(), NAME_BYTES_MAX, "bytes in a name")?;
+        token.split('.').try_for_each(|part| limit(part.len(), NAME_BYTES_MAX, "bytes in a name"))?;
         limit(declarations, DECLARATIONS_MAX, "declarations")?;
         out.push_str(token);
     }
     Ok(out)
 }
 
-/// Returns the text after the string.
-fn copy_string<'t>(text: &'t str, quote: char, out: &mut String) -> Option<&'t str> {
+/// `string` has its quotes.
+fn copy_string(string: &str, quote: char, out: &mut String) {
     /// `\U` and eight digits.
     const ESCAPE_BYTES_MAX: usize = 10;
     let (mut run_start, mut is_escaped) = (0, false);
     out.push(quote);
 
-    for (at, character) in text.char_indices().skip(1).take_while(|(_, character)| !matches!(character, '\n' | '\0')) {
+    for (at, character) in string[..string.len() - 1].char_indices().skip(1) {
         out.push(character);
-        if character == quote && !is_escaped {
-            return Some(&text[at + 1..]);
-        }
-
         is_escaped = character == '\\' && !is_escaped;
         if is_escaped {
             run_start = at;
@@ -74,7 +62,7 @@ fn copy_string<'t>(text: &'t str, quote: char, out: &mut String) -> Option<&'t s
             run_start = at;
         }
     }
-    None
+    out.push(quote);
 }
 
 /// Refuses options in text form, which have not passed [`checked_text`]. A compiler leaves none in a descriptor.

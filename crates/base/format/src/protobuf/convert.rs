@@ -1,21 +1,15 @@
-//! Builds a [`Schema`] from a `.proto` text: protox parses it, and prost-reflect checks it and resolves its names.
-//!
-//! protox's compiler and file resolvers are not used, so no schema can cause a file to be read.
+//! Builds a [`Schema`] from the descriptor that `daybook-schema` has compiled.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 
-use prost_reflect::prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorProto};
 use prost_reflect::{
-    Cardinality, DescriptorPool, EnumDescriptor, FieldDescriptor, FileDescriptor, Kind as Declared, MessageDescriptor,
+    Cardinality, EnumDescriptor, FieldDescriptor, FileDescriptor, Kind as Declared, MessageDescriptor,
 };
 
-use super::reduce::reduce;
 use super::schema::{Field, Kind, Message, Scalar, Schema};
-use crate::NAME_BYTES_MAX;
 use crate::derive::{JSON_MESSAGE, NAMESPACE, column_name};
 
-const FILE_NAME: &str = "schema";
-/// The types in `google.protobuf` that a schema can use without defining them.
+/// The types in `google.protobuf` that are read as single values.
 const WELL_KNOWN: [(&str, Kind); 11] = [
     ("Timestamp", Kind::Timestamp),
     ("Duration", Kind::Duration),
@@ -29,13 +23,6 @@ const WELL_KNOWN: [(&str, Kind); 11] = [
     ("StringValue", Kind::Wrapper(Scalar::String)),
     ("BytesValue", Kind::Wrapper(Scalar::Bytes)),
 ];
-
-pub(super) fn compile(text: &str) -> Result<Schema, String> {
-    let reduced = reduce(text)?;
-    let file = protox::file::File::from_source(FILE_NAME, &reduced.text).map_err(|error| syntax_error(&error))?;
-    let pool = resolve(file.into())?;
-    convert(&pool.get_file_by_name(FILE_NAME).ok_or("the schema is empty")?, Some(reduced.is_proto3))
-}
 
 /// `is_proto3` replaces the syntax that the file declares.
 pub(super) fn convert(file: &FileDescriptor, is_proto3: Option<bool>) -> Result<Schema, String> {
@@ -57,66 +44,6 @@ pub(super) fn convert(file: &FileDescriptor, is_proto3: Option<bool>) -> Result<
         messages: messages.iter().map(|message| types.message(message)).collect::<Result<_, _>>()?,
         enums: enums.iter().map(symbols).collect(),
     })
-}
-
-/// protox shows the position only in `Debug`, as `file:line:column`. The column is not that of the original text.
-fn syntax_error(error: &protox::Error) -> String {
-    let line = format!("{error:?}").split(':').nth(1).and_then(|line| line.parse::<usize>().ok());
-    line.map_or_else(|| error.to_string(), |line| format!("line {line}: {error}"))
-}
-
-fn resolve(mut file: FileDescriptorProto) -> Result<DescriptorPool, String> {
-    // Only the checks that apply to every syntax are wanted. Each error would search all source locations.
-    (file.syntax, file.source_code_info) = (None, None);
-    prepare(file.package().len(), &mut file.message_type, &mut file.enum_type)?;
-
-    // The schema's own definitions take precedence over the well-known ones.
-    let mut pool = DescriptorPool::new();
-    if pool.add_file_descriptor_proto(file.clone()).is_ok() {
-        return Ok(pool);
-    }
-
-    let declare = |(name, _): (&str, Kind)| DescriptorProto { name: Some(name.to_owned()), ..Default::default() };
-    let well_known = FileDescriptorProto {
-        name: Some("well-known types".to_owned()),
-        package: Some("google.protobuf".to_owned()),
-        message_type: WELL_KNOWN.map(declare).into(),
-        ..Default::default()
-    };
-    file.dependency = vec![well_known.name().to_owned()];
-
-    pool.add_file_descriptor_protos([well_known, file]).map_err(|error| match error.to_string() {
-        what if what.ends_with("is not defined") => format!("{what}; include imported definitions in the schema text"),
-        what => what,
-    })?;
-    Ok(pool)
-}
-
-/// Limits full names, and removes conflicts that a valid schema can have: enum aliases and generated names.
-fn prepare(
-    scope_bytes: usize,
-    messages: &mut [DescriptorProto],
-    enums: &mut [EnumDescriptorProto],
-) -> Result<(), String> {
-    if scope_bytes > NAME_BYTES_MAX {
-        return Err(format!("a full name is longer than {NAME_BYTES_MAX} bytes"));
-    }
-
-    for declared in enums {
-        let mut numbers = HashSet::new();
-        declared.value.retain(|value| numbers.insert(value.number));
-    }
-
-    for message in messages {
-        for field in &mut message.field {
-            field.json_name.clone_from(&field.name);
-        }
-        for (index, oneof) in message.oneof_decl.iter_mut().enumerate() {
-            oneof.name = Some(index.to_string());
-        }
-        prepare(scope_bytes + 1 + message.name().len(), &mut message.nested_type, &mut message.enum_type)?;
-    }
-    Ok(())
 }
 
 fn well_known(message: &MessageDescriptor) -> Option<Kind> {
