@@ -1,22 +1,19 @@
-//! What the configuration says about sources and sinks.
+//! The kinds of sources, and what the configuration says about sources and sinks.
 
 use std::path::PathBuf;
 
 use anyhow::Context;
-use daybook_capture::Upstreams;
-use daybook_persistent_subscription::Subscriptions;
+use daybook_capture::UpstreamKind;
 use daybook_settings::{ConnectorSettings, Settings};
-use daybook_shards::ServiceHandle;
 use daybook_sink::{ConnectorPolicy, SinkDefinition};
 use daybook_source::{SourceDefinition, SourceKind};
 
-pub(crate) fn upstreams(subscriptions: ServiceHandle<Subscriptions>) -> Upstreams {
-    Box::new(move |kind| match kind {
-        SourceKind::Postgres => Box::new(daybook_postgres::PostgresUpstream),
-        SourceKind::MySql => Box::new(daybook_mysql::MySqlUpstream),
-        SourceKind::Kafka => Box::new(daybook_mirror::KafkaUpstream),
-        SourceKind::KurrentDb => Box::new(daybook_kurrent::KurrentUpstream { subscriptions: subscriptions.clone() }),
-    })
+/// All kinds of sources. The first is the default in the configuration file.
+pub(crate) const UPSTREAM_KINDS: &[UpstreamKind] =
+    &[daybook_postgres::KIND, daybook_mysql::KIND, daybook_mirror::KIND, daybook_kurrent::KIND];
+
+pub(crate) fn source_kinds() -> Vec<SourceKind> {
+    daybook_capture::source_kinds(UPSTREAM_KINDS)
 }
 
 pub(crate) fn connector_policy(settings: &Settings) -> ConnectorPolicy {
@@ -35,7 +32,7 @@ pub(crate) fn connector_policy(settings: &Settings) -> ConnectorPolicy {
 pub(crate) fn defined_sources(settings: &Settings) -> anyhow::Result<Vec<SourceDefinition>> {
     let define = |source: &ConnectorSettings| {
         let options = source.options.iter().map(|option| (option.name.as_str(), option.value.clone()));
-        SourceDefinition::from_options(&source.name, options).map_err(|error| {
+        SourceDefinition::from_options(&source.name, options, &source_kinds()).map_err(|error| {
             anyhow::Error::new(error).context(format!("[source.{}] in the configuration", source.name))
         })
     };

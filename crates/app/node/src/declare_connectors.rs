@@ -12,6 +12,7 @@ use daybook_sink::SinkDefinition;
 use daybook_source::SourceDefinition;
 use daybook_world::Backoff;
 
+use crate::connector_settings::source_kinds;
 use crate::sql_process::SqlProcess;
 
 const PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -26,7 +27,7 @@ pub(crate) fn declare_sources(services: &mut Services, sources: Vec<SourceDefini
             let attempt = move || {
                 let shard = main.clone();
                 let source = source.clone();
-                async move { Sources::declare(&shard, vec![source]).await }
+                async move { Sources::declare(&shard, vec![source], &source_kinds()).await }
             };
             stop.cancel(apply_once(shard, name, attempt))
         });

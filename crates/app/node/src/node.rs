@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::Context;
 use daybook::{DataDir, SyncPolicy};
 use daybook_admin_api::{Addresses, HttpPort, OperatorOptions, PortOptions, ShardView};
-use daybook_capture::Sources;
+use daybook_capture::{NodeParts, Sources};
 use daybook_group_coordinator::{GroupService, MigrationPolicy};
 use daybook_kafka_api::Coordinators;
 use daybook_member::{Ending, LocalMember, Port};
@@ -24,7 +24,7 @@ use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::connector_settings::{connector_policy, defined_sinks, defined_sources, upstreams};
+use crate::connector_settings::{UPSTREAM_KINDS, connector_policy, defined_sinks, defined_sources, source_kinds};
 use crate::declare_connectors::{declare_sinks, declare_sources};
 use crate::distances::{Figures, sampler_options};
 use crate::erasure_routes::ErasureApi;
@@ -97,13 +97,14 @@ impl Node {
         let sinks = defined_sinks(settings)?;
         let defined = defined_sources(settings)?;
         if store.shard().members().len() == 1 {
-            Sources::declare(shards.of_metadata(), defined).await?;
+            Sources::declare(shards.of_metadata(), defined, &source_kinds()).await?;
         } else {
             declare_sources(&mut services, defined);
         }
-        let upstream_of = upstreams(subscriptions.clone());
-        let sources = Sources::start(store.clone(), settings.node.run_sources, connector_policy(settings), upstream_of)
-            .context("can't start the sources")?;
+        let parts = NodeParts { subscriptions: subscriptions.clone() };
+        let sources =
+            Sources::start(store.clone(), settings.node.run_sources, connector_policy(settings), UPSTREAM_KINDS, parts)
+                .context("can't start the sources")?;
         let (sampler, source_control) = (Arc::new(OnceLock::new()), Arc::new(sources.clone()));
         let sql_process = SqlProcess::start(
             program,

@@ -1,4 +1,5 @@
-//! Runs the sources that are defined in the log. Each kind of source implements [`Upstream`] (decision 108).
+//! Runs the sources that are defined in the log. Each kind of source implements [`Upstream`] (decision 108), and
+//! declares an [`UpstreamKind`].
 //!
 //! Invariant: a source writes its data and its progress in one numbered step, and continues from the stored progress.
 //! It can therefore be cancelled or killed at any point.
@@ -10,4 +11,4 @@ mod upstream;
 
 pub use error::CaptureError;
 pub use sources::Sources;
-pub use upstream::{SourceContext, Upstream, Upstreams, ensure_table_topic};
+pub use upstream::{NodeParts, SourceContext, Upstream, UpstreamKind, ensure_table_topic, source_kinds};

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::{error, info, warn};
 
-use crate::{CaptureError, SourceContext, Upstream, Upstreams};
+use crate::{CaptureError, NodeParts, SourceContext, Upstream, UpstreamKind, source_kinds};
 
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(15);
@@ -25,7 +25,8 @@ pub(crate) struct Environment {
     pub store: EventStore,
     pub is_enabled: bool,
     pub policy: ConnectorPolicy,
-    pub upstream_of: Upstreams,
+    pub kinds: &'static [UpstreamKind],
+    pub parts: NodeParts,
 }
 
 pub(crate) struct Runner {
@@ -52,7 +53,15 @@ impl Environment {
                 "Start it without --without-sources, and with node.run_sources = true.",
             ));
         }
-        Ok((self.upstream_of)(kind))
+
+        let declared = self.kinds.iter().find(|declared| declared.source == kind);
+        let declared = declared.ok_or_else(|| CaptureError::new(format!("this node has no source FROM {kind}")))?;
+        Ok((declared.upstream)(&self.parts))
+    }
+
+    /// Returns `None` if a newer version has written the definition.
+    pub fn parse(&self, stored: &Definition) -> Option<SourceDefinition> {
+        SourceDefinition::parse(&stored.text, &source_kinds(self.kinds)).ok()
     }
 }
 
@@ -67,7 +76,7 @@ impl Connectors for Environment {
         term: Term,
         _: &DefinitionVersions,
     ) -> Option<(Self::Api, Runner)> {
-        let context = self.context(&SourceDefinition::parse(&stored.text).ok()?, self.store.shard().fenced(term));
+        let context = self.context(&self.parse(stored)?, self.store.shard().fenced(term));
         let runner = Runner { environment: Arc::clone(self), context, altered: stored.altered };
         if runner.context.source.paused {
             runner.enter(SourceState::Paused);

@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use crate::runner::Environment;
-use crate::{CaptureError, SourceContext, Upstream, Upstreams, ensure_table_topic};
+use crate::{CaptureError, NodeParts, SourceContext, Upstream, UpstreamKind, ensure_table_topic};
 
 /// For the tasks that sources start. Each source also has a thread of its own.
 const THREADS: usize = 4;
@@ -48,13 +48,14 @@ impl Sources {
         store: EventStore,
         is_enabled: bool,
         policy: ConnectorPolicy,
-        upstream_of: Upstreams,
+        kinds: &'static [UpstreamKind],
+        parts: NodeParts,
     ) -> std::io::Result<Self> {
         let runtime = Builder::new_multi_thread().worker_threads(THREADS).enable_all().thread_name("source").build()?;
         let threads = Arc::new(Threads { handle: runtime.handle().clone(), runtime: Some(runtime) });
 
         let shard = store.shard().clone().into();
-        let environment = Environment { store, is_enabled, policy, upstream_of };
+        let environment = Environment { store, is_enabled, policy, kinds, parts };
         Ok(Self { supervisor: Supervisor::start(shard, environment, threads.handle.clone()), threads })
     }
 
@@ -67,12 +68,16 @@ impl Sources {
     }
 
     /// Creates the sources of the configuration file, or gives the existing ones their options.
-    pub async fn declare(shard: &ShardHandle, sources: Vec<SourceDefinition>) -> Result<(), SqlError> {
+    pub async fn declare(
+        shard: &ShardHandle,
+        sources: Vec<SourceDefinition>,
+        kinds: &[SourceKind],
+    ) -> Result<(), SqlError> {
         for source in sources {
             let (kind, name, uses) = (DefinitionKind::Source, source.name.clone(), Vec::new());
             let (expected, change) = match shard.definitions().get(&name).filter(|stored| stored.kind == kind) {
                 Some(stored) => {
-                    let text = SourceDefinition::parse(&stored.text)?.with_options_of(&source)?.text();
+                    let text = SourceDefinition::parse(&stored.text, kinds)?.with_options_of(&source)?.text();
                     if text == stored.text {
                         continue;
                     }
@@ -173,8 +178,9 @@ impl SourceControl for Sources {
 
     async fn remove_upstream(&self, source: &SourceDefinition) -> Result<Vec<String>, SqlError> {
         if !self.supervisor.environment.is_enabled {
-            let kept = "its replication slot and publications were kept, because this node was started without sources";
-            return Ok(Vec::from_iter((source.kind == SourceKind::Postgres).then(|| kept.to_owned())));
+            let kept =
+                |objects: &str| format!("its {objects} were kept, because this node was started without sources");
+            return Ok(Vec::from_iter(source.kind.upstream_objects.map(kept)));
         }
 
         // The source uses these objects until its run has ended.
@@ -185,7 +191,7 @@ impl SourceControl for Sources {
     fn status(&self, name: &str) -> Option<SourceStatus> {
         let (shard, definitions) = (self.shard(), self.shard().definitions());
         let stored = definitions.get(name).filter(|stored| stored.kind == DefinitionKind::Source)?;
-        let Ok(source) = SourceDefinition::parse(&stored.text) else {
+        let Some(source) = self.supervisor.environment.parse(stored) else {
             let reason = "this version of Daybook cannot read the definition".to_owned();
             let state = SourceState::Stopped { reason, remedy: Some("Upgrade this member.".to_owned()) };
             return Some(SourceStatus { state, ..SourceStatus::default() });

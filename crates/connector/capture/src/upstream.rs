@@ -8,13 +8,28 @@ use daybook_catalog::Topic;
 use daybook_command::AdvanceSource;
 use daybook_definition::Progress;
 use daybook_event_store::EventStore;
-use daybook_shards::ShardHandle;
+use daybook_persistent_subscription::Subscriptions;
+use daybook_shards::{ServiceHandle, ShardHandle};
 use daybook_source::{DatabaseSource, SourceDefinition, SourceKind, SourceStatus, UpstreamTable};
 use daybook_types::TopicName;
 use metrics::counter;
 use tokio::sync::watch;
 
 use crate::CaptureError;
+
+/// The declaration of a kind of source.
+#[derive(Clone, Copy, Debug)]
+pub struct UpstreamKind {
+    /// Its names and options.
+    pub source: SourceKind,
+    /// Creates the implementation, without connecting.
+    pub upstream: fn(&NodeParts) -> Box<dyn Upstream>,
+}
+
+/// The services of the node that only some kinds need.
+pub struct NodeParts {
+    pub subscriptions: ServiceHandle<Subscriptions>,
+}
 
 /// A kind of system that a source reads. Each call has a thread of its own, and can be cancelled at any wait.
 #[async_trait]
@@ -47,9 +62,6 @@ pub trait Upstream: Send + Sync {
         Ok(Vec::new())
     }
 }
-
-/// The implementation of each kind.
-pub type Upstreams = Box<dyn Fn(SourceKind) -> Box<dyn Upstream> + Send + Sync>;
 
 /// One source on this node.
 #[derive(Clone, Debug)]
@@ -86,6 +98,11 @@ impl SourceContext {
         let Ok(options) = self.source.resolve() else { return error };
         CaptureError { what: options.redact(&error.what), ..error }
     }
+}
+
+/// The part of each declaration that is needed to parse statements and definitions.
+pub fn source_kinds(kinds: &[UpstreamKind]) -> Vec<SourceKind> {
+    kinds.iter().map(|kind| kind.source).collect()
 }
 
 /// Returns the source's topic of that name, creating it if necessary.

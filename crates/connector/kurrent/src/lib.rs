@@ -6,11 +6,12 @@ mod address;
 mod client;
 mod event;
 mod import;
+mod kind;
 mod positions;
 mod subscriptions;
 mod upstream;
 
-pub use upstream::KurrentUpstream;
+pub use kind::KIND;
 
 #[allow(clippy::all, clippy::pedantic, rustdoc::all, dead_code, unreachable_pub)]
 mod proto {

@@ -42,7 +42,11 @@ fn event(prepare: u64, stream: &str, version: u64, event_type: &str) -> Upstream
 async fn gaps_and_repeated_ids_are_imported_but_a_repeated_version_stops_the_source() {
     let shard = TestShard::start().await;
     let store = EventStore::new(shard.handle(), Default::default());
-    let source = SourceDefinition::parse("CREATE SOURCE s FROM KURRENTDB (connection 'x', exclude 'tmp-')").unwrap();
+    let source = SourceDefinition::parse(
+        "CREATE SOURCE s FROM KURRENTDB (connection 'x', exclude 'tmp-')",
+        &[crate::KIND.source],
+    )
+    .unwrap();
     let create = CreateDefinition { kind: DefinitionKind::Source, name: "s".into(), text: source.text(), uses: vec![] };
     store.shard().propose(create).await.unwrap().unwrap();
 

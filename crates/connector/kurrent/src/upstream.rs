@@ -17,7 +17,7 @@ const QUIET: Duration = Duration::from_secs(1);
 const STILL_WRITTEN: &str = "clients still append to KurrentDB; stop them to complete the promotion";
 
 /// `CREATE SOURCE … FROM KURRENTDB`
-pub struct KurrentUpstream {
+pub(crate) struct KurrentUpstream {
     pub subscriptions: ServiceHandle<Subscriptions>,
 }
 

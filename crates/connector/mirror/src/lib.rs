@@ -5,6 +5,7 @@
 
 mod failure;
 mod groups;
+mod kind;
 mod mirror;
 mod options;
 mod progress;
@@ -17,4 +18,4 @@ mod tests;
 mod topics;
 mod writer;
 
-pub use mirror::KafkaUpstream;
+pub use kind::KIND;

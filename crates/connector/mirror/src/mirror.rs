@@ -25,7 +25,7 @@ const TOPICS_INTERVAL_MIN: Duration = Duration::from_millis(200);
 
 /// Apache Kafka, or another system with its protocol.
 #[derive(Debug)]
-pub struct KafkaUpstream;
+pub(crate) struct KafkaUpstream;
 
 pub(crate) struct Mirror<'a> {
     pub context: &'a SourceContext,

@@ -10,6 +10,7 @@ mod charset;
 mod connection;
 mod gtid;
 mod input;
+mod kind;
 mod output;
 mod progress;
 mod records;
@@ -29,13 +30,14 @@ use crate::binlog::Binlog;
 use crate::capture::Capture;
 use crate::catalog::Catalog;
 use crate::connection::Connection;
+pub use crate::kind::KIND;
 
 const COLLATION_NOTICE: &str =
     "queries compare text and enums by their characters, not by MySQL's collations: use lower() to ignore case";
 
 /// The kind of source `MYSQL`.
 #[derive(Clone, Copy, Debug)]
-pub struct MySqlUpstream;
+struct MySqlUpstream;
 
 #[async_trait]
 impl Upstream for MySqlUpstream {

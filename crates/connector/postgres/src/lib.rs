@@ -20,6 +20,7 @@ mod dialect;
 mod error;
 mod extent;
 mod identity;
+mod kind;
 mod layout;
 mod progress;
 mod publication;
@@ -34,8 +35,8 @@ mod value_to_json;
 
 pub use capture::Capture;
 pub use daybook_capture::CaptureError;
+pub use kind::KIND;
 pub use setup_and_cleanup::{Examined, drop_upstream, examine, upstream_tables};
-pub use upstream::PostgresUpstream;
 
 #[cfg(test)]
 mod tests;

@@ -14,7 +14,7 @@ use crate::{Capture, catalog, drop_upstream, examine, slot, upstream_tables};
 
 /// `CREATE SOURCE … FROM POSTGRES`
 #[derive(Debug)]
-pub struct PostgresUpstream;
+pub(crate) struct PostgresUpstream;
 
 #[async_trait]
 impl Upstream for PostgresUpstream {

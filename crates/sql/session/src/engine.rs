@@ -14,7 +14,7 @@ use daybook_query::SqlError;
 use daybook_relation::{RejectedRowCounter, Relation, TableDefinition};
 use daybook_shards::{Definition, ShardClient};
 use daybook_sink::SinkControl;
-use daybook_source::SourceControl;
+use daybook_source::{SourceControl, SourceKind};
 use daybook_types::Lsn;
 use daybook_view::Views;
 use parking_lot::Mutex;
@@ -35,7 +35,7 @@ pub struct SqlParts {
     pub options: SqlOptions,
 }
 
-/// Limits of the engine.
+/// The configuration of the engine.
 #[derive(Clone, Debug)]
 pub struct SqlOptions {
     /// Memory that all queries together may use for sorting, grouping and joining.
@@ -52,6 +52,8 @@ pub struct SqlOptions {
     pub subscriptions_per_user_max: usize,
     /// Where large transactions keep their records until they commit.
     pub temporary_directory: std::path::PathBuf,
+    /// What `CREATE SOURCE … FROM` can name.
+    pub source_kinds: Vec<SourceKind>,
 }
 
 impl Default for SqlOptions {
@@ -64,6 +66,7 @@ impl Default for SqlOptions {
             statements_per_user_max: 100,
             subscriptions_per_user_max: 500,
             temporary_directory: std::env::temp_dir(),
+            source_kinds: Vec::new(),
         }
     }
 }

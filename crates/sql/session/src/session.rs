@@ -164,7 +164,7 @@ impl Session {
 
         // The text is not shown yet, because it can contain a password.
         let running = self.start_work(Arc::default());
-        let statements = running.account.poll(|| Statement::split(text));
+        let statements = running.account.poll(|| Statement::split(text, &self.shared.options.source_kinds));
         running.check().and(statements)
     }
 

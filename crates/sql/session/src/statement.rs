@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use daybook_query::{CreateFunction, CreateView, SqlError};
 use daybook_sink::SinkStatement;
-use daybook_source::SourceStatement;
+use daybook_source::{SourceKind, SourceStatement};
 use daybook_text::{SpannedToken, Token, TokenCursor, is_keyword, sqlstate, tokenize};
 
 pub(crate) use alter::{Alter, AlterAction};
@@ -106,7 +106,7 @@ pub(crate) enum Kind {
 
 impl Statement {
     /// Parses the statements of `text`. Fails if any of them is invalid.
-    pub(crate) fn split(text: &str) -> Result<Vec<Self>, SqlError> {
+    pub(crate) fn split(text: &str, source_kinds: &[SourceKind]) -> Result<Vec<Self>, SqlError> {
         let words = tokenize(text)?;
         let mut statements = Vec::new();
         for part in words.split(|word| word.token == Token::SemiColon).filter(|part| !part.is_empty()) {
@@ -116,7 +116,7 @@ impl Statement {
                     format!("the query text has more than {STATEMENTS_MAX} statements"),
                 ));
             }
-            statements.push(Self::of(text, part)?);
+            statements.push(Self::of(text, part, source_kinds)?);
         }
         if statements.is_empty() {
             statements.push(Self { text: "".into(), offset: 0, kind: Arc::new(Kind::Empty) });
@@ -125,7 +125,7 @@ impl Statement {
     }
 
     /// Parses one statement from `part`, a slice of the tokens of `text`.
-    fn of(text: &str, part: &[SpannedToken]) -> Result<Self, SqlError> {
+    fn of(text: &str, part: &[SpannedToken], source_kinds: &[SourceKind]) -> Result<Self, SqlError> {
         let start = part.first().map_or(0, |word| word.start);
         let end = part.last().map_or(0, |word| word.end);
         let own = &text[start..end];
@@ -135,7 +135,7 @@ impl Statement {
             .map(|word| SpannedToken { start: word.start - start, end: word.end - start, ..word.clone() })
             .collect();
         refuse_internal_schema(text, part)?;
-        let kind = parse(TokenCursor::new(own, &moved)).map_err(|error| error.moved_by(offset))?;
+        let kind = parse(TokenCursor::new(own, &moved), source_kinds).map_err(|error| error.moved_by(offset))?;
         Ok(Self { text: own.into(), offset, kind: Arc::new(kind) })
     }
 
@@ -169,7 +169,7 @@ fn refuse_internal_schema(text: &str, words: &[SpannedToken]) -> Result<(), SqlE
     Err(SqlError::new(sqlstate::INVALID_SCHEMA_NAME, "schema \"pg_write\" does not exist").at_byte(text, pair[0].start))
 }
 
-fn parse(words: TokenCursor<'_>) -> Result<Kind, SqlError> {
+fn parse(words: TokenCursor<'_>, source_kinds: &[SourceKind]) -> Result<Kind, SqlError> {
     let Some(first) = words.peek() else { return Ok(Kind::Empty) };
     let Token::Word(word) = &first.token else {
         // A parenthesized SELECT, or an error that sqlparser will report.
@@ -185,11 +185,11 @@ fn parse(words: TokenCursor<'_>) -> Result<Kind, SqlError> {
         "TRUNCATE" => write::truncate(words).map(Kind::Truncate),
         "SELECT" | "VALUES" | "WITH" | "TABLE" => Ok(Kind::Query(QueryStatement::parse(words)?)),
         "SUBSCRIBE" => Ok(Kind::Subscribe(Subscribe::parse(words)?)),
-        "EXPLAIN" => explain(words),
+        "EXPLAIN" => explain(words, source_kinds),
         "COPY" => copy::parse(words),
-        "CREATE" => define::create(words),
+        "CREATE" => define::create(words, source_kinds),
         "DROP" | "ALTER" if words.remaining().get(1).is_some_and(|word| is_keyword(&word.token, "SOURCE")) => {
-            source::parse(&words)
+            source::parse(&words, source_kinds)
         }
         "DROP" if words.sees(&["DROP", "INDEX"]) => alter::drop_index(words),
         "DROP" => Ok(Kind::Drop(Drop::parse(words)?)),
@@ -202,8 +202,8 @@ fn parse(words: TokenCursor<'_>) -> Result<Kind, SqlError> {
         "BEGIN" | "START" | "COMMIT" | "END" | "ROLLBACK" | "ABORT" | "SAVEPOINT" | "RELEASE" => {
             Ok(Kind::Transaction(TransactionStatement::parse(words)?))
         }
-        "DECLARE" | "FETCH" | "MOVE" | "CLOSE" => Ok(Kind::Cursor(CursorStatement::parse(words)?)),
-        "PREPARE" => prepare(words),
+        "DECLARE" | "FETCH" | "MOVE" | "CLOSE" => Ok(Kind::Cursor(CursorStatement::parse(words, source_kinds)?)),
+        "PREPARE" => prepare(words, source_kinds),
         "EXECUTE" => execute(words),
         "DEALLOCATE" => deallocate(words),
         "DISCARD" => discard(words),
@@ -227,7 +227,7 @@ fn refused(verb: &str, words: &TokenCursor<'_>) -> SqlError {
     }
 }
 
-fn explain(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
+fn explain(mut words: TokenCursor<'_>, source_kinds: &[SourceKind]) -> Result<Kind, SqlError> {
     words.expect("EXPLAIN")?;
     let (mut analyze, mut verbose) = (false, false);
     let is_options = |words: &TokenCursor<'_>| {
@@ -259,7 +259,7 @@ fn explain(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
         return Ok(Kind::ExplainView(name));
     }
     let shift = words.byte();
-    let inner = parse(TokenCursor::new(words.rest(), &rebased(words.remaining(), shift)));
+    let inner = parse(TokenCursor::new(words.rest(), &rebased(words.remaining(), shift)), source_kinds);
     let inner = inner.map_err(|error| error.moved_by(words.text[..shift].chars().count()))?;
     match inner {
         Kind::Query(_) | Kind::CreateView(_) | Kind::Subscribe(_) => {
@@ -278,7 +278,7 @@ pub(crate) fn rebased(words: &[SpannedToken], shift: usize) -> Vec<SpannedToken>
     words.iter().map(moved).collect()
 }
 
-fn prepare(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
+fn prepare(mut words: TokenCursor<'_>, source_kinds: &[SourceKind]) -> Result<Kind, SqlError> {
     words.expect("PREPARE")?;
     let name = words.identifier()?;
     if words.peek().is_some_and(|word| word.token == Token::LParen) {
@@ -287,7 +287,7 @@ fn prepare(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
     }
     words.expect("AS")?;
     let shift = words.byte();
-    let statement = Statement::of(words.text, words.remaining())?;
+    let statement = Statement::of(words.text, words.remaining(), source_kinds)?;
     match *statement.kind {
         Kind::Query(_) | Kind::Write(_) | Kind::Subscribe(_) => Ok(Kind::Prepare { name, statement }),
         _ => Err(SqlError::syntax("PREPARE requires SELECT, INSERT, UPDATE or DELETE").at_byte(words.text, shift)),

@@ -7,7 +7,7 @@ use daybook_options::ConnectorOptions;
 use daybook_types::SchemaType;
 
 use crate::selection::list;
-use crate::{Alteration, ColumnName, SourceDefinition, SqlError, TableName, TableSelection};
+use crate::{Alteration, ColumnName, SourceDefinition, SourceKind, SqlError, TableName, TableSelection};
 
 /// The longest name of a slot or a publication, in bytes (PostgreSQL's `NAMEDATALEN` less one).
 const PG_NAME_BYTES_MAX: usize = 63;
@@ -92,14 +92,18 @@ impl Deref for DatabaseSource {
 
 impl DatabaseSource {
     /// See [`SourceDefinition::from_options`].
-    pub fn from_options<'a>(name: &str, given: impl IntoIterator<Item = (&'a str, String)>) -> Result<Self, SqlError> {
-        Self::of(&SourceDefinition::from_options(name, given)?)
+    pub fn from_options<'a>(
+        name: &str,
+        given: impl IntoIterator<Item = (&'a str, String)>,
+        kinds: &[SourceKind],
+    ) -> Result<Self, SqlError> {
+        Self::of(&SourceDefinition::from_options(name, given, kinds)?)
     }
 
     /// Fails if an option is invalid, or if the source does not read a database.
     pub fn of(definition: &SourceDefinition) -> Result<Self, SqlError> {
         let SourceDefinition { name, kind, .. } = definition;
-        if kind.is_mirror() {
+        if kind.is_mirror {
             return Err(SqlError::unsupported(format!("source {name} reads {kind}, which has no tables"))
                 .with_hint("Query its topics, or use CREATE TABLE … FROM TOPIC."));
         }

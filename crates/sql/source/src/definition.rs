@@ -27,16 +27,22 @@ pub enum Promotion {
 }
 
 impl SourceDefinition {
-    /// Builds a definition as in the configuration file, where the option `from` is the kind. The default is PostgreSQL.
-    pub fn from_options<'a>(name: &str, given: impl IntoIterator<Item = (&'a str, String)>) -> Result<Self, SqlError> {
+    /// Builds a definition as in the configuration file, where the option `from` is the kind. The default is the
+    /// first of `kinds`.
+    pub fn from_options<'a>(
+        name: &str,
+        given: impl IntoIterator<Item = (&'a str, String)>,
+        kinds: &[SourceKind],
+    ) -> Result<Self, SqlError> {
         let (from, options): (Vec<_>, Vec<_>) = given.into_iter().partition(|(option, _)| *option == "from");
-        let kind = from.last().map_or(Ok(SourceKind::Postgres), |(_, kind)| kind.parse())?;
+        let default = kinds.first().map_or("", SourceKind::name);
+        let kind = SourceKind::find(from.last().map_or(default, |(_, word)| word.as_str()), kinds)?;
         Self::of(name, kind, options.into_iter().collect())
     }
 
     pub(crate) fn of(name: &str, kind: SourceKind, options: ConnectorOptions) -> Result<Self, SqlError> {
         options.all().try_for_each(|(option, _)| kind.check_option(option))?;
-        let (address, example) = kind.address();
+        let (address, example) = kind.address;
         if SecretReference::forms_of(address).iter().all(|form| options.text(form).is_none()) {
             return Err(SqlError::invalid_parameter(format!("a source needs the option {address}"))
                 .with_hint(format!("{address} = '{example}'")));
@@ -54,7 +60,7 @@ impl SourceDefinition {
         let source =
             Self { name: name.to_owned(), kind, paused, promotion, options, policy: ConnectorPolicy::default() };
 
-        if !kind.is_mirror() {
+        if !kind.is_mirror {
             DatabaseSource::of(&source)?;
         }
         Ok(source)

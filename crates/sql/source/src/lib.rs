@@ -19,7 +19,7 @@ pub use database::{DatabaseSource, Outbox, SkippedOperations, SnapshotMode};
 pub use daybook_options::{ConnectorOptions, ConnectorPolicy, shown_option};
 pub use daybook_text::{SqlError, quote_identifier};
 pub use definition::{Promotion, SourceDefinition};
-pub use kind::SourceKind;
+pub use kind::{DATABASE_OPTIONS, MIRROR_OPTIONS, SourceKind, TLS_OPTIONS};
 pub use selection::{ColumnName, TableName, TableSelection};
 pub use statement::{Alteration, SourceStatement};
 pub use status::{CopyingRows, SourceState, SourceStatus, SourceTable};

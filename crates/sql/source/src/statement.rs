@@ -57,17 +57,17 @@ pub enum Alteration {
 }
 
 impl SourceStatement {
-    /// Parses one statement. Error positions are character offsets in `text`.
-    pub fn parse(text: &str) -> Result<Self, SqlError> {
+    /// Parses one statement, which can create a source of `kinds`. Error positions are character offsets in `text`.
+    pub fn parse(text: &str, kinds: &[SourceKind]) -> Result<Self, SqlError> {
         let tokens = tokenize(text)?;
         // Inside a statement, an invalid option is reported as a syntax error.
-        Self::read(&mut TokenCursor::new(text, &tokens))
+        Self::read(&mut TokenCursor::new(text, &tokens), kinds)
             .map_err(|error| SqlError { sqlstate: sqlstate::SYNTAX_ERROR, ..error })
     }
 
-    fn read(cursor: &mut TokenCursor<'_>) -> Result<Self, SqlError> {
+    fn read(cursor: &mut TokenCursor<'_>, kinds: &[SourceKind]) -> Result<Self, SqlError> {
         let statement = if cursor.accept(&["CREATE", "SOURCE"]) {
-            create(cursor)?
+            create(cursor, kinds)?
         } else if cursor.accept(&["ALTER", "SOURCE"]) {
             let name = cursor.identifier()?;
             if cursor.accept(&["CREATE", "TABLES"]) {
@@ -89,8 +89,8 @@ impl SourceStatement {
 
 impl SourceDefinition {
     /// Parses the output of the `text` method.
-    pub fn parse(text: &str) -> Result<Self, SqlError> {
-        match SourceStatement::parse(text)? {
+    pub fn parse(text: &str, kinds: &[SourceKind]) -> Result<Self, SqlError> {
+        match SourceStatement::parse(text, kinds)? {
             SourceStatement::Create { definition, .. } => Ok(*definition),
             _ => Err(SqlError::invalid_parameter("the statement is not a CREATE SOURCE")),
         }
@@ -165,7 +165,7 @@ impl SourceDefinition {
             }
             Alteration::Pause => self.with("paused", Some("true".to_owned())),
             Alteration::Resume => self.with("paused", None)?.with("promotion", None),
-            Alteration::Promote { .. } if !self.kind.is_mirror() => {
+            Alteration::Promote { .. } if !self.kind.is_mirror => {
                 Err(SqlError::unsupported(format!("a source FROM {} cannot be promoted", self.kind))
                     .with_hint("DROP SOURCE ends it and keeps its data."))
             }
@@ -177,12 +177,12 @@ impl SourceDefinition {
     }
 }
 
-fn create(cursor: &mut TokenCursor<'_>) -> Result<SourceStatement, SqlError> {
+fn create(cursor: &mut TokenCursor<'_>, kinds: &[SourceKind]) -> Result<SourceStatement, SqlError> {
     let if_not_exists = cursor.accept(&["IF", "NOT", "EXISTS"]);
     let name = cursor.identifier()?;
     cursor.expect("FROM")?;
     let at = cursor.position();
-    let kind: SourceKind = cursor.identifier()?.parse().map_err(|error: SqlError| error.at(at))?;
+    let kind = SourceKind::find(&cursor.identifier()?, kinds).map_err(|error| error.at(at))?;
 
     let mut options = ConnectorOptions::default();
     for (name, value, at) in read_options(cursor)? {
@@ -192,7 +192,7 @@ fn create(cursor: &mut TokenCursor<'_>) -> Result<SourceStatement, SqlError> {
 
     let clause = cursor.position();
     let with_tables = cursor.accept(&["FOR"]);
-    if with_tables && kind.is_mirror() {
+    if with_tables && kind.is_mirror {
         return Err(SqlError::syntax(format!("{kind} has no tables")).with_hint("Remove the FOR clause.").at(clause));
     }
     if with_tables {

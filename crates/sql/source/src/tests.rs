@@ -1,8 +1,23 @@
 use proptest::prelude::*;
 
 use crate::{
-    Alteration, DatabaseSource, Promotion, SnapshotMode, SourceDefinition, SourceStatement, TableName, TableSelection,
+    Alteration, DATABASE_OPTIONS, DatabaseSource, MIRROR_OPTIONS, Promotion, SnapshotMode, SourceDefinition,
+    SourceKind, SourceStatement, TableName, TableSelection,
 };
+
+const POSTGRES: SourceKind = SourceKind {
+    names: &["postgres", "postgresql"],
+    address: ("connection", "host=db"),
+    options: &[DATABASE_OPTIONS, &["slot"]],
+    is_mirror: false,
+    copy_replaces_rows: false,
+    upstream_objects: None,
+};
+const KINDS: &[SourceKind] = &[
+    POSTGRES,
+    SourceKind { names: &["mysql"], options: &[DATABASE_OPTIONS], ..POSTGRES },
+    SourceKind { names: &["kurrentdb"], options: &[&["connection"], MIRROR_OPTIONS], is_mirror: true, ..POSTGRES },
+];
 
 const SHOP: &str = "CREATE SOURCE shop FROM POSTGRES (
     connection = 'postgresql://ann:s3cret@db:5432/shop?sslmode=require',
@@ -10,11 +25,12 @@ const SHOP: &str = "CREATE SOURCE shop FROM POSTGRES (
     mask = 'crm.people.email', outbox = 'public.outbox', snapshot never, partitions = 3)";
 
 fn parse(text: &str) -> DatabaseSource {
-    DatabaseSource::of(&SourceDefinition::parse(text).expect("the statement is right")).expect("it reads a database")
+    DatabaseSource::of(&SourceDefinition::parse(text, KINDS).expect("the statement is right"))
+        .expect("it reads a database")
 }
 
 fn fault(text: &str) -> String {
-    let error = SourceStatement::parse(text).expect_err("the statement is wrong");
+    let error = SourceStatement::parse(text, KINDS).expect_err("the statement is wrong");
     format!("{:?}: {error}", error.position)
 }
 
@@ -32,6 +48,13 @@ fn definition_text_round_trips() {
     assert_eq!(accounts.filter.as_deref(), Some("note <> 'it''s (odd)'"));
     assert!(shop.takes(&name("audit", "anything")) && !shop.takes(&name("crm", "people")));
     assert_eq!(shop.topic_of(&name("crm", "Key Accounts")), "shop.crm.Key_Accounts");
+}
+
+#[test]
+fn a_kind_is_found_in_the_given_list() {
+    assert!(parse("CREATE SOURCE s FROM PostgreSQL (connection 'x')").text().contains("FROM POSTGRES ("));
+    assert_eq!(SourceDefinition::from_options("s", [("connection", "x".to_owned())], KINDS).unwrap().kind, POSTGRES);
+    assert!(fault("CREATE SOURCE s FROM KAFKA ()").contains("The kinds are POSTGRES, MYSQL and KURRENTDB. Debezium"));
 }
 
 #[test]
@@ -54,7 +77,8 @@ fn displayed_definitions_hide_passwords() {
 fn tables_are_added_and_dropped() {
     let shop = parse(SHOP);
     let alter = |source: &DatabaseSource, what: &str| {
-        let statement = SourceStatement::parse(&format!("ALTER SOURCE shop {what}")).expect("the statement is right");
+        let statement =
+            SourceStatement::parse(&format!("ALTER SOURCE shop {what}"), KINDS).expect("the statement is right");
         let SourceStatement::Alter { alteration, .. } = statement else { panic!("it alters") };
         source.altered(&alteration)
     };
@@ -105,11 +129,11 @@ fn faults_are_named_with_their_place() {
         assert!(fault(text).contains(expected), "{text}: {}", fault(text));
     }
     assert_eq!(
-        SourceStatement::parse("drop source if exists \"S\""),
+        SourceStatement::parse("drop source if exists \"S\"", KINDS),
         Ok(SourceStatement::Drop { name: "S".into(), if_exists: true })
     );
     let pause = SourceStatement::Alter { name: "s".into(), alteration: Alteration::Pause };
-    assert_eq!(SourceStatement::parse("ALTER SOURCE s PAUSE"), Ok(pause));
+    assert_eq!(SourceStatement::parse("ALTER SOURCE s PAUSE", KINDS), Ok(pause));
 }
 
 #[test]
@@ -127,7 +151,7 @@ fn the_for_clause_selects_tables() {
 #[test]
 fn neither_a_statement_nor_the_configuration_undoes_a_promotion() {
     let declare = |kind: &str| {
-        SourceDefinition::from_options("s", [("from", kind.to_owned()), ("connection", "x".to_owned())]).unwrap()
+        SourceDefinition::from_options("s", [("from", kind.to_owned()), ("connection", "x".to_owned())], KINDS).unwrap()
     };
     let (declared, promote) = (declare("kurrentdb"), |force| Alteration::Promote { force });
 
@@ -142,7 +166,7 @@ fn neither_a_statement_nor_the_configuration_undoes_a_promotion() {
     assert!(declare("mysql").altered(&promote(false)).is_err());
 
     for stored in [paused, requested, done] {
-        assert_eq!(SourceDefinition::parse(&stored.text()).unwrap().with_options_of(&declared).unwrap(), stored);
+        assert_eq!(SourceDefinition::parse(&stored.text(), KINDS).unwrap().with_options_of(&declared).unwrap(), stored);
         assert!(stored.with_options_of(&declare("mysql")).is_err());
     }
 }
@@ -160,8 +184,8 @@ proptest! {
 
     #[test]
     fn no_text_makes_it_panic(text in "\\PC*") {
-        let _ = SourceStatement::parse(&text);
-        let _ = SourceStatement::parse(&format!("CREATE SOURCE s FROM POSTGRES (connection = '{text}', tables = '{text}', mask '{text}')"));
+        let _ = SourceStatement::parse(&text, KINDS);
+        let _ = SourceStatement::parse(&format!("CREATE SOURCE s FROM POSTGRES (connection = '{text}', tables = '{text}', mask '{text}')"), KINDS);
     }
 }
 

@@ -31,7 +31,7 @@ use super::messages::{Start, ToChild, ToNode, send_pages};
 use super::node_services::NodeClient;
 use super::sinks::{MemberSinks, declare};
 use super::{VIEWS_DIR, http};
-use crate::connector_settings::connector_policy;
+use crate::connector_settings::{connector_policy, source_kinds};
 use crate::node::{install_metrics, keep_up_metrics};
 
 /// The temporary files of sinks, in the data directory.
@@ -297,6 +297,7 @@ fn sql_options(settings: &Settings, process_bytes_max: u64) -> SqlOptions {
         statements_per_user_max: sql.statements_per_user_max as usize,
         subscriptions_per_user_max: sql.subscriptions_per_user_max as usize,
         temporary_directory: settings.data.clone(),
+        source_kinds: source_kinds(),
         ..SqlOptions::default()
     }
 }

@@ -21,6 +21,7 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 use super::messages::{ToNode, receive_pages, send_pages};
+use crate::connector_settings::source_kinds;
 
 /// The node's side.
 pub(super) struct NodeServices {
@@ -47,7 +48,7 @@ impl NodeServices {
 
     fn answer(&self, request: ToNode, channel: &mut Channel) -> io::Result<()> {
         let Self { runtime, sources, .. } = self;
-        let parse = |source: String| SourceDefinition::parse(&source).map_err(io::Error::other);
+        let parse = |source: String| SourceDefinition::parse(&source, &source_kinds()).map_err(io::Error::other);
         match request {
             ToNode::Audit(event) => {
                 self.access.record(event);

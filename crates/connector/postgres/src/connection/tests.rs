@@ -3,7 +3,8 @@ use daybook_source::DatabaseSource;
 use super::{Purpose, conninfo, literal};
 
 fn of(connection: &str) -> String {
-    let source = DatabaseSource::from_options("s", [("connection", connection.to_owned())]).expect("it is legal");
+    let source = DatabaseSource::from_options("s", [("connection", connection.to_owned())], &[crate::KIND.source])
+        .expect("it is legal");
     conninfo(&source.resolve().expect("no secret is used"), Purpose::Replication)
 }
 

@@ -42,7 +42,9 @@ impl CaptureConsumer {
     pub fn new(postgres: &Postgres, options: &[(&str, &str)]) -> Self {
         let ours = [("connection", postgres.connection()), ("heartbeat_interval_ms", "100".to_owned())];
         let options = options.iter().map(|(name, value)| (*name, (*value).to_owned()));
-        let source = DatabaseSource::from_options("shop", ours.into_iter().chain(options)).unwrap();
+        let source =
+            DatabaseSource::from_options("shop", ours.into_iter().chain(options), &[daybook_postgres::KIND.source])
+                .unwrap();
         let (status_out, status) = watch::channel(SourceStatus::default());
         let (open, records, events) = (Vec::new(), Vec::new(), Vec::new());
         let progress = Bytes::new();

@@ -9,7 +9,12 @@ use crate::harness::{CaptureConsumer, connect, version};
 
 fn source(postgres: &Postgres, options: &[(&str, &str)]) -> DatabaseSource {
     let options = options.iter().map(|(name, value)| (*name, (*value).to_owned()));
-    DatabaseSource::from_options("shop", [("connection", postgres.connection())].into_iter().chain(options)).unwrap()
+    DatabaseSource::from_options(
+        "shop",
+        [("connection", postgres.connection())].into_iter().chain(options),
+        &[daybook_postgres::KIND.source],
+    )
+    .unwrap()
 }
 
 #[requires(postgres)]

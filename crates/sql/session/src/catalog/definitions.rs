@@ -3,7 +3,7 @@
 use datafusion::scalar::ScalarValue;
 use daybook_shards::{Definition, DefinitionKind};
 use daybook_sink::SinkDefinition;
-use daybook_source::SourceDefinition;
+use daybook_source::{SourceDefinition, SourceKind};
 use daybook_types::Lsn;
 
 use super::system_table::{SystemTable, bigint, moment, number, text, texts, time};
@@ -11,11 +11,11 @@ use crate::execute::pending::UNCOMMITTED;
 use crate::names::SessionNames;
 
 /// The text of a source or a sink may hold a password.
-pub(crate) fn shown(definition: &Definition) -> String {
+pub(crate) fn shown(definition: &Definition, source_kinds: &[SourceKind]) -> String {
     match definition.kind {
         DefinitionKind::Sink => SinkDefinition::parse(&definition.text).map(|sink| sink.shown()).unwrap_or_default(),
         DefinitionKind::Source => {
-            SourceDefinition::parse(&definition.text).map(|source| source.shown()).unwrap_or_default()
+            SourceDefinition::parse(&definition.text, source_kinds).map(|source| source.shown()).unwrap_or_default()
         }
         _ => daybook_view::statement_of(definition).to_owned(),
     }
@@ -39,7 +39,7 @@ pub(super) fn definitions(names: &SessionNames) -> SystemTable {
             vec![
                 texts(definition.name.clone()),
                 texts(definition.kind.to_string()),
-                texts(shown(definition)),
+                texts(shown(definition, &names.shared.options.source_kinds)),
                 texts(definition.uses.join(", ")),
                 committed(definition.created),
                 moment(definition.created_at.0),

@@ -39,9 +39,10 @@ pub(super) fn sources(privileges: &Privileges) -> SystemTable {
     let privileges = privileges.clone();
     SystemTable::new(fields, move || {
         let definitions = privileges.shared.shard.definitions();
+        let kinds = &privileges.shared.options.source_kinds;
         let optional = |value: Option<u64>| value.map_or(ScalarValue::Int64(None), number);
         let rows = statuses(&privileges).into_iter().map(|(name, status)| {
-            let source = definitions.get(&name).and_then(|stored| SourceDefinition::parse(&stored.text).ok());
+            let source = definitions.get(&name).and_then(|stored| SourceDefinition::parse(&stored.text, kinds).ok());
             let (reason, remedy) = status.state.reason().unzip();
             let mut row = vec![
                 texts(name),

@@ -64,7 +64,7 @@ impl Session {
         };
 
         match self.named_definition(&stored).filter(|found| self.privileges.sees(found)) {
-            Some(found) => Ok(vec![vec![stored, catalog::shown(&found)]]),
+            Some(found) => Ok(vec![vec![stored, catalog::shown(&found, &self.shared.options.source_kinds)]]),
             None => Err(SqlError::new(code, format!("\"{}\" does not exist", stored_name(schema, name)))
                 .with_hint("daybook.definitions lists the definitions")),
         }

@@ -183,7 +183,8 @@ impl Session {
     fn defined_source(&self, name: &str) -> Result<(SourceDefinition, Lsn), SqlError> {
         match self.shared.shard.definitions().get(name) {
             Some(found) if found.kind == DefinitionKind::Source => Ok((
-                SourceDefinition::parse(&found.text).map_err(|error| SqlError::internal(error.to_string()))?,
+                SourceDefinition::parse(&found.text, &self.shared.options.source_kinds)
+                    .map_err(|error| SqlError::internal(error.to_string()))?,
                 found.altered,
             )),
             Some(found) => Err(refusal(&DefinitionRefusal::OtherKind { kind: found.kind, name: name.to_owned() })),

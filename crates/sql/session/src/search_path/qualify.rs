@@ -26,7 +26,7 @@ impl Session {
         }
 
         let edited = self.search_path().edit(text, |editor| editor.statement(&statement.kind))?;
-        Ok(if edited == text { None } else { Statement::split(&edited)?.pop() })
+        Ok(if edited == text { None } else { Statement::split(&edited, &self.shared.options.source_kinds)?.pop() })
     }
 }
 

@@ -1,6 +1,7 @@
 //! DECLARE, FETCH, MOVE and CLOSE.
 
 use daybook_query::SqlError;
+use daybook_source::SourceKind;
 use daybook_text::{TokenCursor, sqlstate};
 
 use super::{Kind, Statement};
@@ -21,9 +22,9 @@ pub(crate) enum Count {
 }
 
 impl CursorStatement {
-    pub fn parse(mut words: TokenCursor<'_>) -> Result<Self, SqlError> {
+    pub fn parse(mut words: TokenCursor<'_>, source_kinds: &[SourceKind]) -> Result<Self, SqlError> {
         if words.accept(&["DECLARE"]) {
-            return declare(words);
+            return declare(words, source_kinds);
         }
         if words.accept(&["CLOSE"]) {
             let name = if words.accept(&["ALL"]) { None } else { Some(words.identifier()?) };
@@ -65,7 +66,7 @@ fn count(words: &mut TokenCursor<'_>) -> Result<Count, SqlError> {
     }
 }
 
-fn declare(mut words: TokenCursor<'_>) -> Result<CursorStatement, SqlError> {
+fn declare(mut words: TokenCursor<'_>, source_kinds: &[SourceKind]) -> Result<CursorStatement, SqlError> {
     let name = words.identifier()?;
     loop {
         if words.accept(&["CURSOR"]) {
@@ -83,7 +84,7 @@ fn declare(mut words: TokenCursor<'_>) -> Result<CursorStatement, SqlError> {
     words.accept(&["WITHOUT", "HOLD"]);
     words.expect("FOR")?;
     let start = words.byte();
-    let statement = Statement::of(words.text, words.remaining())?;
+    let statement = Statement::of(words.text, words.remaining(), source_kinds)?;
     match *statement.kind {
         Kind::Query(_) | Kind::Subscribe(_) => Ok(CursorStatement::Declare { name, hold, statement }),
         _ => Err(SqlError::syntax("a cursor requires a SELECT or a SUBSCRIBE").at_byte(words.text, start)),

@@ -1,6 +1,7 @@
 //! CREATE and DROP.
 
 use daybook_query::{CreateFunction, CreateView, SqlError};
+use daybook_source::SourceKind;
 use daybook_text::{Token, TokenCursor, is_keyword};
 
 use super::Kind;
@@ -38,7 +39,7 @@ impl DropKind {
     }
 }
 
-pub(crate) fn create(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
+pub(crate) fn create(mut words: TokenCursor<'_>, source_kinds: &[SourceKind]) -> Result<Kind, SqlError> {
     let whole = words.clone();
     words.expect("CREATE")?;
     let or_replace = words.accept(&["OR", "REPLACE"]);
@@ -56,7 +57,7 @@ pub(crate) fn create(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
         return words.expect_end().map(|()| Kind::CreateSchema { if_not_exists, name });
     }
     if words.sees(&["SOURCE"]) {
-        return source::parse(&whole);
+        return source::parse(&whole, source_kinds);
     }
     if words.sees(&["MATERIALIZED", "VIEW"]) || words.sees(&["VIEW"]) {
         return CreateView::parse_words(whole).map(Kind::CreateView);

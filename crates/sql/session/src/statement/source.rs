@@ -1,7 +1,7 @@
 //! Statements for sources and for tables created from them.
 
 use daybook_query::SqlError;
-use daybook_source::{SourceStatement, TableName};
+use daybook_source::{SourceKind, SourceStatement, TableName};
 use daybook_text::{Token, TokenCursor};
 
 use super::Kind;
@@ -18,8 +18,8 @@ pub(crate) struct TableOfSource {
     pub table: TableName,
 }
 
-pub(crate) fn parse(words: &TokenCursor<'_>) -> Result<Kind, SqlError> {
-    SourceStatement::parse(words.text).map(Kind::Source)
+pub(crate) fn parse(words: &TokenCursor<'_>, kinds: &[SourceKind]) -> Result<Kind, SqlError> {
+    SourceStatement::parse(words.text, kinds).map(Kind::Source)
 }
 
 impl TableOfSource {

@@ -6,19 +6,19 @@ use super::{CursorStatement, Kind, SettingStatement, Statement, SubscribeOptions
 use crate::CopyFormat;
 
 fn one(text: &str) -> Statement {
-    let mut statements = Statement::split(text).unwrap_or_else(|error| panic!("{text}: {error:?}"));
+    let mut statements = Statement::split(text, &[]).unwrap_or_else(|error| panic!("{text}: {error:?}"));
     assert_eq!(statements.len(), 1, "{text}");
     statements.remove(0)
 }
 
 fn error(text: &str) -> daybook_query::SqlError {
-    Statement::split(text).expect_err(text)
+    Statement::split(text, &[]).expect_err(text)
 }
 
 #[test]
 fn a_text_is_split_where_statements_end() {
     let text = "SELECT ';' -- one; two\n; /* three; */ SHOW daybook.lsn;; SELECT $a$;$a$";
-    let statements = Statement::split(text).expect("three statements");
+    let statements = Statement::split(text, &[]).expect("three statements");
     let texts: Vec<_> = statements.iter().map(Statement::text).collect();
     assert_eq!(texts, ["SELECT ';'", "SHOW daybook.lsn", "SELECT $a$;$a$"]);
     let chars: Vec<char> = text.chars().collect();

@@ -13,6 +13,7 @@ use daybook_command::{AppendBatch, Command, CreateTopic, Outcome};
 use daybook_record::{BatchBuilder, Compression, Record};
 use daybook_session::{Answer, Session, Sql, SqlError, SqlOptions, SqlParts, to_sql_error};
 use daybook_shards::ShardHandle;
+use daybook_source::{DATABASE_OPTIONS, SourceKind};
 use daybook_test_shard::TestShard;
 use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, TimestampMs, TopicId, TopicName};
 use daybook_view::{ViewOptions, Views};
@@ -29,6 +30,16 @@ pub struct Node {
     pub sql: Sql,
 }
 
+/// Lets statements about sources be parsed. No source runs in these tests.
+const POSTGRES: SourceKind = SourceKind {
+    names: &["postgres"],
+    address: ("connection", "host=db"),
+    options: &[DATABASE_OPTIONS],
+    is_mirror: false,
+    copy_replaces_rows: false,
+    upstream_objects: None,
+};
+
 /// A session and its last result.
 pub struct Client {
     pub session: Session,
@@ -39,7 +50,12 @@ impl Node {
         let log = TestShard::start().await;
         let views = ViewOptions { steps_behind_max: 1_000_000, ..ViewOptions::default() };
         let views = Views::start(log.handle().into(), log.dir().join("views"), views).await.unwrap();
-        let options = SqlOptions { wait_max: Duration::from_secs(60), query_threads: 1, ..SqlOptions::default() };
+        let options = SqlOptions {
+            wait_max: Duration::from_secs(60),
+            query_threads: 1,
+            source_kinds: vec![POSTGRES],
+            ..SqlOptions::default()
+        };
         let access = Access::new(log.handle(), AccessOptions { audit: true, ..AccessOptions::default() });
         let sql = Sql::new(SqlParts { shard: log.handle().into(), access, views, sources: None, sinks: None, options });
         Self { shard: log.handle(), sql, _log: log }

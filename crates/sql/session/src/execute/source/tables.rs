@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use daybook_command::{CreateDefinition, DefinitionChange, DefinitionKind, DefinitionRefusal};
 use daybook_query::SqlError;
 use daybook_relation::TableDefinition;
-use daybook_source::{CapturedTable, DatabaseSource, SourceDefinition, SourceKind, TableName, UpstreamTable};
+use daybook_source::{CapturedTable, DatabaseSource, SourceDefinition, TableName, UpstreamTable};
 use daybook_text::{SYSTEM_SCHEMAS, sqlstate, stored_name};
 
 use super::Notices;
@@ -83,8 +83,7 @@ impl Session {
 
     pub(super) async fn check_copy(&mut self, source: &SourceDefinition, table: &TableName) -> Result<(), SqlError> {
         let has_key = self.upstream_table(source, table).await?.columns.iter().any(|column| column.is_key);
-        // A copy from MySQL replaces all earlier rows.
-        if has_key || source.kind == SourceKind::MySql {
+        if has_key || source.kind.copy_replaces_rows {
             return Ok(());
         }
         Err(SqlError::unsupported(format!("{table} has no key: its rows would be duplicated"))

@@ -1,0 +1,20 @@
+//! The names and options of `CREATE SOURCE … FROM MYSQL`.
+
+use daybook_capture::UpstreamKind;
+use daybook_source::{DATABASE_OPTIONS, SourceKind, TLS_OPTIONS};
+
+use crate::MySqlUpstream;
+
+const OPTIONS: &[&str] = &["server_id", "tls"];
+
+pub const KIND: UpstreamKind = UpstreamKind {
+    source: SourceKind {
+        names: &["mysql", "mariadb"],
+        address: ("connection", "mysql://user@host:3306/database"),
+        options: &[DATABASE_OPTIONS, OPTIONS, TLS_OPTIONS],
+        is_mirror: false,
+        copy_replaces_rows: true,
+        upstream_objects: None,
+    },
+    upstream: |_| Box::new(MySqlUpstream),
+};
