@@ -17,6 +17,8 @@ pub struct KeyInfo {
     pub accepted: fn() -> String,
     /// The description, which may span several lines.
     pub meaning: &'static str,
+    /// Whether the node passes the value to its SQL process.
+    pub(crate) is_for_sql_process: bool,
     /// Whether the value may be unquoted in the file.
     pub(crate) is_bare: bool,
     /// Returns the text in normal form, or `None` if it is invalid.

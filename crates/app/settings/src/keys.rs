@@ -2,6 +2,9 @@
 //!
 //! A row has a description (as a comment), the key, its type, its default as text and, for numbers, an inclusive range.
 //! To add a key, add a row.
+//!
+//! The SQL process receives only the keys and sections that are marked `for sql_process`, and sees the defaults of all
+//! others. A secret cannot have this mark, because its value is hidden in the entries that are sent.
 
 use std::path::PathBuf;
 
@@ -12,11 +15,11 @@ use crate::value::{Address, ByteSize, GroupMigration, LogFilter, SettingValue, W
 
 macro_rules! settings {
     (
-        root { $( $(#[doc = $root_doc:literal])+ $root:ident: $root_type:ty = $root_default:literal; )+ }
+        root { $( $(#[doc = $root_doc:literal])+ $root:ident: $root_type:ty = $root_default:literal $(, for $root_user:ident)?; )+ }
         $(
             $(#[doc = $section_doc:literal])+
-            $section:ident: $section_type:ident {
-                $( $(#[doc = $doc:literal])+ $key:ident: $type:ty = $default:literal $(in $min:literal ..= $max:literal)?; )+
+            $section:ident: $section_type:ident $(for $section_user:ident)? {
+                $( $(#[doc = $doc:literal])+ $key:ident: $type:ty = $default:literal $(in $min:literal ..= $max:literal)? $(, for $user:ident)?; )+
             }
         )+
     ) => {
@@ -39,6 +42,10 @@ macro_rules! settings {
             pub struct $section_type {
                 $( $(#[doc = $doc])+ pub $key: $type, )+
             }
+
+            impl $section_type {
+                const IS_FOR_SQL_PROCESS: bool = is_for_sql_process!($($section_user)?);
+            }
         )+
 
         /// All keys.
@@ -48,6 +55,7 @@ macro_rules! settings {
                 default: $root_default,
                 accepted: || accepted::<$root_type>(None),
                 meaning: concat!($($root_doc, "\n"),+),
+                is_for_sql_process: is_for_sql_process!($($root_user)?),
                 is_bare: <$root_type as SettingValue>::IS_BARE,
                 normalise: |text| read::<$root_type>(text, None).map(|value| value.print()),
             }, )+
@@ -56,6 +64,7 @@ macro_rules! settings {
                 default: $default,
                 accepted: || accepted::<$type>(range!($($min, $max)?)),
                 meaning: concat!($($doc, "\n"),+),
+                is_for_sql_process: <$section_type>::IS_FOR_SQL_PROCESS || is_for_sql_process!($($user)?),
                 is_bare: <$type as SettingValue>::IS_BARE,
                 normalise: |text| read::<$type>(text, range!($($min, $max)?)).map(|value| value.print()),
             }, )+ )+
@@ -84,10 +93,19 @@ macro_rules! range {
     };
 }
 
+macro_rules! is_for_sql_process {
+    () => {
+        false
+    };
+    (sql_process) => {
+        true
+    };
+}
+
 settings! {
     root {
         /// Directory for all data of this node; created if it does not exist.
-        data: PathBuf = "./data";
+        data: PathBuf = "./data", for sql_process;
     }
 
     /// This node.
@@ -102,9 +120,9 @@ settings! {
         run_sources: bool = "true";
         /// Whether this node connects to the targets of sinks. Disable it for a restored copy, which would otherwise
         /// overwrite the targets of the original.
-        run_sinks: bool = "true";
+        run_sinks: bool = "true", for sql_process;
         /// Whether this node maintains materialized views. If not, they keep their state and can be dropped, but not read.
-        run_views: bool = "true";
+        run_views: bool = "true", for sql_process;
     }
 
     /// Replication to other nodes.
@@ -138,7 +156,7 @@ settings! {
     }
 
     /// Limits that apply to each listener.
-    listen: ListenSettings {
+    listen: ListenSettings for sql_process {
         /// Maximum connections from one remote address that have not signed in yet. At most half of a listener's
         /// connections are used for them.
         pending_per_address_max: u32 = "1000" in 1 ..= 1000000;
@@ -147,7 +165,7 @@ settings! {
     }
 
     /// Encryption. All files are in PEM format, and are reloaded when they change.
-    tls: TlsSettings {
+    tls: TlsSettings for sql_process {
         /// File with the certificate of this node, followed by any intermediate ones. Enables TLS for Kafka, HTTP and SQL.
         certificate: Option<PathBuf> = "";
         /// File with the private key of the certificate, without a passphrase.
@@ -202,7 +220,7 @@ settings! {
     }
 
     /// The SQL listener: PostgreSQL's wire protocol.
-    sql: SqlSettings {
+    sql: SqlSettings for sql_process {
         /// Address on which SQL clients are served; port 0 picks a free one.
         listen: Address = "127.0.0.1:5433";
         /// Address that other members name to clients. If empty, the listen address is used, with the host of
@@ -241,7 +259,7 @@ settings! {
     }
 
     /// Memory use; see docs/operations.md.
-    memory: MemorySettings {
+    memory: MemorySettings for sql_process {
         /// Memory for all caches together: recent records, events, and blocks of indexes and of view state.
         cache_bytes_max: ByteSize = "240MiB" in 16777216 ..= 1099511627776;
     }
@@ -301,7 +319,7 @@ settings! {
     }
 
     /// The background verification of all files.
-    scrub: ScrubSettings {
+    scrub: ScrubSettings for sql_process {
         /// Milliseconds between the starts of two passes. The first begins at most a minute after the server.
         interval_ms: u64 = "86400000" in 100 ..= 31536000000;
         /// Maximum bytes per second that a pass reads. The state of views is read separately, at the same rate.
@@ -412,7 +430,7 @@ settings! {
     }
 
     /// Where sources and sinks may read secrets.
-    secrets: SecretSettings {
+    secrets: SecretSettings for sql_process {
         /// Directory of the files that options such as password_file can name. Empty: no file is allowed.
         directory: Option<PathBuf> = "";
         /// Environment variables that options such as password_env can name, separated by commas. A name that ends
@@ -421,7 +439,7 @@ settings! {
     }
 
     /// All sinks. A section [sink.NAME] defines one.
-    sinks: SinkSettings {
+    sinks: SinkSettings for sql_process {
         /// Directory below which sinks may write local files. Empty: they may not.
         directory: Option<PathBuf> = "";
         /// Whether a sink without an access key uses this server's AWS role or AWS_ variables for S3. Every user who may
@@ -430,7 +448,7 @@ settings! {
     }
 
     /// Diagnostic logging to standard error.
-    log: LogSettings {
+    log: LogSettings for sql_process {
         /// Log filter: a level, or a list of target=level.
         level: LogFilter = "info";
     }

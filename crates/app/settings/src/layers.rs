@@ -226,6 +226,11 @@ impl Settings {
         &self.entries
     }
 
+    /// The entries that the node passes to its SQL process.
+    pub fn entries_for_sql_process(&self) -> impl Iterator<Item = &Entry> {
+        KEYS.iter().zip(&self.entries).filter(|(key, _)| key.is_for_sql_process).map(|(_, entry)| entry)
+    }
+
     pub fn entry(&self, key: &str) -> Option<&Entry> {
         self.entries.iter().find(|entry| entry.key == key)
     }

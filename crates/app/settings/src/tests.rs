@@ -205,3 +205,15 @@ fn the_cluster_secret_is_used_but_never_shown() {
     layers.set_flag("cluster.join", &format!("{SECRET}@no-port"), "--join");
     assert!(layers.resolve_settings().unwrap_err().to_string().contains("***@no-port"));
 }
+
+#[test]
+fn the_sql_process_receives_the_marked_keys_and_no_secret() {
+    let settings = Settings::defaults();
+    let keys: Vec<_> = settings.entries_for_sql_process().map(|entry| entry.key).collect();
+
+    assert!(["data", "node.run_views", "sql.idle_timeout_ms"].iter().all(|key| keys.contains(key)));
+    assert!(!keys.contains(&"node.id"));
+    for key in keys {
+        assert_eq!(crate::secret::without_secret(key, "a@b"), "a@b", "{key}");
+    }
+}

@@ -16,10 +16,6 @@ use daybook_types::NodeId;
 use daybook_view::ErasureRequest;
 use serde::{Deserialize, Serialize};
 
-/// The settings that the child uses. None of them is a secret.
-const SETTINGS: [&str; 10] =
-    ["data", "node.run_", "secrets.", "sinks.", "sql.", "tls.", "listen.", "log.", "memory.", "scrub."];
-
 /// The configuration of a child. It does not read the configuration file, which can have changed since the node started.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Start {
@@ -96,9 +92,11 @@ type Page = Result<Bytes, String>;
 
 impl Start {
     pub fn new(settings: &Settings, access: AccessOptions) -> Self {
-        let used = settings.entries().iter().filter(|entry| SETTINGS.iter().any(|key| entry.key.starts_with(key)));
         Self {
-            settings: used.map(|entry| (entry.key.to_owned(), entry.value.clone())).collect(),
+            settings: settings
+                .entries_for_sql_process()
+                .map(|entry| (entry.key.to_owned(), entry.value.clone()))
+                .collect(),
             access,
             memory_bytes_max: super::memory_limit::configured(settings),
             suspended_views: BTreeMap::new(),
