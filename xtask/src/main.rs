@@ -1,7 +1,8 @@
-//! Development tasks. `cargo xtask tidy` checks the repository against the style rules of CONTRIBUTING.md.
+//! The entry to all checks, suites and benchmarks. Most are scripts, which [`tasks`] lists.
 //!
-//! Each rule has its own file and is listed in [`check`]. A rule is a pure function from the [`tree::Tree`] to
-//! [`finding::Finding`]s, so tests can run it on trees built in memory. The exception is [`features`].
+//! `cargo xtask tidy` checks the repository against the style rules of CONTRIBUTING.md. Each rule has its own file and
+//! is listed in [`check`]. A rule is a pure function from the [`tree::Tree`] to [`finding::Finding`]s, so tests can run
+//! it on trees built in memory. The exception is [`features`].
 
 mod features;
 mod finding;
@@ -15,6 +16,7 @@ mod purity;
 mod rebuild;
 mod rust_text;
 mod sources;
+mod tasks;
 mod test_targets;
 #[cfg(test)]
 mod tests;
@@ -27,25 +29,46 @@ use std::process::ExitCode;
 use crate::finding::Finding;
 use crate::tree::Tree;
 
-const USAGE: &str = "usage: cargo xtask COMMAND
-  tidy              check layers, dependencies, source files, documents and language
-  rebuild [CRATE]   list the crates that a change in CRATE recompiles (default: daybook-wal)";
+/// The commands that are not scripts, and what they do.
+const OWN_COMMANDS: [(&str, &str); 2] = [
+    ("tidy", "check layers, dependencies, source files, documents and language"),
+    ("rebuild [CRATE]", "list the crates that a change in CRATE recompiles (default: daybook-wal)"),
+];
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+    let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
+    match arguments[..] {
+        [] | ["help" | "--help" | "-h"] => {
+            println!("{}", usage());
+            ExitCode::SUCCESS
+        }
         ["tidy"] => with_tree(tidy),
         ["rebuild"] => with_tree(|tree| print_rebuild(tree, rebuild::WAL)),
         ["rebuild", package] => with_tree(|tree| print_rebuild(tree, package)),
-        ["help" | "--help" | "-h"] => {
-            println!("{USAGE}");
-            ExitCode::SUCCESS
-        }
-        _ => {
-            eprintln!("{USAGE}");
-            ExitCode::from(2)
-        }
+        _ => run_script(&arguments),
     }
+}
+
+fn usage() -> String {
+    let scripts = tasks::TASKS.iter().map(|(name, _, summary)| (*name, *summary));
+    let lines: Vec<String> =
+        OWN_COMMANDS.into_iter().chain(scripts).map(|(name, summary)| format!("  {name:<27}{summary}")).collect();
+    format!(
+        "usage: cargo xtask COMMAND [ARGUMENT...]\n\n{}\n\n\
+         Most commands list their options with --help. The variable DAYBOOK names the program to test or to measure.",
+        lines.join("\n")
+    )
+}
+
+fn run_script(arguments: &[&str]) -> ExitCode {
+    let Some((script, rest)) = tasks::find(arguments) else {
+        eprintln!("error: `{}` is not a command\n\n{}", arguments.join(" "), usage());
+        return ExitCode::from(2);
+    };
+    let error = tasks::exec(root(), script, rest);
+    eprintln!("error: can't start {script}: {error}");
+    ExitCode::FAILURE
 }
 
 fn with_tree(command: impl FnOnce(&Tree) -> ExitCode) -> ExitCode {
@@ -101,6 +124,7 @@ fn check(tree: &Tree) -> Vec<Finding> {
         formats::check,
         metrics::check,
         unused::check,
+        tasks::check,
         test_targets::check,
         rebuild::check,
         language::check,
