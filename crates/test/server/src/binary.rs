@@ -11,14 +11,18 @@ use std::time::SystemTime;
 /// Paths excluded from the staleness check, because tests are not part of the server.
 const TESTS: [&str; 4] = ["test", "tests", "tests.rs", "benches"];
 
-/// Names a binary to test instead of the one beside the test.
-const OVERRIDE: &str = "DAYBOOK_TEST_BINARY";
+/// Names a binary to test instead of the one beside the test. A relative path begins at [`ROOT`], because Cargo runs
+/// each test in the directory of its crate.
+const OVERRIDE: &str = "DAYBOOK";
+
+/// The root of the repository.
+const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../..");
 
 /// The server binary, built if it is missing or older than its sources.
 pub fn binary() -> &'static Path {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
     BINARY.get_or_init(|| match std::env::var_os(OVERRIDE) {
-        Some(path) => path.into(),
+        Some(path) => Path::new(ROOT).join(path),
         None => beside_this_test(),
     })
 }
@@ -70,7 +74,7 @@ fn build(profile_dir: &Path) {
         .args(["build", "--quiet", "--profile", profile, "--target-dir"])
         .arg(target)
         .args(packages)
-        .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../.."))
+        .current_dir(ROOT)
         .status();
     assert!(status.is_ok_and(|status| status.success()), "can't build the server: see above");
 }
