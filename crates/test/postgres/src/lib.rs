@@ -1,8 +1,8 @@
 //! A real PostgreSQL with a data directory and a port of its own, for tests.
 //!
 //! PostgreSQL must be installed from system packages. Mark each test that starts it with `#[requires(postgres)]`.
-//! `DAYBOOK_POSTGRES` selects another version's program directory. `tests/postgres/run` fetches several versions
-//! and runs the capture tests with each.
+//! `DAYBOOK_POSTGRES` selects another version's program directory. The suite `postgres-versions` fetches several
+//! versions and runs the capture tests with each.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};

@@ -4,7 +4,8 @@ const VARIABLE: &str = "DAYBOOK_TEST_SEED";
 
 /// Returns the seed in the variable `DAYBOOK_TEST_SEED`, or 1, and prints it.
 ///
-/// The default is fixed, so that the result of `cargo test` depends only on the commit. `.ci/long` sets new seeds.
+/// The default is fixed, so that the result of `cargo test` depends only on the commit. `cargo xtask ci-long` sets
+/// new seeds.
 ///
 /// # Panics
 ///

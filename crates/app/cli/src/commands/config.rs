@@ -16,9 +16,9 @@ use serde::Serialize;
 
 use crate::arguments::CONFIG_VARIABLE;
 
-/// Variables with our prefix that are not settings; the last is read by the scripts under `bench/`.
-const FOREIGN_VARIABLES: [&str; 6] =
-    [BOOTSTRAP_VARIABLE, HTTP_VARIABLE, SQL_VARIABLE, CONFIG_VARIABLE, PROFILE_VARIABLE, "DAYBOOK_PEERS"];
+/// Variables with our prefix that are not settings.
+const FOREIGN_VARIABLES: [&str; 5] =
+    [BOOTSTRAP_VARIABLE, HTTP_VARIABLE, SQL_VARIABLE, CONFIG_VARIABLE, PROFILE_VARIABLE];
 
 #[derive(Debug, Default, Args)]
 pub struct SettingFlags {

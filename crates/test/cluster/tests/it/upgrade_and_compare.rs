@@ -22,7 +22,7 @@ fn differences_after_a_comparison(member: &Server, ledger: &mut Ledger) -> u64 {
     count("different")
 }
 
-/// The steps of an upgrade, with one program. `tests/cluster/run` can use two.
+/// The steps of an upgrade, with one program. `cargo xtask suite cluster` can use two.
 #[test]
 fn databend_19794_states_are_equal_after_a_rolling_upgrade() {
     let root = tempfile::tempdir().unwrap();
