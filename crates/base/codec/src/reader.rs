@@ -1,7 +1,6 @@
 //! Reads the fields that a `Writer` wrote.
 
 use bytes::{Buf, Bytes};
-use daybook_types::{PartitionId, PartitionIndex, TopicId};
 
 use crate::{Codec, DecodeError};
 
@@ -94,18 +93,6 @@ impl Reader {
     /// A `bool`, then the text if there is one.
     pub fn optional_text(&mut self) -> Result<Option<String>, DecodeError> {
         self.bool()?.then(|| self.text()).transpose()
-    }
-
-    /// 16 bytes.
-    pub fn topic(&mut self) -> Result<TopicId, DecodeError> {
-        let mut id = [0; 16];
-        self.bytes.try_copy_to_slice(&mut id).map_err(|_| DecodeError::Short)?;
-        Ok(TopicId::from_bytes(id))
-    }
-
-    /// A topic, then an `i32`.
-    pub fn partition(&mut self) -> Result<PartitionId, DecodeError> {
-        Ok(PartitionId { topic: self.topic()?, index: PartitionIndex(self.i32()?) })
     }
 
     /// A count, then that many items. The count is not trusted: memory grows only with the items actually read.

@@ -1,7 +1,6 @@
 //! Writes fields one after the other.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use daybook_types::{PartitionId, TopicId};
 
 use crate::Codec;
 
@@ -87,17 +86,6 @@ impl Writer {
         if let Some(text) = text {
             self.text(text);
         }
-    }
-
-    /// 16 bytes.
-    pub fn topic(&mut self, topic: TopicId) {
-        self.open.put_slice(topic.as_bytes());
-    }
-
-    /// A topic, then an `i32`.
-    pub fn partition(&mut self, partition: PartitionId) {
-        self.topic(partition.topic);
-        self.i32(partition.index.0);
     }
 
     /// Bytes without a length, kept as a separate part and not copied.

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use bytes::Bytes;
-use daybook_codec::{DecodeError, Reader, Writer};
+use daybook_codec::Codec;
 use daybook_record::Record;
 use daybook_types::{Lsn, Offset, PartitionIndex, TimestampMs, TopicId};
 use uuid::Uuid;
@@ -14,7 +13,8 @@ use crate::{Selector, SelectorKind};
 const FORMAT_VERSION: u8 = 1;
 
 /// One request to erase. Without rules, it only makes each member replace its WAL and its index store.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Codec)]
+#[codec(version = FORMAT_VERSION)]
 pub struct Erasure {
     /// Stays the same after a restore, unlike the LSN.
     pub id: Uuid,
@@ -35,7 +35,7 @@ pub struct Erasure {
 }
 
 /// What to erase in one topic.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Codec)]
 pub struct ErasureRule {
     pub topic: TopicId,
     /// The topic for which the hashes were made.
@@ -75,39 +75,6 @@ impl Erasure {
     /// The topic whose earlier rows this erasure removes, if it is the follow-up of a changelog or of a sink into a topic.
     pub fn rewritten_topic(&self) -> Option<TopicId> {
         self.rules.first().filter(|rule| rule.removes_history()).map(|rule| rule.topic)
-    }
-
-    pub fn encode(&self) -> Bytes {
-        daybook_codec::encode(FORMAT_VERSION, |out| {
-            out.raw(self.id.as_bytes());
-            out.bool(self.parent.is_some());
-            if let Some(parent) = self.parent {
-                out.raw(parent.as_bytes());
-            }
-            out.u64(self.lsn.0);
-            out.i64(self.time.0);
-            out.text(&self.user);
-            write_list(out, &self.kept_views, |view, out| out.text(view));
-            write_list(out, &self.rebuilt_views, |view, out| out.text(view));
-            out.bool(self.ends_restore_window);
-            write_list(out, &self.rules, ErasureRule::write);
-        })
-    }
-
-    pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
-        daybook_codec::decode(bytes, FORMAT_VERSION, |from| {
-            Ok(Self {
-                id: Uuid::from_bytes(read_array(from)?),
-                parent: from.bool()?.then(|| read_array(from)).transpose()?.map(Uuid::from_bytes),
-                lsn: Lsn(from.u64()?),
-                time: TimestampMs(from.i64()?),
-                user: from.text()?,
-                kept_views: from.list(Reader::text)?,
-                rebuilt_views: from.list(Reader::text)?,
-                ends_restore_window: from.bool()?,
-                rules: from.list(ErasureRule::read)?,
-            })
-        })
     }
 }
 
@@ -173,41 +140,4 @@ impl ErasureRule {
     fn position(&self, kind: &SelectorKind, value: &[u8]) -> Option<usize> {
         self.hashes.binary_search(&kind.hash(self.salt, value)).ok()
     }
-
-    fn write(&self, out: &mut Writer) {
-        out.topic(self.topic);
-        out.topic(self.salt);
-        out.text(&self.topic_name);
-        out.text(&self.letters_of);
-        write_list(out, &self.kinds, SelectorKind::write);
-        write_list(out, &self.hashes, |hash, out| out.raw(hash));
-        write_list(out, &self.fields, |steps, out| write_list(out, steps, |step, out| out.text(step)));
-        write_list(out, &self.ends, |end, out| out.i64(end.0));
-        write_list(out, &self.origin_ends, |end, out| out.i64(end.0));
-        out.bool(self.keeps_keys);
-    }
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self {
-            topic: from.topic()?,
-            salt: from.topic()?,
-            topic_name: from.text()?,
-            letters_of: from.text()?,
-            kinds: from.list(SelectorKind::read)?,
-            hashes: from.list(read_array)?,
-            fields: from.list(|from| from.list(Reader::text))?,
-            ends: from.list(|from| from.i64().map(Offset))?,
-            origin_ends: from.list(|from| from.i64().map(Offset))?,
-            keeps_keys: from.bool()?,
-        })
-    }
-}
-
-fn write_list<T>(out: &mut Writer, items: &[T], write: impl Fn(&T, &mut Writer)) {
-    out.count(items.len());
-    items.iter().for_each(|item| write(item, out));
-}
-
-fn read_array(from: &mut Reader) -> Result<[u8; 16], DecodeError> {
-    from.take(16)?.first_chunk().copied().ok_or(DecodeError::Short)
 }

@@ -1,7 +1,7 @@
 //! Selectors, and the hashes that the log stores in their place.
 
 use bytes::Bytes;
-use daybook_codec::{DecodeError, Reader, Writer};
+use daybook_codec::{Codec, DecodeError, Reader, Writer};
 use daybook_record::Record;
 use daybook_types::{Offset, PartitionIndex, TopicId};
 use sha2::{Digest, Sha256};
@@ -93,26 +93,6 @@ impl SelectorKind {
         std::array::from_fn(|at| digest[at])
     }
 
-    pub(crate) fn write(&self, out: &mut Writer) {
-        let (tag, name) = self.tag_and_name();
-        out.u8(tag);
-        out.bytes(name);
-    }
-
-    pub(crate) fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(match (from.u8()?, from.slice()?) {
-            // A slice would keep the whole entry in memory.
-            (1, name) => Self::Header(Bytes::copy_from_slice(&name)),
-            (_, name) if !name.is_empty() => return Err(DecodeError::Malformed),
-            (0, _) => Self::Key,
-            (2, _) => Self::Offset,
-            (3, _) => Self::All,
-            (4, _) => Self::Values,
-            (5, _) => Self::Tombstones,
-            (tag, _) => return Err(DecodeError::UnknownTag { tag }),
-        })
-    }
-
     fn tag_and_name(&self) -> (u8, &[u8]) {
         let tag = match self {
             Self::Key => 0,
@@ -138,4 +118,27 @@ pub(crate) fn header_values<'a>(record: &'a Record, wanted: &'a [u8]) -> impl It
 
 fn offset_text(index: PartitionIndex, offset: Offset) -> String {
     format!("{}:{offset}", index.0)
+}
+
+/// Every kind has a name after its tag, which is empty unless it is a header.
+impl Codec for SelectorKind {
+    fn write(&self, out: &mut Writer) {
+        let (tag, name) = self.tag_and_name();
+        out.u8(tag);
+        out.bytes(name);
+    }
+
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(match (from.u8()?, from.slice()?) {
+            // A slice would keep the whole entry in memory.
+            (1, name) => Self::Header(Bytes::copy_from_slice(&name)),
+            (_, name) if !name.is_empty() => return Err(DecodeError::Malformed),
+            (0, _) => Self::Key,
+            (2, _) => Self::Offset,
+            (3, _) => Self::All,
+            (4, _) => Self::Values,
+            (5, _) => Self::Tombstones,
+            (tag, _) => return Err(DecodeError::UnknownTag { tag }),
+        })
+    }
 }

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use daybook_codec::Codec;
 use daybook_types::{FaultKind, Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
 use thiserror::Error;
 
@@ -29,13 +30,15 @@ pub struct FileEnds {
 }
 
 /// A segment's name and the valid lengths of its two files. Bytes beyond those lengths are ignored.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+///
+/// The derived encoding is for reads between members. A checkpoint has that of [`FileEnds::encode`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Codec)]
 pub struct SegmentEnds {
     pub base_offset: Offset,
-    /// How many times the segment was rewritten; part of its name.
-    pub generation: u32,
     /// The offset after its last batch.
     pub next_offset: Offset,
+    /// How many times the segment was rewritten; part of its name.
+    pub generation: u32,
     pub data_bytes: u64,
     /// 0 where there is no index file.
     pub index_bytes: u64,

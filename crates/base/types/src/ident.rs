@@ -4,35 +4,36 @@ use std::borrow::Borrow;
 use std::fmt;
 use std::sync::Arc;
 
+use daybook_codec::{Codec, DecodeError, Reader, Writer};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use uuid::Uuid;
 
 /// Number of a node in a cluster; Kafka's broker id. Not negative, so that it fits Kafka's `int32`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Codec)]
 pub struct NodeId(pub u32);
 
 /// Number of a shard on its node.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Codec)]
 pub struct ShardId(pub u32);
 
 /// Kafka's topic id: never reused, so a topic deleted and made again under one name is a different topic.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Codec)]
 pub struct TopicId(pub Uuid);
 
 /// Number of a partition in its topic, from 0.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Codec)]
 pub struct PartitionIndex(pub i32);
 
 /// A partition of a topic.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Codec)]
 pub struct PartitionId {
     pub topic: TopicId,
     pub index: PartitionIndex,
 }
 
 /// Kafka's producer id; `NONE` (-1) where the producer isn't idempotent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Codec)]
 pub struct ProducerId(pub i64);
 
 impl ProducerId {
@@ -40,7 +41,7 @@ impl ProducerId {
 }
 
 /// Kafka's producer epoch; -1 where there is none.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Codec)]
 pub struct ProducerEpoch(pub i16);
 
 impl ProducerEpoch {
@@ -59,7 +60,7 @@ impl fmt::Display for ProducerEpoch {
 }
 
 /// Name of a consumer group. Any string, as in Kafka; the empty one is allowed to old clients.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Codec)]
 pub struct GroupId(pub Arc<str>);
 
 impl GroupId {
@@ -73,7 +74,7 @@ impl GroupId {
 }
 
 /// Identifies a transactional producer across processes (Kafka's `transactional.id`).
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Codec)]
 pub struct TransactionalId(pub Arc<str>);
 
 impl TransactionalId {
@@ -186,6 +187,17 @@ impl TopicName {
 
     pub fn as_str(&self) -> &str {
         &self.0
+    }
+}
+
+/// As text. An illegal name is malformed.
+impl Codec for TopicName {
+    fn write(&self, out: &mut Writer) {
+        out.text(&self.0);
+    }
+
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+        Self::new(&from.text()?).map_err(|_| DecodeError::Malformed)
     }
 }
 

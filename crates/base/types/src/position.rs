@@ -2,12 +2,13 @@
 
 use std::fmt;
 
+use daybook_codec::Codec;
 use serde::{Deserialize, Serialize};
 
 macro_rules! position {
     ($(#[$doc:meta])* $name:ident($int:ty)) => {
         $(#[$doc])*
-        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Codec)]
         pub struct $name(pub $int);
 
         impl $name {

@@ -2,11 +2,12 @@
 
 use std::fmt;
 
+use daybook_codec::Codec;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 /// A version of the apply rules. Each version has a constant here that says what it changes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Codec)]
 pub struct RulesVersion(pub u32);
 
 /// The log or a checkpoint requires rules that this program does not implement.

@@ -3,19 +3,21 @@
 use std::fmt;
 use std::sync::Arc;
 
+use daybook_codec::Codec;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 /// The number by which records name their schema. It is the same in all subjects.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Codec)]
 pub struct SchemaId(pub i32);
 
 /// The number of a schema within a subject, from 1.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Codec)]
 pub struct SchemaVersion(pub i32);
 
 /// The language of a schema. The codes are disk format.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, Codec)]
+#[codec(closed)]
 pub enum SchemaType {
     #[default]
     Avro = 1,
@@ -24,17 +26,17 @@ pub enum SchemaType {
 }
 
 /// Everything that identifies a schema.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Codec)]
 pub struct Schema {
     pub schema_type: SchemaType,
     pub text: String,
-    pub references: Vec<SchemaReference>,
     /// A JSON object with `metadata` and `ruleSet`, which only clients interpret.
     pub annotations: Option<String>,
+    pub references: Vec<SchemaReference>,
 }
 
 /// Another schema that a schema uses.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Codec)]
 pub struct SchemaReference {
     /// What the text calls it: an Avro type, the URI in a `$ref`, or an imported file.
     pub name: String,

@@ -2,10 +2,11 @@
 
 use std::fmt;
 
+use daybook_codec::Codec;
 use serde::{Deserialize, Serialize};
 
 /// Milliseconds since the Unix epoch. `NONE` (-1) where Kafka has no timestamp.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Codec)]
 pub struct TimestampMs(pub i64);
 
 impl TimestampMs {

@@ -6,6 +6,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use daybook_codec::Codec;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -17,11 +18,11 @@ const PRODUCER_COUNTER_BITS: u32 = 53;
 const PRODUCER_PREFIXES: u64 = 1 << 9;
 
 /// Identifies a timeline among those of all clusters. Its text has 16 hexadecimal digits.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, Codec)]
 pub struct TimelineId(pub u64);
 
 /// The history of a cluster: its first timeline, and those that have followed it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, Codec)]
 pub struct Timelines {
     pub first: TimelineId,
     /// Oldest first. The last one is the current timeline.
@@ -29,7 +30,7 @@ pub struct Timelines {
 }
 
 /// A timeline that continues a part of the one before it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, Codec)]
 pub struct Branch {
     pub id: TimelineId,
     /// The last entry that it shares with the timeline before it.

@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use daybook_codec::{DecodeError, Reader};
+use daybook_codec::{Codec, DecodeError, Reader, ToEnd};
 use daybook_types::{LeaderEpoch, PartitionIndex, TopicId};
 
 const FORMAT_VERSION: u8 = 1;
 
 /// By the id of the local topic.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Origins(pub BTreeMap<TopicId, Origin>);
+#[derive(Clone, Debug, Default, PartialEq, Eq, Codec)]
+pub(crate) struct Origins(#[codec(with = ToEnd)] pub BTreeMap<TopicId, Origin>);
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Codec)]
 pub(crate) struct Origin {
     /// Zero if the cluster has no topic ids.
     pub id: TopicId,
@@ -24,20 +24,7 @@ pub(crate) struct Origin {
 
 impl Origins {
     pub fn encode(&self) -> Bytes {
-        daybook_codec::encode(FORMAT_VERSION, |out| {
-            for (local, origin) in &self.0 {
-                out.topic(*local);
-                out.topic(origin.id);
-                out.count(origin.configs.len());
-                origin.configs.iter().for_each(|value| out.optional_text(value.as_deref()));
-
-                out.count(origin.epochs.len());
-                for (index, epoch) in &origin.epochs {
-                    out.i32(index.0);
-                    out.i32(epoch.0);
-                }
-            }
-        })
+        daybook_codec::encode(FORMAT_VERSION, |out| out.put(self))
     }
 
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
@@ -45,13 +32,6 @@ impl Origins {
             return Ok(Self::default());
         }
 
-        daybook_codec::decode(bytes, FORMAT_VERSION, |from| {
-            let topics = from.list_to_end(|from| {
-                let (local, id, configs) = (from.topic()?, from.topic()?, from.list(Reader::optional_text)?);
-                let epochs = from.list(|from| Ok((PartitionIndex(from.i32()?), LeaderEpoch(from.i32()?))))?;
-                Ok((local, Origin { id, configs, epochs: epochs.into_iter().collect() }))
-            })?;
-            Ok(Self(topics.into_iter().collect()))
-        })
+        daybook_codec::decode(bytes, FORMAT_VERSION, Reader::get)
     }
 }

@@ -4,13 +4,13 @@
 use std::fmt;
 
 use bytes::Bytes;
-use daybook_codec::{DecodeError, Reader, Writer};
+use daybook_codec::{Codec, Copied, Rest};
 use daybook_types::{TimestampMs, TopicId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::acl::coded;
-use crate::declare::Body;
+use crate::declare::EstimatedSize;
 
 coded! {
     /// The hash function of a SCRAM exchange. The codes are those of KIP-554.
@@ -21,20 +21,23 @@ coded! {
 }
 
 /// What the server stores instead of a password (RFC 5802, section 3).
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, Codec)]
 pub struct ScramVerifier {
     pub iterations: u32,
+    #[codec(with = Copied)]
     pub salt: Bytes,
+    #[codec(with = Copied)]
     pub stored_key: Bytes,
+    #[codec(with = Copied)]
     pub server_key: Bytes,
 }
 
 /// A key or the hash of a token.
-#[derive(Clone, PartialEq, Eq)]
-pub struct SecretBytes(pub Bytes);
+#[derive(Clone, PartialEq, Eq, Codec)]
+pub struct SecretBytes(#[codec(with = Copied)] pub Bytes);
 
 /// Creates or changes a user.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct PutUser {
     pub name: String,
     /// `Some(true)` only changes, `Some(false)` only creates, `None` does either.
@@ -47,13 +50,13 @@ pub struct PutUser {
 
 /// Deletes a user, its tokens and the rules that allow it something. Rules that deny are kept, because a certificate or a
 /// JWT can still have the name.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct DeleteUser {
     pub name: String,
 }
 
 /// What the server stores about an API token.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct ApiToken {
     pub user: String,
     /// SHA-256 of the whole token.
@@ -62,7 +65,7 @@ pub struct ApiToken {
 }
 
 /// Creates (`Some`) or revokes (`None`) a token. Creating one also removes all expired tokens.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct PutApiToken {
     pub id: String,
     pub token: Option<ApiToken>,
@@ -70,14 +73,15 @@ pub struct PutApiToken {
 
 /// Sets the key from which the salts of unknown users are derived, unless it is set already. Because the key is in the
 /// log, such a salt is the same on all members and after restarts, like a real one.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct SetDecoyKey(pub SecretBytes);
 
 /// Appends a record batch to the audit topic. No other command can write to that topic.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct AppendAudit {
     /// The id of the topic, if it has to be created.
     pub new_topic: TopicId,
+    #[codec(with = Rest)]
     pub batch: Bytes,
 }
 
@@ -120,31 +124,6 @@ impl PutUser {
     }
 }
 
-impl ScramVerifier {
-    pub fn write(&self, out: &mut Writer) {
-        out.u32(self.iterations);
-        out.bytes(&self.salt);
-        out.bytes(&self.stored_key);
-        out.bytes(&self.server_key);
-    }
-
-    pub fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self { iterations: from.u32()?, salt: copied(from)?, stored_key: copied(from)?, server_key: copied(from)? })
-    }
-}
-
-impl ApiToken {
-    pub fn write(&self, out: &mut Writer) {
-        out.text(&self.user);
-        out.bytes(&self.hash.0);
-        out.i64(self.expires.0);
-    }
-
-    pub fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self { user: from.text()?, hash: SecretBytes(copied(from)?), expires: TimestampMs(from.i64()?) })
-    }
-}
-
 impl fmt::Debug for ScramVerifier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("ScramVerifier(..)")
@@ -157,104 +136,30 @@ impl fmt::Debug for SecretBytes {
     }
 }
 
-impl Body for PutUser {
+impl EstimatedSize for PutUser {
     fn bytes(&self) -> usize {
         let verifiers = self.verifiers.iter().filter_map(|(_, verifier)| verifier.as_ref());
         let secrets = verifiers.flat_map(|verifier| [&verifier.salt, &verifier.stored_key, &verifier.server_key]);
         self.name.len() + secrets.map(Bytes::len).sum::<usize>()
     }
-
-    fn write(&self, out: &mut Writer) {
-        out.text(&self.name);
-        write_optional(out, self.must_exist, |flag, out| out.bool(flag));
-        write_optional(out, self.administrator, |flag, out| out.bool(flag));
-        out.count(self.verifiers.len());
-        for (mechanism, verifier) in &self.verifiers {
-            out.u8(mechanism.code());
-            write_optional(out, verifier.as_ref(), ScramVerifier::write);
-        }
-    }
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self {
-            name: from.text()?,
-            must_exist: read_optional(from, Reader::bool)?,
-            administrator: read_optional(from, Reader::bool)?,
-            verifiers: from
-                .list(|from| Ok((ScramMechanism::read(from)?, read_optional(from, ScramVerifier::read)?)))?,
-        })
-    }
 }
 
-impl Body for DeleteUser {
+impl EstimatedSize for DeleteUser {
     fn bytes(&self) -> usize {
         self.name.len()
     }
-
-    fn write(&self, out: &mut Writer) {
-        out.text(&self.name);
-    }
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self { name: from.text()? })
-    }
 }
 
-impl Body for PutApiToken {
+impl EstimatedSize for PutApiToken {
     fn bytes(&self) -> usize {
         self.id.len() + self.token.as_ref().map_or(0, |token| token.user.len() + token.hash.0.len())
     }
-
-    fn write(&self, out: &mut Writer) {
-        out.text(&self.id);
-        write_optional(out, self.token.as_ref(), ApiToken::write);
-    }
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self { id: from.text()?, token: read_optional(from, ApiToken::read)? })
-    }
 }
 
-impl Body for SetDecoyKey {
-    fn write(&self, out: &mut Writer) {
-        out.bytes(&self.0.0);
-    }
+impl EstimatedSize for SetDecoyKey {}
 
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self(SecretBytes(copied(from)?)))
-    }
-}
-
-impl Body for AppendAudit {
+impl EstimatedSize for AppendAudit {
     fn bytes(&self) -> usize {
         self.batch.len()
     }
-
-    fn write(&self, out: &mut Writer) {
-        out.topic(self.new_topic);
-        out.rest(self.batch.clone());
-    }
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self { new_topic: from.topic()?, batch: from.rest() })
-    }
-}
-
-/// The state keeps these bytes. A slice would keep the whole entry in memory.
-fn copied(from: &mut Reader) -> Result<Bytes, DecodeError> {
-    Ok(Bytes::copy_from_slice(&from.slice()?))
-}
-
-pub(crate) fn write_optional<T>(out: &mut Writer, value: Option<T>, write: impl FnOnce(T, &mut Writer)) {
-    out.bool(value.is_some());
-    if let Some(value) = value {
-        write(value, out);
-    }
-}
-
-pub(crate) fn read_optional<T>(
-    from: &mut Reader,
-    read: impl FnOnce(&mut Reader) -> Result<T, DecodeError>,
-) -> Result<Option<T>, DecodeError> {
-    from.bool()?.then(|| read(from)).transpose()
 }

@@ -5,10 +5,10 @@
 use std::fmt;
 use std::net::IpAddr;
 
-use daybook_codec::{DecodeError, Reader, Writer};
+use daybook_codec::Codec;
 
 use crate::AccessRefusal;
-use crate::declare::Body;
+use crate::declare::EstimatedSize;
 
 const TEXT_BYTES_MAX: usize = 1024;
 
@@ -16,6 +16,8 @@ macro_rules! coded {
     ($(#[$doc:meta])* $type:ident { $($variant:ident = $code:literal $name:literal,)* }) => {
         $(#[$doc])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
+        #[derive(daybook_codec::Codec)]
+        #[codec(closed)]
         pub enum $type {
             $($variant = $code,)*
         }
@@ -35,10 +37,6 @@ macro_rules! coded {
                 match self {
                     $(Self::$variant => $name,)*
                 }
-            }
-
-            pub fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-                Self::from_code(from.u8()?).ok_or(DecodeError::Malformed)
             }
         }
 
@@ -118,7 +116,7 @@ coded! {
 }
 
 /// One access rule.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Codec)]
 pub struct Acl {
     pub resource_type: ResourceType,
     pub pattern: PatternType,
@@ -133,7 +131,7 @@ pub struct Acl {
 }
 
 /// Removes rules and then creates rules, all or none. Removing a missing rule or creating an existing one has no effect.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Codec)]
 pub struct AlterAcls {
     pub remove: Vec<Acl>,
     pub create: Vec<Acl>,
@@ -173,28 +171,6 @@ impl Acl {
             PatternType::Prefixed => name.starts_with(&self.name),
         }
     }
-
-    pub fn write(&self, out: &mut Writer) {
-        out.u8(self.resource_type.code());
-        out.u8(self.pattern.code());
-        out.text(&self.name);
-        out.text(&self.principal);
-        out.text(&self.host);
-        out.u8(self.operation.code());
-        out.u8(self.permission.code());
-    }
-
-    pub fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self {
-            resource_type: ResourceType::read(from)?,
-            pattern: PatternType::read(from)?,
-            name: from.text()?,
-            principal: from.text()?,
-            host: from.text()?,
-            operation: Operation::read(from)?,
-            permission: Permission::read(from)?,
-        })
-    }
 }
 
 impl fmt::Display for Acl {
@@ -206,23 +182,12 @@ impl fmt::Display for Acl {
     }
 }
 
-impl Body for AlterAcls {
+impl EstimatedSize for AlterAcls {
     fn bytes(&self) -> usize {
         self.remove
             .iter()
             .chain(&self.create)
             .map(|acl| acl.name.len() + acl.principal.len() + acl.host.len() + 16)
             .sum()
-    }
-
-    fn write(&self, out: &mut Writer) {
-        for acls in [&self.remove, &self.create] {
-            out.count(acls.len());
-            acls.iter().for_each(|acl| acl.write(out));
-        }
-    }
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self { remove: from.list(Acl::read)?, create: from.list(Acl::read)? })
     }
 }

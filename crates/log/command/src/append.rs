@@ -1,19 +1,20 @@
 //! Append one record batch to one partition.
 
 use bytes::Bytes;
-use daybook_codec::{DecodeError, Reader, Writer};
+use daybook_codec::{Codec, DecodeError, Layout, Reader, Rest, Shared, Writer};
 use daybook_types::{Offset, PartitionId, TimestampMs, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::declare::Body;
+use crate::declare::EstimatedSize;
 use crate::{ActualVersion, ExpectedVersion, TransactionRefusal};
 
 /// Appends a record batch (v2) to a partition. The protocol layer has checked its CRC, size and record count.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct AppendBatch {
     pub partition: PartitionId,
     /// The whole batch as the client sent it; base offset and leader epoch are assigned in apply.
+    #[codec(with = Rest)]
     pub batch: Bytes,
 }
 
@@ -57,17 +58,22 @@ pub enum AppendRefusal {
     Late,
 }
 
-impl Body for AppendBatch {
+impl EstimatedSize for AppendBatch {
     fn bytes(&self) -> usize {
         self.batch.len()
     }
+}
 
-    fn write(&self, out: &mut Writer) {
-        out.partition(self.partition);
-        out.rest(self.batch.clone());
+/// A batch with its length, so that other fields can follow it.
+pub(crate) struct SizedBatch;
+
+impl Layout<AppendBatch> for SizedBatch {
+    fn write(append: &AppendBatch, out: &mut Writer) {
+        out.put(&append.partition);
+        Shared::write(&append.batch, out);
     }
 
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self { partition: from.partition()?, batch: from.rest() })
+    fn read(from: &mut Reader) -> Result<AppendBatch, DecodeError> {
+        Ok(AppendBatch { partition: from.get()?, batch: Shared::read(from)? })
     }
 }

@@ -1,15 +1,15 @@
 //! Keep only the latest record of each key, up to an offset.
 
-use daybook_codec::{DecodeError, Reader, Writer};
+use daybook_codec::Codec;
 use daybook_types::{Offset, PartitionId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::declare::Body;
+use crate::declare::EstimatedSize;
 
 /// Below `to`, only the latest record of each key is guaranteed to remain. Each member removes the earlier records from
 /// its files at its own pace.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Codec)]
 pub struct CompactedTo {
     pub partition: PartitionId,
     pub to: Offset,
@@ -18,7 +18,7 @@ pub struct CompactedTo {
 }
 
 /// How far a partition is to be compacted.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Codec)]
 pub struct CompactionBounds {
     /// Below this offset, only the latest record of each key must be kept.
     pub to: Offset,
@@ -36,14 +36,4 @@ pub enum CompactionRefusal {
     OutOfRange { partition: PartitionId, asked: Offset, end: Offset },
 }
 
-impl Body for CompactedTo {
-    fn write(&self, out: &mut Writer) {
-        out.partition(self.partition);
-        out.i64(self.to.0);
-        out.i64(self.done_to.0);
-    }
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self { partition: from.partition()?, to: Offset(from.i64()?), done_to: Offset(from.i64()?) })
-    }
-}
+impl EstimatedSize for CompactedTo {}

@@ -2,26 +2,27 @@
 
 use std::fmt;
 
-use daybook_codec::{DecodeError, Reader, Writer};
+use daybook_codec::Codec;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::declare::Body;
+use crate::declare::EstimatedSize;
 
 /// Kinds of resources with configs, other than topics and groups. The tags are part of the disk format: never change or
 /// reuse one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Codec)]
+#[codec(closed)]
 pub enum ResourceKind {
     /// A node by its id, or all nodes: the empty name.
-    Broker,
+    Broker = 1,
     /// A subscription of client metrics (KIP-714).
-    ClientMetrics,
+    ClientMetrics = 2,
     /// The quotas of an entity, named as the Kafka API encodes it.
-    ClientQuota,
+    ClientQuota = 3,
 }
 
 /// A resource with configs, other than a topic or group.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Codec)]
 pub struct ConfigResource {
     pub kind: ResourceKind,
     pub name: String,
@@ -29,7 +30,7 @@ pub struct ConfigResource {
 
 /// Sets (`Some`) or removes (`None`) configs, which the protocol layer has validated. A resource is removed with its
 /// last config.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct AlterConfigs {
     pub resource: ConfigResource,
     pub changes: Vec<(String, Option<String>)>,
@@ -47,11 +48,7 @@ impl ResourceKind {
     pub const ALL: [Self; 3] = [Self::Broker, Self::ClientMetrics, Self::ClientQuota];
 
     pub fn tag(self) -> u8 {
-        match self {
-            Self::Broker => 1,
-            Self::ClientMetrics => 2,
-            Self::ClientQuota => 3,
-        }
+        self as u8
     }
 
     pub fn from_tag(tag: u8) -> Option<Self> {
@@ -75,26 +72,9 @@ impl fmt::Display for ConfigResource {
     }
 }
 
-impl Body for AlterConfigs {
+impl EstimatedSize for AlterConfigs {
     fn bytes(&self) -> usize {
         let of = |(name, value): &(String, Option<String>)| name.len() + value.as_ref().map_or(0, String::len) + 10;
         self.resource.name.len() + self.changes.iter().map(of).sum::<usize>()
-    }
-
-    fn write(&self, out: &mut Writer) {
-        out.u8(self.resource.kind.tag());
-        out.text(&self.resource.name);
-        out.count(self.changes.len());
-        for (name, value) in &self.changes {
-            out.text(name);
-            out.optional_text(value.as_deref());
-        }
-    }
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        let kind = ResourceKind::from_tag(from.u8()?).ok_or(DecodeError::Malformed)?;
-        let resource = ConfigResource { kind, name: from.text()? };
-        let changes = from.list(|from| Ok((from.text()?, from.optional_text()?)))?;
-        Ok(Self { resource, changes })
     }
 }

@@ -1,7 +1,6 @@
 //! What a command consists of, and the macro that derives `Command` and `Outcome` from the table in `lib.rs`.
 
 use crate::{Command, Outcome};
-use daybook_codec::{DecodeError, Reader, Writer};
 
 /// A command together with the type of its answer.
 pub trait Proposable: Into<Command> + Send + 'static {
@@ -21,16 +20,12 @@ impl Proposable for Command {
     }
 }
 
-/// The fields of a command on disk (`docs/formats/entry.md`).
-pub(crate) trait Body: Sized {
+/// The size of a command or of a part of one.
+pub(crate) trait EstimatedSize {
     /// The approximate size of the fields in bytes, for flow control. The default suits a few small fields.
     fn bytes(&self) -> usize {
         0
     }
-
-    fn write(&self, out: &mut Writer);
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError>;
 }
 
 macro_rules! commands {
@@ -62,28 +57,33 @@ macro_rules! commands {
             pub fn bytes(&self) -> usize {
                 const HEAD_BYTES: usize = 25;
                 match self {
-                    $(Self::$command(command) => HEAD_BYTES + declare::Body::bytes(command),)*
+                    $(Self::$command(command) => HEAD_BYTES + declare::EstimatedSize::bytes(command),)*
                 }
             }
+        }
 
+        /// The tag, the length of the fields, and the fields (`docs/formats/entry.md`).
+        impl daybook_codec::Codec for Command {
             fn write(&self, out: &mut daybook_codec::Writer) {
                 match self {
                     $(Self::$command(command) => {
                         out.u8($tag);
-                        out.sized(|out| declare::Body::write(command, out));
+                        out.sized(|out| out.put(command));
                     })*
                 }
             }
 
             // A tag that is used twice does not compile.
             #[deny(unreachable_patterns)]
-            fn read(tag: u8, body: bytes::Bytes) -> Result<Self, DecodeError> {
-                let from = &mut daybook_codec::Reader::new(body);
+            fn read(from: &mut daybook_codec::Reader) -> Result<Self, daybook_codec::DecodeError> {
+                let tag = from.u8()?;
+                let mut body = daybook_codec::Reader::new(from.slice()?);
                 let command = match tag {
-                    $($tag => Self::$command(declare::Body::read(from)?),)*
-                    _ => return Err(DecodeError::UnknownTag { tag }),
+                    $($tag => Self::$command(body.get()?),)*
+                    _ => return Err(daybook_codec::DecodeError::UnknownTag { tag }),
                 };
-                if from.is_at_end() { Ok(command) } else { Err(DecodeError::Malformed) }
+                body.expect_end()?;
+                Ok(command)
             }
         }
 

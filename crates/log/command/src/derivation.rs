@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use daybook_codec::{DecodeError, Reader, Writer};
+use daybook_codec::{Codec, DecodeError, Reader, Writer};
 use daybook_types::{Lsn, TopicId};
 
-use crate::declare::Body;
+use crate::declare::EstimatedSize;
 
 /// Adds `from` to what a topic is derived from. It has no effect if the topic does not exist.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct NoteDerivation {
     pub topic: TopicId,
     pub from: DerivedFrom,
@@ -20,7 +20,7 @@ pub struct NoteDerivation {
 pub struct DerivedFrom(BTreeMap<(String, Derivation), Lsn>);
 
 /// How data has reached a topic. The numbers are disk format.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Codec)]
 pub enum Derivation {
     /// A SQL statement or a sink that appends has written it. No erasure can tell which records came from which.
     Copy = 0,
@@ -72,49 +72,26 @@ impl DerivedFrom {
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
-
-    /// Writes the encoding that commands and checkpoints share.
-    pub fn write(&self, out: &mut Writer) {
-        out.count(self.0.len());
-        for (topic, derivation, read_at) in self.iter() {
-            out.text(topic);
-            out.u8(derivation as u8);
-            out.u64(read_at.0);
-        }
-    }
-
-    /// Reads the output of [`Self::write`].
-    pub fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        let all = from.list(|from| {
-            let topic = from.text()?;
-            let derivation = match from.u8()? {
-                0 => Derivation::Copy,
-                1 => Derivation::Rows,
-                2 => Derivation::Letters,
-                tag => return Err(DecodeError::UnknownTag { tag }),
-            };
-            Ok(((topic, derivation), Lsn(from.u64()?)))
-        })?;
-
-        if !all.is_sorted_by(|earlier, later| earlier.0 < later.0) {
-            return Err(DecodeError::Malformed);
-        }
-        Ok(Self(all.into_iter().collect()))
-    }
 }
 
-impl Body for NoteDerivation {
+impl EstimatedSize for NoteDerivation {
     fn bytes(&self) -> usize {
         const FIXED_BYTES: usize = 13;
         self.from.iter().map(|(topic, ..)| FIXED_BYTES + topic.len()).sum()
     }
+}
 
+/// A map whose keys must ascend.
+impl Codec for DerivedFrom {
     fn write(&self, out: &mut Writer) {
-        out.topic(self.topic);
-        self.from.write(out);
+        out.put(&self.0);
     }
 
     fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self { topic: from.topic()?, from: DerivedFrom::read(from)? })
+        let all: Vec<((String, Derivation), Lsn)> = from.get()?;
+        if !all.is_sorted_by(|earlier, later| earlier.0 < later.0) {
+            return Err(DecodeError::Malformed);
+        }
+        Ok(Self(all.into_iter().collect()))
     }
 }

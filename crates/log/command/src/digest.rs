@@ -1,17 +1,11 @@
 //! The command that marks the point in the log at which members compare their states.
 
-use daybook_codec::{DecodeError, Reader, Writer};
+use daybook_codec::Codec;
 
-use crate::declare::Body;
+use crate::declare::EstimatedSize;
 
 /// Every member computes the digest of its state. The state does not change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Codec)]
 pub struct TakeDigest;
 
-impl Body for TakeDigest {
-    fn write(&self, _: &mut Writer) {}
-
-    fn read(_: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self)
-    }
-}
+impl EstimatedSize for TakeDigest {}

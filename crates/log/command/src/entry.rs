@@ -1,7 +1,7 @@
 //! The entry at one LSN: the commands that arrived together, and the time they were proposed.
 
 use bytes::Bytes;
-use daybook_codec::{DecodeError, Writer};
+use daybook_codec::{Codec, DecodeError, Reader, Writer};
 use daybook_types::TimestampMs;
 
 use crate::Command;
@@ -9,7 +9,7 @@ use crate::Command;
 const FORMAT_VERSION: u8 = 1;
 
 /// Commands in the order in which they are applied.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct Entry {
     /// The proposer's clock: the only time available to apply.
     pub time: TimestampMs,
@@ -21,21 +21,13 @@ impl Entry {
     pub fn encode(&self) -> Vec<Bytes> {
         let mut out = Writer::default();
         out.u8(FORMAT_VERSION);
-        out.i64(self.time.0);
-        out.count(self.commands.len());
-        for command in &self.commands {
-            command.write(&mut out);
-        }
+        out.put(self);
         out.finish()
     }
 
     /// Reads what `encode` wrote. Record batches are slices of `bytes`.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
-        daybook_codec::decode(bytes, FORMAT_VERSION, |from| {
-            let time = TimestampMs(from.i64()?);
-            let commands = from.list(|from| Command::read(from.u8()?, from.slice()?))?;
-            Ok(Self { time, commands })
-        })
+        daybook_codec::decode(bytes, FORMAT_VERSION, Reader::get)
     }
 }
 

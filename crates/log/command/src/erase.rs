@@ -1,19 +1,22 @@
 //! Erase records or their fields (decision 134).
 
-use daybook_codec::{DecodeError, Reader, Writer};
+use daybook_codec::{Codec, DecodeError, Reader, Writer};
 use daybook_erasure_rule::Erasure;
 
-use crate::declare::Body;
+use crate::declare::EstimatedSize;
 
 /// Stores an erasure, unless one with its id exists. Each member then removes the bytes at its own pace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Erase(pub Erasure);
 
-impl Body for Erase {
+impl EstimatedSize for Erase {
     fn bytes(&self) -> usize {
         self.0.encode().len()
     }
+}
 
+/// The stored value of the erasure, with its format version.
+impl Codec for Erase {
     fn write(&self, out: &mut Writer) {
         out.raw(&self.0.encode());
     }

@@ -3,24 +3,25 @@
 use std::fmt;
 
 use bytes::Bytes;
-use daybook_codec::{DecodeError, Reader, Writer};
+use daybook_codec::{Codec, DecodeError, Layout, Reader, Rest, Writer};
 use daybook_types::{Offset, PartitionId, Position, StreamVersion, TopicId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::declare::Body;
+use crate::declare::EstimatedSize;
 
 /// Applied atomically.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Codec)]
 pub struct AppendEvents {
     /// Every stream that is written or checked, each listed once.
     pub streams: Vec<StreamCheck>,
     pub condition: Option<AppendCondition>,
     /// Uncompressed record batches in event order, keyed by stream name.
+    #[codec(with = LengthsFirst)]
     pub batches: Vec<EventBatch>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct StreamCheck {
     /// The event topic that stores the stream.
     pub topic: TopicId,
@@ -29,19 +30,26 @@ pub struct StreamCheck {
 }
 
 /// The expected state of a stream.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Codec)]
+#[codec(closed)]
 pub enum ExpectedVersion {
+    #[codec(tag = 0)]
     Any,
     /// Never written, or deleted and not written since.
+    #[codec(tag = 1)]
     NoStream,
     /// Written, and not deleted.
+    #[codec(tag = 2)]
     Exists,
     /// Deleted and not written since.
+    #[codec(tag = 3)]
     SoftDeleted,
     /// The version of its last event.
+    #[codec(tag = 4)]
     Exact(StreamVersion),
     /// The first new event gets this version, which must not be used yet. After a gap, earlier events count as truncated.
     /// Ids are not compared.
+    #[codec(tag = 5)]
     Imported(StreamVersion),
 }
 
@@ -58,15 +66,16 @@ pub enum ActualVersion {
 }
 
 /// Refuses the append if an event after `after` matches one of `items`; with no items, any event does.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct AppendCondition {
-    pub items: Vec<TermQuery>,
     /// `None`: before the first event.
+    #[codec(with = NextPosition)]
     pub after: Option<Position>,
+    pub items: Vec<TermQuery>,
 }
 
 /// One of these types (any, if there are none) and all of these tags.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Codec)]
 pub struct TermQuery {
     pub types: Vec<Bytes>,
     pub tags: Vec<Bytes>,
@@ -126,7 +135,7 @@ pub struct StreamConflict {
 }
 
 /// Adds existing records to the stream index, in offset order.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct IndexRecords {
     pub partition: PartitionId,
     /// Must equal the offset up to which the partition is indexed; otherwise the command has no effect.
@@ -134,6 +143,7 @@ pub struct IndexRecords {
     /// The offset up to which the partition is indexed afterwards.
     pub to: Offset,
     /// A complete batch of the partition, or empty for a gap.
+    #[codec(with = Rest)]
     pub batch: Bytes,
 }
 
@@ -161,76 +171,7 @@ impl fmt::Display for ActualVersion {
     }
 }
 
-impl Body for AppendEvents {
-    fn write(&self, out: &mut Writer) {
-        out.count(self.streams.len());
-        for stream in &self.streams {
-            out.topic(stream.topic);
-            out.bytes(&stream.name);
-            let (tag, version) = match stream.expected {
-                ExpectedVersion::Any => (0, None),
-                ExpectedVersion::NoStream => (1, None),
-                ExpectedVersion::Exists => (2, None),
-                ExpectedVersion::SoftDeleted => (3, None),
-                ExpectedVersion::Exact(version) => (4, Some(version)),
-                ExpectedVersion::Imported(version) => (5, Some(version)),
-            };
-            out.u8(tag);
-            if let Some(version) = version {
-                out.u64(version.0);
-            }
-        }
-        out.u8(self.condition.is_some().into());
-        if let Some(condition) = &self.condition {
-            out.u64(condition.after.map_or(0, |after| after.0.saturating_add(1)));
-            out.count(condition.items.len());
-            for item in &condition.items {
-                for texts in [&item.types, &item.tags] {
-                    out.count(texts.len());
-                    texts.iter().for_each(|text| out.bytes(text));
-                }
-            }
-        }
-        out.count(self.batches.len());
-        for batch in &self.batches {
-            out.partition(batch.partition);
-            out.count(batch.batch.len());
-        }
-        self.batches.iter().for_each(|batch| out.rest(batch.batch.clone()));
-    }
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        let streams = from.list(|from| {
-            let (topic, name) = (from.topic()?, from.slice()?);
-            let expected = match from.u8()? {
-                0 => ExpectedVersion::Any,
-                1 => ExpectedVersion::NoStream,
-                2 => ExpectedVersion::Exists,
-                3 => ExpectedVersion::SoftDeleted,
-                4 => ExpectedVersion::Exact(StreamVersion(from.u64()?)),
-                5 => ExpectedVersion::Imported(StreamVersion(from.u64()?)),
-                _ => return Err(DecodeError::Malformed),
-            };
-            Ok(StreamCheck { topic, name, expected })
-        })?;
-        let condition = match from.u8()? {
-            0 => None,
-            1 => {
-                let after = from.u64()?.checked_sub(1).map(Position);
-                let texts = |from: &mut Reader| from.list(Reader::slice);
-                let items = from.list(|from| Ok(TermQuery { types: texts(from)?, tags: texts(from)? }))?;
-                Some(AppendCondition { items, after })
-            }
-            _ => return Err(DecodeError::Malformed),
-        };
-        let places = from.list(|from| Ok((from.partition()?, from.u32()? as usize)))?;
-        let mut batches = Vec::with_capacity(places.len());
-        for (partition, bytes) in places {
-            batches.push(EventBatch { partition, batch: from.take(bytes)? });
-        }
-        Ok(Self { streams, condition, batches })
-    }
-
+impl EstimatedSize for AppendEvents {
     fn bytes(&self) -> usize {
         const STREAM_BYTES: usize = 32;
         let streams: usize = self.streams.iter().map(|stream| stream.name.len() + STREAM_BYTES).sum();
@@ -242,20 +183,44 @@ impl Body for AppendEvents {
     }
 }
 
-impl Body for IndexRecords {
+impl EstimatedSize for IndexRecords {
     fn bytes(&self) -> usize {
         self.batch.len() + 36
     }
+}
 
-    fn write(&self, out: &mut Writer) {
-        out.partition(self.partition);
-        out.i64(self.from.0);
-        out.i64(self.to.0);
-        out.rest(self.batch.clone());
+/// The position plus one, or 0 for `None`.
+struct NextPosition;
+
+impl Layout<Option<Position>> for NextPosition {
+    fn write(after: &Option<Position>, out: &mut Writer) {
+        out.u64(after.map_or(0, |after| after.0.saturating_add(1)));
     }
 
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        let partition = from.partition()?;
-        Ok(Self { partition, from: Offset(from.i64()?), to: Offset(from.i64()?), batch: from.rest() })
+    fn read(from: &mut Reader) -> Result<Option<Position>, DecodeError> {
+        Ok(from.u64()?.checked_sub(1).map(Position))
+    }
+}
+
+/// A list of the partitions and lengths of the batches, then their bytes.
+struct LengthsFirst;
+
+impl Layout<Vec<EventBatch>> for LengthsFirst {
+    fn write(batches: &Vec<EventBatch>, out: &mut Writer) {
+        out.count(batches.len());
+        for batch in batches {
+            out.put(&batch.partition);
+            out.count(batch.batch.len());
+        }
+        batches.iter().for_each(|batch| out.rest(batch.batch.clone()));
+    }
+
+    fn read(from: &mut Reader) -> Result<Vec<EventBatch>, DecodeError> {
+        let lengths: Vec<(PartitionId, u32)> = from.get()?;
+        let mut batches = Vec::with_capacity(lengths.len());
+        for (partition, length) in lengths {
+            batches.push(EventBatch { partition, batch: from.take(length as usize)? });
+        }
+        Ok(batches)
     }
 }

@@ -2,6 +2,7 @@
 //! them.
 //!
 //! A command's tag and layout are disk format (`docs/formats/entry.md`): tags are never reused, layouts only gain new tags.
+//! The layout is derived from the type, so the order of its fields is disk format too.
 //! Whatever can be refused is refused in apply, so a refusal is part of the answer and not of proposing.
 
 mod access;
@@ -91,7 +92,7 @@ pub use stage::{Stage, SyncLog, UnknownStage};
 pub use status::{Leadership, ShardStatus, StatusWatch};
 pub use subject::{
     ChangeSubject, Compatibility, NewVersion, RegistryRevision, SubjectChange, SubjectMode, SubjectRefusal,
-    SubjectSettings, VersionAdded, read_schema, write_schema,
+    SubjectSettings, VersionAdded,
 };
 pub use subscription::{DeleteSubscription, PutSubscription, SubscriptionMustBe, SubscriptionRefusal};
 pub use time::{AdvanceWatermark, ClockAhead, Tick, WatermarkId};

@@ -1,14 +1,14 @@
 //! The commands that maintain the list of cluster members. Which members vote is stored by consensus, not here.
 
-use daybook_codec::{DecodeError, Reader, Writer};
+use daybook_codec::Codec;
 use daybook_types::{NodeId, RulesVersion};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::declare::Body;
+use crate::declare::EstimatedSize;
 
 /// What a member reports about itself.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct MemberInfo {
     pub node: NodeId,
     /// Identifies the member's data directory.
@@ -23,7 +23,7 @@ pub struct MemberInfo {
 }
 
 /// The addresses at which clients reach a member.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct Listeners {
     pub kafka: HostPort,
     pub http: HostPort,
@@ -31,7 +31,7 @@ pub struct Listeners {
 }
 
 /// An advertised address. Displays as `HOST:PORT`, with an IPv6 host in brackets.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct HostPort {
     /// A name or an IP address, without brackets.
     pub host: String,
@@ -39,17 +39,17 @@ pub struct HostPort {
 }
 
 /// Updates a member, or adds one whose node id is above all ids that were ever used.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct PutMember(pub MemberInfo);
 
 /// Removes a member permanently. Has no effect if it does not exist.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Codec)]
 pub struct RemoveMember {
     pub node: NodeId,
 }
 
 /// Makes every member run a scavenge, also one that is down now.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Codec)]
 pub struct RequestScavenge;
 
 /// Why a member was not stored.
@@ -61,38 +61,6 @@ pub enum MemberRefusal {
     OtherIncarnation { node: NodeId },
 }
 
-impl MemberInfo {
-    /// Writes the layout that commands and checkpoints share (`docs/formats/entry.md`).
-    pub fn write(&self, out: &mut Writer) {
-        out.u32(self.node.0);
-        out.u32(self.incarnation);
-        out.bool(self.listeners.is_some());
-        for address in self.listeners.iter().flat_map(|all| [&all.kafka, &all.http, &all.sql]) {
-            out.text(&address.host);
-            out.u16(address.port);
-        }
-        out.optional_text(self.rack.as_deref());
-        out.text(&self.version);
-        out.u32(self.rules_max.0);
-    }
-
-    /// Reads what [`Self::write`] wrote.
-    pub fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        let address = |from: &mut Reader| Ok::<_, DecodeError>(HostPort { host: from.text()?, port: from.u16()? });
-        Ok(Self {
-            node: NodeId(from.u32()?),
-            incarnation: from.u32()?,
-            listeners: match from.bool()? {
-                true => Some(Listeners { kafka: address(from)?, http: address(from)?, sql: address(from)? }),
-                false => None,
-            },
-            rack: from.optional_text()?,
-            version: from.text()?,
-            rules_max: RulesVersion(from.u32()?),
-        })
-    }
-}
-
 impl std::fmt::Display for HostPort {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { host, port } = self;
@@ -100,30 +68,8 @@ impl std::fmt::Display for HostPort {
     }
 }
 
-impl Body for PutMember {
-    fn write(&self, out: &mut Writer) {
-        self.0.write(out);
-    }
+impl EstimatedSize for PutMember {}
 
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        MemberInfo::read(from).map(Self)
-    }
-}
+impl EstimatedSize for RemoveMember {}
 
-impl Body for RemoveMember {
-    fn write(&self, out: &mut Writer) {
-        out.u32(self.node.0);
-    }
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self { node: NodeId(from.u32()?) })
-    }
-}
-
-impl Body for RequestScavenge {
-    fn write(&self, _: &mut Writer) {}
-
-    fn read(_: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self)
-    }
-}
+impl EstimatedSize for RequestScavenge {}

@@ -4,11 +4,12 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use daybook_codec::Codec;
 use daybook_types::{Lsn, NodeId};
 use serde::{Deserialize, Serialize};
 
 /// The identity that votes. A node whose data directory was emptied has a new incarnation, so it cannot vote twice.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Codec)]
 pub struct MemberId {
     pub node: NodeId,
     /// 0 for a directory that began as a single node.
@@ -53,7 +54,7 @@ pub struct SnapshotNeeded {
 }
 
 impl MemberId {
-    /// The form on disk and on the wire: the incarnation is the upper half.
+    /// The form in the files and messages of consensus: the incarnation is the upper half.
     pub fn to_u64(self) -> u64 {
         (u64::from(self.incarnation) << 32) | u64::from(self.node.0)
     }

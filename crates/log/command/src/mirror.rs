@@ -1,17 +1,16 @@
 //! Mirrored topics: read-only copies that keep the offsets of another cluster (decision 116).
 
 use bytes::Bytes;
-use daybook_codec::{DecodeError, Reader, Writer};
+use daybook_codec::{Codec, Shared};
 use daybook_types::{Offset, PartitionId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::access::{read_optional, write_optional};
-use crate::declare::Body;
+use crate::declare::EstimatedSize;
 use crate::{AdvanceRefusal, CommitOffsets, CreateTopic, TopicRefusal};
 
 /// A step of a Kafka source. It is applied in the order of its fields, or refused as a whole.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Codec)]
 pub struct AdvanceMirror {
     pub source: String,
     /// As in [`crate::AdvanceSource`].
@@ -27,18 +26,19 @@ pub struct AdvanceMirror {
 }
 
 /// Extends a partition to `end`. Offsets that no batch covers have no record.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Codec)]
 pub struct MirrorAppend {
     pub partition: PartitionId,
     /// Where the partition begins, if it still ends at 0.
     pub start: Offset,
     pub end: Offset,
     /// Whole batches with their offsets, in order, and without producer ids.
+    #[codec(with = Shared)]
     pub batches: Bytes,
 }
 
 /// Makes the mirrored topics of a source writable.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct ReleaseTopics {
     pub source: String,
 }
@@ -55,61 +55,18 @@ pub enum MirrorRefusal {
     Topic(#[from] TopicRefusal),
 }
 
-impl Body for AdvanceMirror {
+impl EstimatedSize for AdvanceMirror {
     fn bytes(&self) -> usize {
         const APPEND_HEAD_BYTES: usize = 40;
-        let topics: usize = self.topics.iter().map(Body::bytes).sum();
+        let topics: usize = self.topics.iter().map(EstimatedSize::bytes).sum();
         let appends: usize = self.appends.iter().map(|append| append.batches.len() + APPEND_HEAD_BYTES).sum();
-        let groups: usize = self.groups.iter().map(Body::bytes).sum();
+        let groups: usize = self.groups.iter().map(EstimatedSize::bytes).sum();
         self.source.len() + self.progress.as_ref().map_or(0, Bytes::len) + topics + appends + groups
-    }
-
-    fn write(&self, out: &mut Writer) {
-        out.text(&self.source);
-        out.u64(self.step);
-        write_optional(out, self.progress.as_ref(), |progress, out| out.bytes(progress));
-
-        out.count(self.topics.len());
-        self.topics.iter().for_each(|topic| topic.write(out));
-
-        out.count(self.appends.len());
-        for append in &self.appends {
-            out.partition(append.partition);
-            out.i64(append.start.0);
-            out.i64(append.end.0);
-            out.count(append.batches.len());
-            out.rest(append.batches.clone());
-        }
-
-        out.count(self.groups.len());
-        self.groups.iter().for_each(|group| group.write(out));
-    }
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self {
-            source: from.text()?,
-            step: from.u64()?,
-            progress: read_optional(from, Reader::slice)?,
-            topics: from.list(CreateTopic::read)?,
-            appends: from.list(|from| {
-                let (partition, start, end) = (from.partition()?, Offset(from.i64()?), Offset(from.i64()?));
-                Ok(MirrorAppend { partition, start, end, batches: from.slice()? })
-            })?,
-            groups: from.list(CommitOffsets::read)?,
-        })
     }
 }
 
-impl Body for ReleaseTopics {
+impl EstimatedSize for ReleaseTopics {
     fn bytes(&self) -> usize {
         self.source.len()
-    }
-
-    fn write(&self, out: &mut Writer) {
-        out.text(&self.source);
-    }
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self { source: from.text()? })
     }
 }

@@ -1,13 +1,13 @@
 //! Commits and deletes the offsets of consumer groups.
 
-use daybook_codec::{DecodeError, Reader, Writer};
+use daybook_codec::Codec;
 use daybook_types::{GroupId, Offset, PartitionId, TimestampMs};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::declare::Body;
+use crate::declare::EstimatedSize;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct CommitOffsets {
     pub group: GroupId,
     /// `consumer`, `connect`, …; empty for a commit without membership.
@@ -15,7 +15,7 @@ pub struct CommitOffsets {
     pub offsets: Vec<OffsetToCommit>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct OffsetToCommit {
     pub partition: PartitionId,
     pub offset: Offset,
@@ -37,12 +37,12 @@ pub struct CommittedOffset {
     pub is_mirrored: bool,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct DeleteGroup {
     pub group: GroupId,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct DeleteOffsets {
     pub group: GroupId,
     pub partitions: Vec<PartitionId>,
@@ -50,7 +50,7 @@ pub struct DeleteOffsets {
 
 /// Deletes offsets whose retention has passed. An offset stays if it was committed after `committed_until`, or if an open
 /// transaction will replace it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct ExpireOffsets {
     pub offsets: DeleteOffsets,
     pub committed_until: TimestampMs,
@@ -75,84 +75,28 @@ impl OffsetToCommit {
     }
 }
 
-impl Body for CommitOffsets {
-    fn write(&self, out: &mut Writer) {
-        out.text(self.group.as_str());
-        out.text(&self.protocol_type);
-        out.count(self.offsets.len());
-        for offset in &self.offsets {
-            out.partition(offset.partition);
-            out.i64(offset.offset.0);
-            out.i32(offset.leader_epoch);
-            out.text(&offset.metadata);
-        }
-    }
-
+impl EstimatedSize for CommitOffsets {
     /// About how many bytes it takes in an entry.
     fn bytes(&self) -> usize {
         let offsets: usize = self.offsets.iter().map(|offset| offset.metadata.len() + 40).sum();
         self.group.as_str().len() + self.protocol_type.len() + offsets
     }
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self {
-            group: GroupId::new(&from.text()?),
-            protocol_type: from.text()?,
-            offsets: from.list(|from| {
-                Ok(OffsetToCommit {
-                    partition: from.partition()?,
-                    offset: Offset(from.i64()?),
-                    leader_epoch: from.i32()?,
-                    metadata: from.text()?,
-                })
-            })?,
-        })
-    }
 }
 
-impl Body for DeleteGroup {
+impl EstimatedSize for DeleteGroup {
     fn bytes(&self) -> usize {
         self.group.as_str().len()
     }
-
-    fn write(&self, out: &mut Writer) {
-        out.text(self.group.as_str());
-    }
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self { group: GroupId::new(&from.text()?) })
-    }
 }
 
-impl Body for DeleteOffsets {
+impl EstimatedSize for DeleteOffsets {
     fn bytes(&self) -> usize {
         self.group.as_str().len() + self.partitions.len() * 20
     }
-
-    fn write(&self, out: &mut Writer) {
-        out.text(self.group.as_str());
-        out.count(self.partitions.len());
-        for partition in &self.partitions {
-            out.partition(*partition);
-        }
-    }
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self { group: GroupId::new(&from.text()?), partitions: from.list(Reader::partition)? })
-    }
 }
 
-impl Body for ExpireOffsets {
+impl EstimatedSize for ExpireOffsets {
     fn bytes(&self) -> usize {
         self.offsets.bytes()
-    }
-
-    fn write(&self, out: &mut Writer) {
-        self.offsets.write(out);
-        out.i64(self.committed_until.0);
-    }
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self { offsets: DeleteOffsets::read(from)?, committed_until: TimestampMs(from.i64()?) })
     }
 }

@@ -1,13 +1,13 @@
 //! Give an idempotent producer its id.
 
-use daybook_codec::{DecodeError, Reader, Writer};
+use daybook_codec::Codec;
 use daybook_types::{ProducerEpoch, ProducerId};
 use serde::{Deserialize, Serialize};
 
-use crate::declare::Body;
+use crate::declare::EstimatedSize;
 
 /// A producer id never given before, epoch 0.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Codec)]
 pub struct AllocateProducerId;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,10 +16,4 @@ pub struct ProducerIdAllocated {
     pub epoch: ProducerEpoch,
 }
 
-impl Body for AllocateProducerId {
-    fn write(&self, _: &mut Writer) {}
-
-    fn read(_: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self)
-    }
-}
+impl EstimatedSize for AllocateProducerId {}

@@ -1,16 +1,16 @@
 //! The command that raises the version of the apply rules.
 
-use daybook_codec::{DecodeError, Reader, Writer};
+use daybook_codec::Codec;
 use daybook_types::RulesVersion;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::declare::Body;
+use crate::declare::EstimatedSize;
 
 /// All later commands are decided by `version`. Naming the current version has no effect.
 ///
 /// A program that does not implement `version` cannot apply the log beyond this command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Codec)]
 pub struct UpgradeRules {
     pub version: RulesVersion,
 }
@@ -22,12 +22,4 @@ pub enum RulesRefusal {
     Downgrade { current: RulesVersion, requested: RulesVersion },
 }
 
-impl Body for UpgradeRules {
-    fn write(&self, out: &mut Writer) {
-        out.u32(self.version.0);
-    }
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self { version: RulesVersion(from.u32()?) })
-    }
-}
+impl EstimatedSize for UpgradeRules {}

@@ -1,16 +1,17 @@
 //! Changes to the progress and the parked rows of a sink (decision 94).
 
 use bytes::Bytes;
-use daybook_codec::{DecodeError, Reader, Writer};
+use daybook_codec::{Codec, Each};
 use daybook_types::{Lsn, Offset, PartitionId, TopicId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::AppendBatch;
-use crate::declare::Body;
+use crate::append::SizedBatch;
+use crate::declare::EstimatedSize;
 
 /// Applied completely or not at all.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct UpdateSink {
     pub sink: String,
     /// The entry that created the sink.
@@ -19,26 +20,39 @@ pub struct UpdateSink {
 }
 
 /// Only the runtime of sinks interprets the bytes.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
+#[codec(closed)]
 pub enum SinkChange {
     /// Begins an epoch that is higher than the current one and at least this. The answer is that epoch.
+    #[codec(tag = 1)]
     Claim { epoch_min: u32 },
     /// Replaces the progress, and stores or removes parked rows by their ids.
+    #[codec(tag = 2)]
     Advance { epoch: u32, progress: Bytes, needed: Option<NeededRecords>, parked: Vec<(u64, Option<Bytes>)> },
     /// The output of a sink into a topic, with its position.
-    Append { epoch: u32, position: Bytes, batches: Vec<AppendBatch> },
+    #[codec(tag = 3)]
+    Append {
+        epoch: u32,
+        position: Bytes,
+        #[codec(with = Each<SizedBatch>)]
+        batches: Vec<AppendBatch>,
+    },
     /// Replaces the state and the error that users see.
+    #[codec(tag = 4)]
     Report { report: Bytes },
     /// Asks the sink to commit everything up to this entry.
+    #[codec(tag = 5)]
     Flush,
     /// Asks the sink to send one parked row again, or all. The answer is their number.
+    #[codec(tag = 6)]
     Retry { id: Option<u64> },
     /// Removes one parked row, or all. The answer is their number.
+    #[codec(tag = 7)]
     Skip { id: Option<u64> },
 }
 
 /// The records that a sink has not delivered yet. They do not expire by age.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Codec)]
 pub struct NeededRecords {
     pub topic: TopicId,
     /// By partition. All records of further partitions are needed.
@@ -66,91 +80,7 @@ impl UpdateSink {
     }
 }
 
-impl NeededRecords {
-    pub fn write(needed: Option<&Self>, out: &mut Writer) {
-        out.bool(needed.is_some());
-        if let Some(Self { topic, from }) = needed {
-            out.topic(*topic);
-            out.count(from.len());
-            from.iter().for_each(|offset| out.i64(offset.0));
-        }
-    }
-
-    pub fn read(from: &mut Reader) -> Result<Option<Self>, DecodeError> {
-        optional(from, |from| Ok(Self { topic: from.topic()?, from: from.list(|from| from.i64().map(Offset))? }))
-    }
-}
-
-impl Body for UpdateSink {
-    fn write(&self, out: &mut Writer) {
-        out.text(&self.sink);
-        out.u64(self.created.0);
-
-        match &self.change {
-            SinkChange::Claim { epoch_min } => {
-                out.u8(1);
-                out.u32(*epoch_min);
-            }
-            SinkChange::Advance { epoch, progress, needed, parked } => {
-                out.u8(2);
-                out.u32(*epoch);
-                out.bytes(progress);
-                NeededRecords::write(needed.as_ref(), out);
-                out.count(parked.len());
-                for (id, row) in parked {
-                    out.u64(*id);
-                    out.bool(row.is_some());
-                    row.iter().for_each(|row| out.bytes(row));
-                }
-            }
-            SinkChange::Append { epoch, position, batches } => {
-                out.u8(3);
-                out.u32(*epoch);
-                out.bytes(position);
-                out.count(batches.len());
-                for append in batches {
-                    out.partition(append.partition);
-                    out.count(append.batch.len());
-                    out.rest(append.batch.clone());
-                }
-            }
-            SinkChange::Report { report } => {
-                out.u8(4);
-                out.bytes(report);
-            }
-            SinkChange::Flush => out.u8(5),
-            SinkChange::Retry { id } | SinkChange::Skip { id } => {
-                out.u8(if matches!(self.change, SinkChange::Retry { .. }) { 6 } else { 7 });
-                out.bool(id.is_some());
-                id.iter().for_each(|id| out.u64(*id));
-            }
-        }
-    }
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        let (sink, created) = (from.text()?, Lsn(from.u64()?));
-        let change = match from.u8()? {
-            1 => SinkChange::Claim { epoch_min: from.u32()? },
-            2 => SinkChange::Advance {
-                epoch: from.u32()?,
-                progress: from.slice()?,
-                needed: NeededRecords::read(from)?,
-                parked: from.list(|from| Ok((from.u64()?, optional(from, Reader::slice)?)))?,
-            },
-            3 => SinkChange::Append {
-                epoch: from.u32()?,
-                position: from.slice()?,
-                batches: from.list(|from| Ok(AppendBatch { partition: from.partition()?, batch: from.slice()? }))?,
-            },
-            4 => SinkChange::Report { report: from.slice()? },
-            5 => SinkChange::Flush,
-            6 => SinkChange::Retry { id: optional(from, Reader::u64)? },
-            7 => SinkChange::Skip { id: optional(from, Reader::u64)? },
-            _ => return Err(DecodeError::Malformed),
-        };
-        Ok(Self { sink, created, change })
-    }
-
+impl EstimatedSize for UpdateSink {
     fn bytes(&self) -> usize {
         const ITEM_HEAD_BYTES: usize = 24;
         let change = match &self.change {
@@ -166,11 +96,4 @@ impl Body for UpdateSink {
         };
         self.sink.len() + change
     }
-}
-
-fn optional<T>(
-    from: &mut Reader,
-    read: impl FnOnce(&mut Reader) -> Result<T, DecodeError>,
-) -> Result<Option<T>, DecodeError> {
-    from.bool()?.then(|| read(from)).transpose()
 }

@@ -1,12 +1,13 @@
 //! A source's next step. Its data and progress are in one command, so they are stored atomically.
 
 use bytes::Bytes;
-use daybook_codec::{DecodeError, Reader, Writer};
+use daybook_codec::{Codec, Each, Framed};
 use daybook_types::{PartitionId, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::declare::Body;
+use crate::append::SizedBatch;
+use crate::declare::EstimatedSize;
 use crate::{AppendBatch, AppendEvents, EndTransaction, EventsAppended, EventsRefusal, TransactionRefusal};
 
 /// Followed by the name of a source, this is the transactional id under which it writes large transactions. Apply
@@ -14,7 +15,7 @@ use crate::{AppendBatch, AppendEvents, EndTransaction, EventsAppended, EventsRef
 pub const SOURCE_TRANSACTION_PREFIX: &str = "daybook.source.";
 
 /// Applied atomically, except that streams can refuse individual events.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Codec)]
 pub struct AdvanceSource {
     /// Name of the source's definition.
     pub source: String,
@@ -24,13 +25,15 @@ pub struct AdvanceSource {
     pub progress: Bytes,
     /// Ends a transaction that contains the records of earlier commands.
     pub end: Option<EndTransaction>,
+    #[codec(with = Each<SizedBatch>)]
     pub batches: Vec<AppendBatch>,
     /// Each is accepted or refused separately.
+    #[codec(with = Each<Framed>)]
     pub events: Vec<AppendEvents>,
 }
 
 /// A step at which the copy of a table begins or ends.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct AdvanceCopies {
     /// The topics that have all rows of their tables from this step on.
     pub complete: Vec<String>,
@@ -75,41 +78,7 @@ pub enum ReadOnlyTopic {
     Captured { topic: TopicName, source_name: String },
 }
 
-impl Body for AdvanceSource {
-    fn write(&self, out: &mut Writer) {
-        out.text(&self.source);
-        out.u64(self.step);
-        out.bytes(&self.progress);
-        out.u8(self.end.is_some().into());
-        if let Some(end) = &self.end {
-            end.write(out);
-        }
-        out.count(self.batches.len());
-        for append in &self.batches {
-            out.partition(append.partition);
-            out.count(append.batch.len());
-            out.rest(append.batch.clone());
-        }
-        out.count(self.events.len());
-        self.events.iter().for_each(|events| out.sized(|out| events.write(out)));
-    }
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        let (source, step, progress) = (from.text()?, from.u64()?, from.slice()?);
-        let end = match from.u8()? {
-            0 => None,
-            1 => Some(EndTransaction::read(from)?),
-            _ => return Err(DecodeError::Malformed),
-        };
-        let batches = from.list(|from| Ok(AppendBatch { partition: from.partition()?, batch: from.slice()? }))?;
-        let events = from.list(|from| {
-            let inner = &mut Reader::new(from.slice()?);
-            let events = AppendEvents::read(inner)?;
-            if inner.is_at_end() { Ok(events) } else { Err(DecodeError::Malformed) }
-        })?;
-        Ok(Self { source, step, progress, end, batches, events })
-    }
-
+impl EstimatedSize for AdvanceSource {
     fn bytes(&self) -> usize {
         const BATCH_HEAD_BYTES: usize = 24;
         let batches: usize = self.batches.iter().map(|append| append.batch.len() + BATCH_HEAD_BYTES).sum();
@@ -119,23 +88,7 @@ impl Body for AdvanceSource {
     }
 }
 
-impl Body for AdvanceCopies {
-    fn write(&self, out: &mut Writer) {
-        for topics in [&self.complete, &self.copying] {
-            out.count(topics.len());
-            topics.iter().for_each(|topic| out.text(topic));
-        }
-        self.step.write(out);
-    }
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self {
-            complete: from.list(Reader::text)?,
-            copying: from.list(Reader::text)?,
-            step: AdvanceSource::read(from)?,
-        })
-    }
-
+impl EstimatedSize for AdvanceCopies {
     fn bytes(&self) -> usize {
         self.complete.iter().chain(&self.copying).map(String::len).sum::<usize>() + self.step.bytes()
     }

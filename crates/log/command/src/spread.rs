@@ -4,23 +4,24 @@
 //! Batches and decisions are numbered, so a repeated or late order or placement changes nothing.
 
 use bytes::Bytes;
-use daybook_codec::{DecodeError, Reader, Writer};
+use daybook_codec::{Codec, Rest};
 use daybook_types::{BatchNumber, DecisionNumber, Lsn, PartitionId, ShardId, TransactionalId};
 use serde::{Deserialize, Serialize};
 
-use crate::declare::Body;
+use crate::declare::EstimatedSize;
 use crate::{AppendRefusal, Appended, Decision};
 
 /// Stores a batch in a data shard, without offsets. The protocol layer has checked it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct StageBatch {
     pub partition: PartitionId,
     pub transaction: Option<StagedTransaction>,
+    #[codec(with = Rest)]
     pub batch: Bytes,
 }
 
 /// The transaction to which a staged batch belongs.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct StagedTransaction {
     pub id: TransactionalId,
     /// As in [`crate::AppendToTransaction`].
@@ -30,7 +31,7 @@ pub struct StagedTransaction {
 }
 
 /// What the main shard needs to decide a staged batch.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct StagedHeader {
     pub partition: PartitionId,
     pub transaction: Option<StagedTransaction>,
@@ -39,16 +40,16 @@ pub struct StagedHeader {
 }
 
 /// Decides staged batches in the main shard. It reports only committed facts, so any replica may propose it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct OrderBatches {
     pub shard: ShardId,
     /// The number of the first header.
     pub from: BatchNumber,
-    pub headers: Vec<StagedHeader>,
     /// An entry of the data shard after which all these batches were staged.
     pub at: Lsn,
     /// The decision that the data shard expected next after that entry.
     pub placed: DecisionNumber,
+    pub headers: Vec<StagedHeader>,
 }
 
 /// The answers for the batches that no earlier command has ordered.
@@ -60,23 +61,10 @@ pub struct Ordered {
 }
 
 /// Carries out decisions in a data shard. Has no effect if an earlier decision is missing.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct PlaceDecisions {
     pub from: DecisionNumber,
     pub decisions: Vec<Decision>,
-}
-
-impl StageBatch {
-    /// Writes the layout that commands and checkpoints share. No other field may follow it.
-    pub fn write(&self, out: &mut Writer) {
-        out.partition(self.partition);
-        write_transaction(out, self.transaction.as_ref());
-        out.rest(self.batch.clone());
-    }
-
-    pub fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self { partition: from.partition()?, transaction: read_transaction(from)?, batch: from.rest() })
-    }
 }
 
 impl StagedHeader {
@@ -86,90 +74,24 @@ impl StagedHeader {
     }
 }
 
-impl Body for StageBatch {
+impl EstimatedSize for StageBatch {
     fn bytes(&self) -> usize {
         transaction_bytes(self.transaction.as_ref()) + self.batch.len()
     }
-
-    fn write(&self, out: &mut Writer) {
-        Self::write(self, out);
-    }
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Self::read(from)
-    }
 }
 
-impl Body for OrderBatches {
+impl EstimatedSize for OrderBatches {
     fn bytes(&self) -> usize {
         self.headers.iter().map(StagedHeader::bytes).sum()
     }
-
-    fn write(&self, out: &mut Writer) {
-        out.u32(self.shard.0);
-        out.u64(self.from.0);
-        out.u64(self.at.0);
-        out.u64(self.placed.0);
-
-        out.count(self.headers.len());
-        for staged in &self.headers {
-            out.partition(staged.partition);
-            write_transaction(out, staged.transaction.as_ref());
-            out.bytes(&staged.header);
-        }
-    }
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        let header = |from: &mut Reader| {
-            Ok(StagedHeader {
-                partition: from.partition()?,
-                transaction: read_transaction(from)?,
-                header: from.slice()?,
-            })
-        };
-
-        Ok(Self {
-            shard: ShardId(from.u32()?),
-            from: BatchNumber(from.u64()?),
-            at: Lsn(from.u64()?),
-            placed: DecisionNumber(from.u64()?),
-            headers: from.list(header)?,
-        })
-    }
 }
 
-impl Body for PlaceDecisions {
+impl EstimatedSize for PlaceDecisions {
     fn bytes(&self) -> usize {
         self.decisions.iter().map(Decision::bytes).sum()
-    }
-
-    fn write(&self, out: &mut Writer) {
-        out.u64(self.from.0);
-        out.count(self.decisions.len());
-        self.decisions.iter().for_each(|decision| decision.write(out));
-    }
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self { from: DecisionNumber(from.u64()?), decisions: from.list(Decision::read)? })
     }
 }
 
 fn transaction_bytes(transaction: Option<&StagedTransaction>) -> usize {
     transaction.map_or(0, |transaction| transaction.id.as_str().len() + 13)
-}
-
-fn write_transaction(out: &mut Writer, transaction: Option<&StagedTransaction>) {
-    out.bool(transaction.is_some());
-    if let Some(transaction) = transaction {
-        out.text(transaction.id.as_str());
-        out.bool(transaction.joins);
-        out.u64(transaction.seen.0);
-    }
-}
-
-fn read_transaction(from: &mut Reader) -> Result<Option<StagedTransaction>, DecodeError> {
-    if !from.bool()? {
-        return Ok(None);
-    }
-    Ok(Some(StagedTransaction { id: TransactionalId::new(&from.text()?), joins: from.bool()?, seen: Lsn(from.u64()?) }))
 }

@@ -2,11 +2,11 @@
 
 use std::str::FromStr;
 
-use daybook_codec::{DecodeError, Reader, Writer};
+use daybook_codec::Codec;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::declare::Body;
+use crate::declare::EstimatedSize;
 
 /// The progress of a write. Each stage implies those before it, except that with `wal.sync=os` a write is durable only
 /// if it asks for that stage.
@@ -27,7 +27,7 @@ pub enum Stage {
 }
 
 /// Makes each member fsync the entry before it acknowledges it, under any sync policy. It changes no state.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Codec)]
 pub struct SyncLog;
 
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
@@ -69,10 +69,4 @@ impl FromStr for Stage {
     }
 }
 
-impl Body for SyncLog {
-    fn write(&self, _: &mut Writer) {}
-
-    fn read(_: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self)
-    }
-}
+impl EstimatedSize for SyncLog {}

@@ -1,29 +1,33 @@
 //! Creates, changes and removes persistent (competing) subscriptions. Only their engine interprets the contents.
 
 use bytes::Bytes;
-use daybook_codec::{DecodeError, Reader, Writer};
+use daybook_codec::{Codec, Rest};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::declare::Body;
+use crate::declare::EstimatedSize;
 
 /// Stores `body` under `name`. Also used to save progress.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct PutSubscription {
     pub name: String,
     pub only_if: SubscriptionMustBe,
+    #[codec(with = Rest)]
     pub body: Bytes,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Codec)]
+#[codec(closed)]
 pub enum SubscriptionMustBe {
     /// It must not exist, and is created.
+    #[codec(tag = 0)]
     New,
     /// It must exist, and is updated.
+    #[codec(tag = 1)]
     Known,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct DeleteSubscription {
     pub name: String,
 }
@@ -36,38 +40,14 @@ pub enum SubscriptionRefusal {
     Unknown,
 }
 
-impl Body for PutSubscription {
+impl EstimatedSize for PutSubscription {
     fn bytes(&self) -> usize {
         self.name.len() + self.body.len()
     }
-
-    fn write(&self, out: &mut Writer) {
-        out.text(&self.name);
-        out.u8((self.only_if == SubscriptionMustBe::Known).into());
-        out.rest(self.body.clone());
-    }
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        let name = from.text()?;
-        let only_if = match from.u8()? {
-            0 => SubscriptionMustBe::New,
-            1 => SubscriptionMustBe::Known,
-            _ => return Err(DecodeError::Malformed),
-        };
-        Ok(Self { name, only_if, body: from.rest() })
-    }
 }
 
-impl Body for DeleteSubscription {
+impl EstimatedSize for DeleteSubscription {
     fn bytes(&self) -> usize {
         self.name.len()
-    }
-
-    fn write(&self, out: &mut Writer) {
-        out.text(&self.name);
-    }
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self { name: from.text()? })
     }
 }

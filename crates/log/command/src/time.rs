@@ -2,26 +2,26 @@
 
 use std::ops::Range;
 
-use daybook_codec::{DecodeError, Reader, Writer};
+use daybook_codec::Codec;
 use daybook_types::{Lsn, TimestampMs, TopicId};
 use serde::{Deserialize, Serialize};
 
-use crate::declare::Body;
+use crate::declare::EstimatedSize;
 
 /// Advances the clock to the time of its entry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Codec)]
 pub struct Tick;
 
 /// Says that the system clock was at `system_time` when this entry was proposed, which is later than the entry's time.
 ///
 /// The proposer adds it as the last command while it does not trust that clock. It delays expiry (decision 148).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Codec)]
 pub struct ClockAhead {
     pub system_time: TimestampMs,
 }
 
 /// Identifies the watermark of a table, also after the table is renamed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Codec)]
 pub struct WatermarkId {
     /// The entry that created the table.
     pub created: Lsn,
@@ -33,7 +33,7 @@ pub struct WatermarkId {
 /// A record that becomes visible after this entry is late if its event time is before `time_us`.
 ///
 /// It is ignored if the table or the topic does not exist, or if it would not raise the watermark.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct AdvanceWatermark {
     pub table: String,
     pub id: WatermarkId,
@@ -43,45 +43,12 @@ pub struct AdvanceWatermark {
     pub timely: Range<Lsn>,
 }
 
-impl Body for Tick {
-    fn write(&self, _: &mut Writer) {}
+impl EstimatedSize for Tick {}
 
-    fn read(_: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self)
-    }
-}
+impl EstimatedSize for ClockAhead {}
 
-impl Body for ClockAhead {
-    fn write(&self, out: &mut Writer) {
-        out.i64(self.system_time.0);
-    }
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self { system_time: TimestampMs(from.i64()?) })
-    }
-}
-
-impl Body for AdvanceWatermark {
+impl EstimatedSize for AdvanceWatermark {
     fn bytes(&self) -> usize {
         self.table.len()
-    }
-
-    fn write(&self, out: &mut Writer) {
-        out.text(&self.table);
-        out.u64(self.id.created.0);
-        out.topic(self.id.topic);
-        out.u64(self.id.clause);
-        out.i64(self.time_us);
-        out.u64(self.timely.start.0);
-        out.u64(self.timely.end.0);
-    }
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self {
-            table: from.text()?,
-            id: WatermarkId { created: Lsn(from.u64()?), topic: from.topic()?, clause: from.u64()? },
-            time_us: from.i64()?,
-            timely: Lsn(from.u64()?)..Lsn(from.u64()?),
-        })
     }
 }

@@ -1,13 +1,13 @@
 //! Creates, changes and removes topics.
 
-use daybook_codec::{DecodeError, Reader, Writer};
+use daybook_codec::Codec;
 use daybook_types::{TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::declare::Body;
+use crate::declare::EstimatedSize;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct CreateTopic {
     /// Chosen by the proposer, at random.
     pub id: TopicId,
@@ -17,19 +17,19 @@ pub struct CreateTopic {
     pub configs: Vec<(String, String)>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Codec)]
 pub struct DeleteTopic {
     pub id: TopicId,
 }
 
 /// Set (`Some`) or return to the default (`None`).
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct AlterTopicConfigs {
     pub id: TopicId,
     pub changes: Vec<(String, Option<String>)>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Codec)]
 pub struct CreatePartitions {
     pub id: TopicId,
     /// The new total number of partitions.
@@ -86,67 +86,18 @@ pub enum SpreadConflict {
     AllShardsDown,
 }
 
-impl Body for CreateTopic {
+impl EstimatedSize for CreateTopic {
     fn bytes(&self) -> usize {
         self.configs.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() + 300
     }
-
-    fn write(&self, out: &mut Writer) {
-        out.topic(self.id);
-        out.text(self.name.as_str());
-        out.i32(self.partitions);
-        out.count(self.configs.len());
-        for (name, value) in &self.configs {
-            out.text(name);
-            out.text(value);
-        }
-    }
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        let id = from.topic()?;
-        let name = TopicName::new(&from.text()?).map_err(|_| DecodeError::Malformed)?;
-        let partitions = from.i32()?;
-        let configs = from.list(|from| Ok((from.text()?, from.text()?)))?;
-        Ok(Self { id, name, partitions, configs })
-    }
 }
 
-impl Body for DeleteTopic {
-    fn write(&self, out: &mut Writer) {
-        out.topic(self.id);
-    }
+impl EstimatedSize for DeleteTopic {}
 
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self { id: from.topic()? })
-    }
-}
-
-impl Body for AlterTopicConfigs {
+impl EstimatedSize for AlterTopicConfigs {
     fn bytes(&self) -> usize {
         self.changes.iter().map(|(name, value)| name.len() + value.as_ref().map_or(0, String::len)).sum()
     }
-
-    fn write(&self, out: &mut Writer) {
-        out.topic(self.id);
-        out.count(self.changes.len());
-        for (name, value) in &self.changes {
-            out.text(name);
-            out.optional_text(value.as_deref());
-        }
-    }
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self { id: from.topic()?, changes: from.list(|from| Ok((from.text()?, from.optional_text()?)))? })
-    }
 }
 
-impl Body for CreatePartitions {
-    fn write(&self, out: &mut Writer) {
-        out.topic(self.id);
-        out.i32(self.total);
-    }
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self { id: from.topic()?, total: from.i32()? })
-    }
-}
+impl EstimatedSize for CreatePartitions {}

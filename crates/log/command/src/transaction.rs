@@ -6,44 +6,47 @@
 //! transaction, a command can carry `seen`: an entry that was applied before the client sent the request (decision 149).
 
 use bytes::Bytes;
-use daybook_codec::{DecodeError, Reader, Writer};
+use daybook_codec::{Codec, DecodeError, Layout, Reader, Rest, Writer};
 use daybook_types::{GroupId, Lsn, PartitionId, ProducerEpoch, ProducerId, TimestampMs, TransactionalId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::CommitOffsets;
-use crate::declare::Body;
+use crate::declare::EstimatedSize;
 
 /// The identity that a transactional producer claims.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct TransactionalProducer {
     pub transactional_id: TransactionalId,
     pub id: ProducerId,
+    #[codec(with = WideEpoch)]
     pub epoch: ProducerEpoch,
 }
 
 /// Appends a record batch that read-committed readers see only after its transaction commits.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct AppendToTransaction {
     pub transactional_id: TransactionalId,
     pub partition: PartitionId,
     /// Adds the partition to the transaction, which begins if none is open (KIP-890). Else it must have been added before.
     pub joins: bool,
     /// The whole batch as the client sent it. It names the producer's id and epoch.
+    #[codec(with = Rest)]
     pub batch: Bytes,
 }
 
 /// Assigns a transactional id to a new producer, fencing the previous one and aborting its open transaction.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct InitProducer {
     pub transactional_id: TransactionalId,
     pub timeout_ms: i32,
     /// The producer's previous id and epoch, when it recovers from an error (KIP-360).
+    #[codec(with = WideEpoch)]
     pub expected: Option<(ProducerId, ProducerEpoch)>,
 }
 
 /// Adds partitions and groups to a transaction, which begins if none is open.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct AddToTransaction {
     pub producer: TransactionalProducer,
     pub partitions: Vec<PartitionId>,
@@ -53,7 +56,7 @@ pub struct AddToTransaction {
 }
 
 /// Stores group offsets that take effect when the transaction commits.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct CommitOffsetsInTransaction {
     pub producer: TransactionalProducer,
     /// Adds the group to the transaction, which begins if none is open. Else it must have been added before.
@@ -64,7 +67,7 @@ pub struct CommitOffsetsInTransaction {
 }
 
 /// Ends a transaction: all of it becomes visible, or nothing ever does.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct EndTransaction {
     pub producer: TransactionalProducer,
     pub commits: bool,
@@ -76,15 +79,24 @@ pub struct EndTransaction {
 }
 
 /// Operations on a transaction that its producer did not request.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
+#[codec(closed)]
 pub enum SweepTransaction {
     /// Aborts a transaction that took longer than its producer allowed; the producer is fenced.
+    #[codec(tag = 0)]
     TimedOut { producer: TransactionalProducer, started: TimestampMs },
     /// Removes a transactional id that was unused for this long.
+    #[codec(tag = 1)]
     Unused { transactional_id: TransactionalId, unused_ms: i64 },
     /// An administrator aborts a producer's open records in a partition. If they belong to a known transaction, the
     /// whole transaction is aborted and the producer fenced.
-    Hanging { partition: PartitionId, producer: ProducerId, epoch: ProducerEpoch },
+    #[codec(tag = 2)]
+    Hanging {
+        partition: PartitionId,
+        producer: ProducerId,
+        #[codec(with = WideEpoch)]
+        epoch: ProducerEpoch,
+    },
 }
 
 #[derive(Clone, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
@@ -128,175 +140,43 @@ pub enum TransactionRefusal {
 }
 
 impl TransactionalProducer {
-    fn write(&self, out: &mut Writer) {
-        out.text(self.transactional_id.as_str());
-        out.i64(self.id.0);
-        out.i32(self.epoch.0.into());
-    }
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self {
-            transactional_id: TransactionalId::new(&from.text()?),
-            id: ProducerId(from.i64()?),
-            epoch: epoch(from)?,
-        })
-    }
-
     fn bytes(&self) -> usize {
         self.transactional_id.as_str().len() + 16
     }
 }
 
-impl Body for AppendToTransaction {
-    fn write(&self, out: &mut Writer) {
-        out.text(self.transactional_id.as_str());
-        out.partition(self.partition);
-        out.u8(self.joins.into());
-        out.rest(self.batch.clone());
-    }
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self {
-            transactional_id: TransactionalId::new(&from.text()?),
-            partition: from.partition()?,
-            joins: flag(from)?,
-            batch: from.rest(),
-        })
-    }
-
+impl EstimatedSize for AppendToTransaction {
     fn bytes(&self) -> usize {
         self.transactional_id.as_str().len() + 25 + self.batch.len()
     }
 }
 
-impl Body for InitProducer {
-    fn write(&self, out: &mut Writer) {
-        out.text(self.transactional_id.as_str());
-        out.i32(self.timeout_ms);
-        out.u8(self.expected.is_some().into());
-        if let Some((id, epoch)) = self.expected {
-            out.i64(id.0);
-            out.i32(epoch.0.into());
-        }
-    }
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self {
-            transactional_id: TransactionalId::new(&from.text()?),
-            timeout_ms: from.i32()?,
-            expected: if flag(from)? { Some((ProducerId(from.i64()?), epoch(from)?)) } else { None },
-        })
-    }
-
+impl EstimatedSize for InitProducer {
     fn bytes(&self) -> usize {
         self.transactional_id.as_str().len() + 24
     }
 }
 
-impl Body for AddToTransaction {
-    fn write(&self, out: &mut Writer) {
-        self.producer.write(out);
-        out.count(self.partitions.len());
-        self.partitions.iter().for_each(|partition| out.partition(*partition));
-        out.count(self.groups.len());
-        self.groups.iter().for_each(|group| out.text(group.as_str()));
-        write_seen(self.seen, out);
-    }
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self {
-            producer: TransactionalProducer::read(from)?,
-            partitions: from.list(Reader::partition)?,
-            groups: from.list(|from| Ok(GroupId::new(&from.text()?)))?,
-            seen: read_seen(from)?,
-        })
-    }
-
+impl EstimatedSize for AddToTransaction {
     fn bytes(&self) -> usize {
         let groups: usize = self.groups.iter().map(|group| group.as_str().len() + 4).sum();
         self.producer.bytes() + self.partitions.len() * 20 + groups + 9
     }
 }
 
-impl Body for CommitOffsetsInTransaction {
-    fn write(&self, out: &mut Writer) {
-        self.producer.write(out);
-        out.u8(self.joins.into());
-        self.commit.write(out);
-        write_seen(self.seen, out);
-    }
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self {
-            producer: TransactionalProducer::read(from)?,
-            joins: flag(from)?,
-            commit: CommitOffsets::read(from)?,
-            seen: read_seen(from)?,
-        })
-    }
-
+impl EstimatedSize for CommitOffsetsInTransaction {
     fn bytes(&self) -> usize {
         self.producer.bytes() + self.commit.bytes() + 9
     }
 }
 
-impl Body for EndTransaction {
-    fn write(&self, out: &mut Writer) {
-        self.producer.write(out);
-        out.u8(self.commits.into());
-        out.u8(self.bumps_epoch.into());
-        write_seen(self.seen, out);
-    }
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self {
-            producer: TransactionalProducer::read(from)?,
-            commits: flag(from)?,
-            bumps_epoch: flag(from)?,
-            seen: read_seen(from)?,
-        })
-    }
-
+impl EstimatedSize for EndTransaction {
     fn bytes(&self) -> usize {
         self.producer.bytes() + 11
     }
 }
 
-impl Body for SweepTransaction {
-    fn write(&self, out: &mut Writer) {
-        match self {
-            Self::TimedOut { producer, started } => {
-                out.u8(0);
-                producer.write(out);
-                out.i64(started.0);
-            }
-            Self::Unused { transactional_id, unused_ms } => {
-                out.u8(1);
-                out.text(transactional_id.as_str());
-                out.i64(*unused_ms);
-            }
-            Self::Hanging { partition, producer, epoch } => {
-                out.u8(2);
-                out.partition(*partition);
-                out.i64(producer.0);
-                out.i32(epoch.0.into());
-            }
-        }
-    }
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        match from.u8()? {
-            0 => Ok(Self::TimedOut { producer: TransactionalProducer::read(from)?, started: TimestampMs(from.i64()?) }),
-            1 => Ok(Self::Unused { transactional_id: TransactionalId::new(&from.text()?), unused_ms: from.i64()? }),
-            2 => Ok(Self::Hanging {
-                partition: from.partition()?,
-                producer: ProducerId(from.i64()?),
-                epoch: epoch(from)?,
-            }),
-            _ => Err(DecodeError::Malformed),
-        }
-    }
-
+impl EstimatedSize for SweepTransaction {
     fn bytes(&self) -> usize {
         match self {
             Self::TimedOut { producer, .. } => producer.bytes() + 9,
@@ -306,25 +186,28 @@ impl Body for SweepTransaction {
     }
 }
 
-fn write_seen(seen: Option<Lsn>, out: &mut Writer) {
-    out.u8(seen.is_some().into());
-    if let Some(lsn) = seen {
-        out.u64(lsn.0);
+/// An epoch as an `i32`.
+struct WideEpoch;
+
+impl Layout<ProducerEpoch> for WideEpoch {
+    fn write(epoch: &ProducerEpoch, out: &mut Writer) {
+        out.i32(epoch.0.into());
+    }
+
+    fn read(from: &mut Reader) -> Result<ProducerEpoch, DecodeError> {
+        i16::try_from(from.i32()?).map(ProducerEpoch).map_err(|_| DecodeError::Malformed)
     }
 }
 
-fn read_seen(from: &mut Reader) -> Result<Option<Lsn>, DecodeError> {
-    Ok(if flag(from)? { Some(Lsn(from.u64()?)) } else { None })
-}
+impl Layout<Option<(ProducerId, ProducerEpoch)>> for WideEpoch {
+    fn write(producer: &Option<(ProducerId, ProducerEpoch)>, out: &mut Writer) {
+        out.put(&producer.map(|(id, epoch)| (id, i32::from(epoch.0))));
+    }
 
-fn epoch(from: &mut Reader) -> Result<ProducerEpoch, DecodeError> {
-    Ok(ProducerEpoch(i16::try_from(from.i32()?).map_err(|_| DecodeError::Malformed)?))
-}
-
-fn flag(from: &mut Reader) -> Result<bool, DecodeError> {
-    match from.u8()? {
-        0 => Ok(false),
-        1 => Ok(true),
-        _ => Err(DecodeError::Malformed),
+    fn read(from: &mut Reader) -> Result<Option<(ProducerId, ProducerEpoch)>, DecodeError> {
+        if !from.bool()? {
+            return Ok(None);
+        }
+        Ok(Some((from.get()?, <Self as Layout<ProducerEpoch>>::read(from)?)))
     }
 }

@@ -1,17 +1,18 @@
 //! Deletes a partition's oldest records, for retention and DeleteRecords.
 
-use daybook_codec::{DecodeError, Reader, Writer};
+use daybook_codec::{Codec, DecodeError, Layout, Reader, Writer};
 use daybook_types::{Offset, PartitionId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::declare::Body;
+use crate::declare::EstimatedSize;
 
 /// Advances a partition's start offset. The start never moves backwards.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Codec)]
 pub struct TrimPartition {
     pub partition: PartitionId,
     /// The first offset to keep; `None` deletes all records.
+    #[codec(with = OffsetOrAll)]
     pub to: Option<Offset>,
 }
 
@@ -30,19 +31,21 @@ pub enum TrimRefusal {
 /// The encoding of `None`.
 const ALL: i64 = -1;
 
-impl Body for TrimPartition {
-    fn write(&self, out: &mut Writer) {
-        out.partition(self.partition);
-        out.i64(self.to.map_or(ALL, |to| to.0));
+impl EstimatedSize for TrimPartition {}
+
+/// An offset that is not negative, or [`ALL`].
+struct OffsetOrAll;
+
+impl Layout<Option<Offset>> for OffsetOrAll {
+    fn write(to: &Option<Offset>, out: &mut Writer) {
+        out.i64(to.map_or(ALL, |to| to.0));
     }
 
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        let partition = from.partition()?;
-        let to = match from.i64()? {
-            ALL => None,
-            to if to >= 0 => Some(Offset(to)),
-            _ => return Err(DecodeError::Malformed),
-        };
-        Ok(Self { partition, to })
+    fn read(from: &mut Reader) -> Result<Option<Offset>, DecodeError> {
+        match from.i64()? {
+            ALL => Ok(None),
+            to if to >= 0 => Ok(Some(Offset(to))),
+            _ => Err(DecodeError::Malformed),
+        }
     }
 }

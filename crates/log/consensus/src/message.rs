@@ -216,8 +216,7 @@ fn read_append(from: &mut Reader, sender: u64, purpose: Purpose) -> Result<Body,
     let (mut least_term, mut next) = prev_log_id.map_or((Term(0), Lsn(0)), |id| (term_of(&id), lsn_of(&id).next()));
     let mut entries = Vec::with_capacity(count as usize);
     for _ in 0..count {
-        let record =
-            Record { term: Term(from.u64()?), lsn: Lsn(from.u64()?), kind: from.u8()?, payload: from.slice()? };
+        let record: Record = from.get()?;
         require(record.lsn == next && (least_term..=leader_term).contains(&record.term))?;
         (least_term, next) = (record.term, next.next());
         let entry = match decode_record(record) {

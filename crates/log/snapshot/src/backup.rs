@@ -10,7 +10,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use bytes::{Buf, Bytes};
-use daybook_codec::DecodeError;
+use daybook_codec::{Codec, DecodeError, Reader};
 use daybook_kv::Store;
 use daybook_types::{Lsn, ShardId, TimestampMs};
 use daybook_world::Verb;
@@ -32,7 +32,7 @@ const LOCK_FILE: &str = "backup.lock";
 const DIRECTORY_MODE: u32 = 0o750;
 
 /// Where and when a backup was taken.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct Origin {
     pub cluster_id: String,
     /// The backup contains at least the entries up to this one.
@@ -252,12 +252,9 @@ impl Manifest {
         }
 
         let bytes = seal(|out| {
-            out.text(&self.origin.cluster_id);
-            out.u64(self.origin.lsn.0);
-            out.i64(self.origin.time.0);
-            out.count(numbers.len());
-            numbers.iter().for_each(|number| out.u32(*number));
-            self.hashes.iter().for_each(|hash| out.raw(&hash.to_be_bytes()));
+            out.put(&self.origin);
+            out.put(&numbers);
+            self.hashes.iter().for_each(|hash| out.put(hash));
         });
         let file = OpenFile::writable(&dir.join(MANIFEST_FILE), 0)?;
         file.write(&bytes, 0)?;
@@ -270,14 +267,14 @@ impl Manifest {
     fn read(dir: &Path) -> Result<Self, SnapshotError> {
         let file = OpenFile::read_only(&dir.join(MANIFEST_FILE))?;
         let mut from = unseal(file.read(0..file.bytes()?)?.into()).map_err(|error| damaged(&file, error))?;
-        let origin = Origin { cluster_id: from.text()?, lsn: Lsn(from.u64()?), time: TimestampMs(from.i64()?) };
+        let origin = from.get()?;
 
-        let mut numbers = from.list(|from| from.u32())?.into_iter();
+        let mut numbers = from.get::<Vec<u32>>()?.into_iter();
         Ok(Self {
             origin,
             pages: numbers.by_ref().take_while(|bytes| *bytes > 0).collect(),
             data_shards: numbers.map(ShardId).collect(),
-            hashes: from.list_to_end(|from| Ok(from.take(16)?.get_u128()))?,
+            hashes: from.list_to_end(Reader::get)?,
         })
     }
 

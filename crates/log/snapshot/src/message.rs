@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use daybook_codec::{DecodeError, Reader, Writer};
+use daybook_codec::{Codec, DecodeError, Reader, Writer};
 use daybook_kv::{Op, Space};
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -16,7 +16,7 @@ pub(crate) const HASH_BYTES_MAX: u64 = 16 * CHUNK_BYTES;
 pub const ANSWER_BYTES_MAX: usize = daybook_kv::WHOLE_VALUE_BYTES_MAX + 2 * CHUNK_BYTES as usize;
 
 /// Identifies a pinned checkpoint. Random, so that it is not valid after a restart.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Codec)]
 pub struct PinId(pub u64);
 
 impl PinId {
@@ -31,69 +31,43 @@ impl PinId {
 }
 
 /// `file` is a position in the checkpoint's list of files.
-#[derive(Debug)]
+#[derive(Debug, Codec)]
 pub(crate) enum Request {
     /// A page of the index store. Pages are requested once and in order; the last one is empty.
-    Page {
-        number: u64,
-    },
-    Hash {
-        file: u64,
-        range: Range<u64>,
-    },
-    Read {
-        file: u64,
-        range: Range<u64>,
-    },
+    #[codec(tag = 1)]
+    Page { number: u64 },
+    #[codec(tag = 2)]
+    Hash { file: u64, range: Range<u64> },
+    #[codec(tag = 3)]
+    Read { file: u64, range: Range<u64> },
+    #[codec(tag = 4)]
     Release,
     /// The chunk list of a file that is only in the bucket; empty for any other file.
-    ChunkList {
-        file: u64,
-    },
+    #[codec(tag = 5)]
+    ChunkList { file: u64 },
     /// The next page of the state of views, or of a data shard's log. The last one is empty.
+    #[codec(tag = 9)]
     Attachment,
     /// The copy of the segment with this file has failed verification.
-    Damaged {
-        file: u64,
-    },
+    #[codec(tag = 10)]
+    Damaged { file: u64 },
+    #[codec(tag = 11)]
     KeepAlive,
 }
 
 impl Request {
     pub fn encode(&self, pin: PinId) -> Bytes {
-        let (tag, fields) = match self {
-            Self::Page { number } => (1, vec![*number]),
-            Self::Hash { file, range } => (2, vec![*file, range.start, range.end]),
-            Self::Read { file, range } => (3, vec![*file, range.start, range.end]),
-            Self::Release => (4, Vec::new()),
-            Self::ChunkList { file } => (5, vec![*file]),
-            Self::Attachment => (9, Vec::new()),
-            Self::Damaged { file } => (10, vec![*file]),
-            Self::KeepAlive => (11, Vec::new()),
-        };
         seal(|out| {
-            out.u64(pin.0);
-            out.u8(tag);
-            fields.into_iter().for_each(|field| out.u64(field));
+            out.put(&pin);
+            out.put(self);
         })
     }
 
     pub fn decode(bytes: Bytes) -> Result<(PinId, Self), DecodeError> {
         let mut from = unseal(bytes)?;
-        let pin = PinId(from.u64()?);
-        let request = match from.u8()? {
-            1 => Self::Page { number: from.u64()? },
-            2 => Self::Hash { file: from.u64()?, range: from.u64()?..from.u64()? },
-            3 => Self::Read { file: from.u64()?, range: from.u64()?..from.u64()? },
-            4 => Self::Release,
-            5 => Self::ChunkList { file: from.u64()? },
-            9 => Self::Attachment,
-            10 => Self::Damaged { file: from.u64()? },
-            11 => Self::KeepAlive,
-            tag => return Err(DecodeError::UnknownTag { tag }),
-        };
+        let request = from.get()?;
         from.expect_end()?;
-        Ok((pin, request))
+        Ok(request)
     }
 }
 

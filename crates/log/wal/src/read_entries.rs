@@ -4,6 +4,7 @@
 //! verification fails, and a second index lookup distinguishes this from damage.
 
 use bytes::Bytes;
+use daybook_codec::Codec;
 use daybook_types::{Lsn, Term};
 use parking_lot::RwLock;
 
@@ -13,7 +14,9 @@ use crate::index::{Index, Run};
 use crate::segment_reader::whole_record;
 
 /// An entry of the log.
-#[derive(Clone, Debug, PartialEq, Eq)]
+///
+/// The derived encoding is for backups and messages. The files of the WAL have their own frames.
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct Record {
     pub term: Term,
     pub lsn: Lsn,

@@ -44,13 +44,13 @@ async fn ask(credentials: &Credentials, address: &str, request: &Request) -> Res
 
 pub(crate) fn registration(info: &MemberInfo, address: &str) -> Registration {
     let mut out = Writer::default();
-    info.write(&mut out);
+    out.put(info);
     Registration { info: out.into_bytes(), address: address.to_owned(), is_unsynced: false }
 }
 
 pub(crate) fn decode(change: change::Kind) -> Result<Change, ChangeError> {
     let info = |registration: &Registration| {
-        let info = MemberInfo::read(&mut Reader::new(registration.info.clone())).ok();
+        let info = Reader::new(registration.info.clone()).get::<MemberInfo>().ok();
         info.filter(|_| (1..=ADDRESS_BYTES_MAX).contains(&registration.address.len()))
             .ok_or(ChangeError::Refused(Refusal::Malformed))
     };

@@ -7,11 +7,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use daybook_apply::{Cuts, StepChanges};
-use daybook_codec::DecodeError;
+use daybook_codec::Codec;
 use daybook_partition::PartitionCut;
-use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, ProducerId, TimestampMs, TopicId};
+use daybook_types::{Lsn, PartitionId, PartitionIndex, TimestampMs, TopicId};
 use serde::{Deserialize, Serialize};
 
 use crate::handle::ShardHandle;
@@ -19,7 +18,8 @@ use crate::handle::ShardHandle;
 const FORMAT_VERSION: u8 = 1;
 
 /// Partitions as of one LSN. Clones are cheap.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Codec)]
+#[codec(version = FORMAT_VERSION)]
 pub struct Cut {
     pub lsn: Lsn,
     /// The log's clock at this LSN (decision 79), if known.
@@ -58,35 +58,6 @@ impl Cut {
     pub fn of(&self, partitions: impl IntoIterator<Item = PartitionId>) -> Self {
         let found = |id| self.partition(id).map(|cut| (id, cut.clone()));
         Self::new(self.lsn, self.time, partitions.into_iter().filter_map(found).collect())
-    }
-
-    pub fn encode(&self) -> Bytes {
-        daybook_codec::encode(FORMAT_VERSION, |out| {
-            out.u64(self.lsn.0);
-            out.i64(self.time.0);
-            out.count(self.partitions.len());
-            for (id, cut) in self.partitions.iter() {
-                out.partition(*id);
-                out.i64(cut.end.0);
-                out.count(cut.open.len());
-                for (producer, first) in &cut.open {
-                    out.i64(producer.0);
-                    out.i64(first.0);
-                }
-            }
-        })
-    }
-
-    pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
-        daybook_codec::decode(bytes, FORMAT_VERSION, |from| {
-            let (lsn, time) = (Lsn(from.u64()?), TimestampMs(from.i64()?));
-            let partitions = from.list(|from| {
-                let (id, end) = (from.partition()?, Offset(from.i64()?));
-                let open = from.list(|from| Ok((ProducerId(from.i64()?), Offset(from.i64()?))))?;
-                Ok((id, PartitionCut { end, open }))
-            })?;
-            Ok(Self::new(lsn, time, partitions.into_iter().collect()))
-        })
     }
 }
 

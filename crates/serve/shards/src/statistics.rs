@@ -3,6 +3,7 @@
 
 use std::ops::Range;
 
+use daybook_codec::{Codec, ToEnd};
 use daybook_record::BatchHeader;
 use daybook_segment::SegmentEnds;
 use daybook_types::{Offset, PartitionId};
@@ -13,19 +14,20 @@ use crate::spread_read::{ReadKind, ReadValue};
 const SUMMARIES_MAX: usize = 256;
 
 /// How the records of a partition are stored.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Codec)]
 pub struct PartitionLayout {
-    /// Ascending. The first ones can be below the start of the partition.
-    pub segments: Vec<SegmentEnds>,
     pub in_memory: Range<Offset>,
     /// In segments and in memory.
     pub bytes: u64,
     /// Changes when segments are rewritten.
     pub rewrites: u64,
+    /// Ascending. The first ones can be below the start of the partition.
+    #[codec(with = ToEnd)]
+    pub segments: Vec<SegmentEnds>,
 }
 
 /// A batch without its records.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct BatchSummary {
     pub offsets: Range<Offset>,
     pub records: u32,

@@ -3,17 +3,19 @@
 use std::fmt;
 use std::sync::Arc;
 
+use daybook_codec::Codec;
+
 /// Name of a member in its group, made by the coordinator. Empty where the member has none yet.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Codec)]
 pub struct MemberId(pub Arc<str>);
 
 /// Kafka's `group.instance.id`: the name that a static member keeps over its restarts (KIP-345).
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Codec)]
 pub struct InstanceId(pub Arc<str>);
 
 /// The generation of a group, incremented by every completed rebalance. `NONE` (-1) if a request has none. In a
 /// consumer group (KIP-848): the epoch of the group, its target assignment or a member.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Codec)]
 pub struct Generation(pub i32);
 
 /// A time of the driver's clock, in milliseconds from an arbitrary start. Never goes back.

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use daybook_codec::Codec;
 use daybook_types::GroupId;
 
 use crate::ident::{Generation, InstanceId, MemberId};
 
 /// A protocol that a member supports (for consumers: an assignor), with the member's metadata for it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct Protocol {
     pub name: Arc<str>,
     pub metadata: Bytes,

@@ -4,15 +4,13 @@
 //! that changes nothing writes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use bytes::Bytes;
-use daybook_codec::{DecodeError, Reader, Writer};
+use daybook_codec::{Codec, DecodeError, Reader, Writer};
 use daybook_command::PutGroupMembership;
 use daybook_types::GroupId;
 
 use crate::ident::MemberId;
-use crate::request::Protocol;
 
 const FORMAT_VERSION: u8 = 1;
 
@@ -83,12 +81,11 @@ impl Records {
         daybook_codec::decode(self.state.clone(), FORMAT_VERSION, |from| from.u8().and_then(|_| read(from)))
     }
 
-    pub fn read_members<T>(
-        &self,
-        read: fn(MemberId, &mut Reader) -> Result<T, DecodeError>,
-    ) -> Result<Vec<T>, DecodeError> {
+    /// A record omits the id of its member, which `with_id` adds.
+    pub fn read_members<T: Codec>(&self, with_id: fn(MemberId, T) -> T) -> Result<Vec<T>, DecodeError> {
         let member = |(id, record): (&String, &Bytes)| {
-            daybook_codec::decode(record.clone(), FORMAT_VERSION, |from| read(MemberId::new(id), from))
+            daybook_codec::decode(record.clone(), FORMAT_VERSION, Reader::get)
+                .map(|member| with_id(MemberId::new(id), member))
         };
         self.members.iter().map(member).collect()
     }
@@ -96,38 +93,4 @@ impl Records {
 
 pub(crate) fn record(write: impl FnOnce(&mut Writer)) -> Bytes {
     daybook_codec::encode(FORMAT_VERSION, write)
-}
-
-pub(crate) fn write_list<I: IntoIterator<IntoIter: ExactSizeIterator>>(
-    out: &mut Writer,
-    items: I,
-    write: impl Fn(&mut Writer, I::Item),
-) {
-    let items = items.into_iter();
-    out.count(items.len());
-    items.for_each(|item| write(out, item));
-}
-
-pub(crate) fn read_list<T, C: FromIterator<T>>(
-    from: &mut Reader,
-    read: impl Fn(&mut Reader) -> Result<T, DecodeError>,
-) -> Result<C, DecodeError> {
-    Ok(from.list(read)?.into_iter().collect())
-}
-
-pub(crate) fn read_name(from: &mut Reader) -> Result<Arc<str>, DecodeError> {
-    from.text().map(Arc::from)
-}
-
-pub(crate) fn read_optional_name(from: &mut Reader) -> Result<Option<Arc<str>>, DecodeError> {
-    Ok(from.optional_text()?.map(Arc::from))
-}
-
-pub(crate) fn write_protocol(out: &mut Writer, protocol: &Protocol) {
-    out.text(&protocol.name);
-    out.bytes(&protocol.metadata);
-}
-
-pub(crate) fn read_protocol(from: &mut Reader) -> Result<Protocol, DecodeError> {
-    Ok(Protocol { name: read_name(from)?, metadata: from.slice()? })
 }

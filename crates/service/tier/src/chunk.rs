@@ -6,20 +6,20 @@ use std::{fs, io};
 use aws_lc_rs::digest::{SHA256, digest};
 use bytes::{Buf, Bytes};
 use daybook_bucket::{Bucket, BucketError};
-use daybook_codec::{DecodeError, Reader, Writer};
+use daybook_codec::Codec;
 use daybook_snapshot::{seal, unseal};
 
 pub(crate) const CHUNKS_DIR: &str = "chunks";
 
 /// Identifies bytes. The hash is cryptographic, because clients choose the bytes and equal content is stored once.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Codec)]
 pub(crate) struct Content {
     pub hash: u128,
     pub bytes: u32,
 }
 
 /// One object. Content that is uploaded again after a deletion gets another name, so a delayed deletion cannot affect it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Codec)]
 pub(crate) struct Chunk {
     pub content: Content,
     /// The member that uploaded it, and the number of its last reference list at that time.
@@ -71,30 +71,13 @@ pub(crate) fn positioned(chunks: &[Chunk]) -> Vec<(u64, Chunk)> {
     chunks.iter().scan(0, |at, chunk| Some((std::mem::replace(at, *at + chunk.bytes()), *chunk))).collect()
 }
 
-pub(crate) fn write_chunks(out: &mut Writer, chunks: &[Chunk]) {
-    out.count(chunks.len());
-    for chunk in chunks {
-        out.raw(&chunk.content.hash.to_be_bytes());
-        out.u32(chunk.content.bytes);
-        out.u32(chunk.node);
-        out.u64(chunk.sequence);
-    }
-}
-
-pub(crate) fn read_chunks(from: &mut Reader) -> Result<Vec<Chunk>, DecodeError> {
-    from.list(|from| {
-        let content = Content { hash: from.take(16)?.get_u128(), bytes: from.u32()? };
-        Ok(Chunk { content, node: from.u32()?, sequence: from.u64()? })
-    })
-}
-
 pub(crate) fn encode_list(chunks: &[Chunk]) -> Bytes {
-    seal(|out| write_chunks(out, chunks))
+    seal(|out| out.list(chunks.iter()))
 }
 
 /// Reads a chunk list from the local disk. Fails with `InvalidData` if it is damaged.
 pub(crate) fn read_list(path: &Path) -> io::Result<Vec<Chunk>> {
-    unseal(fs::read(path)?.into()).and_then(|mut from| read_chunks(&mut from)).map_err(|_| {
+    unseal(fs::read(path)?.into()).and_then(|mut from| from.get()).map_err(|_| {
         let text =
             "its chunk list is damaged; replace this member, restore from the bucket, or run `daybook log repair`";
         io::Error::new(io::ErrorKind::InvalidData, text)

@@ -81,14 +81,7 @@ impl Restorable {
 
 /// The content of a part, which is also a page of the log in a backup.
 pub fn encode_entries(records: &[Record]) -> Bytes {
-    seal(|out| {
-        for record in records {
-            out.u64(record.term.0);
-            out.u64(record.lsn.0);
-            out.u8(record.kind);
-            out.bytes(&record.payload);
-        }
-    })
+    seal(|out| records.iter().for_each(|record| out.put(record)))
 }
 
 pub fn decode_entries(bytes: Bytes) -> Result<Vec<Record>, DecodeError> {
@@ -96,9 +89,7 @@ pub fn decode_entries(bytes: Bytes) -> Result<Vec<Record>, DecodeError> {
 }
 
 fn read_entries(from: &mut Reader) -> Result<Vec<Record>, DecodeError> {
-    from.list_to_end(|from| {
-        Ok(Record { term: Term(from.u64()?), lsn: Lsn(from.u64()?), kind: from.u8()?, payload: from.slice()? })
-    })
+    from.list_to_end(Reader::get)
 }
 
 /// `None` for numbers that no log contains.

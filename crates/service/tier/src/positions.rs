@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use daybook_bucket::{Bucket, BucketError};
+use daybook_codec::{Layout, ToEnd};
 use daybook_shards::ShardHandle;
 use daybook_snapshot::seal;
 use daybook_types::{Lsn, ShardId};
@@ -35,21 +36,15 @@ pub fn positions_of(main: &ShardHandle) -> Positions {
 
 /// Call before the point is written. Its own positions may be later than `positions`.
 pub(crate) fn write(main: &Bucket, point: &PointId, positions: &Positions) -> Result<(), BucketError> {
-    let bytes = seal(|out| {
-        for (shard, at) in positions {
-            out.u32(shard.0);
-            out.u64(at.0);
-        }
-    });
-    main.put(&name(point), bytes)
+    main.put(&name(point), seal(|out| ToEnd::write(positions, out)))
 }
 
 /// The earliest position of `shard` that a restore can need. It never decreases, so a late answer is safe.
 pub(crate) fn oldest_needed(main: &Bucket, shard: ShardId) -> Result<Lsn, BucketError> {
     let Some(oldest) = Listing::read(main)?.points.first().map(name) else { return Ok(Lsn(0)) };
 
-    match get_sealed(main, &oldest, |from| from.list_to_end(|from| Ok((ShardId(from.u32()?), Lsn(from.u64()?))))) {
-        Ok(positions) => Ok(Positions::from_iter(positions).remove(&shard).unwrap_or_default()),
+    match get_sealed::<Positions>(main, &oldest, ToEnd::read) {
+        Ok(mut positions) => Ok(positions.remove(&shard).unwrap_or_default()),
         Err(BucketError::Missing { .. }) => Ok(Lsn(0)),
         Err(error) => Err(error),
     }

@@ -5,10 +5,11 @@
 use std::collections::BTreeMap;
 
 use daybook_bucket::{Bucket, BucketError};
+use daybook_codec::{Codec, Reader, ToEnd};
 use daybook_snapshot::seal;
 use daybook_types::{Lsn, Term, TimestampMs};
 
-use crate::chunk::{Chunk, numbers, read_chunks, write_chunks};
+use crate::chunk::{Chunk, numbers};
 use crate::history::entry_id;
 use crate::transfer::get_sealed;
 
@@ -33,7 +34,7 @@ pub(crate) struct ListId {
 }
 
 /// Both parts are sorted.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Codec)]
 pub(crate) struct ReferenceList {
     pub held: Vec<Chunk>,
     /// Chunks of other members that this one is about to use. They are kept, but may have been deleted before.
@@ -48,13 +49,14 @@ pub(crate) struct PointId {
 }
 
 /// A complete checkpoint.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Codec)]
 pub(crate) struct RestorePoint {
     /// The pages of the index store.
     pub pages: Vec<Chunk>,
     /// The pages of the state of views.
     pub views: Vec<Chunk>,
     /// In the order of the checkpoint's file list.
+    #[codec(with = ToEnd)]
     pub files: Vec<Vec<Chunk>>,
 }
 
@@ -91,17 +93,11 @@ impl ListId {
     }
 
     pub fn write(&self, bucket: &Bucket, list: &ReferenceList) -> Result<(), BucketError> {
-        let bytes = seal(|out| {
-            write_chunks(out, &list.held);
-            write_chunks(out, &list.wanted);
-        });
-        bucket.put(&self.name(), bytes)
+        bucket.put(&self.name(), seal(|out| out.put(list)))
     }
 
     pub fn read(&self, bucket: &Bucket) -> Result<ReferenceList, BucketError> {
-        get_sealed(bucket, &self.name(), |from| {
-            Ok(ReferenceList { held: read_chunks(from)?, wanted: read_chunks(from)? })
-        })
+        get_sealed(bucket, &self.name(), Reader::get)
     }
 }
 
@@ -112,17 +108,10 @@ impl PointId {
     }
 
     pub fn write(&self, bucket: &Bucket, point: &RestorePoint) -> Result<(), BucketError> {
-        let lists = [&point.pages, &point.views].into_iter().chain(&point.files);
-        bucket.put(&self.name(), seal(|out| lists.for_each(|chunks| write_chunks(out, chunks))))
+        bucket.put(&self.name(), seal(|out| out.put(point)))
     }
 
     pub fn read(&self, bucket: &Bucket) -> Result<RestorePoint, BucketError> {
-        get_sealed(bucket, &self.name(), |from| {
-            Ok(RestorePoint {
-                pages: read_chunks(from)?,
-                views: read_chunks(from)?,
-                files: from.list_to_end(read_chunks)?,
-            })
-        })
+        get_sealed(bucket, &self.name(), Reader::get)
     }
 }

@@ -124,19 +124,11 @@ impl Decoder {
             Kind::Table(_) => Remembered::new(),
             Kind::Events(events) => events.remembered(),
         };
-        daybook_codec::encode(FORMAT_VERSION, |out| {
-            out.count(remembered.len());
-            for (partition, value) in remembered {
-                out.partition(partition);
-                out.i64(value);
-            }
-        })
+        daybook_codec::encode(FORMAT_VERSION, |out| out.put(&remembered))
     }
 
     pub fn restore(&mut self, state: Bytes) -> Result<(), DecodeError> {
-        let remembered: Remembered = daybook_codec::decode(state, FORMAT_VERSION, |from| {
-            Ok(from.list(|from| Ok((from.partition()?, from.i64()?)))?.into_iter().collect())
-        })?;
+        let remembered: Remembered = daybook_codec::decode(state, FORMAT_VERSION, daybook_codec::Reader::get)?;
         if let Kind::Events(events) = &mut self.0 {
             events.remember(remembered);
         }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use daybook_codec::{Layout, Reader, ToEnd, Writer};
 use daybook_dataflow::{CompileError, DataflowError, StateTables, ZBatch};
 use daybook_kv::{Table, Tables, TablesBatch, TablesError, TablesOptions};
 use daybook_shards::MissedOffsets;
@@ -446,26 +447,14 @@ impl Progress {
     }
 }
 
-fn encode_topics(topics: &BTreeMap<TopicId, String>) -> Vec<u8> {
-    let mut out = BytesMut::new();
-    for (id, name) in topics {
-        out.put_slice(id.as_bytes());
-        out.put_u32(name.len() as u32);
-        out.put_slice(name.as_bytes());
-    }
-    out.into()
+fn encode_topics(topics: &BTreeMap<TopicId, String>) -> Bytes {
+    let mut out = Writer::default();
+    ToEnd::write(topics, &mut out);
+    out.into_bytes()
 }
 
-fn decode_topics(mut bytes: Bytes) -> Option<BTreeMap<TopicId, String>> {
-    let mut topics = BTreeMap::new();
-    while !bytes.is_empty() {
-        let mut id = [0; 16];
-        bytes.try_copy_to_slice(&mut id).ok()?;
-        let length = bytes.try_get_u32().ok()? as usize;
-        let name = (length <= bytes.len()).then(|| bytes.split_to(length))?;
-        topics.insert(TopicId::from_bytes(id), String::from_utf8(name.into()).ok()?);
-    }
-    Some(topics)
+fn decode_topics(bytes: Bytes) -> Option<BTreeMap<TopicId, String>> {
+    ToEnd::read(&mut Reader::new(bytes)).ok()
 }
 
 fn encode_change(change: &Change, rows: &EncodedRows) -> Vec<u8> {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use bytes::Bytes;
-use daybook_codec::{DecodeError, Reader};
+use daybook_codec::{Codec, DecodeError, Reader, Trailing};
 use daybook_dataflow::{Failure, Origin, SourceId};
 use daybook_kv::{Table, Tables, TablesBatch};
 use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs};
@@ -28,17 +28,18 @@ const ROW_BYTES: usize = 512;
 pub(crate) type InputOffsets = Vec<(SourceId, PartitionId, Vec<Offset>)>;
 
 /// A row, a pair of rows or a group over which an expression fails.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct FailingRow {
+    weight: i64,
     pub reason: String,
     /// The beginning of the values, as JSON.
     pub values: String,
+    #[codec(with = Trailing)]
     pub record: Option<FailingRecord>,
-    weight: i64,
 }
 
 /// The record from which a failing row comes.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct FailingRecord {
     pub table: String,
     pub partition: PartitionId,
@@ -180,30 +181,11 @@ impl Live<'_> {
 
 impl FailingRow {
     fn encode(&self) -> Bytes {
-        daybook_codec::encode(FORMAT_VERSION, |out| {
-            out.i64(self.weight);
-            out.text(&self.reason);
-            out.text(&self.values);
-
-            if let Some(record) = &self.record {
-                out.text(&record.table);
-                out.partition(record.partition);
-                out.i64(record.offset.0);
-                out.i64(record.time.0);
-            }
-        })
+        daybook_codec::encode(FORMAT_VERSION, |out| out.put(self))
     }
 
     fn decode(bytes: Bytes) -> Result<Self, RunError> {
-        let record = |from: &mut Reader| -> Result<_, DecodeError> {
-            let (table, partition) = (from.text()?, from.partition()?);
-            Ok(FailingRecord { table, partition, offset: Offset(from.i64()?), time: TimestampMs(from.i64()?) })
-        };
-        let decoded = daybook_codec::decode(bytes, FORMAT_VERSION, |from| {
-            let (weight, reason, values) = (from.i64()?, from.text()?, from.text()?);
-            Ok(Self { weight, reason, values, record: (!from.is_at_end()).then(|| record(from)).transpose()? })
-        });
-        decoded.map_err(malformed)
+        daybook_codec::decode(bytes, FORMAT_VERSION, Reader::get).map_err(malformed)
     }
 }
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use bytes::Bytes;
-use daybook_codec::{DecodeError, Reader};
+use daybook_codec::{Codec, Reader};
 use daybook_types::Lsn;
 
 use crate::SnapshotError;
@@ -28,15 +28,12 @@ pub(crate) struct FailureHistory {
 }
 
 /// The LSNs at which a failure began, with a reason, and those at which it ended. The two alternate.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Codec)]
 struct Periods(BTreeMap<Lsn, Option<String>>);
 
 impl FailureHistory {
     pub fn open(stored: Option<Bytes>, skips_errors: bool) -> Result<Self, RunError> {
-        let periods = |from: &mut Reader| -> Result<_, DecodeError> {
-            Ok(Periods(from.list(|from| Ok((Lsn(from.u64()?), from.optional_text()?)))?.into_iter().collect()))
-        };
-        let read = |bytes| daybook_codec::decode(bytes, FORMAT_VERSION, |from| Ok((periods(from)?, periods(from)?)));
+        let read = |bytes| daybook_codec::decode(bytes, FORMAT_VERSION, Reader::get::<(Periods, Periods)>);
 
         let (own, inherited) = stored.map(read).transpose().map_err(malformed)?.unwrap_or_default();
         Ok(Self { own, inherited, skips_errors })
@@ -44,13 +41,8 @@ impl FailureHistory {
 
     pub fn encode(&self) -> Bytes {
         daybook_codec::encode(FORMAT_VERSION, |out| {
-            for Periods(changes) in [&self.own, &self.inherited] {
-                out.count(changes.len());
-                for (lsn, reason) in changes {
-                    out.u64(lsn.0);
-                    out.optional_text(reason.as_deref());
-                }
-            }
+            out.put(&self.own);
+            out.put(&self.inherited);
         })
     }
 

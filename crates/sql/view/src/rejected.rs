@@ -2,11 +2,12 @@
 
 use std::collections::VecDeque;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
-use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
+use bytes::Bytes;
+use daybook_codec::{Codec, Copied, DecodeError, Layout, Reader, Writer};
+use daybook_types::{Offset, PartitionId, TimestampMs};
 
 /// A record that isn't in the view, and why.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct RejectedRecord {
     pub table: String,
     pub partition: PartitionId,
@@ -15,6 +16,7 @@ pub struct RejectedRecord {
     pub time: TimestampMs,
     pub reason: String,
     /// The first bytes of its value.
+    #[codec(with = Padded)]
     pub value: Option<Bytes>,
 }
 
@@ -28,10 +30,11 @@ pub struct RejectedSummary {
 }
 
 /// The number of rejected records and the most recent ones, oldest first.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Codec)]
 pub(crate) struct RejectedRecords {
     total: u64,
     latest: VecDeque<RejectedRecord>,
+    #[codec(skip)]
     max: usize,
 }
 
@@ -66,56 +69,32 @@ impl RejectedRecords {
         }
     }
 
-    pub fn encode(&self) -> Vec<u8> {
-        let mut out = BytesMut::new();
-        out.put_u64(self.total);
-        out.put_u32(self.latest.len() as u32);
-        for record in &self.latest {
-            put(&mut out, record.table.as_bytes());
-            out.put_slice(record.partition.topic.as_bytes());
-            out.put_i32(record.partition.index.0);
-            out.put_i64(record.offset.0);
-            out.put_i64(record.time.0);
-            put(&mut out, record.reason.as_bytes());
-            out.put_u8(record.value.is_some().into());
-            put(&mut out, record.value.as_deref().unwrap_or_default());
-        }
-        out.into()
+    pub fn encode(&self) -> Bytes {
+        let mut out = Writer::default();
+        out.put(self);
+        out.into_bytes()
     }
 
     /// `None`: it can't be read.
-    pub fn decode(mut bytes: Bytes, max: usize) -> Option<Self> {
-        let total = bytes.try_get_u64().ok()?;
-        let count = bytes.try_get_u32().ok()?;
-        let latest = (0..count).map(|_| read(&mut bytes)).collect::<Option<VecDeque<_>>>()?;
-        bytes.is_empty().then_some(Self { total, latest, max })
+    pub fn decode(bytes: Bytes, max: usize) -> Option<Self> {
+        let mut from = Reader::new(bytes);
+        let stored: Self = from.get().ok()?;
+        from.is_at_end().then_some(Self { max, ..stored })
     }
 }
 
-fn read(bytes: &mut Bytes) -> Option<RejectedRecord> {
-    let table = text(bytes)?;
-    let mut topic = [0; 16];
-    bytes.try_copy_to_slice(&mut topic).ok()?;
-    let index = PartitionIndex(bytes.try_get_i32().ok()?);
-    let partition = PartitionId { topic: TopicId::from_bytes(topic), index };
-    let offset = Offset(bytes.try_get_i64().ok()?);
-    let time = TimestampMs(bytes.try_get_i64().ok()?);
-    let reason = text(bytes)?;
-    let has_value = bytes.try_get_u8().ok()? != 0;
-    let value = take(bytes)?;
-    Some(RejectedRecord { table, partition, offset, time, reason, value: has_value.then_some(value) })
-}
+/// A flag that is always followed by bytes, which are empty for `None`.
+struct Padded;
 
-fn put(out: &mut BytesMut, bytes: &[u8]) {
-    out.put_u32(bytes.len() as u32);
-    out.put_slice(bytes);
-}
+impl Layout<Option<Bytes>> for Padded {
+    fn write(value: &Option<Bytes>, out: &mut Writer) {
+        out.bool(value.is_some());
+        out.bytes(value.as_deref().unwrap_or_default());
+    }
 
-fn take(bytes: &mut Bytes) -> Option<Bytes> {
-    let length = bytes.try_get_u32().ok()? as usize;
-    (length <= bytes.len()).then(|| Bytes::copy_from_slice(&bytes.split_to(length)))
-}
-
-fn text(bytes: &mut Bytes) -> Option<String> {
-    String::from_utf8(take(bytes)?.into()).ok()
+    fn read(from: &mut Reader) -> Result<Option<Bytes>, DecodeError> {
+        let is_some = from.u8()? != 0;
+        let value = Copied::read(from)?;
+        Ok(is_some.then_some(value))
+    }
 }

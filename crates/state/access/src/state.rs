@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use daybook_codec::Codec;
 use daybook_command::{
     AccessRefusal, Acl, AlterAcls, ApiToken, DeleteUser, Permission, PutApiToken, PutUser, ScramMechanism,
     ScramVerifier, SecretBytes, SetDecoyKey,
@@ -18,7 +19,7 @@ const TOKENS_PER_USER_MAX: usize = 100;
 const ACLS_MAX: usize = 100_000;
 
 /// A user without verifiers can sign in only with a token or a certificate.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Codec)]
 pub struct User {
     /// Rules do not apply to an administrator.
     pub administrator: bool,

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use bytes::Bytes;
-use daybook_codec::{DecodeError, Reader, Writer, decode, encode};
-use daybook_command::{Acl, ApiToken, ScramMechanism, ScramVerifier, SecretBytes};
+use daybook_codec::{DecodeError, Reader, decode, encode};
+use daybook_command::{Acl, ApiToken, SecretBytes};
 
 use crate::{AccessState, User};
 
@@ -37,10 +37,10 @@ impl AccessState {
         let key = &mut Reader::new(key);
         decode(value, VERSION, |value| {
             match key.u8()? {
-                USER => drop(self.users.insert(key.text()?, read_user(value)?)),
-                TOKEN => drop(self.tokens.insert(key.text()?, ApiToken::read(value)?)),
-                ACL => self.acls.insert(&Acl::read(key)?),
-                DECOY_KEY => self.decoy_key = Some(SecretBytes(value.slice()?)),
+                USER => drop(self.users.insert(key.text()?, value.get()?)),
+                TOKEN => drop(self.tokens.insert(key.text()?, value.get()?)),
+                ACL => self.acls.insert(&key.get()?),
+                DECOY_KEY => self.decoy_key = Some(value.get()?),
                 _ => return Err(DecodeError::Malformed),
             }
             key.expect_end()
@@ -50,20 +50,19 @@ impl AccessState {
 
 impl AccessChanges {
     pub(crate) fn user(&mut self, name: &str, user: Option<&User>) {
-        self.0
-            .insert(encode(USER, |out| out.text(name)), user.map(|user| encode(VERSION, |out| write_user(user, out))));
+        self.0.insert(encode(USER, |out| out.text(name)), user.map(|user| encode(VERSION, |out| out.put(user))));
     }
 
     pub(crate) fn token(&mut self, id: &str, token: Option<&ApiToken>) {
-        self.0.insert(encode(TOKEN, |out| out.text(id)), token.map(|token| encode(VERSION, |out| token.write(out))));
+        self.0.insert(encode(TOKEN, |out| out.text(id)), token.map(|token| encode(VERSION, |out| out.put(token))));
     }
 
     pub(crate) fn acl(&mut self, acl: &Acl, exists: bool) {
-        self.0.insert(encode(ACL, |out| acl.write(out)), exists.then(|| encode(VERSION, |_| ())));
+        self.0.insert(encode(ACL, |out| out.put(acl)), exists.then(|| encode(VERSION, |_| ())));
     }
 
     pub(crate) fn decoy_key(&mut self, key: &SecretBytes) {
-        self.0.insert(encode(DECOY_KEY, |_| ()), Some(encode(VERSION, |out| out.bytes(&key.0))));
+        self.0.insert(encode(DECOY_KEY, |_| ()), Some(encode(VERSION, |out| out.put(key))));
     }
 }
 
@@ -72,19 +71,4 @@ impl fmt::Debug for AccessChanges {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_set().entries(self.0.keys()).finish()
     }
-}
-
-fn write_user(user: &User, out: &mut Writer) {
-    out.bool(user.administrator);
-    out.count(user.verifiers.len());
-    for (mechanism, verifier) in &user.verifiers {
-        out.u8(mechanism.code());
-        verifier.write(out);
-    }
-}
-
-fn read_user(from: &mut Reader) -> Result<User, DecodeError> {
-    let administrator = from.bool()?;
-    let verifiers = from.list(|from| Ok((ScramMechanism::read(from)?, ScramVerifier::read(from)?)))?;
-    Ok(User { administrator, verifiers: verifiers.into_iter().collect() })
 }

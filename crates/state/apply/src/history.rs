@@ -9,9 +9,9 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use daybook_catalog::Topic;
-use daybook_codec::{DecodeError, Reader};
+use daybook_codec::{Codec, DecodeError, Reader};
 use daybook_partition::PartitionCut;
-use daybook_types::{Lsn, Offset, PartitionId, ProducerId, TimestampMs, TopicId};
+use daybook_types::{Lsn, Offset, PartitionId, TimestampMs, TopicId};
 
 use crate::Cuts;
 
@@ -53,7 +53,7 @@ pub(crate) struct Removals {
 }
 
 /// The entries after which a reader of a topic finds other records than before. LSN 0 means never.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, Codec)]
 pub struct Removal {
     pub trimmed: Lsn,
     pub compacted: Lsn,
@@ -67,7 +67,7 @@ pub struct Removal {
 pub const ALL_EVENT_TOPICS: TopicId = TopicId::from_bytes([0; 16]);
 
 /// The effect of the entries from `first` to `last`, inclusive.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Codec)]
 struct Step {
     first: Lsn,
     last: Lsn,
@@ -237,37 +237,12 @@ fn steps_of(block: &Bytes) -> Vec<Step> {
 fn encode(level: u8, steps: &[Step]) -> Bytes {
     daybook_codec::encode(FORMAT_VERSION, |out| {
         out.u8(level);
-        out.count(steps.len());
-        for step in steps {
-            out.u64(step.first.0);
-            out.u64(step.last.0);
-            out.i64(step.clock.0);
-            out.count(step.changes.len());
-
-            for (id, cut) in &step.changes {
-                out.partition(*id);
-                out.i64(cut.end.0);
-                out.count(cut.open.len());
-                for (producer, first) in &cut.open {
-                    out.i64(producer.0);
-                    out.i64(first.0);
-                }
-            }
-        }
+        out.list(steps.iter());
     })
 }
 
 fn decode(bytes: Bytes) -> Result<(u8, Vec<Step>), DecodeError> {
-    let change = |from: &mut Reader| {
-        let (id, end) = (from.partition()?, Offset(from.i64()?));
-        let open = from.list(|from| Ok((ProducerId(from.i64()?), Offset(from.i64()?))))?;
-        Ok((id, PartitionCut { end, open }))
-    };
-    let step = |from: &mut Reader| {
-        let (first, last) = (Lsn(from.u64()?), Lsn(from.u64()?));
-        Ok(Step { first, last, clock: TimestampMs(from.i64()?), changes: from.list(change)? })
-    };
-    daybook_codec::decode(bytes, FORMAT_VERSION, |from| Ok((from.u8()?, from.list(step)?)))
+    daybook_codec::decode(bytes, FORMAT_VERSION, Reader::get)
 }
 
 #[cfg(test)]

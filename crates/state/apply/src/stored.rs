@@ -150,7 +150,7 @@ impl Key for ConfigResource {
 
 impl Key for TopicId {
     fn write(&self, out: &mut Writer) {
-        out.topic(*self);
+        out.put(self);
     }
 
     fn take_last(key: &mut &[u8]) -> Option<Self> {
@@ -160,7 +160,7 @@ impl Key for TopicId {
 
 impl Key for PartitionId {
     fn write(&self, out: &mut Writer) {
-        out.partition(*self);
+        out.put(self);
     }
 
     fn take_last(key: &mut &[u8]) -> Option<Self> {

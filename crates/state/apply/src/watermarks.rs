@@ -8,6 +8,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use daybook_codec::Codec;
 use daybook_command::{AdvanceWatermark, WatermarkId};
 use daybook_partition::PartitionCut;
 use daybook_types::{Lsn, Offset, PartitionIndex, ProducerId};
@@ -25,8 +26,9 @@ pub struct Watermarks {
     pub(crate) changed: BTreeSet<(WatermarkId, Lsn)>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Codec)]
 pub(crate) struct Watermark {
+    #[codec(skip)]
     pub lsn: Lsn,
     /// The LSN of the table's previous watermark, which may be forgotten; 0 for its first.
     pub previous: Lsn,

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use daybook_codec::{DecodeError, Reader, Writer};
+use daybook_codec::Codec;
 use daybook_command::{AbandonShard, MemberId, PlanShard, ReportShard, ShardRefusal};
 use daybook_types::{NodeId, ShardId, Term};
 
@@ -15,18 +15,20 @@ use crate::Jobs;
 pub const DATA_SHARDS_MAX: u32 = 64;
 
 /// Empty unless an operator has created data shards.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Codec)]
 pub struct ShardMap {
     pub shards: BTreeMap<ShardId, ShardInfo>,
     /// The members whose replicas must move.
     pub draining: BTreeSet<NodeId>,
     /// The shards that take no writes, as the leader of shard 0 has last seen them.
+    #[codec(skip)]
     pub down: BTreeSet<ShardId>,
+    #[codec(skip)]
     pub jobs: Jobs,
 }
 
 /// One data shard.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Codec)]
 pub struct ShardInfo {
     /// Counts its plans, from 1.
     pub generation: u64,
@@ -142,55 +144,11 @@ impl ShardMap {
             ShardInfo { generation, wanted: vec![member], report, is_formed: true, ..ShardInfo::default() },
         );
     }
-
-    /// Writes the layout of checkpoints (`docs/formats/index.md`). `down` and `jobs` are stored in another value.
-    pub fn write(&self, out: &mut Writer) {
-        out.count(self.shards.len());
-        for (id, info) in &self.shards {
-            out.u32(id.0);
-            info.write(out);
-        }
-
-        out.count(self.draining.len());
-        self.draining.iter().for_each(|node| out.u32(node.0));
-    }
-
-    pub fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self {
-            shards: from.list(|from| Ok((ShardId(from.u32()?), ShardInfo::read(from)?)))?.into_iter().collect(),
-            draining: from.list(Reader::u32)?.into_iter().map(NodeId).collect(),
-            ..Self::default()
-        })
-    }
 }
 
 impl ShardInfo {
     /// The term for leader epochs. It is 0 until the shard is formed, so that it never decreases.
     pub fn term(&self) -> Term {
         self.report.as_ref().filter(|_| self.is_formed).map_or(Term(0), |report| report.term)
-    }
-
-    fn write(&self, out: &mut Writer) {
-        out.u64(self.generation);
-        for replicas in [&self.wanted, &self.leaving] {
-            out.count(replicas.len());
-            replicas.iter().for_each(|replica| replica.write(out));
-        }
-
-        out.bool(self.report.is_some());
-        self.report.iter().for_each(|report| report.write(out));
-        out.bool(self.is_formed);
-        out.bool(self.is_abandoned);
-    }
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self {
-            generation: from.u64()?,
-            wanted: from.list(MemberId::read)?,
-            leaving: from.list(MemberId::read)?,
-            report: from.bool()?.then(|| ReportShard::read(from)).transpose()?,
-            is_formed: from.bool()?,
-            is_abandoned: from.bool()?,
-        })
     }
 }

@@ -6,11 +6,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use daybook_codec::DecodeError;
+use daybook_codec::{DecodeError, Reader};
 use daybook_command::{AlterConfigs, ConfigResource, ConfigsRefusal, ResourceKind};
 use serde::{Deserialize, Serialize};
-
-use crate::topic::{read_configs, write_configs};
 
 const FORMAT_VERSION: u8 = 1;
 /// Keeps a faulty script from filling memory with quotas.
@@ -78,12 +76,12 @@ impl DynamicConfigs {
     /// Encodes the configs for a checkpoint; `None` if the resource has none.
     pub fn encode(&self, resource: &ConfigResource) -> Option<Bytes> {
         let configs = self.resources.get(resource)?;
-        Some(daybook_codec::encode(FORMAT_VERSION, |out| write_configs(out, configs)))
+        Some(daybook_codec::encode(FORMAT_VERSION, |out| out.put(configs)))
     }
 
     /// Restores the output of [`Self::encode`].
     pub fn restore(&mut self, resource: ConfigResource, bytes: Bytes) -> Result<(), DecodeError> {
-        let configs = daybook_codec::decode(bytes, FORMAT_VERSION, read_configs)?;
+        let configs: BTreeMap<String, String> = daybook_codec::decode(bytes, FORMAT_VERSION, Reader::get)?;
         if configs.is_empty() {
             return Err(DecodeError::Malformed);
         }

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use daybook_codec::{DecodeError, Reader, Writer};
+use daybook_codec::Codec;
 use daybook_command::{ExtendJob, PlanShard, StopJob};
 use daybook_types::{NodeId, ShardId, TimestampMs};
 
@@ -20,14 +20,14 @@ const ENDED_JOBS_MAX: usize = 100;
 const PAUSE_TIMEOUTS: u64 = 2;
 
 /// The running jobs, and the last ones that have ended.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Codec)]
 pub struct Jobs {
-    pub by_id: BTreeMap<u64, Job>,
     last_id: u64,
+    pub by_id: BTreeMap<u64, Job>,
 }
 
 /// One move or removal.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct Job {
     pub kind: JobKind,
     pub state: JobState,
@@ -39,14 +39,17 @@ pub struct Job {
     pub copied_bytes: u64,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
+#[codec(closed)]
 pub enum JobKind {
+    #[codec(tag = 1)]
     Move(Move),
+    #[codec(tag = 0)]
     Removal(NodeId),
 }
 
 /// A plan that needs a copy of a shard on another member.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct Move {
     pub shard: ShardId,
     /// Of its plan.
@@ -58,7 +61,7 @@ pub struct Move {
 }
 
 /// The numbers are stored.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Codec)]
 pub enum JobState {
     Running = 0,
     Completed = 1,
@@ -180,22 +183,6 @@ impl Jobs {
         }
     }
 
-    /// Writes the layout of checkpoints (`docs/formats/index.md`).
-    pub fn write(&self, out: &mut Writer) {
-        out.u64(self.last_id);
-        out.count(self.by_id.len());
-        for (id, job) in &self.by_id {
-            out.u64(*id);
-            job.write(out);
-        }
-    }
-
-    pub fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        let last_id = from.u64()?;
-        let jobs = from.list(|from| Ok((from.u64()?, Job::read(from)?)))?;
-        Ok(Self { by_id: jobs.into_iter().collect(), last_id })
-    }
-
     fn start(&mut self, kind: JobKind, time: TimestampMs) {
         let job = Job {
             kind,
@@ -230,56 +217,6 @@ impl Job {
 
     pub fn as_move(&self) -> Option<&Move> {
         if let JobKind::Move(found) = &self.kind { Some(found) } else { None }
-    }
-
-    fn write(&self, out: &mut Writer) {
-        out.bool(self.as_move().is_some());
-        match &self.kind {
-            JobKind::Removal(node) => out.u32(node.0),
-            JobKind::Move(Move { shard, generation, previous, targets }) => {
-                out.u32(shard.0);
-                out.u64(*generation);
-                for nodes in [previous, targets] {
-                    out.count(nodes.len());
-                    nodes.iter().for_each(|node| out.u32(node.0));
-                }
-            }
-        }
-
-        out.u8(self.state as u8);
-        out.i64(self.started_at.0);
-        out.i64(self.updated_at.0);
-        out.u64(self.timeout_ms);
-        out.u64(self.copied_bytes);
-    }
-
-    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        let kind = match from.bool()? {
-            false => JobKind::Removal(NodeId(from.u32()?)),
-            true => JobKind::Move(Move {
-                shard: ShardId(from.u32()?),
-                generation: from.u64()?,
-                previous: from.list(|from| from.u32().map(NodeId))?,
-                targets: from.list(|from| from.u32().map(NodeId))?,
-            }),
-        };
-        let state = match from.u8()? {
-            0 => JobState::Running,
-            1 => JobState::Completed,
-            2 => JobState::Canceled,
-            3 => JobState::Overdue,
-            4 => JobState::Superseded,
-            tag => return Err(DecodeError::UnknownTag { tag }),
-        };
-
-        Ok(Self {
-            kind,
-            state,
-            started_at: TimestampMs(from.i64()?),
-            updated_at: TimestampMs(from.i64()?),
-            timeout_ms: from.u64()?,
-            copied_bytes: from.u64()?,
-        })
     }
 }
 

@@ -66,9 +66,8 @@ impl Members {
     /// The value in the index store (`docs/formats/index.md`).
     pub fn encode(&self) -> Bytes {
         daybook_codec::encode(FORMAT_VERSION, |out| {
-            out.u32(self.next_node.0);
-            out.count(self.by_node.len());
-            self.iter().for_each(|member| member.write(out));
+            out.put(&self.next_node);
+            out.list(self.by_node.values());
             if self.scavenge_requested > Lsn(0) {
                 out.u64(self.scavenge_requested.0);
             }
@@ -77,8 +76,8 @@ impl Members {
 
     pub fn decode(value: Bytes) -> Result<Self, DecodeError> {
         daybook_codec::decode(value, FORMAT_VERSION, |from| {
-            let next_node = NodeId(from.u32()?);
-            let by_node = from.list(MemberInfo::read)?.into_iter().map(|member| (member.node, member)).collect();
+            let next_node = from.get()?;
+            let by_node = from.get::<Vec<MemberInfo>>()?.into_iter().map(|member| (member.node, member)).collect();
             let scavenge_requested = Lsn(if from.is_at_end() { 0 } else { from.u64()? });
             Ok(Self { by_node, next_node, scavenge_requested })
         })

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use daybook_codec::{DecodeError, Reader, Writer};
+use daybook_codec::DecodeError;
 use daybook_command::{DerivedFrom, ReadOnlyTopic};
 use daybook_types::{PartitionId, PartitionIndex, TopicId, TopicName};
 
@@ -72,30 +72,17 @@ impl Topic {
 
     pub fn encode(&self) -> Bytes {
         daybook_codec::encode(FORMAT_VERSION, |out| {
-            out.text(self.name.as_str());
-            out.i32(self.partitions);
-            write_configs(out, &self.configs);
-            self.derived_from.write(out);
+            out.put(&self.name);
+            out.put(&self.partitions);
+            out.put(&self.configs);
+            out.put(&self.derived_from);
         })
     }
 
     pub fn decode(id: TopicId, bytes: Bytes) -> Result<Self, DecodeError> {
         daybook_codec::decode(bytes, FORMAT_VERSION, |from| {
-            let name = TopicName::new(&from.text()?).map_err(|_| DecodeError::Malformed)?;
-            let topic = Self::new(id, name, from.i32()?, read_configs(from)?);
-            Ok(Self { derived_from: DerivedFrom::read(from)?, ..topic })
+            let topic = Self::new(id, from.get()?, from.get()?, from.get()?);
+            Ok(Self { derived_from: from.get()?, ..topic })
         })
     }
-}
-
-pub(crate) fn write_configs(out: &mut Writer, configs: &BTreeMap<String, String>) {
-    out.count(configs.len());
-    for (name, value) in configs {
-        out.text(name);
-        out.text(value);
-    }
-}
-
-pub(crate) fn read_configs(from: &mut Reader) -> Result<BTreeMap<String, String>, DecodeError> {
-    Ok(from.list(|from| Ok((from.text()?, from.text()?)))?.into_iter().collect())
 }

@@ -3,14 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use daybook_codec::DecodeError;
+use daybook_codec::{Codec, DecodeError};
 use daybook_command::PutGroupMembership;
 use daybook_types::{GroupId, TimestampMs};
 
 const FORMAT_VERSION: u8 = 1;
 
 /// What the log holds about the members of one group.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
+#[codec(version = FORMAT_VERSION)]
 pub struct Membership {
     /// The time of the last change. For a group without members, the retention of its offsets starts here.
     pub changed_at: TimestampMs,
@@ -57,14 +58,7 @@ impl Memberships {
 
     /// Restores a group from the value that [`Membership::encode`] made.
     pub fn restore(&mut self, group: GroupId, value: Bytes) -> Result<(), DecodeError> {
-        let membership = daybook_codec::decode(value, FORMAT_VERSION, |from| {
-            Ok(Membership {
-                changed_at: TimestampMs(from.i64()?),
-                state: from.slice()?,
-                members: from.list(|from| Ok((from.text()?, from.slice()?)))?.into_iter().collect(),
-            })
-        })?;
-        self.groups.insert(group, membership);
+        self.groups.insert(group, Membership::decode(value)?);
         Ok(())
     }
 
@@ -72,20 +66,5 @@ impl Memberships {
     pub fn take_changes(&mut self) -> Vec<(GroupId, Option<Bytes>)> {
         let changed = std::mem::take(&mut self.changed);
         changed.iter().map(|group| (group.clone(), self.groups.get(group).map(Membership::encode))).collect()
-    }
-}
-
-impl Membership {
-    /// The value in a checkpoint (`docs/formats/index.md`).
-    pub fn encode(&self) -> Bytes {
-        daybook_codec::encode(FORMAT_VERSION, |out| {
-            out.i64(self.changed_at.0);
-            out.bytes(&self.state);
-            out.count(self.members.len());
-            for (id, record) in &self.members {
-                out.text(id);
-                out.bytes(record);
-            }
-        })
     }
 }

@@ -1,7 +1,7 @@
 //! The checkpoint encoding of committed offsets, pending offsets and group configs.
 
 use bytes::Bytes;
-use daybook_codec::DecodeError;
+use daybook_codec::{DecodeError, Layout, ToEnd};
 use daybook_command::CommittedOffset;
 use daybook_types::{Lsn, Offset, TimestampMs};
 
@@ -35,17 +35,11 @@ pub fn decode_offset(bytes: Bytes) -> Result<(CommittedOffset, String), DecodeEr
 }
 
 pub fn encode_configs(configs: &ConfigsOfGroup) -> Bytes {
-    daybook_codec::encode(FORMAT_VERSION, |out| {
-        for text in configs.iter().flat_map(|(name, value)| [name, value]) {
-            out.text(text);
-        }
-    })
+    daybook_codec::encode(FORMAT_VERSION, |out| ToEnd::write(configs, out))
 }
 
 pub fn decode_configs(bytes: Bytes) -> Result<ConfigsOfGroup, DecodeError> {
-    daybook_codec::decode(bytes, FORMAT_VERSION, |from| {
-        Ok(from.list_to_end(|from| Ok((from.text()?, from.text()?)))?.into_iter().collect())
-    })
+    daybook_codec::decode(bytes, FORMAT_VERSION, ToEnd::read)
 }
 
 /// Encodes a pending offset: its LSN, whether it is superseded, then the fields of a committed offset.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use daybook_codec::{DecodeError, Reader, Writer};
+use daybook_codec::Codec;
 use daybook_types::Lsn;
 
 /// For each topic. Before the oldest period, it counts as incomplete.
@@ -11,7 +11,7 @@ const PERIODS_MAX: usize = 8;
 const NO_END: Lsn = Lsn(u64::MAX);
 
 /// The topics that a source captures or has captured.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Codec)]
 pub struct CompleteTopics {
     /// The ascending periods in which each topic was complete. Only a copy ends a period, so a topic that is no longer
     /// captured stays as complete or incomplete as it was.
@@ -71,22 +71,5 @@ impl CompleteTopics {
     /// Forgets the topics that are not captured and do not exist, so that the number of topics limits the periods.
     pub(crate) fn forget_missing(&mut self, exists: impl Fn(&str) -> bool) {
         self.periods.retain(|topic, _| self.captured.contains(topic) || exists(topic));
-    }
-
-    pub(crate) fn write(&self, out: &mut Writer) {
-        out.count(self.periods.len());
-        for (topic, periods) in &self.periods {
-            out.text(topic);
-            out.count(periods.len());
-            periods.iter().flat_map(|period| [period.start, period.end]).for_each(|lsn| out.u64(lsn.0));
-        }
-
-        out.count(self.captured.len());
-        self.captured.iter().for_each(|topic| out.text(topic));
-    }
-
-    pub(crate) fn read(from: &mut Reader) -> Result<Self, DecodeError> {
-        let topics = from.list(|from| Ok((from.text()?, from.list(|from| Ok(Lsn(from.u64()?)..Lsn(from.u64()?)))?)))?;
-        Ok(Self { periods: topics.into_iter().collect(), captured: from.list(Reader::text)?.into_iter().collect() })
     }
 }

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use daybook_codec::DecodeError;
+use daybook_codec::{Codec, DecodeError};
 use daybook_command::{NeededRecords, SinkChange, SinkRefusal};
 use daybook_types::{Lsn, Offset, PartitionId, TopicId};
 use serde::{Deserialize, Serialize};
@@ -24,7 +24,8 @@ pub struct SinkProgress {
 }
 
 /// What [`SinkChange`] has stored about one sink.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, Codec)]
+#[codec(version = FORMAT_VERSION)]
 pub struct StoredSink {
     pub epoch: u32,
     pub progress: Bytes,
@@ -38,10 +39,12 @@ pub struct StoredSink {
     pub parked_edited: Lsn,
     /// Set if entries were lost after `progress` was stored: the ends of the needed partitions in what remained.
     pub restored_ends: Option<Vec<Offset>>,
+    #[codec(skip)]
     pub parked_count: u64,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, Codec)]
+#[codec(version = FORMAT_VERSION)]
 pub struct StoredParkedRow {
     pub row: Bytes,
     pub is_retried: bool,
@@ -141,50 +144,16 @@ impl SinkProgress {
 
     pub fn encode(&self, name: &str, id: u64) -> Option<Bytes> {
         let (sink, rows) = self.sinks.get(name)?;
-        if id != HEAD {
-            let parked = rows.get(&id)?;
-            return Some(daybook_codec::encode(FORMAT_VERSION, |out| {
-                out.bytes(&parked.row);
-                out.bool(parked.is_retried);
-            }));
-        }
-
-        Some(daybook_codec::encode(FORMAT_VERSION, |out| {
-            out.u32(sink.epoch);
-            out.bytes(&sink.progress);
-            NeededRecords::write(sink.needed.as_ref(), out);
-            out.bytes(&sink.position);
-            out.bytes(&sink.report);
-            out.u64(sink.flush_requested.0);
-            out.u64(sink.parked_edited.0);
-            out.bool(sink.restored_ends.is_some());
-            if let Some(ends) = &sink.restored_ends {
-                out.count(ends.len());
-                ends.iter().for_each(|end| out.i64(end.0));
-            }
-        }))
+        if id == HEAD { Some(sink.encode()) } else { rows.get(&id).map(StoredParkedRow::encode) }
     }
 
     pub fn restore(&mut self, name: String, id: u64, value: Bytes) -> Result<(), DecodeError> {
         let (sink, rows) = self.sinks.entry(name).or_default();
-        daybook_codec::decode(value, FORMAT_VERSION, |from| {
-            if id != HEAD {
-                rows.insert(id, StoredParkedRow { row: from.slice()?, is_retried: from.bool()? });
-                return Ok(());
-            }
-
-            *sink = StoredSink {
-                epoch: from.u32()?,
-                progress: from.slice()?,
-                needed: NeededRecords::read(from)?,
-                position: from.slice()?,
-                report: from.slice()?,
-                flush_requested: Lsn(from.u64()?),
-                parked_edited: Lsn(from.u64()?),
-                restored_ends: from.bool()?.then(|| from.list(|from| from.i64().map(Offset))).transpose()?,
-                parked_count: 0,
-            };
-            Ok(())
-        })
+        if id == HEAD {
+            *sink = StoredSink::decode(value)?;
+        } else {
+            rows.insert(id, StoredParkedRow::decode(value)?);
+        }
+        Ok(())
     }
 }

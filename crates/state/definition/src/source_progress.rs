@@ -152,7 +152,7 @@ impl Progress {
     pub fn encode(&self) -> Bytes {
         daybook_codec::encode(if self.complete.is_some() { VERSION_WITH_TOPICS } else { FORMAT_VERSION }, |out| {
             out.u64(self.step);
-            self.complete.iter().for_each(|complete| complete.write(out));
+            self.complete.iter().for_each(|complete| out.put(complete));
             out.raw(&self.body);
         })
     }
@@ -161,7 +161,7 @@ impl Progress {
         let has_topics = bytes.first() == Some(&VERSION_WITH_TOPICS);
         daybook_codec::decode(bytes, if has_topics { VERSION_WITH_TOPICS } else { FORMAT_VERSION }, |from| {
             let step = from.u64()?;
-            let complete = has_topics.then(|| CompleteTopics::read(from).map(Arc::new)).transpose()?;
+            let complete = has_topics.then(|| from.get()).transpose()?;
             Ok(Self { step, complete, body: from.rest() })
         })
     }

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
-use daybook_codec::DecodeError;
+use bytes::Bytes;
+use daybook_codec::{Codec, DecodeError, Layout, Reader, ToEnd};
 use daybook_command::{
     ActualVersion, AppendEvents, AppendRefusal, EventsAppended, EventsRefusal, ExpectedVersion, StreamConflict,
     StreamSpan,
@@ -38,7 +38,7 @@ pub struct EventStreams {
     changed_topics: BTreeSet<TopicId>,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Codec)]
 struct Counters {
     next_position: Position,
     next_stream: u64,
@@ -534,31 +534,16 @@ fn sweep(kv: &Store, topic: TopicNumber, ops: &mut Vec<Op>) -> Result<(), KvErro
 }
 
 fn encode_counters(counters: Counters, dropped: &BTreeSet<TopicNumber>) -> Bytes {
-    let mut out = BytesMut::new();
-    out.put_u8(COUNTERS_FORMAT_VERSION);
-    out.put_u64(counters.next_position.0);
-    out.put_u64(counters.next_stream);
-    out.put_u32(counters.next_topic);
-    out.put_u64(counters.contents);
-    for number in dropped {
-        out.put_u32(number.0);
-    }
-    out.freeze()
+    daybook_codec::encode(COUNTERS_FORMAT_VERSION, |out| {
+        out.put(&counters);
+        ToEnd::write(dropped, out);
+    })
 }
 
-fn decode_counters(mut bytes: Bytes) -> Option<(Counters, BTreeSet<TopicNumber>)> {
-    if bytes.len() < 29 || !(bytes.len() - 29).is_multiple_of(4) || bytes.get_u8() != COUNTERS_FORMAT_VERSION {
+fn decode_counters(bytes: Bytes) -> Option<(Counters, BTreeSet<TopicNumber>)> {
+    let mut from = Reader::new(bytes);
+    if from.u8() != Ok(COUNTERS_FORMAT_VERSION) {
         return None;
     }
-    let counters = Counters {
-        next_position: Position(bytes.get_u64()),
-        next_stream: bytes.get_u64(),
-        next_topic: bytes.get_u32(),
-        contents: bytes.get_u64(),
-    };
-    let mut dropped = BTreeSet::new();
-    while bytes.has_remaining() {
-        dropped.insert(TopicNumber(bytes.get_u32()));
-    }
-    Some((counters, dropped))
+    Some((from.get().ok()?, ToEnd::read(&mut from).ok()?))
 }

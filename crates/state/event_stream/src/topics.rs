@@ -2,45 +2,28 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
-use daybook_codec::DecodeError;
+use daybook_codec::{Codec, ToEnd};
 use daybook_types::{Offset, PartitionIndex, TopicId};
 
 const FORMAT_VERSION: u8 = 1;
 
 /// Number of an event topic in its shard. Never reused, so a rebuilt index has a new number.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Codec)]
 pub struct TopicNumber(pub u32);
 
 /// A topic with an index of streams.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
+#[codec(version = FORMAT_VERSION)]
 pub struct EventTopic {
     pub number: TopicNumber,
     /// Partitions that held records when the topic became an event topic, with the offset from which they are yet to be indexed.
+    #[codec(with = ToEnd)]
     pub pending: BTreeMap<PartitionIndex, Offset>,
 }
 
 impl EventTopic {
     pub fn is_ready(&self) -> bool {
         self.pending.is_empty()
-    }
-
-    pub(crate) fn encode(&self) -> Bytes {
-        daybook_codec::encode(FORMAT_VERSION, |out| {
-            out.u32(self.number.0);
-            for (partition, offset) in &self.pending {
-                out.i32(partition.0);
-                out.i64(offset.0);
-            }
-        })
-    }
-
-    pub(crate) fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
-        daybook_codec::decode(bytes, FORMAT_VERSION, |from| {
-            let number = TopicNumber(from.u32()?);
-            let pending = from.list_to_end(|from| Ok((PartitionIndex(from.i32()?), Offset(from.i64()?))))?;
-            Ok(Self { number, pending: pending.into_iter().collect() })
-        })
     }
 }
 

@@ -4,14 +4,14 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use bytes::Bytes;
-use daybook_codec::DecodeError;
+use daybook_codec::Codec;
 use daybook_types::{Offset, ProducerId};
 
 const FORMAT_VERSION: u8 = 1;
 
 /// An aborted transaction in one partition. The producer's records within this offset range are aborted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Codec)]
+#[codec(version = FORMAT_VERSION)]
 pub struct AbortedTransaction {
     pub producer: ProducerId,
     pub first_offset: Offset,
@@ -82,27 +82,5 @@ impl AbortedIndex {
 
     fn ending_at(&self, offset: Offset) -> usize {
         self.list.partition_point(|aborted| aborted.last_offset < offset)
-    }
-}
-
-impl AbortedTransaction {
-    pub fn encode(&self) -> Bytes {
-        daybook_codec::encode(FORMAT_VERSION, |out| {
-            out.i64(self.producer.0);
-            out.i64(self.first_offset.0);
-            out.i64(self.last_offset.0);
-            out.i64(self.stable.0);
-        })
-    }
-
-    pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
-        daybook_codec::decode(bytes, FORMAT_VERSION, |from| {
-            Ok(Self {
-                producer: ProducerId(from.i64()?),
-                first_offset: Offset(from.i64()?),
-                last_offset: Offset(from.i64()?),
-                stable: Offset(from.i64()?),
-            })
-        })
     }
 }

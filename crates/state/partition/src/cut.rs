@@ -1,12 +1,13 @@
 //! A partition at one LSN: its end offset and its open transactions.
 
+use daybook_codec::Codec;
 use daybook_types::{Offset, ProducerId};
 use serde::{Deserialize, Serialize};
 
 use crate::Partition;
 
 /// A partition as of one LSN.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Codec)]
 pub struct PartitionCut {
     /// The offset after the last record.
     pub end: Offset,

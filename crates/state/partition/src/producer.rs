@@ -5,7 +5,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use daybook_codec::{DecodeError, Reader};
+use daybook_codec::{Codec, DecodeError, Layout, Reader, ToEnd, Writer};
 use daybook_command::{AppendRefusal, Appended};
 use daybook_record::{BatchHeader, NO_SEQUENCE, sequence_plus};
 use daybook_types::{Offset, ProducerEpoch, TimestampMs};
@@ -21,17 +21,19 @@ const BATCHES_REMEMBERED: usize = 5;
 const FORMAT_VERSION: u8 = 3;
 
 /// The last batches of one producer in one partition.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct ProducerWindow {
     epoch: i16,
-    batches: VecDeque<SentBatch>,
-    /// Offset of the first record of the transaction that the producer has open here.
-    open_from: Option<Offset>,
     /// When the last batch was applied, in the log's time.
     pub last_time: TimestampMs,
+    /// Offset of the first record of the transaction that the producer has open here.
+    #[codec(with = OffsetOrNone)]
+    open_from: Option<Offset>,
+    #[codec(with = ToEnd)]
+    batches: VecDeque<SentBatch>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Codec)]
 struct SentBatch {
     first_sequence: i32,
     last_sequence: i32,
@@ -136,18 +138,7 @@ impl ProducerWindow {
     }
 
     pub fn encode(&self) -> Bytes {
-        daybook_codec::encode(FORMAT_VERSION, |out| {
-            out.i16(self.epoch);
-            out.i64(self.last_time.0);
-            out.i64(self.open_from.unwrap_or(Offset::NONE).0);
-            for sent in &self.batches {
-                out.i32(sent.first_sequence);
-                out.i32(sent.last_sequence);
-                out.i64(sent.base_offset.0);
-                out.i64(sent.next_offset.0);
-                out.i64(sent.log_append_time.0);
-            }
-        })
+        daybook_codec::encode(FORMAT_VERSION, |out| out.put(self))
     }
 
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
@@ -156,19 +147,20 @@ impl ProducerWindow {
         if found < FORMAT_VERSION {
             return Err(DecodeError::OlderFormat { found });
         }
+        from.get()
+    }
+}
 
-        let epoch = from.i16()?;
-        let last_time = TimestampMs(from.i64()?);
-        let open_from = from.i64()?;
-        let open_from = (open_from != Offset::NONE.0).then_some(Offset(open_from));
+/// An offset, or [`Offset::NONE`].
+struct OffsetOrNone;
 
-        let mut batches = VecDeque::new();
-        while !from.is_at_end() {
-            let (first_sequence, last_sequence) = (from.i32()?, from.i32()?);
-            let (base_offset, next_offset) = (Offset(from.i64()?), Offset(from.i64()?));
-            let log_append_time = TimestampMs(from.i64()?);
-            batches.push_back(SentBatch { first_sequence, last_sequence, base_offset, next_offset, log_append_time });
-        }
-        Ok(Self { epoch, batches, open_from, last_time })
+impl Layout<Option<Offset>> for OffsetOrNone {
+    fn write(offset: &Option<Offset>, out: &mut Writer) {
+        out.put(&offset.unwrap_or(Offset::NONE));
+    }
+
+    fn read(from: &mut Reader) -> Result<Option<Offset>, DecodeError> {
+        let offset: Offset = from.get()?;
+        Ok((offset != Offset::NONE).then_some(offset))
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use daybook_codec::DecodeError;
+use daybook_codec::Codec;
 use daybook_command::{AppendRefusal, Decision, Stamp};
 use daybook_record::BatchHeader;
 use daybook_types::{LeaderEpoch, Offset, PartitionId, ShardId, Term, TimestampMs};
@@ -15,7 +15,8 @@ use crate::{AbortedIndex, AppendContext, Compaction, DecisionQueue, Partition, S
 const FORMAT_VERSION: u8 = 1;
 
 /// Where the records of a spread partition are.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Codec)]
+#[codec(version = FORMAT_VERSION)]
 pub struct Placement {
     pub shard: ShardId,
     /// Earlier records are in the main shard.
@@ -36,20 +37,6 @@ impl Placement {
     /// The partition's leader epoch in a term of its data shard.
     pub fn epoch(&self, term: Term) -> LeaderEpoch {
         LeaderEpoch(self.epoch_base.0.saturating_add(i32::try_from(term.0).unwrap_or(i32::MAX)))
-    }
-
-    pub fn encode(&self) -> Bytes {
-        daybook_codec::encode(FORMAT_VERSION, |out| {
-            out.u32(self.shard.0);
-            out.i64(self.from.0);
-            out.i32(self.epoch_base.0);
-        })
-    }
-
-    pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
-        daybook_codec::decode(bytes, FORMAT_VERSION, |from| {
-            Ok(Self { shard: ShardId(from.u32()?), from: Offset(from.i64()?), epoch_base: LeaderEpoch(from.i32()?) })
-        })
     }
 }
 

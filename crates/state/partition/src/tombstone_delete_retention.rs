@@ -4,8 +4,7 @@
 //! deletion. Apache Kafka stores that time in each batch (KIP-534). Here it is derived from the compaction entries in
 //! the log, so batches are unchanged and every member gets the same result.
 
-use bytes::Bytes;
-use daybook_codec::DecodeError;
+use daybook_codec::{Codec, ToEnd};
 use daybook_command::CompactionBounds;
 use daybook_types::{Offset, TimestampMs};
 
@@ -16,15 +15,17 @@ const STEPS: i64 = 16;
 const PASSES_MAX: usize = 2 * STEPS as usize;
 
 /// The compaction state of a partition.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Codec)]
+#[codec(version = FORMAT_VERSION)]
 pub struct Compaction {
     pub bounds: CompactionBounds,
     /// Passes still in their grace period, ordered by offset and time.
+    #[codec(with = ToEnd)]
     passes: Vec<Pass>,
 }
 
 /// One compaction, or several in quick succession.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Codec)]
 struct Pass {
     to: Offset,
     /// The earliest of them.
@@ -57,28 +58,6 @@ impl Compaction {
 
     pub fn is_none(&self) -> bool {
         self.bounds.to == Offset(0)
-    }
-
-    pub fn encode(&self) -> Bytes {
-        daybook_codec::encode(FORMAT_VERSION, |out| {
-            out.i64(self.bounds.to.0);
-            out.i64(self.bounds.tombstones_below.0);
-            for pass in &self.passes {
-                out.i64(pass.to.0);
-                out.i64(pass.since.0);
-                out.i64(pass.time.0);
-            }
-        })
-    }
-
-    pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
-        daybook_codec::decode(bytes, FORMAT_VERSION, |from| {
-            let bounds = CompactionBounds { to: Offset(from.i64()?), tombstones_below: Offset(from.i64()?) };
-            let passes = from.list_to_end(|from| {
-                Ok(Pass { to: Offset(from.i64()?), since: TimestampMs(from.i64()?), time: TimestampMs(from.i64()?) })
-            })?;
-            Ok(Self { bounds, passes })
-        })
     }
 }
 

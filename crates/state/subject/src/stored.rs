@@ -1,13 +1,13 @@
 //! The keys and values of the registry in the index store (`docs/formats/index.md`).
 
 use std::mem::take;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use daybook_codec::{DecodeError, Reader, decode, encode};
-use daybook_command::{RegistryRevision, SubjectSettings, read_schema, write_schema};
-use daybook_types::{Lsn, SchemaId, SchemaVersion, TimestampMs};
+use daybook_types::{Lsn, Schema, SchemaId};
 
-use crate::subjects::{StoredSchema, Subject, SubjectVersion, Subjects};
+use crate::subjects::{StoredSchema, Subject, Subjects};
 
 const FORMAT: u8 = 1;
 
@@ -45,14 +45,13 @@ impl Subjects {
         let mut key = Reader::new(key);
         match key.u8()? {
             REVISIONS => {
-                let revisions = decode(value, FORMAT, |from| Ok([from.u64()?, from.u64()?]))?;
-                [self.revision, self.general_revision] = revisions.map(RegistryRevision);
+                (self.revision, self.general_revision) = decode(value, FORMAT, Reader::get)?;
             }
-            SCHEMA => self.insert_schema(SchemaId(key.i32()?), decode(value, FORMAT, read_stored_schema)?),
-            SUBJECT => self.put_subject(&key.text()?, decode(value, FORMAT, read_subject)?),
+            SCHEMA => self.insert_schema(key.get()?, decode(value, FORMAT, read_stored_schema)?),
+            SUBJECT => self.put_subject(&key.text()?, decode(value, FORMAT, Reader::get)?),
             REGISTRATION => {
-                let lsn = decode(value, FORMAT, |from| Ok(Lsn(from.u64()?)))?;
-                self.registrations.insert((SchemaId(key.i32()?), key.text()?), lsn);
+                let lsn = decode(value, FORMAT, Reader::get)?;
+                self.registrations.insert(key.get()?, lsn);
             }
             _ => return Err(DecodeError::Malformed),
         }
@@ -60,68 +59,34 @@ impl Subjects {
     }
 
     fn revisions_pair(&self) -> Pair {
-        let value = encode(FORMAT, |out| {
-            out.u64(self.revision.0);
-            out.u64(self.general_revision.0);
-        });
+        let value = encode(FORMAT, |out| out.put(&(self.revision, self.general_revision)));
         (Bytes::from_static(&[REVISIONS]), Some(value))
     }
 }
 
 fn schema_pair(id: SchemaId, stored: &StoredSchema) -> Pair {
     let value = encode(FORMAT, |out| {
-        write_schema(out, stored.guid, &stored.schema);
-        out.u64(stored.lsn.0);
-        stored.targets.iter().for_each(|target| out.i32(target.0));
+        out.put(&stored.guid);
+        out.put(&stored.schema);
+        out.put(&stored.lsn);
+        stored.targets.iter().for_each(|target| out.put(target));
     });
-    (encode(SCHEMA, |out| out.i32(id.0)), Some(value))
+    (encode(SCHEMA, |out| out.put(&id)), Some(value))
 }
 
 fn read_stored_schema(from: &mut Reader) -> Result<StoredSchema, DecodeError> {
-    let ((guid, schema), lsn) = (read_schema(from)?, Lsn(from.u64()?));
-    let targets = schema.references.iter().map(|_| from.i32().map(SchemaId)).collect::<Result<_, _>>()?;
+    let guid = from.get()?;
+    let schema: Arc<Schema> = from.get()?;
+    let lsn = from.get()?;
+    let targets = schema.references.iter().map(|_| from.get::<SchemaId>()).collect::<Result<_, _>>()?;
     Ok(StoredSchema { schema, guid, lsn, targets })
 }
 
-fn registration_pair((id, subject): &(SchemaId, String), lsn: Lsn) -> Pair {
-    let key = encode(REGISTRATION, |out| {
-        out.i32(id.0);
-        out.text(subject);
-    });
-    (key, Some(encode(FORMAT, |out| out.u64(lsn.0))))
+fn registration_pair(key: &(SchemaId, String), lsn: Lsn) -> Pair {
+    (encode(REGISTRATION, |out| out.put(key)), Some(encode(FORMAT, |out| out.put(&lsn))))
 }
 
 fn subject_pair(name: &str, subject: Option<&Subject>) -> Pair {
-    let value = subject.map(|subject| {
-        encode(FORMAT, |out| {
-            out.u64(subject.revision.0);
-            subject.settings.write(out);
-
-            out.count(subject.versions.len());
-            for each in &subject.versions {
-                out.i32(each.version.0);
-                out.i32(each.id.0);
-                out.bool(each.is_deleted);
-                out.u64(each.lsn.0);
-                out.i64(each.time.0);
-            }
-        })
-    });
+    let value = subject.map(|subject| encode(FORMAT, |out| out.put(subject)));
     (encode(SUBJECT, |out| out.text(name)), value)
-}
-
-fn read_subject(from: &mut Reader) -> Result<Subject, DecodeError> {
-    Ok(Subject {
-        revision: RegistryRevision(from.u64()?),
-        settings: SubjectSettings::read(from)?,
-        versions: from.list(|from| {
-            Ok(SubjectVersion {
-                version: SchemaVersion(from.i32()?),
-                id: SchemaId(from.i32()?),
-                is_deleted: from.bool()?,
-                lsn: Lsn(from.u64()?),
-                time: TimestampMs(from.i64()?),
-            })
-        })?,
-    })
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use daybook_codec::Codec;
 use daybook_command::{RegistryRevision, SubjectRefusal, SubjectSettings};
 use daybook_types::{Lsn, RegisteredSchema, Schema, SchemaId, SchemaKey, SchemaSource, SchemaVersion, TimestampMs};
 use serde::{Deserialize, Serialize};
@@ -49,15 +50,15 @@ pub struct StoredSchema {
     pub(crate) targets: Vec<SchemaId>,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Codec)]
 pub(crate) struct Subject {
+    pub revision: RegistryRevision,
+    pub settings: SubjectSettings,
     /// Ascending.
     pub versions: Vec<SubjectVersion>,
-    pub settings: SubjectSettings,
-    pub revision: RegistryRevision,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Codec)]
 pub struct SubjectVersion {
     pub version: SchemaVersion,
     pub id: SchemaId,

@@ -10,7 +10,6 @@
 
 mod decide;
 mod ending;
-mod stored;
 mod transactional;
 mod transactions;
 

@@ -2,13 +2,17 @@
 
 use std::collections::BTreeSet;
 
+use daybook_codec::Codec;
 use daybook_types::{GroupId, Lsn, PartitionId, ProducerEpoch, ProducerId, TimestampMs};
+
+const FORMAT_VERSION: u8 = 1;
 
 /// The highest epoch that a producer can have.
 pub(crate) const LAST_EPOCH: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
 
 /// A transactional id's producer, and what it is doing.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
+#[codec(version = FORMAT_VERSION)]
 pub struct Transactional {
     pub producer: ProducerId,
     pub epoch: ProducerEpoch,
@@ -17,9 +21,9 @@ pub struct Transactional {
     /// The previous epoch, if its holder may retry the request for the current one (KIP-360).
     pub(crate) previous_epoch: ProducerEpoch,
     pub timeout_ms: i32,
-    pub phase: Phase,
     /// When anything last happened to it.
     pub updated: TimestampMs,
+    pub phase: Phase,
     /// The entry that ended its last transaction, or repeated that end. It is updated only where a delayed request or batch
     /// is possible: for commands with `seen`, and with data shards.
     pub(crate) ended: Lsn,
@@ -28,17 +32,22 @@ pub struct Transactional {
 }
 
 /// Between its transactions, or in one.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
+#[codec(closed)]
 pub enum Phase {
     /// Initialised, and no transaction since.
+    #[codec(tag = 0)]
     Empty,
+    #[codec(tag = 1)]
     Ongoing(Open),
+    #[codec(tag = 2)]
     Committed,
+    #[codec(tag = 3)]
     Aborted,
 }
 
 /// An open transaction.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct Open {
     pub started: TimestampMs,
     pub partitions: BTreeSet<PartitionId>,

@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
+use daybook_codec::{Codec, Rest};
 use daybook_command::{CompactionBounds, Leadership, MemberId, SubjectRefusal, WatermarkId};
 use daybook_definition::{StoredParkedRow, StoredSink};
 use daybook_record::EXPANDED_BYTES_MAX;
@@ -159,16 +160,17 @@ queries! {
 }
 
 /// Stored batches, with all that a reader needs to decide which records are visible.
-#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize, Codec)]
 pub struct BatchRange {
-    /// Whole batches in Kafka's format. Empty if compaction has removed all records of the range.
-    pub batches: Bytes,
     /// The offset after the last batch, or the requested offset if there is none.
     pub next_offset: Offset,
-    /// The base offsets of the batches whose transaction was aborted, ascending.
-    pub aborted: Vec<Offset>,
     /// As of a time after the batches were read.
     pub compaction: CompactionBounds,
+    /// The base offsets of the batches whose transaction was aborted, ascending.
+    pub aborted: Vec<Offset>,
+    /// Whole batches in Kafka's format. Empty if compaction has removed all records of the range.
+    #[codec(with = Rest)]
+    pub batches: Bytes,
 }
 
 /// Why a read has no result.

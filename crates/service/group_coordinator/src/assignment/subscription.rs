@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
+use daybook_codec::Codec;
 use regex::RegexBuilder;
 use thiserror::Error;
 
@@ -16,7 +17,7 @@ const COMPILED_BYTES_MAX: usize = 1024 * 1024;
 const TEXT_BYTES_MAX: usize = 8 * 1024;
 
 /// The subscribed topic names. Names of missing topics are kept, because the topics may be created later.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Codec)]
 pub struct Subscription {
     pub names: BTreeSet<Arc<str>>,
     pub regex: Option<Arc<str>>,

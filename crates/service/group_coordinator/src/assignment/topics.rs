@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use daybook_catalog::Catalog;
+use daybook_codec::Codec;
 use daybook_types::TopicId;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Codec)]
 pub struct KnownTopic {
     pub id: TopicId,
     pub partitions: i32,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use daybook_codec::Codec;
 
 use super::protocols::{self, Protocols};
 use crate::answer::{JoinedMember, MemberDescription};
@@ -12,8 +13,9 @@ use crate::request::JoinRequest;
 /// An estimate for the struct and its map entries.
 const MEMBER_BYTES: usize = 512;
 
-#[derive(Debug)]
+#[derive(Debug, Codec)]
 pub(crate) struct Member {
+    #[codec(skip)]
     pub id: MemberId,
     pub instance: Option<InstanceId>,
     pub client_id: Arc<str>,
@@ -24,13 +26,17 @@ pub(crate) struct Member {
     pub assignment: Bytes,
     /// The waiting join, only while the group prepares a rebalance. Change it through the member list, which counts
     /// waiting joins.
+    #[codec(skip)]
     pub(super) join_waiter: Option<WaiterId>,
     /// The sync that waits for the leader's. Only while the group completes a rebalance.
+    #[codec(skip)]
     pub sync_waiter: Option<WaiterId>,
     /// The member's first join is still waiting. It may expire anyway: its client does not know its id, cannot
     /// heartbeat, and may already have retried as a new member.
+    #[codec(skip)]
     pub is_new: bool,
     /// The member was sent a generation and has not synced in it.
+    #[codec(skip)]
     pub owes_sync: bool,
 }
 

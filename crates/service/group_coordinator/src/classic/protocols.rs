@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use daybook_codec::{Codec, DecodeError, Reader, Writer};
 
 use crate::request::Protocol;
 
@@ -97,4 +98,14 @@ pub(crate) fn elect<'a>(
     }
     let most = votes.iter().map(|(_, count)| *count).max()?;
     votes.into_iter().find(|(_, count)| *count == most).map(|(name, _)| name.clone())
+}
+
+impl Codec for Protocols {
+    fn write(&self, out: &mut Writer) {
+        out.put(&self.0);
+    }
+
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Self::new(&from.get::<Vec<Protocol>>()?))
+    }
 }

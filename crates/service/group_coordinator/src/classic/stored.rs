@@ -6,17 +6,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use daybook_codec::{DecodeError, Reader, Writer};
+use daybook_codec::{DecodeError, Writer};
 use daybook_types::GroupId;
 
 use super::member::Member;
-use super::{Group, GroupState, Protocols};
-use crate::ident::{Generation, InstanceId, MemberId, MonotonicMs};
+use super::{Group, GroupState};
+use crate::ident::{MemberId, MonotonicMs};
 use crate::settings::Settings;
-use crate::stored::{
-    CLASSIC, Changes, Records, Storable, read_name, read_optional_name, read_protocol, record, write_list,
-    write_protocol,
-};
+use crate::stored::{CLASSIC, Changes, Records, Storable, record};
 
 impl Storable for Group {
     fn changes(&mut self) -> &mut Changes {
@@ -25,10 +22,10 @@ impl Storable for Group {
 
     fn write_state(&self, out: &mut Writer) {
         out.u8(CLASSIC);
-        out.i32(self.generation.0);
-        out.optional_text(self.protocol_type.as_deref());
-        out.optional_text(self.protocol_name.as_deref());
-        out.optional_text(self.member_list.leader().map(MemberId::as_str));
+        out.put(&self.generation);
+        out.put(&self.protocol_type);
+        out.put(&self.protocol_name);
+        out.put(&self.member_list.leader().cloned());
         out.bool(self.state == GroupState::Stable);
     }
 
@@ -37,16 +34,7 @@ impl Storable for Group {
     }
 
     fn member_record(&self, id: &MemberId) -> Option<Bytes> {
-        let member = self.member_list.get(id)?;
-        Some(record(|out| {
-            out.optional_text(member.instance.as_ref().map(InstanceId::as_str));
-            out.text(&member.client_id);
-            out.text(&member.client_host);
-            out.u64(member.session_timeout_ms);
-            out.u64(member.rebalance_timeout_ms);
-            write_list(out, member.protocols.list(), write_protocol);
-            out.bytes(&member.assignment);
-        }))
+        self.member_list.get(id).map(|member| record(|out| out.put(member)))
     }
 }
 
@@ -60,12 +48,12 @@ impl Group {
     ) -> Result<Self, DecodeError> {
         let mut group = Self::new(id, settings);
         let (leader, is_stable) = records.read_state(|from| {
-            group.generation = Generation(from.i32()?);
-            group.protocol_type = read_optional_name(from)?;
-            group.protocol_name = read_optional_name(from)?;
-            Ok((read_optional_name(from)?.map(MemberId), from.bool()?))
+            group.generation = from.get()?;
+            group.protocol_type = from.get()?;
+            group.protocol_name = from.get()?;
+            from.get::<(Option<MemberId>, bool)>()
         })?;
-        let mut members = records.read_members(read_member)?;
+        let mut members = records.read_members(|id, member: Member| Member { id, ..member })?;
         if members.is_empty() {
             return Ok(group);
         }
@@ -84,21 +72,4 @@ impl Group {
         }
         Ok(group)
     }
-}
-
-fn read_member(id: MemberId, from: &mut Reader) -> Result<Member, DecodeError> {
-    Ok(Member {
-        id,
-        instance: read_optional_name(from)?.map(InstanceId),
-        client_id: read_name(from)?,
-        client_host: read_name(from)?,
-        session_timeout_ms: from.u64()?,
-        rebalance_timeout_ms: from.u64()?,
-        protocols: Protocols::new(&from.list(read_protocol)?),
-        assignment: from.slice()?,
-        join_waiter: None,
-        sync_waiter: None,
-        is_new: false,
-        owes_sync: false,
-    })
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use daybook_codec::{Codec, DecodeError, Layout, Reader, Writer};
 use daybook_types::PartitionId;
 
 use crate::assignment::{Assignor, Partitions, Subscription};
@@ -14,21 +15,25 @@ use crate::request::Protocol;
 const REBALANCE_TIMEOUT_MS: u64 = 300_000;
 
 /// Kafka's states of a member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Codec)]
 pub(super) enum MemberState {
     /// It has its target, or could have it at once.
+    #[codec(tag = 0)]
     Stable,
     /// The member was asked to release partitions and may still be using them.
+    #[codec(tag = 1)]
     Unrevoked,
     /// The member waits for partitions that other members have not released.
+    #[codec(tag = 2)]
     Unreleased,
 }
 
 /// Each partition with the epoch in which the member was given it.
 pub(super) type Held = BTreeMap<PartitionId, Generation>;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub(super) struct Member {
+    #[codec(skip)]
     pub id: MemberId,
     pub instance: Option<InstanceId>,
     pub rack: Option<Arc<str>>,
@@ -37,6 +42,7 @@ pub(super) struct Member {
     /// As of its last heartbeat of the new protocol.
     pub session_timeout_ms: u64,
     pub rebalance_timeout_ms: u64,
+    #[codec(with = AssignorName)]
     pub assignor: Option<Assignor>,
     pub subscription: Arc<Subscription>,
     pub epoch: Generation,
@@ -51,7 +57,7 @@ pub(super) struct Member {
 }
 
 /// State specific to a member of the classic protocol.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub(super) struct ClassicSide {
     pub session_timeout_ms: i32,
     /// As given in the join request; not empty.
@@ -127,5 +133,18 @@ impl ClassicSide {
 
     fn bytes(&self) -> usize {
         self.protocols.iter().map(|protocol| 64 + protocol.name.len() + protocol.metadata.len()).sum()
+    }
+}
+
+/// An assignor by its name. An unknown name is read as `None`.
+struct AssignorName;
+
+impl Layout<Option<Assignor>> for AssignorName {
+    fn write(assignor: &Option<Assignor>, out: &mut Writer) {
+        out.optional_text(assignor.map(Assignor::name));
+    }
+
+    fn read(from: &mut Reader) -> Result<Option<Assignor>, DecodeError> {
+        Ok(from.optional_text()?.and_then(|name| Assignor::of_name(&name)))
     }
 }

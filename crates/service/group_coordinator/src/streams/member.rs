@@ -3,35 +3,41 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use daybook_codec::Codec;
+
 use super::Endpoint;
 use crate::ident::{Generation, InstanceId, MemberId};
 
 /// The processing of one partition number by one subtopology.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Codec)]
 pub struct Task {
     pub subtopology: Arc<str>,
     pub partition: i32,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Codec)]
+#[codec(closed)]
 pub enum Role {
     /// The member processes the task's input.
+    #[codec(tag = 0)]
     Active,
     /// The member keeps a copy of the task's state.
+    #[codec(tag = 1)]
     Standby,
 }
 
 pub type Tasks = BTreeMap<Task, Role>;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Codec)]
 pub(super) struct Held {
     pub role: Role,
     /// The epoch in which the member was given the task.
     pub since: Generation,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Codec)]
 pub struct Member {
+    #[codec(skip)]
     pub id: MemberId,
     pub instance: Option<InstanceId>,
     pub rack: Option<Arc<str>>,

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::sync::Arc;
 
+use daybook_codec::Codec;
 use thiserror::Error;
 
 use crate::assignment::{KnownTopic, Topics};
@@ -17,11 +18,11 @@ const TASKS_MAX: i64 = 50_000;
 const NAMES_SHOWN_MAX: usize = 10;
 
 /// The subtopologies by id.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Codec)]
 pub struct Topology(pub BTreeMap<Arc<str>, Subtopology>);
 
 /// A part of an application that is connected to the other parts only through topics.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Codec)]
 pub struct Subtopology {
     /// The input topics that the user creates.
     pub sources: BTreeSet<Arc<str>>,
@@ -36,7 +37,7 @@ pub struct Subtopology {
 /// Topics that the server creates for the application, by name.
 pub type InternalTopics = BTreeMap<Arc<str>, InternalTopic>;
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Codec)]
 pub struct InternalTopic {
     /// 0 if the server derives the number.
     pub partitions: i32,

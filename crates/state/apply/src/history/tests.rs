@@ -1,6 +1,6 @@
 //! A long history stays small, and every cut that it returns has existed.
 
-use daybook_types::PartitionIndex;
+use daybook_types::{PartitionIndex, ProducerId};
 
 use super::*;
 

@@ -8,8 +8,7 @@
 use std::hash::Hash;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use daybook_codec::DecodeError;
+use daybook_codec::Codec;
 use daybook_command::{Command, Entry};
 use daybook_kv::Store;
 use daybook_state_machine::CheckpointContent;
@@ -26,11 +25,12 @@ const FORMAT_VERSION: u8 = 1;
 /// Enough for a virtual machine that resumes every day for several years. The oldest period is forgotten first.
 const PERIODS_MAX: usize = 1024;
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Codec)]
+#[codec(version = FORMAT_VERSION)]
 pub(crate) struct ClockJumps(Vec<Period>);
 
 /// Entries with a time of `first` or later were written when the system clock was at `until` or earlier.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Codec)]
 struct Period {
     first: TimestampMs,
     until: TimestampMs,
@@ -76,35 +76,18 @@ impl Kind for ClockJumpsKind {
     }
 
     fn restore(&self, state: &mut ShardState, kv: &Arc<Store>) -> Result<(), RestoreError> {
-        *state.derived.clock_jumps.write() = get_meta(kv, KEY, decode)?.unwrap_or_default();
+        *state.derived.clock_jumps.write() = get_meta(kv, KEY, ClockJumps::decode)?.unwrap_or_default();
         Ok(())
     }
 
     fn checkpoint(&self, state: &mut ShardState, content: &mut CheckpointContent) {
         let jumps = state.derived.clock_jumps.read();
         if !jumps.0.is_empty() {
-            content.ops.push(put_meta(KEY, encode(&jumps)));
+            content.ops.push(put_meta(KEY, jumps.encode()));
         }
     }
 
     fn digest(&self, state: &ShardState, out: &mut KindHasher) {
-        encode(&state.derived.clock_jumps.read()).hash(out);
+        state.derived.clock_jumps.read().encode().hash(out);
     }
-}
-
-fn encode(jumps: &ClockJumps) -> Bytes {
-    daybook_codec::encode(FORMAT_VERSION, |out| {
-        out.count(jumps.0.len());
-        for period in &jumps.0 {
-            out.i64(period.first.0);
-            out.i64(period.until.0);
-        }
-    })
-}
-
-fn decode(bytes: Bytes) -> Result<ClockJumps, DecodeError> {
-    daybook_codec::decode(bytes, FORMAT_VERSION, |from| {
-        from.list(|from| Ok(Period { first: TimestampMs(from.i64()?), until: TimestampMs(from.i64()?) }))
-            .map(ClockJumps)
-    })
 }

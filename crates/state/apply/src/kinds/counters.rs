@@ -4,7 +4,7 @@ use std::hash::Hash;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use daybook_codec::DecodeError;
+use daybook_codec::{DecodeError, Reader};
 use daybook_kv::Store;
 use daybook_state_machine::CheckpointContent;
 use daybook_types::Lsn;
@@ -34,7 +34,7 @@ impl Kind for CountersKind {
 
     fn checkpoint(&self, state: &mut ShardState, content: &mut CheckpointContent) {
         let value = daybook_codec::encode(FORMAT_VERSION, |out| {
-            out.u64(state.applied.0);
+            out.put(&state.applied);
             out.i64(state.counters.next_producer_id);
         });
         content.ops.push(put_meta(KEY, value));
@@ -46,5 +46,5 @@ impl Kind for CountersKind {
 }
 
 fn decode(bytes: Bytes) -> Result<(Lsn, i64), DecodeError> {
-    daybook_codec::decode(bytes, FORMAT_VERSION, |from| Ok((Lsn(from.u64()?), from.i64()?)))
+    daybook_codec::decode(bytes, FORMAT_VERSION, Reader::get)
 }

@@ -11,7 +11,7 @@ use daybook_command::Decision;
 use daybook_kv::{Space, Store};
 use daybook_partition::{DecisionQueue, NumberedQueue, OrderState};
 use daybook_state_machine::CheckpointContent;
-use daybook_types::{BatchNumber, Lsn, ShardId};
+use daybook_types::ShardId;
 
 use super::{Kind, MapKind};
 use crate::RestoreError;
@@ -51,7 +51,7 @@ impl MapKind for DecisionsKind {
     type Key = (ShardId, u64);
 
     fn restore_value(state: &mut ShardState, (shard, number): Self::Key, value: Bytes) -> Result<(), DecodeError> {
-        let decision = daybook_codec::decode(value, FORMAT_VERSION, Decision::read)?;
+        let decision = daybook_codec::decode(value, FORMAT_VERSION, Reader::get)?;
         state.derived.queue(shard).ok_or(DecodeError::Malformed)?.lock().decisions.restore(number, decision)
     }
 
@@ -77,12 +77,12 @@ fn encode_shards(state: &ShardState) -> Bytes {
     daybook_codec::encode(FORMAT_VERSION, |out| {
         out.u32(state.counters.last_incarnation);
         out.u64(state.counters.spread_partitions);
-        state.derived.shard_map.borrow().write(out);
+        out.put::<ShardMap>(&state.derived.shard_map.borrow());
 
         for progress in state.derived.queues.read().values().map(|queue| queue.lock().progress()) {
-            out.u64(progress.ordered.0);
-            out.u64(progress.at.0);
-            out.u64(progress.placed.0);
+            out.put(&progress.ordered);
+            out.put(&progress.at);
+            out.put(&progress.placed);
         }
     })
 }
@@ -90,12 +90,12 @@ fn encode_shards(state: &ShardState) -> Bytes {
 fn read_shards(state: &mut ShardState, from: &mut Reader) -> Result<(), DecodeError> {
     state.counters.last_incarnation = from.u32()?;
     state.counters.spread_partitions = from.u64()?;
-    let map = ShardMap::read(from)?;
+    let map: ShardMap = from.get()?;
 
     for (shard, info) in &map.shards {
         let queue = DecisionQueue::new(OrderState {
-            ordered: BatchNumber(from.u64()?),
-            at: Lsn(from.u64()?),
+            ordered: from.get()?,
+            at: from.get()?,
             decisions: NumberedQueue::starting_at(from.u64()?),
             term: info.term(),
         });
@@ -107,5 +107,5 @@ fn read_shards(state: &mut ShardState, from: &mut Reader) -> Result<(), DecodeEr
 }
 
 fn encode_decision(decision: &Decision) -> Bytes {
-    daybook_codec::encode(FORMAT_VERSION, |out| decision.write(out))
+    daybook_codec::encode(FORMAT_VERSION, |out| out.put(decision))
 }

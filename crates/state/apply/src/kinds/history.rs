@@ -6,7 +6,6 @@ use bytes::Bytes;
 use daybook_codec::{DecodeError, Reader};
 use daybook_kv::{Space, Store};
 use daybook_state_machine::CheckpointContent;
-use daybook_types::Lsn;
 
 use super::Kind;
 use crate::digest::KindHasher;
@@ -31,9 +30,9 @@ impl Kind for HistoryKind {
         scan(kv, Space::History, |(key, which): (Bytes, u8), value| {
             let mut key = Reader::new(key);
             if which == BLOCK {
-                return history.restore(Lsn(key.u64()?), value, state.applied);
+                return history.restore(key.get()?, value, state.applied);
             }
-            removals.topics.insert(key.topic()?, decode(value)?);
+            removals.topics.insert(key.get()?, decode(value)?);
             Ok(())
         })
     }
@@ -55,21 +54,9 @@ impl Kind for HistoryKind {
 }
 
 fn encode(removal: &Removal) -> Bytes {
-    daybook_codec::encode(FORMAT_VERSION, |out| {
-        out.u64(removal.trimmed.0);
-        out.u64(removal.compacted.0);
-        out.u64(removal.created.0);
-        out.u64(removal.became_event_topic.0);
-    })
+    daybook_codec::encode(FORMAT_VERSION, |out| out.put(removal))
 }
 
 fn decode(bytes: Bytes) -> Result<Removal, DecodeError> {
-    daybook_codec::decode(bytes, FORMAT_VERSION, |from| {
-        Ok(Removal {
-            trimmed: Lsn(from.u64()?),
-            compacted: Lsn(from.u64()?),
-            created: Lsn(from.u64()?),
-            became_event_topic: Lsn(from.u64()?),
-        })
-    })
+    daybook_codec::decode(bytes, FORMAT_VERSION, Reader::get)
 }

@@ -5,11 +5,9 @@ use std::hash::Hash;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use daybook_catalog::Jobs;
 use daybook_codec::{DecodeError, Reader};
 use daybook_kv::Store;
 use daybook_state_machine::CheckpointContent;
-use daybook_types::ShardId;
 
 use super::Kind;
 use crate::RestoreError;
@@ -44,16 +42,15 @@ impl Kind for JobsKind {
 fn encode(state: &ShardState) -> Bytes {
     let map = state.derived.shard_map.borrow();
     daybook_codec::encode(FORMAT_VERSION, |out| {
-        out.count(map.down.len());
-        map.down.iter().for_each(|shard| out.u32(shard.0));
-        map.jobs.write(out);
+        out.put(&map.down);
+        out.put(&map.jobs);
     })
 }
 
 fn read(state: &ShardState, from: &mut Reader) -> Result<(), DecodeError> {
     let mut map = state.derived.copy_shard_map();
-    map.down = from.list(Reader::u32)?.into_iter().map(ShardId).collect();
-    map.jobs = Jobs::read(from)?;
+    map.down = from.get()?;
+    map.jobs = from.get()?;
 
     if map.jobs.running_moves().any(|(_, running)| !map.shards.contains_key(&running.shard)) {
         return Err(DecodeError::Malformed);

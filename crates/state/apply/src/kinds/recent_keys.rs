@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use daybook_codec::DecodeError;
+use daybook_codec::{Codec, DecodeError};
 use daybook_kv::Space;
 use daybook_types::{Offset, PartitionId};
 
@@ -16,7 +16,8 @@ const HASHES_MAX: usize = 1024;
 const FORMAT_VERSION: u8 = 1;
 
 /// Includes the key of every record from `start` up to `end`.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Codec)]
+#[codec(version = FORMAT_VERSION)]
 pub(crate) struct RecentKeys {
     start: Offset,
     end: Offset,
@@ -44,25 +45,6 @@ impl RecentKeys {
         self.hashes.extend(hashes.iter().map(|hash| (end, *hash)));
         let excess = self.hashes.len().saturating_sub(HASHES_MAX);
         self.start = self.hashes.drain(..excess).next_back().map_or(self.start, |(offset, _)| offset);
-    }
-
-    fn encode(&self) -> Bytes {
-        daybook_codec::encode(FORMAT_VERSION, |out| {
-            out.i64(self.start.0);
-            out.i64(self.end.0);
-            out.count(self.hashes.len());
-            for (offset, hash) in &self.hashes {
-                out.i64(offset.0);
-                out.u32(*hash);
-            }
-        })
-    }
-
-    fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
-        daybook_codec::decode(bytes, FORMAT_VERSION, |from| {
-            let (start, end) = (Offset(from.i64()?), Offset(from.i64()?));
-            Ok(Self { start, end, hashes: from.list(|from| Ok((Offset(from.i64()?), from.u32()?)))?.into() })
-        })
     }
 }
 

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use daybook_codec::DecodeError;
+use daybook_codec::{DecodeError, Reader};
 use daybook_command::DefinitionKind;
 use daybook_kv::Space;
 use daybook_types::{Lsn, Offset, PartitionId};
@@ -66,9 +66,7 @@ impl MapKind for SchemaMarksKind {
     type Key = PartitionId;
 
     fn restore_value(state: &mut ShardState, id: Self::Key, value: Bytes) -> Result<(), DecodeError> {
-        let marks = daybook_codec::decode(value, FORMAT_VERSION, |from| {
-            from.list(|from| Ok((Lsn(from.u64()?), Offset(from.i64()?))))
-        })?;
+        let marks = daybook_codec::decode(value, FORMAT_VERSION, Reader::get)?;
         state.derived.schema_marks.write().ends.insert(id, marks);
         Ok(())
     }
@@ -85,11 +83,5 @@ impl MapKind for SchemaMarksKind {
 }
 
 fn encode(marks: &[(Lsn, Offset)]) -> Bytes {
-    daybook_codec::encode(FORMAT_VERSION, |out| {
-        out.count(marks.len());
-        for (lsn, end) in marks {
-            out.u64(lsn.0);
-            out.i64(end.0);
-        }
-    })
+    daybook_codec::encode(FORMAT_VERSION, |out| out.list(marks.iter()))
 }

@@ -4,6 +4,7 @@ use std::hash::Hash;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use daybook_codec::Reader;
 use daybook_command::StageBatch;
 use daybook_kv::{Space, Store};
 use daybook_partition::NumberedQueue;
@@ -34,7 +35,7 @@ impl Kind for StagedKind {
         let batches = &mut state.derived.staged.lock().batches;
         *batches = NumberedQueue::starting_at(first);
         scan(kv, Space::Staged, |number, value| {
-            batches.restore(number, daybook_codec::decode(value, FORMAT_VERSION, StageBatch::read)?)
+            batches.restore(number, daybook_codec::decode(value, FORMAT_VERSION, Reader::get)?)
         })
     }
 
@@ -63,5 +64,5 @@ impl Kind for StagedKind {
 }
 
 fn encode(batch: &StageBatch) -> Bytes {
-    daybook_codec::encode(FORMAT_VERSION, |out| batch.write(out))
+    daybook_codec::encode(FORMAT_VERSION, |out| out.put(batch))
 }

@@ -7,9 +7,8 @@ use bytes::Bytes;
 use daybook_codec::{DecodeError, Reader, Writer};
 use daybook_command::WatermarkId;
 use daybook_kv::{Space, Store};
-use daybook_partition::PartitionCut;
 use daybook_state_machine::CheckpointContent;
-use daybook_types::{Lsn, Offset, ProducerId, TimestampMs, TopicId};
+use daybook_types::{Lsn, TimestampMs, TopicId};
 
 use super::{Kind, MapKind};
 use crate::RestoreError;
@@ -83,7 +82,7 @@ impl MapKind for WatermarksKind {
 impl Key for WatermarkKey {
     fn write(&self, out: &mut Writer) {
         let Self(id, lsn) = self;
-        out.topic(id.topic);
+        out.put(&id.topic);
         [id.created.0, id.clause, lsn.0].into_iter().for_each(|number| out.u64(number));
     }
 
@@ -95,34 +94,9 @@ impl Key for WatermarkKey {
 }
 
 fn encode(mark: &Watermark) -> Bytes {
-    daybook_codec::encode(FORMAT_VERSION, |out| {
-        out.u64(mark.previous.0);
-        out.i64(mark.time_us);
-        out.bool(mark.is_unused);
-
-        out.count(mark.cuts.len());
-        for cut in &mark.cuts {
-            out.i64(cut.end.0);
-            out.count(cut.open.len());
-            for (producer, first) in &cut.open {
-                out.i64(producer.0);
-                out.i64(first.0);
-            }
-        }
-    })
+    daybook_codec::encode(FORMAT_VERSION, |out| out.put(mark))
 }
 
 fn decode(lsn: Lsn, bytes: Bytes) -> Result<Watermark, DecodeError> {
-    let open = |from: &mut Reader| Ok((ProducerId(from.i64()?), Offset(from.i64()?)));
-    let cut = |from: &mut Reader| Ok(PartitionCut { end: Offset(from.i64()?), open: from.list(open)? });
-
-    daybook_codec::decode(bytes, FORMAT_VERSION, |from| {
-        Ok(Watermark {
-            lsn,
-            previous: Lsn(from.u64()?),
-            time_us: from.i64()?,
-            is_unused: from.bool()?,
-            cuts: from.list(cut)?,
-        })
-    })
+    daybook_codec::decode(bytes, FORMAT_VERSION, Reader::get).map(|mark| Watermark { lsn, ..mark })
 }

@@ -4,10 +4,10 @@ use std::hash::Hash;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use daybook_codec::DecodeError;
+use daybook_codec::{DecodeError, Reader};
 use daybook_kv::Store;
 use daybook_state_machine::CheckpointContent;
-use daybook_types::{Branch, Lsn, TimelineId, Timelines, TimestampMs};
+use daybook_types::Timelines;
 
 use super::Kind;
 use crate::RestoreError;
@@ -40,23 +40,9 @@ impl Kind for TimelinesKind {
 }
 
 fn encode(timelines: &Timelines) -> Bytes {
-    daybook_codec::encode(FORMAT_VERSION, |out| {
-        out.u64(timelines.first.0);
-        out.count(timelines.branches.len());
-        for branch in &timelines.branches {
-            out.u64(branch.id.0);
-            out.u64(branch.after.0);
-            out.i64(branch.began.0);
-        }
-    })
+    daybook_codec::encode(FORMAT_VERSION, |out| out.put(timelines))
 }
 
 fn decode(value: Bytes) -> Result<Timelines, DecodeError> {
-    daybook_codec::decode(value, FORMAT_VERSION, |from| {
-        let first = TimelineId(from.u64()?);
-        let branches = from.list(|from| {
-            Ok(Branch { id: TimelineId(from.u64()?), after: Lsn(from.u64()?), began: TimestampMs(from.i64()?) })
-        })?;
-        Ok(Timelines { first, branches })
-    })
+    daybook_codec::decode(value, FORMAT_VERSION, Reader::get)
 }
