@@ -4,6 +4,7 @@
 //! The node owns the SQL port and lends it to each child. Clients that connect during a restart wait in its queue.
 
 mod child;
+mod child_requests;
 mod http;
 mod memory_limit;
 mod messages;
@@ -21,7 +22,7 @@ use std::time::Duration;
 use anyhow::Context;
 use async_trait::async_trait;
 use daybook_auth::Access;
-use daybook_ipc::{Channel, Link, SharedCounters, receive_async, send_async};
+use daybook_ipc::{Call, Link, SharedCounters};
 use daybook_member::{LocalMember, Port, SinkVerifier};
 use daybook_remote_shard::ShardServer;
 use daybook_sampler::{Sampler, SqlReaders};
@@ -37,7 +38,8 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 
 pub use self::child::run_sql_process;
-use self::messages::{Start, ToChild, receive_pages};
+use self::child_requests::ToChild;
+use self::messages::{Start, receive_pages};
 use self::node_services::NodeServices;
 use self::supervisor::Supervisor;
 
@@ -102,27 +104,22 @@ impl SqlProcess {
 
     /// The child's series in the Prometheus text format, or `None` if it does not answer. Blocks.
     pub fn metrics(&self) -> Option<String> {
-        self.report(&ToChild::Metrics)
+        self.report(ToChild::metrics())
     }
 
     /// Like [`Self::metrics`], for the positions of views and sinks.
     pub fn readers(&self) -> Option<SqlReaders> {
-        self.report(&ToChild::Readers)
+        self.report(ToChild::readers())
     }
 
-    fn report<T: DeserializeOwned>(&self, request: &ToChild) -> Option<T> {
+    fn report<T: DeserializeOwned>(&self, call: Call<ToChild, T>) -> Option<T> {
         let link = self.link.borrow().clone()?;
-        link.open().and_then(|channel| channel.with_timeout(METRICS_TIMEOUT)?.call(request)).ok()
+        link.open(call).and_then(|stream| stream.with_timeout(METRICS_TIMEOUT)?.receive()).ok()
     }
 
     /// Creates the sink of a `CREATE SINK` statement, or gives the existing one its options.
     pub async fn declare_sink(self, statement: String) -> Result<(), SqlError> {
-        let answer = async {
-            let mut socket = self.open_channel().await?.into_async()?;
-            send_async(&mut socket, &ToChild::DeclareSink(statement)).await?;
-            receive_async(&mut socket).await
-        };
-        answer.await.unwrap_or_else(|error| Err(SqlError::internal(unavailable(&error))))
+        self.call(ToChild::declare_sink(statement)).await.map_err(SqlError::internal)?
     }
 
     /// Waits until the child has notified its clients, stored its views and ended. Call after signalling shutdown.
@@ -130,12 +127,17 @@ impl SqlProcess {
         while self.link.changed().await.is_ok() {}
     }
 
-    async fn open_channel(&self) -> io::Result<Channel> {
+    async fn call<A: DeserializeOwned>(&self, call: Call<ToChild, A>) -> Result<A, String> {
+        let answer = async { self.running().await?.open_async(call).await?.receive().await };
+        answer.await.map_err(|error| unavailable(&error))
+    }
+
+    /// Waits for the next child if none is running.
+    async fn running(&self) -> io::Result<Arc<Link>> {
         let mut links = self.link.clone();
         let running = async { links.wait_for(Option::is_some).await.ok()?.clone() };
         let link = tokio::time::timeout(RESTART_TIMEOUT, running).await.ok().flatten();
-        let link = link.ok_or_else(|| io::Error::other("it is not running"))?;
-        spawn_blocking(move || link.open()).await?
+        link.ok_or_else(|| io::Error::other("it is not running"))
     }
 }
 
@@ -146,35 +148,26 @@ impl ViewStates for SqlProcess {
     }
 
     async fn dump(&self, only: Option<&str>) -> Result<DumpPages, String> {
-        let request = ToChild::Dump(only.map(str::to_owned));
-        let begin = async {
-            let mut channel = self.open_channel().await?.with_timeout(DUMP_TIMEOUT)?;
-            spawn_blocking(move || io::Result::Ok((channel.call::<Result<(), String>>(&request)?, channel))).await?
+        let link = self.running().await.map_err(|error| unavailable(&error))?;
+        let call = ToChild::dump(only.map(str::to_owned));
+        let begin = move || {
+            let stream = link.open(call).and_then(|stream| stream.with_timeout(DUMP_TIMEOUT));
+            let mut pages = receive_pages(stream.map_err(|error| unavailable(&error))?);
+            let _empty_first_page = pages.next().transpose()?;
+            Ok::<DumpPages, String>(Box::new(pages))
         };
-
-        let (begun, channel) = begin.await.map_err(|error| unavailable(&error))?;
-        begun.map(|()| Box::new(receive_pages(channel)) as DumpPages)
+        spawn_blocking(begin).await.map_err(|error| unavailable(&error.into()))?
     }
 
     async fn plan_erasure(&self, request: ErasureRequest) -> Result<ErasurePlan, String> {
-        let answer = async {
-            let mut socket = self.open_channel().await?.into_async()?;
-            send_async(&mut socket, &ToChild::PlanErasure(request)).await?;
-            receive_async(&mut socket).await
-        };
-        answer.await.unwrap_or_else(|error| Err(unavailable(&error)))
+        self.call(ToChild::plan_erasure(request)).await?
     }
 }
 
 #[async_trait]
 impl SinkVerifier for SqlProcess {
     async fn verify(&self, name: String, repair: bool) -> Result<Verification, SqlError> {
-        let answer = async {
-            let mut socket = self.open_channel().await?.into_async()?;
-            send_async(&mut socket, &ToChild::VerifySink { name, repair }).await?;
-            receive_async(&mut socket).await
-        };
-        answer.await.unwrap_or_else(|error| Err(SqlError::internal(unavailable(&error))))
+        self.call(ToChild::verify_sink(name, repair)).await.map_err(SqlError::internal)?
     }
 }
 

@@ -1,6 +1,7 @@
 //! A sequence of messages in both directions. A message is its length (`u32`) and its postcard encoding.
 
 use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::marker::PhantomData;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
@@ -17,19 +18,37 @@ const LENGTH_BYTES: usize = size_of::<u32>();
 #[derive(Debug)]
 pub struct Channel(BufReader<UnixStream>);
 
+/// A channel that belongs to one request, with the types of that request's row.
+#[derive(Debug)]
+pub struct Stream<Sent, Received>(Channel, PhantomData<fn(Sent) -> Received>);
+
+/// Like [`Stream`], for a task.
+#[derive(Debug)]
+pub struct AsyncStream<Sent, Received>(tokio::net::UnixStream, PhantomData<fn(Sent) -> Received>);
+
 impl Channel {
+    /// For [`crate::requests!`]. Sends the only answer to a request.
+    pub fn reply(mut self, answer: &impl Serialize) -> io::Result<Self> {
+        self.send(answer).map(|()| self)
+    }
+
+    /// For [`crate::requests!`].
+    pub fn into_stream<Sent, Received>(self) -> Stream<Sent, Received> {
+        Stream(self, PhantomData)
+    }
+
     pub(crate) fn new(socket: UnixStream) -> Self {
         Self(BufReader::new(socket))
     }
 
-    pub fn send(&mut self, message: &impl Serialize) -> io::Result<()> {
+    pub(crate) fn send(&mut self, message: &impl Serialize) -> io::Result<()> {
         // Long byte strings, such as record batches, bypass the buffer and are not copied.
         let mut out = BufWriter::new(self.0.get_mut());
         encode(message, &mut out)?;
         out.flush()
     }
 
-    pub fn receive<M: DeserializeOwned>(&mut self) -> io::Result<M> {
+    pub(crate) fn receive<M: DeserializeOwned>(&mut self) -> io::Result<M> {
         let mut length = [0; LENGTH_BYTES];
         self.0.read_exact(&mut length)?;
 
@@ -37,39 +56,66 @@ impl Channel {
         self.0.read_exact(&mut body)?;
         postcard::from_bytes(&body).map_err(io::Error::other)
     }
+}
 
-    /// Sends a request and waits for its answer.
-    pub fn call<A: DeserializeOwned>(&mut self, request: &impl Serialize) -> io::Result<A> {
-        self.send(request)?;
-        self.receive()
+impl<Sent, Received> Stream<Sent, Received> {
+    pub fn send(&mut self, message: &Sent) -> io::Result<()>
+    where
+        Sent: Serialize,
+    {
+        self.0.send(message)
     }
 
-    /// Limits the wait of each later [`Self::receive`]. After a timeout, the channel is unusable.
+    pub fn receive(&mut self) -> io::Result<Received>
+    where
+        Received: DeserializeOwned,
+    {
+        self.0.receive()
+    }
+
+    /// Limits the wait of each later [`Self::receive`]. After a timeout, the stream is unusable.
     pub fn with_timeout(self, timeout: Duration) -> io::Result<Self> {
-        self.0.get_ref().set_read_timeout(Some(timeout))?;
+        self.0.0.get_ref().set_read_timeout(Some(timeout))?;
         Ok(self)
     }
 
-    /// For [`send_async`] and [`receive_async`]. Call it inside a runtime, after receiving all messages that were sent.
-    pub fn into_async(self) -> io::Result<tokio::net::UnixStream> {
-        let socket = self.0.into_inner();
+    /// Call it inside a runtime, after receiving all messages that were sent.
+    pub fn into_async(self) -> io::Result<AsyncStream<Sent, Received>> {
+        let socket = self.0.0.into_inner();
         socket.set_nonblocking(true)?;
-        tokio::net::UnixStream::from_std(socket)
+        Ok(AsyncStream(tokio::net::UnixStream::from_std(socket)?, PhantomData))
     }
 }
 
-/// Like [`Channel::send`]. Not cancel-safe.
-pub async fn send_async(socket: &mut (impl AsyncWriteExt + Unpin), message: &impl Serialize) -> io::Result<()> {
-    let mut out = Vec::new();
-    encode(message, &mut out)?;
-    socket.write_all(&out).await
-}
+impl<Sent, Received> AsyncStream<Sent, Received> {
+    /// Not cancel-safe.
+    pub async fn send(&mut self, message: &Sent) -> io::Result<()>
+    where
+        Sent: Serialize,
+    {
+        self.send_any(message).await
+    }
 
-/// Like [`Channel::receive`]. Not cancel-safe.
-pub async fn receive_async<M: DeserializeOwned>(socket: &mut (impl AsyncReadExt + Unpin)) -> io::Result<M> {
-    let mut body = vec![0; checked(socket.read_u32().await? as usize)?];
-    socket.read_exact(&mut body).await?;
-    postcard::from_bytes(&body).map_err(io::Error::other)
+    /// Not cancel-safe.
+    pub async fn receive(&mut self) -> io::Result<Received>
+    where
+        Received: DeserializeOwned,
+    {
+        let mut body = vec![0; checked(self.0.read_u32().await? as usize)?];
+        self.0.read_exact(&mut body).await?;
+        postcard::from_bytes(&body).map_err(io::Error::other)
+    }
+
+    /// Resolves when the other side, which must send nothing, closes the stream. Cancel-safe.
+    pub async fn closed(&mut self) {
+        let _ = self.0.read_u8().await;
+    }
+
+    pub(crate) async fn send_any(&mut self, message: &impl Serialize) -> io::Result<()> {
+        let mut out = Vec::new();
+        encode(message, &mut out)?;
+        self.0.write_all(&out).await
+    }
 }
 
 fn encode(message: &impl Serialize, out: &mut impl Write) -> io::Result<()> {

@@ -1,16 +1,20 @@
-//! Communication between two processes of the same program on one machine.
+//! Requests between processes: the table that declares them, and their transport on one machine.
 //!
-//! A [`Link`] connects the processes. Either side opens any number of [`Channel`]s over it, so a slow request never
-//! delays another. Nothing has a name in the file system, and everything closes when a process ends. Both sides run the
-//! same executable, so messages have no version.
+//! [`requests!`] declares the requests to the SQL process, to its node, and to other members.
+//!
+//! A [`Link`] connects two processes of the same program. Each concurrent request has its own [`Channel`], so a slow one
+//! never delays another. Nothing has a name in the file system, and everything closes when a process ends. Both sides run
+//! the same executable, so messages have no version.
 
 mod channel;
 mod link;
 mod shared_counters;
+mod table;
 
-pub use channel::{Channel, receive_async, send_async};
+pub use channel::{AsyncStream, Channel, Stream};
 pub use link::Link;
 pub use shared_counters::SharedCounters;
+pub use table::{Call, Once};
 
 #[cfg(test)]
 mod tests;

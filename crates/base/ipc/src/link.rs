@@ -17,14 +17,14 @@ use rustix::net::{
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::Channel;
+use crate::{AsyncStream, Call, Channel, Stream};
 
 /// Each unused channel keeps a thread in the other process.
 const IDLE_CHANNELS_MAX: usize = 64;
 /// How long a send waits for a process that does not accept its channels.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// One end of the connection. All methods block.
+/// One end of the connection. All methods block, unless they are async.
 #[derive(Debug)]
 pub struct Link {
     socket: UnixStream,
@@ -45,18 +45,12 @@ impl Link {
         Ok((OwnedFd::from(near).into(), far.into()))
     }
 
-    /// Opens a channel, which the other side gets from [`Self::accept`] or [`Self::serve`].
-    pub fn open(&self) -> io::Result<Channel> {
-        let (near, far) = UnixStream::pair()?;
-        self.send_descriptor(far)?;
-        Ok(Channel::new(near))
-    }
-
     /// Sends a request on an unused channel, and waits for its answer.
-    pub fn call<A: DeserializeOwned>(&self, request: &impl Serialize) -> io::Result<A> {
+    pub fn call<R: Serialize, A: DeserializeOwned>(&self, call: Call<R, A>) -> io::Result<A> {
         let reused = self.idle.lock().pop();
-        let mut channel = reused.map_or_else(|| self.open(), Ok)?;
-        let answer = channel.call(request)?;
+        let mut channel = reused.map_or_else(|| self.open_channel(), Ok)?;
+        channel.send(&call.request)?;
+        let answer = channel.receive()?;
 
         let mut idle = self.idle.lock();
         if idle.len() < IDLE_CHANNELS_MAX {
@@ -65,19 +59,30 @@ impl Link {
         Ok(answer)
     }
 
-    pub fn accept(&self) -> io::Result<Channel> {
-        self.receive_descriptor().map(|socket| Channel::new(socket.into()))
+    /// Sends a request on a new channel, without waiting for an answer.
+    pub fn open<R: Serialize, A, N>(&self, call: Call<R, A, N>) -> io::Result<Stream<N, A>> {
+        let mut channel = self.open_channel()?;
+        channel.send(&call.request)?;
+        Ok(channel.into_stream())
     }
 
-    /// Runs `handle` on one thread for each channel. When the other side closes the link, calls `closed` and waits for
-    /// these threads. After an error, a channel is closed, which the other side reports.
-    pub fn serve(
+    /// Like [`Self::open`]. If the other process does not read the request, no thread waits for it.
+    pub async fn open_async<R: Serialize, A, N>(self: Arc<Self>, call: Call<R, A, N>) -> io::Result<AsyncStream<N, A>> {
+        let channel = tokio::task::spawn_blocking(move || self.open_channel()).await??;
+        let mut stream = channel.into_stream::<N, A>().into_async()?;
+        stream.send_any(&call.request).await?;
+        Ok(stream)
+    }
+
+    /// Passes each request to `answer`, on one thread for each channel. When the other side closes the link, calls
+    /// `closed` and waits for these threads. After an error, a channel is closed, which the other side reports.
+    pub fn serve<R: DeserializeOwned>(
         &self,
         thread_name: &str,
-        handle: impl Fn(Channel) -> io::Result<()> + Send + Sync + 'static,
+        answer: impl Fn(R, Channel) -> io::Result<Option<Channel>> + Send + Sync + 'static,
         closed: impl FnOnce(),
     ) {
-        let handle = Arc::new(handle);
+        let answer = Arc::new(answer);
         let mut threads: Vec<JoinHandle<_>> = Vec::new();
         loop {
             let channel = match self.accept() {
@@ -86,13 +91,30 @@ impl Link {
                 Err(_) => break,
             };
 
-            let handle = Arc::clone(&handle);
+            let answer = Arc::clone(&answer);
+            let answer_all = move || {
+                let mut open = Some(channel);
+                while let Some(mut channel) = open {
+                    let request: R = channel.receive()?;
+                    open = answer(request, channel)?;
+                }
+                io::Result::Ok(())
+            };
             threads.extract_if(.., |thread| thread.is_finished()).for_each(|thread| drop(thread.join()));
-            threads.extend(thread::Builder::new().name(thread_name.to_owned()).spawn(move || handle(channel)));
+            threads.extend(thread::Builder::new().name(thread_name.to_owned()).spawn(answer_all));
         }
 
         closed();
         threads.into_iter().for_each(|thread| drop(thread.join()));
+    }
+
+    /// Gives the other process a value that it needs before it can serve requests.
+    pub fn send_value(&self, value: &impl Serialize) -> io::Result<()> {
+        self.open_channel()?.send(value)
+    }
+
+    pub fn receive_value<V: DeserializeOwned>(&self) -> io::Result<V> {
+        self.accept()?.receive()
     }
 
     /// Gives the other process a copy of a descriptor.
@@ -120,5 +142,15 @@ impl Link {
             _ => None,
         });
         descriptor.ok_or_else(|| io::ErrorKind::QuotaExceeded.into())
+    }
+
+    fn open_channel(&self) -> io::Result<Channel> {
+        let (near, far) = UnixStream::pair()?;
+        self.send_descriptor(far)?;
+        Ok(Channel::new(near))
+    }
+
+    fn accept(&self) -> io::Result<Channel> {
+        self.receive_descriptor().map(|socket| Channel::new(socket.into()))
     }
 }

@@ -1,35 +1,75 @@
 //! Both ends of a link in one process.
 
+use std::io;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::thread::JoinHandle;
 
-use crate::{Channel, Link, SharedCounters};
+use crate::{Link, SharedCounters, Stream};
+
+crate::requests! {
+    enum ToServer;
+    factor: usize;
+
+    Factor fn factor() -> usize = factor;
+    Length fn length(text: String) -> usize = text.len();
+    Parse fn parse(text: String) -> u8 = text.parse().map_err(io::Error::other)?;
+    Multiply fn multiply() -> usize as stream receiving u8 = multiply(stream, factor);
+}
+
+fn multiply(mut stream: Stream<usize, u8>, factor: usize) -> io::Result<()> {
+    loop {
+        let number = stream.receive()?;
+        stream.send(&(usize::from(number) * factor))?;
+    }
+}
+
+fn start_server() -> (Link, JoinHandle<()>) {
+    let (near, far) = Link::pair().unwrap();
+    let answer = |request, channel| ToServer::answer(request, 3, channel);
+    (near, std::thread::spawn(move || Link::from(far).serve("test", answer, || {})))
+}
 
 #[test]
-fn a_waiting_channel_does_not_delay_calls_and_serving_ends_with_the_link() {
-    let (near, far) = Link::pair().unwrap();
-    let answer_lengths = |mut channel: Channel| loop {
-        let text: String = channel.receive()?;
-        channel.send(&text.len())?;
-    };
-    let server = std::thread::spawn(move || Link::from(far).serve("test", answer_lengths, || {}));
+fn a_waiting_stream_does_not_delay_calls_and_serving_ends_with_the_link() {
+    let (near, server) = start_server();
 
-    let silent = near.open().unwrap();
+    let mut waiting = near.open(ToServer::multiply()).unwrap();
     for bytes in [0, 3_000_000, 1] {
-        assert_eq!(near.call::<usize>(&"x".repeat(bytes)).unwrap(), bytes);
+        assert_eq!(near.call(ToServer::length("x".repeat(bytes))).unwrap(), bytes);
     }
+    waiting.send(&2).unwrap();
+    assert_eq!(waiting.receive().unwrap(), 6);
 
-    drop((silent, near));
+    drop((waiting, near));
     server.join().unwrap();
+}
+
+#[test]
+fn a_failed_handler_fails_only_its_own_call() {
+    let (near, _) = start_server();
+
+    assert!(near.call(ToServer::parse("x".to_owned())).is_err());
+    assert_eq!(near.call(ToServer::factor()).unwrap(), 3);
+}
+
+#[tokio::test]
+async fn a_task_can_use_a_stream() {
+    let mut stream = Arc::new(start_server().0).open_async(ToServer::multiply()).await.unwrap();
+    for number in [1, 200] {
+        stream.send(&number).await.unwrap();
+        assert_eq!(stream.receive().await.unwrap(), 3 * usize::from(number));
+    }
 }
 
 #[test]
 fn a_call_fails_if_the_other_side_ends_before_it_accepts() {
     let (near, far) = Link::pair().unwrap();
-    let mut channel = near.open().unwrap();
+    let mut stream = near.open(ToServer::factor()).unwrap();
     drop(far);
 
-    assert!(channel.call::<u8>(&1).is_err());
-    assert!(near.call::<u8>(&1).is_err());
+    assert!(stream.receive().is_err());
+    assert!(near.call(ToServer::factor()).is_err());
 }
 
 #[test]

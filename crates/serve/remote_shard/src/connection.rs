@@ -4,12 +4,11 @@ use std::io;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use daybook_access::AccessState;
 use daybook_apply::{ChangeCounters, Metadata};
-use daybook_catalog::{Catalog, DynamicConfigs, Topic};
+use daybook_catalog::{Catalog, Topic};
 use daybook_command::{Acknowledged, Command, Entry, Outcome, ProposeError};
-use daybook_ipc::{Link, SharedCounters};
+use daybook_ipc::{Call, Link, SharedCounters};
 use daybook_shards::{
     Answer, Definitions, Erasure, Erasures, ProposalTerms, Proposed, Query, ShardClient, ShardConnection,
 };
@@ -20,7 +19,7 @@ use serde::de::DeserializeOwned;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-use crate::request::Request;
+use crate::server::ToShard;
 
 /// Limits the wake-ups that a busy log causes in both processes.
 const WAKE_INTERVAL_MIN: Duration = Duration::from_micros(250);
@@ -54,7 +53,7 @@ struct Copied<T> {
 /// on the blocking threads of `runtime`. Most reads cannot report an error, so they call `lost` if the link fails.
 pub fn connect(link: Link, runtime: Handle, lost: fn(io::Error) -> !) -> io::Result<ShardClient> {
     let counters = ChangeCounters(SharedCounters::open(link.receive_descriptor()?)?.values);
-    let id = link.call(&Request::Id)?;
+    let id = link.call(ToShard::id())?;
     let (is_watched, watchers) = mpsc::sync_channel(1);
     let (catalog, access, definitions, erasures, members, applied, topics) = Default::default();
     let link = Arc::new(link);
@@ -86,10 +85,9 @@ pub fn connect(link: Link, runtime: Handle, lost: fn(io::Error) -> !) -> io::Res
 
 impl Connection {
     fn follow_metadata(&self) -> io::Result<()> {
-        let mut changes = self.link.open()?;
-        changes.send(&Request::WatchMetadata)?;
+        let mut changes = self.link.open(ToShard::watch_metadata())?;
         loop {
-            changes.receive::<()>()?;
+            changes.receive()?;
             self.access();
             self.definitions();
             self.erasures();
@@ -97,11 +95,10 @@ impl Connection {
     }
 
     fn follow_topics(&self) -> io::Result<()> {
-        let mut changes = self.link.open()?;
-        changes.send(&Request::WatchTopics)?;
+        let mut changes = self.link.open(ToShard::watch_topics())?;
         loop {
             let began = Instant::now();
-            changes.receive::<()>()?;
+            changes.receive()?;
             self.topics.send_replace(self.applied());
 
             std::thread::sleep(WAKE_INTERVAL_MIN.saturating_sub(began.elapsed()));
@@ -113,31 +110,34 @@ impl Connection {
     fn follow_applied(&self) {
         while self.applied.receiver_count() > 0 {
             let began = Instant::now();
-            self.call::<()>(&Request::WaitAfter(self.applied()));
+            self.call(ToShard::wait_after(self.applied()));
             self.applied();
             std::thread::sleep(WAKE_INTERVAL_MIN.saturating_sub(began.elapsed()));
         }
     }
 
     /// Returns the copy, after replacing it by the result of `fetch` if it is outdated.
-    fn current<T>(&self, part: Metadata, copy: &Copied<T>, fetch: impl FnOnce() -> T) -> Arc<T> {
+    fn current<T>(&self, part: Metadata, copy: &Copied<T>, fetch: impl FnOnce() -> Arc<T>) -> Arc<T> {
         let needed = Some(self.counters.version(part));
         let mut version = copy.version.lock();
         if *version < needed {
             let latest = self.counters.version(part);
-            copy.value.send_replace(Arc::new(fetch()));
+            copy.value.send_replace(fetch());
             *version = Some(latest);
         }
         Arc::clone(&copy.value.borrow())
     }
 
-    fn call<A: DeserializeOwned>(&self, request: &Request) -> A {
-        self.link.call(request).unwrap_or_else(|error| (self.lost)(error))
+    fn call<A: DeserializeOwned>(&self, call: Call<ToShard, A>) -> A {
+        self.link.call(call).unwrap_or_else(|error| (self.lost)(error))
     }
 
-    fn call_async<A: DeserializeOwned + Send + 'static>(&self, request: Request) -> Proposed<A> {
+    fn call_async<A: DeserializeOwned + Send + 'static>(
+        &self,
+        call: Call<ToShard, Result<A, ProposeError>>,
+    ) -> Proposed<A> {
         let link = Arc::clone(&self.link);
-        let answer = self.runtime.spawn_blocking(move || link.call(&request).unwrap_or(Err(ProposeError::Unknown)));
+        let answer = self.runtime.spawn_blocking(move || link.call(call).unwrap_or(Err(ProposeError::Unknown)));
         Box::pin(async { answer.await.unwrap_or(Err(ProposeError::Unknown)) })
     }
 }
@@ -149,23 +149,23 @@ impl ShardConnection for Connection {
 
     fn catalog(&self) -> Arc<Catalog> {
         self.current(Metadata::Catalog, &self.catalog, || {
-            let (configs, topics): (DynamicConfigs, Vec<(TopicId, Bytes)>) = self.call(&Request::Catalog);
+            let (configs, topics) = self.call(ToShard::catalog());
             let mut catalog = Catalog::default();
             catalog.restore_configs(configs);
             for (id, topic) in topics {
                 catalog.restore(Topic::decode(id, topic).expect("the same program encoded it"));
             }
-            catalog
+            Arc::new(catalog)
         })
     }
 
     fn access(&self) -> Arc<AccessState> {
         self.current(Metadata::Access, &self.access, || {
             let mut access = AccessState::default();
-            for (key, value) in self.call::<Vec<(Bytes, Option<Bytes>)>>(&Request::Access) {
+            for (key, value) in self.call(ToShard::access()) {
                 access.restore(key, value.unwrap_or_default()).expect("the same program encoded it");
             }
-            access
+            Arc::new(access)
         })
     }
 
@@ -175,7 +175,7 @@ impl ShardConnection for Connection {
     }
 
     fn definitions(&self) -> Arc<Definitions> {
-        self.current(Metadata::Definitions, &self.definitions, || self.call(&Request::Definitions))
+        self.current(Metadata::Definitions, &self.definitions, || self.call(ToShard::definitions()))
     }
 
     fn watch_definitions(&self) -> watch::Receiver<Arc<Definitions>> {
@@ -186,10 +186,10 @@ impl ShardConnection for Connection {
     fn erasures(&self) -> Arc<Erasures> {
         self.current(Metadata::Erasures, &self.erasures, || {
             let mut all = Erasures::clone(&self.erasures.value.borrow());
-            for new in self.call::<Vec<Bytes>>(&Request::Erasures(all.iter().len())) {
+            for new in self.call(ToShard::erasures(all.iter().len())) {
                 all.push(Erasure::decode(new).expect("the same program encoded it"));
             }
-            all
+            Arc::new(all)
         })
     }
 
@@ -199,7 +199,7 @@ impl ShardConnection for Connection {
     }
 
     fn member_nodes(&self) -> Arc<Vec<NodeId>> {
-        self.current(Metadata::Members, &self.members, || self.call(&Request::Members))
+        self.current(Metadata::Members, &self.members, || self.call(ToShard::members()))
     }
 
     /// Also wakes the watchers, because a caller often waits for a view to reach this LSN.
@@ -234,20 +234,20 @@ impl ShardConnection for Connection {
 
     fn query(&self, query: Query) -> Answer {
         // An idle view asks this whenever a statement needs it at a later LSN.
-        if let Query::CutsAfter { lsn, topics, .. } = &query
+        if let Query::CutsAfter(lsn, topics, _) = &query
             && !topics.iter().any(|topic| self.counters.may_have_changed(*topic, *lsn))
         {
             return Answer::CutsAfter(Some(Vec::new()));
         }
-        self.call(&Request::Query(query))
+        self.call(ToShard::query(query))
     }
 
     fn send_proposal(&self, commands: Vec<Command>, terms: ProposalTerms) -> Proposed<Acknowledged<Vec<Outcome>>> {
         let entry = Entry { time: TimestampMs::NONE, commands }.encode().concat();
-        self.call_async(Request::Propose(entry.into(), terms))
+        self.call_async(ToShard::propose(entry.into(), terms))
     }
 
     fn read_barrier(&self) -> Proposed<Lsn> {
-        self.call_async(Request::ReadBarrier)
+        self.call_async(ToShard::read_barrier())
     }
 }

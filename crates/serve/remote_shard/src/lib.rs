@@ -5,7 +5,6 @@
 //! no message, and none returns state that is older than an acknowledged write.
 
 mod connection;
-mod request;
 mod server;
 
 pub use connection::connect;

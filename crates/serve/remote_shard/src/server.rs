@@ -2,15 +2,49 @@
 
 use std::io;
 use std::pin::pin;
+use std::sync::Arc;
 
+use bytes::Bytes;
 use daybook_apply::ChangeCounters;
-use daybook_command::Entry;
-use daybook_ipc::{Channel, Link, SharedCounters};
-use daybook_shards::{ShardConnection, ShardHandle};
+use daybook_catalog::DynamicConfigs;
+use daybook_command::{Acknowledged, Entry, Outcome, ProposeError};
+use daybook_ipc::{Link, SharedCounters, Stream};
+use daybook_shards::{Answer, Definitions, ProposalTerms, Query, ShardConnection, ShardHandle};
+use daybook_types::{Lsn, NodeId, ShardId, TopicId};
 use futures::future::{Either, select};
 use tokio::sync::watch;
 
-use crate::request::Request;
+daybook_ipc::requests! {
+    /// The requests of the client. A new read belongs in the table of [`Query`], which also works within one process.
+    pub(crate) enum ToShard;
+    session: &Session;
+
+    Id fn id() -> ShardId = session.shard.id();
+    /// The topics are encoded as in a checkpoint.
+    Catalog fn catalog() -> (DynamicConfigs, Vec<(TopicId, Bytes)>) = session.catalog();
+    /// Encoded as in a checkpoint.
+    Access fn access() -> Vec<(Bytes, Option<Bytes>)> = Vec::from_iter(session.shard.access().encode().0);
+    Definitions fn definitions() -> Arc<Definitions> = session.shard.definitions();
+    /// The encoded erasures after the first `known` ones.
+    Erasures fn erasures(known: usize) -> Vec<Bytes> =
+        session.shard.erasures().iter().skip(known).map(|erasure| erasure.encode()).collect();
+    Members fn members() -> Arc<Vec<NodeId>> = session.shard.member_nodes();
+
+    /// Answers now, and after each change of the definitions, the erasures, or the users and rules.
+    WatchMetadata fn watch_metadata() -> () as stream receiving () = session.watch_metadata(stream);
+    /// Answers now, and after a change of a watched topic. The client sends `()` when it is ready for the next answer.
+    WatchTopics fn watch_topics() -> () as stream receiving () = session.watch_topics(stream);
+    /// Answers once a later entry is applied.
+    WaitAfter fn wait_after(lsn: Lsn) -> () = session.wait(session.shard.wait_applied(lsn.next()))?;
+
+    Query fn query(query: Query) -> Answer = session.shard.query(query);
+    /// The commands are encoded as an entry.
+    Propose fn propose(entry: Bytes, terms: ProposalTerms) -> Result<Acknowledged<Vec<Outcome>>, ProposeError> = {
+        let commands = Entry::decode(entry).map_err(io::Error::other)?.commands;
+        session.wait(session.shard.send_proposal(commands, terms))?
+    };
+    ReadBarrier fn read_barrier() -> Result<Lsn, ProposeError> = session.wait(session.shard.read_barrier())?;
+}
 
 /// Makes a shard available to other processes.
 #[derive(Debug)]
@@ -20,7 +54,7 @@ pub struct ShardServer {
 }
 
 /// The server's side of one link.
-struct Session {
+pub(crate) struct Session {
     shard: ShardHandle,
     /// Its sender is dropped when the link closes.
     is_open: watch::Receiver<()>,
@@ -40,56 +74,33 @@ impl ShardServer {
 
         let (open, is_open) = watch::channel(());
         let session = Session { shard: self.shard.clone(), is_open };
-        let answer_all = move |mut channel: Channel| loop {
-            session.answer(channel.receive()?, &mut channel)?;
-        };
-        link.serve("shard-reads", answer_all, || drop(open));
+        link.serve("shard-reads", move |request, channel| ToShard::answer(request, &session, channel), || drop(open));
         Ok(())
     }
 }
 
 impl Session {
-    fn answer(&self, request: Request, channel: &mut Channel) -> io::Result<()> {
-        let shard = &self.shard;
-        match request {
-            Request::Id => channel.send(&shard.id()),
-            Request::Catalog => {
-                let catalog = shard.catalog();
-                let topics: Vec<_> = catalog.topics().map(|topic| (topic.id, topic.encode())).collect();
-                channel.send(&(catalog.dynamic_configs(), topics))
-            }
-            Request::Access => channel.send(&Vec::from_iter(shard.access().encode().0)),
-            Request::Definitions => channel.send(&shard.definitions()),
-            Request::Erasures(known) => {
-                channel.send(&Vec::from_iter(shard.erasures().iter().skip(known).map(|erasure| erasure.encode())))
-            }
-            Request::Members => channel.send(&shard.member_nodes()),
-            Request::WatchMetadata => {
-                let (mut access, mut definitions) = (shard.watch_access(), shard.watch_definitions());
-                let mut erasures = shard.watch_erasures();
-                loop {
-                    channel.send(&())?;
-                    self.wait(select(
-                        pin!(access.changed()),
-                        select(pin!(definitions.changed()), pin!(erasures.changed())),
-                    ))?;
-                }
-            }
-            Request::WatchTopics => {
-                let mut wake_ups = shard.wake_ups();
-                loop {
-                    channel.send(&())?;
-                    channel.receive::<()>()?;
-                    self.wait(wake_ups.changed())?.map_err(io::Error::other)?;
-                }
-            }
-            Request::WaitAfter(lsn) => channel.send(&self.wait(shard.wait_applied(lsn.next()))?),
-            Request::Query(query) => channel.send(&shard.query(query)),
-            Request::Propose(entry, terms) => {
-                let commands = Entry::decode(entry).map_err(io::Error::other)?.commands;
-                channel.send(&self.wait(shard.send_proposal(commands, terms))?)
-            }
-            Request::ReadBarrier => channel.send(&self.wait(shard.read_barrier())?),
+    fn catalog(&self) -> (DynamicConfigs, Vec<(TopicId, Bytes)>) {
+        let catalog = self.shard.catalog();
+        (catalog.dynamic_configs().clone(), catalog.topics().map(|topic| (topic.id, topic.encode())).collect())
+    }
+
+    fn watch_metadata(&self, mut stream: Stream<(), ()>) -> io::Result<()> {
+        let mut access = self.shard.watch_access();
+        let mut definitions = self.shard.watch_definitions();
+        let mut erasures = self.shard.watch_erasures();
+        loop {
+            stream.send(&())?;
+            self.wait(select(pin!(access.changed()), select(pin!(definitions.changed()), pin!(erasures.changed()))))?;
+        }
+    }
+
+    fn watch_topics(&self, mut stream: Stream<(), ()>) -> io::Result<()> {
+        let mut wake_ups = self.shard.wake_ups();
+        loop {
+            stream.send(&())?;
+            stream.receive()?;
+            self.wait(wake_ups.changed())?.map_err(io::Error::other)?;
         }
     }
 

@@ -7,30 +7,28 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::Context;
-use axum::Router;
 use daybook_account::ProcessLimits;
 use daybook_auth::Access;
-use daybook_ipc::{Channel, Link, SharedCounters};
+use daybook_ipc::{Link, SharedCounters};
 use daybook_runtime::Sinks;
-use daybook_session::{STACK_BYTES, Sql, SqlError, SqlOptions, SqlParts};
+use daybook_session::{STACK_BYTES, Sql, SqlOptions, SqlParts};
 use daybook_settings::Settings;
 use daybook_shard::Storage;
 use daybook_shards::ShardClient;
-use daybook_sink::SinkControl;
 use daybook_sql_api::{Options, Server};
 use daybook_view::{ViewOptions, Views};
 use daybook_world::spawn_detached;
-use metrics_exporter_prometheus::PrometheusHandle;
 use rustix::process::{Signal, set_parent_process_death_signal};
 use tokio::runtime::{Builder, Handle};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::messages::{Start, ToChild, ToNode, send_pages};
-use super::node_services::NodeClient;
-use super::sinks::{MemberSinks, declare};
-use super::{VIEWS_DIR, http};
+use super::VIEWS_DIR;
+use super::child_requests::{ChildServices, ToChild};
+use super::messages::Start;
+use super::node_services::{NodeClient, ToNode};
+use super::sinks::MemberSinks;
 use crate::connector_settings::{connector_policy, source_kinds};
 use crate::node::{install_metrics, keep_up_metrics};
 
@@ -50,19 +48,6 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(50);
 /// How long clients have to receive their responses after shutdown begins.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// Answers the requests of the node.
-struct Requests {
-    runtime: Handle,
-    metrics: PrometheusHandle,
-    shard: ShardClient,
-    views: Views,
-    sinks: Option<Sinks>,
-    sql: Sql,
-    access: Access,
-    routes: Router,
-    stop: watch::Sender<bool>,
-}
-
 /// `daybook sql-process`: runs until the node stops it or ends. `start_log` receives the log filter.
 ///
 /// # Errors
@@ -74,7 +59,7 @@ pub fn run_sql_process(start_log: impl FnOnce(&str) -> anyhow::Result<()>) -> an
         anyhow::bail!("the node has not shared two counters");
     };
     let listener = link.receive_descriptor()?;
-    let start: Start = link.accept()?.receive()?;
+    let start: Start = link.receive_value()?;
 
     let settings = start.settings()?;
     start_log(settings.log.level.as_str())?;
@@ -143,7 +128,7 @@ async fn serve(
 
     // The node queues the audit records, so that a client cannot remove them by ending this process.
     let audit_link = Arc::clone(&link);
-    let audit = move |event| audit_link.call(&ToNode::Audit(event)).unwrap_or_else(|error| node_lost(error));
+    let audit = move |event| audit_link.call(ToNode::audit(event)).unwrap_or_else(|error| node_lost(error));
     let access = Access::auditing_to(shard.clone(), start.access, audit);
     let options = sql_options(settings, start.memory_bytes_max);
     let sql = Sql::new(SqlParts {
@@ -164,7 +149,7 @@ async fn serve(
 
     let routes =
         daybook_sql_api::http::router(sql.clone(), shard.clone(), listener_options(settings), stopping.clone());
-    let requests = Requests {
+    let services = ChildServices {
         runtime: Handle::current(),
         metrics,
         shard: shard.clone(),
@@ -176,7 +161,8 @@ async fn serve(
         stop,
     };
     let closed = || node_lost(io::ErrorKind::UnexpectedEof.into());
-    spawn_detached("node", move || link.serve("node", move |channel| requests.answer(channel), closed))?;
+    let answer = move |request, channel| ToChild::answer(request, &services, channel);
+    spawn_detached("node", move || link.serve("node", answer, closed))?;
 
     drop(stopping.wait_for(|stopping| *stopping).await);
     if tokio::time::timeout(GRACE, server).await.is_err() {
@@ -187,48 +173,6 @@ async fn serve(
     }
     views.close().await;
     Ok(())
-}
-
-impl Requests {
-    fn answer(&self, mut channel: Channel) -> io::Result<()> {
-        match channel.receive()? {
-            ToChild::Metrics => {
-                let sinks = self.sinks.as_ref().and_then(|sinks| sinks.statuses().ok()).unwrap_or_default();
-                channel
-                    .send(&(self.metrics.render() + &crate::node_metrics::of_views_and_sinks(&self.views, &sinks)))?;
-            }
-            ToChild::Readers => {
-                let sinks = self.sinks.as_ref().and_then(|sinks| sinks.statuses().ok()).unwrap_or_default();
-                channel.send(&super::readers::observe(&self.shard, &self.views, &sinks))?;
-            }
-            ToChild::VerifySink { name, repair } => {
-                let sinks =
-                    self.sinks.as_ref().ok_or_else(|| SqlError::unsupported("the leader was started without sinks"));
-                channel.send(&sinks.and_then(|sinks| self.runtime.block_on(sinks.verify(&name, repair))))?;
-            }
-            ToChild::DeclareSink(statement) => {
-                channel.send(&self.runtime.block_on(self.runtime.spawn(declare(self.sql.clone(), statement)))?)?;
-            }
-            ToChild::PlanErasure(request) => {
-                // It can plan views, which needs the stack of the runtime's threads.
-                let views = self.views.clone();
-                let plan = self.runtime.block_on(self.runtime.spawn_blocking(move || views.plan_erasure(&request)))?;
-                channel.send(&plan.map_err(|error| error.message))?;
-            }
-            ToChild::Dump(only) => {
-                let dump = self.runtime.block_on(self.views.dump(only.as_deref()));
-                channel.send(&dump.as_ref().map(|_| ()))?;
-                send_pages(&mut channel, dump.into_iter().flatten())?;
-            }
-            ToChild::Http(request) => {
-                self.runtime.spawn(http::answer(self.routes.clone(), self.access.clone(), *request, channel));
-            }
-            ToChild::Stop => {
-                self.stop.send_replace(true);
-            }
-        }
-        Ok(())
-    }
 }
 
 fn scrub_views(views: Views, settings: &Settings) {
@@ -246,7 +190,7 @@ fn report_views(views: Views, link: Arc<Link>) -> io::Result<()> {
     spawn_detached("view-reports", move || {
         loop {
             let reports = views.reports();
-            if reports != sent && link.call::<()>(&ToNode::ViewReports(reports.clone())).is_ok() {
+            if reports != sent && link.call(ToNode::view_reports(reports.clone())).is_ok() {
                 sent = reports;
             }
             std::thread::sleep(REPORT_INTERVAL);

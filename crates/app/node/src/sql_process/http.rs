@@ -9,17 +9,25 @@ use axum::extract::Request;
 use axum::response::Response;
 use bytes::Bytes;
 use daybook_auth::Access;
-use daybook_ipc::{Channel, receive_async, send_async};
+use daybook_ipc::Stream;
 use daybook_route::{Client, ForwardedRequest, Problem, ResponseHead, Routes};
 use futures::{StreamExt, stream};
-use tokio::io::AsyncReadExt;
+use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
-use super::messages::ToChild;
+use super::child_requests::ToChild;
 use super::{SqlProcess, unavailable};
 
 /// Limits the descriptors and the blocking threads that wait for a child that does not answer.
 const UNANSWERED_REQUESTS_MAX: usize = 128;
+
+/// A response is its head, any number of chunks, and its end.
+#[derive(Serialize, Deserialize)]
+pub(super) enum ResponsePart {
+    Head(ResponseHead),
+    Chunk(Bytes),
+    End,
+}
 
 impl SqlProcess {
     pub fn routes(&self) -> Routes {
@@ -36,40 +44,41 @@ impl SqlProcess {
     }
 
     async fn forward(&self, request: ForwardedRequest) -> io::Result<Response> {
-        let mut socket = self.open_channel().await?.into_async()?;
-        send_async(&mut socket, &ToChild::Http(request.into())).await?;
-        let head: ResponseHead = receive_async(&mut socket).await?;
+        let mut parts = self.running().await?.open_async(ToChild::http(request.into())).await?;
+        let ResponsePart::Head(head) = parts.receive().await? else { return Err(io::ErrorKind::InvalidData.into()) };
 
         // If the child ends, the response is aborted, so that the client does not take it as complete.
-        let chunks = stream::try_unfold(socket, |mut socket| async move {
-            let chunk: Option<Bytes> = receive_async(&mut socket).await?;
-            io::Result::Ok(chunk.map(|chunk| (chunk, socket)))
+        let chunks = stream::try_unfold(parts, |mut parts| async move {
+            match parts.receive().await? {
+                ResponsePart::Chunk(chunk) => io::Result::Ok(Some((chunk, parts))),
+                ResponsePart::Head(_) | ResponsePart::End => Ok(None),
+            }
         });
         Ok(head.with_body(Body::from_stream(chunks)))
     }
 }
 
-/// The child's side. Ends the request when the node closes the channel, which it does when the client disconnects.
+/// The child's side. Ends the request when the node closes the stream, which it does when the client disconnects.
 pub(super) async fn answer(
     routes: Router,
     access: Access,
     request: ForwardedRequest,
-    channel: Channel,
+    parts: Stream<ResponsePart, ()>,
 ) -> io::Result<()> {
-    let (mut reading, mut writing) = channel.into_async()?.into_split();
-
-    let respond = async {
-        let (head, body) = request.answer(routes, &access).await;
-        send_async(&mut writing, &head).await?;
-
-        let mut chunks = body.into_data_stream();
-        while let Some(Ok(chunk)) = chunks.next().await {
-            send_async(&mut writing, &Some(chunk)).await?;
-        }
-        send_async(&mut writing, &None::<Bytes>).await
+    let mut parts = parts.into_async()?;
+    let (head, body) = tokio::select! {
+        response = request.answer(routes, &access) => response,
+        () = parts.closed() => return Ok(()),
     };
-    tokio::select! {
-        responded = respond => responded,
-        _ = reading.read_u8() => Ok(()),
+    parts.send(&ResponsePart::Head(head)).await?;
+
+    let mut chunks = body.into_data_stream();
+    loop {
+        let chunk = tokio::select! {
+            chunk = chunks.next() => chunk,
+            () = parts.closed() => return Ok(()),
+        };
+        let Some(Ok(chunk)) = chunk else { return parts.send(&ResponsePart::End).await };
+        parts.send(&ResponsePart::Chunk(chunk)).await?;
     }
 }

@@ -5,13 +5,14 @@ use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use daybook_auth::Access;
+use daybook_auth::{Access, AuditEvent};
 use daybook_distance::{Distances, FrequentKey, Sample};
-use daybook_ipc::{Channel, Link};
+use daybook_ipc::{Call, Link};
 use daybook_member::LeaderSinks;
 use daybook_sampler::Sampler;
 use daybook_session::SqlError;
 use daybook_shards::ViewReport;
+use daybook_sink::Verification;
 use daybook_source::{SourceControl, SourceDefinition, SourceStatus, UpstreamTable};
 use daybook_types::NodeId;
 use daybook_view::OtherMembers;
@@ -20,8 +21,38 @@ use serde::de::DeserializeOwned;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
-use super::messages::{ToNode, receive_pages, send_pages};
+use super::messages::{Page, receive_pages, send_pages};
 use crate::connector_settings::source_kinds;
+
+daybook_ipc::requests! {
+    /// A source is sent as its `CREATE SOURCE` statement.
+    pub(super) enum ToNode;
+    node: &NodeServices;
+
+    Audit fn audit(event: AuditEvent) -> () = node.access.record(event);
+    ViewReports fn view_reports(reports: Vec<(String, ViewReport)>) -> () = *node.view_reports.lock() = reports;
+    Sample fn sample() -> Arc<Sample> = node.sampler.wait().current();
+    FrequentKeys fn frequent_keys(topic: String) -> Vec<FrequentKey> = node.frequent_keys(&topic);
+
+    FetchView fn fetch_view(from: NodeId, name: String) -> Option<Page> as stream receiving () = {
+        let mut pages = node.other_members.fetch(from, name);
+        send_pages(stream, std::iter::from_fn(move || pages.blocking_recv()))
+    };
+    VerifySinkOnLeader fn verify_sink_on_leader(name: String, repair: bool) -> Result<Verification, SqlError> =
+        node.runtime.block_on(node.leader.verify(name, repair));
+
+    ExamineSource fn examine_source(source: String, is_new: bool) -> Result<Vec<String>, SqlError> =
+        node.runtime.block_on(node.sources.examine(&parse(&source)?, is_new));
+    SourceTables fn source_tables(source: String) -> Result<Vec<UpstreamTable>, SqlError> =
+        node.runtime.block_on(node.sources.tables(&parse(&source)?));
+    EnsureSourceTopics fn ensure_source_topics(source: String, topics: Vec<String>) -> Result<(), SqlError> =
+        node.runtime.block_on(node.sources.ensure_topics(&parse(&source)?, topics));
+    MapSourcePosition fn map_source_position(source: String, position: String) -> Result<u64, SqlError> =
+        node.runtime.block_on(node.sources.map_position(&parse(&source)?, position));
+    RemoveUpstream fn remove_upstream(source: String) -> Result<Vec<String>, SqlError> =
+        node.runtime.block_on(node.sources.remove_upstream(&parse(&source)?));
+    SourceStatus fn source_status(name: String) -> Option<SourceStatus> = node.sources.status(&name);
+}
 
 /// The node's side.
 pub(super) struct NodeServices {
@@ -40,59 +71,23 @@ pub(super) struct NodeServices {
 pub(super) struct NodeClient(pub Arc<Link>);
 
 impl NodeServices {
-    pub fn answer_all(&self, mut channel: Channel) -> io::Result<()> {
-        loop {
-            self.answer(channel.receive()?, &mut channel)?;
-        }
-    }
-
-    fn answer(&self, request: ToNode, channel: &mut Channel) -> io::Result<()> {
-        let Self { runtime, sources, .. } = self;
-        let parse = |source: String| SourceDefinition::parse(&source, &source_kinds()).map_err(io::Error::other);
-        match request {
-            ToNode::Audit(event) => {
-                self.access.record(event);
-                channel.send(&())
-            }
-            ToNode::ViewReports(reports) => {
-                *self.view_reports.lock() = reports;
-                channel.send(&())
-            }
-            ToNode::Sample => channel.send(&self.sampler.wait().current()),
-            ToNode::FrequentKeys(topic) => {
-                let sampler = self.sampler.wait();
-                channel
-                    .send(&sampler.current().topic(&topic).map(|load| sampler.frequent_keys(load)).unwrap_or_default())
-            }
-            ToNode::FetchView(node, name) => {
-                let mut pages = self.other_members.fetch(node, name);
-                send_pages(channel, std::iter::from_fn(|| pages.blocking_recv()))
-            }
-            ToNode::VerifySinkOnLeader { name, repair } => {
-                channel.send(&runtime.block_on(self.leader.verify(name, repair)))
-            }
-            ToNode::ExamineSource { source, is_new } => {
-                channel.send(&runtime.block_on(sources.examine(&parse(source)?, is_new)))
-            }
-            ToNode::SourceTables { source } => channel.send(&runtime.block_on(sources.tables(&parse(source)?))),
-            ToNode::EnsureSourceTopics { source, topics } => {
-                channel.send(&runtime.block_on(sources.ensure_topics(&parse(source)?, topics)))
-            }
-            ToNode::MapSourcePosition { source, position } => {
-                channel.send(&runtime.block_on(sources.map_position(&parse(source)?, position)))
-            }
-            ToNode::RemoveUpstream { source } => {
-                channel.send(&runtime.block_on(sources.remove_upstream(&parse(source)?)))
-            }
-            ToNode::SourceStatus { name } => channel.send(&sources.status(&name)),
-        }
+    fn frequent_keys(&self, topic: &str) -> Vec<FrequentKey> {
+        let sampler = self.sampler.wait();
+        sampler.current().topic(topic).map(|load| sampler.frequent_keys(load)).unwrap_or_default()
     }
 }
 
+fn parse(source: &str) -> io::Result<SourceDefinition> {
+    SourceDefinition::parse(source, &source_kinds()).map_err(io::Error::other)
+}
+
 impl NodeClient {
-    pub async fn call<A: DeserializeOwned + Send + 'static>(&self, request: ToNode) -> Result<A, SqlError> {
+    pub async fn call<A>(&self, call: Call<ToNode, Result<A, SqlError>>) -> Result<A, SqlError>
+    where
+        A: DeserializeOwned + Send + 'static,
+    {
         let link = Arc::clone(&self.0);
-        let answer = async { tokio::task::spawn_blocking(move || link.call(&request)).await? };
+        let answer = async { tokio::task::spawn_blocking(move || link.call(call)).await? };
         answer.await.map_err(|error: io::Error| SqlError::internal(format!("the node did not answer: {error}")))?
     }
 }
@@ -100,37 +95,37 @@ impl NodeClient {
 #[async_trait]
 impl SourceControl for NodeClient {
     async fn examine(&self, source: &SourceDefinition, is_new: bool) -> Result<Vec<String>, SqlError> {
-        self.call(ToNode::ExamineSource { source: source.text(), is_new }).await
+        self.call(ToNode::examine_source(source.text(), is_new)).await
     }
 
     async fn tables(&self, source: &SourceDefinition) -> Result<Vec<UpstreamTable>, SqlError> {
-        self.call(ToNode::SourceTables { source: source.text() }).await
+        self.call(ToNode::source_tables(source.text())).await
     }
 
     async fn ensure_topics(&self, source: &SourceDefinition, topics: Vec<String>) -> Result<(), SqlError> {
-        self.call(ToNode::EnsureSourceTopics { source: source.text(), topics }).await
+        self.call(ToNode::ensure_source_topics(source.text(), topics)).await
     }
 
     async fn map_position(&self, source: &SourceDefinition, position: String) -> Result<u64, SqlError> {
-        self.call(ToNode::MapSourcePosition { source: source.text(), position }).await
+        self.call(ToNode::map_source_position(source.text(), position)).await
     }
 
     async fn remove_upstream(&self, source: &SourceDefinition) -> Result<Vec<String>, SqlError> {
-        self.call(ToNode::RemoveUpstream { source: source.text() }).await
+        self.call(ToNode::remove_upstream(source.text())).await
     }
 
     fn status(&self, name: &str) -> Option<SourceStatus> {
-        self.0.call(&ToNode::SourceStatus { name: name.to_owned() }).ok()?
+        self.0.call(ToNode::source_status(name.to_owned())).ok()?
     }
 }
 
 impl Distances for NodeClient {
     fn sample(&self) -> io::Result<Arc<Sample>> {
-        self.0.call(&ToNode::Sample)
+        self.0.call(ToNode::sample())
     }
 
     fn frequent_keys(&self, topic: &str) -> io::Result<Vec<FrequentKey>> {
-        self.0.call(&ToNode::FrequentKeys(topic.to_owned()))
+        self.0.call(ToNode::frequent_keys(topic.to_owned()))
     }
 }
 
@@ -138,9 +133,8 @@ impl OtherMembers for NodeClient {
     fn fetch(&self, node: NodeId, name: String) -> mpsc::Receiver<Result<Bytes, String>> {
         let (sender, receiver) = mpsc::channel(1);
         // After an error the sender is dropped, which the view reports as an interrupted transfer.
-        let _ = self.0.open().and_then(|mut channel| {
-            channel.send(&ToNode::FetchView(node, name))?;
-            let relay = move || drop(receive_pages(channel).try_for_each(|page| sender.blocking_send(page)));
+        let _ = self.0.open(ToNode::fetch_view(node, name)).and_then(|stream| {
+            let relay = move || drop(receive_pages(stream).try_for_each(|page| sender.blocking_send(page)));
             daybook_world::spawn_detached("view-copy", relay)
         });
         receiver

@@ -9,8 +9,7 @@ use daybook_shards::ShardClient;
 use daybook_sink::{ParkedRow, SinkControl, SinkDefinition, SinkStatus, Verification};
 use daybook_types::Lsn;
 
-use super::messages::ToNode;
-use super::node_services::NodeClient;
+use super::node_services::{NodeClient, ToNode};
 
 /// Has the leader verify a sink, because only it is connected to the target. Every member can answer the other requests.
 pub(super) struct MemberSinks {
@@ -47,7 +46,7 @@ impl SinkControl for MemberSinks {
 
     async fn verify(&self, name: &str, repair: bool) -> Result<Verification, SqlError> {
         if self.shard.follows() {
-            return self.node.call(ToNode::VerifySinkOnLeader { name: name.to_owned(), repair }).await;
+            return self.node.call(ToNode::verify_sink_on_leader(name.to_owned(), repair)).await;
         }
         self.local.verify(name, repair).await
     }

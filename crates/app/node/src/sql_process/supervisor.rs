@@ -16,9 +16,10 @@ use daybook_ipc::{Link, SharedCounters};
 use daybook_remote_shard::ShardServer;
 use tokio::sync::watch;
 
+use super::child_requests::ToChild;
 use super::memory_limit;
-use super::messages::{Start, ToChild};
-use super::node_services::NodeServices;
+use super::messages::Start;
+use super::node_services::{NodeServices, ToNode};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// Limits the work and the log lines of a process that fails at every start.
@@ -107,9 +108,9 @@ impl Supervisor {
 
     /// Returns when the child has ended, or with an error if it must be killed.
     fn supervise(&self, child: &mut Child, link: Arc<Link>) -> io::Result<ExitStatus> {
-        link.open()?.send(&self.start)?;
+        link.send_value(&self.start)?;
         let (services, served) = (Arc::clone(&self.services), Arc::clone(&link));
-        let answer = move |channel| services.answer_all(channel);
+        let answer = move |request, channel| ToNode::answer(request, &services, channel);
         daybook_world::spawn_detached("sql-node", move || served.serve("sql-node", answer, || {}))?;
         self.current.send_replace(Some(Arc::clone(&link)));
 
@@ -130,7 +131,7 @@ impl Supervisor {
 
             match stopping_since {
                 None if self.is_stopping() => {
-                    link.open()?.send(&ToChild::Stop)?;
+                    link.open(ToChild::stop())?;
                     stopping_since = Some(Instant::now());
                 }
                 Some(since) if since.elapsed() > STOP_TIMEOUT => return Err(io::ErrorKind::TimedOut.into()),

@@ -30,42 +30,11 @@ const READ_BYTES: usize = 512 * 1024;
 /// Entries of the stream index that one query examines.
 const INDEX_ENTRIES: usize = 4096;
 
-macro_rules! queries {
-    ($shard:ident; $($(#[$doc:meta])* $variant:ident $vis:vis fn $name:ident($($argument:ident: $type:ty),*) -> $answer:ty = $body:expr;)*) => {
-        /// A request for a read.
-        #[derive(Debug, Serialize, Deserialize)]
-        pub enum Query {
-            $($variant { $($argument: $type),* },)*
-        }
-
-        /// The answer to the [`Query`] with the same name.
-        #[derive(Debug, Serialize, Deserialize)]
-        pub enum Answer {
-            $($variant($answer),)*
-        }
-
-        impl Query {
-            pub(super) fn answer(self, $shard: &ShardHandle) -> Answer {
-                match self {
-                    $(Self::$variant { $($argument),* } => Answer::$variant($body),)*
-                }
-            }
-        }
-
-        /// All of these block. Those without a description are described at [`ShardHandle`].
-        impl ShardClient {
-            $($(#[$doc])* $vis fn $name(&self, $($argument: $type),*) -> $answer {
-                match self.query(Query::$variant { $($argument),* }) {
-                    Answer::$variant(answer) => answer,
-                    _ => unreachable!("a query has the answer of its own kind"),
-                }
-            })*
-        }
-    };
-}
-
-queries! {
-    shard;
+daybook_ipc::requests! {
+    /// A request for a read. The methods block, and those without a description are described at [`ShardHandle`].
+    pub enum Query, enum Answer;
+    impl ShardClient;
+    shard: &ShardHandle;
 
     Cut pub fn cut() -> Cut = shard.cut();
     CutOf pub(super) fn cut_of_topics(topics: Vec<TopicId>) -> Cut = shard.cut_of(&topics);

@@ -1,0 +1,92 @@
+//! What the node asks of the SQL process, and how that process answers.
+
+use std::io;
+
+use axum::Router;
+use bytes::Bytes;
+use daybook_auth::Access;
+use daybook_ipc::Stream;
+use daybook_route::ForwardedRequest;
+use daybook_runtime::Sinks;
+use daybook_sampler::SqlReaders;
+use daybook_session::{Sql, SqlError};
+use daybook_shards::ShardClient;
+use daybook_sink::{SinkControl, SinkStatus, Verification};
+use daybook_view::{ErasurePlan, ErasureRequest, Views};
+use metrics_exporter_prometheus::PrometheusHandle;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+
+use super::http::{self, ResponsePart};
+use super::messages::{Page, send_pages};
+use super::{readers, sinks};
+use crate::node_metrics::of_views_and_sinks;
+
+daybook_ipc::requests! {
+    pub(super) enum ToChild;
+    child: &ChildServices;
+
+    Metrics fn metrics() -> String = child.metrics.render() + &of_views_and_sinks(&child.views, &child.sink_statuses());
+    Readers fn readers() -> SqlReaders = readers::observe(&child.shard, &child.views, &child.sink_statuses());
+
+    VerifySink fn verify_sink(name: String, repair: bool) -> Result<Verification, SqlError> =
+        child.verify_sink(&name, repair);
+    /// `statement` defines a sink in the configuration file.
+    DeclareSink fn declare_sink(statement: String) -> Result<(), SqlError> =
+        child.runtime.block_on(child.runtime.spawn(sinks::declare(child.sql.clone(), statement)))?;
+    PlanErasure fn plan_erasure(request: ErasureRequest) -> Result<ErasurePlan, String> = child.plan_erasure(request)?;
+
+    /// The first page is empty. It is sent once the checkpoints are fixed.
+    Dump fn dump(only: Option<String>) -> Option<Page> as stream receiving () = child.dump(only.as_deref(), stream);
+    Http fn http(request: Box<ForwardedRequest>) -> ResponsePart as stream receiving () = child.http(*request, stream);
+    /// Has no answer, because the process ends.
+    Stop fn stop() -> () as _stream receiving () = child.stop();
+}
+
+/// What the handlers use.
+pub(super) struct ChildServices {
+    pub runtime: Handle,
+    pub metrics: PrometheusHandle,
+    pub shard: ShardClient,
+    pub views: Views,
+    pub sinks: Option<Sinks>,
+    pub sql: Sql,
+    pub access: Access,
+    pub routes: Router,
+    pub stop: watch::Sender<bool>,
+}
+
+impl ChildServices {
+    fn sink_statuses(&self) -> Vec<SinkStatus> {
+        self.sinks.as_ref().and_then(|sinks| sinks.statuses().ok()).unwrap_or_default()
+    }
+
+    fn verify_sink(&self, name: &str, repair: bool) -> Result<Verification, SqlError> {
+        let sinks = self.sinks.as_ref().ok_or_else(|| SqlError::unsupported("the leader was started without sinks"))?;
+        self.runtime.block_on(sinks.verify(name, repair))
+    }
+
+    fn plan_erasure(&self, request: ErasureRequest) -> io::Result<Result<ErasurePlan, String>> {
+        // It can plan views, which needs the stack of the runtime's threads.
+        let views = self.views.clone();
+        let plan = self.runtime.block_on(self.runtime.spawn_blocking(move || views.plan_erasure(&request)))?;
+        Ok(plan.map_err(|error| error.message))
+    }
+
+    fn dump(&self, only: Option<&str>, mut stream: Stream<Option<Page>, ()>) -> io::Result<()> {
+        match self.runtime.block_on(self.views.dump(only)) {
+            Ok(pages) => send_pages(stream, std::iter::once(Ok(Bytes::new())).chain(pages)),
+            Err(cause) => stream.send(&Some(Err(cause))),
+        }
+    }
+
+    fn http(&self, request: ForwardedRequest, stream: Stream<ResponsePart, ()>) -> io::Result<()> {
+        self.runtime.spawn(http::answer(self.routes.clone(), self.access.clone(), request, stream));
+        Ok(())
+    }
+
+    fn stop(&self) -> io::Result<()> {
+        self.stop.send_replace(true);
+        Ok(())
+    }
+}
