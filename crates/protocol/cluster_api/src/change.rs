@@ -5,9 +5,11 @@ use std::time::Duration;
 use daybook_codec::{Reader, Writer};
 use daybook_command::MemberInfo;
 use daybook_membership::{Change, ChangeError, Refusal};
-use daybook_peer::wire::{self, ChangeAnswer, Changed, Registration, Request, Retry, change, change_answer, request};
+use daybook_peer::wire::{self, Changed, Registration, Retry, change, change_answer};
 use daybook_peer::{Credentials, PeerError};
 use daybook_types::{NodeId, ShardId};
+
+use crate::requests::ToMember;
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 const ADDRESS_BYTES_MAX: usize = 300;
@@ -19,11 +21,9 @@ pub(crate) async fn send(
     shard: ShardId,
     change: &change::Kind,
 ) -> Result<Changed, ChangeError> {
-    let request =
-        Request { shard: shard.0, kind: Some(request::Kind::Change(wire::Change { kind: Some(change.clone()) })) };
-    let mut answer = ask(credentials, address, &request).await?;
+    let mut answer = ask(credentials, address, shard, change).await?;
     if let change_answer::Kind::Retry(Retry { leader_address: Some(leader), .. }) = &answer {
-        answer = ask(credentials, leader, &request).await?;
+        answer = ask(credentials, leader, shard, change).await?;
     }
     match answer {
         change_answer::Kind::Changed(changed) => Ok(changed),
@@ -32,8 +32,14 @@ pub(crate) async fn send(
     }
 }
 
-async fn ask(credentials: &Credentials, address: &str, request: &Request) -> Result<change_answer::Kind, ChangeError> {
-    let answer = credentials.ask::<ChangeAnswer>(address, request, ANSWER_TIMEOUT).await;
+async fn ask(
+    credentials: &Credentials,
+    address: &str,
+    shard: ShardId,
+    change: &change::Kind,
+) -> Result<change_answer::Kind, ChangeError> {
+    let call = ToMember::change(wire::Change { kind: Some(change.clone()) });
+    let answer = credentials.ask(address, shard, call, ANSWER_TIMEOUT).await;
     answer.and_then(|answer| answer.kind.ok_or(PeerError::Protocol)).map_err(|error| match error {
         PeerError::Removed => ChangeError::Removed,
         PeerError::Duplicate => ChangeError::Duplicate,

@@ -8,7 +8,7 @@ use daybook_command::{MemberId, MemberInfo};
 use daybook_event_store::EventStore;
 use daybook_listen::Task;
 use daybook_membership::{ChangeError, Leader, MemberFile, RETRY_PAUSE, Readiness, Refusal};
-use daybook_peer::wire::{ChangeAnswer, Changed, Retry, change, change_answer, request};
+use daybook_peer::wire::{ChangeAnswer, Changed, Retry, change, change_answer};
 use daybook_peer::{Host, Incoming};
 use daybook_shards::ServiceHandle;
 use daybook_types::{NodeId, ShardId};
@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::change::{decode, registration, send};
 use crate::local_shard::{LocalShard, StoredReplica};
-use crate::snapshot::TransferError;
+use crate::requests::{Asked, ToMember};
 
 /// How often a member repeats its registration. This is also how it learns of a removal that it has missed.
 const REGISTER_INTERVAL: Duration = Duration::from_secs(2);
@@ -177,7 +177,7 @@ impl Cluster {
         ChangeError::Removed
     }
 
-    async fn answer_change(&self, change: Option<change::Kind>, has_secret: bool) -> ChangeAnswer {
+    pub(crate) async fn answer_change(&self, change: Option<change::Kind>, has_secret: bool) -> ChangeAnswer {
         let result = match (self.leader.get(), change) {
             (Ok(leader), Some(change)) => self.change_as_leader(&leader, change).await,
             (Ok(_), None) => Err(ChangeError::Refused(Refusal::Unsupported)),
@@ -208,30 +208,11 @@ impl Host for Cluster {
         self.local.main.shard.members().into_iter().find(|member| member.id == id).map(|member| member.address)
     }
 
-    fn serve(self: Arc<Self>, Incoming { shard, request, mut stream, has_secret }: Incoming) -> Task {
+    fn serve(self: Arc<Self>, Incoming { shard, request, stream, has_secret }: Incoming) -> Task {
         Box::pin(async move {
+            let asked = Asked { cluster: &self, local: &self.local, shard, has_secret };
             // A caller that receives no answer asks again.
-            let _ = match request {
-                request::Kind::Describe(_) if shard == self.local.main.shard.id() => {
-                    stream.send(&self.local.describe()).await
-                }
-                request::Kind::Change(change) => stream.send(&self.answer_change(change.kind, has_secret).await).await,
-                request::Kind::Remaining(_) => match self.local.examine_replica(shard).await {
-                    Some(replica) => stream.send(&replica).await,
-                    None => Ok(()),
-                },
-                request::Kind::Reads(_) => self.local.answer_reads(stream).await,
-                request::Kind::VerifySink(sink) => self.local.verify_sink(stream, sink).await,
-                request::Kind::Http(message) if has_secret => self.local.answer_http(stream, message).await,
-                request::Kind::View(name) => self.local.send_view(stream, &name).await,
-                request => match self.local.open_shard(shard) {
-                    Some(shard) => shard.serve(request, stream).await,
-                    None if matches!(request, request::Kind::Snapshot(_) | request::Kind::Batches(_)) => {
-                        self.local.main.send_part(&mut stream, Err(TransferError::NotOpen)).await
-                    }
-                    None => Ok(()),
-                },
-            };
+            let _ = ToMember::answer(request, &asked, stream).await;
         })
     }
 }

@@ -10,8 +10,8 @@ use axum::body::to_bytes;
 use axum::response::Response;
 use daybook_auth::Access;
 use daybook_command::ProposeError;
-use daybook_peer::wire::{HttpMessage, Request, request};
-use daybook_peer::{PeerError, PeerStream};
+use daybook_peer::PeerError;
+use daybook_peer::wire::HttpMessage;
 use daybook_route::{ForwardedRequest, Leader, Problem, ResponseHead};
 use daybook_shard::MESSAGE_BYTES_MAX;
 use futures::future::BoxFuture;
@@ -20,6 +20,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use crate::cluster::Local;
+use crate::requests::ToMember;
 
 /// Each request uses one of the connections of the leader's member port, which consensus needs too.
 const REQUESTS_MAX: usize = 8;
@@ -46,11 +47,11 @@ impl SharedRoutes {
         let address = self.local.main.leader_address().ok_or_else(no_leader)?;
 
         let message = HttpMessage { body: std::mem::take(&mut request.body), head: json!(request).to_string() };
-        let request = Request { shard: self.local.main.shard.id().0, kind: Some(request::Kind::Http(message)) };
-        let opened = self.local.main.network.credentials().open(&address, &request).await;
+        let main = &self.local.main;
+        let opened = main.network.credentials().open(&address, main.shard.id(), ToMember::http(message)).await;
         let mut stream = opened.map_err(|error| Problem::unavailable(format!("cannot reach the leader: {error}")))?;
 
-        let answer: HttpMessage = stream.receive().await.map_err(|_| ProposeError::Unknown)?;
+        let answer = stream.receive().await.map_err(|_| ProposeError::Unknown)?;
         let head: ResponseHead = serde_json::from_str(&answer.head).map_err(|_| ProposeError::Unknown)?;
         Ok(head.with_body(answer.body.into()))
     }
@@ -67,13 +68,13 @@ impl Leader for SharedRoutes {
 }
 
 impl Local {
-    pub(crate) async fn answer_http(&self, mut stream: PeerStream, message: HttpMessage) -> Result<(), PeerError> {
+    pub(crate) async fn answer_http(&self, message: HttpMessage) -> Result<HttpMessage, PeerError> {
         let routes = self.routes.get().and_then(|routes| routes.upgrade()).ok_or(PeerError::Protocol)?;
         let mut request: ForwardedRequest = serde_json::from_str(&message.head).map_err(|_| PeerError::Protocol)?;
         request.body = message.body;
 
         let (head, body) = request.answer(routes.router.clone(), &routes.access).await;
         let body = to_bytes(body, MESSAGE_BYTES_MAX).await.map_err(|_| PeerError::Protocol)?;
-        stream.send(&HttpMessage { head: json!(head).to_string(), body }).await
+        Ok(HttpMessage { head: json!(head).to_string(), body })
     }
 }

@@ -1,7 +1,7 @@
 //! The requests between members, on both sides: joining, changes, reports, digests, snapshots, reads of data shards and
 //! copies of views. Also the operator's routes below `/cluster`.
 //!
-//! `daybook-peer` provides the connections, and `daybook-membership` decides about changes.
+//! `requests.rs` lists the requests. `daybook-peer` provides the connections, and `daybook-membership` decides about changes.
 
 mod bootstrap;
 mod change;
@@ -18,6 +18,7 @@ mod remote_reads;
 mod repair;
 mod replica_reports;
 mod reports;
+mod requests;
 mod routes;
 mod safety;
 mod send_rate;

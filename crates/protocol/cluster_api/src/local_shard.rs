@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use daybook_command::{Member, MemberStatus};
-use daybook_peer::wire::{Report, request};
-use daybook_peer::{Network, PeerError, PeerStream};
+use daybook_peer::wire::Report;
+use daybook_peer::{Network, PeerError};
 use daybook_shard::{ShardControl, Storage};
 use daybook_shards::ShardHandle;
 use daybook_snapshot::Pins;
@@ -73,22 +73,16 @@ impl Local {
 }
 
 impl LocalShard {
-    /// Answers a request about this shard alone.
-    pub(crate) async fn serve(&self, request: request::Kind, mut stream: PeerStream) -> Result<(), PeerError> {
-        let answer = async {
-            match request {
-                request::Kind::Describe(_) => stream.send(&self.describe()).await,
-                request::Kind::Snapshot(_) => self.send_snapshot(stream).await,
-                request::Kind::Reports(_) => self.answer_reports(stream).await,
-                request::Kind::Batches(range) => self.send_batches(stream, range).await,
-                _ => Err(PeerError::Protocol),
-            }
-        };
+    /// Runs the handler of a request about this shard. If a replica of a data shard stops first, the request fails.
+    pub(crate) async fn until_stopped<T>(
+        &self,
+        answer: impl Future<Output = Result<T, PeerError>>,
+    ) -> Result<T, PeerError> {
         let stopped = async { drop(self.shard.status().wait_for(|_| false).await) };
 
         tokio::select! {
             answered = answer => answered,
-            () = stopped, if !self.is_main() => Ok(()),
+            () = stopped, if !self.is_main() => Err(PeerError::closed()),
         }
     }
 

@@ -13,7 +13,7 @@ use daybook_apply::{RecoveryPlan, ShardState};
 use daybook_command::{LostOffsets, MemberId, RecoverShard};
 use daybook_membership::ChangeError::{self, Refused, Retry};
 use daybook_membership::Refusal;
-use daybook_peer::wire::{BatchRange, Empty, RemainingReplica, Request, request};
+use daybook_peer::wire::{BatchRange, Empty, RemainingReplica};
 use daybook_shard::{Replay, Storage};
 use daybook_shards::ShardInfo;
 use daybook_types::{BatchNumber, NodeId, Offset, RulesVersion, ShardId, Term};
@@ -24,6 +24,7 @@ use tokio::task::spawn_blocking;
 
 use crate::cluster::Local;
 use crate::local_shard::{LocalShard, partition_of};
+use crate::requests::ToMember;
 
 /// A replica applies its log since the last checkpoint before it answers.
 const EXAMINE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -138,9 +139,13 @@ impl Local {
         let answer = if id.node == self.main.member.id.node {
             self.examine_replica(shard).await?
         } else {
-            let request = Request { shard: shard.0, kind: Some(request::Kind::Remaining(Empty {})) };
             let address = self.address_of_node(id.node)?;
-            self.main.network.credentials().ask::<RemainingReplica>(&address, &request, EXAMINE_TIMEOUT).await.ok()?
+            self.main
+                .network
+                .credentials()
+                .ask(&address, shard, ToMember::remaining(Empty {}), EXAMINE_TIMEOUT)
+                .await
+                .ok()?
         };
         (answer.error.is_some() || answer.member == id.to_u64()).then_some((id.node, answer))
     }

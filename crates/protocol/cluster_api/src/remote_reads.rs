@@ -9,8 +9,8 @@ use std::{fmt, io};
 
 use bytes::Bytes;
 use daybook_peer::wire::snapshot_part::Kind;
-use daybook_peer::wire::{Empty, Request, ShardRead, SnapshotPart, request};
-use daybook_peer::{PeerError, PeerStream};
+use daybook_peer::wire::{Empty, ShardRead, SnapshotPart};
+use daybook_peer::{MemberStream, PeerError};
 use daybook_shards::{RemoteReplicas, ReplicaAnswer, ReplicaRead};
 use daybook_types::{NodeId, PartitionId, ShardId};
 use futures::future::join_all;
@@ -22,7 +22,8 @@ use tokio::time::sleep;
 
 use crate::cluster::Local;
 use crate::local_shard::partition_of;
-use crate::snapshot::{TransferError, receive};
+use crate::requests::ToMember;
+use crate::snapshot::{TransferError, receive, to_part};
 
 /// To each other member, so that one which does not answer delays no reads of the others.
 const CONNECTIONS_MAX: usize = 32;
@@ -43,7 +44,7 @@ pub struct RemoteReader {
 /// The connections to one member.
 struct Pool {
     turns: Semaphore,
-    idle: Mutex<Vec<PeerStream>>,
+    idle: Mutex<Vec<MemberStream<ShardRead, SnapshotPart>>>,
 }
 
 impl RemoteReader {
@@ -104,11 +105,16 @@ impl Pool {
         }
 
         let address = local.address_of_node(node).ok_or(TransferError::Removed)?;
-        let request = Request { shard: local.main.shard.id().0, kind: Some(request::Kind::Reads(Empty {})) };
-        self.exchange(local.main.network.credentials().open(&address, &request).await?, read).await
+        let credentials = local.main.network.credentials();
+        let stream = credentials.open(&address, local.main.shard.id(), ToMember::reads(Empty {})).await?;
+        self.exchange(stream, read).await
     }
 
-    async fn exchange(&self, mut stream: PeerStream, read: &ShardRead) -> Result<Bytes, TransferError> {
+    async fn exchange(
+        &self,
+        mut stream: MemberStream<ShardRead, SnapshotPart>,
+        read: &ShardRead,
+    ) -> Result<Bytes, TransferError> {
         stream.send(read).await?;
         let Kind::Data(answer) = receive(&mut stream).await? else { return Err(PeerError::Protocol.into()) };
 
@@ -122,11 +128,13 @@ impl Pool {
 
 impl Local {
     /// Clients wait for these reads, so the rate limit of transfers does not apply.
-    pub(crate) async fn answer_reads(&self, mut stream: PeerStream) -> Result<(), PeerError> {
+    pub(crate) async fn answer_reads(
+        &self,
+        mut stream: MemberStream<SnapshotPart, ShardRead>,
+    ) -> Result<(), PeerError> {
         loop {
             let answer = self.answer_read(stream.receive().await?).await;
-            let kind = answer.map_or_else(|error| Kind::Error(error.to_string()), Kind::Data);
-            stream.send(&SnapshotPart { kind: Some(kind) }).await?;
+            stream.send(&to_part(answer.map(Kind::Data))).await?;
         }
     }
 

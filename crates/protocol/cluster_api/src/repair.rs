@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use daybook_kv::Store;
+use daybook_peer::PeerError;
 use daybook_peer::wire::snapshot_part::Kind;
-use daybook_peer::wire::{BatchRange, Request, request};
-use daybook_peer::{PeerError, PeerStream};
+use daybook_peer::wire::{BatchRange, SnapshotPart};
 use daybook_segment::{DamageReport, OtherCopies, ReconstructError};
 use daybook_shard::LogHold;
 use daybook_types::{Offset, PartitionId};
@@ -22,6 +22,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use crate::local_shard::{LocalShard, partition_of};
+use crate::requests::ToMember;
 use crate::snapshot::{TransferError, receive};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
@@ -99,12 +100,12 @@ impl LocalShard {
         self.repairs.index_damage().is_some() || !self.shard.files().damage().is_empty()
     }
 
-    pub(crate) async fn send_batches(&self, mut stream: PeerStream, range: BatchRange) -> Result<(), PeerError> {
+    pub(crate) async fn read_batches(&self, range: BatchRange) -> Result<SnapshotPart, PeerError> {
         let (id, shard) = (partition_of(&range.topic_id, range.index).ok_or(PeerError::Protocol)?, self.shard.clone());
         let read = move || shard.stored_batches(id, Offset(range.start)..Offset(range.end), BATCHES_BYTES_MAX);
 
         let batches = async { Ok(Kind::Data(spawn_blocking(read).await??)) }.await;
-        self.send_part(&mut stream, batches).await
+        Ok(self.paced(batches).await)
     }
 
     /// Returns the attempts of the segments that are still damaged.
@@ -182,9 +183,8 @@ impl LocalShard {
     ) -> Result<Bytes, TransferError> {
         let topic_id = Bytes::copy_from_slice(id.topic.as_bytes());
         let range = BatchRange { topic_id, index: id.index.0, start: offsets.start.0, end: offsets.end.0 };
-        let request = Request { shard: self.shard.id().0, kind: Some(request::Kind::Batches(range)) };
 
-        let mut stream = self.network.credentials().open(address, &request).await?;
+        let mut stream = self.network.credentials().open(address, self.shard.id(), ToMember::batches(range)).await?;
         let Kind::Data(batches) = receive(&mut stream).await? else { return Err(PeerError::Protocol.into()) };
         Ok(batches)
     }

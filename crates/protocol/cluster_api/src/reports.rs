@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use daybook_command::{MemberStatus, ShardStatus};
 use daybook_membership::RETRY_PAUSE;
-use daybook_peer::wire::{CompactedPartition, Empty, Report, ReportedPlace, ReportedView, Reports, Request, request};
-use daybook_peer::{PeerError, PeerStream};
+use daybook_peer::wire::{CompactedPartition, Empty, Report, ReportedPlace, ReportedView, Reports};
+use daybook_peer::{MemberStream, PeerError};
 use daybook_shards::{MemberReport, MissedOffsets, PlaceReport, Scavenged, ViewReport};
 use daybook_types::{Lsn, NodeId, Offset, PartitionId, Term, TopicId};
 use parking_lot::Mutex;
@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::cluster::Local;
 use crate::local_shard::{LocalShard, partition_of};
 use crate::replica_reports::{DiskUsage, decode_replica};
+use crate::requests::ToMember;
 
 /// A full disk is reported at once.
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
@@ -95,18 +96,18 @@ impl LocalShard {
             return Ok(());
         };
 
-        let request = Request { shard: self.shard.id().0, kind: Some(request::Kind::Reports(Empty {})) };
-        let (mut stream, mut status) =
-            (self.network.credentials().open(&address, &request).await?, self.shard.status());
+        let mut stream =
+            self.network.credentials().open(&address, self.shard.id(), ToMember::reports(Empty {})).await?;
+        let mut status = self.shard.status();
         loop {
             let report = self.own_report(of_node);
             stream.send(&report).await?;
-            self.publish_reports(&stream.receive::<Reports>().await?.members);
+            self.publish_reports(&stream.receive().await?.members);
             let _ = timeout(interval, status.wait_for(|now| now.is_disk_full != report.is_disk_full)).await;
         }
     }
 
-    pub(crate) async fn answer_reports(&self, mut stream: PeerStream) -> Result<(), PeerError> {
+    pub(crate) async fn answer_reports(&self, mut stream: MemberStream<Reports, Report>) -> Result<(), PeerError> {
         let mut sender = None;
         let answered = self.answer_each_report(&mut stream, &mut sender).await;
 
@@ -117,9 +118,13 @@ impl LocalShard {
         answered
     }
 
-    async fn answer_each_report(&self, stream: &mut PeerStream, sender: &mut Option<u32>) -> Result<(), PeerError> {
+    async fn answer_each_report(
+        &self,
+        stream: &mut MemberStream<Reports, Report>,
+        sender: &mut Option<u32>,
+    ) -> Result<(), PeerError> {
         loop {
-            let report: Report = stream.receive().await?;
+            let report = stream.receive().await?;
             *sender = Some(report.node);
 
             let Some(mut members) = self.receive_report(Some(report)) else { return Ok(()) };

@@ -6,9 +6,9 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use daybook_peer::PeerError;
 use daybook_peer::wire::snapshot_part::Kind;
-use daybook_peer::wire::{Empty, LogEntries, LogEntry, LsnRange, Request, SnapshotPart, request};
-use daybook_peer::{PeerError, PeerStream};
+use daybook_peer::wire::{Empty, LogEntries, LogEntry, LsnRange, SnapshotPart};
 use daybook_shard::{LogHold, Storage};
 use daybook_snapshot::PinId;
 use daybook_types::{Lsn, NodeId, ShardId, Term};
@@ -18,7 +18,8 @@ use tokio::time::timeout;
 
 use crate::cluster::Local;
 use crate::local_shard::LocalShard;
-use crate::snapshot::{TransferError, receive};
+use crate::requests::ToMember;
+use crate::snapshot::{SnapshotStream, TransferError, receive};
 
 const LOG_BYTES_MAX: usize = 1024 * 1024;
 /// How long a replica waits for the first entry of a range.
@@ -38,7 +39,7 @@ enum Holder {
         replica: Weak<LocalShard>,
         _hold: LogHold,
     },
-    Remote(Box<PeerStream>),
+    Remote(Box<SnapshotStream>),
 }
 
 impl Local {
@@ -65,8 +66,7 @@ impl Local {
             (holder, replica.pin().await?)
         } else {
             let address = self.address_of_node(node).ok_or(TransferError::Removed)?;
-            let request = Request { shard: id.0, kind: Some(request::Kind::Snapshot(Empty {})) };
-            let mut stream = self.main.network.credentials().open(&address, &request).await?;
+            let mut stream = self.main.network.credentials().open(&address, id, ToMember::snapshot(Empty {})).await?;
             let Kind::Pin(pin) = receive(&mut stream).await? else { return Err(PeerError::Protocol.into()) };
             (Holder::Remote(Box::new(stream)), PinId(pin))
         };

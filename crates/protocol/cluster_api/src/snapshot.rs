@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use daybook_command::{ProposeError, ShardStatus};
 use daybook_peer::wire::snapshot_part::Kind;
-use daybook_peer::wire::{Empty, Request, SnapshotPart, request};
-use daybook_peer::{Credentials, PeerError, PeerStream};
+use daybook_peer::wire::{Empty, SnapshotPart};
+use daybook_peer::{Credentials, MemberStream, PeerError};
 use daybook_shard::{ControlError, Storage};
 use daybook_snapshot::{HoldChunks, Meta, OldState, PinId, SnapshotError};
 use daybook_tier::Tier;
@@ -27,6 +27,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use crate::local_shard::LocalShard;
+use crate::requests::ToMember;
 
 const HOLD_AFTER_PULL_MAX: Duration = Duration::from_secs(600);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -42,6 +43,9 @@ const SHORTAGE_PAUSE_FACTOR: u32 = 4;
 const IN_PLACE_FILE: &str = "in-place";
 /// The first attempt may only make room for the index store.
 const IN_PLACE_ATTEMPTS: usize = 3;
+
+/// Either end of the connection that reads a pinned checkpoint.
+pub(crate) type SnapshotStream = MemberStream<SnapshotPart, SnapshotPart>;
 
 /// Where a pulled snapshot is stored.
 pub struct SnapshotTarget {
@@ -121,7 +125,7 @@ pub(crate) enum TransferError {
 
 impl LocalShard {
     /// Keeps the log after the snapshot until the receiver has restarted and caught up. Otherwise it could need another.
-    pub(crate) async fn send_snapshot(&self, stream: PeerStream) -> Result<(), PeerError> {
+    pub(crate) async fn send_snapshot(&self, stream: SnapshotStream) -> Result<(), PeerError> {
         let (hold, mut status) = (self.control.hold_log(), self.shard.status());
         self.forget_compaction_reports();
         let sent = self.answer_pull(stream).await;
@@ -133,32 +137,31 @@ impl LocalShard {
         sent
     }
 
-    async fn answer_pull(&self, mut stream: PeerStream) -> Result<(), PeerError> {
+    async fn answer_pull(&self, mut stream: SnapshotStream) -> Result<(), PeerError> {
         let pin = match self.pin().await {
             Ok(pin) => pin,
-            Err(error) => return self.send_part(&mut stream, Err(error)).await,
+            Err(error) => return stream.send(&to_part(Err(error))).await,
         };
 
         let mut answer = Ok(Kind::Pin(pin.0));
         loop {
-            self.send_part(&mut stream, answer).await?;
-            let request = stream.receive::<SnapshotPart>().await?.kind.ok_or(PeerError::Protocol)?;
+            stream.send(&self.paced(answer).await).await?;
+            let request = stream.receive().await?.kind.ok_or(PeerError::Protocol)?;
             answer = self.answer_pinned(pin, request).await;
         }
     }
 
-    pub(crate) async fn send_part(
-        &self,
-        stream: &mut PeerStream,
-        part: Result<Kind, TransferError>,
-    ) -> Result<(), PeerError> {
-        let kind = part.unwrap_or_else(|error| Kind::Error(error.to_string()));
-        match &kind {
-            Kind::Data(data) => self.send_rate.wait(data.len()).await,
-            Kind::Entries(log) => self.send_rate.wait(log.entries.iter().map(|entry| entry.payload.len()).sum()).await,
+    /// Returns the message for `part` when the rate limit of transfers allows it to be sent.
+    pub(crate) async fn paced(&self, part: Result<Kind, TransferError>) -> SnapshotPart {
+        let part = to_part(part);
+        match &part.kind {
+            Some(Kind::Data(data)) => self.send_rate.wait(data.len()).await,
+            Some(Kind::Entries(log)) => {
+                self.send_rate.wait(log.entries.iter().map(|entry| entry.payload.len()).sum()).await
+            }
             _ => {}
         }
-        stream.send(&SnapshotPart { kind: Some(kind) }).await
+        part
     }
 
     pub(crate) async fn pin(&self) -> Result<PinId, TransferError> {
@@ -358,8 +361,7 @@ async fn pull(
     lsn_min: Lsn,
     mode: Mode,
 ) -> Result<Pulled, TransferError> {
-    let request = Request { shard: target.shard.0, kind: Some(request::Kind::Snapshot(Empty {})) };
-    let mut stream = credentials.open(address, &request).await?;
+    let mut stream = credentials.open(address, target.shard, ToMember::snapshot(Empty {})).await?;
     let Kind::Pin(pin) = receive(&mut stream).await? else { return Err(PeerError::Protocol.into()) };
 
     let (to, own) = (target.incoming_dir.clone(), target.data_dir.join(Storage::shard_dir(target.shard)));
@@ -422,7 +424,11 @@ fn usable_lsn(meta: &Meta, lsn_min: Lsn) -> Result<Lsn, String> {
     }
 }
 
-async fn exchange(stream: &mut PeerStream, request: Bytes, target: &SnapshotTarget) -> Result<Bytes, TransferError> {
+async fn exchange(
+    stream: &mut SnapshotStream,
+    request: Bytes,
+    target: &SnapshotTarget,
+) -> Result<Bytes, TransferError> {
     stream.send(&SnapshotPart { kind: Some(Kind::Data(request)) }).await?;
     let Kind::Data(answer) = receive(stream).await? else { return Err(PeerError::Protocol.into()) };
     metrics::counter!("daybook_cluster_snapshot_received_bytes_total").increment(answer.len() as u64);
@@ -430,8 +436,13 @@ async fn exchange(stream: &mut PeerStream, request: Bytes, target: &SnapshotTarg
     Ok(answer)
 }
 
-pub(crate) async fn receive(stream: &mut PeerStream) -> Result<Kind, TransferError> {
-    let part: SnapshotPart = timeout(ANSWER_TIMEOUT, stream.receive()).await.map_err(PeerError::from)??;
+pub(crate) fn to_part(part: Result<Kind, TransferError>) -> SnapshotPart {
+    SnapshotPart { kind: Some(part.unwrap_or_else(|error| Kind::Error(error.to_string()))) }
+}
+
+/// The reverse of [`to_part`], with a time limit.
+pub(crate) async fn receive<Sent>(stream: &mut MemberStream<Sent, SnapshotPart>) -> Result<Kind, TransferError> {
+    let part = timeout(ANSWER_TIMEOUT, stream.receive()).await.map_err(PeerError::from)??;
     match part.kind.ok_or(PeerError::Protocol)? {
         Kind::Error(cause) => Err(TransferError::Sender { cause }),
         kind => Ok(kind),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use daybook_command::{MemberStatus, Role};
 use daybook_membership::Safety;
-use daybook_peer::wire::{Description, Empty, Request, request};
+use daybook_peer::wire::{Description, Empty};
 use daybook_world::{Disk, RealDisk};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -13,6 +13,7 @@ use crate::cluster::Local;
 use crate::hints::hints;
 use crate::job_status::{JobRow, job_rows};
 use crate::local_shard::LocalShard;
+use crate::requests::ToMember;
 use crate::safety::{StopRisk, stop_risks};
 use crate::shard_status::ShardRow;
 
@@ -209,9 +210,8 @@ impl LocalShard {
 
     /// The error is a few words for the status table.
     pub(crate) async fn ask_description(&self, member: &MemberStatus) -> Result<Description, String> {
-        let request = Request { shard: self.shard.id().0, kind: Some(request::Kind::Describe(Empty {})) };
-        match self.network.credentials().ask::<Description>(&self.address_of(member), &request, DESCRIBE_TIMEOUT).await
-        {
+        let call = ToMember::describe(Empty {});
+        match self.network.credentials().ask(&self.address_of(member), self.shard.id(), call, DESCRIBE_TIMEOUT).await {
             Ok(described) if described.member == member.id.to_u64() => Ok(described),
             Ok(_) => Err("another node has its address".to_owned()),
             Err(error) if error.is_retriable() => Err("unreachable".to_owned()),

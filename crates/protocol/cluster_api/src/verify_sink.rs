@@ -3,12 +3,13 @@
 use std::sync::Weak;
 
 use async_trait::async_trait;
-use daybook_peer::wire::{Request, SinkVerified, VerifySink, request};
-use daybook_peer::{PeerError, PeerStream};
+use daybook_peer::PeerError;
+use daybook_peer::wire::{SinkVerified, VerifySink};
 use daybook_sink::Verification;
 use daybook_text::{SqlError, sqlstate};
 
 use crate::cluster::Local;
+use crate::requests::ToMember;
 
 /// The sinks that run on this member.
 #[async_trait]
@@ -24,24 +25,24 @@ impl LeaderSinks {
     pub async fn verify(&self, name: String, repair: bool) -> Result<Verification, SqlError> {
         let local = self.0.upgrade().ok_or_else(|| unavailable("this member is stopping"))?;
         let address = local.main.leader_address().ok_or_else(|| unavailable("the cluster has no leader"))?;
-        let kind = Some(request::Kind::VerifySink(VerifySink { name, repair }));
+        let call = ToMember::verify_sink(VerifySink { name, repair });
 
-        let request = Request { shard: local.main.shard.id().0, kind };
-        let mut stream = local.main.network.credentials().open(&address, &request).await.map_err(unavailable)?;
+        let opened = local.main.network.credentials().open(&address, local.main.shard.id(), call).await;
+        let mut stream = opened.map_err(unavailable)?;
         drop(local);
 
-        let answer: SinkVerified = stream.receive().await.map_err(unavailable)?;
+        let answer = stream.receive().await.map_err(unavailable)?;
         serde_json::from_str(&answer.json).map_err(unavailable)?
     }
 }
 
 impl Local {
-    pub(crate) async fn verify_sink(&self, mut stream: PeerStream, request: VerifySink) -> Result<(), PeerError> {
+    pub(crate) async fn verify_sink(&self, request: VerifySink) -> Result<SinkVerified, PeerError> {
         let result = match self.sinks.get() {
             Some(sinks) => sinks.verify(request.name, request.repair).await,
             None => Err(unavailable("the leader is starting")),
         };
-        stream.send(&SinkVerified { json: serde_json::to_string(&result).map_err(|_| PeerError::Protocol)? }).await
+        Ok(SinkVerified { json: serde_json::to_string(&result).map_err(|_| PeerError::Protocol)? })
     }
 }
 

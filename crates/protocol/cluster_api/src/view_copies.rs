@@ -3,9 +3,9 @@
 use std::sync::Weak;
 
 use bytes::Bytes;
+use daybook_peer::wire::SnapshotPart;
 use daybook_peer::wire::snapshot_part::Kind;
-use daybook_peer::wire::{Request, request};
-use daybook_peer::{PeerError, PeerStream};
+use daybook_peer::{MemberStream, PeerError};
 use daybook_types::NodeId;
 use daybook_view::OtherMembers;
 use tokio::runtime::Handle;
@@ -13,6 +13,7 @@ use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 
 use crate::cluster::Local;
+use crate::requests::ToMember;
 use crate::snapshot::{TransferError, receive};
 
 const PAGES_QUEUED_MAX: usize = 2;
@@ -41,16 +42,21 @@ impl OtherMembers for ViewFetcher {
 
 impl Local {
     /// Sends the pages, and then an empty one or an error.
-    pub(crate) async fn send_view(&self, mut stream: PeerStream, name: &str) -> Result<(), PeerError> {
+    pub(crate) async fn send_view(
+        &self,
+        mut stream: MemberStream<SnapshotPart, ()>,
+        name: &str,
+    ) -> Result<(), PeerError> {
         let sent = self.send_pages(&mut stream, name).await;
-        self.main.send_part(&mut stream, sent.map(|()| Kind::Data(Bytes::new()))).await
+        stream.send(&self.main.paced(sent.map(|()| Kind::Data(Bytes::new()))).await).await
     }
 
-    async fn send_pages(&self, stream: &mut PeerStream, name: &str) -> Result<(), TransferError> {
+    async fn send_pages(&self, stream: &mut MemberStream<SnapshotPart, ()>, name: &str) -> Result<(), TransferError> {
         let views = self.views.get().ok_or(TransferError::ViewsNotStarted)?;
         let mut pages = views.dump(Some(name)).await.map_err(TransferError::View)?;
         while let (Some(page), rest) = spawn_blocking(move || (pages.next(), pages)).await? {
-            self.main.send_part(stream, Ok(Kind::Data(page.map_err(TransferError::View)?))).await?;
+            let page = Kind::Data(page.map_err(TransferError::View)?);
+            stream.send(&self.main.paced(Ok(page)).await).await?;
             pages = rest;
         }
         Ok(())
@@ -63,8 +69,8 @@ impl Local {
         pages: &mpsc::Sender<Result<Bytes, String>>,
     ) -> Result<(), TransferError> {
         let address = self.address_of_node(node).ok_or(TransferError::Removed)?;
-        let request = Request { shard: self.main.shard.id().0, kind: Some(request::Kind::View(name)) };
-        let mut stream = self.main.network.credentials().open(&address, &request).await?;
+        let mut stream =
+            self.main.network.credentials().open(&address, self.main.shard.id(), ToMember::view(name)).await?;
         loop {
             match receive(&mut stream).await? {
                 Kind::Data(page) if page.is_empty() => return Ok(self.main.shard.catch_up().await?),

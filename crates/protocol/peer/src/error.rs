@@ -18,6 +18,8 @@ pub enum PeerError {
     Removed,
     #[error("another running process has the identity of the calling node; one data directory is a copy of the other")]
     Duplicate,
+    #[error("the other member does not know this request; upgrade it to the release of this member")]
+    UnknownRequest,
 }
 
 impl PeerError {
@@ -26,7 +28,7 @@ impl PeerError {
         matches!(self, Self::Connection { .. } | Self::TimedOut)
     }
 
-    pub(crate) fn closed() -> Self {
+    pub fn closed() -> Self {
         Self::Connection { cause: "the connection was closed".to_owned() }
     }
 

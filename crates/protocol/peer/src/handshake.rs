@@ -7,16 +7,19 @@ use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
+use daybook_ipc::Call;
 use daybook_listen::ServerTls;
 use daybook_shard::{MESSAGE_BYTES_MAX, Member, MemberId};
+use daybook_types::ShardId;
 use hmac::{Hmac, KeyInit, Mac};
 use prost::Message;
 use sha2::Sha256;
 use tokio::time::timeout;
 
 use crate::error::PeerError;
+use crate::member_stream::MemberStream;
 use crate::stream::PeerStream;
-use crate::wire::{Admission, Challenge, Hello, Proof, Request, Welcome};
+use crate::wire::{Admission, Challenge, Hello, Proof, Request, Welcome, request};
 
 /// The time for connecting and for the handshake together.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -65,8 +68,29 @@ impl fmt::Debug for Secret {
 }
 
 impl Credentials {
-    /// Connects to the member port at `address` (`HOST:PORT`) and sends `request`. Takes at most five seconds.
-    pub async fn open(&self, address: &str, request: &Request) -> Result<PeerStream, PeerError> {
+    /// Sends a request about `shard` to the member port at `address` (`HOST:PORT`), and waits up to `wait_max` for its answer.
+    pub async fn ask<A: Message + Default>(
+        &self,
+        address: &str,
+        shard: ShardId,
+        call: Call<request::Kind, A>,
+        wait_max: Duration,
+    ) -> Result<A, PeerError> {
+        timeout(wait_max, async { self.open(address, shard, call).await?.receive().await }).await?
+    }
+
+    /// Like [`Self::ask`], without waiting for an answer. Each request has a new connection. Takes at most five seconds.
+    pub async fn open<A, N>(
+        &self,
+        address: &str,
+        shard: ShardId,
+        call: Call<request::Kind, A, N>,
+    ) -> Result<MemberStream<N, A>, PeerError> {
+        let request = Request { shard: shard.0, kind: Some(call.request) };
+        self.connect(address, &request).await.map(PeerStream::into_stream)
+    }
+
+    pub(crate) async fn connect(&self, address: &str, request: &Request) -> Result<PeerStream, PeerError> {
         let open = async {
             let mut stream = PeerStream::connect(address, self.tls.as_ref()).await?;
             self.greet(&mut stream).await?;
@@ -75,16 +99,6 @@ impl Credentials {
             Ok(stream)
         };
         timeout(HANDSHAKE_TIMEOUT, open).await?
-    }
-
-    /// Sends `request` on a new connection and waits up to `wait_max` for one answer.
-    pub async fn ask<A: Message + Default>(
-        &self,
-        address: &str,
-        request: &Request,
-        wait_max: Duration,
-    ) -> Result<A, PeerError> {
-        timeout(wait_max, async { self.open(address, request).await?.receive().await }).await?
     }
 
     async fn greet(&self, stream: &mut PeerStream) -> Result<(), PeerError> {

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use daybook_ipc::Call;
 use daybook_shard::{Member, MemberId};
 use parking_lot::Mutex;
 
@@ -11,7 +12,7 @@ use crate::error::PeerError;
 use crate::handshake::{Credentials, HANDSHAKE_TIMEOUT};
 use crate::listener::Acceptor;
 use crate::network::Network;
-use crate::wire::{Admission, Empty, Identity, Request, request};
+use crate::wire::{Admission, Empty, Identity, request};
 
 /// How long the previous process of a member has to answer. The handshake of the new one waits meanwhile.
 const PREVIOUS_PROCESS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -22,12 +23,13 @@ pub(crate) type Admitted = Mutex<HashMap<MemberId, (u64, Arc<str>)>>;
 impl Network {
     /// Asks the node at `address` who it is. If both are members, it also learns the address of this one.
     pub async fn identify(&self, address: &str) -> Result<Identity, PeerError> {
-        self.credentials().ask(address, &self.identify_request(), HANDSHAKE_TIMEOUT).await
+        self.credentials().ask(address, self.shard(), identify(), HANDSHAKE_TIMEOUT).await
     }
+}
 
-    fn identify_request(&self) -> Request {
-        Request { shard: self.shard().0, kind: Some(request::Kind::Identify(Empty {})) }
-    }
+/// The handshake needs this request, and an empty node answers it. So it is not in the table of a member's requests.
+fn identify() -> Call<request::Kind, Identity> {
+    Call::new(request::Kind::Identify(Empty {}))
 }
 
 impl Acceptor {
@@ -64,8 +66,7 @@ impl Acceptor {
     async fn process_at(&self, address: &str, member: MemberId) -> Option<u64> {
         // Not as a member, because the other side would then ask the same question in return.
         let caller = Credentials { member: None, ..self.network.credentials().clone() };
-        let found: Identity =
-            caller.ask(address, &self.network.identify_request(), PREVIOUS_PROCESS_TIMEOUT).await.ok()?;
+        let found = caller.ask(address, self.network.shard(), identify(), PREVIOUS_PROCESS_TIMEOUT).await.ok()?;
         (found.member == Some(member.to_u64()) && found.cluster_id == caller.cluster_id).then_some(found.process)
     }
 }

@@ -10,6 +10,7 @@ mod error;
 mod handshake;
 mod identity;
 mod listener;
+mod member_stream;
 mod network;
 mod stream;
 
@@ -21,6 +22,7 @@ pub mod wire {
 pub use error::PeerError;
 pub use handshake::{Credentials, Secret};
 pub use listener::{Host, Incoming, PeerPort};
+pub use member_stream::MemberStream;
 pub use network::Network;
 pub use stream::PeerStream;
 

@@ -166,7 +166,11 @@ impl Acceptor {
         };
         let (mut stream, (member, has_secret), request) = timeout(HANDSHAKE_TIMEOUT, begin).await??;
         remote.signed_in();
-        let (shard, request) = (ShardId(request.shard), request.kind.ok_or(PeerError::Protocol)?);
+        let shard = ShardId(request.shard);
+        let Some(request) = request.kind else {
+            stream.refuse_unknown_request().await?;
+            return Err(PeerError::UnknownRequest);
+        };
         if let Some(member) = &member {
             self.network.note_address(member);
         }

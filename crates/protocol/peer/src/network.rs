@@ -155,7 +155,7 @@ impl Shared {
         while let Ok(Some(first)) = timeout(IDLE_TIMEOUT, queue.recv()).await {
             let (member, address) = (first.to.id, self.address_of(shard, &first.to));
             let sent = async {
-                let stream = self.credentials.open(&address, &request).await?;
+                let stream = self.credentials.connect(&address, &request).await?;
                 if logged.take().is_some() {
                     tracing::info!(node = member.node.0, %address, "connected to a member again");
                 }

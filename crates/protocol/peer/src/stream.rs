@@ -41,13 +41,11 @@ pub struct PeerStream {
 }
 
 impl PeerStream {
-    /// Queues a message, waiting while the other side is not reading.
-    pub async fn send(&mut self, message: &impl Message) -> Result<(), PeerError> {
+    pub(crate) async fn send(&mut self, message: &impl Message) -> Result<(), PeerError> {
         self.send_parts(vec![message.encode_to_vec().into()]).await
     }
 
-    /// Waits for the next message, for as long as the other side answers pings.
-    pub async fn receive<M: Message + Default>(&mut self) -> Result<M, PeerError> {
+    pub(crate) async fn receive<M: Message + Default>(&mut self) -> Result<M, PeerError> {
         M::decode(self.receive_bytes().await?).map_err(|_| PeerError::Protocol)
     }
 
@@ -76,12 +74,12 @@ impl PeerStream {
 
     /// Sends the concatenation of `parts` as one message.
     pub(crate) async fn send_parts(&mut self, parts: Vec<Bytes>) -> Result<(), PeerError> {
-        let mut frame = Frame { parts: Vec::new(), remaining: parts.iter().map(|part| part.len() as u64).sum() };
+        let mut frame = Frame { remaining: parts.iter().map(|part| part.len() as u64).sum(), ..Frame::default() };
         let mut room = FRAME_BYTES;
         for mut part in parts {
             while !part.is_empty() {
                 if room == 0 {
-                    let full = Frame { parts: std::mem::take(&mut frame.parts), remaining: frame.remaining };
+                    let full = Frame { parts: std::mem::take(&mut frame.parts), ..frame };
                     self.outgoing.send(full).await.map_err(|_| PeerError::closed())?;
                     room = FRAME_BYTES;
                 }
@@ -100,6 +98,10 @@ impl PeerStream {
         let mut message = BytesMut::new();
         loop {
             let frame = self.incoming.message().await?.ok_or_else(PeerError::closed)?;
+            if frame.is_unknown_request {
+                return Err(PeerError::UnknownRequest);
+            }
+
             let more = frame.remaining.saturating_add(frame.parts.iter().map(|part| part.len() as u64).sum());
             if more > (self.message_bytes_max - message.len()) as u64 {
                 return Err(PeerError::Protocol);
@@ -110,6 +112,12 @@ impl PeerStream {
                 return Ok(message.freeze());
             }
         }
+    }
+
+    /// Tells a caller of a later release why it gets no answer.
+    pub(crate) async fn refuse_unknown_request(&mut self) -> Result<(), PeerError> {
+        let refusal = Frame { is_unknown_request: true, ..Frame::default() };
+        self.outgoing.send(refusal).await.map_err(|_| PeerError::closed())
     }
 
     /// Resolves when a connection ends on which the other side sends nothing. Safe to cancel.

@@ -61,7 +61,7 @@ async fn listen_with(allows_open_join: bool, tls: Option<ServerTls>) -> String {
 }
 
 async fn echo(address: &str, caller: &Credentials, kind: request::Kind, parts: Vec<Bytes>) -> Result<Bytes, PeerError> {
-    let mut stream = caller.open(address, &Request { shard: 0, kind: Some(kind) }).await?;
+    let mut stream = caller.connect(address, &Request { shard: 0, kind: Some(kind) }).await?;
     stream.send_parts(parts).await?;
     stream.receive_bytes().await
 }
@@ -85,6 +85,15 @@ async fn only_a_join_on_loopback_needs_no_secret() {
         }
         assert!(echo(&address, &Credentials::default(), request::Kind::Snapshot(Empty {}), Vec::new()).await.is_err());
     }
+}
+
+#[tokio::test]
+async fn a_request_of_a_later_release_is_refused_as_unknown() {
+    let (address, caller) = (listen(false).await, credentials(Some(2), "ours", Some("right")));
+
+    // The decoder skips a kind that it does not know, so such a request arrives without a kind.
+    let mut stream = caller.connect(&address, &Request { shard: 0, kind: None }).await.unwrap();
+    assert_eq!(stream.receive::<Empty>().await.err(), Some(PeerError::UnknownRequest));
 }
 
 #[tokio::test]

@@ -1,0 +1,42 @@
+//! The messages that follow a request, with the types that the request's row declares.
+
+use std::marker::PhantomData;
+
+use prost::Message;
+
+use crate::error::PeerError;
+use crate::stream::PeerStream;
+
+/// Dropping it closes the connection. After an error or a cancelled call it must not be used again.
+pub struct MemberStream<Sent, Received>(PeerStream, PhantomData<fn(Sent) -> Received>);
+
+impl<Sent, Received> MemberStream<Sent, Received> {
+    /// Queues a message, waiting while the other side is not reading.
+    pub async fn send(&mut self, message: &Sent) -> Result<(), PeerError>
+    where
+        Sent: Message,
+    {
+        self.0.send(message).await
+    }
+
+    /// Waits for the next message, for as long as the other side answers pings.
+    pub async fn receive(&mut self) -> Result<Received, PeerError>
+    where
+        Received: Message + Default,
+    {
+        self.0.receive().await
+    }
+}
+
+impl PeerStream {
+    /// For [`daybook_ipc::requests!`]. Sends the only answer to a request.
+    pub async fn reply(mut self, answer: &impl Message) -> Result<Self, PeerError> {
+        self.send(answer).await?;
+        Ok(self)
+    }
+
+    /// For [`daybook_ipc::requests!`].
+    pub fn into_stream<Sent, Received>(self) -> MemberStream<Sent, Received> {
+        MemberStream(self, PhantomData)
+    }
+}
