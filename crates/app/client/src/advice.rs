@@ -21,14 +21,7 @@ pub fn causes(error: &anyhow::Error) -> String {
 
 /// Returns a hint on how to fix the error, if there is one.
 pub fn next_step(error: &anyhow::Error) -> Option<&'static str> {
-    let is_tls_error = |cause: &(dyn std::error::Error + 'static)| {
-        let io = match cause.downcast_ref() {
-            Some(ureq::Error::Io(io)) => Some(io),
-            _ => cause.downcast_ref::<std::io::Error>(),
-        };
-        io.and_then(|io| io.get_ref()).is_some_and(|inner| inner.is::<rustls::Error>())
-    };
-    if error.chain().any(is_tls_error) {
+    if error.chain().any(|cause| daybook_net::tls_error(cause).is_some()) {
         return Some(
             "check that the server uses TLS, that --ca names its CA, and that it accepts your --client-cert, if it needs one",
         );

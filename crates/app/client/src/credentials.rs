@@ -2,7 +2,6 @@
 
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use anyhow::{Context, bail};
 use base64::Engine;
@@ -10,8 +9,7 @@ use base64::prelude::BASE64_STANDARD;
 use clap::Args;
 use clap::builder::BoolishValueParser;
 use daybook_kafka_client::{SaslCredentials, SaslMechanism};
-use daybook_listen::ClientTls;
-use ureq::tls::{Certificate, ClientCert, PemItem, PrivateKey, RootCerts, TlsConfig};
+use daybook_net::ClientTls;
 
 const HEADING: &str = "Connecting to a secured server";
 
@@ -76,26 +74,6 @@ impl Credentials {
         Ok(uses_tls.then(|| ClientTls::load(self.ca.as_deref(), self.certificate_and_key())).transpose()?)
     }
 
-    /// The same CAs and certificate, in the form that the HTTP library takes.
-    pub fn http_tls(&self) -> anyhow::Result<TlsConfig> {
-        let roots = match &self.ca {
-            Some(ca) => RootCerts::new_with_certs(&certificates(ca)?),
-            None => RootCerts::PlatformVerifier,
-        };
-        let own = self.certificate_and_key().map(|(certificate, key)| {
-            anyhow::Ok(ClientCert::new_with_certs(
-                &certificates(certificate)?,
-                PrivateKey::from_pem(&std::fs::read(key)?)?,
-            ))
-        });
-        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        Ok(TlsConfig::builder()
-            .unversioned_rustls_crypto_provider(provider)
-            .root_certs(roots)
-            .client_cert(own.transpose()?)
-            .build())
-    }
-
     /// The value of the HTTP header `Authorization`.
     pub fn authorization(&self) -> anyhow::Result<Option<String>> {
         Ok(match (&self.api_token, &self.password) {
@@ -137,14 +115,4 @@ pub fn mechanism(name: &str) -> Result<SaslMechanism, &'static str> {
         .into_iter()
         .find(|known| known.name().eq_ignore_ascii_case(name))
         .ok_or("use SCRAM-SHA-256, SCRAM-SHA-512 or PLAIN")
-}
-
-fn certificates(path: &Path) -> anyhow::Result<Vec<Certificate<'static>>> {
-    let mut certificates = Vec::new();
-    for item in ureq::tls::parse_pem(&std::fs::read(path)?) {
-        if let PemItem::Certificate(certificate) = item? {
-            certificates.push(certificate);
-        }
-    }
-    Ok(certificates)
 }

@@ -1,29 +1,32 @@
 //! A client of the HTTP API: JSON in and out, problem documents as errors.
 
-use std::io::{BufReader, Read};
+use std::io::BufReader;
 use std::time::Duration;
 
 use anyhow::Context;
+use daybook_net::ClientTls;
+use daybook_net::blocking::{self, BodyReader};
+use daybook_net::http::{self, RequestError};
+use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
+use reqwest::{RequestBuilder, StatusCode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
-use ureq::http::{HeaderValue, Request, Response, StatusCode, header};
-use ureq::middleware::MiddlewareNext;
-use ureq::{Agent, Body, SendBody};
 
 use crate::addresses::Protocol;
 use crate::session::Session;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time until a response begins. An append waits for the disk, and a read for its token.
+/// Time until a response begins, and between its parts. An append waits for the disk, and a read for its token.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum response size. A page is far smaller unless it contains very large events.
-const ANSWER_BYTES_MAX: u64 = 512 * 1024 * 1024;
+const ANSWER_BYTES_MAX: usize = 512 * 1024 * 1024;
 const PAGE_ITEMS_MAX: usize = 1_000;
 
 #[derive(Debug)]
 pub struct Client {
-    agent: Agent,
+    http: reqwest::Client,
+    without_timeout: reqwest::Client,
     scheme: &'static str,
     address: String,
 }
@@ -32,7 +35,7 @@ pub struct Client {
 pub enum HttpError {
     /// The outcome of the request is unknown.
     #[error("request to the server at {address} failed: {source}")]
-    Unreachable { address: String, source: ureq::Error },
+    Unreachable { address: String, source: RequestError },
     /// The server reported an error.
     #[error("{}", problem_text(.title, .detail))]
     Problem { status: u16, kind: String, title: String, detail: String },
@@ -65,8 +68,7 @@ impl HttpError {
     /// Whether a retry may succeed.
     pub fn is_retriable(&self) -> bool {
         match self {
-            Self::Unreachable { source: ureq::Error::Io(error), .. } => daybook_listen::tls_failure(error).is_none(),
-            Self::Unreachable { .. } => true,
+            Self::Unreachable { source, .. } => daybook_net::tls_failure(source).is_none(),
             Self::Problem { status, .. } => *status == StatusCode::SERVICE_UNAVAILABLE.as_u16(),
             Self::Foreign { .. } => false,
         }
@@ -96,30 +98,29 @@ impl Client {
 
     pub fn at(session: &Session, address: &str) -> anyhow::Result<Self> {
         let credentials = &session.credentials;
-        let scheme = if credentials.tls()?.is_some() || address.starts_with("https://") { "https" } else { "http" };
-        let authorization =
-            credentials.authorization()?.map(HeaderValue::try_from).transpose().context("--api-token is invalid")?;
-        let sign_in = move |mut request: Request<SendBody>, next: MiddlewareNext| {
-            request.headers_mut().extend(authorization.clone().map(|value| (header::AUTHORIZATION, value)));
-            next.handle(request)
-        };
-        let config = Agent::config_builder()
-            .tls_config(credentials.http_tls()?)
-            .middleware(sign_in)
-            .http_status_as_error(false)
-            // The server is usually local, so ignore proxy settings in the environment.
-            .proxy(None)
-            .timeout_connect(Some(CONNECT_TIMEOUT))
-            .timeout_recv_response(Some(ANSWER_TIMEOUT))
-            .build();
+        let tls = credentials.tls()?.or_else(|| address.starts_with("https://").then(ClientTls::of_system));
+        let scheme = if tls.is_some() { "https" } else { "http" };
+        let tls = tls.unwrap_or_else(ClientTls::without_roots);
+
+        let mut headers = HeaderMap::new();
+        if let Some(authorization) = credentials.authorization()? {
+            let mut value = HeaderValue::try_from(authorization).context("--api-token is invalid")?;
+            value.set_sensitive(true);
+            headers.insert(AUTHORIZATION, value);
+        }
+
+        // The server is usually local, so ignore proxy settings in the environment.
+        let builder =
+            || http::client_builder(&tls).no_proxy().connect_timeout(CONNECT_TIMEOUT).default_headers(headers.clone());
+        let http = builder().read_timeout(ANSWER_TIMEOUT).build()?;
         // Accept a URL pasted from a browser.
         let address =
             address.trim_start_matches("http://").trim_start_matches("https://").trim_end_matches('/').to_owned();
-        Ok(Self { agent: config.into(), scheme, address })
+        Ok(Self { http, without_timeout: builder().build()?, scheme, address })
     }
 
     pub fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, HttpError> {
-        self.answer(self.agent.get(self.url(path)).call())
+        self.answer(self.http.get(self.url(path)))
     }
 
     /// All items of a list that the server returns in pages.
@@ -137,62 +138,56 @@ impl Client {
     }
 
     pub fn post<T: DeserializeOwned>(&self, path: &str, body: &str) -> Result<T, HttpError> {
-        let request = self.agent.post(self.url(path)).header("content-type", "application/json");
-        self.answer(request.send(body))
+        self.answer(self.http.post(self.url(path)).header(CONTENT_TYPE, "application/json").body(body.to_owned()))
     }
 
     /// For a request whose time grows with the size of a topic.
     pub fn post_without_timeout<T: DeserializeOwned>(&self, path: &str, body: &str) -> Result<T, HttpError> {
-        let request = self.agent.post(self.url(path)).config().timeout_recv_response(None).build();
-        self.answer(request.header("content-type", "application/json").send(body))
+        let request = self.without_timeout.post(self.url(path));
+        self.answer(request.header(CONTENT_TYPE, "application/json").body(body.to_owned()))
     }
 
     pub fn post_bytes(&self, path: &str, body: &[u8]) -> Result<Vec<u8>, HttpError> {
-        let request = self.agent.post(self.url(path)).config().timeout_recv_body(Some(ANSWER_TIMEOUT)).build();
-        let mut response = self.checked(request.header("content-type", "application/octet-stream").send(body))?;
-        response
-            .body_mut()
-            .with_config()
-            .limit(ANSWER_BYTES_MAX)
-            .read_to_vec()
-            .map_err(|source| self.unreachable(source))
+        let request = self.http.post(self.url(path)).header(CONTENT_TYPE, "application/octet-stream");
+        self.wait(http::fetch(request.body(body.to_vec()), ANSWER_BYTES_MAX))
     }
 
     pub fn delete<T: DeserializeOwned>(&self, path: &str) -> Result<T, HttpError> {
-        self.answer(self.agent.delete(self.url(path)).call())
+        self.answer(self.http.delete(self.url(path)))
     }
 
     /// Opens a stream of server-sent events, starting after `last_event_id`.
-    pub fn follow(&self, path: &str, last_event_id: Option<u64>) -> Result<BufReader<impl Read + use<>>, HttpError> {
-        let mut request = self.agent.get(self.url(path)).header("accept", "text/event-stream");
+    pub fn follow(&self, path: &str, last_event_id: Option<u64>) -> Result<BufReader<BodyReader>, HttpError> {
+        let mut request = self.without_timeout.get(self.url(path)).header("accept", "text/event-stream");
         if let Some(id) = last_event_id {
             request = request.header("last-event-id", id.to_string());
         }
-        let response = self.checked(request.call())?;
-        Ok(BufReader::new(response.into_body().into_reader()))
+
+        let response = self.wait(async {
+            let opened = tokio::time::timeout(ANSWER_TIMEOUT, http::open(request)).await;
+            opened.map_err(|_| RequestError::Failed { cause: "it does not answer".to_owned(), tls: None })?
+        })?;
+        Ok(BufReader::new(BodyReader::new(response)))
     }
 
-    fn answer<T: DeserializeOwned>(&self, answer: Result<Response<Body>, ureq::Error>) -> Result<T, HttpError> {
-        let mut response = self.checked(answer)?;
-        let status = response.status().as_u16();
-        let body = response.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_vec();
-        let body = body.map_err(|source| self.unreachable(source))?;
-        serde_json::from_slice(&body).map_err(|_| HttpError::Foreign { address: self.address.clone(), status })
+    /// Blocks until a request to this server is complete.
+    pub fn wait<T: Send>(&self, request: impl Future<Output = Result<T, RequestError>> + Send) -> Result<T, HttpError> {
+        blocking::wait(request).map_err(|error| match error {
+            RequestError::Refused { status, body, .. } => HttpError::of_document(&body)
+                .or_else(|| HttpError::of_registry(status, &body))
+                .unwrap_or_else(|| self.foreign(status)),
+            RequestError::Malformed(_) => self.foreign(StatusCode::OK),
+            source => HttpError::Unreachable { address: self.address.clone(), source },
+        })
     }
 
-    fn checked(&self, answer: Result<Response<Body>, ureq::Error>) -> Result<Response<Body>, HttpError> {
-        let mut response = answer.map_err(|source| self.unreachable(source))?;
-        let status = response.status();
-        if status.is_success() {
-            return Ok(response);
-        }
-        let body = response.body_mut().read_to_vec().map_err(|source| self.unreachable(source))?;
-        let foreign = HttpError::Foreign { address: self.address.clone(), status: status.as_u16() };
-        Err(HttpError::of_document(&body).or_else(|| HttpError::of_registry(status, &body)).unwrap_or(foreign))
+    fn answer<T: DeserializeOwned>(&self, request: RequestBuilder) -> Result<T, HttpError> {
+        let body = self.wait(http::fetch(request, ANSWER_BYTES_MAX))?;
+        serde_json::from_slice(&body).map_err(|_| self.foreign(StatusCode::OK))
     }
 
-    fn unreachable(&self, source: ureq::Error) -> HttpError {
-        HttpError::Unreachable { address: self.address.clone(), source }
+    fn foreign(&self, status: StatusCode) -> HttpError {
+        HttpError::Foreign { address: self.address.clone(), status: status.as_u16() }
     }
 
     fn url(&self, path: &str) -> String {

@@ -57,11 +57,7 @@ impl Session {
     }
 
     pub fn wire_options(&self) -> anyhow::Result<WireOptions> {
-        Ok(WireOptions {
-            tls: self.credentials.tls()?.map(|tls| tls.into_config()),
-            sasl: self.credentials.sasl()?,
-            ..WireOptions::default()
-        })
+        Ok(WireOptions { tls: self.credentials.tls()?, sasl: self.credentials.sasl()?, ..WireOptions::default() })
     }
 
     /// Connects for long-running work: retries across a server restart, like Kafka's producer (`delivery.timeout.ms`).

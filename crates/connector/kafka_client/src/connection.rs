@@ -9,17 +9,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use daybook_net::{ClientTls, Stream};
 /// Kafka's messages as structs. No other module names the library they come from, and callers don't see them.
 pub(crate) use kafka_protocol::{ResponseError, messages, protocol};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
-use tokio_rustls::rustls::ClientConfig;
 
 use self::messages::{ApiVersionsRequest, ApiVersionsResponse, ResponseHeader};
 use self::protocol::{Decodable, HeaderVersion, Request, StrBytes};
 use crate::error::{KafkaCode, WireError};
 use crate::sasl::SaslCredentials;
-use crate::stream::{Stream, open};
+use crate::stream::open;
 use crate::versions::VersionTable;
 
 /// How a connection behaves.
@@ -32,7 +32,7 @@ pub struct WireOptions {
     pub answer_timeout_ms: u64,
     /// The maximum size of a response.
     pub answer_bytes_max: usize,
-    pub tls: Option<Arc<ClientConfig>>,
+    pub tls: Option<ClientTls>,
     pub sasl: Option<SaslCredentials>,
 }
 

@@ -1,7 +1,5 @@
 //! The options for TLS and SASL that sinks and sources have in common.
 
-use std::sync::Arc;
-
 use daybook_sink_target::{TLS_OPTIONS, TargetError, TargetOptions};
 
 use crate::{SaslCredentials, SaslMechanism, WireOptions};
@@ -10,7 +8,7 @@ impl WireOptions {
     pub fn of_connector(options: &TargetOptions) -> Result<Self, TargetError> {
         let uses_tls =
             options.parsed("tls")?.unwrap_or_else(|| TLS_OPTIONS.iter().any(|name| options.get(name).is_some()));
-        let tls = uses_tls.then(|| options.tls().map(Arc::new)).transpose()?;
+        let tls = uses_tls.then(|| options.tls()).transpose()?;
 
         let mechanism = match options.choice("sasl_mechanism", &["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN"])? {
             "PLAIN" => SaslMechanism::Plain,

@@ -1,19 +1,16 @@
 //! A connection to the leader of a KurrentDB cluster. It only reads.
 
 use std::error::Error;
-use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use daybook_capture::CaptureError;
+use daybook_net::ClientTls;
 use daybook_sink_target::TargetOptions;
 use daybook_source::ConnectorOptions;
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::pki_types::ServerName;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status, Streaming};
@@ -53,7 +50,7 @@ impl Client {
     /// Also checks the right to read `$all`.
     pub async fn connect(options: &ConnectorOptions) -> Result<Self, CaptureError> {
         let address = Address::parse(options.text("connection").unwrap_or_default())?;
-        let tls = address.has_tls.then(|| tls_connector(options)).transpose()?;
+        let tls = address.has_tls.then(|| client_tls(options)).transpose()?;
         let password = options.text_or("password", &address.password);
         let basic = address.user.map(|user| format!("Basic {}", STANDARD.encode(format!("{user}:{password}"))));
         let authorization = basic.and_then(|text| text.parse().ok());
@@ -107,7 +104,7 @@ impl Client {
 
     async fn open(
         (host, port): (String, u16),
-        tls: Option<TlsConnector>,
+        tls: Option<ClientTls>,
         authorization: Option<AsciiMetadataValue>,
     ) -> Result<Self, Status> {
         let channel = dial(&host, port, tls).await.map_err(|error| {
@@ -162,7 +159,7 @@ impl Events {
     }
 }
 
-async fn dial(host: &str, port: u16, tls: Option<TlsConnector>) -> Result<Channel, tonic::transport::Error> {
+async fn dial(host: &str, port: u16, tls: Option<ClientTls>) -> Result<Channel, tonic::transport::Error> {
     let endpoint = Endpoint::from_shared(format!("http://{host}:{port}"))?
         .connect_timeout(TIMEOUT)
         .http2_keep_alive_interval(TIMEOUT)
@@ -179,17 +176,15 @@ async fn dial(host: &str, port: u16, tls: Option<TlsConnector>) -> Result<Channe
         async move {
             let socket = TcpStream::connect((host.as_str(), port)).await?;
             socket.set_nodelay(true)?;
-            tls.connect(ServerName::try_from(host).map_err(io::Error::other)?, socket).await.map(TokioIo::new)
+            tls.connect(&format!("{host}:{port}"), socket).await.map(TokioIo::new)
         }
     });
     endpoint.origin(origin).connect_with_connector(connector).await
 }
 
-fn tls_connector(options: &ConnectorOptions) -> Result<TlsConnector, CaptureError> {
-    let mut config =
-        TargetOptions(options.values().clone()).tls().map_err(|error| CaptureError::new(error.to_string()))?;
-    config.alpn_protocols = vec![b"h2".to_vec()];
-    Ok(Arc::new(config).into())
+fn client_tls(options: &ConnectorOptions) -> Result<ClientTls, CaptureError> {
+    let tls = TargetOptions(options.values().clone()).tls().map_err(|error| CaptureError::new(error.to_string()))?;
+    Ok(tls.with_protocol("h2"))
 }
 
 fn all_from(position: Option<AllPosition>) -> StreamOption {

@@ -230,9 +230,7 @@ fn tls(mode: &str, options: &ConnectorOptions) -> Result<Option<SslOpts>, Captur
         ("disable", None) => return Ok(None),
         ("prefer" | "require", None) => return Ok(Some(tls.with_danger_accept_invalid_certs(true))),
         ("verify", Some(ca)) => vec![ca.into()],
-        ("verify", None) => {
-            rustls_native_certs::load_native_certs().certs.iter().map(|ca| ca.to_vec().into()).collect()
-        }
+        ("verify", None) => daybook_net::system_certificates().iter().map(|ca| ca.to_vec().into()).collect(),
         _ => {
             return Err(CaptureError::new(format!("the option tls cannot be '{mode}'"))
                 .remedy("Use disable, prefer, require or verify. The option tls_ca needs verify."));

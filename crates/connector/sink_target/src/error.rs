@@ -1,7 +1,8 @@
 //! Why a target cannot continue. A fault of one row is not an error, but a [`crate::RefusedRow`].
 
-use std::error::Error;
 use std::fmt::Display;
+
+use daybook_net::http::RequestError;
 
 use crate::Epoch;
 
@@ -29,16 +30,21 @@ impl TargetError {
     }
 }
 
-impl From<reqwest::Error> for TargetError {
-    fn from(error: reqwest::Error) -> Self {
-        let kind = if error.is_builder() { Self::Invalid } else { Self::Unavailable };
-        // A URL can contain a secret.
-        kind(with_causes(&error.without_url()))
+impl From<RequestError> for TargetError {
+    fn from(error: RequestError) -> Self {
+        let is_temporary = match &error {
+            RequestError::Failed { .. } => true,
+            RequestError::Refused { status, .. } => {
+                status.is_server_error() || *status == reqwest::StatusCode::TOO_MANY_REQUESTS
+            }
+            RequestError::Invalid(_) | RequestError::Malformed(_) => false,
+        };
+        if is_temporary { Self::unavailable(error) } else { Self::invalid(error) }
     }
 }
 
-/// The message of an error, followed by those of its causes.
-pub fn with_causes(error: &dyn Error) -> String {
-    let causes = std::iter::successors(error.source(), |cause| (*cause).source()).map(ToString::to_string);
-    causes.fold(error.to_string(), |text, cause| if text.contains(&cause) { text } else { format!("{text}: {cause}") })
+impl From<reqwest::Error> for TargetError {
+    fn from(error: reqwest::Error) -> Self {
+        RequestError::from(error).into()
+    }
 }

@@ -10,7 +10,6 @@
 
 mod batch;
 mod error;
-mod http;
 mod options;
 mod ownership;
 mod position;
@@ -26,8 +25,8 @@ use futures::future::BoxFuture;
 use uuid::Uuid;
 
 pub use batch::{Origin, RefusedRow, SinkBatch, record_schema};
-pub use error::{TargetError, with_causes};
-pub use http::exchange;
+pub use daybook_net::http::{exchange, with_causes};
+pub use error::TargetError;
 pub use options::TargetOptions;
 pub use ownership::{SinkCluster, TAKE_OVER_OPTION, check_owner};
 pub use position::{Epoch, ParkedAppend, ParkedAppends, SinkPosition, WriteVersion};

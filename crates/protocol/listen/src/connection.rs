@@ -11,9 +11,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout_at;
 
+use crate::Stream;
 use crate::logging_rate_limit::LogLimit;
 use crate::pending::PendingPermit;
-use crate::stream::Stream;
 use crate::tls::ServerTls;
 
 /// The first byte of a TLS handshake (RFC 8446, section 5.1). None of the protocols begins with it.

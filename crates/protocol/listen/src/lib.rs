@@ -13,19 +13,15 @@ mod logging_rate_limit;
 mod long_work;
 mod pending;
 mod protocol;
-mod stream;
 mod tls;
 mod upload_budget;
 
 pub use accept_loop::{Limits, Listener, OpenConnections};
 pub use connection::{Connection, Remote, Transport};
 pub use counted_message::CountedMessage;
+pub use daybook_net::{Stream, TlsError};
 pub use logging_rate_limit::LogLimit;
 pub use long_work::{poll_sized, run_sized};
 pub use protocol::{Protocol, Task};
-pub use stream::Stream;
-pub use tls::{
-    BlockingTlsStream, ClientTls, ServerTls, TlsError, TlsOptions, UserRules, channel_binding, tls_failure,
-    write_dev_certificates,
-};
+pub use tls::{InvalidRule, ServerTls, TlsOptions, UserRules, channel_binding, write_dev_certificates};
 pub use upload_budget::{Upload, UploadBudget, UploadsFull};

@@ -6,7 +6,8 @@ use std::io;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use daybook_listen::{ServerTls, tls_failure};
+use daybook_listen::ServerTls;
+use daybook_net::tls_failure;
 use futures::Stream;
 use hyper_util::rt::TokioIo;
 use prost::Message;

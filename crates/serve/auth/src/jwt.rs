@@ -6,16 +6,18 @@ use std::io::Read;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use daybook_net::http::{self, RequestError};
+use daybook_net::{ClientTls, blocking};
 use daybook_types::TimestampMs;
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{DecodingKey, Header, Validation};
 use parking_lot::RwLock;
+use reqwest::redirect::Policy;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use thiserror::Error;
 use tokio::sync::{Mutex, OwnedMutexGuard};
-use ureq::tls::{RootCerts, TlsConfig};
 
 use crate::SignInError;
 use crate::access::is_user_name;
@@ -48,7 +50,7 @@ pub enum JwksError {
     #[error(transparent)]
     Read(#[from] std::io::Error),
     #[error(transparent)]
-    Fetch(#[from] Box<ureq::Error>),
+    Fetch(#[from] RequestError),
     #[error("it is not a JSON object with a list `keys` that contains an RSA, EC or Ed25519 signature key")]
     NoKeys,
 }
@@ -91,10 +93,13 @@ impl JwtOptions {
     }
 
     fn read_keys(&self) -> Result<Vec<Arc<PublicKey>>, JwksError> {
-        let input: Box<dyn Read> =
-            if self.is_remote() { Box::new(fetch(&self.jwks)?) } else { Box::new(std::fs::File::open(&self.jwks)?) };
         let mut text = Vec::new();
-        input.take(JWKS_BYTES_MAX).read_to_end(&mut text)?;
+        if self.is_remote() {
+            text = fetch(&self.jwks)?;
+        } else {
+            std::fs::File::open(&self.jwks)?.take(JWKS_BYTES_MAX).read_to_end(&mut text)?;
+        }
+
         let set: Value = serde_json::from_slice(&text).map_err(|_| JwksError::NoKeys)?;
         let keys: Vec<_> = set["keys"].as_array().into_iter().flatten().filter_map(public_key).collect();
         if keys.is_empty() { Err(JwksError::NoKeys) } else { Ok(keys) }
@@ -187,15 +192,14 @@ impl JwtFault {
     }
 }
 
-fn fetch(url: &str) -> Result<impl Read + use<>, Box<ureq::Error>> {
-    let tls = TlsConfig::builder()
-        .root_certs(RootCerts::PlatformVerifier)
-        .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()));
-    let config = ureq::Agent::config_builder()
-        .tls_config(tls.build())
+/// The request contains no secret, so it follows redirects, except from HTTPS to HTTP.
+fn fetch(url: &str) -> Result<Vec<u8>, RequestError> {
+    let client = http::client_builder(&ClientTls::of_system())
+        .redirect(Policy::default())
         .https_only(url.starts_with("https://"))
-        .timeout_global(Some(FETCH_TIMEOUT));
-    Ok(config.build().new_agent().get(url).call()?.into_body().into_reader())
+        .timeout(FETCH_TIMEOUT)
+        .build()?;
+    blocking::wait(http::fetch(client.get(url), JWKS_BYTES_MAX as usize))
 }
 
 /// Skips encryption keys, and symmetric keys, with which every reader of the JWKS could sign.

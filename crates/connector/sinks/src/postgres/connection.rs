@@ -26,7 +26,8 @@ pub(super) struct Connection {
 impl Connection {
     pub async fn open(options: &TargetOptions) -> Result<Self, TargetError> {
         let config = config(options)?;
-        let connecting = tokio::time::timeout(SILENCE_MAX, config.connect(MakeRustlsConnect::new(options.tls()?)));
+        let connecting =
+            tokio::time::timeout(SILENCE_MAX, config.connect(MakeRustlsConnect::new(options.tls()?.config())));
         let connected = connecting.await.map_err(|_| TargetError::unavailable("PostgreSQL does not answer"))?;
 
         let (client, connection) = connected.map_err(|error| match failure(error) {

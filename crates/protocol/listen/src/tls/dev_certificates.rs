@@ -6,13 +6,13 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
+use daybook_net::{Pem, TlsError};
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
 use x509_cert::Certificate;
 use x509_cert::der::Decode;
 
-use super::pem_file::PemFile;
-use super::{TlsError, UserRules};
+use super::UserRules;
 
 const CA_NAME: &str = "Daybook development CA";
 const LOCAL_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
@@ -75,7 +75,7 @@ fn existing_ca_key(directory: &Path) -> Result<Option<KeyPair>, TlsError> {
     if !path.exists() {
         return Ok(None);
     }
-    let ca = Certificate::from_der(&PemFile::read(&path)?.certificates()?[0]).ok();
+    let ca = Certificate::from_der(&Pem::read(&path)?.certificates()?[0]).ok();
     if ca.and_then(|ca| UserRules::default().user_of(&ca.tbs_certificate.subject)).as_deref() != Some(CA_NAME) {
         return Err(TlsError::file(&path, "it is not a development CA; use another directory"));
     }

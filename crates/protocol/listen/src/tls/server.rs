@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
+use daybook_net::{ClientTls, Pem, Stream, TLS_READ_BYTES, TLS_WRITE_BYTES, TlsError, provider};
 use parking_lot::RwLock;
 use rustls::ServerConfig;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
@@ -18,10 +19,8 @@ use tokio_rustls::TlsAcceptor;
 use x509_cert::Certificate;
 use x509_cert::der::Decode;
 
-use super::pem_file::PemFile;
-use super::{ClientTls, TlsError, UserRules, channel_binding, provider};
+use super::{UserRules, channel_binding};
 use crate::connection::Remote;
-use crate::stream::{Stream, TLS_READ_BYTES, TLS_WRITE_BYTES};
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -63,9 +62,9 @@ pub struct ServerTls {
 
 #[derive(PartialEq, Eq)]
 struct TlsFiles {
-    certificate: PemFile,
-    key: PemFile,
-    client_ca: Option<PemFile>,
+    certificate: Pem,
+    key: Pem,
+    client_ca: Option<Pem>,
 }
 
 struct LoadedTls {
@@ -157,9 +156,9 @@ impl fmt::Debug for ServerTls {
 impl TlsFiles {
     fn read(options: &TlsOptions) -> Result<Self, TlsError> {
         Ok(Self {
-            certificate: PemFile::read(&options.certificate)?,
-            key: PemFile::read(&options.key)?,
-            client_ca: options.client_ca.as_deref().map(PemFile::read).transpose()?,
+            certificate: Pem::read(&options.certificate)?,
+            key: Pem::read(&options.key)?,
+            client_ca: options.client_ca.as_deref().map(Pem::read).transpose()?,
         })
     }
 }
@@ -173,8 +172,8 @@ impl LoadedTls {
                 let builder = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider());
                 let builder =
                     if options.requires_client_certificate { builder } else { builder.allow_unauthenticated() };
-                let verifier = builder.build().map_err(|error| TlsError::file(&ca.path, error))?;
-                (verifier, Some(ClientTls::new(roots, Some(Arc::clone(&own)))))
+                let verifier = builder.build().map_err(|error| ca.invalid(error))?;
+                (verifier, Some(ClientTls::with_roots(roots, Some(Arc::clone(&own)))))
             }
             None => (WebPkiClientVerifier::no_client_auth(), None),
         };

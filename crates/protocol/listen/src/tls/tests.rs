@@ -2,6 +2,7 @@ use std::fs;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use daybook_net::ClientTls;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};

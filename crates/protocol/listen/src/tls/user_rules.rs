@@ -7,7 +7,13 @@ use x509_cert::der::oid::db::rfc4519::COMMON_NAME;
 use x509_cert::der::{Tag, Tagged};
 use x509_cert::name::Name;
 
-use super::TlsError;
+/// Why a list of rules cannot be parsed.
+#[derive(Clone, Debug, thiserror::Error, PartialEq, Eq)]
+#[error("the rule {rule:?} is invalid: {cause}")]
+pub struct InvalidRule {
+    rule: String,
+    cause: String,
+}
 
 /// One rule and the comma after it. A backslash escapes the next character.
 const RULE_SYNTAX: &str = r"^(?:DEFAULT|RULE:((?:\\.|[^\\/])*)/((?:\\.|[^\\/])*)/([LU]?))\s*(?:,\s*|$)";
@@ -46,14 +52,14 @@ impl UserRules {
 }
 
 impl FromStr for UserRules {
-    type Err = TlsError;
+    type Err = InvalidRule;
 
-    fn from_str(text: &str) -> Result<Self, TlsError> {
+    fn from_str(text: &str) -> Result<Self, InvalidRule> {
         let syntax = Regex::new(RULE_SYNTAX).expect("the pattern is valid");
         let group = Regex::new(r"\$([0-9]+)").expect("the pattern is valid");
         let (mut rules, mut rest) = (Vec::new(), text.trim());
         while !rest.is_empty() {
-            let invalid = |cause: String| TlsError::Rule { rule: rest.to_owned(), cause };
+            let invalid = |cause: String| InvalidRule { rule: rest.to_owned(), cause };
             let parts = syntax
                 .captures(rest)
                 .ok_or_else(|| invalid("expected RULE:pattern/replacement/ or DEFAULT".to_owned()))?;

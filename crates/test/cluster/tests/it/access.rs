@@ -3,9 +3,11 @@
 use std::io::Write;
 use std::process::{Command, Stdio};
 
+use daybook_net::blocking::wait;
+use daybook_net::http::fetch;
 use daybook_test_server::{Cluster, Server, binary, eventually, http_get};
 
-use crate::client::{WAIT_MAX, launch};
+use crate::client::{WAIT_MAX, http_client, launch};
 
 /// Every secret in these tests starts with this text.
 const SECRET: &str = "s3cret";
@@ -85,9 +87,9 @@ fn users_survive_a_crash_and_no_output_contains_their_secrets() {
         "SELECT * FROM daybook.definitions; SELECT * FROM daybook.sources;",
     )
     .unwrap();
-    let metrics = ureq::get(format!("http://{}/metrics", server.http())).config().proxy(None).build();
-    let bearer = format!("Bearer {}", ask(ADMIN, "token create admin").unwrap());
-    shown += &metrics.header("authorization", bearer).call().unwrap().body_mut().read_to_string().unwrap();
+    let metrics = http_client().get(format!("http://{}/metrics", server.http()));
+    let bearer = ask(ADMIN, "token create admin").unwrap();
+    shown += &String::from_utf8(wait(fetch(metrics.bearer_auth(bearer), usize::MAX)).unwrap()).unwrap();
     shown += &server.kill().stderr;
     shown += &run(None, &format!("log dump --data {data}"), "").unwrap();
     shown += &run(None, &format!("config --config {}", config.display()), "").unwrap();

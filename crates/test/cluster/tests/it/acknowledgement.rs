@@ -1,9 +1,9 @@
 //! A kill after each acknowledgement stage, through Kafka, HTTP and SQL. The tests of the shard cut the power.
 
 use daybook_test_server::{Cluster, Server, eventually};
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::client::{WAIT_MAX, agent, launch, produce, run_at, sql};
+use crate::client::{WAIT_MAX, http_client, json_answer, launch, produce, run_at, sql};
 
 const EARLY: [&str; 2] = ["accepted", "written"];
 const COMMITTED: [&str; 4] = ["durable", "replicated", "committed", "applied"];
@@ -13,8 +13,8 @@ fn write(member: &Server, stage: &str) {
     write_kafka_and_sql(member, stage);
     let body =
         json!({ "streams": [{ "stream": "stage-1", "expected": "any", "events": [{ "type": stage, "data": {} }] }] });
-    let request = agent().post(format!("http://{}/append", member.http())).header("daybook-ack", stage);
-    let answer: Value = request.send_json(body).unwrap().body_mut().read_json().unwrap();
+    let request = http_client().post(format!("http://{}/append", member.http())).header("daybook-ack", stage);
+    let answer = json_answer(request.json(&body)).unwrap();
     assert_eq!(answer["daybook-token"].is_null(), EARLY.contains(&stage), "{answer}");
     assert_eq!(answer["stage"] == "durable", stage == "durable", "{answer}");
 }
@@ -44,8 +44,9 @@ fn a_killed_process_keeps_every_stage_from_written() {
         server = launch.start().unwrap();
         assert_eq!(has(&server, stage), [true; 3], "{stage}");
     }
-    let deletion = agent().delete(format!("http://{}/streams/stage-1", server.http())).header("daybook-ack", "durable");
-    assert_eq!(deletion.call().unwrap().body_mut().read_json::<Value>().unwrap()["stage"], "durable");
+    let deletion =
+        http_client().delete(format!("http://{}/streams/stage-1", server.http())).header("daybook-ack", "durable");
+    assert_eq!(json_answer(deletion).unwrap()["stage"], "durable");
     for refused in [sql(&server, "SET daybook.ack = soon"), produce(&server, "stages --header daybook-ack=soon", "x")] {
         assert!(refused.unwrap_err().contains("soon is not a stage"));
     }

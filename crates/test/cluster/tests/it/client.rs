@@ -3,6 +3,7 @@
 use std::process::Command;
 use std::time::Duration;
 
+use daybook_net::{ClientTls, blocking, http};
 use daybook_test_server::{Cluster, Launch, Server, StartError, binary, eventually};
 use serde_json::{Value, json};
 
@@ -33,7 +34,7 @@ impl Ledger {
         let event = json!({ "id": format!("00000000-0000-4000-8000-{number:012}"), "type": "noted", "data": data });
         let body = json!({ "streams": [{ "stream": "ledger-1", "expected": expected, "events": [event] }] });
         eventually("an append", WAIT_MAX, || {
-            agent().post(format!("http://{http}/append")).send_json(&body).map_err(|error| error.to_string())
+            json_answer(http_client().post(format!("http://{http}/append")).json(&body))
         });
         self.events += 1;
     }
@@ -47,9 +48,8 @@ impl Ledger {
     pub fn check_at(&self, http: &str) {
         let mut read = Vec::new();
         eventually("all events", WAIT_MAX, || {
-            let answer = agent().get(format!("http://{http}/streams/ledger-1?from={}&limit=20", read.len())).call();
-            let page: Value =
-                answer.and_then(|mut answer| answer.body_mut().read_json()).map_err(|error| error.to_string())?;
+            let url = format!("http://{http}/streams/ledger-1?from={}&limit=20", read.len());
+            let page = json_answer(http_client().get(url))?;
             read.extend(page["events"].as_array().unwrap().iter().map(|event| event["data"]["n"].as_u64().unwrap()));
             if read.len() as u64 >= self.events { Ok(()) } else { Err(format!("{http} has {read:?}")) }
         });
@@ -104,6 +104,10 @@ pub fn assert_refused(launch: &Launch, message: &str) {
     }
 }
 
-pub fn agent() -> ureq::Agent {
-    ureq::Agent::config_builder().proxy(None).timeout_global(Some(WAIT_MAX)).build().into()
+pub fn http_client() -> reqwest::Client {
+    http::client_builder(&ClientTls::without_roots()).no_proxy().timeout(WAIT_MAX).build().unwrap()
+}
+
+pub fn json_answer(request: reqwest::RequestBuilder) -> Result<Value, String> {
+    blocking::wait(http::fetch_json(request, usize::MAX)).map_err(|error| error.to_string())
 }

@@ -5,10 +5,12 @@ use std::io::{BufRead, BufReader, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::process::Command;
 
+use daybook_net::blocking::{BodyReader, wait};
+use daybook_net::http::open;
 use daybook_test_server::{Cluster, reserved_port};
 use rustix::fs::OFlags;
 
-use crate::client::{Ledger, agent, assert_refused, launch, sql};
+use crate::client::{Ledger, assert_refused, http_client, launch, sql};
 
 #[test]
 fn all_members_can_move_at_once_but_a_copy_of_a_running_one_is_refused() {
@@ -59,8 +61,8 @@ fn subscriptions_end_while_a_member_has_no_leader() {
     sql(cluster.member(1), "CREATE TABLE ledger (n bigint) FROM TOPIC ledger FORMAT JSON ENVELOPE APPEND").unwrap();
     let http = cluster.member(1).http().to_owned();
     let subscribe = |path: &str| {
-        let body = agent().get(format!("http://{http}{path}")).call().unwrap().into_body();
-        BufReader::new(body.into_reader()).lines().map(Result::unwrap)
+        let response = wait(open(http_client().get(format!("http://{http}{path}")))).unwrap();
+        BufReader::new(BodyReader::new(response)).lines().map(Result::unwrap)
     };
 
     let paths = ["/streams/ledger-1?follow=true", "/sql/subscribe?query=SELECT+n+FROM+ledger"];

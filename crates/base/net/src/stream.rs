@@ -10,9 +10,9 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 
 /// rustls reads 4 KiB at a time, which would be one system call each without this buffer.
-pub(crate) const TLS_READ_BYTES: usize = 64 * 1024;
+pub const TLS_READ_BYTES: usize = 64 * 1024;
 /// The most that is encrypted ahead of the socket, and thus the size of one write.
-pub(crate) const TLS_WRITE_BYTES: usize = 256 * 1024;
+pub const TLS_WRITE_BYTES: usize = 256 * 1024;
 
 /// An open connection. Writes must be followed by a flush, because TLS buffers what the socket does not take at once.
 #[derive(Debug)]

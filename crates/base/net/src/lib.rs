@@ -1,0 +1,11 @@
+//! What all network connections share: streams, certificates, the client side of TLS, and the HTTP client (decision 161).
+
+pub mod blocking;
+pub mod http;
+mod pem;
+mod stream;
+mod tls;
+
+pub use pem::Pem;
+pub use stream::{Stream, TLS_READ_BYTES, TLS_WRITE_BYTES};
+pub use tls::{ClientTls, TlsError, provider, system_certificates, tls_error, tls_failure};
