@@ -5,7 +5,6 @@
 
 mod arguments;
 mod commands;
-mod registry_client;
 mod standard_error;
 #[cfg(test)]
 mod tests;

@@ -7,6 +7,7 @@ use anyhow::Context;
 use daybook_net::ClientTls;
 use daybook_net::blocking::{self, BodyReader};
 use daybook_net::http::{self, RequestError};
+use daybook_registry::RegistryClient;
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
 use reqwest::{RequestBuilder, StatusCode};
 use serde::de::DeserializeOwned;
@@ -25,6 +26,8 @@ const PAGE_ITEMS_MAX: usize = 1_000;
 
 #[derive(Debug)]
 pub struct Client {
+    /// The schema registry of the same server. Pass its requests to [`Self::wait`].
+    pub registry: RegistryClient,
     http: reqwest::Client,
     without_timeout: reqwest::Client,
     scheme: &'static str,
@@ -116,7 +119,9 @@ impl Client {
         // Accept a URL pasted from a browser.
         let address =
             address.trim_start_matches("http://").trim_start_matches("https://").trim_end_matches('/').to_owned();
-        Ok(Self { http, without_timeout: builder().build()?, scheme, address })
+        let registry = RegistryClient::new(http.clone(), &format!("{scheme}://{address}"));
+        let registry = registry.with_context(|| format!("{address} is not an address; write HOST:PORT"))?;
+        Ok(Self { registry, http, without_timeout: builder().build()?, scheme, address })
     }
 
     pub fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, HttpError> {

@@ -1,5 +1,6 @@
-//! The options for TLS and SASL that sinks and sources have in common.
+//! The options for TLS, SASL and the schema registry that sinks and sources have in common.
 
+use daybook_registry::RegistryClient;
 use daybook_sink_target::{TLS_OPTIONS, TargetError, TargetOptions};
 
 use crate::{SaslCredentials, SaslMechanism, WireOptions};
@@ -26,4 +27,11 @@ impl WireOptions {
         };
         Ok(Self { tls, sasl, ..Self::default() })
     }
+}
+
+/// The client for the option `registry_url`, which must be set.
+pub fn registry_of_connector(options: &TargetOptions) -> Result<RegistryClient, TargetError> {
+    let registry = RegistryClient::new(options.http_client()?, options.required("registry_url")?);
+    let registry = registry.ok_or_else(|| TargetError::invalid("registry_url must begin with http:// or https://"))?;
+    Ok(registry.with_user(options.get("registry_user"), options.get("registry_password")))
 }

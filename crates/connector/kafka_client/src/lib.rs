@@ -36,6 +36,7 @@ pub use cluster::{Cluster, ClusterOptions};
 pub use committed::{CommittedBatches, CommittedFetch, CommittedPosition};
 pub use configs::{ConfigChange, ConfigEntry, ConfigOrigin};
 pub use connection::{Answer, Wire, WireOptions};
+pub use connector_options::registry_of_connector;
 pub use daybook_record::partition_of_key;
 pub use error::{ClientError, KafkaCode, WireError};
 pub use fetch::{FetchLimits, FetchPosition, FetchedPartition};

@@ -10,21 +10,18 @@ use std::time::Duration;
 use daybook_capture::{CaptureError, SourceContext};
 use daybook_command::{Compatibility, MirrorAppend, SubjectRefusal, SubjectSettings};
 use daybook_format::split_prefix;
+use daybook_kafka_client::registry_of_connector;
+use daybook_net::http::{RequestError, found};
 use daybook_record::{batches, records};
-use daybook_registry::{Deletion, Registry, RegistryError, WhichVersion};
-use daybook_sink_target::{TargetOptions, exchange};
-use daybook_types::{Schema, SchemaId, SchemaReference, SchemaType, SchemaVersion, TopicId};
+use daybook_registry::{Deletion, Registry, RegistryClient, RegistryError, VersionName, WhichVersion};
+use daybook_sink_target::TargetOptions;
+use daybook_types::{Schema, SchemaId, SchemaKey, TopicId};
 use futures::future::try_join_all;
 use parking_lot::Mutex;
-use reqwest::{StatusCode, Url};
-use serde::Deserialize;
-use serde::de::DeserializeOwned;
-use serde_json::{Map, Value};
 
 use crate::failure::failed;
 
 const INTERVAL: Duration = Duration::from_secs(60);
-const ANSWER_BYTES_MAX: usize = 32 << 20;
 const CONCURRENT_SUBJECTS_MAX: usize = 8;
 const REFERENCE_DEPTH_MAX: usize = 100;
 /// Any binary key or value can look as if it had a schema id. Ids further above the known ones are not looked up.
@@ -37,16 +34,14 @@ const CONTEXT_PREFIX: &str = ":.";
 pub(crate) struct SchemaMirror<'a> {
     context: &'a SourceContext,
     local: Registry,
-    http: reqwest::Client,
-    url: Url,
-    options: TargetOptions,
+    upstream: RegistryClient,
     seen: Mutex<Seen>,
 }
 
 /// What this run has compared with the upstream registry.
 #[derive(Default)]
 struct Seen {
-    versions: BTreeSet<Version>,
+    versions: BTreeSet<VersionName>,
     ids: BTreeSet<SchemaId>,
     uses: BTreeSet<SchemaUse>,
     /// Ids in records that it did not have, since the last copy of all subjects.
@@ -61,28 +56,15 @@ struct SchemaUse {
     id: SchemaId,
 }
 
-#[derive(Clone, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
-struct Version {
-    subject: String,
-    version: SchemaVersion,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Document {
-    id: SchemaId,
-    schema: String,
-    schema_type: Option<String>,
-    references: Option<Vec<SchemaReference>>,
-    metadata: Option<Value>,
-    rule_set: Option<Value>,
-}
-
 impl<'a> SchemaMirror<'a> {
     pub fn of(context: &'a SourceContext, options: &TargetOptions) -> Result<Option<Self>, CaptureError> {
-        let Some(url) = options.parsed("registry_url").map_err(failed)? else { return Ok(None) };
-        let (local, http) = (Registry::new(context.shard().clone().into()), options.http_client().map_err(failed)?);
-        Ok(Some(Self { context, local, http, url, options: options.clone(), seen: Mutex::default() }))
+        if options.get("registry_url").is_none() {
+            return Ok(None);
+        }
+
+        let local = Registry::new(context.shard().clone().into());
+        let upstream = registry_of_connector(options).map_err(failed)?;
+        Ok(Some(Self { context, local, upstream, seen: Mutex::default() }))
     }
 
     pub async fn follow(&self) -> Result<Infallible, CaptureError> {
@@ -93,14 +75,15 @@ impl<'a> SchemaMirror<'a> {
     }
 
     pub async fn subjects(&self) -> Result<Vec<String>, CaptureError> {
-        let found: Option<Vec<String>> = self.get(&["subjects"], true).await?;
-        let all = found.ok_or_else(|| failed("registry_url is not the URL of a schema registry"))?;
+        let all = found(self.upstream.subjects().await).map_err(unreadable)?;
+        let all = all.ok_or_else(|| failed("registry_url is not the URL of a schema registry"))?;
         Ok(all.into_iter().filter(|subject| !subject.starts_with(CONTEXT_PREFIX)).collect())
     }
 
     pub async fn copy_all(&self) -> Result<(), CaptureError> {
         self.seen.lock().absent.clear();
-        let (subjects, default) = (self.subjects().await?, self.compatibility(&["config"]).await?);
+        let subjects = self.subjects().await?;
+        let default = self.upstream.compatibility(None).await.map_err(unreadable)?;
 
         let mut deleted = Vec::new();
         for part in subjects.chunks(CONCURRENT_SUBJECTS_MAX) {
@@ -109,7 +92,7 @@ impl<'a> SchemaMirror<'a> {
         }
 
         // Last, so that all references to these versions are known.
-        for Version { subject, version } in deleted {
+        for VersionName { subject, version } in deleted {
             let deletion =
                 Deletion { version: Some(WhichVersion::Number(version)), is_permanent: false, is_forced: false };
             match self.local.delete(&subject, deletion).await {
@@ -129,9 +112,7 @@ impl<'a> SchemaMirror<'a> {
             self.copy_all().await?;
         } else {
             for id in ids {
-                let found: Option<Vec<Version>> =
-                    self.get(&["schemas", "ids", &id.to_string(), "versions"], true).await?;
-                for version in found.unwrap_or_default() {
+                for version in self.upstream.versions_with_id(id).await.map_err(unreadable)? {
                     if !self.seen.lock().versions.contains(&version) {
                         self.copy_version(version).await?;
                     }
@@ -172,18 +153,21 @@ impl<'a> SchemaMirror<'a> {
     }
 
     /// Returns the versions that are soft deleted only upstream.
-    async fn copy_subject(&self, subject: &str, default: Option<Compatibility>) -> Result<Vec<Version>, CaptureError> {
-        let path = ["subjects", subject, "versions"];
-        let all: Vec<SchemaVersion> = self.get(&path, true).await?.unwrap_or_default();
-        let visible: Vec<SchemaVersion> = self.get(&path, false).await?.unwrap_or_default();
-        let named = |version| Version { subject: subject.to_owned(), version };
+    async fn copy_subject(
+        &self,
+        subject: &str,
+        default: Option<Compatibility>,
+    ) -> Result<Vec<VersionName>, CaptureError> {
+        let all = self.upstream.versions(subject, true).await.map_err(unreadable)?;
+        let visible = self.upstream.versions(subject, false).await.map_err(unreadable)?;
+        let named = |version| VersionName { subject: subject.to_owned(), version };
         for version in &all {
             if !self.seen.lock().versions.contains(&named(*version)) {
                 self.copy_version(named(*version)).await?;
             }
         }
 
-        let compatibility = self.compatibility(&["config", subject]).await?.or(default);
+        let compatibility = self.upstream.compatibility(Some(subject)).await.map_err(unreadable)?.or(default);
         let local = self.context.shard().inspect_schemas(|subjects| subjects.state(subject));
         if compatibility.is_some_and(|level| level != local.settings.compatibility()) {
             let configured = self
@@ -197,12 +181,12 @@ impl<'a> SchemaMirror<'a> {
     }
 
     /// Copies its references first.
-    async fn copy_version(&self, version: Version) -> Result<(), CaptureError> {
+    async fn copy_version(&self, version: VersionName) -> Result<(), CaptureError> {
         let mut waiting = Vec::from_iter((!version.subject.starts_with(CONTEXT_PREFIX)).then_some(version));
         while let Some(next) = waiting.pop() {
             let (id, schema) = self.schema(&next).await?;
             let missing = (schema.references.iter())
-                .map(|reference| Version { subject: reference.subject.clone(), version: reference.version })
+                .map(|reference| VersionName { subject: reference.subject.clone(), version: reference.version })
                 .find(|reference| !self.seen.lock().versions.contains(reference));
             if let Some(missing) = missing.filter(|_| waiting.len() < REFERENCE_DEPTH_MAX) {
                 waiting.extend([next, missing]);
@@ -217,54 +201,25 @@ impl<'a> SchemaMirror<'a> {
         Ok(())
     }
 
-    async fn schema(&self, Version { subject, version }: &Version) -> Result<(SchemaId, Schema), CaptureError> {
-        let invalid = |cause| failed(format!("version {version} of upstream subject {subject} {cause}"));
-        let found: Option<Document> = self.get(&["subjects", subject, "versions", &version.to_string()], true).await?;
-        let document = found.ok_or_else(|| invalid("does not exist"))?;
+    async fn schema(&self, VersionName { subject, version }: &VersionName) -> Result<(SchemaId, Schema), CaptureError> {
+        let invalid = |cause: &str| failed(format!("version {version} of upstream subject {subject} {cause}"));
+        let answer = self.upstream.document(&SchemaKey::Version(subject.clone(), *version)).await;
+        let document = found(answer).map_err(unreadable)?.ok_or_else(|| invalid("does not exist"))?;
 
-        let schema_type = SchemaType::from_name(document.schema_type.as_deref().unwrap_or("AVRO"));
-        let parts = [("metadata", document.metadata), ("ruleSet", document.rule_set)].into_iter();
-        let parts: Map<_, _> = parts.filter_map(|(name, part)| Some((name.to_owned(), part?))).collect();
-        let schema = Schema {
-            schema_type: schema_type.ok_or_else(|| invalid("is not in Avro, Protobuf or JSON Schema"))?,
-            text: document.schema,
-            references: document.references.unwrap_or_default(),
-            annotations: (!parts.is_empty()).then(|| Value::Object(parts).to_string()),
-        };
-        Ok((document.id, schema))
-    }
-
-    async fn compatibility(&self, path: &[&str]) -> Result<Option<Compatibility>, CaptureError> {
-        let config: Value = self.get(path, false).await?.unwrap_or_default();
-        Ok(config["compatibilityLevel"].as_str().and_then(|name| name.parse().ok()))
-    }
-
-    /// `None` if the resource does not exist.
-    async fn get<T: DeserializeOwned>(&self, path: &[&str], with_deleted: bool) -> Result<Option<T>, CaptureError> {
-        let mut url = self.url.clone();
-        url.path_segments_mut()
-            .map_err(|()| failed("registry_url must begin with http:// or https://"))?
-            .pop_if_empty()
-            .extend(path);
-        url.set_query(with_deleted.then_some("deleted=true"));
-        let mut request = self.http.get(url);
-        if let Some(user) = self.options.get("registry_user") {
-            request = request.basic_auth(user, self.options.get("registry_password"));
-        }
-
-        let error =
-            |cause: String| failed(format!("cannot read /{} from the schema registry: {cause}", path.join("/")));
-        match exchange(request, ANSWER_BYTES_MAX).await.map_err(|cause| error(cause.to_string()))? {
-            (StatusCode::NOT_FOUND, _) => Ok(None),
-            (StatusCode::OK, body) => serde_json::from_slice(&body).map_err(|cause| error(cause.to_string())),
-            (status, _) => {
-                Err(error(status.to_string()).remedy("Check registry_url, registry_user and the user's rights."))
-            }
-        }
+        let id = document.id.ok_or_else(|| invalid("has no id"))?;
+        Ok((id, document.into_schema().map_err(|cause| invalid(&format!("is invalid: {cause}")))?))
     }
 }
 
-fn refused(Version { subject, version }: &Version, error: &RegistryError) -> CaptureError {
+fn unreadable(error: RequestError) -> CaptureError {
+    let failure = failed(format!("cannot read from the schema registry: {error}"));
+    match error {
+        RequestError::Refused { .. } => failure.remedy("Check registry_url, registry_user and the user's rights."),
+        _ => failure,
+    }
+}
+
+fn refused(VersionName { subject, version }: &VersionName, error: &RegistryError) -> CaptureError {
     let what = format!("version {version} of upstream subject {subject} cannot be copied: {error}");
     match error {
         RegistryError::Refused(SubjectRefusal::VersionUnavailable { .. }) => {

@@ -32,14 +32,7 @@ impl TargetError {
 
 impl From<RequestError> for TargetError {
     fn from(error: RequestError) -> Self {
-        let is_temporary = match &error {
-            RequestError::Failed { .. } => true,
-            RequestError::Refused { status, .. } => {
-                status.is_server_error() || *status == reqwest::StatusCode::TOO_MANY_REQUESTS
-            }
-            RequestError::Invalid(_) | RequestError::Malformed(_) => false,
-        };
-        if is_temporary { Self::unavailable(error) } else { Self::invalid(error) }
+        if matches!(error, RequestError::Failed { .. }) { Self::unavailable(error) } else { Self::invalid(error) }
     }
 }
 

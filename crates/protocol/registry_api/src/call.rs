@@ -13,7 +13,7 @@ use axum::{Extension, Json, RequestPartsExt};
 use daybook_auth::{Identity, Operation, Resource};
 use daybook_command::ProposeError;
 use daybook_listen::{Upload, UploadBudget, run_sized};
-use daybook_registry::{Registry, RegistryError, SubjectReader, WhichVersion, on_schema_thread};
+use daybook_registry::{Registry, RegistryError, SchemaDocument, SubjectReader, WhichVersion, on_schema_thread};
 use daybook_route::{Input, Output, Route};
 use daybook_shards::ShardHandle;
 use daybook_subject::{SCHEMA_BYTES_MAX, WHOLE_REGISTRY};
@@ -22,7 +22,6 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::SchemaDocument;
 use crate::error_code::{ApiError, BAD_REQUEST, INVALID_VERSION_NUMBER, TOO_LARGE};
 
 pub const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";

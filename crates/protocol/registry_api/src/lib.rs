@@ -11,7 +11,6 @@ mod schemas;
 mod settings;
 mod subjects;
 
-pub use documents::SchemaDocument;
 pub use routes::routes;
 
 #[cfg(test)]

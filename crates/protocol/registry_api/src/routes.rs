@@ -1,5 +1,6 @@
 //! The routes of the schema registry.
 
+use daybook_registry::SchemaDocument;
 use daybook_route::Permission::{self, ByHandler, SignedIn};
 use daybook_route::{Parameter, Route, RouteGroup, Routes};
 use daybook_shards::ShardHandle;
@@ -8,7 +9,7 @@ use daybook_types::SchemaType;
 use crate::call::{ApiState, MEDIA_TYPE, reply};
 use crate::documents::{ConfigDocument, ModeDocument};
 use crate::error_code::ApiError;
-use crate::{SchemaDocument, schemas, settings, subjects};
+use crate::{schemas, settings, subjects};
 
 type Group = RouteGroup<ApiState>;
 

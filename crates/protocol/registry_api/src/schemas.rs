@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use daybook_auth::{Operation, Resource};
-use daybook_registry::RegistryError;
+use daybook_registry::{RegistryError, SchemaDocument};
 use daybook_types::{SchemaId, SchemaKey, SchemaVersion};
 
 use crate::call::{Call, Reply, SchemaText, reply};
-use crate::documents::{SchemaDocument, SchemaUse};
+use crate::documents::SchemaUse;
 use crate::error_code::{ApiError, TOO_LARGE};
 
 const LIST_BYTES_MAX: usize = 64 * 1024 * 1024;

@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use daybook_auth::Operation;
-use daybook_registry::{Deletion, Registered, Registration, Registry, RegistryError, WhichVersion, on_schema_thread};
+use daybook_registry::{
+    Deletion, Registered, Registration, Registry, RegistryError, SchemaDocument, WhichVersion, on_schema_thread,
+};
 use daybook_subject::SubjectVersion;
 use daybook_types::SchemaVersion;
 
-use crate::SchemaDocument;
 use crate::call::{Call, Reply, SchemaText, reply};
 use crate::documents::CompatibilityResult;
 use crate::error_code::{ApiError, INVALID_SCHEMA};

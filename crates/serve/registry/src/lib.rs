@@ -3,7 +3,9 @@
 //! Each change reads its subject, decides, and proposes a command that apply refuses if the subject has changed meanwhile. It then
 //! starts again.
 
+mod client;
 mod delete;
+mod document;
 mod error;
 mod register;
 mod retained_records;
@@ -16,7 +18,9 @@ use daybook_subject::{SubjectState, SubjectVersion};
 use daybook_types::SchemaVersion;
 use tokio::sync::Semaphore;
 
+pub use client::{RegistryClient, VersionName};
 pub use delete::Deletion;
+pub use document::SchemaDocument;
 pub use error::RegistryError;
 pub use register::{Registered, Registration};
 

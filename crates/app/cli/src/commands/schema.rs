@@ -4,15 +4,13 @@ use std::path::PathBuf;
 
 use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand};
-use daybook_client::http::{Client, encoded};
+use daybook_client::http::Client;
 use daybook_client::output::Column::{Number, Text};
 use daybook_client::output::{Table, counted, print_json, print_line};
 use daybook_client::session::Session;
-use daybook_registry_api::SchemaDocument;
+use daybook_registry::SchemaDocument;
 use daybook_types::{Schema, SchemaId, SchemaKey, SchemaReference, SchemaType, SchemaVersion};
 use serde_json::{Value, json};
-
-use crate::registry_client::RegistryClient;
 
 #[derive(Debug, Args)]
 pub struct SchemaArguments {
@@ -80,34 +78,34 @@ struct DeleteArguments {
 }
 
 pub fn run(session: &Session, arguments: SchemaArguments) -> anyhow::Result<()> {
-    let registry = RegistryClient::new(Client::new(session)?);
+    let client = Client::new(session)?;
     match arguments.command {
         SchemaCommand::Register(candidate) => {
-            let (subject, id) = (&candidate.subject, registry.register(&candidate.subject, &candidate.read()?)?);
+            let subject = &candidate.subject;
+            let id = client.wait(client.registry.register(subject, &candidate.read()?))?;
             if session.is_json {
                 print_json(&json!({ "subject": subject, "id": id }))
             } else {
                 print_line(&format!("{subject}: registered with id {id}"))
             }
         }
-        SchemaCommand::List { subject, deleted } => list(session, &registry.http, subject, deleted),
+        SchemaCommand::List { subject, deleted } => list(session, &client, subject, deleted),
         SchemaCommand::Show { subject, number, id } => {
-            let document = registry.document(&match (id, subject.unwrap_or_default(), number) {
+            let key = match (id, subject.unwrap_or_default(), number) {
                 (Some(id), ..) => SchemaKey::Id(SchemaId(id)),
                 (None, subject, Some(number)) => SchemaKey::Version(subject, SchemaVersion(number)),
                 (None, subject, None) => SchemaKey::Latest(subject),
-            })?;
+            };
+            let document = client.wait(client.registry.document(&key))?;
             if session.is_json { print_json(&document) } else { print_line(document.schema.trim_end()) }
         }
-        SchemaCommand::Check(candidate) => check(session, &registry.http, &candidate),
-        SchemaCommand::Delete(arguments) => delete(session, &registry.http, &arguments),
+        SchemaCommand::Check(candidate) => check(session, &client, &candidate),
+        SchemaCommand::Delete(arguments) => delete(session, &client, &arguments),
     }
 }
 
 fn list(session: &Session, client: &Client, subject: Option<String>, deleted: bool) -> anyhow::Result<()> {
-    let filter =
-        subject.as_ref().map_or("latestOnly=true".to_owned(), |name| format!("subjectPrefix={}", encoded(name)));
-    let mut documents: Vec<SchemaDocument> = client.get(&format!("/schemas?{filter}&deleted={deleted}"))?;
+    let mut documents = client.wait(client.registry.list(subject.as_deref(), deleted))?;
     if let Some(name) = &subject {
         documents.retain(|document| document.subject == subject);
         ensure!(!documents.is_empty(), "subject {name:?} does not exist; `daybook schema list` shows the subjects");
@@ -126,9 +124,7 @@ fn list(session: &Session, client: &Client, subject: Option<String>, deleted: bo
 
 fn check(session: &Session, client: &Client, candidate: &Candidate) -> anyhow::Result<()> {
     let subject = &candidate.subject;
-    let body = serde_json::to_string(&SchemaDocument::from(&candidate.read()?))?;
-    let answer: Value =
-        client.post(&format!("/compatibility/subjects/{}/versions?verbose=true", encoded(subject)), &body)?;
+    let answer = client.wait(client.registry.check(subject, &candidate.read()?))?;
     if session.is_json {
         print_json(&answer)?;
     }
@@ -140,9 +136,7 @@ fn check(session: &Session, client: &Client, candidate: &Candidate) -> anyhow::R
 
 fn delete(session: &Session, client: &Client, arguments: &DeleteArguments) -> anyhow::Result<()> {
     let DeleteArguments { subject, number, permanent, force } = arguments;
-    let version = number.map(|number| format!("/versions/{number}")).unwrap_or_default();
-    let path = format!("/subjects/{}{version}?permanent={permanent}&force={force}", encoded(subject));
-    let versions: Vec<i32> = if number.is_some() { vec![client.delete(&path)?] } else { client.delete(&path)? };
+    let versions = client.wait(client.registry.delete(subject, number.map(SchemaVersion), *permanent, *force))?;
 
     if session.is_json {
         return print_json(&json!({ "subject": subject, "versions": versions }));

@@ -11,8 +11,6 @@ use daybook_format::{Codec, split_prefix};
 use daybook_record::Record;
 use daybook_types::{RegisteredSchema, SchemaId, SchemaKey};
 
-use crate::registry_client::RegistryClient;
-
 const CODECS_MAX: usize = 1024;
 
 #[derive(Debug, Args)]
@@ -88,7 +86,8 @@ impl RecordDecoder {
     }
 
     fn schema(&self, key: &SchemaKey) -> anyhow::Result<Option<RegisteredSchema>> {
-        RegistryClient::new(Client::new(&self.session)?).schema(key)
+        let client = Client::new(&self.session)?;
+        Ok(client.wait(client.registry.schema(key))?)
     }
 
     fn codec(&mut self, id: SchemaId) -> anyhow::Result<&Codec> {

@@ -9,12 +9,11 @@ use daybook_client::http::Client;
 use daybook_client::session::Session;
 use daybook_format::Codec;
 use daybook_kafka_client::{Cluster, NewTopic};
-use daybook_types::SchemaKey;
+use daybook_types::{Schema, SchemaKey, SchemaType};
 use serde_json::{Value, json};
 
 use super::{PAGE_VIEWS, PAYMENTS, VIEWER};
 use crate::commands::sql;
-use crate::registry_client::RegistryClient;
 
 pub fn create_viewer(client: &Client) -> anyhow::Result<()> {
     use Operation::{Describe, DescribeConfigs, Read};
@@ -49,16 +48,18 @@ pub async fn create_topics(cluster: &mut Cluster) -> anyhow::Result<()> {
 }
 
 /// Registers the next version of the schema of payments. The second one adds the field `method`.
-pub fn register_payments(registry: &RegistryClient, has_method: bool) -> anyhow::Result<Codec> {
+pub fn register_payments(client: &Client, has_method: bool) -> anyhow::Result<Codec> {
     let required = [("payment_id", "long"), ("order_id", "long"), ("customer", "string")];
     let mut fields = Vec::from(required.map(|(name, kind)| json!({ "name": name, "type": kind })));
     fields.extend(has_method.then(|| json!({ "name": "method", "type": "string", "default": "card" })));
     let schema = json!({ "type": "record", "name": "Payment", "namespace": "shop", "fields": fields });
 
-    let (subject, body) = (format!("{PAYMENTS}-value"), json!({ "schema": schema.to_string() }));
-    registry.http.post::<Value>(&format!("/subjects/{subject}/versions"), &body.to_string())?;
+    let subject = format!("{PAYMENTS}-value");
+    let schema = Schema { schema_type: SchemaType::Avro, text: schema.to_string(), ..Schema::default() };
+    client.wait(client.registry.register(&subject, &schema))?;
 
-    let schema = registry.schema(&SchemaKey::Latest(subject))?.context("the schema of payments was deleted")?;
+    let schema = client.wait(client.registry.schema(&SchemaKey::Latest(subject)))?;
+    let schema = schema.context("the schema of payments was deleted")?;
     Ok(Codec::new(schema.id, &schema.source, None)?)
 }
 

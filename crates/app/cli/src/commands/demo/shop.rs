@@ -17,7 +17,6 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::{PAGE_VIEWS, PAYMENTS, setup};
-use crate::registry_client::RegistryClient;
 
 /// The average.
 pub const PAGE_VIEWS_PER_STEP: usize = 30;
@@ -32,7 +31,7 @@ const CITIES: [&str; 5] = ["Lisbon", "Nairobi", "Osaka", "Quito", "Tallinn"];
 
 pub struct Shop {
     cluster: Cluster,
-    registry: RegistryClient,
+    client: Client,
     /// One for each version of the schema.
     payment_codecs: [Codec; 2],
     last_order: u64,
@@ -53,12 +52,12 @@ struct Order {
 impl Shop {
     /// Creates everything that the shop writes to, and writes its first orders.
     pub async fn open(session: &Session, client: Client, sql: SocketAddr) -> anyhow::Result<Self> {
-        let (mut cluster, registry) = (session.connect().await?, RegistryClient::new(client));
+        let mut cluster = session.connect().await?;
         setup::create_topics(&mut cluster).await?;
-        let payment_codecs = [setup::register_payments(&registry, false)?, setup::register_payments(&registry, true)?];
+        let payment_codecs = [setup::register_payments(&client, false)?, setup::register_payments(&client, true)?];
         setup::create_definitions(session, sql)?;
 
-        let mut shop = Self { cluster, registry, payment_codecs, last_order: 0, rng: StdRng::seed_from_u64(0) };
+        let mut shop = Self { cluster, client, payment_codecs, last_order: 0, rng: StdRng::seed_from_u64(0) };
         for _ in 0..FIRST_STEPS {
             shop.step().await?;
         }
@@ -90,7 +89,7 @@ impl Shop {
 
     fn append(&self, event_type: &str, order: &Order) -> anyhow::Result<()> {
         let events = json!([{ "type": event_type, "data": order, "tags": [format!("customer:{}", order.customer)] }]);
-        self.registry.http.post::<Value>(&format!("/streams/order-{}", order.id), &events.to_string())?;
+        self.client.post::<Value>(&format!("/streams/order-{}", order.id), &events.to_string())?;
         Ok(())
     }
 

@@ -9,8 +9,6 @@ use daybook_client::session::Session;
 use daybook_format::Codec;
 use daybook_types::SchemaKey;
 
-use crate::registry_client::RegistryClient;
-
 #[derive(Debug, Args)]
 pub struct EncodeArguments {
     /// Convert each value from JSON with the latest schema of the subject TOPIC-value, and each key if TOPIC-key exists.
@@ -38,9 +36,9 @@ impl LineEncoder {
             return Ok(Self::default());
         }
 
-        let registry = RegistryClient::new(Client::new(session)?);
+        let client = Client::new(session)?;
         let latest = |subject: &str, message| -> anyhow::Result<_> {
-            let schema = registry.schema(&SchemaKey::Latest(subject.to_owned()))?;
+            let schema = client.wait(client.registry.schema(&SchemaKey::Latest(subject.to_owned())))?;
             Ok(schema.map(|schema| Codec::new(schema.id, &schema.source, message)).transpose()?)
         };
 
