@@ -1,36 +1,34 @@
-//! Blocking requests to one directory of a bucket.
+//! Requests to an S3 bucket. [`S3`] sends them, and [`Bucket`] is its blocking form for one directory of the tier.
 //!
-//! The requests run on a runtime of their own, so that signing and TLS do not delay clients.
+//! The requests of a [`Bucket`] run on a runtime of their own, so that signing and TLS do not delay clients.
 
 mod options;
+mod s3;
 #[cfg(test)]
 mod tests;
 
-use std::error::Error;
+use std::fmt;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
-use std::{fmt, iter};
 
 use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt, future, stream};
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
-use object_store::path::Path;
-use object_store::{ObjectStore, ObjectStoreExt, RetryConfig};
+use object_store::ObjectStore;
+pub use object_store::path::Path as ObjectPath;
 use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::runtime::{Builder, Handle, Runtime};
 
 pub use crate::options::{BucketOptions, BucketUrl, Encryption, Endpoint, SigningText};
+pub use crate::s3::{PART_BYTES, S3, S3Error, S3Identity};
 
 const THREADS: usize = 2;
 /// Callers repeat their whole work, so a request is retried only briefly.
-const RETRIES_MAX: usize = 3;
 const RETRY_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Clones share the connections.
 #[derive(Clone)]
 pub struct Bucket {
-    store: Arc<dyn ObjectStore>,
+    s3: S3,
     url: BucketUrl,
     pub runtime: Handle,
     owner: Arc<RuntimeOwner>,
@@ -61,25 +59,9 @@ pub enum BucketError {
 impl Bucket {
     /// Sends no request.
     pub fn connect(url: &BucketUrl, options: &BucketOptions) -> Result<Self, ConnectError> {
-        let retry = RetryConfig { max_retries: RETRIES_MAX, retry_timeout: RETRY_TIME_MAX, ..RetryConfig::default() };
-        let mut builder = from_environment(options).with_bucket_name(&url.bucket).with_retry(retry);
-        if let Some(endpoint) = &options.endpoint {
-            builder = builder.with_endpoint(&endpoint.0).with_allow_http(endpoint.0.starts_with("http://"));
-        }
-        if let Some(region) = &options.region {
-            builder = builder.with_region(&region.0);
-        }
-        if let Some(id) = &options.access_key_id {
-            builder = builder.with_access_key_id(&id.0);
-        }
-        if let Some(key) = &options.secret_access_key {
-            builder = builder.with_secret_access_key(&key.0);
-        }
-
-        let invalid = |cause: String| ConnectError::Options { url: url.clone(), cause };
-        let builder = with_encryption(builder, options).map_err(invalid)?;
-        let store = builder.build().map_err(|error| invalid(error.to_string()))?;
-        Self::over(Arc::new(store), url.clone())
+        let s3 = S3::connect(&url.bucket, options, S3Identity::Server, RETRY_TIME_MAX);
+        let S3(store) = s3.map_err(|cause| ConnectError::Options { url: url.clone(), cause })?;
+        Self::over(store, url.clone())
     }
 
     /// Uses any store, for example one in memory.
@@ -87,7 +69,7 @@ impl Bucket {
         let runtime = Builder::new_multi_thread().worker_threads(THREADS).thread_name("bucket").enable_all().build();
         let runtime = runtime.map_err(ConnectError::Threads)?;
         let handle = runtime.handle().clone();
-        Ok(Self { store, url, runtime: handle, owner: Arc::new(RuntimeOwner(Mutex::new(Some(runtime)))) })
+        Ok(Self { s3: S3(store), url, runtime: handle, owner: Arc::new(RuntimeOwner(Mutex::new(Some(runtime)))) })
     }
 
     pub fn url(&self) -> BucketUrl {
@@ -106,38 +88,25 @@ impl Bucket {
 
     pub fn put(&self, name: &str, bytes: Bytes) -> Result<(), BucketError> {
         let count = bytes.len() as u64;
-        self.request("put", name, |store, path| async move { store.put(&path, bytes.into()).await })?;
+        self.request("put", name, |s3, path| async move { s3.put(&path, bytes).await })?;
         metrics::counter!("daybook_tier_uploaded_bytes_total").increment(count);
         Ok(())
     }
 
     /// An object above `bytes_max` is reported as damaged, and is not downloaded.
     pub fn get(&self, name: &str, bytes_max: u64) -> Result<Bytes, BucketError> {
-        let bytes = self.request("get", name, |store, path| async move {
-            let object = store.get(&path).await?;
-            if object.meta.size > bytes_max { Ok(None) } else { object.bytes().await.map(Some) }
-        })?;
-        let bytes = bytes.ok_or_else(|| self.damaged(name, &format!("it has more than {bytes_max} bytes")))?;
+        let bytes = self.request("get", name, |s3, path| async move { s3.get(&path, None, bytes_max).await })?;
         metrics::counter!("daybook_tier_downloaded_bytes_total").increment(bytes.len() as u64);
         Ok(bytes)
     }
 
     /// The sorted names of the objects in `directory`, without the directory.
     pub fn list(&self, directory: &str) -> Result<Vec<String>, BucketError> {
-        let mut names: Vec<String> = self.request("list", directory, |store, path| {
-            // Some tools create an object that has the name of the directory.
-            let prefix = format!("{path}/").trim_start_matches('/').to_owned();
-            let name = move |location: Path| location.as_ref().strip_prefix(&prefix).map(str::to_owned);
-            store.list(Some(&path)).try_filter_map(move |object| future::ok(name(object.location))).try_collect()
-        })?;
-        names.sort();
-        Ok(names)
+        self.request("list", directory, |s3, path| async move { s3.list(&path, None).await })
     }
 
     pub fn directories(&self) -> Result<Vec<String>, BucketError> {
-        let found =
-            self.request("list", "", |store, path| async move { store.list_with_delimiter(Some(&path)).await })?;
-        Ok(found.common_prefixes.iter().map(last_part).collect())
+        self.request("list", "", |s3, path| async move { s3.directories(&path).await })
     }
 
     /// Objects that do not exist are ignored.
@@ -145,9 +114,7 @@ impl Bucket {
         let paths: Vec<_> = names.into_iter().map(|name| self.path(&name)).collect();
         let count = paths.len() as u64;
         if count > 0 {
-            self.request("delete", "", |store, _| {
-                store.delete_stream(stream::iter(paths).map(Ok).boxed()).map_ok(drop).try_collect::<()>()
-            })?;
+            self.request("delete", "", |s3, _| async move { s3.delete(paths).await })?;
         }
         metrics::counter!("daybook_tier_deleted_objects_total").increment(count);
         Ok(())
@@ -158,70 +125,32 @@ impl Bucket {
         BucketError::Damaged { url: self.below(name).to_string(), cause: cause.to_owned() }
     }
 
-    fn path(&self, name: &str) -> Path {
-        Path::from(format!("{}/{name}", self.url.prefix))
+    fn path(&self, name: &str) -> ObjectPath {
+        ObjectPath::from(format!("{}/{name}", self.url.prefix))
     }
 
-    fn request<T: Send + 'static, F: Future<Output = object_store::Result<T>> + Send + 'static>(
+    fn request<T: Send + 'static, F: Future<Output = Result<T, S3Error>> + Send + 'static>(
         &self,
         operation: &'static str,
         name: &str,
-        send: impl FnOnce(Arc<dyn ObjectStore>, Path) -> F,
+        send: impl FnOnce(S3, ObjectPath) -> F,
     ) -> Result<T, BucketError> {
-        let (request, (sender, answer)) = (send(Arc::clone(&self.store), self.path(name)), mpsc::sync_channel(1));
+        let (request, (sender, answer)) = (send(self.s3.clone(), self.path(name)), mpsc::sync_channel(1));
         self.runtime.spawn(async move { sender.send(request.await).is_ok() });
         metrics::counter!("daybook_tier_requests_total", "operation" => operation).increment(1);
         let url = || self.below(name).to_string();
         let cause = match answer.recv() {
             Ok(Ok(value)) => return Ok(value),
-            Ok(Err(object_store::Error::NotFound { .. })) if operation == "get" => {
+            Ok(Err(S3Error::Missing(_))) if operation == "get" => {
                 return Err(BucketError::Missing { url: url() });
             }
-            Ok(Err(error)) => describe(&error),
+            Ok(Err(error @ S3Error::TooLarge(_))) => return Err(self.damaged(name, &error.to_string())),
+            Ok(Err(error)) => error.to_string(),
             Err(_) => "it was cancelled".to_owned(),
         };
         metrics::counter!("daybook_tier_request_errors_total", "operation" => operation).increment(1);
         Err(BucketError::Unavailable { url: url(), cause })
     }
-}
-
-/// Omits the variables that would override the endpoint, or add the session of another key to the access key.
-fn from_environment(options: &BucketOptions) -> AmazonS3Builder {
-    let mut builder = AmazonS3Builder::new();
-    for (name, value) in std::env::vars_os() {
-        match name.to_str().filter(|name| name.starts_with("AWS_")).map(|name| name.to_ascii_lowercase().parse()) {
-            Some(Ok(AmazonS3ConfigKey::S3Endpoint)) if options.endpoint.is_some() => {}
-            Some(Ok(AmazonS3ConfigKey::Token)) if options.access_key_id.is_some() => {}
-            Some(Ok(key)) => builder = builder.with_config(key, value.to_string_lossy()),
-            _ => {}
-        }
-    }
-    builder
-}
-
-fn with_encryption(mut builder: AmazonS3Builder, options: &BucketOptions) -> Result<AmazonS3Builder, String> {
-    if options.kms_key_id.is_some() && !matches!(options.encryption, Some(Encryption::Kms | Encryption::KmsDualLayer)) {
-        return Err("tier.kms_key_id needs tier.encryption = \"aws:kms\" or \"aws:kms:dsse\"".to_owned());
-    }
-
-    // The library does not export the type of these keys.
-    let method = options.encryption.map(|encryption| ("server_side_encryption", encryption.name()));
-    let key_id = options.kms_key_id.as_ref().map(|id| ("sse_kms_key_id", id.0.as_str()));
-    for (key, value) in method.into_iter().chain(key_id) {
-        builder = builder.with_config(key.parse::<AmazonS3ConfigKey>().map_err(|error| error.to_string())?, value);
-    }
-    Ok(builder)
-}
-
-/// After its message, an S3 error can repeat the signed request with the session token, so that part is omitted.
-pub fn describe(error: &(dyn Error + 'static)) -> String {
-    let text = iter::successors(Some(error), |&error| error.source()).last().unwrap_or(error).to_string();
-    let element = |name: &str| Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0.to_owned());
-    element("Code").map(|code| format!("{code}: {}", element("Message").unwrap_or_default())).unwrap_or(text)
-}
-
-fn last_part(path: &Path) -> String {
-    path.filename().unwrap_or_default().to_owned()
 }
 
 impl RuntimeOwner {

@@ -1,6 +1,6 @@
 //! The text of errors.
 
-use super::describe;
+use crate::s3::describe;
 
 #[test]
 fn an_error_does_not_repeat_the_signed_request() {

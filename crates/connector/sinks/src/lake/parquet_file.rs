@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
+use daybook_bucket::PART_BYTES;
 use daybook_sink_target::TargetError;
 use parquet::arrow::arrow_reader::{ParquetRecordBatchReader, ParquetRecordBatchReaderBuilder};
 use parquet::arrow::arrow_writer::ArrowWriterOptions;
@@ -16,7 +17,6 @@ use parquet::basic::{Compression, ZstdLevel};
 use parquet::file::metadata::ParquetMetaData;
 use parquet::file::properties::WriterProperties;
 
-use super::s3::PART_BYTES;
 use super::storage::{METADATA_BYTES_MAX, Storage};
 use super::{Result, scratch_failed, temporary_file, unreadable};
 

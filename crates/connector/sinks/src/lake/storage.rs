@@ -13,7 +13,7 @@ use bytes::Bytes;
 use daybook_sink_target::{TargetError, TargetOptions, TargetSpec};
 
 use super::blocking::Requests;
-use super::s3::S3;
+use super::s3::SinkBucket;
 use super::{Result, scratch_failed};
 
 /// The largest file that is read into memory. Iceberg's own manifests have about 8 MB.
@@ -21,7 +21,7 @@ pub(crate) const METADATA_BYTES_MAX: u64 = 64 << 20;
 
 pub(crate) enum Storage {
     Local(Directory),
-    S3(S3),
+    S3(SinkBucket),
 }
 
 pub(crate) struct Directory {
@@ -34,7 +34,7 @@ impl Storage {
     /// The storage that contains `url`. The S3 settings are those of `options`.
     pub(crate) fn connect(url: &str, spec: &TargetSpec, options: &TargetOptions, requests: &Requests) -> Result<Self> {
         if url.contains("://") && !url.starts_with("file:") {
-            return S3::connect(url, spec, options, requests).map(Self::S3);
+            return SinkBucket::connect(url, spec, options, requests).map(Self::S3);
         }
 
         let root = spec.files_directory.as_ref().ok_or_else(|| {
@@ -51,7 +51,7 @@ impl Storage {
     pub(crate) fn put(&self, url: &str, mut contents: impl Read + Seek) -> Result<u64> {
         contents.rewind().map_err(scratch_failed)?;
         match self {
-            Self::S3(s3) => s3.put(url, contents),
+            Self::S3(bucket) => bucket.wait(url, bucket.s3.put_in_parts(&bucket.path(url)?, contents)),
             Self::Local(directory) => directory.at(url, |path| {
                 create_directories(parent(path))?;
                 let mut file = File::create(path)?;
@@ -65,7 +65,7 @@ impl Storage {
     /// Writes a file atomically. Returns false if it exists.
     pub(crate) fn create(&self, url: &str, contents: Vec<u8>) -> Result<bool> {
         match self {
-            Self::S3(s3) => s3.create(url, contents),
+            Self::S3(bucket) => bucket.wait(url, bucket.s3.create(&bucket.path(url)?, contents.into())),
             Self::Local(directory) => directory.at(url, |path| {
                 let temporary = path.with_extension(format!("{}.tmp", uuid::Uuid::new_v4()));
                 create_directories(parent(path))?;
@@ -82,7 +82,7 @@ impl Storage {
 
     pub(crate) fn get(&self, url: &str) -> Result<Bytes> {
         match self {
-            Self::S3(s3) => s3.get(url, None),
+            Self::S3(bucket) => bucket.wait(url, bucket.s3.get(&bucket.path(url)?, None, METADATA_BYTES_MAX)),
             Self::Local(directory) => directory.at(url, |path| match fs::metadata(path)?.len() {
                 0..=METADATA_BYTES_MAX => fs::read(path).map(Bytes::from),
                 _ => Err(ErrorKind::FileTooLarge.into()),
@@ -92,7 +92,7 @@ impl Storage {
 
     pub(crate) fn get_range(&self, url: &str, range: Range<u64>) -> Result<Bytes> {
         match self {
-            Self::S3(s3) => s3.get(url, Some(range)),
+            Self::S3(bucket) => bucket.wait(url, bucket.s3.get(&bucket.path(url)?, Some(range), METADATA_BYTES_MAX)),
             Self::Local(directory) => directory.at(url, |path| {
                 let mut bytes = vec![0; (range.end - range.start) as usize];
                 File::open(path)?.read_exact_at(&mut bytes, range.start)?;
@@ -104,7 +104,10 @@ impl Storage {
     /// The sorted names of the files in a directory that are greater than `after`.
     pub(crate) fn list(&self, url: &str, after: &str) -> Result<Vec<String>> {
         let mut names = match self {
-            Self::S3(s3) => s3.list(url, after)?,
+            Self::S3(bucket) => {
+                let after = (!after.is_empty()).then(|| bucket.path(&format!("{url}/{after}"))).transpose()?;
+                bucket.wait(url, bucket.s3.list(&bucket.path(url)?, after.as_ref()))?
+            }
             Self::Local(directory) => directory.at(url, |path| {
                 let entries = unless(ErrorKind::NotFound, fs::read_dir(path))?.into_iter().flatten();
                 entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
@@ -119,7 +122,7 @@ impl Storage {
     /// Does nothing if `from` does not exist, so that it can be repeated.
     pub(crate) fn rename(&self, from: &str, to: &str) -> Result<()> {
         match self {
-            Self::S3(s3) => s3.rename(from, to),
+            Self::S3(bucket) => bucket.wait(to, bucket.s3.rename(&bucket.path(from)?, &bucket.path(to)?)),
             Self::Local(directory) => {
                 let from = directory.path(from)?;
                 directory.at(to, |to| {
@@ -134,7 +137,10 @@ impl Storage {
     /// Ignores files that do not exist.
     pub(crate) fn delete(&self, urls: impl IntoIterator<Item = String>) -> Result<()> {
         match self {
-            Self::S3(s3) => s3.delete(urls),
+            Self::S3(bucket) => {
+                let paths = urls.into_iter().map(|url| bucket.path(&url)).collect::<Result<_>>()?;
+                bucket.wait(&bucket.url(), bucket.s3.delete(paths))
+            }
             Self::Local(directory) => urls.into_iter().try_for_each(|url| {
                 directory.at(&url, |path| unless(ErrorKind::NotFound, fs::remove_file(path)).map(drop))
             }),
