@@ -95,10 +95,14 @@ class Postgres(Target):
         table.fill([1])
         test.refused("password", self, table, password=Secret("wrong"))
         test.refused("certificate", self, table, tls_ca_file="other-ca.pem")
+        test.refused("secrets.directory", self, table, connection=self.url("writer") + "&sslrootcert=/etc/passwd", tls_ca_file=None)
 
         test.sink(self, table).compare()
         test.sink(self, table, name="by_certificate", connection=self.url("client"), password=None,
                   tls_certificate_file="client.pem", tls_key_file="client.key").compare()
+
+        files = "&sslrootcert=ca.pem&sslcert=client.pem&sslkey=client.key"
+        test.sink(self, table, name="by_parameters", connection=self.url("client") + files, password=None, tls_ca_file=None).compare()
 
     def check_unsuitable_tables(self, test):
         table = test.table()

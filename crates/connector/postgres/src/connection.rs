@@ -2,10 +2,17 @@
 //!
 //! Both kinds have the same settings, so that a value has the same text whether it is copied or comes as a change.
 
-use std::fmt::Write;
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::fd::AsRawFd;
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use daybook_net::{Pem, system_certificates};
+use daybook_options::PostgresConnection;
 use daybook_source::{ConnectorOptions, DatabaseSource};
 use pg_walstream::{PgReplicationConnection, PgResult};
+use rustix::fs::{MemfdFlags, memfd_create};
 
 use crate::CaptureError;
 use crate::error::from_server;
@@ -45,7 +52,7 @@ impl std::fmt::Debug for Connection {
 impl Connection {
     pub fn open(source: &DatabaseSource, purpose: Purpose) -> Result<Self, CaptureError> {
         let options = source.resolve()?;
-        let inner = PgReplicationConnection::connect(&conninfo(&options, purpose)).map_err(from_server);
+        let inner = connect(&options, purpose);
         let inner = inner.map_err(|error| CaptureError { what: options.redact(&error.what), ..error })?;
 
         let mut connection = Self { inner };
@@ -83,53 +90,40 @@ impl Connection {
     }
 }
 
-/// The complete connection string. Default timeouts come before the user's parameters, so that the user can override
-/// them; other additions come after.
-fn conninfo(options: &ConnectorOptions, purpose: Purpose) -> String {
-    let given = options.text("connection").unwrap_or_default().trim_ascii();
-    let before = [("connect_timeout", "10"), ("tcp_user_timeout", "60000")];
-    let mut after = Vec::from_iter(options.text("password").map(|password| ("password", password.to_owned())));
+fn connect(options: &ConnectorOptions, purpose: Purpose) -> Result<PgReplicationConnection, CaptureError> {
+    let mut connection = PostgresConnection::of_options(options.values())?;
+    if options.contains("tls_certificate") || options.contains("tls_key") {
+        return Err(CaptureError::new("a PostgreSQL source does not support client certificates")
+            .remedy("Remove sslcert and sslkey, and sign in with a password."));
+    }
+    connection.set_default("tcp_user_timeout", "60000");
     if purpose == Purpose::Replication {
-        after.push(("replication", "database".to_owned()));
+        connection.set("replication", "database");
     }
-    let mut text = String::new();
-    if given.starts_with("postgresql://") || given.starts_with("postgres://") {
-        // A question mark in the user information does not start the parameters.
-        let authority = given.find("://").map_or(0, |at| at + 3);
-        let user_end = given[authority..].find(['@', '/']).filter(|at| given[authority..][*at..].starts_with('@'));
-        let from = authority + user_end.unwrap_or(0);
-        let (head, parameters) = match given[from..].find('?') {
-            Some(at) => (&given[..from + at], &given[from + at + 1..]),
-            None => (given, ""),
-        };
-        text.push_str(head);
-        let mut separator = '?';
-        let mut add = |parameter: &str| {
-            text.push(separator);
-            text.push_str(parameter);
-            separator = '&';
-        };
-        before.iter().for_each(|(name, value)| add(&format!("{name}={value}")));
-        if !parameters.is_empty() {
-            add(parameters);
-        }
-        after.iter().for_each(|(name, value)| add(&format!("{name}={}", percent_encoded(value))));
-    } else {
-        before.iter().for_each(|(name, value)| text.push_str(&format!("{name}={value} ")));
-        text.push_str(given);
-        after.iter().for_each(|(name, value)| text.push_str(&format!(" {name}='{}'", value.replace('\'', "''"))));
+
+    // The library takes CAs only from a file. It must stay open until the connection is made.
+    let verifies = matches!(connection.get("sslmode"), Some("verify-ca" | "verify-full"));
+    let roots = verifies.then(|| file_of_roots(options)).transpose()?;
+    if let Some(roots) = &roots {
+        connection.set("sslrootcert", &format!("/proc/self/fd/{}", roots.as_raw_fd()));
     }
-    text
+    PgReplicationConnection::connect(&connection.text(|value| value.replace('\'', "''"))).map_err(from_server)
 }
 
-fn percent_encoded(value: &str) -> String {
-    value.bytes().fold(String::new(), |mut text, byte| {
-        match byte.is_ascii_alphanumeric() {
-            true => text.push(byte.into()),
-            false => write!(text, "%{byte:02X}").expect("writing to a String cannot fail"),
+/// A file in memory with `tls_ca`, or else with the CAs of the operating system.
+fn file_of_roots(options: &ConnectorOptions) -> Result<File, CaptureError> {
+    let given = options.text("tls_ca").map(|text| Pem::of_option("tls_ca", text).certificates()).transpose();
+    let given = given.map_err(|error| CaptureError::new(error.to_string()))?;
+
+    let write = || -> io::Result<File> {
+        let mut file = File::from(memfd_create("roots", MemfdFlags::CLOEXEC)?);
+        for certificate in given.as_deref().unwrap_or_else(|| system_certificates()) {
+            let encoded = BASE64_STANDARD.encode(certificate);
+            writeln!(file, "-----BEGIN CERTIFICATE-----\n{encoded}\n-----END CERTIFICATE-----")?;
         }
-        text
-    })
+        Ok(file)
+    };
+    write().map_err(|error| CaptureError::new(format!("cannot prepare the trusted certificates: {error}")))
 }
 
 /// Quotes text as an SQL string literal.

@@ -6,7 +6,7 @@ use daybook_source::{DATABASE_OPTIONS, SourceKind};
 use crate::upstream::PostgresUpstream;
 
 const OPTIONS: &[&str] =
-    &["outbox_messages", "publication", "slot", "failover", "snapshot_workers", "wal_retained_warning_bytes"];
+    &["outbox_messages", "publication", "slot", "failover", "snapshot_workers", "wal_retained_warning_bytes", "tls_ca"];
 
 pub const KIND: UpstreamKind = UpstreamKind {
     source: SourceKind {

@@ -4,11 +4,13 @@
 
 mod hide;
 mod policy;
+mod postgres;
 mod syntax;
 mod values;
 
 pub use hide::shown_option;
-pub use policy::{ConnectorPolicy, SecretReference};
+pub use policy::{ConnectorPolicy, SecretReference, secret_names};
+pub use postgres::PostgresConnection;
 pub use syntax::{read_options, written_options};
 pub use values::ConnectorOptions;
 

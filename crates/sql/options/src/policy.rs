@@ -1,10 +1,13 @@
 //! What the configuration of a node allows sources and sinks to use on its machine.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use daybook_text::{SqlError, sqlstate};
+
+use crate::PostgresConnection;
 
 /// Enough for a bundle of all public certificate authorities.
 const SECRET_BYTES_MAX: u64 = 1 << 20;
@@ -38,11 +41,22 @@ impl<'a> SecretReference<'a> {
         matches!(suffix, "env" | "file").then_some(Self { option, name, is_file: suffix == "file" })
     }
 
+    pub(crate) fn of_file(option: &'a str, name: &'a str) -> Self {
+        Self { option, name, is_file: true }
+    }
+
     /// The names under which the same option can be given.
     pub fn forms_of(option: &str) -> [String; 3] {
         let option = SecretReference::of(option, "").map_or(option, |reference| reference.option);
         ["", "_env", "_file"].map(|suffix| format!("{option}{suffix}"))
     }
+}
+
+/// The variables and files that unresolved options name. Their author needs the right to read each one.
+pub fn secret_names(options: &BTreeMap<String, String>) -> Vec<String> {
+    let references = options.iter().filter_map(|(name, value)| SecretReference::of(name, value));
+    let files = options.get("connection").into_iter().flat_map(|text| PostgresConnection::files(text));
+    references.map(|secret| secret.name.to_owned()).chain(files.map(|(_, file)| file)).collect()
 }
 
 impl ConnectorPolicy {

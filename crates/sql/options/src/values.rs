@@ -7,7 +7,7 @@ use std::str::FromStr;
 use daybook_text::SqlError;
 
 use crate::hide::{HIDDEN, secrets_in};
-use crate::{ConnectorPolicy, SecretReference};
+use crate::{ConnectorPolicy, PostgresConnection, SecretReference};
 
 /// The options of a source or a sink. `Debug` shows only their names.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -18,7 +18,8 @@ pub struct ConnectorOptions {
 }
 
 impl ConnectorOptions {
-    /// Replaces each `X_env` and `X_file` by `X`, with the current content of the variable or file.
+    /// Replaces each `X_env` and `X_file` by `X`, with the current content of the variable or file. Also reads the files
+    /// that a connection string of PostgreSQL names.
     pub fn resolve(&self, policy: &ConnectorPolicy) -> Result<Self, SqlError> {
         let mut resolved = Self::default();
         for (name, value) in self.all() {
@@ -34,6 +35,16 @@ impl ConnectorOptions {
             if resolved.values.insert(name.to_owned(), value).is_some() {
                 return Err(SqlError::invalid_parameter(format!(
                     "give only one of {name}, {name}_env and {name}_file"
+                )));
+            }
+        }
+
+        for (option, file) in PostgresConnection::files(resolved.text("connection").unwrap_or_default()) {
+            let content = policy.read(SecretReference::of_file(option, &file))?;
+            resolved.secrets.push(content.clone());
+            if resolved.values.insert(option.to_owned(), content).is_some() {
+                return Err(SqlError::invalid_parameter(format!(
+                    "give either the option {option}, or its file in the option connection"
                 )));
             }
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use daybook_options::{shown_option, written_options};
+use daybook_options::{secret_names, shown_option, written_options};
 use daybook_text::{SqlError, Token, TokenCursor, quote_identifier, quoted, tokenize};
 use uuid::Uuid;
 
@@ -126,7 +126,7 @@ impl SinkDefinition {
         let kind = kind.to_ascii_lowercase();
         let sink = Self { id: Uuid::nil(), name, input, kind, mode, key, paused, reloads: 0, options };
         // The right to write the topic is checked before any secret is read.
-        if sink.kind == "topic" && sink.secrets().next().is_some() {
+        if sink.kind == "topic" && !sink.secrets().is_empty() {
             return Err(SqlError::invalid_parameter("a sink INTO TOPIC uses no secrets; give its options directly"));
         }
         Ok(sink)
@@ -202,8 +202,9 @@ impl SinkDefinition {
         self.options.iter().any(|(name, value)| shown_option(name, value) != *value)
     }
 
-    pub fn secrets(&self) -> impl Iterator<Item = SecretReference<'_>> {
-        self.options.iter().filter_map(|(name, value)| SecretReference::of(name, value))
+    /// The names of the variables and files that the sink reads.
+    pub fn secrets(&self) -> Vec<String> {
+        secret_names(&self.options)
     }
 
     /// The topic of this cluster that the sink writes.

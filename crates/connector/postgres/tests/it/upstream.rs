@@ -1,7 +1,7 @@
 //! Checks before a source is created, and cleanup after it is dropped.
 
 use daybook_postgres::{drop_upstream, examine};
-use daybook_source::DatabaseSource;
+use daybook_source::{ConnectorPolicy, DatabaseSource};
 use daybook_test_postgres::Postgres;
 use daybook_test_requires::requires;
 
@@ -66,8 +66,11 @@ async fn a_slot_follows_a_failover_if_it_is_asked_to() {
 async fn connections_are_as_safe_as_they_are_asked_to_be() {
     let postgres = Postgres::start(&["ssl=on"]);
     let bare = Postgres::start(&[]);
+    let secrets_directory = postgres.certificate().parent().map(Into::into);
+    let policy = ConnectorPolicy { secrets_directory, ..ConnectorPolicy::default() };
     let look = |postgres: &Postgres, mode: &str| {
-        examine(&source(postgres, &[("connection", &format!("{} {mode}", postgres.connection()))]), true)
+        let source = source(postgres, &[("connection", &format!("{} {mode}", postgres.connection()))]);
+        examine(&DatabaseSource::of(&source.with_policy(&policy)).unwrap(), true)
     };
     let root = format!("sslrootcert={}", postgres.certificate().display());
     for mode in ["sslmode=disable", "sslmode=prefer", "sslmode=require", &format!("sslmode=verify-full {root}")] {
@@ -75,6 +78,8 @@ async fn connections_are_as_safe_as_they_are_asked_to_be() {
     }
     let unknown = look(&postgres, "sslmode=verify-full").expect_err("the certificate is untrusted");
     assert!(unknown.what.contains("certificate"), "{unknown:?}");
+    let outside = look(&postgres, "sslrootcert=/etc/passwd").expect_err("the file is not a secret");
+    assert!(outside.what.contains("does not allow the file"), "{outside:?}");
     look(&bare, "sslmode=prefer").expect("it goes without");
     let refused = look(&bare, "sslmode=require").expect_err("it has none");
     assert!(refused.what.to_lowercase().contains("ssl") || refused.what.contains("TLS"), "{refused:?}");

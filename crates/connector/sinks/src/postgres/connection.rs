@@ -3,16 +3,14 @@
 use std::fmt::Display;
 use std::time::Duration;
 
-use daybook_sink_target::{TLS_OPTIONS, TargetError, TargetOptions, with_causes};
+use daybook_options::PostgresConnection;
+use daybook_sink_target::{TargetError, TargetOptions, with_causes};
 use tokio::task::AbortHandle;
-use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
 use tokio_postgres::row::RowIndex;
 use tokio_postgres::types::{FromSqlOwned, ToSql, Type};
 use tokio_postgres::{Client, Config, Error, Row};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-/// For each host.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// TCP does not notice a frozen server or proxy, because its kernel still answers.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(300);
@@ -99,35 +97,33 @@ fn has_code(error: &Error, prefixes: &[&str]) -> bool {
 fn config(options: &TargetOptions) -> Result<Config, TargetError> {
     let invalid = |cause: &str| TargetError::Invalid(format!("the option connection is invalid: {cause}"));
 
+    let mut connection =
+        PostgresConnection::of_options(&options.0).map_err(|error| TargetError::Invalid(error.message))?;
+    connection.set_default("application_name", "daybook sink");
+    connection.set_default("keepalives_idle", "10");
+    connection.set_default("keepalives_interval", "10");
+    connection.set("target_session_attrs", "read-write");
+
     // The library leaves verification to the TLS settings, which always verify.
-    let text = options.required("connection")?;
-    let text = text.replace("sslmode=verify-full", "sslmode=require").replace("sslmode=verify-ca", "sslmode=require");
-    if text.contains("sslrootcert=") {
-        return Err(invalid("use the option tls_ca_file instead of sslrootcert"));
-    }
+    let mode = match connection.get("sslmode") {
+        Some("disable") => "disable",
+        Some("allow" | "prefer") => "prefer",
+        _ => "require",
+    };
+    connection.set("sslmode", mode);
 
-    // The parser's message can quote a part of the password.
-    let mut config: Config = text.parse().map_err(|_| {
-        invalid("write postgresql://USER@HOST:PORT/DATABASE, with only the parameters in docs/sinks/postgres.md")
-    })?;
-    // A Unix socket would sign in as the operating system's user of this server.
-    if config.get_user().is_none() || config.get_hosts().iter().any(|host| !matches!(host, Host::Tcp(_))) {
-        return Err(invalid("it needs a user and a TCP host"));
+    // The library has another name for the first parameter, and reads the second one in seconds.
+    if let Some(count) = connection.remove("keepalives_count") {
+        connection.set("keepalives_retries", &count);
     }
+    let silence_max_ms = connection.remove("tcp_user_timeout").map(|text| text.parse::<u32>()).transpose();
+    let silence_max_ms = silence_max_ms.map_err(|_| invalid("tcp_user_timeout must be a number of milliseconds"))?;
 
-    if let Some(password) = options.get("password") {
-        config.password(password);
-    }
-    if TLS_OPTIONS.iter().any(|name| options.get(name).is_some()) {
-        config.ssl_mode(SslMode::Require);
-    }
-    if config.get_application_name().is_none() {
-        config.application_name("daybook sink");
-    }
-    if config.get_connect_timeout().is_none() {
-        config.connect_timeout(CONNECT_TIMEOUT);
-    }
-    config.target_session_attrs(TargetSessionAttrs::ReadWrite);
-    config.keepalives_idle(CONNECT_TIMEOUT).keepalives_interval(CONNECT_TIMEOUT).tcp_user_timeout(SILENCE_MAX);
+    let text = connection.text(|value| value.replace('\\', r"\\").replace('\'', r"\'"));
+    let mut config: Config = text.parse().map_err(|error: Error| invalid(&with_causes(&error)))?;
+    config.tcp_user_timeout(silence_max_ms.map_or(SILENCE_MAX, |ms| Duration::from_millis(ms.into())));
     Ok(config)
 }
+
+#[cfg(test)]
+mod tests;

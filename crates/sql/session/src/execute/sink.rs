@@ -176,9 +176,9 @@ impl Session {
         let privileges = &self.privileges;
         privileges.authorize(Operation::Create, Resource::sink(&sink.name))?;
         for secret in sink.secrets() {
-            privileges.authorize(Operation::Read, Resource::secret(secret.name))?;
+            privileges.authorize(Operation::Read, Resource::secret(&secret))?;
             // It would avoid a rule that denies the relative name.
-            if secret.name.starts_with('/') {
+            if secret.starts_with('/') {
                 let allowed = privileges.identity.authorize_administrator("naming a secret by an absolute path");
                 allowed.map_err(|denied| permission_denied(&denied))?;
             }
