@@ -54,6 +54,7 @@ fn for_http(error: &HttpError) -> Option<&'static str> {
             Some("is a server running there? start one with `daybook serve`, or set the address with --http HOST:PORT")
         }
         HttpError::Foreign { .. } => Some("check that --http is the HTTP address of a Daybook server"),
+        HttpError::Invalid(_) => None,
         HttpError::Problem { kind, detail, .. } => match kind.as_str() {
             "no-stream" => Some("`daybook stream list` shows the existing streams"),
             "conflict" if detail.ends_with("does not exist") => {

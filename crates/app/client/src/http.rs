@@ -39,6 +39,9 @@ pub enum HttpError {
     /// The outcome of the request is unknown.
     #[error("request to the server at {address} failed: {source}")]
     Unreachable { address: String, source: RequestError },
+    /// The request cannot be sent, or its answer is too large.
+    #[error(transparent)]
+    Invalid(RequestError),
     /// The server reported an error.
     #[error("{}", problem_text(.title, .detail))]
     Problem { status: u16, kind: String, title: String, detail: String },
@@ -73,7 +76,7 @@ impl HttpError {
         match self {
             Self::Unreachable { source, .. } => daybook_net::tls_failure(source).is_none(),
             Self::Problem { status, .. } => *status == StatusCode::SERVICE_UNAVAILABLE.as_u16(),
-            Self::Foreign { .. } => false,
+            Self::Invalid(_) | Self::Foreign { .. } => false,
         }
     }
 
@@ -125,7 +128,7 @@ impl Client {
     }
 
     pub fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, HttpError> {
-        self.answer(self.http.get(self.url(path)))
+        self.answer(self.http.get(self.url(path)?))
     }
 
     /// All items of a list that the server returns in pages.
@@ -143,27 +146,27 @@ impl Client {
     }
 
     pub fn post<T: DeserializeOwned>(&self, path: &str, body: &str) -> Result<T, HttpError> {
-        self.answer(self.http.post(self.url(path)).header(CONTENT_TYPE, "application/json").body(body.to_owned()))
+        self.answer(self.http.post(self.url(path)?).header(CONTENT_TYPE, "application/json").body(body.to_owned()))
     }
 
     /// For a request whose time grows with the size of a topic.
     pub fn post_without_timeout<T: DeserializeOwned>(&self, path: &str, body: &str) -> Result<T, HttpError> {
-        let request = self.without_timeout.post(self.url(path));
+        let request = self.without_timeout.post(self.url(path)?);
         self.answer(request.header(CONTENT_TYPE, "application/json").body(body.to_owned()))
     }
 
     pub fn post_bytes(&self, path: &str, body: &[u8]) -> Result<Vec<u8>, HttpError> {
-        let request = self.http.post(self.url(path)).header(CONTENT_TYPE, "application/octet-stream");
+        let request = self.http.post(self.url(path)?).header(CONTENT_TYPE, "application/octet-stream");
         self.wait(http::fetch(request.body(body.to_vec()), ANSWER_BYTES_MAX))
     }
 
     pub fn delete<T: DeserializeOwned>(&self, path: &str) -> Result<T, HttpError> {
-        self.answer(self.http.delete(self.url(path)))
+        self.answer(self.http.delete(self.url(path)?))
     }
 
     /// Opens a stream of server-sent events, starting after `last_event_id`.
     pub fn follow(&self, path: &str, last_event_id: Option<u64>) -> Result<BufReader<BodyReader>, HttpError> {
-        let mut request = self.without_timeout.get(self.url(path)).header("accept", "text/event-stream");
+        let mut request = self.without_timeout.get(self.url(path)?).header("accept", "text/event-stream");
         if let Some(id) = last_event_id {
             request = request.header("last-event-id", id.to_string());
         }
@@ -182,6 +185,7 @@ impl Client {
                 .or_else(|| HttpError::of_registry(status, &body))
                 .unwrap_or_else(|| self.foreign(status)),
             RequestError::Malformed(_) => self.foreign(StatusCode::OK),
+            RequestError::Invalid(_) => HttpError::Invalid(error),
             source => HttpError::Unreachable { address: self.address.clone(), source },
         })
     }
@@ -195,8 +199,10 @@ impl Client {
         HttpError::Foreign { address: self.address.clone(), status: status.as_u16() }
     }
 
-    fn url(&self, path: &str) -> String {
-        format!("{}://{}{path}", self.scheme, self.address)
+    fn url(&self, path: &str) -> Result<String, HttpError> {
+        let without_query = path.split_once('?').map_or(path, |(path, _)| path);
+        http::check_segments(without_query.split('/')).map_err(HttpError::Invalid)?;
+        Ok(format!("{}://{}{path}", self.scheme, self.address))
     }
 }
 

@@ -40,6 +40,14 @@ pub fn client_builder(tls: &ClientTls) -> ClientBuilder {
         .user_agent(concat!("daybook/", env!("CARGO_PKG_VERSION")))
 }
 
+/// Fails for the path segments `.` and `..`. The client would remove them, and so address another resource.
+pub fn check_segments<'a>(segments: impl IntoIterator<Item = &'a str>) -> Result<(), RequestError> {
+    match segments.into_iter().find(|segment| matches!(*segment, "." | "..")) {
+        Some(name) => Err(RequestError::Invalid(format!("the name {name:?} cannot be part of a URL"))),
+        None => Ok(()),
+    }
+}
+
 /// Returns the status and the body of any answer.
 pub async fn exchange(request: RequestBuilder, bytes_max: usize) -> Result<(StatusCode, Vec<u8>), RequestError> {
     let response = request.send().await?;

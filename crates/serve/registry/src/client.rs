@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use daybook_command::Compatibility;
-use daybook_net::http::{RequestError, fetch_json, found};
+use daybook_net::http::{RequestError, check_segments, fetch_json, found};
 use daybook_types::{RegisteredSchema, Schema, SchemaId, SchemaKey, SchemaSource, SchemaVersion};
 use reqwest::{Method, RequestBuilder, Url};
 use serde::Deserialize;
@@ -73,7 +73,7 @@ impl RegistryClient {
     /// All versions of the subjects that begin with `prefix`. Without a prefix, the latest version of every subject.
     pub async fn list(&self, prefix: Option<&str>, with_deleted: bool) -> Result<Vec<SchemaDocument>, RequestError> {
         let filter = prefix.map_or(("latestOnly", "true"), |prefix| ("subjectPrefix", prefix));
-        let request = self.request(Method::GET, &["schemas"]).query(&[filter]).query(&[("deleted", with_deleted)]);
+        let request = self.request(Method::GET, &["schemas"])?.query(&[filter]).query(&[("deleted", with_deleted)]);
         fetch_json(request, LIST_BYTES_MAX).await
     }
 
@@ -100,14 +100,14 @@ impl RegistryClient {
     }
 
     pub async fn register(&self, subject: &str, schema: &Schema) -> Result<SchemaId, RequestError> {
-        let request = self.request(Method::POST, &["subjects", subject, "versions"]);
+        let request = self.request(Method::POST, &["subjects", subject, "versions"])?;
         let answer: SchemaDocument = fetch_json(request.json(&SchemaDocument::from(schema)), ANSWER_BYTES_MAX).await?;
         answer.id.ok_or_else(without_id)
     }
 
     /// Asks whether the subject would accept the schema. The answer has the members `is_compatible` and `messages`.
     pub async fn check(&self, subject: &str, schema: &Schema) -> Result<Value, RequestError> {
-        let request = self.request(Method::POST, &["compatibility", "subjects", subject, "versions"]);
+        let request = self.request(Method::POST, &["compatibility", "subjects", subject, "versions"])?;
         fetch_json(request.query(&[("verbose", true)]).json(&SchemaDocument::from(schema)), ANSWER_BYTES_MAX).await
     }
 
@@ -121,11 +121,11 @@ impl RegistryClient {
     ) -> Result<Vec<SchemaVersion>, RequestError> {
         let flags = [("permanent", is_permanent), ("force", is_forced)];
         let Some(version) = version else {
-            let request = self.request(Method::DELETE, &["subjects", subject]);
+            let request = self.request(Method::DELETE, &["subjects", subject])?;
             return fetch_json(request.query(&flags), ANSWER_BYTES_MAX).await;
         };
 
-        let request = self.request(Method::DELETE, &["subjects", subject, "versions", &version.to_string()]);
+        let request = self.request(Method::DELETE, &["subjects", subject, "versions", &version.to_string()])?;
         Ok(vec![fetch_json(request.query(&flags), ANSWER_BYTES_MAX).await?])
     }
 
@@ -147,22 +147,23 @@ impl RegistryClient {
     }
 
     async fn get<T: DeserializeOwned>(&self, path: &[&str], with_deleted: bool) -> Result<T, RequestError> {
-        let mut request = self.request(Method::GET, path);
+        let mut request = self.request(Method::GET, path)?;
         if with_deleted {
             request = request.query(&[("deleted", true)]);
         }
         fetch_json(request, ANSWER_BYTES_MAX).await
     }
 
-    fn request(&self, method: Method, path: &[&str]) -> RequestBuilder {
+    fn request(&self, method: Method, path: &[&str]) -> Result<RequestBuilder, RequestError> {
+        check_segments(path.iter().copied())?;
         let mut url = self.url.clone();
         url.path_segments_mut().expect("an HTTP URL has a path").pop_if_empty().extend(path);
 
         let request = self.http.request(method, url);
-        match &self.user {
+        Ok(match &self.user {
             Some(user) => request.basic_auth(user, self.password.as_ref()),
             None => request,
-        }
+        })
     }
 }
 

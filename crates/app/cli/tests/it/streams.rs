@@ -259,3 +259,14 @@ fn produce_can_start_more_streams_than_one_batch_may_have() {
     assert!(produced.status.success(), "{}", String::from_utf8_lossy(&produced.stderr));
     assert_eq!(server.stream_ok(&["read", "t-25999", "--json"], b"").lines().count(), 1);
 }
+
+/// An HTTP client removes these segments from a path, so the request would reach another resource.
+#[test]
+fn a_name_of_only_dots_is_refused() {
+    let data = dir();
+    let server = Server::start(data.path());
+    for name in [".", ".."] {
+        let refused = server.stream_fails(&["read", name], b"");
+        assert!(refused.contains("cannot be part of a URL"), "{refused}");
+    }
+}
