@@ -212,7 +212,8 @@ impl Appends {
         }
         if chunk.is_trimmed && !is_repeated {
             let reason = format!(
-                "the records from offset {from} to {} were deleted, or exceeded retention.bytes, before the sink read them",
+                "the records from offset {from} to {} were deleted, or exceeded retention.bytes or daybook.sink.hold.ms, \
+                 before the sink read them",
                 chunk.next.0 - 1
             );
             tracing::error!(sink = self.writer.connection.log.name, %partition, reason, "sink has missed records");

@@ -237,7 +237,7 @@ impl Runner {
         }
     }
 
-    /// Makes retention keep all records for a sink of appends that has never reached its target. After that, each
+    /// Makes retention wait for a sink of appends that has never reached its target. After that, each
     /// position that the sink stores names the records that it still needs.
     async fn hold_records(&self) -> Result<(), Fault> {
         let stored = self.log.stored();

@@ -19,6 +19,8 @@ pub trait Distances: Send + Sync {
 pub struct Sample {
     pub time_ms: i64,
     pub node: NodeLoad,
+    /// It decides how long retention waits for sinks by default.
+    pub has_access_rules: bool,
     /// By name.
     pub topics: Vec<TopicLoad>,
     /// Worst first.

@@ -171,8 +171,10 @@ impl Measurement<'_> {
         track.cursor.note(Reading { activity, position, reached, total: track.total, age }, timing);
 
         let mut retention = self.schedule.retention(&topic.settings);
-        // The age limit waits for sinks.
-        retention.age = retention.age.filter(|_| seen.kind != ReaderKind::Sink);
+        if seen.kind == ReaderKind::Sink {
+            let has_access_rules = self.shards.of_metadata().access().has_rules();
+            retention.age = topic.settings.sink_retention_ms_limit(has_access_rules).map(seconds);
+        }
         let (read_rate, write_rate) = (track.cursor.read_rate(timing), log.shape.write_rate);
         let loss = |continues: bool| {
             let rate = if continues { read_rate? } else { 0.0 };

@@ -227,7 +227,8 @@ impl Shared {
         readers.sort_by(|left, right| left.distance.worst_first(&right.distance));
 
         let (time_ms, node) = ((timing.now * 1000.0) as i64, self.parts.node.load());
-        Sample { time_ms, node, topics, readers, stuck: measurement.stuck, flows }
+        let has_access_rules = shards.of_metadata().access().has_rules();
+        Sample { time_ms, node, has_access_rules, topics, readers, stuck: measurement.stuck, flows }
     }
 
     fn observe(&self, memory: &mut Memory, flows: &mut Vec<Flow>) -> Vec<Observation> {

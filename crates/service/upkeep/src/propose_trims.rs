@@ -29,6 +29,7 @@ impl Worker {
 
     fn retain_in(&self, shards: &[ShardId], leader: &ShardHandle) -> Result<usize, CleanerError> {
         let shard_of = |id| self.shard.placement(id).map_or(self.shard.id(), |placement| placement.shard);
+        let has_access_rules = self.shard.access().has_rules();
 
         let mut trims = Vec::new();
         for topic in self.shard.catalog().topics() {
@@ -36,9 +37,9 @@ impl Worker {
             if limits.is_none() {
                 continue;
             }
-            let now = self.time_for_age(limits.age_ms.unwrap_or(0));
+            let for_sinks = Limits { age_ms: topic.settings.sink_retention_ms_limit(has_access_rules), ..limits };
             let led = topic.partition_ids().filter(|id| shards.contains(&shard_of(*id)));
-            trims.extend(led.filter_map(|id| Some((id, self.start_kept(id, limits, now)?))));
+            trims.extend(led.filter_map(|id| Some((id, self.start_kept(id, limits, for_sinks)?))));
         }
 
         let mut trimmed = 0;
@@ -64,13 +65,15 @@ impl Worker {
         TimestampMs(cutoff.0.saturating_add(age_ms))
     }
 
-    fn start_kept(&self, id: PartitionId, limits: Limits, now: TimestampMs) -> Option<Offset> {
+    /// `for_sinks` are the limits of the records that a sink has not delivered.
+    fn start_kept(&self, id: PartitionId, limits: Limits, for_sinks: Limits) -> Option<Offset> {
         let (start, stable) = self.shard.log(id)?.look(|tail| (tail.start, tail.stable));
         let segments = self.shard.layout(id)?.segments;
 
-        // The age limit waits for sinks. The size limit does not, because it protects the disk.
         let delivered = self.shard.needed_by_sinks(id).map_or(stable, |needed| needed.min(stable));
-        let by_size = start_kept(&segments, start, stable, Limits { age_ms: None, ..limits }, now);
-        start_kept(&segments, start, delivered, limits, now).max(by_size)
+        let kept = |end, limits: Limits| {
+            start_kept(&segments, start, end, limits, self.time_for_age(limits.age_ms.unwrap_or(0)))
+        };
+        kept(delivered, limits).max(kept(stable, for_sinks))
     }
 }

@@ -40,6 +40,11 @@ impl AccessState {
         !self.users.is_empty()
     }
 
+    /// If not, only administrators have any rights.
+    pub fn has_rules(&self) -> bool {
+        self.acls().next().is_some()
+    }
+
     pub fn user(&self, name: &str) -> Option<&User> {
         self.users.get(name)
     }

@@ -102,6 +102,8 @@ pub struct TopicSettings {
     pub retention_bytes: i64,
     /// Whether they were set for this topic itself.
     pub retention_is_own: RetentionIsOwn,
+    /// See [`Self::sink_retention_ms_limit`].
+    pub sink_hold_ms: i64,
     /// How long a tombstone is kept after its first compaction.
     pub delete_retention_ms: i64,
     pub min_compaction_lag_ms: i64,
@@ -167,6 +169,7 @@ impl TopicSettings {
                 ms: configs.contains_key("retention.ms"),
                 bytes: configs.contains_key("retention.bytes"),
             },
+            sink_hold_ms: number("daybook.sink.hold.ms"),
             delete_retention_ms: number("delete.retention.ms"),
             min_compaction_lag_ms: number("min.compaction.lag.ms"),
             max_compaction_lag_ms: number("max.compaction.lag.ms"),
@@ -211,6 +214,19 @@ impl TopicSettings {
     pub fn retention_ms_limit(&self) -> Option<i64> {
         let applies = self.cleanup_delete && (!self.streams || self.retention_is_own.ms);
         Some(self.retention_ms).filter(|limit| applies && *limit >= 0)
+    }
+
+    /// The age at which records are deleted although a sink has not delivered them, if any.
+    ///
+    /// Without access rules, only users who may alter the topic can have a sink of it. So the default is then no limit.
+    pub fn sink_retention_ms_limit(&self, has_access_rules: bool) -> Option<i64> {
+        let retention_ms = self.retention_ms_limit()?;
+        let hold_ms = match self.sink_hold_ms {
+            -2 if has_access_rules => retention_ms,
+            ..0 => return None,
+            hold_ms => hold_ms,
+        };
+        Some(retention_ms.saturating_add(hold_ms))
     }
 
     /// The bytes that a partition keeps, if there is a limit; see `retention_ms_limit` about event topics.

@@ -85,6 +85,7 @@ const FIXED: &[&str] = &[
     "daybook.key.schema.validation",
     "daybook.ldes",
     "daybook.ldes.context",
+    "daybook.sink.hold.ms",
     "daybook.spread",
     "daybook.streams",
     "daybook.value.schema.subject",

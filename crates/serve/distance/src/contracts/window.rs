@@ -25,7 +25,6 @@ struct Limit {
 impl<'a> Window<'a> {
     pub fn of(topic: MeasuredTopic<'a>, clause: Clause) -> Self {
         let MeasuredTopic { load, settings } = topic;
-        let by_time = |config, ms: i64| Limit { config, seconds: ms as f64 / 1e3, value_per_second: 1e3 };
         let mut limits = Vec::from_iter(settings.retention_ms_limit().map(|ms| by_time("retention.ms", ms)));
 
         let busiest = load.partitions.iter().map(|partition| partition.write_bytes_rate).fold(0.0, f64::max);
@@ -44,10 +43,16 @@ impl<'a> Window<'a> {
         Self { topic, clause, limits }
     }
 
-    /// Retention by age waits for sinks.
-    pub fn for_reader(&self, kind: ReaderKind) -> Self {
-        let applies = |limit: &Limit| kind != ReaderKind::Sink || limit.config != "retention.ms";
-        Self { limits: self.limits.iter().copied().filter(applies).collect(), ..*self }
+    /// Retention by age waits for sinks, up to a limit.
+    pub fn for_reader(&self, kind: ReaderKind, has_access_rules: bool) -> Self {
+        let mut limits = self.limits.clone();
+        if kind == ReaderKind::Sink {
+            limits.retain(|limit| limit.config != "retention.ms");
+            let held_ms = self.topic.settings.sink_retention_ms_limit(has_access_rules);
+            limits.extend(held_ms.map(|ms| by_time("daybook.sink.hold.ms", ms)));
+            limits.sort_by(|left, right| left.seconds.total_cmp(&right.seconds));
+        }
+        Self { limits, ..*self }
     }
 
     pub fn seconds(&self) -> f64 {
@@ -73,4 +78,8 @@ impl<'a> Window<'a> {
             ..self.topic.met(self.clause, format!("needs {}; {kept}", duration_text(required)))
         }
     }
+}
+
+fn by_time(config: &'static str, ms: i64) -> Limit {
+    Limit { config, seconds: ms as f64 / 1e3, value_per_second: 1e3 }
 }

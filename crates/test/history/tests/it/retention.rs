@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use daybook_command::{
-    Command, CreateDefinition, DefinitionKind, NeededRecords, Outcome, SinkChange, TrimPartition, TrimRefusal,
-    UpdateSink,
+    Acl, AlterAcls, Command, CreateDefinition, DefinitionKind, NeededRecords, Operation, Outcome, PatternType,
+    Permission, ResourceType, SinkChange, TrimPartition, TrimRefusal, UpdateSink,
 };
 use daybook_record::Compression;
 use daybook_shards::ReadError;
@@ -124,10 +124,29 @@ async fn age_and_size_move_the_start() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_age_limit_waits_for_a_sink_and_the_size_limit_does_not() {
-    for (bytes, starts) in [("-1", 1..=13), ("15000", 14..=33)] {
-        let mut log = Log::open(1, &[DELETE, ("retention.ms", "1000"), ("retention.bytes", bytes)]).await;
+async fn retention_waits_for_a_sink_up_to_the_limits_of_size_and_hold() {
+    for (config, has_rule, starts) in [
+        (("retention.bytes", "-1"), false, 1..=13),
+        (("retention.bytes", "15000"), false, 14..=33),
+        (("daybook.sink.hold.ms", "1000"), false, 34..=40),
+        (("retention.bytes", "-1"), true, 34..=40),
+        (("daybook.sink.hold.ms", "-1"), true, 1..=13),
+    ] {
+        let mut log = Log::open(1, &[DELETE, ("retention.ms", "1000"), config]).await;
         fill(&mut log, 20).await;
+
+        if has_rule {
+            let rule = Acl {
+                resource_type: ResourceType::Topic,
+                pattern: PatternType::Literal,
+                name: "*".into(),
+                principal: "User:reader".into(),
+                host: "*".into(),
+                operation: Operation::Read,
+                permission: Permission::Allow,
+            };
+            propose(&log.running, AlterAcls { remove: vec![], create: vec![rule] }.into()).await;
+        }
 
         let sink = CreateDefinition { kind: DefinitionKind::Sink, name: "s".into(), text: "-".into(), uses: vec![] };
         propose(&log.running, sink.into()).await;
@@ -140,7 +159,7 @@ async fn the_age_limit_waits_for_a_sink_and_the_size_limit_does_not() {
 
         log = log.restart().await;
         retain(&log).await;
-        assert!(starts.contains(&start(&log).0), "{}", start(&log));
+        assert!(starts.contains(&start(&log).0), "{config:?} {has_rule}: {}", start(&log));
         log.running.stop().await;
     }
 }
