@@ -4,7 +4,7 @@ use arrow::datatypes::Schema;
 use bytes::Bytes;
 use daybook_command::{SinkChange, UpdateSink};
 use daybook_shards::{Definition, ShardClient, StoredSink};
-use daybook_sink::{SinkOptions, SinkState, WrittenPlaces, shown_option};
+use daybook_sink::{SinkOptions, SinkState, WrittenPlaces, without_credentials};
 use daybook_sink_target::{Epoch, Origin, ParkedAppend, ParkedAppends, SinkPosition, TargetError, WriteVersion};
 use daybook_types::{Lsn, Offset, TimestampMs};
 use serde::de::DeserializeOwned;
@@ -94,7 +94,7 @@ impl SinkLog {
     /// Records the target and the columns of a connection. Call it before the first write.
     pub async fn note_target(&self, options: &SinkOptions, schema: &Schema) -> Result<(), Fault> {
         // A new password does not change the target, and its hash must not be stored.
-        let location = LOCATION_OPTIONS.map(|name| options.text(name).map(|value| shown_option(name, value)));
+        let location = LOCATION_OPTIONS.map(|name| options.text(name).map(|value| without_credentials(name, value)));
         let location = xxhash_rust::xxh3::xxh3_64(&to_json(&location));
         let columns = schema.fields().iter().map(|field| field.name().clone()).collect();
 

@@ -1,68 +1,69 @@
-//! Finds the secrets in the values of options, so that they are not shown.
+//! Which options of a definition are secret, how they are shown, and when a user must give them again (decision 167).
 
-use std::ops::Range;
+use std::collections::BTreeMap;
+
+use daybook_text::SqlError;
 
 use crate::SecretReference;
+use crate::address::Address;
 
 pub(crate) const HIDDEN: &str = "****";
 /// The whole value is a secret if the name of the option contains one of these.
 const SECRET_WORDS: [&str; 8] =
     ["password", "secret", "token", "credential", "authorization", "api_key", "tls_key", "headers"];
 
-/// An option's value for display, with secrets hidden.
+/// An option's value for display. A secret is hidden, and an address has only its scheme, host and port.
 pub fn shown_option(name: &str, value: &str) -> String {
-    let (mut shown, mut end) = (String::new(), 0);
-    for secret in secrets_in(name, value) {
-        if secret.start >= end {
-            shown.extend([&value[end..secret.start], HIDDEN]);
-        }
-        end = end.max(secret.end);
+    if is_secret(name) {
+        return HIDDEN.to_owned();
     }
-    shown + &value[end..]
+    Address::of(name, value).map_or_else(|| value.to_owned(), |address| address.shown)
 }
 
-/// The ranges are ordered by their start, and can overlap.
-pub(crate) fn secrets_in(name: &str, value: &str) -> Vec<Range<usize>> {
-    if SecretReference::of(name, value).is_some() {
-        return Vec::new();
-    }
-
-    let is_secret = SECRET_WORDS.iter().any(|word| name.contains(word));
-    let mut secrets = Vec::from_iter(is_secret.then_some(0..value.len()));
-    let scheme = value.split_once("://").map(|(scheme, _)| scheme).filter(|scheme| !scheme.contains('='));
-
-    let mut rest = value;
-    while let Some((_, after)) = rest.split_once("password") {
-        rest = after;
-        if let Some(password) = after.trim_start().strip_prefix('=').map(str::trim_start) {
-            let end = if scheme.is_some() { password.find('&') } else { end_of_value(password) };
-            rest = &password[end.unwrap_or(password.len())..];
-            secrets.push(value.len() - password.len()..value.len() - rest.len());
-        }
-    }
-
-    if let Some(scheme) = scheme {
-        let user = scheme.len() + "://".len();
-        let colon = value[user..].find(':').map(|at| user + at);
-        let host =
-            value.rmatch_indices('@').map(|(at, _)| at).find(|at| !secrets.iter().any(|found| found.contains(at)));
-        secrets.extend(colon.zip(host).filter(|(colon, host)| colon < host).map(|(colon, host)| colon + 1..host));
-
-        // Many HTTP services take a key in the query.
-        secrets.extend(value.find('?').filter(|_| scheme.starts_with("http")).map(|at| at + 1..value.len()));
-    }
-
-    secrets.sort_by_key(|secret| secret.start);
-    secrets
+/// A value that stays the same when only the credentials in an address change. It is not safe to show.
+pub fn without_credentials(name: &str, value: &str) -> String {
+    Address::of(name, value).and_then(|address| address.without_credentials).unwrap_or_else(|| value.to_owned())
 }
 
-/// In libpq's `key=value` form: the first space that is neither quoted nor escaped.
-fn end_of_value(value: &str) -> Option<usize> {
-    let (mut is_quoted, mut is_escaped) = (false, false);
-    value.find(|c: char| {
-        let ends = c.is_ascii_whitespace() && !is_quoted && !is_escaped;
-        is_quoted ^= c == '\'' && !is_escaped;
-        is_escaped = c == '\\' && !is_escaped;
-        ends
-    })
+/// Whether an option certainly contains a secret, instead of naming one.
+pub fn has_stored_secret(options: &BTreeMap<String, String>) -> bool {
+    options.iter().any(|(name, value)| is_secret(name) || Address::of(name, value).is_some_and(|own| own.has_password))
+}
+
+/// No right protects a secret that is in a definition, so only a user who knows it may decide what it is used for.
+///
+/// Fails if an option for which `redirects` is true differs between `old` and `new`, and `new` keeps a secret that is not
+/// among the options `given`. A change of a secret redirects nothing.
+pub fn refuse_redirected_secrets(
+    old: &BTreeMap<String, String>,
+    new: &BTreeMap<String, String>,
+    given: &[&str],
+    redirects: impl Fn(&str) -> bool,
+) -> Result<(), SqlError> {
+    let changed = old.keys().chain(new.keys()).filter(|name| old.get(*name) != new.get(*name));
+    let mut changed = changed.map(|name| SecretReference::of(name, "").map_or(name.as_str(), |named| named.option));
+    let Some(changed) = changed.find(|name| !is_secret(name) && redirects(name)) else { return Ok(()) };
+
+    let can_be_secret =
+        |name: &str, value: &str| is_secret(name) || Address::of(name, value).is_some_and(|own| own.can_be_secret);
+    let kept = new.iter().filter(|(name, value)| !given.contains(&name.as_str()) && can_be_secret(name, value));
+    let kept = Vec::from_iter(kept.map(|(name, _)| name.as_str())).join(", ");
+    if kept.is_empty() {
+        return Ok(());
+    }
+
+    Err(SqlError::invalid_parameter(format!("a change of {changed} needs these options with secrets again: {kept}"))
+        .with_hint("give them in the same SET, or first replace them with OPTION_file or OPTION_env"))
+}
+
+/// The texts that a message must not contain, each with its replacement.
+pub(crate) fn hidden_parts(name: &str, value: &str) -> Vec<(String, String)> {
+    let mut parts = vec![(value.to_owned(), shown_option(name, value))];
+    parts.extend(Address::of(name, value).into_iter().flat_map(|address| address.hidden_parts));
+    parts.retain(|(part, shown)| !part.is_empty() && part != shown);
+    parts
+}
+
+fn is_secret(name: &str) -> bool {
+    SecretReference::of(name, "").is_none() && SECRET_WORDS.iter().any(|word| name.contains(word))
 }

@@ -94,7 +94,11 @@ impl PostgresConnection {
         FILES.into_iter().filter_map(|(parameter, option)| Some((option, connection.remove(parameter)?))).collect()
     }
 
-    fn parse(text: &str) -> Result<Self, SqlError> {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn parse(text: &str) -> Result<Self, SqlError> {
         let text = text.trim_ascii();
         let pairs = match text.strip_prefix("postgresql://").or(text.strip_prefix("postgres://")) {
             Some(uri) => pairs_of_uri(uri),

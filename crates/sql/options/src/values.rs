@@ -6,15 +6,15 @@ use std::str::FromStr;
 
 use daybook_text::SqlError;
 
-use crate::hide::{HIDDEN, secrets_in};
+use crate::hide::{HIDDEN, hidden_parts};
 use crate::{ConnectorPolicy, PostgresConnection, SecretReference};
 
 /// The options of a source or a sink. `Debug` shows only their names.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct ConnectorOptions {
     values: BTreeMap<String, String>,
-    /// Longest first, because one can contain another.
-    secrets: Vec<String>,
+    /// Each with its replacement in messages. Longest first, because one can contain another.
+    secrets: Vec<(String, String)>,
 }
 
 impl ConnectorOptions {
@@ -25,13 +25,14 @@ impl ConnectorOptions {
         for (name, value) in self.all() {
             let (name, value) = match SecretReference::of(name, value) {
                 Some(secret) => {
-                    (secret.option, policy.read(secret).inspect(|read| resolved.secrets.push(read.clone()))?)
+                    let content = policy.read(secret)?;
+                    resolved.secrets.push((content.clone(), HIDDEN.to_owned()));
+                    (secret.option, content)
                 }
                 None => (name, value.to_owned()),
             };
 
-            let secrets = secrets_in(name, &value).into_iter().filter(|secret| !secret.is_empty());
-            resolved.secrets.extend(secrets.map(|secret| value[secret].to_owned()));
+            resolved.secrets.extend(hidden_parts(name, &value));
             if resolved.values.insert(name.to_owned(), value).is_some() {
                 return Err(SqlError::invalid_parameter(format!(
                     "give only one of {name}, {name}_env and {name}_file"
@@ -41,7 +42,7 @@ impl ConnectorOptions {
 
         for (option, file) in PostgresConnection::files(resolved.text("connection").unwrap_or_default()) {
             let content = policy.read(SecretReference::of_file(option, &file))?;
-            resolved.secrets.push(content.clone());
+            resolved.secrets.push((content.clone(), HIDDEN.to_owned()));
             if resolved.values.insert(option.to_owned(), content).is_some() {
                 return Err(SqlError::invalid_parameter(format!(
                     "give either the option {option}, or its file in the option connection"
@@ -49,13 +50,13 @@ impl ConnectorOptions {
             }
         }
 
-        resolved.secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
+        resolved.secrets.sort_by_key(|(secret, _)| std::cmp::Reverse(secret.len()));
         Ok(resolved)
     }
 
-    /// Hides the secrets that [`Self::resolve`] has found.
+    /// Hides the secrets that [`Self::resolve`] has found, and shortens the addresses.
     pub fn redact(&self, message: &str) -> String {
-        self.secrets.iter().fold(message.to_owned(), |message, secret| message.replace(secret, HIDDEN))
+        self.secrets.iter().fold(message.to_owned(), |message, (secret, shown)| message.replace(secret, shown))
     }
 
     pub fn values(&self) -> &BTreeMap<String, String> {

@@ -3,32 +3,33 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use daybook_options::{secret_names, shown_option, written_options};
+use daybook_options::{has_stored_secret, refuse_redirected_secrets, secret_names, shown_option, written_options};
 use daybook_text::{SqlError, Token, TokenCursor, quote_identifier, quoted, tokenize};
 use uuid::Uuid;
 
 use crate::statement::{read_definition, read_input};
-use crate::{ConnectorPolicy, SecretReference, SinkAlteration, SinkOptions};
+use crate::{ConnectorPolicy, SinkAlteration, SinkOptions};
 
 /// At the start of the name, so that access rules for the prefixes of other views do not match it.
 const VIEW_PREFIX: &str = "(sink) ";
 /// Targets use the name in their own identifiers. This is PostgreSQL's limit.
 const NAME_BYTES_MAX: usize = 63;
-/// The options of any target that decide who receives its secrets, or who can read them on the way.
-const ADDRESS_OPTIONS: [&str; 13] = [
-    "brokers",
-    "catalog",
-    "connection",
-    "endpoint",
-    "location",
-    "oauth_url",
-    "path",
-    "region",
-    "registry_url",
-    "sasl_mechanism",
-    "tls",
-    "tls_ca",
-    "url",
+/// The options of any target that decide only how it is written. Every other one can direct a secret or rows to another place.
+const TUNING_OPTIONS: [&str; 14] = [
+    "commit_interval",
+    "compression",
+    "concurrency",
+    "format",
+    "overwrite",
+    "partition_by",
+    "partitions",
+    "refresh",
+    "replication_factor",
+    "snapshot_retention",
+    "stream_length_max",
+    "take_over",
+    "timeout",
+    "tls_certificate",
 ];
 
 /// What a sink reads, and where it writes. `Debug` hides secrets.
@@ -156,30 +157,15 @@ impl SinkDefinition {
             }
         }
 
-        self.refuse_redirected_secrets(options.values(), alteration)?;
-        self.with_options_of(Self::new(self.name.clone(), self.input.clone(), &self.kind, options.values().clone())?)
-    }
+        let new = Self::new(self.name.clone(), self.input.clone(), &self.kind, options.values().clone())?;
+        let new = self.with_options_of(new)?;
 
-    /// No right protects a secret that is in the statement, so only a user who knows it may send it to another address.
-    fn refuse_redirected_secrets(
-        &self,
-        options: &BTreeMap<String, String>,
-        alteration: &SinkAlteration,
-    ) -> Result<(), SqlError> {
-        let mut addresses = ADDRESS_OPTIONS.into_iter().flat_map(SecretReference::forms_of);
-        let Some(address) = addresses.find(|name| options.get(name) != self.options.get(name)) else { return Ok(()) };
-
-        let is_given = |name: &str| matches!(alteration, SinkAlteration::Set(given) if given.contains(name));
-        let kept = options.iter().filter(|(name, value)| !is_given(name) && shown_option(name, value) != **value);
-        let kept = Vec::from_iter(kept.map(|(name, _)| name.as_str())).join(", ");
-        if kept.is_empty() {
-            return Ok(());
-        }
-
-        Err(SqlError::invalid_parameter(format!(
-            "a change of {address} needs these options with secrets again: {kept}"
-        ))
-        .with_hint("give them in the same SET, or first replace them with OPTION_file or OPTION_env"))
+        let given = match alteration {
+            SinkAlteration::Set(given) => Vec::from_iter(given.all().map(|(name, _)| name)),
+            _ => Vec::new(),
+        };
+        refuse_redirected_secrets(&self.options, &new.options, &given, |name| !TUNING_OPTIONS.contains(&name))?;
+        Ok(new)
     }
 
     /// Fails if `other` describes other rows, because the target has the earlier ones.
@@ -199,7 +185,7 @@ impl SinkDefinition {
 
     /// Whether an option contains a secret, instead of naming one.
     pub fn has_stored_secret(&self) -> bool {
-        self.options.iter().any(|(name, value)| shown_option(name, value) != *value)
+        has_stored_secret(&self.options)
     }
 
     /// The names of the variables and files that the sink reads.

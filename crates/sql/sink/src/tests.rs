@@ -31,17 +31,42 @@ fn an_alteration_keeps_the_id_and_replaces_every_form_of_an_option() {
 }
 
 #[test]
-fn a_new_address_needs_the_stored_secrets_again() {
+fn another_address_or_target_needs_the_stored_secrets_again() {
     let text = "CREATE SINK s FROM v INTO kafka (brokers = 'a', tls = 'true', password = 'sesame', token_env = 'T')";
     let sink = SinkDefinition::parse(text).unwrap();
 
-    for refused in ["SET (brokers = 'b')", "SET (brokers_env = 'B')", "SET (registry_url = 'b')", "RESET (tls)"] {
+    for refused in [
+        "SET (brokers = 'b')",
+        "SET (brokers_env = 'B')",
+        "SET (registry_url = 'b')",
+        "RESET (tls)",
+        "SET (topic = 't', overwrite = true)",
+        "SET (user = 'root')",
+    ] {
         assert!(altered(&sink, refused).unwrap_err().message.ends_with("again: password"), "{refused}");
     }
-    for allowed in
-        ["brokers = 'a', topic = 't'", "brokers = 'b', password = 'sesame'", "brokers = 'b', password_env = 'P'"]
-    {
+    for allowed in [
+        "brokers = 'a', compression = 'lz4'",
+        "token_env = 'U'",
+        "topic = 't', password = 'sesame'",
+        "brokers = 'b', password = 'sesame'",
+        "brokers = 'b', password_env = 'P'",
+    ] {
         altered(&sink, &format!("SET ({allowed})")).unwrap();
+    }
+}
+
+#[test]
+fn an_address_that_can_be_a_secret_is_needed_again_for_another_table() {
+    for (address, is_needed) in [
+        ("connection = 'postgresql://ann:sesame@db/shop'", true),
+        ("connection = 'postgresql://ann@db/shop', password_env = 'P'", false),
+        ("url = 'https://host/sesame'", true),
+        ("url = 'https://host:8443'", false),
+    ] {
+        let sink = SinkDefinition::parse(&format!("CREATE SINK s FROM v INTO any ({address})")).unwrap();
+        assert_eq!(altered(&sink, "SET (table = 'other')").is_err(), is_needed, "{address}");
+        altered(&sink, &format!("SET (table = 'other', {address})")).unwrap();
     }
 }
 

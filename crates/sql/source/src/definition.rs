@@ -1,6 +1,8 @@
 //! What the definitions of all kinds of sources have in common.
 
-use daybook_options::{ConnectorOptions, ConnectorPolicy, SecretReference, shown_option, written_options};
+use daybook_options::{
+    ConnectorOptions, ConnectorPolicy, SecretReference, has_stored_secret, shown_option, written_options,
+};
 use daybook_text::quoted;
 
 use crate::{DatabaseSource, SourceKind, SqlError};
@@ -79,6 +81,11 @@ impl SourceDefinition {
     /// The options with the current values of their secrets.
     pub fn resolve(&self) -> Result<ConnectorOptions, SqlError> {
         self.options.resolve(&self.policy)
+    }
+
+    /// Whether an option contains a secret, instead of naming one.
+    pub fn has_stored_secret(&self) -> bool {
+        has_stored_secret(self.options.values())
     }
 
     /// The CREATE SOURCE statement, which `SourceStatement::parse` can read back.

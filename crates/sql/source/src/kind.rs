@@ -37,6 +37,9 @@ pub const TLS_OPTIONS: &[&str] = &["tls_ca", "tls_certificate", "tls_key"];
 
 /// Options whose names contain one of these can also be given as `X_env` or `X_file`.
 const SECRET_WORDS: &[&str] = &["connection", "brokers", "user", "password", "token", "secret", "registry", "tls_"];
+/// The options of any source that decide who receives its secrets, or who can read them on the way.
+pub(crate) const ADDRESS_OPTIONS: &[&str] =
+    &["brokers", "connection", "registry_url", "registry_user", "sasl_mechanism", "tls", "tls_ca", "user"];
 /// Options that `ALTER SOURCE … SET` cannot change.
 pub(crate) const FIXED: &[&str] = &["slot", "outbox_messages", "snapshot", "format", "promotion"];
 

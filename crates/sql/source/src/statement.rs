@@ -11,10 +11,10 @@
 //! DROP SOURCE [IF EXISTS] name;
 //! ```
 
-use daybook_options::{ConnectorOptions, read_options};
+use daybook_options::{ConnectorOptions, read_options, refuse_redirected_secrets};
 use daybook_text::{Token, TokenCursor, quoted, sqlstate, tokenize};
 
-use crate::kind::FIXED;
+use crate::kind::{ADDRESS_OPTIONS, FIXED};
 use crate::{DatabaseSource, Promotion, SourceDefinition, SourceKind, SqlError, TableName, TableSelection};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -161,6 +161,10 @@ impl SourceDefinition {
                     }
                     altered = altered.with(option, Some(value.clone()))?;
                 }
+
+                let given = Vec::from_iter(options.iter().map(|(name, _)| name.as_str()));
+                let is_address = |name: &str| ADDRESS_OPTIONS.contains(&name);
+                refuse_redirected_secrets(self.options().values(), altered.options().values(), &given, is_address)?;
                 Ok(altered)
             }
             Alteration::Pause => self.with("paused", Some("true".to_owned())),

@@ -58,19 +58,22 @@ fn a_kind_is_found_in_the_given_list() {
 }
 
 #[test]
-fn displayed_definitions_hide_passwords() {
-    assert!(parse(SHOP).shown().contains("postgresql://ann:****@db:5432/shop?sslmode=require"));
-    for (connection, shown) in [
-        ("host=db password=s3cret user=ann", "host=db password=**** user=ann"),
-        (r"host=db password = 'it\'s s3cret' user=ann", "host=db password = **** user=ann"),
-        ("postgresql://db/shop?user=ann&password=s3cret&x=1", "postgresql://db/shop?user=ann&password=****&x=1"),
-        ("host=db user=ann", "host=db user=ann"),
-    ] {
-        let connection = connection.replace('\'', "''");
-        let source = parse(&format!("CREATE SOURCE s FROM POSTGRES (connection = '{connection}')"));
-        assert!(source.shown().contains(shown), "{}", source.shown());
-        assert!(!source.shown().contains("s3cret"));
+fn displayed_definitions_have_only_the_host() {
+    assert!(parse(SHOP).shown().contains("'postgresql://db:5432/****'"));
+}
+
+#[test]
+fn a_new_address_needs_the_stored_password_again() {
+    let source = parse("CREATE SOURCE s FROM POSTGRES (connection = 'host=a', password = 's3cret')");
+    let set = |options: &[(&str, &str)]| {
+        let options = options.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+        source.altered(&crate::Alteration::Set(options.collect()))
+    };
+
+    for refused in [("connection", "host=b"), ("connection_env", "B")] {
+        assert!(set(&[refused]).expect_err("the password is missing").message.ends_with("again: password"));
     }
+    assert!(set(&[("connection", "host=b"), ("password", "s3cret")]).is_ok() && set(&[("tables", "t")]).is_ok());
 }
 
 #[test]
@@ -186,17 +189,6 @@ proptest! {
     fn no_text_makes_it_panic(text in "\\PC*") {
         let _ = SourceStatement::parse(&text, KINDS);
         let _ = SourceStatement::parse(&format!("CREATE SOURCE s FROM POSTGRES (connection = '{text}', tables = '{text}', mask '{text}')"), KINDS);
-    }
-}
-
-#[test]
-fn a_password_is_hidden_wherever_it_is_and_whatever_it_contains() {
-    for (connection, shown) in [
-        ("dbname=passwords password=a&b user=u", "dbname=passwords password=**** user=u"),
-        (r"sslpassword=a\ b password='c d' user=u", "sslpassword=**** password=**** user=u"),
-        ("postgresql://db:5432/passwords?password=a@b&user=u", "postgresql://db:5432/passwords?password=****&user=u"),
-    ] {
-        assert_eq!(crate::shown_option("connection", connection), shown);
     }
 }
 

@@ -66,7 +66,7 @@ fn settings_reach_the_process_in_layers() {
     assert_eq!(row("kafka.default_partitions"), pair("5", "DAYBOOK_KAFKA_DEFAULT_PARTITIONS"));
     assert_eq!(row("wal.sync"), pair("os", &format!("{}:4", file.display())));
     assert_eq!(row("node.id"), pair("7", "--set"));
-    assert_eq!(row("source.shop.connection"), pair("host=db password=****", &format!("{}:6", file.display())));
+    assert_eq!(row("source.shop.connection"), pair("postgresql://db/****", &format!("{}:6", file.display())));
     assert_eq!(row("kafka.listen"), pair("127.0.0.1:9092", "default"));
 }
 

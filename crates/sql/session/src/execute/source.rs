@@ -74,7 +74,7 @@ impl Session {
     async fn create_source(&mut self, source: &SourceDefinition, with_tables: bool) -> Result<Notices, SqlError> {
         refuse_system_name(&source.name)?;
         let mut notices = self.source_control()?.examine(source, true).await?;
-        notices.extend((source.text() != source.shown()).then(|| STORED_SECRET.to_owned()));
+        notices.extend(source.has_stored_secret().then(|| STORED_SECRET.to_owned()));
 
         let (kind, name, text) = (DefinitionKind::Source, source.name.clone(), source.text());
         let mut changes = vec![DefinitionChange::Create(CreateDefinition { kind, name, text, uses: vec![] })];
@@ -117,7 +117,7 @@ impl Session {
             notices.extend(new.new_mask_notices(&old));
         }
 
-        let has_secret = matches!(alteration, Alteration::Set(_)) && source.text() != source.shown();
+        let has_secret = matches!(alteration, Alteration::Set(_)) && source.has_stored_secret();
         notices.extend(has_secret.then(|| STORED_SECRET.to_owned()));
 
         let alter =

@@ -93,7 +93,7 @@ fn users_survive_a_crash_and_no_output_contains_their_secrets() {
     shown += &server.kill().stderr;
     shown += &run(None, &format!("log dump --data {data}"), "").unwrap();
     shown += &run(None, &format!("config --config {}", config.display()), "").unwrap();
-    for expected in ["put_user", "security.admin_password", "127.0.0.1:1/shop", "daybook_sign_in_failures_total"] {
+    for expected in ["put_user", "security.admin_password", "127.0.0.1:1/****", "daybook_sign_in_failures_total"] {
         assert!(shown.contains(expected), "{expected}");
     }
     assert_eq!(shown.lines().find(|line| line.contains(SECRET) || line.contains(&token)), None);
