@@ -232,6 +232,12 @@ class ControlChecks:
         needs("DROP SINK copies", "DROP ON SINK copies")
         root("GRANT ALL ON TOPIC notes TO ann")
         needs("DROP TABLE notes CASCADE", "DROP ON notes", "DROP ON SINK hook")
+
+        def audited():
+            return str(root("SELECT value::jsonb ->> 'statement' FROM records('_audit') WHERE value::jsonb ->> 'user' = 'ann'").fetchall())
+
+        wait_until(audited, lambda: "CREATE SINK hook FROM notes" in audited())
+        assert f"https://127.0.0.1:{self.port}/****" in audited() and "/hook" not in audited() and "sesame" not in audited(), audited()
         daybook.member.stop()
 
 

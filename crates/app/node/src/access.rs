@@ -78,6 +78,8 @@ pub(crate) fn options(settings: &Settings) -> anyhow::Result<AccessOptions> {
         open_without_users: !expects_users && (security.allow_anonymous || exposed_listener(settings).is_none()),
         allow_anonymous: security.allow_anonymous,
         audit: security.audit,
+        audit_sign_ins: security.audit_sign_ins,
+        audit_statements: security.audit_statements,
         administrators: names.map(str::to_owned).collect(),
         jwt,
         session_max: (security.session_max_ms > 0).then(|| Duration::from_millis(security.session_max_ms)),

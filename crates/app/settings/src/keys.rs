@@ -413,6 +413,10 @@ settings! {
         administrators: Option<String> = "";
         /// Whether denied requests and administrative changes are recorded in the topic _audit, once there are users.
         audit: bool = "true";
+        /// Whether the topic _audit also records accepted sign-ins.
+        audit_sign_ins: bool = "false";
+        /// Whether the topic _audit also records the text of every SQL statement, including the values in it.
+        audit_statements: bool = "false";
         /// Wrong passwords per minute for one user from one address. For all users together, an address gets ten times as many.
         sign_in_failures_max: u32 = "30" in 1 ..= 1000000;
         /// Milliseconds after which a Kafka client must sign in again; 0 for no limit. Kafka's connections.max.reauth.ms.

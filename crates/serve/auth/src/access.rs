@@ -13,7 +13,7 @@ use daybook_world::{Clock, RealClock};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::audit::{AuditEvent, AuditQueue, AuditResult};
+use crate::audit::{AuditEvent, AuditQueue, AuditResult, SIGN_IN};
 use crate::failure_limit::FailureLimit;
 use crate::identity::{Identity, Proof, SignedIn};
 use crate::jwt::{JwtOptions, JwtVerifier};
@@ -44,6 +44,10 @@ pub struct AccessOptions {
     /// Whether clients that do not sign in are admitted as `User:ANONYMOUS` when the node is not open.
     pub allow_anonymous: bool,
     pub audit: bool,
+    /// Whether `audit` includes accepted sign-ins.
+    pub audit_sign_ins: bool,
+    /// Whether `audit` includes every SQL statement.
+    pub audit_statements: bool,
     /// Names of administrators in addition to those in the log.
     pub administrators: Vec<String>,
     pub jwt: Option<JwtOptions>,
@@ -178,7 +182,7 @@ impl Access {
                 &"the name in the certificate is not a user name",
             ));
         }
-        Ok(Identity::new(self, from, user, Proof::Certificate))
+        Ok(self.accept(Identity::new(self, from, user, Proof::Certificate), "certificate"))
     }
 
     /// `token` is an API token or a JWT. An open node ignores it. Tokens cannot be guessed, so failures are not limited.
@@ -187,7 +191,7 @@ impl Access {
             Some(jwt) if !token.starts_with(crate::api_token::PREFIX) => match jwt.verify(token).await {
                 Ok((user, expires)) => {
                     let identity = Identity::new(self, from, &user, Proof::Jwt { expires });
-                    identity.admit().map(|()| identity)
+                    identity.admit().map(|()| self.accept(identity, "JWT"))
                 }
                 Err(fault) => Err(self.refuse(from, "", fault.for_client(), &fault)),
             },
@@ -218,6 +222,15 @@ impl Access {
         TimestampMs(self.0.options.clock.now_ms())
     }
 
+    /// Records a successful sign-in.
+    pub(crate) fn accept(&self, identity: Identity, method: &str) -> Identity {
+        if self.0.options.audit_sign_ins {
+            let (from, user) = (identity.origin(), identity.name());
+            self.audit(|| AuditEvent::new(from, user, SIGN_IN, None, AuditResult::Ok).with_detail(&method));
+        }
+        identity
+    }
+
     /// Records a failed sign-in. Only the audit record contains `reason`.
     pub(crate) fn refuse(
         &self,
@@ -227,7 +240,7 @@ impl Access {
         reason: &dyn fmt::Display,
     ) -> SignInError {
         metrics::counter!("daybook_sign_in_failures_total", "protocol" => from.protocol).increment(1);
-        self.audit(|| AuditEvent::new(from, user, "sign_in", None, AuditResult::Denied).with_detail(reason));
+        self.audit(|| AuditEvent::new(from, user, SIGN_IN, None, AuditResult::Denied).with_detail(reason));
         error
     }
 }
@@ -244,6 +257,8 @@ impl Default for AccessOptions {
             open_without_users: true,
             allow_anonymous: false,
             audit: false,
+            audit_sign_ins: false,
+            audit_statements: false,
             administrators: Vec::new(),
             jwt: None,
             session_max: None,

@@ -64,7 +64,7 @@ impl Access {
         };
         let proof = Proof::ApiToken { id: id.to_owned(), expires: stored.expires };
         let identity = Identity::new(self, from, &stored.user, proof);
-        identity.admit().map(|()| identity)
+        identity.admit().map(|()| self.accept(identity, &format!("token {id}")))
     }
 }
 

@@ -1,7 +1,8 @@
 //! The audit records of one member, from the request to the topic `_audit`.
 //!
-//! A request only adds to a bounded queue in memory. Equal denials that wait together become one record with a count. Denials
-//! and failures have their own limit, so that they cannot displace changes. Dropped records are counted in a record.
+//! A request only adds to a bounded queue in memory. Each [`Class`] of events has its own limits, so that it cannot displace the
+//! others. Equal events that wait together become one record with a count, unless they are changes. Dropped records are counted
+//! in a record.
 
 use std::fmt::Display;
 use std::net::IpAddr;
@@ -21,7 +22,11 @@ use crate::{Access, Origin, Resource};
 
 const WAITING_MAX: usize = 32_768;
 const WAITING_REFUSALS_MAX: usize = 1024;
+/// For each class. Further events lose their statement.
+const WAITING_STATEMENT_BYTES_MAX: usize = 16 << 20;
 const TEXT_BYTES_MAX: usize = 512;
+const STATEMENT_BYTES_MAX: usize = 64 << 10;
+pub(crate) const SIGN_IN: &str = "sign_in";
 /// Well below the default fetch size of clients.
 const BATCH_BYTES: usize = 256 * 1024;
 /// The pause between writes, which limits what denied clients can make the log write.
@@ -34,6 +39,16 @@ pub(crate) enum AuditResult {
     Ok,
     Failed,
     Denied,
+    /// A statement is recorded before it runs.
+    Started,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Class {
+    Change,
+    Refusal,
+    /// Accepted sign-ins, and statements.
+    Activity,
 }
 
 /// The fields of a record, as `docs/security.md` describes them.
@@ -47,6 +62,7 @@ pub struct AuditEvent {
     resource: Option<String>,
     result: AuditResult,
     detail: Option<String>,
+    statement: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -73,10 +89,17 @@ impl AuditQueue {
 
 #[derive(Default)]
 struct Waiting {
-    /// The time of the first occurrence, and the count. The number in the key keeps equal changes apart; it is 0 for refusals.
+    /// The time of the first occurrence, and the count. The number in the key keeps equal changes apart; it is 0 for other events.
     events: IndexMap<(AuditEvent, usize), (TimestampMs, u64)>,
-    refusals: usize,
+    /// By class.
+    used: [Used; 3],
     dropped: u64,
+}
+
+#[derive(Default)]
+struct Used {
+    events: usize,
+    statement_bytes: usize,
 }
 
 impl AuditEvent {
@@ -97,6 +120,7 @@ impl AuditEvent {
             resource: resource.and_then(|resource| shortened(resource.name)),
             result,
             detail: None,
+            statement: None,
         }
     }
 
@@ -104,9 +128,28 @@ impl AuditEvent {
         Self { detail: shortened(&detail.to_string()), ..self }
     }
 
+    /// A long statement loses its middle, because the end of a sink's statement has its target.
+    pub(crate) fn with_statement(self, text: &str) -> Self {
+        if text.len() <= STATEMENT_BYTES_MAX {
+            return Self { statement: Some(text.to_owned()), ..self };
+        }
+
+        let start = &text[..text.floor_char_boundary(STATEMENT_BYTES_MAX / 2)];
+        let end = &text[text.ceil_char_boundary(text.len() - STATEMENT_BYTES_MAX / 2)..];
+        Self { statement: Some(format!("{start} … {end}")), ..self }
+    }
+
     pub(crate) fn failed(self, error: &dyn Display) -> Self {
         let detail = self.detail.as_ref().map_or_else(|| error.to_string(), |detail| format!("{detail}: {error}"));
         Self { result: AuditResult::Failed, ..self }.with_detail(&detail)
+    }
+
+    fn class(&self) -> Class {
+        match self.result {
+            AuditResult::Failed | AuditResult::Denied => Class::Refusal,
+            AuditResult::Ok if self.action != SIGN_IN => Class::Change,
+            AuditResult::Ok | AuditResult::Started => Class::Activity,
+        }
     }
 }
 
@@ -191,16 +234,23 @@ impl Access {
 }
 
 impl Waiting {
-    fn add(&mut self, event: AuditEvent, time: TimestampMs) {
-        let is_refusal = event.result != AuditResult::Ok;
-        let key = (event, if is_refusal { 0 } else { self.events.len() });
+    fn add(&mut self, mut event: AuditEvent, time: TimestampMs) {
+        let class = event.class();
+        let used = &mut self.used[class as usize];
+        let events_max = if class == Class::Refusal { WAITING_REFUSALS_MAX } else { WAITING_MAX };
+        if used.statement_bytes >= WAITING_STATEMENT_BYTES_MAX {
+            event.statement = None;
+        }
+
+        let key = (event, if class == Class::Change { used.events } else { 0 });
         if let Some((_, count)) = self.events.get_mut(&key) {
             *count += 1;
-        } else if self.events.len() >= WAITING_MAX || (is_refusal && self.refusals >= WAITING_REFUSALS_MAX) {
+        } else if used.events >= events_max {
             self.dropped += 1;
             count_dropped(1);
         } else {
-            self.refusals += usize::from(is_refusal);
+            used.events += 1;
+            used.statement_bytes += key.0.statement.as_ref().map_or(0, String::len);
             self.events.insert(key, (time, 1));
         }
     }

@@ -270,10 +270,35 @@ impl Identity {
 
     /// Records an administrative change, or with `error` the attempt. Never blocks.
     pub fn audit_change(&self, action: &str, resource: Resource<'_>, error: Option<&dyn Display>) {
-        self.access().audit(|| match error {
-            Some(error) => self.event(action, resource, AuditResult::Failed).with_detail(error),
-            None => self.event(action, resource, AuditResult::Ok),
+        self.audit_definition(action, resource, None, error);
+    }
+
+    /// Like [`Self::audit_change`], with the new text of a definition. The caller has hidden its secrets.
+    pub fn audit_definition(
+        &self,
+        action: &str,
+        resource: Resource<'_>,
+        text: Option<&str>,
+        error: Option<&dyn Display>,
+    ) {
+        self.access().audit(|| {
+            let event = match error {
+                Some(error) => self.event(action, resource, AuditResult::Failed).with_detail(error),
+                None => self.event(action, resource, AuditResult::Ok),
+            };
+            match text {
+                Some(text) => event.with_statement(text),
+                None => event,
+            }
         });
+    }
+
+    /// Records a SQL statement that is about to run, if the settings ask for that. The caller has hidden its secrets.
+    pub fn audit_statement(&self, text: &str) {
+        if self.access().0.options.audit_statements {
+            let event = || AuditEvent::new(self.origin(), self.name(), "statement", None, AuditResult::Started);
+            self.access().audit(|| event().with_statement(text));
+        }
     }
 
     pub(crate) fn event(&self, action: &str, resource: Resource<'_>, result: AuditResult) -> AuditEvent {

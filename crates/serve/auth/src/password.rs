@@ -125,6 +125,7 @@ impl Access {
         let identity =
             proof.map(|proof| Identity::new(self, from, user, proof)).filter(|identity| identity.check().is_ok());
         self.limit_failures(from, user, identity.is_none())?;
+        let identity = identity.map(|identity| self.accept(identity, "password"));
         identity.ok_or_else(|| self.refuse_password(from, user, SignInError::Invalid))
     }
 

@@ -1,6 +1,7 @@
 //! Describes and executes statements according to their kind.
 
 mod alter;
+mod audit;
 mod authorize;
 mod define;
 mod explain;

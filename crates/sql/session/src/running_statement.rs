@@ -23,7 +23,7 @@ use crate::{Answer, Session, SqlError, Statement};
 #[derive(Debug)]
 pub(crate) struct RunningStatement {
     pub account: Account,
-    /// For `pg_stat_activity`.
+    /// For `pg_stat_activity` and the audit topic.
     pub text: Arc<str>,
 }
 

@@ -193,6 +193,9 @@ impl Session {
         *self.at.setting_changes.lock() = None;
         self.at.notices.set_level(self.settings.client_min_messages());
         let running = self.start_statement(statement).inspect_err(|_| self.fail())?;
+        if !statement.is_empty() {
+            self.privileges.identity.audit_statement(&running.text);
+        }
         self.catch_up(&statement.kind).await.inspect_err(|_| self.fail())?;
 
         let answer = running.run(pin!(self.execute_in_request(statement, &parameters))).await;

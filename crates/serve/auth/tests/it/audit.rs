@@ -44,10 +44,30 @@ async fn a_flood_of_denials_is_counted_and_displaces_no_change() {
     );
     let denial = json!({
         "user": "bob", "address": "10.0.0.1", "protocol": "http", "action": "READ", "resource_type": "topic",
-        "resource": "0", "result": "denied", "detail": null, "count": 2, "node": 0,
+        "resource": "0", "result": "denied", "detail": null, "statement": null, "count": 2, "node": 0,
     });
     assert_eq!(records[3], denial);
     assert!(!json!(records).to_string().contains("secret"));
+}
+
+#[tokio::test]
+async fn sign_ins_and_statements_are_recorded_on_request() {
+    for is_on in [false, true] {
+        let options =
+            AccessOptions { audit: true, audit_sign_ins: is_on, audit_statements: is_on, ..AccessOptions::default() };
+        let (shard, access) = secured(options).await;
+        bob(&access).await.audit_statement("SELECT 1");
+        bob(&access).await.audit_statement(&format!("SELECT '{}' AS last", "é".repeat(100_000)));
+
+        let mut records = recorded(&shard.handle(), &access).await;
+        records.retain(|record| record["user"] == "bob");
+        assert_eq!(records.len(), if is_on { 3 } else { 0 });
+        if let [sign_in, short, long] = &records[..] {
+            assert_eq!(json!([sign_in["result"], sign_in["detail"], sign_in["count"]]), json!(["ok", "password", 2]));
+            assert_eq!(json!([short["result"], short["statement"]]), json!(["started", "SELECT 1"]));
+            assert!(long["statement"].as_str().is_some_and(|text| text.len() < 70_000 && text.ends_with("AS last")));
+        }
+    }
 }
 
 #[tokio::test]

@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use daybook_auth::Resource;
 use daybook_command::{
-    AlterDefinition, Command, CreateDefinition, DefinitionChange, DefinitionKind, DefinitionRefusal, DropDefinition,
-    Proposable, ProposeError, Stage,
+    AlterDefinition, CreateDefinition, DefinitionKind, DefinitionRefusal, DropDefinition, Proposable, ProposeError,
+    Stage,
 };
 use daybook_query::{CreateView, QueryContext, SqlError};
 use daybook_relation::{Inferred, Relation, TableDefinition, TableWithoutColumns, with_schema_ids};
@@ -254,7 +253,7 @@ impl Session {
     where
         C: Proposable<Answer = Result<T, DefinitionRefusal>> + Clone,
     {
-        let (identity, actions) = (self.privileges.identity.clone(), actions_and_names(command.clone().into()));
+        let (identity, changes) = (self.privileges.identity.clone(), self.audited_changes(command.clone().into()));
         let shard = self.shared.shard.acknowledging(self.settings.stage());
         let recorded = tokio::spawn(async move {
             let applied = shard.propose(command).await;
@@ -262,10 +261,7 @@ impl Session {
                 Ok(applied) => applied.answer.as_ref().err().map(|refusal| refusal as _),
                 Err(error) => Some(error),
             };
-            for (action, name) in actions {
-                let resource = if action.ends_with("_sink") { Resource::sink(&name) } else { Resource::view(&name) };
-                identity.audit_change(&action, resource, error);
-            }
+            changes.iter().for_each(|change| change.record(&identity, error));
             applied
         });
         let applied = recorded.await.unwrap_or(Err(ProposeError::Unknown)).map_err(|error| propose(&error))?;
@@ -297,28 +293,6 @@ impl Session {
             .with_detail("it uses another database, where ROLLBACK would have no effect")
             .with_hint("COMMIT first"))
     }
-}
-
-/// The text of a definition is not recorded, because that of a source can contain a password.
-pub(super) fn actions_and_names(command: Command) -> Vec<(String, String)> {
-    let (action, name) = match command {
-        Command::CreateDefinition(create) => (format!("create {}", create.kind), create.name),
-        Command::AlterDefinition(alter) => (format!("alter {}", alter.kind), alter.name),
-        Command::DropDefinition(drop) => {
-            (format!("drop {}{}", drop.kind, if drop.cascade { " cascade" } else { "" }), drop.name)
-        }
-        Command::ChangeDefinitions(all) => {
-            let actions = all.changes.into_iter().flat_map(|change| match change {
-                DefinitionChange::Create(create) => actions_and_names(create.into()),
-                DefinitionChange::Alter(alter) => actions_and_names(alter.into()),
-                DefinitionChange::Drop(drop) => actions_and_names(drop.into()),
-                DefinitionChange::Rename { name, to } => vec![("rename_from".into(), name), ("rename_to".into(), to)],
-            });
-            return actions.collect();
-        }
-        other => (other.name().to_owned(), String::new()),
-    };
-    vec![(action.replace(' ', "_"), name)]
 }
 
 pub(super) fn skipped(tag: &str, name: &str) -> Answer {

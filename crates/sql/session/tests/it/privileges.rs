@@ -221,6 +221,8 @@ async fn a_revocation_reaches_cached_plans_and_subscriptions() {
     admin.done("CREATE TABLE audit FROM TOPIC _audit FORMAT JSON").await;
     let recorded = admin.sorted("SELECT action, resource, result, count FROM audit WHERE \"user\" = 'bob'").await;
     assert_eq!(recorded, ["READ|spend|denied|2", "drop_materialized_view|spend|ok|1"]);
+    let text = admin.rows("SELECT statement FROM audit WHERE action = 'create_view'").await;
+    assert_eq!(text, ["CREATE VIEW large AS SELECT id, customer FROM orders WHERE amount > 1"]);
 }
 
 #[tokio::test]

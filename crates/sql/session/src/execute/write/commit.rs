@@ -14,7 +14,7 @@ use daybook_write::{Commit, CommitError, Writes};
 
 use crate::SqlError;
 use crate::define_error::{propose, refusal};
-use crate::execute::define::actions_and_names;
+use crate::execute::audit::AuditedChange;
 use crate::session::Session;
 
 /// What a transaction changes besides definitions.
@@ -116,10 +116,10 @@ impl Session {
             return Ok(());
         }
 
-        let mut actions: Vec<_> =
-            definitions.iter().flat_map(|changes| actions_and_names(changes.clone().into())).collect();
-        actions.extend(rows.deleted.iter().map(|(name, _)| ("delete_topic".to_owned(), name.clone())));
-        actions.extend(rows.created.iter().map(|name| ("create_topic".to_owned(), name.clone())));
+        let mut audited: Vec<_> =
+            definitions.iter().flat_map(|changes| self.audited_changes(changes.clone().into())).collect();
+        audited.extend(rows.deleted.iter().map(|(name, _)| AuditedChange::new("delete_topic", name.clone())));
+        audited.extend(rows.created.iter().map(|name| AuditedChange::new("create_topic", name.clone())));
         let commit = Commit {
             shard: self.shared.shard.acknowledging(self.settings.stage()),
             snapshot: rows.snapshot.unwrap_or_else(Cut::empty),
@@ -133,12 +133,8 @@ impl Session {
         let identity = self.privileges.identity.clone();
         let task = tokio::spawn(async move {
             let committed = commit.run(rows.writes.unwrap_or_else(|| Writes::new(Default::default()))).await;
-            for (action, name) in actions {
-                identity.audit_change(
-                    &action,
-                    audited(&action, &name),
-                    committed.as_ref().err().map(|error| error as _),
-                );
+            for change in audited {
+                change.record(&identity, committed.as_ref().err().map(|error| error as _));
             }
             committed
         });
@@ -200,12 +196,4 @@ pub(super) fn freed_topics(before: &Definitions, after: &Definitions) -> BTreeSe
 pub(super) fn own_topic(definition: &Arc<Definition>) -> Option<String> {
     let table = TableDefinition::of(Some(definition).filter(|found| found.kind == DefinitionKind::Table)?).ok()?;
     table.own_topic.map(|_| table.topic)
-}
-
-fn audited<'n>(action: &str, name: &'n str) -> Resource<'n> {
-    match action.rsplit('_').next() {
-        Some("topic") => Resource::topic(name),
-        Some("sink") => Resource::sink(name),
-        _ => Resource::view(name),
-    }
 }

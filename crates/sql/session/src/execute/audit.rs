@@ -1,0 +1,66 @@
+//! The audit records for changes of definitions, and of the topics that tables own.
+
+use std::fmt::Display;
+
+use daybook_auth::{Identity, Resource};
+use daybook_command::{Command, DefinitionChange, DefinitionKind};
+use daybook_shards::Definition;
+use daybook_types::{Lsn, TimestampMs};
+
+use crate::catalog;
+use crate::session::Session;
+
+/// One record, which is written when the outcome of the change is known.
+pub(super) struct AuditedChange {
+    action: String,
+    name: String,
+    /// The new definition, as the catalog shows it.
+    text: Option<String>,
+}
+
+impl Session {
+    pub(super) fn audited_changes(&self, command: Command) -> Vec<AuditedChange> {
+        let changes = match command {
+            Command::CreateDefinition(create) => vec![DefinitionChange::Create(create)],
+            Command::AlterDefinition(alter) => vec![DefinitionChange::Alter(alter)],
+            Command::DropDefinition(drop) => vec![DefinitionChange::Drop(drop)],
+            Command::ChangeDefinitions(all) => all.changes,
+            other => return vec![AuditedChange::new(other.name(), String::new())],
+        };
+
+        let records = changes.into_iter().flat_map(|change| match change {
+            DefinitionChange::Create(create) => vec![self.with_text("create", create.kind, create.name, create.text)],
+            DefinitionChange::Alter(alter) => vec![self.with_text("alter", alter.kind, alter.name, alter.text)],
+            DefinitionChange::Drop(drop) => {
+                let cascade = if drop.cascade { " cascade" } else { "" };
+                vec![AuditedChange::new(&format!("drop {}{cascade}", drop.kind), drop.name)]
+            }
+            DefinitionChange::Rename { name, to } => {
+                vec![AuditedChange::new("rename_from", name), AuditedChange::new("rename_to", to)]
+            }
+        });
+        records.collect()
+    }
+
+    fn with_text(&self, verb: &str, kind: DefinitionKind, name: String, text: String) -> AuditedChange {
+        let definition =
+            Definition { kind, name, text, uses: vec![], created: Lsn(0), created_at: TimestampMs(0), altered: Lsn(0) };
+        let text = Some(catalog::shown(&definition, &self.shared.options.source_kinds));
+        AuditedChange { text, ..AuditedChange::new(&format!("{verb} {kind}"), definition.name) }
+    }
+}
+
+impl AuditedChange {
+    pub fn new(action: &str, name: String) -> Self {
+        Self { action: action.replace(' ', "_"), name, text: None }
+    }
+
+    pub fn record(&self, identity: &Identity, error: Option<&dyn Display>) {
+        let resource = match self.action.rsplit('_').next() {
+            Some("topic") => Resource::topic(&self.name),
+            Some("sink") => Resource::sink(&self.name),
+            _ => Resource::view(&self.name),
+        };
+        identity.audit_definition(&self.action, resource, self.text.as_deref(), error);
+    }
+}
