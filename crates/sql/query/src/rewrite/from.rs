@@ -149,33 +149,29 @@ fn unnest(factor: &mut TableFactor, is_maintained: bool) {
         TableFactor::Table { name, args: Some(TableFunctionArgs { args, .. }), alias, with_ordinality, .. }
         | TableFactor::Function { name, args, alias, with_ordinality, .. } => {
             let Some((name, lists, names)) = lists_of(name, args, *with_ordinality || is_maintained) else { return };
-            (name, lists, names, alias.clone(), *with_ordinality)
+            (name, lists, names.to_vec(), alias.clone(), *with_ordinality)
         }
-        TableFactor::UNNEST { array_exprs, alias, with_ordinality: true, .. } if array_exprs.len() == 1 => {
-            ("unnest".to_owned(), array_exprs.clone(), &[][..], alias.clone(), true)
+        TableFactor::UNNEST { array_exprs, alias, with_ordinality: true, .. } if !array_exprs.is_empty() => {
+            ("unnest".to_owned(), array_exprs.clone(), vec!["unnest"; array_exprs.len()], alias.clone(), true)
         }
         _ => return,
     };
     if is_numbered {
-        let number = |number: &str| Expr::value(Value::Number(number.to_owned(), false));
-        let count = call("array_length", vec![lists[0].clone(), number("1")]);
-        lists.push(call("generate_series", vec![number("1"), synonyms::cast(count, DataType::BigInt(None))]));
+        // Only the arrays of `unnest` can have different lengths.
+        lists.push(row_numbers(if name == "unnest" { &lists } else { &lists[..1] }));
     }
+
     let has_names = alias.as_ref().is_some_and(|alias| !alias.columns.is_empty());
-    if !has_names && (is_numbered || !names.is_empty() || alias.is_none()) {
+    if is_numbered || !has_names && (!names.is_empty() || alias.is_none()) {
         let has_alias = alias.is_some();
-        let table = alias.map_or_else(|| Ident::new(name), |alias| alias.name);
+        let (table, mut columns) =
+            alias.map_or_else(|| (Ident::new(name), vec![]), |alias| (alias.name, alias.columns));
         let one = [table.value.as_str()];
         // A single column takes the relation's name.
-        let names = if names.len() > 1 || (!has_alias && !names.is_empty()) { names } else { &one[..] };
+        let names = if names.len() > 1 || (!has_alias && !names.is_empty()) { &names[..] } else { &one[..] };
         let names = names.iter().copied().chain(is_numbered.then_some("ordinality"));
-        let columns = names.map(|name| TableAliasColumnDef { name: Ident::new(name), data_type: None }).collect();
+        columns.extend(names.skip(columns.len()).map(TableAliasColumnDef::from_name));
         alias = Some(TableAlias { explicit: true, name: table, columns, at: None });
-    } else if let Some(alias) = &mut alias
-        && is_numbered
-        && alias.columns.len() + 1 == lists.len()
-    {
-        alias.columns.push(TableAliasColumnDef::from_name("ordinality"));
     }
     *factor = TableFactor::UNNEST {
         array_exprs: lists,
@@ -184,6 +180,17 @@ fn unnest(factor: &mut TableFactor, is_maintained: bool) {
         with_offset_alias: None,
         with_ordinality: false,
     };
+}
+
+/// The numbers from 1 to the length of the longest list.
+fn row_numbers(lists: &[Expr]) -> Expr {
+    let one = || Expr::value(Value::Number("1".to_owned(), false));
+    let length = |list: &Expr| call("array_length", vec![list.clone(), one()]);
+    let count = match lists {
+        [list] => length(list),
+        _ => call("greatest", lists.iter().map(length).collect()),
+    };
+    call("generate_series", vec![one(), synonyms::cast(count, DataType::BigInt(None))])
 }
 
 /// Returns a set-returning function's name, one list per column, and the column names.

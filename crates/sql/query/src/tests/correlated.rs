@@ -39,6 +39,17 @@ fn rows_are_numbered() {
 }
 
 #[test]
+fn the_longest_of_several_arrays_is_numbered() {
+    let arrays =
+        "(VALUES (1, ARRAY[7], ARRAY['x', NULL]), (2, NULL, ARRAY['y']), (3, '{}'::int[], NULL)) AS t(id, a, b)";
+    let joined = format!(
+        "SELECT id, u.* FROM {arrays} LEFT JOIN unnest(a, b) WITH ORDINALITY u(x) ON true ORDER BY id, ordinality"
+    );
+    assert_eq!(rows(&joined), ["1|7|x|1", "1|NULL|NULL|2", "2|NULL|y|1", "3|NULL|NULL|NULL"]);
+    assert_eq!(rows("SELECT * FROM unnest(ARRAY[5], ARRAY[6, 7]) WITH ORDINALITY"), ["5|6|1", "NULL|7|2"]);
+}
+
+#[test]
 fn objects_are_spread_in_from() {
     let each = "SELECT e.key, value FROM (VALUES ('{\"a\": 1, \"b\": \"x\"}'::jsonb)) AS t(data), jsonb_each(t.data) AS e ORDER BY 1";
     assert_eq!(rows(each), ["a|1", "b|\"x\""]);
