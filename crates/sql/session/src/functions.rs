@@ -31,6 +31,8 @@ enum Kind {
     Setting(BTreeMap<String, String>),
     SetConfig(Arc<SessionNames>),
     FormatType,
+    /// Its first argument, because the catalog has expressions as text.
+    Expression,
     /// Converts between a relation's name and OID.
     Relation(Arc<SessionNames>),
     /// Converts between a type's name and OID.
@@ -57,6 +59,7 @@ pub(crate) fn of_session(process: i32, names: &Arc<SessionNames>) -> Vec<Arc<Sca
         function("current_setting", &[1, 2], DataType::Utf8, Kind::Setting(settings.by_name())),
         function(set_config::SET_CONFIG, &[3], DataType::Utf8, Kind::SetConfig(Arc::clone(names))),
         function("format_type", &[2], DataType::Utf8, Kind::FormatType),
+        function("pg_get_expr", &[2, 3], DataType::Utf8, Kind::Expression),
         function("pg_typeof", &[1], DataType::Utf8, Kind::TypeOf),
         function("daybook_regclass", &[1], DataType::Null, Kind::Relation(Arc::clone(names))),
         function("daybook_regtype", &[1], DataType::Null, Kind::Type),
@@ -104,7 +107,6 @@ const NO_TEXT: &[(&str, &[usize])] = &[
     ("obj_description", &[1, 2]),
     ("col_description", &[2]),
     ("shobj_description", &[2]),
-    ("pg_get_expr", &[2, 3]),
     ("pg_get_partkeydef", &[1]),
     ("pg_get_triggerdef", &[1, 2]),
     ("pg_get_ruledef", &[1, 2]),
@@ -210,6 +212,7 @@ impl ScalarUDFImpl for SessionFunction {
                     pairs.map(|(oid, modifier)| Some(type_name(oid?, modifier.unwrap_or(-1)))).collect::<StringArray>(),
                 )
             }
+            Kind::Expression => array(0, &DataType::Utf8)?,
             Kind::TypeOf => {
                 let (oid, ..) = pg_type(&args.arg_fields[0]);
                 return Ok(ColumnarValue::Scalar(ScalarValue::from(type_name(oid, -1))));

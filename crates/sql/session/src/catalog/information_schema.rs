@@ -7,12 +7,14 @@ use datafusion::catalog::TableProvider;
 use datafusion::scalar::ScalarValue;
 use daybook_query::{PG_TYPE_KEY, SqlError};
 
-use super::relations::RelationInfo;
+use super::relations::{RelationInfo, default_of, modifier_of};
 use super::system_table::{Row, SystemTable, integer, text, texts};
 use super::{RelationKind, relations};
 use crate::names::SessionNames;
 
 const DATABASE: &str = "daybook";
+/// What PostgreSQL reports for a text without a declared length.
+const TEXT_BYTES_MAX: i32 = 1 << 30;
 
 /// Relations that are always empty.
 const EMPTY: [(&str, &[&str]); 9] = [
@@ -194,24 +196,37 @@ fn column_row(relation: &RelationInfo, at: usize, field: &Field) -> Row {
         DataType::Decimal128(precision, scale) | DataType::Decimal256(precision, scale) => {
             (Some(i32::from(*precision)), Some(10), Some(i32::from(*scale)))
         }
+        DataType::LargeBinary => (None, Some(10), None),
         _ => (None, None, None),
     };
-    let is_time = matches!(field.data_type(), DataType::Timestamp(..) | DataType::Time64(_) | DataType::Interval(_));
+    let (characters, bytes) = match (udt, modifier_of(field)) {
+        ("varchar", Some(length)) => (Some(length), Some(length.saturating_mul(4))),
+        ("text", _) => (None, Some(TEXT_BYTES_MAX)),
+        _ => (None, None),
+    };
+    let places = match field.data_type() {
+        DataType::Date32 => Some(0),
+        DataType::Timestamp(..) | DataType::Time64(_) | DataType::Interval(_) => {
+            Some(modifier_of(field).unwrap_or(6).min(6))
+        }
+        _ => None,
+    };
+
     vec![
         texts(DATABASE),
         texts(&relation.schema_name),
         texts(relation.name.clone()),
         texts(field.name().clone()),
         number(i32::try_from(at + 1).ok()),
-        none(),
+        ScalarValue::Utf8(default_of(field).map(str::to_owned)),
         texts(if field.is_nullable() { "YES" } else { "NO" }),
         texts(data_type),
-        number(None),
-        number(None),
+        number(characters),
+        number(bytes),
         number(precision),
         number(radix),
         number(scale),
-        number(is_time.then_some(6)),
+        number(places),
         none(),
         texts(DATABASE),
         texts("pg_catalog"),
@@ -248,6 +263,10 @@ fn type_names(field: &Field) -> (&'static str, &'static str) {
         DataType::Timestamp(_, Some(_)) => ("timestamp with time zone", "timestamptz"),
         DataType::Interval(_) => ("interval", "interval"),
         DataType::Binary => ("bytea", "bytea"),
+        DataType::Utf8 if modifier_of(field).is_some() => ("character varying", "varchar"),
+        DataType::List(item) if *item.data_type() == DataType::Utf8 && modifier_of(field).is_some() => {
+            ("ARRAY", "_varchar")
+        }
         DataType::List(item) => ("ARRAY", array_name(type_names(item).1)),
         _ => ("text", "text"),
     }

@@ -28,6 +28,7 @@ pub(super) fn table(names: &SessionNames, name: &str) -> Result<Option<Arc<dyn T
     Ok(Some(match name {
         "pg_class" => Arc::new(class::pg_class(names)),
         "pg_attribute" => Arc::new(attribute::pg_attribute(names)),
+        "pg_attrdef" => Arc::new(attribute::pg_attrdef(names)),
         "pg_namespace" => Arc::new(small::pg_namespace(names)),
         "pg_database" => Arc::new(small::pg_database(names)),
         "pg_tables" => Arc::new(class::pg_tables(names)),

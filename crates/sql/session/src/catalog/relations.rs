@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use datafusion::arrow::datatypes::{Schema, SchemaRef};
+use datafusion::arrow::datatypes::{Field, Schema, SchemaRef};
 use daybook_auth::{Operation, Resource};
 use daybook_query::{CreateView, Named, Names, QueryContext, SqlError};
+use daybook_relation::{Column, Relation};
 use daybook_shards::{Definition, DefinitionKind};
 use daybook_text::{PUBLIC, SYSTEM_SCHEMAS, stored_name};
 
@@ -13,6 +14,10 @@ use super::{DAYBOOK, daybook_schema};
 use crate::internal_relations::is_internal;
 use crate::names::SessionNames;
 use crate::output;
+
+/// Keys in the metadata of a table's column, only in [`RelationInfo::columns`].
+const DEFAULT_KEY: &str = "daybook.default";
+const MODIFIER_KEY: &str = "daybook.modifier";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RelationKind {
@@ -84,6 +89,16 @@ pub(crate) fn schemas(names: &SessionNames) -> BTreeSet<String> {
     schemas.chain([PUBLIC]).chain(SYSTEM_SCHEMAS).map(str::to_owned).collect()
 }
 
+/// The expression after `DEFAULT`, as it was written.
+pub(super) fn default_of(column: &Field) -> Option<&str> {
+    column.metadata().get(DEFAULT_KEY).map(String::as_str)
+}
+
+/// The declared length of a `varchar`, or the decimal places of a time. For an array, that of its elements.
+pub(super) fn modifier_of(column: &Field) -> Option<i32> {
+    column.metadata().get(MODIFIER_KEY)?.parse().ok()
+}
+
 /// Returns `None` for a source, which is not a relation.
 fn defined(names: &SessionNames, definition: &Definition) -> Option<RelationInfo> {
     let kind = match definition.kind {
@@ -129,5 +144,25 @@ fn columns(names: &SessionNames, definition: &Definition) -> Result<SchemaRef, S
         }
         None => Arc::new(Schema::empty()),
     };
-    Ok(output::schema(&planned))
+    let schema = output::schema(&planned);
+    if definition.kind != DefinitionKind::Table {
+        return Ok(schema);
+    }
+
+    let relation = names.shared.relation(definition)?;
+    let Relation::Table { definition: table, .. } = &*relation else { return Ok(schema) };
+    let fields = schema.fields().iter().zip(&table.columns).map(|(field, column)| with_declaration(field, column));
+    Ok(Arc::new(Schema::new(Vec::from_iter(fields))))
+}
+
+fn with_declaration(field: &Field, column: &Column) -> Field {
+    let mut metadata = field.metadata().clone();
+    if let Some(default) = column.default.as_ref().filter(|default| !default.eq_ignore_ascii_case("null")) {
+        metadata.insert(DEFAULT_KEY.to_owned(), default.clone());
+    }
+    // A `UNIT` also sets the modifier, but does not change the type.
+    if let Some(modifier) = column.modifier.filter(|_| column.unit.is_none()) {
+        metadata.insert(MODIFIER_KEY.to_owned(), modifier.to_string());
+    }
+    field.clone().with_metadata(metadata)
 }

@@ -43,6 +43,31 @@ async fn information_schema_lists_relations_and_columns() {
     assert_eq!(client.rows(keys).await, ["orders|id", "spend|customer"]);
 }
 
+#[tokio::test]
+async fn defaults_and_lengths_are_listed() {
+    let node = Node::start().await;
+    let mut client = node.client();
+    client
+        .done("CREATE TABLE t (n int DEFAULT 1 + 1, v varchar(5) DEFAULT 'a', at timestamp(3), l varchar(2)[])")
+        .await;
+
+    let standard = "SELECT udt_name, column_default, character_maximum_length, datetime_precision \
+                    FROM information_schema.columns WHERE table_name = 't' ORDER BY ordinal_position";
+    let expected = ["int4|1 + 1|NULL|NULL", "varchar|'a'|5|NULL", "timestamp|NULL|NULL|3", "_varchar|NULL|NULL|NULL"];
+    assert_eq!(client.rows(standard).await, expected);
+
+    let own = "SELECT format_type(atttypid, atttypmod), \
+               (SELECT pg_get_expr(adbin, adrelid) FROM pg_attrdef WHERE adrelid = attrelid AND adnum = attnum AND atthasdef) \
+               FROM pg_attribute WHERE attrelid = 't'::regclass ORDER BY attnum";
+    let expected = [
+        "integer|1 + 1",
+        "character varying(5)|'a'",
+        "timestamp(3) without time zone|NULL",
+        "character varying(2)[]|NULL",
+    ];
+    assert_eq!(client.rows(own).await, expected);
+}
+
 /// The queries that psql 16 sends for `\d`, `\dt`, `\l`, `\dn` and `\d orders`.
 #[tokio::test]
 async fn psql_describe_commands_work() {

@@ -1,10 +1,10 @@
-//! Columns: `pg_attribute`.
+//! Columns: `pg_attribute`, and their defaults: `pg_attrdef`.
 
 use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::scalar::ScalarValue;
 
-use super::oids::{Oids, int, name, oid, pg_type};
-use crate::catalog::relations;
+use super::oids::{Oids, hashed, int, name, oid, pg_type};
+use crate::catalog::relations::{default_of, relations};
 use crate::catalog::system_table::{Row, SystemTable, boolean, integer, list, text, texts};
 use crate::names::SessionNames;
 
@@ -50,11 +50,29 @@ pub(super) fn pg_attribute(names: &SessionNames) -> SystemTable {
     })
 }
 
+/// `adbin` is the text of the expression, which `pg_get_expr` returns unchanged.
+pub(super) fn pg_attrdef(names: &SessionNames) -> SystemTable {
+    let fields = vec![oid("oid"), oid("adrelid"), Field::new("adnum", DataType::Int16, true), text("adbin")];
+    let relations = relations(names);
+    SystemTable::new(fields, move || {
+        let (oids, mut rows) = (Oids::of(&relations), Vec::new());
+        for relation in &relations {
+            let table = oids.get(relation);
+            for (at, field) in relation.columns.fields().iter().enumerate() {
+                let Some(default) = default_of(field) else { continue };
+                let own = hashed(&table.to_string(), field.name()).cast_signed();
+                rows.push(vec![int(own), int(table), ScalarValue::Int16(i16::try_from(at + 1).ok()), texts(default)]);
+            }
+        }
+        Ok(rows)
+    })
+}
+
 fn row(relation: i32, at: usize, field: &Field) -> Row {
     let (type_oid, length, modifier) = pg_type(field);
     let number = i16::try_from(at + 1).unwrap_or(i16::MAX);
     let is_array = matches!(field.data_type(), DataType::List(_));
-    let is_text = type_oid == 25;
+    let is_text = matches!(type_oid, 25 | 1043);
     let flag = |value| ScalarValue::Boolean(Some(value));
     let small = |value| ScalarValue::Int16(Some(value));
     vec![
@@ -71,7 +89,7 @@ fn row(relation: i32, at: usize, field: &Field) -> Row {
         texts(if length < 0 { "x" } else { "p" }),
         texts(""),
         flag(!field.is_nullable()),
-        flag(false),
+        flag(default_of(field).is_some()),
         flag(false),
         texts(""),
         texts(""),

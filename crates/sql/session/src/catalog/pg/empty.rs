@@ -5,8 +5,7 @@ use datafusion::arrow::datatypes::{DataType, Field};
 use super::oids::oid;
 use crate::catalog::system_table::{SystemTable, boolean, integer, text};
 
-const TABLES: [(&str, &str); 33] = [
-    ("pg_attrdef", "oid:oid oid:adrelid int:adnum adbin"),
+const TABLES: [(&str, &str); 32] = [
     (
         "pg_proc",
         "oid:oid proname oid:pronamespace oid:proowner oid:prolang prokind provolatile bool:proretset int:pronargs oid:prorettype proargtypes proallargtypes proargmodes proargnames prosrc probin bool:prosecdef bool:proleakproof bool:proisstrict proparallel proacl",

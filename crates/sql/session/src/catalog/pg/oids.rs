@@ -7,6 +7,7 @@ use datafusion::scalar::ScalarValue;
 use daybook_query::PG_TYPE_KEY;
 
 use crate::catalog::RelationInfo;
+use crate::catalog::relations::modifier_of;
 
 /// The first OID that PostgreSQL does not reserve.
 const FIRST: u32 = 16_384;
@@ -61,7 +62,7 @@ pub(crate) fn key_name(relation: &RelationInfo) -> String {
 }
 
 /// The FNV-1a hash of the name, mapped to the unreserved OID range.
-fn hashed(schema: &str, name: &str) -> u32 {
+pub(super) fn hashed(schema: &str, name: &str) -> u32 {
     let hash = schema
         .bytes()
         .chain([b'.'])
@@ -84,7 +85,7 @@ pub(crate) fn int(value: i32) -> ScalarValue {
     ScalarValue::Int32(Some(value))
 }
 
-/// A column's type OID, size in bytes (or -1) and type modifier (precision and scale).
+/// A column's type OID, size in bytes (or -1) and type modifier (length, or precision and scale).
 pub(crate) fn pg_type(field: &Field) -> (i32, i16, i32) {
     let (oid, length, modifier) = match field.metadata().get(PG_TYPE_KEY).map(String::as_str) {
         Some("jsonb") => (3802, -1, -1),
@@ -94,7 +95,14 @@ pub(crate) fn pg_type(field: &Field) -> (i32, i16, i32) {
         Some("name") => (19, 64, -1),
         _ => plain(field.data_type()),
     };
-    (oid, length, modifier)
+
+    // The modifier of a `varchar` includes the four bytes of its header.
+    match (oid, modifier_of(field)) {
+        (25, Some(characters)) => (1043, length, characters.saturating_add(4)),
+        (1009, Some(characters)) => (1015, length, characters.saturating_add(4)),
+        (1083 | 1114 | 1115 | 1183 | 1184 | 1185, Some(places)) => (oid, length, places.min(6)),
+        _ => (oid, length, modifier),
+    }
 }
 
 fn plain(data_type: &DataType) -> (i32, i16, i32) {

@@ -46,7 +46,7 @@ const TYPES: [Type; 34] = [
     (2276, "any", 4, "P", 0, "\"any\""),
 ];
 
-/// The result of `format_type`, including precision and scale for a numeric.
+/// The result of `format_type`, including a length, or precision and scale.
 pub(crate) fn type_name(oid: i32, modifier: i32) -> String {
     if oid == 0 {
         return "-".to_owned();
@@ -57,11 +57,13 @@ pub(crate) fn type_name(oid: i32, modifier: i32) -> String {
                 let modifier = modifier - 4;
                 format!("numeric({},{})", modifier >> 16, modifier & 0xffff)
             }
+            (1043, 4..) => format!("{name}({})", modifier - 4),
+            (1083 | 1114 | 1184, 0..) => name.replacen(' ', &format!("({modifier}) "), 1),
             _ => (*name).to_owned(),
         };
     }
     match TYPES.iter().find(|known| known.4 == oid) {
-        Some((_, _, _, _, _, name)) => format!("{name}[]"),
+        Some((element, ..)) => format!("{}[]", type_name(*element, modifier)),
         None => "???".to_owned(),
     }
 }
