@@ -35,7 +35,7 @@ pub struct ProcessLimits {
     pub process_bytes_max: usize,
     /// The processor time that one thread may use for interrupted work. A busy machine does not increase it.
     pub interrupted_cpu_max: Duration,
-    /// The processor time for planning a defined view, during which sessions cannot read views.
+    /// The processor time for planning a defined view, during which no other view can start.
     pub view_planning_cpu_max: Duration,
     /// The workers of the multi-threaded runtime that [`Account::poll`] may occupy. Must be fewer than all.
     pub busy_workers_max: usize,

@@ -1,7 +1,7 @@
 //! What changes about a view while it runs: the views that it reads, its indexes, and its part in a replacement.
 //!
 //! A view does not advance while its links are older than the definitions. It therefore sees each switch before it
-//! reaches the LSN of that switch.
+//! reaches the LSN of that switch. The links of a view that a change does not affect are renewed before any view is planned.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;

@@ -3,6 +3,8 @@
 mod erasure;
 mod follow;
 mod replace;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -18,7 +20,7 @@ use daybook_query::{CreateView, SqlError};
 use daybook_shards::{Definitions, ShardClient, ViewReport};
 use daybook_text::sqlstate;
 use daybook_types::{Lsn, TopicId, TopicName};
-use futures::future::select;
+use futures::future::{Either, select};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -62,6 +64,8 @@ struct Inner {
     wake_ups: Arc<WakeUps>,
     memory: Arc<MemoryBudget>,
     running: Mutex<Set>,
+    /// Held while views are planned and started. It is locked before `running`.
+    following: Mutex<()>,
     temporary: AtomicU64,
     /// By the name of the sink, each with the last change of its definition.
     sink_follow_ups: Mutex<BTreeMap<String, (Lsn, FollowUps)>>,
@@ -144,6 +148,7 @@ impl Views {
             dir,
             options,
             running: Mutex::default(),
+            following: Mutex::default(),
             temporary: AtomicU64::new(0),
             sink_follow_ups: Mutex::default(),
             follower: Mutex::new(None),
@@ -221,9 +226,11 @@ impl Views {
         Some(ViewHandle { shared: Arc::clone(&running.shared) })
     }
 
-    /// `None`: no materialized view has that name.
+    /// `None`: no materialized view has that name. Waits for planning only if the view or one of its inputs has changed.
     pub fn view(&self, name: &str) -> Option<ViewHandle> {
-        self.inner.follow_definitions();
+        if !self.inner.is_current(name) {
+            self.inner.follow_definitions();
+        }
         let running = self.inner.running.lock();
         running.views.get(name).map(|running| ViewHandle { shared: Arc::clone(&running.shared) })
     }
@@ -290,9 +297,7 @@ impl Views {
             let is_stalled = known.has_lost_input || running.shared.is_stopped();
             (state_name(&running.dir), ViewReport { is_live: is_live && !is_stalled, is_stalled, ..known })
         };
-        // The lock is held while new views are planned. Other members wait for a view that is not reported.
-        let set = self.inner.running.try_lock_for(std::time::Duration::from_millis(10));
-        set.map(|set| set.views.values().map(report).collect()).unwrap_or_default()
+        self.inner.running.lock().views.values().map(report).collect()
     }
 
     /// The stored state of all views, or of the one with the directory name `only`, for [`crate::import_dump`]. It is
@@ -370,10 +375,18 @@ fn check_topic(topic: &str, inputs: &[TopicId], catalog: &Catalog) -> Result<(),
 /// Starts and stops views when the definitions change.
 async fn follow(inner: Weak<Inner>, mut definitions: watch::Receiver<Arc<Definitions>>) {
     while let Some(inner) = inner.upgrade() {
-        let followed = tokio::task::spawn_blocking(move || inner.follow_definitions());
-        if followed.await.is_err()
-            || matches!(tokio::time::timeout(REPLACED_KEPT, definitions.changed()).await, Ok(Err(_)))
-        {
+        let (following, mut meanwhile) = (Arc::clone(&inner), definitions.clone());
+        let mut followed = tokio::task::spawn_blocking(move || following.follow_definitions());
+        let followed = loop {
+            match select(&mut followed, std::pin::pin!(meanwhile.changed())).await {
+                Either::Left((followed, _)) => break followed,
+                Either::Right((Ok(()), _)) => inner.continue_unchanged(),
+                Either::Right((Err(_), _)) => return,
+            }
+        };
+        drop(inner);
+
+        if followed.is_err() || matches!(tokio::time::timeout(REPLACED_KEPT, definitions.changed()).await, Ok(Err(_))) {
             return;
         }
     }

@@ -1,8 +1,10 @@
 //! Makes the running views match the definitions.
 //!
 //! A running view is identified by its state, not by its name. Only state that no definition names is removed here.
+//!
+//! Planning can take long, so the running views are not locked meanwhile. Only one thread follows the definitions at a time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -38,8 +40,11 @@ pub(super) struct Planned {
     results: Vec<String>,
 }
 
+/// A new plan, or the reason why the view is stalled.
+type NewPlan = Result<(Planned, Compiled), String>;
+
 /// A view is planned again when this changes.
-#[derive(PartialEq)]
+#[derive(Clone, PartialEq)]
 struct Basis {
     text: String,
     visible: Definitions,
@@ -49,11 +54,20 @@ struct Basis {
 
 impl Inner {
     pub(super) fn follow_definitions(&self) {
-        let set = &mut *self.running.lock();
-        self.remove_replaced(set, REPLACED_KEPT);
+        let _following = self.following.lock();
+        let mut set = self.running.lock();
+        self.remove_replaced(&mut set, REPLACED_KEPT);
 
         let definitions = self.shard.definitions();
         if set.is_closed || set.definitions.as_ref().is_some_and(|known| Arc::ptr_eq(known, &definitions)) {
+            return;
+        }
+        drop(set);
+
+        self.continue_unchanged();
+        let mut plans = self.plan_changed(&definitions);
+        let set = &mut *self.running.lock();
+        if set.is_closed {
             return;
         }
 
@@ -62,7 +76,10 @@ impl Inner {
         for view in inputs_first(&definitions).iter().filter(|view| view.kind == DefinitionKind::MaterializedView) {
             let binding = Binding::of(view);
             let known = binding.state().and_then(|state| by_state.remove(state));
-            let running = self.update(set, known, view, &binding, &definitions);
+            let running = match plans.remove(&view.name) {
+                Some(plan) => self.update(set, known, plan, view, &binding, &definitions),
+                None => known.expect("only a running view is not planned"),
+            };
 
             if let Some(old) = binding.replaces.as_ref().and_then(|state| by_state.remove(state)) {
                 let (since, at) = (old.shared.named_since(), binding.switched.unwrap_or(view.altered));
@@ -79,6 +96,91 @@ impl Inner {
         set.ending.retain(|job| !job.is_finished());
         set.definitions = Some(definitions);
         set.temporary.iter().filter_map(|(_, view)| view.upgrade()).for_each(|view| set.link_temporary(&view));
+    }
+
+    /// Whether the view `name` runs with the current definitions of itself and of everything that it reads.
+    pub(super) fn is_current(&self, name: &str) -> bool {
+        self.continue_unchanged();
+        let running = self.running.lock().views.get(name).map(|running| running.shared.links());
+        running.is_some_and(|links| Arc::ptr_eq(&links.definitions, &self.shard.definitions()))
+    }
+
+    /// Lets the views that no change of definitions affects advance, without waiting for the plans of other views.
+    pub(super) fn continue_unchanged(&self) {
+        let set = self.running.lock();
+        let definitions = self.shard.definitions();
+        let Some(known) = set.definitions.as_ref().filter(|known| !Arc::ptr_eq(known, &definitions)) else { return };
+
+        let mut unchanged = BTreeSet::new();
+        for definition in inputs_first(&definitions) {
+            let is_known = known.get(&definition.name) == Some(&definition);
+            if is_known && definition.uses.iter().all(|used| unchanged.contains(used)) {
+                unchanged.insert(definition.name.clone());
+            }
+        }
+
+        let defined = unchanged.iter().filter_map(|name| Some(Arc::clone(&set.views.get(name)?.shared)));
+        let temporary = set.temporary.iter().filter_map(|(_, view)| view.upgrade());
+        for view in defined.chain(temporary) {
+            let links = view.links();
+            let is_affected = links.upstreams.iter().any(|link| !unchanged.contains(&link.name));
+            if !is_affected && !Arc::ptr_eq(&links.definitions, &definitions) {
+                view.set_links(Links { definitions: Arc::clone(&definitions), ..Links::clone(&links) });
+            }
+        }
+    }
+
+    /// Plans the views that do not run with a current plan. Returns the plans by the names of the views.
+    fn plan_changed(&self, definitions: &Arc<Definitions>) -> BTreeMap<String, NewPlan> {
+        let basis_of = |running: &Running| {
+            let (state, shape) = running.shape()?;
+            Some((state, (running.planned.as_ref()?.basis.clone(), shape)))
+        };
+        let mut by_state: BTreeMap<_, _> = self.running.lock().views.values().filter_map(basis_of).collect();
+
+        let mut plans = BTreeMap::new();
+        let mut by_name = BTreeMap::<String, (String, Arc<Shape>)>::new();
+        for view in inputs_first(definitions).iter().filter(|view| view.kind == DefinitionKind::MaterializedView) {
+            let binding = Binding::of(view);
+            let state = binding.state().unwrap_or_default();
+            let shapes = binding.results().filter_map(|name| by_name.get(name).cloned()).collect();
+            let basis = Basis { text: view.text.clone(), visible: binding.visible(definitions), shapes };
+
+            let shape = match by_state.remove(state).filter(|(known, _)| *known == basis) {
+                Some((_, shape)) => Some(shape),
+                None => {
+                    let plan = self.plan_in_account(basis, view, &binding, definitions);
+                    let shape = plan.as_ref().ok().map(|(planned, _)| Arc::clone(&planned.shape));
+                    plans.insert(view.name.clone(), plan);
+                    shape
+                }
+            };
+            by_name.extend(shape.map(|shape| (view.name.clone(), (state.to_owned(), shape))));
+
+            if let Some(replaced) = &binding.replaces {
+                by_state.remove(replaced);
+            }
+        }
+        plans
+    }
+
+    fn plan_in_account(
+        &self,
+        basis: Basis,
+        view: &Definition,
+        binding: &Binding,
+        definitions: &Arc<Definitions>,
+    ) -> NewPlan {
+        let id = account_id(binding);
+        if let Some(reason) = self.suspension(id) {
+            return Err(reason);
+        }
+
+        let account = Account::open(Owner::View { id, name: view.name.clone(), is_planning: true });
+        account.run(|| catching_panics(|| self.plan(basis, binding, definitions))).map_err(|error| {
+            let error = with_current_columns(error, binding, definitions);
+            format!("its query can't be planned: {error}; change it with CREATE OR REPLACE MATERIALIZED VIEW")
+        })
     }
 
     pub(super) fn remove_replaced(&self, set: &mut Set, kept: Duration) {
@@ -102,30 +204,12 @@ impl Inner {
         &self,
         set: &mut Set,
         mut known: Option<Running>,
+        plan: NewPlan,
         definition: &Definition,
         binding: &Binding,
         definitions: &Arc<Definitions>,
     ) -> Running {
-        let shapes = binding.results().filter_map(|name| set.views.get(name)?.shape()).collect();
-        let basis = Basis { text: definition.text.clone(), visible: binding.visible(definitions), shapes };
-        if let Some(same) = known.take_if(|known| known.planned.as_ref().is_some_and(|planned| planned.basis == basis))
-        {
-            return same;
-        }
-
-        let state = binding.state().unwrap_or_default();
-        let (dir, id) = (self.dir.join(state), xxhash_rust::xxh3::xxh3_64(state.as_bytes()).max(1));
-        let owner = |is_planning| Owner::View { id, name: definition.name.clone(), is_planning };
-        let plan = || {
-            Account::open(owner(true)).run(|| catching_panics(|| self.plan(basis, binding, definitions))).map_err(
-                |error| {
-                    let error = with_current_columns(error, binding, definitions);
-                    format!("its query can't be planned: {error}; change it with CREATE OR REPLACE MATERIALIZED VIEW")
-                },
-            )
-        };
-        let plan = self.suspension(id).map_or_else(plan, Err);
-
+        let dir = self.dir.join(binding.state().unwrap_or_default());
         let is_unchanged = |known: &mut Running| match (&known.planned, &plan) {
             (Some(old), Ok((new, _))) => {
                 old.view == new.view && old.inputs == new.inputs && old.shape.has_same_state(&new.shape)
@@ -159,7 +243,8 @@ impl Inner {
         shared.about.lock().report.fingerprint = planned.shape.fingerprint;
         *shared.earlier.lock() = earlier;
 
-        let running = self.run(start, planned.view.clone(), compiled, shared, dir, owner(false));
+        let owner = Owner::View { id: account_id(binding), name: definition.name.clone(), is_planning: false };
+        let running = self.run(start, planned.view.clone(), compiled, shared, dir, owner);
         Running { planned: Some(planned), ..running }
     }
 
@@ -224,6 +309,10 @@ impl Running {
     pub(super) fn shape(&self) -> Option<(String, Arc<Shape>)> {
         Some((state_name(&self.dir), Arc::clone(&self.planned.as_ref()?.shape)))
     }
+}
+
+fn account_id(binding: &Binding) -> u64 {
+    xxhash_rust::xxh3::xxh3_64(binding.state().unwrap_or_default().as_bytes()).max(1)
 }
 
 /// The planner lists the columns that the view sees. A replacement also sees those that were added since.
