@@ -1,5 +1,6 @@
 //! Turns a rewritten syntax tree into a logical plan with DataFusion's planner. The types in this plan are approximate.
 
+pub(crate) mod expansion;
 pub(crate) mod grouped_subqueries;
 pub(crate) mod operators;
 pub(crate) mod provider;
@@ -26,6 +27,7 @@ pub(crate) fn plan(
     let mut context = PlannerContext::new().with_prepare_param_data_types(parameters.to_vec());
     planner
         .sql_statement_to_plan_with_context(Statement::Query(Box::new(query)), &mut context)
+        .and_then(|plan| if provider.reads_views() { expansion::check_size(&plan).map(|()| plan) } else { Ok(plan) })
         .and_then(grouped_subqueries::read_grouped_operands)
         .and_then(|plan| correlated_subqueries::refuse_shared_random_values(plan, &with))
         .map_err(to_sql_error)

@@ -17,6 +17,7 @@ use datafusion::sql::sqlparser::ast::{DataType as SqlType, Query};
 use daybook_function::FunctionSettings;
 use daybook_text::sqlstate;
 
+use crate::bind::expansion::Lookups;
 use crate::bind::provider::Provider;
 use crate::bind::types::PostgresTypes;
 use crate::bind::{grouped_subqueries, operators};
@@ -49,6 +50,8 @@ pub struct QueryContext {
     deadline: Option<Instant>,
     /// The value of `now()`, if it is not the start of the statement.
     now_ms: Option<i64>,
+    /// Set while a view is planned for the query that reads it.
+    pub(crate) lookups: Option<Lookups>,
 }
 
 impl QueryContext {
@@ -83,6 +86,7 @@ impl QueryContext {
             types: Arc::new(own),
             deadline: None,
             now_ms: None,
+            lookups: None,
         }
     }
 

@@ -1,6 +1,6 @@
 //! How DataFusion's planner asks for relations and functions: relations come from the `Names`, functions from the state.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -21,6 +21,7 @@ use datafusion::scalar::ScalarValue;
 use daybook_function::external;
 use daybook_text::sqlstate;
 
+use super::expansion::Lookups;
 use crate::error::{nearest, to_sql_error};
 use crate::subquery_order::Destination;
 use crate::{Fold, Named, QueryContext, STACK_BYTES, SqlError, parse};
@@ -45,11 +46,17 @@ pub(crate) struct Provider<'a> {
     folds: Vec<Fold>,
     /// Relations that were resolved for their column names. The planner takes them, so that a view is not planned twice.
     resolved: RefCell<HashMap<RelationName, Vec<Arc<dyn TableProvider>>>>,
+    /// Set when the first view is planned.
+    lookups: OnceCell<Lookups>,
 }
 
 impl<'a> Provider<'a> {
     pub(crate) fn new(context: &'a QueryContext, folds: Vec<Fold>) -> Self {
-        Self { context, folds, resolved: RefCell::default() }
+        Self { context, folds, resolved: RefCell::default(), lookups: OnceCell::new() }
+    }
+
+    pub(super) fn reads_views(&self) -> bool {
+        self.lookups.get().is_some()
     }
 
     pub(crate) fn column_names(&self, schema: Option<&str>, name: &str) -> Result<Vec<String>, SqlError> {
@@ -69,6 +76,7 @@ impl<'a> Provider<'a> {
         let late_schema = late_schema.filter(|rest| rest.is_empty() || rest.starts_with('.'));
         let (is_late_rows, schema) = late_schema.map_or((false, schema), |rest| (true, rest.strip_prefix('.')));
 
+        self.context.lookups.as_ref().map_or(Ok(()), Lookups::count)?;
         match self.context.names().relation(schema, name)? {
             Some(named) if is_late_rows => self.late_rows(name, &named),
             Some(Named::Table(table)) => self.in_session_zone(name, table),
@@ -107,8 +115,9 @@ impl<'a> Provider<'a> {
                 format!("view \"{name}\" is nested in more than {VIEW_DEPTH_MAX} other views"),
             ));
         }
-        let inside = self.context.names().inside_view().map(|names| self.context.with_names(names));
-        let context = inside.as_ref().unwrap_or(self.context);
+        let names = self.context.names();
+        let mut context = self.context.with_names(names.inside_view().unwrap_or_else(|| Arc::clone(names)));
+        context.lookups = Some(self.lookups.get_or_init(|| self.context.lookups.clone().unwrap_or_default()).clone());
         let plan = || {
             let outer = VIEW_DEPTH.replace(depth + 1);
             let plan =

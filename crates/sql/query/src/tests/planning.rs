@@ -1,11 +1,12 @@
 //! Column names, view expansion, and queries that cannot be maintained.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use datafusion::logical_expr::LogicalPlan;
 
-use super::{context, names, rows};
-use crate::{CreateView, SqlError};
+use super::{Fixed, context, names, rows};
+use crate::{CreateView, QueryContext, SqlError};
 
 #[test]
 fn columns_are_named_as_in_postgresql() {
@@ -104,4 +105,20 @@ fn a_views_text_is_read() {
     assert_eq!(rows(&format!("SELECT who FROM ({}) AS q ORDER BY who", view.select)), ["x", "z", "NULL"]);
     let error: SqlError = CreateView::parse("CREATE VIEW v AS SELECT 1 AS OF LSN 3").expect_err("AS OF");
     assert_eq!(error.position, Some(27));
+}
+
+#[test]
+fn views_that_multiply_at_each_level_are_refused() {
+    let tenfold = |relation: &str| vec![format!("SELECT n FROM {relation}"); 10].join(" UNION ALL ");
+    for select in [tenfold("lower_view"), format!("WITH once AS (SELECT n FROM lower_view) {}", tenfold("once"))] {
+        let mut names = Fixed::default();
+        names.views.insert("v0".to_owned(), "SELECT 1 AS n".to_owned());
+        for level in 1..=8 {
+            names.views.insert(format!("v{level}"), select.replace("lower_view", &format!("v{}", level - 1)));
+        }
+
+        let context = QueryContext::new(Arc::new(names));
+        context.plan("SELECT * FROM v2").unwrap();
+        assert_eq!(context.plan("SELECT * FROM v8").err().map(|error| error.sqlstate), Some("54001"));
+    }
 }
