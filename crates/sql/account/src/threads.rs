@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 use crate::counters::{self, AccountId};
 use crate::system::CpuClock;
-use crate::{Account, Interruption, LIMITS};
+use crate::{Account, Interruption, LIMITS, Owner};
 
 static THREADS: Mutex<Vec<Arc<ThreadWork>>> = Mutex::new(Vec::new());
 static BUSY_WORKERS: AtomicUsize = AtomicUsize::new(0);
@@ -44,8 +44,14 @@ pub(crate) struct BusyWorker(());
 struct Registration(Arc<ThreadWork>);
 
 /// Why this thread must stop its work, if any account that it works for was interrupted.
+///
+/// A statement can plan a defined view. The plan must not depend on that statement, so its interruption does not count.
 pub fn current_interruption() -> Option<Interruption> {
-    THIS_THREAD.with(|thread| thread.0.calls.lock().iter().find_map(|call| call.account.interruption()))
+    THIS_THREAD.with(|thread| {
+        let calls = thread.0.calls.lock();
+        let view = calls.iter().rposition(|call| matches!(call.account.0.owner, Owner::View { .. }));
+        calls[view.unwrap_or(0)..].iter().find_map(|call| call.account.interruption())
+    })
 }
 
 pub(crate) fn all() -> Vec<Arc<ThreadWork>> {

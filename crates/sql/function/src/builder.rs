@@ -12,6 +12,9 @@ use datafusion::logical_expr::{
     ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
 };
 
+use crate::external;
+use crate::work::check_interruption;
+
 pub(crate) type Returns = fn(&ReturnFieldArgs<'_>, &str) -> Result<FieldRef>;
 pub(crate) type Call = fn(ScalarFunctionArgs, &str) -> Result<ColumnarValue>;
 type Simplify = fn(Vec<Expr>, &SimplifyContext) -> Result<ExprSimplifyResult>;
@@ -97,6 +100,7 @@ impl ScalarUDFImpl for Function {
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        check_interruption().map_err(external)?;
         (self.call)(args, &self.setting)
     }
 

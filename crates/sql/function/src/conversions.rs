@@ -15,7 +15,7 @@ use daybook_value::array_elements;
 
 use crate::json::time_zone;
 use crate::text::outputs;
-use crate::{Function, Type, corrected, external, failure, numbers};
+use crate::{Function, Type, corrected, external, failure, numbers, work};
 
 /// Converts its first argument to the type of the second. Text has the type's output format, so true becomes `t`.
 static CONVERT: LazyLock<Arc<ScalarUDF>> = LazyLock::new(|| {
@@ -43,6 +43,7 @@ pub fn correct_conversion(expr: Expr, schema: &DFSchema) -> Result<Transformed<E
             cast.expr.get_type(schema).ok().filter(|from| differs(from, to)).and_then(|_| converted(&cast.expr, to))
         }
         Expr::ScalarFunction(call) => function(call, schema).filter(|other| *other != expr),
+        Expr::Like(test) => work::bounded_like(test),
         _ => None,
     };
     Ok(replacement.map_or(Transformed::no(expr), Transformed::yes))

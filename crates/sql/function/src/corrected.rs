@@ -1,4 +1,5 @@
-//! DataFusion's functions whose results differ from PostgreSQL's for some arguments. Each keeps its name.
+//! DataFusion's functions whose results differ from PostgreSQL's for some arguments, or whose work needs a limit. Each
+//! keeps its name.
 
 use std::sync::{Arc, LazyLock};
 
@@ -17,8 +18,9 @@ use datafusion::logical_expr::{
 };
 use daybook_text::sqlstate;
 
-use crate::failure;
 use crate::text::texts_of;
+use crate::work::{Argument, PRODUCT_MAX, check_growth, check_interruption, in_pieces, total_product};
+use crate::{external, failure};
 
 /// Characters per line of base64 (RFC 2045).
 const BASE64_LINE: usize = 76;
@@ -47,6 +49,10 @@ fn correction(name: &str) -> Option<Correction> {
         "decode" => decode,
         "encode" => encode,
         "chr" => positive,
+        "levenshtein" | "btrim" | "ltrim" | "rtrim" => quadratic,
+        "strpos" => position,
+        "replace" => replace,
+        "array_to_string" | "array_repeat" | "array_resize" => repeating,
         "ln" | "log" | "log10" | "exp" | "power" | "asin" | "acos" | "acosh" | "atanh" => in_domain,
         _ => return None,
     })
@@ -113,6 +119,7 @@ impl ScalarUDFImpl for Corrected {
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        check_interruption().map_err(external)?;
         let data_type = args.return_type().clone();
         let result = correction(self.name()).unwrap_or(original)(&self.0, args)?;
         Ok(ColumnarValue::Array(cast(&result, &data_type)?))
@@ -122,6 +129,64 @@ impl ScalarUDFImpl for Corrected {
 fn original(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
     let rows = args.number_rows;
     inner.invoke_with_args(args)?.into_array(rows)
+}
+
+/// These compare each character of one text with each character of another.
+fn quadratic(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
+    in_pieces(inner.name(), args, &|args| original(inner, args))
+}
+
+/// DataFusion's search is faster for short texts, but can take quadratic time.
+fn position(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
+    if total_product(&args)? <= PRODUCT_MAX {
+        return original(inner, args);
+    }
+
+    let (texts, parts) = (Argument::texts(&args, 0)?, Argument::texts(&args, 1)?);
+    let positions = (0..args.number_rows).map(|row| {
+        check_interruption().map_err(external)?;
+        let find = |(text, part): (&str, &str)| text.find(part).map_or(0, |at| text[..at].chars().count() as i64 + 1);
+        Ok(texts.text(row).zip(parts.text(row)).map(find))
+    });
+    Ok(Arc::new(positions.collect::<Result<Int64Array>>()?))
+}
+
+fn replace(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
+    let (texts, olds, news) = (Argument::texts(&args, 0)?, Argument::texts(&args, 1)?, Argument::texts(&args, 2)?);
+    let growth = |row, count: fn(&str, &str) -> usize| {
+        let (text, old) = (texts.text(row)?, olds.text(row).filter(|old| !old.is_empty())?);
+        Some(news.text(row)?.len().checked_sub(old.len())? * count(text, old))
+    };
+    let check = |count| check_growth(inner.name(), (0..args.number_rows).filter_map(|row| growth(row, count)));
+
+    // The matches are counted only if their largest possible number is too high.
+    check(|text, old| text.len() / old.len())
+        .or_else(|_| check(|text, old| text.matches(old).count()))
+        .map_err(external)?;
+    original(inner, args)
+}
+
+/// These repeat an argument as often as another one says.
+fn repeating(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
+    let (name, rows) = (inner.name(), 0..args.number_rows);
+    let bytes_of = |at: usize| Argument::any(&args, at).map(|values| values.value_bytes());
+
+    let checked = if name == "array_to_string" {
+        let lists = Argument::any(&args, 0)?;
+        let texts = (1..args.args.len()).map(|at| Argument::texts(&args, at)).collect::<Result<Vec<_>>>()?;
+        let added = |row| texts.iter().filter_map(|texts| texts.text(row)).map(str::len).sum::<usize>();
+        check_growth(name, rows.map(|row| lists.elements(row).saturating_mul(added(row))))
+    } else {
+        let bytes = match (name, args.args.len()) {
+            ("array_repeat", _) => bytes_of(0)?,
+            (_, 3) => bytes_of(2)?,
+            _ => size_of::<i64>(),
+        };
+        let counts = Argument::counts(&args, 1)?;
+        check_growth(name, rows.map(|row| counts.count(row).saturating_mul(bytes)))
+    };
+    checked.map_err(external)?;
+    original(inner, args)
 }
 
 fn doubles(array: &ArrayRef) -> Result<Vec<Option<f64>>> {
@@ -167,16 +232,20 @@ fn array_contains(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRe
     let items = cast(wanted.values(), lists.values().data_type())?;
     let compare = make_comparator(lists.values(), &items, SortOptions::default())?;
     let places = |lists: &ListArray, row: usize| lists.offsets()[row] as usize..lists.offsets()[row + 1] as usize;
-    let results = (0..lists.len()).map(|row| {
-        let is_found = |item: usize| items.is_valid(item) && places(lists, row).any(|at| compare(at, item).is_eq());
-        let holds = if inner.name() == "array_has_all" {
-            places(wanted, row).all(is_found)
-        } else {
-            places(wanted, row).any(is_found)
-        };
-        (lists.is_valid(row) && wanted.is_valid(row)).then_some(holds)
-    });
-    Ok(Arc::new(results.collect::<BooleanArray>()))
+    let needs_all = inner.name() == "array_has_all";
+    let holds = |row: usize| -> Result<bool> {
+        for item in places(wanted, row) {
+            check_interruption().map_err(external)?;
+            let is_found = items.is_valid(item) && places(lists, row).any(|at| compare(at, item).is_eq());
+            if is_found != needs_all {
+                return Ok(is_found);
+            }
+        }
+        Ok(needs_all)
+    };
+    let results =
+        (0..lists.len()).map(|row| (lists.is_valid(row) && wanted.is_valid(row)).then(|| holds(row)).transpose());
+    Ok(Arc::new(results.collect::<Result<BooleanArray>>()?))
 }
 
 /// Delimiters are found from the start, also if fields are counted from the end. That matters if they overlap.

@@ -20,7 +20,8 @@ use datafusion::logical_expr::{
 use datafusion::physical_expr::PhysicalExpr;
 use daybook_text::{SqlError, sqlstate};
 
-use crate::{Function, Returns, failure};
+use crate::work::check_interruption;
+use crate::{Function, Returns, external, failure};
 
 /// Packs its text arguments into the input of a fold.
 pub const FOLD_INPUT: &str = "daybook_fold_input";
@@ -162,8 +163,12 @@ impl Accumulator for Inputs {
 
     fn evaluate(&mut self) -> Result<ScalarValue> {
         let list = self.sorted.evaluate()?.to_array()?;
-        let inputs = list.as_list::<i32>().values().as_string::<i32>().iter().flatten();
-        Ok(inputs.fold(self.fold.initial_state(), |state, input| self.fold.next_state(state, input)).into())
+        let mut state = self.fold.initial_state();
+        for input in list.as_list::<i32>().values().as_string::<i32>().iter().flatten() {
+            state = self.fold.next_state(state, input);
+            check_interruption().map_err(external)?;
+        }
+        Ok(state.into())
     }
 }
 

@@ -12,6 +12,7 @@ use daybook_text::{SqlError, sqlstate};
 use daybook_value::Json;
 
 use crate::overloads::{Answer, Datum, Row, Table};
+use crate::work::check_interruption;
 pub(super) use build::check_keys;
 pub(super) use order::key as order_key;
 
@@ -34,12 +35,8 @@ const JSONB: Table = &[
     ("jsonb_subscript(jsonb, int) jsonb", |row| get(row, |value| value.step(&row.int(1).to_string()))),
     ("jsonb_contains(jsonb, jsonb) bool", |row| contains(row.text(0), row.text(1))),
     ("jsonb_contained(jsonb, jsonb) bool", |row| contains(row.text(1), row.text(0))),
-    ("jsonb_exists(jsonb, text) bool; jsonb_exists_any(jsonb, text[]) bool", |row| {
-        Ok(document(row).map(|value| row.texts(1).into_iter().flatten().any(|key| has(&value, key))).into())
-    }),
-    ("jsonb_exists_all(jsonb, text[]) bool", |row| {
-        Ok(document(row).map(|value| row.texts(1).into_iter().flatten().all(|key| has(&value, key))).into())
-    }),
+    ("jsonb_exists(jsonb, text) bool; jsonb_exists_any(jsonb, text[]) bool", |row| has_keys(row, false)),
+    ("jsonb_exists_all(jsonb, text[]) bool", |row| has_keys(row, true)),
     ("jsonb_typeof(jsonb) text; json_typeof(json) text", |row| Ok(document(row).map(|value| value.kind()).into())),
     ("jsonb_array_length(jsonb) int; json_array_length(json) int", |row| match document(row) {
         Some(Json::Array(items)) => Ok((items.len() as i64).into()),
@@ -140,7 +137,19 @@ fn at_path(row: &Row<'_>) -> Answer {
 }
 
 fn contains(whole: &str, part: &str) -> Answer {
-    Ok(Json::parse(whole).zip(Json::parse(part)).map(|(whole, part)| whole.contains(&part)).into())
+    let found = Json::parse(whole).zip(Json::parse(part));
+    Ok(found.map(|(whole, part)| whole.contains(&part, &check_interruption)).transpose()?.into())
+}
+
+fn has_keys(row: &Row<'_>, needs_all: bool) -> Answer {
+    let Some(value) = document(row) else { return Ok(Datum::Null) };
+    for key in row.texts(1).into_iter().flatten() {
+        if has(&value, key) != needs_all {
+            return Ok((!needs_all).into());
+        }
+        check_interruption()?;
+    }
+    Ok(needs_all.into())
 }
 
 fn has(value: &Json<'_>, key: &str) -> bool {

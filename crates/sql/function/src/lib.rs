@@ -38,6 +38,7 @@ mod to_char;
 mod to_char_number;
 mod to_timestamp;
 mod tumble_hop;
+mod work;
 
 use datafusion::execution::FunctionRegistry;
 use datafusion::execution::session_state::SessionState;

@@ -11,7 +11,8 @@ use daybook_value::Rounding::{Down, Nearest, TowardZero, Up};
 use daybook_value::{NUMERIC, Numeric, NumericError};
 
 use crate::number_casts::{numeric_array, numeric_failure, numerics_of};
-use crate::{Function, Returns, STAND_IN, failure};
+use crate::work::check_interruption;
+use crate::{Function, Returns, STAND_IN, external, failure};
 
 /// The factorial of the next number has too many digits.
 const FACTORIAL_MAX: i128 = 32_177;
@@ -78,6 +79,7 @@ fn each_row(args: ScalarFunctionArgs, name: &str) -> Result<ColumnarValue> {
     let columns = args.args.iter().map(|value| numerics_of(&value.to_array(1)?)).collect::<Result<Vec<_>>>()?;
     let (mut results, mut values) = (Vec::with_capacity(args.number_rows), Vec::<&Numeric>::new());
     for row in 0..args.number_rows {
+        check_interruption().map_err(external)?;
         values.clear();
         values.extend(columns.iter().filter_map(|column| column[row.min(column.len() - 1)].as_ref()));
         results.push(if values.len() < columns.len() { None } else { evaluate(name, &values)? });

@@ -21,6 +21,7 @@ use datafusion::logical_expr::{
 use daybook_text::{SqlError, sqlstate};
 use daybook_value::Zone;
 
+use crate::work::check_interruption;
 use crate::{external, json, strings, time, to_char, to_char_number, to_timestamp};
 pub(super) use row::{Datum, Row};
 pub use types::Type;
@@ -32,6 +33,8 @@ pub(super) type Table = &'static [(&'static str, Body)];
 
 /// The maximum output of one call for a batch of rows. Arrow's offsets have 31 bits.
 const RESULT_BYTES_MAX: usize = 1 << 30;
+/// The rows between two checks for an interruption. Many functions need less time for a row than one check does.
+const UNCHECKED_ROWS_MAX: usize = 8;
 
 static OVERLOADS: LazyLock<BTreeMap<&'static str, Vec<Overload>>> = LazyLock::new(|| {
     let others = [strings::TABLE, to_char::TABLE, to_char_number::TABLE, to_timestamp::TABLE];
@@ -172,6 +175,9 @@ fn evaluate(name: &str, given: &[Type], arguments: &[ArrayRef], rows: usize, zon
         .collect();
     let (mut results, mut bytes, session) = (Vec::with_capacity(rows), 0, Zone::named(zone));
     for index in 0..rows {
+        if index % UNCHECKED_ROWS_MAX == 0 {
+            check_interruption().map_err(external)?;
+        }
         let row = Row { name, columns: &columns, index, zone: session };
         let is_null = strict.iter().any(|(at, _)| row.is_null(*at));
         let result = if is_null { Datum::Null } else { (overload.body)(&row).map_err(external)? };

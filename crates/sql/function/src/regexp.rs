@@ -15,7 +15,8 @@ use datafusion::logical_expr::{ColumnarValue, ReturnFieldArgs, ScalarFunctionArg
 use daybook_text::sqlstate;
 
 use crate::text::{text_field, texts_of};
-use crate::{Function, failure};
+use crate::work::check_interruption;
+use crate::{Function, external, failure};
 use matcher::Groups;
 pub(super) use matcher::Pattern;
 
@@ -145,6 +146,7 @@ impl Searches<'_> {
                 results.extend([None]);
                 continue;
             }
+            check_interruption().map_err(external)?;
             let argument =
                 |name: &str| Some(columns.get(2 + parameters.iter().position(|own| *own == name)?)?.value(row));
             let source = (columns[1].value(row), argument("flags").unwrap_or_default());
@@ -247,6 +249,7 @@ impl Search<'_, '_> {
         let (mut out, mut from) = (String::new(), 0);
         for groups in self.matches(if nth == 0 { usize::MAX } else { nth })?.iter().skip(nth.saturating_sub(1)) {
             let Some((start, end)) = groups[0] else { continue };
+            check_interruption().map_err(external)?;
             out.push_str(&self.text[from..start]);
             from = end;
             let mut rest = (self.argument)("replacement").unwrap_or_default().chars().peekable();

@@ -6,6 +6,7 @@ use daybook_value::take;
 use crate::bytea_of_text;
 use crate::overloads::{Answer, Row, Table};
 use crate::text::{quote_ident, quote_literal};
+use crate::work::check_growth;
 
 /// The maximum length of one result of `format`.
 const FORMATTED_BYTES_MAX: usize = 1 << 26;
@@ -18,7 +19,9 @@ pub(super) const TABLE: Table = &[
     }),
     ("variadic_concat(any[]) text", |row| Ok(row.texts(0).into_iter().flatten().collect::<String>().into())),
     ("variadic_concat_ws(text, any[]) text", |row| {
-        Ok(row.texts(1).into_iter().flatten().collect::<Vec<_>>().join(row.text(0)).into())
+        let parts = Vec::from_iter(row.texts(1).into_iter().flatten());
+        check_growth("concat_ws", [parts.len().saturating_mul(row.text(0).len())])?;
+        Ok(parts.join(row.text(0)).into())
     }),
     ("num_nulls(any?, any?...) int; variadic_num_nulls(any[]) int", |row| {
         Ok((row.texts(0).iter().filter(|text| text.is_none()).count() as i64).into())

@@ -14,6 +14,7 @@ mod queries;
 mod scopes;
 mod subqueries;
 mod syntax;
+mod work;
 mod workarounds;
 
 use std::collections::BTreeMap;

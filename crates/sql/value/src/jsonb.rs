@@ -162,25 +162,37 @@ impl<'a> Json<'a> {
     }
 
     /// PostgreSQL's `@>`: whether this value contains `other`. At the top level, an array also contains its scalar
-    /// elements.
-    pub fn contains(&self, other: &Self) -> bool {
+    /// elements. Arrays take quadratic time, so `check` is called regularly, and its error ends the search.
+    pub fn contains<E>(&self, other: &Self, check: &dyn Fn() -> Result<(), E>) -> Result<bool, E> {
         match (self, other) {
             (Self::Array(items), other) if !matches!(other, Self::Array(_) | Self::Object(_)) => {
-                items.iter().any(|item| item.equals(other))
+                Ok(items.iter().any(|item| item.equals(other)))
             }
-            _ => self.contains_nested(other),
+            _ => self.contains_nested(other, check),
         }
     }
 
-    fn contains_nested(&self, other: &Self) -> bool {
+    fn contains_nested<E>(&self, other: &Self, check: &dyn Fn() -> Result<(), E>) -> Result<bool, E> {
         match (self, other) {
             (Self::Object(_), Self::Object(wanted)) => {
-                wanted.iter().all(|(key, wanted)| self.field(key).is_some_and(|found| found.contains_nested(wanted)))
+                for (key, wanted) in wanted {
+                    if !self.field(key).map_or(Ok(false), |found| found.contains_nested(wanted, check))? {
+                        return Ok(false);
+                    }
+                }
+                Ok(true)
             }
             (Self::Array(items), Self::Array(wanted)) => {
-                wanted.iter().all(|wanted| items.iter().any(|item| item.contains_nested(wanted)))
+                for wanted in wanted {
+                    check()?;
+                    let mut results = items.iter().map(|item| item.contains_nested(wanted, check));
+                    if !results.find(|result| !matches!(result, Ok(false))).unwrap_or(Ok(false))? {
+                        return Ok(false);
+                    }
+                }
+                Ok(true)
             }
-            (own, other) => own.equals(other),
+            (own, other) => Ok(own.equals(other)),
         }
     }
 

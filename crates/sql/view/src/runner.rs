@@ -102,6 +102,8 @@ impl Runner {
                 self.shared.set_state(if stop == Stop::Drop { ViewState::Dropped } else { ViewState::Closed });
                 return;
             }
+            // Dropping a view interrupts its functions.
+            Ok(Err(_)) if *self.shared.stop.borrow() == Stop::Drop => return self.shared.set_state(ViewState::Dropped),
             Ok(Err(error)) => error.to_string(),
             Err(panic) => broken_invariant(panic_text(&*panic)).to_string(),
         };

@@ -1,5 +1,7 @@
 //! Functions that return a changed copy of a JSON value.
 
+use std::collections::HashSet;
+
 use daybook_text::{SqlError, sqlstate};
 use daybook_value::Json;
 
@@ -10,12 +12,10 @@ use crate::overloads::{Answer, Row, Table};
 pub(super) const TABLE: Table = &[
     ("jsonb_concat(jsonb, jsonb) jsonb", |row| Ok(parse(row.text(0))?.and(parse(row.text(1))?).into())),
     ("jsonb_delete(jsonb, text) jsonb; jsonb_delete(jsonb, text[]) jsonb", |row| {
-        let (mut value, keys) = (parse(row.text(0))?, row.texts(1));
+        let (mut value, keys) = (parse(row.text(0))?, HashSet::<&str>::from_iter(row.texts(1).into_iter().flatten()));
         match &mut value {
-            Json::Object(fields) => fields.retain(|(name, _)| !keys.contains(&Some(name))),
-            Json::Array(items) => {
-                items.retain(|item| !matches!(item, Json::String(text) if keys.contains(&Some(text))))
-            }
+            Json::Object(fields) => fields.retain(|(name, _)| !keys.contains(&**name)),
+            Json::Array(items) => items.retain(|item| !matches!(item, Json::String(text) if keys.contains(&**text))),
             _ => return mismatch(row, Some(value)),
         }
         Ok(value.into())

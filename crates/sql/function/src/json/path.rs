@@ -16,6 +16,7 @@ use super::{is_scalar, order, parse};
 use crate::error::from_external;
 use crate::overloads::{Answer, Datum, Row, Table};
 use crate::patterns::{Recent, cached};
+use crate::work::check_interruption;
 use syntax::{Condition, LAST_LEVEL, Path, Step, Test, Value};
 
 /// The work for one value, in steps and copied bytes. Nested filters can need exponential time.
@@ -308,6 +309,8 @@ impl Scope<'_> {
         self.spend(left.len() * right.len() * STEP_WORK)?;
         let mut result = Some(false);
         for pair in left.iter().flat_map(|left| right.iter().map(move |right| test(left, right))) {
+            // One test can be a regular expression over a long text.
+            check_interruption().map_err(|error| Stop::Error(error.into()))?;
             match pair {
                 Some(false) => {}
                 _ if pair.is_some() == self.is_lax => return Ok(pair),

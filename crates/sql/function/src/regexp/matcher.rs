@@ -12,7 +12,8 @@ use daybook_text::sqlstate;
 use regex::Regex;
 
 use super::syntax::{Node, Syntax, invalid};
-use crate::failure;
+use crate::work::{check_interruption, check_product};
+use crate::{external, failure};
 
 /// Limits the time for one text.
 const STEPS_MAX: usize = 20_000_000;
@@ -29,6 +30,8 @@ pub(crate) struct Pattern {
     ignores_case: bool,
     /// Matches at least wherever the pattern does.
     filter: Regex,
+    /// About the number of states of the filter. In the worst case, each byte of a text visits them all.
+    states: usize,
     /// The filter matches nowhere else.
     is_regular: bool,
     /// The filter also finds the same groups: there are no alternatives, and only single characters are repeated.
@@ -48,15 +51,18 @@ impl Pattern {
             node => matches!(node, Node::Either(_)),
         });
         let atoms = atoms.into_iter().map(|atom| (atom, OnceLock::new())).collect();
-        Ok(Self { root, atoms, groups, ignores_case, filter, is_regular, is_simple: is_regular && !has_choice })
+        let states = root.states();
+        Ok(Self { root, atoms, groups, ignores_case, filter, states, is_regular, is_simple: is_regular && !has_choice })
     }
 
     pub fn is_match(&self, text: &str) -> Result<bool> {
+        self.check_length(text)?;
         Ok(if self.is_regular { self.filter.is_match(text) } else { !self.find(text, 0, 1)?.is_empty() })
     }
 
     /// Up to `count` matches from the byte `from` on.
     pub fn find(&self, text: &str, mut from: usize, count: usize) -> Result<Vec<Groups>> {
+        self.check_length(text)?;
         let mut matcher = Matcher { pattern: self, text, steps: 0, groups: vec![] };
         let mut matches = Vec::new();
         while matches.len() < count
@@ -73,8 +79,14 @@ impl Pattern {
             let end = found.as_ref().and_then(|groups: &Groups| groups[0]).map_or(start, |(_, end)| end);
             from = if end > start { end } else { start + text[start..].chars().next().map_or(1, char::len_utf8) };
             matches.extend(found);
+            // Each search can read the rest of the text.
+            check_interruption().map_err(external)?;
         }
         Ok(matches)
+    }
+
+    fn check_length(&self, text: &str) -> Result<()> {
+        check_product("a regular expression", text.len(), self.states)
     }
 }
 
@@ -89,6 +101,14 @@ impl Node {
 
     fn has(&self, test: &dyn Fn(&Self) -> bool) -> bool {
         test(self) || self.children().iter().any(|child| child.has(test))
+    }
+
+    fn states(&self) -> usize {
+        let inner = self.children().iter().map(Self::states).fold(0, usize::saturating_add).max(1);
+        match self {
+            Self::Repeat { min, max, .. } => inner.saturating_mul(max.unwrap_or(*min).max(1) as usize),
+            _ => inner,
+        }
     }
 
     /// Whether it matters how a match is divided within this part.

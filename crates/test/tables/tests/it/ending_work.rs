@@ -14,9 +14,9 @@ use crate::sql_process::sql_process;
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// One call of a function that takes hours, while the query is planned.
-const ENDLESS_CALL: &str = "SELECT levenshtein(repeat('a', 1000000), repeat('b', 1000000))";
+const ENDLESS_CALL: &str = "SELECT array_has_any(array_repeat(1, 1000000), array_repeat(2, 1000000))";
 /// The same, while the query runs.
-const ENDLESS_ROW: &str = "SELECT levenshtein(repeat('a', n * 1000000), repeat('b', 1000000)) FROM numbers";
+const ENDLESS_ROW: &str = "SELECT array_has_any(array_repeat(n, 1000000), array_repeat(2, 1000000)) FROM numbers";
 const ENDLESS_JOIN: &str = "SELECT sum(a % b) FROM generate_series(1, 1000000) a, generate_series(1, 1000000) b";
 const OTHERS: &str = "FROM pg_stat_activity WHERE pid <> pg_backend_pid()";
 const WITH_USERS: [(&str, &str); 2] =
@@ -94,37 +94,34 @@ async fn endless_computations_on_all_connections_do_not_exclude_an_administrator
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_endless_computation_that_is_no_longer_needed_restarts_the_process() {
-    let (_data, server) = start(&[("sql.cancelled_cpu_ms_max", "300")]);
-    let database = Database::connect(&server).await;
-    database.create_topic("numbers", 1).await;
-    database.produce("numbers", &[Line { key: None, value: Some(r#"{"n":1}"#.to_owned()), partition: None }]).await;
-    database.rows("CREATE TABLE numbers (n INT) FROM TOPIC numbers").await.unwrap();
+async fn an_endless_call_that_is_no_longer_needed_ends_without_a_restart() {
+    let (_data, server) = start(&[("sql.cancelled_cpu_ms_max", "2000")]);
+    let admin = Database::connect(&server).await;
+    admin.create_topic("numbers", 1).await;
+    admin.produce("numbers", &[Line { key: None, value: Some(r#"{"n":1}"#.to_owned()), partition: None }]).await;
+    admin.rows("CREATE TABLE numbers (n INT) FROM TOPIC numbers").await.unwrap();
 
-    let _socket = send_query(&server, &format!("SET statement_timeout = 1000; {ENDLESS_CALL}"));
-    until_restarts(&server, 1);
+    let other = Database::connect(&server).await;
+    other.rows("SET statement_timeout = 500").await.unwrap();
+    assert_eq!(sqlstate(other.rows(ENDLESS_CALL).await), "57014");
 
-    for (index, send) in [send_query, subscribe_over_http].into_iter().enumerate() {
-        let (admin, socket) = (Database::connect(&server).await, send(&server, ENDLESS_CALL));
-        // The function has allocated its table.
+    for send in [send_query, subscribe_over_http] {
+        let socket = send(&server, ENDLESS_CALL);
+        // The arrays are allocated.
         until_sessions(&admin, "daybook_memory_bytes > 8000000", 1).await;
         drop(socket);
-        until_restarts(&server, 2 + index);
+        until_running(&admin, 0).await;
     }
 
-    let admin = Database::connect(&server).await;
-    let socket = send_query(&server, &format!("SUBSCRIBE ({ENDLESS_ROW})"));
-    until_view_computes(&server);
-    drop(socket);
-    until_restarts(&server, 4);
-    admin.rows("SELECT 1").await.unwrap_err();
-
-    let admin = Database::connect(&server).await;
     admin.rows(&format!("SET daybook.wait_ms = 1; CREATE MATERIALIZED VIEW slow AS {ENDLESS_ROW}")).await.unwrap();
     until_view_computes(&server);
-    let _socket = send_query(&server, "DROP MATERIALIZED VIEW slow");
-    until_restarts(&server, 5);
-    assert_eq!(server.log().matches("caused by materialized view \"slow\"").count(), 1);
+    admin.rows("DROP MATERIALIZED VIEW slow").await.unwrap();
+    eventually("the view ends", TEST_TIMEOUT, || {
+        let ticks = view_ticks(&server);
+        std::thread::sleep(Duration::from_millis(100));
+        if view_ticks(&server) == ticks { Ok(()) } else { Err(format!("{ticks:?} ticks")) }
+    });
+    admin.rows("SELECT 1").await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -177,16 +174,20 @@ fn send(address: &str, bytes: &[u8]) -> TcpStream {
 
 /// Waits until the thread of a view has used far more processor time than its start needs.
 fn until_view_computes(server: &Server) {
+    eventually("a view computes", TEST_TIMEOUT, || {
+        let ticks = view_ticks(server);
+        if ticks > Some(30) { Ok(()) } else { Err(format!("{ticks:?} ticks")) }
+    });
+}
+
+/// The processor time of the busiest thread of views.
+fn view_ticks(server: &Server) -> Option<u64> {
     let threads = format!("/proc/{}/task", sql_process(server).as_raw_nonzero());
     let user_ticks = |thread: std::fs::DirEntry| {
         let stat = std::fs::read_to_string(thread.path().join("stat")).ok()?;
         stat.split_once("(view ")?.1.rsplit_once(')')?.1.split_whitespace().nth(11)?.parse::<u64>().ok()
     };
-
-    eventually("a view computes", TEST_TIMEOUT, || {
-        let ticks = std::fs::read_dir(&threads).unwrap().flatten().filter_map(user_ticks).max();
-        if ticks > Some(30) { Ok(()) } else { Err(format!("{ticks:?} ticks")) }
-    });
+    std::fs::read_dir(&threads).unwrap().flatten().filter_map(user_ticks).max()
 }
 
 async fn until_running(admin: &Database, count: usize) {
@@ -200,12 +201,4 @@ async fn until_sessions(admin: &Database, condition: &str, count: usize) {
         }
     };
     tokio::time::timeout(TEST_TIMEOUT, repeat).await.expect(condition);
-}
-
-fn until_restarts(server: &Server, count: usize) {
-    eventually("the SQL process is restarted", TEST_TIMEOUT, || {
-        let log = server.log();
-        let counts = ["did not stop within", "restarting it"].map(|line| log.matches(line).count());
-        if counts == [count; 2] { Ok(()) } else { Err(log) }
-    });
 }

@@ -20,8 +20,8 @@ const WRITE_INTERVAL: Duration = Duration::from_millis(10);
 
 const DEFINITIONS: &str = "CREATE TABLE numbers (n BIGINT) FROM TOPIC numbers;
     CREATE MATERIALIZED VIEW total AS SELECT count(*) FROM numbers";
-/// If `n` is 1, one call of the function needs 10 GB.
-const HUGE_TEXT: &str = "length(replace(repeat('x', n::int * 100000), 'x', repeat('y', 100000)))";
+/// If `n` is 1, one call of the function needs all the memory of a process with 256 MiB.
+const HUGE_TEXT: &str = "length(repeat('x', n::int * 268000000))";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writers_notice_nothing_and_views_stay_right() {
