@@ -230,6 +230,9 @@ settings! {
         connections_max: u32 = "1000" in 1 ..= 100000;
         /// How many of sql.connections_max only administrators may use.
         reserved_connections: u32 = "3" in 0 ..= 100000;
+        /// One user may use this percentage of the connections, and of sql.memory_bytes_max, that the other users leave.
+        /// It does not apply to administrators or an open node.
+        user_share_percent: u32 = "75" in 1 ..= 100;
         /// Maximum running statements and open cursors of one user. It does not apply to administrators or an open node.
         statements_per_user_max: u32 = "100" in 1 ..= 100000;
         /// Maximum subscriptions of one user, also over HTTP. It does not apply to administrators or an open node.

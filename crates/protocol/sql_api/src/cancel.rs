@@ -1,4 +1,4 @@
-//! Cancel requests: maps cancel keys to connections.
+//! Cancel requests: maps cancel keys to connections. The same map limits the number of connections.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,6 +15,7 @@ pub struct Cancels {
 #[derive(Debug)]
 struct Slot {
     secret: i32,
+    user: String,
     backend: Arc<Backend>,
 }
 
@@ -26,17 +27,37 @@ pub struct CancelKey {
     pub secret: i32,
 }
 
+/// The limit that a new connection would exceed.
+#[derive(Clone, Copy, Debug)]
+pub enum Full {
+    Listener,
+    /// The user has this many connections.
+    ShareOfUser(usize),
+}
+
 impl Cancels {
-    /// `None` if `connections_max` connections are already registered.
-    pub fn register(&self, session: &Session, connections_max: usize) -> Option<CancelKey> {
+    /// `user` may have `share_percent` of the connections that other users leave of `connections_max`, and at least one.
+    pub fn register(
+        &self,
+        session: &Session,
+        user: &str,
+        connections_max: usize,
+        share_percent: usize,
+    ) -> Result<CancelKey, Full> {
         let mut connections = self.connections.lock();
         if connections.len() >= connections_max {
-            return None;
+            return Err(Full::Listener);
+        }
+
+        let own = connections.values().filter(|slot| slot.user == user).count();
+        let left_by_others = connections_max - (connections.len() - own);
+        if own >= (left_by_others * share_percent / 100).max(1) {
+            return Err(Full::ShareOfUser(own));
         }
 
         let (process, secret) = (session.process(), rand::random());
-        connections.insert(process, Slot { secret, backend: session.backend() });
-        Some(CancelKey { cancels: self.clone(), process, secret })
+        connections.insert(process, Slot { secret, user: user.to_owned(), backend: session.backend() });
+        Ok(CancelKey { cancels: self.clone(), process, secret })
     }
 
     /// As in PostgreSQL, the client does not learn whether the key was valid.

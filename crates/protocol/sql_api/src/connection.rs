@@ -15,7 +15,7 @@ use pgwire::messages::{PgWireBackendMessage, PgWireFrontendMessage};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 
-use crate::cancel::{CancelKey, Cancels};
+use crate::cancel::{CancelKey, Cancels, Full};
 use crate::error_response;
 use crate::frame::Input;
 use crate::interrupt::Guard;
@@ -104,17 +104,27 @@ pub async fn refuse<W: AsyncWrite + Unpin>(writing: W) {
 
 /// Opens a session if a connection is free for this user.
 fn admit(shared: &Shared, identity: Identity, client: &Client) -> Result<(Session, CancelKey), SqlError> {
-    let reserved = if identity.is_administrator() { 0 } else { shared.options.reserved_connections };
-    let connections_max = shared.options.connections_max.saturating_sub(reserved).max(1);
+    let options = &shared.options;
+    let (reserved, share_percent) =
+        if identity.is_administrator() { (0, 100) } else { (options.reserved_connections, options.user_share_percent) };
+    let connections_max = options.connections_max.saturating_sub(reserved).max(1);
 
+    let user = identity.name().to_owned();
     let session = shared.sql.session(identity, &client.user, &client.database, &client.application);
-    let Some(key) = shared.cancels.register(&session, connections_max) else {
+    let key = shared.cancels.register(&session, &user, connections_max, share_percent).map_err(|full| {
         shared.meter.connections_refused.increment(1);
-        return Err(match reserved {
-            0 => too_many_connections(),
-            _ => too_many_connections().with_detail("the last connections are reserved for administrators"),
-        });
-    };
+        match full {
+            Full::Listener if reserved == 0 => too_many_connections(),
+            Full::Listener => {
+                too_many_connections().with_detail("the last connections are reserved for administrators")
+            }
+            Full::ShareOfUser(open) => {
+                let message = format!("too many connections for user \"{user}\", who has {open}");
+                SqlError::new(sqlstate::TOO_MANY_CONNECTIONS, message)
+                    .with_hint("close unused connections, or raise sql.connections_max or sql.user_share_percent")
+            }
+        }
+    })?;
     Ok((session, key))
 }
 

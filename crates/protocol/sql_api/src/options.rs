@@ -11,6 +11,8 @@ pub struct Options {
     pub connections_max: usize,
     /// How many of those only administrators may use. Other users can always use one.
     pub reserved_connections: usize,
+    /// A user who is not an administrator may use this share of the connections that other users leave.
+    pub user_share_percent: usize,
     /// Largest message a client may send.
     pub message_bytes_max: usize,
     /// A client is disconnected if it sends nothing, or reads nothing of a response, for this long.
@@ -36,6 +38,7 @@ impl Default for Options {
         Self {
             connections_max: 1000,
             reserved_connections: 3,
+            user_share_percent: 75,
             message_bytes_max: 16 * 1024 * 1024,
             idle_timeout: Duration::from_secs(86_400),
             startup_timeout: Duration::from_secs(30),

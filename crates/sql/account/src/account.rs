@@ -11,6 +11,7 @@ use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 
+use crate::LIMITS;
 use crate::counters::{self, AccountId, Slot};
 use crate::threads::{BusyWorker, Scope};
 
@@ -59,6 +60,18 @@ pub fn inherit<T>(work: impl FnOnce() -> T) -> impl FnOnce() -> T {
         Some(account) => account.run(work),
         None => work(),
     }
+}
+
+/// Whether all statements of `user` together hold more memory than one statement may.
+pub fn holds_too_much(user: &str) -> bool {
+    // The search takes much longer than this comparison.
+    let Some(limits) = LIMITS.get().filter(|limits| counters::process_bytes() > limits.statement_bytes_max) else {
+        return false;
+    };
+
+    let is_own = |account: &Account| matches!(&account.0.owner, Owner::Statement { user: own, .. } if **own == *user);
+    let own = counters::open_slots().filter_map(|(id, _)| id.account()).filter(is_own);
+    own.map(|account| account.bytes()).sum::<usize>() > limits.statement_bytes_max
 }
 
 impl Account {

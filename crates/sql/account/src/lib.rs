@@ -19,7 +19,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-pub use account::{Account, Interruption, Owner, inherit};
+pub use account::{Account, Interruption, Owner, holds_too_much, inherit};
 pub use allocator::CountingAllocator;
 pub use threads::current_interruption;
 

@@ -54,6 +54,18 @@ fn a_statement_above_its_limit_is_interrupted_even_if_it_grows_in_small_steps() 
 }
 
 #[test]
+fn the_statements_of_a_user_are_counted_together() {
+    succeeds(|| {
+        let (first, second) = (statement(), statement());
+        let _kept = first.run(|| allocate(25));
+        assert!(!crate::holds_too_much("ann"));
+
+        let _more = second.run(|| allocate(25));
+        assert_eq!(["ann", "bob"].map(crate::holds_too_much), [true, false]);
+    });
+}
+
+#[test]
 fn a_caller_that_can_handle_a_failed_allocation_keeps_its_memory() {
     succeeds(|| {
         let account = statement();

@@ -6,7 +6,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use datafusion::common::runtime::set_join_set_tracer;
-use datafusion::execution::memory_pool::FairSpillPool;
 use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
 use daybook_auth::{Access, Identity};
 use daybook_distance::Distances;
@@ -21,6 +20,7 @@ use parking_lot::Mutex;
 
 use crate::Session;
 use crate::backend::Backends;
+use crate::query_memory::QueryMemory;
 use crate::running_statement::InheritAccount;
 
 /// The engine's dependencies.
@@ -40,6 +40,8 @@ pub struct SqlParts {
 pub struct SqlOptions {
     /// Memory that all queries together may use for sorting, grouping and joining.
     pub memory_bytes_max: usize,
+    /// A user who is not an administrator may use this share of the memory that other users leave.
+    pub user_share_percent: usize,
     /// The maximum size of the query text in one message.
     pub statement_bytes_max: usize,
     /// How long a statement waits for its token before it fails, unless the session says otherwise.
@@ -60,6 +62,7 @@ impl Default for SqlOptions {
     fn default() -> Self {
         Self {
             memory_bytes_max: 1 << 30,
+            user_share_percent: 75,
             statement_bytes_max: 1 << 20,
             wait_max: Duration::from_secs(10),
             query_threads: std::thread::available_parallelism().map_or(1, usize::from).min(8),
@@ -86,7 +89,9 @@ pub(crate) struct Shared {
     pub sinks: Option<Arc<dyn SinkControl>>,
     pub options: SqlOptions,
     pub distances: OnceLock<Arc<dyn Distances>>,
-    pub runtime: Arc<RuntimeEnv>,
+    /// Its own memory pool is not used: see [`Self::runtime_of`].
+    runtime: RuntimeEnv,
+    memory: Arc<QueryMemory>,
     /// Parsed tables by name, each with the entry that last changed it.
     relations: Mutex<HashMap<String, (Lsn, Arc<Relation>)>>,
     /// For `daybook.source_tables`: by the name of a table and the entry that last changed it.
@@ -103,10 +108,8 @@ impl Sql {
         let _ = set_join_set_tracer(&InheritAccount);
 
         let SqlParts { shard, access, views, sources, sinks, options } = parts;
-        let runtime = RuntimeEnvBuilder::new()
-            .with_memory_pool(Arc::new(FairSpillPool::new(options.memory_bytes_max)))
-            .build_arc()
-            .expect("a runtime without caches can be made");
+        let runtime = RuntimeEnvBuilder::new().build().expect("a runtime without caches can be made");
+        let memory = QueryMemory::new(options.memory_bytes_max, options.user_share_percent);
         let shared = Shared {
             shard,
             access,
@@ -115,6 +118,7 @@ impl Sql {
             sinks,
             options,
             runtime,
+            memory,
             distances: OnceLock::new(),
             relations: Mutex::default(),
             rejected_rows: Mutex::default(),
@@ -155,6 +159,12 @@ impl std::fmt::Debug for Shared {
 }
 
 impl Shared {
+    /// The runtime whose queries reserve the memory of this user.
+    pub fn runtime_of(&self, identity: &Identity) -> Arc<RuntimeEnv> {
+        let user = (!identity.is_administrator()).then(|| identity.name());
+        Arc::new(RuntimeEnv { memory_pool: self.memory.pool(user), ..self.runtime.clone() })
+    }
+
     /// The relation that a table's definition describes.
     pub fn relation(&self, definition: &Definition) -> Result<Arc<Relation>, SqlError> {
         let mut relations = self.relations.lock();

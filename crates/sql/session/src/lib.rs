@@ -23,6 +23,7 @@ mod output;
 mod plan;
 mod position;
 mod privileges;
+mod query_memory;
 mod read_at;
 mod relations;
 mod removed_input;

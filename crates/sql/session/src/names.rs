@@ -119,7 +119,7 @@ impl SessionNames {
     pub fn uses_of(self, select: &str) -> Result<Uses, SqlError> {
         let names = Arc::new(Self { is_qualified: true, ..self.rebuilt() });
         let extras = Extras { functions: crate::functions::of_session(0, &names), types: None };
-        let runtime = Arc::clone(&names.shared.runtime);
+        let runtime = names.shared.runtime_of(&names.privileges.identity);
         let context = QueryContext::with_settings(Arc::clone(&names) as _, Default::default(), runtime, extras);
         context.plan(select).map_err(|error| names.record_denial(error))?;
         Ok(names.uses())

@@ -42,13 +42,25 @@ impl Session {
             // A user at the limit must be able to connect, and to finish what counts against it.
             Kind::Cursor(CursorStatement::Fetch { .. } | CursorStatement::Close(_)) => {}
             Kind::Transaction(_) | Kind::Setting(_) => {}
-            _ => self.count_against(&self.backend.statements)?,
+            _ => self.count_against(&self.backend.statements).and_then(|()| self.check_held_memory())?,
         }
         Ok(running)
     }
 
+    /// An idle cursor frees no memory when it is interrupted, so its user must not open more and more of them.
+    fn check_held_memory(&self) -> Result<(), SqlError> {
+        let identity = &self.backend.identity;
+        if !daybook_account::holds_too_much(identity.name()) || identity.is_administrator() {
+            return Ok(());
+        }
+
+        let message = format!("the open statements of user \"{}\" hold too much memory", identity.name());
+        Err(SqlError::new(sqlstate::OUT_OF_MEMORY, message)
+            .with_hint("close unused cursors, wait until a statement has ended, or raise sql.memory_bytes_max"))
+    }
+
     pub(crate) fn start_work(&self, text: Arc<str>) -> Arc<RunningStatement> {
-        let user = Arc::clone(&self.backend.user);
+        let user = self.backend.identity.name().into();
         let account = Account::open(Owner::Statement { pid: self.backend.pid, user, socket: self.socket });
         account.set_timeout(self.settings.statement_timeout());
 

@@ -282,7 +282,8 @@ impl Session {
         settings.partitions = self.shared.options.query_threads;
         let names = Arc::new(self.names());
         let extras = Extras { functions: crate::functions::of_session(self.process(), &names), types: None };
-        let context = QueryContext::with_settings(names, settings, Arc::clone(&self.shared.runtime), extras);
+        let runtime = self.shared.runtime_of(&self.privileges.identity);
+        let context = QueryContext::with_settings(names, settings, runtime, extras);
         self.context.insert((context, is_read_only)).0.clone()
     }
 

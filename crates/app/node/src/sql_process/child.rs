@@ -238,6 +238,7 @@ fn sql_options(settings: &Settings, process_bytes_max: u64) -> SqlOptions {
     SqlOptions {
         // A statement may hold twice this amount, and a growing buffer can double that before the statement is stopped.
         memory_bytes_max: sql.memory_bytes_max.0.min(process_bytes_max / 8) as usize,
+        user_share_percent: sql.user_share_percent as usize,
         statements_per_user_max: sql.statements_per_user_max as usize,
         subscriptions_per_user_max: sql.subscriptions_per_user_max as usize,
         temporary_directory: settings.data.clone(),
@@ -263,6 +264,7 @@ fn listener_options(settings: &Settings) -> Options {
     Options {
         connections_max: sql.connections_max as usize,
         reserved_connections: sql.reserved_connections as usize,
+        user_share_percent: sql.user_share_percent as usize,
         message_bytes_max: sql.message_bytes_max.0 as usize,
         idle_timeout: Duration::from_millis(sql.idle_timeout_ms),
         subscribers_max: sql.subscribers_max as usize,

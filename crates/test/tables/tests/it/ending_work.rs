@@ -43,6 +43,27 @@ async fn only_a_query_that_holds_too_much_memory_fails() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_user_leaves_connections_and_memory_for_others() {
+    let limits = [("sql.connections_max", "12"), ("sql.memory_bytes_max", "16MiB")];
+    let (_data, server) = start(&[WITH_USERS, limits].concat());
+    let admin = Database::connect_as(&server, ADMIN).await;
+    let join =
+        |rows| format!("SELECT * FROM generate_series(1, {rows}) a(i) JOIN generate_series(1, {rows}) b(i) USING (i)");
+
+    // Three connections are reserved, and the administrator has one. The share of the other eight is six.
+    let mut careless = Vec::new();
+    for rows in [200_000, 200_000, 100_000, 100_000, 50_000, 50_000] {
+        let database = Database::connect_as(&server, "user=ANONYMOUS").await;
+        // Some of them exceed the share.
+        let _ = database.rows(&format!("BEGIN; DECLARE c CURSOR FOR {}; FETCH c", join(rows))).await;
+        careless.push(database);
+    }
+    assert_eq!(sqlstate(Database::try_connect_as(&server, "user=ANONYMOUS").await), "53300");
+
+    assert_eq!(admin.rows(&join(20_000)).await.unwrap().len(), 20_000);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_ordinary_query_is_ended_without_a_restart() {
     let (_data, server) = start(&[("sql.cancelled_cpu_ms_max", "2000")]);
     let admin = Database::connect(&server).await;
@@ -81,7 +102,8 @@ async fn idle_connections_and_http_subscriptions_can_be_terminated() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn endless_computations_on_all_connections_do_not_exclude_an_administrator() {
-    let (_data, server) = start(&[WITH_USERS[0], WITH_USERS[1], ("sql.connections_max", "22")]);
+    let limits = [("sql.connections_max", "22"), ("sql.user_share_percent", "100")];
+    let (_data, server) = start(&[WITH_USERS, limits].concat());
     let admin = Database::connect_as(&server, ADMIN).await;
     let mut sockets: Vec<_> = (0..18).map(|_| send_query(&server, ENDLESS_CALL)).collect();
     sockets.extend((0..2).map(|_| subscribe_over_http(&server, ENDLESS_CALL)));
