@@ -7,8 +7,9 @@ export CARGO_TERM_COLOR=never CARGO_TERM_PROGRESS_WHEN=never
 unset CARGO_TARGET_DIR
 # Clippy compiles our crates as part of the full build, so dependencies are not processed a second time for it.
 export RUSTC_WORKSPACE_WRAPPER=clippy-driver
-export PATH=$PWD/target/tools/bin:$PATH
-program=$PWD/target/debug/daybook
+# What `cargo xtask` sets for a script. The steps call the scripts directly, because `cargo run` would wait for the build.
+export PATH=$PWD/target/tools/bin:$PATH PYTHONPATH=$PWD/tests
+export DAYBOOK=$PWD/target/debug/daybook
 
 # Installs the Debian package of each missing tool.
 step_packages() {

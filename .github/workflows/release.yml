@@ -67,9 +67,9 @@ jobs:
             apt-get update -qq
             apt-get install -y -qq --no-install-recommends python3-venv python3-yaml kcat postgresql
             packaging/build --out release
-            packaging/check target/dist/daybook
+            DAYBOOK=target/dist/daybook cargo xtask suite packaging
             apt-get install -y ./release/*.deb
-            DAYBOOK_BIN=/usr/bin/daybook tests/docs/run'
+            DAYBOOK=/usr/bin/daybook cargo xtask suite tutorials'
       # The named context replaces the Dockerfile's stage that compiles the program.
       - name: Build and test the image
         run: |

@@ -4,9 +4,10 @@ import json
 import os
 import pathlib
 
-from harness.figures import note, point, versus
-from harness.script import in_turns
-from harness.servers import EVENT_BYTES, ROOT, Daybook, Postgres, Redis, Umadb, peer, run
+from harness import ROOT, run
+from measure.figures import note, point, versus
+from measure.script import in_turns
+from measure.servers import EVENT_BYTES, Daybook, Postgres, Redis, Umadb, peer
 
 WRITERS = (1, 16, 64, 256)
 TARGETS = {"PostgreSQL": {16: "≥ 2", 64: "≥ 3", 256: "≥ 6"}, "Redis": dict.fromkeys(WRITERS[1:], "≥ 1")}

@@ -2,9 +2,9 @@
 
 import shutil
 
-from harness.figures import note
-from harness.script import in_turns
-from harness.servers import EVENT_BYTES, Daybook
+from measure.figures import note
+from measure.script import in_turns
+from measure.servers import EVENT_BYTES, Daybook
 
 # By events per stream.
 TITLES = {100: "Produce to streams of 100 events", 1: "Produce to one stream per event"}

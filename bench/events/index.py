@@ -1,7 +1,7 @@
 """Measures the stream index with many streams of one event, and with a tenth as many."""
 
-from harness.figures import note
-from harness.servers import Daybook, drop_page_cache, memory_mb
+from measure.figures import note
+from measure.servers import Daybook, drop_page_cache, memory_mb
 
 FILL = ("events", "--event-bytes", 100, "fill", "--events", 1, "--streams")
 

@@ -1,8 +1,8 @@
 """Reads whole streams of 20 events from a large store, with a hot and a cold cache."""
 
-from harness.figures import note, versus
-from harness.script import in_turns
-from harness.servers import Daybook, Postgres, drop_page_cache, peer
+from measure.figures import note, versus
+from measure.script import in_turns
+from measure.servers import Daybook, Postgres, drop_page_cache, peer
 
 EVENTS = 20
 DATA_BYTES = 100

@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Names the jars of one Apache Kafka broker and its command line tools; `./broker install` copies them out of Maven Central. -->
+<!-- Names the jars of one Apache Kafka broker and its command line tools; tests/harness/kafka.py copies them out of Maven Central. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>daybook.bench</groupId>

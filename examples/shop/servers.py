@@ -3,9 +3,9 @@
 import concurrent.futures
 import threading
 
-from conformance import make_certificates
 from courier import Courier
-from target import Server
+from harness import Server
+from harness.certificates import make_certificates
 from targets.iceberg import Iceberg
 from targets.opensearch import OpenSearch
 from targets.postgres import Postgres

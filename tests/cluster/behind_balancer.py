@@ -1,4 +1,4 @@
-"""Three members as the server of `tests/clients/run`, one of which is killed at intervals.
+"""Three members as the server of `cargo xtask suite clients`, one of which is killed at intervals.
 
 The scenarios know one address per protocol, so a load balancer stands in front of the members. It sends SQL clients to a follower,
 and all others to the leader. Kafka and KurrentDB clients then learn the real addresses.
@@ -11,9 +11,9 @@ import tempfile
 import threading
 import time
 
+from harness import Cluster, wait_until
+from harness.network import listen, relay
 from interruptions import ATTEMPTS_MAX, NEEDING_ONE_LEADER, is_explained
-from members import Cluster, wait_until
-from network import listen, relay
 
 # A killed member is started again after this time, so that the clients must use the others.
 DOWN_SECONDS = 5
@@ -23,7 +23,7 @@ class BalancedCluster:
     def __init__(self, kill_seconds, **settings):
         self.directory = tempfile.TemporaryDirectory(prefix="daybook-clients-")
         self.cluster = Cluster(self.directory.name, {"group.initial_rebalance_delay_ms": 0} | settings)
-        self.addresses = {name: listen(self.serve, listener) for name, listener in (("kafka", "kafka"), ("events", "http"), ("sql", "sql"))}
+        self.addresses = {listener: listen(self.serve, listener) for listener in ("kafka", "http", "sql")}
         self.kills, self.wrong, self.changing, self.is_over = [], [], threading.Lock(), threading.Event()
         self.leader, self.leader_seen = None, 0
         self.spares_leader, self.back_at = False, 0
@@ -111,7 +111,7 @@ class BalancedCluster:
     def conclude(self):
         print(f"{len(self.kills)} members were killed; {self.survived} scenarios passed although a member was down")
 
-    def stop(self):
+    def close(self):
         self.is_over.set()
         for thread in self.threads:
             thread.join()

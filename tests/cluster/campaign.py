@@ -14,8 +14,8 @@ from confluent_kafka import admin
 
 import workloads
 from judges import require
-from members import BINARY, WAIT_SECONDS_MAX, Cluster, wait_until
-from network import Network, between
+from harness import PROGRAM, WAIT_SECONDS_MAX, Cluster, wait_until
+from harness.network import Network, between
 
 # Small files, so that kills meet checkpoints, and a member that is down soon needs a snapshot.
 SETTINGS = {"wal.segment_bytes": "1MiB", "checkpoint.wal_bytes": "1MiB", "checkpoint.interval_ms": 2000, "cluster.log_keep_bytes": "1MiB",
@@ -33,8 +33,8 @@ class Campaign:
         self.kills, self.faults = collections.Counter(), collections.Counter()
         # An older program may not know these settings.
         self.settings = SETTINGS | {"cluster.compare_interval_ms": 1000} | dict(options.set)
-        settings, binary = (SETTINGS, options.upgrade_from) if options.upgrade_from else (self.settings, BINARY)
-        self.cluster = self.start_cluster(directory, settings, binary)
+        settings, program = (SETTINGS, options.upgrade_from) if options.upgrade_from else (self.settings, PROGRAM)
+        self.cluster = self.start_cluster(directory, settings, program)
         self.prepare()
         produced = [workloads.Idempotent(self.cluster), workloads.Transactional(self.cluster)]
         self.writers = [*produced, workloads.Appends(self.cluster), workloads.Source(self.cluster, postgres)]
@@ -42,8 +42,8 @@ class Campaign:
         self.add_workloads()
         self.is_over, self.errors, self.wait_seconds_max = threading.Event(), [], 0
 
-    def start_cluster(self, directory, settings, binary):
-        return Cluster(directory, settings, self.options.members, binary, self.network.attach)
+    def start_cluster(self, directory, settings, program):
+        return Cluster(directory, settings, self.options.members, program, self.network.attach)
 
     def prepare(self):
         """Runs before the topics are created."""
@@ -114,7 +114,7 @@ class Campaign:
         before = members[0].status()["rules"]
         for member in members:
             member.stop()
-            member.binary = BINARY
+            member.program = PROGRAM
             member.settings |= self.settings
             self.cluster.settle()
             self.lead(member)

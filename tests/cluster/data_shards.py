@@ -7,8 +7,8 @@ import time
 
 from campaign import FAULTS, Campaign
 from judges import require
-from members import MOVES_SECONDS_MAX, WAIT_SECONDS_MAX, wait_until
-from network import between
+from harness import MOVES_SECONDS_MAX, WAIT_SECONDS_MAX, wait_until
+from harness.network import between
 from workloads import PARTITIONS
 
 # The first members stay, because the clients were given their addresses.

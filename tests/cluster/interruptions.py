@@ -1,4 +1,4 @@
-"""Decides which failures of client scenarios a kill explains. All others fail `tests/clients/run --cluster`."""
+"""Decides which failures of client scenarios a kill explains. All others fail `cargo xtask suite clients --cluster`."""
 
 import re
 

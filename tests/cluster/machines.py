@@ -4,7 +4,7 @@ import atexit
 import http.client
 import subprocess
 
-from members import Cluster, Member
+from harness import Cluster, Member
 
 MACHINES = 5
 
@@ -37,8 +37,8 @@ class Machine(Member):
 
     disk = None
 
-    def __init__(self, directory, number, settings, binary):
-        super().__init__(directory, number, settings, binary)
+    def __init__(self, directory, number, settings, program):
+        super().__init__(directory, number, settings, program)
         self.number = number
         self.mount_point = self.data
         self.data = self.mount_point / "data"
@@ -64,23 +64,22 @@ class Machine(Member):
 
     def start_command(self, *words):
         """Starts `daybook cluster` with these words against this machine."""
-        words = [self.binary, "cluster", *map(str, words), f"--http={self.addresses['http']}"]
+        words = [self.program, "cluster", *map(str, words), f"--http={self.addresses['http']}"]
         return subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, env=self.environment)
 
 
 class MachineCluster(Cluster):
     """Begins as a single node. Clients are given the addresses of all machines, including those that are not members."""
 
-    def __init__(self, directory, settings, binary, mebibytes):
-        self.machines = [Machine(directory, number + 1, settings, binary) for number in range(MACHINES)]
+    def __init__(self, directory, settings, program, mebibytes):
+        self.machines = [Machine(directory, number + 1, settings, program) for number in range(MACHINES)]
         self.members = self.machines[:1]
         self.leaving = []
         self.removed = []
 
         first = self.members[0]
         first.insert_disk(mebibytes)
-        first.spawn()
-        first.wait_ready()
+        first.start()
         first.node = 1
 
     def addresses(self, listener):

@@ -15,7 +15,7 @@ import workloads
 from campaign import Campaign
 from judges import Violation, require
 from machines import MACHINES, MachineCluster
-from members import BINARY, wait_until
+from harness import PROGRAM, wait_until
 
 DISK_MEBIBYTES = (160, 256, 512, 2048)
 # A replica must take longer to copy than a member takes to start, as with real amounts of data.
@@ -31,8 +31,8 @@ ROUND_WEIGHTS = (1, 3)
 
 
 class OperatorCampaign(Campaign):
-    def start_cluster(self, directory, settings, binary):
-        return MachineCluster(directory, settings | SETTINGS | dict(self.options.set), binary, self.rng.choice(DISK_MEBIBYTES))
+    def start_cluster(self, directory, settings, program):
+        return MachineCluster(directory, settings | SETTINGS | dict(self.options.set), program, self.rng.choice(DISK_MEBIBYTES))
 
     def prepare(self):
         self.cluster.create_shards(self.options.shards)
@@ -133,7 +133,7 @@ class OperatorCampaign(Campaign):
         self.await_ready([machine])
 
     def replace_program(self, machine):
-        machine.binary = BINARY
+        machine.program = PROGRAM
         self.restart(machine)
 
     def stop(self, machine):
@@ -153,7 +153,7 @@ class OperatorCampaign(Campaign):
         for machine in cluster.members:
             self.operate(self.replace_program, machine, self.await_can_stop)
         for machine in cluster.machines:
-            machine.binary = BINARY
+            machine.program = PROGRAM
         status = wait_until("the status of the leader", cluster.status)
         require(status["rules"] == before, "the rules changed before the upgrade was complete")
 
@@ -164,7 +164,7 @@ class OperatorCampaign(Campaign):
 
     def await_can_stop(self, machine):
         """The old program of an upgrade may not have the command. The guide then relies on the status, until one member is upgraded."""
-        if upgraded := [member for member in self.cluster.members if member.binary == BINARY]:
+        if upgraded := [member for member in self.cluster.members if member.program == PROGRAM]:
             self.command(upgraded, "can-stop", machine.node, "--wait")
         else:
             self.wait("a status that lets one member fail", lambda: re.search(r"; \d+ can fail", self.status_text()))

@@ -1,4 +1,4 @@
-"""A cluster with data shards as the server of `tests/clients/run --resize`. It grows from three to six members and shrinks again, repeatedly.
+"""A cluster with data shards as the server of `cargo xtask suite clients --resize`. It grows from three to six members and shrinks again, repeatedly.
 
 Beside the scenarios, two producers feed views and a sink. All their topics are spread. The last cycle is always completed.
 """
@@ -17,7 +17,7 @@ import psycopg
 from behind_balancer import BalancedCluster
 from interruptions import NEEDING_FIXED_MEMBERS
 from judges import require, same
-from members import WAIT_SECONDS_MAX
+from harness import WAIT_SECONDS_MAX
 from workloads import Idempotent, Reader, Transactional, create_topic, sql
 
 SHARDS = 6

@@ -25,7 +25,7 @@ from confluent_kafka import admin
 from kurrentdbclient import KurrentDBClient, NewEvent, StreamState, exceptions
 
 from judges import Operation, PauseMeter, Violation, linearizable, require, same
-from members import WAIT_SECONDS_MAX, wait_until
+from harness import WAIT_SECONDS_MAX, wait_until
 
 PARTITIONS = 3
 ACCOUNTS = 20

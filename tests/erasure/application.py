@@ -8,7 +8,7 @@ import os
 import confluent_kafka as ck
 import psycopg
 
-from members import WAIT_SECONDS_MAX, wait_until
+from harness import WAIT_SECONDS_MAX, wait_until
 from scanner import make_markers
 
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]

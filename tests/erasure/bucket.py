@@ -1,20 +1,17 @@
 """SeaweedFS, and the few signed requests that read all of a bucket."""
 
-import atexit
 import functools
 import hashlib
 import hmac
-import os
 import re
-import subprocess
 import time
 import urllib.error
 import urllib.parse
 import urllib.request
 
-from members import WAIT_SECONDS_MAX, free_address, wait_until
+from harness import WAIT_SECONDS_MAX, SeaweedFs, wait_until
+from harness.seaweedfs import ACCESS_KEY, SECRET_KEY
 
-ACCESS_KEY, SECRET_KEY = "tester", "secret-of-the-test-bucket"
 ENCRYPTION = "AES256"
 
 
@@ -22,18 +19,7 @@ class Bucket:
     url = "s3://data"
 
     def __init__(self, directory):
-        directory.mkdir()
-        ports = {f"{part}.port{protocol}": free_address().split(":")[1] for part in ("s3", "filer", "volume", "master") for protocol in ("", ".grpc")}
-        flags = ports | {"dir": ".", "ip": "127.0.0.1", "ip.bind": "127.0.0.1", "master.peers": "none", "master.telemetry": "false",
-                         "volume.max": 100, "volume.minFreeSpace": 0, "s3.port.iceberg": 0}
-        environment = {"PATH": os.environ["PATH"], "AWS_ACCESS_KEY_ID": ACCESS_KEY, "AWS_SECRET_ACCESS_KEY": SECRET_KEY,
-                       "WEED_MASTER_VOLUME_GROWTH_COPY_1": "1"}
-        with (directory / "log").open("wb") as log:
-            self.process = subprocess.Popen(["weed", "-logtostderr", "server", "-s3", *(f"-{name}={value}" for name, value in flags.items())],
-                                            cwd=directory, env=environment, stdout=log, stderr=log)
-        atexit.register(self.stop)
-
-        self.address = f"127.0.0.1:{ports['s3.port']}"
+        self.address = SeaweedFs(directory).start().plain_address
         self.settings = {"tier.url": self.url, "tier.endpoint": f"http://{self.address}", "tier.access_key_id": ACCESS_KEY,
                          "tier.secret_access_key": SECRET_KEY, "tier.encryption": ENCRYPTION}
         self.flags = [f"--set={key}={value}" for key, value in self.settings.items()]
@@ -46,10 +32,6 @@ class Bucket:
                 return False
 
         wait_until("SeaweedFS creates the bucket", is_created)
-
-    def stop(self):
-        self.process.kill()
-        self.process.wait()
 
     def names(self):
         names = []

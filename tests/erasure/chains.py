@@ -10,12 +10,11 @@ import json
 import logging
 import random
 import re
-import subprocess
 
 import confluent_kafka as ck
 
 from application import sql
-from members import BINARY, WAIT_SECONDS_MAX, Cluster, wait_until
+from harness import WAIT_SECONDS_MAX, Cluster, wait_until
 from scanner import files_of, make_markers, scan
 
 SETTINGS = {"wal.segment_bytes": "4MiB", "checkpoint.interval_ms": 2000}
@@ -193,10 +192,7 @@ class Chain:
 
 
 def daybook(member, *words):
-    environment = {"DAYBOOK_HTTP": member.addresses["http"], "DAYBOOK_BOOTSTRAP": member.addresses["kafka"]}
-    done = subprocess.run([BINARY, "--json", *words], env=environment, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX)
-    assert done.returncode == 0, f"daybook {words} ended with {done.returncode}: {done.stdout} {done.stderr}"
-    return json.loads(done.stdout)
+    return json.loads(member.run("--json", *words).stdout)
 
 
 def plans(rng, count):

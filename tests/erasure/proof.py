@@ -2,11 +2,10 @@
 
 import json
 import re
-import subprocess
 import time
 
 from application import CODECS, ERASED, ERASURES, MARKERS, Application, consume, erased_in, sql
-from members import BINARY, WAIT_SECONDS_MAX, Cluster, Member, wait_until
+from harness import WAIT_SECONDS_MAX, Cluster, Member, wait_until
 from scanner import files_of, scan
 
 SETTINGS = {"wal.segment_bytes": "4MiB", "checkpoint.interval_ms": 2000, "cluster.compare_interval_ms": 2000}
@@ -161,10 +160,9 @@ class Proof:
     def restore_an_old_backup(self):
         backup = self.directory / "backup"
         (self.directory / "unerased").mkdir()
-        member = Member(self.directory / "unerased", 1, SETTINGS | {"node.run_sources": "false", "node.run_sinks": "false"}, BINARY)
+        member = Member(self.directory / "unerased", 1, SETTINGS | {"node.run_sources": "false", "node.run_sinks": "false"})
         assert "--erasures" in self.daybook("restore", backup, "--data", member.data)["warnings"][0]
-        member.spawn()
-        member.wait_ready()
+        member.start()
         assert "was not replaced" in self.run("erase", "--export", self.directory / "erasures", member=member, status=1).stderr
         member.kill()
 
@@ -177,7 +175,7 @@ class Proof:
         (self.directory / name).mkdir()
         # While the original runs, the copy must not use its target. So it keeps the parked row, and reports that.
         has_sink = self.member.process is None
-        member = Member(self.directory / name, 1, SETTINGS | {"node.run_sources": "false", "node.run_sinks": json.dumps(has_sink)}, BINARY)
+        member = Member(self.directory / name, 1, SETTINGS | {"node.run_sources": "false", "node.run_sinks": json.dumps(has_sink)})
         answer = self.daybook("restore", *source, "--data", member.data)
         assert answer["erasures"] >= len(ERASURES) and not any("erasures" in warning for warning in answer["warnings"]), answer
 
@@ -240,8 +238,7 @@ class Proof:
         running = [member for member in self.cluster.members if member not in self.down]
         for member in running:
             if not member.process:
-                member.spawn()
-                member.wait_ready()
+                member.start()
         wait_until("the leaders", lambda: {row["leader"] for row in self.cluster.shards()} <= {member.node for member in running})
 
     def leader(self):
@@ -251,8 +248,4 @@ class Proof:
         return json.loads(self.run(*words, member=member).stdout)
 
     def run(self, *words, member=None, status=0):
-        addresses = (member or self.member).addresses
-        environment = {"DAYBOOK_HTTP": addresses["http"], "DAYBOOK_BOOTSTRAP": addresses["kafka"]}
-        done = subprocess.run([BINARY, "--json", *words], env=environment, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX)
-        assert done.returncode == status, f"daybook {words} ended with {done.returncode}: {done.stdout} {done.stderr}"
-        return done
+        return (member or self.member).run("--json", *words, status=status)

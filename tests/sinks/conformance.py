@@ -8,9 +8,9 @@ import time
 import traceback
 
 import psycopg
-from members import wait_until
+from harness import wait_until
+from harness.certificates import make_certificates
 from node import Daybook
-from runner import clients
 from target import Secret
 from values import COLUMNS, differences
 
@@ -230,11 +230,3 @@ class Sink:
     def verify(self, *flags):
         """Whether `daybook sink verify` succeeds."""
         return self.daybook.command("sink", "verify", self.name, *flags, check=False).returncode == 0
-
-
-def make_certificates(directory):
-    directory.mkdir()
-    signed = ["-CA", "ca.pem", "-CAkey", "ca.key", "-addext", "basicConstraints=CA:FALSE", "-addext", "subjectAltName=DNS:localhost,IP:127.0.0.1"]
-    for name, more in {"ca": [], "other-ca": [], "server": signed, "client": signed}.items():
-        clients.command("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", f"/CN={name}",
-                        "-keyout", f"{name}.key", "-out", f"{name}.pem", *more, cwd=directory)

@@ -5,9 +5,8 @@ import signal
 import urllib.error
 
 import psycopg
-from members import wait_until
+from harness import process_tree, send_signal, wait_until
 from node import Daybook
-from target import process_tree, send_signal
 
 
 class ControlChecks:
@@ -179,7 +178,7 @@ class ControlChecks:
         daybook.sql("DROP SINK export")
         daybook.sql("DROP SOURCE origin")
 
-        send_signal(process_tree(leader.process)[1:], signal.SIGKILL)
+        send_signal(process_tree(leader.process.pid)[1:], signal.SIGKILL)
         check_dropped("after_sql_process")
 
         leader.stop()

@@ -1,11 +1,10 @@
 """The Daybook under test: one node or three members, with a producer and SQL."""
 
 import json
-import subprocess
 
 import confluent_kafka
 import psycopg
-from members import BINARY, WAIT_SECONDS_MAX, Cluster, wait_until
+from harness import WAIT_SECONDS_MAX, Cluster, wait_until
 from values import text_rows
 
 
@@ -45,11 +44,8 @@ class Daybook:
         with wait_until("a SQL connection", connect) as connection:
             return text_rows(connection.execute(statement))
 
-    def command(self, *words, check=True, input=None):
-        addresses = {"DAYBOOK_BOOTSTRAP": self.bootstrap, "DAYBOOK_HTTP": self.member.addresses["http"], "DAYBOOK_SQL": self.member.addresses["sql"]}
-        ran = subprocess.run([BINARY, *words], env=self.member.environment | addresses, input=input, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX)
-        assert not (check and ran.returncode), f"daybook {words}: {ran.stdout}{ran.stderr}"
-        return ran
+    def command(self, *words, check=True, input=""):
+        return self.member.run(*words, input=input, status=0 if check else None)
 
     def restore(self, backup):
         """Replaces the data of a single node."""

@@ -8,9 +8,8 @@ import threading
 import time
 
 from control import refuses
-from members import wait_until
+from harness import process_tree, send_signal, wait_until
 from node import Daybook
-from target import process_tree, send_signal
 from values import COLUMNS, EXTREMES, differences
 
 SCENARIOS = {}
@@ -364,7 +363,7 @@ def kills(test):
         leader = cluster.settle()[0]
         with changing(tables):
             if number % 3 == 1:
-                send_signal(process_tree(leader.process)[1:], signal.SIGKILL)
+                send_signal(process_tree(leader.process.pid)[1:], signal.SIGKILL)
             else:
                 leader.kill()
         cluster.settle()
@@ -386,8 +385,8 @@ def paused_leader(test):
     """A leader stops in the middle of its writes, and continues them after its successor has changed the same keys."""
     tables, daybook = both_modes(test), test.daybook
     old, daybook.member, _ = daybook.cluster.settle()
-    processes = process_tree(old.process)
-    servers = [pid for target in test.targets for process in target.processes for pid in process_tree(process)]
+    processes = process_tree(old.process.pid)
+    servers = [pid for target in test.targets for process in target.processes for pid in process_tree(process.pid)]
 
     try:
         send_signal(servers, signal.SIGSTOP)

@@ -3,7 +3,7 @@
 import contextlib
 import re
 
-from target import ROOT
+from harness import ROOT
 
 BALANCES = {"ann": 103, "bob": 20}
 

@@ -6,7 +6,7 @@ import os
 import pathlib
 import statistics
 
-from target import process_tree
+from harness import process_tree
 
 MIB = 2**20
 # A resource may grow by a tenth, plus this amount.
@@ -55,7 +55,7 @@ def judge(samples, seconds, slack):
 
 def measure(process, data):
     memory, threads, files = [], 0, 0
-    for pid in process_tree(process):
+    for pid in process_tree(process.pid):
         status = dict(line.split(":", 1) for line in pathlib.Path(f"/proc/{pid}/status").read_text().splitlines())
         memory.append(sum(int(status[field].split()[0]) * 1024 for field in ("RssAnon", "RssShmem", "VmSwap")))
         threads += int(status["Threads"])

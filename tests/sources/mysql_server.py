@@ -5,9 +5,8 @@ import getpass
 import shutil
 
 import pymysql
-from members import wait_until
-from runner import clients
-from target import Server, conda
+from harness import Server, run, wait_until
+from harness.install import conda
 
 PASSWORD = "capture-secret"
 
@@ -62,7 +61,7 @@ class MySqlServer(BinlogServer):
         return conda("mysql-server=8.4") / "bin" / "mysqld"
 
     def initialize(self, options):
-        clients.command(self.program(), *options, "--initialize-insecure", "--auto-generate-certs=OFF")
+        run(self.program(), *options, "--initialize-insecure", "--auto-generate-certs=OFF")
 
 
 class MariaDbServer(BinlogServer):
@@ -71,15 +70,15 @@ class MariaDbServer(BinlogServer):
     @classmethod
     def install(cls):
         if not shutil.which("mariadb-install-db"):
-            raise SystemExit("MariaDB is not installed; run `.ci/run packages`")
+            raise SystemExit("MariaDB is not installed; run `cargo xtask ci packages`")
 
     @staticmethod
     def program():
         return shutil.which("mariadbd") or "/usr/sbin/mariadbd"
 
     def initialize(self, options):
-        clients.command("mariadb-install-db", *(option for option in options if not option.startswith("--user")),
-                        "--auth-root-authentication-method=normal", "--skip-test-db", "--force")
+        run("mariadb-install-db", *(option for option in options if not option.startswith("--user")),
+            "--auth-root-authentication-method=normal", "--skip-test-db", "--force")
 
 
 def execute(connection, statements):

@@ -2,10 +2,10 @@
 
 import contextlib
 
-from target import Server
+from target import Adapter
 
 
-class Upstream(Server):
+class Upstream(Adapter):
     """A server with a Daybook of its own. Each method `check_NAME(self)` is a scenario."""
 
     # Whether this is the long form, and a seeded random.Random.

@@ -6,22 +6,15 @@ import decimal
 import json
 import os
 import re
-import sys
 import tempfile
 import threading
 
-from runner import clients
+from harness import Postgres, TemporaryDaybook, end_all, install
 
-try:
-    import confluent_kafka
-    import confluent_kafka.admin
-    import psycopg
-except ImportError:
-    clients.need_sql_venv()
-    os.execv(clients.SQL_PYTHON, [clients.SQL_PYTHON, "-B", *sys.argv])
-
-sys.path.append(str(clients.ROOT / "bench"))
-from harness.servers import Postgres, end_all
+install.import_from("venv-sql")
+import confluent_kafka  # noqa: E402
+import confluent_kafka.admin  # noqa: E402
+import psycopg  # noqa: E402
 
 STATEMENT_SECONDS_MAX = 10
 FLOAT4, FLOAT8, JSON = 700, 701, 114
@@ -105,9 +98,9 @@ class Servers:
 
     def __init__(self, directory):
         self.postgres = Postgres(f"{directory}/postgres", "fsync=off", "jit=off", "timezone=UTC", "max_parallel_workers_per_gather=0",
-                                 f"statement_timeout={STATEMENT_SECONDS_MAX}s")
+                                 f"statement_timeout={STATEMENT_SECONDS_MAX}s").start()
         self.postgres.sql("CREATE DATABASE regression TEMPLATE template0 ENCODING 'UTF8' LOCALE 'C'")
-        self.server = clients.Daybook()
+        self.server = TemporaryDaybook()
         kafka = {"bootstrap.servers": self.server.addresses["kafka"], "log_level": 0}
         self.admin, self.producer = confluent_kafka.admin.AdminClient(kafka), confluent_kafka.Producer(kafka)
         self.problems = []
@@ -149,5 +142,5 @@ class Servers:
                 yield servers
             finally:
                 if servers:
-                    servers.problems = servers.server.stop()
+                    servers.problems = servers.server.close()
                 end_all()

@@ -1,21 +1,17 @@
 """Three members with TLS and users, from `daybook cert dev` and `daybook serve --members 3`."""
 
-import atexit
-import os
 import pathlib
-import re
 import socket
 import ssl
-import subprocess
 import tempfile
 
-from scenario import PATIENCE_S, that
+from harness import PROGRAM, Daybook
+from scenario import PATIENCE_S
 from secured_server import PASSWORD, SecuredServer, run
 
-PROGRAM = os.environ.get("CLIENTS_DAYBOOK")
 PORTS = ["http", "sql", "kafka", "cluster"]
 # A short log, so that a new member needs a snapshot.
-SETTINGS = ["cluster.log_keep_bytes=1MiB", "wal.segment_bytes=1MiB", "checkpoint.wal_bytes=1MiB", "checkpoint.interval_ms=200"]
+SETTINGS = {"cluster.log_keep_bytes": "1MiB", "wal.segment_bytes": "1MiB", "checkpoint.wal_bytes": "1MiB", "checkpoint.interval_ms": 200}
 
 
 class Cluster:
@@ -29,16 +25,15 @@ class Cluster:
         self.addresses = self.serve("data", "--members=3", f"--set=security.admin_password={PASSWORD}")
         self.members = self.servers(self.addresses)
 
-    def words(self, name):
-        return [PROGRAM, "serve", "--data", self.directory / name, "--certs", self.certs,
-                *(f"--{port}=127.0.0.1:0" for port in PORTS), *(f"--set={setting}" for setting in SETTINGS)]
+    def daybook(self, name, *words):
+        return Daybook(self.directory / name, SETTINGS, arguments=["--certs", self.certs, *words])
 
     def serve(self, name, *words):
-        process = subprocess.Popen([*self.words(name), *words], stdout=subprocess.PIPE, stderr=self.log.open("ab"), text=True, env={})
-        atexit.register(lambda: (process.terminate(), process.wait()))
-        ready = re.findall(r"(\w+)=(\S+)", process.stdout.readline())
-        that(ready, f"{name} did not start:\n{self.log.read_text()[-2000:]}")
-        return {port: addresses.split(",") for port, addresses in ready}
+        """Returns the addresses of all new members, by listener."""
+        server = self.daybook(name, *words)
+        server.log = self.log
+        server.spawn()
+        return {port: addresses.split(",") for port, addresses in server.wait_ready().items()}
 
     def servers(self, addresses):
         return [SecuredServer(",".join(each), ca=str(self.certs / "ca.crt")) for each in zip(*(addresses[port] for port in PORTS))]

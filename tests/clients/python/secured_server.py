@@ -1,4 +1,4 @@
-"""Users, rules and HTTP requests on the server of ../secure.py."""
+"""Users, rules and HTTP requests on the server of tests/harness/secure.py."""
 
 import base64
 import http.client
@@ -10,6 +10,8 @@ import subprocess
 
 from kurrentdbclient import KurrentDBClient
 
+from harness import PROGRAM
+from harness.daybook import environment_without_settings
 from scenario import PATIENCE_S, equal
 
 PASSWORD = os.environ.get("CLIENTS_PASSWORD")
@@ -24,7 +26,7 @@ def basic(user, password=PASSWORD):
 
 
 def run(*words, input="", **variables):
-    environment = {name: value for name, value in os.environ.items() if not name.startswith("DAYBOOK_")} | variables
+    environment = environment_without_settings() | variables
     return subprocess.run(words, input=input, env=environment, capture_output=True, text=True, timeout=2 * PATIENCE_S)
 
 
@@ -38,7 +40,7 @@ class SecuredServer:
         self.ca, self.name, self.open = ca or certificate("ca.pem"), f"n{secrets.token_hex(4)}", []
 
     def daybook(self, *words, input=""):
-        done = run(os.environ["CLIENTS_DAYBOOK"], *words, input=input, DAYBOOK_HTTP=self.http, DAYBOOK_SQL=self.sql,
+        done = run(PROGRAM, *words, input=input, DAYBOOK_HTTP=self.http, DAYBOOK_SQL=self.sql,
                    DAYBOOK_CA=self.ca, DAYBOOK_USER="admin", DAYBOOK_PASSWORD=PASSWORD)
         equal(0, done.returncode, f"daybook {words}: {done.stderr}")
         return done.stdout.strip()

@@ -3,6 +3,7 @@
 import os
 import subprocess
 
+from harness import PROGRAM
 from sql_orders import Orders
 
 CERTS = os.environ.get("CLIENTS_CERTS")
@@ -24,7 +25,7 @@ class Users(Orders):
         """Runs the command line as the administrator."""
         environment = {"DAYBOOK_HTTP": self.http, "DAYBOOK_SQL": self.sql, "DAYBOOK_CA": f"{CERTS}/ca.pem",
                        "DAYBOOK_USER": "admin", "DAYBOOK_PASSWORD": os.environ["CLIENTS_PASSWORD"]}
-        subprocess.run([os.environ["CLIENTS_DAYBOOK"], *words], input=text, encoding="utf-8", env=environment, check=True, stdout=subprocess.PIPE)
+        subprocess.run([PROGRAM, *words], input=text, encoding="utf-8", env=environment, check=True, stdout=subprocess.PIPE)
 
     def granted_view(self):
         """Creates a table with one row, and a view of it that the user may read."""

@@ -1,6 +1,6 @@
 """Runs Kafka, KurrentDB, UmaDB and PostgreSQL clients against three members while leaders are killed.
 
-The scenarios start their own cluster from $DAYBOOK_BIN. Member `n` is in the rack `rack-n`.
+The scenarios start their own cluster. Member `n` is in the rack `rack-n`.
 With $DAYBOOK_LONG_SCENARIOS, one more scenario keeps a member down for 40 seconds.
 """
 
@@ -14,7 +14,6 @@ import signal
 import socket
 import struct
 import subprocess
-import sys
 import tempfile
 import threading
 import time
@@ -30,16 +29,14 @@ from kurrentdbclient import KurrentDBClient, NewEvent, StreamState
 from kurrentdbclient.exceptions import KurrentDBClientError, NodeIsNotLeaderError
 from kurrentdbclient.protos.v1 import gossip_pb2_grpc, shared_pb2
 
+import harness
+from harness.network import Network, between
 from scenario import PATIENCE_S, equal, eventually, main, scenario, that
-
-sys.path.append(str(pathlib.Path(__file__).parents[2] / "cluster"))
-import members
-from network import Network, between
 
 SETTINGS = {"group.initial_rebalance_delay_ms": 0, "checkpoint.interval_ms": 500, "cleaner.compaction_interval_ms": 300}
 
 
-class Member(members.Member):
+class Member(harness.Member):
     def sql(self, *statements):
         return psql(f"postgresql://{self.addresses['sql']}/daybook", *statements)
 
@@ -49,7 +46,7 @@ class Member(members.Member):
             return call(connection, api, version, body)
 
 
-class Cluster(members.Cluster):
+class Cluster(harness.Cluster):
     member_type = Member
     lacks = {}
 
@@ -456,7 +453,7 @@ def aborted_transactions_are_forgotten(cluster):
     leader, follower, _ = cluster.settle()
     cluster.create("undone", **{"cleanup.policy": "compact", "segment.ms": "1", "min.cleanable.dirty.ratio": "0", "delete.retention.ms": "0"})
     # A scavenge purges the start of the log on all members.
-    subprocess.run([members.BINARY, "stream", "scavenge", "--http", leader.addresses["http"]], check=True, capture_output=True)
+    leader.run("stream", "scavenge")
     follower.kill()
     producer = ck.Producer(cluster.config | {"transactional.id": "undone"})
     producer.init_transactions(PATIENCE_S)

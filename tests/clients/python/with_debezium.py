@@ -5,7 +5,6 @@ import json
 import os
 import pathlib
 import subprocess
-import sys
 import tempfile
 import threading
 import time
@@ -13,13 +12,9 @@ import time
 import confluent_kafka
 import psycopg
 
+from harness import Postgres, end_all, install, start
 from scenario import PATIENCE_S, Wrong, equal, main, scenario, that
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent.parent.parent
-sys.path.append(str(ROOT / "bench"))
-from harness.servers import Postgres, end_all  # noqa: E402
-
-ENGINE = ROOT / "bench" / "debezium" / "engine"
 # Includes starting a JVM, compiling, and copying a table.
 ENGINE_PATIENCE_S = 4 * PATIENCE_S
 # The last row of every scenario.
@@ -69,7 +64,7 @@ class Beside:
         self.data = tempfile.TemporaryDirectory(prefix="daybook-debezium-")
         # PostgreSQL runs as another user.
         os.chmod(self.data.name, 0o755)
-        self.postgres = Postgres(f"{self.data.name}/postgres", "wal_level=logical", "fsync=off")
+        self.postgres = Postgres(f"{self.data.name}/postgres", "wal_level=logical", "fsync=off").start()
         self.upstream = psycopg.connect(host="127.0.0.1", port=self.postgres.port, user=self.postgres.user, dbname="postgres", autocommit=True)
         host, port = self.sql.rsplit(":", 1)
         self.db = psycopg.connect(host=host, port=int(port), user="ann", dbname="daybook", autocommit=True)
@@ -126,7 +121,7 @@ class Debezium:
         file = pathlib.Path(beside.data.name) / "debezium.properties"
         file.write_text("".join(f"{name}={value}\n" for name, value in properties.items()))
         self.errors = open(f"{beside.data.name}/debezium.log", "w+", encoding="utf-8")
-        self.process = subprocess.Popen([ENGINE, "records", file], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self.errors, text=True)
+        self.process = start([*install.debezium(), "records", file], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self.errors, text=True)
         self.found = {}
         self.reader = threading.Thread(target=self.read, daemon=True)
         self.reader.start()
@@ -213,7 +208,7 @@ def capture_unwrapped(beside):
     beside.change()
     for table, expected in [("every", [1, 4, LAST]), ("whole", [LAST])]:
         lines = "".join(f"{beside.topic(table)}\t{key}\t{value or 'null'}\n" for key, value in beside.records(table) if key)
-        ran = subprocess.run([ENGINE, "unwrap"], input=lines, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, timeout=ENGINE_PATIENCE_S)
+        ran = subprocess.run([*install.debezium(), "unwrap"], input=lines, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, timeout=ENGINE_PATIENCE_S)
         equal(0, ran.returncode, f"{table}: {ran.stderr[-1500:]}")
         rows = {}
         for line in ran.stdout.splitlines():

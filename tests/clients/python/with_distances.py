@@ -5,50 +5,35 @@ import http.client
 import json
 import os
 import pathlib
-import re
 import signal
-import subprocess
-import tempfile
 import urllib.parse
 import urllib.request
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 from kurrentdbclient import KurrentDBClient, NewEvent, StreamState
 
+from harness import PROGRAM, TemporaryDaybook
 from scenario import PATIENCE_S, equal, eventually, main, scenario, that
 from secured_server import PASSWORD, SecuredServer, run
 
-SETTINGS = ["distance.interval_ms=100", "distance.stall_ms=1000", "group.initial_rebalance_delay_ms=0", "log.level=error"]
+SETTINGS = {"distance.interval_ms": 100, "distance.stall_ms": 1000, "log.level": "error"}
 
 
-class Node:
-    def __init__(self, server, *settings):
-        self.directory, self.settings, self.clients = tempfile.TemporaryDirectory(), [*SETTINGS, *settings], []
-        self.start()
+class Node(TemporaryDaybook):
+    def __init__(self, server, settings=()):
+        super().__init__(SETTINGS | dict(settings))
+        self.kafka, self.clients = {"bootstrap.servers": self.addresses["kafka"], "log_level": 0}, []
         server.open.append(self)
-
-    def start(self):
-        ports = [f"--{port}=127.0.0.1:0" for port in ["kafka", "http", "sql", "cluster"]]
-        words = [os.environ["CLIENTS_DAYBOOK"], "serve", "--data", self.directory.name, *ports, *(f"--set={each}" for each in self.settings)]
-        self.process = subprocess.Popen(words, stdout=subprocess.PIPE, text=True, env={})
-        self.addresses = dict(re.findall(r"(\w+)=(\S+)", self.process.stdout.readline()))
-        self.kafka = {"bootstrap.servers": self.addresses["kafka"], "log_level": 0}
-
-    def stop(self):
-        self.process.terminate()
-        self.process.wait(PATIENCE_S)
 
     def close(self):
         try:
             for client in self.clients:
                 client.close()
         finally:
-            self.stop()
-            self.directory.cleanup()
+            super().close()
 
     def shell(self, line, input=""):
-        done = run("sh", "-ec", 'daybook() { "$CLIENTS_DAYBOOK" "$@"; }\n' + line, input=input,
-                   DAYBOOK_BOOTSTRAP=self.addresses["kafka"], DAYBOOK_HTTP=self.addresses["http"], DAYBOOK_SQL=self.addresses["sql"])
+        done = run("sh", "-ec", 'daybook() { "$DAYBOOK" "$@"; }\n' + line, input=input, DAYBOOK=PROGRAM, **self.variables())
         equal(0, done.returncode, f"{line}: {done.stderr}")
         return done.stdout
 
@@ -152,7 +137,7 @@ def only_readable_records_are_lag_or_loss(server):
 
 @scenario
 def compaction_reduces_lag_and_endangers_tombstones(server):
-    node = Node(server, "checkpoint.interval_ms=100", "cleaner.compaction_interval_ms=50")
+    node = Node(server, {"checkpoint.interval_ms": 100, "cleaner.compaction_interval_ms": 50})
     node.shell("daybook topic create t --partitions 1 --config segment.ms=1 --config delete.retention.ms=5000")
     node.produce("t", 100, key="old")
     node.shell("daybook group reset g --topic t --to-offset 1")
@@ -254,7 +239,7 @@ def users_see_only_what_they_may_describe(server):
     shown, hidden = f"{server.name}shown", f"{server.name}hidden"
 
     def daybook(user, *words, input=""):
-        done = run(os.environ["CLIENTS_DAYBOOK"], *words, input=input, DAYBOOK_BOOTSTRAP=server.kafka, DAYBOOK_SQL=server.sql,
+        done = run(PROGRAM, *words, input=input, DAYBOOK_BOOTSTRAP=server.kafka, DAYBOOK_SQL=server.sql,
                    DAYBOOK_CA=server.ca, DAYBOOK_USER=user, DAYBOOK_PASSWORD=PASSWORD)
         equal(0, done.returncode, done.stderr)
         return done.stdout

@@ -7,7 +7,6 @@ import json
 import os
 import pathlib
 import re
-import socket
 import subprocess
 import sys
 import tempfile
@@ -18,14 +17,13 @@ import confluent_kafka as ck
 
 import scenario
 from client import Record, ServerError
+from harness import ROOT, Kafka, free_port
 from list_offsets_relay import relay
 from scenario import Wrong, equal, that
 from with_confluent_kafka import Confluent
 
-ROOT = pathlib.Path(__file__).resolve().parents[3]
 PROGRAMS = ROOT / "tests" / "clients" / "frameworks"
 INSTALLED = ROOT / "target" / "clients"
-BROKER = ROOT / "bench" / "kafka" / "broker"
 # Includes the start of a large Java program on a busy machine.
 WAIT_SECONDS_MAX = 400
 
@@ -100,17 +98,6 @@ class Job(Confluent):
 
 def java(jars, *words):
     return ["java", "-Xmx1G", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", f"{INSTALLED / jars}/libs/*", *words]
-
-
-def free_port():
-    """A port that stays free for this process; see crates/test/server/src/ports.rs."""
-    for port in range(20_000, 32_768):
-        with socket.socket(type=socket.SOCK_DGRAM) as lock, socket.socket() as probe, contextlib.suppress(OSError):
-            lock.bind(("127.0.0.1", port))
-            probe.bind(("127.0.0.1", port))
-            lock.detach()
-            return port
-    raise RuntimeError("no loopback port from 20000 to 32767 is free")
 
 
 def http_text(port, path, method="GET", body=None):
@@ -205,10 +192,9 @@ def worker_replaced(job):
 
 
 def from_kafka(job):
-    data, port = job.directory / "kafka", free_port()
-    job.cleanup.callback(subprocess.run, [BROKER, "stop", "--data", data])
-    job.run(BROKER, "start", "--data", data, "--port", port, "--set", "offsets.topic.num.partitions=1")
-    kafka = job.keep(Job(f"127.0.0.1:{port}", "source"))
+    broker = Kafka(job.directory / "kafka", {"offsets.topic.num.partitions": 1})
+    job.cleanup.callback(broker.stop)
+    kafka = job.keep(Job(broker.start().address, "source"))
     topic = kafka.topic(2, retention_ms="123456789", max_decompressed_message_bytes="5000", remote_log_copy_disable="true")
     group, mirrored = kafka.name(), f"a.{topic}"
     kafka.write_numbers(topic, range(100))

@@ -2,18 +2,12 @@
 
 import atexit
 import functools
-import os
-import pathlib
-import sys
 import tempfile
 
 import psycopg
 
+from harness import ROOT, Postgres
 from scenario import SCENARIOS, Wrong, main, scenario
-
-ROOT = pathlib.Path(__file__).resolve().parent.parent.parent.parent
-sys.path.append(str(ROOT / "bench"))
-from harness.servers import Postgres, end_all  # noqa: E402
 
 SETTINGS = "SET TIME ZONE 'Europe/Berlin'"
 
@@ -22,11 +16,8 @@ SETTINGS = "SET TIME ZONE 'Europe/Berlin'"
 def oracle():
     """One PostgreSQL for all scenarios."""
     data = tempfile.TemporaryDirectory(prefix="daybook-oracle-")
-    # PostgreSQL runs as another user.
-    os.chmod(data.name, 0o755)
     atexit.register(data.cleanup)
-    atexit.register(end_all)
-    return Postgres(f"{data.name}/postgres", "fsync=off")
+    return Postgres(data.name, "fsync=off").start()
 
 
 class Both:

@@ -4,12 +4,12 @@ The routes are read from `/openapi.json` and the methods from the `.proto` files
 """
 
 import functools
-import os
 import pathlib
 import re
 
 import grpc
 
+from harness import PROGRAM
 from scenario import PATIENCE_S, equal, main, scenario, that
 from secured_server import PASSWORD, SecuredServer, basic, run
 
@@ -252,7 +252,7 @@ def one_address_is_enough(server):
     credentials = {"DAYBOOK_CA": server.ca, "DAYBOOK_USER": server.user(), "DAYBOOK_PASSWORD": PASSWORD}
     for flag, address in [("--bootstrap", server.kafka), ("--http", server.http), ("--sql", server.sql)]:
         for words in [["topic", "list"], ["stream", "list"], ["sql", "-c", "SELECT 1"]]:
-            done = run(os.environ["CLIENTS_DAYBOOK"], flag, address, *words, **credentials)
+            done = run(PROGRAM, flag, address, *words, **credentials)
             equal(0, done.returncode, f"{flag} {words}: {done.stderr}")
 
 

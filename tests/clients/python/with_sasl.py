@@ -21,6 +21,8 @@ import kafka
 from confluent_kafka import admin as confluent_admin
 from kafka.net.sasl.oauth import AbstractTokenProvider
 
+from harness import PROGRAM
+from harness.paths import bench_program
 from scenario import PATIENCE_S, equal, eventually, fails, main, scenario
 
 CERTS = os.environ.get("CLIENTS_CERTS")
@@ -134,15 +136,16 @@ class Aiokafka(KafkaPython):
 
 class Daybook(Library):
     def round_trip(self, topic, mechanism, user, secret):
-        words = [os.environ["CLIENTS_DAYBOOK"], "--bootstrap", self.bootstrap, "--ca", f"{CERTS}/ca.pem"]
+        words = ["--bootstrap", self.bootstrap, "--ca", f"{CERTS}/ca.pem"]
         if not mechanism:
             words += ["--client-cert", f"{CERTS}/{user}.pem", "--client-key", f"{CERTS}/{user}.key"]
         elif mechanism == "OAUTHBEARER":
             words += ["--api-token", token(user, secret)]
         else:
             words += ["--sasl-mechanism", mechanism, "--user", user, "--password", secret]
-        for command in [["produce", topic], ["bench", "sign-in", "--seconds", "0.002"], ["consume", topic]]:
-            ran = subprocess.run(words + command, input=VALUE, capture_output=True, timeout=PATIENCE_S)
+        sign_in = [bench_program(PROGRAM), "sign-in", "--seconds", "0.002"]
+        for program, *command in [[PROGRAM, "produce", topic], sign_in, [PROGRAM, "consume", topic]]:
+            ran = subprocess.run([program, *words, *command], input=VALUE, capture_output=True, timeout=PATIENCE_S)
             if ran.returncode != 0:
                 raise RuntimeError(ran.stderr.decode())
         return ran.stdout.strip()

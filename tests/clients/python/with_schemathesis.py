@@ -10,9 +10,9 @@ import pathlib
 import re
 import subprocess
 import sys
-import tempfile
 import urllib.request
 
+from harness import TemporaryDaybook
 from scenario import equal, main, scenario, that
 
 PASSWORD = "generated-requests"
@@ -22,25 +22,16 @@ EXISTING = {"topic": "notes", "group": "readers", "stream": "order-1", "subject"
             "partition": "0", "offset": "0", "node": "7"}
 
 
-class Server:
+class Server(TemporaryDaybook):
     lacks = {}
 
     def __init__(self, *_):
-        self.directory = tempfile.TemporaryDirectory(prefix="daybook-schemathesis-")
-        self.log = pathlib.Path(self.directory.name) / "log"
-        words = [os.environ["CLIENTS_DAYBOOK"], "serve", f"--data={self.directory.name}/data", f"--set=security.admin_password={PASSWORD}",
-                 *(f"--{port}=127.0.0.1:0" for port in ["http", "sql", "kafka", "cluster"])]
-        self.process = subprocess.Popen(words, stdout=subprocess.PIPE, stderr=self.log.open("wb"), text=True, env={})
-        self.url = "http://" + re.search(r"http=(\S+)", self.process.stdout.readline())[1]
+        super().__init__({"security.admin_password": PASSWORD})
+        self.url = f"http://{self.addresses['http']}"
 
     def ask(self, path, body=None):
         headers = {"authorization": b"Basic " + base64.b64encode(f"admin:{PASSWORD}".encode()), "content-type": "application/json"}
         return json.load(urllib.request.urlopen(urllib.request.Request(self.url + path, body and json.dumps(body).encode(), headers)))
-
-    def close(self):
-        self.process.terminate()
-        self.process.wait()
-        self.directory.cleanup()
 
 
 def prepare(method, operation):
@@ -72,7 +63,7 @@ def generated_requests(server):
     words = [pathlib.Path(sys.executable).with_name("schemathesis"), "run", "openapi.json", f"--url={server.url}", f"--auth=admin:{PASSWORD}",
              "--checks=not_a_server_error,content_type_conformance,response_schema_conformance", "--phases=fuzzing",
              "--suppress-health-check=all", "--no-shrink", "--request-timeout=60", *amount]
-    done = subprocess.run(words, cwd=server.directory.name, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    done = subprocess.run(words, cwd=server.temporary.name, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
     # Only the end of a message is shown, and the warnings would hide the failures.
     that(done.returncode == 0, done.stdout.split("= WARNINGS =")[0])
     that("panicked" not in server.log.read_text(), server.log.read_text()[-4000:])

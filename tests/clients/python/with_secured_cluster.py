@@ -14,8 +14,9 @@ import xml.etree.ElementTree
 
 from kurrentdbclient import KurrentDBClient
 
+from harness import PROGRAM
 from scenario import equal, eventually, main, scenario, that
-from secured_cluster import PORTS, PROGRAM, Cluster
+from secured_cluster import PORTS, Cluster
 from secured_server import run
 
 
@@ -60,7 +61,7 @@ def sql_negotiation(cluster):
 @scenario
 def strangers_cannot_join(cluster):
     that(is_refused(lambda: cluster.handshake(cluster.connect("cluster"), version=ssl.TLSVersion.TLSv1_2)), "without a certificate")
-    done = run(*cluster.words("stranger"), "--join", cluster.addresses["cluster"][0])
+    done = run(*cluster.daybook("stranger", "--join", cluster.addresses["cluster"][0]).command_line())
     that(done.returncode and "secret" in done.stderr, f"without the secret: {done.stderr}")
 
 

@@ -13,7 +13,6 @@ import json
 import os
 import pathlib
 import subprocess
-import sys
 import tempfile
 
 import confluent_kafka as ck
@@ -22,17 +21,15 @@ from confluent_kafka.schema_registry import SchemaRegistryClient, avro, json_sch
 from confluent_kafka.serialization import SerializationContext
 from google.protobuf import descriptor_pb2, json_format, message_factory
 
+import harness
 from scenario import PATIENCE_S, equal, eventually, main, scenario, that
-
-sys.path.append(str(pathlib.Path(__file__).parents[2] / "cluster"))
-import members
 
 FORMATS = ["AVRO", "JSON", "PROTOBUF"]
 # The second version moves the price, so it is misread with the first.
 OLD, NEW = ["id", "price"], ["id", "discount", "price"]
 
 
-class Cluster(members.Cluster):
+class Cluster(harness.Cluster):
     lacks = {}
 
     def __init__(self):
@@ -43,7 +40,7 @@ class Cluster(members.Cluster):
     def command(self, *words, text=""):
         member = self.members[-1]
         environment = member.environment | {"DAYBOOK_BOOTSTRAP": self.addresses("kafka"), "DAYBOOK_HTTP": member.addresses["http"]}
-        return subprocess.run([member.binary, *words], input=text, env=environment, capture_output=True, text=True, timeout=PATIENCE_S)
+        return subprocess.run([member.program, *words], input=text, env=environment, capture_output=True, text=True, timeout=PATIENCE_S)
 
     def create(self, topic, *configs):
         configs = ["daybook.value.schema.validation=true", *configs]

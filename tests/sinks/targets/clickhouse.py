@@ -7,7 +7,7 @@ import ssl
 import sys
 import urllib.request
 
-from members import wait_until
+from harness import wait_until
 from target import Secret, Target
 
 USER, PASSWORD = "writer", "pass word"

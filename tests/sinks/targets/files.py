@@ -1,15 +1,14 @@
 """Parquet and JSON files in a directory and in SeaweedFS. The reader lists the files and ignores the sink's manifests."""
 
 import json
-import os
 import random
 
+import harness
 import pyarrow.fs
 import pyarrow.parquet
-from members import wait_until
-from target import ROOT, Secret, Target, conda, free_port
-
-ACCESS_KEY, SECRET_KEY = "writer", "secret-of-the-test-bucket"
+from harness import wait_until
+from harness.seaweedfs import ACCESS_KEY, SECRET_KEY
+from target import Secret, Target
 
 
 class Parquet(Target):
@@ -78,26 +77,16 @@ class Json(Parquet):
         return [json.loads(line, parse_float=str) for line in file.read().splitlines()]
 
 
-class SeaweedFs(Target):
+class SeaweedFs(harness.SeaweedFs, Target):
     """An S3 server with the bucket `lake`. Sinks use its TLS port."""
 
     def __init__(self, *arguments):
         super().__init__(*arguments)
-        self.ports = {f"{part}.port{protocol}": free_port() for part in ("s3", "filer", "volume", "master") for protocol in ("", ".grpc")}
-        self.plain_endpoint = f"http://127.0.0.1:{self.ports['s3.port']}"
+        self.plain_endpoint = f"http://{self.plain_address}"
         self.system = pyarrow.fs.S3FileSystem(access_key=ACCESS_KEY, secret_key=SECRET_KEY, region="us-east-1", endpoint_override=self.plain_endpoint, request_timeout=60)
 
-    @classmethod
-    def install(cls):
-        of_ci = ROOT / "target/tools/bin/weed"
-        return of_ci if of_ci.exists() else conda("seaweedfs=4.18") / "bin/weed"
-
     def start(self):
-        flags = self.ports | {"dir": ".", "ip": "127.0.0.1", "ip.bind": "127.0.0.1", "master.peers": "none", "master.telemetry": "false",
-                              "volume.max": 100, "volume.minFreeSpace": 0, "s3.port.iceberg": 0, "s3.port.https": self.port,
-                              "s3.cert.file": self.certificates / "server.pem", "s3.key.file": self.certificates / "server.key"}
-        environment = {"PATH": os.environ["PATH"], "AWS_ACCESS_KEY_ID": ACCESS_KEY, "AWS_SECRET_ACCESS_KEY": SECRET_KEY, "WEED_MASTER_VOLUME_GROWTH_COPY_1": "1"}
-        self.spawn(self.install(), "-logtostderr", "server", "-s3", *(f"-{name}={value}" for name, value in flags.items()), env=environment)
+        super().start()
         wait_until("SeaweedFS stores an object", self.stores, 300)
 
     def stores(self):

@@ -9,13 +9,14 @@ import subprocess
 
 import confluent_kafka
 import pyarrow
-from members import wait_until
+from harness import free_port, install, wait_until
+from harness.install import jars
+from harness.seaweedfs import ACCESS_KEY, SECRET_KEY
 from pyiceberg.catalog.rest import RestCatalog
-from runner import clients
-from target import Secret, Target, free_port, jars
+from target import Secret, Target
 from values import COLUMNS, differences
 
-from targets.files import ACCESS_KEY, SECRET_KEY, SeaweedFs
+from targets.files import SeaweedFs
 from targets.postgres import Postgres
 
 CATALOG, SPARK = (pathlib.Path(__file__).parent / name for name in ("iceberg-catalog", "iceberg-spark"))
@@ -29,13 +30,13 @@ class Catalog(Target):
     def __init__(self, *arguments):
         super().__init__(*arguments)
         self.plain_port, self.warehouse, self.issued = free_port(), f"file://{self.directory}", []
-        clients.command("openssl", "pkcs12", "-export", "-in", "server.pem", "-inkey", "server.key", "-passout", "pass:test",
+        install.command("openssl", "pkcs12", "-export", "-in", "server.pem", "-inkey", "server.key", "-passout", "pass:test",
                         "-out", self.directory / "server.p12", cwd=self.certificates)
 
     @classmethod
     def install(cls):
-        libraries, classes = jars(CATALOG), clients.TARGET / "iceberg-server"
-        clients.once(classes.name, list(CATALOG.iterdir()), lambda: clients.command("javac", "-cp", libraries, "-d", classes, CATALOG / "Catalog.java"))
+        libraries, classes = jars(CATALOG), install.CLIENTS / "iceberg-server"
+        install.once(classes, list(CATALOG.iterdir()), lambda: install.command("javac", "-cp", libraries, "-d", classes, CATALOG / "Catalog.java"))
         return f"{classes}:{libraries}"
 
     def settings(self):
@@ -223,8 +224,7 @@ class Iceberg(Catalog):
 
     def start_spark(self, stack):
         """Returns a function that runs a statement."""
-        clients.venv("venv-spark", SPARK / "requirements.txt")
-        python = clients.TARGET / "venv-spark/bin/python"
+        python = install.venv("venv-spark")
         process = stack.enter_context(subprocess.Popen(
             [python, SPARK / "query.py", f"http://127.0.0.1:{self.plain_port}", jars(SPARK)], cwd=self.directory, text=True,
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=stack.enter_context((self.directory / "spark.log").open("w")),

@@ -3,15 +3,23 @@
 import contextlib
 import json
 import os
-import subprocess
 
 import confluent_kafka
+import harness
 from confluent_kafka import TopicPartition, admin
-from members import BINARY, WAIT_SECONDS_MAX, wait_until
-from runner import clients
-from target import ROOT, Secret, Target, free_port
+from harness import WAIT_SECONDS_MAX, free_port, wait_until
+from target import Secret, Target
 
-BROKER = ROOT / "bench" / "kafka" / "broker"
+SECURITY_PROPERTIES = {
+    "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL_SSL:SASL_SSL",
+    "ssl.keystore.type": "PEM",
+    "ssl.keystore.location": "server.pem",
+    "sasl.enabled.mechanisms": "SCRAM-SHA-512,PLAIN",
+    "listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config": "org.apache.kafka.common.security.scram.ScramLoginModule required;",
+    "listener.name.sasl_ssl.plain.sasl.jaas.config": 'org.apache.kafka.common.security.plain.PlainLoginModule required user_reader="sesame";',
+    "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "super.users": "User:ANONYMOUS",
+}
 
 
 class KafkaCluster(Target):
@@ -126,66 +134,40 @@ class KafkaCluster(Target):
 class SecondDaybook(KafkaCluster):
     name = "kafka-daybook"
 
+    def __init__(self, *arguments):
+        super().__init__(*arguments)
+        self.server = harness.Daybook(self.directory / "data", {"kafka.auto_create_topics": "false"})
+        self.server.addresses["kafka"] = f"127.0.0.1:{self.port}"
+
     def start(self):
-        others = [f"--{name}=127.0.0.1:0" for name in ("http", "sql", "cluster")]
-        self.spawn(BINARY, "serve", f"--kafka=127.0.0.1:{self.port}", *others, "--set=kafka.auto_create_topics=false", env={})
+        self.processes.append(self.server.start().process)
 
 
-class ApacheKafka(KafkaCluster):
+class ApacheKafka(harness.Kafka, KafkaCluster):
     """Sinks use the listener with TLS and SASL, and the test uses the plain one."""
 
     name = "kafka"
     long_only = True
+    format_arguments = ("--add-scram", "SCRAM-SHA-512=[name=sink,password=sesame]")
 
-    def __init__(self, *arguments):
-        super().__init__(*arguments)
-        self.secure_port, self.controller_port = free_port(), free_port()
+    def __init__(self, directory, certificates):
+        super().__init__(directory, SECURITY_PROPERTIES)
+        self.certificates, self.secure_port = certificates, free_port()
+        self.java_options = ["-Xmx512M", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
 
-    @classmethod
-    def install(cls):
-        clients.command(BROKER, "install")
+        listeners = f"PLAINTEXT://{self.address},SASL_SSL://127.0.0.1:{self.secure_port}"
+        self.properties |= {"listeners": f"{listeners},CONTROLLER://{self.controller_address}", "advertised.listeners": listeners,
+                            "auto.create.topics.enable": "false", "offsets.topic.num.partitions": 1, "transaction.state.log.num.partitions": 1}
 
     def start(self):
         is_new = not (self.directory / "log").exists()
-        if is_new:
-            self.format()
-
-        self.spawn("java", "-Xmx512M", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", f"-Dlog4j2.configurationFile={BROKER.with_name('log4j2.properties')}",
-                   "-cp", subprocess.check_output([BROKER, "classpath"], text=True).strip(), "kafka.Kafka", "server.properties")
+        (self.directory / "server.pem").write_text("".join((self.certificates / name).read_text() for name in ("server.key", "server.pem")))
+        super().start()
         if is_new:
             # The rights that the documentation lists.
             rights = [("sink", "TOPIC", "READ WRITE CREATE DESCRIBE_CONFIGS"), ("sink", "TRANSACTIONAL_ID", "WRITE"), ("reader", "TOPIC", "READ CREATE DESCRIBE_CONFIGS")]
             rules = [admin.AclBinding(kind, "*", "LITERAL", f"User:{user}", "*", operation, "ALLOW") for user, kind, listed in rights for operation in listed.split()]
             self.administer("create_acls", *rules)
-
-    def format(self):
-        (self.directory / "server.pem").write_text("".join((self.certificates / name).read_text() for name in ("server.key", "server.pem")))
-        listeners = f"PLAINTEXT://127.0.0.1:{self.port},SASL_SSL://127.0.0.1:{self.secure_port}"
-        (self.directory / "server.properties").write_text(f"""
-            process.roles=broker,controller
-            node.id=1
-            log.dirs={self.directory / "log"}
-            listeners={listeners},CONTROLLER://127.0.0.1:{self.controller_port}
-            advertised.listeners={listeners}
-            listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL_SSL:SASL_SSL
-            controller.listener.names=CONTROLLER
-            controller.quorum.voters=1@127.0.0.1:{self.controller_port}
-            auto.create.topics.enable=false
-            offsets.topic.replication.factor=1
-            offsets.topic.num.partitions=1
-            transaction.state.log.replication.factor=1
-            transaction.state.log.min.isr=1
-            transaction.state.log.num.partitions=1
-            ssl.keystore.type=PEM
-            ssl.keystore.location=server.pem
-            sasl.enabled.mechanisms=SCRAM-SHA-512,PLAIN
-            listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required;
-            listener.name.sasl_ssl.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required user_reader="sesame";
-            authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
-            super.users=User:ANONYMOUS
-        """)
-        clients.command(BROKER, "tool", "kafka.tools.StorageTool", "format", "--config", self.directory / "server.properties",
-                        "--cluster-id=c2luay1jb25mb3JtYW5jZQ", "--add-scram", "SCRAM-SHA-512=[name=sink,password=sesame]")
 
     def options(self, table):
         return super().options(table) | {"brokers": f"127.0.0.1:{self.secure_port}", "tls_ca_file": "ca.pem", "user": "sink", "password": Secret("sesame")}

@@ -10,8 +10,9 @@ import shutil
 import ssl
 import threading
 
-from members import wait_until
-from target import Secret, Target, conda, free_port
+from harness import free_port, wait_until
+from harness.install import conda
+from target import Secret, Target
 
 CREDENTIALS = ["Basic " + base64.b64encode(b"writer:pass word").decode(), "ApiKey a-key", "Bearer a-token"]
 

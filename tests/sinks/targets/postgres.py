@@ -1,17 +1,17 @@
 """PostgreSQL with TLS and SCRAM. The sinks sign in as a user who may only create tables in one schema."""
 
-import os
-import pathlib
 import shutil
-import subprocess
 
+import harness
 import psycopg
 from control import refuses
-from members import wait_until
-from runner import clients
+from harness import wait_until
 from target import Secret, Target
 from values import text_rows
 
+# The sink must not depend on the server's time zone and formats.
+PARAMETERS = ["fsync=off", "wal_level=logical", "ssl=on", "ssl_ca_file=../ca.pem", "ssl_cert_file=../server.pem", "ssl_key_file=../server.key",
+              "timezone=Asia/Tokyo", "datestyle=German", "extra_float_digits=0"]
 ACCESS = """host all admin 127.0.0.1/32 trust
 hostssl all client 127.0.0.1/32 cert
 hostssl all all 127.0.0.1/32 scram-sha-256
@@ -23,30 +23,23 @@ CONSTRAIN = """CREATE FUNCTION constrain() RETURNS event_trigger LANGUAGE plpgsq
 END $$; CREATE EVENT TRIGGER constrain ON ddl_command_end WHEN TAG IN ('CREATE TABLE') EXECUTE FUNCTION constrain()"""
 
 
-class Postgres(Target):
+class Postgres(harness.Postgres, Target):
     name, kind, verifies = "postgres", "POSTGRES", True
     parks = ("forbidden",)
 
-    @classmethod
-    def install(cls):
-        clients.need_oracle()
+    def __init__(self, directory, certificates):
+        super().__init__(directory, *PARAMETERS, user="admin", locale="C")
+        self.certificates = certificates
+
+    def initialize(self):
+        super().initialize()
+        (self.data / "pg_hba.conf").write_text(ACCESS)
+        for name in ("ca.pem", "server.pem", "server.key"):
+            shutil.chown(shutil.copy(self.certificates / name, self.directory), self.data.owner())
 
     def start(self):
-        programs = pathlib.Path(os.environ.get("DAYBOOK_POSTGRES") or max(pathlib.Path("/usr/lib/postgresql").glob("*/bin/postgres")).parent)
-        user = {"user": "postgres"} if os.geteuid() == 0 else {}
-        data = self.directory / "data"
-        if is_new := not data.exists():
-            files = [shutil.copy(self.certificates / name, self.directory) for name in ("ca.pem", "server.pem", "server.key")]
-            for path in [self.directory, *files] if user else []:
-                shutil.chown(path, "postgres")
-            subprocess.run([programs / "initdb", "--no-sync", "-E", "UTF8", "--locale=C", "-U", "admin", data], check=True, capture_output=True, cwd="/", **user)
-            (data / "pg_hba.conf").write_text(ACCESS)
-
-        # The sink must not depend on the server's time zone and formats.
-        settings = [f"port={self.port}", "listen_addresses=127.0.0.1", "unix_socket_directories=", "fsync=off", "wal_level=logical", "ssl=on", "ssl_ca_file=../ca.pem",
-                    "ssl_cert_file=../server.pem", "ssl_key_file=../server.key", "timezone=Asia/Tokyo", "datestyle=German", "extra_float_digits=0"]
-        self.spawn(programs / "postgres", "-D", data, *(f"--{setting}" for setting in settings), **user)
-        wait_until("PostgreSQL has recovered", lambda: subprocess.run([programs / "pg_isready", "-qh", "127.0.0.1", "-p", str(self.port)]).returncode == 0)
+        is_new = not self.data.exists()
+        super().start()
         if is_new:
             self.sql(CONSTRAIN)
             self.sql("CREATE USER writer PASSWORD 'pass word'; CREATE USER client IN ROLE writer; GRANT CREATE ON SCHEMA public TO writer")

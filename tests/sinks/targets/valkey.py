@@ -4,8 +4,9 @@ import contextlib
 import json
 
 import redis
-from members import wait_until
-from target import Secret, Target, conda, free_port
+from harness import free_port, wait_until
+from harness.install import conda
+from target import Secret, Target
 
 # The rights that docs/sinks/redis.md lists.
 RIGHTS = "~app:* ~daybook:sink:* +evalsha +script|load +cluster|slots +select +scan +get +set +del +hset +hmget +hgetall +hincrby +xadd +xlen"

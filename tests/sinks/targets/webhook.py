@@ -14,7 +14,7 @@ import unittest.mock
 import standardwebhooks
 from conformance import Sink
 from control import ControlChecks
-from members import wait_until
+from harness import wait_until
 from side_effects import GuideChecks
 from target import Secret, Target
 

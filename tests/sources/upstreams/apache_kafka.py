@@ -13,7 +13,7 @@ import urllib.request
 import confluent_kafka
 import psycopg
 from confluent_kafka import TopicPartition, admin
-from members import WAIT_SECONDS_MAX, wait_until
+from harness import WAIT_SECONDS_MAX, wait_until
 from node import Daybook
 from targets import kafka_cluster
 from upstream import Upstream
@@ -103,10 +103,10 @@ def registry(daybook, path, body=None, method=None):
 
 
 class Broker(kafka_cluster.ApacheKafka):
-    def format(self):
-        super().format()
-        with (self.directory / "server.properties").open("a") as properties:
-            properties.write("\nlog.cleaner.backoff.ms=100\nlog.cleaner.dedupe.buffer.size=4000000\ngroup.initial.rebalance.delay.ms=0\nlog.retention.hours=1000\n")
+    def __init__(self, *arguments):
+        super().__init__(*arguments)
+        self.properties |= {"log.cleaner.backoff.ms": 100, "log.cleaner.dedupe.buffer.size": 4_000_000, "group.initial.rebalance.delay.ms": 0,
+                            "log.retention.hours": 1000}
 
 
 class Kafka(Upstream):

@@ -5,9 +5,9 @@ import json
 import re
 import urllib.request
 
-from members import wait_until
+from harness import ROOT, Server, wait_until
+from harness.install import jars
 from mysql_server import MySqlServer
-from target import ROOT, Server, jars
 from upstreams.mysql import CapturedDatabase
 
 CONNECT = ROOT / "tests" / "sources" / "upstreams" / "debezium-connect"
@@ -26,7 +26,7 @@ class Debezium(MySqlServer, CapturedDatabase):
             CREATE TABLE shop.orders (id BIGINT PRIMARY KEY, total DECIMAL(10,2), placed DATETIME);
             INSERT INTO shop.orders VALUES (1, 12.50, '2026-01-31 12:00:00'), (2, NULL, NULL)""")
         (self.directory / "worker").mkdir()
-        self.worker = Server(self.directory / "worker", None)
+        self.worker = Server(self.directory / "worker")
         self.start_worker()
         wait_until("the worker accepts the connector", self.add_connector)
 

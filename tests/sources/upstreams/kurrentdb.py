@@ -7,7 +7,7 @@ import subprocess
 import threading
 
 from kurrentdbclient import KurrentDBClient, NewEvent, StreamState, exceptions
-from members import BINARY, WAIT_SECONDS_MAX, Member, wait_until
+from harness import PROGRAM, WAIT_SECONDS_MAX, Member, wait_until
 from upstream import Upstream
 
 PASSWORD = "made-up-for-this-test"
@@ -56,10 +56,9 @@ class KurrentDb(Upstream):
 
     def start(self):
         tls = {"tls.certificate": self.certificates / "server.pem", "tls.key": self.certificates / "server.key"}
-        self.server = self.server or Member(self.directory, 1, tls, BINARY)
+        self.server = self.server or Member(self.directory, 1, tls)
         self.server.environment["DAYBOOK_SECURITY_ADMIN_PASSWORD"] = PASSWORD
-        self.server.spawn()
-        self.server.wait_ready()
+        self.server.start()
 
         self.url, self.ca = f"kurrentdb://admin:{PASSWORD}@{self.server.addresses['http']}", (self.certificates / "ca.pem").read_text()
         self.there = KurrentDBClient(self.url, root_certificates=self.ca)
@@ -101,7 +100,7 @@ class KurrentDb(Upstream):
         for name in ["deleted-1", "again-1"]:
             self.there.delete_stream(name, **ANY)
         access = {"DAYBOOK_HTTP": self.server.addresses["http"], "DAYBOOK_CA": self.certificates / "ca.pem", "DAYBOOK_USER": "admin", "DAYBOOK_PASSWORD": PASSWORD}
-        subprocess.run([BINARY, "stream", "scavenge"], env=access, check=True, capture_output=True)
+        subprocess.run([PROGRAM, "stream", "scavenge"], env=access, check=True, capture_output=True)
         append(self.there, "again-1")
 
         ca = f", tls_ca = '{self.ca}'"

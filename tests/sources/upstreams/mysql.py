@@ -12,7 +12,7 @@ import time
 import mysql_values
 import psycopg
 import pymysql
-from members import wait_until
+from harness import wait_until
 from mysql_server import PASSWORD, MariaDbServer, MySqlServer, execute, numbers
 from node import Daybook
 from upstream import Upstream

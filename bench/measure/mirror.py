@@ -2,15 +2,13 @@
 
 import pathlib
 import signal
-import sys
 import time
 
-from harness.figures import versus
-from harness.script import client
-from harness.servers import ROOT, VERSIONS, Daybook, Kafka, end, free_port, processor_s, start
-
-sys.path += [str(ROOT / "tests" / name) for name in ("sinks", "cluster", "suites")]
-from target import jars  # noqa: E402
+from harness import ROOT, end, free_port, start
+from harness.install import jars
+from measure.figures import versus
+from measure.script import client
+from measure.servers import VERSIONS, Daybook, Kafka, processor_s
 
 confluent_kafka, psycopg = client("confluent_kafka"), client("psycopg")
 

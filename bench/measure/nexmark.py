@@ -4,7 +4,7 @@ import collections
 import random
 import time
 
-from harness import script
+from measure import script
 
 kafka, psycopg = script.client("confluent_kafka"), script.client("psycopg")
 

@@ -1,16 +1,15 @@
 """Runs Debezium's embedded engine, and counts its records."""
 
-import os
 import pathlib
 import subprocess
 import sys
 import threading
 import time
 
-from harness.servers import ROOT, end, memory_mb, start
+from harness import end, install, start
+from measure.servers import memory_mb
 
-ENGINE = ROOT / "bench" / "debezium" / "engine"
-HEAP = "-Xms256M -Xmx2G"
+HEAP = ("-Xms256M", "-Xmx2G")
 PATIENCE_S = 900
 
 
@@ -28,8 +27,7 @@ class Debezium:
         self.start()
 
     def start(self):
-        self.process = start([ENGINE, "measure", self.file], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=None, text=True,
-                             env={**os.environ, "JAVA_OPTIONS": HEAP})
+        self.process = start([*install.debezium(*HEAP), "measure", self.file], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=None, text=True)
         self.seen, self.ages = [], None
         self.reader = threading.Thread(target=self.read, daemon=True)
         self.reader.start()

@@ -17,11 +17,15 @@ import sys
 import tempfile
 import time
 
-from harness import figures, servers
-from harness.servers import ROOT
+from harness import ROOT, end_all, install, run
+from harness.paths import find_program, require_program
+
+from measure import figures, servers
 
 NAME = pathlib.Path(sys.argv[0]).name
 FAILED = []
+# Servers that continue to run between the parts.
+SHARED_SERVERS = []
 
 
 def main(description, parts, **sizes):
@@ -31,10 +35,8 @@ def main(description, parts, **sizes):
         data = directory(options.data)
         with part(options, name):
             parts[name](options, data)
-        servers.end_all()
-        # A broker that a failed part left running is stopped at exit, through a file in its directory.
-        if name not in FAILED:
-            shutil.rmtree(data)
+        end_all(keep=[process for server in SHARED_SERVERS for process in server.processes])
+        shutil.rmtree(data)
     finish(options)
 
 
@@ -42,7 +44,7 @@ def arguments(description, parts, **sizes):
     """Parses the command line. `parts` maps names to help texts. Each size becomes a flag: (default, default with --smoke, help)."""
     listed = "".join(f"\n  {name:<14}{text.splitlines()[0]}" for name, text in parts.items())
     parser = argparse.ArgumentParser(description=f"{description}\nparts:{listed}", formatter_class=argparse.RawDescriptionHelpFormatter,
-                                     epilog="Daybook is the program $BIN. Without it, the working tree is built with --release.")
+                                     epilog="Daybook is the program $DAYBOOK, with daybook-bench beside it. Without it, both are built with --release.")
     parser.add_argument("parts", nargs="*", metavar="PART", help="default: all")
     purpose = parser.add_mutually_exclusive_group()
     purpose.add_argument("--smoke", action="store_true", help="only check that the script works; the figures are not meaningful")
@@ -62,10 +64,9 @@ def arguments(description, parts, **sizes):
             setattr(options, name, smoke if options.smoke else default)
         else:
             options.flags += [flag(name), str(given)]
-    options.bin = program()
+    options.program = program()
     options.data = directory(options.data)
     atexit.register(shutil.rmtree, options.data)
-    atexit.register(servers.end_all)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(f"{NAME}: terminated"))
     return options
 
@@ -77,7 +78,7 @@ def flag(name):
 def add_save(parser):
     def commit(name):
         try:
-            return servers.run("git", "rev-parse", "--short", "--verify", f"{name}^{{commit}}", cwd=ROOT).strip()
+            return run("git", "rev-parse", "--short", "--verify", f"{name}^{{commit}}", cwd=ROOT).strip()
         except RuntimeError:
             raise argparse.ArgumentTypeError(f"{name} is not a commit of this repository") from None
 
@@ -85,10 +86,13 @@ def add_save(parser):
 
 
 def program():
-    if "BIN" not in os.environ:
-        subprocess.run(["cargo", "build", "--release", "--package", "daybook-cli"], cwd=ROOT, check=True)
-    path = pathlib.Path(os.environ.get("BIN", ROOT / "target" / "release" / "daybook"))
-    return str(path.resolve()) if path.is_file() else sys.exit(f"{NAME}: {path} does not exist; set BIN to a daybook program")
+    if not os.environ.get("DAYBOOK"):
+        # One at a time, so that the server has the features of its own dependencies only.
+        for package in ("daybook-cli", "daybook-bench"):
+            subprocess.run(["cargo", "build", "--release", "--package", package], cwd=ROOT, check=True)
+    path = find_program("release")
+    require_program(path)
+    return path
 
 
 def directory(parent):
@@ -100,12 +104,9 @@ def directory(parent):
 
 
 def client(module):
-    """Imports a client library, if necessary from the environments of tests/clients/run."""
-    sys.path += [str(path) for name in ("venv-sql", "venv", "venv-sinks") for path in ROOT.glob(f"target/clients/{name}/lib/python*/site-packages")]
-    try:
-        return importlib.import_module(module)
-    except ImportError:
-        sys.exit(f"{NAME}: the Python module {module} is not installed; run tests/clients/run once, or install it with pip")
+    """Imports confluent-kafka or psycopg, which it installs on first use."""
+    install.import_from("venv-sql")
+    return importlib.import_module(module)
 
 
 def in_turns(rounds, systems):
@@ -131,7 +132,7 @@ def part(options, name):
 
 
 def save(options, name, result):
-    origin = {"command": " ".join([f"bench/{NAME}", name, *options.flags]), "date": datetime.date.today().isoformat(), "commit": options.save,
+    origin = {"command": " ".join([f"cargo xtask bench {NAME}", name, *options.flags]), "date": datetime.date.today().isoformat(), "commit": options.save,
               "machine": machine(options.data), "peers": [f"{peer} {version}" for peer, version in servers.VERSIONS.items() if f'"{peer}"' in json.dumps(result)]}
     text = json.dumps(origin | result, indent=1, ensure_ascii=False)
     # One line per list of samples.
@@ -143,7 +144,7 @@ def save(options, name, result):
 def machine(data):
     model = re.search(r"model name\s*: (.*)", pathlib.Path("/proc/cpuinfo").read_text())
     memory_gib = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
-    file_system = servers.run("df", "--output=fstype", data).split()[-1]
+    file_system = run("df", "--output=fstype", data).split()[-1]
     return f"{len(os.sched_getaffinity(0))} cores of {model[1] if model else platform.machine()}, {memory_gib:.0f} GiB, {file_system}"
 
 

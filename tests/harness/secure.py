@@ -5,8 +5,7 @@ Clients find them through the environment:
   CLIENTS_CERTS     a directory with ca.pem, and with NAME.pem and NAME.key for `server`, for the user `carol`, and for
                     `stranger`, who claims to be carol but is signed by another CA
   CLIENTS_PASSWORD  the password of the administrator `admin`
-  CLIENTS_OIDC      the token endpoint of oidc/issuer.js
-  CLIENTS_DAYBOOK   the program
+  CLIENTS_OIDC      the token endpoint of tests/clients/oidc/issuer.js
 """
 
 import os
@@ -16,29 +15,24 @@ import subprocess
 import sys
 import tempfile
 
-HERE = pathlib.Path(__file__).resolve().parent
+from harness import install
+from harness.certificates import LOCAL_NAMES, make_certificate
+from harness.paths import ROOT
+
+ISSUER = ROOT / "tests" / "clients" / "oidc"
 
 
-def make_certificates(directory):
-    def certificate(name, subject, *extensions, ca=None):
-        words = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "2",
-                 "-subj", f"/CN={subject}", "-keyout", f"{name}.key", "-out", f"{name}.pem"]
-        if ca:
-            words += ["-CA", f"{ca}.pem", "-CAkey", f"{ca}.key", "-addext", "basicConstraints=critical,CA:FALSE"]
-        for extension in extensions:
-            words += ["-addext", extension]
-        subprocess.run(words, cwd=directory, check=True, capture_output=True)
-
+def make_user_certificates(directory):
     # Both have the same name, so that clients also present the stranger's certificate.
     for ca in ["ca", "other-ca"]:
-        certificate(ca, "Test CA", "keyUsage=critical,keyCertSign")
-    certificate("server", "localhost", "subjectAltName=DNS:localhost,IP:127.0.0.1", ca="ca")
-    certificate("carol", "carol", "extendedKeyUsage=clientAuth", ca="ca")
-    certificate("stranger", "carol", "extendedKeyUsage=clientAuth", ca="other-ca")
+        make_certificate(directory, ca, "Test CA", "keyUsage=critical,keyCertSign")
+    make_certificate(directory, "server", "localhost", LOCAL_NAMES, ca="ca")
+    make_certificate(directory, "carol", "carol", "extendedKeyUsage=clientAuth", ca="ca")
+    make_certificate(directory, "stranger", "carol", "extendedKeyUsage=clientAuth", ca="other-ca")
 
 
 def kafka_tls_settings(certs, protocol):
-    """Changes the listener of bench/kafka/broker to SSL or SASL_SSL."""
+    """Changes the listener of Apache Kafka to SSL or SASL_SSL."""
     keystore = certs / "keystore.pem"
     keystore.write_text((certs / "server.key").read_text() + (certs / "server.pem").read_text())
     return {
@@ -52,14 +46,14 @@ def kafka_tls_settings(certs, protocol):
 
 
 class Secure:
-    def __init__(self, oidc_packages):
+    def __init__(self):
         self.directory = tempfile.TemporaryDirectory(prefix="daybook-certs-")
         self.certs = pathlib.Path(self.directory.name)
-        make_certificates(self.certs)
+        make_user_certificates(self.certs)
         self.password = secrets.token_hex(12)
-        self.issuer = subprocess.Popen(["node", HERE / "oidc" / "issuer.js", oidc_packages],
+        self.issuer = subprocess.Popen(["node", ISSUER / "issuer.js", install.node_packages(ISSUER)],
                                        stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
-        self.url = self.issuer.stdout.readline().strip() or sys.exit("run: the OpenID Connect server did not start")
+        self.url = self.issuer.stdout.readline().strip() or sys.exit("the OpenID Connect server did not start")
         os.environ.update(CLIENTS_CERTS=str(self.certs), CLIENTS_PASSWORD=self.password, CLIENTS_OIDC=f"{self.url}/token")
 
     def daybook_settings(self):

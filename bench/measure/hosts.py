@@ -7,8 +7,7 @@ import os
 import pathlib
 import subprocess
 
-from harness import servers
-from harness.servers import run
+from harness import run, start
 
 CLONE_NEWNET = 0x4000_0000
 CGROUPS = pathlib.Path("/sys/fs/cgroup")
@@ -30,19 +29,15 @@ class Host:
         self.cgroup.mkdir()
         atexit.register(self.cgroup.rmdir)
 
-        self.holder = servers.start(["unshare", "--net", "sh", "-c", "echo; exec sleep infinity"], stdout=subprocess.PIPE)
+        self.holder = start(["unshare", "--net", "sh", "-c", "echo; exec sleep infinity"], stdout=subprocess.PIPE)
         self.holder.stdout.readline()
         self.enter = ["nsenter", "--net", "--target", str(self.holder.pid)]
         run("ip", "link", "add", self.port, "master", "hub", "up", "type", "veth", "peer", "name", "eth0", "netns", self.holder.pid)
         for words in "link set lo up", "link set eth0 up", f"address add {self.address}/24 dev eth0":
             run(*self.enter, "ip", *words.split())
 
-    def program(self, path):
-        """Returns a script that runs the program on this host."""
-        script = self.data / f"{pathlib.Path(path).name}-on-{self.number}"
-        script.write_text(f"#!/bin/sh\necho $$ >{self.cgroup}/cgroup.procs\nexec {' '.join(self.enter)} '{path}' \"$@\"\n")
-        script.chmod(0o755)
-        return script
+        # These words run a program on this host.
+        self.launcher = ["sh", "-c", f'echo $$ >{self.cgroup}/cgroup.procs && exec "$@"', "sh", *self.enter]
 
     def sent_bytes(self):
         counters = pathlib.Path(f"/proc/{self.holder.pid}/net/dev").read_text()
