@@ -21,6 +21,7 @@
 
 mod as_of_joins;
 mod bind;
+pub mod build;
 mod context;
 mod correlated_subqueries;
 mod error;
@@ -51,7 +52,7 @@ pub use parse::as_of::{AsOf, cut_as_of};
 pub use parse::create_function::CreateFunction;
 pub use parse::create_view::{CreateView, view_options};
 pub use parse::operator_chains::STACK_BYTES;
-pub use parse::{parse_query, parse_statement};
+pub use parse::{parse_expression, parse_from_list, parse_query, parse_select_list, parse_statement, parse_with};
 pub use rewrite::{cast_parameters, column_names, output_name};
 pub use settings::QuerySettings;
 pub use time::{TimeCondition, TimeConditionKind, constant_length_us, day_variation_us, lower_bound};

@@ -8,8 +8,9 @@ mod dialect;
 pub(crate) mod operator_chains;
 mod time_windows;
 
-use datafusion::sql::sqlparser::ast::{Query, Statement};
+use datafusion::sql::sqlparser::ast::{Expr, Query, SelectItem, Statement, TableWithJoins, VisitMut, With};
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
+use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 use daybook_text::{byte_of, sqlstate};
@@ -22,6 +23,42 @@ const NESTING_MAX: usize = 64;
 
 /// The one statement in `text`.
 pub fn parse_statement(text: &str) -> Result<Statement, SqlError> {
+    parse_whole(text, |parser| parser.parse_statement())
+}
+
+/// The query in `text`.
+pub fn parse_query(text: &str) -> Result<Query, SqlError> {
+    match parse_statement(text)? {
+        Statement::Query(query) => Ok(*query),
+        _ => Err(SqlError::syntax("a SELECT is expected here")),
+    }
+}
+
+pub fn parse_expression(text: &str) -> Result<Expr, SqlError> {
+    parse_whole(text, |parser| parser.parse_expr())
+}
+
+/// The items that follow `SELECT` or `RETURNING`.
+pub fn parse_select_list(text: &str) -> Result<Vec<SelectItem>, SqlError> {
+    parse_whole(text, |parser| parser.parse_projection())
+}
+
+/// The relations that follow `FROM` or `USING`.
+pub fn parse_from_list(text: &str) -> Result<Vec<TableWithJoins>, SqlError> {
+    parse_whole(text, |parser| parser.parse_comma_separated(Parser::parse_table_and_joins))
+}
+
+/// A `WITH` clause, including that keyword.
+pub fn parse_with(text: &str) -> Result<With, SqlError> {
+    parse_whole(text, |parser| {
+        let with_token = parser.expect_keyword(Keyword::WITH)?.into();
+        let recursive = parser.parse_keyword(Keyword::RECURSIVE);
+        Ok(With { with_token, recursive, cte_tables: parser.parse_comma_separated(Parser::parse_cte)? })
+    })
+}
+
+/// Fails unless `read` consumes all of `text`.
+fn parse_whole<T: VisitMut>(text: &str, read: fn(&mut Parser<'_>) -> Result<T, ParserError>) -> Result<T, SqlError> {
     let dialect = Postgres(PostgreSqlDialect {}, HasSystemTime(false));
     let tokens = Tokenizer::new(&dialect, text).tokenize_with_location();
     let mut tokens = with_signs(tokens.map_err(|error| syntax(text, &error.into()))?);
@@ -32,27 +69,19 @@ pub fn parse_statement(text: &str) -> Result<Statement, SqlError> {
 
     let dialect = Postgres(PostgreSqlDialect {}, HasSystemTime(as_of_join::has_system_time(&tokens)));
     let mut parser = Parser::new(&dialect).with_recursion_limit(NESTING_MAX).with_tokens_with_locations(tokens);
-    let mut statement = parser.parse_statement().map_err(|error| syntax(text, &error))?;
-    if has_windows && let Statement::Query(query) = &mut statement {
-        time_windows::expand(query)?;
+    let mut tree = read(&mut parser).map_err(|error| syntax(text, &error))?;
+    if has_windows {
+        time_windows::expand(&mut tree)?;
     }
 
     let next = parser.next_token();
     match next.token {
-        Token::EOF => Ok(statement),
+        Token::EOF => Ok(tree),
         token => {
             let message = format!("syntax error at or near \"{token}\"");
             let at = byte_of(text, next.span.start.line, next.span.start.column);
             Err(SqlError::syntax(message).at_byte(text, at))
         }
-    }
-}
-
-/// The query in `text`.
-pub fn parse_query(text: &str) -> Result<Query, SqlError> {
-    match parse_statement(text)? {
-        Statement::Query(query) => Ok(*query),
-        _ => Err(SqlError::syntax("a SELECT is expected here")),
     }
 }
 

@@ -13,7 +13,7 @@ use daybook_types::{Lsn, Offset, PartitionId, TopicId};
 
 use crate::columns::{Builder, Cell};
 use crate::definition::{Envelope, Format, TableDefinition};
-use crate::parse::COLUMNS_MAX;
+use crate::parse::{COLUMNS_MAX, CreateTable};
 use crate::reader::Reader;
 use crate::subject::Part;
 
@@ -22,36 +22,18 @@ const SAMPLE_RECORDS: usize = 10_000;
 /// Limits the sample at each end of a partition if the records are large.
 const SAMPLE_CHUNKS_MAX: usize = 8;
 
-/// A `CREATE TABLE` statement that has no column list.
-#[derive(Debug)]
-pub struct TableWithoutColumns {
-    definition: TableDefinition,
-    text: String,
-    /// The byte of `text` at which the list belongs.
-    list_at: usize,
-}
-
 /// The result of inference.
 #[derive(Debug)]
 pub struct Inferred {
     /// The statement with a column list.
-    pub statement: String,
+    pub statement: CreateTable,
     /// The number of records whose fields were examined.
     pub records: u64,
 }
 
-impl TableWithoutColumns {
-    /// Returns `None` if the statement has a column list, and an error if it is invalid.
-    pub fn parse(text: &str) -> Result<Option<Self>, SqlError> {
-        let (definition, list_at) = TableDefinition::read(text, true)?;
-        Ok(list_at.map(|list_at| Self { definition, text: text.to_owned(), list_at }))
-    }
-
-    /// The definition, whose list of columns is empty.
-    pub fn definition(&self) -> &TableDefinition {
-        &self.definition
-    }
-
+impl CreateTable {
+    /// Finds the columns of a statement that has none.
+    ///
     /// Blocks while it reads the topic. Fails if the topic does not exist or the sample has no record with fields.
     pub fn infer(&self, shard: &ShardClient) -> Result<Inferred, SqlError> {
         let (columns, records) = match (from_schemas::columns(&self.definition, shard)?, &self.definition.format) {
@@ -60,8 +42,7 @@ impl TableWithoutColumns {
             (_, Format::Bytes) => (vec!["value BYTEA".to_owned()], 0),
             _ => self.sample(shard).map(|fields| (fields.columns(), fields.records))?,
         };
-        let (before, after) = self.text.split_at(self.list_at);
-        Ok(Inferred { statement: format!("{before}(\n    {}\n) {after}", columns.join(",\n    ")), records })
+        Ok(Inferred { statement: self.with_columns(&columns)?, records })
     }
 
     fn sample(&self, shard: &ShardClient) -> Result<Fields, SqlError> {

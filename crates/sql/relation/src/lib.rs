@@ -37,7 +37,8 @@ pub use decode::{Change, Decoded, Decoder, Rejected};
 pub use definition::{
     Column, ColumnOrigin, Envelope, Format, OwnTopic, PG_TYPE_KEY, TableDefinition, Watermark, has_keyed_table,
 };
-pub use infer::{Inferred, TableWithoutColumns};
+pub use infer::Inferred;
+pub use parse::CreateTable;
 pub use record_encoder::{RecordEncoder, schema_text};
 pub use record_patcher::{Assignment, RecordPatcher};
 pub use records::RecordPart;

@@ -15,6 +15,7 @@
 //! ```
 
 mod check;
+mod create_table;
 mod format;
 mod own_topic;
 mod types;
@@ -25,9 +26,11 @@ use daybook_types::Lsn;
 use daybook_value::calendar::DAY_MICROS;
 use daybook_value::interval_of_text;
 
+pub use self::create_table::CreateTable;
+use self::create_table::Parts;
 use self::format::read_format;
-pub(crate) use self::format::with_format;
 use crate::definition::{Column, ColumnOrigin, Envelope, Format, TableDefinition, Watermark};
+use crate::subject::Part;
 
 /// More than any table needs; PostgreSQL has this limit too.
 pub(crate) const COLUMNS_MAX: usize = 1600;
@@ -38,40 +41,58 @@ impl TableDefinition {
         Self::read(sql, false).map(|(definition, _)| definition)
     }
 
-    /// If `may_omit_columns` is set and the statement has no column list, also returns the byte at which the list
-    /// belongs. The definition then has no columns and is not validated.
-    pub(crate) fn read(sql: &str, may_omit_columns: bool) -> Result<(Self, Option<usize>), SqlError> {
+    /// If `may_omit_columns` is set and the statement has no column list, the definition has no columns and is not
+    /// validated.
+    fn read(sql: &str, may_omit_columns: bool) -> Result<(Self, Parts), SqlError> {
         let tokens = tokenize(sql)?;
         let mut cursor = TokenCursor::new(sql, &tokens);
+        let (mut parts, start) = (Parts::default(), cursor.byte());
         cursor.expect_all(&["CREATE", "TABLE"])?;
         let if_not_exists = cursor.accept(&["IF", "NOT", "EXISTS"]);
+        parts.head = cursor.text_since(start).to_owned();
+
+        let start = cursor.byte();
         let name = cursor.relation_name()?;
+        parts.name = cursor.text_since(start).to_owned();
+
         let mut body = Body::default();
-        let omitted_at = (may_omit_columns && cursor.sees(&["FROM"])).then(|| cursor.byte());
-        if omitted_at.is_none() {
+        if !may_omit_columns || !cursor.sees(&["FROM"]) {
+            let mut list = cursor.clone();
             body.read(&mut cursor)?;
+            parts.columns = Some(list.parenthesized()?.0.to_owned());
         }
+
+        let mut origin = cursor.clone();
         let (topic, own_topic) = if cursor.accept(&["FROM"]) {
             cursor.expect("TOPIC")?;
             (topic(&mut cursor)?, None)
         } else {
             own_topic::read(&mut cursor, &name)?
         };
+        if own_topic.is_none() {
+            parts.topic = Some(cursor.text_since(origin.byte()).to_owned());
+        } else if origin.accept(&["WITH"]) {
+            parts.options = Some(origin.parenthesized()?.0.to_owned());
+        }
         let implied = if own_topic.is_some() && !body.keys.is_empty() { Envelope::Upsert } else { Envelope::Append };
 
         let (mut format, mut envelope) = (None, None);
         let mut key_format = None;
         loop {
-            let at = cursor.position();
-            if format.is_none() && cursor.accept(&["FORMAT"]) {
+            let (at, start) = (cursor.position(), cursor.byte());
+            let part = if format.is_none() && cursor.accept(&["FORMAT"]) {
                 format = Some((read_format(&mut cursor)?, at));
+                Some(Part::Value)
             } else if key_format.is_none() && cursor.accept(&["KEY", "FORMAT"]) {
                 key_format = Some(read_format(&mut cursor)?);
+                Some(Part::Key)
             } else if envelope.is_none() && cursor.accept(&["ENVELOPE"]) {
                 envelope = Some((read_envelope(&mut cursor)?, at));
+                None
             } else {
                 break;
-            }
+            };
+            parts.clauses.push((part, cursor.text_since(start).to_owned()));
         }
         cursor.accept_token(&Token::SemiColon);
         cursor.expect_end()?;
@@ -90,11 +111,11 @@ impl TableDefinition {
             if_not_exists,
             versions: None,
         };
-        if omitted_at.is_some() {
-            return Ok((definition, omitted_at));
+        if parts.columns.is_none() {
+            return Ok((definition, parts));
         }
         let at = envelope.map_or_else(|| format.map_or(1, |(_, at)| at), |(_, at)| at);
-        Ok((check::check(definition).map_err(|error| error.at(at))?, None))
+        Ok((check::check(definition).map_err(|error| error.at(at))?, parts))
     }
 }
 

@@ -9,7 +9,7 @@ use daybook_text::{SqlError, sqlstate};
 use daybook_types::{RegisteredSchema, SchemaId, SchemaKey};
 
 use crate::definition::TableDefinition;
-use crate::parse::with_format;
+use crate::parse::CreateTable;
 use crate::reader::invalid_schema;
 use crate::renamed_fields::refuse_renamed_fields;
 
@@ -71,12 +71,11 @@ impl TableDefinition {
 /// that later changes of these cannot change its rows. A statement without columns also takes its format from the subject,
 /// instead of plain JSON. `may_read` is called for each subject before it is read.
 pub fn with_schema_ids(
-    text: &str,
+    written: &CreateTable,
     shard: &ShardClient,
     may_read: &dyn Fn(&str) -> Result<(), SqlError>,
-) -> Result<String, SqlError> {
-    let (table, _) = TableDefinition::read(text, true)?;
-    let mut text = text.to_owned();
+) -> Result<CreateTable, SqlError> {
+    let (table, mut create) = (&written.definition, written.clone());
 
     for part in [Part::Key, Part::Value] {
         let declared = match table.format_of(part) {
@@ -106,13 +105,12 @@ pub fn with_schema_ids(
             (None, None) => continue,
         };
         if declared != Some(&pinned) {
-            text = with_format(&text, part, &pinned)?;
+            create = create.with_format(part, &pinned)?;
         }
     }
 
-    let (table, _) = TableDefinition::read(&text, true)?;
-    refuse_renamed_fields(&table, &table.columns, shard)?;
-    Ok(text)
+    refuse_renamed_fields(&create.definition, &create.definition.columns, shard)?;
+    Ok(create)
 }
 
 /// The right to read a topic includes only its own subjects.

@@ -29,7 +29,7 @@ use daybook_text::sqlstate;
 
 use self::write::Work;
 use crate::session::Session;
-use crate::statement::{CursorStatement, Kind, SettingStatement};
+use crate::statement::{CursorStatement, Kind, SettingStatement, TableForm};
 use crate::{Answer, Described, SqlError, Statement};
 
 impl Session {
@@ -101,10 +101,10 @@ impl Session {
             Kind::Write(write) => Box::pin(self.write(Work::Rows(write, parameters))).await,
             Kind::Truncate(names) => Box::pin(self.write(Work::Truncate(names))).await,
             Kind::CopyIn(write, format) => Box::pin(self.start_copy(write, format)).await,
-            Kind::CreateTable if write::has_own_topic(&statement.text) => {
-                Box::pin(self.write(Work::CreateTable(&statement.text))).await
-            }
-            Kind::CreateTable => self.create_table(&statement.text).await,
+            Kind::CreateTable(table) => match table.form {
+                TableForm::OverTopic => Box::pin(self.create_table(&statement.text)).await,
+                _ => Box::pin(self.write(Work::CreateTable(&statement.text, table))).await,
+            },
             Kind::TableOfSource(table) => self.create_table_of_source(table).await,
             Kind::Sink(sink) => self.sink(sink, parameters).await,
             Kind::Source(source) => self.source(source).await,

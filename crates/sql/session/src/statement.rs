@@ -11,6 +11,7 @@ mod setting;
 mod show;
 mod source;
 mod subscribe;
+mod table;
 mod transaction;
 pub(crate) mod write;
 
@@ -35,6 +36,7 @@ pub(crate) use setting::SettingStatement;
 pub(crate) use show::{Show, Shown};
 pub(crate) use source::TableOfSource;
 pub(crate) use subscribe::{Subscribe, SubscribeOptions};
+pub(crate) use table::{NewTable, TableForm, TableOfQuery};
 pub(crate) use transaction::{Modes, TransactionStatement};
 use write::{TableName, Write};
 
@@ -66,7 +68,7 @@ pub(crate) enum Kind {
     CopyIn(Box<Write>, crate::CopyFormat),
     Write(Box<Write>),
     Truncate(Vec<TableName>),
-    CreateTable,
+    CreateTable(Box<NewTable>),
     TableOfSource(TableOfSource),
     Source(SourceStatement),
     Sink(SinkStatement),

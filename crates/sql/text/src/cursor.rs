@@ -55,6 +55,12 @@ impl<'a> TokenCursor<'a> {
         &self.text[self.byte()..]
     }
 
+    /// The text from the byte `start` to the end of the last token that was consumed.
+    pub fn text_since(&self, start: usize) -> &'a str {
+        let end = self.words[..self.at.min(self.words.len())].last().map_or(start, |word| word.end);
+        &self.text[start..end.max(start)]
+    }
+
     pub fn remaining(&self) -> &'a [SpannedToken] {
         &self.words[self.at.min(self.words.len())..]
     }

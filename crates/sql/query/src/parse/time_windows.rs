@@ -4,6 +4,7 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
     Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, ObjectName, Query, SetExpr, TableAlias, TableFactor,
+    VisitMut,
 };
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 use daybook_function::{SESSION_END, SESSION_START};
@@ -11,6 +12,7 @@ use daybook_text::is_keyword;
 
 use super::parse_query;
 use crate::SqlError;
+use crate::build::table_alias as alias;
 use crate::rewrite::folded;
 use crate::time::{EMIT_MARK, LATE_ROWS_SCHEMA};
 use crate::walk::ast::{Pass, walk};
@@ -63,8 +65,8 @@ pub(super) fn replace_words(tokens: &mut Vec<TokenWithSpan>) -> bool {
     true
 }
 
-pub(super) fn expand(query: &mut Query) -> Result<(), SqlError> {
-    walk(query, &mut Expander).break_value().map_or(Ok(()), Err)
+pub(super) fn expand(tree: &mut impl VisitMut) -> Result<(), SqlError> {
+    walk(tree, &mut Expander).break_value().map_or(Ok(()), Err)
 }
 
 struct Expander;
@@ -217,8 +219,4 @@ fn select_from(select: &str, relation: TableFactor) -> Result<Query, SqlError> {
 
 fn derived(query: Query, alias: TableAlias) -> TableFactor {
     TableFactor::Derived { lateral: false, subquery: Box::new(query), alias: Some(alias), sample: None }
-}
-
-fn alias(name: Ident) -> TableAlias {
-    TableAlias { explicit: true, name, columns: vec![], at: None }
 }

@@ -11,7 +11,7 @@ use daybook_types::{Schema, SchemaType, SchemaVersion, TimestampMs, TopicId};
 
 use super::decoding::rows;
 use super::log::Log;
-use crate::{Relation, TableDefinition, TableWithoutColumns, with_schema_ids};
+use crate::{CreateTable, Relation, TableDefinition, with_schema_ids};
 
 fn record_of(names: &[&str]) -> String {
     let fields =
@@ -47,10 +47,10 @@ impl Log {
     }
 
     fn define(&mut self, name: &str, rest: &str) -> TableDefinition {
-        let text = with_schema_ids(&format!("CREATE TABLE {name} {rest}"), &self.shard, &|_| Ok(())).unwrap();
-        let text = TableWithoutColumns::parse(&text)
-            .unwrap()
-            .map_or(text, |table| table.infer(&self.shard).unwrap().statement);
+        let create = CreateTable::parse(&format!("CREATE TABLE {name} {rest}")).unwrap();
+        let create = with_schema_ids(&create, &self.shard, &|_| Ok(())).unwrap();
+        let create = if create.has_columns() { create } else { create.infer(&self.shard).unwrap().statement };
+        let text = create.text().to_owned();
 
         self.apply(
             CreateDefinition { kind: DefinitionKind::Table, name: name.to_owned(), text, uses: Vec::new() }.into(),
@@ -90,7 +90,8 @@ fn rows_do_not_depend_on_when_they_are_read() {
 
     let later = log.define("later", "(id INT, discount INT) FROM TOPIC t FORMAT AVRO;");
     assert_eq!(log.read(&later), ["1|1", "2|5", "3|5"]);
-    assert!(with_schema_ids("CREATE TABLE x FROM TOPIC t FORMAT AVRO SCHEMA ID 3", &log.shard, &|_| Ok(())).is_err());
+    let create = CreateTable::parse("CREATE TABLE x FROM TOPIC t FORMAT AVRO SCHEMA ID 3").unwrap();
+    assert!(with_schema_ids(&create, &log.shard, &|_| Ok(())).is_err());
 }
 
 #[test]

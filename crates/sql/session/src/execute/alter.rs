@@ -40,7 +40,7 @@ impl Session {
             }
             AlterAction::CreateIndex { if_not_exists, index, columns } => {
                 // Tools such as pandas create indexes on the tables that they write.
-                if found.kind == DefinitionKind::Table && super::write::has_own_topic(&found.text) {
+                if super::write::own_topic(&found).is_some() {
                     return skip_if(true, tag, SqlError::unsupported("a table is indexed only by its primary key"));
                 }
 

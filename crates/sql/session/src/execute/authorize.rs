@@ -3,7 +3,6 @@
 use daybook_auth::{Operation, Resource};
 use daybook_command::DropDefinition;
 use daybook_query::{CreateFunction, CreateView, SqlError};
-use daybook_relation::{TableDefinition, TableWithoutColumns};
 use daybook_shards::Definitions;
 use daybook_text::sqlstate;
 
@@ -26,9 +25,7 @@ impl Session {
         }
         match &*statement.kind {
             // They are checked when the topic is known.
-            Kind::Write(_) | Kind::Truncate(_) | Kind::CopyIn(..) => Ok(()),
-            Kind::CreateTable if super::write::has_own_topic(&statement.text) => Ok(()),
-            Kind::CreateTable => self.authorize_table(&statement.text),
+            Kind::Write(_) | Kind::Truncate(_) | Kind::CopyIn(..) | Kind::CreateTable(_) => Ok(()),
             Kind::CreateView(view) => {
                 privileges.authorize(Operation::Create, Resource::view(&view.name))?;
                 if view.or_replace {
@@ -81,16 +78,6 @@ impl Session {
             | Kind::Transaction(_)
             | Kind::Nothing { .. } => Ok(()),
         }
-    }
-
-    /// The subjects are checked when they are written into the statement.
-    fn authorize_table(&mut self, text: &str) -> Result<(), SqlError> {
-        let table = match TableWithoutColumns::parse(text)? {
-            Some(table) => table.definition().clone(),
-            None => TableDefinition::parse(text)?,
-        };
-        self.privileges.authorize(Operation::Create, Resource::view(&table.name))?;
-        self.authorize_inputs(vec![Readable::Topic(table.topic)])
     }
 
     pub(super) fn authorize_inputs(&mut self, mut inputs: Vec<Readable>) -> Result<(), SqlError> {

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use daybook_auth::{Operation, Resource};
 use daybook_command::{
     AlterDefinition, CreateDefinition, DefinitionKind, DefinitionRefusal, DropDefinition, Proposable, ProposeError,
     Stage,
 };
 use daybook_query::{CreateView, QueryContext, SqlError};
-use daybook_relation::{Inferred, Relation, TableDefinition, TableWithoutColumns, with_schema_ids};
+use daybook_relation::{CreateTable, Inferred, Relation, TableDefinition, with_schema_ids};
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
 use daybook_view::with_time_zone;
@@ -19,35 +20,43 @@ use crate::functions::set_config::misplaced_call;
 use crate::internal_relations::refuse_view_of_sink;
 use crate::notices::counted;
 use crate::plan::plan;
+use crate::privileges::Readable;
 use crate::session::Session;
 use crate::settings::checked_time_zone;
 use crate::statement::{Drop, DropKind, QueryStatement};
 use crate::{Answer, TransactionState};
 
 impl Session {
+    /// Creates a table over a topic that is not its own.
     pub(super) async fn create_table(&mut self, text: &str) -> Result<Answer, SqlError> {
-        let text = &self.with_schemas(text)?;
-        let Some(table) = TableWithoutColumns::parse(text)? else { return self.define_table(text, None).await };
-        let TableDefinition { name, if_not_exists, .. } = table.definition();
-        let shard = self.shared.shard.clone();
+        let table = CreateTable::parse(text)?;
+        self.privileges.authorize(Operation::Create, Resource::view(&table.definition.name))?;
+        self.authorize_inputs(vec![Readable::Topic(table.definition.topic.clone())])?;
+
+        let table = self.with_schemas(&table)?;
+        if table.has_columns() {
+            return self.define_table(&table, None).await;
+        }
+        let TableDefinition { name, if_not_exists, .. } = &table.definition;
         if *if_not_exists && self.definitions().get(name).is_some_and(|found| found.kind == DefinitionKind::Table) {
             return Ok(skipped("CREATE TABLE", name));
         }
+
+        let shard = self.shared.shard.clone();
         let inferred = tokio::task::spawn_blocking(daybook_account::inherit(move || table.infer(&shard))).await;
         let Inferred { statement, records } = inferred.map_err(|error| SqlError::internal(error.to_string()))??;
         let origin = if records == 0 { "the format".to_owned() } else { counted(records, "record") };
-        let notice = format!("the columns were inferred from {origin}:\n{statement}");
-        // A position would refer to a text that the client did not send.
-        self.define_table(&statement, Some(notice)).await.map_err(|error| SqlError { position: None, ..error })
+        let notice = format!("the columns were inferred from {origin}:\n{}", statement.text());
+        self.define_table(&statement, Some(notice)).await
     }
 
     /// Adds to a `CREATE TABLE` statement the subjects and schemas that it uses, if the user may read them.
-    pub(super) fn with_schemas(&self, text: &str) -> Result<String, SqlError> {
-        with_schema_ids(text, &self.shared.shard, &|subject| self.privileges.authorize_schemas(subject))
+    pub(super) fn with_schemas(&self, table: &CreateTable) -> Result<CreateTable, SqlError> {
+        with_schema_ids(table, &self.shared.shard, &|subject| self.privileges.authorize_schemas(subject))
     }
 
-    async fn define_table(&mut self, text: &str, notice: Option<String>) -> Result<Answer, SqlError> {
-        let table = TableDefinition::parse(text)?;
+    async fn define_table(&mut self, statement: &CreateTable, notice: Option<String>) -> Result<Answer, SqlError> {
+        let (table, text) = (statement.definition.clone(), statement.text());
         let (name, if_not_exists) = (table.name.clone(), table.if_not_exists);
         refuse_system_name(&name)?;
         let relation = Relation::table(table);

@@ -18,9 +18,8 @@ use daybook_shards::{Cut, DefinitionKind};
 use daybook_text::sqlstate;
 use daybook_write::{Table, Writes};
 
-pub(super) use self::commit::RowChanges;
+pub(super) use self::commit::{RowChanges, own_topic};
 pub use self::copy_in::CopyIn;
-pub(super) use self::create_table::has_own_topic;
 pub(crate) use self::plan::WritePlan;
 pub(crate) use self::reads::StatementReads;
 pub(crate) use self::written_rows::{WrittenRows, written_relation};
@@ -30,8 +29,8 @@ use crate::define_error::refusal;
 use crate::names::Uses;
 use crate::position::{WaitLimit, find};
 use crate::session::{Session, Transaction};
-use crate::statement::Modes;
 use crate::statement::write::{Modification, TableName, Write, WriteAction};
+use crate::statement::{Modes, NewTable};
 use crate::{Answer, SqlError, TransactionState};
 
 /// The longest pause before a statement runs again after a conflict.
@@ -41,7 +40,8 @@ const BACKOFF_MS_MAX: u64 = 32;
 pub(super) enum Work<'a> {
     Rows(&'a Write, &'a [ScalarValue]),
     Truncate(&'a [TableName]),
-    CreateTable(&'a str),
+    /// With the text of the statement.
+    CreateTable(&'a str, &'a NewTable),
 }
 
 impl Session {
@@ -75,7 +75,7 @@ impl Session {
         let answer = match work {
             Work::Rows(write, parameters) => self.write_rows(write, parameters).await?.into_answer(),
             Work::Truncate(names) => self.truncate(names).await?,
-            Work::CreateTable(text) => self.create_table_and_topic(text).await?,
+            Work::CreateTable(text, table) => self.create_table_and_topic(text, table).await?,
         };
 
         if !self.is_pipelined {

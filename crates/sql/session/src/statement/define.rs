@@ -107,7 +107,7 @@ fn table(words: TokenCursor<'_>, or_replace: bool) -> Result<Kind, SqlError> {
     if has(["FROM", "SOURCE"]) && !is_query {
         return Ok(Kind::TableOfSource(TableOfSource::parse(words)?));
     }
-    Ok(Kind::CreateTable)
+    Ok(Kind::CreateTable(Box::new(super::NewTable::parse(words)?)))
 }
 
 impl Drop {

@@ -57,7 +57,7 @@ impl Statement {
             | Kind::Cursor(CursorStatement::Fetch { .. } | CursorStatement::Close(_)) => Effect::Reads,
 
             // REFRESH does nothing, but PostgreSQL refuses it in a read-only transaction.
-            Kind::CreateTable
+            Kind::CreateTable(_)
             | Kind::CreateSchema { .. }
             | Kind::Alter(Alter { action: AlterAction::CreateIndex { .. }, .. })
             | Kind::Refresh(_) => Effect::Adds,

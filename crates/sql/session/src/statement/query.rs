@@ -1,11 +1,11 @@
 //! SELECT, VALUES and WITH, with the position in the log that they are to be read at.
 
-use datafusion::sql::sqlparser::ast::Query;
-use daybook_query::{AsOf, SqlError, cut_as_of, parse_query};
+use datafusion::sql::sqlparser::ast::{Expr, Query, Value, ValueWithSpan};
+use daybook_query::{AsOf, SqlError, cut_as_of, parse_query, visit_expressions};
 use daybook_text::{TokenCursor, tokenize};
 
 /// A query with its optional AS OF clause.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct QueryStatement {
     pub query: Box<Query>,
     /// The text with AS OF replaced by spaces, so that error positions stay valid.
@@ -20,7 +20,28 @@ impl QueryStatement {
         Ok(Self { query: Box::new(parse_query(&text)?), text, as_of })
     }
 
+    /// A query that the server has built. Its errors have no position.
+    pub fn of(query: Query) -> Self {
+        Self { query: Box::new(query), text: String::new(), as_of: None }
+    }
+
+    /// The indexes of the parameters that the query has, apart from one in AS OF.
+    pub fn parameters(&self) -> Vec<usize> {
+        let mut indexes = Vec::new();
+        visit_expressions(&mut Query::clone(&self.query), &mut |part| {
+            if let Expr::Value(ValueWithSpan { value: Value::Placeholder(name), .. }) = part {
+                indexes.extend(parameter_index(name));
+            }
+        });
+        indexes
+    }
+
     pub fn from_text(text: &str) -> Result<Self, SqlError> {
         Self::parse(TokenCursor::new(text, &tokenize(text)?))
     }
+}
+
+/// 0 for `$1`.
+pub(super) fn parameter_index(name: &str) -> Option<usize> {
+    usize::from(name.strip_prefix('$')?.parse::<u16>().ok()?).checked_sub(1)
 }

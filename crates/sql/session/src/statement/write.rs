@@ -1,12 +1,13 @@
-//! INSERT, UPDATE, DELETE and TRUNCATE. Their expressions remain text, and become parts of queries later.
+//! INSERT, UPDATE, DELETE and TRUNCATE. Their expressions and clauses are syntax trees, which become parts of queries later.
 
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::ast::DataType as SqlType;
-use daybook_query::SqlError;
-use daybook_text::{SpannedToken, Token, TokenCursor, is_keyword, quoted, tokenize};
+use datafusion::sql::sqlparser::ast::{DataType as SqlType, Expr, SelectItem, TableWithJoins, With};
+use daybook_query::{SqlError, cut_as_of, parse_expression, parse_from_list, parse_select_list, parse_with};
+use daybook_text::{SpannedToken, Token, TokenCursor, is_keyword, tokenize};
 use parking_lot::Mutex;
 
+use super::query::{QueryStatement, parameter_index};
 use crate::execute::write::WritePlan;
 
 const VERBS: [&str; 3] = ["INSERT", "UPDATE", "DELETE"];
@@ -17,13 +18,11 @@ pub(crate) type TableName = (Option<String>, String);
 
 #[derive(Debug)]
 pub(crate) struct Write {
-    /// The `WITH` clause, or nothing.
-    pub with: String,
+    pub with: Option<With>,
     pub table: TableName,
-    /// Quoted.
     pub alias: String,
     pub action: WriteAction,
-    pub returning: Option<String>,
+    pub returning: Option<Vec<SelectItem>>,
     /// The index of the parameter at each of their occurrences, ascending.
     pub parameters: Vec<usize>,
     /// Kept for the next execution.
@@ -39,7 +38,7 @@ pub(crate) enum WriteAction {
 #[derive(Debug)]
 pub(crate) enum InsertSource {
     Values(Vec<Vec<Value>>),
-    Query(String),
+    Query(QueryStatement),
     Copy,
 }
 
@@ -47,8 +46,8 @@ pub(crate) enum InsertSource {
 #[derive(Debug, Default)]
 pub(crate) struct Modification {
     pub assignments: Vec<(String, Value)>,
-    pub from: Option<String>,
-    pub condition: Option<String>,
+    pub from: Vec<TableWithJoins>,
+    pub condition: Option<Box<Expr>>,
 }
 
 #[derive(Debug, Default)]
@@ -71,13 +70,13 @@ pub(crate) enum ConflictAction<T> {
 /// An expression that is assigned to a column.
 #[derive(Debug)]
 pub(crate) struct Value {
-    pub text: String,
+    text: String,
     pub form: Form,
     /// The type after `::`, which applies to `form`.
     pub cast: Option<Box<SqlType>>,
 }
 
-/// Most values need no query.
+/// Most values need no query, and so no syntax tree.
 #[derive(Debug)]
 pub(crate) enum Form {
     Default,
@@ -86,21 +85,13 @@ pub(crate) enum Form {
     Number(String),
     Boolean(bool),
     Parameter(usize),
-    Other,
+    Other(Box<Expr>),
 }
 
 impl Write {
     pub fn new(table: TableName, action: WriteAction) -> Self {
-        let alias = quoted(&table.1);
-        Self {
-            with: String::new(),
-            table,
-            alias,
-            action,
-            returning: None,
-            parameters: Vec::new(),
-            plan: Mutex::default(),
-        }
+        let alias = table.1.clone();
+        Self { with: None, table, alias, action, returning: None, parameters: Vec::new(), plan: Mutex::default() }
     }
 
     /// Whether a statement that begins with `WITH` writes.
@@ -111,8 +102,8 @@ impl Write {
 
     pub fn parse(mut words: TokenCursor<'_>) -> Result<Self, SqlError> {
         let parameters = parameters_in(words.remaining());
-        until(&mut words, &[&["INSERT"], &["UPDATE"], &["DELETE"]]);
-        let with = words.text[..words.byte()].to_owned();
+        let with = until(&mut words, &[&["INSERT"], &["UPDATE"], &["DELETE"]]);
+        let with = (!with.is_empty()).then(|| parsed(&words, with, parse_with)).transpose()?;
 
         let verb = words.identifier()?;
         words.expect_all(match &*verb {
@@ -125,14 +116,15 @@ impl Write {
 
         let is_clause = words.is_end() || words.clone().accept_any(&["SET", "USING", "WHERE", "RETURNING"]);
         let has_alias = words.accept(&["AS"]) || verb != "insert" && !is_clause;
-        let alias = quoted(&if has_alias { words.identifier()? } else { table.1.clone() });
+        let alias = if has_alias { words.identifier()? } else { table.1.clone() };
 
         let action = match &*verb {
             "insert" => insert(&mut words)?,
             "update" => WriteAction::Modify(update(&mut words)?),
             _ => WriteAction::Modify(modification(&mut words, Vec::new(), "USING")?),
         };
-        let returning = clause(&mut words, "RETURNING", &[&["FROM"]])?;
+        let returning = clause(&mut words, "RETURNING", &[&["FROM"]]);
+        let returning = returning.map(|list| parsed(&words, list, parse_select_list)).transpose()?;
         words.expect_end()?;
         Ok(Self { with, alias, returning, parameters, ..Self::new(table, action) })
     }
@@ -143,36 +135,49 @@ impl Value {
         Self::parse(&mut TokenCursor::new(text, &tokenize(text)?), &[])
     }
 
-    fn parse(words: &mut TokenCursor<'_>, ends: &[&[&str]]) -> Result<Self, SqlError> {
-        let mut tokens =
-            take(words, |words| sees_token(words, &Token::Comma) || ends.iter().any(|end| words.sees(end)));
-        let text = text_of(words, tokens)?;
-        if let [first, inner @ .., last] = tokens
-            && (&first.token, &last.token) == (&Token::LParen, &Token::RParen)
-        {
-            tokens = inner;
-        }
-
-        let mut words = TokenCursor::new(words.text, tokens);
-        let (is_negative, string) = (words.accept_token(&Token::Minus), words.peek_string());
-        let form = match words.advance().map(|word| &word.token) {
-            Some(Token::Number(digits, false)) if digits.parse::<f64>().is_ok() => {
-                Form::Number(if is_negative { format!("-{digits}") } else { digits.clone() })
-            }
-            _ if is_negative => Form::Other,
-            Some(token @ Token::Placeholder(_)) => parameter(token).map_or(Form::Other, Form::Parameter),
-            Some(token) if is_keyword(token, "DEFAULT") => Form::Default,
-            Some(token) if is_keyword(token, "NULL") => Form::Null,
-            Some(token) if is_keyword(token, "TRUE") => Form::Boolean(true),
-            Some(token) if is_keyword(token, "FALSE") => Form::Boolean(false),
-            _ => string.map_or(Form::Other, |text| Form::String(text.to_owned())),
-        };
-
-        match words.accept_token(&Token::DoubleColon).then(|| words.data_type().map(Box::new)).transpose() {
-            Ok(cast) if words.is_end() => Ok(Self { text, form, cast }),
-            _ => Ok(Self { text, form: Form::Other, cast: None }),
+    /// A constant gets a syntax tree only here, if its column needs a conversion that only a query can make.
+    pub fn expression(&self) -> Result<Expr, SqlError> {
+        match &self.form {
+            Form::Other(expression) => Ok(Expr::clone(expression)),
+            _ => parse_expression(&self.text),
         }
     }
+
+    fn parse(words: &mut TokenCursor<'_>, ends: &[&[&str]]) -> Result<Self, SqlError> {
+        let tokens = take(words, |words| sees_token(words, &Token::Comma) || ends.iter().any(|end| words.sees(end)));
+        let (form, cast) = match constant(words.text, tokens) {
+            Some(constant) => constant,
+            None => (Form::Other(Box::new(parsed(words, tokens, parse_expression)?)), None),
+        };
+        Ok(Self { text: parsed(words, tokens, |text| Ok(text.to_owned()))?, form, cast })
+    }
+}
+
+/// The form and the cast of a value that is one constant or parameter.
+fn constant(text: &str, mut tokens: &[SpannedToken]) -> Option<(Form, Option<Box<SqlType>>)> {
+    if let [first, inner @ .., last] = tokens
+        && (&first.token, &last.token) == (&Token::LParen, &Token::RParen)
+    {
+        tokens = inner;
+    }
+
+    let mut words = TokenCursor::new(text, tokens);
+    let (is_negative, string) = (words.accept_token(&Token::Minus), words.peek_string());
+    let form = match &words.advance()?.token {
+        Token::Number(digits, false) if digits.parse::<f64>().is_ok() => {
+            Form::Number(if is_negative { format!("-{digits}") } else { digits.clone() })
+        }
+        _ if is_negative => return None,
+        token @ Token::Placeholder(_) => Form::Parameter(parameter(token)?),
+        token if is_keyword(token, "DEFAULT") => Form::Default,
+        token if is_keyword(token, "NULL") => Form::Null,
+        token if is_keyword(token, "TRUE") => Form::Boolean(true),
+        token if is_keyword(token, "FALSE") => Form::Boolean(false),
+        _ => Form::String(string?.to_owned()),
+    };
+
+    let cast = words.accept_token(&Token::DoubleColon).then(|| words.data_type().map(Box::new)).transpose().ok()?;
+    words.is_end().then_some((form, cast))
 }
 
 /// `TRUNCATE [TABLE] names`. The other clauses concern sequences and foreign keys, which do not exist.
@@ -190,21 +195,21 @@ pub(super) fn truncate(mut words: TokenCursor<'_>) -> Result<Vec<TableName>, Sql
 }
 
 /// A list of names in parentheses, if one follows.
-pub(crate) fn column_names(words: &mut TokenCursor<'_>) -> Option<Vec<String>> {
+pub(super) fn column_names(words: &mut TokenCursor<'_>) -> Option<Vec<String>> {
     let mut rest = words.clone();
     let names = parenthesized(&mut rest, |words| words.identifier()).ok()?;
     *words = rest;
     Some(names)
 }
 
-pub(crate) fn parameters_in(tokens: &[SpannedToken]) -> Vec<usize> {
+fn parameters_in(tokens: &[SpannedToken]) -> Vec<usize> {
     let mut indexes: Vec<_> = tokens.iter().filter_map(|word| parameter(&word.token)).collect();
     indexes.sort_unstable();
     indexes
 }
 
 /// Takes the tokens before the first of `ends` that is outside of parentheses.
-pub(crate) fn until<'a>(words: &mut TokenCursor<'a>, ends: &[&[&str]]) -> &'a [SpannedToken] {
+pub(super) fn until<'a>(words: &mut TokenCursor<'a>, ends: &[&[&str]]) -> &'a [SpannedToken] {
     take(words, |words| ends.iter().any(|end| words.sees(end)))
 }
 
@@ -220,7 +225,7 @@ fn insert(words: &mut TokenCursor<'_>) -> Result<WriteAction, SqlError> {
     };
     let source = match rows.filter(|_| source.is_end()) {
         Some(rows) => InsertSource::Values(rows),
-        None => InsertSource::Query(text_of(words, tokens)?),
+        None => InsertSource::Query(parsed(words, tokens, QueryStatement::from_text)?),
     };
 
     let conflict = if words.accept(&["ON", "CONFLICT"]) { on_conflict(words)? } else { OnConflict::default() };
@@ -270,13 +275,23 @@ fn modification(
     assignments: Vec<(String, Value)>,
     from: &str,
 ) -> Result<Modification, SqlError> {
-    let from = clause(words, from, &[&["WHERE"], &["RETURNING"]])?;
-    Ok(Modification { assignments, from, condition: clause(words, "WHERE", &[&["RETURNING"]])? })
+    let from = clause(words, from, &[&["WHERE"], &["RETURNING"]]);
+    if let Some(from) = from
+        && cut_as_of(&mut words.text.to_owned(), from)?.is_some()
+    {
+        return Err(
+            SqlError::unsupported("UPDATE and DELETE cannot have AS OF").with_hint("use INSERT … SELECT … AS OF")
+        );
+    }
+    let from = from.map(|from| parsed(words, from, parse_from_list)).transpose()?.unwrap_or_default();
+
+    let condition = clause(words, "WHERE", &[&["RETURNING"]]);
+    let condition = condition.map(|condition| parsed(words, condition, parse_expression)).transpose()?;
+    Ok(Modification { assignments, from, condition: condition.map(Box::new) })
 }
 
-fn clause(words: &mut TokenCursor<'_>, keyword: &str, ends: &[&[&str]]) -> Result<Option<String>, SqlError> {
-    let tokens = words.accept(&[keyword]).then(|| until(words, ends));
-    tokens.map(|tokens| text_of(words, tokens)).transpose()
+fn clause<'a>(words: &mut TokenCursor<'a>, keyword: &str, ends: &[&[&str]]) -> Option<&'a [SpannedToken]> {
+    words.accept(&[keyword]).then(|| until(words, ends))
 }
 
 /// Also stops at a parenthesis that it has not opened.
@@ -297,10 +312,15 @@ fn take<'a>(words: &mut TokenCursor<'a>, is_end: impl Fn(&TokenCursor<'a>) -> bo
     &all[..all.len() - words.remaining().len()]
 }
 
-fn text_of(words: &TokenCursor<'_>, tokens: &[SpannedToken]) -> Result<String, SqlError> {
+/// Parses the part of the statement that has `tokens`. The position of an error refers to the whole statement.
+pub(super) fn parsed<T>(
+    words: &TokenCursor<'_>,
+    tokens: &[SpannedToken],
+    parse: impl FnOnce(&str) -> Result<T, SqlError>,
+) -> Result<T, SqlError> {
     let (first, last) =
         tokens.first().zip(tokens.last()).ok_or_else(|| words.unexpected("an expression or a query"))?;
-    Ok(words.text[first.start..last.end].to_owned())
+    parse(&words.text[first.start..last.end]).map_err(|error| error.moved_by(words.text[..first.start].chars().count()))
 }
 
 fn parenthesized<T>(
@@ -329,5 +349,5 @@ fn sees_token(words: &TokenCursor<'_>, token: &Token) -> bool {
 
 fn parameter(token: &Token) -> Option<usize> {
     let Token::Placeholder(name) = token else { return None };
-    usize::from(name.strip_prefix('$')?.parse::<u16>().ok()?).checked_sub(1)
+    parameter_index(name)
 }

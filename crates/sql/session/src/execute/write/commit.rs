@@ -193,7 +193,7 @@ pub(super) fn freed_topics(before: &Definitions, after: &Definitions) -> BTreeSe
     freed
 }
 
-pub(super) fn own_topic(definition: &Arc<Definition>) -> Option<String> {
+pub(in crate::execute) fn own_topic(definition: &Arc<Definition>) -> Option<String> {
     let table = TableDefinition::of(Some(definition).filter(|found| found.kind == DefinitionKind::Table)?).ok()?;
     table.own_topic.map(|_| table.topic)
 }

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use daybook_auth::{Operation, Resource};
 use daybook_catalog::{Topic, topic_config};
 use daybook_command::{CreateDefinition, DefinitionKind, DefinitionRefusal};
-use daybook_relation::{OwnTopic, TableDefinition};
-use daybook_text::{Token, TokenCursor, quote_identifier, sqlstate, tokenize};
+use daybook_relation::{CreateTable, OwnTopic, TableDefinition};
+use daybook_text::sqlstate;
 use daybook_types::{TopicId, TopicName};
 use daybook_write::{ROW_BYTES_MAX, assign, type_name};
 
@@ -18,49 +18,32 @@ use crate::execute::define::{refuse_system_name, skipped};
 use crate::execute::done;
 use crate::privileges::Readable;
 use crate::session::Session;
-use crate::statement::write::{InsertSource, OnConflict, Write, WriteAction, column_names, until};
+use crate::statement::write::{InsertSource, OnConflict, Write, WriteAction};
+use crate::statement::{NewTable, TableForm, TableOfQuery};
 use crate::{Answer, RowsTag, SqlError};
 
 const TAG: &str = "CREATE TABLE";
 
-/// Whether a `CREATE TABLE` statement names neither a topic to read nor a source.
-pub(crate) fn has_own_topic(text: &str) -> bool {
-    let tokens = tokenize(text).unwrap_or_default();
-    let mut words = TokenCursor::new(text, &tokens);
-    until(&mut words, &[&["FROM"], &["AS"]]);
-    !words.sees(&["FROM"])
-}
-
 impl Session {
-    pub(super) async fn create_table_and_topic(&mut self, text: &str) -> Result<Answer, SqlError> {
-        let tokens = tokenize(text)?;
-        let mut words = TokenCursor::new(text, &tokens);
-        let (if_not_exists, name) = read_name(&mut words)?;
-        self.privileges.authorize(Operation::Create, Resource::view(&name))?;
-        refuse_system_name(&name)?;
-        match self.definitions().get(&name).map(|found| found.kind) {
-            Some(DefinitionKind::Table) if if_not_exists => return Ok(skipped(TAG, &name)),
-            Some(kind) => return Err(refusal(&DefinitionRefusal::Exists { kind, name })),
+    pub(super) async fn create_table_and_topic(&mut self, text: &str, table: &NewTable) -> Result<Answer, SqlError> {
+        let NewTable { name, if_not_exists, form } = table;
+        self.privileges.authorize(Operation::Create, Resource::view(name))?;
+        refuse_system_name(name)?;
+        match self.definitions().get(name).map(|found| found.kind) {
+            Some(DefinitionKind::Table) if *if_not_exists => return Ok(skipped(TAG, name)),
+            Some(kind) => return Err(refusal(&DefinitionRefusal::Exists { kind, name: name.clone() })),
             None => {}
         }
 
-        let (head, names, options_at) =
-            (&text[..words.byte()], column_names(&mut words).unwrap_or_default(), words.byte());
-        until(&mut words, &[&["AS"]]);
-        let options = &text[options_at..words.byte()];
-        if !words.accept(&["AS"]) {
-            return self.define_with_topic(text).await.map(|_| done(TAG));
-        }
-
-        let query_at = words.byte();
-        words.accept(&["WITH"]);
-        until(&mut words, &[&["WITH", "DATA"], &["WITH", "NO", "DATA"]]);
-        let query = Query::new(&text[query_at..words.byte()])?;
-        let definition = format!("{head}({}) {options}", self.columns_of(&query, &names)?);
+        let TableForm::Result(TableOfQuery { head, names, clauses, query, has_data }) = form else {
+            return self.define_with_topic(&CreateTable::parse(text)?).await.map(|_| done(TAG));
+        };
+        let query = Query::new(query.clone());
+        let statement = CreateTable::of_result(head, &self.columns_of(&query, names)?, clauses)?;
 
         // The query begins first, because the new table can hide one of its inputs in the search path.
-        let result = if words.sees(&["WITH", "NO"]) { None } else { Some(self.query_part(&query, &[]).await?) };
-        let mut run = self.define_with_topic(definition.trim_end()).await.map_err(super::plan::without_position)?;
+        let result = if *has_data { Some(self.query_part(&query, &[]).await?) } else { None };
+        let mut run = self.define_with_topic(&statement).await.map_err(super::plan::without_position)?;
         let Some(result) = result else { return Ok(done("CREATE TABLE AS")) };
 
         self.insert_result(&mut run, result).await?;
@@ -68,8 +51,8 @@ impl Session {
         Ok(done(&RowsTag::Select.complete(run.count)))
     }
 
-    /// The list of columns for the result of a query. The first ones get `names`.
-    fn columns_of(&mut self, query: &Query, names: &[String]) -> Result<String, SqlError> {
+    /// The names and types of the columns for the result of a query. The first ones get `names`.
+    fn columns_of(&mut self, query: &Query, names: &[String]) -> Result<Vec<(String, String)>, SqlError> {
         let planned = self.plan_part(query, &[])?;
         if names.len() > planned.schema.fields().len() {
             return Err(SqlError::syntax("the table has more names than the query has columns"));
@@ -78,21 +61,22 @@ impl Session {
         let columns = planned.schema.fields().iter().enumerate().map(|(at, field)| {
             // The precision that the planner has derived must not limit later rows.
             let kind: String = type_name(field).split(['(', ')']).step_by(2).collect();
-            format!("{} {kind}", quote_identifier(names.get(at).unwrap_or(field.name())))
+            (names.get(at).unwrap_or(field.name()).clone(), kind)
         });
-        Ok(columns.collect::<Vec<_>>().join(", "))
+        Ok(columns.collect())
     }
 
     /// Returns an insert into the new table.
-    async fn define_with_topic(&mut self, text: &str) -> Result<Run, SqlError> {
-        let text = &self.with_schemas(text)?;
-        let table = TableDefinition::parse(text)?;
+    async fn define_with_topic(&mut self, statement: &CreateTable) -> Result<Run, SqlError> {
+        let statement = self.with_schemas(statement)?;
+        let table = statement.definition.clone();
         let options =
             table.own_topic.as_deref().ok_or_else(|| SqlError::syntax("FROM TOPIC cannot be combined with AS"))?;
         let topic = self.choose_topic(&table, options)?;
         let configs = configs(&table, options)?;
 
-        let text = if options.is_named { text.to_owned() } else { with_topic(text, topic.as_str())? };
+        let statement = if options.is_named { statement } else { statement.with_topic(topic.as_str())? };
+        let text = statement.text().to_owned();
         let create = CreateDefinition { kind: DefinitionKind::Table, name: table.name.clone(), text, uses: vec![] };
         self.create(create, false, TAG, None).await?;
         let topic = Topic::new(TopicId(uuid::Uuid::new_v4()), topic, options.partitions, configs);
@@ -151,26 +135,6 @@ fn configs(table: &TableDefinition, options: &OwnTopic) -> Result<BTreeMap<Strin
             .with_hint("the options are topic, partitions, and the configs of a topic")
     })?;
     Ok(configs)
-}
-
-/// The statement with the option `topic`.
-fn with_topic(text: &str, topic: &str) -> Result<String, SqlError> {
-    let tokens = tokenize(text)?;
-    let mut words = TokenCursor::new(text, &tokens);
-    read_name(&mut words)?;
-    let (columns, start) = words.parenthesized()?;
-
-    let (at, option) = if words.accept(&["WITH"]) && words.accept_token(&Token::LParen) {
-        (words.byte(), format!("topic = '{topic}', "))
-    } else {
-        (start + columns.len() + 1, format!(" WITH (topic = '{topic}')"))
-    };
-    Ok([&text[..at], &option, &text[at..]].concat())
-}
-
-fn read_name(words: &mut TokenCursor<'_>) -> Result<(bool, String), SqlError> {
-    words.expect_all(&["CREATE", "TABLE"])?;
-    Ok((words.accept(&["IF", "NOT", "EXISTS"]), words.relation_name()?))
 }
 
 fn insert(table: String) -> Write {

@@ -7,8 +7,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
+use datafusion::sql::sqlparser::ast::{self, Expr, SelectItem, TableWithJoins};
+use daybook_query::build;
 use daybook_relation::Column;
-use daybook_text::{quoted, sqlstate, tokenize};
+use daybook_text::{PUBLIC, sqlstate};
 use daybook_value::NUMERIC;
 use daybook_write::Table;
 
@@ -16,13 +18,15 @@ use super::written_rows::Scope;
 use crate::plan::Planned;
 use crate::session::Session;
 use crate::statement::write::{
-    ConflictAction, Form, InsertSource, Modification, OnConflict, Value, Write, WriteAction, parameters_in,
+    ConflictAction, Form, InsertSource, Modification, OnConflict, Value, Write, WriteAction,
 };
 use crate::statement::{Kind, QueryStatement};
 use crate::{Described, RowsTag, SqlError};
 
 /// Of `VALUES`. The time to plan a query grows faster than its number of columns.
 const EXPRESSIONS_PER_QUERY: usize = 100;
+/// The schema from which these queries read the rows of the running statement.
+const WRITTEN: &str = "pg_write";
 
 #[derive(Debug)]
 pub(crate) struct WritePlan {
@@ -111,7 +115,7 @@ impl Session {
         for query in plan.queries() {
             let known: Vec<_> = fields.iter().map(|field| Some(field.as_ref()?.data_type().clone())).collect();
             let planned = self.plan_part(query, &known)?;
-            for index in parameters_in(&tokenize(&query.statement.text)?) {
+            for index in query.statement.parameters() {
                 fields[index] = fields[index].take().or_else(|| planned.parameters.get(index).cloned());
             }
             schema = plan.returning.as_ref().map(|_| Arc::clone(&planned.schema));
@@ -146,14 +150,20 @@ impl Session {
 impl WritePlan {
     fn new(table: Arc<Table>, write: &Write) -> Result<Self, SqlError> {
         let mut planner = Planner { table: &table, write, assigned: Vec::new() };
-        let Write { with, alias, .. } = write;
+        let alias = &write.alias;
         let (tag, columns, source, conflict) = match &write.action {
             WriteAction::Insert { columns, source, conflict } => {
                 table.check_insertable()?;
                 let columns = columns.as_ref().map(|names| planner.columns(names.iter())).transpose()?;
                 let source = match source {
                     InsertSource::Values(rows) => planner.values(rows, columns.as_deref())?,
-                    InsertSource::Query(query) => Source::Query(Query::new(&format!("{with}{query}"))?),
+                    InsertSource::Query(source) => {
+                        let query = build::after_with(write.with.as_ref(), ast::Query::clone(&source.query));
+                        Source::Query(Query::new(QueryStatement {
+                            as_of: source.as_of.clone(),
+                            ..QueryStatement::of(query)
+                        }))
+                    }
                     InsertSource::Copy => Source::Copy,
                 };
                 (RowsTag::Insert, columns, source, planner.conflict(conflict)?)
@@ -161,18 +171,18 @@ impl WritePlan {
             WriteAction::Modify(modification) => {
                 let tag = if modification.assignments.is_empty() { RowsTag::Delete } else { RowsTag::Update };
                 // With its schema, the name cannot mean a query of the WITH clause.
-                let from = format!("public.{} AS {alias}", quoted(&table.definition.name));
-                (tag, None, Source::Changes(planner.changes(modification, &from)?), ConflictAction::Fail)
+                let from = build::table(PUBLIC, &table.definition.name, alias);
+                (tag, None, Source::Changes(planner.changes(modification, from)?), ConflictAction::Fail)
             }
         };
 
         let returning = write
             .returning
-            .as_ref()
-            .map(|list| Query::new(&format!("{with}SELECT {list} FROM pg_write.proposed AS {alias}")));
+            .clone()
+            .map(|list| planner.select(list, vec![build::table(WRITTEN, "proposed", alias)], None));
         let defaults = table.definition.columns.iter().map(ColumnDefault::of).collect::<Result<_, _>>()?;
         let assigned = planner.assigned;
-        Ok(Self { defaults, table, tag, columns, source, conflict, returning: returning.transpose()?, assigned })
+        Ok(Self { defaults, table, tag, columns, source, conflict, returning, assigned })
     }
 
     /// That of RETURNING is the last one.
@@ -196,13 +206,13 @@ impl Planner<'_> {
         }
 
         let mut computed = Vec::new();
-        let operands = |row: &Vec<Value>| {
+        let operands = |row: &Vec<Value>| -> Result<Vec<Operand>, SqlError> {
             row.iter().zip(&columns).map(|(value, at)| self.operand(value, *at, &mut computed)).collect()
         };
-        let rows = rows.iter().map(operands).collect();
+        let rows = rows.iter().map(operands).collect::<Result<_, _>>()?;
 
-        let query = |list: &[String]| Query::new(&format!("{}SELECT {}", self.write.with, list.join(", ")));
-        Ok(Source::Values(rows, computed.chunks(EXPRESSIONS_PER_QUERY).map(query).collect::<Result<_, _>>()?))
+        let query = |list: &[SelectItem]| self.select(list.to_vec(), Vec::new(), None);
+        Ok(Source::Values(rows, computed.chunks(EXPRESSIONS_PER_QUERY).map(query).collect()))
     }
 
     fn conflict(&mut self, conflict: &OnConflict) -> Result<ConflictAction<Changes>, SqlError> {
@@ -225,16 +235,17 @@ impl Planner<'_> {
             ConflictAction::Replace => ConflictAction::Replace,
             ConflictAction::Update(modification) => {
                 let alias = &self.write.alias;
-                let equal = |at: &usize| format!("{alias}.{0} = excluded.{0}", quoted(&definition.columns[*at].name));
-                let on = definition.primary_key.iter().map(equal).collect::<Vec<_>>().join(" AND ");
-                let from = format!("pg_write.existing AS {alias} JOIN pg_write.proposed AS excluded ON {on}");
-                ConflictAction::Update(self.changes(modification, &from)?)
+                let key = definition.primary_key.iter().map(|at| &definition.columns[*at].name);
+                let pairs = key.map(|name| (build::column(alias, name), build::column("excluded", name)));
+                let existing = build::table(WRITTEN, "existing", alias);
+                let from = build::join(existing, build::table(WRITTEN, "proposed", "excluded"), pairs);
+                ConflictAction::Update(self.changes(modification, from)?)
             }
         })
     }
 
-    fn changes(&mut self, modification: &Modification, target: &str) -> Result<Changes, SqlError> {
-        let (Write { with, alias, .. }, definition) = (self.write, &self.table.definition);
+    fn changes(&mut self, modification: &Modification, target: TableWithJoins) -> Result<Changes, SqlError> {
+        let (Write { alias, .. }, definition) = (self.write, &self.table.definition);
         if !definition.is_keyed() {
             let message =
                 format!("cannot update or delete rows of table \"{}\", which has no primary key", definition.name);
@@ -242,36 +253,35 @@ impl Planner<'_> {
                 .with_hint("create the table with a PRIMARY KEY, or remove all rows with TRUNCATE"));
         }
 
-        let old = |(at, column): (usize, &Column)| format!("{alias}.{} AS pg_{at}", quoted(&column.name));
+        let old = |(at, column): (usize, &Column)| item(build::column(alias, &column.name), at);
         let mut list: Vec<_> = definition.columns.iter().enumerate().map(old).collect();
         let columns = self.columns(modification.assignments.iter().map(|(name, _)| name))?;
         columns.iter().try_for_each(|at| self.table.check_assignable(*at))?;
         let assignments = columns.into_iter().zip(&modification.assignments);
-        let assignments = assignments.map(|(at, (_, value))| (at, self.operand(value, at, &mut list))).collect();
+        let assignments = assignments.map(|(at, (_, value))| Ok((at, self.operand(value, at, &mut list)?)));
+        let assignments = assignments.collect::<Result<_, SqlError>>()?;
 
-        let from = modification.from.as_ref().map(|from| format!(", {from}")).unwrap_or_default();
-        let condition = modification.condition.as_deref().unwrap_or("true");
-        let query = Query::new(&format!("{with}SELECT {} FROM {target}{from} WHERE ({condition})", list.join(", ")))?;
-        if query.statement.as_of.is_some() {
-            return Err(
-                SqlError::unsupported("UPDATE and DELETE cannot have AS OF").with_hint("use INSERT … SELECT … AS OF")
-            );
-        }
-        Ok(Changes { query, assignments })
+        let from = [target].into_iter().chain(modification.from.iter().cloned()).collect();
+        Ok(Changes { query: self.select(list, from, modification.condition.clone().map(Expr::Nested)), assignments })
+    }
+
+    /// A query that can read those of the `WITH` clause of the write.
+    fn select(&self, list: Vec<SelectItem>, from: Vec<TableWithJoins>, condition: Option<Expr>) -> Query {
+        let query = build::after_with(self.write.with.as_ref(), build::select(list, from, condition));
+        Query::new(QueryStatement::of(query))
     }
 
     /// Adds the expression to the select `list` if it must be computed.
-    fn operand(&mut self, value: &Value, at: usize, list: &mut Vec<String>) -> Operand {
-        let column = &self.table.definition.columns[at];
-        let operand = Operand::direct(value, column).unwrap_or_else(|| {
-            list.push(format!("({}) AS pg_{}", value.text, list.len()));
-            Operand::Computed(list.len() - 1)
-        });
+    fn operand(&mut self, value: &Value, at: usize, list: &mut Vec<SelectItem>) -> Result<Operand, SqlError> {
+        let Some(operand) = Operand::direct(value, &self.table.definition.columns[at]) else {
+            list.push(item(computed(value)?, list.len()));
+            return Ok(Operand::Computed(list.len() - 1));
+        };
 
         if let Operand::Parameter(index) = operand {
             self.assigned.push((index, at));
         }
-        operand
+        Ok(operand)
     }
 
     fn columns<'n>(&self, names: impl Iterator<Item = &'n String>) -> Result<Vec<usize>, SqlError> {
@@ -317,17 +327,30 @@ impl Operand {
 impl ColumnDefault {
     fn of(column: &Column) -> Result<Self, SqlError> {
         let Some(text) = &column.default else { return Ok(Self::Constant(None)) };
-        match Operand::direct(&Value::of_text(text)?, column) {
-            Some(Operand::Constant(text)) => Ok(Self::Constant(text)),
-            _ => Query::new(&format!("SELECT ({text}) FROM pg_write.defaults")).map(Self::Query),
+        let value = Value::of_text(text).map_err(without_position)?;
+        if let Some(Operand::Constant(text)) = Operand::direct(&value, column) {
+            return Ok(Self::Constant(text));
         }
+
+        let rows = build::table(WRITTEN, "defaults", "defaults");
+        let query = build::select(vec![item(computed(&value)?, 0)], vec![rows], None);
+        Ok(Self::Query(Query::new(QueryStatement::of(query))))
     }
 }
 
 impl Query {
-    pub fn new(text: &str) -> Result<Self, SqlError> {
-        Ok(Self { kind: Arc::new(Kind::Empty), statement: QueryStatement::from_text(text).map_err(without_position)? })
+    pub fn new(statement: QueryStatement) -> Self {
+        Self { kind: Arc::new(Kind::Empty), statement }
     }
+}
+
+fn computed(value: &Value) -> Result<Expr, SqlError> {
+    Ok(Expr::Nested(Box::new(value.expression().map_err(without_position)?)))
+}
+
+/// The item at the position `at` of a select list. Its name cannot be that of a column that the client means.
+fn item(value: Expr, at: usize) -> SelectItem {
+    build::item(value, &format!("pg_{at}"))
 }
 
 /// The columns of the table that take the values of a source with `count` columns.

@@ -1,0 +1,102 @@
+//! `CREATE TABLE` as a value: the table that it defines, and its parts as they were written.
+//!
+//! The server completes some statements, for example with inferred columns. It sets that part and prints the statement
+//! from its parts, so that the others keep their layout and their comments.
+
+use daybook_format::RegistryFormat;
+use daybook_text::{SqlError, quote_identifier};
+
+use super::format::printed_format;
+use crate::definition::TableDefinition;
+use crate::subject::Part;
+
+/// A statement that creates a table over a topic, or a table with a topic of its own.
+#[derive(Clone, Debug)]
+pub struct CreateTable {
+    /// If the statement has no list of columns, this has no columns and is not validated.
+    pub definition: TableDefinition,
+    text: String,
+    parts: Parts,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Parts {
+    /// The keywords before the name.
+    pub head: String,
+    pub name: String,
+    /// The text between the parentheses.
+    pub columns: Option<String>,
+    /// The clause `FROM TOPIC`.
+    pub topic: Option<String>,
+    /// The text between the parentheses of `WITH`.
+    pub options: Option<String>,
+    /// The formats, each with the part of the record that it describes, and the envelope.
+    pub clauses: Vec<(Option<Part>, String)>,
+}
+
+impl CreateTable {
+    /// A table over an existing topic can omit its list of columns.
+    pub fn parse(text: &str) -> Result<Self, SqlError> {
+        let (definition, parts) = TableDefinition::read(text, true)?;
+        Ok(Self { definition, text: text.to_owned(), parts })
+    }
+
+    /// The statement for `CREATE TABLE … AS`. `head` has the words up to and including the name, and `clauses` those
+    /// before `AS`. Each column has a name and a type.
+    pub fn of_result(head: &str, columns: &[(String, String)], clauses: &str) -> Result<Self, SqlError> {
+        let columns = columns.iter().map(|(name, sql_type)| format!("{} {sql_type}", quote_identifier(name)));
+        let text = format!("{head} ({}) {clauses}", Vec::from_iter(columns).join(", "));
+        Self::parse(text.trim_end()).map_err(without_position)
+    }
+
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
+    pub fn has_columns(&self) -> bool {
+        self.parts.columns.is_some()
+    }
+
+    /// For a table with a topic of its own, whose statement does not name that topic.
+    pub fn with_topic(&self, topic: &str) -> Result<Self, SqlError> {
+        let others = self.parts.options.as_ref().map(|others| format!(", {others}")).unwrap_or_default();
+        self.with_parts(&Parts { options: Some(format!("topic = '{topic}'{others}")), ..self.parts.clone() })
+    }
+
+    /// Each of `columns` is the definition of one column.
+    pub(crate) fn with_columns(&self, columns: &[String]) -> Result<Self, SqlError> {
+        let columns = Some(format!("\n    {}\n", columns.join(",\n    ")));
+        self.with_parts(&Parts { columns, ..self.parts.clone() })
+    }
+
+    pub(crate) fn with_format(&self, part: Part, format: &RegistryFormat) -> Result<Self, SqlError> {
+        let mut parts = self.parts.clone();
+        let clause = (Some(part), printed_format(part, format));
+        match parts.clauses.iter_mut().find(|(known, _)| *known == Some(part)) {
+            Some(written) => *written = clause,
+            None => parts.clauses.push(clause),
+        }
+        self.with_parts(&parts)
+    }
+
+    /// The result is parsed from its text, so that it means what it will mean after it is stored.
+    fn with_parts(&self, parts: &Parts) -> Result<Self, SqlError> {
+        Self::parse(&parts.printed()).map_err(without_position)
+    }
+}
+
+impl Parts {
+    fn printed(&self) -> String {
+        let mut parts = vec![self.head.clone(), self.name.clone()];
+        parts.extend(self.columns.as_ref().map(|columns| format!("({columns})")));
+        parts.extend(self.topic.clone());
+        parts.extend(self.options.as_ref().map(|options| format!("WITH ({options})")));
+        parts.extend(self.clauses.iter().map(|(_, clause)| clause.clone()));
+        parts.join(" ")
+    }
+}
+
+/// A position would refer to a text that the client did not send.
+fn without_position(error: SqlError) -> SqlError {
+    SqlError { position: None, ..error }
+}
