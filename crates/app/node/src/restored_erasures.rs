@@ -47,7 +47,7 @@ impl RepeatedErasures {
     /// Fails if a table of the restored state would reject the changed records. Each erasure was checked only against
     /// the tables of its own time.
     pub(crate) fn check_tables(&self, restored: &DerivedState) -> anyhow::Result<()> {
-        let definitions = Arc::clone(&restored.definitions().borrow());
+        let definitions = daybook_view::SqlCatalog::new(Arc::clone(&restored.definitions().borrow()));
         let applied = restored.erasures();
         let pending =
             self.erasures.iter().filter(|erasure| erasure.parent.is_none() && applied.get(erasure.id).is_none());

@@ -8,8 +8,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use daybook_capture::{CaptureError, SourceContext, Upstream, ensure_table_topic};
 use daybook_command::AlterDefinition;
-use daybook_shards::{Definition, DefinitionKind, Definitions};
+use daybook_shards::{DefinitionKind, Definitions};
 use daybook_source::{CapturedTable, DatabaseSource, TableUsage};
+use daybook_sql_catalog::{CatalogItem, CatalogReader, SqlCatalog};
 use daybook_types::Lsn;
 use tokio::sync::watch;
 use tracing::info;
@@ -21,6 +22,7 @@ pub(crate) struct ColumnFollower<'a> {
     context: SourceContext,
     source: Arc<DatabaseSource>,
     definitions: watch::Receiver<Arc<Definitions>>,
+    catalog: CatalogReader,
     /// The progress of the capture when its columns last changed.
     progress: Bytes,
     /// Tables created up to this LSN were compared with upstream since then.
@@ -32,7 +34,8 @@ impl<'a> ColumnFollower<'a> {
         let (context, source, progress) = (writer.context.clone(), Arc::clone(&writer.source), writer.progress());
         let mut definitions = context.shard().watch_definitions();
         definitions.mark_changed();
-        Self { upstream, context, source, definitions, progress, compared: Lsn(0) }
+        let catalog = CatalogReader::new(context.shard().clone().into());
+        Self { upstream, context, source, definitions, catalog, progress, compared: Lsn(0) }
     }
 
     /// Returns the next step of the capture, once the tables can read its records. Not cancel-safe.
@@ -57,10 +60,10 @@ impl<'a> ColumnFollower<'a> {
 
     /// Updates the tables that were not compared since the last change. Connects upstream only if there are any.
     async fn follow(&mut self) -> Result<(), CaptureError> {
-        let newest = self.pending(&self.context.shard().definitions()).iter().map(|(table, _)| table.created).max();
+        let newest = self.pending(&self.catalog.current()).iter().map(|(table, _)| table.created).max();
         let Some(newest) = newest else { return Ok(()) };
         let upstream = self.upstream.tables(&self.context, &self.progress).await?;
-        let definitions = self.context.shard().definitions();
+        let definitions = self.catalog.current();
         let latest = definitions.all().map(|definition| definition.altered.0).max().unwrap_or(0);
         for (definition, table) in self.pending(&definitions).into_iter().filter(|(table, _)| table.created <= newest) {
             let by_name = upstream.iter().find(|found| found.name == table.upstream);
@@ -89,9 +92,9 @@ impl<'a> ColumnFollower<'a> {
         Ok(())
     }
 
-    fn pending(&self, definitions: &Definitions) -> Vec<(Arc<Definition>, CapturedTable)> {
+    fn pending(&self, definitions: &SqlCatalog) -> Vec<(Arc<CatalogItem>, CapturedTable)> {
         let tables = definitions.of_kind(DefinitionKind::Table).filter(|table| table.created > self.compared);
-        let captured = tables.filter_map(|table| Some((Arc::clone(table), CapturedTable::parse(&table.text)?)));
+        let captured = tables.filter_map(|table| Some((Arc::clone(table), table.captured()?.clone())));
         captured.filter(|(_, table)| table.source == self.source.name).collect()
     }
 }

@@ -7,9 +7,10 @@ use std::time::Duration;
 use async_trait::async_trait;
 use daybook_command::SinkChange;
 use daybook_lifecycle::Supervisor;
-use daybook_shards::{Definition, DefinitionKind, ShardClient, StoredSink};
+use daybook_shards::{DefinitionKind, ShardClient, StoredSink};
 use daybook_sink::{ConnectorPolicy, ParkedRow, SinkControl, SinkDefinition, SinkState, SinkStatus, Verification};
 use daybook_sink_target::{SinkMode, TargetKind};
+use daybook_sql_catalog::CatalogItem;
 use daybook_text::{SqlError, sqlstate};
 use daybook_types::{Lsn, TimestampMs};
 use daybook_view::{SinkFeed, Views};
@@ -54,29 +55,36 @@ impl Sinks {
         &self.0.environment.shard
     }
 
-    fn definition(&self, name: &str) -> Result<Arc<Definition>, SqlError> {
-        let found = self.shard().definitions().get(name).filter(|found| found.kind == DefinitionKind::Sink).cloned();
+    fn definition(&self, name: &str) -> Result<Arc<CatalogItem>, SqlError> {
+        let found = self
+            .0
+            .environment
+            .views
+            .definitions()
+            .get(name)
+            .filter(|found| found.kind == DefinitionKind::Sink)
+            .cloned();
         found.ok_or_else(|| SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("sink \"{name}\" does not exist")))
     }
 
     fn log(&self, name: &str) -> Result<SinkLog, SqlError> {
-        Ok(SinkLog::new(self.shard().clone(), &*self.definition(name)?))
+        Ok(SinkLog::new(self.shard().clone(), self.definition(name)?.stored()))
     }
 
-    fn status(&self, definition: &Definition) -> Result<SinkStatus, SqlError> {
-        let (sink, stored) = (SinkDefinition::parse(&definition.text)?, self.shard().sink(definition.name.clone()));
+    fn status(&self, definition: &CatalogItem) -> Result<SinkStatus, SqlError> {
+        let (sink, stored) = (definition.sink()?, self.shard().sink(definition.name.clone()));
         let (progress, report): (Progress, Report) = (from_json(&stored.progress)?, from_json(&stored.report)?);
 
         // If the first missing change is unknown, it is not older than the last commit.
-        let since = self.first_missing_change(&sink, &stored, &progress).unwrap_or(Some(TimestampMs::NONE));
+        let since = self.first_missing_change(sink, &stored, &progress).unwrap_or(Some(TimestampMs::NONE));
         let since = since.map(|time| if time.0 > 0 { time } else { progress.committed_at.max(definition.created_at) });
         // After a failure, the target can also lack rows that were committed.
         let since = since.into_iter().chain(report.failed_at).min();
         let own_lag_ms = since.map_or(0, |time| u64::try_from(self.shard().now().0 - time.0).unwrap_or(0));
-        let view_lag_ms = self.0.environment.views.view_of_sink(&sink).map_or(0, |view| view.status().lag_ms);
+        let view_lag_ms = self.0.environment.views.view_of_sink(sink).map_or(0, |view| view.status().lag_ms);
 
         Ok(SinkStatus {
-            name: sink.name,
+            name: sink.name.clone(),
             state: if sink.paused { SinkState::Paused } else { report.state },
             lsn: progress.committed.map(|committed| committed.lsn),
             lag_ms: Some(own_lag_ms.max(view_lag_ms)),
@@ -107,12 +115,12 @@ impl Sinks {
 
     /// A writer of upserts deletes the keys that it does not have.
     fn refuse_second_writer(&self, sink: &SinkDefinition, mode: SinkMode) -> Result<(), SqlError> {
-        let (views, definitions) = (&self.0.environment.views, self.shard().definitions());
-        let sinks =
-            definitions.of_kind(DefinitionKind::Sink).filter_map(|other| SinkDefinition::parse(&other.text).ok());
-        let mut others = sinks.filter(|other| other.name != sink.name && other.written_topic() == sink.written_topic());
+        let (views, definitions) = (&self.0.environment.views, self.0.environment.views.definitions());
+        let mut others = definitions
+            .sinks()
+            .filter(|other| other.name != sink.name && other.written_topic() == sink.written_topic());
 
-        if others.any(|other| mode == SinkMode::Upsert || views.view_of_sink(&other).is_some())
+        if others.any(|other| mode == SinkMode::Upsert || views.view_of_sink(other).is_some())
             || views.all().iter().any(|view| view.status().topic.as_deref() == sink.written_topic())
         {
             return Err(SqlError::invalid_parameter("another sink or a view already writes to this topic")
@@ -150,7 +158,7 @@ impl SinkControl for Sinks {
     }
 
     fn statuses(&self) -> Result<Vec<SinkStatus>, SqlError> {
-        self.shard().definitions().of_kind(DefinitionKind::Sink).map(|sink| self.status(sink)).collect()
+        self.0.environment.views.definitions().of_kind(DefinitionKind::Sink).map(|sink| self.status(sink)).collect()
     }
 
     fn parked(&self, name: &str) -> Result<Vec<ParkedRow>, SqlError> {
@@ -172,7 +180,7 @@ impl SinkControl for Sinks {
     }
 
     async fn verify(&self, name: &str, repairs: bool) -> Result<Verification, SqlError> {
-        let sink = SinkDefinition::parse(&self.definition(name)?.text)?;
+        let sink = self.definition(name)?.sink()?.clone();
         if self.0.environment.views.view_of_sink(&sink).is_none() {
             return Err(SqlError::unsupported(format!("sink \"{name}\" appends, and only upserts can be verified")));
         }

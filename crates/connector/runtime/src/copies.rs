@@ -5,7 +5,7 @@
 use daybook_shards::ShardClient;
 use daybook_sink_target::TargetError;
 use daybook_types::Lsn;
-use daybook_view::{KeyedView, captured_inputs};
+use daybook_view::{KeyedView, ViewHandle};
 
 use crate::fault::Fault;
 
@@ -14,14 +14,14 @@ const ABANDONED: &str = "a table of the input is no longer captured, and not all
 
 /// The topics of the captured tables that a view reads.
 pub(crate) struct CapturedTopics {
-    view: String,
+    view: ViewHandle,
     topics: Vec<String>,
 }
 
 impl CapturedTopics {
-    pub fn of(view: &KeyedView, shard: &ShardClient) -> Self {
-        let view = view.view.name().to_owned();
-        let tables = captured_inputs(std::slice::from_ref(&view), &shard.definitions());
+    pub fn of(view: &KeyedView) -> Self {
+        let view = view.view.clone();
+        let tables = view.definitions().captured_inputs(view.name());
         Self { view, topics: tables.into_iter().map(|table| table.topic).collect() }
     }
 
@@ -31,8 +31,8 @@ impl CapturedTopics {
             return Ok(());
         }
 
-        let definitions = shard.definitions();
-        let tables = captured_inputs(std::slice::from_ref(&self.view), &definitions).into_iter();
+        let definitions = self.view.definitions();
+        let tables = definitions.captured_inputs(self.view.name()).into_iter();
         let released = tables.filter(|table| table.is_missing || definitions.get(&table.source).is_none());
         if shard.are_complete(released.map(|table| table.topic).collect(), shard.applied()).contains(&false) {
             return Err(TargetError::invalid(ABANDONED).into());

@@ -73,7 +73,7 @@ impl Connectors for Environment {
         term: Term,
         versions: &DefinitionVersions,
     ) -> Option<(Self::Api, Runner)> {
-        let sink = SinkDefinition::parse(&stored.text).ok()?;
+        let sink = self.views.definitions().item_of(stored).sink().ok()?.clone();
         let log = SinkLog::new(self.shard.fenced(term).acknowledging(Stage::Durable), stored);
         let (sender, requests) = mpsc::channel(REQUESTS_MAX);
         Some((sender, Runner { environment: Arc::clone(self), sink, versions: versions.clone(), log, requests }))
@@ -84,9 +84,8 @@ impl Connectors for Environment {
     }
 
     /// What cannot be removed now is tried again at the next change.
-    fn clean_up(&self, definitions: &Definitions) {
-        let sinks = definitions.of_kind(DefinitionKind::Sink).filter_map(|sink| SinkDefinition::parse(&sink.text).ok());
-        let used = Vec::from_iter(sinks.map(|sink| self.scratch_of(&sink)));
+    fn clean_up(&self, _: &Definitions) {
+        let used = Vec::from_iter(self.views.definitions().sinks().map(|sink| self.scratch_of(sink)));
 
         let found = std::fs::read_dir(&self.scratch).into_iter().flatten().flatten();
         for path in found.map(|entry| entry.path()).filter(|path| !used.contains(path)) {
@@ -170,7 +169,7 @@ impl Runner {
         let plan = environment.plan(&self.sink)?;
         // Some targets keep each claim, such as Iceberg as a snapshot.
         if let SinkFeed::View(view) = &plan.feed {
-            let captured = CapturedTopics::of(view, &log.shard);
+            let captured = CapturedTopics::of(view);
             while let Err(fault) = captured.check_complete(&log.shard, log.shard.applied()) {
                 if !matches!(fault, Fault::Incomplete) {
                     return Err(fault);
@@ -375,8 +374,6 @@ impl Environment {
     }
 
     fn active_sinks(&self) -> Vec<String> {
-        let definitions = self.shard.definitions();
-        let sinks = definitions.of_kind(DefinitionKind::Sink).filter_map(|sink| SinkDefinition::parse(&sink.text).ok());
-        sinks.filter(|sink| !sink.paused).map(|sink| sink.name).collect()
+        self.views.definitions().sinks().filter(|sink| !sink.paused).map(|sink| sink.name.clone()).collect()
     }
 }

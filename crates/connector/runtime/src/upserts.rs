@@ -51,7 +51,7 @@ pub(crate) async fn run(
 ) -> Result<Infallible, Fault> {
     let (mut progress, input) = (view.view.lsn(), input_of(&view, &connection));
     let writer = Writer::resume(connection, input, None).await?;
-    let captured = CapturedTopics::of(&view, &writer.connection.log.shard);
+    let captured = CapturedTopics::of(&view);
     let mut sink = Upserts { writer, view, captured, scratch, old_rows: None, writes_all: false };
     if sink.writer.progress.committed.is_none() {
         sink.load().await?;

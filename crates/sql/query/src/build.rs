@@ -62,6 +62,13 @@ pub fn table(schema: &str, name: &str, alias: &str) -> TableWithJoins {
     TableWithJoins { relation, joins: Vec::new() }
 }
 
+/// `(query) AS alias`.
+pub fn subquery(query: Query, alias: &str) -> TableWithJoins {
+    let alias = Some(table_alias(identifier(alias)));
+    let relation = TableFactor::Derived { lateral: false, subquery: Box::new(query), alias, sample: None };
+    TableWithJoins { relation, joins: Vec::new() }
+}
+
 /// `left JOIN right ON a = b AND …`, with one comparison for each pair.
 pub fn join(
     mut left: TableWithJoins,

@@ -26,8 +26,8 @@ use crate::subquery_order::{self, Destination};
 use crate::time::{clock, emit};
 use crate::workarounds::{except_intersect, failing_constants, function_scans, in_subqueries};
 use crate::{
-    Names, QuerySettings, SqlError, as_of_joins, bind, correlated_subqueries, optimize, parse, physical, rewrite,
-    shared_rows, to_sql_error, typing, user_functions,
+    Names, QuerySettings, SqlError, StoredQuery, as_of_joins, bind, correlated_subqueries, optimize, parse, physical,
+    rewrite, shared_rows, to_sql_error, typing, user_functions,
 };
 
 /// Functions and types that a context has besides its own.
@@ -131,6 +131,11 @@ impl QueryContext {
     pub fn plan(&self, select: &str) -> Result<LogicalPlan, SqlError> {
         let query = parse::parse_query(select)?;
         self.plan_query(query, &[]).map_err(|error| error.located_in(select))
+    }
+
+    /// Like [`Self::plan`], for the query of a definition.
+    pub fn plan_stored(&self, select: &StoredQuery) -> Result<LogicalPlan, SqlError> {
+        self.plan_query(select.tree()?, &[]).map_err(|error| error.located_in(select.text()))
     }
 
     /// The plan of a parsed query. `parameters` are the types of `$1`, `$2`, … as far as they are known.
@@ -277,9 +282,14 @@ impl QueryContext {
     /// that depend on time, randomness or the session. Also refuses duplicate column names. Pass the optimized plan to
     /// [`finish_view_plan`].
     pub fn maintainable(&self, select: &str) -> Result<LogicalPlan, SqlError> {
-        let plan = self.plan_for(Destination::MaterializedView, &parse::parse_query(select)?, &[]);
-        let plan = plan.map_err(|error| error.located_in(select))?;
-        volatility::refuse(&plan).map_err(|error| error.located_in(select))?;
+        self.maintainable_stored(&StoredQuery::new(select))
+    }
+
+    /// Like [`Self::maintainable`], for the query of a definition.
+    pub fn maintainable_stored(&self, select: &StoredQuery) -> Result<LogicalPlan, SqlError> {
+        let plan = self.plan_for(Destination::MaterializedView, &select.tree()?, &[]);
+        let plan = plan.map_err(|error| error.located_in(select.text()))?;
+        volatility::refuse(&plan).map_err(|error| error.located_in(select.text()))?;
         rewrite::refuse_equal_names(&plan)?;
         Ok(plan)
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use datafusion::catalog::TableProvider;
 
-use crate::SqlError;
+use crate::{CreateFunction, SqlError, StoredQuery};
 
 /// Resolves the relations that a query names.
 pub trait Names: Debug + Send + Sync {
@@ -25,8 +25,8 @@ pub trait Names: Debug + Send + Sync {
         None
     }
 
-    /// The statement that defines the function or aggregate `name`, if a user has defined it.
-    fn function(&self, _schema: Option<&str>, _name: &str) -> Result<Option<String>, SqlError> {
+    /// The function or aggregate `name`, if a user has defined it.
+    fn function(&self, _schema: Option<&str>, _name: &str) -> Result<Option<Arc<CreateFunction>>, SqlError> {
         Ok(None)
     }
 
@@ -73,6 +73,6 @@ pub struct Versions {
 pub enum Named {
     /// A relation that can be scanned.
     Table(Arc<dyn TableProvider>),
-    /// The text of a SELECT that replaces the name. It is planned with [`Names::inside_view`].
-    View { select: String },
+    /// A SELECT that replaces the name. It is planned with [`Names::inside_view`].
+    View { select: StoredQuery },
 }

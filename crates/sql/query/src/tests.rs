@@ -28,7 +28,7 @@ use datafusion::datasource::MemTable;
 use datafusion::execution::runtime_env::RuntimeEnv;
 use datafusion::physical_plan::collect;
 
-use crate::{Extras, Named, Names, QueryContext, QuerySettings, SqlError, output_name, to_sql_error};
+use crate::{Extras, Named, Names, QueryContext, QuerySettings, SqlError, StoredQuery, output_name, to_sql_error};
 
 /// A few relations, and views as texts.
 #[derive(Debug, Default)]
@@ -39,7 +39,7 @@ struct Fixed {
 
 impl Names for Fixed {
     fn relation(&self, _schema: Option<&str>, name: &str) -> Result<Option<Named>, SqlError> {
-        let view = self.views.get(name).map(|select| Named::View { select: select.clone() });
+        let view = self.views.get(name).map(|select| Named::View { select: StoredQuery::new(select) });
         Ok(self.tables.get(name).cloned().map(Named::Table).or(view))
     }
 

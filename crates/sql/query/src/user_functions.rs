@@ -19,7 +19,7 @@ use daybook_text::{SYSTEM_SCHEMAS, sqlstate};
 use crate::parse::create_function::{Body, CreateFunction, invalid};
 use crate::rewrite::{check_copied, folded};
 use crate::walk::ast::{EachExpr, Pass, visit_own_expressions, walk};
-use crate::{Names, QueryContext, SqlError, parse_query};
+use crate::{Names, QueryContext, SqlError, StoredQuery, parse_query};
 
 /// Functions that call functions. This also ends a recursion.
 const DEPTH_MAX: usize = 12;
@@ -32,8 +32,8 @@ pub(crate) fn expand(query: &mut Query, context: &QueryContext) -> Result<Vec<Fo
     walk(query, &mut expansion).break_value().map_or(Ok(expansion.folds), Err)
 }
 
-/// The statement that defines the function of `call`, if a user has defined it.
-pub(crate) fn definition_of(call: &Function, names: &dyn Names) -> Result<Option<String>, SqlError> {
+/// The function of `call`, if a user has defined it.
+pub(crate) fn definition_of(call: &Function, names: &dyn Names) -> Result<Option<Arc<CreateFunction>>, SqlError> {
     let parts: Vec<_> = call.name.0.iter().filter_map(|part| part.as_ident()).map(folded).collect();
     match &parts[..] {
         _ if !call.within_group.is_empty() || !matches!(call.args, FunctionArguments::List(_)) => Ok(None),
@@ -87,8 +87,7 @@ impl<'a> Expansion<'a> {
 
     fn replace_call(&mut self, expr: &mut Expr) -> Result<(), SqlError> {
         let Expr::Function(call) = expr else { return Ok(()) };
-        let Some(text) = definition_of(call, &*self.names)? else { return Ok(()) };
-        let function = CreateFunction::parse(&text)?;
+        let Some(function) = definition_of(call, &*self.names)? else { return Ok(()) };
         if self.depth == DEPTH_MAX {
             let message = format!("function \"{}\" is nested in more than {DEPTH_MAX} other functions", function.name);
             return Err(SqlError::new(sqlstate::STATEMENT_TOO_COMPLEX, message));
@@ -129,11 +128,14 @@ impl<'a> Expansion<'a> {
     fn inline(
         &mut self,
         function: &CreateFunction,
-        select: &str,
+        select: &StoredQuery,
         is_strict: bool,
         mut arguments: Vec<Expr>,
     ) -> Result<Expr, SqlError> {
-        let mut body = expression(select).map_err(|error| SqlError { position: None, ..error })?;
+        let mut body = select
+            .tree()
+            .and_then(|query| only_expression(&query))
+            .map_err(|error| SqlError { position: None, ..error })?;
         if is_strict && !arguments.is_empty() {
             let tests: Vec<_> = (1..=arguments.len()).map(|number| format!("${number} IS NOT NULL")).collect();
             body = filled(&format!("CASE WHEN {} THEN value END", tests.join(" AND ")), body)?;
@@ -168,7 +170,7 @@ impl<'a> Expansion<'a> {
             }
         }
 
-        self.bodies.push(format!("{} {is_strict} {select}", signature(function)));
+        self.bodies.push(format!("{} {is_strict} {}", signature(function), select.text()));
         Ok(body)
     }
 }
@@ -227,6 +229,10 @@ fn parameter_of(part: &Expr, function: &CreateFunction) -> Result<Option<usize>,
 
 /// The expression of a SELECT that has nothing else.
 fn expression(select: &str) -> Result<Expr, SqlError> {
+    only_expression(&parse_query(select)?)
+}
+
+fn only_expression(query: &Query) -> Result<Expr, SqlError> {
     struct Subqueries;
     impl Pass for Subqueries {
         fn pre_visit_query(&mut self, _: &mut Query) -> ControlFlow<SqlError> {
@@ -234,7 +240,6 @@ fn expression(select: &str) -> Result<Expr, SqlError> {
         }
     }
 
-    let query = parse_query(select)?;
     let SetExpr::Select(body) = &*query.body else { return Err(not_an_expression()) };
     let mut value = match &body.projection[..] {
         [item @ (SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. })]

@@ -6,8 +6,6 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::{DataType, Field, Metadata, Schema, SchemaRef};
 pub use daybook_format::Format;
 use daybook_format::{JsonPath, Step};
-use daybook_shards::{Definition, DefinitionKind, Definitions};
-use daybook_text::SqlError;
 use daybook_types::Lsn;
 pub use daybook_value::PG_TYPE_KEY;
 use daybook_value::{COMPARISON_KEY, Comparison};
@@ -105,19 +103,7 @@ pub struct Watermark {
     pub idle_us: Option<i64>,
 }
 
-/// Whether one of the defined tables reads the last row of each key from `topic`.
-pub fn has_keyed_table(definitions: &Definitions, topic: &str) -> bool {
-    let mut tables =
-        definitions.of_kind(DefinitionKind::Table).filter_map(|table| TableDefinition::parse(&table.text).ok());
-    tables.any(|table| table.topic == topic && table.is_keyed())
-}
-
 impl TableDefinition {
-    /// Parses a table of the log. Unlike [`Self::parse`], the result identifies its watermark.
-    pub fn of(definition: &Definition) -> Result<Self, SqlError> {
-        Ok(Self { created: definition.created, ..Self::parse(&definition.text)? })
-    }
-
     pub fn schema(&self) -> SchemaRef {
         Arc::new(Schema::new(self.columns.iter().map(Column::field).collect::<Vec<_>>()))
     }

@@ -34,9 +34,7 @@ mod watermark;
 
 pub use daybook_format::{JsonPath, Step, schema_type_of_option};
 pub use decode::{Change, Decoded, Decoder, Rejected};
-pub use definition::{
-    Column, ColumnOrigin, Envelope, Format, OwnTopic, PG_TYPE_KEY, TableDefinition, Watermark, has_keyed_table,
-};
+pub use definition::{Column, ColumnOrigin, Envelope, Format, OwnTopic, PG_TYPE_KEY, TableDefinition, Watermark};
 pub use infer::Inferred;
 pub use parse::CreateTable;
 pub use record_encoder::{RecordEncoder, schema_text};

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use daybook_query::SqlError;
-use daybook_shards::Definitions;
 use daybook_source::{CapturedTable, SourceState, SourceStatus};
+use daybook_sql_catalog::SqlCatalog;
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
 use parking_lot::Mutex;
@@ -29,9 +29,9 @@ pub(crate) struct RecentStatuses(Mutex<HashMap<(String, Lsn), RecentStatus>>);
 type RecentStatus = (Instant, Arc<SourceStatus>);
 
 impl CapturedInputs {
-    pub fn of(names: &[String], definitions: &Definitions) -> Self {
+    pub fn of(names: &[String], definitions: &SqlCatalog) -> Self {
         let inputs = names.iter().flat_map(|name| {
-            let tables = daybook_view::captured_inputs(std::slice::from_ref(name), definitions);
+            let tables = definitions.captured_inputs(name);
             tables.into_iter().map(|table| (name.clone(), table))
         });
         Self(inputs.collect())
@@ -82,7 +82,7 @@ impl RecentStatuses {
 }
 
 fn problem(shared: &Shared, table: &CapturedTable, is_complete: bool) -> Option<String> {
-    let definitions = shared.shard.definitions();
+    let definitions = shared.definitions();
     let Some(source) = definitions.get(&table.source).filter(|_| !table.is_missing) else {
         let problem = match is_complete {
             true => "has the last rows of a table that is no longer captured",

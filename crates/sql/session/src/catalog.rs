@@ -21,7 +21,6 @@ use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::catalog::TableProvider;
 use daybook_query::{Named, SqlError};
 
-pub(crate) use definitions::shown;
 pub(crate) use relations::{RelationInfo, RelationKind, relation, relations, schemas};
 
 use crate::names::SessionNames;

@@ -9,11 +9,11 @@ use datafusion::common::runtime::set_join_set_tracer;
 use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
 use daybook_auth::{Access, Identity};
 use daybook_distance::Distances;
-use daybook_query::SqlError;
-use daybook_relation::{RejectedRowCounter, Relation, TableDefinition};
-use daybook_shards::{Definition, ShardClient};
+use daybook_relation::RejectedRowCounter;
+use daybook_shards::ShardClient;
 use daybook_sink::SinkControl;
 use daybook_source::{SourceControl, SourceKind};
+use daybook_sql_catalog::SqlCatalog;
 use daybook_types::Lsn;
 use daybook_view::Views;
 use parking_lot::Mutex;
@@ -92,8 +92,6 @@ pub(crate) struct Shared {
     /// Its own memory pool is not used: see [`Self::runtime_of`].
     runtime: RuntimeEnv,
     memory: Arc<QueryMemory>,
-    /// Parsed tables by name, each with the entry that last changed it.
-    relations: Mutex<HashMap<String, (Lsn, Arc<Relation>)>>,
     /// For `daybook.source_tables`: by the name of a table and the entry that last changed it.
     pub rejected_rows: Mutex<HashMap<(String, Lsn), RejectedRowCounter>>,
     pub source_statuses: crate::captured_inputs::RecentStatuses,
@@ -120,7 +118,6 @@ impl Sql {
             runtime,
             memory,
             distances: OnceLock::new(),
-            relations: Mutex::default(),
             rejected_rows: Mutex::default(),
             source_statuses: Default::default(),
             backends: Backends::default(),
@@ -165,20 +162,8 @@ impl Shared {
         Arc::new(RuntimeEnv { memory_pool: self.memory.pool(user), ..self.runtime.clone() })
     }
 
-    /// The relation that a table's definition describes.
-    pub fn relation(&self, definition: &Definition) -> Result<Arc<Relation>, SqlError> {
-        let mut relations = self.relations.lock();
-        if let Some((altered, relation)) = relations.get(&definition.name)
-            && *altered == definition.altered
-            && *altered != crate::execute::pending::UNCOMMITTED
-        {
-            return Ok(Arc::clone(relation));
-        }
-        let table = TableDefinition::of(definition)?;
-        let relation = Arc::new(Relation::table(table));
-        relations.insert(definition.name.clone(), (definition.altered, Arc::clone(&relation)));
-        let definitions = self.shard.definitions();
-        relations.retain(|name, _| definitions.get(name).is_some());
-        Ok(relation)
+    /// The definitions in the log, without the changes of any open transaction.
+    pub fn definitions(&self) -> Arc<SqlCatalog> {
+        self.views.definitions()
     }
 }

@@ -5,27 +5,26 @@
 
 use std::sync::Arc;
 
-use daybook_shards::Definition;
 use daybook_sink::sink_of_view;
+use daybook_sql_catalog::CatalogItem;
 use daybook_text::sqlstate;
-use daybook_view::future_name_of;
 
 use crate::SqlError;
 use crate::session::Session;
 use crate::statement::Kind;
 
 /// Whether the definition belongs to a sink or to another view.
-pub(crate) fn is_internal(definition: &Definition) -> bool {
+pub(crate) fn is_internal(definition: &CatalogItem) -> bool {
     sink_of_view(&definition.name).is_some() || is_replacement(definition)
 }
 
 /// Whether the definition is being built to replace a materialized view.
-pub(crate) fn is_replacement(definition: &Definition) -> bool {
-    future_name_of(definition).is_some()
+pub(crate) fn is_replacement(definition: &CatalogItem) -> bool {
+    definition.future_name().is_some()
 }
 
 /// The name of a definition, or for a replacement the name of its view, which is followed by the purpose in parentheses.
-pub(crate) fn final_name(definition: &Definition) -> &str {
+pub(crate) fn final_name(definition: &CatalogItem) -> &str {
     let parts = definition.name.rsplit_once(" (").filter(|_| is_replacement(definition));
     parts.map_or(&definition.name, |(view, _)| view)
 }
@@ -41,7 +40,7 @@ pub(crate) fn refuse_view_of_sink(name: &str) -> Result<(), SqlError> {
 
 impl Session {
     /// The definition that a statement means by this stored name.
-    pub(crate) fn named_definition(&self, name: &str) -> Option<Arc<Definition>> {
+    pub(crate) fn named_definition(&self, name: &str) -> Option<Arc<CatalogItem>> {
         self.definitions().get(name).filter(|found| !is_internal(found)).cloned()
     }
 

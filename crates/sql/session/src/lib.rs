@@ -43,7 +43,7 @@ pub use answer::{Answer, CopyFormat, CopyLines, CsvQuoting, Described, RowsTag, 
 pub use backend::Backend;
 pub use daybook_account::Interruption;
 pub use daybook_query::{STACK_BYTES, SqlError, bytea_of_text, to_sql_error};
-pub use daybook_relation::has_keyed_table;
+pub use daybook_sql_catalog::has_keyed_table;
 pub use daybook_write::RowError;
 pub use engine::{Sql, SqlOptions, SqlParts};
 pub use execute::write::CopyIn;

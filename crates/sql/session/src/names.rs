@@ -4,17 +4,16 @@ use std::sync::Arc;
 
 use datafusion::catalog::TableProvider;
 use daybook_auth::Operation;
-use daybook_query::{CreateView, Extras, Named, Names, QueryContext, SqlError, Versions};
+use daybook_query::{CreateFunction, Extras, Named, Names, QueryContext, SqlError, StoredQuery, Versions};
 use daybook_relation::Relation;
-use daybook_shards::{Definition, DefinitionKind, Definitions};
-use daybook_source::CapturedTable;
+use daybook_shards::DefinitionKind;
+use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
 use daybook_text::{SYSTEM_SCHEMAS, quoted, sqlstate};
 use daybook_view::ViewHandle;
 use parking_lot::Mutex;
 
 use crate::catalog;
 use crate::engine::Shared;
-use crate::execute::pending::UNCOMMITTED;
 use crate::internal_relations::is_internal;
 use crate::privileges::{INSUFFICIENT_PRIVILEGE, Privileges, Readable};
 use crate::read_at::ReadAt;
@@ -27,7 +26,7 @@ use crate::settings::Settings;
 pub(crate) struct SessionNames {
     pub privileges: Privileges,
     pub shared: Arc<Shared>,
-    pub definitions: Arc<Definitions>,
+    pub definitions: Arc<SqlCatalog>,
     pub at: Arc<ReadAt>,
     pub settings: Arc<Settings>,
     /// Whether the transaction is that of a request without BEGIN.
@@ -59,12 +58,7 @@ pub(crate) struct Uses {
 }
 
 impl SessionNames {
-    pub fn new(
-        privileges: Privileges,
-        definitions: Arc<Definitions>,
-        at: Arc<ReadAt>,
-        settings: Arc<Settings>,
-    ) -> Self {
+    pub fn new(privileges: Privileges, definitions: Arc<SqlCatalog>, at: Arc<ReadAt>, settings: Arc<Settings>) -> Self {
         let shared = Arc::clone(&privileges.shared);
         Self {
             privileges,
@@ -87,14 +81,14 @@ impl SessionNames {
 
     /// The same resolver with the current definitions.
     pub fn now(&self) -> Self {
-        let definitions = self.at.definitions(&self.shared.shard);
+        let definitions = self.at.definitions(&self.shared);
         Self::new(self.privileges.clone(), definitions, Arc::clone(&self.at), Arc::clone(&self.settings))
     }
 
     /// The definitions that the schema `daybook` lists. A query sees the earlier statements of its request, but the changes
     /// of a transaction block appear only after its COMMIT.
-    pub fn listed_definitions(&self) -> Arc<Definitions> {
-        if self.is_implicit { Arc::clone(&self.definitions) } else { self.shared.shard.definitions() }
+    pub fn listed_definitions(&self) -> Arc<SqlCatalog> {
+        if self.is_implicit { Arc::clone(&self.definitions) } else { self.shared.definitions() }
     }
 
     pub fn search_path(&self) -> SearchPath {
@@ -116,21 +110,21 @@ impl SessionNames {
 
     /// What a view with this SELECT reads. Materialized views are planned with their own resolver, which checks nothing, so
     /// this must succeed first.
-    pub fn uses_of(self, select: &str) -> Result<Uses, SqlError> {
+    pub fn uses_of(self, select: &StoredQuery) -> Result<Uses, SqlError> {
         let names = Arc::new(Self { is_qualified: true, ..self.rebuilt() });
         let extras = Extras { functions: crate::functions::of_session(0, &names), types: None };
         let runtime = names.shared.runtime_of(&names.privileges.identity);
         let context = QueryContext::with_settings(Arc::clone(&names) as _, Default::default(), runtime, extras);
-        context.plan(select).map_err(|error| names.record_denial(error))?;
+        context.plan_stored(select).map_err(|error| names.record_denial(error))?;
         Ok(names.uses())
     }
 
     /// Everything that the view `name` is computed from. Nothing for other names. An open transaction does not affect the
     /// view that is running, so its definitions are ignored.
     pub fn inputs_of(&self, name: &str) -> Result<Vec<Readable>, SqlError> {
-        let committed = Self { definitions: self.shared.shard.definitions(), ..self.unchecked() };
-        match committed.definitions.get(name).and_then(|view| CreateView::parse(&view.text).ok()) {
-            Some(view) => Ok(committed.uses_of(&view.select)?.view_inputs),
+        let committed = Self { definitions: self.shared.definitions(), ..self.unchecked() };
+        match committed.definitions.get(name).and_then(|view| Some(view.view().ok()?.select.clone())) {
+            Some(select) => Ok(committed.uses_of(&select)?.view_inputs),
             None => Ok(vec![]),
         }
     }
@@ -177,7 +171,7 @@ impl SessionNames {
         self.check(Operation::Describe, &Readable::View(name.to_owned())).map(|()| None)
     }
 
-    fn defined(&self, definition: &Definition) -> Result<Named, SqlError> {
+    fn defined(&self, definition: &CatalogItem) -> Result<Named, SqlError> {
         let readable = self.privileges.readable(definition);
         self.read(readable.clone())?;
 
@@ -205,11 +199,11 @@ impl SessionNames {
             DefinitionKind::Table => {
                 uses.topics = true;
                 drop(uses);
-                Ok(Named::Table(self.topic_scan(self.shared.relation(definition)?, &readable)))
+                Ok(Named::Table(self.topic_scan(Arc::clone(definition.relation()?), &readable)))
             }
-            DefinitionKind::View => Ok(Named::View { select: CreateView::parse(&definition.text)?.select }),
+            DefinitionKind::View => Ok(Named::View { select: definition.view()?.select.clone() }),
             DefinitionKind::MaterializedView if self.from_log || is_changed && changed.is_none() => {
-                Ok(Named::View { select: CreateView::parse(&definition.text)?.select })
+                Ok(Named::View { select: definition.view()?.select.clone() })
             }
             DefinitionKind::MaterializedView => {
                 let Some(view) = changed.or_else(|| self.shared.views.view(&definition.name)) else {
@@ -316,7 +310,7 @@ impl Names for SessionNames {
         })
     }
 
-    fn function(&self, schema: Option<&str>, name: &str) -> Result<Option<String>, SqlError> {
+    fn function(&self, schema: Option<&str>, name: &str) -> Result<Option<Arc<CreateFunction>>, SqlError> {
         let found = self.definitions.get(&self.search_path().resolve_function(schema, name));
         let Some(function) = found.filter(|found| found.kind == DefinitionKind::Function) else { return Ok(None) };
         self.read(Readable::View(function.name.clone()))?;
@@ -325,7 +319,7 @@ impl Names for SessionNames {
         if !uses.definitions.contains(&function.name) {
             uses.definitions.push(function.name.clone());
         }
-        Ok(Some(function.text.clone()))
+        function.function().cloned().map(Some)
     }
 
     fn late_rows(&self, table: &dyn TableProvider) -> Option<Arc<dyn TableProvider>> {
@@ -358,7 +352,7 @@ impl Names for SessionNames {
         let existing = self
             .definitions
             .of_kind(DefinitionKind::Table)
-            .find(|found| CapturedTable::parse(&found.text).is_some_and(|captured| captured.topic == table.topic));
+            .find(|found| found.captured().is_some_and(|captured| captured.topic == table.topic));
         Some(match existing {
             Some(found) => format!("{} is captured as the table \"{}\"", table.name, found.name),
             None => format!(

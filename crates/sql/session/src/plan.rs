@@ -13,7 +13,7 @@ use datafusion::sql::sqlparser::ast::Query;
 use daybook_query::{
     AsOf, QueryContext, SqlError, cast_parameters, to_sql_error, transform_plan, visit_plan_expressions,
 };
-use daybook_shards::Definitions;
+use daybook_sql_catalog::SqlCatalog;
 use daybook_text::sqlstate;
 
 use crate::captured_inputs::CapturedInputs;
@@ -62,7 +62,7 @@ struct CachedPlan {
     /// Keeps the statement alive, so that its address is not reused.
     _statement: Arc<Kind>,
     given: Vec<Option<DataType>>,
-    definitions: Arc<Definitions>,
+    definitions: Arc<SqlCatalog>,
     planned: Arc<Planned>,
     used: u64,
 }
@@ -76,7 +76,7 @@ impl Plans {
         &mut self,
         statement: &Arc<Kind>,
         given: &[Option<DataType>],
-        definitions: &Arc<Definitions>,
+        definitions: &Arc<SqlCatalog>,
     ) -> Option<Arc<Planned>> {
         self.clock += 1;
         let kept = self.kept.get_mut(&address(statement))?;
@@ -96,7 +96,7 @@ impl Plans {
         &mut self,
         statement: &Arc<Kind>,
         given: &[Option<DataType>],
-        definitions: &Arc<Definitions>,
+        definitions: &Arc<SqlCatalog>,
         planned: &Arc<Planned>,
     ) {
         if self.kept.len() >= PLANS_MAX

@@ -10,8 +10,9 @@ use datafusion::execution::SendableRecordBatchStream;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use daybook_auth::{Denied, Identity, Operation, Resource, ResourceType};
 use daybook_query::{SqlError, to_sql_error};
-use daybook_relation::{Relation, TableDefinition, schema_type_of_option};
-use daybook_shards::{Definition, DefinitionKind, Definitions};
+use daybook_relation::{TableDefinition, schema_type_of_option};
+use daybook_shards::DefinitionKind;
+use daybook_sql_catalog::{CatalogItem, SqlCatalog};
 use daybook_text::sqlstate;
 use daybook_types::PartitionId;
 use futures::{StreamExt, TryStreamExt};
@@ -79,7 +80,7 @@ impl Privileges {
         let catalog = self.shared.shard.catalog();
         let Some(topic) = catalog.topic_by_id(partition.topic).map(|topic| topic.name.as_str()) else { return false };
 
-        let definitions = self.shared.shard.definitions();
+        let definitions = self.shared.definitions();
         let tables = definitions.of_kind(DefinitionKind::Table);
         let has_unreadable_schema = |table: Readable| match table {
             Readable::Table { topic: own, subjects, .. } if own == topic => subjects.iter().any(|subject| {
@@ -92,7 +93,7 @@ impl Privileges {
     }
 
     /// Whether catalogs and hints may show the definition.
-    pub fn sees(&self, definition: &Definition) -> bool {
+    pub fn sees(&self, definition: &CatalogItem) -> bool {
         let resource = resource_of(definition);
         if resource.resource_type == ResourceType::Sink {
             return self.identity.allows(Operation::Describe, resource);
@@ -103,14 +104,10 @@ impl Privileges {
                 && self.allows(Operation::Describe, &self.readable(definition)))
     }
 
-    pub fn readable(&self, definition: &Definition) -> Readable {
+    pub fn readable(&self, definition: &CatalogItem) -> Readable {
         let name = final_name(definition).to_owned();
-        match (definition.kind == DefinitionKind::Table)
-            .then(|| self.shared.relation(definition).ok())
-            .flatten()
-            .as_deref()
-        {
-            Some(Relation::Table { definition, .. }) => Readable::table(name, definition),
+        match (definition.kind == DefinitionKind::Table).then(|| definition.table()) {
+            Some(Ok(table)) => Readable::table(name, table),
             _ => Readable::View(name),
         }
     }
@@ -226,7 +223,7 @@ impl Privileges {
     pub fn while_defined(
         &self,
         changes: SendableRecordBatchStream,
-        planned_with: Arc<Definitions>,
+        planned_with: Arc<SqlCatalog>,
         names: Vec<String>,
     ) -> SendableRecordBatchStream {
         let (Self { identity, shared }, schema) = (self.clone(), changes.schema());
@@ -234,7 +231,7 @@ impl Privileges {
             if identity.is_administrator() {
                 return Ok(change);
             }
-            let current = shared.shard.definitions();
+            let current = shared.definitions();
             let is_same = |name: &String| {
                 planned_with.get(name).zip(current.get(name)).is_some_and(|(old, new)| match old.kind {
                     // The subscription receives the rows of the view that has the name at each LSN.
@@ -270,7 +267,7 @@ impl Privileges {
 }
 
 /// The view that belongs to a sink is covered by the rules of that sink, and a replacement by those of its view.
-pub(crate) fn resource_of(definition: &Definition) -> Resource<'_> {
+pub(crate) fn resource_of(definition: &CatalogItem) -> Resource<'_> {
     let name = final_name(definition);
     match definition.kind {
         DefinitionKind::Sink => Resource::sink(name),

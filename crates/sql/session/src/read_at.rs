@@ -4,12 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use daybook_relation::{Relation, ScanReport};
-use daybook_shards::{Cut, Definitions, ShardClient};
+use daybook_shards::Cut;
+use daybook_sql_catalog::SqlCatalog;
 use daybook_types::Lsn;
 use daybook_write::Writes;
 use parking_lot::Mutex;
 
 use crate::cursor::Declaration;
+use crate::engine::Shared;
 use crate::execute::write::WrittenRows;
 use crate::functions::set_config::SettingChange;
 use crate::notices::Notices;
@@ -30,15 +32,15 @@ pub(crate) struct ReadAt {
     /// Whether the query has AS OF, and so does not see `writes`.
     pub is_as_of: AtomicBool,
     /// All definitions, if the open transaction has changed any.
-    pub uncommitted: Mutex<Option<Arc<Definitions>>>,
+    pub uncommitted: Mutex<Option<Arc<SqlCatalog>>>,
     /// Set during a query that may call `set_config`, which adds to it.
     pub setting_changes: Mutex<Option<Vec<SettingChange>>>,
     pub cursors: Mutex<Vec<Arc<Declaration>>>,
 }
 
 impl ReadAt {
-    pub fn definitions(&self, shard: &ShardClient) -> Arc<Definitions> {
-        self.uncommitted.lock().clone().unwrap_or_else(|| shard.definitions())
+    pub fn definitions(&self, shared: &Shared) -> Arc<SqlCatalog> {
+        self.uncommitted.lock().clone().unwrap_or_else(|| shared.definitions())
     }
 
     pub fn set(&self, cut: Cut) {

@@ -7,7 +7,7 @@ mod qualify;
 use std::sync::Arc;
 
 use daybook_query::{CreateFunction, SqlError};
-use daybook_shards::Definitions;
+use daybook_sql_catalog::SqlCatalog;
 use daybook_text::{PUBLIC, SYSTEM_SCHEMAS, sqlstate, stored_name};
 
 use crate::session::Session;
@@ -17,7 +17,7 @@ use crate::settings::Settings;
 #[derive(Clone, Debug)]
 pub(crate) struct SearchPath {
     pub schemas: Vec<String>,
-    definitions: Arc<Definitions>,
+    definitions: Arc<SqlCatalog>,
 }
 
 impl Session {
@@ -27,7 +27,7 @@ impl Session {
 }
 
 impl SearchPath {
-    pub fn new(settings: &Settings, definitions: Arc<Definitions>) -> Self {
+    pub fn new(settings: &Settings, definitions: Arc<SqlCatalog>) -> Self {
         let user = settings.get("session_authorization").unwrap_or_default();
         let existing = |schema: String| match &*schema {
             // The default user has the name of a system schema.
@@ -40,7 +40,7 @@ impl SearchPath {
     }
 
     /// The path of stored statements.
-    pub fn public(definitions: Arc<Definitions>) -> Self {
+    pub fn public(definitions: Arc<SqlCatalog>) -> Self {
         Self { schemas: vec![PUBLIC.to_owned()], definitions }
     }
 
@@ -90,7 +90,7 @@ impl SearchPath {
     }
 }
 
-pub(crate) fn schema_exists(definitions: &Definitions, schema: &str) -> bool {
+pub(crate) fn schema_exists(definitions: &SqlCatalog, schema: &str) -> bool {
     schema == PUBLIC || SYSTEM_SCHEMAS.contains(&schema) || definitions.has_schema(schema)
 }
 

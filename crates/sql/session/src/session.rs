@@ -9,7 +9,8 @@ use datafusion::arrow::datatypes::DataType;
 use datafusion::scalar::ScalarValue;
 use daybook_auth::{Identity, Operation};
 use daybook_query::{Extras, QueryContext};
-use daybook_shards::{Cut, Definitions};
+use daybook_shards::Cut;
+use daybook_sql_catalog::SqlCatalog;
 use daybook_text::sqlstate;
 use daybook_types::{Lsn, Timelines};
 
@@ -288,8 +289,8 @@ impl Session {
     }
 
     /// The definitions, including those of the open transaction.
-    pub(crate) fn definitions(&self) -> Arc<Definitions> {
-        self.at.definitions(&self.shared.shard)
+    pub(crate) fn definitions(&self) -> Arc<SqlCatalog> {
+        self.at.definitions(&self.shared)
     }
 
     /// Creates the name resolver for one plan.

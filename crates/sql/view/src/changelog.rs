@@ -11,12 +11,12 @@ mod reconcile;
 mod rows;
 mod writer;
 
-use daybook_query::{CreateView, SqlError};
-use daybook_shards::{DefinitionKind, Definitions};
+use daybook_query::SqlError;
+use daybook_shards::DefinitionKind;
+use daybook_sql_catalog::SqlCatalog;
 use daybook_types::{Lsn, SchemaType};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::binding::{future_name_of, statement_of};
 use crate::row_codec::EncodedChanges;
 use crate::runner::RunError;
 use crate::shared::Stop;
@@ -136,10 +136,10 @@ impl Live<'_> {
 }
 
 /// Fails if a view other than `name` writes to `topic`. Each would delete the rows of the other.
-pub(crate) fn refuse_second_writer(topic: &str, name: &str, definitions: &Definitions) -> Result<(), SqlError> {
+pub(crate) fn refuse_second_writer(topic: &str, name: &str, definitions: &SqlCatalog) -> Result<(), SqlError> {
     let views = definitions.of_kind(DefinitionKind::MaterializedView);
-    let others = views.filter(|view| view.name != name && view.text.contains(topic) && future_name_of(view).is_none());
-    let mut topics = others.filter_map(|view| CreateView::parse(statement_of(view)).ok()?.options.remove("topic"));
+    let others = views.filter(|view| view.name != name && view.future_name().is_none());
+    let mut topics = others.filter_map(|view| view.view().ok()?.options.get("topic"));
     if topics.all(|other| other != topic) {
         return Ok(());
     }

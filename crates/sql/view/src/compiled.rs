@@ -10,10 +10,10 @@ use datafusion::logical_expr::{LogicalPlan, TableScan};
 use daybook_dataflow::{
     CompileError, Dataflow, OperatorStatus, Source, SourceId, StateTables, ZBatch, compile, optimize_for_maintenance,
 };
-use daybook_query::{QueryContext, SqlError, to_sql_error};
+use daybook_query::{QueryContext, SqlError, StoredQuery, to_sql_error};
 use daybook_relation::Relation;
+use daybook_sql_catalog::Binding;
 
-use crate::binding::Binding;
 use crate::names::{DefinedNames, Input};
 use crate::upstream::ViewInput;
 
@@ -65,9 +65,9 @@ impl Shape {
 
 impl Compiled {
     /// Plans a SELECT over the definitions. The error names any part that cannot be maintained.
-    pub fn plan(select: &str, time_zone: &str, names: &Arc<DefinedNames>) -> Result<Self, SqlError> {
+    pub fn plan(select: &StoredQuery, time_zone: &str, names: &Arc<DefinedNames>) -> Result<Self, SqlError> {
         let context = QueryContext::in_time_zone(Arc::clone(names) as Arc<dyn daybook_query::Names>, time_zone);
-        let plan = optimize_for_maintenance(context.maintainable(select)?, context.state()).map_err(refused)?;
+        let plan = optimize_for_maintenance(context.maintainable_stored(select)?, context.state()).map_err(refused)?;
         let plan = daybook_query::finish_view_plan(plan).map_err(daybook_query::to_sql_error)?;
 
         let inputs: Vec<_> = names.relations().into_values().collect();
@@ -79,7 +79,7 @@ impl Compiled {
         }
 
         let mut texts = names.used_texts();
-        texts.extend(views.iter().map(ViewInput::layout).chain([select.to_owned()]));
+        texts.extend(views.iter().map(ViewInput::layout).chain([select.text().to_owned()]));
         texts.extend((time_zone != "UTC").then(|| time_zone.to_owned()));
         let definition_hash = xxhash_rust::xxh3::xxh3_128(texts.join("\0").as_bytes());
         Ok(Self { plan, context, inputs, views, all_inputs, uses: names.used(), definition_hash })

@@ -29,13 +29,10 @@ pub struct ViewDefinition {
 }
 
 impl ViewDefinition {
-    /// Parses a complete statement. `retain` supplies the default limits.
-    pub fn parse(text: &str, retain: Retain) -> Result<Self, SqlError> {
-        Self::of(&CreateView::parse(text)?, retain)
-    }
-
+    /// `retain` supplies the default limits.
     pub fn of(create: &CreateView, retain: Retain) -> Result<Self, SqlError> {
-        let mut view = Self { name: create.name.clone(), select: create.select.clone(), retain, ..Self::default() };
+        let mut view =
+            Self { name: create.name.clone(), select: create.select.text().to_owned(), retain, ..Self::default() };
         let mut partitions = TOPIC_PARTITIONS;
         for (name, value) in &create.options {
             match name.as_str() {

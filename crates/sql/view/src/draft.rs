@@ -12,25 +12,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use daybook_command::{AlterDefinition, CreateDefinition, DefinitionChange, DefinitionRefusal, DropDefinition};
-use daybook_query::{CreateFunction, CreateView, SqlError};
-use daybook_shards::{Definition, DefinitionKind, Definitions};
+use daybook_query::{CreateFunction, SqlError};
+use daybook_shards::{Definition, DefinitionKind};
+use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog, UNCOMMITTED};
 use daybook_types::TimestampMs;
 use thiserror::Error;
 
 pub use self::replacement::Replacement;
 pub use self::statement_text::with_time_zone;
 use crate::Views;
-use crate::binding::{Binding, UNCOMMITTED, future_name_of, refuse_replacement, statement_of};
 use crate::compiled::{Compiled, Shape};
-use crate::dependencies::inputs_first;
 use crate::planner::Planner;
 
 /// After an error, a draft must not be used again. Clones are cheap.
 #[derive(Clone, Debug)]
 pub struct Draft {
     views: Views,
-    base: Arc<Definitions>,
-    definitions: Arc<Definitions>,
+    base: Arc<SqlCatalog>,
+    definitions: Arc<SqlCatalog>,
     changes: Vec<Arc<DefinitionChange>>,
     /// The former names of renamed definitions that no other definition has taken, each with the current name.
     vacated: BTreeMap<String, String>,
@@ -50,17 +49,17 @@ pub enum DraftError {
 }
 
 impl Draft {
-    pub fn new(views: Views, base: Arc<Definitions>) -> Self {
+    pub fn new(views: Views, base: Arc<SqlCatalog>) -> Self {
         let (changes, vacated, redefined) = Default::default();
         Self { views, definitions: Arc::clone(&base), base, changes, vacated, redefined }
     }
 
     /// The definitions before the first change.
-    pub fn base(&self) -> &Arc<Definitions> {
+    pub fn base(&self) -> &Arc<SqlCatalog> {
         &self.base
     }
 
-    pub fn definitions(&self) -> &Arc<Definitions> {
+    pub fn definitions(&self) -> &Arc<SqlCatalog> {
         &self.definitions
     }
 
@@ -83,11 +82,12 @@ impl Draft {
     /// Gives a definition a new statement. If it is a stalled materialized view, it is rebuilt even with the same query.
     pub fn replace(&mut self, alter: AlterDefinition) -> Result<(), DraftError> {
         let old = self.prepare(&alter.name)?;
+        let new = CatalogItem::new(Definition { text: alter.text.clone(), ..old.stored().clone() });
         if old.kind == DefinitionKind::MaterializedView && alter.kind == old.kind {
             let is_stalled = Binding::of(&old).state().is_some_and(|state| self.views.needs_new_state(state));
-            self.rebind(&old, &alter.text, !is_stalled)?;
+            self.rebind(&old, &new, !is_stalled)?;
         } else {
-            if !has_same_meaning(&old.text, &alter.text) {
+            if !has_same_meaning(&old, &new) {
                 self.redefined.insert(alter.name.clone());
             }
             self.apply(DefinitionChange::Alter(alter))?;
@@ -112,15 +112,15 @@ impl Draft {
     }
 
     /// Stores the complete bindings of `name` and its dependents, which can no longer be derived after a change.
-    fn prepare(&mut self, name: &str) -> Result<Arc<Definition>, DraftError> {
-        refuse_replacement(&*self.get(name)?)?;
+    fn prepare(&mut self, name: &str) -> Result<Arc<CatalogItem>, DraftError> {
+        self.get(name)?.refuse_replacement()?;
 
         let before = Arc::clone(&self.definitions);
         let affected = before.dependents(name).into_iter().chain([name.to_owned()]);
         for view in affected.filter_map(|name| before.get(&name)) {
-            if view.kind == DefinitionKind::MaterializedView && future_name_of(view).is_none() {
+            if view.kind == DefinitionKind::MaterializedView && view.future_name().is_none() {
                 let binding = Binding::of(view);
-                self.store(view, binding.text(statement_of(view)), view.uses.clone())?;
+                self.store(view, binding.text(view.statement()), view.uses.clone())?;
             }
         }
         self.get(name)
@@ -141,8 +141,8 @@ impl Draft {
         }
 
         let mut broken = None;
-        for view in inputs_first(&self.definitions) {
-            if !view.uses.iter().any(|used| self.redefined.contains(used)) || future_name_of(&view).is_some() {
+        for view in self.definitions.inputs_first() {
+            if !view.uses.iter().any(|used| self.redefined.contains(used)) || view.future_name().is_some() {
                 continue;
             }
             match self.update_dependent(&view) {
@@ -158,7 +158,7 @@ impl Draft {
         Ok(())
     }
 
-    fn update_dependent(&mut self, view: &Definition) -> Result<(), DraftError> {
+    fn update_dependent(&mut self, view: &CatalogItem) -> Result<(), DraftError> {
         if view.kind == DefinitionKind::Sink {
             return self.update_sink(view);
         }
@@ -173,13 +173,13 @@ impl Draft {
         {
             return Ok(());
         }
-        self.rebind(view, statement_of(view), true)
+        self.rebind(view, view, true)
     }
 
-    /// Plans `statement` over the current definitions. The view keeps its state if it may, and if the plan is the same.
-    fn rebind(&mut self, view: &Definition, statement: &str, may_keep_state: bool) -> Result<(), DraftError> {
-        let create = CreateView::parse(statement)?;
-        let checked = self.views.check_with(&create, Arc::clone(&self.definitions))?;
+    /// Plans the statement of `next` over the current definitions. The view keeps its state if it may, and if the plan is the same.
+    fn rebind(&mut self, view: &CatalogItem, next: &CatalogItem, may_keep_state: bool) -> Result<(), DraftError> {
+        let statement = next.statement();
+        let checked = self.views.check_with(next.view()?, Arc::clone(&self.definitions))?;
         let (old, new) = (Binding::of(view), checked.binding);
 
         if may_keep_state && self.has_same_plan(view, &old, &new)? {
@@ -194,7 +194,7 @@ impl Draft {
         self.store(view, Binding { replaces, indexes, ..new }.text(statement), checked.uses)
     }
 
-    fn has_same_plan(&self, view: &Definition, old: &Binding, new: &Binding) -> Result<bool, SqlError> {
+    fn has_same_plan(&self, view: &CatalogItem, old: &Binding, new: &Binding) -> Result<bool, SqlError> {
         let Some((old_plan, old_shape)) = self.running_plan(old) else { return Ok(false) };
         let planner = self.planner();
         let new_plan = planner.plan(new)?;
@@ -210,9 +210,9 @@ impl Draft {
         }
 
         // The bound plan can have former names, but the stored statement has the current ones.
-        let stored = CreateView::parse(&view.text)?;
+        let stored = view.view()?;
         let is_repeated = || {
-            stored.select == new.select && stored.time_zone() == new.time_zone()
+            stored.select == new.query() && stored.time_zone() == new.time_zone()
                 || planner.bind(&stored.select, stored.time_zone()).is_ok_and(|(plan, _)| plan.equals(&new_plan))
         };
         Ok(old_plan.equals(&new_plan) || !kinds.contains(&DefinitionKind::View) && is_repeated())
@@ -228,11 +228,11 @@ impl Draft {
         Some((compiled, shape))
     }
 
-    fn uses_of(&self, view: &Definition) -> Result<Vec<String>, SqlError> {
-        self.planner().uses_of(&CreateView::parse(&view.text)?.select)
+    fn uses_of(&self, view: &CatalogItem) -> Result<Vec<String>, SqlError> {
+        self.planner().uses_of(view.view()?.select.tree()?)
     }
 
-    fn store(&mut self, old: &Definition, text: String, uses: Vec<String>) -> Result<(), DraftError> {
+    fn store(&mut self, old: &CatalogItem, text: String, uses: Vec<String>) -> Result<(), DraftError> {
         if text != old.text || uses != old.uses {
             self.apply(DefinitionChange::Alter(AlterDefinition {
                 kind: old.kind,
@@ -250,7 +250,7 @@ impl Draft {
         Ok(freed)
     }
 
-    fn get(&self, name: &str) -> Result<Arc<Definition>, DraftError> {
+    fn get(&self, name: &str) -> Result<Arc<CatalogItem>, DraftError> {
         Ok(Arc::clone(self.definitions.get(name).ok_or_else(|| DefinitionRefusal::Unknown { name: name.to_owned() })?))
     }
 
@@ -260,12 +260,15 @@ impl Draft {
 }
 
 /// Whether two statements define the same thing, apart from `OR REPLACE`.
-fn has_same_meaning(old: &str, new: &str) -> bool {
-    if let (Ok(mut old), Ok(new)) = (CreateFunction::parse(old), CreateFunction::parse(new)) {
+fn has_same_meaning(old: &CatalogItem, new: &CatalogItem) -> bool {
+    if let (Ok(old), Ok(new)) = (old.function(), new.function()) {
+        let mut old = CreateFunction::clone(old);
         old.or_replace = new.or_replace;
-        return old == new;
+        return old == **new;
     }
 
-    let select = |text: &str| CreateView::parse(text).map_or_else(|_| text.to_owned(), |view| view.select);
-    select(old) == select(new)
+    match (old.view(), new.view()) {
+        (Ok(old), Ok(new)) => old.select == new.select,
+        _ => old.text == new.text,
+    }
 }

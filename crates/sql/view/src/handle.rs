@@ -8,6 +8,7 @@ use std::time::Duration;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::scalar::ScalarValue;
+use daybook_sql_catalog::SqlCatalog;
 use daybook_types::{Lsn, Offset};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -35,6 +36,11 @@ pub struct TemporaryView {
 impl ViewHandle {
     pub fn name(&self) -> &str {
         &self.shared.name
+    }
+
+    /// The same as [`crate::Views::definitions`].
+    pub fn definitions(&self) -> Arc<SqlCatalog> {
+        self.shared.definitions.current()
     }
 
     /// False for an earlier or later view with the same name.

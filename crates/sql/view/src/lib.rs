@@ -8,14 +8,12 @@
 //! Invariants: a read at an LSN equals the batch query over the log at that LSN. State, result and their cut are
 //! written to disk in one batch. A view that cannot stay correct stops in a named state and refuses reads.
 
-mod binding;
 mod change_history;
 mod changelog;
 mod checkpoint;
 mod compiled;
 mod definition;
 mod deleted_keys;
-mod dependencies;
 mod difference;
 mod draft;
 mod dump;
@@ -54,10 +52,9 @@ mod views;
 mod wake_ups;
 mod watermarks;
 
-pub use binding::{UNCOMMITTED, future_name_of, indexes_of, statement_of};
 pub use change_history::Change;
+pub use daybook_sql_catalog::SqlCatalog;
 pub use definition::ViewDefinition;
-pub use dependencies::captured_inputs;
 pub use draft::{Draft, DraftError, Replacement, with_time_zone};
 pub use dump::{DumpPages, ViewStates, import_dump};
 pub use error::{SnapshotError, SubscriptionError, ViewsError};

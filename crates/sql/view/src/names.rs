@@ -12,15 +12,14 @@ use datafusion::datasource::empty::EmptyTable;
 use datafusion::datasource::source_as_provider;
 use datafusion::logical_expr::{Expr, TableScan};
 use datafusion::physical_plan::ExecutionPlan;
-use daybook_query::{CreateFunction, CreateView, Named, Names, SqlError, Versions};
-use daybook_relation::{Relation, RelationId, TableDefinition};
-use daybook_shards::{DefinitionKind, Definitions};
+use daybook_query::{CreateFunction, Named, Names, SqlError, Versions};
+use daybook_relation::{Relation, RelationId};
+use daybook_shards::DefinitionKind;
+use daybook_sql_catalog::{Binding, BoundInput, Content, SqlCatalog};
 use daybook_text::{SYSTEM_SCHEMAS, sqlstate, stored_name};
 use parking_lot::Mutex;
 
-use crate::binding::{Binding, BoundInput, Content};
 use crate::compiled::Shape;
-use crate::dependencies::captured_version;
 use crate::planner::Planner;
 use crate::upstream::key_names;
 
@@ -30,7 +29,7 @@ pub(crate) struct DefinedNames {
     planner: Planner,
     /// Empty for a new view.
     bound: BTreeMap<String, BoundInput>,
-    definitions: Arc<Definitions>,
+    definitions: Arc<SqlCatalog>,
     asked: Mutex<Asked>,
 }
 
@@ -61,7 +60,7 @@ impl DefinedNames {
     }
 
     pub fn bound(planner: Planner, binding: &Binding) -> Self {
-        let definitions = Arc::new(binding.visible(&planner.definitions));
+        let definitions = Arc::new(SqlCatalog::new(Arc::new(binding.visible(&planner.definitions))));
         Self { definitions, planner, bound: binding.inputs.clone(), asked: Mutex::default() }
     }
 
@@ -81,7 +80,7 @@ impl DefinedNames {
     /// The statements that were used so far. A source rewrites those of its tables, so their versions stand for them.
     pub fn used_texts(&self) -> Vec<String> {
         let used = self.used().into_iter().filter_map(|name| self.definitions.get(&name));
-        used.map(|used| captured_version(used).map_or_else(|| used.text.clone(), |lsn| lsn.to_string())).collect()
+        used.map(|used| used.captured_version().map_or_else(|| used.text.clone(), |lsn| lsn.to_string())).collect()
     }
 
     /// The materialized views that were asked for so far.
@@ -138,10 +137,10 @@ impl Names for DefinedNames {
         self.asked.lock().definitions.insert(name.to_owned());
         match definition.kind {
             DefinitionKind::Table => {
-                let table = TableDefinition::of(definition).map_err(|error| {
+                let relation = definition.relation().map_err(|error| {
                     SqlError::internal(format!("the stored definition of \"{name}\" can't be read: {error}"))
                 })?;
-                Ok(Some(Named::Table(self.input(Relation::table(table)))))
+                Ok(Some(Named::Table(self.input(Relation::clone(relation)))))
             }
             DefinitionKind::Schema | DefinitionKind::Function => Ok(None),
             DefinitionKind::Sink => Err(SqlError::new(
@@ -153,7 +152,7 @@ impl Names for DefinedNames {
                     .with_hint(format!("define a table with CREATE TABLE … FROM SOURCE {name} TABLE …")))
             }
             DefinitionKind::MaterializedView => Ok(Some(Named::Table(self.result(name)?))),
-            DefinitionKind::View => Ok(Some(Named::View { select: CreateView::parse(&definition.text)?.select })),
+            DefinitionKind::View => Ok(Some(Named::View { select: definition.view()?.select.clone() })),
         }
     }
 
@@ -166,12 +165,12 @@ impl Names for DefinedNames {
         Ok(self.input(Relation::records(topic)?))
     }
 
-    fn function(&self, schema: Option<&str>, name: &str) -> Result<Option<String>, SqlError> {
+    fn function(&self, schema: Option<&str>, name: &str) -> Result<Option<Arc<CreateFunction>>, SqlError> {
         let found = self.definitions.get(&CreateFunction::definition_name(&stored_name(schema, name)));
         let function = found.filter(|found| found.kind == DefinitionKind::Function);
 
         self.asked.lock().definitions.extend(function.map(|function| function.name.clone()));
-        Ok(function.map(|function| function.text.clone()))
+        function.map(|function| function.function().cloned()).transpose()
     }
 
     fn versions(&self, table: &dyn TableProvider) -> Option<Versions> {

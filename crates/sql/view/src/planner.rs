@@ -3,19 +3,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use daybook_query::{QueryContext, SqlError};
-use daybook_shards::{DefinitionKind, Definitions};
+use datafusion::sql::sqlparser::ast::Query;
+use daybook_query::{QueryContext, SqlError, StoredQuery};
+use daybook_shards::DefinitionKind;
+use daybook_sql_catalog::{Binding, InputTopics, SqlCatalog};
 use parking_lot::Mutex;
 
-use crate::binding::{Binding, refuse_replacement};
 use crate::compiled::{Compiled, Shape};
-use crate::dependencies::captured;
 use crate::names::DefinedNames;
-use crate::removed_input::InputTopics;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Planner {
-    pub definitions: Arc<Definitions>,
+    pub definitions: Arc<SqlCatalog>,
     /// By the name of the state. These views are not planned again.
     running: Arc<BTreeMap<String, Arc<Shape>>>,
     /// By the name of the view.
@@ -23,18 +22,18 @@ pub(crate) struct Planner {
 }
 
 impl Planner {
-    pub fn new(definitions: Arc<Definitions>, running: BTreeMap<String, Arc<Shape>>) -> Self {
+    pub fn new(definitions: Arc<SqlCatalog>, running: BTreeMap<String, Arc<Shape>>) -> Self {
         Self { definitions, running: Arc::new(running), planned: Arc::default() }
     }
 
     /// Plans a new view. Also refuses a constant that fails; an existing view with one runs until a row reaches it.
-    pub fn bind(&self, select: &str, time_zone: &str) -> Result<(Compiled, Binding), SqlError> {
+    pub fn bind(&self, select: &StoredQuery, time_zone: &str) -> Result<(Compiled, Binding), SqlError> {
         let names = Arc::new(DefinedNames::current(self.clone()));
         let compiled = Compiled::plan(select, time_zone, &names)?;
         compiled.check_constants()?;
 
         let binding = Binding {
-            select: select.to_owned(),
+            select: select.text().to_owned(),
             time_zone: Some(time_zone.to_owned()).filter(|zone| zone != "UTC"),
             inputs: names.bound_inputs(),
             topics: InputTopics::of(&compiled.inputs),
@@ -42,18 +41,18 @@ impl Planner {
         };
         // The running view will see a captured table without the labels of its enums.
         let reads_captured =
-            binding.inputs.keys().filter_map(|name| self.definitions.get(name)).any(|used| captured(used).is_some());
+            binding.inputs.keys().filter_map(|name| self.definitions.get(name)).any(|used| used.captured().is_some());
         Ok((if reads_captured { self.plan(&binding)? } else { compiled }, binding))
     }
 
     pub fn plan(&self, binding: &Binding) -> Result<Compiled, SqlError> {
-        Compiled::plan(&binding.select, binding.time_zone(), &Arc::new(DefinedNames::bound(self.clone(), binding)))
+        Compiled::plan(&binding.query(), binding.time_zone(), &Arc::new(DefinedNames::bound(self.clone(), binding)))
     }
 
     /// The definitions that a query uses, directly or through plain views.
-    pub fn uses_of(&self, select: &str) -> Result<Vec<String>, SqlError> {
+    pub fn uses_of(&self, select: Query) -> Result<Vec<String>, SqlError> {
         let names = Arc::new(DefinedNames::current(self.clone()));
-        QueryContext::new(Arc::clone(&names) as _).plan(select)?;
+        QueryContext::new(Arc::clone(&names) as _).plan_query(select, &[])?;
         Ok(names.used())
     }
 
@@ -67,7 +66,7 @@ impl Planner {
         let view = self.definitions.get(name).filter(|view| view.kind == DefinitionKind::MaterializedView);
         let view = view.ok_or_else(|| SqlError::unknown_relation(name))?;
         if !is_bound {
-            refuse_replacement(view)?;
+            view.refuse_replacement()?;
         }
 
         let binding = Binding::of(view);

@@ -8,6 +8,7 @@ use datafusion::arrow::datatypes::SchemaRef;
 use daybook_dataflow::OperatorStatus;
 use daybook_kv::Tables;
 use daybook_shards::{ShardClient, ViewReport};
+use daybook_sql_catalog::CatalogReader;
 use daybook_types::{Lsn, PartitionId, TimestampMs, TopicId};
 use daybook_world::Clock;
 use parking_lot::{Mutex, RwLock};
@@ -58,6 +59,7 @@ pub(crate) struct Shared {
     pub has_erased_rows: AtomicBool,
     /// The erasures that its changelog has to handle.
     pub follow_ups: Mutex<Option<FollowUps>>,
+    pub definitions: CatalogReader,
     pub shard: ShardClient,
     pub clock: Arc<dyn Clock>,
 }

@@ -8,16 +8,16 @@ use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use daybook_command::{AlterDefinition, ChangeDefinitions};
-use daybook_query::{CreateView, SqlError};
-use daybook_shards::{DefinitionKind, Definitions};
+use daybook_query::{SqlError, StoredQuery};
+use daybook_shards::DefinitionKind;
 use daybook_sink::{SinkDefinition, SinkInput, SinkMode};
+use daybook_sql_catalog::SqlCatalog;
 use daybook_text::sqlstate;
 use daybook_types::TopicId;
 
 pub use self::keyed_view::{ChangedKeys, KeyRows, KeyedView, LaterKeys};
 pub use self::keys::{RowKey, RowKeys};
 pub use self::record_query::{RecordQuery, RecordRows};
-use crate::binding::statement_of;
 use crate::compiled::Shape;
 use crate::{Draft, DraftError, Views};
 
@@ -41,7 +41,7 @@ pub enum SinkFeed {
 impl Views {
     /// Plans a sink whose input has the query `select`. The sink need not be in the log.
     pub fn plan_sink(&self, sink: &SinkDefinition, select: String) -> Result<SinkPlan, SqlError> {
-        let planner = self.planner(self.shard().definitions());
+        let planner = self.planner(self.definitions());
         if let Some(name) = view_of(sink, &planner.definitions) {
             let shape = planner.shape_of(&name, false)?;
             let keys = upsert_keys(sink, &shape)?;
@@ -50,7 +50,7 @@ impl Views {
             return Ok(SinkPlan { keys, topics: self.topics_of(&shape)?, feed });
         }
 
-        let (compiled, _) = planner.bind(&select, "UTC")?;
+        let (compiled, _) = planner.bind(&StoredQuery::new(&select), "UTC")?;
         let shape = compiled.shape()?;
         let topics = self.topics_of(&shape)?;
         let Some(query) = RecordQuery::of(self, sink, &compiled)?.filter(|_| sink.mode != Some(SinkMode::Upsert))
@@ -64,15 +64,15 @@ impl Views {
 
     /// If the table of a sink has gained columns, the change that builds the sink's own view again with them.
     pub fn add_sink_columns(&self, sink: &SinkDefinition) -> Result<Option<ChangeDefinitions>, DraftError> {
-        let (definitions, name) = (self.shard().definitions(), sink.view_name());
+        let (definitions, name) = (self.definitions(), sink.view_name());
         let (SinkInput::Relation(_), Some(stored), Some(view)) =
             (&sink.input, definitions.get(&name), self.view(&name))
         else {
             return Ok(None);
         };
 
-        let text = statement_of(stored).to_owned();
-        let checked = self.check_with(&CreateView::parse(&text)?, Arc::clone(&definitions))?;
+        let text = stored.statement().to_owned();
+        let checked = self.check_with(stored.view()?, Arc::clone(&definitions))?;
         if view.shared.is_stopped() || checked.schema.fields().len() <= view.schema().fields().len() {
             return Ok(None);
         }
@@ -90,7 +90,7 @@ impl Views {
 
     /// The materialized view that a sink reads, if any.
     pub fn view_of_sink(&self, sink: &SinkDefinition) -> Option<crate::ViewHandle> {
-        self.view(&view_of(sink, &self.shard().definitions())?)
+        self.view(&view_of(sink, &self.definitions())?)
     }
 
     fn topics_of(&self, shape: &Shape) -> Result<Vec<TopicId>, SqlError> {
@@ -103,16 +103,16 @@ impl Views {
 }
 
 /// The indexes through which the sinks of the view `name` find the rows of a key.
-pub(crate) fn indexes_for_sinks(name: &str, shape: &Shape, definitions: &Definitions) -> Vec<Vec<usize>> {
+pub(crate) fn indexes_for_sinks(name: &str, shape: &Shape, definitions: &SqlCatalog) -> Vec<Vec<usize>> {
     let users = definitions.users(name).filter(|user| user.kind == DefinitionKind::Sink);
-    let sinks = users.filter_map(|sink| SinkDefinition::parse(&sink.text).ok());
+    let sinks = users.filter_map(|sink| sink.sink().ok());
     let readers = sinks.filter(|sink| view_of(sink, definitions).as_deref() == Some(name));
 
-    let keys = readers.filter_map(|sink| upsert_keys(&sink, shape).ok());
+    let keys = readers.filter_map(|sink| upsert_keys(sink, shape).ok());
     keys.filter(|keys| !keys.include(shape.key.as_deref())).map(|keys| keys.columns().to_vec()).collect()
 }
 
-pub(crate) fn view_of(sink: &SinkDefinition, definitions: &Definitions) -> Option<String> {
+pub(crate) fn view_of(sink: &SinkDefinition, definitions: &SqlCatalog) -> Option<String> {
     let named = if let SinkInput::Relation(name) = &sink.input { Some(name.clone()) } else { None };
     let is_view =
         |name: &String| definitions.get(name).is_some_and(|found| found.kind == DefinitionKind::MaterializedView);

@@ -16,8 +16,9 @@ use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use daybook_account::{Account, Interruption, Owner};
 use daybook_catalog::Catalog;
 use daybook_dataflow::OperatorStatus;
-use daybook_query::{CreateView, SqlError};
+use daybook_query::{CreateView, SqlError, StoredQuery};
 use daybook_shards::{Definitions, ShardClient, ViewReport};
+use daybook_sql_catalog::{Binding, CatalogItem, CatalogReader, InputTopics, SqlCatalog, UNCOMMITTED};
 use daybook_text::sqlstate;
 use daybook_types::{Lsn, TopicId, TopicName};
 use futures::future::{Either, select};
@@ -27,7 +28,6 @@ use tokio::sync::watch;
 pub use self::erasure::{ErasurePlan, ErasureRequest, FollowUps, required_columns};
 use self::follow::Planned;
 pub(crate) use self::follow::REPLACED_KEPT;
-use crate::binding::Binding;
 use crate::changelog::{ChangelogKey, refuse_second_writer};
 use crate::compiled::{Compiled, Shape};
 use crate::definition::ViewDefinition;
@@ -39,7 +39,7 @@ use crate::memory_budget::MemoryBudget;
 use crate::options::ViewOptions;
 use crate::pool::{Job, Pool};
 use crate::rejected::RejectedRecords;
-use crate::removed_input::{InputTopics, ViewOrigin};
+use crate::removed_input::ViewOrigin;
 use crate::runner::Runner;
 use crate::shared::{Shared, StatusDetails, Stop};
 use crate::status::ViewState;
@@ -56,6 +56,7 @@ pub struct Views {
 
 struct Inner {
     shard: ShardClient,
+    definitions: CatalogReader,
     /// The LSN that was applied at the start.
     started: Lsn,
     dir: PathBuf,
@@ -75,7 +76,7 @@ struct Inner {
 /// The running views and the definitions that they were started from.
 #[derive(Default)]
 struct Set {
-    definitions: Option<Arc<Definitions>>,
+    definitions: Option<Arc<SqlCatalog>>,
     views: BTreeMap<String, Running>,
     /// Views that were replaced a short time ago, and when.
     replaced: Vec<(Instant, Running)>,
@@ -144,6 +145,7 @@ impl Views {
             wake_ups: WakeUps::start(shard.clone()).map_err(ViewsError::Thread)?,
             memory: MemoryBudget::new(options.memory_bytes_max),
             started: shard.applied(),
+            definitions: CatalogReader::new(shard.clone()),
             shard,
             dir,
             options,
@@ -161,21 +163,30 @@ impl Views {
         });
         started.await.expect("starting views does not panic, and is not cancelled")?;
         let definitions = Box::pin(follow(Arc::downgrade(&inner), inner.shard.watch_definitions()));
-        let watermarks = Box::pin(crate::watermarks::advance_while_leading(inner.shard.clone(), inner.options.clone()));
+        let watermarks = Box::pin(crate::watermarks::advance_while_leading(
+            inner.shard.clone(),
+            inner.definitions.clone(),
+            inner.options.clone(),
+        ));
         let erasures = Box::pin(erasure::follow_erasures(Arc::downgrade(&inner), inner.shard.clone()));
         let follower = tokio::spawn(async { drop(select(definitions, select(watermarks, erasures)).await) });
         *inner.follower.lock() = Some(follower);
         Ok(Self { inner })
     }
 
+    /// The catalog after the last applied entry. Everything in the SQL process reads the definitions from here.
+    pub fn definitions(&self) -> Arc<SqlCatalog> {
+        self.inner.definitions.current()
+    }
+
     /// Plans a view without running it. The error names any part that cannot be maintained and gives its position in
     /// the SELECT.
     pub fn check(&self, create: &CreateView) -> Result<Checked, SqlError> {
-        self.check_with(create, self.inner.shard.definitions())
+        self.check_with(create, self.definitions())
     }
 
     /// Like [`Self::check`], over definitions that need not be in the log yet.
-    pub fn check_with(&self, create: &CreateView, definitions: Arc<Definitions>) -> Result<Checked, SqlError> {
+    pub fn check_with(&self, create: &CreateView, definitions: Arc<SqlCatalog>) -> Result<Checked, SqlError> {
         let (compiled, binding) = self.planner(Arc::clone(&definitions)).bind(&create.select, create.time_zone())?;
         let shape = compiled.shape()?;
         self.check_options(create, &shape, &definitions)?;
@@ -188,7 +199,7 @@ impl Views {
         &self,
         create: &CreateView,
         shape: &Shape,
-        definitions: &Definitions,
+        definitions: &SqlCatalog,
     ) -> Result<(), SqlError> {
         let view = ViewDefinition::of(create, self.inner.options.retain)?;
         ChangelogKey::new(&shape.schema, Vec::new(), None, view.key.as_deref())?;
@@ -199,7 +210,7 @@ impl Views {
             // The entry that creates the table also creates its topic.
             if let daybook_relation::Relation::Table { definition, .. } = &**input
                 && definition.own_topic.is_some()
-                && definition.created == crate::UNCOMMITTED
+                && definition.created == UNCOMMITTED
                 && view.topic.as_ref().is_none_or(|(topic, _)| *topic != definition.topic)
             {
                 continue;
@@ -219,10 +230,10 @@ impl Views {
     }
 
     /// The view that has the state of a definition which is not in the log yet. `None` if that state is new.
-    pub fn view_of(&self, definition: &daybook_shards::Definition) -> Option<ViewHandle> {
-        let state = crate::binding::split(definition)?.1.origin?.state;
+    pub fn view_of(&self, definition: &CatalogItem) -> Option<ViewHandle> {
+        let state = &definition.binding()?.origin.as_ref()?.state;
         let set = self.inner.running.lock();
-        let running = set.views.values().find(|running| running.dir.ends_with(&state))?;
+        let running = set.views.values().find(|running| running.dir.ends_with(state))?;
         Some(ViewHandle { shared: Arc::clone(&running.shared) })
     }
 
@@ -245,19 +256,24 @@ impl Views {
 
     /// Runs a SELECT as a view until the returned value is dropped. The view is first built from the log.
     pub fn temporary(&self, select: &str, skips_errors: bool) -> Result<TemporaryView, SqlError> {
-        self.temporary_in("UTC", select, skips_errors)
+        self.temporary_in("UTC", &StoredQuery::new(select), skips_errors)
     }
 
     /// Like [`Self::temporary`], in another time zone than UTC.
-    pub fn temporary_in(&self, time_zone: &str, select: &str, skips_errors: bool) -> Result<TemporaryView, SqlError> {
-        let (started, definitions) = (self.inner.shard.applied(), self.inner.shard.definitions());
+    pub fn temporary_in(
+        &self,
+        time_zone: &str,
+        select: &StoredQuery,
+        skips_errors: bool,
+    ) -> Result<TemporaryView, SqlError> {
+        let (started, definitions) = (self.inner.shard.applied(), self.definitions());
         let (compiled, _) = self.planner(Arc::clone(&definitions)).bind(select, time_zone)?;
         let number = self.inner.temporary.fetch_add(1, Ordering::Relaxed);
         let name = format!("{TEMPORARY} {number}");
         let dir = self.inner.dir.join(TEMPORARY).join(number.to_string());
         let definition = ViewDefinition {
             name,
-            select: select.to_owned(),
+            select: select.text().to_owned(),
             retain: self.inner.options.retain,
             skips_errors,
             ..Default::default()
@@ -479,6 +495,7 @@ impl Inner {
             follow_ups: Mutex::default(),
             failures: Mutex::default(),
             checkpoints: watch::Sender::new(0),
+            definitions: self.definitions.clone(),
             shard: self.shard.clone(),
             clock: Arc::clone(&self.options.clock),
         })

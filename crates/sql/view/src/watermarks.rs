@@ -13,7 +13,8 @@ use datafusion::arrow::array::AsArray;
 use datafusion::arrow::datatypes::TimestampMicrosecondType;
 use daybook_command::AdvanceWatermark;
 use daybook_relation::{Decoder, RelationError, TableDefinition, Watermark};
-use daybook_shards::{DefinitionKind, Definitions, PartitionCut, ShardClient, WatermarkId, is_new_error};
+use daybook_shards::{PartitionCut, ShardClient, WatermarkId, is_new_error};
+use daybook_sql_catalog::{CatalogReader, SqlCatalog};
 use daybook_types::{Lsn, Offset, PartitionId};
 use daybook_value::calendar::{DAY_MICROS, MINUTE_MICROS};
 
@@ -30,17 +31,18 @@ const UNREAD_OFFSETS_MAX: i64 = 200_000;
 const TAIL_OFFSETS: i64 = 10_000;
 
 /// Runs until it is cancelled.
-pub(crate) async fn advance_while_leading(shard: ShardClient, options: ViewOptions) {
+pub(crate) async fn advance_while_leading(shard: ShardClient, definitions: CatalogReader, options: ViewOptions) {
     let mut tables = WatchedTables::default();
     loop {
         tokio::time::sleep(options.watermark_interval).await;
-        if !options.runs_views || tables.is_known_empty(&shard) {
+        if !options.runs_views || tables.is_known_empty(&definitions) {
             continue;
         }
 
-        let reader = shard.clone();
-        let round =
-            tokio::task::spawn_blocking(move || (tables.read(&reader, reader.now().0.saturating_mul(1000)), tables));
+        let (reader, definitions) = (shard.clone(), definitions.clone());
+        let round = tokio::task::spawn_blocking(move || {
+            (tables.read(&reader, definitions.current(), reader.now().0.saturating_mul(1000)), tables)
+        });
         let advances;
         (advances, tables) = round.await.unwrap_or_default();
 
@@ -54,7 +56,7 @@ pub(crate) async fn advance_while_leading(shard: ShardClient, options: ViewOptio
 
 #[derive(Default)]
 struct WatchedTables {
-    definitions: Arc<Definitions>,
+    definitions: Arc<SqlCatalog>,
     /// Those that have a watermark, with their names.
     tables: Vec<(String, TableDefinition)>,
     readers: BTreeMap<WatermarkId, TableReader>,
@@ -76,18 +78,16 @@ struct PartitionTimes {
 }
 
 impl WatchedTables {
-    fn is_known_empty(&self, shard: &ShardClient) -> bool {
-        self.tables.is_empty() && Arc::ptr_eq(&self.definitions, &shard.definitions())
+    fn is_known_empty(&self, definitions: &CatalogReader) -> bool {
+        self.tables.is_empty() && Arc::ptr_eq(&self.definitions, &definitions.current())
     }
 
     /// Reads the new records, and returns the watermarks that can advance.
-    fn read(&mut self, shard: &ShardClient, now_us: i64) -> Vec<AdvanceWatermark> {
-        let (definitions, catalog) = (shard.definitions(), shard.catalog());
+    fn read(&mut self, shard: &ShardClient, definitions: Arc<SqlCatalog>, now_us: i64) -> Vec<AdvanceWatermark> {
+        let catalog = shard.catalog();
         if !Arc::ptr_eq(&definitions, &self.definitions) {
-            let tables = definitions
-                .of_kind(DefinitionKind::Table)
-                .filter_map(|table| Some((table.name.clone(), TableDefinition::of(table).ok()?)));
-            self.tables = tables.filter(|(_, table)| table.watermark.is_some()).collect();
+            let tables = definitions.tables().filter(|table| table.watermark.is_some());
+            self.tables = tables.map(|table| (table.name.clone(), table.clone())).collect();
             self.definitions = definitions;
         }
 

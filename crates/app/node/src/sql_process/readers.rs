@@ -3,7 +3,7 @@
 use daybook_distance::{Flow, FlowEnd, ReaderKind, Subject};
 use daybook_sampler::{Activity, Counted, Fault, Observation, Place, Progress, SqlReaders};
 use daybook_shards::ShardClient;
-use daybook_sink::{SinkDefinition, SinkState, SinkStatus, sink_of_view};
+use daybook_sink::{SinkState, SinkStatus, sink_of_view};
 use daybook_view::{ViewHandle, Views};
 
 pub(super) fn observe(shard: &ShardClient, views: &Views, sinks: &[SinkStatus]) -> SqlReaders {
@@ -29,8 +29,9 @@ fn of_view(shard: &ShardClient, view: &ViewHandle, flows: &mut Vec<Flow>) -> Obs
 }
 
 fn of_sink(shard: &ShardClient, views: &Views, status: &SinkStatus, flows: &mut Vec<Flow>) -> Option<Observation> {
-    let sink = SinkDefinition::parse(&shard.definitions().get(&status.name)?.text).ok()?;
-    let view = views.view_of_sink(&sink).map(|view| FlowEnd::Reader(ReaderKind::View, view.name().to_owned()));
+    let definitions = views.definitions();
+    let sink = definitions.get(&status.name)?.sink().ok()?;
+    let view = views.view_of_sink(sink).map(|view| FlowEnd::Reader(ReaderKind::View, view.name().to_owned()));
     connect(view, FlowEnd::Reader(ReaderKind::Sink, sink.name.clone()), sink.written_topic().map(str::to_owned), flows);
 
     let places = shard.sink(sink.name.clone()).needed.and_then(|needed| {
@@ -49,7 +50,7 @@ fn of_sink(shard: &ShardClient, views: &Views, status: &SinkStatus, flows: &mut 
         SinkState::Failed => Activity::Failed,
     };
     let (subject, progress) = (Subject::Sink(sink.name.clone()), places.unwrap_or(Progress::Counted(counted)));
-    let observation = Observation::new(ReaderKind::Sink, sink.name, subject, activity, progress);
+    let observation = Observation::new(ReaderKind::Sink, sink.name.clone(), subject, activity, progress);
     Some(Observation { parked: status.parked_rows, ..observation })
 }
 

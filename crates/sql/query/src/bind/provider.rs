@@ -24,7 +24,7 @@ use daybook_text::sqlstate;
 use super::expansion::Lookups;
 use crate::error::{nearest, to_sql_error};
 use crate::subquery_order::Destination;
-use crate::{Fold, Named, QueryContext, STACK_BYTES, SqlError, parse};
+use crate::{Fold, Named, QueryContext, STACK_BYTES, SqlError, StoredQuery};
 
 /// Maximum nesting of views. Deeper nesting indicates a cycle or a mistake.
 const VIEW_DEPTH_MAX: usize = 32;
@@ -80,7 +80,7 @@ impl<'a> Provider<'a> {
         match self.context.names().relation(schema, name)? {
             Some(named) if is_late_rows => self.late_rows(name, &named),
             Some(Named::Table(table)) => self.in_session_zone(name, table),
-            Some(Named::View { select }) => self.view(name, select),
+            Some(Named::View { select }) => self.view(name, &select),
             None => {
                 let full = schema.map_or(name.to_owned(), |schema| format!("{schema}.{name}"));
                 let known = self.context.names().known();
@@ -107,7 +107,7 @@ impl<'a> Provider<'a> {
             .with_hint("only a table that declares WATERMARK FOR has late rows"))
     }
 
-    fn view(&self, name: &str, select: String) -> Result<Arc<dyn TableProvider>, SqlError> {
+    fn view(&self, name: &str, select: &StoredQuery) -> Result<Arc<dyn TableProvider>, SqlError> {
         let depth = VIEW_DEPTH.get();
         if depth >= VIEW_DEPTH_MAX {
             return Err(SqlError::new(
@@ -120,8 +120,7 @@ impl<'a> Provider<'a> {
         context.lookups = Some(self.lookups.get_or_init(|| self.context.lookups.clone().unwrap_or_default()).clone());
         let plan = || {
             let outer = VIEW_DEPTH.replace(depth + 1);
-            let plan =
-                parse::parse_query(&select).and_then(|query| context.plan_for(Destination::OuterQuery, &query, &[]));
+            let plan = select.tree().and_then(|query| context.plan_for(Destination::OuterQuery, &query, &[]));
             VIEW_DEPTH.set(outer);
             plan
         };
@@ -131,7 +130,7 @@ impl<'a> Provider<'a> {
             error.message = format!("in view \"{name}\": {}", error.message);
             error
         })?;
-        Ok(Arc::new(ViewTable::new(plan, Some(select))))
+        Ok(Arc::new(ViewTable::new(plan, Some(select.text().to_owned()))))
     }
 
     /// Timestamps with time zone are kept in UTC; a session in another zone sees them in its own, so that days, truncation and

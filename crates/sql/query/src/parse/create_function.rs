@@ -3,7 +3,7 @@
 use datafusion::sql::sqlparser::ast::DataType;
 use daybook_text::{Token, TokenCursor, sqlstate, tokenize};
 
-use crate::SqlError;
+use crate::{SqlError, StoredQuery};
 
 /// As in PostgreSQL.
 const PARAMETERS_MAX: usize = 100;
@@ -28,7 +28,7 @@ pub(crate) struct Parameter {
 pub(crate) enum Body {
     /// A strict function returns NULL if an argument is NULL.
     Scalar {
-        select: String,
+        select: StoredQuery,
         is_strict: bool,
     },
     Aggregate {
@@ -141,7 +141,7 @@ fn scalar(mut words: TokenCursor<'_>) -> Result<(DataType, Body), SqlError> {
     }
 
     let select = select.ok_or_else(|| words.unexpected("AS or RETURN"))?;
-    Ok((returns, Body::Scalar { select, is_strict }))
+    Ok((returns, Body::Scalar { select: StoredQuery::new(&select), is_strict }))
 }
 
 /// Volatility follows from the body, whatever is declared.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use daybook_text::{Token, TokenCursor, is_keyword, quote_identifier, tokenize};
 
 use crate::parse::as_of::cut_as_of;
-use crate::{SqlError, parse_query};
+use crate::{SqlError, StoredQuery};
 
 /// `CREATE [OR REPLACE] [MATERIALIZED] VIEW [IF NOT EXISTS] name [(columns)] [WITH (…)] AS SELECT …`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,8 +15,8 @@ pub struct CreateView {
     pub or_replace: bool,
     pub if_not_exists: bool,
     pub options: BTreeMap<String, String>,
-    /// The text of the SELECT, rewritten to include any column list and the option `security_barrier`.
-    pub select: String,
+    /// The SELECT, rewritten to include any column list and the option `security_barrier`.
+    pub select: StoredQuery,
     /// The character offset of the SELECT in the statement, unless it was rewritten.
     pub select_offset: Option<usize>,
 }
@@ -49,9 +49,10 @@ impl CreateView {
         let before = words.text[..start].chars().count();
         let select = select(&words);
         refuse_as_of(select).map_err(|error| error.moved_by(before))?;
-        parse_query(select).map_err(|error| error.moved_by(before))?;
         // A line comment would hide the rest of an enclosing query.
         let select = &*if select.contains("--") { format!("{select}\n") } else { select.to_owned() };
+        let written = StoredQuery::new(select);
+        written.parsed().map_err(|error| error.moved_by(before))?;
         let (select, select_offset) = match columns {
             Some(columns) => (format!("SELECT * FROM ({select}) AS {} ({columns})", quote_identifier(&name)), None),
             None => (select.to_owned(), Some(before)),
@@ -70,6 +71,7 @@ impl CreateView {
         if !materialized && !options.is_empty() {
             return Err(SqlError::unsupported("only a materialized view can have options other than security_barrier"));
         }
+        let select = if select_offset.is_some() { written } else { StoredQuery::new(&select) };
         Ok(Self { name, materialized, or_replace, if_not_exists, options, select, select_offset })
     }
 }

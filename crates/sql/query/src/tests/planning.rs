@@ -102,7 +102,7 @@ fn a_views_text_is_read() {
     assert!(view.materialized && view.or_replace && view.if_not_exists);
     assert_eq!(view.name, "spend");
     assert_eq!(view.options.get("retain").map(String::as_str), Some("1h"));
-    assert_eq!(rows(&format!("SELECT who FROM ({}) AS q ORDER BY who", view.select)), ["x", "z", "NULL"]);
+    assert_eq!(rows(&format!("SELECT who FROM ({}) AS q ORDER BY who", view.select.text())), ["x", "z", "NULL"]);
     let error: SqlError = CreateView::parse("CREATE VIEW v AS SELECT 1 AS OF LSN 3").expect_err("AS OF");
     assert_eq!(error.position, Some(27));
 }

@@ -69,7 +69,7 @@ impl Expansion<'_> {
             return Ok(known.clone());
         }
         // PostgreSQL skips rows with NULL for a strict function, as most built-in ones are.
-        let defined = self.names.function(None, step)?.map(|text| CreateFunction::parse(&text)).transpose()?;
+        let defined = self.names.function(None, step)?;
         if !defined.is_some_and(|defined| matches!(defined.body, Body::Scalar { is_strict: false, .. })) {
             return Err(invalid(format!("\"{step}\" cannot be the SFUNC of aggregate \"{name}\""))
                 .with_hint("define it with CREATE FUNCTION, without STRICT"));

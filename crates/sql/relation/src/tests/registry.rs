@@ -55,7 +55,7 @@ impl Log {
         self.apply(
             CreateDefinition { kind: DefinitionKind::Table, name: name.to_owned(), text, uses: Vec::new() }.into(),
         );
-        TableDefinition::of(self.shard.definitions().get(name).unwrap()).unwrap()
+        TableDefinition { created: self.shard.definitions().get(name).unwrap().created, ..create.definition }
     }
 
     /// The rows, and then the reasons for the other records.

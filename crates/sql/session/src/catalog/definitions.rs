@@ -1,25 +1,11 @@
 //! `daybook.definitions`: all definitions with their original text.
 
 use datafusion::scalar::ScalarValue;
-use daybook_shards::{Definition, DefinitionKind};
-use daybook_sink::SinkDefinition;
-use daybook_source::{SourceDefinition, SourceKind};
+use daybook_sql_catalog::UNCOMMITTED;
 use daybook_types::Lsn;
 
 use super::system_table::{SystemTable, bigint, moment, number, text, texts, time};
-use crate::execute::pending::UNCOMMITTED;
 use crate::names::SessionNames;
-
-/// The text of a source or a sink may hold a password.
-pub(crate) fn shown(definition: &Definition, source_kinds: &[SourceKind]) -> String {
-    match definition.kind {
-        DefinitionKind::Sink => SinkDefinition::parse(&definition.text).map(|sink| sink.shown()).unwrap_or_default(),
-        DefinitionKind::Source => {
-            SourceDefinition::parse(&definition.text, source_kinds).map(|source| source.shown()).unwrap_or_default()
-        }
-        _ => daybook_view::statement_of(definition).to_owned(),
-    }
-}
 
 pub(super) fn definitions(names: &SessionNames) -> SystemTable {
     let fields = vec![
@@ -39,7 +25,7 @@ pub(super) fn definitions(names: &SessionNames) -> SystemTable {
             vec![
                 texts(definition.name.clone()),
                 texts(definition.kind.to_string()),
-                texts(shown(definition, &names.shared.options.source_kinds)),
+                texts(definition.shown(&names.shared.options.source_kinds)),
                 texts(definition.uses.join(", ")),
                 committed(definition.created),
                 moment(definition.created_at.0),

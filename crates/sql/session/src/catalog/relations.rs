@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{Field, Schema, SchemaRef};
 use daybook_auth::{Operation, Resource};
-use daybook_query::{CreateView, Named, Names, QueryContext, SqlError};
-use daybook_relation::{Column, Relation};
-use daybook_shards::{Definition, DefinitionKind};
+use daybook_query::{Named, Names, QueryContext, SqlError};
+use daybook_relation::Column;
+use daybook_shards::DefinitionKind;
+use daybook_sql_catalog::CatalogItem;
 use daybook_text::{PUBLIC, SYSTEM_SCHEMAS, stored_name};
 
 use super::{DAYBOOK, daybook_schema};
@@ -78,7 +79,7 @@ pub(crate) fn relation(names: &SessionNames, schema: Option<&str>, name: &str) -
 
 /// A user sees the schemas in which it may describe or create something.
 pub(crate) fn schemas(names: &SessionNames) -> BTreeSet<String> {
-    let may_create = |schema: &Definition| {
+    let may_create = |schema: &CatalogItem| {
         schema.kind == DefinitionKind::Schema
             && names.privileges.identity.allows(Operation::Create, Resource::view(&schema.name))
     };
@@ -100,7 +101,7 @@ pub(super) fn modifier_of(column: &Field) -> Option<i32> {
 }
 
 /// Returns `None` for a source, which is not a relation.
-fn defined(names: &SessionNames, definition: &Definition) -> Option<RelationInfo> {
+fn defined(names: &SessionNames, definition: &CatalogItem) -> Option<RelationInfo> {
     let kind = match definition.kind {
         DefinitionKind::Table => RelationKind::Table,
         DefinitionKind::View => RelationKind::View,
@@ -111,12 +112,11 @@ fn defined(names: &SessionNames, definition: &Definition) -> Option<RelationInfo
     };
     let select = match definition.kind {
         DefinitionKind::Table => None,
-        _ => CreateView::parse(&definition.text).ok().map(|view| view.select),
+        _ => definition.view().ok().map(|view| view.select.text().to_owned()),
     };
     let key = match definition.kind {
-        DefinitionKind::Table => names
-            .shared
-            .relation(definition)
+        DefinitionKind::Table => definition
+            .relation()
             .ok()
             .and_then(|relation| relation.key_columns().map(<[usize]>::to_vec))
             .unwrap_or_default(),
@@ -134,12 +134,12 @@ fn defined(names: &SessionNames, definition: &Definition) -> Option<RelationInfo
     Some(RelationInfo { schema_name: schema.to_owned(), name: name.to_owned(), kind, columns, key, select })
 }
 
-fn columns(names: &SessionNames, definition: &Definition) -> Result<SchemaRef, SqlError> {
+fn columns(names: &SessionNames, definition: &CatalogItem) -> Result<SchemaRef, SqlError> {
     let fresh = names.unchecked();
     let planned = match fresh.relation(Some("public"), &definition.name)? {
         Some(Named::Table(table)) => table.schema(),
         Some(Named::View { select }) => {
-            let plan = QueryContext::new(Arc::new(fresh)).plan(&select)?;
+            let plan = QueryContext::new(Arc::new(fresh)).plan_stored(&select)?;
             Arc::clone(plan.schema().inner())
         }
         None => Arc::new(Schema::empty()),
@@ -149,8 +149,7 @@ fn columns(names: &SessionNames, definition: &Definition) -> Result<SchemaRef, S
         return Ok(schema);
     }
 
-    let relation = names.shared.relation(definition)?;
-    let Relation::Table { definition: table, .. } = &*relation else { return Ok(schema) };
+    let table = definition.table()?;
     let fields = schema.fields().iter().zip(&table.columns).map(|(field, column)| with_declaration(field, column));
     Ok(Arc::new(Schema::new(Vec::from_iter(fields))))
 }

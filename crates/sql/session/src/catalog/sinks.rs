@@ -7,7 +7,7 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use datafusion::scalar::ScalarValue;
 use daybook_auth::{Operation, Resource};
-use daybook_query::{SqlError, to_sql_error};
+use daybook_query::{SqlError, StoredQuery, to_sql_error};
 use daybook_shards::DefinitionKind;
 use daybook_sink::{SinkAction, SinkDefinition, SinkInput, SinkStatus, Verification, WaitToken};
 use daybook_types::Lsn;
@@ -24,10 +24,10 @@ pub(super) fn sinks(names: &SessionNames) -> SystemTable {
     let names = names.unchecked();
     SystemTable::new(fields, move || {
         let statuses = names.shared.sinks.as_ref().map(|control| control.statuses()).transpose()?;
-        let definitions = names.shared.shard.definitions();
+        let definitions = names.shared.definitions();
         let visible = definitions.of_kind(DefinitionKind::Sink).filter(|sink| names.privileges.sees(sink));
 
-        visible.map(|sink| Ok(row_of(&names, SinkDefinition::parse(&sink.text)?, statuses.as_deref()))).collect()
+        visible.map(|sink| Ok(row_of(&names, sink.sink()?, statuses.as_deref()))).collect()
     })
 }
 
@@ -45,11 +45,11 @@ pub(super) fn parked_rows(names: &SessionNames) -> SystemTable {
     let names = names.unchecked();
     SystemTable::new(fields, move || {
         let Some(control) = &names.shared.sinks else { return Ok(vec![]) };
-        let definitions = names.shared.shard.definitions();
+        let definitions = names.shared.definitions();
 
         let mut rows = Vec::new();
         for sink in definitions.of_kind(DefinitionKind::Sink) {
-            if !sees_values(&names, &SinkDefinition::parse(&sink.text)?) {
+            if !sees_values(&names, sink.sink()?) {
                 continue;
             }
 
@@ -109,7 +109,7 @@ fn one_row(schema: &SchemaRef, row: Row) -> Result<Answer, SqlError> {
 }
 
 /// `statuses` is `None` on a node that runs no sinks.
-fn row_of(names: &SessionNames, sink: SinkDefinition, statuses: Option<&[SinkStatus]>) -> Row {
+fn row_of(names: &SessionNames, sink: &SinkDefinition, statuses: Option<&[SinkStatus]>) -> Row {
     let status = statuses.into_iter().flatten().find(|status| status.name == sink.name).cloned().unwrap_or_default();
     let optional = |value: Option<u64>| value.map_or(ScalarValue::Int64(None), number);
     let input = match &sink.input {
@@ -126,7 +126,7 @@ fn row_of(names: &SessionNames, sink: SinkDefinition, statuses: Option<&[SinkSta
         optional(status.lag_ms),
         number(status.rows_written),
         number(status.parked_rows),
-        ScalarValue::Utf8(status.last_error.map(|error| shown_error(names, &sink, error))),
+        ScalarValue::Utf8(status.last_error.map(|error| shown_error(names, sink, error))),
     ]
 }
 
@@ -134,7 +134,10 @@ fn row_of(names: &SessionNames, sink: SinkDefinition, statuses: Option<&[SinkSta
 fn sees_values(names: &SessionNames, sink: &SinkDefinition) -> bool {
     let privileges = &names.privileges;
     let reads_inputs = |select: String| {
-        names.unchecked().uses_of(&select).is_ok_and(|uses| privileges.first_denied(&uses.view_inputs).is_none())
+        names
+            .unchecked()
+            .uses_of(&StoredQuery::new(&select))
+            .is_ok_and(|uses| privileges.first_denied(&uses.view_inputs).is_none())
     };
 
     privileges.identity.is_administrator()

@@ -5,9 +5,8 @@ use std::sync::Arc;
 use datafusion::scalar::ScalarValue;
 use daybook_auth::{Operation, Resource};
 use daybook_query::SqlError;
-use daybook_relation::Relation;
 use daybook_shards::DefinitionKind;
-use daybook_source::{CopyingRows, SourceDefinition, SourceStatus};
+use daybook_source::{CopyingRows, SourceStatus};
 
 use super::system_table::{Row, SystemTable, bigint, float, number, text, texts};
 use crate::engine::Shared;
@@ -38,11 +37,11 @@ pub(super) fn sources(privileges: &Privileges) -> SystemTable {
     ];
     let privileges = privileges.clone();
     SystemTable::new(fields, move || {
-        let definitions = privileges.shared.shard.definitions();
+        let definitions = privileges.shared.definitions();
         let kinds = &privileges.shared.options.source_kinds;
         let optional = |value: Option<u64>| value.map_or(ScalarValue::Int64(None), number);
         let rows = statuses(&privileges).into_iter().map(|(name, status)| {
-            let source = definitions.get(&name).and_then(|stored| SourceDefinition::parse(&stored.text, kinds).ok());
+            let source = definitions.get(&name).and_then(|stored| stored.source(kinds).ok());
             let (reason, remedy) = status.state.reason().unzip();
             let mut row = vec![
                 texts(name),
@@ -104,16 +103,15 @@ pub(super) fn tables(privileges: &Privileges) -> SystemTable {
 /// Reports for each topic the SQL table that rejects the most rows.
 fn count_rejected(shared: &Shared, rows: &mut [Row], is_cancelled: &dyn Fn() -> bool) -> Result<(), SqlError> {
     let mut counters = shared.rejected_rows.lock();
-    let definitions = shared.shard.definitions();
+    let definitions = shared.definitions();
     counters.retain(|(name, altered), _| definitions.get(name).is_some_and(|table| table.altered == *altered));
     for table in definitions.of_kind(DefinitionKind::Table) {
-        let relation = shared.relation(table)?;
-        let Relation::Table { definition, .. } = &*relation else { continue };
+        let (relation, definition) = (table.relation()?, table.table()?);
         let topic = texts(&definition.topic);
         let Some(row) = rows.iter_mut().find(|row| relation.is_keyed() && row[TOPIC] == topic) else { continue };
         let counter = counters.entry((table.name.clone(), table.altered)).or_default();
         let described = |reason: String| format!("table \"{}\": {reason}", table.name);
-        match counter.count(&relation, &shared.shard, is_cancelled) {
+        match counter.count(relation, &shared.shard, is_cancelled) {
             Ok(Some(counts)) if number(counts.rejected) > row[REJECTED_ROWS] => {
                 row[REJECTED_ROWS] = number(counts.rejected);
                 row[REJECTED_REASON] = ScalarValue::Utf8(counts.first_rejected.map(|first| described(first.reason)));
@@ -131,7 +129,7 @@ fn statuses(Privileges { identity, shared }: &Privileges) -> Vec<(String, Source
     }
 
     shared.source_statuses.clear();
-    let definitions = shared.shard.definitions();
+    let definitions = shared.definitions();
     let status = |name: &String| shared.sources.as_ref().and_then(|sources| sources.status(name)).unwrap_or_default();
     definitions.of_kind(DefinitionKind::Source).map(|source| (source.name.clone(), status(&source.name))).collect()
 }

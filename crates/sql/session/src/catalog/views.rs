@@ -115,8 +115,8 @@ pub(super) fn indexes(names: &SessionNames) -> SystemTable {
     let names = names.unchecked();
     SystemTable::new(vec![text("name"), text("view"), text("columns"), boolean("ready")], move || {
         let mut rows = Vec::new();
-        for view in names.shared.shard.definitions().all().filter(|view| names.privileges.sees(view)) {
-            for (name, columns) in daybook_view::indexes_of(view) {
+        for view in names.shared.definitions().all().filter(|view| names.privileges.sees(view)) {
+            for (name, columns) in view.indexes() {
                 let is_ready = names.shared.views.view(&view.name).is_some_and(|view| view.has_index(&columns));
                 rows.push(vec![texts(name), texts(view.name.clone()), texts(columns.join(", ")), is_ready.into()]);
             }
@@ -140,7 +140,7 @@ pub(super) fn errors(names: &SessionNames) -> SystemTable {
     let names = names.unchecked();
     SystemTable::new(fields, move || {
         let SessionNames { shared, privileges, .. } = &names;
-        let definitions = shared.shard.definitions();
+        let definitions = shared.definitions();
         let mut rows = Vec::new();
         for definition in definitions.of_kind(DefinitionKind::MaterializedView).filter(|view| privileges.sees(view)) {
             let Some(view) = shared.views.view(&definition.name) else { continue };

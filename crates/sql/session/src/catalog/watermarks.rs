@@ -2,7 +2,6 @@
 
 use datafusion::scalar::ScalarValue;
 use daybook_auth::Operation;
-use daybook_relation::TableDefinition;
 use daybook_shards::DefinitionKind;
 
 use super::system_table::{SystemTable, text, texts, time};
@@ -12,13 +11,13 @@ pub(super) fn watermarks(privileges: &Privileges) -> SystemTable {
     let privileges = privileges.clone();
     SystemTable::new(vec![text("name"), time("watermark")], move || {
         let shard = &privileges.shared.shard;
-        let (definitions, catalog) = (shard.definitions(), shard.catalog());
+        let (definitions, catalog) = (privileges.shared.definitions(), shard.catalog());
         let tables = definitions
             .of_kind(DefinitionKind::Table)
             .filter(|table| privileges.allows(Operation::Read, &privileges.readable(table)));
 
         let rows = tables.filter_map(|definition| {
-            let table = TableDefinition::of(definition).ok()?;
+            let table = definition.table().ok()?;
             let (time_us, _) =
                 shard.watermark_at(table.watermark_id(catalog.topic(&table.topic)?.id)?, shard.applied());
             Some(vec![texts(definition.name.clone()), ScalarValue::TimestampMicrosecond(time_us, Some("UTC".into()))])

@@ -2,8 +2,8 @@
 
 use daybook_auth::{Operation, Resource};
 use daybook_command::DefinitionKind;
-use daybook_query::{CreateView, SqlError};
-use daybook_shards::Definition;
+use daybook_query::SqlError;
+use daybook_sql_catalog::CatalogItem;
 use daybook_text::sqlstate;
 
 use super::define::refuse_system_name;
@@ -32,7 +32,7 @@ impl Session {
             AlterAction::Rename { to } => refuse_system_name(&to).map(|()| Change::Rename { name, to })?,
             AlterAction::SetOptions(options) => Change::SetOptions { name, options },
             AlterAction::AddColumn { if_not_exists, column, definition } => {
-                if self.shared.relation(&found).is_ok_and(|table| table.schema().index_of(&column).is_ok()) {
+                if found.relation().is_ok_and(|table| table.schema().index_of(&column).is_ok()) {
                     let message = format!("column \"{column}\" of table \"{name}\" already exists");
                     return skip_if(if_not_exists, tag, SqlError::new(sqlstate::DUPLICATE_COLUMN, message));
                 }
@@ -40,7 +40,7 @@ impl Session {
             }
             AlterAction::CreateIndex { if_not_exists, index, columns } => {
                 // Tools such as pandas create indexes on the tables that they write.
-                if super::write::own_topic(&found).is_some() {
+                if found.own_topic().is_some() {
                     return skip_if(true, tag, SqlError::unsupported("a table is indexed only by its primary key"));
                 }
 
@@ -84,12 +84,12 @@ impl Session {
         match action {
             // A new column shows more of the topic and of its schemas, and a changelog topic shows the view.
             AlterAction::AddColumn { .. } if found.kind == DefinitionKind::Table => {
-                let table = daybook_relation::TableDefinition::parse(&found.text)?;
+                let table = found.table()?;
                 table.subjects().iter().try_for_each(|subject| self.privileges.authorize_schemas(subject))?;
-                self.authorize_inputs(vec![crate::privileges::Readable::Topic(table.topic)])
+                self.authorize_inputs(vec![crate::privileges::Readable::Topic(table.topic.clone())])
             }
             AlterAction::SetOptions(options) if found.kind == DefinitionKind::MaterializedView => {
-                let mut view = CreateView::parse(&found.text)?;
+                let mut view = found.view()?.clone();
                 view.options.extend(options.iter().filter_map(|(name, value)| Some((name.clone(), value.clone()?))));
                 self.authorize_inputs_and_changelog(&view)
             }
@@ -98,7 +98,7 @@ impl Session {
     }
 }
 
-fn refuse_index_without_result(relation: &Definition) -> Result<(), SqlError> {
+fn refuse_index_without_result(relation: &CatalogItem) -> Result<(), SqlError> {
     if relation.kind == DefinitionKind::MaterializedView {
         return Ok(());
     }

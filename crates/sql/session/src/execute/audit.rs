@@ -5,9 +5,9 @@ use std::fmt::Display;
 use daybook_auth::{Identity, Resource};
 use daybook_command::{Command, DefinitionChange, DefinitionKind};
 use daybook_shards::Definition;
+use daybook_sql_catalog::CatalogItem;
 use daybook_types::{Lsn, TimestampMs};
 
-use crate::catalog;
 use crate::session::Session;
 
 /// One record, which is written when the outcome of the change is known.
@@ -45,8 +45,9 @@ impl Session {
     fn with_text(&self, verb: &str, kind: DefinitionKind, name: String, text: String) -> AuditedChange {
         let definition =
             Definition { kind, name, text, uses: vec![], created: Lsn(0), created_at: TimestampMs(0), altered: Lsn(0) };
-        let text = Some(catalog::shown(&definition, &self.shared.options.source_kinds));
-        AuditedChange { text, ..AuditedChange::new(&format!("{verb} {kind}"), definition.name) }
+        let definition = CatalogItem::new(definition);
+        let text = Some(definition.shown(&self.shared.options.source_kinds));
+        AuditedChange { text, ..AuditedChange::new(&format!("{verb} {kind}"), definition.name.clone()) }
     }
 }
 

@@ -4,6 +4,7 @@ use daybook_auth::{Operation, Resource};
 use daybook_command::DropDefinition;
 use daybook_query::{CreateFunction, CreateView, SqlError};
 use daybook_shards::Definitions;
+use daybook_sql_catalog::SqlCatalog;
 use daybook_text::sqlstate;
 
 use crate::internal_relations::{is_internal, is_replacement};
@@ -44,7 +45,7 @@ impl Session {
             },
             Kind::ExplainView(name) => {
                 privileges.authorize(Operation::Read, Resource::view(name))?;
-                match self.shared.shard.definitions().get(name) {
+                match self.shared.definitions().get(name) {
                     Some(found) if is_internal(found) => Ok(()),
                     _ => privileges.authorize_reads(&self.names().inputs_of(name)?),
                 }
@@ -97,13 +98,13 @@ impl Session {
     }
 
     /// The usual errors list the dependent views, whose names the user may not be allowed to see.
-    pub(super) fn authorize_drop(&self, definitions: &Definitions, name: &str, cascade: bool) -> Result<(), SqlError> {
+    pub(super) fn authorize_drop(&self, definitions: &SqlCatalog, name: &str, cascade: bool) -> Result<(), SqlError> {
         self.privileges.authorize(Operation::Delete, Resource::view(name))?;
         if let Some(replacement) = definitions.get(name).filter(|found| is_replacement(found)) {
             self.privileges.authorize(Operation::Delete, resource_of(replacement))?;
         }
 
-        let mut trial = definitions.clone();
+        let mut trial = Definitions::clone(definitions);
         let Some(kind) = trial.get(name).map(|found| found.kind) else { return Ok(()) };
         let dropped = Definitions::drop(&mut trial, &DropDefinition { kind, name: name.to_owned(), cascade: true });
         let identity = &self.privileges.identity;

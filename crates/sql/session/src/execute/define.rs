@@ -7,7 +7,7 @@ use daybook_command::{
     AlterDefinition, CreateDefinition, DefinitionKind, DefinitionRefusal, DropDefinition, Proposable, ProposeError,
     Stage,
 };
-use daybook_query::{CreateView, QueryContext, SqlError};
+use daybook_query::{CreateView, QueryContext, SqlError, StoredQuery};
 use daybook_relation::{CreateTable, Inferred, Relation, TableDefinition, with_schema_ids};
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
@@ -88,7 +88,9 @@ impl Session {
         let (stored, uses) = if view.materialized {
             let checked = self.shared.views.check_with(view, self.definitions()).map_err(moved)?;
             // Operand types are checked only in queries, because existing views must continue to run.
-            QueryContext::in_time_zone(Arc::new(self.names()), view.time_zone()).plan(&view.select).map_err(moved)?;
+            QueryContext::in_time_zone(Arc::new(self.names()), view.time_zone())
+                .plan_stored(&view.select)
+                .map_err(moved)?;
             (checked.text(text), checked.uses)
         } else {
             (text.to_owned(), self.check_select(&view.select).map_err(moved)?)
@@ -109,8 +111,8 @@ impl Session {
             return None;
         }
 
-        let stored = CreateView::parse(daybook_view::statement_of(self.definitions().get(&view.name)?)).ok()?;
-        let earlier = stored.time_zone();
+        let definitions = self.definitions();
+        let earlier = definitions.get(&view.name)?.view().ok()?.time_zone();
         (earlier != zone).then(|| {
             format!(
                 "materialized view \"{}\" had the time zone {earlier}, and now has that of this session, {zone}; dates \
@@ -136,10 +138,10 @@ impl Session {
     }
 
     /// Plans a view's SELECT and returns the definitions that it depends on, directly or indirectly.
-    pub(super) fn check_select(&mut self, select: &str) -> Result<Vec<String>, SqlError> {
+    pub(super) fn check_select(&mut self, select: &StoredQuery) -> Result<Vec<String>, SqlError> {
         let context = self.context();
         let names = Arc::new(self.names());
-        let query = QueryStatement::from_text(select)?;
+        let query = QueryStatement::stored(select)?;
         let planned = plan(&context, &names, &query, &[])?;
         if !planned.parameters.is_empty() {
             return Err(SqlError::new(sqlstate::UNDEFINED_PARAMETER, "a view cannot have parameters")

@@ -36,11 +36,11 @@ impl Session {
 
                 // Only the session's resolver refuses internal relations.
                 let context = self.context();
-                context.with_names(Arc::new(self.names())).plan(&view.select).map_err(moved)?;
+                context.with_names(Arc::new(self.names())).plan_stored(&view.select).map_err(moved)?;
                 Ok(lines(checked.operators.iter().map(operator_line)))
             }
             Kind::CreateView(view) => {
-                let query = QueryStatement::from_text(&view.select)?;
+                let query = QueryStatement::stored(&view.select)?;
                 self.explain_query(false, verbose, &query, parameters).await
             }
             _ => Err(SqlError::unsupported("EXPLAIN does not support this statement")),
@@ -88,7 +88,7 @@ impl Session {
     }
 
     pub(super) fn explain_view(&mut self, name: &str) -> Result<Answer, SqlError> {
-        let found = self.shared.shard.definitions().get(name).filter(|found| !is_internal(found)).cloned();
+        let found = self.shared.definitions().get(name).filter(|found| !is_internal(found)).cloned();
         let Some(view) = found.as_ref().and_then(|_| self.shared.views.view(name)) else {
             let error = match found {
                 Some(found) => SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is a {}", found.kind))

@@ -15,10 +15,10 @@ impl Session {
 
         let (kind, name) = (DefinitionKind::Function, CreateFunction::definition_name(&function.name));
         let replaced = self.definitions().get(&name).filter(|found| function.or_replace && found.kind == kind).cloned();
-        let replaced = replaced.map(|found| CreateFunction::parse(&found.text)).transpose()?;
+        let replaced = replaced.map(|found| found.function().cloned()).transpose()?;
 
         let names = Arc::new(self.names());
-        let checked = function.check(replaced.as_ref(), &self.context().with_names(Arc::clone(&names) as _));
+        let checked = function.check(replaced.as_deref(), &self.context().with_names(Arc::clone(&names) as _));
         checked.map_err(|error| SqlError { position: None, ..names.record_denial(error) })?;
         self.authorize_inputs(names.uses().reads)?;
 

@@ -10,10 +10,9 @@ use daybook_command::{
     AlterDefinition, ChangeDefinitions, CreateDefinition, DefinitionChange, DefinitionRefusal, DropDefinition,
 };
 use daybook_query::SqlError;
-use daybook_shards::Definitions;
+use daybook_sql_catalog::{SqlCatalog, UNCOMMITTED};
 use daybook_text::sqlstate;
 use daybook_types::{Lsn, TimestampMs};
-pub(crate) use daybook_view::UNCOMMITTED;
 use daybook_view::{Draft, DraftError};
 
 use super::write::RowChanges;
@@ -184,7 +183,7 @@ impl Session {
 
     /// Checks the draft against the current definitions and rights. Returns the definitions that it relies on.
     fn validate(&self, pending: &[Pending], draft: &Draft) -> Result<BTreeMap<String, Lsn>, SqlError> {
-        let mut trial = Definitions::clone(&self.definitions());
+        let mut trial = SqlCatalog::clone(&self.definitions());
         let expected = draft.expected(&trial).map_err(|error| refusal(&error))?;
         self.authorize_changes(pending)?;
 

@@ -3,15 +3,17 @@
 //! A view that the log cannot produce again is replaced or dropped only with `daybook.allow_data_loss`.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use daybook_auth::{Operation, Resource};
 use daybook_command::{ChangeDefinitions, DefinitionChange};
 use daybook_query::SqlError;
-use daybook_shards::{DefinitionKind, Definitions, ShardClient};
+use daybook_shards::{DefinitionKind, ShardClient};
+use daybook_sql_catalog::{SqlCatalog, UNCOMMITTED};
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
-use daybook_view::{Replacement, SnapshotError, UNCOMMITTED, ViewState, future_name_of};
+use daybook_view::{Replacement, SnapshotError, ViewState};
 
 use crate::define_error::{propose, refusal};
 use crate::privileges::INSUFFICIENT_PRIVILEGE;
@@ -37,7 +39,8 @@ impl Session {
     /// Returns when all members that are in sync can switch without a delay.
     pub(super) async fn build(&mut self, replacements: Vec<Replacement>) -> Result<Building, SqlError> {
         self.refuse_loss(&replacements).await?;
-        let started = tokio::spawn(Building::start(self.shared.shard.clone(), replacements)).await;
+        let started =
+            tokio::spawn(Building::start(self.shared.shard.clone(), self.shared.definitions(), replacements)).await;
         let building = started.map_err(|error| SqlError::internal(error.to_string()))??;
 
         for replacement in &building.replacements {
@@ -90,7 +93,7 @@ impl Session {
             return Ok(());
         }
 
-        let definitions = self.shared.shard.definitions();
+        let definitions = self.shared.definitions();
         for name in dropped_views(&definitions, changes) {
             let sink = daybook_sink::sink_of_view(&name);
             if sink.is_some_and(|sink| reads_no_query(sink, &definitions) || self.shared.views.copies_rows(&name)) {
@@ -170,21 +173,21 @@ impl Session {
 }
 
 /// Whether the sink `name` sends a table as it is. That is known even if its view has no plan.
-fn reads_no_query(name: &str, definitions: &Definitions) -> bool {
-    let sink = definitions.get(name).and_then(|stored| daybook_sink::SinkDefinition::parse(&stored.text).ok());
-    sink.is_some_and(|sink| !super::sink::has_query(&sink, definitions))
+fn reads_no_query(name: &str, definitions: &SqlCatalog) -> bool {
+    let sink = definitions.get(name).and_then(|stored| stored.sink().ok());
+    sink.is_some_and(|sink| !super::sink::has_query(sink, definitions))
 }
 
 /// The materialized views of `definitions` that `changes` drop, by their names before the changes.
 ///
 /// Replacements are omitted, because they have no readers yet.
-fn dropped_views(definitions: &Definitions, changes: &[DefinitionChange]) -> Vec<String> {
+fn dropped_views(definitions: &SqlCatalog, changes: &[DefinitionChange]) -> Vec<String> {
     if !changes.iter().any(|change| matches!(change, DefinitionChange::Drop(_))) {
         return Vec::new();
     }
 
     let views = definitions.of_kind(DefinitionKind::MaterializedView);
-    let views = views.filter(|view| future_name_of(view).is_none());
+    let views = views.filter(|view| view.future_name().is_none());
     let mut original_names: BTreeMap<_, _> = views.map(|view| (view.name.clone(), view.name.clone())).collect();
 
     let mut trial = definitions.clone();
@@ -207,9 +210,13 @@ fn dropped_views(definitions: &Definitions, changes: &[DefinitionChange]) -> Vec
 
 impl Building {
     /// Takes the place of replacements with the same names, whose statement then fails if it is still running.
-    async fn start(shard: ShardClient, replacements: Vec<Replacement>) -> Result<Self, SqlError> {
+    async fn start(
+        shard: ShardClient,
+        definitions: Arc<SqlCatalog>,
+        replacements: Vec<Replacement>,
+    ) -> Result<Self, SqlError> {
         let mut changes = Vec::new();
-        let mut definitions = Definitions::clone(&shard.definitions());
+        let mut definitions = SqlCatalog::clone(&definitions);
         for replacement in &replacements {
             if replacement.is_left_in(&definitions) {
                 definitions

@@ -1,7 +1,8 @@
 //! SHOW TABLES, SHOW VIEWS, SHOW CREATE and DESCRIBE. What the user may not describe does not exist for them.
 
 use daybook_query::SqlError;
-use daybook_shards::{Definition, DefinitionKind};
+use daybook_shards::DefinitionKind;
+use daybook_sql_catalog::CatalogItem;
 use daybook_text::{sqlstate, stored_name};
 
 use crate::catalog::pg::{pg_type, type_name};
@@ -39,7 +40,7 @@ impl Session {
     }
 
     /// The definitions for which `detail` returns the last column.
-    fn listed(&self, only: Option<&str>, detail: impl Fn(&Definition) -> Option<String>) -> Result<Rows, SqlError> {
+    fn listed(&self, only: Option<&str>, detail: impl Fn(&CatalogItem) -> Option<String>) -> Result<Rows, SqlError> {
         let definitions = self.definitions();
         if let Some(schema) = only.filter(|schema| !schema_exists(&definitions, schema)) {
             return Err(unknown_schema(schema));
@@ -64,7 +65,7 @@ impl Session {
         };
 
         match self.named_definition(&stored).filter(|found| self.privileges.sees(found)) {
-            Some(found) => Ok(vec![vec![stored, catalog::shown(&found, &self.shared.options.source_kinds)]]),
+            Some(found) => Ok(vec![vec![stored, found.shown(&self.shared.options.source_kinds)]]),
             None => Err(SqlError::new(code, format!("\"{}\" does not exist", stored_name(schema, name)))
                 .with_hint("daybook.definitions lists the definitions")),
         }

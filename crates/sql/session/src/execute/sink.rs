@@ -11,11 +11,11 @@ use daybook_command::{
     AlterDefinition, ChangeDefinitions, CreateDefinition, DefinitionChange, DefinitionKind, DefinitionRefusal,
     DropDefinition,
 };
-use daybook_query::{CreateView, SqlError};
-use daybook_shards::Definition;
+use daybook_query::{CreateView, SqlError, StoredQuery};
 use daybook_sink::{
     SinkAction, SinkAlteration, SinkControl, SinkDefinition, SinkInput, SinkStatement, SinkStatus, WaitToken,
 };
+use daybook_sql_catalog::{CatalogItem, SqlCatalog};
 use daybook_text::{quote_identifier, sqlstate};
 use daybook_types::Lsn;
 
@@ -137,7 +137,7 @@ impl Session {
     /// New options can direct rows and secrets to another place, so they need the same rights as a new sink.
     async fn alter_sink(
         &mut self,
-        stored: &Definition,
+        stored: &CatalogItem,
         sink: &SinkDefinition,
         has_new_options: bool,
     ) -> Result<Vec<String>, SqlError> {
@@ -191,7 +191,9 @@ impl Session {
         if let SinkInput::Topic(topic) = &sink.input {
             privileges.authorize_reads(&[Readable::Topic(topic.clone())])?;
         }
-        sink.input.select().map_or(Ok(vec![]), |select| self.check_select(&select).map_err(without_position))
+        sink.input
+            .select()
+            .map_or(Ok(vec![]), |select| self.check_select(&StoredQuery::new(&select)).map_err(without_position))
     }
 
     fn view_of_sink(&self, sink: &SinkDefinition) -> Result<Option<CreateDefinition>, SqlError> {
@@ -239,11 +241,9 @@ impl Session {
         waited(lsn, status.parked_rows)
     }
 
-    fn defined_sink(&self, name: &str) -> Result<(Arc<Definition>, SinkDefinition), SqlError> {
+    fn defined_sink(&self, name: &str) -> Result<(Arc<CatalogItem>, SinkDefinition), SqlError> {
         match self.definitions().get(name) {
-            Some(found) if found.kind == DefinitionKind::Sink => {
-                Ok((Arc::clone(found), SinkDefinition::parse(&found.text)?))
-            }
+            Some(found) if found.kind == DefinitionKind::Sink => Ok((Arc::clone(found), found.sink()?.clone())),
             Some(found) => {
                 Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is a {}, not a sink", found.kind)))
             }
@@ -275,7 +275,7 @@ fn without_position(error: SqlError) -> SqlError {
 }
 
 /// Whether the sink computes its rows with its own query, or with that of a plain view.
-pub(super) fn has_query(sink: &SinkDefinition, definitions: &daybook_shards::Definitions) -> bool {
+pub(super) fn has_query(sink: &SinkDefinition, definitions: &SqlCatalog) -> bool {
     match &sink.input {
         SinkInput::Query(_) => true,
         SinkInput::Relation(name) => definitions.get(name).is_some_and(|found| found.kind == DefinitionKind::View),

@@ -181,9 +181,11 @@ impl Session {
 
     /// Also returns the LSN of its last change.
     fn defined_source(&self, name: &str) -> Result<(SourceDefinition, Lsn), SqlError> {
-        match self.shared.shard.definitions().get(name) {
+        match self.shared.definitions().get(name) {
             Some(found) if found.kind == DefinitionKind::Source => Ok((
-                SourceDefinition::parse(&found.text, &self.shared.options.source_kinds)
+                found
+                    .source(&self.shared.options.source_kinds)
+                    .cloned()
                     .map_err(|error| SqlError::internal(error.to_string()))?,
                 found.altered,
             )),

@@ -13,7 +13,7 @@ use datafusion::common::DataFusionError;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::scalar::ScalarValue;
 use daybook_dataflow::ZBatch;
-use daybook_query::{SqlError, to_sql_error};
+use daybook_query::{SqlError, StoredQuery, to_sql_error};
 use daybook_shards::PastPosition;
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
@@ -63,11 +63,11 @@ impl Session {
         let (view, selection, temporary) = match selected {
             Some((view, selection)) => (view, selection.skipping(self.settings.skips_errors()), None),
             None => {
-                let select = self.search_path().qualify_query(&subscribe.select)?;
+                let select = StoredQuery::new(&self.search_path().qualify_query(&subscribe.select)?);
                 if !self.privileges.identity.is_administrator() {
                     let mut names = self.names();
                     // A temporary view does not see the definitions of an open transaction.
-                    names.definitions = self.shared.shard.definitions();
+                    names.definitions = self.shared.definitions();
                     uses = names.uses_of(&select)?;
                 }
                 let temporary =

@@ -13,12 +13,11 @@ use std::time::{Duration, Instant};
 
 use datafusion::scalar::ScalarValue;
 use daybook_auth::{Operation, Resource};
-use daybook_relation::{Relation, TableDefinition};
 use daybook_shards::{Cut, DefinitionKind};
 use daybook_text::sqlstate;
 use daybook_write::{Table, Writes};
 
-pub(super) use self::commit::{RowChanges, own_topic};
+pub(super) use self::commit::RowChanges;
 pub use self::copy_in::CopyIn;
 pub(crate) use self::plan::WritePlan;
 pub(crate) use self::reads::StatementReads;
@@ -127,9 +126,7 @@ impl Session {
     }
 
     fn tables_of_topic(&self, topic: &str) -> Vec<String> {
-        let definitions = self.definitions();
-        let tables = definitions.of_kind(DefinitionKind::Table).filter_map(|table| TableDefinition::of(table).ok());
-        tables.filter(|table| table.topic == topic).map(|table| table.name).collect()
+        self.definitions().tables().filter(|table| table.topic == topic).map(|table| table.name.clone()).collect()
     }
 
     /// The table with this name, if the user may write to it. Returns `known` if that is still its definition.
@@ -140,8 +137,7 @@ impl Session {
             return Err(SqlError::unknown_relation(&name));
         };
 
-        let relation = (found.kind == DefinitionKind::Table).then(|| self.shared.relation(&found)).transpose()?;
-        let Some(Relation::Table { definition, .. }) = relation.as_deref() else {
+        let Some(definition) = (found.kind == DefinitionKind::Table).then(|| found.table()).transpose()? else {
             return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("cannot change {} \"{name}\"", found.kind))
                 .with_hint("write to a table"));
         };
@@ -149,7 +145,7 @@ impl Session {
 
         match known.filter(|known| known.definition == *definition) {
             Some(known) => Ok(Arc::clone(known)),
-            None if daybook_source::CapturedTable::parse(&found.text).is_some() => Err(SqlError::new(
+            None if found.captured().is_some() => Err(SqlError::new(
                 sqlstate::WRONG_OBJECT_TYPE,
                 format!("cannot change table \"{name}\", which follows a source"),
             )

@@ -139,8 +139,7 @@ impl Editor<'_> {
 
     fn dropped_index(&mut self) -> Result<(), SqlError> {
         let path = self.path;
-        let exists =
-            |index: &str| path.definitions.all().any(|view| daybook_view::indexes_of(view).contains_key(index));
+        let exists = |index: &str| path.definitions.all().any(|view| view.indexes().contains_key(index));
 
         self.skip_options();
         if let (at, (None, name)) = (self.words.byte(), self.words.qualified_name()?) {

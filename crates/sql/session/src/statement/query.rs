@@ -1,7 +1,7 @@
 //! SELECT, VALUES and WITH, with the position in the log that they are to be read at.
 
 use datafusion::sql::sqlparser::ast::{Expr, Query, Value, ValueWithSpan};
-use daybook_query::{AsOf, SqlError, cut_as_of, parse_query, visit_expressions};
+use daybook_query::{AsOf, SqlError, StoredQuery, cut_as_of, parse_query, visit_expressions};
 use daybook_text::{TokenCursor, tokenize};
 
 /// A query with its optional AS OF clause.
@@ -23,6 +23,11 @@ impl QueryStatement {
     /// A query that the server has built. Its errors have no position.
     pub fn of(query: Query) -> Self {
         Self { query: Box::new(query), text: String::new(), as_of: None }
+    }
+
+    /// The query of a definition.
+    pub fn stored(select: &StoredQuery) -> Result<Self, SqlError> {
+        Ok(Self { text: select.text().to_owned(), ..Self::of(select.tree()?) })
     }
 
     /// The indexes of the parameters that the query has, apart from one in AS OF.

@@ -7,12 +7,11 @@ use daybook_command::{DefinitionChange, DefinitionRefusal};
 use daybook_query::{CreateView, SqlError};
 use daybook_relation::{TableDefinition, refuse_renamed_fields};
 use daybook_shards::{Definition, DefinitionKind};
+use daybook_sql_catalog::{Binding, CatalogItem};
 use daybook_text::sqlstate;
 
 use super::statement_text::{with_column, with_name, with_options, with_references};
 use super::{Draft, DraftError};
-use crate::binding::{Binding, future_name_of, indexes_of, statement_of};
-use crate::dependencies::{captured, inputs_first};
 
 /// Each index is updated with every change of its view.
 const INDEXES_PER_VIEW_MAX: usize = 32;
@@ -23,7 +22,7 @@ impl Draft {
         self.apply(DefinitionChange::Rename { name: name.to_owned(), to: to.to_owned() })?;
 
         // A captured table must keep its version, which is derived from the LSN of its last change.
-        if let Some(mut table) = captured(&old) {
+        if let Some(mut table) = old.captured().cloned() {
             table.extends.get_or_insert(old.altered.0);
             self.store(&*self.get(to)?, table.text(to), vec![])?;
         } else if old.uses.iter().all(|used| self.definitions.get(used).is_some()) {
@@ -45,13 +44,13 @@ impl Draft {
         let is_view = |kind| matches!(kind, DefinitionKind::View | DefinitionKind::MaterializedView);
         let mut rewritten = Vec::new();
 
-        for view in inputs_first(&self.definitions).into_iter().filter(|view| is_view(view.kind)) {
+        for view in self.definitions.inputs_first().into_iter().filter(|view| is_view(view.kind)) {
             let is_user = view.uses.iter().any(|used| vacated.contains_key(used));
-            if !is_user && self.base.get(&view.name) == Some(&view) || future_name_of(&view).is_some() {
+            if !is_user && self.base.get(&view.name) == Some(&view) || view.future_name().is_some() {
                 continue;
             }
 
-            let mut text = with_name(statement_of(&view), &view.name, &self.definitions)?;
+            let mut text = with_name(view.statement(), &view.name, &self.definitions)?;
             if is_user {
                 text = with_references(&text, &vacated, &self.definitions)?;
                 rewritten.push(view.name.clone());
@@ -74,21 +73,22 @@ impl Draft {
     /// `column` is a column definition of `CREATE TABLE`. Existing materialized views do not see it.
     pub fn add_column(&mut self, name: &str, column: &str) -> Result<(), DraftError> {
         let old = self.prepare_kind(name, DefinitionKind::Table)?;
-        if captured(&old).is_some() {
+        if old.captured().is_some() {
             let error = SqlError::unsupported(format!("the columns of table \"{name}\" follow its source"));
             return Err(error.with_hint("add the column in the upstream database").into());
         }
 
         let text = with_column(&old.text, column)?;
-        let (before, mut after) = (TableDefinition::parse(&old.text)?, TableDefinition::parse(&text)?);
+        let (before, mut after) =
+            (old.table()?, TableDefinition { created: old.created, ..TableDefinition::parse(&text)? });
         let added = after.columns.pop();
-        if added.as_ref().is_none_or(|added| !added.nullable || added.default.is_some()) || after != before {
+        if added.as_ref().is_none_or(|added| !added.nullable || added.default.is_some()) || after != *before {
             let error = SqlError::unsupported(
                 "only a column that allows NULL, has no DEFAULT and is not part of the key can be added",
             );
             return Err(error.with_hint("for other changes, create a second table over the same topic").into());
         }
-        refuse_renamed_fields(&before, added.as_slice(), self.views.shard())?;
+        refuse_renamed_fields(before, added.as_slice(), self.views.shard())?;
         self.store(&old, text, vec![])?;
 
         let plain = self.definitions.users(name).filter(|view| view.kind == DefinitionKind::View);
@@ -99,7 +99,7 @@ impl Draft {
     /// Gives the views of a table without a key new states, because its topic cannot express the removal of a row.
     pub fn truncate(&mut self, name: &str) -> Result<(), DraftError> {
         let Definition { kind, name, text, uses, .. } =
-            Definition::clone(&*self.prepare_kind(name, DefinitionKind::Table)?);
+            self.prepare_kind(name, DefinitionKind::Table)?.stored().clone();
         self.redefined.insert(name.clone());
 
         // With this change, a view that is created before the commit is a conflict.
@@ -116,7 +116,7 @@ impl Draft {
             return Err(error.with_hint("use CREATE OR REPLACE MATERIALIZED VIEW, which builds the view again").into());
         }
 
-        let (statement, binding) = (with_options(statement_of(&old), options)?, Binding::of(&old));
+        let (statement, binding) = (with_options(old.statement(), options)?, Binding::of(&old));
 
         self.views.check_options(
             &CreateView::parse(&statement)?,
@@ -140,7 +140,7 @@ impl Draft {
             return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message).into());
         }
         binding.indexes.insert(name.to_owned(), columns.to_vec());
-        self.store(&old, binding.text(statement_of(&old)), old.uses.clone())
+        self.store(&old, binding.text(old.statement()), old.uses.clone())
     }
 
     pub fn drop_index(&mut self, view: &str, name: &str) -> Result<(), DraftError> {
@@ -148,16 +148,16 @@ impl Draft {
         let mut binding = Binding::of(&old);
 
         binding.indexes.remove(name);
-        self.store(&old, binding.text(statement_of(&old)), old.uses.clone())
+        self.store(&old, binding.text(old.statement()), old.uses.clone())
     }
 
     /// The view that has an index with this name.
     pub fn view_of_index(&self, name: &str) -> Option<String> {
-        let mut views = self.definitions.all().filter(|view| future_name_of(view).is_none());
-        views.find(|view| indexes_of(view).contains_key(name)).map(|view| view.name.clone())
+        let mut views = self.definitions.all().filter(|view| view.future_name().is_none());
+        views.find(|view| view.indexes().contains_key(name)).map(|view| view.name.clone())
     }
 
-    fn prepare_kind(&mut self, name: &str, kind: DefinitionKind) -> Result<Arc<Definition>, DraftError> {
+    fn prepare_kind(&mut self, name: &str, kind: DefinitionKind) -> Result<Arc<CatalogItem>, DraftError> {
         let found = self.prepare(name)?;
         if found.kind != kind {
             let cause = DefinitionRefusal::OtherKind { kind: found.kind, name: name.to_owned() };

@@ -6,12 +6,11 @@
 use std::collections::BTreeMap;
 
 use daybook_command::{CreateDefinition, DefinitionChange, DefinitionRefusal, DropDefinition};
-use daybook_shards::{DefinitionKind, Definitions};
+use daybook_shards::DefinitionKind;
+use daybook_sql_catalog::{Binding, Origin, SqlCatalog};
 use daybook_types::Lsn;
 
 use super::{Draft, DraftError};
-use crate::binding::{Binding, Origin, future_name_of, statement_of};
-use crate::dependencies::inputs_first;
 
 /// A state that must be built before a draft is applied.
 #[derive(Clone, Debug)]
@@ -30,8 +29,8 @@ impl Replacement {
     }
 
     /// Whether an earlier statement has left a replacement with this name.
-    pub fn is_left_in(&self, definitions: &Definitions) -> bool {
-        definitions.get(&self.create.name).is_some_and(|found| future_name_of(found).is_some())
+    pub fn is_left_in(&self, definitions: &SqlCatalog) -> bool {
+        definitions.get(&self.create.name).is_some_and(|found| found.future_name().is_some())
     }
 }
 
@@ -48,14 +47,14 @@ impl Draft {
 
         let (replaces, first_origin) = (old.state().map(str::to_owned), Some(old.bound_at()));
         let new = Binding { origin: None, switched: None, replaces, first_origin, ..old };
-        self.store(&view, new.text(statement_of(&view)), view.uses.clone())
+        self.store(&view, new.text(view.statement()), view.uses.clone())
     }
 
     /// `purpose` becomes a part of the temporary names.
     pub(crate) fn replacements_for(&self, purpose: &str) -> Vec<Replacement> {
         let (mut names_in_log, mut replacements) = (self.names_in_log(), Vec::new());
 
-        for view in inputs_first(&self.definitions).iter().filter(|view| view.kind == DefinitionKind::MaterializedView)
+        for view in self.definitions.inputs_first().iter().filter(|view| view.kind == DefinitionKind::MaterializedView)
         {
             let mut binding = Binding::of(view);
             if binding.origin.is_some() {
@@ -71,7 +70,7 @@ impl Draft {
             let discards = names_in_log.insert(view.name.clone(), name.clone());
 
             let binding = Binding { future_name: Some(view.name.clone()), replaces: None, ..binding };
-            let create = CreateDefinition { kind: view.kind, name, text: binding.text(statement_of(view)), uses };
+            let create = CreateDefinition { kind: view.kind, name, text: binding.text(view.statement()), uses };
             replacements.push(Replacement { view: view.name.clone(), discards, create });
         }
 
@@ -83,7 +82,7 @@ impl Draft {
         for Replacement { view, create, .. } in replacements {
             let view = self.get(view)?;
             let binding = Binding { origin: Some(Origin::new(&create.name, lsn)), ..Binding::of(&view) };
-            self.store(&view, binding.text(statement_of(&view)), view.uses.clone())?;
+            self.store(&view, binding.text(view.statement()), view.uses.clone())?;
         }
 
         self.changes.splice(..0, replacements.iter().rev().map(|replacement| replacement.removal().into()));
@@ -92,7 +91,7 @@ impl Draft {
 
     /// The definitions that the changes rely on, each with the LSN of its last change. Fails if `current` has other
     /// versions of them, or other users of one that is altered.
-    pub fn expected(&self, current: &Definitions) -> Result<BTreeMap<String, Lsn>, DefinitionRefusal> {
+    pub fn expected(&self, current: &SqlCatalog) -> Result<BTreeMap<String, Lsn>, DefinitionRefusal> {
         let mut expected = BTreeMap::new();
         for change in self.changes() {
             let (name, uses, has_users) = match change {
@@ -101,7 +100,7 @@ impl Draft {
                 DefinitionChange::Alter(alter) => (&alter.name, &alter.uses[..], true),
                 DefinitionChange::Rename { name, .. } => (name, &[][..], true),
             };
-            let users = current.users(name).filter(|user| has_users && future_name_of(user).is_none());
+            let users = current.users(name).filter(|user| has_users && user.future_name().is_none());
             let schema = self.base.get(&format!("{}.", self.base.split_name(name).0)).map(|schema| &schema.name);
 
             for other in uses.iter().chain([name]).chain(schema).chain(users.map(|user| &user.name)) {

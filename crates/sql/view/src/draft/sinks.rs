@@ -3,8 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use daybook_shards::{Definition, DefinitionKind};
-use daybook_sink::{SinkDefinition, SinkInput};
+use datafusion::sql::sqlparser::ast::{Expr, SelectItem, Value};
+use daybook_query::{StoredQuery, build};
+use daybook_shards::DefinitionKind;
+use daybook_sink::SinkInput;
+use daybook_sql_catalog::CatalogItem;
 
 use super::statement_text::with_references;
 use super::{Draft, DraftError};
@@ -16,7 +19,7 @@ impl Draft {
         let sinks = definitions.of_kind(DefinitionKind::Sink);
 
         for stored in sinks.filter(|sink| sink.uses.iter().any(|used| new_names.contains_key(used))) {
-            let mut sink = SinkDefinition::parse(&stored.text)?;
+            let mut sink = stored.sink()?.clone();
             match &mut sink.input {
                 SinkInput::Relation(name) => *name = current(name),
                 SinkInput::Query(select) => {
@@ -31,13 +34,14 @@ impl Draft {
     }
 
     /// Fails if the query of the sink can no longer be planned, or has lost a column of the key.
-    pub(super) fn update_sink(&mut self, stored: &Definition) -> Result<(), DraftError> {
-        let sink = SinkDefinition::parse(&stored.text)?;
+    pub(super) fn update_sink(&mut self, stored: &CatalogItem) -> Result<(), DraftError> {
+        let sink = stored.sink()?;
         let Some(select) = sink.input.select() else { return Ok(()) };
-        let key = sink.key.iter().flatten().map(|column| format!(", {}", daybook_text::quote_identifier(column)));
+        let key = sink.key.iter().flatten().map(|column| SelectItem::UnnamedExpr(build::column("input", column)));
 
-        let mut uses =
-            self.planner().uses_of(&format!("SELECT 1{} FROM ({select}) AS input", String::from_iter(key)))?;
+        let list = [build::item(Expr::value(Value::Null), "pg_0")].into_iter().chain(key).collect();
+        let rows = build::subquery(StoredQuery::new(&select).tree()?, "input");
+        let mut uses = self.planner().uses_of(build::select(list, vec![rows], None))?;
         uses.extend(stored.uses.iter().find(|used| **used == sink.view_name()).cloned());
         self.store(stored, stored.text.clone(), uses)
     }

@@ -11,15 +11,14 @@ use std::time::{Duration, Instant};
 use daybook_account::{Account, Owner};
 use daybook_query::SqlError;
 use daybook_relation::Relation;
-use daybook_shards::{Definition, DefinitionKind, Definitions};
+use daybook_shards::{DefinitionKind, Definitions};
+use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog};
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
 
 use super::{Inner, Running, Set, StateStart};
-use crate::binding::Binding;
 use crate::compiled::{Compiled, Shape};
 use crate::definition::ViewDefinition;
-use crate::dependencies::{captured, inputs_first};
 use crate::dump::state_name;
 use crate::links::{Links, Role, UpstreamLink};
 use crate::planner::Planner;
@@ -58,7 +57,7 @@ impl Inner {
         let mut set = self.running.lock();
         self.remove_replaced(&mut set, REPLACED_KEPT);
 
-        let definitions = self.shard.definitions();
+        let definitions = self.definitions.current();
         if set.is_closed || set.definitions.as_ref().is_some_and(|known| Arc::ptr_eq(known, &definitions)) {
             return;
         }
@@ -73,7 +72,7 @@ impl Inner {
 
         let running = std::mem::take(&mut set.views).into_values();
         let mut by_state: BTreeMap<_, _> = running.map(|running| (state_name(&running.dir), running)).collect();
-        for view in inputs_first(&definitions).iter().filter(|view| view.kind == DefinitionKind::MaterializedView) {
+        for view in definitions.inputs_first().iter().filter(|view| view.kind == DefinitionKind::MaterializedView) {
             let binding = Binding::of(view);
             let known = binding.state().and_then(|state| by_state.remove(state));
             let running = match plans.remove(&view.name) {
@@ -108,11 +107,11 @@ impl Inner {
     /// Lets the views that no change of definitions affects advance, without waiting for the plans of other views.
     pub(super) fn continue_unchanged(&self) {
         let set = self.running.lock();
-        let definitions = self.shard.definitions();
+        let definitions = self.definitions.current();
         let Some(known) = set.definitions.as_ref().filter(|known| !Arc::ptr_eq(known, &definitions)) else { return };
 
         let mut unchanged = BTreeSet::new();
-        for definition in inputs_first(&definitions) {
+        for definition in definitions.inputs_first() {
             let is_known = known.get(&definition.name) == Some(&definition);
             if is_known && definition.uses.iter().all(|used| unchanged.contains(used)) {
                 unchanged.insert(definition.name.clone());
@@ -124,14 +123,14 @@ impl Inner {
         for view in defined.chain(temporary) {
             let links = view.links();
             let is_affected = links.upstreams.iter().any(|link| !unchanged.contains(&link.name));
-            if !is_affected && !Arc::ptr_eq(&links.definitions, &definitions) {
-                view.set_links(Links { definitions: Arc::clone(&definitions), ..Links::clone(&links) });
+            if !is_affected && !Arc::ptr_eq(&links.definitions, definitions.stored()) {
+                view.set_links(Links { definitions: Arc::clone(definitions.stored()), ..Links::clone(&links) });
             }
         }
     }
 
     /// Plans the views that do not run with a current plan. Returns the plans by the names of the views.
-    fn plan_changed(&self, definitions: &Arc<Definitions>) -> BTreeMap<String, NewPlan> {
+    fn plan_changed(&self, definitions: &Arc<SqlCatalog>) -> BTreeMap<String, NewPlan> {
         let basis_of = |running: &Running| {
             let (state, shape) = running.shape()?;
             Some((state, (running.planned.as_ref()?.basis.clone(), shape)))
@@ -140,7 +139,7 @@ impl Inner {
 
         let mut plans = BTreeMap::new();
         let mut by_name = BTreeMap::<String, (String, Arc<Shape>)>::new();
-        for view in inputs_first(definitions).iter().filter(|view| view.kind == DefinitionKind::MaterializedView) {
+        for view in definitions.inputs_first().iter().filter(|view| view.kind == DefinitionKind::MaterializedView) {
             let binding = Binding::of(view);
             let state = binding.state().unwrap_or_default();
             let shapes = binding.results().filter_map(|name| by_name.get(name).cloned()).collect();
@@ -167,9 +166,9 @@ impl Inner {
     fn plan_in_account(
         &self,
         basis: Basis,
-        view: &Definition,
+        view: &CatalogItem,
         binding: &Binding,
-        definitions: &Arc<Definitions>,
+        definitions: &Arc<SqlCatalog>,
     ) -> NewPlan {
         let id = account_id(binding);
         if let Some(reason) = self.suspension(id) {
@@ -177,7 +176,7 @@ impl Inner {
         }
 
         let account = Account::open(Owner::View { id, name: view.name.clone(), is_planning: true });
-        account.run(|| catching_panics(|| self.plan(basis, binding, definitions))).map_err(|error| {
+        account.run(|| catching_panics(|| self.plan(basis, view, binding, definitions))).map_err(|error| {
             let error = with_current_columns(error, binding, definitions);
             format!("its query can't be planned: {error}; change it with CREATE OR REPLACE MATERIALIZED VIEW")
         })
@@ -205,9 +204,9 @@ impl Inner {
         set: &mut Set,
         mut known: Option<Running>,
         plan: NewPlan,
-        definition: &Definition,
+        definition: &CatalogItem,
         binding: &Binding,
-        definitions: &Arc<Definitions>,
+        definitions: &Arc<SqlCatalog>,
     ) -> Running {
         let dir = self.dir.join(binding.state().unwrap_or_default());
         let is_unchanged = |known: &mut Running| match (&known.planned, &plan) {
@@ -251,13 +250,12 @@ impl Inner {
     fn plan(
         &self,
         basis: Basis,
+        view: &CatalogItem,
         binding: &Binding,
-        definitions: &Arc<Definitions>,
+        definitions: &Arc<SqlCatalog>,
     ) -> Result<(Planned, Compiled), SqlError> {
-        let view = ViewDefinition {
-            select: binding.select.clone(),
-            ..ViewDefinition::parse(&basis.text, self.options.retain)?
-        };
+        let view =
+            ViewDefinition { select: binding.select.clone(), ..ViewDefinition::of(view.view()?, self.options.retain)? };
         let compiled = Planner::new(Arc::clone(definitions), basis.shapes.clone()).plan(binding)?;
 
         let (shape, inputs) = (Arc::new(compiled.shape()?), compiled.inputs.clone());
@@ -267,7 +265,7 @@ impl Inner {
 }
 
 impl Set {
-    fn links_of(&self, running: &Running, binding: &Binding, definitions: &Arc<Definitions>) -> Links {
+    fn links_of(&self, running: &Running, binding: &Binding, definitions: &Arc<SqlCatalog>) -> Links {
         let shared = &running.shared;
         let results = running.planned.iter().flat_map(|planned| &planned.results);
         let upstreams = results.filter_map(|name| self.link(shared, &binding.inputs.get(name)?.name, definitions));
@@ -285,7 +283,7 @@ impl Set {
             None => Role::Current { since: binding.switched.unwrap_or(Lsn(0)), predecessor },
         };
         let origin = binding.origin.as_ref().map(|origin| origin.lsn).unwrap_or_default();
-        Links { definitions: Arc::clone(definitions), upstreams: upstreams.collect(), indexes, role, origin }
+        Links { definitions: Arc::clone(definitions.stored()), upstreams: upstreams.collect(), indexes, role, origin }
     }
 
     /// A temporary view keeps its link to a view whose name is gone, and stops with that view.
@@ -294,10 +292,10 @@ impl Set {
 
         let renew = |old: &UpstreamLink| self.link(temporary, &old.name, &definitions).unwrap_or_else(|| old.clone());
         let upstreams = temporary.links().upstreams.iter().map(renew).collect();
-        temporary.set_links(Links { definitions, upstreams, ..Links::default() });
+        temporary.set_links(Links { definitions: Arc::clone(definitions.stored()), upstreams, ..Links::default() });
     }
 
-    pub(super) fn link(&self, reader: &Shared, name: &str, definitions: &Definitions) -> Option<UpstreamLink> {
+    pub(super) fn link(&self, reader: &Shared, name: &str, definitions: &SqlCatalog) -> Option<UpstreamLink> {
         let view = Arc::clone(&self.views.get(name)?.shared);
         let known = reader.links().upstreams.iter().find(|link| Arc::ptr_eq(&link.view, &view)).map(|link| link.since);
         Some(UpstreamLink { name: name.to_owned(), view, since: known.unwrap_or(definitions.get(name)?.altered) })
@@ -316,9 +314,9 @@ fn account_id(binding: &Binding) -> u64 {
 }
 
 /// The planner lists the columns that the view sees. A replacement also sees those that were added since.
-fn with_current_columns(error: SqlError, binding: &Binding, definitions: &Definitions) -> SqlError {
+fn with_current_columns(error: SqlError, binding: &Binding, definitions: &SqlCatalog) -> SqlError {
     let tables = binding.inputs.values().filter_map(|input| {
-        let table = captured(definitions.get(&input.name)?)?;
+        let table = definitions.get(&input.name)?.captured()?;
         Some(format!("\"{}\" now has the columns {}", input.name, table.column_names().join(", ")))
     });
     let tables: Vec<_> = tables.collect();

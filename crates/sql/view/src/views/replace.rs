@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use daybook_relation::Relation;
-use daybook_shards::{DefinitionKind, Definitions, ViewReport};
+use daybook_shards::{DefinitionKind, ViewReport};
+use daybook_sql_catalog::{Binding, SqlCatalog};
 use daybook_text::{SqlError, sqlstate};
 use daybook_types::NodeId;
 
 use super::Views;
-use crate::binding::Binding;
 use crate::dump::state_name;
 use crate::planner::Planner;
 use crate::removed_input::{Completeness, StoredInput, ViewOrigin};
@@ -38,12 +38,12 @@ impl Views {
 
     /// Whether the view only filters and converts single rows of its inputs. False if it has no plan.
     pub fn copies_rows(&self, name: &str) -> bool {
-        self.planner(self.inner.shard.definitions()).shape_of(name, true).is_ok_and(|shape| !shape.combines_rows)
+        self.planner(self.definitions()).shape_of(name, true).is_ok_and(|shape| !shape.combines_rows)
     }
 
     /// Fails if the query of the materialized view `name` has another plan in `time_zone` than in the view's own zone.
     pub fn check_time_zone(&self, name: &str, time_zone: &str) -> Result<(), SqlError> {
-        let definitions = self.inner.shard.definitions();
+        let definitions = self.definitions();
         let Some(view) = definitions.get(name).filter(|view| view.kind == DefinitionKind::MaterializedView) else {
             return Ok(());
         };
@@ -81,7 +81,7 @@ impl Views {
         set.views.values().any(|running| running.dir.ends_with(state) && running.shared.is_stopped())
     }
 
-    pub(crate) fn planner(&self, definitions: Arc<Definitions>) -> Planner {
+    pub(crate) fn planner(&self, definitions: Arc<SqlCatalog>) -> Planner {
         self.inner.follow_definitions();
         Planner::new(definitions, self.inner.running.lock().views.values().filter_map(super::Running::shape).collect())
     }
@@ -98,7 +98,7 @@ impl Views {
 
     /// `None` if no materialized view has that name.
     fn origin_of(&self, name: &str) -> Option<ViewOrigin> {
-        let definitions = self.inner.shard.definitions();
+        let definitions = self.definitions();
         let view = definitions.get(name).filter(|view| view.kind == DefinitionKind::MaterializedView)?;
 
         Some(ViewOrigin::of(&Binding::of(view), &definitions))

@@ -6,9 +6,10 @@ use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::util::display::{ArrayFormatter, FormatOptions};
 use datafusion::catalog::TableProvider;
 use datafusion::physical_plan::collect;
-use daybook_query::{CreateView, Named, Names, QueryContext, SqlError};
-use daybook_relation::{Relation, RelationTable, TableDefinition};
+use daybook_query::{Named, Names, QueryContext, SqlError};
+use daybook_relation::{Relation, RelationTable};
 use daybook_shards::{Cut, DefinitionKind, ShardClient, ShardHandle};
+use daybook_sql_catalog::SqlCatalog;
 
 #[derive(Debug)]
 struct AsOf {
@@ -24,12 +25,10 @@ impl AsOf {
 
 impl Names for AsOf {
     fn relation(&self, _schema: Option<&str>, name: &str) -> Result<Option<Named>, SqlError> {
-        let definitions = self.shard.definitions();
+        let definitions = SqlCatalog::new(self.shard.definitions());
         Ok(definitions.get(name).map(|definition| match definition.kind {
-            DefinitionKind::Table => {
-                Named::Table(self.table(Relation::table(TableDefinition::of(definition).unwrap())))
-            }
-            _ => Named::View { select: CreateView::parse(&definition.text).unwrap().select },
+            DefinitionKind::Table => Named::Table(self.table(Relation::clone(definition.relation().unwrap()))),
+            _ => Named::View { select: definition.view().unwrap().select.clone() },
         }))
     }
 

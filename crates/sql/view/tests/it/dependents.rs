@@ -41,7 +41,7 @@ async fn trim(node: &Node, topic: &str) {
 }
 
 async fn change(node: &Node, edit: impl FnOnce(&mut Draft)) {
-    let mut draft = Draft::new(node.views.clone(), node.shard.definitions());
+    let mut draft = Draft::new(node.views.clone(), node.views.definitions());
     edit(&mut draft);
     draft.finish().unwrap();
     node.propose(ChangeDefinitions { expected: vec![], changes: draft.changes().cloned().collect() }.into()).await;

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use daybook_command::AdvanceWatermark;
-use daybook_relation::TableDefinition;
 use daybook_types::Lsn;
 use daybook_view::ViewOptions;
 use xxhash_rust::xxh3::xxh3_64;
@@ -42,7 +41,7 @@ async fn node() -> Node {
 }
 
 async fn advance_watermark(node: &Node, seconds: i64) {
-    let table = TableDefinition::of(node.shard.definitions().get("t").unwrap()).unwrap();
+    let table = node.views.definitions().get("t").unwrap().table().unwrap().clone();
     let id = table.watermark_id(node.topic_id("t")).unwrap();
     let advance = AdvanceWatermark { table: table.name, id, time_us: seconds * 1_000_000, timely: Lsn(0)..Lsn(0) };
     assert!(node.shard.propose(advance).await.unwrap());

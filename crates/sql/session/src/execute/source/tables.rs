@@ -51,9 +51,9 @@ impl Session {
         let mut tables = control.tables(&source).await?;
 
         let definitions = self.definitions();
-        let captured = definitions.of_kind(DefinitionKind::Table).filter_map(|table| CapturedTable::parse(&table.text));
+        let captured = definitions.of_kind(DefinitionKind::Table).filter_map(|table| table.captured());
         let followed: BTreeSet<_> =
-            captured.filter(|table| table.source == source.name).map(|table| table.upstream).collect();
+            captured.filter(|table| table.source == source.name).map(|table| table.upstream.clone()).collect();
         tables
             .retain(|table| source.takes(&table.name) && !table.columns.is_empty() && !followed.contains(&table.name));
 

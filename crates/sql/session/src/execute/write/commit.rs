@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use daybook_auth::{Operation, Resource};
 use daybook_command::{ChangeDefinitions, DropDefinition, Stage};
-use daybook_relation::TableDefinition;
-use daybook_shards::{Cut, Definition, DefinitionKind, Definitions};
+use daybook_shards::{Cut, DefinitionKind};
+use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
 use daybook_text::sqlstate;
 use daybook_types::TopicId;
-use daybook_view::{Draft, UNCOMMITTED};
+use daybook_view::Draft;
 use daybook_write::{Commit, CommitError, Writes};
 
 use crate::SqlError;
@@ -160,8 +160,8 @@ impl Session {
     /// Adds the topics of the tables that `draft` creates and drops.
     pub(in crate::execute) fn add_topic_changes(&self, draft: &Draft, rows: &mut RowChanges) -> Result<(), SqlError> {
         // Other sessions can have defined tables since the draft began.
-        let before = self.shared.shard.definitions();
-        let mut after = Definitions::clone(&before);
+        let before = self.shared.definitions();
+        let mut after = SqlCatalog::clone(&before);
         for change in draft.changes() {
             after.change(change, UNCOMMITTED, Default::default()).map_err(|error| refusal(&error))?;
         }
@@ -179,12 +179,12 @@ impl Session {
 }
 
 /// The topics of the dropped tables, except those that another table still reads.
-pub(super) fn freed_topics(before: &Definitions, after: &Definitions) -> BTreeSet<String> {
+pub(super) fn freed_topics(before: &SqlCatalog, after: &SqlCatalog) -> BTreeSet<String> {
     let changed = before.all().filter(|old| after.get(&old.name).is_none_or(|new| new.altered != old.altered));
     let mut freed: BTreeSet<_> = changed.filter_map(own_topic).collect();
     for table in after.of_kind(DefinitionKind::Table) {
         if !freed.is_empty()
-            && let Ok(table) = TableDefinition::of(table)
+            && let Ok(table) = table.table()
             && (table.created != UNCOMMITTED || table.own_topic.is_none())
         {
             freed.remove(&table.topic);
@@ -193,7 +193,6 @@ pub(super) fn freed_topics(before: &Definitions, after: &Definitions) -> BTreeSe
     freed
 }
 
-pub(in crate::execute) fn own_topic(definition: &Arc<Definition>) -> Option<String> {
-    let table = TableDefinition::of(Some(definition).filter(|found| found.kind == DefinitionKind::Table)?).ok()?;
-    table.own_topic.map(|_| table.topic)
+pub(super) fn own_topic(definition: &Arc<CatalogItem>) -> Option<String> {
+    definition.own_topic().map(str::to_owned)
 }

@@ -93,8 +93,7 @@ impl Session {
     /// A renamed table keeps its topic. A new table with the former name then gets a topic with a number.
     fn choose_topic(&mut self, table: &TableDefinition, options: &OwnTopic) -> Result<TopicName, SqlError> {
         let (definitions, catalog) = (self.definitions(), self.shared.shard.catalog());
-        let owned: BTreeSet<_> =
-            definitions.all().filter(|other| other.text.contains(&table.topic)).filter_map(own_topic).collect();
+        let owned: BTreeSet<_> = definitions.all().filter_map(own_topic).collect();
         let mut names =
             [table.topic.clone()].into_iter().chain((2..).map(|number: usize| format!("{}_{number}", table.topic)));
         let name = names.find(|name| options.is_named || !owned.contains(name)).unwrap_or_default();

@@ -1,7 +1,6 @@
 //! Notes from which topics a write has computed its rows, so that an erasure can follow them (decisions 144 and 145).
 
 use daybook_command::{Derivation, DerivedFrom};
-use daybook_sink::SinkDefinition;
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
 use daybook_view::ViewHandle;
@@ -85,8 +84,8 @@ impl Session {
             is_read("parked_rows") && sink.parked_rows > 0 || is_read("sinks") && sink.last_error.is_some()
         });
         for status in sinks {
-            let sink = shared.shard.definitions().get(&status.name).map(|stored| SinkDefinition::parse(&stored.text));
-            views.extend(sink.and_then(|sink| shared.views.view_of_sink(&sink.ok()?)));
+            let sink = shared.definitions().get(&status.name).cloned();
+            views.extend(sink.and_then(|sink| shared.views.view_of_sink(sink.sink().ok()?)));
 
             let catalog = shared.shard.catalog();
             if let Some(topic) =

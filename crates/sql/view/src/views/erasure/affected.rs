@@ -4,27 +4,26 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use daybook_catalog::Catalog;
-use daybook_relation::{Relation, TableDefinition};
-use daybook_shards::{Definition, DefinitionKind, Definitions, Erasure, Erasures};
+use daybook_relation::Relation;
+use daybook_shards::{DefinitionKind, Erasure, Erasures};
+use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog};
 use daybook_types::{Lsn, TopicId};
 
 use super::rebuilds::PURPOSE;
 use super::{before, erasures_of};
 use crate::Views;
-use crate::binding::Binding;
-use crate::dependencies::inputs_first;
 use crate::shared::Shared;
 
 /// All materialized views, as of definitions that are not older than the erasures.
 pub(super) struct Survey {
     pub erasures: Arc<Erasures>,
-    pub definitions: Arc<Definitions>,
+    pub definitions: Arc<SqlCatalog>,
     pub catalog: Arc<Catalog>,
     pub views: BTreeMap<String, SurveyedView>,
 }
 
 pub(super) struct SurveyedView {
-    pub definition: Arc<Definition>,
+    pub definition: Arc<CatalogItem>,
     pub shared: Arc<Shared>,
     pub state: String,
     pub is_replacement: bool,
@@ -66,7 +65,7 @@ impl Views {
 
         let set = self.inner.running.lock();
         let definitions = set.definitions.clone().filter(|_| !set.is_closed)?;
-        let running = Vec::from_iter(inputs_first(&definitions).into_iter().filter_map(|definition| {
+        let running = Vec::from_iter(definitions.inputs_first().into_iter().filter_map(|definition| {
             let running = set.views.get(&definition.name)?;
             let inputs = running.planned.as_ref().map(|planned| planned.inputs.clone());
             Some((definition, Arc::clone(&running.shared), inputs))
@@ -108,14 +107,14 @@ impl Survey {
     /// The place and the topic of each table over a derived topic. The place of a topic with the same name is enough.
     pub fn derived_tables(&self) -> impl Iterator<Item = (String, TopicId)> {
         self.definitions.of_kind(DefinitionKind::Table).filter_map(|definition| {
-            let table = TableDefinition::of(definition).ok().filter(|table| table.topic != definition.name)?;
+            let table = definition.table().ok().filter(|table| table.topic != definition.name)?;
             let topic = self.catalog.topic(&table.topic).filter(|topic| !topic.derived_from.is_empty())?;
             Some((format!("table {}", definition.name), topic.id))
         })
     }
 
     /// The views that it reads must have been judged.
-    fn judge(&self, definition: Arc<Definition>, shared: Arc<Shared>, topics: BTreeSet<TopicId>) -> SurveyedView {
+    fn judge(&self, definition: Arc<CatalogItem>, shared: Arc<Shared>, topics: BTreeSet<TopicId>) -> SurveyedView {
         let binding = Binding::of(&definition);
         let (state, origin) = binding.origin.clone().map(|origin| (origin.state, origin.lsn)).unwrap_or_default();
         let read = binding.results().filter_map(|name| self.views.get(name));

@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use daybook_shards::{Definition, DefinitionKind, Erasure, PlaceReport};
+use daybook_shards::{DefinitionKind, Erasure, PlaceReport};
 use daybook_sink::{SinkDefinition, WrittenPlaces};
+use daybook_sql_catalog::{Binding, CatalogItem};
 use daybook_types::{Lsn, TopicId};
 use serde::Deserialize;
 use uuid::Uuid;
@@ -13,7 +14,6 @@ use super::affected::{Condition, Survey, SurveyedView};
 use super::follow_ups::{FollowUps, follow_up_id, is_follow_up_of};
 use super::{before, erasures_of, place};
 use crate::Views;
-use crate::binding::Binding;
 use crate::changelog::has_foreign_records;
 use crate::sink_input::view_of;
 
@@ -28,7 +28,7 @@ const KINDS_WITH_HISTORY: [&str; 4] = ["files", "iceberg", "kafka", "webhook"];
 pub(super) struct Output<'s> {
     pub place: String,
     /// Of the view with the changelog, or of the sink.
-    definition: &'s Definition,
+    definition: &'s CatalogItem,
     /// That of `topic`, or else of the sink.
     id: Uuid,
     /// `None` for a sink that appends.
@@ -56,7 +56,7 @@ impl Views {
 
     /// The LSN at which an erasure gave the view of a sink its current state.
     pub fn sink_rebuilt_at(&self, sink: &SinkDefinition) -> Option<Lsn> {
-        let definitions = self.shard().definitions();
+        let definitions = self.definitions();
         Binding::of(definitions.get(&view_of(sink, &definitions)?)?).rebuilt_at()
     }
 
@@ -149,15 +149,15 @@ impl Views {
         });
 
         let sinks = survey.definitions.of_kind(DefinitionKind::Sink).filter_map(|definition| {
-            let sink = SinkDefinition::parse(&definition.text).ok()?;
-            let view = view_of(&sink, &survey.definitions).and_then(|name| survey.views.get(&name));
+            let sink = definition.sink().ok()?;
+            let view = view_of(sink, &survey.definitions).and_then(|name| survey.views.get(&name));
             let inputs = match view {
                 Some(view) => view.all_topics.clone(),
                 None => BTreeSet::from([self.shard().sink(sink.name.clone()).needed?.topic]),
             };
 
             let topic = view.and(sink.written_topic()).and_then(find);
-            let (id, remains) = (topic.as_ref().map_or(sink.id, |(topic, _)| topic.0), remains(&sink, view.is_some()));
+            let (id, remains) = (topic.as_ref().map_or(sink.id, |(topic, _)| topic.0), remains(sink, view.is_some()));
             Some(Output { place: format!("sink {}", sink.name), definition, id, view, inputs, topic, remains })
         });
         changelogs.chain(sinks).collect()

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use daybook_query::SqlError;
 use daybook_relation::TableDefinition;
-use daybook_shards::{DefinitionKind, Definitions, ErasurePlace};
+use daybook_shards::ErasurePlace;
+use daybook_sql_catalog::SqlCatalog;
 use daybook_types::{Lsn, Offset, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 
@@ -157,7 +158,7 @@ fn check_names(survey: &Survey, request: &ErasureRequest) -> ErasurePlan {
 
 /// In a table with keys, removing only the last record of a key would make the record before it the row.
 fn revived_rows(survey: &Survey, request: &ErasureRequest) -> Vec<String> {
-    let refusal = |table: TableDefinition| {
+    let refusal = |table: &TableDefinition| {
         let topic = survey.catalog.topic(&table.topic).filter(|_| table.is_keyed())?;
         let (_, index, offset) = request.parts_of_keys.iter().find(|(id, ..)| *id == topic.id)?;
         Some(format!(
@@ -166,8 +167,7 @@ fn revived_rows(survey: &Survey, request: &ErasureRequest) -> Vec<String> {
             index.0, topic.name, table.name
         ))
     };
-    let tables = survey.definitions.of_kind(DefinitionKind::Table);
-    tables.filter_map(|table| refusal(TableDefinition::of(table).ok()?)).collect()
+    survey.definitions.tables().filter_map(refusal).collect()
 }
 
 /// A table would reject the changed records, and so lose their other columns too.
@@ -184,14 +184,13 @@ fn rejected_rows(survey: &Survey, request: &ErasureRequest) -> Vec<String> {
 
 /// The tables in which one of `fields` cannot become null, each with that column. `is_erased` selects topics by name.
 pub fn required_columns(
-    definitions: &Definitions,
+    definitions: &SqlCatalog,
     is_erased: impl Fn(&str) -> bool,
     fields: &[Vec<String>],
 ) -> Vec<(String, String)> {
-    let required = |table: TableDefinition| {
+    let required = |table: &TableDefinition| {
         let column = fields.iter().find_map(|steps| table.column_requiring(steps))?;
         is_erased(&table.topic).then(|| (table.name.clone(), column.name.clone()))
     };
-    let tables = definitions.of_kind(DefinitionKind::Table);
-    tables.filter_map(|table| required(TableDefinition::of(table).ok()?)).collect()
+    definitions.tables().filter_map(required).collect()
 }

@@ -5,14 +5,13 @@
 
 use std::collections::BTreeMap;
 
-use daybook_query::SqlError;
+use daybook_query::StoredQuery;
 use daybook_shards::{Definition, DefinitionKind, Definitions};
 use daybook_source::CapturedTable;
 use daybook_types::Lsn;
 use serde::{Deserialize, Serialize};
 
-use crate::dependencies::{captured, captured_version};
-use crate::removed_input::InputTopics;
+use crate::{CatalogItem, InputTopics, SqlCatalog};
 
 /// The LSN of a definition that is not in the log yet.
 pub const UNCOMMITTED: Lsn = Lsn(u64::MAX);
@@ -20,7 +19,7 @@ pub const UNCOMMITTED: Lsn = Lsn(u64::MAX);
 const MARKER: &str = "\n-- bound: ";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Binding {
+pub struct Binding {
     /// `None` until the entry that creates the state is known.
     pub origin: Option<Origin>,
     pub select: String,
@@ -45,21 +44,21 @@ pub(crate) struct Binding {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Origin {
+pub struct Origin {
     /// The name of the state's directory, on all members.
     pub state: String,
     pub lsn: Lsn,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct BoundInput {
+pub struct BoundInput {
     /// The name that the input has now.
     pub name: String,
     pub content: Content,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Content {
+pub enum Content {
     Statement {
         kind: DefinitionKind,
         text: String,
@@ -71,26 +70,11 @@ pub(crate) enum Content {
     },
 }
 
-/// The statement of a definition, without the binding of a materialized view.
-pub fn statement_of(definition: &Definition) -> &str {
-    split(definition).map_or(&definition.text, |(statement, _)| statement)
-}
-
-/// The indexes of a materialized view, each with its columns.
-pub fn indexes_of(definition: &Definition) -> BTreeMap<String, Vec<String>> {
-    split(definition).map(|(_, binding)| binding.indexes).unwrap_or_default()
-}
-
-/// If the definition is a replacement that is being built, the name that it will have.
-pub fn future_name_of(definition: &Definition) -> Option<String> {
-    split(definition)?.1.future_name
-}
-
 impl Binding {
     /// The binding of a materialized view. It has an origin unless its state is not in the log yet.
-    pub fn of(view: &Definition) -> Self {
+    pub fn of(view: &CatalogItem) -> Self {
         // Without a binding the query is empty, so the view stalls.
-        let mut binding = split(view).map(|(_, binding)| binding).unwrap_or_default();
+        let mut binding = view.binding().cloned().unwrap_or_default();
 
         // A statement cannot contain the LSN of its own entry. Each later change stores these values first.
         if view.altered != UNCOMMITTED {
@@ -103,6 +87,16 @@ impl Binding {
     /// The text to store for `statement`.
     pub fn text(&self, statement: &str) -> String {
         format!("{statement}{MARKER}{}", serde_json::to_string(self).expect("plain values become JSON"))
+    }
+
+    /// The reverse of [`Self::text`].
+    pub(crate) fn split(text: &str) -> Option<(&str, Self)> {
+        let (statement, json) = text.rsplit_once(MARKER)?;
+        Some((statement, serde_json::from_str(json).ok()?))
+    }
+
+    pub fn query(&self) -> StoredQuery {
+        StoredQuery::new(&self.select)
     }
 
     pub fn state(&self) -> Option<&str> {
@@ -129,18 +123,18 @@ impl Binding {
     }
 
     /// The LSN at which the state was created, or at which a source last changed a table in a way that invalidates it.
-    pub fn version(&self, definitions: &Definitions) -> Lsn {
-        let tables = self.inputs.values().filter_map(|input| captured_version(definitions.get(&input.name)?));
+    pub fn version(&self, definitions: &SqlCatalog) -> Lsn {
+        let tables = self.inputs.values().filter_map(|input| definitions.get(&input.name)?.captured_version());
         tables.fold(self.origin_lsn(), Lsn::max)
     }
 
     /// The topics of captured tables that were renamed in their database since the view was bound: each former topic,
     /// with the one that has the table's records now.
-    pub fn moved_topics(&self, definitions: &Definitions) -> BTreeMap<String, String> {
+    pub fn moved_topics(&self, definitions: &SqlCatalog) -> BTreeMap<String, String> {
         let moved = |input: &BoundInput| {
             let Content::Statement { text, .. } = &input.content else { return None };
             let former = CapturedTable::parse(text)?.topic;
-            let current = captured(definitions.get(&input.name)?)?.topic;
+            let current = definitions.get(&input.name)?.captured()?.topic.clone();
             (former != current).then_some((former, current))
         };
         self.inputs.values().filter_map(moved).collect()
@@ -152,15 +146,15 @@ impl Binding {
     }
 
     /// The definitions as `select` sees them. A captured table follows its source, except for added columns.
-    pub fn visible(&self, definitions: &Definitions) -> Definitions {
+    pub fn visible(&self, definitions: &SqlCatalog) -> Definitions {
         let bound_at = self.bound_at();
         let mut visible = Definitions::default();
 
         for (name, input) in &self.inputs {
             let current = definitions.get(&input.name);
-            let (kind, text) = match (&input.content, current.and_then(|table| captured(table))) {
+            let (kind, text) = match (&input.content, current.and_then(|table| table.captured())) {
                 (Content::Statement { kind: DefinitionKind::Table, .. }, Some(table)) => {
-                    (DefinitionKind::Table, table.as_of(bound_at.0).text(name))
+                    (DefinitionKind::Table, table.clone().as_of(bound_at.0).text(name))
                 }
                 (Content::Statement { kind, text }, _) => (*kind, text.clone()),
                 (Content::Result { .. }, _) => (DefinitionKind::MaterializedView, String::new()),
@@ -175,9 +169,9 @@ impl Binding {
 }
 
 impl BoundInput {
-    pub fn statement(used: &Definition) -> Self {
+    pub fn statement(used: &CatalogItem) -> Self {
         let kind = if used.kind == DefinitionKind::MaterializedView { DefinitionKind::View } else { used.kind };
-        Self { name: used.name.clone(), content: Content::Statement { kind, text: statement_of(used).to_owned() } }
+        Self { name: used.name.clone(), content: Content::Statement { kind, text: used.statement().to_owned() } }
     }
 }
 
@@ -192,18 +186,4 @@ impl Origin {
         }
         Self { state: format!("{short}-{:016x}-{lsn}", xxhash_rust::xxh3::xxh3_64(name.as_bytes())), lsn }
     }
-}
-
-/// A replacement is not a relation until it has its name.
-pub(crate) fn refuse_replacement(definition: &Definition) -> Result<(), SqlError> {
-    let Some(future) = future_name_of(definition) else { return Ok(()) };
-
-    let message = format!("\"{}\" is being built to replace \"{future}\"", definition.name);
-    Err(SqlError::new(daybook_text::sqlstate::WRONG_OBJECT_TYPE, message).with_hint("it can only be dropped"))
-}
-
-pub(crate) fn split(definition: &Definition) -> Option<(&str, Binding)> {
-    let is_materialized = definition.kind == DefinitionKind::MaterializedView;
-    let (statement, json) = definition.text.rsplit_once(MARKER).filter(|_| is_materialized)?;
-    Some((statement, serde_json::from_str(json).ok()?))
 }

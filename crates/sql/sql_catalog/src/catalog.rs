@@ -1,0 +1,168 @@
+//! All definitions at one moment, and the dependencies between them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Deref;
+use std::sync::Arc;
+
+use daybook_command::{DefinitionChange, DefinitionRefusal};
+use daybook_relation::TableDefinition;
+use daybook_shards::{Definition, DefinitionKind, Definitions, ShardClient};
+use daybook_sink::SinkDefinition;
+use daybook_source::CapturedTable;
+use daybook_types::{Lsn, TimestampMs};
+use parking_lot::Mutex;
+
+use crate::CatalogItem;
+
+/// The typed definitions by name. It dereferences to the stored ones, which answer the questions about names.
+#[derive(Clone, Debug, Default)]
+pub struct SqlCatalog {
+    stored: Arc<Definitions>,
+    /// One for each of `stored`.
+    items: BTreeMap<String, Arc<CatalogItem>>,
+}
+
+/// Follows the definitions of a shard. Clones are cheap, and share what was parsed.
+#[derive(Clone, Debug)]
+pub struct CatalogReader {
+    shard: ShardClient,
+    last: Arc<Mutex<Arc<SqlCatalog>>>,
+}
+
+/// Whether one of the defined tables reads the last row of each key from `topic`.
+pub fn has_keyed_table(definitions: &Definitions, topic: &str) -> bool {
+    SqlCatalog::new(Arc::new(definitions.clone())).tables().any(|table| table.topic == topic && table.is_keyed())
+}
+
+impl CatalogReader {
+    pub fn new(shard: ShardClient) -> Self {
+        Self { shard, last: Arc::default() }
+    }
+
+    /// The catalog after the last applied entry. The same value is returned until a definition changes.
+    pub fn current(&self) -> Arc<SqlCatalog> {
+        let stored = self.shard.definitions();
+        let mut last = self.last.lock();
+        if !Arc::ptr_eq(&last.stored, &stored) {
+            // Another thread can have stored a later catalog since `stored` was read.
+            let stored = self.shard.definitions();
+            if !Arc::ptr_eq(&last.stored, &stored) {
+                *last = Arc::new(last.followed_by(stored));
+            }
+        }
+        Arc::clone(&last)
+    }
+}
+
+impl SqlCatalog {
+    pub fn new(stored: Arc<Definitions>) -> Self {
+        Self::default().followed_by(stored)
+    }
+
+    /// The catalog of `stored`. It shares the items that are the same in this one.
+    fn followed_by(&self, stored: Arc<Definitions>) -> Self {
+        let items = stored.all().map(|definition| (definition.name.clone(), self.item_of(definition))).collect();
+        Self { stored, items }
+    }
+
+    /// The definitions as the log has them.
+    pub fn stored(&self) -> &Arc<Definitions> {
+        &self.stored
+    }
+
+    pub fn get(&self, name: &str) -> Option<&Arc<CatalogItem>> {
+        self.items.get(name)
+    }
+
+    /// The item for exactly this version of a definition, which need not be the one in the catalog.
+    pub fn item_of(&self, definition: &Definition) -> Arc<CatalogItem> {
+        let known = self.get(&definition.name).filter(|known| known.stored() == definition);
+        known.map_or_else(|| Arc::new(CatalogItem::new(definition.clone())), Arc::clone)
+    }
+
+    /// By name, ascending.
+    pub fn all(&self) -> impl Iterator<Item = &Arc<CatalogItem>> {
+        self.items.values()
+    }
+
+    /// By name, ascending.
+    pub fn of_kind(&self, kind: DefinitionKind) -> impl Iterator<Item = &Arc<CatalogItem>> {
+        self.all().filter(move |item| item.kind == kind)
+    }
+
+    /// The tables whose statements can be read.
+    pub fn tables(&self) -> impl Iterator<Item = &TableDefinition> {
+        self.of_kind(DefinitionKind::Table).filter_map(|table| table.table().ok())
+    }
+
+    /// The sinks whose statements can be read.
+    pub fn sinks(&self) -> impl Iterator<Item = &SinkDefinition> {
+        self.of_kind(DefinitionKind::Sink).filter_map(|sink| sink.sink().ok())
+    }
+
+    /// The definitions that depend directly on `name`.
+    pub fn users<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Arc<CatalogItem>> {
+        self.all().filter(move |item| item.uses.iter().any(|used| used == name))
+    }
+
+    /// All definitions, each after those that it uses.
+    pub fn inputs_first(&self) -> Vec<Arc<CatalogItem>> {
+        let (mut ordered, mut seen) = (Vec::new(), BTreeSet::new());
+        let mut ahead: Vec<_> = self.all().map(|item| (item, false)).collect();
+
+        while let Some((item, has_inputs)) = ahead.pop() {
+            if has_inputs {
+                ordered.push(Arc::clone(item));
+            } else if seen.insert(&item.name) {
+                ahead.push((item, true));
+                ahead.extend(item.uses.iter().filter_map(|used| Some((self.get(used)?, false))));
+            }
+        }
+        ordered
+    }
+
+    /// The captured tables that a query of the relation `name` reads, directly or through views.
+    pub fn captured_inputs(&self, name: &str) -> Vec<CapturedTable> {
+        let (mut ahead, mut found) = (vec![name], BTreeMap::new());
+        while let Some(name) = ahead.pop() {
+            if let Some(used) = self.get(name)
+                && found.insert(name, used).is_none()
+            {
+                ahead.extend(used.uses.iter().map(String::as_str));
+            }
+        }
+        found.into_values().filter_map(|used| used.captured().cloned()).collect()
+    }
+
+    /// Makes a change as apply would make it. Returns the names that it has freed.
+    pub fn change(
+        &mut self,
+        change: &DefinitionChange,
+        lsn: Lsn,
+        time: TimestampMs,
+    ) -> Result<Vec<String>, DefinitionRefusal> {
+        let freed = Arc::make_mut(&mut self.stored).change(change, lsn, time)?;
+        for name in &freed {
+            self.items.remove(name);
+        }
+
+        let name = match change {
+            DefinitionChange::Create(create) => &create.name,
+            DefinitionChange::Alter(alter) => &alter.name,
+            DefinitionChange::Drop(drop) => &drop.name,
+            DefinitionChange::Rename { to, .. } => to,
+        };
+        if let Some(item) = self.stored.get(name).map(|changed| self.item_of(changed)) {
+            self.items.insert(name.clone(), item);
+        }
+        Ok(freed)
+    }
+}
+
+impl Deref for SqlCatalog {
+    type Target = Definitions;
+
+    fn deref(&self) -> &Definitions {
+        &self.stored
+    }
+}

@@ -1,0 +1,18 @@
+//! The SQL catalog: the definitions of the log as typed values (decision 164).
+//!
+//! The log stores each definition as text, and does not interpret it. A [`SqlCatalog`] has the definitions at one LSN, or
+//! with the changes of an open transaction. Planning, rights, the system relations and the connectors all read it, and
+//! none of them parses a stored text.
+//!
+//! Invariants: a catalog never changes after it is shared. Each version of a definition is parsed at most once, when it
+//! is first needed, so a text that cannot be parsed affects only those who use it.
+
+mod binding;
+mod catalog;
+mod input_topics;
+mod item;
+
+pub use binding::{Binding, BoundInput, Content, Origin, UNCOMMITTED};
+pub use catalog::{CatalogReader, SqlCatalog, has_keyed_table};
+pub use input_topics::InputTopics;
+pub use item::CatalogItem;
