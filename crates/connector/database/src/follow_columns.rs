@@ -80,7 +80,7 @@ impl<'a> ColumnFollower<'a> {
             let alter = AlterDefinition {
                 kind: DefinitionKind::Table,
                 name: name.clone(),
-                text: next.text(name),
+                text: definition.text_with(&next.text(name), definition.scope()),
                 uses: vec![],
             };
             // A refusal means that the table was dropped meanwhile.

@@ -6,7 +6,8 @@
 //!
 //! A query passes through these stages, which `context` calls in this order:
 //!
-//! 1. `parse` turns text into a syntax tree, and `user_functions` replaces the calls of defined functions in it.
+//! 1. `parse` turns text into a syntax tree. In a stored query, `scope` gives relations their current names. `user_functions`
+//!    replaces the calls of defined functions.
 //! 2. `rewrite` resolves the names in the tree, and replaces syntax that DataFusion lacks or reads differently.
 //! 3. `bind` turns the tree into a logical plan, and expands views. `time` adds the conditions on the clock and on watermarks.
 //! 4. `subquery_order` passes the order of a subquery to the nodes that depend on it.
@@ -30,6 +31,7 @@ mod optimize;
 mod parse;
 mod physical;
 mod rewrite;
+mod scope;
 mod settings;
 mod shared_rows;
 mod stored_query;
@@ -55,6 +57,7 @@ pub use parse::create_view::{CreateView, view_options};
 pub use parse::operator_chains::STACK_BYTES;
 pub use parse::{parse_expression, parse_from_list, parse_query, parse_select_list, parse_statement, parse_with};
 pub use rewrite::{cast_parameters, column_names, output_name};
+pub use scope::{SchemaSearch, apply_scope, scope_in_path};
 pub use settings::QuerySettings;
 pub use stored_query::StoredQuery;
 pub use time::{TimeCondition, TimeConditionKind, constant_length_us, day_variation_us, lower_bound};

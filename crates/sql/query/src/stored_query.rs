@@ -1,32 +1,62 @@
-//! The query of a definition. Its text is what the log stores, and it is parsed at most once.
+//! The query of a definition. The log stores its text and its scope. The text never changes, and is parsed at most once.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use datafusion::sql::sqlparser::ast::Query;
+use daybook_text::{NewNames, Scope};
 
-use crate::{SqlError, parse_query};
+use crate::scope::scope_after;
+use crate::{SchemaSearch, SqlError, apply_scope, parse_query, scope_in_path};
 
 /// Clones are cheap, and share the syntax tree.
 #[derive(Clone)]
 pub struct StoredQuery {
     text: Arc<str>,
+    scope: Arc<Scope>,
     parsed: Arc<OnceLock<Result<Query, SqlError>>>,
 }
 
 impl StoredQuery {
     /// The first use of the syntax tree reports a syntax error.
     pub fn new(text: &str) -> Self {
-        Self { text: text.into(), parsed: Arc::default() }
+        Self { text: text.into(), scope: Arc::default(), parsed: Arc::default() }
     }
 
     pub fn text(&self) -> &str {
         &self.text
     }
 
-    /// A copy of the syntax tree, for the planner.
+    pub fn scope(&self) -> &Scope {
+        &self.scope
+    }
+
+    #[must_use]
+    pub fn with_scope(&self, scope: Scope) -> Self {
+        Self { scope: Arc::new(scope), ..self.clone() }
+    }
+
+    /// The scope that a client's query has with the search path of its session. Empty if the text has a syntax error.
+    pub fn scope_in(&self, path: &dyn SchemaSearch) -> Scope {
+        self.parsed().map(|query| scope_in_path(query.clone(), path)).unwrap_or_default()
+    }
+
+    /// The scope in which the query reads the same relations after they have been renamed.
+    pub fn scope_after(&self, new_names: &NewNames) -> Result<Scope, SqlError> {
+        Ok(scope_after(self.parsed()?.clone(), &self.scope, new_names))
+    }
+
+    /// The query as it is shown: with the current names in its text, and so without a scope.
+    #[must_use]
+    pub fn spelled(&self) -> Self {
+        if self.scope.is_empty() { self.clone() } else { Self::new(&self.scope.spelled(&self.text)) }
+    }
+
+    /// A syntax tree with the current names. In it, a name without a schema is in `public`.
     pub fn tree(&self) -> Result<Query, SqlError> {
-        self.parsed().cloned()
+        let mut query = self.parsed()?.clone();
+        apply_scope(&mut query, &self.scope);
+        Ok(query)
     }
 
     pub(crate) fn parsed(&self) -> Result<&Query, SqlError> {
@@ -36,7 +66,7 @@ impl StoredQuery {
 
 impl PartialEq for StoredQuery {
     fn eq(&self, other: &Self) -> bool {
-        self.text == other.text
+        self.text == other.text && self.scope == other.scope
     }
 }
 
@@ -44,6 +74,6 @@ impl Eq for StoredQuery {}
 
 impl fmt::Debug for StoredQuery {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("StoredQuery").field("text", &self.text).finish_non_exhaustive()
+        f.debug_struct("StoredQuery").field("text", &self.text).field("scope", &self.scope).finish_non_exhaustive()
     }
 }

@@ -105,7 +105,7 @@ impl<'a> Expansion<'a> {
     fn value_of(&mut self, function: &CreateFunction, call: &Function) -> Result<Expr, SqlError> {
         let arguments = arguments(function, call)?;
         let value = match &function.body {
-            Body::Aggregate { step, initial_value } => {
+            Body::Aggregate { step, initial_value, .. } => {
                 let fold = self.plan_fold(function, step, initial_value.as_deref())?;
                 aggregate::call_of(function, call, arguments, fold.initial_state())?
             }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::{DataType, Field, Metadata, Schema, SchemaRef};
 pub use daybook_format::Format;
 use daybook_format::{JsonPath, Step};
+use daybook_text::Scope;
 use daybook_types::Lsn;
 pub use daybook_value::PG_TYPE_KEY;
 use daybook_value::{COMPARISON_KEY, Comparison};
@@ -37,6 +38,8 @@ pub struct TableDefinition {
     pub if_not_exists: bool,
     /// If set, the relation has a row for each change of the table.
     pub versions: Option<Box<VersionRows>>,
+    /// The schemas of the functions that the defaults call.
+    pub scope: Scope,
 }
 
 #[derive(Clone, Debug, PartialEq)]

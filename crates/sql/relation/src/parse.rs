@@ -21,7 +21,7 @@ mod own_topic;
 mod types;
 
 use daybook_format::JsonPath;
-use daybook_text::{SqlError, Token, TokenCursor, tokenize};
+use daybook_text::{Scope, SqlError, Token, TokenCursor, tokenize};
 use daybook_types::Lsn;
 use daybook_value::calendar::DAY_MICROS;
 use daybook_value::interval_of_text;
@@ -110,6 +110,7 @@ impl TableDefinition {
             is_late_rows: false,
             if_not_exists,
             versions: None,
+            scope: Scope::default(),
         };
         if parts.columns.is_none() {
             return Ok((definition, parts));

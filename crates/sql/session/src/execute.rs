@@ -70,16 +70,13 @@ impl Session {
         })
     }
 
-    pub(crate) async fn execute_qualified(
+    pub(crate) async fn execute_resolved(
         &mut self,
         statement: &Statement,
         parameters: &[ScalarValue],
     ) -> Result<Answer, SqlError> {
-        let qualified = self.qualified(statement)?;
-        let answer = self.execute_kind(qualified.as_ref().unwrap_or(statement), parameters).await;
-
-        // A position would refer to a text that the client did not send.
-        answer.map_err(|error| SqlError { position: error.position.filter(|_| qualified.is_none()), ..error })
+        let resolved = self.resolved(statement)?;
+        self.execute_kind(resolved.as_ref().unwrap_or(statement), parameters).await
     }
 
     pub(crate) async fn execute_kind(
@@ -96,26 +93,26 @@ impl Session {
             Kind::Explain { analyze, verbose, statement } => {
                 self.explain(*analyze, *verbose, statement, parameters).await
             }
-            Kind::ExplainView(name) => self.explain_view(name),
+            Kind::ExplainView(name) => self.explain_view(&name.stored()),
             Kind::Copy(copy) => self.copy(&statement.kind, copy, parameters).await,
             Kind::Write(write) => Box::pin(self.write(Work::Rows(write, parameters))).await,
             Kind::Truncate(names) => Box::pin(self.write(Work::Truncate(names))).await,
             Kind::CopyIn(write, format) => Box::pin(self.start_copy(write, format)).await,
             Kind::CreateTable(table) => match table.form {
-                TableForm::OverTopic => Box::pin(self.create_table(&statement.text)).await,
+                TableForm::OverTopic => Box::pin(self.create_table(&statement.text, &table.name)).await,
                 _ => Box::pin(self.write(Work::CreateTable(&statement.text, table))).await,
             },
             Kind::TableOfSource(table) => self.create_table_of_source(table).await,
             Kind::Sink(sink) => self.sink(sink, parameters).await,
             Kind::Source(source) => self.source(source).await,
-            Kind::CreateView(view) => self.create_view(&statement.text, view).await,
+            Kind::CreateView(view) => self.create_view(view).await,
             Kind::Drop(drop) => self.drop_definitions(drop).await,
             Kind::Alter(alter) => self.alter_relation(alter).await,
-            Kind::DropIndex { if_exists, name } => self.drop_index(name, *if_exists).await,
-            Kind::CreateFunction(function) => self.create_function(&statement.text, function).await,
+            Kind::DropIndex { if_exists, name } => self.drop_index(&name.stored(), *if_exists).await,
+            Kind::CreateFunction(function) => self.create_function(function).await,
             Kind::CreateSchema { if_not_exists, name } => self.create_schema(name, *if_not_exists).await,
             Kind::Show(show) => self.show(show).await,
-            Kind::Refresh(name) => self.refresh(name),
+            Kind::Refresh(name) => self.refresh(&name.stored()),
             Kind::Grant(grant) => self.grant(grant).await,
             Kind::SetRole(role) => self.set_role(role),
             Kind::Setting(setting) => self.setting(setting),

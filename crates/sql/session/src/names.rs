@@ -34,7 +34,7 @@ pub(crate) struct SessionNames {
     /// Whether materialized views resolve to their queries instead of their stored results.
     from_log: bool,
     is_inside_view: bool,
-    /// Whether the text is already qualified, so that the session's search path does not apply.
+    /// Whether the query is a stored one, whose scope has resolved its names, so that the session's search path does not apply.
     is_qualified: bool,
     uses: Arc<Mutex<Uses>>,
 }

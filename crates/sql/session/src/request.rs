@@ -93,7 +93,7 @@ impl Session {
         }
         self.transaction.has_run_query |= effect != Effect::Session && self.transaction.state == TransactionState::Open;
 
-        let answer = self.execute_qualified(statement, parameters).await?;
+        let answer = self.execute_resolved(statement, parameters).await?;
         if self.transaction.is_implicit {
             self.transaction.has_added |= effect == Effect::Adds;
             self.transaction.has_changed |= effect == Effect::Changes;
@@ -122,7 +122,7 @@ impl Session {
             self.is_partly_committed |= has_added;
         }
 
-        let answer = self.execute_qualified(statement, parameters).await?;
+        let answer = self.execute_resolved(statement, parameters).await?;
         if continues {
             self.is_partly_committed |= effect.writes();
             self.begin_implicit(modes);

@@ -1,12 +1,12 @@
 //! Finds the schema of a name that has none (decision 87).
 //!
-//! Only the text that a client sends depends on `search_path`. In a stored statement, such a name is always in `public`.
+//! Only the text that a client sends depends on `search_path`. A stored statement has a scope instead (decision 165).
 
-mod qualify;
+mod resolve;
 
 use std::sync::Arc;
 
-use daybook_query::{CreateFunction, SqlError};
+use daybook_query::{CreateFunction, SchemaSearch, SqlError};
 use daybook_sql_catalog::SqlCatalog;
 use daybook_text::{PUBLIC, SYSTEM_SCHEMAS, sqlstate, stored_name};
 
@@ -60,15 +60,6 @@ impl SearchPath {
         found.map_or_else(|| self.schemas.iter().any(|listed| listed == schema), |found| found == schema)
     }
 
-    fn schema_of(&self, name: &str) -> &str {
-        self.first_with(name, |stored| self.definitions.get(stored).is_some())
-            .unwrap_or_else(|| self.schema_of_missing())
-    }
-
-    fn schema_of_function(&self, name: &str) -> Option<&str> {
-        self.first_with(&CreateFunction::definition_name(name), |stored| self.definitions.get(stored).is_some())
-    }
-
     fn first_with(&self, name: &str, exists: impl Fn(&str) -> bool) -> Option<&str> {
         // A stored name in quotes already contains its schema.
         if self.definitions.split_name(name).0 != PUBLIC {
@@ -87,6 +78,17 @@ impl SearchPath {
             SqlError::new(sqlstate::INVALID_SCHEMA_NAME, "no schema has been selected to create in")
                 .with_hint("qualify the name, or SET search_path to a schema that exists")
         })
+    }
+}
+
+impl SchemaSearch for SearchPath {
+    fn schema_of(&self, name: &str) -> &str {
+        self.first_with(name, |stored| self.definitions.get(stored).is_some())
+            .unwrap_or_else(|| self.schema_of_missing())
+    }
+
+    fn schema_of_function(&self, name: &str) -> Option<&str> {
+        self.first_with(&CreateFunction::definition_name(name), |stored| self.definitions.get(stored).is_some())
     }
 }
 

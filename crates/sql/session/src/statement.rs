@@ -23,7 +23,7 @@ use std::sync::Arc;
 use daybook_query::{CreateFunction, CreateView, SqlError};
 use daybook_sink::SinkStatement;
 use daybook_source::{SourceKind, SourceStatement};
-use daybook_text::{SpannedToken, Token, TokenCursor, is_keyword, sqlstate, tokenize};
+use daybook_text::{QualifiedName, SpannedToken, Token, TokenCursor, is_keyword, sqlstate, tokenize};
 
 pub(crate) use alter::{Alter, AlterAction};
 pub(crate) use copy::CopyOut;
@@ -52,7 +52,7 @@ pub struct Statement {
     pub(crate) kind: Arc<Kind>,
 }
 
-/// The kind and contents of a statement.
+/// The kind and contents of a statement. Until it is resolved, its stored names are those in the schema `public`.
 #[derive(Debug)]
 pub(crate) enum Kind {
     Empty,
@@ -63,7 +63,7 @@ pub(crate) enum Kind {
         verbose: bool,
         statement: Box<Kind>,
     },
-    ExplainView(String),
+    ExplainView(QualifiedName),
     Copy(CopyOut),
     CopyIn(Box<Write>, crate::CopyFormat),
     Write(Box<Write>),
@@ -78,14 +78,14 @@ pub(crate) enum Kind {
     Alter(Alter),
     DropIndex {
         if_exists: bool,
-        name: String,
+        name: QualifiedName,
     },
     CreateSchema {
         if_not_exists: bool,
         name: String,
     },
     Show(Show),
-    Refresh(String),
+    Refresh(QualifiedName),
     Grant(Grant),
     /// SET ROLE or SET SESSION AUTHORIZATION.
     SetRole(String),
@@ -256,7 +256,7 @@ fn explain(mut words: TokenCursor<'_>, source_kinds: &[SourceKind]) -> Result<Ki
         verbose = words.accept(&["VERBOSE"]);
     }
     if words.accept(&["MATERIALIZED", "VIEW"]) || words.accept(&["VIEW"]) {
-        let name = words.relation_name()?;
+        let name = words.name()?;
         words.expect_end()?;
         return Ok(Kind::ExplainView(name));
     }

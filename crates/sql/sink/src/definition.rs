@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use daybook_options::{has_stored_secret, refuse_redirected_secrets, secret_names, shown_option, written_options};
-use daybook_text::{SqlError, Token, TokenCursor, quote_identifier, quoted, tokenize};
+use daybook_text::{Scope, SqlError, Token, TokenCursor, quote_identifier, quoted, tokenize};
 use uuid::Uuid;
 
 use crate::statement::{read_definition, read_input};
@@ -39,6 +39,8 @@ pub struct SinkDefinition {
     pub id: Uuid,
     pub name: String,
     pub input: SinkInput,
+    /// Of the query in `input`. It is not a part of [`Self::text`].
+    pub scope: Scope,
     /// The kind of target, in lower case.
     pub kind: String,
     pub mode: Option<SinkMode>,
@@ -125,7 +127,18 @@ impl SinkDefinition {
         let paused = SinkOptions::from_iter(options.remove_entry("paused")).flag("paused", false)?;
 
         let kind = kind.to_ascii_lowercase();
-        let sink = Self { id: Uuid::nil(), name, input, kind, mode, key, paused, reloads: 0, options };
+        let sink = Self {
+            id: Uuid::nil(),
+            name,
+            input,
+            scope: Scope::default(),
+            kind,
+            mode,
+            key,
+            paused,
+            reloads: 0,
+            options,
+        };
         // The right to write the topic is checked before any secret is read.
         if sink.kind == "topic" && !sink.secrets().is_empty() {
             return Err(SqlError::invalid_parameter("a sink INTO TOPIC uses no secrets; give its options directly"));
@@ -175,7 +188,7 @@ impl SinkDefinition {
                 format!("the input, kind of target, mode and key of sink \"{}\" cannot be changed", self.name);
             return Err(SqlError::invalid_parameter(message).with_hint("drop the sink and create it again"));
         }
-        Ok(Self { id: self.id, reloads: self.reloads, ..other })
+        Ok(Self { id: self.id, reloads: self.reloads, scope: self.scope.clone(), ..other })
     }
 
     /// The options of the target, with the current values of their secrets.
@@ -210,7 +223,17 @@ impl SinkDefinition {
 
     /// The statement for display, with secrets hidden.
     pub fn shown(&self) -> String {
-        self.written(shown_option)
+        self.spelled().written(shown_option)
+    }
+
+    /// The sink with the current names in its query, and so without a scope.
+    #[must_use]
+    pub fn spelled(&self) -> Self {
+        let input = match &self.input {
+            SinkInput::Query(select) => SinkInput::Query(self.scope.spelled(select)),
+            other => other.clone(),
+        };
+        Self { input, scope: Scope::default(), ..self.clone() }
     }
 
     fn written(&self, value_of: impl Fn(&str, &str) -> String) -> String {

@@ -13,7 +13,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use daybook_options::read_options;
-use daybook_text::{SqlError, Token, TokenCursor};
+use daybook_text::{QualifiedName, SqlError, Token, TokenCursor};
 
 use crate::{SinkDefinition, SinkInput, SinkOptions};
 
@@ -29,6 +29,8 @@ pub enum SinkAction {
     Create {
         definition: Box<SinkDefinition>,
         if_not_exists: bool,
+        /// The name after `FROM`, if the input is a relation.
+        relation: Option<QualifiedName>,
     },
     Alter(SinkAlteration),
     Drop {
@@ -71,8 +73,12 @@ impl SinkStatement {
     pub fn read(mut words: TokenCursor<'_>) -> Result<Option<Self>, SqlError> {
         let (name, action) = if words.accept(&["CREATE", "SINK"]) {
             let if_not_exists = words.accept(&["IF", "NOT", "EXISTS"]);
+            let mut input = words.clone();
             let definition = Box::new(read_definition(&mut words)?);
-            (definition.name.clone(), SinkAction::Create { definition, if_not_exists })
+
+            input.identifier().and_then(|_| input.expect("FROM"))?;
+            let relation = matches!(definition.input, SinkInput::Relation(_)).then(|| input.name()).transpose()?;
+            (definition.name.clone(), SinkAction::Create { definition, if_not_exists, relation })
         } else if words.accept(&["ALTER", "SINK"]) {
             (words.identifier()?, read_alteration(&mut words)?)
         } else if words.accept(&["DROP", "SINK"]) {

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use daybook_query::StoredQuery;
 use daybook_shards::{Definition, DefinitionKind, Definitions};
 use daybook_source::CapturedTable;
+use daybook_text::Scope;
 use daybook_types::Lsn;
 use serde::{Deserialize, Serialize};
 
@@ -23,10 +24,13 @@ pub struct Binding {
     /// `None` until the entry that creates the state is known.
     pub origin: Option<Origin>,
     pub select: String,
+    /// Of `select`. It leads to the names in `inputs`, so later renames do not change it.
+    #[serde(default, skip_serializing_if = "Scope::is_empty")]
+    pub scope: Scope,
     /// The time zone in which `select` is planned. `None` is UTC.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time_zone: Option<String>,
-    /// By the name that `select` uses.
+    /// By the stored name that each had when the view was bound.
     pub inputs: BTreeMap<String, BoundInput>,
     /// The topics that it reads directly. They are known here even if the query can no longer be planned.
     pub topics: InputTopics,
@@ -84,7 +88,7 @@ impl Binding {
         binding
     }
 
-    /// The text to store for `statement`.
+    /// The text to store. `statement` includes the attributes of the view.
     pub fn text(&self, statement: &str) -> String {
         format!("{statement}{MARKER}{}", serde_json::to_string(self).expect("plain values become JSON"))
     }
@@ -96,7 +100,7 @@ impl Binding {
     }
 
     pub fn query(&self) -> StoredQuery {
-        StoredQuery::new(&self.select)
+        StoredQuery::new(&self.select).with_scope(self.scope.clone())
     }
 
     pub fn state(&self) -> Option<&str> {
@@ -171,7 +175,10 @@ impl Binding {
 impl BoundInput {
     pub fn statement(used: &CatalogItem) -> Self {
         let kind = if used.kind == DefinitionKind::MaterializedView { DefinitionKind::View } else { used.kind };
-        Self { name: used.name.clone(), content: Content::Statement { kind, text: used.statement().to_owned() } }
+        Self {
+            name: used.name.clone(),
+            content: Content::Statement { kind, text: used.text_without_binding().to_owned() },
+        }
     }
 }
 

@@ -2,18 +2,19 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::ops::Deref;
+use std::ops::{Deref, Range};
 use std::sync::{Arc, OnceLock};
 
-use daybook_query::{CreateFunction, CreateView};
-use daybook_relation::{Relation, TableDefinition};
+use daybook_query::{CreateFunction, CreateView, StoredQuery};
+use daybook_relation::{CreateTable, Relation, TableDefinition};
 use daybook_shards::{Definition, DefinitionKind};
 use daybook_sink::SinkDefinition;
 use daybook_source::{CapturedTable, SourceDefinition, SourceKind};
-use daybook_text::{SqlError, sqlstate};
+use daybook_text::{Scope, SqlError, sqlstate};
 use daybook_types::Lsn;
 
-use crate::binding::Binding;
+use crate::attributes::{Attributes, DefinitionId};
+use crate::binding::{Binding, UNCOMMITTED};
 
 /// A value that is parsed when it is first needed.
 type Parsed<T> = OnceLock<Result<T, SqlError>>;
@@ -21,53 +22,103 @@ type Parsed<T> = OnceLock<Result<T, SqlError>>;
 /// It dereferences to the stored definition. The method for one kind of definition fails for the other kinds.
 pub struct CatalogItem {
     stored: Definition,
+    parts: OnceLock<Parts>,
+    table: Parsed<Box<CreateTable>>,
     relation: Parsed<Arc<Relation>>,
     captured: OnceLock<Option<Box<CapturedTable>>>,
     view: Parsed<Box<CreateView>>,
-    /// With the length of the text before it.
-    binding: OnceLock<Option<(usize, Box<Binding>)>>,
     function: Parsed<Arc<CreateFunction>>,
     sink: Parsed<Box<SinkDefinition>>,
     source: Parsed<Box<SourceDefinition>>,
 }
 
+/// The stored text has these in order.
+struct Parts {
+    attributes: Attributes,
+    /// The bytes of the statement.
+    statement: Range<usize>,
+    binding: Option<Box<Binding>>,
+}
+
+/// The query that returns the rows of a sink. `None` for the records of a topic.
+pub fn query_of_sink(sink: &SinkDefinition) -> Option<StoredQuery> {
+    Some(StoredQuery::new(&sink.input.select()?).with_scope(sink.scope.clone()))
+}
+
 impl CatalogItem {
     pub fn new(stored: Definition) -> Self {
-        let (relation, captured, view, binding, function, sink, source) = Default::default();
-        Self { stored, relation, captured, view, binding, function, sink, source }
+        let (parts, table, relation, captured, view, function, sink, source) = Default::default();
+        Self { stored, parts, table, relation, captured, view, function, sink, source }
     }
 
     pub fn stored(&self) -> &Definition {
         &self.stored
     }
 
-    /// The statement, without the binding of a materialized view.
-    pub fn statement(&self) -> &str {
-        self.split().map_or(&self.text[..], |(length, _)| &self.text[..*length])
+    /// `None` until the definition is in the log.
+    pub fn id(&self) -> Option<DefinitionId> {
+        let first_name = self.parts().attributes.first_name.as_ref().unwrap_or(&self.name);
+        (self.created != UNCOMMITTED).then(|| DefinitionId::new(self.created, first_name))
     }
 
-    /// The statement for users. That of a source or a sink can have secrets, which are hidden.
+    /// The statement as it is stored. Its names need [`Self::scope`].
+    pub fn statement(&self) -> &str {
+        &self.text[self.parts().statement.clone()]
+    }
+
+    pub fn scope(&self) -> &Scope {
+        &self.parts().attributes.scope
+    }
+
+    /// The statement for users. It has the current names of what it refers to, and no secrets.
     pub fn shown(&self, source_kinds: &[SourceKind]) -> String {
-        match self.kind {
-            DefinitionKind::Sink => self.sink().map(SinkDefinition::shown).unwrap_or_default(),
-            DefinitionKind::Source => self.source(source_kinds).map(SourceDefinition::shown).unwrap_or_default(),
-            _ => self.statement().to_owned(),
-        }
+        let spelled = match self.kind {
+            DefinitionKind::Sink => return self.sink().map(SinkDefinition::shown).unwrap_or_default(),
+            DefinitionKind::Source => {
+                return self.source(source_kinds).map(SourceDefinition::shown).unwrap_or_default();
+            }
+            _ if self.scope().is_empty() => return self.statement().to_owned(),
+            DefinitionKind::Table => self.create_table().and_then(|table| Ok(table.spelled()?.text().to_owned())),
+            DefinitionKind::Function => self.function().and_then(|function| Ok(function.spelled()?.text())),
+            _ => self.view().and_then(|view| Ok(view.spelled()?.text().to_owned())),
+        };
+        spelled.unwrap_or_else(|_| self.statement().to_owned())
+    }
+
+    /// The text to store for another statement. The definition keeps its other attributes, but not its binding.
+    pub fn text_with(&self, statement: &str, scope: &Scope) -> String {
+        Attributes { scope: scope.clone(), ..self.parts().attributes.clone() }.text(statement)
+    }
+
+    /// The stored text, without the binding of a materialized view.
+    pub fn text_without_binding(&self) -> &str {
+        &self.text[..self.parts().statement.end]
+    }
+
+    /// The text with which a renamed definition keeps its id.
+    pub fn text_after_rename(&self, former_name: &str) -> String {
+        let mut attributes = self.parts().attributes.clone();
+        attributes.first_name.get_or_insert_with(|| former_name.to_owned());
+        attributes.text(&self.text[self.parts().statement.start..])
+    }
+
+    pub fn create_table(&self) -> Result<&CreateTable, SqlError> {
+        let parse = || {
+            let mut table = CreateTable::parse(self.statement())?;
+            table.definition.created = self.created;
+            table.definition.scope = self.scope().clone();
+            Ok(Box::new(table))
+        };
+        parsed(&self.table, parse).map(Box::as_ref)
     }
 
     /// The rows of a table.
     pub fn relation(&self) -> Result<&Arc<Relation>, SqlError> {
-        parsed(&self.relation, || {
-            let table = TableDefinition::parse(self.statement())?;
-            Ok(Arc::new(Relation::table(TableDefinition { created: self.created, ..table })))
-        })
+        parsed(&self.relation, || Ok(Arc::new(Relation::table(self.table()?.clone()))))
     }
 
     pub fn table(&self) -> Result<&TableDefinition, SqlError> {
-        match &**self.relation()? {
-            Relation::Table { definition, .. } => Ok(definition),
-            Relation::Events { .. } => Err(SqlError::internal(format!("\"{}\" is not a table", self.name))),
-        }
+        Ok(&self.create_table()?.definition)
     }
 
     /// For a table whose topic is created and deleted with it, that topic.
@@ -89,12 +140,21 @@ impl CatalogItem {
 
     /// A plain or a materialized view.
     pub fn view(&self) -> Result<&CreateView, SqlError> {
-        parsed(&self.view, || CreateView::parse(self.statement()).map(Box::new)).map(Box::as_ref)
+        let parse = || Ok(Box::new(CreateView::parse(self.statement())?.with_scope(self.scope().clone())));
+        parsed(&self.view, parse).map(Box::as_ref)
+    }
+
+    /// The query of a view or a sink. `None` for a sink that reads the records of a topic.
+    pub fn query(&self) -> Result<Option<StoredQuery>, SqlError> {
+        match self.kind {
+            DefinitionKind::Sink => self.sink().map(query_of_sink),
+            _ => Ok(Some(self.view()?.select.clone())),
+        }
     }
 
     /// The binding of a materialized view as it is stored. [`Binding::of`] completes it.
     pub fn binding(&self) -> Option<&Binding> {
-        self.split().map(|(_, binding)| &**binding)
+        self.parts().binding.as_deref()
     }
 
     /// The indexes of a materialized view, each with its columns.
@@ -117,11 +177,15 @@ impl CatalogItem {
 
     /// A function or an aggregate.
     pub fn function(&self) -> Result<&Arc<CreateFunction>, SqlError> {
-        parsed(&self.function, || CreateFunction::parse(self.statement()).map(Arc::new))
+        parsed(&self.function, || {
+            Ok(Arc::new(CreateFunction::parse(self.statement())?.with_scope(self.scope().clone())))
+        })
     }
 
     pub fn sink(&self) -> Result<&SinkDefinition, SqlError> {
-        parsed(&self.sink, || SinkDefinition::parse(self.statement()).map(Box::new)).map(Box::as_ref)
+        let parse =
+            || Ok(Box::new(SinkDefinition { scope: self.scope().clone(), ..SinkDefinition::parse(self.statement())? }));
+        parsed(&self.sink, parse).map(Box::as_ref)
     }
 
     /// All callers in one process must give the same `kinds`.
@@ -129,13 +193,15 @@ impl CatalogItem {
         parsed(&self.source, || SourceDefinition::parse(self.statement(), kinds).map(Box::new)).map(Box::as_ref)
     }
 
-    fn split(&self) -> Option<&(usize, Box<Binding>)> {
-        let is_materialized = self.kind == DefinitionKind::MaterializedView;
-        let split = || {
-            let (before, binding) = is_materialized.then(|| Binding::split(&self.text))??;
-            Some((before.len(), Box::new(binding)))
-        };
-        self.binding.get_or_init(split).as_ref()
+    fn parts(&self) -> &Parts {
+        self.parts.get_or_init(|| {
+            let (attributes, rest) = Attributes::split(&self.text);
+            let bound = (self.kind == DefinitionKind::MaterializedView).then(|| Binding::split(rest)).flatten();
+
+            let start = self.text.len() - rest.len();
+            let length = bound.as_ref().map_or(rest.len(), |(statement, _)| statement.len());
+            Parts { attributes, statement: start..start + length, binding: bound.map(|(_, binding)| Box::new(binding)) }
+        })
     }
 }
 

@@ -7,12 +7,14 @@
 //! Invariants: a catalog never changes after it is shared. Each version of a definition is parsed at most once, when it
 //! is first needed, so a text that cannot be parsed affects only those who use it.
 
+mod attributes;
 mod binding;
 mod catalog;
 mod input_topics;
 mod item;
 
+pub use attributes::{DefinitionId, stored_text};
 pub use binding::{Binding, BoundInput, Content, Origin, UNCOMMITTED};
 pub use catalog::{CatalogReader, SqlCatalog, has_keyed_table};
 pub use input_topics::InputTopics;
-pub use item::CatalogItem;
+pub use item::{CatalogItem, query_of_sink};

@@ -7,7 +7,7 @@ use sqlparser::dialect::PostgreSqlDialect;
 use sqlparser::parser::Parser;
 use sqlparser::tokenizer::Token;
 
-use crate::{SpannedToken, SqlError, is_keyword, sqlstate, stored_name};
+use crate::{QualifiedName, SpannedToken, SqlError, is_keyword, sqlstate};
 
 /// A cursor over the tokens of one statement.
 #[derive(Clone, Debug)]
@@ -119,9 +119,15 @@ impl<'a> TokenCursor<'a> {
         }
     }
 
-    /// The [`stored_name`] of a relation. Without a schema, it is in `public`.
+    /// The [`crate::stored_name`] of a relation. Without a schema, it is in `public`.
     pub fn relation_name(&mut self) -> Result<String, SqlError> {
-        self.qualified_name().map(|(schema, name)| stored_name(schema.as_deref(), &name))
+        self.name().map(|name| name.stored())
+    }
+
+    /// A name whose schema the search path can decide.
+    pub fn name(&mut self) -> Result<QualifiedName, SqlError> {
+        let byte = self.byte();
+        self.qualified_name().map(|(schema, name)| QualifiedName { schema, name, byte })
     }
 
     /// Reads `[[database.]schema.]name`, and returns the schema and the name.

@@ -5,6 +5,27 @@ pub const PUBLIC: &str = "public";
 /// The schemas of the catalogs, in which nothing can be created.
 pub const SYSTEM_SCHEMAS: [&str; 3] = ["daybook", "information_schema", "pg_catalog"];
 
+/// The name of a relation, an index or a function, as a statement has it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QualifiedName {
+    pub schema: Option<String>,
+    pub name: String,
+    /// The byte of the statement at which it begins.
+    pub byte: usize,
+}
+
+impl QualifiedName {
+    /// A name that does not depend on the search path.
+    pub fn exact(stored: String) -> Self {
+        Self { schema: Some(PUBLIC.to_owned()), name: stored, byte: 0 }
+    }
+
+    /// Its [`stored_name`]. Without a schema, it is in `public`.
+    pub fn stored(&self) -> String {
+        stored_name(self.schema.as_deref(), &self.name)
+    }
+}
+
 /// The name in definitions, access rules and messages: `orders` in the schema `public`, otherwise `sales.orders`.
 pub fn stored_name(schema: Option<&str>, name: &str) -> String {
     match schema {
@@ -17,7 +38,7 @@ pub fn stored_name(schema: Option<&str>, name: &str) -> String {
 pub fn written_name((schema, name): (&str, &str)) -> String {
     match schema {
         PUBLIC => quote_identifier(name),
-        _ => format!("{}.{}", quote_identifier(schema), quote_identifier(name)),
+        _ => format!("{}.{}", quote_identifier(schema), quoted(name)),
     }
 }
 

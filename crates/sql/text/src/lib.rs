@@ -6,12 +6,13 @@ mod cursor;
 mod error;
 mod identifier;
 mod references;
+mod scope;
 pub mod sqlstate;
 mod token;
 
 pub use cursor::TokenCursor;
 pub use error::SqlError;
-pub use identifier::{PUBLIC, SYSTEM_SCHEMAS, quote_identifier, quoted, stored_name, written_name};
-pub use references::{Reference, function_references, relation_references, with_queries};
+pub use identifier::{PUBLIC, QualifiedName, SYSTEM_SCHEMAS, quote_identifier, quoted, stored_name, written_name};
+pub use scope::{NewNames, Scope};
 pub use sqlparser::tokenizer::Token;
 pub use token::{SpannedToken, byte_of, is_keyword, tokenize};

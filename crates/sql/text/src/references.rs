@@ -1,4 +1,6 @@
-//! Finds the names of relations and functions in the tokens of a query, so that its text can be edited in place.
+//! Finds the names of relations and functions in the tokens of a query, so that it can be printed with other names.
+//!
+//! The planner does not depend on this: it finds the names in the syntax tree.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -13,7 +15,7 @@ const TABLE_FUNCTIONS: [&str; 5] = ["TUMBLE", "HOP", "CUMULATE", "SESSION", "LAT
 
 /// A name in a query.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Reference {
+pub(crate) struct Reference {
     pub schema: Option<String>,
     pub name: String,
     /// The indexes of its tokens.
@@ -23,7 +25,7 @@ pub struct Reference {
 }
 
 /// The tables and views that the query reads, in the order of the text. Names of `WITH` queries are omitted.
-pub fn relation_references(text: &str, tokens: &[SpannedToken]) -> Vec<Reference> {
+pub(crate) fn relation_references(text: &str, tokens: &[SpannedToken]) -> Vec<Reference> {
     let queries = with_queries(text, tokens);
     let is_query = |found: &Reference| {
         let mut scopes = queries.get(&found.name).into_iter().flatten();
@@ -36,7 +38,7 @@ pub fn relation_references(text: &str, tokens: &[SpannedToken]) -> Vec<Reference
 }
 
 /// The names without a schema that can be calls of functions, in the order of the text.
-pub fn function_references(text: &str, tokens: &[SpannedToken]) -> Vec<Reference> {
+pub(crate) fn function_references(text: &str, tokens: &[SpannedToken]) -> Vec<Reference> {
     let can_precede = |token: &Token| {
         !matches!(token, Token::Period | Token::DoubleColon)
             && !["AS", "WITH", "RECURSIVE"].iter().any(|keyword| is_keyword(token, keyword))
@@ -48,7 +50,7 @@ pub fn function_references(text: &str, tokens: &[SpannedToken]) -> Vec<Reference
 }
 
 /// For each name that a `WITH` clause defines, the ranges of tokens in which it has that meaning.
-pub fn with_queries(text: &str, tokens: &[SpannedToken]) -> BTreeMap<String, Vec<Range<usize>>> {
+pub(crate) fn with_queries(text: &str, tokens: &[SpannedToken]) -> BTreeMap<String, Vec<Range<usize>>> {
     let ends = enclosing_ends(tokens);
     let is_word = |at: usize, keyword| tokens.get(at).is_some_and(|word| is_keyword(&word.token, keyword));
     let after_word = |at: usize, keyword| at + usize::from(is_word(at, keyword));

@@ -6,20 +6,18 @@
 mod alter;
 mod replacement;
 mod sinks;
-mod statement_text;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use daybook_command::{AlterDefinition, CreateDefinition, DefinitionChange, DefinitionRefusal, DropDefinition};
-use daybook_query::{CreateFunction, SqlError};
+use daybook_query::SqlError;
 use daybook_shards::{Definition, DefinitionKind};
 use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog, UNCOMMITTED};
 use daybook_types::TimestampMs;
 use thiserror::Error;
 
 pub use self::replacement::Replacement;
-pub use self::statement_text::with_time_zone;
 use crate::Views;
 use crate::compiled::{Compiled, Shape};
 use crate::planner::Planner;
@@ -79,7 +77,8 @@ impl Draft {
         self.apply(DefinitionChange::Drop(drop))
     }
 
-    /// Gives a definition a new statement. If it is a stalled materialized view, it is rebuilt even with the same query.
+    /// Gives a definition a new statement and scope. It keeps its other attributes. If it is a stalled materialized view, it
+    /// is rebuilt even with the same query.
     pub fn replace(&mut self, alter: AlterDefinition) -> Result<(), DraftError> {
         let old = self.prepare(&alter.name)?;
         let new = CatalogItem::new(Definition { text: alter.text.clone(), ..old.stored().clone() });
@@ -90,7 +89,8 @@ impl Draft {
             if !has_same_meaning(&old, &new) {
                 self.redefined.insert(alter.name.clone());
             }
-            self.apply(DefinitionChange::Alter(alter))?;
+            let text = old.text_with(new.statement(), new.scope());
+            self.apply(DefinitionChange::Alter(AlterDefinition { text, ..alter }))?;
         }
 
         self.update_valid_dependents()
@@ -99,6 +99,7 @@ impl Draft {
     /// Completes the draft. The views that use a former name follow the renamed definition.
     pub fn finish(&mut self) -> Result<(), DraftError> {
         self.follow_renames()?;
+        self.keep_ids()?;
         self.update_dependents()
     }
 
@@ -120,7 +121,7 @@ impl Draft {
         for view in affected.filter_map(|name| before.get(&name)) {
             if view.kind == DefinitionKind::MaterializedView && view.future_name().is_none() {
                 let binding = Binding::of(view);
-                self.store(view, binding.text(view.statement()), view.uses.clone())?;
+                self.store(view, binding.text(view.text_without_binding()), view.uses.clone())?;
             }
         }
         self.get(name)
@@ -178,7 +179,7 @@ impl Draft {
 
     /// Plans the statement of `next` over the current definitions. The view keeps its state if it may, and if the plan is the same.
     fn rebind(&mut self, view: &CatalogItem, next: &CatalogItem, may_keep_state: bool) -> Result<(), DraftError> {
-        let statement = next.statement();
+        let statement = &view.text_with(next.statement(), next.scope());
         let checked = self.views.check_with(next.view()?, Arc::clone(&self.definitions))?;
         let (old, new) = (Binding::of(view), checked.binding);
 
@@ -209,11 +210,12 @@ impl Draft {
             return Ok(false);
         }
 
-        // The bound plan can have former names, but the stored statement has the current ones.
+        // The bound plan can have former names, but the query as it is shown has the current ones.
         let stored = view.view()?;
+        let shown = stored.select.spelled();
         let is_repeated = || {
-            stored.select == new.query() && stored.time_zone() == new.time_zone()
-                || planner.bind(&stored.select, stored.time_zone()).is_ok_and(|(plan, _)| plan.equals(&new_plan))
+            shown == new.query().spelled() && stored.time_zone() == new.time_zone()
+                || planner.bind(&shown, stored.time_zone()).is_ok_and(|(plan, _)| plan.equals(&new_plan))
         };
         Ok(old_plan.equals(&new_plan) || !kinds.contains(&DefinitionKind::View) && is_repeated())
     }
@@ -262,13 +264,11 @@ impl Draft {
 /// Whether two statements define the same thing, apart from `OR REPLACE`.
 fn has_same_meaning(old: &CatalogItem, new: &CatalogItem) -> bool {
     if let (Ok(old), Ok(new)) = (old.function(), new.function()) {
-        let mut old = CreateFunction::clone(old);
-        old.or_replace = new.or_replace;
-        return old == **new;
+        return old.has_same_meaning(new);
     }
 
     match (old.view(), new.view()) {
-        (Ok(old), Ok(new)) => old.select == new.select,
+        (Ok(old), Ok(new)) => old.select.spelled() == new.select.spelled(),
         _ => old.text == new.text,
     }
 }

@@ -55,7 +55,7 @@ mod watermarks;
 pub use change_history::Change;
 pub use daybook_sql_catalog::SqlCatalog;
 pub use definition::ViewDefinition;
-pub use draft::{Draft, DraftError, Replacement, with_time_zone};
+pub use draft::{Draft, DraftError, Replacement};
 pub use dump::{DumpPages, ViewStates, import_dump};
 pub use error::{SnapshotError, SubscriptionError, ViewsError};
 pub use failing_rows::{FailingRecord, FailingRow};

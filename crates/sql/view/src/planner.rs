@@ -34,6 +34,7 @@ impl Planner {
 
         let binding = Binding {
             select: select.text().to_owned(),
+            scope: select.scope().clone(),
             time_zone: Some(time_zone.to_owned()).filter(|zone| zone != "UTC"),
             inputs: names.bound_inputs(),
             topics: InputTopics::of(&compiled.inputs),

@@ -50,7 +50,7 @@ impl Views {
             return Ok(SinkPlan { keys, topics: self.topics_of(&shape)?, feed });
         }
 
-        let (compiled, _) = planner.bind(&StoredQuery::new(&select), "UTC")?;
+        let (compiled, _) = planner.bind(&StoredQuery::new(&select).with_scope(sink.scope.clone()), "UTC")?;
         let shape = compiled.shape()?;
         let topics = self.topics_of(&shape)?;
         let Some(query) = RecordQuery::of(self, sink, &compiled)?.filter(|_| sink.mode != Some(SinkMode::Upsert))
@@ -71,7 +71,7 @@ impl Views {
             return Ok(None);
         };
 
-        let text = stored.statement().to_owned();
+        let text = stored.text_without_binding().to_owned();
         let checked = self.check_with(stored.view()?, Arc::clone(&definitions))?;
         if view.shared.is_stopped() || checked.schema.fields().len() <= view.schema().fields().len() {
             return Ok(None);

@@ -20,7 +20,7 @@ use daybook_query::{CreateView, SqlError, StoredQuery};
 use daybook_shards::{Definitions, ShardClient, ViewReport};
 use daybook_sql_catalog::{Binding, CatalogItem, CatalogReader, InputTopics, SqlCatalog, UNCOMMITTED};
 use daybook_text::sqlstate;
-use daybook_types::{Lsn, TopicId, TopicName};
+use daybook_types::{Lsn, RulesVersion, TopicId, TopicName};
 use futures::future::{Either, select};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -124,7 +124,7 @@ pub struct Checked {
 }
 
 impl Checked {
-    /// The text to store for the statement that was checked.
+    /// The text to store for the statement that was checked. `statement` includes the attributes of the view.
     pub fn text(&self, statement: &str) -> String {
         self.binding.text(statement)
     }
@@ -177,6 +177,12 @@ impl Views {
     /// The catalog after the last applied entry. Everything in the SQL process reads the definitions from here.
     pub fn definitions(&self) -> Arc<SqlCatalog> {
         self.inner.definitions.current()
+    }
+
+    /// Whether a stored definition can have attributes, such as a scope. Members of release 0.1 would ignore them, so
+    /// until those are upgraded, a statement is stored as it is shown.
+    pub fn stores_attributes(&self) -> bool {
+        self.inner.shard.rules() >= RulesVersion::CLUSTER_OPERATIONS
     }
 
     /// Plans a view without running it. The error names any part that cannot be maintained and gives its position in

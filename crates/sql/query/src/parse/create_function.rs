@@ -1,9 +1,11 @@
-//! The syntax of CREATE FUNCTION and CREATE AGGREGATE.
+//! Parses and prints CREATE FUNCTION and CREATE AGGREGATE.
+
+use std::ops::Range;
 
 use datafusion::sql::sqlparser::ast::DataType;
-use daybook_text::{Token, TokenCursor, sqlstate, tokenize};
+use daybook_text::{PUBLIC, QualifiedName, Scope, Token, TokenCursor, sqlstate, stored_name, tokenize, written_name};
 
-use crate::{SqlError, StoredQuery};
+use crate::{SchemaSearch, SqlError, StoredQuery};
 
 /// As in PostgreSQL.
 const PARAMETERS_MAX: usize = 100;
@@ -12,10 +14,24 @@ const PARAMETERS_MAX: usize = 100;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreateFunction {
     pub name: String,
+    pub written_name: QualifiedName,
     pub or_replace: bool,
     pub(crate) parameters: Vec<Parameter>,
     pub(crate) returns: DataType,
     pub(crate) body: Body,
+    scope: Scope,
+    parts: Parts,
+}
+
+/// The whole text, in order, as it was written.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Parts {
+    head: String,
+    name: String,
+    before_body: String,
+    /// The clause with the expression, or the name of the SFUNC of an aggregate.
+    body: String,
+    after_body: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,12 +43,11 @@ pub(crate) struct Parameter {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Body {
     /// A strict function returns NULL if an argument is NULL.
-    Scalar {
-        select: StoredQuery,
-        is_strict: bool,
-    },
+    Scalar { select: StoredQuery, is_strict: bool },
     Aggregate {
+        /// The stored name of the SFUNC.
         step: String,
+        written_step: QualifiedName,
         initial_value: Option<String>,
     },
 }
@@ -50,13 +65,86 @@ impl CreateFunction {
             words.expect("FUNCTION")?;
         }
 
-        let (name, parameters) = (words.relation_name()?, parameters(&mut words)?);
+        let written_name = words.name()?;
+        let name_text = words.text_since(written_name.byte);
+        let parameters = parameters(&mut words)?;
         if is_aggregate && parameters.is_empty() {
             return Err(invalid("an aggregate needs at least one parameter"));
         }
 
-        let (returns, body) = if is_aggregate { aggregate(words)? } else { scalar(words)? };
-        Ok(Self { name, or_replace, parameters, returns, body })
+        let text = words.text;
+        let (returns, body, bytes) = if is_aggregate { aggregate(words)? } else { scalar(words)? };
+        let parts = Parts {
+            head: text[..written_name.byte].to_owned(),
+            name: name_text.to_owned(),
+            before_body: text[written_name.byte + name_text.len()..bytes.start].to_owned(),
+            after_body: text[bytes.end..].to_owned(),
+            body: text[bytes].to_owned(),
+        };
+        let (name, scope) = (written_name.stored(), Scope::default());
+        Ok(Self { name, written_name, or_replace, parameters, returns, body, scope, parts })
+    }
+
+    /// The statement. Its names need [`Self::scope`].
+    pub fn text(&self) -> String {
+        self.parts.printed()
+    }
+
+    pub fn scope(&self) -> &Scope {
+        &self.scope
+    }
+
+    /// The scope that a client's statement has with the search path of its session.
+    pub fn scope_in(&self, path: &dyn SchemaSearch) -> Scope {
+        match &self.body {
+            Body::Scalar { select, .. } => select.scope_in(path),
+            Body::Aggregate { written_step: QualifiedName { schema, name, .. }, .. } => {
+                let found = path.schema_of_function(name).filter(|found| schema.is_none() && *found != PUBLIC);
+                let functions = found.map(|found| (name.clone(), found.to_owned())).into_iter().collect();
+                Scope { functions, ..Scope::default() }
+            }
+        }
+    }
+
+    #[must_use]
+    pub fn with_scope(mut self, scope: Scope) -> Self {
+        match &mut self.body {
+            Body::Scalar { select, .. } => *select = select.with_scope(scope.clone()),
+            Body::Aggregate { step, written_step: QualifiedName { schema, name, .. }, .. } => {
+                *step = stored_name(schema.as_ref().or(scope.functions.get(name)).map(String::as_str), name);
+            }
+        }
+        Self { scope, ..self }
+    }
+
+    /// `name` is a schema and a name in it.
+    pub fn with_name(&self, name: (&str, &str)) -> Result<Self, SqlError> {
+        if stored_name(Some(name.0), name.1) == self.name {
+            return Ok(self.clone());
+        }
+        Ok(Parts { name: written_name(name), ..self.parts.clone() }.parsed()?.with_scope(self.scope.clone()))
+    }
+
+    /// The function as it is shown: with the schemas of the functions that it calls, and so without a scope.
+    pub fn spelled(&self) -> Result<Self, SqlError> {
+        let body = match &self.body {
+            _ if self.scope.is_empty() => return Ok(self.clone()),
+            Body::Scalar { select, .. } => format!("AS '{}'", select.spelled().text().replace('\'', "''")),
+            Body::Aggregate { written_step: QualifiedName { name, .. }, .. } => {
+                written_name((self.scope.functions.get(name).map_or(PUBLIC, String::as_str), name))
+            }
+        };
+        Parts { body, ..self.parts.clone() }.parsed()
+    }
+
+    /// Whether a call of either has the same result, because they differ only in how they are written.
+    pub fn has_same_meaning(&self, other: &Self) -> bool {
+        let body = |function: &Self| match &function.body {
+            Body::Scalar { select, is_strict } => (Some(*is_strict), select.spelled().text().to_owned(), None),
+            Body::Aggregate { step, initial_value, .. } => (None, step.clone(), initial_value.clone()),
+        };
+        (&self.name, &self.parameters, &self.returns) == (&other.name, &other.parameters, &other.returns)
+            && body(self) == body(other)
     }
 
     pub(crate) fn name_in_schema(&self) -> &str {
@@ -69,16 +157,26 @@ impl CreateFunction {
     }
 
     /// Reads `name [(types)]` and returns the name of the definition. Functions are not overloaded, so the types are ignored.
-    pub fn parse_reference(words: &mut TokenCursor<'_>) -> Result<String, SqlError> {
-        let name = words.relation_name()?;
+    pub fn parse_reference(words: &mut TokenCursor<'_>) -> Result<QualifiedName, SqlError> {
+        let written = words.name()?;
         if words.peek().is_some_and(|word| word.token == Token::LParen) {
             parameters(words)?;
         }
-        Ok(Self::definition_name(&name))
+        Ok(QualifiedName { name: Self::definition_name(&written.name), ..written })
     }
 
     pub fn is_aggregate(&self) -> bool {
         matches!(self.body, Body::Aggregate { .. })
+    }
+}
+
+impl Parts {
+    fn printed(&self) -> String {
+        [&self.head, &self.name, &self.before_body, &self.body, &self.after_body].map(String::as_str).concat()
+    }
+
+    fn parsed(&self) -> Result<CreateFunction, SqlError> {
+        CreateFunction::parse(&self.printed()).map_err(|error| SqlError { position: None, ..error })
     }
 }
 
@@ -113,7 +211,8 @@ fn parameters(words: &mut TokenCursor<'_>) -> Result<Vec<Parameter>, SqlError> {
     Ok(parameters)
 }
 
-fn scalar(mut words: TokenCursor<'_>) -> Result<(DataType, Body), SqlError> {
+/// Also returns the bytes of [`Parts::body`].
+fn scalar(mut words: TokenCursor<'_>) -> Result<(DataType, Body, Range<usize>), SqlError> {
     words.expect("RETURNS")?;
     if words.accept_any(&["TABLE", "SETOF"]) {
         return Err(SqlError::unsupported("a function cannot return rows").with_hint("use CREATE VIEW"));
@@ -122,11 +221,13 @@ fn scalar(mut words: TokenCursor<'_>) -> Result<(DataType, Body), SqlError> {
 
     let (mut select, mut is_strict) = (None, false);
     while !words.is_end() {
+        let start = words.byte();
         if select.is_none() && words.accept(&["RETURN"]) {
-            select = Some(format!("SELECT {}", words.rest()));
+            select = Some((format!("SELECT {}", words.rest()), start..words.text.len()));
             break;
         } else if select.is_none() && words.accept(&["AS"]) {
-            select = Some(words.string()?.trim_end().trim_end_matches(';').to_owned());
+            let body = words.string()?.trim_end().trim_end_matches(';').to_owned();
+            select = Some((body, start..start + words.text_since(start).len()));
         } else if words.accept(&["LANGUAGE"]) {
             let language = words.literal()?;
             if !language.eq_ignore_ascii_case("sql") {
@@ -140,8 +241,8 @@ fn scalar(mut words: TokenCursor<'_>) -> Result<(DataType, Body), SqlError> {
         }
     }
 
-    let select = select.ok_or_else(|| words.unexpected("AS or RETURN"))?;
-    Ok((returns, Body::Scalar { select: StoredQuery::new(&select), is_strict }))
+    let (select, bytes) = select.ok_or_else(|| words.unexpected("AS or RETURN"))?;
+    Ok((returns, Body::Scalar { select: StoredQuery::new(&select), is_strict }, bytes))
 }
 
 /// Volatility follows from the body, whatever is declared.
@@ -151,14 +252,19 @@ fn accept_option_without_effect(words: &mut TokenCursor<'_>) -> bool {
         || words.accept(&["CALLED", "ON", "NULL", "INPUT"])
 }
 
-fn aggregate(mut words: TokenCursor<'_>) -> Result<(DataType, Body), SqlError> {
+/// Also returns the bytes of [`Parts::body`].
+fn aggregate(mut words: TokenCursor<'_>) -> Result<(DataType, Body, Range<usize>), SqlError> {
     let (mut step, mut state, mut initial_value) = (None, None, None);
     words.expect_token(&Token::LParen)?;
     loop {
         let option = words.identifier()?;
         words.expect_token(&Token::Eq)?;
         match option.as_str() {
-            "sfunc" => step = Some(words.relation_name()?),
+            "sfunc" => {
+                let name = words.name()?;
+                let bytes = name.byte..name.byte + words.text_since(name.byte).len();
+                step = Some((name, bytes));
+            }
             "stype" => state = Some(words.data_type()?),
             "initcond" => initial_value = Some(words.value()?),
             _ => {
@@ -173,6 +279,7 @@ fn aggregate(mut words: TokenCursor<'_>) -> Result<(DataType, Body), SqlError> {
     words.expect_token(&Token::RParen)?;
     words.expect_end()?;
 
-    let (step, state) = step.zip(state).ok_or_else(|| invalid("an aggregate needs SFUNC and STYPE"))?;
-    Ok((state, Body::Aggregate { step, initial_value }))
+    let ((written_step, bytes), state) =
+        step.zip(state).ok_or_else(|| invalid("an aggregate needs SFUNC and STYPE"))?;
+    Ok((state, Body::Aggregate { step: written_step.stored(), written_step, initial_value }, bytes))
 }

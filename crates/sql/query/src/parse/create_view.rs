@@ -1,8 +1,12 @@
-//! Parses `CREATE VIEW` and `CREATE MATERIALIZED VIEW`.
+//! Parses and prints `CREATE VIEW` and `CREATE MATERIALIZED VIEW`.
+//!
+//! After a change of the name or the options, the statement is printed from its parts. Its query remains as it was written.
 
 use std::collections::BTreeMap;
 
-use daybook_text::{Token, TokenCursor, is_keyword, quote_identifier, tokenize};
+use daybook_text::{
+    QualifiedName, Scope, Token, TokenCursor, is_keyword, quote_identifier, quoted, stored_name, tokenize, written_name,
+};
 
 use crate::parse::as_of::cut_as_of;
 use crate::{SqlError, StoredQuery};
@@ -11,6 +15,7 @@ use crate::{SqlError, StoredQuery};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreateView {
     pub name: String,
+    pub written_name: QualifiedName,
     pub materialized: bool,
     pub or_replace: bool,
     pub if_not_exists: bool,
@@ -19,6 +24,21 @@ pub struct CreateView {
     pub select: StoredQuery,
     /// The character offset of the SELECT in the statement, unless it was rewritten.
     pub select_offset: Option<usize>,
+    text: String,
+    parts: Box<Parts>,
+}
+
+/// Each as it was written.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Parts {
+    /// The keywords before the name.
+    head: String,
+    name: String,
+    /// The text between the parentheses.
+    columns: Option<String>,
+    /// Including `security_barrier`.
+    options: BTreeMap<String, String>,
+    query: String,
 }
 
 impl CreateView {
@@ -29,18 +49,78 @@ impl CreateView {
         Self::parse_words(TokenCursor::new(text, &tokens[..end]))
     }
 
+    /// A materialized view that the server creates for itself.
+    pub fn materialized(name: &str, select: &StoredQuery) -> Result<Self, SqlError> {
+        let (head, name) = ("CREATE MATERIALIZED VIEW".to_owned(), quote_identifier(name));
+        let parts = Parts { head, name, columns: None, options: BTreeMap::new(), query: select.text().to_owned() };
+        Ok(Self::parse(&parts.printed())?.with_scope(select.scope().clone()))
+    }
+
+    /// The statement. Its names need the scope of [`Self::select`].
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
+    #[must_use]
+    pub fn with_scope(self, scope: Scope) -> Self {
+        Self { select: self.select.with_scope(scope), ..self }
+    }
+
+    /// `name` is a schema and a name in it.
+    pub fn with_name(&self, name: (&str, &str)) -> Result<Self, SqlError> {
+        if stored_name(Some(name.0), name.1) == self.name {
+            return Ok(self.clone());
+        }
+        self.with_parts(&Parts { name: written_name(name), ..Parts::clone(&self.parts) })
+    }
+
+    /// `None` removes an option.
+    pub fn with_options(&self, changes: &BTreeMap<String, Option<String>>) -> Result<Self, SqlError> {
+        let mut parts = Parts::clone(&self.parts);
+        for (name, value) in changes {
+            match value {
+                Some(value) => parts.options.insert(name.clone(), value.clone()),
+                None => parts.options.remove(name),
+            };
+        }
+        self.with_parts(&parts)
+    }
+
+    /// The view as it is shown: with the current names in its query, and so without a scope.
+    pub fn spelled(&self) -> Result<Self, SqlError> {
+        if self.select.scope().is_empty() {
+            return Ok(self.clone());
+        }
+        let query = self.select.scope().spelled(&self.parts.query);
+        let spelled = self.with_parts(&Parts { query, ..Parts::clone(&self.parts) })?;
+        Ok(Self { select_offset: None, ..spelled.with_scope(Scope::default()) })
+    }
+
+    /// The result is parsed from its text, so that it means what it will mean after it is stored. Its `select_offset` still
+    /// refers to the text that the client has sent.
+    fn with_parts(&self, parts: &Parts) -> Result<Self, SqlError> {
+        let new = Self::parse(&parts.printed()).map_err(|error| SqlError { position: None, ..error })?;
+        let select_offset = new.select_offset.and(self.select_offset);
+        Ok(Self { select_offset, ..new.with_scope(self.select.scope().clone()) })
+    }
+
     /// The time zone in which a materialized view is computed: its option `time_zone`, or else UTC.
     pub fn time_zone(&self) -> &str {
         self.options.get("time_zone").map_or("UTC", String::as_str)
     }
 
     pub fn parse_words(mut words: TokenCursor<'_>) -> Result<Self, SqlError> {
+        let first = words.byte();
+        let text = words.text[first..words.remaining().last().map_or(first, |last| last.end)].to_owned();
         words.expect("CREATE")?;
         let or_replace = words.accept(&["OR", "REPLACE"]);
         let materialized = words.accept(&["MATERIALIZED"]);
         words.expect("VIEW")?;
         let if_not_exists = words.accept(&["IF", "NOT", "EXISTS"]);
-        let name = words.relation_name()?;
+        let head = words.text_since(first).to_owned();
+        let written_name = words.name()?;
+        let (name, name_text) = (written_name.stored(), words.text_since(written_name.byte).to_owned());
+
         let has_columns = words.peek().is_some_and(|word| word.token == Token::LParen);
         let columns = if has_columns { Some(words.parenthesized()?.0.to_owned()) } else { None };
         let mut options = if words.accept(&["WITH"]) { view_options(&mut words)? } else { BTreeMap::new() };
@@ -49,6 +129,9 @@ impl CreateView {
         let before = words.text[..start].chars().count();
         let select = select(&words);
         refuse_as_of(select).map_err(|error| error.moved_by(before))?;
+        let (query, all_options) = (select.to_owned(), options.clone());
+        let parts = Box::new(Parts { head, name: name_text, columns: columns.clone(), options: all_options, query });
+
         // A line comment would hide the rest of an enclosing query.
         let select = &*if select.contains("--") { format!("{select}\n") } else { select.to_owned() };
         let written = StoredQuery::new(select);
@@ -72,7 +155,31 @@ impl CreateView {
             return Err(SqlError::unsupported("only a materialized view can have options other than security_barrier"));
         }
         let select = if select_offset.is_some() { written } else { StoredQuery::new(&select) };
-        Ok(Self { name, materialized, or_replace, if_not_exists, options, select, select_offset })
+        Ok(Self {
+            name,
+            written_name,
+            materialized,
+            or_replace,
+            if_not_exists,
+            options,
+            select,
+            select_offset,
+            text,
+            parts,
+        })
+    }
+}
+
+impl Parts {
+    fn printed(&self) -> String {
+        let option = |(name, value): (&String, &String)| format!("{} = '{}'", quoted(name), value.replace('\'', "''"));
+        let options = Vec::from_iter(self.options.iter().map(option)).join(", ");
+
+        let mut parts = vec![self.head.clone(), self.name.clone()];
+        parts.extend(self.columns.as_ref().map(|columns| format!("({columns})")));
+        parts.extend((!options.is_empty()).then(|| format!("WITH ({options})")));
+        parts.push(format!("AS {}", self.query));
+        parts.join(" ")
     }
 }
 

@@ -30,7 +30,7 @@ impl CreateFunction {
                 let arguments = self.parameters.iter().enumerate().map(|(at, each)| cast(column(at), &each.data_type));
                 expansion.inline(self, select, *is_strict, arguments.collect::<Result<_, _>>()?)?
             }
-            Body::Aggregate { step, initial_value } => {
+            Body::Aggregate { step, initial_value, .. } => {
                 expansion.plan_fold(self, step, initial_value.as_deref())?;
                 Expr::value(initial_value.clone().map_or(Value::Null, Value::SingleQuotedString))
             }

@@ -1,10 +1,10 @@
 //! `CREATE TABLE` as a value: the table that it defines, and its parts as they were written.
 //!
-//! The server completes some statements, for example with inferred columns. It sets that part and prints the statement
-//! from its parts, so that the others keep their layout and their comments.
+//! The server completes some statements, for example with inferred columns, and `ALTER TABLE` changes them. Both set one
+//! part and print the statement from its parts, so that the others keep their layout and their comments.
 
 use daybook_format::RegistryFormat;
-use daybook_text::{SqlError, quote_identifier};
+use daybook_text::{Scope, SqlError, quote_identifier, stored_name, written_name};
 
 use super::format::printed_format;
 use crate::definition::TableDefinition;
@@ -57,6 +57,31 @@ impl CreateTable {
         self.parts.columns.is_some()
     }
 
+    /// `name` is a schema and a name in it.
+    pub fn with_name(&self, name: (&str, &str)) -> Result<Self, SqlError> {
+        if stored_name(Some(name.0), name.1) == self.definition.name {
+            return Ok(self.clone());
+        }
+        self.with_parts(&Parts { name: written_name(name), ..self.parts.clone() })
+    }
+
+    /// `column` is the definition of one more column. The caller must check that it has changed nothing else.
+    pub fn with_column(&self, column: &str) -> Result<Self, SqlError> {
+        let columns = self.parts.columns.as_ref().map(|columns| format!("{columns}, {column}"));
+        self.with_parts(&Parts { columns, ..self.parts.clone() })
+    }
+
+    /// The table as it is shown: with the schemas of the functions that its defaults call, and so without a scope.
+    pub fn spelled(&self) -> Result<Self, SqlError> {
+        if self.definition.scope.is_empty() {
+            return Ok(self.clone());
+        }
+        let columns = self.parts.columns.as_ref().map(|columns| self.definition.scope.spelled(columns));
+        let mut spelled = self.with_parts(&Parts { columns, ..self.parts.clone() })?;
+        spelled.definition.scope = Scope::default();
+        Ok(spelled)
+    }
+
     /// For a table with a topic of its own, whose statement does not name that topic.
     pub fn with_topic(&self, topic: &str) -> Result<Self, SqlError> {
         let others = self.parts.options.as_ref().map(|others| format!(", {others}")).unwrap_or_default();
@@ -81,7 +106,10 @@ impl CreateTable {
 
     /// The result is parsed from its text, so that it means what it will mean after it is stored.
     fn with_parts(&self, parts: &Parts) -> Result<Self, SqlError> {
-        Self::parse(&parts.printed()).map_err(without_position)
+        let mut new = Self::parse(&parts.printed()).map_err(without_position)?;
+        new.definition.created = self.definition.created;
+        new.definition.scope = self.definition.scope.clone();
+        Ok(new)
     }
 }
 

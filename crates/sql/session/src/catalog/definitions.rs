@@ -1,4 +1,4 @@
-//! `daybook.definitions`: all definitions with their original text.
+//! `daybook.definitions`: all definitions with their statements.
 
 use datafusion::scalar::ScalarValue;
 use daybook_sql_catalog::UNCOMMITTED;
@@ -16,6 +16,7 @@ pub(super) fn definitions(names: &SessionNames) -> SystemTable {
         bigint("created_lsn"),
         time("created_at"),
         bigint("altered_lsn"),
+        text("id"),
     ];
     let names = names.unchecked();
     let committed = |lsn: Lsn| if lsn == UNCOMMITTED { ScalarValue::Int64(None) } else { number(lsn.0) };
@@ -30,6 +31,7 @@ pub(super) fn definitions(names: &SessionNames) -> SystemTable {
                 committed(definition.created),
                 moment(definition.created_at.0),
                 committed(definition.altered),
+                ScalarValue::Utf8(definition.id().map(|id| id.to_string())),
             ]
         });
         Ok(rows.collect())

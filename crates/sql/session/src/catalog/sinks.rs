@@ -10,6 +10,7 @@ use daybook_auth::{Operation, Resource};
 use daybook_query::{SqlError, StoredQuery, to_sql_error};
 use daybook_shards::DefinitionKind;
 use daybook_sink::{SinkAction, SinkDefinition, SinkInput, SinkStatus, Verification, WaitToken};
+use daybook_sql_catalog::query_of_sink;
 use daybook_types::Lsn;
 
 use super::system_table::{Row, SystemTable, batch, bigint, moment, number, text, texts, time};
@@ -112,8 +113,8 @@ fn one_row(schema: &SchemaRef, row: Row) -> Result<Answer, SqlError> {
 fn row_of(names: &SessionNames, sink: &SinkDefinition, statuses: Option<&[SinkStatus]>) -> Row {
     let status = statuses.into_iter().flatten().find(|status| status.name == sink.name).cloned().unwrap_or_default();
     let optional = |value: Option<u64>| value.map_or(ScalarValue::Int64(None), number);
-    let input = match &sink.input {
-        SinkInput::Relation(name) => name.clone(),
+    let input = match sink.spelled().input {
+        SinkInput::Relation(name) => name,
         other => other.to_string(),
     };
 
@@ -133,14 +134,11 @@ fn row_of(names: &SessionNames, sink: &SinkDefinition, statuses: Option<&[SinkSt
 /// If the query of appends fails over a row, that row is parked with columns that a view may not show.
 fn sees_values(names: &SessionNames, sink: &SinkDefinition) -> bool {
     let privileges = &names.privileges;
-    let reads_inputs = |select: String| {
-        names
-            .unchecked()
-            .uses_of(&StoredQuery::new(&select))
-            .is_ok_and(|uses| privileges.first_denied(&uses.view_inputs).is_none())
+    let reads_inputs = |select: StoredQuery| {
+        names.unchecked().uses_of(&select).is_ok_and(|uses| privileges.first_denied(&uses.view_inputs).is_none())
     };
 
     privileges.identity.is_administrator()
         || privileges.identity.allows(Operation::Read, Resource::sink(&sink.name))
-            && (names.shared.views.view_of_sink(sink).is_some() || sink.input.select().is_none_or(reads_inputs))
+            && (names.shared.views.view_of_sink(sink).is_some() || query_of_sink(sink).is_none_or(reads_inputs))
 }

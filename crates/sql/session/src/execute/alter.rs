@@ -29,6 +29,7 @@ impl Session {
         refuse_system_name(name)?;
         let name = name.clone();
         let change = match alter.action.clone() {
+            AlterAction::Rename { to } if to == name && alter.new_schema.is_some() => return Ok(done(tag)),
             AlterAction::Rename { to } => refuse_system_name(&to).map(|()| Change::Rename { name, to })?,
             AlterAction::SetOptions(options) => Change::SetOptions { name, options },
             AlterAction::AddColumn { if_not_exists, column, definition } => {

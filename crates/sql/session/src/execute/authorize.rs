@@ -44,6 +44,7 @@ impl Session {
                 _ => Ok(()),
             },
             Kind::ExplainView(name) => {
+                let name = &name.stored();
                 privileges.authorize(Operation::Read, Resource::view(name))?;
                 match self.shared.definitions().get(name) {
                     Some(found) if is_internal(found) => Ok(()),
@@ -58,7 +59,7 @@ impl Session {
             Kind::DropIndex { .. } => Ok(()),
             // Tools send CREATE SCHEMA IF NOT EXISTS before each run, so it is checked only if it has an effect.
             Kind::CreateSchema { .. } => Ok(()),
-            Kind::Refresh(name) => privileges.authorize(Operation::Describe, Resource::view(name)),
+            Kind::Refresh(name) => privileges.authorize(Operation::Describe, Resource::view(&name.stored())),
             // A source connects to any address with the server's files and environment, and writes to any topic.
             Kind::Source(_) | Kind::TableOfSource(_) => privileges
                 .identity

@@ -9,9 +9,9 @@ use daybook_command::{
 };
 use daybook_query::{CreateView, QueryContext, SqlError, StoredQuery};
 use daybook_relation::{CreateTable, Inferred, Relation, TableDefinition, with_schema_ids};
+use daybook_sql_catalog::stored_text;
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
-use daybook_view::with_time_zone;
 
 use crate::define_error::{propose, refusal};
 use crate::execute::done;
@@ -28,8 +28,8 @@ use crate::{Answer, TransactionState};
 
 impl Session {
     /// Creates a table over a topic that is not its own.
-    pub(super) async fn create_table(&mut self, text: &str) -> Result<Answer, SqlError> {
-        let table = CreateTable::parse(text)?;
+    pub(super) async fn create_table(&mut self, text: &str, name: &str) -> Result<Answer, SqlError> {
+        let table = self.resolved_table(&CreateTable::parse(text)?, name)?;
         self.privileges.authorize(Operation::Create, Resource::view(&table.definition.name))?;
         self.authorize_inputs(vec![Readable::Topic(table.definition.topic.clone())])?;
 
@@ -56,7 +56,8 @@ impl Session {
     }
 
     async fn define_table(&mut self, statement: &CreateTable, notice: Option<String>) -> Result<Answer, SqlError> {
-        let (table, text) = (statement.definition.clone(), statement.text());
+        let table = statement.definition.clone();
+        let text = stored_text(statement.text(), &table.scope);
         let (name, if_not_exists) = (table.name.clone(), table.if_not_exists);
         refuse_system_name(&name)?;
         let relation = Relation::table(table);
@@ -67,11 +68,11 @@ impl Session {
             Ok(_) => notice,
             Err(error) => Some(format!("{error}; it cannot be read until the topic exists")),
         };
-        let create = CreateDefinition { kind: DefinitionKind::Table, name, text: text.to_owned(), uses: vec![] };
+        let create = CreateDefinition { kind: DefinitionKind::Table, name, text, uses: vec![] };
         self.create(create, if_not_exists, "CREATE TABLE", notice).await
     }
 
-    pub(super) async fn create_view(&mut self, text: &str, view: &CreateView) -> Result<Answer, SqlError> {
+    pub(super) async fn create_view(&mut self, view: &CreateView) -> Result<Answer, SqlError> {
         let tag = if view.materialized { "CREATE MATERIALIZED VIEW" } else { "CREATE VIEW" };
         refuse_system_name(&view.name)?;
         let moved = |error: SqlError| match view.select_offset {
@@ -81,7 +82,7 @@ impl Session {
 
         // The statement is stored with the zone, so that it has the same meaning in every session and on every member.
         let zoned = self.in_time_zone(view)?;
-        let text = &if zoned == *view { text.to_owned() } else { with_time_zone(text, zoned.time_zone())? };
+        let text = &stored_text(zoned.text(), zoned.select.scope());
         let notice = self.notice_of_other_zone(view, zoned.time_zone());
         let view = &zoned;
 
@@ -130,11 +131,10 @@ impl Session {
             None => self.settings.time_zone().to_owned(),
         };
 
-        let mut view = view.clone();
-        if view.materialized && zone != view.time_zone() {
-            view.options.insert("time_zone".to_owned(), zone);
+        if !view.materialized || zone == view.time_zone() {
+            return Ok(view.clone());
         }
-        Ok(view)
+        view.with_options(&[("time_zone".to_owned(), Some(zone))].into())
     }
 
     /// Plans a view's SELECT and returns the definitions that it depends on, directly or indirectly.

@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use daybook_command::{AlterDefinition, CreateDefinition, DefinitionKind};
 use daybook_query::{CreateFunction, SqlError};
+use daybook_sql_catalog::stored_text;
 
 use crate::Answer;
 use crate::execute::define::refuse_system_name;
 use crate::session::Session;
 
 impl Session {
-    pub(super) async fn create_function(&mut self, text: &str, function: &CreateFunction) -> Result<Answer, SqlError> {
+    pub(super) async fn create_function(&mut self, function: &CreateFunction) -> Result<Answer, SqlError> {
         refuse_system_name(&function.name)?;
 
         let (kind, name) = (DefinitionKind::Function, CreateFunction::definition_name(&function.name));
@@ -23,7 +24,7 @@ impl Session {
         self.authorize_inputs(names.uses().reads)?;
 
         let tag = if function.is_aggregate() { "CREATE AGGREGATE" } else { "CREATE FUNCTION" };
-        let (text, uses) = (text.to_owned(), names.uses().definitions);
+        let (text, uses) = (stored_text(&function.text(), function.scope()), names.uses().definitions);
         match replaced {
             Some(_) => self.alter(AlterDefinition { kind, name, text, uses }, tag).await,
             None => self.create(CreateDefinition { kind, name, text, uses }, false, tag, None).await,

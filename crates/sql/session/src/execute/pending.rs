@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use daybook_auth::{Operation, Resource};
+use daybook_auth::{Operation, Permission, Resource};
 use daybook_command::{
     AlterDefinition, ChangeDefinitions, CreateDefinition, DefinitionChange, DefinitionRefusal, DropDefinition,
 };
@@ -136,7 +136,16 @@ impl Session {
     }
 
     /// The same, together with its rows.
-    pub(super) async fn commit_changes(&mut self, pending: Vec<Pending>, mut rows: RowChanges) -> Result<(), SqlError> {
+    pub(super) async fn commit_changes(&mut self, pending: Vec<Pending>, rows: RowChanges) -> Result<(), SqlError> {
+        let moved = pending.last().map(|last| moved_names(&last.draft)).unwrap_or_default();
+
+        // In this order, a denial applies to a renamed relation at every moment.
+        self.copy_rules(&moved, Permission::Deny).await?;
+        self.write_changes(pending, rows).await?;
+        self.copy_rules(&moved, Permission::Allow).await
+    }
+
+    async fn write_changes(&mut self, pending: Vec<Pending>, mut rows: RowChanges) -> Result<(), SqlError> {
         let Some(mut draft) = pending.last().map(|last| last.draft.clone()) else {
             return self.commit_rows(rows, None).await;
         };
@@ -253,6 +262,15 @@ impl Session {
             }
         }
     }
+}
+
+/// The new name of each renamed definition, by its former name. If a name passes from one definition to another, as in
+/// a swap, its rules stay with the name, so these are omitted.
+fn moved_names(draft: &Draft) -> BTreeMap<String, String> {
+    let is_moved = |(former, name): &(String, String)| {
+        draft.definitions().get(former).is_none() && draft.base().get(name).is_none()
+    };
+    draft.renamed().into_iter().filter(is_moved).collect()
 }
 
 fn without_names((lsn, outcome): (Lsn, Result<(), DefinitionRefusal>)) -> (Lsn, Outcome) {

@@ -15,8 +15,8 @@ use daybook_query::{CreateView, SqlError, StoredQuery};
 use daybook_sink::{
     SinkAction, SinkAlteration, SinkControl, SinkDefinition, SinkInput, SinkStatement, SinkStatus, WaitToken,
 };
-use daybook_sql_catalog::{CatalogItem, SqlCatalog};
-use daybook_text::{quote_identifier, sqlstate};
+use daybook_sql_catalog::{CatalogItem, SqlCatalog, query_of_sink, stored_text};
+use daybook_text::sqlstate;
 use daybook_types::Lsn;
 
 use super::define::refuse_system_name;
@@ -129,7 +129,8 @@ impl Session {
 
         let expected = uses.iter().filter_map(|name| Some((name.clone(), definitions.get(name)?.altered))).collect();
         uses.extend(view.as_ref().map(|view| view.name.clone()));
-        let create = CreateDefinition { kind: DefinitionKind::Sink, name: sink.name.clone(), text: sink.text(), uses };
+        let text = stored_text(&sink.text(), &sink.scope);
+        let create = CreateDefinition { kind: DefinitionKind::Sink, name: sink.name.clone(), text, uses };
         self.change_sink(expected, view.into_iter().chain([create]).map(DefinitionChange::Create).collect()).await?;
         Ok(warnings)
     }
@@ -151,7 +152,7 @@ impl Session {
         let alter = AlterDefinition {
             kind: stored.kind,
             name: sink.name.clone(),
-            text: sink.text(),
+            text: stored.text_with(&sink.text(), &sink.scope),
             uses: stored.uses.clone(),
         };
         self.change_sink(vec![(sink.name.clone(), stored.altered)], vec![DefinitionChange::Alter(alter)]).await?;
@@ -191,18 +192,16 @@ impl Session {
         if let SinkInput::Topic(topic) = &sink.input {
             privileges.authorize_reads(&[Readable::Topic(topic.clone())])?;
         }
-        sink.input
-            .select()
-            .map_or(Ok(vec![]), |select| self.check_select(&StoredQuery::new(&select)).map_err(without_position))
+        query_of_sink(sink).map_or(Ok(vec![]), |select| self.check_select(&select).map_err(without_position))
     }
 
     fn view_of_sink(&self, sink: &SinkDefinition) -> Result<Option<CreateDefinition>, SqlError> {
         let Some(select) = self.sink_control()?.view_needed(sink)? else { return Ok(None) };
         let name = sink.view_name();
-        let statement = format!("CREATE MATERIALIZED VIEW {} AS {select}", quote_identifier(&name));
+        let view = CreateView::materialized(&name, &StoredQuery::new(&select).with_scope(sink.scope.clone()))?;
 
-        let checked = self.shared.views.check_with(&CreateView::parse(&statement)?, self.definitions())?;
-        let text = checked.text(&statement);
+        let checked = self.shared.views.check_with(&view, self.definitions())?;
+        let text = checked.text(&stored_text(view.text(), &sink.scope));
         Ok(Some(CreateDefinition { kind: DefinitionKind::MaterializedView, name, text, uses: checked.uses }))
     }
 

@@ -63,7 +63,8 @@ impl Session {
         let (view, selection, temporary) = match selected {
             Some((view, selection)) => (view, selection.skipping(self.settings.skips_errors()), None),
             None => {
-                let select = StoredQuery::new(&self.search_path().qualify_query(&subscribe.select)?);
+                let select = StoredQuery::new(&subscribe.select);
+                let select = select.with_scope(select.scope_in(&self.search_path()));
                 if !self.privileges.identity.is_administrator() {
                     let mut names = self.names();
                     // A temporary view does not see the definitions of an open transaction.

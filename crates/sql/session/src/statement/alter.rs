@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use daybook_command::DefinitionKind;
 use daybook_query::{SqlError, view_options};
-use daybook_text::{Token, TokenCursor, sqlstate};
+use daybook_text::{QualifiedName, Token, TokenCursor, sqlstate, stored_name};
 
 /// As in PostgreSQL.
 const INDEX_COLUMNS_MAX: usize = 32;
@@ -17,7 +17,10 @@ pub(crate) struct Alter {
     pub kind: Option<DefinitionKind>,
     pub if_exists: bool,
     pub name: String,
+    pub written_name: QualifiedName,
     pub action: AlterAction,
+    /// For `SET SCHEMA`, which is a rename: the schema, and the byte of the statement at which it is named.
+    pub new_schema: Option<(String, usize)>,
 }
 
 #[derive(Clone, Debug)]
@@ -52,8 +55,15 @@ impl Alter {
             return Err(unsupported(&words));
         };
 
-        let (if_exists, name) = (words.accept(&["IF", "EXISTS"]), words.relation_name()?);
-        Ok(Self { tag, kind, if_exists, name, action: action(words)? })
+        let (if_exists, written_name) = (words.accept(&["IF", "EXISTS"]), words.name()?);
+        let (action, new_schema) = if words.accept(&["SET", "SCHEMA"]) {
+            let (byte, schema) = (words.byte(), words.identifier()?);
+            words.expect_end()?;
+            (AlterAction::Rename { to: stored_name(Some(&schema), &written_name.name) }, Some((schema, byte)))
+        } else {
+            (action(words)?, None)
+        };
+        Ok(Self { tag, kind, if_exists, name: written_name.stored(), written_name, action, new_schema })
     }
 
     /// The rest of `CREATE INDEX [CONCURRENTLY] [[IF NOT EXISTS] name] ON view [USING method] (columns)`.
@@ -63,7 +73,7 @@ impl Alter {
         let index = if words.sees(&["ON"]) { None } else { Some(words.identifier()?) };
 
         words.expect("ON")?;
-        let name = words.relation_name()?;
+        let written_name = words.name()?;
         if words.accept(&["USING"]) && !words.accept_any(&["BTREE", "HASH"]) {
             return Err(words.unexpected("btree or hash"));
         }
@@ -76,7 +86,8 @@ impl Alter {
         }
 
         let action = AlterAction::CreateIndex { if_not_exists, index, columns };
-        Ok(Self { tag: "CREATE INDEX", kind: None, if_exists: false, name, action })
+        let name = written_name.stored();
+        Ok(Self { tag: "CREATE INDEX", kind: None, if_exists: false, name, written_name, action, new_schema: None })
     }
 }
 
@@ -84,7 +95,7 @@ impl Alter {
 pub(crate) fn drop_index(mut words: TokenCursor<'_>) -> Result<super::Kind, SqlError> {
     words.expect_all(&["DROP", "INDEX"])?;
     words.accept(&["CONCURRENTLY"]);
-    let (if_exists, name) = (words.accept(&["IF", "EXISTS"]), words.relation_name()?);
+    let (if_exists, name) = (words.accept(&["IF", "EXISTS"]), words.name()?);
 
     words.accept_any(&["CASCADE", "RESTRICT"]);
     words.expect_end()?;
@@ -130,6 +141,8 @@ fn identifiers(words: &mut TokenCursor<'_>) -> Result<Vec<String>, SqlError> {
 
 fn unsupported(words: &TokenCursor<'_>) -> SqlError {
     SqlError::unsupported("this form of ALTER is not supported")
-        .with_hint("use RENAME TO, ADD COLUMN or SET (option = value), or change a view with CREATE OR REPLACE")
+        .with_hint(
+            "use RENAME TO, SET SCHEMA, ADD COLUMN or SET (option = value), or change a view with CREATE OR REPLACE",
+        )
         .at_byte(words.text, words.byte())
 }

@@ -2,7 +2,7 @@
 
 use daybook_query::{CreateFunction, CreateView, SqlError};
 use daybook_source::SourceKind;
-use daybook_text::{Token, TokenCursor, is_keyword};
+use daybook_text::{QualifiedName, Token, TokenCursor, is_keyword};
 
 use super::Kind;
 use super::source::{self, TableOfSource};
@@ -13,6 +13,7 @@ pub(crate) struct Drop {
     pub kind: DropKind,
     pub if_exists: bool,
     pub names: Vec<String>,
+    pub written_names: Vec<QualifiedName>,
     pub cascade: bool,
 }
 
@@ -81,7 +82,7 @@ pub(crate) fn refresh(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
         words.expect(keyword)?;
     }
     words.accept(&["CONCURRENTLY"]);
-    let name = words.relation_name()?;
+    let name = words.name()?;
     words.accept(&["WITH", "DATA"]);
     words.expect_end()?;
     Ok(Kind::Refresh(name))
@@ -131,17 +132,18 @@ impl Drop {
         let if_exists = words.accept(&["IF", "EXISTS"]);
         let name = |words: &mut TokenCursor<'_>| match kind {
             DropKind::Function | DropKind::Aggregate => CreateFunction::parse_reference(words),
-            DropKind::Schema => words.identifier().map(|schema| schema + "."),
-            _ => words.relation_name(),
+            DropKind::Schema => words.identifier().map(|schema| QualifiedName::exact(schema + ".")),
+            _ => words.name(),
         };
 
-        let mut names = vec![name(&mut words)?];
+        let mut written_names = vec![name(&mut words)?];
         while words.accept_token(&Token::Comma) {
-            names.push(name(&mut words)?);
+            written_names.push(name(&mut words)?);
         }
         let cascade = words.accept(&["CASCADE"]);
         words.accept(&["RESTRICT"]);
         words.expect_end()?;
-        Ok(Self { kind, if_exists, names, cascade })
+        let names = written_names.iter().map(QualifiedName::stored).collect();
+        Ok(Self { kind, if_exists, names, written_names, cascade })
     }
 }

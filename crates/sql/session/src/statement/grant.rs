@@ -2,7 +2,7 @@
 
 use daybook_auth::{Operation, PatternType, Resource, ResourceType};
 use daybook_query::{CreateFunction, SqlError};
-use daybook_text::{PUBLIC, Token, TokenCursor, sqlstate};
+use daybook_text::{PUBLIC, QualifiedName, Token, TokenCursor, sqlstate};
 
 const TYPES: &[(&[&str], ResourceType)] = &[
     (&["TABLE"], ResourceType::View),
@@ -25,6 +25,9 @@ pub(crate) struct Grant {
     pub pattern: PatternType,
     /// `None` means the tables and views that exist in `schemas`.
     pub names: Option<Vec<String>>,
+    /// The same as `names`, if those depend on the search path.
+    pub written_names: Vec<QualifiedName>,
+    pub has_functions: bool,
     pub schemas: Vec<String>,
     /// `*` is PUBLIC.
     pub users: Vec<String>,
@@ -36,11 +39,13 @@ impl Grant {
         let mut privileges = list(&mut words, |words| words.identifier())?;
         words.accept(&["PRIVILEGES"]);
         words.expect("ON")?;
-        let mut schemas = Vec::new();
+        let (mut schemas, mut written_names) = (Vec::new(), Vec::new());
+        let has_functions = words.sees(&["FUNCTION"]);
         let (resource_type, pattern, names) = if words.accept(&["CLUSTER"]) {
             (ResourceType::Cluster, PatternType::Literal, Some(vec![Resource::CLUSTER.name.to_owned()]))
         } else if words.accept(&["FUNCTION"]) {
-            (ResourceType::View, PatternType::Literal, Some(list(&mut words, CreateFunction::parse_reference)?))
+            written_names = list(&mut words, CreateFunction::parse_reference)?;
+            (ResourceType::View, PatternType::Literal, Some(written_names.iter().map(QualifiedName::stored).collect()))
         } else if words.accept(&["ALL", "TABLES"]) {
             words.expect_all(&["IN", "SCHEMA"])?;
             schemas = list(&mut words, |words| words.identifier())?;
@@ -60,11 +65,15 @@ impl Grant {
             });
             let pattern = if words.accept(&["PREFIX"]) { PatternType::Prefixed } else { PatternType::Literal };
             let resource_type = named.map_or(ResourceType::View, |(_, resource_type)| *resource_type);
-            let names = list(&mut words, |words| match words.peek_string() {
-                Some(_) => words.string(),
-                None if resource_type == ResourceType::View => words.relation_name(),
-                None => words.dotted(),
+            let written = list(&mut words, |words| match words.peek_string() {
+                Some(_) => words.string().map(QualifiedName::exact),
+                None if resource_type == ResourceType::View => words.name(),
+                None => words.dotted().map(QualifiedName::exact),
             })?;
+            let names = written.iter().map(QualifiedName::stored).collect();
+            if pattern == PatternType::Literal {
+                written_names = written;
+            }
             (resource_type, pattern, Some(names))
         };
         let operations =
@@ -80,7 +89,7 @@ impl Grant {
                 .with_hint("ALTER ON CLUSTER lets a user grant any privilege"));
         }
         words.expect_end()?;
-        Ok(Self { revokes, operations, resource_type, pattern, names, schemas, users })
+        Ok(Self { revokes, operations, resource_type, pattern, names, written_names, has_functions, schemas, users })
     }
 }
 
@@ -105,10 +114,10 @@ pub(super) fn name(words: &mut TokenCursor<'_>) -> Result<String, SqlError> {
     if words.peek_string().is_some() { words.string() } else { words.identifier() }
 }
 
-fn list(
+fn list<T>(
     words: &mut TokenCursor<'_>,
-    item: impl Fn(&mut TokenCursor<'_>) -> Result<String, SqlError>,
-) -> Result<Vec<String>, SqlError> {
+    item: impl Fn(&mut TokenCursor<'_>) -> Result<T, SqlError>,
+) -> Result<Vec<T>, SqlError> {
     let mut items = vec![item(words)?];
     while words.accept_token(&Token::Comma) {
         items.push(item(words)?);

@@ -2,7 +2,7 @@
 
 use daybook_query::SqlError;
 use daybook_source::{SourceKind, SourceStatement, TableName};
-use daybook_text::{Token, TokenCursor};
+use daybook_text::{QualifiedName, Token, TokenCursor};
 
 use super::Kind;
 
@@ -11,6 +11,7 @@ use super::Kind;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TableOfSource {
     pub name: String,
+    pub written_name: QualifiedName,
     pub if_not_exists: bool,
     /// Columns with the SQL type that replaces their default type.
     pub types: Vec<(String, String)>,
@@ -26,7 +27,7 @@ impl TableOfSource {
     /// Parses the tokens after `CREATE TABLE`.
     pub fn parse(mut words: TokenCursor<'_>) -> Result<Self, SqlError> {
         let if_not_exists = words.accept(&["IF", "NOT", "EXISTS"]);
-        let name = words.relation_name()?;
+        let written_name = words.name()?;
         let mut types = Vec::new();
         if words.accept_token(&Token::LParen) {
             while types.is_empty() || words.accept_token(&Token::Comma) {
@@ -40,6 +41,6 @@ impl TableOfSource {
         words.expect("TABLE")?;
         let shift = words.text[..words.byte()].chars().count();
         let table = TableName::parse(words.rest()).map_err(|error| error.moved_by(shift))?;
-        Ok(Self { name, if_not_exists, types, source, table })
+        Ok(Self { name: written_name.stored(), written_name, if_not_exists, types, source, table })
     }
 }

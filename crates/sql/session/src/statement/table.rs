@@ -3,7 +3,7 @@
 //! The columns and clauses are read when the statement runs, because `IF NOT EXISTS` can make them irrelevant.
 
 use daybook_query::SqlError;
-use daybook_text::TokenCursor;
+use daybook_text::{QualifiedName, TokenCursor};
 
 use super::query::QueryStatement;
 use super::write::{column_names, parsed, until};
@@ -12,6 +12,7 @@ use super::write::{column_names, parsed, until};
 #[derive(Clone, Debug)]
 pub(crate) struct NewTable {
     pub name: String,
+    pub written_name: QualifiedName,
     pub if_not_exists: bool,
     pub form: TableForm,
 }
@@ -42,8 +43,8 @@ impl NewTable {
     /// Parses the tokens after `CREATE TABLE`.
     pub fn parse(mut words: TokenCursor<'_>) -> Result<Self, SqlError> {
         let if_not_exists = words.accept(&["IF", "NOT", "EXISTS"]);
-        let name = words.relation_name()?;
-        Ok(Self { name, if_not_exists, form: form(words)? })
+        let written_name = words.name()?;
+        Ok(Self { name: written_name.stored(), written_name, if_not_exists, form: form(words)? })
     }
 }
 

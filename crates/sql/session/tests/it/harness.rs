@@ -9,13 +9,13 @@ use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::arrow::util::display::array_value_to_string;
 use datafusion::scalar::ScalarValue;
 use daybook_auth::{Access, AccessOptions};
-use daybook_command::{AppendBatch, Command, CreateTopic, Outcome};
+use daybook_command::{AppendBatch, Command, CreateTopic, Outcome, UpgradeRules};
 use daybook_record::{BatchBuilder, Compression, Record};
 use daybook_session::{Answer, Session, Sql, SqlError, SqlOptions, SqlParts, to_sql_error};
 use daybook_shards::ShardHandle;
 use daybook_source::{DATABASE_OPTIONS, SourceKind};
 use daybook_test_shard::TestShard;
-use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, TimestampMs, TopicId, TopicName};
+use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, RulesVersion, TimestampMs, TopicId, TopicName};
 use daybook_view::{ViewOptions, Views};
 use futures::TryStreamExt;
 
@@ -72,6 +72,11 @@ impl Node {
             node.order(topic, id, customer, amount).await;
         }
         (node, topic, client)
+    }
+
+    /// A shard starts with the rules of release 0.1, under which a definition is stored without attributes.
+    pub async fn upgrade(&self) {
+        self.propose(UpgradeRules { version: RulesVersion::LATEST }.into()).await;
     }
 
     pub fn client(&self) -> Client {

@@ -14,6 +14,7 @@ mod partitioned_writes;
 mod positions;
 mod privileges;
 mod queries;
+mod renames;
 mod requests;
 mod search_path;
 mod sessions;

@@ -19,7 +19,18 @@ async fn with_sales() -> (Node, Client) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_view_means_what_its_query_meant_when_it_was_created() {
-    let (node, mut client) = with_sales().await;
+    let (node, client) = with_sales().await;
+    node.upgrade().await;
+    check_meaning_of_views(node, client).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_view_keeps_its_meaning_without_a_stored_scope() {
+    let (node, client) = with_sales().await;
+    check_meaning_of_views(node, client).await;
+}
+
+async fn check_meaning_of_views(node: Node, mut client: Client) {
     for function in [
         "FUNCTION public.plus(a bigint, b bigint) RETURNS bigint RETURN 0",
         "FUNCTION plus(a bigint, b bigint) RETURNS bigint RETURN plus.a + b",

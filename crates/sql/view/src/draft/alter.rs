@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use daybook_command::{DefinitionChange, DefinitionRefusal};
-use daybook_query::{CreateView, SqlError};
-use daybook_relation::{TableDefinition, refuse_renamed_fields};
+use daybook_query::{SqlError, StoredQuery};
+use daybook_relation::refuse_renamed_fields;
 use daybook_shards::{Definition, DefinitionKind};
 use daybook_sql_catalog::{Binding, CatalogItem};
-use daybook_text::sqlstate;
+use daybook_text::{NewNames, sqlstate, stored_name};
 
-use super::statement_text::{with_column, with_name, with_options, with_references};
 use super::{Draft, DraftError};
 
 /// Each index is updated with every change of its view.
@@ -21,12 +20,15 @@ impl Draft {
         let old = self.prepare(name)?;
         self.apply(DefinitionChange::Rename { name: name.to_owned(), to: to.to_owned() })?;
 
-        // A captured table must keep its version, which is derived from the LSN of its last change.
         if let Some(mut table) = old.captured().cloned() {
+            // A captured table must keep its version, which is derived from the LSN of its last change.
             table.extends.get_or_insert(old.altered.0);
-            self.store(&*self.get(to)?, table.text(to), vec![])?;
+            self.store(&*self.get(to)?, old.text_with(&table.text(to), old.scope()), vec![])?;
+        } else if old.kind == DefinitionKind::Table {
+            let table = old.create_table()?.with_name(self.definitions.split_name(to))?;
+            self.store(&*self.get(to)?, old.text_with(table.text(), old.scope()), vec![])?;
         } else if old.uses.iter().all(|used| self.definitions.get(used).is_some()) {
-            self.store(&*self.get(to)?, with_name(&old.text, to, &self.definitions)?, old.uses.clone())?;
+            self.store_view(&*self.get(to)?, &NewNames::new())?;
         }
 
         self.vacated.values_mut().filter(|current| *current == name).for_each(|current| to.clone_into(current));
@@ -37,37 +39,92 @@ impl Draft {
         self.occupy(to)
     }
 
-    /// Puts the new names into the statements of renamed views, and of the views that use a vacated name.
-    pub(super) fn follow_renames(&mut self) -> Result<(), DraftError> {
-        let vacated = std::mem::take(&mut self.vacated);
-        let current = |name: &String| vacated.get(name).unwrap_or(name).clone();
-        let is_view = |kind| matches!(kind, DefinitionKind::View | DefinitionKind::MaterializedView);
-        let mut rewritten = Vec::new();
+    /// The definitions of the log that the draft has renamed, each with its name there and its new name.
+    pub fn renamed(&self) -> Vec<(String, String)> {
+        if !self.changes().any(|change| matches!(change, DefinitionChange::Rename { .. })) {
+            return Vec::new();
+        }
+        let names = self.names_in_log().into_iter().map(|(name, in_log)| (in_log, name));
+        names.filter(|(in_log, name)| in_log != name && self.definitions.get(name).is_some()).collect()
+    }
 
-        for view in self.definitions.inputs_first().into_iter().filter(|view| is_view(view.kind)) {
-            let is_user = view.uses.iter().any(|used| vacated.contains_key(used));
-            if !is_user && self.base.get(&view.name) == Some(&view) || view.future_name().is_some() {
-                continue;
-            }
-
-            let mut text = with_name(view.statement(), &view.name, &self.definitions)?;
-            if is_user {
-                text = with_references(&text, &vacated, &self.definitions)?;
-                rewritten.push(view.name.clone());
-            }
-            if view.kind == DefinitionKind::MaterializedView {
-                let mut binding = Binding::of(&view);
-                binding.inputs.values_mut().for_each(|input| input.name = current(&input.name));
-                text = binding.text(&text);
-            }
-            self.store(&view, text, view.uses.iter().map(current).collect())?;
+    /// The id of a definition is derived from its first name, so that name is stored at the first rename.
+    pub(super) fn keep_ids(&mut self) -> Result<(), DraftError> {
+        let renamed = self.renamed();
+        if renamed.is_empty() || !self.views.stores_attributes() {
+            return Ok(());
         }
 
-        self.follow_renames_in_sinks(&vacated)?;
+        for (former, name) in renamed {
+            let found = self.get(&name)?;
+            self.store(&found, found.text_after_rename(&former), found.uses.clone())?;
+        }
+        Ok(())
+    }
+
+    /// Lets the views and sinks that use a vacated name refer to the renamed relation.
+    pub(super) fn follow_renames(&mut self) -> Result<(), DraftError> {
+        let vacated = std::mem::take(&mut self.vacated);
+        let new_name = |(former, name): (&String, &String)| {
+            let (schema, name) = self.definitions.split_name(name);
+            (former.clone(), (schema.to_owned(), name.to_owned()))
+        };
+        let new_names: NewNames = vacated.iter().map(new_name).collect();
+
+        let mut users = Vec::new();
+        for found in self.definitions.inputs_first().into_iter().filter(|found| found.future_name().is_none()) {
+            let is_user = found.uses.iter().any(|used| new_names.contains_key(used));
+            // A view can have been renamed while one of its inputs had no name.
+            let is_changed = self.base.get(&found.name) != Some(&found);
+            match found.kind {
+                DefinitionKind::View | DefinitionKind::MaterializedView if is_user || is_changed => {
+                    self.store_view(&found, &new_names)?;
+                }
+                DefinitionKind::Sink if is_user => self.store_sink(&found, &new_names)?,
+                _ => continue,
+            }
+            users.extend(is_user.then(|| found.name.clone()));
+        }
+
         for name in vacated.keys() {
             self.definitions.check_vacated(name)?;
         }
-        self.refuse_errors(rewritten, &[sqlstate::UNDEFINED_TABLE, sqlstate::UNDEFINED_COLUMN])
+        users.into_iter().try_for_each(|user| self.refuse_lost_names(user))
+    }
+
+    /// Stores a view with its own current name, and with a scope that has the new names of its inputs.
+    fn store_view(&mut self, view: &CatalogItem, new_names: &NewNames) -> Result<(), DraftError> {
+        let create = view.view()?.with_name(self.definitions.split_name(&view.name))?;
+        let scope = create.select.scope_after(new_names)?;
+        let keeps_scope = scope.is_empty() || self.views.stores_attributes();
+        let create = create.with_scope(scope);
+        let create = if keeps_scope { create } else { create.spelled()? };
+
+        let mut text = view.text_with(create.text(), create.select.scope());
+        if view.kind == DefinitionKind::MaterializedView {
+            let mut binding = Binding::of(view);
+            binding.inputs.values_mut().for_each(|input| input.name = current_name(&input.name, new_names));
+            text = binding.text(&text);
+        }
+        self.store(view, text, view.uses.iter().map(|used| current_name(used, new_names)).collect())
+    }
+
+    /// Fails if the query of `user` has a former name in a place where it cannot stand for the relation, as in
+    /// `public.orders.id`. The query as it is shown must remain valid too, because users run it to create the view again.
+    fn refuse_lost_names(&self, user: String) -> Result<(), DraftError> {
+        let Some(query) = self.get(&user)?.query()? else { return Ok(()) };
+        let planner = self.planner();
+        let error_of = |query: &StoredQuery| query.tree().and_then(|tree| planner.uses_of(tree)).err();
+
+        let error = error_of(&query);
+        let shown_error = if query.scope().is_empty() { error.clone() } else { error_of(&query.spelled()) };
+        let is_about_name =
+            |error: &SqlError| matches!(error.sqlstate, sqlstate::UNDEFINED_TABLE | sqlstate::UNDEFINED_COLUMN);
+
+        // An error that both forms have, and that is not about a name, was not caused by the rename.
+        let cause =
+            error.filter(|error| is_about_name(error) || shown_error.is_none()).or(shown_error.filter(is_about_name));
+        cause.map_or(Ok(()), |cause| Err(DraftError::BreaksView { view: user, cause: cause.into() }))
     }
 
     /// `column` is a column definition of `CREATE TABLE`. Existing materialized views do not see it.
@@ -78,9 +135,9 @@ impl Draft {
             return Err(error.with_hint("add the column in the upstream database").into());
         }
 
-        let text = with_column(&old.text, column)?;
-        let (before, mut after) =
-            (old.table()?, TableDefinition { created: old.created, ..TableDefinition::parse(&text)? });
+        let create = old.create_table()?.with_column(column)?;
+        let text = old.text_with(create.text(), old.scope());
+        let (before, mut after) = (old.table()?, create.definition);
         let added = after.columns.pop();
         if added.as_ref().is_none_or(|added| !added.nullable || added.default.is_some()) || after != *before {
             let error = SqlError::unsupported(
@@ -116,14 +173,10 @@ impl Draft {
             return Err(error.with_hint("use CREATE OR REPLACE MATERIALIZED VIEW, which builds the view again").into());
         }
 
-        let (statement, binding) = (with_options(old.statement(), options)?, Binding::of(&old));
+        let create = old.view()?.with_options(options)?;
 
-        self.views.check_options(
-            &CreateView::parse(&statement)?,
-            &*self.planner().shape_of(name, false)?,
-            &self.definitions,
-        )?;
-        self.store(&old, binding.text(&statement), old.uses.clone())
+        self.views.check_options(&create, &*self.planner().shape_of(name, false)?, &self.definitions)?;
+        self.store(&old, Binding::of(&old).text(&old.text_with(create.text(), old.scope())), old.uses.clone())
     }
 
     pub fn create_index(&mut self, view: &str, name: &str, columns: &[String]) -> Result<(), DraftError> {
@@ -140,7 +193,7 @@ impl Draft {
             return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message).into());
         }
         binding.indexes.insert(name.to_owned(), columns.to_vec());
-        self.store(&old, binding.text(old.statement()), old.uses.clone())
+        self.store(&old, binding.text(old.text_without_binding()), old.uses.clone())
     }
 
     pub fn drop_index(&mut self, view: &str, name: &str) -> Result<(), DraftError> {
@@ -148,7 +201,7 @@ impl Draft {
         let mut binding = Binding::of(&old);
 
         binding.indexes.remove(name);
-        self.store(&old, binding.text(old.statement()), old.uses.clone())
+        self.store(&old, binding.text(old.text_without_binding()), old.uses.clone())
     }
 
     /// The view that has an index with this name.
@@ -176,4 +229,9 @@ impl Draft {
         }
         Ok(())
     }
+}
+
+/// The stored name that the relation `name` has now.
+pub(super) fn current_name(name: &str, new_names: &NewNames) -> String {
+    new_names.get(name).map_or_else(|| name.to_owned(), |(schema, name)| stored_name(Some(schema), name))
 }

@@ -47,7 +47,7 @@ impl Draft {
 
         let (replaces, first_origin) = (old.state().map(str::to_owned), Some(old.bound_at()));
         let new = Binding { origin: None, switched: None, replaces, first_origin, ..old };
-        self.store(&view, new.text(view.statement()), view.uses.clone())
+        self.store(&view, new.text(view.text_without_binding()), view.uses.clone())
     }
 
     /// `purpose` becomes a part of the temporary names.
@@ -70,7 +70,8 @@ impl Draft {
             let discards = names_in_log.insert(view.name.clone(), name.clone());
 
             let binding = Binding { future_name: Some(view.name.clone()), replaces: None, ..binding };
-            let create = CreateDefinition { kind: view.kind, name, text: binding.text(view.statement()), uses };
+            let create =
+                CreateDefinition { kind: view.kind, name, text: binding.text(view.text_without_binding()), uses };
             replacements.push(Replacement { view: view.name.clone(), discards, create });
         }
 
@@ -82,7 +83,7 @@ impl Draft {
         for Replacement { view, create, .. } in replacements {
             let view = self.get(view)?;
             let binding = Binding { origin: Some(Origin::new(&create.name, lsn)), ..Binding::of(&view) };
-            self.store(&view, binding.text(view.statement()), view.uses.clone())?;
+            self.store(&view, binding.text(view.text_without_binding()), view.uses.clone())?;
         }
 
         self.changes.splice(..0, replacements.iter().rev().map(|replacement| replacement.removal().into()));
@@ -116,7 +117,7 @@ impl Draft {
     }
 
     /// For each definition of the draft that is in the log, its name there.
-    fn names_in_log(&self) -> BTreeMap<String, String> {
+    pub(super) fn names_in_log(&self) -> BTreeMap<String, String> {
         let mut names: BTreeMap<_, _> = self.base.all().map(|found| (found.name.clone(), found.name.clone())).collect();
         for change in self.changes() {
             match change {

@@ -8,6 +8,7 @@ mod harness;
 mod kills;
 mod refusals;
 mod removal;
+mod renames;
 mod statements;
 mod values;
 mod writers;

@@ -24,7 +24,7 @@ impl Session {
     /// Creates a table over the topic of an upstream table, with the upstream columns.
     pub(crate) async fn create_table_of_source(&mut self, table: &TableOfSource) -> Result<Answer, SqlError> {
         const TAG: &str = "CREATE TABLE";
-        let TableOfSource { name, if_not_exists, types, source, table } = table;
+        let TableOfSource { name, if_not_exists, types, source, table, .. } = table;
         self.refuse_in_transaction(TAG)?;
 
         let source = DatabaseSource::of(&self.defined_source(source)?.0)?;

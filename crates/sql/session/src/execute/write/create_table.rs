@@ -6,6 +6,7 @@ use daybook_auth::{Operation, Resource};
 use daybook_catalog::{Topic, topic_config};
 use daybook_command::{CreateDefinition, DefinitionKind, DefinitionRefusal};
 use daybook_relation::{CreateTable, OwnTopic, TableDefinition};
+use daybook_sql_catalog::stored_text;
 use daybook_text::sqlstate;
 use daybook_types::{TopicId, TopicName};
 use daybook_write::{ROW_BYTES_MAX, assign, type_name};
@@ -26,7 +27,7 @@ const TAG: &str = "CREATE TABLE";
 
 impl Session {
     pub(super) async fn create_table_and_topic(&mut self, text: &str, table: &NewTable) -> Result<Answer, SqlError> {
-        let NewTable { name, if_not_exists, form } = table;
+        let NewTable { name, if_not_exists, form, .. } = table;
         self.privileges.authorize(Operation::Create, Resource::view(name))?;
         refuse_system_name(name)?;
         match self.definitions().get(name).map(|found| found.kind) {
@@ -36,10 +37,12 @@ impl Session {
         }
 
         let TableForm::Result(TableOfQuery { head, names, clauses, query, has_data }) = form else {
-            return self.define_with_topic(&CreateTable::parse(text)?).await.map(|_| done(TAG));
+            let statement = self.resolved_table(&CreateTable::parse(text)?, name)?;
+            return self.define_with_topic(&statement).await.map(|_| done(TAG));
         };
         let query = Query::new(query.clone());
         let statement = CreateTable::of_result(head, &self.columns_of(&query, names)?, clauses)?;
+        let statement = self.resolved_table(&statement, name)?;
 
         // The query begins first, because the new table can hide one of its inputs in the search path.
         let result = if *has_data { Some(self.query_part(&query, &[]).await?) } else { None };
@@ -76,7 +79,7 @@ impl Session {
         let configs = configs(&table, options)?;
 
         let statement = if options.is_named { statement } else { statement.with_topic(topic.as_str())? };
-        let text = statement.text().to_owned();
+        let text = stored_text(statement.text(), &table.scope);
         let create = CreateDefinition { kind: DefinitionKind::Table, name: table.name.clone(), text, uses: vec![] };
         self.create(create, false, TAG, None).await?;
         let topic = Topic::new(TopicId(uuid::Uuid::new_v4()), topic, options.partitions, configs);

@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::sql::sqlparser::ast::{self, Expr, SelectItem, TableWithJoins};
-use daybook_query::build;
+use daybook_query::{apply_scope, build};
 use daybook_relation::Column;
-use daybook_text::{PUBLIC, sqlstate};
+use daybook_text::{PUBLIC, Scope as NameScope, sqlstate};
 use daybook_value::NUMERIC;
 use daybook_write::Table;
 
@@ -180,7 +180,12 @@ impl WritePlan {
             .returning
             .clone()
             .map(|list| planner.select(list, vec![build::table(WRITTEN, "proposed", alias)], None));
-        let defaults = table.definition.columns.iter().map(ColumnDefault::of).collect::<Result<_, _>>()?;
+        let defaults = table
+            .definition
+            .columns
+            .iter()
+            .map(|column| ColumnDefault::of(column, &table.definition.scope))
+            .collect::<Result<_, _>>()?;
         let assigned = planner.assigned;
         Ok(Self { defaults, table, tag, columns, source, conflict, returning, assigned })
     }
@@ -325,7 +330,7 @@ impl Operand {
 }
 
 impl ColumnDefault {
-    fn of(column: &Column) -> Result<Self, SqlError> {
+    fn of(column: &Column, scope: &NameScope) -> Result<Self, SqlError> {
         let Some(text) = &column.default else { return Ok(Self::Constant(None)) };
         let value = Value::of_text(text).map_err(without_position)?;
         if let Some(Operand::Constant(text)) = Operand::direct(&value, column) {
@@ -333,7 +338,8 @@ impl ColumnDefault {
         }
 
         let rows = build::table(WRITTEN, "defaults", "defaults");
-        let query = build::select(vec![item(computed(&value)?, 0)], vec![rows], None);
+        let mut query = build::select(vec![item(computed(&value)?, 0)], vec![rows], None);
+        apply_scope(&mut query, scope);
         Ok(Self::Query(Query::new(QueryStatement::of(query))))
     }
 }

@@ -1,0 +1,168 @@
+//! Resolves the names in a statement that defines or changes something. This happens once, before the statement is
+//! authorized, so that the rights are checked for the objects that it then changes.
+
+use std::sync::Arc;
+
+use daybook_query::{
+    CreateFunction, CreateView, SchemaSearch, SqlError, StoredQuery, build, parse_expression, scope_in_path,
+};
+use daybook_relation::CreateTable;
+use daybook_sink::{SinkAction, SinkDefinition, SinkInput, SinkStatement};
+use daybook_text::{PUBLIC, QualifiedName, SYSTEM_SCHEMAS, Scope, sqlstate, stored_name};
+
+use super::{SearchPath, schema_exists, unknown_schema};
+use crate::Statement;
+use crate::session::Session;
+use crate::statement::{Alter, AlterAction, Drop, DropKind, Grant, Kind, NewTable, TableOfSource};
+
+impl Session {
+    /// `None` for the statements whose names are resolved when they are planned.
+    pub(crate) fn resolved(&self, statement: &Statement) -> Result<Option<Statement>, SqlError> {
+        let kind = self.resolved_kind(&statement.kind, statement.text())?;
+        Ok(kind.map(|kind| Statement { kind: Arc::new(kind), ..statement.clone() }))
+    }
+
+    /// Gives the statement of a new table its resolved `name`, and the scope of its defaults.
+    pub(crate) fn resolved_table(&self, table: &CreateTable, name: &str) -> Result<CreateTable, SqlError> {
+        let path = self.search_path();
+        let mut table = table.with_name(path.definitions.split_name(name))?;
+
+        // An invalid default is reported when it is planned.
+        let defaults =
+            table.definition.columns.iter().filter_map(|column| parse_expression(column.default.as_ref()?).ok());
+        let list = defaults.map(|default| build::item(default, "value")).collect();
+        table.definition.scope = scope_in_path(build::select(list, Vec::new(), None), &path);
+        if self.can_store(&table.definition.scope) { Ok(table) } else { table.spelled() }
+    }
+
+    fn resolved_kind(&self, kind: &Kind, text: &str) -> Result<Option<Kind>, SqlError> {
+        let path = || self.search_path();
+        Ok(Some(match kind {
+            Kind::CreateView(view) => Kind::CreateView(self.resolved_view(view, text)?),
+            Kind::CreateFunction(function) => Kind::CreateFunction(Box::new(self.resolved_function(function, text)?)),
+            Kind::CreateTable(table) => {
+                let name = path().new_name(&table.written_name, text)?;
+                Kind::CreateTable(Box::new(NewTable { name, ..NewTable::clone(table) }))
+            }
+            Kind::TableOfSource(table) => Kind::TableOfSource(TableOfSource {
+                name: path().new_name(&table.written_name, text)?,
+                ..table.clone()
+            }),
+            Kind::Sink(SinkStatement { name, action: SinkAction::Create { definition, if_not_exists, relation } }) => {
+                let definition = Box::new(self.resolved_sink(definition, relation.as_ref()));
+                let action = SinkAction::Create { definition, if_not_exists: *if_not_exists, relation: None };
+                Kind::Sink(SinkStatement { name: name.clone(), action })
+            }
+            Kind::Explain { analyze, verbose, statement } => {
+                let Kind::CreateView(view) = &**statement else { return Ok(None) };
+                // The position would be counted from CREATE.
+                let view = self.resolved_view(view, text).map_err(|error| SqlError { position: None, ..error })?;
+                Kind::Explain { analyze: *analyze, verbose: *verbose, statement: Box::new(Kind::CreateView(view)) }
+            }
+            Kind::ExplainView(name) => Kind::ExplainView(QualifiedName::exact(path().existing(name, false))),
+            Kind::Refresh(name) => Kind::Refresh(QualifiedName::exact(path().existing(name, false))),
+            Kind::Alter(alter) => Kind::Alter(path().alter(alter, text)?),
+            Kind::DropIndex { if_exists, name } => {
+                Kind::DropIndex { if_exists: *if_exists, name: QualifiedName::exact(path().index(name)) }
+            }
+            Kind::Drop(drop) => {
+                let are_functions = matches!(drop.kind, DropKind::Function | DropKind::Aggregate);
+                Kind::Drop(Drop { names: path().all_existing(&drop.written_names, are_functions), ..drop.clone() })
+            }
+            Kind::Grant(grant) if !grant.written_names.is_empty() => {
+                let names = Some(path().all_existing(&grant.written_names, grant.has_functions));
+                Kind::Grant(Grant { names, ..grant.clone() })
+            }
+            _ => return Ok(None),
+        }))
+    }
+
+    fn resolved_view(&self, view: &CreateView, text: &str) -> Result<CreateView, SqlError> {
+        let path = self.search_path();
+        let name = path.new_name(&view.written_name, text)?;
+        let view = view.with_name(path.definitions.split_name(&name))?.with_scope(view.select.scope_in(&path));
+        if self.can_store(view.select.scope()) { Ok(view) } else { view.spelled() }
+    }
+
+    fn resolved_function(&self, function: &CreateFunction, text: &str) -> Result<CreateFunction, SqlError> {
+        let path = self.search_path();
+        let name = path.new_name(&function.written_name, text)?;
+        let function = function.with_name(path.definitions.split_name(&name))?.with_scope(function.scope_in(&path));
+        if self.can_store(function.scope()) { Ok(function) } else { function.spelled() }
+    }
+
+    fn resolved_sink(&self, sink: &SinkDefinition, relation: Option<&QualifiedName>) -> SinkDefinition {
+        let (path, mut sink) = (self.search_path(), sink.clone());
+        if let Some(relation) = relation {
+            sink.input = SinkInput::Relation(path.existing(relation, false));
+        } else if let SinkInput::Query(select) = &sink.input {
+            sink.scope = StoredQuery::new(select).scope_in(&path);
+        }
+        if self.can_store(&sink.scope) { sink } else { sink.spelled() }
+    }
+
+    fn can_store(&self, scope: &Scope) -> bool {
+        scope.is_empty() || self.shared.views.stores_attributes()
+    }
+}
+
+impl SearchPath {
+    /// The stored name of a new object.
+    fn new_name(&self, written: &QualifiedName, text: &str) -> Result<String, SqlError> {
+        match &written.schema {
+            None => Ok(stored_name(Some(self.schema_for_new()?), &written.name)),
+            Some(schema) => self.check_target(schema, text, written.byte).map(|()| written.stored()),
+        }
+    }
+
+    /// Fails unless objects can be created in `schema`, which `text` names at `byte`.
+    fn check_target(&self, schema: &str, text: &str, byte: usize) -> Result<(), SqlError> {
+        let error = if SYSTEM_SCHEMAS.contains(&schema) {
+            SqlError::new(sqlstate::INVALID_SCHEMA_NAME, format!("cannot create objects in schema \"{schema}\""))
+                .with_hint("use the schema public, or CREATE SCHEMA")
+        } else if schema_exists(&self.definitions, schema) {
+            return Ok(());
+        } else {
+            unknown_schema(schema)
+        };
+        Err(error.at_byte(text, byte))
+    }
+
+    /// The stored name of a relation, or of a function whose name ends with `()`.
+    fn existing(&self, written: &QualifiedName, is_function: bool) -> String {
+        let schema = match (written.schema.as_deref(), written.name.strip_suffix("()").filter(|_| is_function)) {
+            (Some(schema), _) => schema,
+            (None, Some(function)) => self.schema_of_function(function).unwrap_or(PUBLIC),
+            (None, None) => self.schema_of(&written.name),
+        };
+        stored_name(Some(schema), &written.name)
+    }
+
+    fn all_existing(&self, written: &[QualifiedName], are_functions: bool) -> Vec<String> {
+        written.iter().map(|name| self.existing(name, are_functions)).collect()
+    }
+
+    fn index(&self, written: &QualifiedName) -> String {
+        let exists = |index: &str| self.definitions.all().any(|view| view.indexes().contains_key(index));
+        let found = || self.first_with(&written.name, exists).unwrap_or_else(|| self.schema_of_missing());
+        stored_name(Some(written.schema.as_deref().unwrap_or_else(found)), &written.name)
+    }
+
+    /// A new name and a new index are in the schema of the relation.
+    fn alter(&self, alter: &Alter, text: &str) -> Result<Alter, SqlError> {
+        let mut alter = Alter { name: self.existing(&alter.written_name, false), ..alter.clone() };
+        let (schema, name) = self.definitions.split_name(&alter.name);
+
+        match (&mut alter.action, &alter.new_schema) {
+            (AlterAction::Rename { to }, Some((new_schema, byte))) => {
+                self.check_target(new_schema, text, *byte)?;
+                *to = stored_name(Some(new_schema), name);
+            }
+            (AlterAction::Rename { to: new } | AlterAction::CreateIndex { index: Some(new), .. }, _) => {
+                *new = stored_name(Some(schema), new);
+            }
+            _ => {}
+        }
+        Ok(alter)
+    }
+}
