@@ -16,6 +16,7 @@ mod purity;
 mod rebuild;
 mod rust_text;
 mod sources;
+mod sql_text;
 mod tasks;
 mod test_targets;
 #[cfg(test)]
@@ -119,6 +120,7 @@ fn check(tree: &Tree) -> Vec<Finding> {
         layers::check,
         purity::check,
         sources::check,
+        sql_text::check,
         map::check,
         links::check,
         formats::check,

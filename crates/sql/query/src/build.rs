@@ -4,8 +4,8 @@
 
 use datafusion::sql::sqlparser::ast::helpers::attached_token::AttachedToken;
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, Expr, GroupByExpr, Ident, Join, JoinConstraint, JoinOperator, ObjectName, Query, Select,
-    SelectFlavor, SelectItem, SetExpr, TableAlias, TableFactor, TableWithJoins, With,
+    BinaryOperator, CastKind, DataType, Expr, GroupByExpr, Ident, Join, JoinConstraint, JoinOperator, ObjectName,
+    Query, Select, SelectFlavor, SelectItem, SetExpr, TableAlias, TableFactor, TableWithJoins, With,
 };
 
 /// `SELECT list FROM from WHERE condition`.
@@ -87,6 +87,11 @@ pub fn join(
 /// `relation.name`.
 pub fn column(relation: &str, name: &str) -> Expr {
     Expr::CompoundIdentifier(vec![identifier(relation), identifier(name)])
+}
+
+/// `CAST(value AS data_type)`.
+pub fn cast(value: Expr, data_type: DataType) -> Expr {
+    Expr::Cast { kind: CastKind::Cast, expr: Box::new(value), data_type, format: None }
 }
 
 /// `value AS alias`.

@@ -1,13 +1,13 @@
 //! A sink as the log stores it: its statement, followed by `ID '…' RELOADS n`. A user cannot write that clause.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use daybook_options::{has_stored_secret, refuse_redirected_secrets, secret_names, shown_option, written_options};
-use daybook_text::{Scope, SqlError, Token, TokenCursor, quote_identifier, quoted, tokenize};
+use daybook_text::{Scope, SqlError, parse_identifiers, quote_identifier, quoted};
 use uuid::Uuid;
 
-use crate::statement::{read_definition, read_input};
+use crate::statement::parse_input;
 use crate::{ConnectorPolicy, SinkAlteration, SinkOptions};
 
 /// At the start of the name, so that access rules for the prefixes of other views do not match it.
@@ -73,21 +73,6 @@ pub fn sink_of_view(view: &str) -> Option<&str> {
 }
 
 impl SinkDefinition {
-    /// Parses the output of [`Self::text`].
-    pub fn parse(text: &str) -> Result<Self, SqlError> {
-        let tokens = tokenize(text)?;
-        let mut words = TokenCursor::new(text, &tokens);
-        words.expect_all(&["CREATE", "SINK"])?;
-        let mut sink = read_definition(&mut words)?;
-
-        if words.accept(&["ID"]) {
-            sink.id = words.string()?.parse().map_err(|_| words.unexpected("a UUID"))?;
-            words.expect("RELOADS")?;
-            sink.reloads = words.literal()?.parse().map_err(|_| words.unexpected("a number"))?;
-        }
-        words.expect_end().map(|()| sink)
-    }
-
     /// Reads a section of the configuration file, where `from` and `into` are options.
     pub fn from_options(name: &str, mut options: BTreeMap<String, String>) -> Result<Self, SqlError> {
         let (Some(from), Some(into)) = (options.remove("from"), options.remove("into")) else {
@@ -95,11 +80,7 @@ impl SinkDefinition {
                 .with_hint(r#"for example, from = "totals" and into = "postgres""#));
         };
 
-        let tokens = tokenize(&from)?;
-        let mut words = TokenCursor::new(&from, &tokens);
-        let input = read_input(&mut words)?;
-        words.expect_end()?;
-        Self::new(name.to_owned(), input, &into, options)
+        Self::new(name.to_owned(), parse_input(&from)?, &into, options)
     }
 
     pub(crate) fn new(
@@ -122,8 +103,8 @@ impl SinkDefinition {
                 return Err(SqlError::invalid_parameter(format!("mode must be upsert or append, not '{other}'")));
             }
         };
-        let invalid_key = |_| SqlError::invalid_parameter("key must list distinct columns, as in key = 'shop, id'");
-        let key = options.remove("key").map(|key| read_key(&key).map_err(invalid_key)).transpose()?;
+        let invalid_key = || SqlError::invalid_parameter("key must list distinct columns, as in key = 'shop, id'");
+        let key = options.remove("key").map(|key| read_key(&key).ok_or_else(invalid_key)).transpose()?;
         let paused = SinkOptions::from_iter(options.remove_entry("paused")).flag("paused", false)?;
 
         let kind = kind.to_ascii_lowercase();
@@ -285,15 +266,6 @@ impl fmt::Debug for SinkDefinition {
     }
 }
 
-fn read_key(text: &str) -> Result<Vec<String>, SqlError> {
-    let tokens = tokenize(text)?;
-    let (mut words, mut columns) = (TokenCursor::new(text, &tokens), Vec::new());
-    while columns.is_empty() || words.accept_token(&Token::Comma) {
-        let column = words.identifier()?;
-        if columns.contains(&column) {
-            return Err(words.unexpected("another column"));
-        }
-        columns.push(column);
-    }
-    words.expect_end().map(|()| columns)
+fn read_key(text: &str) -> Option<Vec<String>> {
+    parse_identifiers(text).ok().filter(|columns| BTreeSet::from_iter(columns).len() == columns.len())
 }

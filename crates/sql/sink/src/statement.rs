@@ -13,7 +13,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use daybook_options::read_options;
-use daybook_text::{QualifiedName, SqlError, Token, TokenCursor};
+use daybook_text::{QualifiedName, SqlError, Token, TokenCursor, tokenize};
 
 use crate::{SinkDefinition, SinkInput, SinkOptions};
 
@@ -102,7 +102,31 @@ impl SinkStatement {
     }
 }
 
-pub(crate) fn read_definition(words: &mut TokenCursor<'_>) -> Result<SinkDefinition, SqlError> {
+impl SinkDefinition {
+    /// Parses the output of [`Self::text`].
+    pub fn parse(text: &str) -> Result<Self, SqlError> {
+        let tokens = tokenize(text)?;
+        let mut words = TokenCursor::new(text, &tokens);
+        words.expect_all(&["CREATE", "SINK"])?;
+        let mut sink = read_definition(&mut words)?;
+
+        if words.accept(&["ID"]) {
+            sink.id = words.string()?.parse().map_err(|_| words.unexpected("a UUID"))?;
+            words.expect("RELOADS")?;
+            sink.reloads = words.literal()?.parse().map_err(|_| words.unexpected("a number"))?;
+        }
+        words.expect_end().map(|()| sink)
+    }
+}
+
+/// What follows `FROM`, and nothing else.
+pub(crate) fn parse_input(text: &str) -> Result<SinkInput, SqlError> {
+    let tokens = tokenize(text)?;
+    let mut words = TokenCursor::new(text, &tokens);
+    read_input(&mut words).and_then(|input| words.expect_end().map(|()| input))
+}
+
+fn read_definition(words: &mut TokenCursor<'_>) -> Result<SinkDefinition, SqlError> {
     let name = words.identifier()?;
     words.expect("FROM").map_err(|error| error.with_hint("write CREATE SINK name FROM …; the name has no schema"))?;
     let input = read_input(words)?;
@@ -116,7 +140,7 @@ pub(crate) fn read_definition(words: &mut TokenCursor<'_>) -> Result<SinkDefinit
     SinkDefinition::new(name, input, &kind, options.collect())
 }
 
-pub(crate) fn read_input(words: &mut TokenCursor<'_>) -> Result<SinkInput, SqlError> {
+fn read_input(words: &mut TokenCursor<'_>) -> Result<SinkInput, SqlError> {
     if words.peek().is_some_and(|word| word.token == Token::LParen) {
         return Ok(SinkInput::Query(words.parenthesized()?.0.to_owned()));
     }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use daybook_text::{Token, quote_identifier, sqlstate, tokenize};
+use daybook_text::{quote_identifier, sqlstate, words_of};
 use daybook_types::SchemaType;
 use serde::{Deserialize, Serialize};
 
@@ -238,13 +238,7 @@ impl CapturedColumn {
 impl TableUsage<'_> {
     /// All words of the views: a superset of the columns that they name.
     fn identifiers(&self) -> BTreeSet<String> {
-        let tokens = self.views.iter().flat_map(|text| tokenize(text).unwrap_or_default());
-        let words = tokens.filter_map(|spanned| match spanned.token {
-            Token::Word(word) if word.quote_style.is_some() => Some(word.value),
-            Token::Word(word) => Some(word.value.to_ascii_lowercase()),
-            _ => None,
-        });
-        words.collect()
+        self.views.iter().copied().flat_map(words_of).collect()
     }
 }
 

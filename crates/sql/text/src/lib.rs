@@ -5,6 +5,7 @@
 mod cursor;
 mod error;
 mod identifier;
+mod name_lists;
 mod references;
 mod scope;
 pub mod sqlstate;
@@ -13,6 +14,7 @@ mod token;
 pub use cursor::TokenCursor;
 pub use error::SqlError;
 pub use identifier::{PUBLIC, QualifiedName, SYSTEM_SCHEMAS, quote_identifier, quoted, stored_name, written_name};
+pub use name_lists::{parse_dotted, parse_identifiers, parse_name, words_of};
 pub use scope::{NewNames, Scope};
 pub use sqlparser::tokenizer::Token;
 pub use token::{SpannedToken, byte_of, is_keyword, tokenize};

@@ -2,7 +2,7 @@
 
 use daybook_query::{CreateView, SqlError};
 use daybook_relation::schema_type_of_option;
-use daybook_text::{Token, TokenCursor, tokenize};
+use daybook_text::parse_identifiers;
 use daybook_types::SchemaType;
 
 use crate::Retain;
@@ -38,7 +38,9 @@ impl ViewDefinition {
             match name.as_str() {
                 "retain" => view.retain = retain.parse(value).map_err(SqlError::invalid_parameter)?,
                 "topic" => view.topic = Some((value.clone(), 0)),
-                "key" => view.key = Some(column_names(value).map_err(|error| SqlError { position: None, ..error })?),
+                "key" => {
+                    view.key = Some(parse_identifiers(value).map_err(|error| SqlError { position: None, ..error })?)
+                }
                 "format" => view.format = schema_type_of_option(value).map_err(SqlError::invalid_parameter)?,
                 // The session has checked the zone, and the binding has it.
                 "time_zone" => {}
@@ -77,16 +79,4 @@ impl ViewDefinition {
         }
         Ok(view)
     }
-}
-
-/// Parses identifiers that are separated by commas.
-fn column_names(text: &str) -> Result<Vec<String>, SqlError> {
-    let tokens = tokenize(text)?;
-    let mut words = TokenCursor::new(text, &tokens);
-
-    let mut names = vec![words.identifier()?];
-    while words.accept_token(&Token::Comma) {
-        names.push(words.identifier()?);
-    }
-    words.expect_end().map(|()| names)
 }

@@ -9,7 +9,8 @@ use datafusion::execution::SendableRecordBatchStream;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{ExecutionPlan, execute_stream};
 use datafusion::scalar::ScalarValue;
-use daybook_query::{AsOf, QueryContext, SqlError, to_sql_error};
+use datafusion::sql::sqlparser::ast::{DataType as SqlType, TimezoneInfo};
+use daybook_query::{AsOf, QueryContext, SqlError, build, parse_expression, to_sql_error};
 use daybook_shards::{Cut, PastPosition};
 use daybook_text::sqlstate;
 use daybook_types::{Lsn, TimestampMs};
@@ -374,8 +375,11 @@ impl Session {
             })?;
             return value.cast_to(&kind).map_err(to_sql_error);
         }
-        let sql_type = if kind == DataType::Int64 { "BIGINT" } else { "TIMESTAMPTZ" };
-        let query = QueryStatement::from_text(&format!("SELECT CAST({text} AS {sql_type})"))?;
+        let sql_type =
+            if kind == DataType::Int64 { SqlType::BigInt(None) } else { SqlType::Timestamp(None, TimezoneInfo::Tz) };
+        let value =
+            build::cast(parse_expression(text).map_err(|error| SqlError { position: None, ..error })?, sql_type);
+        let query = QueryStatement::of(build::select(vec![build::item(value, "value")], Vec::new(), None));
         let row = self.row_of(&query).await?;
         let value = row.into_iter().next().unwrap_or(ScalarValue::Null);
         value.cast_to(&kind).map_err(to_sql_error)

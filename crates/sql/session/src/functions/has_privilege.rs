@@ -10,7 +10,7 @@ use datafusion::common::Result;
 use datafusion::logical_expr::ScalarFunctionArgs;
 use daybook_auth::{Identity, Operation, Resource, ResourceType};
 use daybook_query::SqlError;
-use daybook_text::{TokenCursor, tokenize};
+use daybook_text::parse_dotted;
 
 use super::{external, is_text};
 use crate::catalog::pg::{Oids, Role, schema_oid};
@@ -139,7 +139,7 @@ fn names_by_oid(names: &SessionNames, object: Object) -> HashMap<String, String>
 
 /// A view can hide rows with these functions, so its reader's search path must not redirect a name that exists in `public`.
 fn parse_name(names: &SessionNames, text: &str) -> Result<String, SqlError> {
-    let name = TokenCursor::new(text, &tokenize(text)?).dotted()?;
+    let name = parse_dotted(text)?;
     let is_complete = name.contains('.') || name.starts_with("pg_") || names.definitions.get(&name).is_some();
     Ok(if is_complete { name } else { names.search_path().resolve(None, &name) })
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::{Context, ensure};
 use clap::Args;
 use daybook_client::sql::ServerError;
-use daybook_text::{TokenCursor, quote_identifier, quoted, sqlstate, stored_name, tokenize};
+use daybook_text::{QualifiedName, parse_name, quote_identifier, quoted, sqlstate, stored_name};
 
 use super::chunks::Encoding;
 use super::infer::FileColumn;
@@ -46,12 +46,8 @@ impl TargetArguments {
     /// The name for statements.
     pub fn table_name(&self, files: &[PathBuf]) -> anyhow::Result<String> {
         if let Some(table) = &self.table {
-            let checked = tokenize(table).and_then(|tokens| {
-                let mut words = TokenCursor::new(table, &tokens);
-                words.qualified_name().and_then(|name| words.expect_end().map(|()| name))
-            });
-            let (schema, name) =
-                checked.with_context(|| format!("--table {table} is not a name; put it in double quotes"))?;
+            let QualifiedName { schema, name, .. } =
+                parse_name(table).with_context(|| format!("--table {table} is not a name; put it in double quotes"))?;
             return Ok(schema.map(|schema| quoted(&schema) + ".").unwrap_or_default() + &quoted(&name));
         }
 
