@@ -92,10 +92,7 @@ impl Connection {
 
 fn connect(options: &ConnectorOptions, purpose: Purpose) -> Result<PgReplicationConnection, CaptureError> {
     let mut connection = PostgresConnection::of_options(options.values())?;
-    if options.contains("tls_certificate") || options.contains("tls_key") {
-        return Err(CaptureError::new("a PostgreSQL source does not support client certificates")
-            .remedy("Remove sslcert and sslkey, and sign in with a password."));
-    }
+    refuse_unsupported(options, &connection)?;
     connection.set_default("tcp_user_timeout", "60000");
     if purpose == Purpose::Replication {
         connection.set("replication", "database");
@@ -108,6 +105,26 @@ fn connect(options: &ConnectorOptions, purpose: Purpose) -> Result<PgReplication
         connection.set("sslrootcert", &format!("/proc/self/fd/{}", roots.as_raw_fd()));
     }
     PgReplicationConnection::connect(&connection.text(|value| value.replace('\'', "''"))).map_err(from_server)
+}
+
+/// Refuses what a sink accepts but the replication library cannot do.
+fn refuse_unsupported(options: &ConnectorOptions, connection: &PostgresConnection) -> Result<(), CaptureError> {
+    let refused = |what: &str, remedy: &str| {
+        Err(CaptureError::new(format!("a PostgreSQL source does not support {what}")).remedy(remedy))
+    };
+
+    if options.contains("tls_certificate") || options.contains("tls_key") {
+        return refused("client certificates", "Remove sslcert and sslkey, and sign in with a password.");
+    }
+    if connection.get("channel_binding") == Some("require") {
+        return refused("channel_binding=require", "Remove it, and use sslmode=verify-full.");
+    }
+    // The library would compare the certificate with the address instead of the name.
+    let has_name_and_address = connection.get("host").is_some() && connection.get("hostaddr").is_some();
+    if has_name_and_address && connection.get("sslmode") == Some("verify-full") {
+        return refused("both host and hostaddr when it verifies the server's name", "Remove hostaddr.");
+    }
+    Ok(())
 }
 
 /// A file in memory with `tls_ca`, or else with the CAs of the operating system.
