@@ -110,9 +110,10 @@ fn read_small_file(path: &Path) -> io::Result<String> {
         return Err(io::Error::other(format!("it is not a regular file of at most {SECRET_BYTES_MAX} bytes")));
     }
 
-    let mut text = String::new();
-    File::open(path)?.take(SECRET_BYTES_MAX).read_to_string(&mut text)?;
-    Ok(text)
+    let mut content = Vec::new();
+    File::open(path)?.take(SECRET_BYTES_MAX).read_to_end(&mut content)?;
+    String::from_utf8(content)
+        .map_err(|_| std::io::Error::other("it is not text; certificates and keys must be in PEM format"))
 }
 
 /// A file has only one valid relative name, because access rules use that name.

@@ -32,6 +32,8 @@ const PARAMETERS: &[&str] = &[
     "target_session_attrs",
     "load_balance_hosts",
 ];
+/// Common parameters of libpq and JDBC that are refused. A message can name them, because they are not part of a password.
+const UNSUPPORTED: &[&str] = &["client_encoding", "gssencmode", "passfile", "service", "ssl", "sslcrl", "sslpassword"];
 const SSL_MODES: [&str; 6] = ["disable", "allow", "prefer", "require", "verify-ca", "verify-full"];
 /// The parameters that name a file, and the options that receive its content.
 const FILES: [(&str, &str); 3] = [("sslrootcert", "tls_ca"), ("sslcert", "tls_certificate"), ("sslkey", "tls_key")];
@@ -91,7 +93,8 @@ impl PostgresConnection {
         if connection.names_system_roots() {
             connection.remove("sslrootcert");
         }
-        FILES.into_iter().filter_map(|(parameter, option)| Some((option, connection.remove(parameter)?))).collect()
+        let files = FILES.into_iter().filter_map(|(parameter, option)| Some((option, connection.remove(parameter)?)));
+        files.filter(|(_, file)| !file.is_empty()).collect()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -104,10 +107,18 @@ impl PostgresConnection {
             Some(uri) => pairs_of_uri(uri),
             None => pairs_of_words(text),
         };
-        let pairs = pairs.ok_or_else(|| invalid("write postgresql://USER@HOST:PORT/DATABASE, or name=value pairs"))?;
+        let pairs = pairs.ok_or_else(|| {
+            invalid(
+                "write postgresql://USER@HOST:PORT/DATABASE, or name=value pairs; \
+                 in a URL, write the characters @ and / of a password as %40 and %2F",
+            )
+        })?;
 
         let mut parameters = BTreeMap::new();
         for (name, value) in pairs {
+            if UNSUPPORTED.contains(&name.as_str()) {
+                return Err(invalid(&format!("the parameter {name} is not supported; remove it")));
+            }
             let known = PARAMETERS.iter().find(|known| **known == name);
             let known = known.ok_or_else(|| invalid(&format!("use only the parameters {}", PARAMETERS.join(", "))))?;
             parameters.insert(*known, value);
@@ -144,6 +155,11 @@ fn pairs_of_uri(uri: &str) -> Option<Vec<(String, String)>> {
     let (credentials, rest) = uri.split_once('@').filter(|(before, _)| !before.contains('/')).unwrap_or(("", uri));
     let (user, password) = credentials.split_once(':').unwrap_or((credentials, ""));
     let (location, query) = rest.split_once('?').unwrap_or((rest, ""));
+    // What precedes this @ is probably part of a password, which the libraries would quote as a host or a port.
+    if location.contains('@') {
+        return None;
+    }
+
     let (addresses, database) = location.split_once('/').unwrap_or((location, ""));
     let (hosts, ports): (Vec<_>, Vec<_>) = addresses.split(',').map(host_and_port).collect::<Option<_>>()?;
 

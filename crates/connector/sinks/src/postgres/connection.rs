@@ -30,7 +30,10 @@ impl Connection {
 
         let (client, connection) = connected.map_err(|error| match failure(error) {
             TargetError::Unavailable(text) if text.contains("invalid peer certificate") => {
-                TargetError::Invalid(format!("{text}; set tls_ca_file, or add sslmode=disable to the connection"))
+                TargetError::Invalid(format!(
+                    "{text}; the server needs a certificate that lists its host name, \
+                     from the CA in sslrootcert or tls_ca_file, or else from a CA of the operating system"
+                ))
             }
             other => other,
         })?;

@@ -32,10 +32,18 @@ fn errors_do_not_quote_the_text() {
         "postgres://%2Fsesame",
         "postgres://h?sesame",
         "postgres://[sesame",
+        "postgres://u:open@sesame@h/db",
+        "postgres://u:sesame/open@h/db",
     ] {
         let error = of(&[("connection", text)]).err().unwrap();
         assert!(!error.message.contains("sesame"), "{error}");
     }
+}
+
+#[test]
+fn a_known_parameter_that_is_not_supported_is_named() {
+    let error = of(&[("connection", "host=h gssencmode=disable")]).err().unwrap();
+    assert!(error.message.contains("the parameter gssencmode is not supported"), "{error}");
 }
 
 #[test]
@@ -64,4 +72,5 @@ fn files_in_a_connection_string_are_secrets() {
     let outside = options("sslkey=/etc/passwd").resolve(&policy).unwrap_err();
     assert_eq!(outside.sqlstate, sqlstate::INSUFFICIENT_PRIVILEGE);
     assert_eq!(secret_names(options("sslrootcert=system sslcert=a sslkey=b").values()), ["a", "b"]);
+    assert!(secret_names(options("sslrootcert=''").values()).is_empty());
 }
