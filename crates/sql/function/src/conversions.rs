@@ -8,7 +8,8 @@ use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::common::tree_node::Transformed;
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::expr::ScalarFunction;
-use datafusion::logical_expr::{ColumnarValue, Expr, ExprSchemable, ScalarUDF, Signature, Volatility, lit};
+use datafusion::logical_expr::type_coercion::functions::fields_with_udf;
+use datafusion::logical_expr::{Cast, ColumnarValue, Expr, ExprSchemable, ScalarUDF, Signature, Volatility, lit};
 use daybook_text::sqlstate;
 use daybook_types::is_space;
 use daybook_value::array_elements;
@@ -33,6 +34,38 @@ static CONVERT: LazyLock<Arc<ScalarUDF>> = LazyLock::new(|| {
     )
     .build()
 });
+
+/// Gives a cast to each literal argument of the call `expr` that Arrow would convert differently from PostgreSQL.
+///
+/// Type coercion converts a literal argument at once and leaves no cast for [`correct_conversion`], so this must run before it.
+pub fn cast_literal_arguments(mut expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
+    let Expr::ScalarFunction(call) = &mut expr else { return Ok(Transformed::no(expr)) };
+    let mut is_changed = false;
+
+    for (index, to) in literal_argument_types(call, schema).unwrap_or_default() {
+        let from = call.args[index].get_type(schema)?;
+        let can_overflow = from.is_string() && to.is_floating();
+        let is_boolean_as_text = from == DataType::Boolean && to.is_string();
+        if differs(&from, &to) || can_overflow || is_boolean_as_text {
+            call.args[index] = Expr::Cast(Cast::new(Box::new(call.args[index].clone()), to));
+            is_changed = true;
+        }
+    }
+    Ok(Transformed::new_transformed(expr, is_changed))
+}
+
+/// The position of each literal argument, and the type that the function needs there. `None` for an invalid call, which
+/// type coercion reports.
+fn literal_argument_types(call: &ScalarFunction, schema: &DFSchema) -> Option<Vec<(usize, DataType)>> {
+    let literals = Vec::from_iter((0..call.args.len()).filter(|index| call.args[*index].as_literal().is_some()));
+    if literals.is_empty() {
+        return Some(Vec::new());
+    }
+
+    let given: Option<Vec<_>> = call.args.iter().map(|value| Some(value.to_field(schema).ok()?.1)).collect();
+    let needed = fields_with_udf(&given?, &*call.func).ok()?;
+    literals.into_iter().map(|index| Some((index, needed.get(index)?.data_type().clone()))).collect()
+}
 
 /// Corrects `expr` itself, not its operands. Types must have been coerced, so that implicit casts are visible.
 pub fn correct_conversion(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {

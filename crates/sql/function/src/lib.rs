@@ -49,7 +49,7 @@ pub use builder::Function;
 use builder::{Call, Returns};
 pub use checked::checked_operator;
 pub use compared_text::{ComparedText, comparison_refused};
-pub use conversions::{converted, correct_conversion};
+pub use conversions::{cast_literal_arguments, converted, correct_conversion};
 pub use error::{external, failure};
 pub use expand_array::{positions, rectangular};
 pub use fields::{STAND_IN, jsonb_field, uuid_field};

@@ -69,6 +69,7 @@ pub(crate) fn optimize(state: &SessionState, plan: &LogicalPlan, deadline: Optio
 
 pub(crate) fn analyzer_rules() -> Vec<Arc<dyn AnalyzerRule + Send + Sync>> {
     let mut rules = Analyzer::new().rules;
+    rules.insert(0, Arc::new(conversions::CastLiteralArguments));
     rules.push(Arc::new(conversions::PostgresConversions));
     rules.push(Arc::new(time_casts::TimeCasts));
     rules

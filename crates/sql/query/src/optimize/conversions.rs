@@ -4,9 +4,23 @@ use datafusion::common::Result;
 use datafusion::common::config::ConfigOptions;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::optimizer::AnalyzerRule;
-use daybook_function::correct_conversion;
+use daybook_function::{cast_literal_arguments, correct_conversion};
 
 use crate::walk::plan::rewrite;
+
+/// Must run before type coercion.
+#[derive(Debug)]
+pub(super) struct CastLiteralArguments;
+
+impl AnalyzerRule for CastLiteralArguments {
+    fn name(&self) -> &'static str {
+        "cast_literal_arguments"
+    }
+
+    fn analyze(&self, plan: LogicalPlan, _: &ConfigOptions) -> Result<LogicalPlan> {
+        rewrite(plan, &cast_literal_arguments)
+    }
+}
 
 /// Must run after type coercion.
 #[derive(Debug)]

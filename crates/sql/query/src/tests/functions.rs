@@ -68,6 +68,7 @@ fn a_pattern_with_a_percent_sign_is_read_as_strftime() {
 fn operands_of_a_concatenation_have_the_types_of_postgres() {
     assert_eq!(value("ARRAY[1] || NULL"), "{1}");
     assert_eq!(value(r"concat('\x41'::bytea, 'b')"), r"\x41b");
+    assert_eq!(value("concat('a', true, 1)"), "at1");
 }
 
 #[test]
