@@ -128,6 +128,20 @@ def driver_catalog(store):
         db.close()
 
 
+def inspected_models(store):
+    keyed, view = f"keyed_{store.name}", f"view_{store.name}"
+    store.db.execute(f"CREATE TABLE {keyed} (n int, shop varchar(9) DEFAULT 'main', price numeric(6, 2), PRIMARY KEY (shop, n))")
+    store.db.execute(f"CREATE MATERIALIZED VIEW {view} AS SELECT n, count(*) FROM {keyed} GROUP BY n")
+    database = dict(ENGINE="django.db.backends.postgresql", NAME="daybook", USER="ann", HOST=store.host(), PORT=store.port())
+    (store.directory / "settings.py").write_text(f"DATABASES = {dict(default=database)!r}")
+
+    printed = store.run("django-admin", "inspectdb", "--include-views", "--settings=settings", "--pythonpath=.")
+    that("Unable to inspect" not in printed, f"every table has a model:\n{printed}")
+    expected = [f"db_table = '{name}'" for name in (store.name, keyed, view)]
+    expected += ["CompositePrimaryKey('shop', 'n')", "n = models.IntegerField(primary_key=True)", "max_digits=6, decimal_places=2"]
+    equal([], [line for line in expected if line not in printed], "missing parts of the models")
+
+
 def models(store):
     paid, spend = f"paid_{store.name}", f"spend_{store.name}"
     output = dict(type="postgres", host=store.host(), port=store.port(), user="ann", password="", dbname="daybook", schema="public")
@@ -195,7 +209,7 @@ def chart(store):
 
 
 TOOLS = {"pandas": data_frames, "polars": binary_copy, "duckdb": attached, "pgcli": completion, "odbc": driver_catalog, "dbt": models,
-         "superset": chart}
+         "django": inspected_models, "superset": chart}
 
 scenario.scenario(TOOLS[sys.argv.pop(1)])
 scenario.main(Store)
