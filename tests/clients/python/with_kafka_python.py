@@ -17,6 +17,7 @@ import scenario
 import scenarios  # noqa: F401 — registers them
 from client import Record, ServerError
 
+JOIN_SECONDS_MAX = 5
 ASSIGNORS = {
     "range": RangePartitionAssignor,
     "roundrobin": RoundRobinPartitionAssignor,
@@ -150,12 +151,16 @@ class Reader(client.Reader):
             self.seek(place, offset)
 
     def subscribe(self, topic):
+        # `Member` explains this call, and the longer timeout in `fetch`.
+        self.consumer.partitions_for_topic(topic)
         self.consumer.subscribe([topic])
 
     def seek(self, place, offset):
         self.consumer.seek(TopicPartition(*place), offset)
 
     def fetch(self, seconds, limit):
+        if self.consumer.subscription() and not self.consumer.assignment():
+            seconds = max(seconds, JOIN_SECONDS_MAX)
         batches = self.consumer.poll(timeout_ms=seconds * 1000, max_records=limit)
         return [to_record(record) for batch in batches.values() for record in batch]
 
