@@ -27,6 +27,9 @@ use crate::status::ViewState;
 use crate::step::{Live, broken_invariant};
 use crate::wake_ups::WakeUps;
 
+/// When an allocation fails, Arrow panics with this text. Other code ends the process.
+const ARROW_OUT_OF_MEMORY: &str = "failed to allocate memory";
+
 /// How often a view trims its change window and updates its status.
 pub(crate) const TICK: Duration = Duration::from_secs(1);
 /// The multiplier of the retry pause when an operator must act.
@@ -105,6 +108,9 @@ impl Runner {
             // Dropping a view interrupts its functions.
             Ok(Err(_)) if *self.shared.stop.borrow() == Stop::Drop => return self.shared.set_state(ViewState::Dropped),
             Ok(Err(error)) => error.to_string(),
+            Err(panic) if panic_text(&*panic).starts_with(ARROW_OUT_OF_MEMORY) => {
+                "a step needs more memory than sql.process_memory_bytes_max; raise it and restart the server".to_owned()
+            }
             Err(panic) => broken_invariant(panic_text(&*panic)).to_string(),
         };
 
