@@ -64,7 +64,7 @@ pub use lengths::PADDED_KEY;
 pub use number_casts::number_cast;
 pub use numbers::round_to_even;
 pub use numeric::{numeric_call, sum_of_array};
-pub use optional::{optional, single_outer_row, single_row};
+pub use optional::{UNTYPED, optional, single_outer_row, single_row};
 pub use overloads::{Parameter, Type, bind, check_texts, function as overloaded, parameters};
 pub use quantified::QUANTIFIED;
 pub use session::VERSION;

@@ -15,8 +15,11 @@ use datafusion::logical_expr::{ColumnarValue, ScalarUDF, Signature, Volatility};
 
 use crate::Function;
 
+/// A function whose result has no type. It hides the type of its argument from the planner, and is removed after planning.
+pub const UNTYPED: &str = "daybook_untyped";
+
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
-    vec![optional(), first_of("daybook_widened", 2), first_of("daybook_either", 2)]
+    vec![optional(), first_of("daybook_widened", 2), first_of("daybook_either", 2), untyped()]
 }
 
 pub fn optional() -> Arc<ScalarUDF> {
@@ -55,6 +58,16 @@ pub fn single_outer_row() -> Arc<ScalarUDF> {
         },
     );
     single_outer_row.build()
+}
+
+fn untyped() -> Arc<ScalarUDF> {
+    let untyped = Function::new(
+        UNTYPED,
+        Signature::any(1, Volatility::Immutable),
+        |_, _| Ok(Arc::new(Field::new("", DataType::Null, true))),
+        |_, _| not_impl_err!("this form of a recursive query is not supported"),
+    );
+    untyped.build()
 }
 
 fn first_of(name: &'static str, count: usize) -> Arc<ScalarUDF> {

@@ -11,7 +11,7 @@ use datafusion::logical_expr::LogicalPlan;
 use datafusion::sql::planner::{NullOrdering, ParserOptions, PlannerContext, SqlToRel};
 use datafusion::sql::sqlparser::ast::{Query, Statement};
 
-use crate::workarounds::dependencies;
+use crate::workarounds::{dependencies, with_queries};
 use crate::{SqlError, correlated_subqueries, to_sql_error};
 use provider::Provider;
 
@@ -20,6 +20,7 @@ pub(crate) fn plan(
     provider: &Provider<'_>,
     parameters: &[Option<FieldRef>],
 ) -> Result<LogicalPlan, SqlError> {
+    let has_hidden_types = with_queries::prepare(&mut query);
     dependencies::hide_from_planner(&mut query);
     let with = correlated_subqueries::WithNames::of(&mut query);
 
@@ -28,6 +29,7 @@ pub(crate) fn plan(
     planner
         .sql_statement_to_plan_with_context(Statement::Query(Box::new(query)), &mut context)
         .and_then(|plan| if provider.reads_views() { expansion::check_size(&plan).map(|()| plan) } else { Ok(plan) })
+        .and_then(|plan| if has_hidden_types { with_queries::restore_types(plan) } else { Ok(plan) })
         .and_then(grouped_subqueries::read_grouped_operands)
         .and_then(|plan| correlated_subqueries::refuse_shared_random_values(plan, &with))
         .map_err(to_sql_error)

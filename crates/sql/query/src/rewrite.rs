@@ -38,6 +38,7 @@ use crate::subquery_order::Destination;
 use crate::walk::ast::{EachRelation, Pass, visit_expressions, visit_own_expressions, walk};
 pub(crate) use arrays::arrays_as_calls;
 pub(crate) use ignored::{aggregate_clause, refuse_ignored};
+pub(crate) use invalid::reads;
 pub(crate) use labels::add_labels;
 pub(crate) use parameters::cast_numeric_arrays;
 pub use parameters::cast_parameters;

@@ -22,3 +22,4 @@ pub(crate) mod repeated_sort_keys;
 pub(crate) mod restricted_rules;
 pub(crate) mod sorted_limits;
 pub(crate) mod union_names;
+pub(crate) mod with_queries;

@@ -257,7 +257,7 @@ fn check_recursion(named: &mut Cte) -> Result<(), SqlError> {
     Ok(())
 }
 
-fn reads(node: &mut impl VisitMut, name: &str) -> bool {
+pub(crate) fn reads(node: &mut impl VisitMut, name: &str) -> bool {
     references(node, name) > 0
 }
 
