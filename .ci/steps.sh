@@ -70,11 +70,11 @@ step_build() {
     fi
 }
 
-# Each argument is a step, or several steps joined by `+`, which run at the same time. Every step runs even if an
-# earlier one failed, so that one run reports all failures.
+# Each argument is a step, or several steps joined by `+`, which run at the same time. In `a+b,c`, the steps b and c run
+# one after the other, beside a. Every step runs even if an earlier one failed, so that one run reports all failures.
 run_steps() {
-    local group name names
-    for name in ${*//+/ }; do
+    local group name sequence sequences
+    for name in ${*//[+,]/ }; do
         declare -F "step_${name//-/_}" >/dev/null && continue
         echo "ci: $name is not a step; use one of: $(compgen -A function step_ | cut -c6- | tr '_\n' '- ')" >&2
         return 2
@@ -83,25 +83,32 @@ run_steps() {
     trap 'rm -rf "$logs"' EXIT
 
     for group; do
-        IFS=+ read -ra names <<<"$group"
-        for name in "${names[@]:1}"; do
-            run_step "$name" "beside ${names[0]}" >"$logs/$name.log" &
+        IFS=+ read -ra sequences <<<"$group"
+        for sequence in "${sequences[@]:1}"; do
+            run_sequence "$sequence" "beside ${sequences[0]}" >"$logs/$sequence.log" &
         done
-        run_step "${names[0]}" ""
+        run_sequence "${sequences[0]}" ""
         wait
-        for name in "${names[@]:1}"; do
-            cat "$logs/$name.log"
+        for sequence in "${sequences[@]:1}"; do
+            cat "$logs/$sequence.log"
         done
     done
 
     local status=0
     printf '\n%-18s %7s  %s\n' step seconds result
-    for name in ${*//+/ }; do
+    for name in ${*//[+,]/ }; do
         cat "$logs/$name.row"
         grep -qw ok "$logs/$name.row" || status=1
     done
     printf '%-18s %7d  %s\n' total "$SECONDS" "$( ((status)) && echo FAILED || echo ok)"
     return "$status"
+}
+
+run_sequence() {
+    local name
+    for name in ${1//,/ }; do
+        run_step "$name" "$2"
+    done
 }
 
 run_step() {
