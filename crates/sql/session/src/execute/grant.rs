@@ -90,14 +90,15 @@ impl Session {
     /// Gives renamed relations the rules that name them exactly. `moved` has each new name by the former one.
     ///
     /// A rule outlives its relation. So only a user who may change rules copies them: another one could otherwise gain a
-    /// right to a later relation with the new name.
+    /// right to a later relation with the new name. Such a user cannot rename a relation that has a denial, because the
+    /// denial would no longer apply.
     pub(super) async fn copy_rules(
         &mut self,
         moved: &BTreeMap<String, String>,
         permission: Permission,
     ) -> Result<(), SqlError> {
         let identity = &self.privileges.identity;
-        if moved.is_empty() || !identity.allows(Operation::Alter, Resource::CLUSTER) {
+        if moved.is_empty() {
             return Ok(());
         }
 
@@ -110,6 +111,17 @@ impl Session {
         }
         if copies.is_empty() {
             return Ok(());
+        }
+
+        if !identity.allows(Operation::Alter, Resource::CLUSTER) {
+            let refusal = SqlError::new(
+                sqlstate::INSUFFICIENT_PRIVILEGE,
+                "an access rule denies the relation to a user by its name, and would not apply after the rename",
+            );
+            return match permission {
+                Permission::Allow => Ok(()),
+                Permission::Deny => Err(refusal.with_hint("ask a user who may change access rules to rename it")),
+            };
         }
 
         let copied = identity.create_acls(copies).await.map_err(|error| change_error(&error));

@@ -8,7 +8,7 @@ use daybook_types::{PartitionId, PartitionIndex, SchemaKey, TimestampMs};
 use crate::harness::Node;
 use crate::privileges::{outcome, secured, user};
 
-async fn deny(node: &Node, name: &str, resource: Resource<'_>) {
+pub(crate) async fn deny(node: &Node, name: &str, resource: Resource<'_>) {
     let denial = Acl { permission: Permission::Deny, ..resource.allow(name, Operation::All) };
     node.sql.access().internal().create_acls(vec![denial]).await.unwrap();
 }

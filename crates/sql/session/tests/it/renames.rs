@@ -1,7 +1,10 @@
 //! A rename or a move changes the name of a relation, and not the queries that read it.
 
+use daybook_auth::Resource;
+
 use crate::changing_views::trim;
 use crate::harness::{Node, SPEND};
+use crate::hidden_data::deny;
 use crate::privileges::{outcome, secured, user};
 
 fn stored(node: &Node, name: &str) -> String {
@@ -108,4 +111,15 @@ async fn rules_follow_a_rename_by_a_user_who_may_change_them() {
     admin.done("GRANT DROP ON big TO ann; GRANT CREATE ON planned TO ann").await;
     user(&node, "ann").done("ALTER VIEW big RENAME TO planned").await;
     assert_eq!(outcome(user(&node, "ann"), "SELECT * FROM planned").await, "42501");
+}
+
+#[tokio::test]
+async fn a_rename_does_not_remove_a_denial() {
+    let (node, _, mut admin) = secured().await;
+    admin.done("GRANT SELECT, DROP ON large TO ann; GRANT CREATE ON big TO ann; GRANT SELECT ON big TO bob").await;
+    deny(&node, "bob", Resource::view("large")).await;
+
+    assert_eq!(outcome(user(&node, "ann"), "ALTER VIEW large RENAME TO big").await, "42501");
+    admin.done("ALTER VIEW large RENAME TO big").await;
+    assert_eq!(outcome(user(&node, "bob"), "SELECT * FROM big").await, "42501");
 }
