@@ -67,6 +67,7 @@ pub(crate) fn options(settings: &Settings) -> anyhow::Result<AccessOptions> {
         audience: security.jwt_audience.clone().unwrap_or_default(),
         scope: security.jwt_scope.clone(),
         user_claim: security.jwt_user_claim.clone(),
+        groups_claim: security.jwt_groups_claim.clone(),
     });
     if let Some(jwt) = jwt.as_ref().filter(|jwt| !jwt.is_remote()) {
         jwt.check_keys().with_context(|| format!("can't use security.jwks = {}", jwt.jwks))?;

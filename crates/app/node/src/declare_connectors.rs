@@ -1,15 +1,18 @@
 //! Applies the sources and sinks of the configuration file when the server starts (decision 143).
 //!
 //! Invariant: each is applied at most once, and not after its definition has changed since the start. So neither a new
-//! leader nor a new SQL process undoes a statement.
+//! leader nor a new SQL process undoes a statement. Apply decides that, because an attempt can be on its way while a
+//! statement runs (decision 168).
 
 use std::time::Duration;
 
 use daybook_capture::Sources;
+use daybook_command::DefinitionRefusal;
 use daybook_session::SqlError;
-use daybook_shards::{Definitions, Services, ShardHandle};
+use daybook_shards::{Services, ShardHandle};
 use daybook_sink::SinkDefinition;
 use daybook_source::SourceDefinition;
+use daybook_types::{Lsn, RulesVersion};
 use daybook_world::Backoff;
 
 use crate::connector_settings::source_kinds;
@@ -24,10 +27,10 @@ pub(crate) fn declare_sources(services: &mut Services, sources: Vec<SourceDefini
         services.add_local(|shard, stop| {
             let name = source.name.clone();
             let main = shard.clone();
-            let attempt = move || {
+            let attempt = move |since| {
                 let shard = main.clone();
                 let source = source.clone();
-                async move { Sources::declare(&shard, vec![source], &source_kinds()).await }
+                async move { Sources::declare(&shard, vec![source], &source_kinds(), Some(since)).await }
             };
             stop.cancel(apply_once(shard, name, attempt))
         });
@@ -40,50 +43,45 @@ pub(crate) fn declare_sinks(services: &mut Services, sql: &SqlProcess, sinks: Ve
         services.add_local(|shard, stop| {
             let name = sink.name.clone();
             let sql = sql.clone();
-            stop.cancel(apply_once(shard, name, move || sql.clone().declare_sink(sink.text())))
+            stop.cancel(apply_once(shard, name, move |since| sql.clone().declare_sink(sink.text(), since)))
         });
     }
 }
 
-/// Repeats `attempt` until it succeeds, or until the definition `name` is created, altered or dropped in another way.
+/// Repeats `attempt` until it succeeds, or until the definition `name` is created, altered or dropped in another way. Its
+/// argument is the last entry that this member had applied at its start.
 fn apply_once<F: Future<Output = Result<(), SqlError>>>(
     shard: ShardHandle,
     name: String,
-    attempt: impl Fn() -> F,
+    attempt: impl Fn(Lsn) -> F,
 ) -> impl Future<Output = ()> {
-    let mut definitions = shard.watch_definitions();
-    let at_start = definitions.borrow().get(&name).map(|found| found.altered);
+    let existed = shard.definitions().get(&name).is_some();
+    let since = shard.applied();
 
     async move {
-        let has_changed = |all: &Definitions| all.get(&name).map(|found| found.altered) != at_start;
-        let changed = async { definitions.wait_for(|all| has_changed(all)).await.is_ok() };
-
-        let shard = &shard;
-        let name = name.as_str();
-        let attempts = async move {
-            let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
-            let mut reported = None;
-            loop {
-                // A member that is behind has not seen the latest statements.
-                if shard.catch_up().await.is_ok() {
-                    if has_changed(&shard.definitions()) {
-                        return;
-                    }
-
-                    let Err(error) = attempt().await else { return };
-                    if reported.as_ref() != Some(&error) {
-                        tracing::warn!(name, %error, "cannot apply a source or sink of the configuration file yet");
-                        reported = Some(error);
-                    }
+        let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
+        let mut reported = None;
+        loop {
+            // A member that is behind has not seen the latest statements.
+            if shard.catch_up().await.is_ok() {
+                // The earlier rules do not remember a drop.
+                let definitions = shard.definitions();
+                if definitions.may_have_changed(&name, since) || (existed && definitions.get(&name).is_none()) {
+                    return;
                 }
-                tokio::time::sleep(backoff.next_pause()).await;
-            }
-        };
 
-        tokio::select! {
-            biased;
-            _ = changed => {}
-            () = attempts => {}
+                let error = if shard.rules() < RulesVersion::CLUSTER_OPERATIONS {
+                    DefinitionRefusal::NeedsUpgrade.to_string()
+                } else {
+                    let Err(error) = attempt(since).await else { return };
+                    error.to_string()
+                };
+                if reported.as_ref() != Some(&error) && !shard.definitions().may_have_changed(&name, since) {
+                    tracing::warn!(name, %error, "cannot apply a source or sink of the configuration file yet");
+                    reported = Some(error);
+                }
+            }
+            tokio::time::sleep(backoff.next_pause()).await;
         }
     }
 }

@@ -97,7 +97,7 @@ impl Node {
         let sinks = defined_sinks(settings)?;
         let defined = defined_sources(settings)?;
         if store.shard().members().len() == 1 {
-            Sources::declare(shards.of_metadata(), defined, &source_kinds()).await?;
+            Sources::declare(shards.of_metadata(), defined, &source_kinds(), None).await?;
         } else {
             declare_sources(&mut services, defined);
         }

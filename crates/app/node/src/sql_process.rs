@@ -31,6 +31,7 @@ use daybook_settings::Settings;
 use daybook_shards::ViewReport;
 use daybook_sink::Verification;
 use daybook_source::SourceControl;
+use daybook_types::Lsn;
 use daybook_view::{DumpPages, ErasurePlan, ErasureRequest, ViewStates};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
@@ -117,9 +118,10 @@ impl SqlProcess {
         link.open(call).and_then(|stream| stream.with_timeout(METRICS_TIMEOUT)?.receive()).ok()
     }
 
-    /// Creates the sink of a `CREATE SINK` statement, or gives the existing one its options.
-    pub async fn declare_sink(self, statement: String) -> Result<(), SqlError> {
-        self.call(ToChild::declare_sink(statement)).await.map_err(SqlError::internal)?
+    /// Creates the sink of a `CREATE SINK` statement, or gives the existing one its options. Fails if the sink has changed
+    /// after `since`.
+    pub async fn declare_sink(self, statement: String, since: Lsn) -> Result<(), SqlError> {
+        self.call(ToChild::declare_sink(statement, since)).await.map_err(SqlError::internal)?
     }
 
     /// Waits until the child has notified its clients, stored its views and ended. Call after signalling shutdown.

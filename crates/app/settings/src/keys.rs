@@ -434,6 +434,8 @@ settings! {
         jwt_scope: Option<String> = "";
         /// Claim that contains the user name.
         jwt_user_claim: String = "sub";
+        /// Claim that lists the groups of the user, if any. Each stands for the role with its name. It can be a path such as realm_access.roles.
+        jwt_groups_claim: Option<String> = "";
     }
 
     /// Where sources and sinks may read secrets.

@@ -61,10 +61,12 @@ pub enum Space {
     Staged,
     /// Erasures, numbered in the order of the log.
     Erasures,
+    /// The counters of identity columns, by the id of their definition.
+    Sequences,
 }
 
 impl Space {
-    pub const ALL: [Self; 30] = [
+    pub const ALL: [Self; 31] = [
         Self::Meta,
         Self::Topics,
         Self::Partitions,
@@ -95,6 +97,7 @@ impl Space {
         Self::Decisions,
         Self::Staged,
         Self::Erasures,
+        Self::Sequences,
     ];
 
     /// Spaces that grow with the number of events.
@@ -135,6 +138,7 @@ impl Space {
             Self::Decisions => 80,
             Self::Staged => 81,
             Self::Erasures => 90,
+            Self::Sequences => 91,
         }
     }
 }
@@ -172,6 +176,7 @@ impl fmt::Display for Space {
             Self::Decisions => "decisions",
             Self::Staged => "staged",
             Self::Erasures => "erasures",
+            Self::Sequences => "sequences",
         })
     }
 }

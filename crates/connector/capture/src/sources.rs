@@ -14,6 +14,7 @@ use daybook_source::{
     SqlError, UpstreamTable,
 };
 use daybook_text::sqlstate;
+use daybook_types::Lsn;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
@@ -67,11 +68,13 @@ impl Sources {
         }
     }
 
-    /// Creates the sources of the configuration file, or gives the existing ones their options.
+    /// Creates the sources of the configuration file, or gives the existing ones their options. Fails if one has
+    /// changed after `since`, which can be `None` while no statement can run.
     pub async fn declare(
         shard: &ShardHandle,
         sources: Vec<SourceDefinition>,
         kinds: &[SourceKind],
+        since: Option<Lsn>,
     ) -> Result<(), SqlError> {
         for source in sources {
             let (kind, name, uses) = (DefinitionKind::Source, source.name.clone(), Vec::new());
@@ -89,8 +92,9 @@ impl Sources {
                 None => (vec![], DefinitionChange::Create(CreateDefinition { kind, name, text: source.text(), uses })),
             };
 
+            let condition = since.map(|since| DefinitionChange::ExpectUnchanged { name: source.name.clone(), since });
             let answer = shard
-                .propose(ChangeDefinitions { expected, changes: vec![change] })
+                .propose(ChangeDefinitions { expected, changes: condition.into_iter().chain([change]).collect() })
                 .await
                 .map_err(CaptureError::from)?;
             answer.map_err(|refusal| SqlError::invalid_parameter(format!("source {}: {refusal}", source.name)))?;

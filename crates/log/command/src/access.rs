@@ -9,6 +9,7 @@ use daybook_types::{TimestampMs, TopicId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::DefinitionKind;
 use crate::acl::coded;
 use crate::declare::EstimatedSize;
 
@@ -48,8 +49,8 @@ pub struct PutUser {
     pub verifiers: Vec<(ScramMechanism, Option<ScramVerifier>)>,
 }
 
-/// Deletes a user, its tokens and the rules that allow it something. Rules that deny are kept, because a certificate or a
-/// JWT can still have the name.
+/// Deletes a user with its tokens, memberships and grants, and the rules that allow it something. Rules that deny are kept,
+/// because a certificate or a JWT can still have the name. The user must not own a definition.
 #[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct DeleteUser {
     pub name: String,
@@ -106,6 +107,22 @@ pub enum AccessRefusal {
         what: daybook_types::ConstantText,
         max: usize,
     },
+    #[error("role {name:?} does not exist")]
+    UnknownRole { name: String },
+    #[error("role {name:?} already exists; users and roles cannot have the same name")]
+    RoleExists { name: String },
+    #[error("{member:?} cannot be a member of {role:?}, because that role would be a member of itself")]
+    CircularRole { role: String, member: String },
+    /// `owned` has the first definitions, and `more` is the number of the others.
+    #[error("{name:?} owns {}; run REASSIGN OWNED or DROP OWNED first", listed(.owned, .more))]
+    Owns { name: String, owned: Vec<(DefinitionKind, String)>, more: usize },
+    #[error("roles need a later version of the rules; finish the upgrade first, with `daybook cluster upgrade`")]
+    NeedsUpgrade,
+}
+
+fn listed(owned: &[(DefinitionKind, String)], more: &usize) -> String {
+    let named = owned.iter().map(|(kind, name)| format!("{kind} \"{name}\""));
+    named.chain((*more > 0).then(|| format!("and {more} more"))).collect::<Vec<_>>().join(", ")
 }
 
 /// Why audit records were not appended.

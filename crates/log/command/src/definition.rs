@@ -8,6 +8,15 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::declare::EstimatedSize;
+use crate::{Grantee, Privilege, SequenceValue};
+
+/// Identifies a definition through renames and replacements. A later definition with the same name has another id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Codec)]
+pub struct DefinitionId {
+    pub created: Lsn,
+    /// Distinguishes the definitions that one entry has created.
+    pub number: u64,
+}
 
 /// Kinds of definitions. The tags are part of the disk format: never change or reuse one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Codec)]
@@ -27,6 +36,10 @@ pub enum DefinitionKind {
     Sink = 6,
     /// A group of tables, views and functions. Its name ends with `.`, and is the prefix of their names.
     Schema = 7,
+    /// The address and the secrets of another system. Its name ends with ` (connection)`.
+    Connection = 8,
+    /// Limits the rows of the table or view that is its first dependency. Its name is `TABLE (policy NAME)`.
+    Policy = 9,
 }
 
 /// Stores `text` under an unused name.
@@ -65,6 +78,7 @@ pub struct ChangeDefinitions {
     pub changes: Vec<DefinitionChange>,
 }
 
+/// The changes after `Rename` need `RulesVersion::CLUSTER_OPERATIONS`, and do not change `altered` of any definition.
 #[derive(Clone, Debug, PartialEq, Eq, Codec)]
 #[codec(closed)]
 pub enum DefinitionChange {
@@ -74,9 +88,37 @@ pub enum DefinitionChange {
     Drop(DropDefinition),
     #[codec(tag = 33)]
     Alter(AlterDefinition),
-    /// Keeps the LSN of creation. After the last change, `name` must be unused or belong to another definition.
+    /// The dependents stay with the former name. So after the last change, `name` must be unused or belong to another
+    /// definition.
     #[codec(tag = 34)]
     Rename { name: String, to: String },
+    /// A rename that the dependents follow. So do policies, the members of a schema, and the progress of a connector.
+    #[codec(tag = 35)]
+    Move { name: String, to: String },
+    /// `name` gets the owner, the grants and the properties of `from` instead of its own, and also takes its policies.
+    #[codec(tag = 36)]
+    TakeOver { name: String, from: String },
+    /// `None` is the server. With `must_exist`, the owner must be a stored user or role.
+    #[codec(tag = 37)]
+    SetOwner { name: String, owner: Option<String>, must_exist: bool },
+    /// With `must_exist`, a named grantee must be a stored user or role.
+    #[codec(tag = 38)]
+    Grant { name: String, grantee: Grantee, privileges: Vec<Privilege>, must_exist: bool },
+    /// Privileges that were not granted are ignored.
+    #[codec(tag = 39)]
+    Revoke { name: String, grantee: Grantee, privileges: Vec<Privilege> },
+    /// `None` removes the property. `must_exist` has the users and roles that must be stored.
+    #[codec(tag = 40)]
+    SetProperty { name: String, key: String, value: Option<String>, must_exist: Vec<String> },
+    /// `None` removes the counter, so that its next value is its start.
+    #[codec(tag = 41)]
+    SetSequence { name: String, column: String, value: Option<SequenceValue> },
+    /// A condition: `name` is the definition with this id.
+    #[codec(tag = 42)]
+    ExpectId { name: String, id: DefinitionId },
+    /// A condition: after `since`, no source or sink with this name was created, altered, renamed or dropped.
+    #[codec(tag = 43)]
+    ExpectUnchanged { name: String, since: Lsn },
 }
 
 #[derive(Clone, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,11 +137,106 @@ pub enum DefinitionRefusal {
     TooMany { max: usize },
     #[error("another session has changed \"{name}\"")]
     Changed { name: String },
+    #[error("this change needs a later version of the rules; finish the upgrade first, with `daybook cluster upgrade`")]
+    NeedsUpgrade,
+    #[error("role \"{name}\" does not exist")]
+    UnknownRole { name: String },
+    #[error("\"{name}\" can have at most {max} {what}; remove some first")]
+    TooLarge { name: String, what: String, max: usize },
+    #[error("{reason}")]
+    Invalid { reason: String },
+}
+
+impl DefinitionChange {
+    /// The definition that it refers to, by its name before the change.
+    pub fn name(&self) -> &String {
+        match self {
+            Self::Create(CreateDefinition { name, .. })
+            | Self::Drop(DropDefinition { name, .. })
+            | Self::Alter(AlterDefinition { name, .. })
+            | Self::Rename { name, .. }
+            | Self::Move { name, .. }
+            | Self::TakeOver { name, .. }
+            | Self::SetOwner { name, .. }
+            | Self::Grant { name, .. }
+            | Self::Revoke { name, .. }
+            | Self::SetProperty { name, .. }
+            | Self::SetSequence { name, .. }
+            | Self::ExpectId { name, .. }
+            | Self::ExpectUnchanged { name, .. } => name,
+        }
+    }
+
+    /// Whether members of release 0.1 cannot read it. Apply then refuses it before `RulesVersion::CLUSTER_OPERATIONS`,
+    /// but those members stop, so the proposer must check the rules first.
+    pub fn needs_upgrade(&self) -> bool {
+        match self {
+            Self::Create(CreateDefinition { kind, .. })
+            | Self::Drop(DropDefinition { kind, .. })
+            | Self::Alter(AlterDefinition { kind, .. }) => {
+                matches!(kind, DefinitionKind::Connection | DefinitionKind::Policy)
+            }
+            Self::Rename { .. } => false,
+            _ => true,
+        }
+    }
+
+    /// The names that must be stored users or roles.
+    pub fn required_roles(&self) -> &[String] {
+        match self {
+            Self::SetOwner { owner: Some(role), must_exist: true, .. }
+            | Self::Grant { grantee: Grantee::Named(role), must_exist: true, .. } => std::slice::from_ref(role),
+            Self::SetProperty { must_exist, .. } => must_exist,
+            _ => &[],
+        }
+    }
+
+    /// Its approximate size in an entry.
+    pub fn bytes(&self) -> usize {
+        let optional = |text: &Option<String>| text.as_ref().map_or(0, String::len);
+        let rest = match self {
+            Self::Create(create) => return create.bytes(),
+            Self::Alter(alter) => return alter.bytes(),
+            Self::Drop(_) | Self::ExpectId { .. } | Self::ExpectUnchanged { .. } => 0,
+            Self::Rename { to: other, .. }
+            | Self::Move { to: other, .. }
+            | Self::TakeOver { from: other, .. }
+            | Self::SetSequence { column: other, .. } => other.len(),
+            Self::SetOwner { owner, .. } => optional(owner),
+            Self::Grant { grantee, privileges, .. } | Self::Revoke { grantee, privileges, .. } => {
+                grantee.name().map_or(0, str::len) + privileges.len()
+            }
+            Self::SetProperty { key, value, must_exist, .. } => {
+                key.len() + optional(value) + must_exist.iter().map(String::len).sum::<usize>()
+            }
+        };
+        self.name().len() + rest
+    }
+}
+
+impl fmt::Display for DefinitionId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{:016x}", self.created, self.number)
+    }
 }
 
 impl DefinitionKind {
-    pub const ALL: [Self; 7] =
-        [Self::Table, Self::View, Self::MaterializedView, Self::Source, Self::Function, Self::Sink, Self::Schema];
+    pub const ALL: [Self; 9] = [
+        Self::Table,
+        Self::View,
+        Self::MaterializedView,
+        Self::Source,
+        Self::Function,
+        Self::Sink,
+        Self::Schema,
+        Self::Connection,
+        Self::Policy,
+    ];
+
+    /// Whether it is a table or a view of either kind.
+    pub fn is_relation(self) -> bool {
+        matches!(self, Self::Table | Self::View | Self::MaterializedView)
+    }
 
     pub fn tag(self) -> u8 {
         self as u8
@@ -116,6 +253,8 @@ impl fmt::Display for DefinitionKind {
             Self::Function => "function",
             Self::Sink => "sink",
             Self::Schema => "schema",
+            Self::Connection => "connection",
+            Self::Policy => "policy",
         })
     }
 }
@@ -144,12 +283,7 @@ impl EstimatedSize for DropDefinition {
 
 impl EstimatedSize for ChangeDefinitions {
     fn bytes(&self) -> usize {
-        let changes = self.changes.iter().map(|change| match change {
-            DefinitionChange::Create(create) => create.bytes(),
-            DefinitionChange::Drop(drop) => drop.bytes(),
-            DefinitionChange::Alter(alter) => alter.bytes(),
-            DefinitionChange::Rename { name, to } => name.len() + to.len(),
-        });
+        let changes = self.changes.iter().map(DefinitionChange::bytes);
         changes.chain(self.expected.iter().map(|(name, _)| name.len())).map(|bytes| bytes + 16).sum()
     }
 }

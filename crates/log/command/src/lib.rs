@@ -28,7 +28,9 @@ mod mirror;
 mod offsets;
 mod producer;
 mod proposal;
+mod role;
 mod rules;
+mod sequence;
 mod share;
 mod sink;
 mod source;
@@ -59,8 +61,8 @@ pub use daybook_codec::DecodeError;
 pub use decision::{Decision, Stamp};
 pub use declare::Proposable;
 pub use definition::{
-    AlterDefinition, ChangeDefinitions, CreateDefinition, DefinitionChange, DefinitionKind, DefinitionRefusal,
-    DropDefinition,
+    AlterDefinition, ChangeDefinitions, CreateDefinition, DefinitionChange, DefinitionId, DefinitionKind,
+    DefinitionRefusal, DropDefinition,
 };
 pub use derivation::{Derivation, DerivedFrom, NoteDerivation};
 pub use digest::TakeDigest;
@@ -80,7 +82,9 @@ pub use offsets::{
 };
 pub use producer::{AllocateProducerId, ProducerIdAllocated};
 pub use proposal::{Acknowledged, Applied, Inbox, Pending, Proposal, ProposalSender, ProposeError, Terms, Waiter};
+pub use role::{AlterMembers, CreateRole, DeleteRole, Grantee, Privilege};
 pub use rules::{RulesRefusal, UpgradeRules};
+pub use sequence::{ReserveValues, ReservedValues, SequenceRefusal, SequenceValue};
 pub use share::{
     AlterGroupConfigs, DeleteShareState, GroupConfigsRefusal, PutSharePartition, SharePartitionState, ShareRefusal,
     ShareRun, WriteDeadLetters,
@@ -183,4 +187,8 @@ declare::commands! {
     137 "stop_job" StopJob -> bool;
     138 "set_down_shards" SetDownShards -> ();
     148 "clock_ahead" ClockAhead -> ();
+    150 "create_role" CreateRole -> Result<(), AccessRefusal>;
+    151 "delete_role" DeleteRole -> Result<(), AccessRefusal>;
+    152 "alter_members" AlterMembers -> Result<(), AccessRefusal>;
+    153 "reserve_values" ReserveValues -> Result<ReservedValues, SequenceRefusal>;
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use daybook_access::AccessState;
 use daybook_command::ProposeError;
-use daybook_shards::ShardClient;
+use daybook_shards::{Definition, ShardClient};
 use daybook_types::TimestampMs;
 use daybook_world::{Clock, RealClock};
 use serde::{Deserialize, Serialize};
@@ -76,6 +76,8 @@ pub enum SignInError {
     Required,
     #[error("the credentials are not valid")]
     Invalid,
+    #[error("the name belongs to a role, which cannot sign in; sign in as one of its members")]
+    Role,
     #[error("the token has expired; sign in with a new one")]
     Expired,
     #[error("the credentials of this connection were changed or revoked; sign in again")]
@@ -159,12 +161,19 @@ impl Access {
 
     /// The user `name`, for work that it has set up earlier from `address`. It has the user's current rights.
     pub fn on_behalf_of(&self, name: &str, address: IpAddr) -> Identity {
-        Identity::new(self, Origin { protocol: "local", address }, name, Proof::Certificate)
+        Identity::new(self, Origin { protocol: "local", address }, name, Proof::Delegated)
+    }
+
+    /// The owner of `definition`, for work in the background. It has the owner's current rights and stored roles, but
+    /// neither the groups of a JWT nor the rules for a single host.
+    pub fn owner_of(&self, definition: &Definition) -> Identity {
+        let on_behalf = |owner| self.on_behalf_of(owner, Ipv4Addr::UNSPECIFIED.into());
+        definition.owner.as_deref().map_or_else(|| self.internal(), on_behalf)
     }
 
     /// A client that another process of this node has signed in.
     pub fn import(&self, client: SignedIn) -> Identity {
-        Identity::new(self, client.origin, &client.name, client.proof)
+        Identity::with_role(self, client.origin, &client.name, client.proof, client.role)
     }
 
     /// A client that has not signed in. [`Identity::check`] reports whether it is admitted.
@@ -182,15 +191,16 @@ impl Access {
                 &"the name in the certificate is not a user name",
             ));
         }
-        Ok(self.accept(Identity::new(self, from, user, Proof::Certificate), "certificate"))
+        let identity = Identity::new(self, from, user, Proof::Certificate);
+        identity.admit().map(|()| self.accept(identity, "certificate"))
     }
 
     /// `token` is an API token or a JWT. An open node ignores it. Tokens cannot be guessed, so failures are not limited.
     pub async fn sign_in_bearer(&self, from: Origin, token: &str) -> Result<Identity, SignInError> {
         match &self.0.jwt {
             Some(jwt) if !token.starts_with(crate::api_token::PREFIX) => match jwt.verify(token).await {
-                Ok((user, expires)) => {
-                    let identity = Identity::new(self, from, &user, Proof::Jwt { expires });
+                Ok((user, proof)) => {
+                    let identity = Identity::new(self, from, &user, proof);
                     identity.admit().map(|()| self.accept(identity, "JWT"))
                 }
                 Err(fault) => Err(self.refuse(from, "", fault.for_client(), &fault)),

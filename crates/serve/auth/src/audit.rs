@@ -55,6 +55,7 @@ enum Class {
 #[derive(Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct AuditEvent {
     user: Option<String>,
+    role: Option<String>,
     address: IpAddr,
     protocol: String,
     action: String,
@@ -113,6 +114,7 @@ impl AuditEvent {
     ) -> Self {
         Self {
             user: shortened(user),
+            role: None,
             address: from.address.to_canonical(),
             protocol: from.protocol.to_owned(),
             action: shortened(action).unwrap_or_default(),
@@ -122,6 +124,11 @@ impl AuditEvent {
             detail: None,
             statement: None,
         }
+    }
+
+    /// `role` is the one as which the user acts.
+    pub(crate) fn with_role(self, role: Option<&str>) -> Self {
+        Self { role: role.and_then(shortened), ..self }
     }
 
     pub(crate) fn with_detail(self, detail: &dyn Display) -> Self {

@@ -1,10 +1,11 @@
-//! Changes of users and rules. Each is authorized, proposed and audited here, so all protocols behave alike.
+//! Changes of users, roles and rules. Each is authorized, proposed and audited here, so all protocols behave alike.
 
 use bytes::Bytes;
 use daybook_command::{
-    AccessRefusal, Acl, AlterAcls, DeleteUser, Operation, Proposable, ProposeError, PutUser, ScramVerifier,
-    SecretBytes, SetDecoyKey,
+    AccessRefusal, Acl, AlterAcls, AlterMembers, CreateRole, DeleteRole, DeleteUser, Operation, Proposable,
+    ProposeError, PutUser, ScramVerifier, SecretBytes, SetDecoyKey,
 };
+use daybook_types::RulesVersion;
 use thiserror::Error;
 
 use crate::access::{USER_NAME_BYTES_MAX, is_user_name, random};
@@ -64,11 +65,67 @@ impl Identity {
         self.propose(put, events).await
     }
 
-    /// Also deletes the user's tokens and the rules that allow it something.
+    /// Also deletes the user's tokens, memberships and grants, and the rules that allow it something. Fails while the user
+    /// owns a definition.
     pub async fn delete_user(&self, name: &str) -> Result<(), ChangeError> {
         self.authorize_user_change(name).await?;
         self.propose(DeleteUser { name: name.to_owned() }, vec![self.change_event("delete_user", Resource::user(name))])
             .await
+    }
+
+    /// Requires ALTER on the cluster.
+    pub async fn create_role(&self, name: &str) -> Result<(), ChangeError> {
+        self.authorize_role_change().await?;
+        let is_reserved = ["public", "none"].iter().any(|word| name.eq_ignore_ascii_case(word));
+        if is_reserved || !is_user_name(name) || self.access().0.options.administrators.iter().any(|each| each == name)
+        {
+            let reason = format!(
+                "a role name must have 1 to {USER_NAME_BYTES_MAX} bytes without control characters, and cannot be *, \
+                 ANONYMOUS, public, none or a name in security.administrators"
+            );
+            return Err(AccessRefusal::Invalid { reason }.into());
+        }
+
+        let events = vec![self.change_event("create_role", Resource::user(name))];
+        self.propose(CreateRole { name: name.to_owned() }, events).await
+    }
+
+    /// Like [`Self::delete_user`].
+    pub async fn delete_role(&self, name: &str) -> Result<(), ChangeError> {
+        self.authorize_role_change().await?;
+        let events = vec![self.change_event("delete_role", Resource::user(name))];
+        self.propose(DeleteRole { name: name.to_owned() }, events).await
+    }
+
+    /// Removes and adds members of a role in one step. A member need not be a stored user or role, but if it is one now,
+    /// it must still be one when the change is applied. Requires ALTER on the cluster.
+    pub async fn alter_members(&self, role: &str, remove: Vec<String>, add: Vec<String>) -> Result<(), ChangeError> {
+        let before = self.access().state();
+        self.authorize_role_change().await?;
+        if remove.len() + add.len() > ACL_CHANGES_MAX {
+            let reason = format!("a request can change at most {ACL_CHANGES_MAX} members; split the request");
+            return Err(AccessRefusal::Invalid { reason }.into());
+        }
+        if let Some(invalid) = remove.iter().chain(&add).find(|member| !is_user_name(member)) {
+            return Err(AccessRefusal::Invalid { reason: format!("{invalid:?} is not a user name") }.into());
+        }
+
+        let changes =
+            remove.iter().map(|each| ("remove_member", each)).chain(add.iter().map(|each| ("add_member", each)));
+        let events = changes
+            .map(|(action, member)| self.change_event(action, Resource::user(role)).with_detail(member))
+            .collect();
+        let add = add.iter().map(|member| (member.clone(), before.knows(member))).collect();
+        self.propose(AlterMembers { role: role.to_owned(), remove, add }, events).await
+    }
+
+    async fn authorize_role_change(&self) -> Result<(), ChangeError> {
+        self.access().confirmed_state().await?;
+        self.authorize(Operation::Alter, Resource::CLUSTER)?;
+        if self.access().0.shard.rules() < RulesVersion::CLUSTER_OPERATIONS {
+            return Err(AccessRefusal::NeedsUpgrade.into());
+        }
+        Ok(())
     }
 
     /// Creates all of the rules or none. Requires ALTER on the cluster.

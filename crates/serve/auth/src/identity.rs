@@ -2,6 +2,8 @@
 //!
 //! `allows…` methods are silent, for filtering lists. `authorize…` methods also record a denial in the audit topic.
 
+mod definitions;
+
 use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::audit::{AuditEvent, AuditResult};
+use crate::roles::Roles;
 use crate::topic_decisions::TopicDecisions;
 use crate::{Access, Origin, Resource, SignInError};
 
@@ -31,9 +34,21 @@ struct SignIn {
     access: Access,
     origin: Origin,
     name: String,
+    /// The role or user as which `name` acts.
+    role: Option<String>,
+    /// Of the current user.
     principal: String,
     proof: Proof,
+    roles: Mutex<Option<Arc<Roles>>>,
     decisions: Mutex<TopicDecisions>,
+}
+
+/// An identity with the users, roles and rules of one moment.
+struct Rights<'a> {
+    identity: &'a Identity,
+    state: &'a Arc<AccessState>,
+    /// `None` is the same as no roles.
+    roles: Option<&'a Roles>,
 }
 
 /// How a client signed in. It stays signed in for as long as this is valid.
@@ -42,9 +57,21 @@ pub(crate) enum Proof {
     Internal,
     Anonymous,
     Certificate,
-    Password { mechanism: ScramMechanism, verifier: ScramVerifier },
-    ApiToken { id: String, expires: TimestampMs },
-    Jwt { expires: TimestampMs },
+    /// The node works or asks in the name of a user or a role.
+    Delegated,
+    Password {
+        mechanism: ScramMechanism,
+        verifier: ScramVerifier,
+    },
+    ApiToken {
+        id: String,
+        expires: TimestampMs,
+    },
+    Jwt {
+        expires: TimestampMs,
+        groups: Arc<[String]>,
+        claims: Arc<str>,
+    },
 }
 
 /// An [`Identity`] on its way to another process of the node. Never accept one from a client.
@@ -53,6 +80,7 @@ pub struct SignedIn {
     pub(crate) origin: Origin,
     pub(crate) name: String,
     pub(crate) proof: Proof,
+    pub(crate) role: Option<String>,
 }
 
 /// A request that the rules do not allow. The message names the missing permission.
@@ -64,28 +92,80 @@ pub struct Denied {
 
 impl Identity {
     pub(crate) fn new(access: &Access, from: Origin, name: &str, proof: Proof) -> Self {
-        let origin = Origin { address: from.address.to_canonical(), ..from };
-        let (name, principal) = (name.to_owned(), Acl::principal_of(name));
-        Self(Arc::new(SignIn { access: access.clone(), origin, name, principal, proof, decisions: Mutex::default() }))
+        Self::with_role(access, from, name, proof, None)
+    }
+
+    pub(crate) fn with_role(access: &Access, from: Origin, name: &str, proof: Proof, role: Option<String>) -> Self {
+        Self(Arc::new(SignIn {
+            access: access.clone(),
+            origin: Origin { address: from.address.to_canonical(), ..from },
+            name: name.to_owned(),
+            principal: Acl::principal_of(role.as_deref().unwrap_or(name)),
+            role,
+            proof,
+            roles: Mutex::default(),
+            decisions: Mutex::default(),
+        }))
     }
 
     /// The same sign-in, used from another connection. Rules for hosts apply to the new address.
     pub fn connecting_from(&self, from: Origin) -> Self {
-        Self::new(self.access(), from, self.name(), self.0.proof.clone())
+        Self::with_role(self.access(), from, self.name(), self.0.proof.clone(), self.0.role.clone())
+    }
+
+    /// The same sign-in with the rights of `role` instead of its own, as after `SET ROLE`. The user who has signed in must
+    /// be a member, or an administrator, who can also name a user. If that ends, every request is denied.
+    pub fn acting_as(&self, role: &str) -> Result<Self, Denied> {
+        if role == self.name() {
+            return Ok(self.as_session_user());
+        }
+
+        let acting =
+            Self::with_role(self.access(), self.origin(), self.name(), self.0.proof.clone(), Some(role.to_owned()));
+        if acting.decide(|_| true) {
+            return Ok(acting);
+        }
+        Err(self.as_session_user().record_denial(
+            "set_role",
+            Resource::user(role),
+            format!("is not a member of role {role:?}"),
+        ))
+    }
+
+    /// The same sign-in with its own rights, as after `RESET ROLE`.
+    pub fn as_session_user(&self) -> Self {
+        Self::new(self.access(), self.origin(), self.name(), self.0.proof.clone())
     }
 
     /// For [`Access::import`].
     pub fn export(&self) -> SignedIn {
-        SignedIn { origin: self.0.origin, name: self.0.name.clone(), proof: self.0.proof.clone() }
+        let SignIn { origin, name, proof, role, .. } = &*self.0;
+        SignedIn { origin: *origin, name: name.clone(), proof: proof.clone(), role: role.clone() }
     }
 
+    /// The user who has signed in.
     pub fn name(&self) -> &str {
         &self.0.name
     }
 
-    /// `User:NAME`.
+    /// The role or user whose rights apply. It differs from [`Self::name`] only after [`Self::acting_as`].
+    pub fn current_user(&self) -> &str {
+        self.0.role.as_deref().unwrap_or(self.name())
+    }
+
+    /// `User:NAME` of the current user.
     pub fn principal(&self) -> &str {
         &self.0.principal
+    }
+
+    /// The roles of the current user, by name: its direct and indirect memberships, and the groups of its JWT.
+    pub fn roles(&self) -> Vec<String> {
+        self.roles_in(&self.access().state()).map(|roles| roles.names.iter().cloned().collect()).unwrap_or_default()
+    }
+
+    /// The claims of the JWT with which the client has signed in, as a JSON object. The size of a token limits them.
+    pub fn claims(&self) -> Option<&str> {
+        if let Proof::Jwt { claims, .. } = &self.0.proof { Some(claims) } else { None }
     }
 
     pub fn origin(&self) -> Origin {
@@ -108,7 +188,7 @@ impl Identity {
     /// When the API token or JWT expires.
     pub fn expires(&self) -> Option<TimestampMs> {
         match self.0.proof {
-            Proof::ApiToken { expires, .. } | Proof::Jwt { expires } => Some(expires),
+            Proof::ApiToken { expires, .. } | Proof::Jwt { expires, .. } => Some(expires),
             _ => None,
         }
     }
@@ -130,10 +210,15 @@ impl Identity {
     /// For data that has several names: whether a rule allows the operation on one of them, and no rule denies it on any.
     /// A topic stands for all its records, so the denials for the categories in it apply too.
     pub fn allows_either(&self, operation: Operation, resources: &[Resource<'_>]) -> bool {
-        self.decide(|state| {
-            let mut topics = resources.iter().filter(|resource| resource.resource_type == ResourceType::Topic);
-            self.rules_allow(state, operation, resources)
-                && !topics.any(|topic| self.denies_category_in(state.acl_index(), operation, topic.name))
+        self.decide(|rights| rights.allow(operation, resources) && !rights.deny_category(operation, resources))
+    }
+
+    /// Whether the operation is forbidden on one of the names of the same data, whatever a definition grants: a rule
+    /// denies it, or the client is no longer signed in. False for an administrator.
+    pub fn denies(&self, operation: Operation, resources: &[Resource<'_>]) -> bool {
+        !self.decide(|rights| {
+            rights.permission(operation, resources) != Some(Permission::Deny)
+                && !rights.deny_category(operation, resources)
         })
     }
 
@@ -142,7 +227,7 @@ impl Identity {
     pub fn allows_stream(&self, operation: Operation, category: &str, topic: &str) -> bool {
         let names = [Resource::category(category), Resource::topic(topic), Resource::topic(category)];
         let names = if topic == STANDALONE_TOPIC { &names[..] } else { &names[..2] };
-        self.decide(|state| self.rules_allow(state, operation, names))
+        self.decide(|rights| rights.allow(operation, names))
     }
 
     /// The rules for a topic also apply to the subjects of its keys and values. A client that may write may also read, as
@@ -151,11 +236,10 @@ impl Identity {
         let topic = subject.strip_suffix("-value").or_else(|| subject.strip_suffix("-key"));
         let names: Vec<_> = topic.map(Resource::topic).into_iter().chain([Resource::subject(subject)]).collect();
 
-        self.decide(|state| {
-            let decision = state.acl_index().decide(self.query(operation, ResourceType::Subject), subject);
+        self.decide(|rights| {
+            let decision = rights.acls().decide(rights.query(operation, ResourceType::Subject), subject);
             let follows_write = operation == Operation::Read && decision != Some(Permission::Deny);
-            self.rules_allow(state, operation, &names)
-                || (follows_write && self.rules_allow(state, Operation::Write, &names))
+            rights.allow(operation, &names) || (follows_write && rights.allow(Operation::Write, &names))
         })
     }
 
@@ -163,41 +247,40 @@ impl Identity {
     /// for all subjects with that prefix.
     pub fn denies_subjects(&self, pattern: &str) -> bool {
         let topic = pattern.strip_suffix("-value").or_else(|| pattern.strip_suffix("-key"));
-        let denies = |acls: &AclIndex, resource_type, name: Option<&str>| {
-            let query = self.query(Operation::Read, resource_type);
+        let denies = |rights: &Rights<'_>, resource_type, name: Option<&str>| {
+            let (acls, query) = (rights.acls(), rights.query(Operation::Read, resource_type));
             match pattern.strip_suffix('*') {
                 Some(prefix) => acls.denials(query).any(|acl| can_cover_subjects(acl, prefix)),
                 None => name.is_some_and(|name| acls.decide(query, name) == Some(Permission::Deny)),
             }
         };
 
-        !self.decide(|state| {
-            let acls = state.acl_index();
-            !denies(acls, ResourceType::Subject, Some(pattern)) && !denies(acls, ResourceType::Topic, topic)
+        !self.decide(|rights| {
+            !denies(rights, ResourceType::Subject, Some(pattern)) && !denies(rights, ResourceType::Topic, topic)
         })
     }
 
     /// Answers `question` for `user`, as if it had signed in from this client's address. Requires DESCRIBE on the cluster.
     pub fn ask_about(&self, user: &str, question: impl FnOnce(&Identity) -> bool) -> Result<bool, Denied> {
         self.authorize(Operation::Describe, Resource::CLUSTER)?;
-        Ok(question(&Self::new(self.access(), self.origin(), user, Proof::Certificate)))
+        Ok(question(&Self::new(self.access(), self.origin(), user, Proof::Delegated)))
     }
 
     /// Whether the operation is allowed on at least one possible resource of the type.
     pub fn allows_any(&self, operation: Operation, resource_type: ResourceType) -> bool {
-        self.decide(|state| state.acl_index().allows_any(self.query(operation, resource_type)))
+        self.decide(|rights| rights.acls().allows_any(rights.query(operation, resource_type)))
     }
 
     /// Whether the operation is allowed on every possible resource of the type.
     pub fn allows_all(&self, operation: Operation, resource_type: ResourceType) -> bool {
-        self.decide(|state| state.acl_index().allows_all(self.query(operation, resource_type)))
+        self.decide(|rights| rights.acls().allows_all(rights.query(operation, resource_type)))
     }
 
     /// Whether the operation is allowed on the streams of every possible category.
     pub fn allows_all_streams(&self, operation: Operation) -> bool {
-        let queries = [ResourceType::Category, ResourceType::Topic].map(|each| self.query(operation, each));
-        self.decide(|state| {
-            let acls = state.acl_index();
+        self.decide(|rights| {
+            let queries = [ResourceType::Category, ResourceType::Topic].map(|each| rights.query(operation, each));
+            let acls = rights.acls();
             queries.iter().any(|query| acls.allows_all(*query)) && !queries.iter().any(|query| acls.denies_any(*query))
         })
     }
@@ -253,14 +336,20 @@ impl Identity {
         self.record_denial(operation.name(), resource, problem)
     }
 
-    /// Resolves when the client is no longer signed in, or `still_allowed` becomes false after a change of users or rules.
-    /// Cancel safe.
+    /// Resolves when the client is no longer signed in, or `still_allowed` becomes false after a change of users, roles,
+    /// rules or definitions. Cancel safe.
     pub async fn lost(&self, still_allowed: impl Fn(&Identity) -> bool) {
-        let mut changes = self.access().0.shard.watch_access();
+        let mut access = self.access().0.shard.watch_access();
+        let mut definitions = self.access().0.shard.watch_definitions();
         while self.check().is_ok() && still_allowed(self) {
             let left_ms = self.expires().map(|expires| expires.0.saturating_sub(self.access().now().0));
-            // The sender is part of the shard's state, which `self` keeps alive.
-            let changed = async { changes.changed().await.unwrap_or(()) };
+            // The senders are part of the shard's state, which `self` keeps alive.
+            let changed = async {
+                tokio::select! {
+                    _ = access.changed() => {}
+                    _ = definitions.changed() => {}
+                }
+            };
             match left_ms.map(|ms| Duration::from_millis(ms.clamp(1, EXPIRY_CHECK_MS_MAX) as u64)) {
                 Some(left) => tokio::time::timeout(left, changed).await.unwrap_or(()),
                 None => changed.await,
@@ -297,12 +386,12 @@ impl Identity {
     pub fn audit_statement(&self, text: &str) {
         if self.access().0.options.audit_statements {
             let event = || AuditEvent::new(self.origin(), self.name(), "statement", None, AuditResult::Started);
-            self.access().audit(|| event().with_statement(text));
+            self.access().audit(|| event().with_role(self.0.role.as_deref()).with_statement(text));
         }
     }
 
     pub(crate) fn event(&self, action: &str, resource: Resource<'_>, result: AuditResult) -> AuditEvent {
-        AuditEvent::new(self.origin(), self.name(), action, Some(resource), result)
+        AuditEvent::new(self.origin(), self.name(), action, Some(resource), result).with_role(self.0.role.as_deref())
     }
 
     /// Whether the client signed in with the current password of `user`.
@@ -313,34 +402,100 @@ impl Identity {
     fn record_denial(&self, action: &str, resource: Resource<'_>, problem: String) -> Denied {
         metrics::counter!("daybook_requests_denied_total", "protocol" => self.origin().protocol).increment(1);
         self.access().audit(|| self.event(action, resource, AuditResult::Denied));
-        let message =
-            self.check().map_or_else(|error| error.to_string(), |()| format!("user {:?} {problem}", self.name()));
+        let message = self
+            .check()
+            .map_or_else(|error| error.to_string(), |()| format!("user {:?} {problem}", self.current_user()));
         Denied { message }
     }
 
-    fn decide(&self, by_rules: impl FnOnce(&Arc<AccessState>) -> bool) -> bool {
+    /// True for an administrator, false for a client that is no longer signed in, and otherwise the answer of `by_rights`.
+    fn decide(&self, by_rights: impl FnOnce(&Rights<'_>) -> bool) -> bool {
         let (access, state) = (self.access(), self.access().state());
-        if access.is_open_in(&state) || matches!(self.0.proof, Proof::Internal) {
+        if self.0.role.is_none() && self.is_unrestricted_in(&state) {
             return true;
         }
-        self.check_in(&state).is_ok() && (access.names_administrator(&state, self.name()) || by_rules(&state))
+        if self.check_in(&state).is_err() {
+            return false;
+        }
+
+        let roles = self.roles_in(&state);
+        let user = self.current_user();
+        roles.as_ref().is_none_or(|roles| roles.is_allowed)
+            && ((access.names_administrator(&state, user) && !state.is_role(user))
+                || by_rights(&Rights { identity: self, state: &state, roles: roles.as_deref() }))
     }
 
-    fn rules_allow(&self, state: &Arc<AccessState>, operation: Operation, resources: &[Resource<'_>]) -> bool {
-        let mut is_allowed = false;
-        for resource in resources {
-            match self.0.decisions.lock().decide(state, self.query(operation, resource.resource_type), resource.name) {
-                _ if changes_audit_topic(operation, *resource) || is_uncommitted_topic(*resource) => return false,
-                Some(Permission::Deny) => return false,
-                Some(Permission::Allow) => is_allowed = true,
-                None => {}
-            }
+    fn is_unrestricted_in(&self, state: &AccessState) -> bool {
+        self.access().is_open_in(state) || matches!(self.0.proof, Proof::Internal)
+    }
+
+    /// Neither locks nor allocates for a user without roles.
+    fn roles_in(&self, state: &Arc<AccessState>) -> Option<Arc<Roles>> {
+        let groups: &[String] = if let Proof::Jwt { groups, .. } = &self.0.proof { groups } else { &[] };
+        if self.0.role.is_none() && groups.is_empty() && !state.is_member(self.name()) {
+            return None;
         }
-        is_allowed
+
+        let mut known = self.0.roles.lock();
+        if known.as_ref().is_none_or(|roles| !roles.are_of(state)) {
+            let is_administrator =
+                self.is_unrestricted_in(state) || self.access().names_administrator(state, self.name());
+            *known = Some(Arc::new(match &self.0.role {
+                Some(role) => Roles::acting(state, self.name(), groups, is_administrator, role),
+                None => Roles::of_user(state, self.name(), groups),
+            }));
+        }
+        known.clone()
+    }
+
+    fn check_in(&self, state: &AccessState) -> Result<(), SignInError> {
+        let access = self.access();
+        let current = |mechanism| state.user(self.name())?.verifiers.get(mechanism);
+        match &self.0.proof {
+            Proof::Anonymous if !access.0.options.allow_anonymous && !access.is_open_in(state) => {
+                Err(SignInError::Required)
+            }
+            Proof::Password { mechanism, verifier } if current(mechanism) != Some(verifier) => {
+                Err(SignInError::Revoked)
+            }
+            Proof::ApiToken { expires, .. } | Proof::Jwt { expires, .. } if *expires <= access.now() => {
+                Err(SignInError::Expired)
+            }
+            Proof::ApiToken { id, .. } if state.token(id).is_none() => Err(SignInError::Revoked),
+            Proof::Certificate | Proof::Jwt { .. } if state.is_role(self.name()) => Err(SignInError::Role),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Rights<'_> {
+    fn allow(&self, operation: Operation, resources: &[Resource<'_>]) -> bool {
+        self.permission(operation, resources) == Some(Permission::Allow)
+    }
+
+    /// A denial for one of the names overrides the rules that allow. `None` if no rule applies.
+    fn permission(&self, operation: Operation, resources: &[Resource<'_>]) -> Option<Permission> {
+        let mut permission = None;
+        for resource in resources {
+            let query = self.query(operation, resource.resource_type);
+            let decision = self.identity.0.decisions.lock().decide(self.state, query, resource.name);
+            let is_reserved = changes_audit_topic(operation, *resource) || is_uncommitted_topic(*resource);
+            if is_reserved || decision == Some(Permission::Deny) {
+                return Some(Permission::Deny);
+            }
+            permission = permission.or(decision);
+        }
+        permission
+    }
+
+    fn deny_category(&self, operation: Operation, resources: &[Resource<'_>]) -> bool {
+        let mut topics = resources.iter().filter(|resource| resource.resource_type == ResourceType::Topic);
+        topics.any(|topic| self.denies_category_in(operation, topic.name))
     }
 
     /// Whether a rule denies the operation on a category that the event topic `topic` can contain.
-    fn denies_category_in(&self, acls: &AclIndex, operation: Operation, topic: &str) -> bool {
+    fn denies_category_in(&self, operation: Operation, topic: &str) -> bool {
+        let acls = self.acls();
         let denies = |operation| {
             let query = self.query(operation, ResourceType::Category);
             match topic {
@@ -357,29 +512,27 @@ impl Identity {
             Operation::AlterConfigs => [Operation::Read, Operation::Write, Operation::Delete].into_iter().any(denies),
             _ => denies(operation),
         };
-        is_denied && self.access().0.shard.catalog().topic(topic).is_some_and(|topic| topic.settings.streams)
+        is_denied && self.identity.access().0.shard.catalog().topic(topic).is_some_and(|topic| topic.settings.streams)
     }
 
-    fn check_in(&self, state: &AccessState) -> Result<(), SignInError> {
-        let access = self.access();
-        let current = |mechanism| state.user(self.name())?.verifiers.get(mechanism);
-        match &self.0.proof {
-            Proof::Anonymous if !access.0.options.allow_anonymous && !access.is_open_in(state) => {
-                Err(SignInError::Required)
-            }
-            Proof::Password { mechanism, verifier } if current(mechanism) != Some(verifier) => {
-                Err(SignInError::Revoked)
-            }
-            Proof::ApiToken { expires, .. } | Proof::Jwt { expires } if *expires <= access.now() => {
-                Err(SignInError::Expired)
-            }
-            Proof::ApiToken { id, .. } if state.token(id).is_none() => Err(SignInError::Revoked),
-            _ => Ok(()),
-        }
+    /// Whether `name` is the current user or one of its roles.
+    fn include(&self, name: &str) -> bool {
+        name == self.identity.current_user() || self.roles.is_some_and(|roles| roles.names.contains(name))
+    }
+
+    fn acls(&self) -> &AclIndex {
+        self.state.acl_index()
     }
 
     fn query(&self, operation: Operation, resource_type: ResourceType) -> AclQuery<'_> {
-        AclQuery { principal: self.principal(), address: self.origin().address, operation, resource_type }
+        AclQuery {
+            principal: self.identity.principal(),
+            roles: self.roles.map_or(&[], |roles| &roles.principals),
+            restricted_as: self.roles.map_or(&[], |roles| &roles.restricted_as),
+            address: self.identity.origin().address,
+            operation,
+            resource_type,
+        }
     }
 }
 

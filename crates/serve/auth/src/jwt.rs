@@ -21,6 +21,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use crate::SignInError;
 use crate::access::is_user_name;
+use crate::identity::Proof;
 
 const TOKEN_BYTES_MAX: usize = 32 * 1024;
 const JWKS_BYTES_MAX: u64 = 1024 * 1024;
@@ -42,6 +43,8 @@ pub struct JwtOptions {
     pub scope: Option<String>,
     /// The claim that contains the user name.
     pub user_claim: String,
+    /// The claim that lists the user's groups. Periods separate the keys of nested objects.
+    pub groups_claim: Option<String>,
 }
 
 /// Why the keys could not be read.
@@ -111,8 +114,8 @@ impl JwtVerifier {
         Arc::new(Self { options, keys: RwLock::default(), read_at: Arc::default() })
     }
 
-    /// Returns the user name and the expiry.
-    pub async fn verify(self: &Arc<Self>, token: &str) -> Result<(String, TimestampMs), JwtFault> {
+    /// Returns the user name, and what else the token proves.
+    pub async fn verify(self: &Arc<Self>, token: &str) -> Result<(String, Proof), JwtFault> {
         if token.len() > TOKEN_BYTES_MAX {
             return Err(JwtFault::Malformed);
         }
@@ -132,7 +135,10 @@ impl JwtVerifier {
         }
         let user = claims[&options.user_claim].as_str().filter(|name| is_user_name(name));
         let user = user.ok_or_else(|| JwtFault::Claim(options.user_claim.clone()))?;
-        Ok((user.to_owned(), TimestampMs((claims["exp"].as_f64().unwrap_or(0.0) * 1000.0) as i64)))
+
+        let expires = TimestampMs((claims["exp"].as_f64().unwrap_or(0.0) * 1000.0) as i64);
+        let groups = options.groups_claim.as_ref().map(|claim| groups_in(&claims, claim)).unwrap_or_default();
+        Ok((user.to_owned(), Proof::Jwt { expires, groups: groups.into(), claims: claims.to_string().into() }))
     }
 
     fn claims(&self, token: &str, header: &Header) -> Result<Value, JwtFault> {
@@ -209,6 +215,15 @@ fn public_key(json: &Value) -> Option<Arc<PublicKey>> {
     }
     let jwk: Jwk = serde_json::from_value(json.clone()).ok()?;
     Some(Arc::new(PublicKey { key: DecodingKey::from_jwk(&jwk).ok()?, id: jwk.common.key_id }))
+}
+
+/// The name of a claim can itself contain periods, as a URL does.
+fn groups_in(claims: &Value, claim: &str) -> Vec<String> {
+    match claims.get(claim).unwrap_or_else(|| claim.split('.').fold(claims, |object, key| &object[key])) {
+        Value::String(group) => vec![group.clone()],
+        Value::Array(groups) => groups.iter().filter_map(Value::as_str).map(str::to_owned).collect(),
+        _ => Vec::new(),
+    }
 }
 
 fn has_scope(claim: &Value, scope: &str) -> bool {

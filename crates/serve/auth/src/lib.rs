@@ -12,6 +12,7 @@ mod identity;
 mod jwt;
 mod password;
 mod resource;
+mod roles;
 mod scram;
 mod topic_decisions;
 
@@ -21,7 +22,8 @@ pub use audit::AuditEvent;
 pub use change::ChangeError;
 pub use daybook_access::{AccessState, User};
 pub use daybook_command::{
-    AccessRefusal, Acl, Operation, PatternType, Permission, PutUser, ResourceType, ScramMechanism, ScramVerifier,
+    AccessRefusal, Acl, Grantee, Operation, PatternType, Permission, Privilege, PutUser, ResourceType, ScramMechanism,
+    ScramVerifier,
 };
 pub use identity::{Denied, Identity, SignedIn};
 pub use jwt::{JwksError, JwtOptions};

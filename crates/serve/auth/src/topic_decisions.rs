@@ -19,7 +19,8 @@ pub(crate) struct TopicDecisions {
 }
 
 impl TopicDecisions {
-    /// Like [`daybook_access::AclIndex::decide`]. All queries must have the same principal and address.
+    /// Like [`daybook_access::AclIndex::decide`]. All queries must have the same principal and address, and in one state
+    /// the same roles.
     pub fn decide(&mut self, state: &Arc<AccessState>, query: AclQuery<'_>, name: &str) -> Option<Permission> {
         if self.made_in.as_ptr() != Arc::as_ptr(state) {
             *self = Self { made_in: Arc::downgrade(state), ..Self::default() };

@@ -38,9 +38,12 @@ pub use cut::Cut;
 pub use data_shards::{PartitionLeader, Replica};
 pub use daybook_apply::{CLOCK_TOPIC, Digest, OrderProgress, RecoveryPlan, StageProgress};
 pub use daybook_catalog::{Job, JobKind, JobState, Members, SPREAD_CONFIG, ShardInfo, ShardMap};
-pub use daybook_command::WatermarkId;
+pub use daybook_command::{DefinitionId, WatermarkId};
 pub use daybook_consumer_group::{ConfigsOfGroup, GroupOffsets, Membership, Memberships, SharePartitions};
-pub use daybook_definition::{Definition, DefinitionKind, Definitions, Progress, StoredParkedRow, StoredSink};
+pub use daybook_definition::{
+    Definition, DefinitionKind, Definitions, Dependency, PUBLIC_SCHEMA, Progress, SequencesOfDefinition,
+    StoredParkedRow, StoredSink, connection_name, policy_name, property_key,
+};
 pub use daybook_erasure_rule::{
     Erasure, ErasureRule, Erasures, RecordChange, Selector, SelectorKind, earlier_origin_header,
 };

@@ -172,7 +172,7 @@ impl Measurement<'_> {
 
         let mut retention = self.schedule.retention(&topic.settings);
         if seen.kind == ReaderKind::Sink {
-            let has_access_rules = self.shards.of_metadata().access().has_rules();
+            let has_access_rules = self.shards.of_metadata().has_access_rules();
             retention.age = topic.settings.sink_retention_ms_limit(has_access_rules).map(seconds);
         }
         let (read_rate, write_rate) = (track.cursor.read_rate(timing), log.shape.write_rate);

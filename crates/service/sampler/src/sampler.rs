@@ -227,7 +227,7 @@ impl Shared {
         readers.sort_by(|left, right| left.distance.worst_first(&right.distance));
 
         let (time_ms, node) = ((timing.now * 1000.0) as i64, self.parts.node.load());
-        let has_access_rules = shards.of_metadata().access().has_rules();
+        let has_access_rules = shards.of_metadata().has_access_rules();
         Sample { time_ms, node, has_access_rules, topics, readers, stuck: measurement.stuck, flows }
     }
 

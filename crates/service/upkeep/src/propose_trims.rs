@@ -29,7 +29,7 @@ impl Worker {
 
     fn retain_in(&self, shards: &[ShardId], leader: &ShardHandle) -> Result<usize, CleanerError> {
         let shard_of = |id| self.shard.placement(id).map_or(self.shard.id(), |placement| placement.shard);
-        let has_access_rules = self.shard.access().has_rules();
+        let has_access_rules = self.shard.has_access_rules();
 
         let mut trims = Vec::new();
         for topic in self.shard.catalog().topics() {

@@ -41,7 +41,12 @@ pub(crate) fn refusal(refusal: &DefinitionRefusal) -> SqlError {
         DefinitionRefusal::Circular { .. } => SqlError::new(sqlstate::INVALID_OBJECT_DEFINITION, message),
         DefinitionRefusal::Changed { .. } => SqlError::new(sqlstate::SERIALIZATION_FAILURE, message)
             .with_hint("the transaction was rolled back; run it again"),
-        DefinitionRefusal::TooMany { .. } => SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message),
+        DefinitionRefusal::TooMany { .. } | DefinitionRefusal::TooLarge { .. } => {
+            SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message)
+        }
+        DefinitionRefusal::NeedsUpgrade => SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message),
+        DefinitionRefusal::UnknownRole { .. } => SqlError::new(sqlstate::UNDEFINED_OBJECT, message),
+        DefinitionRefusal::Invalid { .. } => SqlError::new(sqlstate::INVALID_OBJECT_DEFINITION, message),
     }
 }
 

@@ -184,7 +184,9 @@ impl SessionNames {
             uses.definitions.push(definition.name.clone());
         }
         match definition.kind {
-            DefinitionKind::Schema | DefinitionKind::Function => Err(SqlError::unknown_relation(&definition.name)),
+            DefinitionKind::Schema | DefinitionKind::Function | DefinitionKind::Connection | DefinitionKind::Policy => {
+                Err(SqlError::unknown_relation(&definition.name))
+            }
             DefinitionKind::Sink => Err(SqlError::new(
                 sqlstate::WRONG_OBJECT_TYPE,
                 format!("\"{}\" is a sink, not a table", definition.name),

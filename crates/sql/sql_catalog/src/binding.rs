@@ -166,7 +166,7 @@ impl Binding {
 
             let (created, altered) = current.map_or((UNCOMMITTED, UNCOMMITTED), |found| (found.created, found.altered));
             let created_at = current.map(|found| found.created_at).unwrap_or_default();
-            visible.restore(Definition { kind, name: name.clone(), text, uses: vec![], created, created_at, altered });
+            visible.restore(Definition { created_at, altered, ..Definition::new(kind, name.clone(), text, created) });
         }
         visible
     }

@@ -142,18 +142,19 @@ impl SqlCatalog {
         time: TimestampMs,
     ) -> Result<Vec<String>, DefinitionRefusal> {
         let freed = Arc::make_mut(&mut self.stored).change(change, lsn, time)?;
+
+        // These can also change the definitions that depend on a name.
+        use DefinitionChange::{Create, Move, Rename, TakeOver};
+        if matches!(change, Create(_) | Rename { .. } | Move { .. } | TakeOver { .. }) {
+            *self = self.followed_by(Arc::clone(&self.stored));
+            return Ok(freed);
+        }
+
         for name in &freed {
             self.items.remove(name);
         }
-
-        let name = match change {
-            DefinitionChange::Create(create) => &create.name,
-            DefinitionChange::Alter(alter) => &alter.name,
-            DefinitionChange::Drop(drop) => &drop.name,
-            DefinitionChange::Rename { to, .. } => to,
-        };
-        if let Some(item) = self.stored.get(name).map(|changed| self.item_of(changed)) {
-            self.items.insert(name.clone(), item);
+        if let Some(item) = self.stored.get(change.name()).map(|changed| self.item_of(changed)) {
+            self.items.insert(change.name().clone(), item);
         }
         Ok(freed)
     }

@@ -13,8 +13,8 @@ use daybook_source::{CapturedTable, SourceDefinition, SourceKind};
 use daybook_text::{Scope, SqlError, sqlstate};
 use daybook_types::Lsn;
 
-use crate::attributes::{Attributes, DefinitionId};
-use crate::binding::{Binding, UNCOMMITTED};
+use crate::attributes::Attributes;
+use crate::binding::Binding;
 
 /// A value that is parsed when it is first needed.
 type Parsed<T> = OnceLock<Result<T, SqlError>>;
@@ -55,12 +55,6 @@ impl CatalogItem {
         &self.stored
     }
 
-    /// `None` until the definition is in the log.
-    pub fn id(&self) -> Option<DefinitionId> {
-        let first_name = self.parts().attributes.first_name.as_ref().unwrap_or(&self.name);
-        (self.created != UNCOMMITTED).then(|| DefinitionId::new(self.created, first_name))
-    }
-
     /// The statement as it is stored. Its names need [`Self::scope`].
     pub fn statement(&self) -> &str {
         &self.text[self.parts().statement.clone()]
@@ -77,6 +71,8 @@ impl CatalogItem {
             DefinitionKind::Source => {
                 return self.source(source_kinds).map(SourceDefinition::shown).unwrap_or_default();
             }
+            // Its text can have a secret.
+            DefinitionKind::Connection => return String::new(),
             _ if self.scope().is_empty() => return self.statement().to_owned(),
             DefinitionKind::Table => self.create_table().and_then(|table| Ok(table.spelled()?.text().to_owned())),
             DefinitionKind::Function => self.function().and_then(|function| Ok(function.spelled()?.text())),
@@ -85,21 +81,14 @@ impl CatalogItem {
         spelled.unwrap_or_else(|_| self.statement().to_owned())
     }
 
-    /// The text to store for another statement. The definition keeps its other attributes, but not its binding.
+    /// The text to store for another statement. It does not have the binding.
     pub fn text_with(&self, statement: &str, scope: &Scope) -> String {
-        Attributes { scope: scope.clone(), ..self.parts().attributes.clone() }.text(statement)
+        Attributes { scope: scope.clone() }.text(statement)
     }
 
     /// The stored text, without the binding of a materialized view.
     pub fn text_without_binding(&self) -> &str {
         &self.text[..self.parts().statement.end]
-    }
-
-    /// The text with which a renamed definition keeps its id.
-    pub fn text_after_rename(&self, former_name: &str) -> String {
-        let mut attributes = self.parts().attributes.clone();
-        attributes.first_name.get_or_insert_with(|| former_name.to_owned());
-        attributes.text(&self.text[self.parts().statement.start..])
     }
 
     pub fn create_table(&self) -> Result<&CreateTable, SqlError> {

@@ -13,7 +13,7 @@ mod catalog;
 mod input_topics;
 mod item;
 
-pub use attributes::{DefinitionId, stored_text};
+pub use attributes::stored_text;
 pub use binding::{Binding, BoundInput, Content, Origin, UNCOMMITTED};
 pub use catalog::{CatalogReader, SqlCatalog, has_keyed_table};
 pub use input_topics::InputTopics;

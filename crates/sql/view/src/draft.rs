@@ -96,10 +96,17 @@ impl Draft {
         self.update_valid_dependents()
     }
 
+    /// Adds a change that gives no name a new meaning: an owner, a grant, a property, a sequence or a condition.
+    pub fn annotate(&mut self, change: DefinitionChange) -> Result<(), DraftError> {
+        if change.needs_upgrade() && !self.views.stores_attributes() {
+            return Err(DefinitionRefusal::NeedsUpgrade.into());
+        }
+        self.apply(change).map(drop)
+    }
+
     /// Completes the draft. The views that use a former name follow the renamed definition.
     pub fn finish(&mut self) -> Result<(), DraftError> {
         self.follow_renames()?;
-        self.keep_ids()?;
         self.update_dependents()
     }
 

@@ -142,7 +142,9 @@ impl Names for DefinedNames {
                 })?;
                 Ok(Some(Named::Table(self.input(Relation::clone(relation)))))
             }
-            DefinitionKind::Schema | DefinitionKind::Function => Ok(None),
+            DefinitionKind::Schema | DefinitionKind::Function | DefinitionKind::Connection | DefinitionKind::Policy => {
+                Ok(None)
+            }
             DefinitionKind::Sink => Err(SqlError::new(
                 sqlstate::WRONG_OBJECT_TYPE,
                 format!("\"{}\" is a sink, not a table", definition.name),

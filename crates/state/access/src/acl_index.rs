@@ -28,6 +28,10 @@ pub struct AclIndex {
 #[derive(Clone, Copy, Debug)]
 pub struct AclQuery<'a> {
     pub principal: &'a str,
+    /// Further principals whose rules apply.
+    pub roles: &'a [String],
+    /// Further principals of which only the denials apply. None of them is `principal` or among `roles`.
+    pub restricted_as: &'a [String],
     /// In canonical form: not an IPv4-mapped IPv6 address.
     pub address: IpAddr,
     pub operation: Operation,
@@ -109,8 +113,9 @@ impl AclIndex {
     }
 
     fn tables(&self, query: AclQuery<'_>, pattern: PatternType) -> impl Iterator<Item = &ByName> {
-        let table = move |principal| self.by_principal.get(principal)?.get(&(query.resource_type, pattern));
-        [query.principal, EVERY_USER].into_iter().filter_map(table)
+        let table = move |principal: &str| self.by_principal.get(principal)?.get(&(query.resource_type, pattern));
+        let further = query.roles.iter().chain(query.restricted_as).map(String::as_str);
+        [query.principal, EVERY_USER].into_iter().chain(further).filter_map(table)
     }
 
     /// The rules for all names that start with `prefix`.
@@ -142,7 +147,8 @@ impl AclQuery<'_> {
             }
             (granted, requested) => granted == requested,
         };
-        has_operation && host.is_none_or(|host| host == self.address)
+        let applies = acl.permission == Permission::Deny || !self.restricted_as.contains(&acl.principal);
+        has_operation && applies && host.is_none_or(|host| host == self.address)
     }
 }
 

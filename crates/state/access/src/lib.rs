@@ -1,8 +1,10 @@
-//! Users, API tokens and access rules. Pure; changed only by commands.
+//! Users, roles, API tokens and access rules. Pure; changed only by commands.
 //!
-//! Invariants: every token belongs to an existing user; once there is an administrator, there always is one.
+//! Invariants: every token belongs to an existing user; once there is an administrator, there always is one; no name is
+//! both a user and a role; every membership is in an existing role; no role is a member of itself, even indirectly.
 
 mod acl_index;
+mod roles;
 mod state;
 mod stored;
 

@@ -1,6 +1,6 @@
 //! Decides the commands for users, tokens and rules. A refused command changes nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use daybook_codec::Codec;
 use daybook_command::{
@@ -30,6 +30,9 @@ pub struct User {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AccessState {
     pub(crate) users: BTreeMap<String, User>,
+    pub(crate) roles: BTreeSet<String>,
+    /// The direct roles of each member. No set is empty.
+    pub(crate) memberships: BTreeMap<String, BTreeSet<String>>,
     pub(crate) tokens: BTreeMap<String, ApiToken>,
     pub(crate) acls: AclIndex,
     pub(crate) decoy_key: Option<SecretBytes>,
@@ -40,7 +43,7 @@ impl AccessState {
         !self.users.is_empty()
     }
 
-    /// If not, only administrators have any rights.
+    /// If not, users have only the rights that definitions give them.
     pub fn has_rules(&self) -> bool {
         self.acls().next().is_some()
     }
@@ -81,6 +84,7 @@ impl AccessState {
         let name = put.name.clone();
         let mut user = match (self.users.get(&name), put.must_exist) {
             (Some(_), Some(false)) => return Err(AccessRefusal::UserExists { name }),
+            (None, _) if self.is_role(&name) => return Err(AccessRefusal::RoleExists { name }),
             (None, Some(true)) => return Err(AccessRefusal::UnknownUser { name }),
             (Some(user), _) => user.clone(),
             (None, _) => check_limit(self.users.len() + 1, "users", USERS_MAX).map(|()| User::default())?,
@@ -104,10 +108,23 @@ impl AccessState {
 
     pub fn delete_user(&mut self, delete: &DeleteUser, changes: &mut AccessChanges) -> Result<(), AccessRefusal> {
         let name = &delete.name;
-        self.check_not_last_administrator(name)?;
-        self.users.remove(name).ok_or_else(|| AccessRefusal::UnknownUser { name: name.clone() })?;
+        self.check_deletable(name)?;
+        self.users.remove(name);
         changes.user(name, None);
         self.remove_tokens(|token| token.user == *name, changes);
+        self.remove_rights(name, changes)
+    }
+
+    /// Fails unless `name` is a user, and is not the last administrator.
+    pub fn check_deletable(&self, name: &str) -> Result<(), AccessRefusal> {
+        self.user(name).ok_or_else(|| AccessRefusal::UnknownUser { name: name.to_owned() })?;
+        self.check_not_last_administrator(name)
+    }
+
+    /// Removes the memberships of a deleted user or role, and the rules that allow it something.
+    pub(crate) fn remove_rights(&mut self, name: &str, changes: &mut AccessChanges) -> Result<(), AccessRefusal> {
+        self.remove_memberships(name, changes);
+
         let principal = Acl::principal_of(name);
         let granted = self.acls().filter(|acl| acl.principal == principal && acl.permission == Permission::Allow);
         let revoke = AlterAcls { remove: granted.cloned().collect(), create: Vec::new() };
@@ -165,6 +182,6 @@ impl AccessState {
     }
 }
 
-fn check_limit(count: usize, what: &'static str, max: usize) -> Result<(), AccessRefusal> {
+pub(crate) fn check_limit(count: usize, what: &'static str, max: usize) -> Result<(), AccessRefusal> {
     if count > max { Err(AccessRefusal::TooMany { what, max }) } else { Ok(()) }
 }

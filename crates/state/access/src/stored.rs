@@ -16,6 +16,8 @@ const USER: u8 = 1;
 const TOKEN: u8 = 2;
 const ACL: u8 = 3;
 const DECOY_KEY: u8 = 4;
+const ROLE: u8 = 5;
+const MEMBERSHIP: u8 = 6;
 
 /// Encoded keys with their encoded values; `None` for a deleted key.
 #[derive(Default)]
@@ -29,6 +31,8 @@ impl AccessState {
         self.tokens().for_each(|(id, token)| all.token(id, Some(token)));
         self.acls().for_each(|acl| all.acl(acl, true));
         self.decoy_key.iter().for_each(|key| all.decoy_key(key));
+        self.roles().for_each(|role| all.role(role, true));
+        self.memberships().for_each(|(role, member)| all.membership(role, member, true));
         all
     }
 
@@ -41,6 +45,11 @@ impl AccessState {
                 TOKEN => drop(self.tokens.insert(key.text()?, value.get()?)),
                 ACL => self.acls.insert(&key.get()?),
                 DECOY_KEY => self.decoy_key = Some(value.get()?),
+                ROLE => _ = self.roles.insert(key.text()?),
+                MEMBERSHIP => {
+                    let (role, member): (String, String) = key.get()?;
+                    self.memberships.entry(member).or_default().insert(role);
+                }
                 _ => return Err(DecodeError::Malformed),
             }
             key.expect_end()
@@ -59,6 +68,15 @@ impl AccessChanges {
 
     pub(crate) fn acl(&mut self, acl: &Acl, exists: bool) {
         self.0.insert(encode(ACL, |out| out.put(acl)), exists.then(|| encode(VERSION, |_| ())));
+    }
+
+    pub(crate) fn role(&mut self, name: &str, exists: bool) {
+        self.0.insert(encode(ROLE, |out| out.text(name)), exists.then(|| encode(VERSION, |_| ())));
+    }
+
+    pub(crate) fn membership(&mut self, role: &str, member: &str, exists: bool) {
+        let key = encode(MEMBERSHIP, |out| [role, member].into_iter().for_each(|name| out.text(name)));
+        self.0.insert(key, exists.then(|| encode(VERSION, |_| ())));
     }
 
     pub(crate) fn decoy_key(&mut self, key: &SecretBytes) {

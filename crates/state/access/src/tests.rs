@@ -56,7 +56,7 @@ proptest! {
                 && (is_implied || matches!(acl.operation, Operation::All | Operation::Describe))
         }));
         let (operation, resource_type) = (Operation::Describe, ResourceType::Topic);
-        let query = AclQuery { principal: "User:a", address: [10, 0, 0, 1].into(), operation, resource_type };
+        let query = AclQuery { principal: "User:a", roles: &[], restricted_as: &[], address: [10, 0, 0, 1].into(), operation, resource_type };
         let witnesses = left.iter().flat_map(|acl| [acl.name.clone(), format!("{}z", acl.name)]).chain(["z".to_owned()]);
         let names: Vec<_> = witnesses.chain(names).collect();
         for name in &names {
@@ -108,4 +108,37 @@ fn checkpoints_follow_deleted_users_and_expired_tokens() {
     assert_eq!(state.decoy_key().unwrap().0, "expires");
     assert_eq!(restored(changes), state);
     assert_eq!(restored(&state.encode()), state);
+}
+
+#[test]
+fn roles_share_the_names_of_users_and_have_no_cycles() {
+    let (mut state, changes) = (AccessState::default(), &mut AccessChanges::default());
+    let add = |role: &str, member: &str, must_exist| AlterMembers {
+        role: role.into(),
+        remove: vec![],
+        add: vec![(member.into(), must_exist)],
+    };
+    state.put_user(&PutUser::new("ann"), changes).unwrap();
+    for role in ["all", "staff", "sales"] {
+        state.create_role(role, changes).unwrap();
+    }
+    assert!(matches!(state.create_role("ann", changes), Err(AccessRefusal::UserExists { .. })));
+    assert!(matches!(state.put_user(&PutUser::new("all"), changes), Err(AccessRefusal::RoleExists { .. })));
+
+    for (role, member) in [("all", "staff"), ("staff", "sales"), ("sales", "ann")] {
+        state.alter_members(&add(role, member, true), changes).unwrap();
+    }
+    state.alter_members(&add("all", "device", false), changes).unwrap();
+    for refused in [add("sales", "all", true), add("all", "all", true), add("all", "x", true), add("ann", "all", true)]
+    {
+        state.alter_members(&refused, changes).unwrap_err();
+    }
+    assert_eq!(Vec::from_iter(state.roles_of("ann", &[])), ["all", "sales", "staff"]);
+    assert_eq!(Vec::from_iter(state.roles_of("x", &["staff".into(), "ann".into()])), ["all", "staff"]);
+    assert_eq!(restored(&state.encode()), state);
+
+    state.delete_role("staff", changes).unwrap();
+    state.delete_user(&DeleteUser { name: "ann".into() }, changes).unwrap();
+    assert_eq!(state.memberships().count(), 1);
+    assert_eq!(restored(changes), state);
 }

@@ -1,16 +1,20 @@
-//! Applies changes of users and rules, and appends to the audit topic.
+//! Applies changes of users, roles and rules, and appends to the audit topic.
 
 use std::sync::Arc;
 
 use daybook_access::{AccessChanges, AccessState};
 use daybook_catalog::{AUDIT_TOPIC, create_audit_topic};
-use daybook_command::{AppendAudit, AuditRefusal};
+use daybook_command::{AccessRefusal, AlterMembers, AppendAudit, AuditRefusal, DeleteUser};
+use daybook_definition::Definitions;
 use daybook_state_machine::EntryId;
 use daybook_types::TimestampMs;
 
 use crate::Metadata;
 use crate::events::circumstances;
 use crate::state::ShardState;
+
+/// The definitions that a refusal names.
+const LISTED_MAX: usize = 20;
 
 impl ShardState {
     /// Wakes the subscriptions, which then check their permissions again.
@@ -21,6 +25,46 @@ impl ShardState {
             answer = Some(change(Arc::make_mut(access), &mut self.changed.access));
         });
         answer.expect("send_modify calls its argument")
+    }
+
+    pub(crate) fn delete_user(&mut self, delete: &DeleteUser) -> Result<(), AccessRefusal> {
+        self.derived.access().check_deletable(&delete.name)?;
+        self.remove_grants(&delete.name)?;
+        self.change_access(|access, out| access.delete_user(delete, out))
+    }
+
+    pub(crate) fn create_role(&mut self, name: &str) -> Result<(), AccessRefusal> {
+        if !self.has_ids() {
+            return Err(AccessRefusal::NeedsUpgrade);
+        }
+        self.change_access(|access, out| access.create_role(name, out))
+    }
+
+    pub(crate) fn delete_role(&mut self, name: &str) -> Result<(), AccessRefusal> {
+        self.derived.access().check_role(name)?;
+        self.remove_grants(name)?;
+        self.change_access(|access, out| access.delete_role(name, out))
+    }
+
+    pub(crate) fn alter_members(&mut self, alter: &AlterMembers) -> Result<(), AccessRefusal> {
+        self.change_access(|access, out| access.alter_members(alter, out))
+    }
+
+    /// For a user or role that is being deleted. Fails if it owns a definition.
+    fn remove_grants(&mut self, name: &str) -> Result<(), AccessRefusal> {
+        let before = self.definitions();
+        let mut all = before.owned_by(name).map(|each| (each.kind, each.shown_name().to_owned()));
+        let owned: Vec<_> = all.by_ref().take(LISTED_MAX).collect();
+        if !owned.is_empty() {
+            return Err(AccessRefusal::Owns { name: name.to_owned(), owned, more: all.count() });
+        }
+
+        let mut after = Definitions::clone(&before);
+        after.forget_role(name);
+        if after != *before {
+            self.publish_definitions(after);
+        }
+        Ok(())
     }
 
     pub(crate) fn append_audit(

@@ -11,7 +11,7 @@ use daybook_command::SharePartitionState;
 use daybook_consumer_group::{
     ConfigsOfGroup, GroupConfigs, GroupOffsets, Groups, Memberships, ShareGroups, SharePartitions, Subscriptions,
 };
-use daybook_definition::{Definitions, Progress, SinkProgress, SourceProgress};
+use daybook_definition::{Definitions, Progress, Sequences, SinkProgress, SourceProgress};
 use daybook_erasure_rule::Erasures;
 use daybook_event_stream::StreamIndex;
 use daybook_partition::{DecisionQueue, PartitionLog};
@@ -50,6 +50,7 @@ pub struct DerivedState {
     pub(crate) memberships: RwLock<Memberships>,
     pub(crate) transactions: RwLock<Transactions>,
     pub(crate) definitions: watch::Sender<Arc<Definitions>>,
+    pub(crate) sequences: RwLock<Sequences>,
     pub(crate) erasures: watch::Sender<Arc<Erasures>>,
     pub(crate) schemas: RwLock<Subjects>,
     pub(crate) schema_marks: RwLock<SchemaMarks>,
@@ -91,6 +92,7 @@ impl DerivedState {
             memberships: RwLock::default(),
             transactions: RwLock::default(),
             definitions: watch::Sender::default(),
+            sequences: RwLock::default(),
             erasures: watch::Sender::default(),
             schemas: RwLock::default(),
             schema_marks: RwLock::default(),
@@ -206,6 +208,11 @@ impl DerivedState {
     /// Watches the SQL definitions.
     pub fn definitions(&self) -> watch::Receiver<Arc<Definitions>> {
         self.definitions.subscribe()
+    }
+
+    /// Apply waits while `look` runs.
+    pub fn inspect_sequences<T>(&self, look: impl FnOnce(&Sequences) -> T) -> T {
+        look(&self.sequences.read())
     }
 
     /// Apply waits while `look` runs.

@@ -20,6 +20,7 @@ pub(crate) mod recent_keys;
 mod rules_version;
 pub(crate) mod schema_marks;
 mod schemas;
+mod sequences;
 mod share_groups;
 mod sink_progress;
 mod source_progress;
@@ -78,6 +79,7 @@ pub(crate) const KINDS: &[&dyn Kind] = &[
     &schema_marks::SchemaMarksKind,
     &recent_keys::RecentKeysKind,
     &erasures::ErasuresKind,
+    &sequences::SequencesKind,
 ];
 
 /// A part of the state that checkpoints store. Most kinds implement [`MapKind`] instead.

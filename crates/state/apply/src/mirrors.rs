@@ -50,10 +50,11 @@ impl ShardState {
         Ok(())
     }
 
-    pub(crate) fn release_topics(&mut self, source: &str) {
+    /// With `None`, the topics of `source` become writable.
+    pub(crate) fn pass_mirrored_topics(&mut self, source: &str, to: Option<&str>) {
         if self.derived.catalog.read().topics().any(|topic| topic.is_mirror_of(source)) {
-            let released = Arc::make_mut(&mut self.derived.catalog_mut()).release(source);
-            self.changed.topics.extend(released);
+            let passed = Arc::make_mut(&mut self.derived.catalog_mut()).pass_mirrored(source, to);
+            self.changed.topics.extend(passed);
         }
     }
 

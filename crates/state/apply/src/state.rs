@@ -7,7 +7,8 @@ use daybook_access::AccessChanges;
 use daybook_catalog::{Catalog, Topic};
 use daybook_command::{
     AppendBatch, AppendRefusal, Appended, Command, CompactedTo, CompactionBounds, CompactionRefusal, ConfigResource,
-    Entry, Outcome, ProducerIdAllocated, RulesRefusal, TopicRefusal, TrimPartition, TrimRefusal, UpgradeRules,
+    DefinitionChange, Entry, Outcome, ProducerIdAllocated, RulesRefusal, TopicRefusal, TrimPartition, TrimRefusal,
+    UpgradeRules,
 };
 use daybook_erasure_rule::Erasure;
 use daybook_event_stream::{BatchToIndex, EventStreams, STREAM_KEY_BYTES_MAX};
@@ -66,6 +67,8 @@ pub(crate) struct Changed {
     /// Deleted partitions, with the keys that a checkpoint may hold for them.
     pub removed: BTreeMap<PartitionId, Removed>,
     pub definitions: BTreeSet<String>,
+    /// Whether the schema `public` or the former names have changed.
+    pub has_definition_values: bool,
     pub access: AccessChanges,
     pub recent_keys: BTreeSet<PartitionId>,
     /// The number of new erasures.
@@ -206,9 +209,10 @@ impl ShardState {
                 Outcome::DeleteSubscription(self.derived.subscriptions.write().delete(delete))
             }
             Command::PutUser(put) => Outcome::PutUser(self.change_access(|access, out| access.put_user(put, out))),
-            Command::DeleteUser(delete) => {
-                Outcome::DeleteUser(self.change_access(|access, out| access.delete_user(delete, out)))
-            }
+            Command::DeleteUser(delete) => Outcome::DeleteUser(self.delete_user(delete)),
+            Command::CreateRole(create) => Outcome::CreateRole(self.create_role(&create.name)),
+            Command::DeleteRole(delete) => Outcome::DeleteRole(self.delete_role(&delete.name)),
+            Command::AlterMembers(alter) => Outcome::AlterMembers(self.alter_members(alter)),
             Command::PutApiToken(put) => {
                 Outcome::PutApiToken(self.change_access(|access, out| access.put_token(put, time, out)))
             }
@@ -287,15 +291,22 @@ impl ShardState {
             }
             Command::EndTransaction(end) => Outcome::EndTransaction(self.end_transaction(at, time, end)),
             Command::SweepTransaction(sweep) => Outcome::SweepTransaction(self.sweep_transaction(at, time, sweep)),
-            Command::CreateDefinition(create) => Outcome::CreateDefinition(self.create_definition(at, time, create)),
+            Command::CreateDefinition(create) => Outcome::CreateDefinition(
+                self.change_definition(at, time, DefinitionChange::Create(create.clone())).map(drop),
+            ),
             Command::ChangeDefinitions(all) => Outcome::ChangeDefinitions(self.change_all_definitions(at, time, all)),
-            Command::DropDefinition(drop) => Outcome::DropDefinition(self.drop_definition(drop)),
-            Command::AlterDefinition(alter) => Outcome::AlterDefinition(self.alter_definition(at, alter)),
+            Command::DropDefinition(drop) => {
+                Outcome::DropDefinition(self.change_definition(at, time, DefinitionChange::Drop(drop.clone())))
+            }
+            Command::AlterDefinition(alter) => Outcome::AlterDefinition(
+                self.change_definition(at, time, DefinitionChange::Alter(alter.clone())).map(drop),
+            ),
+            Command::ReserveValues(reserve) => Outcome::ReserveValues(self.reserve_values(reserve)),
             Command::AdvanceCopies(advance) => Outcome::AdvanceCopies(self.advance_copies(at, time, advance)?),
             Command::AdvanceSource(advance) => Outcome::AdvanceSource(self.advance_source(at, time, advance)?),
             Command::AdvanceMirror(advance) => Outcome::AdvanceMirror(self.advance_mirror(at, time, advance)),
             Command::ReleaseTopics(release) => {
-                self.release_topics(&release.source);
+                self.pass_mirrored_topics(&release.source, None);
                 Outcome::ReleaseTopics(())
             }
             Command::CommitWrites(commit) => Outcome::CommitWrites(self.commit_writes(at, time, commit)),

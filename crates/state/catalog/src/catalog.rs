@@ -173,14 +173,15 @@ impl Catalog {
         Ok(self.put(topic))
     }
 
-    /// Makes the topics that `source` mirrors writable, and returns them.
-    pub fn release(&mut self, source: &str) -> Vec<TopicId> {
+    /// Gives the topics that `source` mirrors to the source `to`, or with `None` makes them writable. Returns them.
+    pub fn pass_mirrored(&mut self, source: &str, to: Option<&str>) -> Vec<TopicId> {
         let mirrored: Vec<_> = self.topics().filter(|topic| topic.is_mirror_of(source)).cloned().collect();
-        let release = |mut topic: Topic| {
+        let pass = |mut topic: Topic| {
             topic.configs.remove(MIRROR_CONFIG);
+            topic.configs.extend(to.map(|to| (MIRROR_CONFIG.to_owned(), to.to_owned())));
             self.put(topic).id
         };
-        mirrored.into_iter().map(Arc::unwrap_or_clone).map(release).collect()
+        mirrored.into_iter().map(Arc::unwrap_or_clone).map(pass).collect()
     }
 
     /// Replaces the topic's configs with those of the internal topic for committed offsets.

@@ -60,6 +60,11 @@ impl CompleteTopics {
         }
     }
 
+    /// Adds the periods of a dropped source.
+    pub(crate) fn inherit(&mut self, dropped: &Self) {
+        self.periods.extend(dropped.periods.clone());
+    }
+
     pub(crate) fn release_all(&mut self) {
         self.captured.clear();
     }

@@ -1,28 +1,101 @@
 //! All definitions and the operations on them.
 
+mod renames;
+mod rights;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use daybook_command::{
-    AlterDefinition, CreateDefinition, DefinitionChange, DefinitionKind, DefinitionRefusal, DropDefinition,
+    AlterDefinition, CreateDefinition, DefinitionChange, DefinitionId, DefinitionKind, DefinitionRefusal,
+    DropDefinition,
 };
 use daybook_types::{Lsn, TimestampMs};
 use serde::{Deserialize, Serialize};
 
-use crate::Definition;
+use crate::{Definition, Dependency, FormerNames, PUBLIC_SCHEMA};
 
 /// Far above practical use; each definition is held in memory.
 pub const DEFINITIONS_MAX: usize = 10_000;
 
-/// Definitions by name.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// Definitions by name and by id.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Definitions {
     by_name: BTreeMap<String, Arc<Definition>>,
+    names: BTreeMap<DefinitionId, String>,
+    /// It always exists, and is not among the others.
+    public_schema: Arc<Definition>,
+    former_names: Arc<FormerNames>,
+}
+
+impl Default for Definitions {
+    fn default() -> Self {
+        let public = Definition::new(DefinitionKind::Schema, PUBLIC_SCHEMA.to_owned(), String::new(), Lsn(0));
+        let (by_name, names, former_names) = Default::default();
+        Self { by_name, names, public_schema: Arc::new(public), former_names }
+    }
 }
 
 impl Definitions {
+    /// The definitions of a checkpoint.
+    pub fn from_stored(all: Vec<Definition>, public_schema: Option<Definition>, former_names: FormerNames) -> Self {
+        let mut restored = Self { former_names: Arc::new(former_names), ..Self::default() };
+        if let Some(public_schema) = public_schema {
+            restored.public_schema = Arc::new(public_schema);
+        }
+
+        let ids: BTreeMap<_, _> = all.iter().map(|each| (each.name.clone(), each.id)).collect();
+        for mut definition in all {
+            if definition.dependencies.is_empty() {
+                let bound = |name: &String| Some(Dependency { id: *ids.get(name)?, bound_name: name.clone() });
+                definition.dependencies = definition.uses.iter().filter_map(bound).collect();
+            }
+            restored.restore(definition);
+        }
+        restored
+    }
+
     pub fn get(&self, name: &str) -> Option<&Arc<Definition>> {
         self.by_name.get(name)
+    }
+
+    pub fn by_id(&self, id: DefinitionId) -> Option<&Arc<Definition>> {
+        self.get(self.names.get(&id)?)
+    }
+
+    /// Has the owner, the grants and the properties of the schema `public`. No other method lists it.
+    pub fn public_schema(&self) -> &Arc<Definition> {
+        &self.public_schema
+    }
+
+    /// `schema` has no period at its end, and can be `public`.
+    pub fn schema(&self, schema: &str) -> Option<&Arc<Definition>> {
+        if schema == "public" {
+            return Some(&self.public_schema);
+        }
+        self.get(&format!("{schema}.")).filter(|found| found.kind == DefinitionKind::Schema)
+    }
+
+    /// The policies of a table or view, by name.
+    pub fn policies<'a>(&'a self, table: &'a str) -> impl Iterator<Item = &'a Arc<Definition>> {
+        let prefix = format!("{table} (policy ");
+        let named = self.by_name.range(prefix.clone()..).take_while(move |(name, _)| name.starts_with(&prefix));
+        named.map(|(_, found)| found).filter(move |found| found.as_policy().is_some_and(|(own, _)| own == table))
+    }
+
+    /// False only if after `since`, no source or sink with this name was created, altered, renamed or dropped. Drops and
+    /// renames are known from `RulesVersion::CLUSTER_OPERATIONS` on.
+    pub fn may_have_changed(&self, name: &str, since: Lsn) -> bool {
+        self.get(name).is_some_and(|found| found.altered > since) || self.former_names.may_have_changed(name, since)
+    }
+
+    pub fn former_names(&self) -> &FormerNames {
+        &self.former_names
+    }
+
+    /// Records that at `lsn`, a source or a sink has lost `name`, or has taken it by a rename.
+    pub fn note_former_name(&mut self, name: &str, lsn: Lsn) {
+        Arc::make_mut(&mut self.former_names).note(name, lsn);
     }
 
     /// By name, ascending.
@@ -66,28 +139,36 @@ impl Definitions {
         if self.by_name.len() >= DEFINITIONS_MAX {
             return Err(DefinitionRefusal::TooMany { max: DEFINITIONS_MAX });
         }
-        self.check_uses(uses)?;
-        self.restore(Definition {
-            kind: *kind,
-            name: name.clone(),
-            text: text.clone(),
-            uses: uses.clone(),
-            created: lsn,
+
+        let mut new = Definition {
             created_at: time,
-            altered: lsn,
-        });
+            uses: uses.clone(),
+            dependencies: self.bind(uses)?,
+            ..Definition::new(*kind, name.clone(), text.clone(), lsn)
+        };
+        self.check_policy(&new)?;
+
+        // The same entry can have created and renamed another definition with this name.
+        while self.names.contains_key(&new.id) {
+            new.id.number = new.id.number.wrapping_add(1);
+        }
+        self.restore(new);
+        self.bind_waiting_users(name);
         Ok(())
     }
 
+    /// Binds all dependencies again, so the new text must be valid with their current names.
     pub fn alter(&mut self, alter: &AlterDefinition, lsn: Lsn) -> Result<(), DefinitionRefusal> {
         let AlterDefinition { kind, name, text, uses } = alter;
         let found = self.find(*kind, name)?;
-        self.check_uses(uses)?;
+        let dependencies = self.bind(uses)?;
         let dependents = self.dependents(name);
         if uses.iter().any(|used| used == name || dependents.contains(used)) {
             return Err(DefinitionRefusal::Circular { name: name.clone() });
         }
-        let altered = Definition { text: text.clone(), uses: uses.clone(), altered: lsn, ..(*found).clone() };
+        let altered =
+            Definition { text: text.clone(), uses: uses.clone(), dependencies, altered: lsn, ..(*found).clone() };
+        self.check_policy(&altered)?;
         self.restore(altered);
         Ok(())
     }
@@ -97,44 +178,21 @@ impl Definitions {
         let DropDefinition { kind, name, cascade } = drop;
         self.find(*kind, name)?;
         let mut gone = self.dependents(name);
-        if !cascade && !gone.is_empty() {
-            return Err(DefinitionRefusal::Used { name: name.clone(), by: gone.into_iter().collect() });
+        let goes_with_table = |user: &str| {
+            let policy = self.get(user).and_then(|found| found.as_policy());
+            policy.is_some_and(|(table, _)| table == name || gone.contains(table))
+        };
+        let by: Vec<_> = gone.iter().filter(|user| !goes_with_table(user)).cloned().collect();
+        if !cascade && !by.is_empty() {
+            return Err(DefinitionRefusal::Used { name: name.clone(), by });
         }
+
         gone.insert(name.clone());
-        self.by_name.retain(|name, _| !gone.contains(name));
+        gone.iter().for_each(|name| self.remove(name));
         Ok(gone.into_iter().collect())
     }
 
-    /// The users of `name` keep that name: call [`Self::check_vacated`] after the last change. The progress of a source is
-    /// stored under its name, so a source cannot be renamed.
-    fn rename(&mut self, name: &str, to: &str, lsn: Lsn) -> Result<(), DefinitionRefusal> {
-        let found = self.by_name.get(name).ok_or_else(|| DefinitionRefusal::Unknown { name: name.to_owned() })?;
-        if found.kind == DefinitionKind::Source {
-            return Err(DefinitionRefusal::OtherKind { kind: found.kind, name: name.to_owned() });
-        }
-        if let Some(other) = self.by_name.get(to) {
-            return Err(DefinitionRefusal::Exists { kind: other.kind, name: to.to_owned() });
-        }
-
-        let renamed = Definition { name: to.to_owned(), altered: lsn, ..Definition::clone(found) };
-        self.by_name.remove(name);
-        self.restore(renamed);
-        Ok(())
-    }
-
-    /// Checks the former name of a renamed definition: it is unused, or has a definition that does not depend on itself.
-    pub fn check_vacated(&self, name: &str) -> Result<(), DefinitionRefusal> {
-        let dependents = self.dependents(name);
-        if dependents.contains(name) {
-            return Err(DefinitionRefusal::Circular { name: name.to_owned() });
-        }
-        if !dependents.is_empty() && !self.by_name.contains_key(name) {
-            return Err(DefinitionRefusal::Used { name: name.to_owned(), by: dependents.into_iter().collect() });
-        }
-        Ok(())
-    }
-
-    /// Returns the names that the change has freed.
+    /// Returns the names that the change has freed. Apply also checks the rules version, the roles and the sequences.
     pub fn change(
         &mut self,
         change: &DefinitionChange,
@@ -142,33 +200,69 @@ impl Definitions {
         time: TimestampMs,
     ) -> Result<Vec<String>, DefinitionRefusal> {
         match change {
-            DefinitionChange::Create(create) => self.create(create, lsn, time).map(|()| vec![]),
-            DefinitionChange::Alter(alter) => self.alter(alter, lsn).map(|()| vec![]),
-            DefinitionChange::Drop(drop) => self.drop(drop),
-            DefinitionChange::Rename { name, to } => self.rename(name, to, lsn).map(|()| vec![name.clone()]),
+            DefinitionChange::Create(create) => self.create(create, lsn, time)?,
+            DefinitionChange::Alter(alter) => self.alter(alter, lsn)?,
+            DefinitionChange::Drop(drop) => return self.drop(drop),
+            DefinitionChange::Rename { name, to } => return self.rename(name, to, lsn),
+            DefinitionChange::Move { name, to } => return self.move_to(name, to),
+            DefinitionChange::TakeOver { name, from } => return self.take_over(name, from),
+            DefinitionChange::SetOwner { name, owner, .. } => self.set_owner(name, owner.as_deref())?,
+            DefinitionChange::Grant { name, grantee, privileges, .. } => self.grant(name, grantee, privileges)?,
+            DefinitionChange::Revoke { name, grantee, privileges } => self.revoke(name, grantee, privileges)?,
+            DefinitionChange::SetProperty { name, key, value, .. } => self.set_property(name, key, value.as_deref())?,
+            DefinitionChange::SetSequence { name, .. } => _ = self.existing(name)?,
+            DefinitionChange::ExpectId { name, id } => {
+                expect(name, self.get(name).is_some_and(|found| found.id == *id))?
+            }
+            DefinitionChange::ExpectUnchanged { name, since } => expect(name, !self.may_have_changed(name, *since))?,
         }
+        Ok(Vec::new())
     }
 
-    /// Restores a value from a checkpoint.
+    /// Inserts or replaces a definition without any check.
     pub fn restore(&mut self, definition: Definition) {
+        self.remove(&definition.name);
+        self.names.insert(definition.id, definition.name.clone());
         self.by_name.insert(definition.name.clone(), Arc::new(definition));
     }
 
-    fn find(&self, kind: DefinitionKind, name: &str) -> Result<Arc<Definition>, DefinitionRefusal> {
-        match self.by_name.get(name) {
-            None => Err(DefinitionRefusal::Unknown { name: name.to_owned() }),
-            Some(found) if found.kind != kind => {
-                Err(DefinitionRefusal::OtherKind { kind: found.kind, name: name.to_owned() })
-            }
-            Some(found) => Ok(Arc::clone(found)),
+    /// The names whose definitions are not the same in `other`, or exist only in one of the two.
+    pub fn differences<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a String> {
+        let changed = self.all().filter(|own| other.get(&own.name) != Some(*own));
+        changed.chain(other.all().filter(|each| self.get(&each.name).is_none())).map(|each| &each.name)
+    }
+
+    fn remove(&mut self, name: &str) {
+        if let Some(removed) = self.by_name.remove(name) {
+            self.names.remove(&removed.id);
         }
     }
 
-    fn check_uses(&self, uses: &[String]) -> Result<(), DefinitionRefusal> {
-        match uses.iter().find(|name| !self.by_name.contains_key(*name)) {
-            Some(unknown) => Err(DefinitionRefusal::Unknown { name: unknown.clone() }),
-            None => Ok(()),
+    fn existing(&self, name: &str) -> Result<&Arc<Definition>, DefinitionRefusal> {
+        self.get(name).ok_or_else(|| DefinitionRefusal::Unknown { name: name.to_owned() })
+    }
+
+    fn find(&self, kind: DefinitionKind, name: &str) -> Result<Arc<Definition>, DefinitionRefusal> {
+        let found = self.existing(name)?;
+        if found.kind == kind { Ok(Arc::clone(found)) } else { Err(other_kind(found)) }
+    }
+
+    fn bind(&self, uses: &[String]) -> Result<Vec<Dependency>, DefinitionRefusal> {
+        let bound = |name: &String| match self.existing(name)? {
+            policy if policy.kind == DefinitionKind::Policy => Err(other_kind(policy)),
+            found => Ok(Dependency { id: found.id, bound_name: name.clone() }),
+        };
+        uses.iter().map(bound).collect()
+    }
+
+    fn check_policy(&self, definition: &Definition) -> Result<(), DefinitionRefusal> {
+        let table = definition.as_policy().and_then(|(table, _)| self.get(table));
+        if definition.kind != DefinitionKind::Policy || table.is_some_and(|table| table.kind.is_relation()) {
+            return Ok(());
         }
+
+        let reason = format!("policy \"{}\" does not belong to a table or a view", definition.name);
+        Err(DefinitionRefusal::Invalid { reason })
     }
 
     /// The definitions that depend on `name`, directly or indirectly. The members of a schema depend on it.
@@ -193,4 +287,19 @@ impl Definitions {
         }
         found
     }
+}
+
+pub(crate) fn check_size(name: &str, size: usize, what: &str, max: usize) -> Result<(), DefinitionRefusal> {
+    if size > max {
+        return Err(DefinitionRefusal::TooLarge { name: name.to_owned(), what: what.to_owned(), max });
+    }
+    Ok(())
+}
+
+fn expect(name: &str, holds: bool) -> Result<(), DefinitionRefusal> {
+    if holds { Ok(()) } else { Err(DefinitionRefusal::Changed { name: name.to_owned() }) }
+}
+
+fn other_kind(found: &Definition) -> DefinitionRefusal {
+    DefinitionRefusal::OtherKind { kind: found.kind, name: found.name.clone() }
 }

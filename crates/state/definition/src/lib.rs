@@ -2,18 +2,23 @@
 //!
 //! The progress of a source or a sink is stored here as well, for as long as it is defined.
 //!
-//! Invariants: names are unique, every dependency exists, and dependencies have no cycles.
+//! Invariants: names and ids are unique, every dependency exists, and dependencies have no cycles. A policy is named after
+//! its table, and is not a dependency of anything.
 
 mod complete_topics;
 mod definition;
 mod definitions;
+mod former_names;
+mod sequences;
 mod sink_progress;
 mod source_progress;
 
 pub use complete_topics::CompleteTopics;
 pub use daybook_command::DefinitionKind;
-pub use definition::Definition;
+pub use definition::{Definition, Dependency, PUBLIC_SCHEMA, connection_name, policy_name, property_key};
 pub use definitions::{DEFINITIONS_MAX, Definitions};
+pub use former_names::FormerNames;
+pub use sequences::{Sequences, SequencesOfDefinition};
 pub use sink_progress::{SinkProgress, StoredParkedRow, StoredSink};
 pub use source_progress::{Progress, SourceProgress};
 

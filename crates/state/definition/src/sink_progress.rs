@@ -124,6 +124,15 @@ impl SinkProgress {
         }
     }
 
+    /// Keeps the progress and the parked rows of a renamed sink.
+    pub fn rename(&mut self, name: &str, to: &str) {
+        let Some((sink, rows)) = self.sinks.remove(name) else { return };
+        for id in rows.keys().chain(&[HEAD]) {
+            self.changed.extend([(name.to_owned(), *id), (to.to_owned(), *id)]);
+        }
+        self.sinks.insert(to.to_owned(), (sink, rows));
+    }
+
     /// Records that the targets can contain rows of entries that were lost.
     pub fn note_lost_entries(&mut self, ends_of: impl Fn(TopicId) -> Vec<Offset>) {
         for (name, (sink, _)) in &mut self.sinks {

@@ -18,6 +18,8 @@ use crate::CompleteTopics;
 
 const FORMAT_VERSION: u8 = 1;
 const VERSION_WITH_TOPICS: u8 = 2;
+/// More than the steps that one entry can have.
+const STEPS_PER_ENTRY: u64 = 1 << 20;
 
 /// The progress of a source.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -125,6 +127,21 @@ impl SourceProgress {
         if !remaining.is_empty() {
             self.by_name.insert(source.to_owned(), remaining);
         }
+    }
+
+    /// Keeps the progress of a source that is renamed at `lsn`. Its step becomes higher than any earlier one of any source.
+    /// So if it takes the former name of another source, a late step of that source is refused.
+    pub fn rename(&mut self, source: &str, to: &str, lsn: Lsn) {
+        let Some(mut progress) = self.by_name.remove(source) else { return };
+        if progress.step > 0 {
+            progress.step = progress.step.max(lsn.0.saturating_mul(STEPS_PER_ENTRY));
+        }
+        if let Some(dropped) = self.by_name.remove(to).and_then(|remaining| remaining.complete) {
+            Arc::make_mut(progress.complete.get_or_insert_default()).inherit(&dropped);
+        }
+
+        self.by_name.insert(to.to_owned(), progress);
+        self.changed.extend([source.to_owned(), to.to_owned()]);
     }
 
     /// Restores a value from a checkpoint.

@@ -77,20 +77,28 @@ fn circular_definitions_are_refused() {
 proptest! {
     #[test]
     fn a_definition_reads_back(text in ".*", uses in proptest::collection::vec(".*", 0..4), kind in 0..3_usize,
-                               created: u64, at: i64, altered: u64) {
+                               created: u64, at: i64, altered: u64, owner: Option<String>) {
         let definition = Definition {
-            kind: DefinitionKind::ALL[kind],
-            name: "name".into(),
-            text,
             uses,
-            created: Lsn(created),
+            owner,
             created_at: TimestampMs(at),
             altered: Lsn(altered),
+            ..Definition::new(DefinitionKind::ALL[kind], "name".into(), text, Lsn(created))
         };
         let bytes = definition.encode();
+        prop_assert_eq!(bytes[0], if definition.owner.is_some() { 2 } else { 1 });
         prop_assert_eq!(Definition::decode("name".into(), bytes.clone()), Ok(definition));
         for end in 0..bytes.len() {
             prop_assert!(Definition::decode("name".into(), bytes.slice(..end)).is_err());
         }
     }
+}
+
+#[test]
+fn a_former_name_that_is_forgotten_counts_as_changed() {
+    let mut definitions = Definitions::default();
+    (1..=2000).for_each(|lsn| definitions.note_former_name(&lsn.to_string(), Lsn(lsn)));
+
+    assert!(definitions.may_have_changed("5", Lsn(4)) && definitions.may_have_changed("2000", Lsn(1999)));
+    assert!(!definitions.may_have_changed("5", Lsn(1000)) && !definitions.may_have_changed("2000", Lsn(2000)));
 }

@@ -300,6 +300,14 @@ fn describe(command: &Command) -> String {
         Command::ChangeSubject(change) => format!("{name} {:?}", change.subject),
         Command::PutUser(put) => format!("{name} {:?}", put.name),
         Command::DeleteUser(delete) => format!("{name} {:?}", delete.name),
+        Command::CreateRole(create) => format!("{name} {:?}", create.name),
+        Command::DeleteRole(delete) => format!("{name} {:?}", delete.name),
+        Command::AlterMembers(alter) => {
+            format!("{name} {:?} removes {} adds {}", alter.role, alter.remove.len(), alter.add.len())
+        }
+        Command::ReserveValues(reserve) => {
+            format!("{name} {} {:?} count {}", reserve.definition, reserve.column, reserve.count)
+        }
         Command::PutApiToken(put) => format!("{name} {}{}", put.id, if put.token.is_none() { " revoked" } else { "" }),
         Command::AlterAcls(alter) => format!("{name} removes {} creates {}", alter.remove.len(), alter.create.len()),
         Command::AppendAudit(append) => format!("{name} bytes {}", append.batch.len()),

@@ -12,6 +12,7 @@ use daybook_sampler::SqlReaders;
 use daybook_session::{Sql, SqlError};
 use daybook_shards::ShardClient;
 use daybook_sink::{SinkControl, SinkStatus, Verification};
+use daybook_types::Lsn;
 use daybook_view::{ErasurePlan, ErasureRequest, Views};
 use metrics_exporter_prometheus::PrometheusHandle;
 use tokio::runtime::Handle;
@@ -32,8 +33,8 @@ daybook_ipc::requests! {
     VerifySink fn verify_sink(name: String, repair: bool) -> Result<Verification, SqlError> =
         child.verify_sink(&name, repair);
     /// `statement` defines a sink in the configuration file.
-    DeclareSink fn declare_sink(statement: String) -> Result<(), SqlError> =
-        child.runtime.block_on(child.runtime.spawn(sinks::declare(child.sql.clone(), statement)))?;
+    DeclareSink fn declare_sink(statement: String, since: Lsn) -> Result<(), SqlError> =
+        child.runtime.block_on(child.runtime.spawn(sinks::declare(child.sql.clone(), statement, since)))?;
     PlanErasure fn plan_erasure(request: ErasureRequest) -> Result<ErasurePlan, String> = child.plan_erasure(request)?;
 
     /// The first page is empty. It is sent once the checkpoints are fixed.

@@ -57,11 +57,11 @@ impl SinkControl for MemberSinks {
 }
 
 /// Applies the statement of a sink in the configuration file. The node decides when, because it outlives this process.
-pub(super) async fn declare(sql: Sql, statement: String) -> Result<(), SqlError> {
+pub(super) async fn declare(sql: Sql, statement: String, since: Lsn) -> Result<(), SqlError> {
     let sink = SinkDefinition::parse(&statement)?;
     let mut session = sql.session(sql.access().internal(), "daybook", "daybook", "configuration");
 
-    for warning in session.declare_sink(&sink).await? {
+    for warning in session.declare_sink(&sink, since).await? {
         tracing::warn!(sink = sink.name, "{warning}");
     }
     Ok(())

@@ -2,6 +2,7 @@
 //! docs/formats/entry.md.
 
 mod data_shards;
+mod rights;
 
 use bytes::{Bytes, BytesMut};
 use daybook_types::{

@@ -43,7 +43,7 @@ async fn a_flood_of_denials_is_counted_and_displaces_no_change() {
         [2, 1, 1024, 977, 1]
     );
     let denial = json!({
-        "user": "bob", "address": "10.0.0.1", "protocol": "http", "action": "READ", "resource_type": "topic",
+        "user": "bob", "role": null, "address": "10.0.0.1", "protocol": "http", "action": "READ", "resource_type": "topic",
         "resource": "0", "result": "denied", "detail": null, "statement": null, "count": 2, "node": 0,
     });
     assert_eq!(records[3], denial);

@@ -6,7 +6,9 @@ use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use daybook_auth::{Access, AccessOptions, JwtOptions, SignInError};
+use daybook_command::UpgradeRules;
 use daybook_test_shard::TestShard;
+use daybook_types::RulesVersion;
 use jsonwebtoken::{EncodingKey, Header, get_current_timestamp};
 use serde_json::{Value, json};
 
@@ -39,11 +41,22 @@ async fn the_signature_and_every_claim_are_checked_and_keys_can_be_replaced() {
         audience: "daybook".to_owned(),
         scope: Some("log".to_owned()),
         user_claim: "sub".to_owned(),
+        groups_claim: Some("realm.roles".to_owned()),
     };
     let access = Access::new(shard.handle(), AccessOptions { jwt: Some(jwt), ..AccessOptions::default() });
     let valid = signed(&key, "old", &claims());
     let identity = access.sign_in_bearer(FROM, &valid).await.unwrap();
     assert_eq!((identity.name(), identity.is_administrator()), ("billing", false));
+
+    shard.handle().propose(UpgradeRules { version: RulesVersion::LATEST }).await.unwrap().unwrap();
+    access.internal().create_role("sales").await.unwrap();
+    let mut grouped = claims();
+    grouped["realm"] = json!({"roles": ["sales", "unknown"]});
+    let member = access.import(access.sign_in_bearer(FROM, &signed(&key, "old", &grouped)).await.unwrap().export());
+    assert_eq!(member.roles(), ["sales"]);
+    assert_eq!(serde_json::from_str::<Value>(member.claims().unwrap()).unwrap(), grouped);
+    grouped["sub"] = json!("sales");
+    assert_eq!(access.sign_in_bearer(FROM, &signed(&key, "old", &grouped)).await.unwrap_err(), SignInError::Role);
 
     let now = get_current_timestamp();
     let wrong = [

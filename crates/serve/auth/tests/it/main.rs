@@ -6,4 +6,5 @@ mod audit;
 mod changes;
 mod harness;
 mod jwt;
+mod roles;
 mod sign_in;

@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use daybook_codec::{Codec, Rest};
-use daybook_command::{CompactionBounds, Leadership, MemberId, SubjectRefusal, WatermarkId};
-use daybook_definition::{StoredParkedRow, StoredSink};
+use daybook_command::{CompactionBounds, DefinitionId, Leadership, MemberId, SubjectRefusal, WatermarkId};
+use daybook_definition::{SequencesOfDefinition, StoredParkedRow, StoredSink};
 use daybook_record::EXPANDED_BYTES_MAX;
 use daybook_subject::SubjectState;
 use daybook_types::{
@@ -102,6 +102,9 @@ daybook_ipc::requests! {
         shard.inspect_schemas(|all| all.resolve(schema));
     /// A subject that does not exist has no versions.
     Subject pub fn subject(name: String) -> SubjectState = shard.inspect_schemas(|all| all.state(&name));
+
+    /// The counters of the identity columns of a definition.
+    Sequences pub fn sequences(id: DefinitionId) -> SequencesOfDefinition = shard.derived.inspect_sequences(|all| all.of(id));
 
     Sink pub fn sink(name: String) -> StoredSink = shard.sink(&name);
     /// The parked rows of a sink, by id.

@@ -31,7 +31,7 @@ pub(super) fn definitions(names: &SessionNames) -> SystemTable {
                 committed(definition.created),
                 moment(definition.created_at.0),
                 committed(definition.altered),
-                ScalarValue::Utf8(definition.id().map(|id| id.to_string())),
+                ScalarValue::Utf8((definition.created != UNCOMMITTED).then(|| definition.id.to_string())),
             ]
         });
         Ok(rows.collect())

@@ -106,9 +106,7 @@ fn defined(names: &SessionNames, definition: &CatalogItem) -> Option<RelationInf
         DefinitionKind::Table => RelationKind::Table,
         DefinitionKind::View => RelationKind::View,
         DefinitionKind::MaterializedView => RelationKind::MaterializedView,
-        DefinitionKind::Source | DefinitionKind::Sink | DefinitionKind::Function | DefinitionKind::Schema => {
-            return None;
-        }
+        _ => return None,
     };
     let select = match definition.kind {
         DefinitionKind::Table => None,
@@ -123,11 +121,7 @@ fn defined(names: &SessionNames, definition: &CatalogItem) -> Option<RelationInf
         DefinitionKind::MaterializedView => {
             names.shared.views.view(&definition.name).and_then(|view| view.key()).unwrap_or_default()
         }
-        DefinitionKind::View
-        | DefinitionKind::Source
-        | DefinitionKind::Sink
-        | DefinitionKind::Function
-        | DefinitionKind::Schema => vec![],
+        _ => vec![],
     };
     let columns = columns(names, definition).unwrap_or_else(|_| Arc::new(Schema::empty()));
     let (schema, name) = names.definitions.split_name(&definition.name);

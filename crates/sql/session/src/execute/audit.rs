@@ -3,10 +3,10 @@
 use std::fmt::Display;
 
 use daybook_auth::{Identity, Resource};
-use daybook_command::{Command, DefinitionChange, DefinitionKind};
+use daybook_command::{Command, DefinitionChange, DefinitionKind, Privilege};
 use daybook_shards::Definition;
 use daybook_sql_catalog::CatalogItem;
-use daybook_types::{Lsn, TimestampMs};
+use daybook_types::Lsn;
 
 use crate::session::Session;
 
@@ -14,7 +14,7 @@ use crate::session::Session;
 pub(super) struct AuditedChange {
     action: String,
     name: String,
-    /// The new definition, as the catalog shows it.
+    /// The new definition, as the catalog shows it, or what else has changed.
     text: Option<String>,
 }
 
@@ -35,17 +35,33 @@ impl Session {
                 let cascade = if drop.cascade { " cascade" } else { "" };
                 vec![AuditedChange::new(&format!("drop {}{cascade}", drop.kind), drop.name)]
             }
-            DefinitionChange::Rename { name, to } => {
+            DefinitionChange::Rename { name, to } | DefinitionChange::Move { name, to } => {
                 vec![AuditedChange::new("rename_from", name), AuditedChange::new("rename_to", to)]
             }
+            DefinitionChange::TakeOver { name, from } => vec![AuditedChange::with_detail("take_over", name, from)],
+            DefinitionChange::SetOwner { name, owner, .. } => {
+                vec![AuditedChange::with_detail("set_owner", name, owner.unwrap_or_default())]
+            }
+            DefinitionChange::Grant { name, grantee, privileges, .. } => {
+                vec![AuditedChange::with_detail("grant", name, format!("{} TO {grantee}", listed(&privileges)))]
+            }
+            DefinitionChange::Revoke { name, grantee, privileges } => {
+                vec![AuditedChange::with_detail("revoke", name, format!("{} FROM {grantee}", listed(&privileges)))]
+            }
+            DefinitionChange::SetProperty { name, key, value, .. } => {
+                let text = format!("{key} = {}", value.as_deref().unwrap_or("NULL"));
+                vec![AuditedChange::with_detail("set_property", name, text)]
+            }
+            DefinitionChange::SetSequence { name, column, .. } => {
+                vec![AuditedChange::with_detail("set_sequence", name, column)]
+            }
+            DefinitionChange::ExpectId { .. } | DefinitionChange::ExpectUnchanged { .. } => vec![],
         });
         records.collect()
     }
 
     fn with_text(&self, verb: &str, kind: DefinitionKind, name: String, text: String) -> AuditedChange {
-        let definition =
-            Definition { kind, name, text, uses: vec![], created: Lsn(0), created_at: TimestampMs(0), altered: Lsn(0) };
-        let definition = CatalogItem::new(definition);
+        let definition = CatalogItem::new(Definition::new(kind, name, text, Lsn(0)));
         let text = Some(definition.shown(&self.shared.options.source_kinds));
         AuditedChange { text, ..AuditedChange::new(&format!("{verb} {kind}"), definition.name.clone()) }
     }
@@ -56,6 +72,10 @@ impl AuditedChange {
         Self { action: action.replace(' ', "_"), name, text: None }
     }
 
+    fn with_detail(action: &str, name: String, text: String) -> Self {
+        Self { text: Some(text), ..Self::new(action, name) }
+    }
+
     pub fn record(&self, identity: &Identity, error: Option<&dyn Display>) {
         let resource = match self.action.rsplit('_').next() {
             Some("topic") => Resource::topic(&self.name),
@@ -64,4 +84,8 @@ impl AuditedChange {
         };
         identity.audit_definition(&self.action, resource, self.text.as_deref(), error);
     }
+}
+
+fn listed(privileges: &[Privilege]) -> String {
+    Vec::from_iter(privileges.iter().map(|privilege| privilege.name())).join(", ")
 }

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use daybook_auth::{AccessRefusal, Acl, ChangeError, Operation, PatternType, Permission, Resource, ResourceType};
 use daybook_query::SqlError;
-use daybook_shards::DefinitionKind;
 use daybook_text::sqlstate;
 
 use crate::Answer;
@@ -37,12 +36,7 @@ impl Session {
 
         let relations = definitions
             .all()
-            .filter(|each| {
-                !matches!(
-                    each.kind,
-                    DefinitionKind::Source | DefinitionKind::Sink | DefinitionKind::Function | DefinitionKind::Schema
-                )
-            })
+            .filter(|each| each.kind.is_relation())
             .filter(|each| grant.schemas.iter().any(|schema| schema == definitions.split_name(&each.name).0))
             .filter(|each| !is_internal(each))
             .map(|each| &each.name);

@@ -31,12 +31,33 @@ pub(crate) enum Change {
     Create(CreateDefinition),
     Alter(AlterDefinition),
     Drop(DropDefinition),
-    Rename { name: String, to: String },
-    AddColumn { name: String, definition: String },
-    SetOptions { name: String, options: BTreeMap<String, Option<String>> },
-    CreateIndex { name: String, index: String, columns: Vec<String> },
-    DropIndex { name: String, index: String },
-    Truncate { name: String },
+    Rename {
+        name: String,
+        to: String,
+    },
+    AddColumn {
+        name: String,
+        definition: String,
+    },
+    SetOptions {
+        name: String,
+        options: BTreeMap<String, Option<String>>,
+    },
+    CreateIndex {
+        name: String,
+        index: String,
+        columns: Vec<String>,
+    },
+    DropIndex {
+        name: String,
+        index: String,
+    },
+    Truncate {
+        name: String,
+    },
+    /// Owners, grants, properties and sequences. The statement has authorized them.
+    #[expect(dead_code)]
+    Annotate(Vec<DefinitionChange>),
 }
 
 /// The names of the definitions that a change dropped.
@@ -54,6 +75,7 @@ impl Change {
             Self::CreateIndex { name, index, columns } => draft.create_index(name, index, columns)?,
             Self::Truncate { name } => draft.truncate(name)?,
             Self::DropIndex { name, index } => draft.drop_index(name, index)?,
+            Self::Annotate(changes) => changes.iter().try_for_each(|change| draft.annotate(change.clone()))?,
         }
         Ok(vec![])
     }
@@ -205,7 +227,7 @@ impl Session {
                 }
                 // Before COMMIT, other users can have added dependent views.
                 DefinitionChange::Drop(drop) => self.authorize_drop(&trial, &drop.name, drop.cascade)?,
-                DefinitionChange::Rename { .. } => {}
+                other => text_bytes += other.bytes(),
             }
             trial.change(change, UNCOMMITTED, TimestampMs::NONE).map_err(|error| refusal(&error))?;
         }
@@ -243,7 +265,7 @@ impl Session {
                 | Change::SetOptions { name, .. }
                 | Change::CreateIndex { name, .. }
                 | Change::DropIndex { name, .. } => authorize(Operation::Alter, name)?,
-                Change::Drop(_) | Change::Truncate { .. } => {}
+                Change::Drop(_) | Change::Truncate { .. } | Change::Annotate(_) => {}
             }
         }
         Ok(())

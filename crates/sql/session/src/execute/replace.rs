@@ -197,12 +197,12 @@ fn dropped_views(definitions: &SqlCatalog, changes: &[DefinitionChange]) -> Vec<
         let Ok(freed) = trial.change(change, UNCOMMITTED, Default::default()) else { return Vec::new() };
         match change {
             DefinitionChange::Drop(_) => dropped.extend(freed.iter().filter_map(|name| original_names.remove(name))),
-            DefinitionChange::Rename { name, to } => {
+            DefinitionChange::Rename { name, to } | DefinitionChange::Move { name, to } => {
                 if let Some(original) = original_names.remove(name) {
                     original_names.insert(to.clone(), original);
                 }
             }
-            DefinitionChange::Create(_) | DefinitionChange::Alter(_) => {}
+            _ => {}
         }
     }
     dropped

@@ -34,16 +34,17 @@ const COMPUTED_IN_UTC: &str = "the query of a sink is computed in UTC, not in th
 
 impl Session {
     /// Creates a sink of the configuration file, or gives the existing one its options. A paused sink stays paused.
-    /// Returns warnings.
-    pub async fn declare_sink(&mut self, sink: &SinkDefinition) -> Result<Vec<String>, SqlError> {
+    /// Fails if the sink has changed after `since`. Returns warnings.
+    pub async fn declare_sink(&mut self, sink: &SinkDefinition, since: Lsn) -> Result<Vec<String>, SqlError> {
         self.shared.shard.catch_up().await.map_err(|error| propose(&error))?;
+        let condition = Some(DefinitionChange::ExpectUnchanged { name: sink.name.clone(), since });
         if self.definitions().get(&sink.name).is_none() {
-            return self.create_sink(sink).await;
+            return self.create_sink(sink, condition).await;
         }
 
         let (stored, old) = self.defined_sink(&sink.name)?;
         let new = old.with_options_of(SinkDefinition { paused: old.paused || sink.paused, ..sink.clone() })?;
-        if new == old { Ok(vec![]) } else { self.alter_sink(&stored, &new, true).await }
+        if new == old { Ok(vec![]) } else { self.alter_sink(&stored, &new, true, condition).await }
     }
 
     pub(super) async fn sink(
@@ -62,14 +63,14 @@ impl Session {
                 Ok(with_notices("CREATE SINK", &[format!("sink \"{name}\" already exists, skipping")]))
             }
             SinkAction::Create { definition, .. } => {
-                Ok(with_notices("CREATE SINK", &self.create_sink(definition).await?))
+                Ok(with_notices("CREATE SINK", &self.create_sink(definition, None).await?))
             }
             SinkAction::Alter(alteration) => {
                 let (stored, old) = self.defined_sink(name)?;
                 let has_new_options = matches!(alteration, SinkAlteration::Set(_) | SinkAlteration::Reset(_));
                 Ok(with_notices(
                     "ALTER SINK",
-                    &self.alter_sink(&stored, &old.altered(alteration)?, has_new_options).await?,
+                    &self.alter_sink(&stored, &old.altered(alteration)?, has_new_options, None).await?,
                 ))
             }
             SinkAction::Drop { if_exists: true } if existing.is_none() => {
@@ -108,7 +109,11 @@ impl Session {
         needed.iter().try_for_each(|operation| self.privileges.authorize(*operation, Resource::sink(&statement.name)))
     }
 
-    async fn create_sink(&mut self, sink: &SinkDefinition) -> Result<Vec<String>, SqlError> {
+    async fn create_sink(
+        &mut self,
+        sink: &SinkDefinition,
+        condition: Option<DefinitionChange>,
+    ) -> Result<Vec<String>, SqlError> {
         let (sink, definitions) = (sink.with_new_id(), self.definitions());
         refuse_system_name(&sink.name)?;
         if let Some(found) = definitions.get(&sink.name) {
@@ -131,7 +136,8 @@ impl Session {
         uses.extend(view.as_ref().map(|view| view.name.clone()));
         let text = stored_text(&sink.text(), &sink.scope);
         let create = CreateDefinition { kind: DefinitionKind::Sink, name: sink.name.clone(), text, uses };
-        self.change_sink(expected, view.into_iter().chain([create]).map(DefinitionChange::Create).collect()).await?;
+        let creates = view.into_iter().chain([create]).map(DefinitionChange::Create);
+        self.change_sink(expected, condition.into_iter().chain(creates).collect()).await?;
         Ok(warnings)
     }
 
@@ -141,6 +147,7 @@ impl Session {
         stored: &CatalogItem,
         sink: &SinkDefinition,
         has_new_options: bool,
+        condition: Option<DefinitionChange>,
     ) -> Result<Vec<String>, SqlError> {
         let mut warnings = Vec::new();
         if has_new_options {
@@ -155,7 +162,8 @@ impl Session {
             text: stored.text_with(&sink.text(), &sink.scope),
             uses: stored.uses.clone(),
         };
-        self.change_sink(vec![(sink.name.clone(), stored.altered)], vec![DefinitionChange::Alter(alter)]).await?;
+        let changes = condition.into_iter().chain([DefinitionChange::Alter(alter)]).collect();
+        self.change_sink(vec![(sink.name.clone(), stored.altered)], changes).await?;
         Ok(warnings)
     }
 

@@ -46,8 +46,15 @@ pub struct Client {
 }
 
 impl Node {
+    /// With the latest rules.
     pub async fn start() -> Self {
+        Self::with_rules(RulesVersion::LATEST).await
+    }
+
+    pub async fn with_rules(version: RulesVersion) -> Self {
         let log = TestShard::start().await;
+        log.handle().propose(UpgradeRules { version }).await.unwrap().unwrap();
+
         let views = ViewOptions { steps_behind_max: 1_000_000, ..ViewOptions::default() };
         let views = Views::start(log.handle().into(), log.dir().join("views"), views).await.unwrap();
         let options = SqlOptions {
@@ -63,7 +70,11 @@ impl Node {
 
     /// One with the topic `orders`, the table over it and the view `spend`, and three orders.
     pub async fn with_orders() -> (Self, TopicId, Client) {
-        let node = Self::start().await;
+        Self::with_orders_and_rules(RulesVersion::LATEST).await
+    }
+
+    pub async fn with_orders_and_rules(version: RulesVersion) -> (Self, TopicId, Client) {
+        let node = Self::with_rules(version).await;
         let topic = node.topic("orders").await;
         let mut client = node.client();
         client.done(ORDERS).await;
@@ -72,11 +83,6 @@ impl Node {
             node.order(topic, id, customer, amount).await;
         }
         (node, topic, client)
-    }
-
-    /// A shard starts with the rules of release 0.1, under which a definition is stored without attributes.
-    pub async fn upgrade(&self) {
-        self.propose(UpgradeRules { version: RulesVersion::LATEST }.into()).await;
     }
 
     pub fn client(&self) -> Client {

@@ -14,7 +14,6 @@ fn stored(node: &Node, name: &str) -> String {
 #[tokio::test]
 async fn a_query_is_stored_as_written_and_shown_with_the_current_names() {
     let node = Node::start().await;
-    node.upgrade().await;
     let mut client = node.client();
     client.done("CREATE SCHEMA s").await;
 
@@ -47,7 +46,6 @@ async fn a_query_is_stored_as_written_and_shown_with_the_current_names() {
 #[tokio::test]
 async fn ids_and_state_survive_renames_and_replacements() {
     let (node, topic, mut client) = Node::with_orders().await;
-    node.upgrade().await;
     client.done("CREATE VIEW plain AS SELECT spend.n FROM spend").await;
     client.done("CREATE MATERIALIZED VIEW most AS SELECT max(n) FROM plain").await;
     let ids = "SELECT id FROM daybook.definitions WHERE kind <> 'schema'";
@@ -74,8 +72,7 @@ async fn ids_and_state_survive_renames_and_replacements() {
 
 #[tokio::test]
 async fn a_move_needs_a_schema_for_objects_and_valid_dependents() {
-    let (node, _, mut client) = Node::with_orders().await;
-    node.upgrade().await;
+    let (_node, _, mut client) = Node::with_orders().await;
     client.done("CREATE SCHEMA s; CREATE VIEW s.orders AS SELECT 1; ALTER TABLE orders SET SCHEMA public").await;
     client.done("CREATE VIEW v AS SELECT public.spend.n FROM public.spend").await;
 
@@ -92,7 +89,6 @@ async fn a_move_needs_a_schema_for_objects_and_valid_dependents() {
 #[tokio::test]
 async fn a_default_calls_the_function_that_the_path_of_its_table_has_found() {
     let node = Node::start().await;
-    node.upgrade().await;
     let mut client = node.client();
     client.done("CREATE SCHEMA s; SET search_path = s; CREATE FUNCTION seven() RETURNS int RETURN 7").await;
     client.done("CREATE TABLE t (id int, n int DEFAULT seven())").await;

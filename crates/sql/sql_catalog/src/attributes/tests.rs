@@ -6,11 +6,11 @@ const STATEMENT: &str = "CREATE VIEW v AS\nSELECT f(n) FROM t";
 
 #[test]
 fn the_stored_form_is_read_and_written() {
-    let json = r#"{"first_name":"a\nb","scope":{"relations":{"t":"s"},"functions":{"f":"s"},"renamed":{"s.t":["public","u"]}}}"#;
+    let json = r#"{"scope":{"relations":{"t":"s"},"functions":{"f":"s"},"renamed":{"s.t":["public","u"]}}}"#;
     let text = format!("-- attributes: {json}\n{STATEMENT}");
 
     let (attributes, rest) = Attributes::split(&text);
-    assert_eq!((attributes.first_name.as_deref(), rest), (Some("a\nb"), STATEMENT));
+    assert_eq!(rest, STATEMENT);
     assert_eq!(attributes.scope.spelled(rest), "CREATE VIEW v AS\nSELECT \"s\".f(n) FROM \"u\"");
     assert_eq!(attributes.text(rest), text);
 }

@@ -48,20 +48,6 @@ impl Draft {
         names.filter(|(in_log, name)| in_log != name && self.definitions.get(name).is_some()).collect()
     }
 
-    /// The id of a definition is derived from its first name, so that name is stored at the first rename.
-    pub(super) fn keep_ids(&mut self) -> Result<(), DraftError> {
-        let renamed = self.renamed();
-        if renamed.is_empty() || !self.views.stores_attributes() {
-            return Ok(());
-        }
-
-        for (former, name) in renamed {
-            let found = self.get(&name)?;
-            self.store(&found, found.text_after_rename(&former), found.uses.clone())?;
-        }
-        Ok(())
-    }
-
     /// Lets the views and sinks that use a vacated name refer to the renamed relation.
     pub(super) fn follow_renames(&mut self) -> Result<(), DraftError> {
         let vacated = std::mem::take(&mut self.vacated);

@@ -97,9 +97,9 @@ impl Draft {
         for change in self.changes() {
             let (name, uses, has_users) = match change {
                 DefinitionChange::Create(create) => (&create.name, &create.uses[..], false),
-                DefinitionChange::Drop(drop) => (&drop.name, &[][..], false),
                 DefinitionChange::Alter(alter) => (&alter.name, &alter.uses[..], true),
                 DefinitionChange::Rename { name, .. } => (name, &[][..], true),
+                other => (other.name(), &[][..], false),
             };
             let users = current.users(name).filter(|user| has_users && user.future_name().is_none());
             let schema = self.base.get(&format!("{}.", self.base.split_name(name).0)).map(|schema| &schema.name);
@@ -122,11 +122,12 @@ impl Draft {
         for change in self.changes() {
             match change {
                 DefinitionChange::Create(create) => _ = names.remove(&create.name),
-                DefinitionChange::Rename { name, to } => match names.remove(name) {
+                DefinitionChange::Rename { name, to } | DefinitionChange::Move { name, to } => match names.remove(name)
+                {
                     Some(in_log) => _ = names.insert(to.clone(), in_log),
                     None => _ = names.remove(to),
                 },
-                DefinitionChange::Alter(_) | DefinitionChange::Drop(_) => {}
+                _ => {}
             }
         }
         names

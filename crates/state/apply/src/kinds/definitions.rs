@@ -1,37 +1,66 @@
-//! SQL definitions of tables, views and sources, by name.
+//! SQL definitions by name, the schema `public`, and the former names of connectors. The last two are stored only once
+//! they were changed.
 
+use std::hash::Hash;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use daybook_codec::DecodeError;
-use daybook_definition::Definition;
-use daybook_kv::Space;
+use daybook_definition::{Definition, Definitions, FormerNames, PUBLIC_SCHEMA};
+use daybook_kv::{Space, Store};
+use daybook_state_machine::CheckpointContent;
 
-use super::MapKind;
+use super::Kind;
+use crate::RestoreError;
+use crate::digest::KindHasher;
 use crate::state::ShardState;
+use crate::stored::{Key, get_meta, put_or_remove, scan};
+
+const PUBLIC_SCHEMA_KEY: &str = "public schema";
+const FORMER_NAMES_KEY: &str = "former names";
 
 pub(super) struct DefinitionsKind;
 
-impl MapKind for DefinitionsKind {
-    const NAME: &'static str = "definitions";
-    const SPACE: Space = Space::Definitions;
-    type Key = String;
+impl Kind for DefinitionsKind {
+    fn name(&self) -> &'static str {
+        "definitions"
+    }
 
-    fn restore_value(state: &mut ShardState, name: Self::Key, value: Bytes) -> Result<(), DecodeError> {
-        let definition = Definition::decode(name, value)?;
-        state.derived.definitions.send_modify(|definitions| Arc::make_mut(definitions).restore(definition));
+    fn restore(&self, state: &mut ShardState, kv: &Arc<Store>) -> Result<(), RestoreError> {
+        let mut all = Vec::new();
+        scan(kv, Space::Definitions, |name: String, value| Definition::decode(name, value).map(|each| all.push(each)))?;
+        let public = get_meta(kv, PUBLIC_SCHEMA_KEY, |value| Definition::decode(PUBLIC_SCHEMA.to_owned(), value))?;
+        let former_names = get_meta(kv, FORMER_NAMES_KEY, FormerNames::decode)?.unwrap_or_default();
+
+        state.derived.definitions.send_replace(Arc::new(Definitions::from_stored(all, public, former_names)));
         Ok(())
     }
 
-    fn take_changes(state: &mut ShardState) -> Vec<(Self::Key, Option<Bytes>)> {
-        let definitions = state.derived.definitions.borrow();
-        let changed = std::mem::take(&mut state.changed.definitions);
-        changed.iter().map(|name| (name.clone(), definitions.get(name).map(|definition| definition.encode()))).collect()
-    }
+    fn checkpoint(&self, state: &mut ShardState, content: &mut CheckpointContent) {
+        let definitions = state.definitions();
+        for name in std::mem::take(&mut state.changed.definitions) {
+            let value = definitions.get(&name).map(|definition| definition.encode());
+            content.ops.push(put_or_remove(Space::Definitions, &name, value));
+        }
 
-    fn for_each(state: &ShardState, mut visit: impl FnMut(Self::Key, Bytes)) {
-        for definition in state.derived.definitions.borrow().all() {
-            visit(definition.name.clone(), definition.encode());
+        if std::mem::take(&mut state.changed.has_definition_values) {
+            let values = single_values(&definitions);
+            content.ops.extend(values.map(|(key, value)| put_or_remove(Space::Meta, &key.to_owned(), value)));
         }
     }
+
+    fn digest(&self, state: &ShardState, out: &mut KindHasher) {
+        let definitions = state.definitions();
+        definitions.all().for_each(|definition| (definition.name.encode(), definition.encode()).hash(out));
+        single_values(&definitions).into_iter().filter_map(|(_, value)| value).for_each(|value| value.hash(out));
+    }
+}
+
+/// The keys in the space `meta`, each with its value unless that is the initial one.
+fn single_values(definitions: &Definitions) -> [(&'static str, Option<Bytes>); 2] {
+    let initial = Definitions::default();
+    let (public, former_names) = (definitions.public_schema(), definitions.former_names());
+    [
+        (PUBLIC_SCHEMA_KEY, (public != initial.public_schema()).then(|| public.encode())),
+        (FORMER_NAMES_KEY, (former_names != initial.former_names()).then(|| former_names.encode())),
+    ]
 }

@@ -2,6 +2,7 @@
 
 mod commands;
 mod fields;
+mod rights;
 
 use std::collections::BTreeSet;
 use std::path::Path;

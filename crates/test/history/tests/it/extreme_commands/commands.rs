@@ -135,6 +135,10 @@ impl Generator {
             }
             .into(),
             "delete_user" => DeleteUser { name: self.text() }.into(),
+            "create_role" => CreateRole { name: self.role() }.into(),
+            "delete_role" => DeleteRole { name: self.role() }.into(),
+            "alter_members" => self.alter_members().into(),
+            "reserve_values" => self.reserve_values().into(),
             "put_api_token" => PutApiToken { id: self.text(), token: self.option(Self::token) }.into(),
             "alter_acls" => AlterAcls { remove: self.list(Self::acl), create: self.list(Self::acl) }.into(),
             "set_decoy_key" => SetDecoyKey(SecretBytes(self.bytes())).into(),
@@ -388,28 +392,19 @@ impl Generator {
         ShareRun { first: self.offset(0), last: self.offset(1), is_done: self.flag(), deliveries: self.i32(1) as u16 }
     }
 
-    fn create_definition(&mut self) -> CreateDefinition {
+    pub(super) fn create_definition(&mut self) -> CreateDefinition {
         let kind = self.usually(DefinitionKind::Source, &DefinitionKind::ALL);
         let uses = self.option(|this| this.list(Self::text)).unwrap_or_default();
         CreateDefinition { kind, name: self.text(), text: self.text(), uses }
     }
 
-    fn alter_definition(&mut self) -> AlterDefinition {
+    pub(super) fn alter_definition(&mut self) -> AlterDefinition {
         let CreateDefinition { kind, name, text, uses } = self.create_definition();
         AlterDefinition { kind, name, text, uses }
     }
 
-    fn drop_definition(&mut self) -> DropDefinition {
+    pub(super) fn drop_definition(&mut self) -> DropDefinition {
         DropDefinition { kind: self.pick(&DefinitionKind::ALL), name: self.text(), cascade: self.flag() }
-    }
-
-    fn definition_change(&mut self) -> DefinitionChange {
-        match self.pick(&[0, 1, 2, 3]) {
-            0 => DefinitionChange::Create(self.create_definition()),
-            1 => DefinitionChange::Alter(self.alter_definition()),
-            2 => DefinitionChange::Rename { name: self.text(), to: self.text() },
-            _ => DefinitionChange::Drop(self.drop_definition()),
-        }
     }
 
     fn subject_change(&mut self) -> SubjectChange {

@@ -1,0 +1,95 @@
+//! Roles, and the privileges that definitions grant (decision 168). They need `RulesVersion::CLUSTER_OPERATIONS`.
+
+use std::fmt;
+
+use daybook_codec::Codec;
+use serde::{Deserialize, Serialize};
+
+use crate::AccessRefusal;
+use crate::acl::coded;
+use crate::declare::EstimatedSize;
+
+coded! {
+    /// What a grant allows, as in PostgreSQL.
+    Privilege {
+        Select = 1 "SELECT",
+        Insert = 2 "INSERT",
+        Update = 3 "UPDATE",
+        Delete = 4 "DELETE",
+        Truncate = 5 "TRUNCATE",
+        References = 6 "REFERENCES",
+        Trigger = 7 "TRIGGER",
+        Usage = 8 "USAGE",
+        Create = 9 "CREATE",
+        Execute = 10 "EXECUTE",
+    }
+}
+
+/// The receiver of a grant.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Codec)]
+#[codec(closed)]
+pub enum Grantee {
+    /// Every client that is admitted.
+    #[codec(tag = 0)]
+    Public,
+    /// A user, a role, or the name in a certificate or a JWT.
+    #[codec(tag = 1)]
+    Named(String),
+}
+
+/// Creates a role without members. Users and roles have one namespace.
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
+pub struct CreateRole {
+    pub name: String,
+}
+
+/// Deletes a role with its memberships, its grants and the rules that allow it something. It must not own a definition.
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
+pub struct DeleteRole {
+    pub name: String,
+}
+
+/// Removes members of a role and then adds members, all or none. Removing a missing member or adding an existing one
+/// has no effect.
+#[derive(Clone, Debug, PartialEq, Eq, Codec)]
+pub struct AlterMembers {
+    pub role: String,
+    pub remove: Vec<String>,
+    /// Each with whether it must be a stored user or role.
+    pub add: Vec<(String, bool)>,
+}
+
+impl Grantee {
+    /// `None` for `PUBLIC`.
+    pub fn name(&self) -> Option<&str> {
+        match self {
+            Self::Public => None,
+            Self::Named(name) => Some(name),
+        }
+    }
+}
+
+impl fmt::Display for Grantee {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name().unwrap_or("PUBLIC"))
+    }
+}
+
+impl EstimatedSize for CreateRole {
+    fn bytes(&self) -> usize {
+        self.name.len()
+    }
+}
+
+impl EstimatedSize for DeleteRole {
+    fn bytes(&self) -> usize {
+        self.name.len()
+    }
+}
+
+impl EstimatedSize for AlterMembers {
+    fn bytes(&self) -> usize {
+        let members = self.remove.iter().chain(self.add.iter().map(|(member, _)| member));
+        self.role.len() + members.map(|member| member.len() + 5).sum::<usize>()
+    }
+}
