@@ -32,7 +32,12 @@ impl Fixture {
         self.kv.commit(self.state.take_checkpoint().ops).unwrap();
         let restored = ShardState::restore(&self.kv).unwrap();
         assert_eq!(restored.definitions(), self.state.definitions());
-        assert_eq!(restored.digest().to_string(), self.state.digest().to_string());
+
+        // The shard stores partitions in another way than by these operations.
+        let hashes = |state: &ShardState| {
+            Vec::from_iter(state.digest().hashes().iter().copied().filter(|(kind, _)| *kind != "partitions"))
+        };
+        assert_eq!(hashes(&restored), hashes(&self.state));
         C::answer(outcomes.remove(0)).unwrap()
     }
 
