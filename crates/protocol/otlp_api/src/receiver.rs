@@ -148,6 +148,7 @@ fn check_configs(Topic { name, settings, .. }: &Topic) -> Result<(), ExportError
         (settings.streams, "daybook.streams"),
         (settings.key_schema.validates, "daybook.key.schema.validation"),
         (settings.value_schema.validates, "daybook.value.schema.validation"),
+        (settings.validates_constraints, "daybook.constraint.validation"),
         (settings.mirror_of.is_some(), MIRROR_CONFIG),
     ];
 

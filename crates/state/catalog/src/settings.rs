@@ -122,6 +122,8 @@ pub struct TopicSettings {
     pub mirror_of: Option<String>,
     pub key_schema: SchemaSettings,
     pub value_schema: SchemaSettings,
+    /// Whether records are checked against the tables of the topic before they are proposed. Apply does not check them.
+    pub validates_constraints: bool,
     pub contract: Contract,
     /// See [`Self::takes_dead_letters`].
     pub dead_letters_enabled: bool,
@@ -182,6 +184,9 @@ impl TopicSettings {
             mirror_of: configs.get(crate::MIRROR_CONFIG).cloned(),
             key_schema: SchemaSettings::of("key", configs),
             value_schema: SchemaSettings::of("value", configs),
+            validates_constraints: configs
+                .get("daybook.constraint.validation")
+                .is_some_and(|value| value.trim().eq_ignore_ascii_case("true")),
             contract: Contract::of(configs),
             dead_letters_enabled: text("errors.deadletterqueue.group.enable").trim().eq_ignore_ascii_case("true"),
         }

@@ -56,8 +56,10 @@ pub enum ConfigRefusal {
     Value { name: String, value: String, accepted: String },
     #[error("conflict topic config setting min.compaction.lag.ms ({min}) > max.compaction.lag.ms ({max})")]
     Lags { min: i64, max: i64 },
-    #[error("an event topic cannot validate schema ids; remove daybook.streams or the validation")]
+    #[error("an event topic cannot validate schema ids or constraints; remove daybook.streams or the validation")]
     ValidatedEvents,
+    #[error("a dead-letter topic cannot validate constraints; remove daybook.constraint.validation")]
+    ValidatedDeadLetters,
 }
 
 /// All topic configs, by name.
@@ -78,8 +80,11 @@ pub fn check(name: &str, value: &str) -> Result<(), ConfigRefusal> {
 /// Checks that a topic's configs are consistent with each other.
 pub fn check_together(configs: &BTreeMap<String, String>) -> Result<(), ConfigRefusal> {
     let settings = crate::TopicSettings::of(configs, &BTreeMap::new());
-    if settings.streams && settings.validates_schemas() {
+    if settings.streams && (settings.validates_schemas() || settings.validates_constraints) {
         return Err(ConfigRefusal::ValidatedEvents);
+    }
+    if settings.dead_letters_enabled && settings.validates_constraints {
+        return Err(ConfigRefusal::ValidatedDeadLetters);
     }
 
     let number = |name: &str| {
@@ -161,6 +166,8 @@ definitions! {
         "Compression of the stored batches; they are kept as the producer compressed them.";
     "compression.zstd.level" = "3", Int, Accepts::Whole(-131_072, 22), "compression.zstd.level", false,
         "Level for zstd compression by the broker; Daybook keeps batches as the producer compressed them.";
+    "daybook.constraint.validation" = "false", Boolean, Accepts::Boolean, "daybook.constraint.validation", true,
+        "Whether a record is refused unless it satisfies the column types, NOT NULL and CHECK of the topic's tables.";
     "daybook.contract.acknowledge" = "accepted", String, Accepts::OneOf(STAGES), "daybook.contract.acknowledge", true,
         "The lowest stage at which a write is acknowledged. A write that asks for less waits for this stage.";
     "daybook.contract.outage.ms" = "-1", Long, Accepts::WholeOrNone(1, i64::MAX), "daybook.contract.outage.ms", true,
