@@ -4,12 +4,10 @@
 
 use std::time::Duration;
 
-use daybook_auth::{AccessRefusal, Acl, Operation, PutUser, Resource, verifiers_of_password};
+use daybook_auth::{AccessRefusal, Acl, Operation, PASSWORD_BYTES_MAX, PutUser, Resource, verifiers_of_password};
 use daybook_route::{Client, Done, Json, PageAsArray, Paging, Path, Permission, Problem, Route, Routes, blocking};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
-
-const PASSWORD_BYTES_MAX: usize = 1024;
 
 /// The body of `POST /users`, which creates a user, and of `POST /users/alter`. An absent field is not changed.
 #[derive(Deserialize, Serialize, ToSchema)]
@@ -156,14 +154,19 @@ async fn acls(client: Client, paging: Paging) -> Result<PageAsArray<AclDocument>
 }
 
 async fn create_acls(client: Client, Json(documents): Json<Vec<AclDocument>>) -> Answer<Vec<AclDocument>> {
-    let acls = parse_acls(documents)?;
+    let resolved = parse_acls(documents)?.into_iter().map(|acl| client.access().resolve_rule(acl));
+    let acls = resolved.collect::<Result<Vec<_>, _>>()?;
     client.create_acls(acls.clone()).await?;
     Ok(Json(acls.iter().map(AclDocument::from).collect()))
 }
 
 async fn delete_acls(client: Client, Json(documents): Json<Vec<AclDocument>>) -> Answer<Vec<AclDocument>> {
-    let (mut acls, state) = (parse_acls(documents)?, client.access().confirmed_state().await?);
-    acls.retain(|acl| state.acl_index().contains(acl));
+    let (written, state) = (parse_acls(documents)?, client.access().confirmed_state().await?);
+    let stored = |acl: Acl| {
+        let names = [Some(acl.clone()), client.access().resolve_rule(acl).ok()];
+        names.into_iter().flatten().find(|acl| state.acl_index().contains(acl))
+    };
+    let acls: Vec<_> = written.into_iter().filter_map(stored).collect();
     drop(state);
     client.delete_acls(acls.clone()).await?;
     Ok(Json(acls.iter().map(AclDocument::from).collect()))

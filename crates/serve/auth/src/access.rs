@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use daybook_access::AccessState;
 use daybook_command::ProposeError;
-use daybook_shards::{Definition, ShardClient};
+use daybook_shards::{Definition, Definitions, ShardClient};
 use daybook_types::TimestampMs;
 use daybook_world::{Clock, RealClock};
 use serde::{Deserialize, Serialize};
@@ -147,6 +147,11 @@ impl Access {
     /// The users, tokens and rules as they are now.
     pub fn state(&self) -> Arc<AccessState> {
         self.0.shard.access()
+    }
+
+    /// The definitions, with their owners and grants, as they are now.
+    pub fn definitions(&self) -> Arc<Definitions> {
+        self.0.shard.definitions()
     }
 
     /// Like [`Self::state`], with every change that another member has acknowledged. Fails without a leader.

@@ -13,6 +13,7 @@ mod jwt;
 mod password;
 mod resource;
 mod roles;
+mod rule_names;
 mod scram;
 mod topic_decisions;
 
@@ -27,6 +28,6 @@ pub use daybook_command::{
 };
 pub use identity::{Denied, Identity, SignedIn};
 pub use jwt::{JwksError, JwtOptions};
-pub use password::{SCRAM_ITERATIONS, verifier_of_salted_password, verifiers_of_password};
+pub use password::{PASSWORD_BYTES_MAX, SCRAM_ITERATIONS, verifier_of_salted_password, verifiers_of_password};
 pub use resource::Resource;
 pub use scram::{ChannelBinding, ScramExchange};

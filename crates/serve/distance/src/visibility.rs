@@ -55,8 +55,8 @@ impl Subject {
             Self::Subscription { group, category, topic } => {
                 describes(Resource::group(group)) && user.allows_stream(Operation::Describe, category, topic)
             }
-            Self::View(name) => describes(Resource::view(name)),
-            Self::Sink(name) => describes(Resource::sink(name)),
+            Self::View(name) => user.describes(Resource::view(name)),
+            Self::Sink(name) => user.describes(Resource::sink(name)),
             Self::Transaction(id) => describes(Resource::transactional_id(id)),
             Self::Cluster => describes(Resource::CLUSTER),
         }

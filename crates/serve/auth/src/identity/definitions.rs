@@ -1,12 +1,14 @@
 //! What the owners and the grants of definitions allow (decision 168).
 //!
-//! These methods do not read the rules. A caller also asks [`Identity::denies`], because a denial overrides every grant.
+//! Except for [`Identity::describes`], these methods do not read the rules.
+//! A caller also asks [`Identity::denies`], because a denial overrides every grant.
 
-use daybook_command::{DefinitionChange, Grantee, Privilege};
+use daybook_command::{DefinitionChange, Grantee, Operation, Privilege};
 use daybook_shards::Definition;
 use daybook_types::RulesVersion;
 
 use super::{Identity, Proof, Rights};
+use crate::Resource;
 
 impl Identity {
     /// Whether `name` is the current user or one of its roles. True for an administrator.
@@ -32,6 +34,16 @@ impl Identity {
     /// Like [`Self::has_privilege`], but owning the definition does not count.
     pub fn is_granted(&self, definition: &Definition, privilege: Privilege) -> bool {
         self.decide(|rights| rights.granted(definition).any(|each| each == privilege))
+    }
+
+    /// Whether the client may see the view or the sink with this name: by a rule, as its owner, or by any grant.
+    pub fn describes(&self, resource: Resource<'_>) -> bool {
+        if self.allows(Operation::Describe, resource) {
+            return true;
+        }
+        let definitions = self.access().definitions();
+        definitions.get(resource.name).is_some_and(|found| self.has_any_privilege(found))
+            && !self.denies(Operation::Describe, &[resource])
     }
 
     /// The change that gives a new definition to the current user. It belongs in the command that creates `name`. `None`
