@@ -10,11 +10,13 @@
 mod attributes;
 mod binding;
 mod catalog;
+mod comments;
 mod input_topics;
 mod item;
 
 pub use attributes::stored_text;
 pub use binding::{Binding, BoundInput, Content, Origin, UNCOMMITTED};
 pub use catalog::{CatalogReader, SqlCatalog, has_keyed_table};
+pub use comments::Commented;
 pub use input_topics::InputTopics;
 pub use item::{CatalogItem, query_of_sink};
