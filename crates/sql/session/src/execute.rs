@@ -8,6 +8,7 @@ mod explain;
 mod function;
 mod grant;
 mod own_changes;
+mod owner;
 pub(crate) mod pending;
 mod query;
 mod replace;

@@ -20,13 +20,21 @@ pub(super) struct AuditedChange {
 
 impl Session {
     pub(super) fn audited_changes(&self, command: Command) -> Vec<AuditedChange> {
-        let changes = match command {
+        let mut changes = match command {
             Command::CreateDefinition(create) => vec![DefinitionChange::Create(create)],
             Command::AlterDefinition(alter) => vec![DefinitionChange::Alter(alter)],
             Command::DropDefinition(drop) => vec![DefinitionChange::Drop(drop)],
             Command::ChangeDefinitions(all) => all.changes,
             other => return vec![AuditedChange::new(other.name(), String::new())],
         };
+
+        // The record of a creation already names its user.
+        changes.dedup_by(|next, first| match (next, first) {
+            (DefinitionChange::SetOwner { name, owner, .. }, DefinitionChange::Create(create)) => {
+                *name == create.name && owner.as_deref() == Some(self.privileges.identity.current_user())
+            }
+            _ => false,
+        });
 
         let records = changes.into_iter().flat_map(|change| match change {
             DefinitionChange::Create(create) => vec![self.with_text("create", create.kind, create.name, create.text)],

@@ -103,7 +103,13 @@ impl Session {
         }
 
         let applied = match change {
-            Change::Create(create) => self.propose_until_stage(create).await?.map(without_names),
+            Change::Create(create) if self.ownership(&create).is_none() => {
+                self.propose_until_stage(create).await?.map(without_names)
+            }
+            Change::Create(create) => {
+                let changes = self.with_owners(vec![DefinitionChange::Create(create)]);
+                self.propose_until_stage(ChangeDefinitions { expected: vec![], changes }).await?.map(without_names)
+            }
             Change::Drop(drop) if !drops_rows => {
                 self.refuse_dropped_loss(&[DefinitionChange::Drop(drop.clone())]).await?;
                 self.propose_until_stage(drop).await?
@@ -135,6 +141,11 @@ impl Session {
             Err(DraftError::Refused(refused)) => return Ok(Err(refused)),
             other => other.map_err(|error| self.draft_error(error))?,
         };
+        if let Change::Create(create) = &change
+            && let Some(owner) = self.ownership(create)
+        {
+            draft.annotate(owner).map_err(|error| self.draft_error(error))?;
+        }
 
         self.transaction.pending.push(Pending { change, draft, allows_data_loss: self.settings.allows_data_loss() });
         self.publish_pending();

@@ -225,7 +225,7 @@ impl Building {
                 changes.push(replacement.removal());
             }
         }
-        changes.extend(replacements.iter().map(|replacement| DefinitionChange::Create(replacement.create.clone())));
+        changes.extend(replacements.iter().flat_map(Replacement::creation));
 
         let applied =
             shard.propose(ChangeDefinitions { expected: vec![], changes }).await.map_err(|error| propose(&error))?;

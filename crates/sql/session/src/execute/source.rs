@@ -174,6 +174,7 @@ impl Session {
         expected: Vec<(String, Lsn)>,
         changes: Vec<DefinitionChange>,
     ) -> Result<(), SqlError> {
+        let changes = self.with_owners(changes);
         let (lsn, outcome) = self.propose(ChangeDefinitions { expected, changes }).await?;
         self.saw(lsn).await;
         outcome.map(drop).map_err(|error| refusal(&error))

@@ -20,9 +20,21 @@ pub struct Replacement {
     /// The name in the log of the view whose state is discarded. `None` for a new view.
     pub discards: Option<String>,
     pub create: CreateDefinition,
+    /// That of the view.
+    owner: Option<String>,
 }
 
 impl Replacement {
+    /// Creates the temporary name.
+    pub fn creation(&self) -> Vec<DefinitionChange> {
+        let name = self.create.name.clone();
+        let owner = DefinitionChange::SetOwner { name, owner: self.owner.clone(), must_exist: false };
+        [DefinitionChange::Create(self.create.clone())]
+            .into_iter()
+            .chain(self.owner.is_some().then_some(owner))
+            .collect()
+    }
+
     /// Drops the temporary name.
     pub fn removal(&self) -> DefinitionChange {
         DefinitionChange::Drop(DropDefinition { kind: self.create.kind, name: self.create.name.clone(), cascade: true })
@@ -72,7 +84,7 @@ impl Draft {
             let binding = Binding { future_name: Some(view.name.clone()), replaces: None, ..binding };
             let create =
                 CreateDefinition { kind: view.kind, name, text: binding.text(view.text_without_binding()), uses };
-            replacements.push(Replacement { view: view.name.clone(), discards, create });
+            replacements.push(Replacement { view: view.name.clone(), discards, create, owner: view.owner.clone() });
         }
 
         if replacements.iter().any(|replacement| replacement.discards.is_some()) { replacements } else { Vec::new() }

@@ -86,7 +86,7 @@ impl Views {
             if let Some(name) = names().find(|name| survey.definitions.get(name).is_some()) {
                 return Ok(Next::Wait(format!("it is built again after \"{name}\" is dropped")));
             }
-            let changes = replacements.iter().map(|new| DefinitionChange::Create(new.create.clone())).collect();
+            let changes = replacements.iter().flat_map(Replacement::creation).collect();
             return Ok(Next::Propose(ChangeDefinitions { expected, changes }));
         };
         if let Some(reason) = replacements.iter().find_map(|replacement| self.unfinished(survey, replacement)) {
