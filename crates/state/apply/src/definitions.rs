@@ -54,13 +54,9 @@ impl ShardState {
         time: TimestampMs,
         all: &ChangeDefinitions,
     ) -> Result<DefinitionsAfter, DefinitionRefusal> {
-        let before = self.definitions();
-        for (name, altered) in &all.expected {
-            if before.get(name).is_none_or(|found| found.altered != *altered) {
-                return Err(DefinitionRefusal::Changed { name: name.clone() });
-            }
-        }
+        self.check_expected(all)?;
 
+        let before = self.definitions();
         let definitions = Definitions::clone(&before);
         let mut after = DefinitionsAfter { definitions, freed: Vec::new(), sequences: BTreeMap::new() };
         for change in &all.changes {
@@ -80,6 +76,16 @@ impl ShardState {
             after.definitions.keep_initial_format();
         }
         Ok(after)
+    }
+
+    pub(crate) fn check_expected(&self, all: &ChangeDefinitions) -> Result<(), DefinitionRefusal> {
+        let current = self.definitions();
+        for (name, altered) in &all.expected {
+            if current.get(name).is_none_or(|found| found.altered != *altered) {
+                return Err(DefinitionRefusal::Changed { name: name.clone() });
+            }
+        }
+        Ok(())
     }
 
     pub(crate) fn reserve_values(&mut self, reserve: &ReserveValues) -> Result<ReservedValues, SequenceRefusal> {

@@ -49,6 +49,8 @@ pub(crate) fn is_tick(command: &Command) -> bool {
         || commits_definitions(command)
 }
 
+/// False for a commit that only has conditions on definitions.
 fn commits_definitions(command: &Command) -> bool {
-    matches!(command, Command::CommitWrites(commit) if commit.definitions.is_some())
+    let Command::CommitWrites(commit) = command else { return false };
+    commit.definitions.as_ref().is_some_and(|all| all.expected.is_empty() || !all.changes.is_empty())
 }

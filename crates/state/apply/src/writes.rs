@@ -27,7 +27,10 @@ impl ShardState {
                 return Err(CommitRefusal::Erased { topic });
             }
         }
-        if let Some(definitions) = &commit.definitions {
+        // Most commits have only conditions. They must neither copy the definitions nor wake their readers.
+        commit.definitions.iter().try_for_each(|definitions| self.check_expected(definitions))?;
+        let changed = commit.definitions.as_ref().filter(|definitions| !definitions.changes.is_empty());
+        if let Some(definitions) = changed {
             self.definitions_after(at, time, definitions)?;
         }
         let catalog = self.catalog_after(commit)?;
@@ -47,7 +50,7 @@ impl ShardState {
         commit.derivations.iter().for_each(|note| self.note_derivation(note.topic, &note.from));
 
         // Last, because a view starts as soon as it is defined.
-        if let Some(definitions) = &commit.definitions {
+        if let Some(definitions) = changed {
             self.change_all_definitions(at, time, definitions)?;
         }
         Ok(())
