@@ -190,7 +190,7 @@ class ControlChecks:
 
     def check_rights(self, test):
         """Each statement is refused until the user has all of its rights."""
-        daybook = Daybook(test.directory / "protected", {"secrets.directory": test.secrets}, 1)
+        daybook = Daybook(test.directory / "protected", {"secrets.directory": test.secrets, "sinks.require_connection": "false"}, 1)
         daybook.command("user", "create", "root", "--admin", "--password-stdin", input="root-password")
         daybook.command("--user=root", "--password=root-password", "user", "create", "ann", "--password-stdin", input="ann-password")
         address = daybook.member.addresses["sql"]

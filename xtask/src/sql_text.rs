@@ -8,8 +8,9 @@ use crate::sources::is_test;
 use crate::tree::Tree;
 
 /// Each is a module with its submodules, or a whole crate.
-const PARSERS: [&str; 8] = [
+const PARSERS: [&str; 9] = [
     "crates/sql/text/src",
+    "crates/sql/options/src/statement",
     "crates/sql/query/src/parse",
     "crates/sql/relation/src/parse",
     "crates/sql/session/src/statement",

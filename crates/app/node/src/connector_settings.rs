@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::Context;
 use daybook_capture::UpstreamKind;
 use daybook_settings::{ConnectorSettings, Settings};
-use daybook_sink::{ConnectorPolicy, SinkDefinition};
+use daybook_sink::{ConnectionKind, ConnectorPolicy, SinkDefinition};
 use daybook_source::{SourceDefinition, SourceKind};
 
 /// All kinds of sources. The first is the default in the configuration file.
@@ -14,6 +14,13 @@ pub(crate) const UPSTREAM_KINDS: &[UpstreamKind] =
 
 pub(crate) fn source_kinds() -> Vec<SourceKind> {
     daybook_capture::source_kinds(UPSTREAM_KINDS)
+}
+
+pub(crate) fn connection_kinds() -> Vec<ConnectionKind> {
+    let of_sinks = daybook_sinks::KINDS
+        .iter()
+        .map(|kind| ConnectionKind { names: kind.names, options: kind.connection_options() });
+    of_sinks.chain(source_kinds().iter().map(SourceKind::connection_kind)).collect()
 }
 
 pub(crate) fn connector_policy(settings: &Settings) -> ConnectorPolicy {

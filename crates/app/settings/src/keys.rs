@@ -454,6 +454,9 @@ settings! {
         /// Whether a sink without an access key uses this server's AWS role or AWS_ variables for S3. Every user who may
         /// create a sink can then write to the buckets of that role.
         use_aws_role: bool = "false";
+        /// Whether users other than administrators need a connection (CREATE CONNECTION) for a sink into another system.
+        /// If not, every user who may create a sink can make the server send requests to any address.
+        require_connection: bool = "true";
     }
 
     /// Diagnostic logging to standard error.

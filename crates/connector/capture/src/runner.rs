@@ -6,8 +6,11 @@ use std::time::Duration;
 use daybook_command::{AlterDefinition, ChangeDefinitions, DefinitionChange, ReleaseTopics};
 use daybook_event_store::EventStore;
 use daybook_lifecycle::{Attempts, Connectors, DefinitionVersions};
-use daybook_shards::{Definition, DefinitionKind, ShardHandle};
-use daybook_source::{Alteration, ConnectorPolicy, Promotion, SourceDefinition, SourceKind, SourceState, SourceStatus};
+use daybook_shards::{Definition, DefinitionKind, ShardHandle, connection_name};
+use daybook_source::{
+    Alteration, ConnectionDefinition, ConnectorPolicy, Promotion, SourceDefinition, SourceKind, SourceState,
+    SourceStatus,
+};
 use daybook_types::{Lsn, Term};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -38,8 +41,14 @@ pub(crate) struct Runner {
 
 impl Environment {
     pub fn context(&self, source: &SourceDefinition, shard: ShardHandle) -> SourceContext {
+        let stored = source.connection().and_then(|name| shard.definitions().get(&connection_name(name)).cloned());
+        let connection = stored.and_then(|stored| {
+            let name = stored.shown_name().to_owned();
+            Some(ConnectionDefinition { name, ..ConnectionDefinition::parse(&stored.text).ok()? })
+        });
+
         SourceContext {
-            source: source.with_policy(&self.policy),
+            source: source.with_access(&self.policy, connection),
             store: self.store.through(shard),
             status: watch::Sender::default(),
         }
@@ -61,7 +70,11 @@ impl Environment {
 
     /// Returns `None` if a newer version has written the definition.
     pub fn parse(&self, stored: &Definition) -> Option<SourceDefinition> {
-        SourceDefinition::parse(&stored.text, &source_kinds(self.kinds)).ok()
+        let source = SourceDefinition::parse(&stored.text, &source_kinds(self.kinds)).ok()?;
+
+        // A source depends only on its connection, which can have been renamed.
+        let current = stored.uses.first().and_then(|used| used.strip_suffix(connection_name("").as_str()));
+        Some(current.map(|current| source.using(current)).unwrap_or(source))
     }
 }
 
@@ -134,7 +147,8 @@ impl Runner {
         }
 
         let text = source.altered(&Alteration::Promote { force: true })?.text();
-        let alter = AlterDefinition { kind: DefinitionKind::Source, name: source.name.clone(), text, uses: vec![] };
+        let uses = Vec::from_iter(source.connection().map(connection_name));
+        let alter = AlterDefinition { kind: DefinitionKind::Source, name: source.name.clone(), text, uses };
         let change = ChangeDefinitions {
             expected: vec![(source.name.clone(), self.altered)],
             changes: vec![DefinitionChange::Alter(alter)],

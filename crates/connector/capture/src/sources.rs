@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use daybook_command::{AlterDefinition, ChangeDefinitions, CreateDefinition, DefinitionChange};
 use daybook_event_store::EventStore;
 use daybook_lifecycle::{Supervisor, block_on};
-use daybook_shards::{Definition, DefinitionKind, ShardHandle, StopSignal};
+use daybook_shards::{Definition, DefinitionKind, ShardHandle, StopSignal, connection_name};
 use daybook_source::{
     ConnectorPolicy, DatabaseSource, Promotion, SourceControl, SourceDefinition, SourceKind, SourceState, SourceStatus,
     SqlError, UpstreamTable,
@@ -77,7 +77,8 @@ impl Sources {
         since: Option<Lsn>,
     ) -> Result<(), SqlError> {
         for source in sources {
-            let (kind, name, uses) = (DefinitionKind::Source, source.name.clone(), Vec::new());
+            let (kind, name) = (DefinitionKind::Source, source.name.clone());
+            let uses = Vec::from_iter(source.connection().map(connection_name));
             let (expected, change) = match shard.definitions().get(&name).filter(|stored| stored.kind == kind) {
                 Some(stored) => {
                     let text = SourceDefinition::parse(&stored.text, kinds)?.with_options_of(&source)?.text();

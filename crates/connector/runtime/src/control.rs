@@ -139,7 +139,7 @@ impl SinkControl for Sinks {
 
     async fn check(&self, sink: &SinkDefinition, _: bool) -> Result<Vec<String>, SqlError> {
         let environment = &self.0.environment;
-        let options = sink.resolve(&environment.policy)?;
+        let options = environment.options_of(sink)?;
         let ((kind, spec), inputs) = {
             let plan = environment.plan(sink)?;
             (environment.target_of(sink, &plan, &options)?, plan.topics)

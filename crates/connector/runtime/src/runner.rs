@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 use daybook_command::{NeededRecords, SinkChange, Stage};
 use daybook_lifecycle::{Attempts, Connectors, DefinitionVersions};
 use daybook_shards::{Definition, DefinitionKind, Definitions, ShardClient};
-use daybook_sink::{ConnectorPolicy, SinkDefinition, SinkInput, SinkOptions, SinkState};
+use daybook_sink::{ConnectionKind, ConnectorPolicy, SinkDefinition, SinkInput, SinkOptions, SinkState};
 use daybook_sink_target::{
-    Epoch, SinkCluster, SinkMode, TAKE_OVER_OPTION, TLS_OPTIONS, Target, TargetError, TargetKind, TargetOptions,
-    TargetSpec, record_schema,
+    Epoch, SinkCluster, SinkMode, TAKE_OVER_OPTION, Target, TargetError, TargetKind, TargetOptions, TargetSpec,
+    record_schema,
 };
 use daybook_text::{SqlError, sqlstate};
 use daybook_types::{RulesVersion, Term};
@@ -164,7 +164,7 @@ impl Runner {
         let (environment, log) = (Arc::clone(&self.environment), self.log.clone());
         self.add_columns().await?;
         self.hold_records().await?;
-        let options = resolved.insert(self.sink.resolve(&environment.policy)?).clone();
+        let options = resolved.insert(environment.options_of(&self.sink)?).clone();
 
         let plan = environment.plan(&self.sink)?;
         // Some targets keep each claim, such as Iceberg as a snapshot.
@@ -311,13 +311,23 @@ impl Environment {
         Ok(SinkPlan { keys, topics, feed: SinkFeed::Records(None) })
     }
 
-    /// The kind is `None` for a topic of this cluster.
-    pub fn target_of(
-        &self,
-        sink: &SinkDefinition,
-        plan: &SinkPlan,
-        options: &SinkOptions,
-    ) -> Result<(Option<&'static TargetKind>, TargetSpec), SqlError> {
+    /// The options of the sink and of its connection, with the current values of their secrets.
+    pub fn options_of(&self, sink: &SinkDefinition) -> Result<SinkOptions, SqlError> {
+        let Some((name, kind)) = sink.connection.as_ref().zip(self.kind_of(sink)?) else {
+            return SinkOptions::from_iter(&sink.options).resolve(&self.policy);
+        };
+
+        let kind = ConnectionKind { names: kind.names, options: kind.connection_options() };
+        self.views
+            .definitions()
+            .connection(name)?
+            .connection()?
+            .options_with(&kind, &sink.options)?
+            .resolve(&self.policy)
+    }
+
+    /// `None` for a topic of this cluster.
+    fn kind_of(&self, sink: &SinkDefinition) -> Result<Option<&'static TargetKind>, SqlError> {
         let kind = self.kinds.iter().find(|kind| kind.names.contains(&&*sink.kind));
         if kind.is_none() && sink.written_topic().is_none() {
             let names = Vec::from_iter(self.kinds.iter().flat_map(|kind| kind.names).copied().chain(["topic"]));
@@ -327,9 +337,19 @@ impl Environment {
             )
             .with_hint(format!("the kinds are {}", names.join(", "))));
         }
+        Ok(kind)
+    }
 
+    /// The kind is `None` for a topic of this cluster. Fails if the connection of the sink does not allow the target.
+    pub fn target_of(
+        &self,
+        sink: &SinkDefinition,
+        plan: &SinkPlan,
+        options: &SinkOptions,
+    ) -> Result<(Option<&'static TargetKind>, TargetSpec), SqlError> {
+        let kind = self.kind_of(sink)?;
         let known = kind.map_or(topic_target::OPTIONS.to_vec(), |kind| {
-            [kind.options, kind.secret_options, TLS_OPTIONS, &[TAKE_OVER_OPTION]].concat()
+            [kind.options, kind.connection_options().as_slice(), &[TAKE_OVER_OPTION]].concat()
         });
         if let Some(name) = options.values().keys().find(|name| !known.contains(&name.as_str())) {
             return Err(SqlError::invalid_parameter(format!("a sink into {} has no option \"{name}\"", sink.kind))
@@ -352,6 +372,13 @@ impl Environment {
             cluster: SinkCluster::new(&self.shard.timelines(), take_over, self.stores_timelines()),
             scratch_directory: self.scratch_of(sink),
         };
+
+        if let Some((name, kind)) = sink.connection.as_ref().zip(kind) {
+            let definitions = self.views.definitions();
+            let connection = definitions.connection(name)?.connection()?;
+            let targets = (kind.targets)(&spec).map_err(Fault::from)?;
+            targets.iter().try_for_each(|target| connection.check_target(target))?;
+        }
         Ok((kind, spec))
     }
 

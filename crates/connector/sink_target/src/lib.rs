@@ -40,13 +40,26 @@ pub type Connecting = BoxFuture<'static, Result<Box<dyn Target>, TargetError>>;
 pub struct TargetKind {
     /// The name and its synonyms, in lower case.
     pub names: &'static [&'static str],
-    /// The options besides `secret_options`, [`TLS_OPTIONS`] and [`TAKE_OVER_OPTION`].
+    /// The options that a sink with a connection can give, besides [`TAKE_OVER_OPTION`]. One that decides what is written
+    /// must be reflected in `targets`.
     pub options: &'static [&'static str],
+    /// The options that decide which server is used, and as which user.
+    pub address_options: &'static [&'static str],
     /// The options that hold secrets. They are hidden by a word in their names (`crates/sql/options/src/hide.rs`).
     pub secret_options: &'static [&'static str],
+    /// The names of all that the sink writes, which its connection must allow. A name that ends with `*` is a prefix.
+    /// Fails if the system could understand a name as another target.
+    pub targets: fn(&TargetSpec) -> Result<Vec<String>, TargetError>,
     /// Connects, checks the rights and the types, and creates a missing table or column. `CREATE SINK` also calls this, so
     /// it must not change rows or disturb a running writer.
     pub connect: fn(TargetSpec) -> Connecting,
+}
+
+impl TargetKind {
+    /// The options that belong to the connection, if the sink has one.
+    pub fn connection_options(&self) -> Vec<&'static str> {
+        [self.address_options, self.secret_options, TLS_OPTIONS].concat()
+    }
 }
 
 /// What a sink writes, and where.

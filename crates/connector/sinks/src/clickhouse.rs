@@ -22,10 +22,17 @@ use self::table::{DELETED, Table, VERSION};
 
 pub(crate) const KIND: TargetKind = TargetKind {
     names: &["clickhouse"],
-    options: &["url", "database", "table", "user", "commit_interval", "overwrite"],
+    options: &["database", "table", "commit_interval", "overwrite"],
+    address_options: &["url", "user"],
     secret_options: &["password"],
+    targets,
     connect: |spec| Box::pin(ClickHouse::connect(spec)),
 };
+
+fn targets(spec: &TargetSpec) -> Result<Vec<String>, TargetError> {
+    let (database, table) = table::names_in(spec);
+    Ok(vec![crate::target_names::qualified_table(database, table)?])
+}
 
 /// Each insert creates a part, which ClickHouse must merge.
 const COMMIT_INTERVAL_DEFAULT: Duration = Duration::from_secs(1);

@@ -28,10 +28,16 @@ use crate::lake::{Result, scratch_failed, temporary_file};
 
 pub(crate) const KIND: TargetKind = TargetKind {
     names: &["files"],
-    options: &["path", "format", "partition_by", "commit_interval", "endpoint", "region", "access_key_id", "overwrite"],
+    options: &["path", "format", "partition_by", "commit_interval", "overwrite"],
+    address_options: &["endpoint", "region", "access_key_id"],
     secret_options: &["secret_access_key", "session_token"],
+    targets,
     connect: blocking::connect::<Files>,
 };
+
+fn targets(spec: &TargetSpec) -> Result<Vec<String>> {
+    Ok(vec![crate::target_names::files_below("path", spec.options.required("path")?)?])
+}
 
 const CHANGE_COLUMNS: [(&str, DataType); 2] = [("_daybook_op", DataType::Utf8), ("_daybook_version", DataType::Int64)];
 

@@ -40,25 +40,31 @@ use crate::lake::{Result, columns};
 
 pub(crate) const KIND: TargetKind = TargetKind {
     names: &["iceberg"],
-    options: &[
+    options: &["table", "location", "partition_by", "commit_interval", "snapshot_retention", "overwrite"],
+    address_options: &[
         "catalog",
         "warehouse",
-        "table",
-        "location",
-        "partition_by",
-        "commit_interval",
-        "snapshot_retention",
         "client_id",
         "oauth_url",
         "scope",
         "endpoint",
         "region",
         "access_key_id",
-        "overwrite",
     ],
     secret_options: &["token", "client_secret", "secret_access_key", "session_token"],
+    targets,
     connect: blocking::connect::<Iceberg>,
 };
+
+fn targets(spec: &TargetSpec) -> Result<Vec<String>> {
+    // The catalog derives a path from the name.
+    let table = spec.options.required("table")?;
+    table.split('.').try_for_each(|part| crate::target_names::check_path("table", part))?;
+
+    let location =
+        spec.options.get("location").map(|url| crate::target_names::files_below("location", url)).transpose()?;
+    Ok([table.to_owned()].into_iter().chain(location).collect())
+}
 
 struct Iceberg {
     table: Table,

@@ -28,7 +28,6 @@ use self::records::{OutgoingRecord, now, records_of};
 pub(crate) const KIND: TargetKind = TargetKind {
     names: &["kafka"],
     options: &[
-        "brokers",
         "topic",
         "partitions",
         "replication_factor",
@@ -36,16 +35,19 @@ pub(crate) const KIND: TargetKind = TargetKind {
         "position_topic",
         "transactional_id",
         "overwrite",
-        "tls",
-        "sasl_mechanism",
-        "user",
         "format",
-        "registry_url",
-        "registry_user",
     ],
+    address_options: &["brokers", "tls", "sasl_mechanism", "user", "registry_url", "registry_user"],
     secret_options: &["password", "token", "registry_password"],
+    targets,
     connect: |spec| Box::pin(connect::connect(spec)),
 };
+
+/// A transactional id counts as a target, because using it stops the producer that has it now.
+fn targets(spec: &TargetSpec) -> Result<Vec<String>, TargetError> {
+    let given = ["position_topic", "transactional_id"].into_iter().filter_map(|name| spec.options.get(name));
+    Ok([spec.options.required("topic")?].into_iter().chain(given).map(str::to_owned).collect())
+}
 
 /// Readers wait this long for the transaction of a sink that has no successor. It is Kafka's default.
 const TRANSACTION_TIMEOUT_MS: i32 = 60_000;

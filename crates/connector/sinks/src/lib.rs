@@ -11,6 +11,7 @@ mod opensearch;
 mod postgres;
 mod redis;
 mod row_text;
+mod target_names;
 
 use daybook_sink_target::TargetKind;
 

@@ -28,10 +28,20 @@ use crate::row_text::RowText;
 
 pub(crate) const KIND: TargetKind = TargetKind {
     names: &["opensearch", "elasticsearch"],
-    options: &["url", "index", "user", "refresh", "position_index", "overwrite"],
+    options: &["index", "refresh", "overwrite"],
+    address_options: &["url", "user", "position_index"],
     secret_options: &["password", "api_key", "token"],
+    targets,
     connect: |spec| Box::pin(connect(spec)),
 };
+
+fn targets(spec: &TargetSpec) -> Result<Vec<String>, TargetError> {
+    Ok(vec![index_name(spec)?])
+}
+
+fn index_name(spec: &TargetSpec) -> Result<String, TargetError> {
+    index::name_in(spec, "index", &spec.name.to_lowercase())
+}
 
 /// A longer id fails the whole request.
 const ID_BYTES_MAX: usize = 512;
@@ -70,7 +80,7 @@ struct Hit {
 
 async fn connect(spec: TargetSpec) -> Result<Box<dyn Target>, TargetError> {
     let refreshes = spec.options.parsed("refresh")?.unwrap_or(false);
-    let name = index::name_in(&spec, "index", &spec.name.to_lowercase())?;
+    let name = index_name(&spec)?;
     let positions = index::name_in(&spec, "position_index", "daybook-sinks")?;
 
     let client = Client::connect(&spec.options, &name).await?;

@@ -24,10 +24,16 @@ use crate::row_text::RowText;
 
 pub(crate) const KIND: TargetKind = TargetKind {
     names: &["postgres", "postgresql"],
-    options: &["connection", "table", "overwrite"],
+    options: &["table", "overwrite"],
+    address_options: &["connection"],
     secret_options: &["password"],
+    targets,
     connect: |spec| Box::pin(connect(spec)),
 };
+
+fn targets(spec: &TargetSpec) -> Result<Vec<String>, TargetError> {
+    Ok(vec![crate::target_names::postgres_table(spec.options.get("table").unwrap_or_default())?])
+}
 
 /// The settings are local to the transaction, so that a connection pooler does not lose them. A deferred constraint would
 /// fail at the commit, where its row is not known.

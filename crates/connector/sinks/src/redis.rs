@@ -25,10 +25,17 @@ use self::slots::Slot;
 
 pub(crate) const KIND: TargetKind = TargetKind {
     names: &["redis", "valkey"],
-    options: &["url", "user", "prefix", "stream", "stream_length_max", "format", "overwrite"],
+    options: &["prefix", "stream", "stream_length_max", "format", "overwrite"],
+    address_options: &["url", "user"],
     secret_options: &["password"],
+    targets,
     connect: |spec| Box::pin(connect(spec)),
 };
+
+fn targets(spec: &TargetSpec) -> Result<Vec<String>, TargetError> {
+    let layout = Layout::new(spec)?;
+    Ok(vec![if layout.mode == SinkMode::Upsert { format!("{}*", layout.name) } else { layout.name }])
+}
 
 /// The server does nothing else while a script runs.
 const SCRIPT_ROWS_MAX: usize = 1024;

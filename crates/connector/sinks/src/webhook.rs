@@ -21,10 +21,17 @@ use self::endpoint::{Endpoint, Message};
 
 pub(crate) const KIND: TargetKind = TargetKind {
     names: &["webhook"],
-    options: &["url", "concurrency", "timeout"],
+    options: &["path", "concurrency", "timeout"],
+    address_options: &["url"],
     secret_options: &["secret", "authorization"],
+    targets,
     connect: |spec| Box::pin(connect(spec)),
 };
+
+/// The URL itself is always allowed.
+fn targets(spec: &TargetSpec) -> Result<Vec<String>, TargetError> {
+    Ok(Vec::from_iter(endpoint::path_in(&spec.options)?.map(str::to_owned)))
+}
 
 const DEFAULT_CONCURRENCY: usize = 8;
 /// A failure repeats the whole batch.

@@ -45,9 +45,14 @@ impl<'a> SecretReference<'a> {
         Self { option, name, is_file: true }
     }
 
+    /// The name of an option without `_env` or `_file`.
+    pub fn plain_name(option: &'a str) -> &'a str {
+        Self::of(option, "").map_or(option, |reference| reference.option)
+    }
+
     /// The names under which the same option can be given.
     pub fn forms_of(option: &str) -> [String; 3] {
-        let option = SecretReference::of(option, "").map_or(option, |reference| reference.option);
+        let option = SecretReference::plain_name(option);
         ["", "_env", "_file"].map(|suffix| format!("{option}{suffix}"))
     }
 }

@@ -2,6 +2,8 @@
 
 use daybook_text::{SqlError, Token, TokenCursor, quoted};
 
+use crate::USING_OPTION;
+
 /// Returns the name, value and position of each option.
 pub fn read_options(cursor: &mut TokenCursor<'_>) -> Result<Vec<(String, String, usize)>, SqlError> {
     // The usual message quotes the token, which can be a password.
@@ -16,6 +18,33 @@ pub fn read_options(cursor: &mut TokenCursor<'_>) -> Result<Vec<(String, String,
         }
     }
     Ok(options)
+}
+
+/// Reads `[CONNECTION name] [(option = value, …)]`. The clause becomes the option [`USING_OPTION`].
+pub fn read_connector_options(cursor: &mut TokenCursor<'_>) -> Result<Vec<(String, String, usize)>, SqlError> {
+    let at = cursor.position();
+    if !cursor.accept(&["CONNECTION"]) {
+        return read_options(cursor);
+    }
+
+    let connection = cursor.identifier()?;
+    let has_list = cursor.peek().is_some_and(|word| word.token == Token::LParen);
+    let mut options = if has_list { read_options(cursor)? } else { Vec::new() };
+    if options.iter().any(|(name, ..)| name == USING_OPTION) {
+        return Err(SqlError::syntax("the connection is given twice").at(at));
+    }
+    options.push((USING_OPTION.to_owned(), connection, at));
+    Ok(options)
+}
+
+/// Reads `(option, …)`.
+pub fn read_option_names(cursor: &mut TokenCursor<'_>) -> Result<Vec<String>, SqlError> {
+    cursor.expect_token(&Token::LParen)?;
+    let mut names = vec![cursor.identifier()?];
+    while cursor.accept_token(&Token::Comma) {
+        names.push(cursor.identifier()?);
+    }
+    cursor.expect_token(&Token::RParen).map(|()| names)
 }
 
 /// The list that [`read_options`] reads.

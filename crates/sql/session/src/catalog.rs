@@ -1,6 +1,7 @@
 //! System catalogs: `daybook.*`, `information_schema.*` and `pg_catalog.*`. They show only what the user may describe.
 
 mod acls;
+mod connections;
 mod definitions;
 mod distances;
 mod erasures;
@@ -26,8 +27,9 @@ pub(crate) use relations::{RelationInfo, RelationKind, relation, relations, sche
 use crate::names::SessionNames;
 
 /// The relations of the schema `daybook`.
-pub(crate) const DAYBOOK: [&str; 20] = [
+pub(crate) const DAYBOOK: [&str; 21] = [
     "acls",
+    "connections",
     "consumer_groups",
     "contracts",
     "definitions",
@@ -78,6 +80,7 @@ fn daybook_table(names: &SessionNames, name: &str) -> Result<Option<Arc<dyn Tabl
         "watermarks" => Arc::new(watermarks::watermarks(privileges)),
         "erasures" => Arc::new(erasures::erasures(names)),
         "errors" => Arc::new(views::errors(names)),
+        "connections" => Arc::new(connections::connections(names)),
         "sinks" => Arc::new(sinks::sinks(names)),
         "parked_rows" => Arc::new(sinks::parked_rows(names)),
         "sources" => Arc::new(sources::sources(privileges)),

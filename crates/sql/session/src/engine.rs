@@ -11,7 +11,7 @@ use daybook_auth::{Access, Identity};
 use daybook_distance::Distances;
 use daybook_relation::RejectedRowCounter;
 use daybook_shards::ShardClient;
-use daybook_sink::SinkControl;
+use daybook_sink::{ConnectionKind, SinkControl};
 use daybook_source::{SourceControl, SourceKind};
 use daybook_sql_catalog::SqlCatalog;
 use daybook_types::Lsn;
@@ -56,6 +56,10 @@ pub struct SqlOptions {
     pub temporary_directory: std::path::PathBuf,
     /// What `CREATE SOURCE … FROM` can name.
     pub source_kinds: Vec<SourceKind>,
+    /// What `CREATE CONNECTION … TO` can name. A system can have one entry for sinks and one for sources.
+    pub connection_kinds: Vec<ConnectionKind>,
+    /// Whether only administrators may give the address of a sink.
+    pub sinks_require_connection: bool,
 }
 
 impl Default for SqlOptions {
@@ -70,6 +74,8 @@ impl Default for SqlOptions {
             subscriptions_per_user_max: 500,
             temporary_directory: std::env::temp_dir(),
             source_kinds: Vec::new(),
+            connection_kinds: Vec::new(),
+            sinks_require_connection: true,
         }
     }
 }

@@ -3,6 +3,7 @@
 mod alter;
 mod audit;
 mod authorize;
+mod connection;
 mod define;
 mod explain;
 mod function;
@@ -105,6 +106,7 @@ impl Session {
             },
             Kind::TableOfSource(table) => self.create_table_of_source(table).await,
             Kind::Sink(sink) => self.sink(sink, parameters).await,
+            Kind::Connection(connection) => Box::pin(self.connection(connection)).await,
             Kind::Source(source) => self.source(source).await,
             Kind::CreateView(view) => self.create_view(view).await,
             Kind::Drop(drop) => self.drop_definitions(drop).await,

@@ -94,6 +94,10 @@ impl Privileges {
 
     /// Whether catalogs and hints may show the definition.
     pub fn sees(&self, definition: &CatalogItem) -> bool {
+        if definition.kind == DefinitionKind::Connection {
+            return self.identity.has_any_privilege(definition);
+        }
+
         let resource = resource_of(definition);
         if resource.resource_type == ResourceType::Sink {
             return self.identity.allows(Operation::Describe, resource);

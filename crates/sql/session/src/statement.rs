@@ -21,7 +21,7 @@ mod tests;
 use std::sync::Arc;
 
 use daybook_query::{CreateFunction, CreateView, SqlError};
-use daybook_sink::SinkStatement;
+use daybook_sink::{ConnectionStatement, SinkStatement};
 use daybook_source::{SourceKind, SourceStatement};
 use daybook_text::{QualifiedName, SpannedToken, Token, TokenCursor, is_keyword, sqlstate, tokenize};
 
@@ -72,6 +72,7 @@ pub(crate) enum Kind {
     TableOfSource(TableOfSource),
     Source(SourceStatement),
     Sink(SinkStatement),
+    Connection(ConnectionStatement),
     CreateView(CreateView),
     CreateFunction(Box<CreateFunction>),
     Drop(Drop),
@@ -179,6 +180,9 @@ fn parse(words: TokenCursor<'_>, source_kinds: &[SourceKind]) -> Result<Kind, Sq
     };
     if let Some(sink) = SinkStatement::read(words.clone())? {
         return Ok(Kind::Sink(sink));
+    }
+    if let Some(connection) = ConnectionStatement::read(words.clone())? {
+        return Ok(Kind::Connection(connection));
     }
 
     match word.value.to_ascii_uppercase().as_str() {

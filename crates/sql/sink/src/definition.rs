@@ -3,12 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use daybook_options::{has_stored_secret, refuse_redirected_secrets, secret_names, shown_option, written_options};
+use daybook_options::{
+    USING_OPTION, has_stored_secret, refuse_redirected_secrets, secret_names, shown_option, written_kind,
+    written_options,
+};
 use daybook_text::{Scope, SqlError, parse_identifiers, quote_identifier, quoted};
 use uuid::Uuid;
 
 use crate::statement::parse_input;
-use crate::{ConnectorPolicy, SinkAlteration, SinkOptions};
+use crate::{SinkAlteration, SinkOptions};
 
 /// At the start of the name, so that access rules for the prefixes of other views do not match it.
 const VIEW_PREFIX: &str = "(sink) ";
@@ -43,6 +46,8 @@ pub struct SinkDefinition {
     pub scope: Scope,
     /// The kind of target, in lower case.
     pub kind: String,
+    /// The connection that has the address and the credentials. `options` then has neither.
+    pub connection: Option<String>,
     pub mode: Option<SinkMode>,
     pub key: Option<Vec<String>>,
     pub paused: bool,
@@ -107,6 +112,7 @@ impl SinkDefinition {
         let key = options.remove("key").map(|key| read_key(&key).ok_or_else(invalid_key)).transpose()?;
         let paused = SinkOptions::from_iter(options.remove_entry("paused")).flag("paused", false)?;
 
+        let connection = options.remove(USING_OPTION);
         let kind = kind.to_ascii_lowercase();
         let sink = Self {
             id: Uuid::nil(),
@@ -114,6 +120,7 @@ impl SinkDefinition {
             input,
             scope: Scope::default(),
             kind,
+            connection,
             mode,
             key,
             paused,
@@ -123,6 +130,11 @@ impl SinkDefinition {
         // The right to write the topic is checked before any secret is read.
         if sink.kind == "topic" && !sink.secrets().is_empty() {
             return Err(SqlError::invalid_parameter("a sink INTO TOPIC uses no secrets; give its options directly"));
+        }
+        if sink.kind == "topic" && sink.connection.is_some() {
+            return Err(SqlError::invalid_parameter(
+                "a sink INTO TOPIC writes to this cluster, and uses no connection",
+            ));
         }
         Ok(sink)
     }
@@ -158,7 +170,10 @@ impl SinkDefinition {
             SinkAlteration::Set(given) => Vec::from_iter(given.all().map(|(name, _)| name)),
             _ => Vec::new(),
         };
-        refuse_redirected_secrets(&self.options, &new.options, &given, |name| !TUNING_OPTIONS.contains(&name))?;
+        // With a connection, the sink keeps no secret of its own.
+        if new.connection.is_none() {
+            refuse_redirected_secrets(&self.options, &new.options, &given, |name| !TUNING_OPTIONS.contains(&name))?;
+        }
         Ok(new)
     }
 
@@ -170,11 +185,6 @@ impl SinkDefinition {
             return Err(SqlError::invalid_parameter(message).with_hint("drop the sink and create it again"));
         }
         Ok(Self { id: self.id, reloads: self.reloads, scope: self.scope.clone(), ..other })
-    }
-
-    /// The options of the target, with the current values of their secrets.
-    pub fn resolve(&self, policy: &ConnectorPolicy) -> Result<SinkOptions, SqlError> {
-        SinkOptions::from_iter(&self.options).resolve(policy)
     }
 
     /// Whether an option contains a secret, instead of naming one.
@@ -218,10 +228,9 @@ impl SinkDefinition {
     }
 
     fn written(&self, value_of: impl Fn(&str, &str) -> String) -> String {
-        let options = self.all_options();
+        let mut options = self.all_options();
+        let kind = written_kind(&self.kind, options.remove(USING_OPTION).as_deref());
         let options = written_options(options.iter().map(|(name, value)| (name.as_str(), value_of(name, value))));
-        let is_word = !self.kind.is_empty() && self.kind.bytes().all(|byte| byte.is_ascii_lowercase());
-        let kind = if is_word { self.kind.to_ascii_uppercase() } else { quote_identifier(&self.kind) };
         format!("CREATE SINK {} FROM {} INTO {kind} {options}", quoted(&self.name), self.input)
     }
 
@@ -229,6 +238,7 @@ impl SinkDefinition {
         let list = |key: &Vec<String>| Vec::from_iter(key.iter().map(|column| quoted(column))).join(", ");
         let own = [
             ("mode", self.mode.map(|mode| if mode == SinkMode::Upsert { "upsert" } else { "append" }.to_owned())),
+            (USING_OPTION, self.connection.clone()),
             ("key", self.key.as_ref().map(list)),
             ("paused", self.paused.then(|| "true".to_owned())),
         ];

@@ -8,7 +8,10 @@ mod statement;
 mod written;
 
 pub use control::{ParkedRow, SinkControl, SinkState, SinkStatus, Verification};
-pub use daybook_options::{ConnectorOptions as SinkOptions, ConnectorPolicy, SecretReference, without_credentials};
+pub use daybook_options::{
+    ConnectionAction, ConnectionDefinition, ConnectionKind, ConnectionStatement, ConnectorOptions as SinkOptions,
+    ConnectorPolicy, SecretReference, unknown_connection, without_credentials,
+};
 pub use definition::{SinkDefinition, SinkInput, SinkMode, sink_of_view};
 pub use statement::{SinkAction, SinkAlteration, SinkStatement, WaitToken};
 pub use written::WrittenPlaces;

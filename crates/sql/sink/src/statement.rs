@@ -1,8 +1,8 @@
 //! Reads the statements about sinks.
 //!
 //! ```sql
-//! CREATE SINK [IF NOT EXISTS] name FROM relation | TOPIC t | (query) INTO kind [(option = value, …)];
-//! ALTER SINK name PAUSE | RESUME | RELOAD | SET (option = value, …) | RESET (option, …);
+//! CREATE SINK [IF NOT EXISTS] name FROM relation | TOPIC t | (query) INTO kind [CONNECTION c] [(option = value, …)];
+//! ALTER SINK name PAUSE | RESUME | RELOAD | SET [CONNECTION c] (option = value, …) | RESET (option, …);
 //! ALTER SINK name RETRY [id | ALL] | SKIP id | SKIP ALL;
 //! DROP SINK [IF EXISTS] name;
 //! VERIFY SINK name [REPAIR];
@@ -12,7 +12,7 @@
 use std::str::FromStr;
 use std::time::Duration;
 
-use daybook_options::read_options;
+use daybook_options::{read_connector_options, read_option_names};
 use daybook_text::{QualifiedName, SqlError, Token, TokenCursor, tokenize};
 
 use crate::{SinkDefinition, SinkInput, SinkOptions};
@@ -135,7 +135,7 @@ fn read_definition(words: &mut TokenCursor<'_>) -> Result<SinkDefinition, SqlErr
 
     let with_form =
         |error: SqlError| error.with_hint("write INTO kind (option = 'value', …), as in INTO TOPIC (topic = 't')");
-    let options = if words.is_end() { Vec::new() } else { read_options(words).map_err(with_form)? };
+    let options = if words.is_end() { Vec::new() } else { read_connector_options(words).map_err(with_form)? };
     let options = options.into_iter().map(|(name, value, _)| (name, value));
     SinkDefinition::new(name, input, &kind, options.collect())
 }
@@ -158,9 +158,9 @@ fn read_alteration(words: &mut TokenCursor<'_>) -> Result<SinkAction, SqlError> 
     } else if words.accept(&["RELOAD"]) {
         SinkAlteration::Reload
     } else if words.accept(&["SET"]) {
-        SinkAlteration::Set(read_options(words)?.into_iter().map(|(name, value, _)| (name, value)).collect())
+        SinkAlteration::Set(read_connector_options(words)?.into_iter().map(|(name, value, _)| (name, value)).collect())
     } else if words.accept(&["RESET"]) {
-        SinkAlteration::Reset(read_names(words)?)
+        SinkAlteration::Reset(read_option_names(words)?)
     } else if words.accept(&["RETRY"]) {
         return if words.is_end() { Ok(None) } else { read_parked_row(words) }.map(SinkAction::Retry);
     } else if words.accept(&["SKIP"]) {
@@ -180,15 +180,6 @@ fn read_wait(words: &mut TokenCursor<'_>) -> Result<SinkAction, SqlError> {
 
     let timeout_ms = words.accept(&["TIMEOUT"]).then(|| read_number::<u32>(words, "milliseconds")).transpose()?;
     Ok(SinkAction::Wait { token, timeout: timeout_ms.map(|ms| Duration::from_millis(ms.into())) })
-}
-
-fn read_names(words: &mut TokenCursor<'_>) -> Result<Vec<String>, SqlError> {
-    words.expect_token(&Token::LParen)?;
-    let mut names = vec![words.identifier()?];
-    while words.accept_token(&Token::Comma) {
-        names.push(words.identifier()?);
-    }
-    words.expect_token(&Token::RParen).map(|()| names)
 }
 
 fn read_parked_row(words: &mut TokenCursor<'_>) -> Result<Option<u64>, SqlError> {

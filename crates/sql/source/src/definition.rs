@@ -1,7 +1,8 @@
 //! What the definitions of all kinds of sources have in common.
 
 use daybook_options::{
-    ConnectorOptions, ConnectorPolicy, SecretReference, has_stored_secret, shown_option, written_options,
+    ConnectionDefinition, ConnectorOptions, ConnectorPolicy, SecretReference, USING_OPTION, has_stored_secret,
+    shown_option, unknown_connection, written_kind, written_options,
 };
 use daybook_text::quoted;
 
@@ -16,6 +17,8 @@ pub struct SourceDefinition {
     pub promotion: Promotion,
     options: ConnectorOptions,
     policy: ConnectorPolicy,
+    /// The definition of the connection that the options name. It is set together with `policy`.
+    connection: Option<ConnectionDefinition>,
 }
 
 /// The progress of `ALTER SOURCE … PROMOTE`.
@@ -45,7 +48,13 @@ impl SourceDefinition {
     pub(crate) fn of(name: &str, kind: SourceKind, options: ConnectorOptions) -> Result<Self, SqlError> {
         options.all().try_for_each(|(option, _)| kind.check_option(option))?;
         let (address, example) = kind.address;
-        if SecretReference::forms_of(address).iter().all(|form| options.text(form).is_none()) {
+        if options.contains(USING_OPTION) {
+            let fixed = kind.connection_kind();
+            if let Some((option, _)) = options.all().find(|(option, _)| fixed.has_option(option)) {
+                return Err(SqlError::invalid_parameter(format!("the option {option} belongs to the connection"))
+                    .with_hint("Remove it, and set it with ALTER CONNECTION."));
+            }
+        } else if SecretReference::forms_of(address).iter().all(|form| options.text(form).is_none()) {
             return Err(SqlError::invalid_parameter(format!("a source needs the option {address}"))
                 .with_hint(format!("{address} = '{example}'")));
         }
@@ -59,8 +68,15 @@ impl SourceDefinition {
             }
         };
         let paused = options.flag("paused", false)?;
-        let source =
-            Self { name: name.to_owned(), kind, paused, promotion, options, policy: ConnectorPolicy::default() };
+        let source = Self {
+            name: name.to_owned(),
+            kind,
+            paused,
+            promotion,
+            options,
+            policy: ConnectorPolicy::default(),
+            connection: None,
+        };
 
         if !kind.is_mirror {
             DatabaseSource::of(&source)?;
@@ -73,14 +89,34 @@ impl SourceDefinition {
         &self.options
     }
 
-    /// Returns a copy that may read the secrets that `policy` allows.
-    pub fn with_policy(&self, policy: &ConnectorPolicy) -> Self {
-        Self { policy: policy.clone(), ..self.clone() }
+    /// The name of the connection that has the address and the credentials.
+    pub fn connection(&self) -> Option<&str> {
+        self.options.values().get(USING_OPTION).map(String::as_str)
     }
 
-    /// The options with the current values of their secrets.
+    /// Returns a copy that uses the connection `name`, instead of its own address or another connection.
+    #[must_use]
+    pub fn using(&self, name: &str) -> Self {
+        let mut options = self.options.clone();
+        self.kind.connection_kind().options.iter().for_each(|option| _ = options.remove(option));
+        options.insert(USING_OPTION, name.to_owned());
+        Self { options, ..self.clone() }
+    }
+
+    /// Returns a copy that can connect. It may read the secrets that `policy` allows, and has the definition of
+    /// [`Self::connection`].
+    pub fn with_access(&self, policy: &ConnectorPolicy, connection: Option<ConnectionDefinition>) -> Self {
+        Self { policy: policy.clone(), connection, ..self.clone() }
+    }
+
+    /// The options, also those of its connection, with the current values of their secrets.
     pub fn resolve(&self) -> Result<ConnectorOptions, SqlError> {
-        self.options.resolve(&self.policy)
+        let Some(name) = self.connection() else { return self.options.resolve(&self.policy) };
+        let connection = self.connection.as_ref().ok_or_else(|| unknown_connection(name))?;
+
+        let mut options = connection.options_with(&self.kind.connection_kind(), self.options.values())?;
+        options.remove(USING_OPTION);
+        options.resolve(&self.policy)
     }
 
     /// Whether an option contains a secret, instead of naming one.
@@ -109,7 +145,9 @@ impl SourceDefinition {
     }
 
     fn written(&self, value_of: impl Fn(&str, &str) -> String) -> String {
-        let options = written_options(self.options.all().map(|(name, value)| (name, value_of(name, value))));
-        format!("CREATE SOURCE {} FROM {} {options}", quoted(&self.name), self.kind)
+        let options = self.options.all().filter(|(name, _)| *name != USING_OPTION);
+        let options = written_options(options.map(|(name, value)| (name, value_of(name, value))));
+        let kind = written_kind(self.kind.name(), self.connection());
+        format!("CREATE SOURCE {} FROM {kind} {options}", quoted(&self.name))
     }
 }

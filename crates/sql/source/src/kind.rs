@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use daybook_options::SecretReference;
+use daybook_options::{ConnectionKind, SecretReference, USING_OPTION};
 
 use crate::SqlError;
 
@@ -65,6 +65,13 @@ impl SourceKind {
         self.names[0]
     }
 
+    /// The options that a connection sets: the address, the credentials and those for TLS.
+    pub fn connection_kind(&self) -> ConnectionKind {
+        let mut options = self.options.concat();
+        options.retain(|name| ADDRESS_OPTIONS.contains(name) || SECRET_WORDS.iter().any(|word| name.contains(word)));
+        ConnectionKind { names: self.names, options }
+    }
+
     /// The one of `kinds` that has `word` as a name.
     pub(crate) fn find(word: &str, kinds: &[Self]) -> Result<Self, SqlError> {
         if let Some(kind) = kinds.iter().find(|kind| kind.names.iter().any(|name| name.eq_ignore_ascii_case(word))) {
@@ -83,7 +90,7 @@ impl SourceKind {
     pub(crate) fn check_option(&self, name: &str) -> Result<(), SqlError> {
         let known = self.options.concat();
         let secret = SecretReference::of(name, "").filter(|_| SECRET_WORDS.iter().any(|word| name.contains(word)));
-        if known.contains(&secret.map_or(name, |secret| secret.option)) {
+        if name == USING_OPTION || known.contains(&secret.map_or(name, |secret| secret.option)) {
             return Ok(());
         }
         Err(SqlError::invalid_parameter(format!("a source has no option {name}"))

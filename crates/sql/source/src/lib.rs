@@ -16,7 +16,9 @@ pub use captured_table::{CapturedTable, TableUsage};
 pub use check_selection::{TableOutline, check_selection};
 pub use control::{SourceColumn, SourceControl, UpstreamTable};
 pub use database::{DatabaseSource, Outbox, SkippedOperations, SnapshotMode};
-pub use daybook_options::{ConnectorOptions, ConnectorPolicy, shown_option};
+pub use daybook_options::{
+    ConnectionDefinition, ConnectionKind, ConnectorOptions, ConnectorPolicy, shown_option, unknown_connection,
+};
 pub use daybook_text::{SqlError, quote_identifier};
 pub use definition::{Promotion, SourceDefinition};
 pub use kind::{DATABASE_OPTIONS, MIRROR_OPTIONS, SourceKind, TLS_OPTIONS};

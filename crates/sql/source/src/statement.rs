@@ -1,17 +1,17 @@
 //! Reads the statements about sources.
 //!
 //! ```sql
-//! CREATE SOURCE [IF NOT EXISTS] name FROM kind (option = value, …) [FOR ALL TABLES | FOR SCHEMAS (name, …)];
+//! CREATE SOURCE [IF NOT EXISTS] name FROM kind [CONNECTION c] (option = value, …) [FOR ALL TABLES | FOR SCHEMAS (name, …)];
 //! ALTER SOURCE name CREATE TABLES;
 //! ALTER SOURCE name ADD TABLE shop.orders [(column, …)] [WHERE (…)];
 //! ALTER SOURCE name DROP TABLE shop.orders;
 //! ALTER SOURCE name COPY TABLE shop.orders;
-//! ALTER SOURCE name SET (option = value, …);
+//! ALTER SOURCE name SET [CONNECTION c] (option = value, …);
 //! ALTER SOURCE name PAUSE | RESUME | PROMOTE [FORCE];
 //! DROP SOURCE [IF EXISTS] name;
 //! ```
 
-use daybook_options::{ConnectorOptions, read_options, refuse_redirected_secrets};
+use daybook_options::{ConnectorOptions, USING_OPTION, read_connector_options, refuse_redirected_secrets};
 use daybook_text::{Token, TokenCursor, quoted, sqlstate, tokenize};
 
 use crate::kind::{ADDRESS_OPTIONS, FIXED};
@@ -153,7 +153,8 @@ impl SourceDefinition {
                 self.with("copied_again", Some(all.collect::<Vec<_>>().join(", ")))
             }
             Alteration::Set(options) => {
-                let mut altered = self.clone();
+                let connection = options.iter().find(|(option, _)| option == USING_OPTION);
+                let mut altered = connection.map_or_else(|| self.clone(), |(_, name)| self.using(name));
                 for (option, value) in options {
                     if FIXED.contains(&option.as_str()) {
                         let what = format!("{option} can't be changed after the source is created");
@@ -189,7 +190,7 @@ fn create(cursor: &mut TokenCursor<'_>, kinds: &[SourceKind]) -> Result<SourceSt
     let kind = SourceKind::find(&cursor.identifier()?, kinds).map_err(|error| error.at(at))?;
 
     let mut options = ConnectorOptions::default();
-    for (name, value, at) in read_options(cursor)? {
+    for (name, value, at) in read_connector_options(cursor)? {
         kind.check_option(&name).map_err(|error| error.at(at))?;
         options.insert(&name, value);
     }
@@ -237,7 +238,7 @@ fn alteration(cursor: &mut TokenCursor<'_>) -> Result<Alteration, SqlError> {
     } else if cursor.accept(&["COPY", "TABLE"]) {
         Ok(Alteration::CopyTable(TableName::read(cursor)?))
     } else if cursor.accept(&["SET"]) {
-        let options = read_options(cursor)?.into_iter().map(|(name, value, _)| (name, value));
+        let options = read_connector_options(cursor)?.into_iter().map(|(name, value, _)| (name, value));
         Ok(Alteration::Set(options.collect()))
     } else if cursor.accept(&["PAUSE"]) {
         Ok(Alteration::Pause)

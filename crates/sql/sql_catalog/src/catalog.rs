@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use daybook_command::{DefinitionChange, DefinitionRefusal};
 use daybook_relation::TableDefinition;
-use daybook_shards::{Definition, DefinitionKind, Definitions, ShardClient};
-use daybook_sink::SinkDefinition;
+use daybook_shards::{Definition, DefinitionKind, Definitions, ShardClient, connection_name};
+use daybook_sink::{SinkDefinition, unknown_connection};
 use daybook_source::CapturedTable;
+use daybook_text::SqlError;
 use daybook_types::{Lsn, TimestampMs};
 use parking_lot::Mutex;
 
@@ -98,6 +99,12 @@ impl SqlCatalog {
     /// The sinks whose statements can be read.
     pub fn sinks(&self) -> impl Iterator<Item = &SinkDefinition> {
         self.of_kind(DefinitionKind::Sink).filter_map(|sink| sink.sink().ok())
+    }
+
+    /// The connection that statements call `name`.
+    pub fn connection(&self, name: &str) -> Result<&Arc<CatalogItem>, SqlError> {
+        let found = self.get(&connection_name(name)).filter(|found| found.kind == DefinitionKind::Connection);
+        found.ok_or_else(|| unknown_connection(name))
     }
 
     /// The definitions that depend directly on `name`.

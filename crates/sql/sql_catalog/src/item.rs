@@ -7,8 +7,8 @@ use std::sync::{Arc, OnceLock};
 
 use daybook_query::{CreateFunction, CreateView, StoredQuery};
 use daybook_relation::{CreateTable, Relation, TableDefinition};
-use daybook_shards::{Definition, DefinitionKind};
-use daybook_sink::SinkDefinition;
+use daybook_shards::{Definition, DefinitionKind, connection_name};
+use daybook_sink::{ConnectionDefinition, SinkDefinition};
 use daybook_source::{CapturedTable, SourceDefinition, SourceKind};
 use daybook_text::{Scope, SqlError, sqlstate};
 use daybook_types::Lsn;
@@ -30,6 +30,7 @@ pub struct CatalogItem {
     function: Parsed<Arc<CreateFunction>>,
     sink: Parsed<Box<SinkDefinition>>,
     source: Parsed<Box<SourceDefinition>>,
+    connection: Parsed<Box<ConnectionDefinition>>,
 }
 
 /// The stored text has these in order.
@@ -45,10 +46,15 @@ pub fn query_of_sink(sink: &SinkDefinition) -> Option<StoredQuery> {
     Some(StoredQuery::new(&sink.input.select()?).with_scope(sink.scope.clone()))
 }
 
+/// The current name of the connection that a source or sink uses. Its statement can have an earlier name.
+pub fn used_connection(definition: &Definition) -> Option<&str> {
+    definition.uses.iter().find_map(|used| used.strip_suffix(connection_name("").as_str()))
+}
+
 impl CatalogItem {
     pub fn new(stored: Definition) -> Self {
-        let (parts, table, relation, captured, view, function, sink, source) = Default::default();
-        Self { stored, parts, table, relation, captured, view, function, sink, source }
+        let (parts, table, relation, captured, view, function, sink, source, connection) = Default::default();
+        Self { stored, parts, table, relation, captured, view, function, sink, source, connection }
     }
 
     pub fn stored(&self) -> &Definition {
@@ -71,8 +77,9 @@ impl CatalogItem {
             DefinitionKind::Source => {
                 return self.source(source_kinds).map(SourceDefinition::shown).unwrap_or_default();
             }
-            // Its text can have a secret.
-            DefinitionKind::Connection => return String::new(),
+            DefinitionKind::Connection => {
+                return self.connection().map(ConnectionDefinition::shown).unwrap_or_default();
+            }
             _ if self.scope().is_empty() => return self.statement().to_owned(),
             DefinitionKind::Table => self.create_table().and_then(|table| Ok(table.spelled()?.text().to_owned())),
             DefinitionKind::Function => self.function().and_then(|function| Ok(function.spelled()?.text())),
@@ -172,14 +179,31 @@ impl CatalogItem {
     }
 
     pub fn sink(&self) -> Result<&SinkDefinition, SqlError> {
-        let parse =
-            || Ok(Box::new(SinkDefinition { scope: self.scope().clone(), ..SinkDefinition::parse(self.statement())? }));
+        let parse = || {
+            let mut sink = SinkDefinition { scope: self.scope().clone(), ..SinkDefinition::parse(self.statement())? };
+            if let Some(current) = used_connection(self) {
+                sink.connection = Some(current.to_owned());
+            }
+            Ok(Box::new(sink))
+        };
         parsed(&self.sink, parse).map(Box::as_ref)
     }
 
     /// All callers in one process must give the same `kinds`.
     pub fn source(&self, kinds: &[SourceKind]) -> Result<&SourceDefinition, SqlError> {
-        parsed(&self.source, || SourceDefinition::parse(self.statement(), kinds).map(Box::new)).map(Box::as_ref)
+        let parse = || {
+            let source = SourceDefinition::parse(self.statement(), kinds)?;
+            Ok(Box::new(used_connection(self).map(|current| source.using(current)).unwrap_or(source)))
+        };
+        parsed(&self.source, parse).map(Box::as_ref)
+    }
+
+    pub fn connection(&self) -> Result<&ConnectionDefinition, SqlError> {
+        let parse = || {
+            let name = self.shown_name().to_owned();
+            Ok(Box::new(ConnectionDefinition { name, ..ConnectionDefinition::parse(self.statement())? }))
+        };
+        parsed(&self.connection, parse).map(Box::as_ref)
     }
 
     fn parts(&self) -> &Parts {

@@ -19,4 +19,4 @@ pub use binding::{Binding, BoundInput, Content, Origin, UNCOMMITTED};
 pub use catalog::{CatalogReader, SqlCatalog, has_keyed_table};
 pub use comments::Commented;
 pub use input_topics::InputTopics;
-pub use item::{CatalogItem, query_of_sink};
+pub use item::{CatalogItem, query_of_sink, used_connection};

@@ -29,7 +29,7 @@ use super::child_requests::{ChildServices, ToChild};
 use super::messages::Start;
 use super::node_services::{NodeClient, ToNode};
 use super::sinks::MemberSinks;
-use crate::connector_settings::{connector_policy, source_kinds};
+use crate::connector_settings::{connection_kinds, connector_policy, source_kinds};
 use crate::node::{install_metrics, keep_up_metrics};
 
 /// The temporary files of sinks, in the data directory.
@@ -243,6 +243,8 @@ fn sql_options(settings: &Settings, process_bytes_max: u64) -> SqlOptions {
         subscriptions_per_user_max: sql.subscriptions_per_user_max as usize,
         temporary_directory: settings.data.clone(),
         source_kinds: source_kinds(),
+        connection_kinds: connection_kinds(),
+        sinks_require_connection: settings.sinks.require_connection,
         ..SqlOptions::default()
     }
 }

@@ -70,7 +70,7 @@ async fn connections_are_as_safe_as_they_are_asked_to_be() {
     let policy = ConnectorPolicy { secrets_directory, ..ConnectorPolicy::default() };
     let look = |postgres: &Postgres, mode: &str| {
         let source = source(postgres, &[("connection", &format!("{} {mode}", postgres.connection()))]);
-        examine(&DatabaseSource::of(&source.with_policy(&policy)).unwrap(), true)
+        examine(&DatabaseSource::of(&source.with_access(&policy, None)).unwrap(), true)
     };
     let root = format!("sslrootcert={}", postgres.certificate().display());
     for mode in ["sslmode=disable", "sslmode=prefer", "sslmode=require", &format!("sslmode=verify-full {root}")] {

@@ -14,8 +14,10 @@ use parking_lot::Mutex;
 
 pub const KINDS: &[TargetKind] = &[TargetKind {
     names: &["memory"],
-    options: &["store", "table", "interval", "format"],
+    options: &["table", "interval", "format"],
+    address_options: &["store"],
     secret_options: &[],
+    targets: |spec| Ok(Vec::from_iter(spec.options.get("table").map(str::to_owned))),
     connect: |spec| {
         Box::pin(async {
             let table = spec.options.0.get("table").map_or("", String::as_str);

@@ -62,10 +62,15 @@ struct Named<'a> {
     table: &'a str,
 }
 
+/// The database and the table that the sink writes.
+pub(super) fn names_in(spec: &TargetSpec) -> (&str, &str) {
+    (spec.options.get("database").unwrap_or("default"), spec.options.get("table").unwrap_or(&spec.name))
+}
+
 impl Table {
     pub(super) async fn prepare(client: &Client, spec: &TargetSpec) -> Result<Self, TargetError> {
-        let database = spec.options.get("database").unwrap_or("default");
-        let table = Named { client, database, table: spec.options.get("table").unwrap_or(&spec.name) };
+        let (database, table) = names_in(spec);
+        let table = Named { client, database, table };
         let fields = spec.schema.fields();
         let cells = fields.iter().map(|field| Cells::of(field, &new_empty_array(field.data_type())));
         let cells: Vec<_> = cells.collect::<Result<_, _>>().map_err(TargetError::invalid)?;

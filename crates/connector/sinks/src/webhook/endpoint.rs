@@ -37,8 +37,12 @@ pub(super) struct Message {
 impl Endpoint {
     pub fn new(options: &TargetOptions) -> Result<Self, TargetError> {
         let url = Url::parse(options.required("url")?).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
-        let url = url
+        let mut url = url
             .ok_or_else(|| TargetError::invalid("the option url must be a URL that starts with https:// or http://"))?;
+        if let Some(path) = path_in(options)? {
+            let whole = format!("{}/{path}", url.path().trim_end_matches('/'));
+            url.set_path(&whole);
+        }
 
         let keys: Option<Vec<_>> = options.required("secret")?.split_whitespace().map(key_of).collect();
         let keys = keys.filter(|keys| !keys.is_empty()).ok_or_else(|| {
@@ -89,6 +93,11 @@ impl Endpoint {
         }
         request.body(body.clone()).send().await
     }
+}
+
+/// The option `path`, which continues the path of the URL.
+pub(super) fn path_in(options: &TargetOptions) -> Result<Option<&str>, TargetError> {
+    options.get("path").map(|path| crate::target_names::check_path("path", path).map(|()| path)).transpose()
 }
 
 fn key_of(secret: &str) -> Option<hmac::Key> {

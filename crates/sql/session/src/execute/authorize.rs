@@ -65,6 +65,10 @@ impl Session {
                 .identity
                 .authorize_administrator("using sources")
                 .map_err(|denied| permission_denied(&denied)),
+            Kind::Connection(_) => privileges
+                .identity
+                .authorize_administrator("changing connections")
+                .map_err(|denied| permission_denied(&denied)),
             Kind::Sink(sink) => self.authorize_sink(sink),
             Kind::Grant(_) => privileges.authorize(Operation::Alter, Resource::CLUSTER),
             Kind::Query(_)

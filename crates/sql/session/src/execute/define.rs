@@ -312,6 +312,12 @@ pub(super) fn skipped(tag: &str, name: &str) -> Answer {
 
 pub(super) fn refuse_system_name(name: &str) -> Result<(), SqlError> {
     refuse_view_of_sink(name)?;
+    if name.ends_with(&daybook_shards::connection_name("")) {
+        return Err(SqlError::new(
+            sqlstate::RESERVED_NAME,
+            format!("the name \"{name}\" is reserved for a connection"),
+        ));
+    }
     if name.splitn(2, '.').any(|part| part.starts_with("pg_")) {
         return Err(SqlError::new(sqlstate::RESERVED_NAME, format!("unacceptable name \"{name}\""))
             .with_detail("the prefix pg_ is reserved for system objects"));

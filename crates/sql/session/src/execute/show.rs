@@ -1,7 +1,7 @@
 //! SHOW TABLES, SHOW VIEWS, SHOW CREATE and DESCRIBE. What the user may not describe does not exist for them.
 
 use daybook_query::SqlError;
-use daybook_shards::DefinitionKind;
+use daybook_shards::{DefinitionKind, connection_name};
 use daybook_sql_catalog::CatalogItem;
 use daybook_text::{sqlstate, stored_name};
 
@@ -62,10 +62,13 @@ impl Session {
             Shown::Relation => (self.search_path().resolve(schema, name), sqlstate::UNDEFINED_TABLE),
             Shown::Function => (self.search_path().resolve_function(schema, name), sqlstate::UNDEFINED_FUNCTION),
             Shown::Connector => (stored_name(schema, name), sqlstate::UNDEFINED_OBJECT),
+            Shown::Connection => (connection_name(&stored_name(schema, name)), sqlstate::UNDEFINED_OBJECT),
         };
 
         match self.named_definition(&stored).filter(|found| self.privileges.sees(found)) {
-            Some(found) => Ok(vec![vec![stored, found.shown(&self.shared.options.source_kinds)]]),
+            Some(found) => {
+                Ok(vec![vec![found.shown_name().to_owned(), found.shown(&self.shared.options.source_kinds)]])
+            }
             None => Err(SqlError::new(code, format!("\"{}\" does not exist", stored_name(schema, name)))
                 .with_hint("daybook.definitions lists the definitions")),
         }

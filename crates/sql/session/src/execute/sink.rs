@@ -12,10 +12,11 @@ use daybook_command::{
     DropDefinition,
 };
 use daybook_query::{CreateView, SqlError, StoredQuery};
+use daybook_shards::connection_name;
 use daybook_sink::{
     SinkAction, SinkAlteration, SinkControl, SinkDefinition, SinkInput, SinkStatement, SinkStatus, WaitToken,
 };
-use daybook_sql_catalog::{CatalogItem, SqlCatalog, query_of_sink, stored_text};
+use daybook_sql_catalog::{CatalogItem, SqlCatalog, query_of_sink, stored_text, used_connection};
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
 
@@ -68,10 +69,8 @@ impl Session {
             SinkAction::Alter(alteration) => {
                 let (stored, old) = self.defined_sink(name)?;
                 let has_new_options = matches!(alteration, SinkAlteration::Set(_) | SinkAlteration::Reset(_));
-                Ok(with_notices(
-                    "ALTER SINK",
-                    &self.alter_sink(&stored, &old.altered(alteration)?, has_new_options, None).await?,
-                ))
+                let new = self.altered_sink(&old, alteration)?;
+                Ok(with_notices("ALTER SINK", &self.alter_sink(&stored, &new, has_new_options, None).await?))
             }
             SinkAction::Drop { if_exists: true } if existing.is_none() => {
                 Ok(with_notices("DROP SINK", &[format!("sink \"{name}\" does not exist, skipping")]))
@@ -141,6 +140,18 @@ impl Session {
         Ok(warnings)
     }
 
+    /// A sink that begins to use a connection loses its own address and credentials.
+    fn altered_sink(&self, old: &SinkDefinition, alteration: &SinkAlteration) -> Result<SinkDefinition, SqlError> {
+        let mut new = old.altered(alteration)?;
+        if let SinkAlteration::Set(given) = alteration
+            && new.connection.is_some()
+        {
+            let is_fixed = |name: &str| self.connection_kinds(&old.kind).any(|kind| kind.has_option(name));
+            new.options.retain(|name, _| given.contains(name) || !is_fixed(name));
+        }
+        Ok(new)
+    }
+
     /// New options can direct rows and secrets to another place, so they need the same rights as a new sink.
     async fn alter_sink(
         &mut self,
@@ -156,11 +167,15 @@ impl Session {
             warnings.extend(sink.has_stored_secret().then(|| STORED_SECRET.to_owned()));
         }
 
+        let mut uses = stored.uses.clone();
+        uses.retain(|used| used_connection(stored).is_none_or(|former| *used != connection_name(former)));
+        uses.extend(sink.connection.as_deref().map(connection_name));
+
         let alter = AlterDefinition {
             kind: stored.kind,
             name: sink.name.clone(),
             text: stored.text_with(&sink.text(), &sink.scope),
-            uses: stored.uses.clone(),
+            uses,
         };
         let changes = condition.into_iter().chain([DefinitionChange::Alter(alter)]).collect();
         self.change_sink(vec![(sink.name.clone(), stored.altered)], changes).await?;
@@ -184,6 +199,7 @@ impl Session {
     fn check_sink(&mut self, sink: &SinkDefinition) -> Result<Vec<String>, SqlError> {
         let privileges = &self.privileges;
         privileges.authorize(Operation::Create, Resource::sink(&sink.name))?;
+        let connection = self.authorize_address(sink)?;
         for secret in sink.secrets() {
             privileges.authorize(Operation::Read, Resource::secret(&secret))?;
             // It would avoid a rule that denies the relative name.
@@ -200,7 +216,8 @@ impl Session {
         if let SinkInput::Topic(topic) = &sink.input {
             privileges.authorize_reads(&[Readable::Topic(topic.clone())])?;
         }
-        query_of_sink(sink).map_or(Ok(vec![]), |select| self.check_select(&select).map_err(without_position))
+        let inputs = query_of_sink(sink).map_or(Ok(vec![]), |select| self.check_select(&select));
+        Ok(inputs.map_err(without_position)?.into_iter().chain(connection).collect())
     }
 
     fn view_of_sink(&self, sink: &SinkDefinition) -> Result<Option<CreateDefinition>, SqlError> {

@@ -73,11 +73,12 @@ impl Session {
 
     async fn create_source(&mut self, source: &SourceDefinition, with_tables: bool) -> Result<Notices, SqlError> {
         refuse_system_name(&source.name)?;
+        let uses = self.uses_of_source(source)?;
         let mut notices = self.source_control()?.examine(source, true).await?;
         notices.extend(source.has_stored_secret().then(|| STORED_SECRET.to_owned()));
 
         let (kind, name, text) = (DefinitionKind::Source, source.name.clone(), source.text());
-        let mut changes = vec![DefinitionChange::Create(CreateDefinition { kind, name, text, uses: vec![] })];
+        let mut changes = vec![DefinitionChange::Create(CreateDefinition { kind, name, text, uses })];
         if with_tables {
             let (tables, created) = self.missing_tables(source).await?;
             changes.extend(tables);
@@ -106,6 +107,7 @@ impl Session {
     async fn alter_source(&mut self, name: &str, alteration: &Alteration) -> Result<Notices, SqlError> {
         let (before, altered) = self.defined_source(name)?;
         let (source, mut notices) = (before.altered(alteration)?, Vec::new());
+        let uses = self.uses_of_source(&source)?;
         match alteration {
             Alteration::Pause | Alteration::Resume | Alteration::Promote { force: true } => {}
             Alteration::Promote { .. } if before.promotion != Promotion::None => {}
@@ -120,8 +122,7 @@ impl Session {
         let has_secret = matches!(alteration, Alteration::Set(_)) && source.has_stored_secret();
         notices.extend(has_secret.then(|| STORED_SECRET.to_owned()));
 
-        let alter =
-            AlterDefinition { kind: DefinitionKind::Source, name: name.to_owned(), text: source.text(), uses: vec![] };
+        let alter = AlterDefinition { kind: DefinitionKind::Source, name: name.to_owned(), text: source.text(), uses };
         self.change_source(vec![(name.to_owned(), altered)], vec![DefinitionChange::Alter(alter)]).await?;
 
         if matches!(alteration, Alteration::Promote { .. }) {
@@ -157,7 +158,7 @@ impl Session {
     }
 
     /// Keeps the data that the source wrote. If its database is unreachable, an operator must clean up there.
-    async fn drop_source(&mut self, name: &str) -> Result<Notices, SqlError> {
+    pub(super) async fn drop_source(&mut self, name: &str) -> Result<Notices, SqlError> {
         let ((source, _), control) = (self.defined_source(name)?, self.source_control()?);
         let drop = DropDefinition { kind: DefinitionKind::Source, name: name.to_owned(), cascade: false };
         match self.propose(drop).await? {
@@ -178,6 +179,12 @@ impl Session {
         let (lsn, outcome) = self.propose(ChangeDefinitions { expected, changes }).await?;
         self.saw(lsn).await;
         outcome.map(drop).map_err(|error| refusal(&error))
+    }
+
+    /// A source depends only on its connection.
+    fn uses_of_source(&self, source: &SourceDefinition) -> Result<Vec<String>, SqlError> {
+        let definitions = self.definitions();
+        source.connection().into_iter().map(|name| Ok(definitions.connection(name)?.name.clone())).collect()
     }
 
     /// Also returns the LSN of its last change.

@@ -18,7 +18,7 @@ pub(crate) enum Effect {
     Adds,
     /// Writes rows, or changes or removes something that exists.
     Changes,
-    /// Changes a source or a sink. That involves another system, so no rollback can undo it.
+    /// Changes a source, a sink or a connection. That involves another system, so no rollback can undo it.
     ChangesConnector,
 }
 
@@ -71,7 +71,7 @@ impl Statement {
             | Kind::Alter(_)
             | Kind::DropIndex { .. } => Effect::Changes,
 
-            Kind::Source(_) | Kind::TableOfSource(_) => Effect::ChangesConnector,
+            Kind::Source(_) | Kind::TableOfSource(_) | Kind::Connection(_) => Effect::ChangesConnector,
             Kind::Sink(sink) => match sink.action {
                 SinkAction::Wait { .. } | SinkAction::Verify { repair: false } => Effect::NeedsCommit,
                 SinkAction::Create { .. }

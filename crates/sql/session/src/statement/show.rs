@@ -6,10 +6,11 @@ use daybook_text::TokenCursor;
 use super::{Kind, QueryStatement, setting};
 
 /// The forms that are short for a query.
-const QUERIES: [(&str, &str); 4] = [
+const QUERIES: [(&str, &str); 5] = [
     ("SCHEMAS", "SELECT schema_name AS name FROM information_schema.schemata ORDER BY 1"),
     ("TOPICS", "SELECT name, partitions, records, bytes, configs FROM daybook.topics ORDER BY name"),
     ("SOURCES", "SELECT * FROM daybook.sources ORDER BY name"),
+    ("CONNECTIONS", "SELECT * FROM daybook.connections ORDER BY name"),
     ("SINKS", "SELECT * FROM daybook.sinks ORDER BY name"),
 ];
 
@@ -44,6 +45,7 @@ pub(crate) enum Shown {
     Relation,
     Function,
     Connector,
+    Connection,
 }
 
 impl Show {
@@ -100,6 +102,8 @@ fn object(words: &mut TokenCursor<'_>) -> Shown {
         Shown::Function
     } else if words.accept_any(&["SOURCE", "SINK"]) {
         Shown::Connector
+    } else if words.accept(&["CONNECTION"]) {
+        Shown::Connection
     } else {
         let _ = words.accept_any(&["TABLE", "VIEW"]) || words.accept(&["MATERIALIZED", "VIEW"]);
         Shown::Relation

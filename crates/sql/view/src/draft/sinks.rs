@@ -34,6 +34,7 @@ impl Draft {
         let rows = build::subquery(select.tree()?, "input");
         let mut uses = self.planner().uses_of(build::select(list, vec![rows], None))?;
         uses.extend(stored.uses.iter().find(|used| **used == sink.view_name()).cloned());
+        uses.extend(sink.connection.as_deref().map(daybook_shards::connection_name));
         self.store(stored, stored.text.clone(), uses)
     }
 }

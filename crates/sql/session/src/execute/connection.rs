@@ -1,0 +1,172 @@
+//! Connection statements, and the right to use a connection (decision 172).
+//!
+//! Nothing connects here. A source or sink checks the options and the targets of its connection whenever it connects.
+
+use std::sync::Arc;
+
+use daybook_auth::{Operation, Resource};
+use daybook_command::{
+    AlterDefinition, ChangeDefinitions, CreateDefinition, DefinitionChange, DefinitionKind, DefinitionRefusal,
+    DropDefinition, Privilege,
+};
+use daybook_query::SqlError;
+use daybook_shards::connection_name;
+use daybook_sink::{
+    ConnectionAction, ConnectionDefinition, ConnectionKind, ConnectionStatement, SinkDefinition, unknown_connection,
+};
+use daybook_sql_catalog::CatalogItem;
+use daybook_text::sqlstate;
+use daybook_types::Lsn;
+
+use super::source::STORED_SECRET;
+use crate::Answer;
+use crate::define_error::refusal;
+use crate::privileges::permission_denied;
+use crate::session::Session;
+
+/// The notice of a statement, if it has one.
+type Outcome = Result<Option<String>, SqlError>;
+
+impl Session {
+    pub(super) async fn connection(&mut self, statement: &ConnectionStatement) -> Result<Answer, SqlError> {
+        let ConnectionStatement { name, action } = statement;
+        let tag = match action {
+            ConnectionAction::Create { .. } => "CREATE CONNECTION",
+            ConnectionAction::Alter { .. } | ConnectionAction::Rename { .. } => "ALTER CONNECTION",
+            ConnectionAction::Drop { .. } => "DROP CONNECTION",
+        };
+        self.refuse_in_transaction(tag)?;
+
+        let found = self.definitions().connection(name).cloned();
+        let notice = match (action, found) {
+            (ConnectionAction::Create { definition, .. }, Err(_)) => self.create_connection(definition).await?,
+            (ConnectionAction::Create { if_not_exists: true, .. }, Ok(_)) => {
+                Some(format!("connection \"{name}\" already exists, skipping"))
+            }
+            (ConnectionAction::Create { .. }, Ok(_)) => return Err(existing_connection(name)),
+            (ConnectionAction::Drop { if_exists: true, .. }, Err(_)) => {
+                Some(format!("connection \"{name}\" does not exist, skipping"))
+            }
+            (_, Err(unknown)) => return Err(unknown),
+            (ConnectionAction::Alter { set, reset }, Ok(stored)) => {
+                let altered = stored.connection()?.altered(set, reset)?;
+                self.alter_connection(&stored, &altered).await?
+            }
+            (ConnectionAction::Rename { to }, Ok(stored)) => self.rename_connection(&stored, to).await?,
+            (ConnectionAction::Drop { cascade, .. }, Ok(stored)) => self.drop_connection(&stored, *cascade).await?,
+        };
+        Ok(Answer::Done { tag: tag.to_owned(), notice })
+    }
+
+    /// Checks that the user may send rows to the system of the sink. Returns the definition of its connection.
+    pub(super) fn authorize_address(&self, sink: &SinkDefinition) -> Result<Option<String>, SqlError> {
+        let identity = &self.privileges.identity;
+        let Some(name) = &sink.connection else {
+            if sink.written_topic().is_none() && self.shared.options.sinks_require_connection {
+                let hint = "name a connection that SHOW CONNECTIONS lists, as in INTO POSTGRES CONNECTION name (…)";
+                let allowed = identity.authorize_administrator("a sink without a connection");
+                allowed.map_err(|denied| permission_denied(&denied).with_hint(hint))?;
+            }
+            return Ok(None);
+        };
+
+        match self.definitions().connection(name) {
+            Ok(found) if identity.has_privilege(found, Privilege::Usage) => Ok(Some(found.name.clone())),
+            Err(_) if identity.is_administrator() => Err(unknown_connection(name)),
+            // The error does not reveal whether the connection exists.
+            _ => {
+                let denied = identity.deny(Operation::Read, Resource::view(&connection_name(name)));
+                let message = format!("permission denied for connection \"{name}\"");
+                Err(SqlError { message, ..permission_denied(&denied) }
+                    .with_hint("an administrator can GRANT USAGE ON CONNECTION"))
+            }
+        }
+    }
+
+    /// The options that a connection sets for sources or sinks of the kind `name`.
+    pub(super) fn connection_kinds<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a ConnectionKind> {
+        self.shared.options.connection_kinds.iter().filter(move |kind| kind.names.contains(&name))
+    }
+
+    async fn create_connection(&mut self, connection: &ConnectionDefinition) -> Outcome {
+        if !self.shared.views.stores_attributes() {
+            return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
+        }
+        let connection = connection.checked(&self.shared.options.connection_kinds)?;
+
+        let name = connection_name(&connection.name);
+        let owner = self.privileges.identity.ownership_of(&name);
+        let create = CreateDefinition { kind: DefinitionKind::Connection, name, text: connection.text(), uses: vec![] };
+        self.change_connection(vec![], [DefinitionChange::Create(create)].into_iter().chain(owner).collect()).await?;
+        Ok(connection.has_stored_secret().then(|| STORED_SECRET.to_owned()))
+    }
+
+    /// The sources and sinks that use it connect again, and continue at their positions.
+    async fn alter_connection(&mut self, stored: &CatalogItem, connection: &ConnectionDefinition) -> Outcome {
+        let text = connection.checked(&self.shared.options.connection_kinds)?.text();
+        let alter = AlterDefinition { kind: stored.kind, name: stored.name.clone(), text, uses: vec![] };
+        self.change_connection(vec![version_of(stored)], vec![DefinitionChange::Alter(alter)]).await?;
+        Ok(connection.has_stored_secret().then(|| STORED_SECRET.to_owned()))
+    }
+
+    async fn rename_connection(&mut self, stored: &CatalogItem, to: &str) -> Outcome {
+        ConnectionDefinition { name: to.to_owned(), ..stored.connection()?.clone() }
+            .checked(&self.shared.options.connection_kinds)?;
+        if self.definitions().connection(to).is_ok() {
+            return Err(existing_connection(to));
+        }
+
+        let rename = DefinitionChange::Move { name: stored.name.clone(), to: connection_name(to) };
+        self.change_connection(vec![version_of(stored)], vec![rename]).await.map(|()| None)
+    }
+
+    /// Each source is dropped in an entry of its own, because it needs the connection to remove its upstream objects.
+    async fn drop_connection(&mut self, stored: &CatalogItem, cascade: bool) -> Outcome {
+        let definitions = self.definitions();
+        let users: Vec<Arc<CatalogItem>> = definitions.users(&stored.name).cloned().collect();
+        let listed = Vec::from_iter(users.iter().map(|user| format!("{} {}", user.kind, user.name))).join(", ");
+        if !cascade && !users.is_empty() {
+            let message = format!("connection \"{}\" is used by {listed}", stored.shown_name());
+            return Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
+                .with_hint("drop them first, or use CASCADE"));
+        }
+
+        let dropped = |found: &CatalogItem| {
+            DefinitionChange::Drop(DropDefinition { kind: found.kind, name: found.name.clone(), cascade: false })
+        };
+        let (mut expected, mut changes) = (vec![version_of(stored)], Vec::new());
+        for sink in users.iter().filter(|user| user.kind == DefinitionKind::Sink) {
+            expected.push(version_of(sink));
+            changes.push(dropped(sink));
+            changes.extend(definitions.get(&sink.sink()?.view_name()).map(|view| dropped(view)));
+        }
+        self.refuse_dropped_loss(&changes).await?;
+        changes.push(dropped(stored));
+
+        let mut notices = Vec::from_iter((!users.is_empty()).then(|| format!("drop cascades to {listed}")));
+        for source in users.iter().filter(|user| user.kind == DefinitionKind::Source) {
+            notices.extend(self.drop_source(&source.name).await?);
+        }
+        self.change_connection(expected, changes).await?;
+        Ok((!notices.is_empty()).then(|| notices.join("; ")))
+    }
+
+    async fn change_connection(
+        &mut self,
+        expected: Vec<(String, Lsn)>,
+        changes: Vec<DefinitionChange>,
+    ) -> Result<(), SqlError> {
+        let (lsn, outcome) = self.propose(ChangeDefinitions { expected, changes }).await?;
+        self.saw(lsn).await;
+        outcome.map(drop).map_err(|error| refusal(&error))
+    }
+}
+
+fn version_of(definition: &CatalogItem) -> (String, Lsn) {
+    (definition.name.clone(), definition.altered)
+}
+
+fn existing_connection(name: &str) -> SqlError {
+    SqlError::new(sqlstate::DUPLICATE_OBJECT, format!("connection \"{name}\" already exists"))
+        .with_hint("use ALTER CONNECTION … SET, or choose another name")
+}
