@@ -237,6 +237,8 @@ settings! {
         statements_per_user_max: u32 = "100" in 1 ..= 100000;
         /// Maximum subscriptions of one user, also over HTTP. It does not apply to administrators or an open node.
         subscriptions_per_user_max: u32 = "500" in 1 ..= 100000;
+        /// Maximum size of the temporary tables of one user on one member. It does not apply to administrators or an open node.
+        temporary_bytes_per_user_max: ByteSize = "1GiB" in 0 ..= 1099511627776;
         /// Milliseconds of processor time that one thread may use for a cancelled statement or a dropped view. After that,
         /// the SQL process is restarted.
         cancelled_cpu_ms_max: u64 = "30000" in 100 ..= 86400000;

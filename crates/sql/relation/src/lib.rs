@@ -36,7 +36,7 @@ pub use daybook_format::{JsonPath, Step, schema_type_of_option};
 pub use decode::{Change, Decoded, Decoder, Rejected};
 pub use definition::{Column, ColumnOrigin, Envelope, Format, OwnTopic, PG_TYPE_KEY, TableDefinition, Watermark};
 pub use infer::Inferred;
-pub use parse::CreateTable;
+pub use parse::{CreateTable, OnCommit};
 pub use record_encoder::{RecordEncoder, schema_text};
 pub use record_patcher::{Assignment, RecordPatcher};
 pub use records::RecordPart;

@@ -1,7 +1,7 @@
 //! Reads `CREATE TABLE`.
 //!
 //! ```sql
-//! CREATE TABLE [IF NOT EXISTS] name (
+//! CREATE [TEMPORARY] TABLE [IF NOT EXISTS] name (
 //!     column type [COMPARED AS comparison] [NOT NULL] [DEFAULT expression] [PRIMARY KEY]
 //!         [UNIT SECONDS | MILLISECONDS | MICROSECONDS | NANOSECONDS]
 //!         [PATH '$.a.b[0]' [OR '$.c' …] | FROM KEY ['$.path']
@@ -11,7 +11,7 @@
 //!     [, WATERMARK FOR column AS column - INTERVAL '5' SECOND [WITH (idle = '1 minute')]]
 //! ) [FROM TOPIC topic | WITH (topic = '…', partitions = 1, config = value, …)]
 //!   [KEY FORMAT format] [FORMAT format]
-//!   [ENVELOPE APPEND | NONE | UPSERT | DEBEZIUM]
+//!   [ENVELOPE APPEND | NONE | UPSERT | DEBEZIUM] [ON COMMIT PRESERVE ROWS | DELETE ROWS | DROP]
 //! ```
 
 mod check;
@@ -26,8 +26,8 @@ use daybook_types::Lsn;
 use daybook_value::calendar::DAY_MICROS;
 use daybook_value::interval_of_text;
 
-pub use self::create_table::CreateTable;
 use self::create_table::Parts;
+pub use self::create_table::{CreateTable, OnCommit};
 use self::format::read_format;
 use crate::definition::{Column, ColumnOrigin, Envelope, Format, TableDefinition, Watermark};
 use crate::subject::Part;
@@ -47,7 +47,9 @@ impl TableDefinition {
         let tokens = tokenize(sql)?;
         let mut cursor = TokenCursor::new(sql, &tokens);
         let (mut parts, start) = (Parts::default(), cursor.byte());
-        cursor.expect_all(&["CREATE", "TABLE"])?;
+        cursor.expect("CREATE")?;
+        cursor.accept_temporary();
+        cursor.expect("TABLE")?;
         let if_not_exists = cursor.accept(&["IF", "NOT", "EXISTS"]);
         parts.head = cursor.text_since(start).to_owned();
 
@@ -88,6 +90,9 @@ impl TableDefinition {
                 Some(Part::Key)
             } else if envelope.is_none() && cursor.accept(&["ENVELOPE"]) {
                 envelope = Some((read_envelope(&mut cursor)?, at));
+                None
+            } else if parts.on_commit.is_none() && cursor.accept(&["ON", "COMMIT"]) {
+                parts.on_commit = Some(OnCommit::read(&mut cursor)?);
                 None
             } else {
                 break;

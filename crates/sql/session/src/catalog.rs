@@ -22,7 +22,7 @@ use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::catalog::TableProvider;
 use daybook_query::{Named, SqlError};
 
-pub(crate) use relations::{RelationInfo, RelationKind, relation, relations, schemas};
+pub(crate) use relations::{RelationInfo, RelationKind, default_of, relation, relations, schemas};
 
 use crate::names::SessionNames;
 

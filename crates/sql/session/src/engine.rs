@@ -52,6 +52,8 @@ pub struct SqlOptions {
     pub statements_per_user_max: usize,
     /// The subscriptions of such a user. They do not count as statements.
     pub subscriptions_per_user_max: usize,
+    /// The records in the temporary tables of such a user.
+    pub temporary_bytes_per_user_max: usize,
     /// Where large transactions keep their records until they commit.
     pub temporary_directory: std::path::PathBuf,
     /// What `CREATE SOURCE … FROM` can name.
@@ -72,6 +74,7 @@ impl Default for SqlOptions {
             query_threads: std::thread::available_parallelism().map_or(1, usize::from).min(8),
             statements_per_user_max: 100,
             subscriptions_per_user_max: 500,
+            temporary_bytes_per_user_max: 1 << 30,
             temporary_directory: std::env::temp_dir(),
             source_kinds: Vec::new(),
             connection_kinds: Vec::new(),
@@ -103,6 +106,7 @@ pub(crate) struct Shared {
     pub source_statuses: crate::captured_inputs::RecentStatuses,
     pub backends: Backends,
     pub key_indexes: daybook_write::KeyIndexes,
+    pub temporary_bytes: crate::temporary::TemporaryBytes,
     next_process: AtomicI32,
 }
 
@@ -128,6 +132,7 @@ impl Sql {
             source_statuses: Default::default(),
             backends: Backends::default(),
             key_indexes: Default::default(),
+            temporary_bytes: Default::default(),
             next_process: AtomicI32::new(1),
         };
         Self { shared: Arc::new(shared) }

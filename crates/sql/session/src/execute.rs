@@ -3,6 +3,7 @@
 mod alter;
 mod audit;
 mod authorize;
+mod comment;
 mod connection;
 mod define;
 mod explain;
@@ -77,7 +78,11 @@ impl Session {
         statement: &Statement,
         parameters: &[ScalarValue],
     ) -> Result<Answer, SqlError> {
-        let resolved = self.resolved(statement)?;
+        let mut resolved = self.resolved(statement)?;
+        if resolved.as_ref().is_some_and(|resolved| resolved.creates_temporary()) && !self.has_temporary_schema() {
+            Box::pin(self.create_temporary_schema()).await?;
+            resolved = self.resolved(statement)?;
+        }
         self.execute_kind(resolved.as_ref().unwrap_or(statement), parameters).await
     }
 
@@ -114,6 +119,8 @@ impl Session {
             Kind::DropIndex { if_exists, name } => self.drop_index(&name.stored(), *if_exists).await,
             Kind::CreateFunction(function) => self.create_function(function).await,
             Kind::CreateSchema { if_not_exists, name } => self.create_schema(name, *if_not_exists).await,
+            Kind::Comment(comment) => self.comment(comment).await,
+            Kind::DiscardTemporary => self.discard_temporary().await,
             Kind::Show(show) => self.show(show).await,
             Kind::Refresh(name) => self.refresh(&name.stored()),
             Kind::Grant(grant) => self.grant(grant).await,

@@ -18,9 +18,9 @@ use datafusion::logical_expr::{
 };
 use datafusion::scalar::ScalarValue;
 use daybook_query::SqlError;
-use daybook_text::sqlstate;
+use daybook_text::{TEMPORARY, sqlstate};
 
-use crate::catalog::pg::{Oids, Role, pg_type, type_name, type_oid};
+use crate::catalog::pg::{Oids, Role, description, pg_type, schema_oid, type_name, type_oid};
 use crate::catalog::{RelationInfo, relations};
 use crate::names::SessionNames;
 
@@ -48,6 +48,9 @@ enum Kind {
     Visible(Arc<SessionNames>),
     /// The first schema of the search path, or with an argument all of them.
     SearchPath(Arc<SessionNames>),
+    /// The comment on an object, or on a column.
+    Description(Arc<SessionNames>),
+    TemporarySchema(Arc<SessionNames>),
     PrettySize,
     RoleName(Arc<SessionNames>),
     HasPrivilege(Arc<SessionNames>, has_privilege::Object),
@@ -76,6 +79,9 @@ pub(crate) fn of_session(process: i32, names: &Arc<SessionNames>) -> Vec<Arc<Sca
             DataType::new_list(DataType::Utf8, true),
             Kind::SearchPath(Arc::clone(names)),
         ),
+        function("obj_description", &[1, 2], DataType::Utf8, Kind::Description(Arc::clone(names))),
+        function("col_description", &[2], DataType::Utf8, Kind::Description(Arc::clone(names))),
+        function("pg_my_temp_schema", &[0], DataType::Int32, Kind::TemporarySchema(Arc::clone(names))),
         function("pg_size_pretty", &[1], DataType::Utf8, Kind::PrettySize),
         function("pg_encoding_to_char", &[1], DataType::Utf8, Kind::EncodingName),
         function("pg_get_userbyid", &[1], DataType::Utf8, Kind::RoleName(Arc::clone(names))),
@@ -104,8 +110,6 @@ pub(crate) fn of_session(process: i32, names: &Arc<SessionNames>) -> Vec<Arc<Sca
 
 /// Compatibility functions that have no information to return.
 const NO_TEXT: &[(&str, &[usize])] = &[
-    ("obj_description", &[1, 2]),
-    ("col_description", &[2]),
     ("shobj_description", &[2]),
     ("pg_get_partkeydef", &[1]),
     ("pg_get_triggerdef", &[1, 2]),
@@ -131,7 +135,6 @@ const SIZES: &[(&str, &[usize])] = &[
     ("pg_total_relation_size", &[1]),
     ("pg_database_size", &[1]),
     ("pg_indexes_size", &[1]),
-    ("pg_my_temp_schema", &[0]),
     ("txid_current", &[0]),
 ];
 
@@ -245,6 +248,14 @@ impl ScalarUDFImpl for SessionFunction {
                     None => format!("unknown (OID={oid})"),
                 };
                 Arc::new(oids.as_primitive::<Int32Type>().iter().map(|oid| oid.map(name)).collect::<StringArray>())
+            }
+            Kind::Description(names) if self.name == "col_description" => {
+                Arc::new(description::col_description(&names.now(), &args)?)
+            }
+            Kind::Description(names) => Arc::new(description::obj_description(&names.now(), &args)?),
+            Kind::TemporarySchema(names) => {
+                let exists = names.now().definitions.has_schema(TEMPORARY);
+                return Ok(ColumnarValue::Scalar(ScalarValue::from(if exists { schema_oid(TEMPORARY) } else { 0 })));
             }
             Kind::PrettySize => {
                 let sizes = array(0, &DataType::Int64)?;
@@ -379,8 +390,8 @@ fn relation(array: &ArrayRef, names: &SessionNames, must: bool) -> Result<ArrayR
         let found = relations.iter().find(|relation| relation.name == name && is_in(&relation.schema_name));
         match found {
             Some(relation) => Ok(Some(oids.get(relation))),
-            // The OIDs of the catalog relations themselves are never referenced.
-            None if name.starts_with("pg_") || !must => Ok(if must { Some(0) } else { None }),
+            // Only `pg_description` refers to the OIDs of the catalogs themselves.
+            None if name.starts_with("pg_") || !must => Ok(description::catalog_oid(name).or(must.then_some(0))),
             None => Err(external(SqlError::unknown_relation(text))),
         }
     };

@@ -37,6 +37,7 @@ mod skip_errors;
 mod statement;
 mod statement_timeout;
 mod table_lookup;
+mod temporary;
 mod view_progress;
 
 pub use answer::{Answer, CopyFormat, CopyLines, CsvQuoting, Described, RowsTag, TransactionState};

@@ -13,7 +13,7 @@ use daybook_query::{SqlError, to_sql_error};
 use daybook_relation::{TableDefinition, schema_type_of_option};
 use daybook_shards::DefinitionKind;
 use daybook_sql_catalog::{CatalogItem, SqlCatalog};
-use daybook_text::sqlstate;
+use daybook_text::{is_temporary, sqlstate};
 use daybook_types::PartitionId;
 use futures::{StreamExt, TryStreamExt};
 
@@ -56,6 +56,7 @@ impl Readable {
 impl Privileges {
     pub fn allows(&self, operation: Operation, readable: &Readable) -> bool {
         match readable {
+            Readable::Table { name, .. } | Readable::View(name) if is_temporary(name) => true,
             Readable::Table { name, topic, subjects } => {
                 let is_denied =
                     |subject: &String| operation == Operation::Read && self.identity.denies_subjects(subject);
@@ -117,6 +118,10 @@ impl Privileges {
     }
 
     pub fn authorize(&self, operation: Operation, resource: Resource<'_>) -> Result<(), SqlError> {
+        // Only this session has the objects with such names.
+        if resource.resource_type == ResourceType::View && is_temporary(resource.name) {
+            return Ok(());
+        }
         self.identity.authorize(operation, resource).map_err(|denied| permission_denied(&denied))
     }
 

@@ -16,6 +16,7 @@ use crate::execute::write::WrittenRows;
 use crate::functions::set_config::SettingChange;
 use crate::notices::Notices;
 use crate::omitted_records::Reports;
+use crate::temporary::Temporary;
 
 /// Set before a statement's scans are planned; a session runs one statement at a time.
 #[derive(Debug, Default)]
@@ -27,6 +28,7 @@ pub(crate) struct ReadAt {
     pub notices: Notices,
     /// The rows that the open transaction has written.
     pub writes: Mutex<Option<Writes>>,
+    pub temporary: Temporary,
     /// Set during a statement that writes.
     pub written: Mutex<Option<WrittenRows>>,
     /// Whether the query has AS OF, and so does not see `writes`.
@@ -40,7 +42,7 @@ pub(crate) struct ReadAt {
 
 impl ReadAt {
     pub fn definitions(&self, shared: &Shared) -> Arc<SqlCatalog> {
-        self.uncommitted.lock().clone().unwrap_or_else(|| shared.definitions())
+        self.uncommitted.lock().clone().unwrap_or_else(|| self.temporary.add_to(shared.definitions()))
     }
 
     pub fn set(&self, cut: Cut) {

@@ -18,7 +18,7 @@ use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
 use daybook_query::SqlError;
 use daybook_relation::{ColumnOrigin, Relation, RelationTable};
 use daybook_shards::ShardClient;
-use daybook_text::sqlstate;
+use daybook_text::{is_temporary, sqlstate};
 use daybook_types::Lsn;
 use daybook_view::{Snapshot, SnapshotError, ViewHandle};
 use parking_lot::Mutex;
@@ -144,7 +144,11 @@ impl TopicScan {
                     projection.map(<[usize]>::to_vec),
                 )?);
             }
-            uncommitted = self.at.writes.lock().as_ref().and_then(|writes| writes.uncommitted(&definition.topic));
+            let read = self.at.read_writes(&self.shard, definition, |writes| Ok(writes.uncommitted(&definition.topic)));
+            uncommitted = read.map_err(|error| DataFusionError::External(Box::new(error)))?;
+        } else if matches!(&*self.relation, Relation::Table { definition, .. } if is_temporary(&definition.name)) {
+            let error = SqlError::unsupported(format!("{} is temporary, and so has no history", self.relation));
+            return Err(DataFusionError::External(Box::new(error.with_hint("read it in a query without AS OF"))));
         }
 
         let table = RelationTable::new(Arc::clone(&self.relation), self.shard.clone(), self.at.cut())

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use daybook_query::{CreateFunction, SchemaSearch, SqlError};
 use daybook_sql_catalog::SqlCatalog;
-use daybook_text::{PUBLIC, SYSTEM_SCHEMAS, sqlstate, stored_name};
+use daybook_text::{PUBLIC, SYSTEM_SCHEMAS, TEMPORARY, TEMPORARY_PREFIX, sqlstate, stored_name};
 
 use crate::session::Session;
 use crate::settings::Settings;
@@ -17,6 +17,8 @@ use crate::settings::Settings;
 #[derive(Clone, Debug)]
 pub(crate) struct SearchPath {
     pub schemas: Vec<String>,
+    /// Whether `pg_temp` is searched before them. That is so unless the setting lists it.
+    begins_with_temporary: bool,
     definitions: Arc<SqlCatalog>,
 }
 
@@ -35,13 +37,13 @@ impl SearchPath {
             _ => schema_exists(&definitions, &schema).then_some(schema),
         };
 
-        let schemas = items(settings.get("search_path").unwrap_or_default()).filter_map(existing).collect();
-        Self { schemas, definitions }
+        let schemas: Vec<_> = items(settings.get("search_path").unwrap_or_default()).filter_map(existing).collect();
+        Self { begins_with_temporary: !schemas.iter().any(|schema| schema == TEMPORARY), schemas, definitions }
     }
 
     /// The path of stored statements.
     pub fn public(definitions: Arc<SqlCatalog>) -> Self {
-        Self { schemas: vec![PUBLIC.to_owned()], definitions }
+        Self { schemas: vec![PUBLIC.to_owned()], begins_with_temporary: false, definitions }
     }
 
     /// The stored name of a relation. If it does not exist, no definition has the returned name.
@@ -65,7 +67,12 @@ impl SearchPath {
         if self.definitions.split_name(name).0 != PUBLIC {
             return Some(PUBLIC);
         }
-        self.schemas.iter().map(String::as_str).find(|schema| exists(&stored_name(Some(schema), name)))
+        let temporary =
+            (self.begins_with_temporary && self.definitions.get(TEMPORARY_PREFIX).is_some()).then_some(TEMPORARY);
+        temporary
+            .into_iter()
+            .chain(self.schemas.iter().map(String::as_str))
+            .find(|schema| exists(&stored_name(Some(schema), name)))
     }
 
     /// A name that was not found must not reach a schema outside the path.
@@ -93,7 +100,7 @@ impl SchemaSearch for SearchPath {
 }
 
 pub(crate) fn schema_exists(definitions: &SqlCatalog, schema: &str) -> bool {
-    schema == PUBLIC || SYSTEM_SCHEMAS.contains(&schema) || definitions.has_schema(schema)
+    [PUBLIC, TEMPORARY].contains(&schema) || SYSTEM_SCHEMAS.contains(&schema) || definitions.has_schema(schema)
 }
 
 pub(crate) fn unknown_schema(schema: &str) -> SqlError {

@@ -91,6 +91,7 @@ pub(crate) struct Savepoint {
     pub pending: usize,
     pub inputs: usize,
     pub writes: daybook_write::Savepoint,
+    pub temporary: daybook_write::TemporarySavepoint,
     /// `None` if the transaction had not changed any setting.
     pub settings: Option<(Settings, Box<SettingsAtEnd>)>,
 }

@@ -1,6 +1,7 @@
 //! Parses text into statements, without resolving names.
 
 mod alter;
+mod comment;
 mod copy;
 mod cursor;
 mod define;
@@ -26,6 +27,7 @@ use daybook_source::{SourceKind, SourceStatement};
 use daybook_text::{QualifiedName, SpannedToken, Token, TokenCursor, is_keyword, sqlstate, tokenize};
 
 pub(crate) use alter::{Alter, AlterAction};
+pub(crate) use comment::{Comment, CommentTarget};
 pub(crate) use copy::CopyOut;
 pub(crate) use cursor::{Count, CursorStatement};
 pub(crate) use define::{Drop, DropKind};
@@ -36,7 +38,7 @@ pub(crate) use setting::SettingStatement;
 pub(crate) use show::{Show, Shown};
 pub(crate) use source::TableOfSource;
 pub(crate) use subscribe::{Subscribe, SubscribeOptions};
-pub(crate) use table::{NewTable, TableForm, TableOfQuery};
+pub(crate) use table::{Like, NewTable, TableElement, TableForm, TableLike, TableOfQuery};
 pub(crate) use transaction::{Modes, TransactionStatement};
 use write::{TableName, Write};
 
@@ -85,6 +87,8 @@ pub(crate) enum Kind {
         if_not_exists: bool,
         name: String,
     },
+    Comment(Comment),
+    DiscardTemporary,
     Show(Show),
     Refresh(QualifiedName),
     Grant(Grant),
@@ -200,6 +204,7 @@ fn parse(words: TokenCursor<'_>, source_kinds: &[SourceKind]) -> Result<Kind, Sq
         "DROP" if words.sees(&["DROP", "INDEX"]) => alter::drop_index(words),
         "DROP" => Ok(Kind::Drop(Drop::parse(words)?)),
         "ALTER" => Alter::parse(words).map(Kind::Alter),
+        "COMMENT" => Comment::parse(words).map(Kind::Comment),
         "REFRESH" => define::refresh(words),
         "GRANT" | "REVOKE" => Ok(Kind::Grant(Grant::parse(words)?)),
         "SET" | "RESET" => setting::parse(words),
@@ -326,7 +331,10 @@ fn discard(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
     if words.accept(&["ALL"]) {
         return Ok(Kind::Setting(SettingStatement::DiscardAll));
     }
-    if words.accept_any(&["PLANS", "SEQUENCES", "TEMP", "TEMPORARY"]) {
+    if words.accept_any(&["TEMP", "TEMPORARY"]) {
+        return words.expect_end().map(|()| Kind::DiscardTemporary);
+    }
+    if words.accept_any(&["PLANS", "SEQUENCES"]) {
         return Ok(Kind::Nothing { tag: "DISCARD" });
     }
     Err(words.unexpected("ALL"))

@@ -12,7 +12,7 @@ use daybook_relation::{Column, Relation};
 use daybook_shards::Cut;
 use daybook_types::TimestampMs;
 use daybook_value::{NUMERIC, Numeric, Zone};
-use daybook_write::{Destination, Found, KeyHash, Table, Writes, assign, in_background};
+use daybook_write::{Destination, Found, KeyHash, Table, assign, in_background};
 
 use crate::engine::Shared;
 use crate::read_at::ReadAt;
@@ -53,13 +53,14 @@ impl TableLookup {
     pub async fn find(&self, snapshot: Cut, keys: Vec<KeyHash>) -> Result<Found, SqlError> {
         let Self { table, shared, at } = self.clone();
         in_background(move || {
-            let (writes, none) = (at.writes.lock(), Writes::new(Default::default()));
-            writes.as_ref().unwrap_or(&none).find(&table, &shared.key_indexes, &snapshot, &keys)
+            at.read_writes(&shared.shard, &table.definition, |writes| {
+                writes.find(&table, &shared.key_indexes, &snapshot, &keys)
+            })
         })
         .await
     }
 
-    /// See [`Writes::destinations`].
+    /// See [`daybook_write::Writes::destinations`].
     pub async fn destinations(
         &self,
         snapshot: Cut,
@@ -68,9 +69,9 @@ impl TableLookup {
     ) -> Result<Vec<Option<Destination>>, SqlError> {
         let Self { table, shared, at } = self.clone();
         in_background(move || {
-            let writes = at.writes.lock();
-            let none = Writes::new(Default::default());
-            writes.as_ref().unwrap_or(&none).destinations(&table, &shared.key_indexes, &snapshot, &keys, now)
+            at.read_writes(&shared.shard, &table.definition, |writes| {
+                writes.destinations(&table, &shared.key_indexes, &snapshot, &keys, now)
+            })
         })
         .await
     }

@@ -10,6 +10,7 @@ use daybook_shards::{Definition, DefinitionKind, Definitions, ShardClient, conne
 use daybook_sink::{SinkDefinition, unknown_connection};
 use daybook_source::CapturedTable;
 use daybook_text::SqlError;
+use daybook_text::{TEMPORARY_PREFIX, is_temporary};
 use daybook_types::{Lsn, TimestampMs};
 use parking_lot::Mutex;
 
@@ -64,6 +65,33 @@ impl SqlCatalog {
     fn followed_by(&self, stored: Arc<Definitions>) -> Self {
         let items = stored.all().map(|definition| (definition.name.clone(), self.item_of(definition))).collect();
         Self { stored, items }
+    }
+
+    /// This catalog with the temporary definitions of a session. They follow the inputs that other sessions have renamed.
+    pub fn with_temporary(&self, temporary: &[Arc<CatalogItem>]) -> Self {
+        let mut merged = self.clone();
+        for item in temporary {
+            let mut definition = item.stored().clone();
+            for (used, dependency) in definition.uses.iter_mut().zip(&definition.dependencies) {
+                if let Some(input) = self.by_id(dependency.id) {
+                    used.clone_from(&input.name);
+                }
+            }
+
+            let is_same = definition.uses == item.uses;
+            let item = if is_same { Arc::clone(item) } else { Arc::new(CatalogItem::new(definition.clone())) };
+            merged.items.insert(definition.name.clone(), item);
+            Arc::make_mut(&mut merged.stored).restore(definition);
+        }
+        merged
+    }
+
+    /// The schema `pg_temp`, and then its members.
+    pub fn temporary(&self) -> impl Iterator<Item = &Arc<CatalogItem>> {
+        self.items
+            .range(TEMPORARY_PREFIX.to_owned()..)
+            .map(|(_, item)| item)
+            .take_while(|item| is_temporary(&item.name))
     }
 
     /// The definitions as the log has them.

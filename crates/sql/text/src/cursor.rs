@@ -7,7 +7,7 @@ use sqlparser::dialect::PostgreSqlDialect;
 use sqlparser::parser::Parser;
 use sqlparser::tokenizer::Token;
 
-use crate::{QualifiedName, SpannedToken, SqlError, is_keyword, sqlstate};
+use crate::{QualifiedName, SpannedToken, SqlError, TEMPORARY, is_keyword, sqlstate};
 
 /// A cursor over the tokens of one statement.
 #[derive(Clone, Debug)]
@@ -84,6 +84,17 @@ impl<'a> TokenCursor<'a> {
         keywords.iter().any(|keyword| self.accept(&[keyword]))
     }
 
+    /// Consumes `[GLOBAL | LOCAL] TEMP | TEMPORARY`.
+    pub fn accept_temporary(&mut self) -> bool {
+        let mut rest = self.clone();
+        rest.accept_any(&["GLOBAL", "LOCAL"]);
+        let is_next = rest.accept_any(&["TEMP", "TEMPORARY"]);
+        if is_next {
+            *self = rest;
+        }
+        is_next
+    }
+
     pub fn accept_token(&mut self, token: &Token) -> bool {
         let is_next = self.peek().is_some_and(|word| word.token == *token);
         if is_next {
@@ -128,6 +139,17 @@ impl<'a> TokenCursor<'a> {
     pub fn name(&mut self) -> Result<QualifiedName, SqlError> {
         let byte = self.byte();
         self.qualified_name().map(|(schema, name)| QualifiedName { schema, name, byte })
+    }
+
+    /// The name that follows `CREATE TEMPORARY …`. Its schema is `pg_temp`.
+    pub fn temporary_name(&mut self) -> Result<QualifiedName, SqlError> {
+        let name = self.name()?;
+        if name.schema.as_deref().is_some_and(|schema| schema != TEMPORARY) {
+            let message = "cannot create temporary relation in non-temporary schema";
+            let error = SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message).with_hint("omit the schema");
+            return Err(error.at_byte(self.text, name.byte));
+        }
+        Ok(QualifiedName { schema: Some(TEMPORARY.to_owned()), ..name })
     }
 
     /// Reads `[[database.]schema.]name`, and returns the schema and the name.

@@ -4,6 +4,10 @@
 pub const PUBLIC: &str = "public";
 /// The schemas of the catalogs, in which nothing can be created.
 pub const SYSTEM_SCHEMAS: [&str; 3] = ["daybook", "information_schema", "pg_catalog"];
+/// The schema of a session's temporary tables and views (decision 174).
+pub const TEMPORARY: &str = "pg_temp";
+/// The stored name of that schema, and the beginning of those of its members.
+pub const TEMPORARY_PREFIX: &str = "pg_temp.";
 
 /// The name of a relation, an index or a function, as a statement has it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,6 +36,11 @@ pub fn stored_name(schema: Option<&str>, name: &str) -> String {
         None | Some(PUBLIC) => name.to_owned(),
         Some(schema) => format!("{schema}.{name}"),
     }
+}
+
+/// Whether the stored name is that of a temporary object, which the log never has.
+pub fn is_temporary(stored: &str) -> bool {
+    stored.starts_with(TEMPORARY_PREFIX)
 }
 
 /// Formats a schema and a name for a stored statement, where `public` is the default.

@@ -13,7 +13,10 @@ mod token;
 
 pub use cursor::TokenCursor;
 pub use error::SqlError;
-pub use identifier::{PUBLIC, QualifiedName, SYSTEM_SCHEMAS, quote_identifier, quoted, stored_name, written_name};
+pub use identifier::{
+    PUBLIC, QualifiedName, SYSTEM_SCHEMAS, TEMPORARY, TEMPORARY_PREFIX, is_temporary, quote_identifier, quoted,
+    stored_name, written_name,
+};
 pub use name_lists::{parse_dotted, parse_identifiers, parse_name, words_of};
 pub use scope::{NewNames, Scope};
 pub use sqlparser::tokenizer::Token;

@@ -6,6 +6,7 @@
 mod alter;
 mod replacement;
 mod sinks;
+mod temporary;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -61,6 +62,7 @@ impl Draft {
         &self.definitions
     }
 
+    /// Without those of temporary objects.
     pub fn changes(&self) -> impl Iterator<Item = &DefinitionChange> {
         self.changes.iter().map(|change| &**change)
     }
@@ -254,8 +256,9 @@ impl Draft {
     }
 
     fn apply(&mut self, change: DefinitionChange) -> Result<Vec<String>, DraftError> {
+        let is_for_log = temporary::is_for_log(&change)?;
         let freed = Arc::make_mut(&mut self.definitions).change(&change, UNCOMMITTED, TimestampMs::NONE)?;
-        self.changes.push(Arc::new(change));
+        self.changes.extend(is_for_log.then(|| Arc::new(change)));
         Ok(freed)
     }
 

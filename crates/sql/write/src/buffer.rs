@@ -6,6 +6,8 @@ use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use daybook_record::Record;
@@ -15,20 +17,43 @@ use crate::commit::ENTRY_BYTES_MAX;
 use crate::error::unreadable;
 use crate::writes::BATCH_BYTES;
 
+/// A session can have many temporary tables, and keeps them for long.
+const TEMPORARY_MEMORY_BYTES_MAX: usize = 1024 * 1024;
+
 /// Only grows, so a range stays valid for a cursor after a rollback to a savepoint.
 #[derive(Debug)]
 pub(crate) struct Buffer {
     directory: PathBuf,
-    /// The batches that fit in one entry of the log, each with its start.
+    /// The batches that end within `memory_bytes_max`, each with its start.
     first: Vec<(usize, Bytes)>,
     /// The later batches, each at its range.
     file: Option<File>,
     end: usize,
+    memory_bytes_max: usize,
+    /// Includes `end` while the buffer exists.
+    total_bytes: Option<Arc<AtomicUsize>>,
 }
 
 impl Buffer {
     pub fn new(directory: PathBuf) -> Self {
-        Self { directory, first: Vec::new(), file: None, end: 0 }
+        Self { directory, first: Vec::new(), file: None, end: 0, memory_bytes_max: ENTRY_BYTES_MAX, total_bytes: None }
+    }
+
+    /// For a temporary table.
+    pub fn counted(directory: PathBuf, total_bytes: Arc<AtomicUsize>) -> Self {
+        let mut buffer = Self::new(directory);
+        buffer.memory_bytes_max = TEMPORARY_MEMORY_BYTES_MAX;
+        buffer.total_bytes = Some(total_bytes);
+        buffer
+    }
+
+    /// Another buffer of the same temporary table.
+    pub fn empty(&self) -> Self {
+        Self::counted(self.directory.clone(), self.total_bytes.clone().unwrap_or_default())
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        self.end.min(self.memory_bytes_max)
     }
 
     pub fn end(&self) -> usize {
@@ -37,7 +62,7 @@ impl Buffer {
 
     pub fn push(&mut self, batch: Bytes) -> Result<Range<usize>, SqlError> {
         let range = self.end..self.end + batch.len();
-        if range.end > ENTRY_BYTES_MAX {
+        if range.end > self.memory_bytes_max {
             self.spill(&batch).map_err(failed)?;
         } else {
             // A small batch can have a much larger allocation.
@@ -46,12 +71,15 @@ impl Buffer {
         }
 
         self.end = range.end;
+        if let Some(total) = &self.total_bytes {
+            total.fetch_add(range.len(), Ordering::Relaxed);
+        }
         Ok(range)
     }
 
     /// `range` must come from [`Self::push`].
     pub fn batch(&self, range: &Range<usize>) -> Result<Bytes, SqlError> {
-        let Some(file) = self.file.as_ref().filter(|_| range.end > ENTRY_BYTES_MAX) else {
+        let Some(file) = self.file.as_ref().filter(|_| range.end > self.memory_bytes_max) else {
             return Ok(self.first[self.first.partition_point(|(start, _)| *start < range.start)].1.clone());
         };
 
@@ -72,6 +100,14 @@ impl Buffer {
             none => none.insert(tempfile::tempfile_in(&self.directory)?),
         };
         file.write_all_at(batch, self.end as u64)
+    }
+}
+
+impl Drop for Buffer {
+    fn drop(&mut self) {
+        if let Some(total) = &self.total_bytes {
+            total.fetch_sub(self.end, Ordering::Relaxed);
+        }
     }
 }
 

@@ -14,6 +14,7 @@ mod key_map;
 mod reads;
 mod staging;
 mod table;
+mod temporary;
 mod writes;
 
 pub use assign::{assign, assigned_text, type_name};
@@ -24,6 +25,7 @@ pub use key_index::KeyIndexes;
 pub use key_map::{KeyHash, KeySet};
 pub use reads::Reads;
 pub use table::{Encoded, Table};
+pub use temporary::{TemporaryRows, TemporarySavepoint};
 pub use writes::{Found, ROW_BYTES_MAX, Savepoint, Writes};
 
 /// Runs work that blocks or computes for long, in the account of the current statement. It starts at once.

@@ -31,6 +31,18 @@ impl Reads {
         self.copies.entry(target.to_owned()).or_default().add_all(&from);
     }
 
+    /// Adds the topics that an earlier transaction has read, each with the earlier of the two positions.
+    pub fn add_topics_of(&mut self, other: &Self) {
+        for (id, (topic, read_at)) in &other.topics {
+            let (_, known) = self.topics.entry(*id).or_insert_with(|| (Arc::clone(topic), *read_at));
+            *known = (*known).min(*read_at);
+        }
+    }
+
+    pub(crate) fn copied_into(&self, target: &str) -> Option<&DerivedFrom> {
+        self.copies.get(target)
+    }
+
     /// Fails if a topic was erased after it was read. Apply checks that too, but the records are in the WAL by then.
     pub(crate) fn check(&self, erasures: &Erasures) -> Result<(), SqlError> {
         let erased = self.topics.values().find(|(topic, read_at)| erasures.last_of(topic.id) > *read_at);

@@ -81,7 +81,11 @@ pub struct Found {
 impl Writes {
     /// `directory` is for the temporary file.
     pub fn new(directory: PathBuf) -> Self {
-        Self { buffer: Arc::new(Mutex::new(Buffer::new(directory))), topics: Vec::new(), reads: Reads::default() }
+        Self::with_buffer(Buffer::new(directory))
+    }
+
+    pub(crate) fn with_buffer(buffer: Buffer) -> Self {
+        Self { buffer: Arc::new(Mutex::new(buffer)), topics: Vec::new(), reads: Reads::default() }
     }
 
     pub fn create_topic(&mut self, topic: Topic) {
@@ -357,7 +361,10 @@ impl Uncommitted for Overlay {
     }
 }
 
-fn keys_of(buffer: &Buffer, batches: &[(PartitionIndex, Range<usize>)]) -> Result<KeyMap<(u32, u32)>, SqlError> {
+pub(crate) fn keys_of(
+    buffer: &Buffer,
+    batches: &[(PartitionIndex, Range<usize>)],
+) -> Result<KeyMap<(u32, u32)>, SqlError> {
     let mut keys = KeyMap::default();
     for ((_, range), batch) in batches.iter().zip(0..) {
         let records = buffer.records(range)?.into_iter().zip(0..);

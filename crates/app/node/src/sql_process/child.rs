@@ -241,6 +241,7 @@ fn sql_options(settings: &Settings, process_bytes_max: u64) -> SqlOptions {
         user_share_percent: sql.user_share_percent as usize,
         statements_per_user_max: sql.statements_per_user_max as usize,
         subscriptions_per_user_max: sql.subscriptions_per_user_max as usize,
+        temporary_bytes_per_user_max: sql.temporary_bytes_per_user_max.0 as usize,
         temporary_directory: settings.data.clone(),
         source_kinds: source_kinds(),
         connection_kinds: connection_kinds(),

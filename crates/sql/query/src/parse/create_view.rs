@@ -11,7 +11,7 @@ use daybook_text::{
 use crate::parse::as_of::cut_as_of;
 use crate::{SqlError, StoredQuery};
 
-/// `CREATE [OR REPLACE] [MATERIALIZED] VIEW [IF NOT EXISTS] name [(columns)] [WITH (…)] AS SELECT …`.
+/// `CREATE [OR REPLACE] [TEMPORARY | MATERIALIZED] VIEW [IF NOT EXISTS] name [(columns)] [WITH (…)] AS SELECT …`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreateView {
     pub name: String,
@@ -114,12 +114,14 @@ impl CreateView {
         let text = words.text[first..words.remaining().last().map_or(first, |last| last.end)].to_owned();
         words.expect("CREATE")?;
         let or_replace = words.accept(&["OR", "REPLACE"]);
-        let materialized = words.accept(&["MATERIALIZED"]);
+        let is_temporary = words.accept_temporary();
+        let materialized = !is_temporary && words.accept(&["MATERIALIZED"]);
         words.expect("VIEW")?;
         let if_not_exists = words.accept(&["IF", "NOT", "EXISTS"]);
         let head = words.text_since(first).to_owned();
-        let written_name = words.name()?;
-        let (name, name_text) = (written_name.stored(), words.text_since(written_name.byte).to_owned());
+        let name = words.clone().relation_name()?;
+        let written_name = if is_temporary { words.temporary_name()? } else { words.name()? };
+        let name_text = words.text_since(written_name.byte).to_owned();
 
         let has_columns = words.peek().is_some_and(|word| word.token == Token::LParen);
         let columns = if has_columns { Some(words.parenthesized()?.0.to_owned()) } else { None };

@@ -4,7 +4,7 @@
 //! part and print the statement from its parts, so that the others keep their layout and their comments.
 
 use daybook_format::RegistryFormat;
-use daybook_text::{Scope, SqlError, quote_identifier, stored_name, written_name};
+use daybook_text::{Scope, SqlError, TokenCursor, quote_identifier, stored_name, written_name};
 
 use super::format::printed_format;
 use crate::definition::TableDefinition;
@@ -32,6 +32,16 @@ pub(super) struct Parts {
     pub options: Option<String>,
     /// The formats, each with the part of the record that it describes, and the envelope.
     pub clauses: Vec<(Option<Part>, String)>,
+    /// Its text is among the clauses.
+    pub on_commit: Option<OnCommit>,
+}
+
+/// What the end of each transaction does to a temporary table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OnCommit {
+    PreserveRows,
+    DeleteRows,
+    Drop,
 }
 
 impl CreateTable {
@@ -51,6 +61,10 @@ impl CreateTable {
 
     pub fn text(&self) -> &str {
         &self.text
+    }
+
+    pub fn on_commit(&self) -> Option<OnCommit> {
+        self.parts.on_commit
     }
 
     pub fn has_columns(&self) -> bool {
@@ -110,6 +124,21 @@ impl CreateTable {
         new.definition.created = self.definition.created;
         new.definition.scope = self.definition.scope.clone();
         Ok(new)
+    }
+}
+
+impl OnCommit {
+    /// Reads the words after `ON COMMIT`.
+    pub(super) fn read(cursor: &mut TokenCursor<'_>) -> Result<Self, SqlError> {
+        if cursor.accept(&["PRESERVE", "ROWS"]) {
+            Ok(Self::PreserveRows)
+        } else if cursor.accept(&["DELETE", "ROWS"]) {
+            Ok(Self::DeleteRows)
+        } else if cursor.accept(&["DROP"]) {
+            Ok(Self::Drop)
+        } else {
+            Err(cursor.unexpected("PRESERVE ROWS, DELETE ROWS or DROP"))
+        }
     }
 }
 

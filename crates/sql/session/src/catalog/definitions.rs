@@ -1,7 +1,8 @@
 //! `daybook.definitions`: all definitions with their statements.
 
 use datafusion::scalar::ScalarValue;
-use daybook_sql_catalog::UNCOMMITTED;
+use daybook_sql_catalog::{Commented, UNCOMMITTED};
+use daybook_text::is_temporary;
 use daybook_types::Lsn;
 
 use super::system_table::{SystemTable, bigint, moment, number, text, texts, time};
@@ -17,23 +18,28 @@ pub(super) fn definitions(names: &SessionNames) -> SystemTable {
         time("created_at"),
         bigint("altered_lsn"),
         text("id"),
+        text("comment"),
     ];
     let names = names.unchecked();
     let committed = |lsn: Lsn| if lsn == UNCOMMITTED { ScalarValue::Int64(None) } else { number(lsn.0) };
     SystemTable::new(fields, move || {
         let definitions = names.listed_definitions();
-        let rows = definitions.all().filter(|definition| names.privileges.sees(definition)).map(|definition| {
-            vec![
-                texts(definition.name.clone()),
-                texts(definition.kind.to_string()),
-                texts(definition.shown(&names.shared.options.source_kinds)),
-                texts(definition.uses.join(", ")),
-                committed(definition.created),
-                moment(definition.created_at.0),
-                committed(definition.altered),
-                ScalarValue::Utf8((definition.created != UNCOMMITTED).then(|| definition.id.to_string())),
-            ]
-        });
+        let rows = definitions
+            .all()
+            .filter(|definition| names.privileges.sees(definition) && !is_temporary(&definition.name))
+            .map(|definition| {
+                vec![
+                    texts(definition.name.clone()),
+                    texts(definition.kind.to_string()),
+                    texts(definition.shown(&names.shared.options.source_kinds)),
+                    texts(definition.uses.join(", ")),
+                    committed(definition.created),
+                    moment(definition.created_at.0),
+                    committed(definition.altered),
+                    ScalarValue::Utf8((definition.created != UNCOMMITTED).then(|| definition.id.to_string())),
+                    ScalarValue::Utf8(Commented::Definition.comment_in(definition).map(str::to_owned)),
+                ]
+            });
         Ok(rows.collect())
     })
 }

@@ -126,6 +126,7 @@ fn tables(names: &SessionNames) -> SystemTable {
     SystemTable::new(fields, move || {
         let rows = relations.iter().map(|relation| {
             let kind = match relation.kind {
+                RelationKind::Table if relation.schema_name == daybook_text::TEMPORARY => "LOCAL TEMPORARY",
                 RelationKind::Table => "BASE TABLE",
                 // List materialized views too, because some tools only look here.
                 RelationKind::View | RelationKind::MaterializedView | RelationKind::System => "VIEW",

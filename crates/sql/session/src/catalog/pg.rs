@@ -4,6 +4,7 @@ mod activity;
 mod attribute;
 mod class;
 mod cursors;
+pub(crate) mod description;
 mod empty;
 mod empty_queries;
 mod oids;
@@ -29,6 +30,7 @@ pub(super) fn table(names: &SessionNames, name: &str) -> Result<Option<Arc<dyn T
         "pg_class" => Arc::new(class::pg_class(names)),
         "pg_attribute" => Arc::new(attribute::pg_attribute(names)),
         "pg_attrdef" => Arc::new(attribute::pg_attrdef(names)),
+        "pg_description" => Arc::new(description::pg_description(names)),
         "pg_namespace" => Arc::new(small::pg_namespace(names)),
         "pg_database" => Arc::new(small::pg_database(names)),
         "pg_tables" => Arc::new(class::pg_tables(names)),

@@ -91,7 +91,7 @@ pub(crate) fn schemas(names: &SessionNames) -> BTreeSet<String> {
 }
 
 /// The expression after `DEFAULT`, as it was written.
-pub(super) fn default_of(column: &Field) -> Option<&str> {
+pub(crate) fn default_of(column: &Field) -> Option<&str> {
     column.metadata().get(DEFAULT_KEY).map(String::as_str)
 }
 

@@ -113,12 +113,21 @@ fn share(done: u64, of: u64) -> f64 {
 
 pub(super) fn indexes(names: &SessionNames) -> SystemTable {
     let names = names.unchecked();
-    SystemTable::new(vec![text("name"), text("view"), text("columns"), boolean("ready")], move || {
+    SystemTable::new(vec![text("name"), text("view"), text("columns"), boolean("ready"), text("comment")], move || {
         let mut rows = Vec::new();
         for view in names.shared.definitions().all().filter(|view| names.privileges.sees(view)) {
             for (name, columns) in view.indexes() {
                 let is_ready = names.shared.views.view(&view.name).is_some_and(|view| view.has_index(&columns));
-                rows.push(vec![texts(name), texts(view.name.clone()), texts(columns.join(", ")), is_ready.into()]);
+                let comment =
+                    daybook_sql_catalog::Commented::Index(names.definitions.split_name(&name).1).comment_in(view);
+                let comment = ScalarValue::Utf8(comment.map(str::to_owned));
+                rows.push(vec![
+                    texts(name),
+                    texts(view.name.clone()),
+                    texts(columns.join(", ")),
+                    is_ready.into(),
+                    comment,
+                ]);
             }
         }
         Ok(rows)

@@ -6,7 +6,7 @@ use daybook_query::SqlError;
 use daybook_sql_catalog::CatalogItem;
 use daybook_text::sqlstate;
 
-use super::define::refuse_system_name;
+use super::define::refuse_relation_name;
 use super::done;
 use super::pending::Change;
 use crate::Answer;
@@ -26,11 +26,11 @@ impl Session {
             return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is a {}", found.kind)));
         }
 
-        refuse_system_name(name)?;
+        refuse_relation_name(name)?;
         let name = name.clone();
         let change = match alter.action.clone() {
             AlterAction::Rename { to } if to == name && alter.new_schema.is_some() => return Ok(done(tag)),
-            AlterAction::Rename { to } => refuse_system_name(&to).map(|()| Change::Rename { name, to })?,
+            AlterAction::Rename { to } => refuse_relation_name(&to).map(|()| Change::Rename { name, to })?,
             AlterAction::SetOptions(options) => Change::SetOptions { name, options },
             AlterAction::AddColumn { if_not_exists, column, definition } => {
                 if found.relation().is_ok_and(|table| table.schema().index_of(&column).is_ok()) {
@@ -72,6 +72,10 @@ impl Session {
     }
 
     pub(super) fn authorize_alter(&mut self, Alter { name, action, .. }: &Alter) -> Result<(), SqlError> {
+        if daybook_text::is_temporary(name) {
+            return Ok(());
+        }
+
         // Without READ, a user could move a view to a name that it may read.
         if let AlterAction::Rename { to } = action {
             let needed = [(Operation::Read, name), (Operation::Delete, name), (Operation::Create, to)];

@@ -57,6 +57,8 @@ impl Session {
             Kind::Alter(alter) => self.authorize_alter(alter),
             // It is checked when the view of the index is known.
             Kind::DropIndex { .. } => Ok(()),
+            // It is checked when the definition is known.
+            Kind::Comment(_) => Ok(()),
             // Tools send CREATE SCHEMA IF NOT EXISTS before each run, so it is checked only if it has an effect.
             Kind::CreateSchema { .. } => Ok(()),
             Kind::Refresh(name) => privileges.authorize(Operation::Describe, Resource::view(&name.stored())),
@@ -80,6 +82,7 @@ impl Session {
             | Kind::Show(_)
             | Kind::Empty
             | Kind::Setting(_)
+            | Kind::DiscardTemporary
             | Kind::SetRole(_)
             | Kind::Transaction(_)
             | Kind::Nothing { .. } => Ok(()),
@@ -113,7 +116,8 @@ impl Session {
         let Some(kind) = trial.get(name).map(|found| found.kind) else { return Ok(()) };
         let dropped = Definitions::drop(&mut trial, &DropDefinition { kind, name: name.to_owned(), cascade: true });
         let identity = &self.privileges.identity;
-        for view in dropped.iter().flatten().filter_map(|name| definitions.get(name)).map(|found| resource_of(found)) {
+        let permanent = dropped.iter().flatten().filter(|name| !daybook_text::is_temporary(name));
+        for view in permanent.filter_map(|name| definitions.get(name)).map(|found| resource_of(found)) {
             if cascade && identity.authorize(Operation::Delete, view).is_err() {
                 let message =
                     format!("permission denied: \"{name}\" is used by a view or sink that this user may not drop");

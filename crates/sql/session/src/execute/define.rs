@@ -10,7 +10,7 @@ use daybook_command::{
 use daybook_query::{CreateView, QueryContext, SqlError, StoredQuery};
 use daybook_relation::{CreateTable, Inferred, Relation, TableDefinition, with_schema_ids};
 use daybook_sql_catalog::stored_text;
-use daybook_text::sqlstate;
+use daybook_text::{TEMPORARY_PREFIX, is_temporary, sqlstate};
 use daybook_types::Lsn;
 
 use crate::define_error::{propose, refusal};
@@ -29,6 +29,9 @@ use crate::{Answer, TransactionState};
 impl Session {
     /// Creates a table over a topic that is not its own.
     pub(super) async fn create_table(&mut self, text: &str, name: &str) -> Result<Answer, SqlError> {
+        if is_temporary(name) {
+            return Err(crate::temporary::without_topic());
+        }
         let table = self.resolved_table(&CreateTable::parse(text)?, name)?;
         self.privileges.authorize(Operation::Create, Resource::view(&table.definition.name))?;
         self.authorize_inputs(vec![Readable::Topic(table.definition.topic.clone())])?;
@@ -74,7 +77,7 @@ impl Session {
 
     pub(super) async fn create_view(&mut self, view: &CreateView) -> Result<Answer, SqlError> {
         let tag = if view.materialized { "CREATE MATERIALIZED VIEW" } else { "CREATE VIEW" };
-        refuse_system_name(&view.name)?;
+        if view.materialized { refuse_system_name(&view.name) } else { refuse_relation_name(&view.name) }?;
         let moved = |error: SqlError| match view.select_offset {
             Some(offset) => error.moved_by(offset),
             None => SqlError { position: None, ..error },
@@ -308,6 +311,11 @@ impl Session {
 
 pub(super) fn skipped(tag: &str, name: &str) -> Answer {
     Answer::Done { tag: tag.to_owned(), notice: Some(format!("relation \"{name}\" already exists, skipping")) }
+}
+
+/// For a table or a view, which can be temporary.
+pub(super) fn refuse_relation_name(name: &str) -> Result<(), SqlError> {
+    refuse_system_name(name.strip_prefix(TEMPORARY_PREFIX).unwrap_or(name))
 }
 
 pub(super) fn refuse_system_name(name: &str) -> Result<(), SqlError> {

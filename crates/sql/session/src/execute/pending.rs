@@ -10,8 +10,8 @@ use daybook_command::{
     AlterDefinition, ChangeDefinitions, CreateDefinition, DefinitionChange, DefinitionRefusal, DropDefinition,
 };
 use daybook_query::SqlError;
-use daybook_sql_catalog::{SqlCatalog, UNCOMMITTED};
-use daybook_text::sqlstate;
+use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
+use daybook_text::{is_temporary, sqlstate};
 use daybook_types::{Lsn, TimestampMs};
 use daybook_view::{Draft, DraftError};
 
@@ -19,6 +19,7 @@ use super::write::RowChanges;
 use crate::TransactionState;
 use crate::define_error::refusal;
 use crate::session::Session;
+use crate::temporary::definitions_after_commit;
 
 /// Each change keeps a copy of the map of definitions.
 const CHANGES_MAX: usize = 256;
@@ -93,13 +94,17 @@ pub(crate) struct Pending {
 
 impl Session {
     /// Proposes the change, or keeps it for COMMIT if a transaction is open.
-    pub(super) async fn change(&mut self, change: Change) -> Result<Outcome, SqlError> {
+    pub(crate) async fn change(&mut self, change: Change) -> Result<Outcome, SqlError> {
         let drops_rows = matches!(&change, Change::Drop(drop) if self.may_drop_topics(drop));
         if drops_rows {
             self.refuse_serializable()?;
         }
         if self.transaction.state != TransactionState::Idle {
             return self.defer(change);
+        }
+
+        if self.involves_temporary(&change) {
+            return self.commit_alone(change).await;
         }
 
         let applied = match change {
@@ -114,14 +119,28 @@ impl Session {
                 self.refuse_dropped_loss(&[DefinitionChange::Drop(drop.clone())]).await?;
                 self.propose_until_stage(drop).await?
             }
-            other => {
-                let (outcome, pending) = (self.defer(other)?, self.take_pending(0));
-                return self.commit_pending(pending).await.map(|()| outcome);
-            }
+            other => return self.commit_alone(other).await,
         };
         let Some((lsn, outcome)) = applied else { return Ok(Ok(Vec::new())) };
         self.saw(lsn).await;
         Ok(outcome)
+    }
+
+    async fn commit_alone(&mut self, change: Change) -> Result<Outcome, SqlError> {
+        let (outcome, pending) = (self.defer(change)?, self.take_pending(0));
+        self.commit_pending(pending).await.map(|()| outcome)
+    }
+
+    /// Such a creation or drop needs a draft, because the log does not know the temporary objects.
+    fn involves_temporary(&self, change: &Change) -> bool {
+        match change {
+            _ if !self.at.temporary.is_used() => false,
+            Change::Create(create) => create.uses.iter().chain([&create.name]).any(|name| is_temporary(name)),
+            Change::Drop(drop) => {
+                self.definitions().dependents(&drop.name).iter().chain([&drop.name]).any(|name| is_temporary(name))
+            }
+            _ => false,
+        }
     }
 
     /// The changes of the open transaction.
@@ -147,6 +166,7 @@ impl Session {
             draft.annotate(owner).map_err(|error| self.draft_error(error))?;
         }
 
+        self.check_temporary_definitions(draft.definitions())?;
         self.transaction.pending.push(Pending { change, draft, allows_data_loss: self.settings.allows_data_loss() });
         self.publish_pending();
         Ok(Ok(dropped))
@@ -174,8 +194,18 @@ impl Session {
 
         // In this order, a denial applies to a renamed relation at every moment.
         self.copy_rules(&moved, Permission::Deny).await?;
+        let temporary = self.temporary_after(&pending)?;
         self.write_changes(pending, rows).await?;
+        self.at.temporary.commit(temporary);
         self.copy_rules(&moved, Permission::Allow).await
+    }
+
+    /// `None` if the temporary definitions stay as they are.
+    fn temporary_after(&self, pending: &[Pending]) -> Result<Option<Vec<Arc<CatalogItem>>>, SqlError> {
+        let Some(last) = pending.last().filter(|_| self.at.temporary.is_used()) else { return Ok(None) };
+        let mut draft = last.draft.clone();
+        draft.finish().map_err(|error| self.draft_error(error))?;
+        Ok(definitions_after_commit(draft.definitions()))
     }
 
     async fn write_changes(&mut self, pending: Vec<Pending>, mut rows: RowChanges) -> Result<(), SqlError> {
@@ -183,6 +213,10 @@ impl Session {
             return self.commit_rows(rows, None).await;
         };
         draft.finish().map_err(|error| self.draft_error(error))?;
+        if draft.changes().next().is_none() {
+            return self.commit_rows(rows, None).await;
+        }
+
         let mut expected = self.validate(&pending, &draft)?;
         if pending.iter().any(|each| matches!(each.change, Change::Drop(_)) && !each.allows_data_loss) {
             let changes: Vec<_> = draft.changes().cloned().collect();
@@ -225,7 +259,7 @@ impl Session {
 
     /// Checks the draft against the current definitions and rights. Returns the definitions that it relies on.
     fn validate(&self, pending: &[Pending], draft: &Draft) -> Result<BTreeMap<String, Lsn>, SqlError> {
-        let mut trial = SqlCatalog::clone(&self.definitions());
+        let mut trial = SqlCatalog::clone(&self.shared.definitions());
         let expected = draft.expected(&trial).map_err(|error| refusal(&error))?;
         self.authorize_changes(pending)?;
 

@@ -3,7 +3,7 @@
 use daybook_auth::{Operation, Resource};
 use daybook_command::{CreateDefinition, DefinitionKind, DefinitionRefusal};
 use daybook_query::SqlError;
-use daybook_text::{PUBLIC, SYSTEM_SCHEMAS, quoted, sqlstate};
+use daybook_text::{PUBLIC, SYSTEM_SCHEMAS, TEMPORARY, quoted, sqlstate};
 
 use super::define::refuse_system_name;
 use crate::Answer;
@@ -47,7 +47,9 @@ impl Session {
 
     pub(super) fn check_dropped_schemas(&self, names: &[String]) -> Result<(), SqlError> {
         let mut schemas = names.iter().map(|name| name.trim_end_matches('.'));
-        if let Some(schema) = schemas.find(|schema| *schema == PUBLIC || SYSTEM_SCHEMAS.contains(schema)) {
+        if let Some(schema) =
+            schemas.find(|schema| [PUBLIC, TEMPORARY].contains(schema) || SYSTEM_SCHEMAS.contains(schema))
+        {
             let message = format!("cannot drop schema \"{schema}\", because the system requires it");
             return Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message));
         }

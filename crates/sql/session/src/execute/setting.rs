@@ -62,6 +62,7 @@ impl Session {
                 self.settings_changed();
                 self.prepared.clear();
                 self.cursors.clear();
+                self.remove_temporary();
                 Ok(done("DISCARD ALL"))
             }
         }

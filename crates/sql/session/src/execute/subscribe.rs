@@ -58,6 +58,11 @@ impl Session {
             return Err(SqlError::unsupported("a SUBSCRIBE cannot have parameters")
                 .with_hint("write the values into the query"));
         }
+        if let Some(name) = planned.uses.definitions.iter().find(|name| daybook_text::is_temporary(name)) {
+            return Err(SqlError::unsupported(format!("a SUBSCRIBE cannot read \"{name}\", which is temporary"))
+                .with_hint("subscribe to permanent tables and views"));
+        }
+
         let selected = Selection::of(&subscribe.select, &self.context().with_names(Arc::new(self.names())));
         let mut uses = planned.uses.clone();
         let (view, selection, temporary) = match selected {

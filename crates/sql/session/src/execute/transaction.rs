@@ -1,11 +1,11 @@
 //! Transaction control and modes. Within a transaction block, all statements read at the same LSN.
 
-use daybook_text::sqlstate;
+use daybook_text::{is_temporary, sqlstate};
 use daybook_write::Writes;
 
 use crate::execute::done;
 use crate::session::{Savepoint, Session, Transaction};
-use crate::statement::{Effect, Modes, TransactionStatement};
+use crate::statement::{Effect, Kind, Modes, TransactionStatement};
 use crate::{Answer, SqlError, Statement, TransactionState};
 
 /// Savepoints that may be open at a time.
@@ -82,7 +82,15 @@ impl Session {
                 let (pending, inputs) = (self.transaction.pending.len(), self.transaction.inputs.len());
                 let writes = self.at.writes.lock().as_ref().map(Writes::savepoint).unwrap_or_default();
                 let settings = self.settings_at_end.clone().map(|at_end| (self.settings.clone(), at_end));
-                self.transaction.savepoints.push(Savepoint { name: name.clone(), pending, inputs, writes, settings });
+                let temporary = self.at.temporary.rows.lock().savepoint();
+                self.transaction.savepoints.push(Savepoint {
+                    name: name.clone(),
+                    pending,
+                    inputs,
+                    writes,
+                    temporary,
+                    settings,
+                });
                 Ok(done("SAVEPOINT"))
             }
             TransactionStatement::Release(name) => {
@@ -93,8 +101,9 @@ impl Session {
             TransactionStatement::RollbackTo(name) => {
                 let at = self.savepoint(name)?;
                 self.transaction.savepoints.truncate(at + 1);
-                let Savepoint { pending, inputs, writes, .. } = self.transaction.savepoints[at];
+                let Savepoint { pending, inputs, writes, temporary, .. } = self.transaction.savepoints[at];
                 self.at.writes.lock().as_mut().map_or(Ok(()), |all| all.roll_back(writes))?;
+                self.at.temporary.rows.lock().roll_back(temporary);
                 self.take_pending(pending);
                 self.transaction.inputs.truncate(inputs);
                 self.transaction.state = TransactionState::Open;
@@ -151,6 +160,12 @@ impl Session {
         if !effect.writes() || !self.is_read_only() {
             return Ok(());
         }
+        if let Kind::Write(write) | Kind::CopyIn(write, _) = &*statement.kind
+            && is_temporary(&self.search_path().resolve(write.table.0.as_deref(), &write.table.1))
+        {
+            return Ok(());
+        }
+
         let message = format!("cannot execute {} in a read-only transaction", statement.verb());
         Err(SqlError::new(sqlstate::READ_ONLY_SQL_TRANSACTION, message)
             .with_hint("use a transaction that is not READ ONLY and does not begin with AS OF"))
@@ -196,6 +211,7 @@ impl Session {
         self.cursors.retain(|_, cursor| cursor.is_held());
         self.take_pending(0);
         *self.at.writes.lock() = None;
+        self.at.temporary.roll_back();
         self.transaction = Transaction::idle();
     }
 }

@@ -3,6 +3,7 @@
 mod commit;
 mod copy_in;
 mod create_table;
+mod like;
 mod plan;
 mod reads;
 mod rows;
@@ -14,7 +15,7 @@ use std::time::{Duration, Instant};
 use datafusion::scalar::ScalarValue;
 use daybook_auth::{Operation, Resource};
 use daybook_shards::{Cut, DefinitionKind};
-use daybook_text::sqlstate;
+use daybook_text::{is_temporary, sqlstate};
 use daybook_write::{Table, Writes};
 
 pub(super) use self::commit::RowChanges;
@@ -106,6 +107,10 @@ impl Session {
     async fn truncate(&mut self, names: &[TableName]) -> Result<Answer, SqlError> {
         for name in names {
             let table = self.target(name, None)?;
+            if is_temporary(&table.definition.name) {
+                self.at.temporary.rows.lock().truncate(&table.definition.topic)?;
+                continue;
+            }
             if table.definition.is_keyed() {
                 self.write_rows(&Write::new(name.clone(), WriteAction::Modify(Modification::default())), &[]).await?;
                 continue;
@@ -141,7 +146,9 @@ impl Session {
             return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("cannot change {} \"{name}\"", found.kind))
                 .with_hint("write to a table"));
         };
-        self.privileges.authorize(Operation::Write, Resource::topic(&definition.topic))?;
+        if !is_temporary(&name) {
+            self.privileges.authorize(Operation::Write, Resource::topic(&definition.topic))?;
+        }
 
         match known.filter(|known| known.definition == *definition) {
             Some(known) => Ok(Arc::clone(known)),
@@ -176,7 +183,7 @@ impl Session {
         Ok(self.transaction.snapshot.insert(self.shared.shard.cut()).clone())
     }
 
-    fn with_writes<T>(&self, change: impl FnOnce(&mut Writes) -> T) -> T {
+    pub(crate) fn with_writes<T>(&self, change: impl FnOnce(&mut Writes) -> T) -> T {
         change(
             self.at.writes.lock().get_or_insert_with(|| Writes::new(self.shared.options.temporary_directory.clone())),
         )

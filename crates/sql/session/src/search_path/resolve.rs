@@ -3,17 +3,20 @@
 
 use std::sync::Arc;
 
+use daybook_command::DefinitionKind;
 use daybook_query::{
     CreateFunction, CreateView, SchemaSearch, SqlError, StoredQuery, build, parse_expression, scope_in_path,
 };
 use daybook_relation::CreateTable;
 use daybook_sink::{SinkAction, SinkDefinition, SinkInput, SinkStatement};
-use daybook_text::{PUBLIC, QualifiedName, SYSTEM_SCHEMAS, Scope, sqlstate, stored_name};
+use daybook_text::{PUBLIC, QualifiedName, SYSTEM_SCHEMAS, Scope, TEMPORARY, is_temporary, sqlstate, stored_name};
 
 use super::{SearchPath, schema_exists, unknown_schema};
 use crate::Statement;
 use crate::session::Session;
-use crate::statement::{Alter, AlterAction, Drop, DropKind, Grant, Kind, NewTable, TableOfSource};
+use crate::statement::{
+    Alter, AlterAction, Comment, CommentTarget, Drop, DropKind, Grant, Kind, NewTable, TableOfSource,
+};
 
 impl Session {
     /// `None` for the statements whose names are resolved when they are planned.
@@ -24,6 +27,13 @@ impl Session {
 
     /// Gives the statement of a new table its resolved `name`, and the scope of its defaults.
     pub(crate) fn resolved_table(&self, table: &CreateTable, name: &str) -> Result<CreateTable, SqlError> {
+        if table.on_commit().is_some() && !is_temporary(name) {
+            let message = "ON COMMIT can only be used on temporary tables";
+            return Err(
+                SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message).with_hint("use CREATE TEMPORARY TABLE")
+            );
+        }
+
         let path = self.search_path();
         let mut table = table.with_name(path.definitions.split_name(name))?;
 
@@ -50,6 +60,7 @@ impl Session {
             }),
             Kind::Sink(SinkStatement { name, action: SinkAction::Create { definition, if_not_exists, relation } }) => {
                 let definition = Box::new(self.resolved_sink(definition, relation.as_ref()));
+                refuse_temporary_input(&definition)?;
                 let action = SinkAction::Create { definition, if_not_exists: *if_not_exists, relation: None };
                 Kind::Sink(SinkStatement { name: name.clone(), action })
             }
@@ -64,6 +75,15 @@ impl Session {
             Kind::Alter(alter) => Kind::Alter(path().alter(alter, text)?),
             Kind::DropIndex { if_exists, name } => {
                 Kind::DropIndex { if_exists: *if_exists, name: QualifiedName::exact(path().index(name)) }
+            }
+            Kind::Comment(comment) => {
+                let name = match comment.target {
+                    CommentTarget::Index => path().index(&comment.name),
+                    ref other => {
+                        path().existing(&comment.name, *other == CommentTarget::Definition(DefinitionKind::Function))
+                    }
+                };
+                Kind::Comment(Comment { name: QualifiedName::exact(name), ..comment.clone() })
             }
             Kind::Drop(drop) => {
                 let are_functions = matches!(drop.kind, DropKind::Function | DropKind::Aggregate);
@@ -104,6 +124,16 @@ impl Session {
     fn can_store(&self, scope: &Scope) -> bool {
         scope.is_empty() || self.shared.views.stores_attributes()
     }
+}
+
+/// A sink is planned without the temporary objects, so this only gives a clearer error.
+fn refuse_temporary_input(sink: &SinkDefinition) -> Result<(), SqlError> {
+    let is_named = matches!(&sink.input, SinkInput::Relation(name) if is_temporary(name));
+    if is_named || sink.scope.relations.values().any(|schema| schema == TEMPORARY) {
+        return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, "a sink cannot read a temporary table or view")
+            .with_hint("copy the rows into a permanent table"));
+    }
+    Ok(())
 }
 
 impl SearchPath {

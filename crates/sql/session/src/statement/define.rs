@@ -44,8 +44,14 @@ pub(crate) fn create(mut words: TokenCursor<'_>, source_kinds: &[SourceKind]) ->
     let whole = words.clone();
     words.expect("CREATE")?;
     let or_replace = words.accept(&["OR", "REPLACE"]);
+    if words.accept_temporary() {
+        if words.sees(&["VIEW"]) {
+            return CreateView::parse_words(whole).map(Kind::CreateView);
+        }
+        return words.expect("TABLE").and_then(|()| table(words, or_replace, true));
+    }
     if words.accept(&["TABLE"]) {
-        return table(words, or_replace);
+        return table(words, or_replace, false);
     }
     if words.accept_any(&["FUNCTION", "AGGREGATE"]) {
         return Ok(Kind::CreateFunction(Box::new(CreateFunction::parse_words(whole)?)));
@@ -66,7 +72,7 @@ pub(crate) fn create(mut words: TokenCursor<'_>, source_kinds: &[SourceKind]) ->
     let at = words.byte();
     let what = words.peek().map(|word| word.token.to_string().to_uppercase()).unwrap_or_default();
     let hint = match what.as_str() {
-        "TEMP" | "TEMPORARY" | "UNLOGGED" => "use CREATE VIEW or a WITH clause instead of a temporary table",
+        "UNLOGGED" => "use CREATE TABLE or CREATE TEMPORARY TABLE",
         "INDEX" | "UNIQUE" => "use CREATE INDEX on a materialized view; a view cannot refuse duplicates",
         "DATABASE" => "there is one database, daybook; use CREATE SCHEMA",
         "USER" | "ROLE" => "run `daybook user create`, then use GRANT",
@@ -88,7 +94,7 @@ pub(crate) fn refresh(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
     Ok(Kind::Refresh(name))
 }
 
-fn table(words: TokenCursor<'_>, or_replace: bool) -> Result<Kind, SqlError> {
+fn table(words: TokenCursor<'_>, or_replace: bool, is_temporary: bool) -> Result<Kind, SqlError> {
     let at = words.byte();
     let unsupported =
         |message: &str, hint: &str| Err(SqlError::unsupported(message).with_hint(hint).at_byte(words.text, at));
@@ -105,10 +111,10 @@ fn table(words: TokenCursor<'_>, or_replace: bool) -> Result<Kind, SqlError> {
             .any(|pair| is_keyword(&pair[0].token, keywords[0]) && is_keyword(&pair[1].token, keywords[1]))
     };
     let is_query = crate::statement::write::until(&mut words.clone(), &[&["AS"]]).len() < words.remaining().len();
-    if has(["FROM", "SOURCE"]) && !is_query {
+    if has(["FROM", "SOURCE"]) && !is_query && !is_temporary {
         return Ok(Kind::TableOfSource(TableOfSource::parse(words)?));
     }
-    Ok(Kind::CreateTable(Box::new(super::NewTable::parse(words)?)))
+    Ok(Kind::CreateTable(Box::new(super::NewTable::parse(words, is_temporary)?)))
 }
 
 impl Drop {

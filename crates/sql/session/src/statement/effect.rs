@@ -41,6 +41,7 @@ impl Statement {
             Kind::Empty
             | Kind::Nothing { .. }
             | Kind::Setting(_)
+            | Kind::DiscardTemporary
             | Kind::SetRole(_)
             | Kind::Transaction(_)
             | Kind::Prepare { .. } => Effect::Session,
@@ -67,6 +68,7 @@ impl Statement {
             Kind::Write(_)
             | Kind::CopyIn(..)
             | Kind::Truncate(_)
+            | Kind::Comment(_)
             | Kind::Drop(_)
             | Kind::Alter(_)
             | Kind::DropIndex { .. } => Effect::Changes,

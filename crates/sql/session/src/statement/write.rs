@@ -295,7 +295,7 @@ fn clause<'a>(words: &mut TokenCursor<'a>, keyword: &str, ends: &[&[&str]]) -> O
 }
 
 /// Also stops at a parenthesis that it has not opened.
-fn take<'a>(words: &mut TokenCursor<'a>, is_end: impl Fn(&TokenCursor<'a>) -> bool) -> &'a [SpannedToken] {
+pub(super) fn take<'a>(words: &mut TokenCursor<'a>, is_end: impl Fn(&TokenCursor<'a>) -> bool) -> &'a [SpannedToken] {
     let (all, mut depth, mut continues) = (words.remaining(), 0_usize, false);
     while let Some(word) = words.peek().filter(|_| depth > 0 || continues || !is_end(words)) {
         match word.token {

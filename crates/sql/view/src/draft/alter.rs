@@ -7,7 +7,7 @@ use daybook_command::{DefinitionChange, DefinitionRefusal};
 use daybook_query::{SqlError, StoredQuery};
 use daybook_relation::refuse_renamed_fields;
 use daybook_shards::{Definition, DefinitionKind};
-use daybook_sql_catalog::{Binding, CatalogItem};
+use daybook_sql_catalog::{Binding, CatalogItem, Commented};
 use daybook_text::{NewNames, sqlstate, stored_name};
 
 use super::{Draft, DraftError};
@@ -187,7 +187,13 @@ impl Draft {
         let mut binding = Binding::of(&old);
 
         binding.indexes.remove(name);
-        self.store(&old, binding.text(old.text_without_binding()), old.uses.clone())
+        self.store(&old, binding.text(old.text_without_binding()), old.uses.clone())?;
+        self.remove_comment(&old, Commented::Index(self.definitions.split_name(name).1))
+    }
+
+    /// For a part that `definition` no longer has. A later part with the same name must not get its comment.
+    pub fn remove_comment(&mut self, definition: &CatalogItem, part: Commented<'_>) -> Result<(), DraftError> {
+        if part.comment_in(definition).is_some() { self.annotate(part.change(&definition.name, None)) } else { Ok(()) }
     }
 
     /// The view that has an index with this name.

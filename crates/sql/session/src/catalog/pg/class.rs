@@ -110,7 +110,7 @@ fn class_row(relation: &RelationInfo, oids: &Oids) -> Row {
         int(0),
         flag(!relation.key.is_empty()),
         flag(false),
-        texts("p"),
+        texts(if relation.schema_name == daybook_text::TEMPORARY { "t" } else { "p" }),
         texts(kind(relation)),
         ScalarValue::Int16(Some(columns)),
         ScalarValue::Int16(Some(0)),

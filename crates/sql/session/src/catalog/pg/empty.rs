@@ -5,12 +5,11 @@ use datafusion::arrow::datatypes::{DataType, Field};
 use super::oids::oid;
 use crate::catalog::system_table::{SystemTable, boolean, integer, text};
 
-const TABLES: [(&str, &str); 32] = [
+const TABLES: [(&str, &str); 31] = [
     (
         "pg_proc",
         "oid:oid proname oid:pronamespace oid:proowner oid:prolang prokind provolatile bool:proretset int:pronargs oid:prorettype proargtypes proallargtypes proargmodes proargnames prosrc probin bool:prosecdef bool:proleakproof bool:proisstrict proparallel proacl",
     ),
-    ("pg_description", "oid:objoid oid:classoid int:objsubid description"),
     ("pg_shdescription", "oid:objoid oid:classoid description"),
     ("pg_enum", "oid:oid oid:enumtypid enumsortorder enumlabel"),
     ("pg_range", "oid:rngtypid oid:rngsubtype oid:rngmultitypid oid:rngcollation"),

@@ -16,6 +16,7 @@ use crate::SqlError;
 use crate::define_error::{propose, refusal};
 use crate::execute::audit::AuditedChange;
 use crate::session::Session;
+use crate::temporary::Committing;
 
 /// What a transaction changes besides definitions.
 #[derive(Default)]
@@ -76,6 +77,7 @@ impl Session {
             (std::mem::take(&mut self.transaction.inputs), std::mem::take(&mut self.transaction.rights));
         let writes = self.at.writes.lock().take();
         let rows = RowChanges { writes, snapshot: self.transaction.snapshot.take(), ..RowChanges::default() };
+        let _committing = Committing::begin(&self.at);
         self.discard_work();
 
         self.privileges.authorize_reads(&inputs)?;

@@ -7,7 +7,7 @@ use daybook_catalog::{Topic, topic_config};
 use daybook_command::{CreateDefinition, DefinitionKind, DefinitionRefusal};
 use daybook_relation::{CreateTable, OwnTopic, TableDefinition};
 use daybook_sql_catalog::stored_text;
-use daybook_text::sqlstate;
+use daybook_text::{is_temporary, sqlstate};
 use daybook_types::{TopicId, TopicName};
 use daybook_write::{ROW_BYTES_MAX, assign, type_name};
 
@@ -15,12 +15,13 @@ use super::commit::{freed_topics, own_topic};
 use super::plan::Query;
 use super::rows::Run;
 use crate::define_error::refusal;
-use crate::execute::define::{refuse_system_name, skipped};
+use crate::execute::define::{refuse_relation_name, skipped};
 use crate::execute::done;
 use crate::privileges::Readable;
 use crate::session::Session;
 use crate::statement::write::{InsertSource, OnConflict, Write, WriteAction};
 use crate::statement::{NewTable, TableForm, TableOfQuery};
+use crate::temporary::temporary_topic;
 use crate::{Answer, RowsTag, SqlError};
 
 const TAG: &str = "CREATE TABLE";
@@ -29,7 +30,7 @@ impl Session {
     pub(super) async fn create_table_and_topic(&mut self, text: &str, table: &NewTable) -> Result<Answer, SqlError> {
         let NewTable { name, if_not_exists, form, .. } = table;
         self.privileges.authorize(Operation::Create, Resource::view(name))?;
-        refuse_system_name(name)?;
+        refuse_relation_name(name)?;
         match self.definitions().get(name).map(|found| found.kind) {
             Some(DefinitionKind::Table) if *if_not_exists => return Ok(skipped(TAG, name)),
             Some(kind) => return Err(refusal(&DefinitionRefusal::Exists { kind, name: name.clone() })),
@@ -37,7 +38,9 @@ impl Session {
         }
 
         let TableForm::Result(TableOfQuery { head, names, clauses, query, has_data }) = form else {
-            let statement = self.resolved_table(&CreateTable::parse(text)?, name)?;
+            let statement =
+                if let TableForm::Like(like) = form { self.table_like(like)? } else { CreateTable::parse(text)? };
+            let statement = self.resolved_table(&statement, name)?;
             return self.define_with_topic(&statement).await.map(|_| done(TAG));
         };
         let query = Query::new(query.clone());
@@ -71,19 +74,25 @@ impl Session {
 
     /// Returns an insert into the new table.
     async fn define_with_topic(&mut self, statement: &CreateTable) -> Result<Run, SqlError> {
+        let temporary =
+            is_temporary(&statement.definition.name).then(|| temporary_topic(&statement.definition)).transpose()?;
         let statement = self.with_schemas(statement)?;
         let table = statement.definition.clone();
         let options =
             table.own_topic.as_deref().ok_or_else(|| SqlError::syntax("FROM TOPIC cannot be combined with AS"))?;
-        let topic = self.choose_topic(&table, options)?;
+        let topic = temporary.map_or_else(|| self.choose_topic(&table, options), Ok)?;
         let configs = configs(&table, options)?;
 
         let statement = if options.is_named { statement } else { statement.with_topic(topic.as_str())? };
         let text = stored_text(statement.text(), &table.scope);
         let create = CreateDefinition { kind: DefinitionKind::Table, name: table.name.clone(), text, uses: vec![] };
         self.create(create, false, TAG, None).await?;
-        let topic = Topic::new(TopicId(uuid::Uuid::new_v4()), topic, options.partitions, configs);
-        self.with_writes(|writes| writes.create_topic(topic));
+        if is_temporary(&table.name) {
+            self.create_temporary_rows(&table, topic);
+        } else {
+            let topic = Topic::new(TopicId(uuid::Uuid::new_v4()), topic, options.partitions, configs);
+            self.with_writes(|writes| writes.create_topic(topic));
+        }
 
         // A table that cannot be written, or an invalid default, is reported now.
         let run = self.start_run(&insert(table.name), &[]).await?;

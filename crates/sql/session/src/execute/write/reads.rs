@@ -125,7 +125,9 @@ impl Session {
 
         let catalog = self.shared.shard.catalog();
         let target = run.plan.table.definition.topic.as_str();
-        self.with_writes(|writes| {
+        let earlier = self.at.temporary.rows.lock().trace(&mut from);
+        self.change_writes(&run.plan.table.definition, |writes| {
+            writes.reads.add_topics_of(&earlier);
             let names = from.iter().map(|(topic, ..)| topic).chain(reads_own_rows.then_some(target));
             names.filter_map(|name| catalog.topic(name)).for_each(|topic| writes.reads.add_topic(topic, began_at));
 
@@ -134,7 +136,6 @@ impl Session {
             if !from.is_empty() {
                 writes.reads.add_copy(target, from);
             }
-        });
-        Ok(())
+        })
     }
 }

@@ -10,7 +10,7 @@ use datafusion::scalar::ScalarValue;
 use daybook_auth::Operation;
 use daybook_query::to_sql_error;
 use daybook_relation::RecordEncoder;
-use daybook_text::sqlstate;
+use daybook_text::{is_temporary, sqlstate};
 use daybook_types::TimestampMs;
 use daybook_value::Zone;
 use daybook_write::{Encoded, Found, KeyHash, KeySet, RowError, assign, assigned_text};
@@ -74,7 +74,11 @@ impl Session {
 
     pub(super) async fn start_run(&mut self, write: &Write, parameters: &[ScalarValue]) -> Result<Run, SqlError> {
         let plan = self.write_plan(write)?;
-        self.require(Operation::Write, &plan.table.definition.topic)?;
+        if is_temporary(&plan.table.definition.name) {
+            self.prepare_temporary_write(&plan.table.definition).await?;
+        } else {
+            self.require(Operation::Write, &plan.table.definition.topic)?;
+        }
         let privileges = &self.privileges;
         let may_register = |subject: &str| privileges.authorize_subject(Operation::Write, subject);
         let format = RecordEncoder::of_table(&self.shared.shard, &plan.table.definition, &may_register).await?;
@@ -285,7 +289,8 @@ impl Session {
                 destinations = self.table_lookup(run).destinations(snapshot, keys, time).await?;
             }
         }
-        self.with_writes(|writes| writes.push(&run.plan.table, records, &rows, destinations, time))
+        let table = &run.plan.table;
+        self.change_writes(&table.definition, |writes| writes.push(table, records, &rows, destinations, time))?
     }
 
     /// Such a load needs no index of the keys, because the offsets alone make its records win.
