@@ -102,8 +102,9 @@ impl Node {
             declare_sources(&mut services, defined);
         }
         let parts = NodeParts { subscriptions: subscriptions.clone() };
+        let (policy, owner_loss) = (connector_policy(settings), Box::new(daybook_session::source_loss(access.clone())));
         let sources =
-            Sources::start(store.clone(), settings.node.run_sources, connector_policy(settings), UPSTREAM_KINDS, parts)
+            Sources::start(store.clone(), settings.node.run_sources, policy, UPSTREAM_KINDS, parts, owner_loss)
                 .context("can't start the sources")?;
         let (sampler, source_control) = (Arc::new(OnceLock::new()), Arc::new(sources.clone()));
         let sql_process = SqlProcess::start(

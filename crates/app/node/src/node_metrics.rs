@@ -93,7 +93,7 @@ impl NodeMetrics {
 pub(crate) fn of_views_and_sinks(views: &Views, sinks: &[SinkStatus]) -> String {
     let current = PrometheusBuilder::new().build_recorder();
     metrics::with_local_recorder(&current, || {
-        views.all().iter().for_each(|view| measure_view(&view.status()));
+        views.all().iter().for_each(|view| measure_view(&view.status(), view.lacks_rights()));
         sinks.iter().for_each(measure_sink);
     });
     current.handle().render()
@@ -126,11 +126,11 @@ fn measure_sink(status: &SinkStatus) {
     counter!("daybook_sink_rows_total", &labels).absolute(status.rows_written);
 }
 
-fn measure_view(status: &ViewStatus) {
+fn measure_view(status: &ViewStatus, lacks_rights: bool) {
     let labels = [("view", status.name.clone())];
     gauge!("daybook_view_state_bytes", &labels).set(status.state_bytes as f64);
     gauge!("daybook_view_rows", &labels).set(status.rows as f64);
     gauge!("daybook_view_stalled", &labels)
-        .set(f64::from(matches!(status.state, ViewState::Stalled { .. }) || status.failure.is_some()));
+        .set(f64::from(matches!(status.state, ViewState::Stalled { .. }) || status.failure.is_some() || lacks_rights));
     counter!("daybook_view_rejected_total", &labels).absolute(status.rejected);
 }

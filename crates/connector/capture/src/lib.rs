@@ -10,5 +10,6 @@ mod sources;
 mod upstream;
 
 pub use error::CaptureError;
+pub use runner::OwnerLoss;
 pub use sources::Sources;
 pub use upstream::{NodeParts, SourceContext, Upstream, UpstreamKind, ensure_table_topic, source_kinds};

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use daybook_command::{AlterDefinition, ChangeDefinitions, DefinitionChange, ReleaseTopics};
+use daybook_command::{AlterDefinition, ChangeDefinitions, DefinitionChange, DefinitionId, ReleaseTopics};
 use daybook_event_store::EventStore;
 use daybook_lifecycle::{Attempts, Connectors, DefinitionVersions};
-use daybook_shards::{Definition, DefinitionKind, ShardHandle, connection_name};
+use daybook_shards::{Definition, DefinitionKind, Definitions, ShardHandle, connection_name};
 use daybook_source::{
     Alteration, ConnectionDefinition, ConnectorPolicy, Promotion, SourceDefinition, SourceKind, SourceState,
     SourceStatus,
@@ -23,6 +23,9 @@ const PAUSE_MAX: Duration = Duration::from_secs(15);
 /// How often the figures of a source that does not run are renewed, and how long that may take.
 const OBSERVE_INTERVAL: Duration = Duration::from_secs(5);
 
+/// Returns the reason and the remedy if the owner of a source may no longer run it.
+pub type OwnerLoss = Box<dyn Fn(&Definition, &Definitions) -> Option<(String, String)> + Send + Sync>;
+
 /// What all sources of a node share.
 pub(crate) struct Environment {
     pub store: EventStore,
@@ -30,6 +33,7 @@ pub(crate) struct Environment {
     pub policy: ConnectorPolicy,
     pub kinds: &'static [UpstreamKind],
     pub parts: NodeParts,
+    pub owner_loss: OwnerLoss,
 }
 
 pub(crate) struct Runner {
@@ -37,6 +41,7 @@ pub(crate) struct Runner {
     context: SourceContext,
     /// The last change of the definition.
     altered: Lsn,
+    definition: DefinitionId,
 }
 
 impl Environment {
@@ -90,7 +95,7 @@ impl Connectors for Environment {
         _: &DefinitionVersions,
     ) -> Option<(Self::Api, Runner)> {
         let context = self.context(&self.parse(stored)?, self.store.shard().fenced(term));
-        let runner = Runner { environment: Arc::clone(self), context, altered: stored.altered };
+        let runner = Runner { environment: Arc::clone(self), context, altered: stored.altered, definition: stored.id };
         if runner.context.source.paused {
             runner.enter(SourceState::Paused);
         }
@@ -98,18 +103,60 @@ impl Connectors for Environment {
     }
 
     async fn run(runner: Runner) {
-        if !runner.context.source.paused && runner.retry().await.is_ok() {
-            return;
-        }
-
+        let source = &runner.context.source;
         loop {
-            runner.observe().await;
-            sleep(OBSERVE_INTERVAL).await;
+            let loss = tokio::select! {
+                biased;
+                loss = runner.next_loss(None), if source.promotion != Promotion::Done => loss,
+                () = runner.work() => return,
+            };
+            runner.wait_for_rights(loss).await;
+            runner.enter(if source.paused { SourceState::Paused } else { SourceState::Connecting });
         }
     }
 }
 
 impl Runner {
+    async fn work(&self) {
+        if !self.context.source.paused && self.retry().await.is_ok() {
+            return;
+        }
+
+        loop {
+            self.observe().await;
+            sleep(OBSERVE_INTERVAL).await;
+        }
+    }
+
+    /// Shows why the source has stopped, until its owner may run it again.
+    async fn wait_for_rights(&self, mut loss: Option<(String, String)>) {
+        while let Some((reason, remedy)) = loss.clone() {
+            error!(source = self.context.source.name, reason, remedy, "the source has stopped");
+            self.enter(SourceState::Stopped { reason, remedy: Some(remedy) });
+            loss = self.next_loss(loss.as_ref()).await;
+        }
+    }
+
+    /// Waits until what the owner lacks differs from `known`.
+    async fn next_loss(&self, known: Option<&(String, String)>) -> Option<(String, String)> {
+        let shard = self.environment.store.shard();
+        let (mut access, mut changes) = (shard.watch_access(), shard.watch_definitions());
+        loop {
+            // A dropped source stays as it is until the supervisor ends it.
+            let definitions = shard.definitions();
+            let loss = definitions.by_id(self.definition).map(|own| (self.environment.owner_loss)(own, &definitions));
+            if let Some(loss) = loss.filter(|loss| loss.as_ref() != known) {
+                return loss;
+            }
+
+            // The senders are part of the shard's state, which `self` keeps alive.
+            tokio::select! {
+                _ = access.changed() => {}
+                _ = changes.changed() => {}
+            }
+        }
+    }
+
     /// Returns when a phase of the promotion is complete, or with an error that stops the source.
     async fn retry(&self) -> Result<(), CaptureError> {
         let (source, mut attempts) = (&self.context.source.name, Attempts::new(PAUSE_MIN, PAUSE_MAX));

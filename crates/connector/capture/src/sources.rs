@@ -19,7 +19,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
-use crate::runner::Environment;
+use crate::runner::{Environment, OwnerLoss};
 use crate::{CaptureError, NodeParts, SourceContext, Upstream, UpstreamKind, ensure_table_topic};
 
 /// For the tasks that sources start. Each source also has a thread of its own.
@@ -51,12 +51,13 @@ impl Sources {
         policy: ConnectorPolicy,
         kinds: &'static [UpstreamKind],
         parts: NodeParts,
+        owner_loss: OwnerLoss,
     ) -> std::io::Result<Self> {
         let runtime = Builder::new_multi_thread().worker_threads(THREADS).enable_all().thread_name("source").build()?;
         let threads = Arc::new(Threads { handle: runtime.handle().clone(), runtime: Some(runtime) });
 
         let shard = store.shard().clone().into();
-        let environment = Environment { store, is_enabled, policy, kinds, parts };
+        let environment = Environment { store, is_enabled, policy, kinds, parts, owner_loss };
         Ok(Self { supervisor: Supervisor::start(shard, environment, threads.handle.clone()), threads })
     }
 

@@ -7,7 +7,7 @@ use daybook_record::BatchError;
 use daybook_shards::QueryError;
 use daybook_sink_target::TargetError;
 use daybook_text::{SqlError, sqlstate};
-use daybook_view::SnapshotError;
+use daybook_view::{OwnerVerdict, SnapshotError};
 
 pub(crate) const INCOMPLETE: &str =
     "a source has not copied all rows of the input yet; daybook.source_tables shows its progress";
@@ -18,8 +18,17 @@ pub(crate) enum Fault {
     Target(TargetError),
     /// The view no longer has the changes that the target lacks.
     Gap(String),
-    /// A source has begun to copy a table of the input.
+    /// A source has begun to copy a table of the input, or the rights of the owner are not known yet.
     Incomplete,
+}
+
+/// Fails unless the owner of the sink may still run it.
+pub(crate) fn check_owner_rights(verdict: OwnerVerdict) -> Result<(), Fault> {
+    match verdict {
+        OwnerVerdict::Allowed => Ok(()),
+        OwnerVerdict::Unknown => Err(Fault::Incomplete),
+        OwnerVerdict::Stopped(reason) => Err(TargetError::Invalid(reason).into()),
+    }
 }
 
 macro_rules! classify {

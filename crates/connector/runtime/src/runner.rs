@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use daybook_command::{NeededRecords, SinkChange, Stage};
+use daybook_command::{DefinitionId, NeededRecords, SinkChange, Stage};
 use daybook_lifecycle::{Attempts, Connectors, DefinitionVersions};
 use daybook_shards::{Definition, DefinitionKind, Definitions, ShardClient};
 use daybook_sink::{ConnectionKind, ConnectorPolicy, SinkDefinition, SinkInput, SinkOptions, SinkState};
@@ -19,7 +19,7 @@ use daybook_view::{DraftError, RowKeys, SinkFeed, SinkPlan, Views};
 use tokio::sync::mpsc;
 
 use crate::copies::CapturedTopics;
-use crate::fault::{Fault, INCOMPLETE};
+use crate::fault::{Fault, INCOMPLETE, check_owner_rights};
 use crate::parking::shortened;
 use crate::progress::SinkLog;
 use crate::topic_target::{self, TopicTarget};
@@ -56,6 +56,7 @@ pub(crate) struct Environment {
 pub(crate) struct Runner {
     pub environment: Arc<Environment>,
     pub sink: SinkDefinition,
+    pub definition: DefinitionId,
     pub versions: DefinitionVersions,
     /// Fenced to one term.
     pub log: SinkLog,
@@ -76,7 +77,17 @@ impl Connectors for Environment {
         let sink = self.views.definitions().item_of(stored).sink().ok()?.clone();
         let log = SinkLog::new(self.shard.fenced(term).acknowledging(Stage::Durable), stored);
         let (sender, requests) = mpsc::channel(REQUESTS_MAX);
-        Some((sender, Runner { environment: Arc::clone(self), sink, versions: versions.clone(), log, requests }))
+        Some((
+            sender,
+            Runner {
+                environment: Arc::clone(self),
+                sink,
+                definition: stored.id,
+                versions: versions.clone(),
+                log,
+                requests,
+            },
+        ))
     }
 
     fn run(runner: Runner) -> impl Future<Output = ()> {
@@ -164,6 +175,7 @@ impl Runner {
         let (environment, log) = (Arc::clone(&self.environment), self.log.clone());
         self.add_columns().await?;
         self.hold_records().await?;
+        check_owner_rights(environment.views.owner_verdict(self.definition))?;
         let options = resolved.insert(environment.options_of(&self.sink)?).clone();
 
         let plan = environment.plan(&self.sink)?;
@@ -208,6 +220,7 @@ impl Runner {
             target,
             log,
             views: environment.views.clone(),
+            definition: self.definition,
             sink,
             reloads,
             versions: self.versions.clone(),

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use arrow::array::{RecordBatch, UInt32Array};
 use arrow::compute::take_record_batch;
-use daybook_command::{NeededRecords, SinkChange};
+use daybook_command::{DefinitionId, NeededRecords, SinkChange};
 use daybook_lifecycle::DefinitionVersions;
 use daybook_shards::Cut;
 use daybook_sink::{SinkOptions, SinkState};
@@ -19,7 +19,7 @@ use daybook_view::{FollowUps, RowKeys, Views};
 use tokio::time::{Instant, sleep, sleep_until};
 use uuid::Uuid;
 
-use crate::fault::Fault;
+use crate::fault::{Fault, check_owner_rights};
 use crate::parking::{Parked, Parking, RowId};
 use crate::progress::{Basis, Progress, SinkLog, from_json, to_json};
 
@@ -34,6 +34,7 @@ pub(crate) struct Connection {
     pub target: Box<dyn Target>,
     pub log: SinkLog,
     pub views: Views,
+    pub definition: DefinitionId,
     pub sink: Uuid,
     pub reloads: u64,
     pub versions: DefinitionVersions,
@@ -158,6 +159,7 @@ impl Writer {
 
     /// Call this after choosing the LSN of a round, so that the round includes all retries that were requested before it.
     pub async fn read_requests(&mut self) -> Result<(), Fault> {
+        self.check_owner_rights()?;
         let log = &self.connection.log;
         let applied = log.shard.applied();
         if std::mem::replace(&mut self.requests.seen, applied) == applied {
@@ -322,9 +324,15 @@ impl Writer {
 
     /// The entry also makes all earlier ones durable, so no row is sent that a power failure could remove from the log.
     async fn announce(&mut self, lsn: Lsn) -> Result<(), Fault> {
+        self.check_owner_rights()?;
         self.stop_if_outdated().await;
         self.progress.sent = self.progress.sent.max(lsn);
         if lsn > self.saved.sent { self.save().await } else { Ok(()) }
+    }
+
+    /// Call this after reading rows, and before sending them.
+    fn check_owner_rights(&self) -> Result<(), Fault> {
+        check_owner_rights(self.connection.views.owner_verdict(self.connection.definition))
     }
 
     /// A row from after `PAUSE` or `ADD COLUMN` belongs to the next run. The supervisor is about to end this one.

@@ -72,7 +72,7 @@ type VisitRelation<'a> = &'a mut dyn FnMut(Option<&str>, &str) -> Option<(String
 /// Gets the name of a function that is written without a schema, and can return one.
 type VisitFunction<'a> = &'a mut dyn FnMut(&str) -> Option<String>;
 
-fn visit_names<'a>(query: &mut Query, relation: VisitRelation<'a>, function: VisitFunction<'a>) {
+pub(crate) fn visit_names<'a>(query: &mut Query, relation: VisitRelation<'a>, function: VisitFunction<'a>) {
     let _ = walk(query, &mut EachName { relation, function, queries: Vec::new() });
 }
 

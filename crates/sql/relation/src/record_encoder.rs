@@ -22,9 +22,16 @@ use crate::subject::{Part, codec_of, reader_of, schema_of};
 /// Fails if the writer may not register a schema in this subject.
 type MayRegister<'a> = &'a (dyn Fn(&str) -> Result<(), SqlError> + Sync);
 
+/// Replaces the cause of an error that can name the fields of a schema.
+const HIDDEN_CAUSE: &str = "compare the columns with the subject that the config daybook.value.schema.subject names";
+
 /// Encodes values. The default leaves them as JSON. Keys are never encoded, so that no new schema changes their bytes.
 #[derive(Clone, Debug, Default)]
-pub struct RecordEncoder(Option<Arc<Codec>>);
+pub struct RecordEncoder {
+    codec: Option<Arc<Codec>>,
+    /// Whether its errors must not name the fields of the schema.
+    hides_fields: bool,
+}
 
 impl RecordEncoder {
     /// Writes the values that `table` reads.
@@ -37,12 +44,16 @@ impl RecordEncoder {
         let in_value = table.columns.iter().filter(|column| matches!(column.place, ColumnOrigin::Value(_)));
         let fields: Vec<_> = in_value.map(|column| (column.name.clone(), shape_of_column(column))).collect();
 
-        Target { shard, topic: &table.topic, fields: &fields, owns_schema: table.own_topic.is_some(), may_register }
+        let owns_schema = table.own_topic.is_some();
+        Target { shard, topic: &table.topic, fields: &fields, owns_schema, hides_other_subjects: false, may_register }
             .encoder(&table.format)
             .await
     }
 
-    /// Writes values with these columns. `None` is plain JSON. Rights were checked when the writer was defined.
+    /// Writes values with these columns. `None` is plain JSON. The caller checks the rights of the writer.
+    ///
+    /// The topic's config can choose any subject at any time, and the errors of a writer are shown to other users later.
+    /// So they name only the fields of the default subject.
     pub async fn of_rows(
         shard: &ShardClient,
         topic: &str,
@@ -61,7 +72,7 @@ impl RecordEncoder {
     ) -> Result<Self, SqlError> {
         let registry =
             |schema_type| Format::Registry(RegistryFormat { schema_type, subject: None, reader: None, message: None });
-        Target { shard, topic, fields, owns_schema: true, may_register: &|_| Ok(()) }
+        Target { shard, topic, fields, owns_schema: true, hides_other_subjects: true, may_register: &|_| Ok(()) }
             .encoder(&schema_type.map_or(Format::Json, registry))
             .await
     }
@@ -69,18 +80,19 @@ impl RecordEncoder {
     /// Writes values with a schema that has this id in another registry.
     pub fn with_schema(schema_type: SchemaType, text: &str, id: SchemaId) -> Result<Self, SqlError> {
         let codec = Codec::new(id, &Schema::new(schema_type, text).into(), None).map_err(invalid_schema)?;
-        Ok(Self(Some(Arc::new(codec))))
+        Ok(Self { codec: Some(Arc::new(codec)), hides_fields: false })
     }
 
     /// The id in the prefix of its values.
     pub(crate) fn schema_id(&self) -> Option<SchemaId> {
-        self.0.as_ref()?.id()
+        self.codec.as_ref()?.id()
     }
 
     /// `json` is in the notation of `to_json`.
     pub fn value<'j>(&self, json: &'j [u8]) -> Result<Cow<'j, [u8]>, SqlError> {
-        let Some(codec) = &self.0 else { return Ok(json.into()) };
+        let Some(codec) = &self.codec else { return Ok(json.into()) };
         codec.encode(json).map(Cow::Owned).map_err(|cause| {
+            let cause = if self.hides_fields { HIDDEN_CAUSE.to_owned() } else { cause.to_string() };
             SqlError::new(sqlstate::DATA_EXCEPTION, format!("the row does not fit the topic's schema: {cause}"))
         })
     }
@@ -98,6 +110,7 @@ struct Target<'a> {
     fields: &'a [NamedShape],
     /// Whether a derived schema must have exactly these fields. A table over another topic may omit some.
     owns_schema: bool,
+    hides_other_subjects: bool,
     may_register: MayRegister<'a>,
 }
 
@@ -108,12 +121,16 @@ impl Target<'_> {
             self.allow_unregistered(Part::Value)?;
         }
 
+        let settings = Part::Value.settings(self.shard, self.topic);
+        let is_default = settings.subject_of(self.topic) == format!("{}-value", self.topic);
+        let hides_fields = self.hides_other_subjects && !is_default;
+
         let codec = match format {
-            Format::Registry(format) => Some(self.registered(format).await?),
+            Format::Registry(format) => Some(self.registered(format, settings, hides_fields).await?),
             Format::Avro { id, .. } | Format::Protobuf { id, .. } => Some(Codec::of_payload(*id, payload_of(format)?)),
             Format::Json | Format::Text | Format::Bytes => None,
         };
-        Ok(RecordEncoder(codec.map(Arc::new)))
+        Ok(RecordEncoder { codec: codec.map(Arc::new), hides_fields })
     }
 
     fn allow_unregistered(&self, part: Part) -> Result<(), SqlError> {
@@ -129,8 +146,12 @@ impl Target<'_> {
     }
 
     /// A schema that a user has registered is never replaced.
-    async fn registered(&self, format: &RegistryFormat) -> Result<Codec, SqlError> {
-        let mut settings = Part::Value.settings(self.shard, self.topic);
+    async fn registered(
+        &self,
+        format: &RegistryFormat,
+        mut settings: SchemaSettings,
+        hides_fields: bool,
+    ) -> Result<Codec, SqlError> {
         settings.subject = format.subject.clone().or(settings.subject);
         let subject = settings.subject_of(self.topic);
         let latest = self.shard.schema(SchemaKey::Latest(subject.clone()));
@@ -138,7 +159,13 @@ impl Target<'_> {
         let is_chosen = settings.subject.is_some() || format.message.is_some();
         let is_fixed = is_chosen || latest.as_ref().is_some_and(|latest| !is_derived(&latest.source.schema));
         match &latest {
-            Some(latest) if is_fixed => return codec_of(latest, format, reader_of(format, self.shard)?.as_ref()),
+            Some(latest) if is_fixed => {
+                let hidden = |error: SqlError| {
+                    SqlError::new(error.sqlstate, format!("the topic's schema cannot be used: {HIDDEN_CAUSE}"))
+                };
+                let codec = codec_of(latest, format, reader_of(format, self.shard)?.as_ref());
+                return if hides_fields { codec.map_err(hidden) } else { codec };
+            }
             None if is_fixed => {
                 let error =
                     SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("the subject \"{subject}\" has no schema"));

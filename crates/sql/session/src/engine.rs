@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 
 use crate::Session;
 use crate::backend::Backends;
+use crate::owner_rights::OwnerRights;
 use crate::query_memory::QueryMemory;
 use crate::running_statement::InheritAccount;
 
@@ -94,6 +95,7 @@ pub(crate) struct Shared {
     pub shard: ShardClient,
     pub access: Access,
     pub views: Views,
+    pub owner_rights: Arc<OwnerRights>,
     pub sources: Option<Arc<dyn SourceControl>>,
     pub sinks: Option<Arc<dyn SinkControl>>,
     pub options: SqlOptions,
@@ -118,10 +120,11 @@ impl Sql {
         let SqlParts { shard, access, views, sources, sinks, options } = parts;
         let runtime = RuntimeEnvBuilder::new().build().expect("a runtime without caches can be made");
         let memory = QueryMemory::new(options.memory_bytes_max, options.user_share_percent);
-        let shared = Shared {
+        let shared = Arc::new_cyclic(|shared| Shared {
             shard,
             access,
             views,
+            owner_rights: Arc::new(OwnerRights::new(shared.clone())),
             sources,
             sinks,
             options,
@@ -134,8 +137,11 @@ impl Sql {
             key_indexes: Default::default(),
             temporary_bytes: Default::default(),
             next_process: AtomicI32::new(1),
-        };
-        Self { shared: Arc::new(shared) }
+        });
+
+        let owner_rights = Arc::downgrade(&shared.owner_rights);
+        shared.views.set_owner_check(owner_rights);
+        Self { shared }
     }
 
     /// Without this, the tables of distances are empty.

@@ -11,6 +11,7 @@ mod function;
 mod grant;
 mod own_changes;
 mod owner;
+mod owner_statements;
 pub(crate) mod pending;
 mod query;
 mod replace;
@@ -118,7 +119,10 @@ impl Session {
             Kind::Alter(alter) => self.alter_relation(alter).await,
             Kind::DropIndex { if_exists, name } => self.drop_index(&name.stored(), *if_exists).await,
             Kind::CreateFunction(function) => self.create_function(function).await,
-            Kind::CreateSchema { if_not_exists, name } => self.create_schema(name, *if_not_exists).await,
+            Kind::CreateSchema { if_not_exists, name, owner } => {
+                self.create_schema(name.as_deref(), owner.as_ref(), *if_not_exists).await
+            }
+            Kind::Owner(owner) => Box::pin(self.change_owners(owner)).await,
             Kind::Comment(comment) => self.comment(comment).await,
             Kind::DiscardTemporary => self.discard_temporary().await,
             Kind::Show(show) => self.show(show).await,

@@ -39,6 +39,8 @@ pub(crate) struct Planned {
     pub schema: SchemaRef,
     pub parameters: Vec<FieldRef>,
     pub uses: Uses,
+    /// The catalog that the names in `uses` refer to.
+    pub definitions: Arc<SqlCatalog>,
     pub captured: CapturedInputs,
     /// Whether the plan can be reused.
     pub keep: bool,
@@ -173,7 +175,8 @@ pub(crate) fn plan(
     };
     let lookup = KeyLookup::compile(&plan, &parameters, &context);
     let captured = CapturedInputs::of(&uses.definitions, &names.definitions);
-    Ok(Planned { plan, schema, parameters, uses, captured, keep, reads_clock, sets_config, lookup })
+    let definitions = Arc::clone(&names.definitions);
+    Ok(Planned { plan, schema, parameters, uses, definitions, captured, keep, reads_clock, sets_config, lookup })
 }
 
 /// The planned columns with their final types, after coercion across all branches.

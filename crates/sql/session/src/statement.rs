@@ -7,6 +7,7 @@ mod cursor;
 mod define;
 mod effect;
 mod grant;
+mod owner;
 mod query;
 mod setting;
 mod show;
@@ -33,6 +34,7 @@ pub(crate) use cursor::{Count, CursorStatement};
 pub(crate) use define::{Drop, DropKind};
 pub(crate) use effect::Effect;
 pub(crate) use grant::Grant;
+pub(crate) use owner::{AlterOwner, Owner, OwnerStatement};
 pub(crate) use query::QueryStatement;
 pub(crate) use setting::SettingStatement;
 pub(crate) use show::{Show, Shown};
@@ -85,10 +87,13 @@ pub(crate) enum Kind {
     },
     CreateSchema {
         if_not_exists: bool,
-        name: String,
+        /// `None` if the schema is named after its owner.
+        name: Option<String>,
+        owner: Option<Owner>,
     },
     Comment(Comment),
     DiscardTemporary,
+    Owner(OwnerStatement),
     Show(Show),
     Refresh(QualifiedName),
     Grant(Grant),
@@ -182,6 +187,9 @@ fn parse(words: TokenCursor<'_>, source_kinds: &[SourceKind]) -> Result<Kind, Sq
         // A parenthesized SELECT, or an error that sqlparser will report.
         return Ok(Kind::Query(QueryStatement::parse(words)?));
     };
+    if let Some(owner) = OwnerStatement::read(words.clone())? {
+        return Ok(Kind::Owner(owner));
+    }
     if let Some(sink) = SinkStatement::read(words.clone())? {
         return Ok(Kind::Sink(sink));
     }

@@ -17,6 +17,7 @@ use daybook_sql_catalog::SqlCatalog;
 use daybook_types::{Lsn, SchemaType};
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::OwnerVerdict;
 use crate::row_codec::EncodedChanges;
 use crate::runner::RunError;
 use crate::shared::Stop;
@@ -59,7 +60,8 @@ impl Live<'_> {
     pub fn sync_changelog(&mut self) -> Result<(), RunError> {
         let Some(changelog) = &mut self.changelog else { return Ok(()) };
         let may_write = self.runner.shared.may_write_changelog();
-        let term = self.runner.shard.leads().filter(|_| may_write).map(|leadership| leadership.term);
+        let is_allowed = || self.runner.shared.owner_verdict() == OwnerVerdict::Allowed;
+        let term = self.runner.shard.leads().filter(|_| may_write && is_allowed()).map(|leadership| leadership.term);
         if term != changelog.writer.as_ref().map(|writer| writer.term) {
             let start = |term| Writer::start(&self.runner.shard, term, changelog, self.codec.schema().fields());
             changelog.writer = term.map(start).transpose()?.flatten();
@@ -87,6 +89,10 @@ impl Live<'_> {
         let (shared, lsn) = (&self.runner.shared, self.position.lsn);
         let is_dropped = *shared.stop.borrow() == Stop::Drop;
         if !self.is_exact || lsn < writer.state.lsn || is_dropped || shared.failure_at(lsn).is_some() {
+            return Ok(());
+        }
+        // The position can have passed a revocation since the writer was started.
+        if shared.owner_verdict() != OwnerVerdict::Allowed {
             return Ok(());
         }
         if key.needs_index && !shared.kept.read().as_ref().is_some_and(|kept| kept.indexes.is_complete(&key.columns)) {

@@ -17,7 +17,7 @@ pub struct ViewInputs {
     pub offsets: BTreeMap<PartitionId, Option<Offset>>,
     /// The topic to which its changes are written.
     pub output: Option<String>,
-    /// It is stalled, or has failing rows.
+    /// It is stalled, has failing rows, or its owner has lost a right.
     pub has_failed: bool,
     /// It fails because of rows that its own `on_error` can skip.
     pub can_skip_rows: bool,
@@ -49,7 +49,7 @@ impl ViewHandle {
 
         let is_stalled = matches!(*shared.state.lock(), ViewState::Stalled { .. });
         let latest = self.latest();
-        let has_failed = is_stalled || shared.failure_at(latest).is_some();
+        let has_failed = is_stalled || shared.failure_at(latest).is_some() || self.lacks_rights();
         let can_skip_rows = !is_stalled && shared.failures.lock().fails_by_own_rows(latest);
 
         let views = shared.upstreams().iter().map(|view| view.name.clone()).collect();

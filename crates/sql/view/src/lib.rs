@@ -28,6 +28,7 @@ mod memory_budget;
 mod names;
 mod options;
 mod other_members;
+mod owner_check;
 mod planner;
 mod pool;
 mod position;
@@ -63,6 +64,7 @@ pub use handle::{TemporaryView, ViewHandle};
 pub use inputs::ViewInputs;
 pub use options::ViewOptions;
 pub use other_members::OtherMembers;
+pub use owner_check::{OwnerCheck, OwnerVerdict};
 pub use rejected::{RejectedRecord, RejectedSummary};
 pub use retain::Retain;
 pub use sink_input::{

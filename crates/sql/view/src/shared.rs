@@ -20,6 +20,7 @@ use crate::failing_rows::FailingRows;
 use crate::failure_history::FailureHistory;
 use crate::index::Indexes;
 use crate::links::Links;
+use crate::owner_check::OwnerCheckSlot;
 use crate::rejected::RejectedRecords;
 use crate::result::ResultRows;
 use crate::row_codec::RowCodec;
@@ -60,6 +61,7 @@ pub(crate) struct Shared {
     /// The erasures that its changelog has to handle.
     pub follow_ups: Mutex<Option<FollowUps>>,
     pub definitions: CatalogReader,
+    pub owner_check: Arc<OwnerCheckSlot>,
     pub shard: ShardClient,
     pub clock: Arc<dyn Clock>,
 }

@@ -15,6 +15,7 @@ use std::time::Instant;
 use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use daybook_account::{Account, Interruption, Owner};
 use daybook_catalog::Catalog;
+use daybook_command::DefinitionId;
 use daybook_dataflow::OperatorStatus;
 use daybook_query::{CreateView, SqlError, StoredQuery};
 use daybook_shards::{Definitions, ShardClient, ViewReport};
@@ -37,6 +38,7 @@ use crate::handle::{TemporaryView, ViewHandle};
 use crate::links::{Links, Role};
 use crate::memory_budget::MemoryBudget;
 use crate::options::ViewOptions;
+use crate::owner_check::{OwnerCheck, OwnerCheckSlot, OwnerVerdict};
 use crate::pool::{Job, Pool};
 use crate::rejected::RejectedRecords;
 use crate::removed_input::ViewOrigin;
@@ -57,6 +59,7 @@ pub struct Views {
 struct Inner {
     shard: ShardClient,
     definitions: CatalogReader,
+    owner_check: Arc<OwnerCheckSlot>,
     /// The LSN that was applied at the start.
     started: Lsn,
     dir: PathBuf,
@@ -146,6 +149,7 @@ impl Views {
             memory: MemoryBudget::new(options.memory_bytes_max),
             started: shard.applied(),
             definitions: CatalogReader::new(shard.clone()),
+            owner_check: Arc::default(),
             shard,
             dir,
             options,
@@ -177,6 +181,16 @@ impl Views {
     /// The catalog after the last applied entry. Everything in the SQL process reads the definitions from here.
     pub fn definitions(&self) -> Arc<SqlCatalog> {
         self.inner.definitions.current()
+    }
+
+    /// Until this is called, changelogs and sinks wait if any definition has an owner.
+    pub fn set_owner_check(&self, check: Weak<dyn OwnerCheck>) {
+        self.inner.owner_check.set(check);
+    }
+
+    /// See [`OwnerCheck::verdict`].
+    pub fn owner_verdict(&self, definition: DefinitionId) -> OwnerVerdict {
+        self.inner.owner_check.verdict(definition, &self.inner.shard)
     }
 
     /// Whether a stored definition can have attributes, such as a scope. Members of release 0.1 would ignore them, so
@@ -502,6 +516,7 @@ impl Inner {
             failures: Mutex::default(),
             checkpoints: watch::Sender::new(0),
             definitions: self.definitions.clone(),
+            owner_check: Arc::clone(&self.owner_check),
             shard: self.shard.clone(),
             clock: Arc::clone(&self.options.clock),
         })

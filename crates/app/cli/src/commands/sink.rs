@@ -79,7 +79,7 @@ pub fn run(session: &Session, arguments: SinkArguments) -> anyhow::Result<()> {
 fn list(session: &Session, client: &mut Client) -> anyhow::Result<()> {
     let mut columns = Vec::from(["NAME", "INPUT", "TARGET", "STATE"].map(Column::Text));
     columns.extend(["LSN", "LAG_MS", "ROWS_WRITTEN", "PARKED_ROWS"].map(Column::Number));
-    columns.push(Column::Text("LAST_ERROR"));
+    columns.extend(["OWNER", "LAST_ERROR"].map(Column::Text));
 
     print(session, &columns, &select(client, &columns, "daybook.sinks ORDER BY name")?)
 }

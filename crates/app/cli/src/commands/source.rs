@@ -65,7 +65,7 @@ pub fn run(session: &Session, arguments: SourceArguments) -> anyhow::Result<()> 
 fn list(session: &Session, client: &mut Client) -> anyhow::Result<()> {
     let mut columns = Vec::from(["NAME", "KIND", "STATE"].map(Column::Text));
     columns.extend(["BEHIND_BYTES", "BEHIND_RECORDS", "BEHIND_MS"].map(Column::Number));
-    columns.extend(["REASON", "REMEDY", "WARNINGS"].map(Column::Text));
+    columns.extend(["OWNER", "REASON", "REMEDY", "WARNINGS"].map(Column::Text));
 
     print(session, &columns, &select(client, &columns, "daybook.sources ORDER BY name")?)
 }

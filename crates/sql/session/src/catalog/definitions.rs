@@ -19,6 +19,7 @@ pub(super) fn definitions(names: &SessionNames) -> SystemTable {
         bigint("altered_lsn"),
         text("id"),
         text("comment"),
+        text("owner"),
     ];
     let names = names.unchecked();
     let committed = |lsn: Lsn| if lsn == UNCOMMITTED { ScalarValue::Int64(None) } else { number(lsn.0) };
@@ -38,6 +39,7 @@ pub(super) fn definitions(names: &SessionNames) -> SystemTable {
                     committed(definition.altered),
                     ScalarValue::Utf8((definition.created != UNCOMMITTED).then(|| definition.id.to_string())),
                     ScalarValue::Utf8(Commented::Definition.comment_in(definition).map(str::to_owned)),
+                    ScalarValue::Utf8(definition.owner.clone()),
                 ]
             });
         Ok(rows.collect())

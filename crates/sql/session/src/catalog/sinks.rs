@@ -9,8 +9,8 @@ use datafusion::scalar::ScalarValue;
 use daybook_auth::{Operation, Resource};
 use daybook_query::{SqlError, StoredQuery, to_sql_error};
 use daybook_shards::DefinitionKind;
-use daybook_sink::{SinkAction, SinkDefinition, SinkInput, SinkStatus, Verification, WaitToken};
-use daybook_sql_catalog::query_of_sink;
+use daybook_sink::{SinkAction, SinkDefinition, SinkInput, SinkState, SinkStatus, Verification, WaitToken};
+use daybook_sql_catalog::{CatalogItem, query_of_sink};
 use daybook_types::Lsn;
 
 use super::system_table::{Row, SystemTable, batch, bigint, moment, number, text, texts, time};
@@ -20,7 +20,7 @@ use crate::{Answer, Described, RowsTag, output};
 pub(super) fn sinks(names: &SessionNames) -> SystemTable {
     let mut fields = Vec::from(["name", "input", "target", "state"].map(text));
     fields.extend(["lsn", "lag_ms", "rows_written", "parked_rows"].map(bigint));
-    fields.push(text("last_error"));
+    fields.extend(["last_error", "owner"].map(text));
 
     let names = names.unchecked();
     SystemTable::new(fields, move || {
@@ -28,7 +28,13 @@ pub(super) fn sinks(names: &SessionNames) -> SystemTable {
         let definitions = names.shared.definitions();
         let visible = definitions.of_kind(DefinitionKind::Sink).filter(|sink| names.privileges.sees(sink));
 
-        visible.map(|sink| Ok(row_of(&names, sink.sink()?, statuses.as_deref()))).collect()
+        let with_owner = |stored: &Arc<CatalogItem>| {
+            let stop_reason = names.privileges.stop_reason(stored, &definitions);
+            let mut row = row_of(&names, stored.sink()?, statuses.as_deref(), stop_reason);
+            row.push(ScalarValue::Utf8(stored.owner.clone()));
+            Ok(row)
+        };
+        visible.map(with_owner).collect()
     })
 }
 
@@ -110,8 +116,14 @@ fn one_row(schema: &SchemaRef, row: Row) -> Result<Answer, SqlError> {
 }
 
 /// `statuses` is `None` on a node that runs no sinks.
-fn row_of(names: &SessionNames, sink: &SinkDefinition, statuses: Option<&[SinkStatus]>) -> Row {
+fn row_of(
+    names: &SessionNames,
+    sink: &SinkDefinition,
+    statuses: Option<&[SinkStatus]>,
+    stop_reason: Option<String>,
+) -> Row {
     let status = statuses.into_iter().flatten().find(|status| status.name == sink.name).cloned().unwrap_or_default();
+    let state = if stop_reason.is_some() && !sink.paused { SinkState::Failed } else { status.state };
     let optional = |value: Option<u64>| value.map_or(ScalarValue::Int64(None), number);
     let input = match sink.spelled().input {
         SinkInput::Relation(name) => name,
@@ -122,12 +134,12 @@ fn row_of(names: &SessionNames, sink: &SinkDefinition, statuses: Option<&[SinkSt
         texts(&sink.name),
         texts(input),
         texts(&sink.kind),
-        texts(statuses.map_or("disabled", |_| status.state.name())),
+        texts(statuses.map_or("disabled", |_| state.name())),
         optional(status.lsn.map(|lsn| lsn.0)),
         optional(status.lag_ms),
         number(status.rows_written),
         number(status.parked_rows),
-        ScalarValue::Utf8(status.last_error.map(|error| shown_error(names, sink, error))),
+        ScalarValue::Utf8(stop_reason.or_else(|| Some(shown_error(names, sink, status.last_error?)))),
     ]
 }
 

@@ -34,6 +34,7 @@ pub(super) fn sources(privileges: &Privileges) -> SystemTable {
         bigint("behind_ms"),
         bigint("wal_retained_bytes"),
         text("warnings"),
+        text("owner"),
     ];
     let privileges = privileges.clone();
     SystemTable::new(fields, move || {
@@ -42,6 +43,7 @@ pub(super) fn sources(privileges: &Privileges) -> SystemTable {
         let optional = |value: Option<u64>| value.map_or(ScalarValue::Int64(None), number);
         let rows = statuses(&privileges).into_iter().map(|(name, status)| {
             let source = definitions.get(&name).and_then(|stored| stored.source(kinds).ok());
+            let owner = definitions.get(&name).and_then(|stored| stored.owner.clone());
             let (reason, remedy) = status.state.reason().unzip();
             let mut row = vec![
                 texts(name),
@@ -59,6 +61,7 @@ pub(super) fn sources(privileges: &Privileges) -> SystemTable {
                 optional(status.behind_ms),
                 optional(status.wal_retained_bytes),
                 ScalarValue::Utf8((!status.warnings.is_empty()).then(|| status.warnings.join("\n"))),
+                ScalarValue::Utf8(owner),
             ]);
             row
         });

@@ -9,6 +9,7 @@ use datafusion::scalar::ScalarValue;
 use daybook_distance::ReaderKind;
 use daybook_query::SqlError;
 use daybook_shards::DefinitionKind;
+use daybook_sql_catalog::CatalogItem;
 use daybook_view::{FailingRow, RejectedRecord, ViewState};
 
 use super::distances::{count, rounded, sample};
@@ -18,6 +19,8 @@ use crate::names::SessionNames;
 use crate::relations::snapshot_error;
 
 const LAG_COLUMNS: Range<usize> = 5..7;
+/// From `rows` to `failing_rows`.
+const RESULT_COLUMNS: Range<usize> = 7..13;
 
 pub(super) fn views(names: &SessionNames) -> SystemTable {
     let fields = vec![
@@ -38,12 +41,21 @@ pub(super) fn views(names: &SessionNames) -> SystemTable {
         time("checkpoint_at"),
         text("topic"),
         boolean("rebuildable"),
+        text("owner"),
     ];
     let (shared, names) = (Arc::clone(&names.shared), names.unchecked());
     SystemTable::new(fields, move || {
         let definitions = names.listed_definitions();
         let views = definitions.of_kind(DefinitionKind::MaterializedView).filter(|view| names.privileges.sees(view));
-        Ok(views.map(|view| row(&names, &view.name)).collect())
+        let with_owner = |view: &Arc<CatalogItem>| {
+            let mut row = row(&names, &view.name);
+            if let Some(reason) = names.privileges.stop_reason(view, &definitions) {
+                show_stopped(&mut row, reason);
+            }
+            row.push(ScalarValue::Utf8(view.owner.clone()));
+            row
+        };
+        Ok(views.map(with_owner).collect())
     })
     .with_slow_columns(LAG_COLUMNS, move |rows, _| add_lag(&shared, rows))
 }
@@ -105,6 +117,14 @@ fn row(names: &SessionNames, name: &str) -> Row {
         ScalarValue::Utf8(status.topic.clone()),
         ScalarValue::Boolean(names.shared.views.is_rebuildable(name)),
     ]
+}
+
+/// The view is still maintained, so its figures would reveal records that its owner may not read.
+fn show_stopped(row: &mut Row, reason: String) {
+    row[1..3].clone_from_slice(&[texts("stopped"), texts(reason)]);
+    for figure in &mut row[RESULT_COLUMNS] {
+        *figure = ScalarValue::try_from(&figure.data_type()).unwrap_or(ScalarValue::Null);
+    }
 }
 
 fn share(done: u64, of: u64) -> f64 {

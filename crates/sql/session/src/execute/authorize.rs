@@ -58,7 +58,7 @@ impl Session {
             // It is checked when the view of the index is known.
             Kind::DropIndex { .. } => Ok(()),
             // It is checked when the definition is known.
-            Kind::Comment(_) => Ok(()),
+            Kind::Comment(_) | Kind::Owner(_) => Ok(()),
             // Tools send CREATE SCHEMA IF NOT EXISTS before each run, so it is checked only if it has an effect.
             Kind::CreateSchema { .. } => Ok(()),
             Kind::Refresh(name) => privileges.authorize(Operation::Describe, Resource::view(&name.stored())),

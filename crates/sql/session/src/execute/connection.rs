@@ -95,9 +95,8 @@ impl Session {
         let connection = connection.checked(&self.shared.options.connection_kinds)?;
 
         let name = connection_name(&connection.name);
-        let owner = self.privileges.identity.ownership_of(&name);
         let create = CreateDefinition { kind: DefinitionKind::Connection, name, text: connection.text(), uses: vec![] };
-        self.change_connection(vec![], [DefinitionChange::Create(create)].into_iter().chain(owner).collect()).await?;
+        self.change_connection(vec![], vec![DefinitionChange::Create(create)]).await?;
         Ok(connection.has_stored_secret().then(|| STORED_SECRET.to_owned()))
     }
 
@@ -156,6 +155,7 @@ impl Session {
         expected: Vec<(String, Lsn)>,
         changes: Vec<DefinitionChange>,
     ) -> Result<(), SqlError> {
+        let changes = self.with_owners(changes);
         let (lsn, outcome) = self.propose(ChangeDefinitions { expected, changes }).await?;
         self.saw(lsn).await;
         outcome.map(drop).map_err(|error| refusal(&error))

@@ -32,6 +32,8 @@ pub(crate) enum Change {
     Create(CreateDefinition),
     Alter(AlterDefinition),
     Drop(DropDefinition),
+    /// Any number of definitions, which count as one change.
+    DropAll(Vec<DropDefinition>),
     Rename {
         name: String,
         to: String,
@@ -57,7 +59,6 @@ pub(crate) enum Change {
         name: String,
     },
     /// Owners, grants, properties and sequences. The statement has authorized them.
-    #[expect(dead_code)]
     Annotate(Vec<DefinitionChange>),
 }
 
@@ -70,6 +71,7 @@ impl Change {
             Self::Create(create) => draft.create(create.clone())?,
             Self::Alter(alter) => draft.replace(alter.clone())?,
             Self::Drop(drop) => return draft.remove(drop.clone()),
+            Self::DropAll(drops) => drops.iter().try_for_each(|each| draft.remove(each.clone()).map(|_| ()))?,
             Self::Rename { name, to } => draft.rename(name, to)?,
             Self::AddColumn { name, definition } => draft.add_column(name, definition)?,
             Self::SetOptions { name, options } => draft.set_options(name, options)?,
@@ -112,6 +114,7 @@ impl Session {
                 self.propose_until_stage(create).await?.map(without_names)
             }
             Change::Create(create) => {
+                self.check_new_definition(&create)?;
                 let changes = self.with_owners(vec![DefinitionChange::Create(create)]);
                 self.propose_until_stage(ChangeDefinitions { expected: vec![], changes }).await?.map(without_names)
             }
@@ -143,6 +146,23 @@ impl Session {
         }
     }
 
+    /// Like [`Self::change`], for changes that take effect together or not at all.
+    pub(super) async fn change_together(&mut self, changes: Vec<Change>) -> Result<(), SqlError> {
+        let kept = self.transaction.pending.len();
+        for change in changes {
+            if let Err(error) = self.defer(change).and_then(|outcome| outcome.map_err(|error| refusal(&error))) {
+                self.take_pending(kept);
+                return Err(error);
+            }
+        }
+
+        if self.transaction.state != TransactionState::Idle {
+            return Ok(());
+        }
+        let pending = self.take_pending(0);
+        self.commit_pending(pending).await
+    }
+
     /// The changes of the open transaction.
     pub(super) fn draft(&self) -> Draft {
         let empty = || Draft::new(self.shared.views.clone(), self.definitions());
@@ -160,11 +180,7 @@ impl Session {
             Err(DraftError::Refused(refused)) => return Ok(Err(refused)),
             other => other.map_err(|error| self.draft_error(error))?,
         };
-        if let Change::Create(create) = &change
-            && let Some(owner) = self.ownership(create)
-        {
-            draft.annotate(owner).map_err(|error| self.draft_error(error))?;
-        }
+        self.settle_owner(&change, &mut draft)?;
 
         self.check_temporary_definitions(draft.definitions())?;
         self.transaction.pending.push(Pending { change, draft, allows_data_loss: self.settings.allows_data_loss() });
@@ -218,7 +234,10 @@ impl Session {
         }
 
         let mut expected = self.validate(&pending, &draft)?;
-        if pending.iter().any(|each| matches!(each.change, Change::Drop(_)) && !each.allows_data_loss) {
+        if pending
+            .iter()
+            .any(|each| matches!(each.change, Change::Drop(_) | Change::DropAll(_)) && !each.allows_data_loss)
+        {
             let changes: Vec<_> = draft.changes().cloned().collect();
             self.refuse_dropped_loss(&changes).await?;
         }
@@ -272,6 +291,10 @@ impl Session {
                 }
                 // Before COMMIT, other users can have added dependent views.
                 DefinitionChange::Drop(drop) => self.authorize_drop(&trial, &drop.name, drop.cascade)?,
+                DefinitionChange::SetOwner { owner, .. } => {
+                    self.authorize_owner(owner.as_deref())?;
+                    text_bytes += change.bytes();
+                }
                 other => text_bytes += other.bytes(),
             }
             trial.change(change, UNCOMMITTED, TimestampMs::NONE).map_err(|error| refusal(&error))?;
@@ -310,13 +333,13 @@ impl Session {
                 | Change::SetOptions { name, .. }
                 | Change::CreateIndex { name, .. }
                 | Change::DropIndex { name, .. } => authorize(Operation::Alter, name)?,
-                Change::Drop(_) | Change::Truncate { .. } | Change::Annotate(_) => {}
+                Change::Drop(_) | Change::DropAll(_) | Change::Truncate { .. } | Change::Annotate(_) => {}
             }
         }
         Ok(())
     }
 
-    fn draft_error(&self, error: DraftError) -> SqlError {
+    pub(super) fn draft_error(&self, error: DraftError) -> SqlError {
         match error {
             DraftError::Refused(refused) => refusal(&refused),
             // A position would refer to a text that the client did not send.

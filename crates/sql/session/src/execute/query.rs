@@ -245,6 +245,7 @@ impl Session {
             RequestedPosition::Available => {}
             _ => return None,
         }
+        self.refuse_stopped(planned).ok()?;
         let rows = output::convert(&planned.schema, &lookup.rows(lsn, parameters)?).ok()?;
         self.last_lsn = Some(lsn);
         Some(rows)
@@ -298,6 +299,7 @@ impl Session {
                 }
                 None => find(&self.shared.shard, &planned.uses, wanted, wait_limit, attempt).await?,
             };
+            self.refuse_stopped(planned)?;
             self.at.set(cut.clone());
             self.at.is_as_of.store(is_as_of, std::sync::atomic::Ordering::Relaxed);
             let skipped = self.settings.skips_errors().then(|| notices.clone());
@@ -315,6 +317,10 @@ impl Session {
             }
         }
         unreachable!("attempts end by returning")
+    }
+
+    fn refuse_stopped(&self, planned: &Planned) -> Result<(), SqlError> {
+        self.privileges.refuse_stopped(&planned.uses.definitions, &planned.definitions)
     }
 
     fn has_read(&mut self, cut: &Cut, is_as_of: bool) {

@@ -6,15 +6,24 @@ use daybook_query::SqlError;
 use daybook_text::{PUBLIC, SYSTEM_SCHEMAS, TEMPORARY, quoted, sqlstate};
 
 use super::define::refuse_system_name;
+use super::done;
+use super::pending::Change;
 use crate::Answer;
 use crate::define_error::refusal;
 use crate::search_path::schema_exists;
 use crate::session::Session;
+use crate::statement::Owner;
 
 const TAG: &str = "CREATE SCHEMA";
 
 impl Session {
-    pub(super) async fn create_schema(&mut self, schema: &str, if_not_exists: bool) -> Result<Answer, SqlError> {
+    pub(super) async fn create_schema(
+        &mut self,
+        schema: Option<&str>,
+        owner: Option<&Owner>,
+        if_not_exists: bool,
+    ) -> Result<Answer, SqlError> {
+        let schema = &schema.map_or_else(|| self.name_of(owner.unwrap_or(&Owner::CurrentUser)), str::to_owned);
         let (kind, name, definitions) = (DefinitionKind::Schema, format!("{schema}."), self.definitions());
         if schema_exists(&definitions, schema) {
             let error = refusal(&DefinitionRefusal::Exists { kind, name });
@@ -22,7 +31,12 @@ impl Session {
             return if if_not_exists { Ok(Answer::Done { tag: TAG.to_owned(), notice }) } else { Err(error) };
         }
 
-        self.create(self.schema_definition(schema)?, if_not_exists, TAG, None).await
+        let create = self.schema_definition(schema)?;
+        let Some(owner) = owner else { return self.create(create, if_not_exists, TAG, None).await };
+
+        let owner = self.set_owner(name, self.authorized_owner(owner)?);
+        self.change_together(vec![Change::Create(create), Change::Annotate(vec![owner])]).await?;
+        Ok(done(TAG))
     }
 
     /// Checks the name of a new schema, and the right to create it.

@@ -135,6 +135,7 @@ impl Session {
         uses.extend(view.as_ref().map(|view| view.name.clone()));
         let text = stored_text(&sink.text(), &sink.scope);
         let create = CreateDefinition { kind: DefinitionKind::Sink, name: sink.name.clone(), text, uses };
+        self.check_new_definition(&create)?;
         let creates = view.into_iter().chain([create]).map(DefinitionChange::Create);
         self.change_sink(expected, condition.into_iter().chain(creates).collect()).await?;
         Ok(warnings)
@@ -160,13 +161,6 @@ impl Session {
         has_new_options: bool,
         condition: Option<DefinitionChange>,
     ) -> Result<Vec<String>, SqlError> {
-        let mut warnings = Vec::new();
-        if has_new_options {
-            self.check_sink(sink)?;
-            warnings = self.sink_control()?.check(sink, false).await.map_err(without_position)?;
-            warnings.extend(sink.has_stored_secret().then(|| STORED_SECRET.to_owned()));
-        }
-
         let mut uses = stored.uses.clone();
         uses.retain(|used| used_connection(stored).is_none_or(|former| *used != connection_name(former)));
         uses.extend(sink.connection.as_deref().map(connection_name));
@@ -177,7 +171,16 @@ impl Session {
             text: stored.text_with(&sink.text(), &sink.scope),
             uses,
         };
-        let changes = condition.into_iter().chain([DefinitionChange::Alter(alter)]).collect();
+
+        let (mut warnings, mut owners) = (Vec::new(), Vec::new());
+        if has_new_options {
+            self.check_sink(sink)?;
+            owners = self.check_new_text(stored, &alter)?;
+            warnings = self.sink_control()?.check(sink, false).await.map_err(without_position)?;
+            warnings.extend(sink.has_stored_secret().then(|| STORED_SECRET.to_owned()));
+        }
+
+        let changes = condition.into_iter().chain([DefinitionChange::Alter(alter)]).chain(owners).collect();
         self.change_sink(vec![(sink.name.clone(), stored.altered)], changes).await?;
         Ok(warnings)
     }

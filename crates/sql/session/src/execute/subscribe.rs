@@ -63,6 +63,7 @@ impl Session {
                 .with_hint("subscribe to permanent tables and views"));
         }
 
+        self.privileges.refuse_stopped(&planned.uses.definitions, &planned.definitions)?;
         let selected = Selection::of(&subscribe.select, &self.context().with_names(Arc::new(self.names())));
         let mut uses = planned.uses.clone();
         let (view, selection, temporary) = match selected {
@@ -125,6 +126,8 @@ impl Session {
         });
         let rows = Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&schema), stream));
         let rows = self.privileges.redact_rows(rows, &uses.view_inputs);
+        // A temporary view has the definitions of the log, and not those of an open transaction.
+        let rows = self.privileges.while_running(rows, uses.definitions.clone(), self.shared.definitions());
         let rows = self.privileges.while_defined(rows, definitions, uses.definitions);
         let rows = self.until_isolated(rows);
         Ok(Answer::Changes { schema, rows: self.privileges.while_allowed(rows, uses.reads) })

@@ -149,6 +149,7 @@ impl Session {
         if !is_temporary(&name) {
             self.privileges.authorize(Operation::Write, Resource::topic(&definition.topic))?;
         }
+        self.privileges.refuse_stopped(std::slice::from_ref(&name), &self.definitions())?;
 
         match known.filter(|known| known.definition == *definition) {
             Some(known) => Ok(Arc::clone(known)),

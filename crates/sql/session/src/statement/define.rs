@@ -60,8 +60,10 @@ pub(crate) fn create(mut words: TokenCursor<'_>, source_kinds: &[SourceKind]) ->
         return super::Alter::parse_index(words).map(Kind::Alter);
     }
     if !or_replace && words.accept(&["SCHEMA"]) {
-        let (if_not_exists, name) = (words.accept(&["IF", "NOT", "EXISTS"]), words.identifier()?);
-        return words.expect_end().map(|()| Kind::CreateSchema { if_not_exists, name });
+        let if_not_exists = words.accept(&["IF", "NOT", "EXISTS"]);
+        let name = (!words.sees(&["AUTHORIZATION"])).then(|| words.identifier()).transpose()?;
+        let owner = words.accept(&["AUTHORIZATION"]).then(|| super::Owner::parse(&mut words)).transpose()?;
+        return words.expect_end().map(|()| Kind::CreateSchema { if_not_exists, name, owner });
     }
     if words.sees(&["SOURCE"]) {
         return source::parse(&whole, source_kinds);

@@ -70,6 +70,7 @@ impl Statement {
             | Kind::Truncate(_)
             | Kind::Comment(_)
             | Kind::Drop(_)
+            | Kind::Owner(_)
             | Kind::Alter(_)
             | Kind::DropIndex { .. } => Effect::Changes,
 

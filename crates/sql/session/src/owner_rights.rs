@@ -1,0 +1,250 @@
+//! Whether the owner of a definition may still run it (decision 170).
+//!
+//! The owner needs the rights for what the definition itself names. A definition also stops if one of its inputs has stopped.
+//! A stopped materialized view is still maintained, so the check belongs wherever rows leave a definition.
+//!
+//! Invariant: a caller asks after it has chosen the position of its rows. The answer then includes every revocation before them.
+
+mod missing;
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+use datafusion::common::DataFusionError;
+use datafusion::execution::SendableRecordBatchStream;
+use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
+use daybook_auth::{Access, AccessState, Identity};
+use daybook_catalog::Catalog;
+use daybook_query::SqlError;
+use daybook_shards::{Definition, DefinitionId, DefinitionKind, Definitions};
+use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
+use daybook_view::{OwnerCheck, OwnerVerdict};
+use futures::StreamExt;
+use parking_lot::Mutex;
+
+use crate::engine::Shared;
+use crate::privileges::{INSUFFICIENT_PRIVILEGE, Privileges};
+
+const REMEDY: &str = "grant that right, or choose another owner with ALTER … OWNER TO";
+
+/// The engine's answers so far. They are discarded when a right, a definition or a topic changes.
+pub(crate) struct OwnerRights {
+    shared: std::sync::Weak<Shared>,
+    known: Mutex<Option<Arc<Answers>>>,
+}
+
+struct Answers {
+    definitions: Arc<SqlCatalog>,
+    access: Arc<AccessState>,
+    topics: Arc<Catalog>,
+    by_id: Mutex<HashMap<DefinitionId, Option<Arc<Loss>>>>,
+}
+
+/// A definition whose owner lacks a right.
+#[derive(Debug)]
+pub(crate) struct Loss {
+    pub definition: Arc<CatalogItem>,
+    /// Completes "it does not have".
+    pub right: String,
+}
+
+/// For the process that runs the sources. The function returns the reason and the remedy if a source must stop.
+pub fn source_loss(access: Access) -> impl Fn(&Definition, &Definitions) -> Option<(String, String)> + Send + Sync {
+    move |source, definitions| {
+        let right = missing::for_connector(&access.owner_of(source), source, definitions)?;
+        Some((lacking(source, &right), REMEDY.to_owned()))
+    }
+}
+
+impl OwnerRights {
+    pub fn new(shared: std::sync::Weak<Shared>) -> Self {
+        Self { shared, known: Mutex::default() }
+    }
+
+    fn answers(&self, shared: &Shared) -> Arc<Answers> {
+        let (definitions, access, topics) = (shared.definitions(), shared.access.state(), shared.shard.catalog());
+        let is_current = |known: &&Arc<Answers>| {
+            Arc::ptr_eq(&known.definitions, &definitions)
+                && Arc::ptr_eq(&known.access, &access)
+                && Arc::ptr_eq(&known.topics, &topics)
+        };
+
+        let mut known = self.known.lock();
+        if let Some(current) = known.as_ref().filter(is_current) {
+            return Arc::clone(current);
+        }
+        Arc::clone(known.insert(Arc::new(Answers { definitions, access, topics, by_id: Mutex::default() })))
+    }
+}
+
+impl OwnerCheck for OwnerRights {
+    fn verdict(&self, id: DefinitionId) -> OwnerVerdict {
+        let Some(shared) = self.shared.upgrade() else { return OwnerVerdict::Unknown };
+        let answers = self.answers(&shared);
+        let found = answers.definitions.by_id(id).and_then(|found| answers.definitions.get(&found.name));
+        let Some(definition) = found else { return OwnerVerdict::Unknown };
+
+        match answers.loss(&shared, definition) {
+            Some(loss) => OwnerVerdict::Stopped(format!("{}; {REMEDY}", loss.reason(definition, false))),
+            None => OwnerVerdict::Allowed,
+        }
+    }
+}
+
+impl Answers {
+    /// Views can be nested deeply, so this does not recurse. No lock is held while a definition is examined.
+    fn loss(&self, shared: &Arc<Shared>, definition: &Arc<CatalogItem>) -> Option<Arc<Loss>> {
+        let known = |each: &CatalogItem| self.by_id.lock().get(&each.id).cloned();
+        if let Some(answer) = known(definition) {
+            return answer;
+        }
+
+        let mut ahead = vec![(definition, false)];
+        while let Some((each, has_inputs)) = ahead.pop() {
+            if known(each).is_some() {
+                continue;
+            }
+
+            let mut inputs = each.uses.iter().filter_map(|used| self.definitions.get(used));
+            if has_inputs {
+                let loss = own_loss(shared, each, &self.definitions).or_else(|| inputs.find_map(|input| known(input)?));
+                self.by_id.lock().insert(each.id, loss);
+            } else {
+                ahead.push((each, true));
+                ahead.extend(inputs.map(|input| (input, false)));
+            }
+        }
+        known(definition).expect("the definition is the last to be examined")
+    }
+
+    /// For a definition of an open transaction, which can be newer or older than the one in the log.
+    fn loss_in(&self, shared: &Arc<Shared>, definition: &Arc<CatalogItem>, all: &Arc<SqlCatalog>) -> Option<Arc<Loss>> {
+        if Arc::ptr_eq(all, &self.definitions) {
+            return self.loss(shared, definition);
+        }
+
+        let (mut ahead, mut seen) = (vec![definition], BTreeSet::from([&definition.name]));
+        while let Some(each) = ahead.pop() {
+            // An unchanged materialized view is read by its name, and so can have the rows of a later definition.
+            let is_read_by_name = each.kind == DefinitionKind::MaterializedView && each.altered != UNCOMMITTED;
+            let in_log = self.definitions.get(&each.name);
+            if let Some(loss) =
+                in_log.filter(|found| is_read_by_name || *found == each).and_then(|found| self.loss(shared, found))
+            {
+                return Some(loss);
+            }
+
+            if in_log != Some(each) {
+                if let Some(loss) = own_loss(shared, each, all) {
+                    return Some(loss);
+                }
+                ahead.extend(each.uses.iter().filter(|used| seen.insert(*used)).filter_map(|used| all.get(used)));
+            }
+        }
+        None
+    }
+}
+
+/// What the owner of `definition` lacks, whether or not its inputs have stopped.
+pub(crate) fn own_loss(
+    shared: &Arc<Shared>,
+    definition: &Arc<CatalogItem>,
+    all: &Arc<SqlCatalog>,
+) -> Option<Arc<Loss>> {
+    definition.owner.as_ref()?;
+    let right = missing_right(shared, shared.access.owner_of(definition), definition, all)?;
+    Some(Arc::new(Loss { definition: Arc::clone(definition), right }))
+}
+
+/// A right that `identity` would lack as the owner of `definition`.
+pub(crate) fn missing_right(
+    shared: &Arc<Shared>,
+    identity: Identity,
+    definition: &CatalogItem,
+    all: &Arc<SqlCatalog>,
+) -> Option<String> {
+    missing::for_definition(&Privileges { identity, shared: Arc::clone(shared) }, definition, all)
+}
+
+impl Loss {
+    /// Why `stopped` has stopped. If the cause is in one of its inputs, the reader may not be allowed to see that.
+    pub fn reason(&self, stopped: &Definition, shows_input: bool) -> String {
+        let (cause, reason) = (&self.definition, lacking(&self.definition, &self.right));
+        if cause.name == stopped.name {
+            reason
+        } else if shows_input {
+            format!("it depends on {}, which has stopped: {reason}", described(cause))
+        } else {
+            "the owner of one of its inputs has lost a right, which a query of that input names".to_owned()
+        }
+    }
+}
+
+impl Privileges {
+    /// If `definition` has stopped, the reason and the remedy for this user.
+    pub fn stop_reason(&self, definition: &Arc<CatalogItem>, all: &Arc<SqlCatalog>) -> Option<String> {
+        let loss = self.shared.owner_rights.answers(&self.shared).loss_in(&self.shared, definition, all)?;
+        Some(format!("{}; {REMEDY}", loss.reason(definition, self.sees(&loss.definition))))
+    }
+
+    /// Fails if one of the definitions has stopped. Each view must come before its inputs, so that the error names only
+    /// what the statement names.
+    pub fn refuse_stopped(&self, names: &[String], all: &Arc<SqlCatalog>) -> Result<(), SqlError> {
+        if names.is_empty() {
+            return Ok(());
+        }
+
+        let answers = self.shared.owner_rights.answers(&self.shared);
+        for definition in names.iter().filter_map(|name| all.get(name)) {
+            if let Some(loss) = answers.loss_in(&self.shared, definition, all) {
+                let reason = loss.reason(definition, self.sees(&loss.definition));
+                let message = format!("permission denied: {} has stopped: {reason}", described(definition));
+                return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, message).with_hint(REMEDY));
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends a subscription with an error when one of the definitions stops.
+    pub fn while_running(
+        &self,
+        changes: SendableRecordBatchStream,
+        names: Vec<String>,
+        all: Arc<SqlCatalog>,
+    ) -> SendableRecordBatchStream {
+        let (privileges, node, schema) = (self.clone(), self.shared.access.internal(), changes.schema());
+        let check = Arc::new(move || privileges.refuse_stopped(&names, &all));
+
+        let waited = Arc::clone(&check);
+        let stopped = Box::pin(async move {
+            loop {
+                node.lost(|_| waited().is_ok()).await;
+                if let Err(error) = waited() {
+                    return error;
+                }
+            }
+        });
+        let changes = futures::stream::unfold(Some((changes, stopped, check)), |state| async move {
+            let (mut changes, mut stopped, check) = state?;
+            let next = tokio::select! {
+                biased;
+                error = &mut stopped => Err(error),
+                next = changes.next() => check().map(|()| next),
+            };
+            match next {
+                Ok(next) => Some((next?, Some((changes, stopped, check)))),
+                Err(error) => Some((Err(DataFusionError::External(Box::new(error))), None)),
+            }
+        });
+        Box::pin(RecordBatchStreamAdapter::new(schema, changes.fuse()))
+    }
+}
+
+/// The kind and the name, for a message.
+pub(crate) fn described(definition: &Definition) -> String {
+    format!("{} \"{}\"", definition.kind, definition.shown_name())
+}
+
+fn lacking(definition: &Definition, right: &str) -> String {
+    format!("its owner \"{}\" does not have {right}", definition.owner.as_deref().unwrap_or_default())
+}

@@ -1,0 +1,130 @@
+//! The rights that the owner of each kind of definition must keep. Each function returns the first one that is missing.
+//!
+//! Nothing here is audited, because no client has made a request.
+
+use std::sync::Arc;
+
+use daybook_auth::{Identity, Operation, Resource};
+use daybook_command::Privilege;
+use daybook_query::{DirectInputs, FindFunction, SqlError};
+use daybook_relation::{TableDefinition, schema_type_of_option};
+use daybook_shards::{Definition, DefinitionKind, Definitions};
+use daybook_sink::{SinkDefinition, SinkInput};
+use daybook_sql_catalog::{CatalogItem, SqlCatalog};
+
+use super::described;
+use crate::internal_relations::is_replacement;
+use crate::privileges::{Privileges, Readable};
+
+const ADMINISTRATOR: &str = "the rights of an administrator";
+
+pub(super) fn for_definition(owner: &Privileges, definition: &CatalogItem, all: &Arc<SqlCatalog>) -> Option<String> {
+    // Nothing reads a replacement, and an erasure must be able to build one.
+    if owner.identity.is_administrator() || is_replacement(definition) {
+        return None;
+    }
+
+    // If the text cannot be read, the rights that it needs are unknown.
+    of_kind(owner, definition, all).unwrap_or_else(|_| Some(ADMINISTRATOR.to_owned()))
+}
+
+/// What sources and sinks have in common. It does not need the SQL process.
+pub(super) fn for_connector(owner: &Identity, connector: &Definition, all: &Definitions) -> Option<String> {
+    // A source writes to any topic.
+    if connector.kind == DefinitionKind::Source && !owner.is_administrator() {
+        return Some(ADMINISTRATOR.to_owned());
+    }
+
+    let used = connector.uses.iter().filter_map(|used| all.get(used));
+    let mut connections = used.filter(|used| used.kind == DefinitionKind::Connection);
+    let denied = connections.find(|connection| !owner.has_privilege(connection, Privilege::Usage))?;
+    Some(format!("USAGE on {}", described(denied)))
+}
+
+fn of_kind(owner: &Privileges, definition: &CatalogItem, all: &Arc<SqlCatalog>) -> Result<Option<String>, SqlError> {
+    let catalog = Arc::clone(all);
+    let functions: FindFunction = Arc::new(move |name: &str| catalog.get(name)?.function().ok().cloned());
+    let inputs = |named: DirectInputs| for_inputs(owner, definition, &named, all);
+
+    Ok(match definition.kind {
+        DefinitionKind::Table => for_table(owner, definition.table()?),
+        DefinitionKind::Function => inputs(DirectInputs::of_function(definition.function()?, &functions)?),
+        DefinitionKind::View | DefinitionKind::MaterializedView => {
+            let view = definition.view()?;
+            let output = || for_output(owner, view.options.get("topic")?, view.options.get("format"));
+            inputs(DirectInputs::of_query(&view.select, &functions)?).or_else(output)
+        }
+        DefinitionKind::Sink => {
+            let named = definition.query()?.map(|select| DirectInputs::of_query(&select, &functions)).transpose()?;
+            let own = for_sink(owner, definition.sink()?);
+            named.and_then(inputs).or(own).or_else(|| for_connector(&owner.identity, definition, all))
+        }
+        DefinitionKind::Source => for_connector(&owner.identity, definition, all),
+        DefinitionKind::Schema | DefinitionKind::Connection | DefinitionKind::Policy => None,
+    })
+}
+
+/// A topic that was created with its table belongs to that table.
+fn for_table(owner: &Privileges, table: &TableDefinition) -> Option<String> {
+    if table.own_topic.is_some() {
+        return None;
+    }
+
+    let denied = || table.subjects().into_iter().find(|subject| owner.identity.denies_subjects(subject));
+    for_topic(owner, Some(&table.topic)).or_else(|| Some(format!("READ on subject \"{}\"", denied()?)))
+}
+
+fn for_inputs(owner: &Privileges, definition: &CatalogItem, named: &DirectInputs, all: &SqlCatalog) -> Option<String> {
+    let direct = definition.uses.iter().filter(|used| named.definitions.contains(*used));
+    let missing = direct.filter_map(|used| all.get(used)).find_map(|input| for_input(owner, input));
+    missing.or_else(|| named.topics.iter().find_map(|topic| for_topic(owner, topic.as_deref())))
+}
+
+/// Every condition on one relation or function that a definition names belongs here.
+fn for_input(owner: &Privileges, input: &CatalogItem) -> Option<String> {
+    let right = if input.kind == DefinitionKind::Function { "EXECUTE" } else { "SELECT" };
+    (!owner.allows(Operation::Read, &owner.readable(input))).then(|| format!("{right} on {}", described(input)))
+}
+
+/// Without a name, for all event topics.
+fn for_topic(owner: &Privileges, topic: Option<&str>) -> Option<String> {
+    match topic {
+        Some(topic) => (!owner.allows_topic(Operation::Read, topic)).then(|| format!("READ on topic \"{topic}\"")),
+        None => (!owner.allows(Operation::Read, &Readable::AllEvents)).then(|| "READ on all categories".to_owned()),
+    }
+}
+
+fn for_sink(owner: &Privileges, sink: &SinkDefinition) -> Option<String> {
+    for secret in sink.secrets() {
+        if secret.starts_with('/') {
+            return Some(format!("{ADMINISTRATOR}, which a secret with an absolute path needs"));
+        }
+        if !owner.identity.allows(Operation::Read, Resource::secret(&secret)) {
+            return Some(format!("READ on secret \"{secret}\""));
+        }
+    }
+
+    let input = if let SinkInput::Topic(topic) = &sink.input { for_topic(owner, Some(topic)) } else { None };
+    input.or_else(|| for_output(owner, sink.written_topic()?, sink.options.get("format")))
+}
+
+/// A writer creates its topic if that does not exist. With a `format`, it also uses the registry.
+fn for_output(owner: &Privileges, topic: &str, format: Option<&String>) -> Option<String> {
+    let (identity, catalog) = (&owner.identity, owner.shared.shard.catalog());
+    let existing = catalog.topic(topic);
+    let mut needed = [Operation::Write].into_iter().chain(existing.is_none().then_some(Operation::Create));
+    if let Some(operation) = needed.find(|operation| !identity.allows(*operation, Resource::topic(topic))) {
+        return Some(format!("{operation} on topic \"{topic}\""));
+    }
+
+    schema_type_of_option(format?).ok().flatten()?;
+    let chosen = existing.and_then(|topic| topic.settings.value_schema.subject.as_deref());
+    let is_denied =
+        |subject: &&str| identity.denies_subjects(subject) || !identity.allows_subject(Operation::Read, subject);
+    if chosen.filter(is_denied).is_some() {
+        return Some(format!("READ on the subject that the config of topic \"{topic}\" names"));
+    }
+
+    let subject = format!("{topic}-value");
+    (!identity.allows_subject(Operation::Write, &subject)).then(|| format!("WRITE on subject \"{subject}\""))
+}

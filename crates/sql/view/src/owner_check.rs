@@ -1,0 +1,59 @@
+//! Asks whether the owner of a view or a sink may still run it. The engine answers, because it knows the rights (decision 170).
+//!
+//! Invariant: until the engine has started, no definition that can depend on an owner is allowed. A restart therefore opens no gap.
+
+use std::sync::Weak;
+
+use daybook_command::DefinitionId;
+use daybook_shards::ShardClient;
+use parking_lot::RwLock;
+
+/// Knows the rights of owners.
+pub trait OwnerCheck: Send + Sync {
+    /// The answer holds for all rows that were read before the call. It is cheap while rights and definitions are unchanged.
+    fn verdict(&self, definition: DefinitionId) -> OwnerVerdict;
+}
+
+/// Whether the rows of a definition may leave it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum OwnerVerdict {
+    Allowed,
+    /// The engine has not started yet, or the definition was dropped.
+    Unknown,
+    /// The reason and the remedy. They name only what the definition itself names.
+    Stopped(String),
+}
+
+/// The check of the engine, which starts after the views.
+#[derive(Default)]
+pub(crate) struct OwnerCheckSlot(RwLock<Option<Weak<dyn OwnerCheck>>>);
+
+impl OwnerCheckSlot {
+    pub fn set(&self, check: Weak<dyn OwnerCheck>) {
+        *self.0.write() = Some(check);
+    }
+
+    pub fn verdict(&self, definition: DefinitionId, shard: &ShardClient) -> OwnerVerdict {
+        let check = self.0.read().as_ref().and_then(Weak::upgrade);
+        match check {
+            Some(check) => check.verdict(definition),
+            None if shard.definitions().all().any(|each| each.owner.is_some()) => OwnerVerdict::Unknown,
+            None => OwnerVerdict::Allowed,
+        }
+    }
+}
+
+impl crate::shared::Shared {
+    /// The links give the id, because another definition can have taken the name since the view last advanced.
+    pub fn owner_verdict(&self) -> OwnerVerdict {
+        let id = self.links().definitions.get(&self.name).map(|found| found.id);
+        id.map_or(OwnerVerdict::Unknown, |id| self.owner_check.verdict(id, &self.shard))
+    }
+}
+
+impl crate::ViewHandle {
+    /// Whether its owner, or that of an input, has lost a right. The view is then still maintained, but not readable.
+    pub fn lacks_rights(&self) -> bool {
+        matches!(self.shared.owner_verdict(), OwnerVerdict::Stopped(_))
+    }
+}
