@@ -75,7 +75,7 @@ impl Environment {
 
     /// Returns `None` if a newer version has written the definition.
     pub fn parse(&self, stored: &Definition) -> Option<SourceDefinition> {
-        let source = SourceDefinition::parse(&stored.text, &source_kinds(self.kinds)).ok()?;
+        let source = SourceDefinition::parse(&stored.text, &source_kinds(self.kinds)).ok()?.renamed(&stored.name);
 
         // A source depends only on its connection, which can have been renamed.
         let current = stored.uses.first().and_then(|used| used.strip_suffix(connection_name("").as_str()));

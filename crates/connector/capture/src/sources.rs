@@ -78,12 +78,21 @@ impl Sources {
         since: Option<Lsn>,
     ) -> Result<(), SqlError> {
         for source in sources {
-            let (kind, name) = (DefinitionKind::Source, source.name.clone());
+            // The file can have the name from before a rename.
+            let (kind, definitions) = (DefinitionKind::Source, shard.definitions());
+            let is_meant = |stored: &&Arc<Definition>| {
+                SourceDefinition::read_first_name(&stored.text).is_ok_and(|first| first == source.first_name())
+            };
+            let named = definitions.get(&source.name).filter(|stored| stored.kind == kind);
+            let stored = named.or_else(|| definitions.of_kind(kind).find(is_meant));
+
+            let name = stored.map_or(&source.name, |stored| &stored.name).clone();
             let uses = Vec::from_iter(source.connection().map(connection_name));
-            let (expected, change) = match shard.definitions().get(&name).filter(|stored| stored.kind == kind) {
+            let (expected, change) = match stored {
                 Some(stored) => {
-                    let text = SourceDefinition::parse(&stored.text, kinds)?.with_options_of(&source)?.text();
-                    if text == stored.text {
+                    let old = SourceDefinition::parse(&stored.text, kinds)?.renamed(&name);
+                    let text = old.with_options_of(&source)?.text();
+                    if text == old.text() {
                         continue;
                     }
                     (
@@ -94,7 +103,7 @@ impl Sources {
                 None => (vec![], DefinitionChange::Create(CreateDefinition { kind, name, text: source.text(), uses })),
             };
 
-            let condition = since.map(|since| DefinitionChange::ExpectUnchanged { name: source.name.clone(), since });
+            let condition = since.map(|since| DefinitionChange::ExpectUnchanged { name: change.name().clone(), since });
             let answer = shard
                 .propose(ChangeDefinitions { expected, changes: condition.into_iter().chain([change]).collect() })
                 .await

@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use daybook_capture::{CaptureError, SourceContext, Upstream, ensure_table_topic};
-use daybook_command::AlterDefinition;
+use daybook_command::{AlterDefinition, ChangeDefinitions, DefinitionChange};
 use daybook_shards::{DefinitionKind, Definitions};
 use daybook_source::{CapturedTable, DatabaseSource, TableUsage};
 use daybook_sql_catalog::{CatalogItem, CatalogReader, SqlCatalog};
-use daybook_types::Lsn;
+use daybook_types::{Lsn, RulesVersion};
 use tokio::sync::watch;
 use tracing::info;
 
@@ -65,6 +65,7 @@ impl<'a> ColumnFollower<'a> {
         let upstream = self.upstream.tables(&self.context, &self.progress).await?;
         let definitions = self.catalog.current();
         let latest = definitions.all().map(|definition| definition.altered.0).max().unwrap_or(0);
+        let mut is_complete = true;
         for (definition, table) in self.pending(&definitions).into_iter().filter(|(table, _)| table.created <= newest) {
             let by_name = upstream.iter().find(|found| found.name == table.upstream);
             let found = by_name.or_else(|| upstream.iter().find(|found| found.oid == table.oid));
@@ -83,18 +84,27 @@ impl<'a> ColumnFollower<'a> {
                 text: definition.text_with(&next.text(name), definition.scope()),
                 uses: vec![],
             };
-            // A refusal means that the table was dropped meanwhile.
-            if self.context.shard().propose(alter).await?.is_ok() {
-                info!(source = self.source.name, table = name, "altered the table to match its upstream columns");
+            let condition = DefinitionChange::ExpectId { name: name.clone(), id: definition.id };
+            let has_ids = self.context.shard().rules() >= RulesVersion::CLUSTER_OPERATIONS;
+            let changes = has_ids.then_some(condition).into_iter().chain([DefinitionChange::Alter(alter)]).collect();
+
+            // A refusal means that the table was dropped or renamed meanwhile. That change starts the next comparison.
+            match self.context.shard().propose(ChangeDefinitions { expected: vec![], changes }).await? {
+                Ok(_) => {
+                    info!(source = self.source.name, table = name, "altered the table to match its upstream columns")
+                }
+                Err(_) => is_complete = false,
             }
         }
-        self.compared = newest;
+        if is_complete {
+            self.compared = newest;
+        }
         Ok(())
     }
 
     fn pending(&self, definitions: &SqlCatalog) -> Vec<(Arc<CatalogItem>, CapturedTable)> {
         let tables = definitions.of_kind(DefinitionKind::Table).filter(|table| table.created > self.compared);
         let captured = tables.filter_map(|table| Some((Arc::clone(table), table.captured()?.clone())));
-        captured.filter(|(_, table)| table.source == self.source.name).collect()
+        captured.filter(|(_, table)| table.source == self.source.first_name()).collect()
     }
 }

@@ -14,7 +14,7 @@ use crate::import::LastEvent;
 const PAGE_EVENTS: usize = 32;
 
 pub(crate) fn position_header(context: &SourceContext) -> String {
-    format!("kurrentdb-position-{}", context.source.name)
+    format!("kurrentdb-position-{}", context.source.first_name())
 }
 
 /// The commit position here of the last event up to the upstream position `text`, or 0.

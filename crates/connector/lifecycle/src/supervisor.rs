@@ -6,7 +6,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use daybook_shards::{Definition, DefinitionKind, Definitions, ShardClient};
+use daybook_shards::{Definition, DefinitionId, DefinitionKind, Definitions, ShardClient};
 use daybook_types::{Lsn, Term};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -57,6 +57,7 @@ struct Runs<Api> {
 }
 
 struct Run<Api> {
+    id: DefinitionId,
     term: Term,
     versions: DefinitionVersions,
     api: Api,
@@ -118,17 +119,22 @@ impl<C: Connectors> Supervisor<C> {
         }
 
         runs.by_name.retain(|name, run| {
-            run.stop.take_if(|_| Some(run.term) != term || run.versions != versions_of(name, &definitions));
+            let is_same = definitions.get(name).is_some_and(|found| found.id == run.id);
+            run.stop.take_if(|_| !is_same || Some(run.term) != term || run.versions != versions_of(name, &definitions));
             run.stop.is_some() || run.ended.has_changed().is_ok()
         });
         self.environment.clean_up(&definitions);
 
         let Some(term) = term else { return has_any };
         for stored in definitions.of_kind(C::KIND) {
-            let previous = runs.by_name.get(&stored.name);
-            if previous.is_none_or(|run| run.stop.is_none())
-                && let Some(run) = self.spawn(stored, term, &definitions, previous)
-            {
+            if runs.by_name.get(&stored.name).is_some_and(|run| run.stop.is_some()) {
+                continue;
+            }
+
+            // A renamed connector can still run under its former name.
+            let previous = runs.by_name.iter().filter(|(name, run)| **name == stored.name || run.id == stored.id);
+            let previous = previous.map(|(_, run)| run.ended.clone()).collect();
+            if let Some(run) = self.spawn(stored, term, &definitions, previous) {
                 runs.by_name.insert(stored.name.clone(), run);
             }
         }
@@ -140,12 +146,11 @@ impl<C: Connectors> Supervisor<C> {
         stored: &Definition,
         term: Term,
         definitions: &Definitions,
-        previous: Option<&Run<C::Api>>,
+        previous: Vec<watch::Receiver<()>>,
     ) -> Option<Run<C::Api>> {
         let versions = versions_of(&stored.name, definitions);
         let (api, runner) = self.environment.prepare(stored, term, &versions)?;
         let ((stop, stopped), (running, ended)) = (oneshot::channel(), watch::channel(()));
-        let previous = previous.map(|run| run.ended.clone());
 
         self.runtime.spawn_blocking(move || {
             crate::block_on(async {
@@ -158,7 +163,7 @@ impl<C: Connectors> Supervisor<C> {
             });
             drop(running);
         });
-        Some(Run { term, versions, api, stop: Some(stop), ended })
+        Some(Run { id: stored.id, term, versions, api, stop: Some(stop), ended })
     }
 }
 

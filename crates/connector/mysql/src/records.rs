@@ -59,7 +59,7 @@ impl RowFormat {
             .map(|(name, is_key, of)| (ColumnOf { name, type_oid: 0, shape: of.shape(), is_key }, of));
         let (columns, types) = columns.unzip();
 
-        let envelope = Envelope::new(&DIALECT, &source.name, &name.schema);
+        let envelope = Envelope::new(&DIALECT, source.first_name(), &name.schema);
         Self { table: Table::new(source, &DIALECT, fingerprint(&name.to_string()), name, columns), types, envelope }
     }
 

@@ -84,7 +84,7 @@ impl Capture {
         }
         progress.system = system;
         let database = queries.value("SELECT current_database()")?.unwrap_or_default();
-        let envelope = Envelope::new(&DIALECT, &source.name, &database);
+        let envelope = Envelope::new(&DIALECT, source.first_name(), &database);
         let mut capture = Self {
             assembly: Assembly::new(Arc::clone(&source), envelope, queries, progress),
             copier: Copier::new(Arc::clone(&source)),

@@ -149,7 +149,7 @@ impl SinkControl for Sinks {
             connect(kind, spec).await.map(drop).map_err(Fault::from)
         } else {
             self.refuse_second_writer(sink, spec.mode)?;
-            topic_target::prepare(self.shard(), &spec, &inputs).await.map(drop)
+            topic_target::prepare(self.shard(), &sink.name, &spec, &inputs).await.map(drop)
         };
         checked
             .map_err(SqlError::from)

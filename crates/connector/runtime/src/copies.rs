@@ -21,7 +21,7 @@ pub(crate) struct CapturedTopics {
 impl CapturedTopics {
     pub fn of(view: &KeyedView) -> Self {
         let view = view.view.clone();
-        let tables = view.definitions().captured_inputs(view.name());
+        let tables = view.definitions().captured_inputs(&view.name());
         Self { view, topics: tables.into_iter().map(|table| table.topic).collect() }
     }
 
@@ -32,8 +32,8 @@ impl CapturedTopics {
         }
 
         let definitions = self.view.definitions();
-        let tables = definitions.captured_inputs(self.view.name()).into_iter();
-        let released = tables.filter(|table| table.is_missing || definitions.get(&table.source).is_none());
+        let tables = definitions.captured_inputs(&self.view.name()).into_iter();
+        let released = tables.filter(|table| table.is_missing || definitions.source_of(table).is_none());
         if shard.are_complete(released.map(|table| table.topic).collect(), shard.applied()).contains(&false) {
             return Err(TargetError::invalid(ABANDONED).into());
         }

@@ -191,7 +191,7 @@ impl Runner {
             }
 
             // A restored view can have rows that were already erased in the target.
-            while log.stored().restored_ends.is_some() && environment.views.awaits_erasure(view.view.name()) {
+            while log.stored().restored_ends.is_some() && environment.views.awaits_erasure(&view.view.name()) {
                 self.report(SinkState::Waiting, AWAITS_ERASURE.to_owned(), false).await;
                 tokio::time::sleep(COPY_INTERVAL).await;
             }
@@ -373,7 +373,7 @@ impl Environment {
         let take_over = options.parsed(TAKE_OVER_OPTION).map_err(Fault::from)?.unwrap_or(0);
         let spec = TargetSpec {
             id: sink.id,
-            name: sink.name.clone(),
+            name: sink.first_name().to_owned(),
             mode: if matches!(plan.feed, SinkFeed::Records(_)) { SinkMode::Append } else { SinkMode::Upsert },
             schema: Arc::clone(plan.keys.schema()),
             key: plan.keys.columns().to_vec(),
@@ -414,6 +414,6 @@ impl Environment {
     }
 
     fn active_sinks(&self) -> Vec<String> {
-        self.views.definitions().sinks().filter(|sink| !sink.paused).map(|sink| sink.name.clone()).collect()
+        self.views.definitions().sinks().filter(|sink| !sink.paused).map(|sink| sink.first_name().to_owned()).collect()
     }
 }

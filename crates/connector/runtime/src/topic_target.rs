@@ -53,9 +53,10 @@ struct StoredPosition {
     position: Option<SinkPosition>,
 }
 
-/// Creates the topic if needed, and checks that a sink over `inputs` may write to it.
+/// Creates the topic if needed, and checks that the sink with the current name `sink` and these `inputs` may write to it.
 pub(crate) async fn prepare(
     shard: &ShardClient,
+    sink: &str,
     spec: &TargetSpec,
     inputs: &[TopicId],
 ) -> Result<RecordEncoder, Fault> {
@@ -80,18 +81,18 @@ pub(crate) async fn prepare(
         Some(topic) if topic.settings.is_compacted() && spec.mode == SinkMode::Append && spec.key.is_empty() => {
             return refused("is compacted, and the sink has no key");
         }
-        Some(topic) => protect_records(shard, spec, topic.id).await?,
+        Some(topic) => protect_records(shard, sink, spec, topic.id).await?,
         None => create(shard, spec).await?,
     }
     Ok(RecordEncoder::of_rows(shard, name, format, spec.schema.fields()).await?)
 }
 
 /// The position is read last, because a running sink stores it together with its first records.
-async fn protect_records(shard: &ShardClient, spec: &TargetSpec, topic: TopicId) -> Result<(), Fault> {
+async fn protect_records(shard: &ShardClient, sink: &str, spec: &TargetSpec, topic: TopicId) -> Result<(), Fault> {
     let is_filled = |partition| shard.partition(partition).into_iter().any(|ends| ends.start_offset < ends.end_offset);
     let has_records = shard.cut_of(&[topic]).partitions().any(|(partition, _)| is_filled(partition));
 
-    let stored: Option<StoredPosition> = from_json(&shard.sink(spec.name.clone()).position)?;
+    let stored: Option<StoredPosition> = from_json(&shard.sink(sink.to_owned()).position)?;
     let owner = stored.is_some_and(|stored| stored.topic == topic).then_some(spec.name.as_str());
     Ok(check_owner(spec, &format!("topic \"{}\"", name_of(spec)), owner, async { Ok(has_records) }).await?)
 }
@@ -137,7 +138,7 @@ fn deleted() -> TargetError {
 
 impl TopicTarget {
     pub async fn connect(log: SinkLog, spec: TargetSpec, plan: &SinkPlan) -> Result<Self, Fault> {
-        let encoder = prepare(&log.shard, &spec, &plan.topics).await?;
+        let encoder = prepare(&log.shard, &log.name, &spec, &plan.topics).await?;
         let catalog = log.shard.catalog();
         let topic = catalog.topic(name_of(&spec)).ok_or_else(deleted)?;
 

@@ -21,3 +21,7 @@ pub use values::ConnectorOptions;
 
 #[cfg(test)]
 mod tests;
+
+/// The option of a source or a sink from which it derives its names in other systems, instead of from its own name. A rename
+/// sets it, so that these names stay the same.
+pub const FIRST_NAME_OPTION: &str = "first_name";

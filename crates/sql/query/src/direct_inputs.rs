@@ -43,7 +43,7 @@ impl DirectInputs {
             found.definitions.insert(stored_name(schema, name));
             None
         };
-        visit_names(&mut query, &mut add_relation, &mut |_| None);
+        visit_names(&mut query, &mut add_relation, &mut |_, _| None);
         Ok(found)
     }
 

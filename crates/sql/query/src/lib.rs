@@ -46,6 +46,7 @@ mod workarounds;
 #[cfg(test)]
 mod tests;
 
+pub use bind::expansion::check_expansion;
 pub use context::{Extras, QueryContext, finish_view_plan};
 pub use daybook_function::{Fold, SESSION_END, SESSION_START, VERSION, bytea_of_text, jsonb_field, uuid_field};
 pub use daybook_text::SqlError;
@@ -59,7 +60,7 @@ pub use parse::create_view::{CreateView, view_options};
 pub use parse::operator_chains::STACK_BYTES;
 pub use parse::{parse_expression, parse_from_list, parse_query, parse_select_list, parse_statement, parse_with};
 pub use rewrite::{cast_parameters, column_names, output_name};
-pub use scope::{SchemaSearch, apply_scope, scope_in_path};
+pub use scope::{SchemaSearch, apply_scope, relation_names, scope_in_path};
 pub use settings::QuerySettings;
 pub use stored_query::StoredQuery;
 pub use time::{TimeCondition, TimeConditionKind, constant_length_us, day_variation_us, lower_bound};

@@ -1,13 +1,16 @@
 //! Finds the names of relations and functions in a syntax tree, to create a [`Scope`] or to apply one.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use datafusion::sql::sqlparser::ast::{Expr, ObjectName, ObjectNamePart, Query, TableFactor};
-use daybook_text::{NewNames, PUBLIC, Scope, stored_name};
+use datafusion::sql::sqlparser::ast::{
+    Expr, Ident, ObjectName, ObjectNamePart, Query, Select, SelectItem, SelectItemQualifiedWildcardKind, TableFactor,
+};
+use daybook_text::{PUBLIC, Scope, stored_name};
 
 use crate::SqlError;
 use crate::build::{identifier, table_alias};
-use crate::rewrite::folded;
+use crate::rewrite::{column_names, folded};
 use crate::time::LATE_ROWS_SCHEMA;
 use crate::walk::ast::{Pass, walk};
 
@@ -31,54 +34,59 @@ pub fn scope_in_path(mut query: Query, path: &dyn SchemaSearch) -> Scope {
             relations.extend(entry(name, schema.is_none().then(|| path.schema_of(name))));
             None
         },
-        &mut |name| {
-            functions.extend(entry(name, path.schema_of_function(name)));
+        &mut |schema, name| {
+            functions.extend(entry(name, path.schema_of_function(name).filter(|_| schema.is_none())));
             None
         },
     );
     Scope { relations, functions, renamed }
 }
 
-/// Gives the relations and functions in `query` their current names. A renamed relation keeps the written name as its alias.
+/// Gives the relations and functions in `query` their current names. The written name of a renamed relation remains as its
+/// alias, and that of a renamed function as the name of its column.
 pub fn apply_scope(query: &mut Query, scope: &Scope) {
-    if !scope.is_empty() {
-        visit_names(query, &mut |schema, name| scope.relation(schema, name), &mut |name| {
-            scope.functions.get(name).cloned()
-        });
+    if scope.is_empty() {
+        return;
+    }
+    if scope.renamed.keys().any(|name| name.ends_with("()")) {
+        let _ = walk(query, &mut ColumnNames { scope });
+    }
+
+    let changed = visit_names(query, &mut |schema, name| scope.relation(schema, name), &mut |schema, name| {
+        scope.function(schema, name)
+    });
+    if !scope.renamed.is_empty() {
+        let _ = walk(query, &mut Qualifiers { scope, changed });
     }
 }
 
-/// The scope of `query` after relations have been renamed.
-pub(crate) fn scope_after(mut query: Query, scope: &Scope, new_names: &NewNames) -> Scope {
-    let mut after = scope.clone();
-    let mut follow = |schema: Option<&str>, name: &str| -> Option<(String, String)> {
-        let original = scope.original_name(schema, name);
-        let current = scope.renamed.get(&original).map(|(schema, name)| stored_name(Some(schema), name));
-        let new = new_names.get(current.as_ref().unwrap_or(&original))?;
-
-        if stored_name(Some(&new.0), &new.1) == original {
-            after.renamed.remove(&original);
-        } else {
-            after.renamed.insert(original, new.clone());
-        }
+/// The stored names of the relations in `query`, one for each reference.
+pub fn relation_names(mut query: Query) -> Vec<String> {
+    let mut names = Vec::new();
+    let mut add = |schema: Option<&str>, name: &str| -> Option<(String, String)> {
+        names.push(stored_name(schema, name));
         None
     };
-    visit_names(&mut query, &mut follow, &mut |_| None);
-    after
+    visit_names(&mut query, &mut add, &mut |_, _| None);
+    names
 }
 
-/// Gets the written schema and name of a relation, and can return others.
-type VisitRelation<'a> = &'a mut dyn FnMut(Option<&str>, &str) -> Option<(String, String)>;
-/// Gets the name of a function that is written without a schema, and can return one.
-type VisitFunction<'a> = &'a mut dyn FnMut(&str) -> Option<String>;
+/// Gets the written schema and name of a relation or a function, and can return others.
+type Visit<'a> = &'a mut dyn FnMut(Option<&str>, &str) -> Option<(String, String)>;
+/// For each name by which a query knows an item of `FROM`, the new schema and name. `None` unless all items with that name are
+/// the same relation, and it has got these.
+type Changed = BTreeMap<String, Option<(String, String)>>;
 
-pub(crate) fn visit_names<'a>(query: &mut Query, relation: VisitRelation<'a>, function: VisitFunction<'a>) {
-    let _ = walk(query, &mut EachName { relation, function, queries: Vec::new() });
+pub(crate) fn visit_names<'a>(query: &mut Query, relation: Visit<'a>, function: Visit<'a>) -> Changed {
+    let mut pass = EachName { relation, function, changed: Changed::new(), queries: Vec::new() };
+    let _ = walk(query, &mut pass);
+    pass.changed
 }
 
 struct EachName<'a> {
-    relation: VisitRelation<'a>,
-    function: VisitFunction<'a>,
+    relation: Visit<'a>,
+    function: Visit<'a>,
+    changed: Changed,
     /// For each enclosing query, the names of its `WITH` clause, and how many of them are visible here.
     queries: Vec<(Vec<String>, usize)>,
 }
@@ -102,24 +110,31 @@ impl Pass for EachName<'_> {
     }
 
     fn pre_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<SqlError> {
+        let mut changed = None;
         if let TableFactor::Table { name, alias, args: None, .. } = factor
             && let Some(written) = name.0.last().and_then(ObjectNamePart::as_ident).cloned()
             && let Some((schema, current)) = self.visit_relation(name)
         {
             *name = ObjectName::from(vec![identifier(&schema), identifier(&current)]);
-            if current != folded(&written) && alias.is_none() {
-                *alias = Some(table_alias(written));
+            if alias.is_none() {
+                *alias = (current != folded(&written)).then(|| table_alias(written));
+                changed = Some((schema, current));
             }
+        }
+
+        if let Some(name) = name_in_query(factor) {
+            let known = self.changed.entry(name).or_insert_with(|| changed.clone());
+            known.take_if(|known| Some(&*known) != changed.as_ref());
         }
         ControlFlow::Continue(())
     }
 
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
         if let Expr::Function(call) = expr
-            && let [ObjectNamePart::Identifier(name)] = &call.name.0[..]
-            && let Some(schema) = (self.function)(&folded(name))
+            && let Some((schema, name)) = last_parts(&call.name)
+            && let Some((schema, name)) = (self.function)(schema.as_deref(), &name)
         {
-            call.name.0.insert(0, ObjectNamePart::Identifier(identifier(&schema)));
+            call.name = ObjectName::from(vec![identifier(&schema), identifier(&name)]);
         }
         ControlFlow::Continue(())
     }
@@ -127,8 +142,7 @@ impl Pass for EachName<'_> {
 
 impl EachName<'_> {
     fn visit_relation(&mut self, name: &ObjectName) -> Option<(String, String)> {
-        let mut parts = name.0.iter().rev().filter_map(ObjectNamePart::as_ident).map(folded);
-        let (name, schema) = (parts.next()?, parts.next());
+        let (schema, name) = last_parts(name)?;
         if schema.is_none() && self.queries.iter().any(|(names, visible)| names[..*visible].contains(&name)) {
             return None;
         }
@@ -140,5 +154,86 @@ impl EachName<'_> {
         };
         let (schema, name) = (self.relation)(rest.strip_prefix('.'), &name)?;
         Some((format!("{LATE_ROWS_SCHEMA}.{schema}"), name))
+    }
+}
+
+/// Writes out the name of each column that can have it from a renamed function.
+struct ColumnNames<'a> {
+    scope: &'a Scope,
+}
+
+impl Pass for ColumnNames<'_> {
+    fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<SqlError> {
+        for item in &mut select.projection {
+            let Some(name) = column_names(std::slice::from_ref(item)).and_then(|mut names| names.pop()) else {
+                continue;
+            };
+            let function = format!("{name}()");
+            if let SelectItem::UnnamedExpr(expr) = item
+                && self.scope.renamed.keys().any(|renamed| renamed.ends_with(&function))
+            {
+                *item = SelectItem::ExprWithAlias { expr: expr.clone(), alias: identifier(&name) };
+            }
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+/// Removes the schema from `public.orders.id` if that relation was renamed, and if `orders.id` cannot mean anything else.
+struct Qualifiers<'a> {
+    scope: &'a Scope,
+    changed: Changed,
+}
+
+impl Pass for Qualifiers<'_> {
+    fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<SqlError> {
+        for item in &mut select.projection {
+            if let SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(table), _) = item
+                && let [ObjectNamePart::Identifier(schema), ObjectNamePart::Identifier(name)] = &table.0[..]
+                && self.is_renamed(schema, name)
+            {
+                table.0.remove(0);
+            }
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
+        if let Expr::CompoundIdentifier(parts) = expr
+            && let [schema, name, _, ..] = &parts[..]
+            && self.is_renamed(schema, name)
+        {
+            parts.remove(0);
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+impl Qualifiers<'_> {
+    fn is_renamed(&self, schema: &Ident, name: &Ident) -> bool {
+        let (schema, name) = (folded(schema), folded(name));
+        let Some(Some(current)) = self.changed.get(&name) else { return false };
+
+        let is_relation = schema != name && self.changed.contains_key(&schema);
+        !is_relation && self.scope.renamed.get(&stored_name(Some(&schema), &name)) == Some(current)
+    }
+}
+
+/// The schema and the name.
+fn last_parts(name: &ObjectName) -> Option<(Option<String>, String)> {
+    let mut parts = name.0.iter().rev().filter_map(ObjectNamePart::as_ident).map(folded);
+    let name = parts.next()?;
+    Some((parts.next(), name))
+}
+
+fn name_in_query(factor: &TableFactor) -> Option<String> {
+    match factor {
+        TableFactor::Table { alias: Some(alias), .. }
+        | TableFactor::Derived { alias: Some(alias), .. }
+        | TableFactor::Function { alias: Some(alias), .. }
+        | TableFactor::NestedJoin { alias: Some(alias), .. }
+        | TableFactor::UNNEST { alias: Some(alias), .. } => Some(folded(&alias.name)),
+        TableFactor::Table { name, .. } => last_parts(name).map(|(_, name)| name),
+        _ => None,
     }
 }

@@ -4,9 +4,8 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use datafusion::sql::sqlparser::ast::Query;
-use daybook_text::{NewNames, Scope};
+use daybook_text::Scope;
 
-use crate::scope::scope_after;
 use crate::{SchemaSearch, SqlError, apply_scope, parse_query, scope_in_path};
 
 /// Clones are cheap, and share the syntax tree.
@@ -39,11 +38,6 @@ impl StoredQuery {
     /// The scope that a client's query has with the search path of its session. Empty if the text has a syntax error.
     pub fn scope_in(&self, path: &dyn SchemaSearch) -> Scope {
         self.parsed().map(|query| scope_in_path(query.clone(), path)).unwrap_or_default()
-    }
-
-    /// The scope in which the query reads the same relations after they have been renamed.
-    pub fn scope_after(&self, new_names: &NewNames) -> Result<Scope, SqlError> {
-        Ok(scope_after(self.parsed()?.clone(), &self.scope, new_names))
     }
 
     /// The query as it is shown: with the current names in its text, and so without a scope.

@@ -83,7 +83,7 @@ impl RecentStatuses {
 
 fn problem(shared: &Shared, table: &CapturedTable, is_complete: bool) -> Option<String> {
     let definitions = shared.definitions();
-    let Some(source) = definitions.get(&table.source).filter(|_| !table.is_missing) else {
+    let Some(source) = definitions.source_of(table).filter(|_| !table.is_missing) else {
         let problem = match is_complete {
             true => "has the last rows of a table that is no longer captured",
             false => "is incomplete: its table is no longer captured, and not all rows were copied",

@@ -14,6 +14,7 @@ mod owner;
 mod owner_statements;
 pub(crate) mod pending;
 mod query;
+mod rename;
 mod replace;
 mod schema;
 pub(crate) mod setting;
@@ -79,6 +80,8 @@ impl Session {
         statement: &Statement,
         parameters: &[ScalarValue],
     ) -> Result<Answer, SqlError> {
+        let definitions = self.definitions();
+        self.resolved_with = Arc::downgrade(&definitions);
         let mut resolved = self.resolved(statement)?;
         if resolved.as_ref().is_some_and(|resolved| resolved.creates_temporary()) && !self.has_temporary_schema() {
             Box::pin(self.create_temporary_schema()).await?;
@@ -116,6 +119,7 @@ impl Session {
             Kind::Source(source) => self.source(source).await,
             Kind::CreateView(view) => self.create_view(view).await,
             Kind::Drop(drop) => self.drop_definitions(drop).await,
+            Kind::Rename(rename) => self.rename_definition(rename).await,
             Kind::Alter(alter) => self.alter_relation(alter).await,
             Kind::DropIndex { if_exists, name } => self.drop_index(&name.stored(), *if_exists).await,
             Kind::CreateFunction(function) => self.create_function(function).await,

@@ -133,10 +133,10 @@ impl SessionNames {
     pub fn sees_stall_reason(&self, view: &ViewHandle) -> bool {
         let reads_all = |inputs: Vec<Readable>| !inputs.is_empty() && self.privileges.first_denied(&inputs).is_none();
         // Checked last: if the view was replaced meanwhile, these were the inputs of its successor.
-        let is_current = || self.shared.views.view(view.name()).is_some_and(|current| current.is_same(view));
+        let is_current = || self.shared.views.view(&view.name()).is_some_and(|current| current.is_same(view));
 
         self.privileges.identity.is_administrator()
-            || (self.inputs_of(view.name()).is_ok_and(reads_all) && is_current())
+            || (self.inputs_of(&view.name()).is_ok_and(reads_all) && is_current())
     }
 
     /// The planner also looks up the names of WITH clauses and ignores those errors. A denial is therefore recorded only
@@ -177,7 +177,8 @@ impl SessionNames {
 
         // In a transaction, a view can have another name, or no state yet.
         let is_changed = definition.altered == UNCOMMITTED;
-        let changed = is_changed.then(|| self.shared.views.view_of(definition)).flatten();
+        let is_renamed = || self.shared.definitions().get(&definition.name).is_none_or(|own| own.id != definition.id);
+        let changed = (is_changed || is_renamed()).then(|| self.shared.views.view_of(definition)).flatten();
 
         let mut uses = self.uses.lock();
         if !uses.definitions.contains(&definition.name) {

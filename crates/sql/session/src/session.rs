@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::os::fd::RawFd;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use datafusion::arrow::datatypes::DataType;
 use datafusion::scalar::ScalarValue;
@@ -45,6 +45,8 @@ pub struct Session {
     pub(crate) prepared: BTreeMap<String, Statement>,
     pub(crate) cursors: BTreeMap<String, Cursor>,
     pub(crate) transaction: Transaction,
+    /// The definitions when the running statement began.
+    pub(crate) resolved_with: Weak<SqlCatalog>,
     /// The LSN of the last result.
     pub(crate) last_lsn: Option<Lsn>,
     /// See [`Self::set_pipelined`].
@@ -146,6 +148,7 @@ impl Session {
             prepared: BTreeMap::new(),
             cursors: BTreeMap::new(),
             transaction: Transaction::idle(),
+            resolved_with: Default::default(),
             last_lsn: None,
             is_pipelined: false,
             is_committing: false,

@@ -9,6 +9,7 @@ mod effect;
 mod grant;
 mod owner;
 mod query;
+mod rename;
 mod setting;
 mod show;
 mod source;
@@ -36,6 +37,7 @@ pub(crate) use effect::Effect;
 pub(crate) use grant::Grant;
 pub(crate) use owner::{AlterOwner, Owner, OwnerStatement};
 pub(crate) use query::QueryStatement;
+pub(crate) use rename::Rename;
 pub(crate) use setting::SettingStatement;
 pub(crate) use show::{Show, Shown};
 pub(crate) use source::TableOfSource;
@@ -81,6 +83,7 @@ pub(crate) enum Kind {
     CreateFunction(Box<CreateFunction>),
     Drop(Drop),
     Alter(Alter),
+    Rename(Rename),
     DropIndex {
         if_exists: bool,
         name: QualifiedName,
@@ -189,6 +192,9 @@ fn parse(words: TokenCursor<'_>, source_kinds: &[SourceKind]) -> Result<Kind, Sq
     };
     if let Some(owner) = OwnerStatement::read(words.clone())? {
         return Ok(Kind::Owner(owner));
+    }
+    if let Some(rename) = Rename::read(words.clone())? {
+        return Ok(Kind::Rename(rename));
     }
     if let Some(sink) = SinkStatement::read(words.clone())? {
         return Ok(Kind::Sink(sink));

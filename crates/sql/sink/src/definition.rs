@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use daybook_options::{
-    USING_OPTION, has_stored_secret, refuse_redirected_secrets, secret_names, shown_option, written_kind,
-    written_options,
+    FIRST_NAME_OPTION, USING_OPTION, has_stored_secret, refuse_redirected_secrets, secret_names, shown_option,
+    written_kind, written_options,
 };
 use daybook_text::{Scope, SqlError, parse_identifiers, quote_identifier, quoted};
 use uuid::Uuid;
@@ -41,6 +41,8 @@ pub struct SinkDefinition {
     /// Differs from that of an earlier sink with the same name. Nil until [`Self::with_new_id`].
     pub id: Uuid,
     pub name: String,
+    /// `None` if it is `name`. See [`Self::first_name`].
+    pub former_name: Option<String>,
     pub input: SinkInput,
     /// Of the query in `input`. It is not a part of [`Self::text`].
     pub scope: Scope,
@@ -94,11 +96,8 @@ impl SinkDefinition {
         kind: &str,
         mut options: BTreeMap<String, String>,
     ) -> Result<Self, SqlError> {
-        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
-        if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.bytes().all(is_allowed) {
-            return Err(SqlError::invalid_parameter(format!("\"{name}\" is not a valid name for a sink"))
-                .with_hint(format!("use at most {NAME_BYTES_MAX} ASCII letters, digits, underscores and hyphens")));
-        }
+        let former_name = options.remove(FIRST_NAME_OPTION).filter(|first| *first != name);
+        former_name.iter().chain([&name]).try_for_each(|name| check_name(name))?;
 
         let mode = match options.remove("mode").map(|mode| mode.to_ascii_lowercase()).as_deref() {
             None => None,
@@ -117,6 +116,7 @@ impl SinkDefinition {
         let sink = Self {
             id: Uuid::nil(),
             name,
+            former_name,
             input,
             scope: Scope::default(),
             kind,
@@ -141,6 +141,18 @@ impl SinkDefinition {
 
     pub fn with_new_id(&self) -> Self {
         Self { id: Uuid::new_v4(), ..self.clone() }
+    }
+
+    /// The name by which its target knows the sink. It is also the default name of its table, topic or index there.
+    pub fn first_name(&self) -> &str {
+        self.former_name.as_ref().unwrap_or(&self.name)
+    }
+
+    /// The same sink with another name.
+    pub fn renamed(&self, name: &str) -> Result<Self, SqlError> {
+        check_name(name)?;
+        let former_name = Some(self.first_name().to_owned()).filter(|first| first != name);
+        Ok(Self { name: name.to_owned(), former_name, ..self.clone() })
     }
 
     pub fn altered(&self, alteration: &SinkAlteration) -> Result<Self, SqlError> {
@@ -184,7 +196,13 @@ impl SinkDefinition {
                 format!("the input, kind of target, mode and key of sink \"{}\" cannot be changed", self.name);
             return Err(SqlError::invalid_parameter(message).with_hint("drop the sink and create it again"));
         }
-        Ok(Self { id: self.id, reloads: self.reloads, scope: self.scope.clone(), ..other })
+        if other.former_name.as_ref().is_some_and(|first| first != self.first_name()) {
+            let message = format!("the option {FIRST_NAME_OPTION} of sink \"{}\" cannot be changed", self.name);
+            return Err(SqlError::invalid_parameter(message).with_hint("drop the sink and create it again"));
+        }
+
+        let Self { id, name, former_name, reloads, scope, .. } = self.clone();
+        Ok(Self { id, name, former_name, reloads, scope, ..other })
     }
 
     /// Whether an option contains a secret, instead of naming one.
@@ -199,12 +217,17 @@ impl SinkDefinition {
 
     /// The topic of this cluster that the sink writes.
     pub fn written_topic(&self) -> Option<&str> {
-        (self.kind == "topic").then(|| self.options.get("topic").unwrap_or(&self.name).as_str())
+        (self.kind == "topic").then(|| self.options.get("topic").map_or(self.first_name(), String::as_str))
     }
 
     /// The name of the materialized view that belongs to the sink, if it has one.
     pub fn view_name(&self) -> String {
-        format!("{VIEW_PREFIX}{}", self.name)
+        Self::name_of_view(&self.name)
+    }
+
+    /// The same for the sink `name`.
+    pub fn name_of_view(name: &str) -> String {
+        format!("{VIEW_PREFIX}{name}")
     }
 
     /// The stored form. It contains the secrets that the user has written into the statement.
@@ -239,6 +262,7 @@ impl SinkDefinition {
         let own = [
             ("mode", self.mode.map(|mode| if mode == SinkMode::Upsert { "upsert" } else { "append" }.to_owned())),
             (USING_OPTION, self.connection.clone()),
+            (FIRST_NAME_OPTION, self.former_name.clone()),
             ("key", self.key.as_ref().map(list)),
             ("paused", self.paused.then(|| "true".to_owned())),
         ];
@@ -274,6 +298,15 @@ impl fmt::Debug for SinkDefinition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.shown())
     }
+}
+
+fn check_name(name: &str) -> Result<(), SqlError> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
+    if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.bytes().all(is_allowed) {
+        return Err(SqlError::invalid_parameter(format!("\"{name}\" is not a valid name for a sink"))
+            .with_hint(format!("use at most {NAME_BYTES_MAX} ASCII letters, digits, underscores and hyphens")));
+    }
+    Ok(())
 }
 
 fn read_key(text: &str) -> Option<Vec<String>> {

@@ -166,7 +166,7 @@ fn read_alteration(words: &mut TokenCursor<'_>) -> Result<SinkAction, SqlError> 
     } else if words.accept(&["SKIP"]) {
         return read_parked_row(words).map(SinkAction::Skip);
     } else {
-        return Err(words.unexpected("PAUSE, RESUME, RELOAD, SET, RESET, RETRY or SKIP"));
+        return Err(words.unexpected("PAUSE, RESUME, RELOAD, SET, RESET, RENAME TO, RETRY or SKIP"));
     };
     Ok(SinkAction::Alter(alteration))
 }

@@ -22,6 +22,7 @@ const ENUM: &str = " COMPARED AS ENUM ";
 /// The result of `CREATE TABLE … FROM SOURCE`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CapturedTable {
+    /// The first name of the source.
     pub source: String,
     pub upstream: TableName,
     /// The oid of the upstream table.

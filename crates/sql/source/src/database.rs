@@ -108,7 +108,7 @@ impl DatabaseSource {
                 .with_hint("Query its topics, or use CREATE TABLE … FROM TOPIC."));
         }
 
-        let (options, own_name) = (definition.options(), pg_name(name));
+        let (options, own_name) = (definition.options(), pg_name(definition.first_name()));
         let outbox = outbox(options)?;
         let outbox_messages = options.text("outbox_messages").map(str::to_owned);
         let only_outbox = !options.contains("tables") && (outbox.is_some() || outbox_messages.is_some());
@@ -177,14 +177,14 @@ impl DatabaseSource {
 
     /// The topic of a table's records. Characters that topics can't have become `_`.
     pub fn topic_of(&self, table: &TableName) -> String {
-        let topic = self.topic.replace("{source}", &self.name);
+        let topic = self.topic.replace("{source}", self.first_name());
         legal_topic(&topic.replace("{schema}", &table.schema).replace("{table}", &table.table))
     }
 
     /// The topic that describes the source's tables. Stream categories contain no dash, so the name cannot conflict
     /// with an event topic.
     pub fn description_topic(&self) -> String {
-        legal_topic(&format!("{}-tables", self.name))
+        legal_topic(&format!("{}-tables", self.first_name()))
     }
 
     /// A notice for each column that `before` has captured without its new mask.

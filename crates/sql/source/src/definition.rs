@@ -1,8 +1,8 @@
 //! What the definitions of all kinds of sources have in common.
 
 use daybook_options::{
-    ConnectionDefinition, ConnectorOptions, ConnectorPolicy, SecretReference, USING_OPTION, has_stored_secret,
-    shown_option, unknown_connection, written_kind, written_options,
+    ConnectionDefinition, ConnectorOptions, ConnectorPolicy, FIRST_NAME_OPTION, SecretReference, USING_OPTION,
+    has_stored_secret, shown_option, unknown_connection, written_kind, written_options,
 };
 use daybook_text::quoted;
 
@@ -82,6 +82,26 @@ impl SourceDefinition {
             DatabaseSource::of(&source)?;
         }
         Ok(source)
+    }
+
+    /// The name from which the names of its topics, its slot and its publication are derived.
+    pub fn first_name(&self) -> &str {
+        self.options.values().get(FIRST_NAME_OPTION).unwrap_or(&self.name)
+    }
+
+    /// The same source with another name.
+    #[must_use]
+    pub fn renamed(&self, name: &str) -> Self {
+        self.named(name, self.first_name())
+    }
+
+    pub(crate) fn named(&self, name: &str, first_name: &str) -> Self {
+        let mut options = self.options.clone();
+        options.remove(FIRST_NAME_OPTION);
+        if first_name != name {
+            options.insert(FIRST_NAME_OPTION, first_name.to_owned());
+        }
+        Self { name: name.to_owned(), options, ..self.clone() }
     }
 
     /// The options as they were written.

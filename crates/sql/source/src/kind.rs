@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use daybook_options::{ConnectionKind, SecretReference, USING_OPTION};
+use daybook_options::{ConnectionKind, FIRST_NAME_OPTION, SecretReference, USING_OPTION};
 
 use crate::SqlError;
 
@@ -41,7 +41,7 @@ const SECRET_WORDS: &[&str] = &["connection", "brokers", "user", "password", "to
 pub(crate) const ADDRESS_OPTIONS: &[&str] =
     &["brokers", "connection", "registry_url", "registry_user", "sasl_mechanism", "tls", "tls_ca", "user"];
 /// Options that `ALTER SOURCE … SET` cannot change.
-pub(crate) const FIXED: &[&str] = &["slot", "outbox_messages", "snapshot", "format", "promotion"];
+pub(crate) const FIXED: &[&str] = &["slot", "outbox_messages", "snapshot", "format", "promotion", FIRST_NAME_OPTION];
 
 /// A kind of source, as in `CREATE SOURCE … FROM POSTGRES (…)`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,7 +90,9 @@ impl SourceKind {
     pub(crate) fn check_option(&self, name: &str) -> Result<(), SqlError> {
         let known = self.options.concat();
         let secret = SecretReference::of(name, "").filter(|_| SECRET_WORDS.iter().any(|word| name.contains(word)));
-        if name == USING_OPTION || known.contains(&secret.map_or(name, |secret| secret.option)) {
+        if [USING_OPTION, FIRST_NAME_OPTION].contains(&name)
+            || known.contains(&secret.map_or(name, |secret| secret.option))
+        {
             return Ok(());
         }
         Err(SqlError::invalid_parameter(format!("a source has no option {name}"))

@@ -11,7 +11,9 @@
 //! DROP SOURCE [IF EXISTS] name;
 //! ```
 
-use daybook_options::{ConnectorOptions, USING_OPTION, read_connector_options, refuse_redirected_secrets};
+use daybook_options::{
+    ConnectorOptions, FIRST_NAME_OPTION, USING_OPTION, read_connector_options, refuse_redirected_secrets,
+};
 use daybook_text::{Token, TokenCursor, quoted, sqlstate, tokenize};
 
 use crate::kind::{ADDRESS_OPTIONS, FIXED};
@@ -96,6 +98,18 @@ impl SourceDefinition {
         }
     }
 
+    /// Reads only [`Self::first_name`] from the output of the `text` method. That needs no kinds.
+    pub fn read_first_name(text: &str) -> Result<String, SqlError> {
+        let tokens = tokenize(text)?;
+        let mut cursor = TokenCursor::new(text, &tokens);
+        cursor.expect_all(&["CREATE", "SOURCE"])?;
+        let name = cursor.identifier()?;
+        cursor.expect("FROM").and_then(|()| cursor.identifier())?;
+
+        let given = read_connector_options(&mut cursor)?.into_iter().find(|(option, ..)| option == FIRST_NAME_OPTION);
+        Ok(given.map_or(name, |(_, value, _)| value))
+    }
+
     /// The definition from the configuration file, with what PAUSE, COPY TABLE and PROMOTE have stored in this one.
     pub fn with_options_of(&self, declared: &Self) -> Result<Self, SqlError> {
         if self.kind != declared.kind {
@@ -106,7 +120,7 @@ impl SourceDefinition {
             return Ok(self.clone());
         }
 
-        let mut merged = declared.clone();
+        let mut merged = declared.named(&self.name, self.first_name());
         for option in ["paused", "copied_again", "promotion"] {
             if let Some(value) = self.options().text(option).filter(|_| !declared.options().contains(option)) {
                 merged = merged.with(option, Some(value.to_owned()))?;

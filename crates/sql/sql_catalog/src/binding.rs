@@ -56,7 +56,7 @@ pub struct Origin {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BoundInput {
-    /// The name that the input has now.
+    /// The name that the input has now. A stored text has the name that it had when that text was stored.
     pub name: String,
     pub content: Content,
 }
@@ -80,7 +80,7 @@ impl Binding {
         // Without a binding the query is empty, so the view stalls.
         let mut binding = view.binding().cloned().unwrap_or_default();
 
-        // A statement cannot contain the LSN of its own entry. Each later change stores these values first.
+        // A statement cannot contain the LSN of its own entry. Each later change, and a rename, stores these values first.
         if view.altered != UNCOMMITTED {
             binding.origin.get_or_insert_with(|| Origin::new(&view.name, view.altered));
             binding.switched = binding.replaces.as_ref().map(|_| binding.switched.unwrap_or(view.altered));

@@ -63,7 +63,7 @@ impl SqlCatalog {
 
     /// The catalog of `stored`. It shares the items that are the same in this one.
     fn followed_by(&self, stored: Arc<Definitions>) -> Self {
-        let items = stored.all().map(|definition| (definition.name.clone(), self.item_of(definition))).collect();
+        let items = stored.all().map(|each| (each.name.clone(), self.item_in(&stored, each))).collect();
         Self { stored, items }
     }
 
@@ -79,7 +79,8 @@ impl SqlCatalog {
             }
 
             let is_same = definition.uses == item.uses;
-            let item = if is_same { Arc::clone(item) } else { Arc::new(CatalogItem::new(definition.clone())) };
+            let item =
+                if is_same { Arc::clone(item) } else { Arc::new(CatalogItem::among(&merged, definition.clone())) };
             merged.items.insert(definition.name.clone(), item);
             Arc::make_mut(&mut merged.stored).restore(definition);
         }
@@ -105,8 +106,12 @@ impl SqlCatalog {
 
     /// The item for exactly this version of a definition, which need not be the one in the catalog.
     pub fn item_of(&self, definition: &Definition) -> Arc<CatalogItem> {
+        self.item_in(&self.stored, definition)
+    }
+
+    fn item_in(&self, stored: &Definitions, definition: &Definition) -> Arc<CatalogItem> {
         let known = self.get(&definition.name).filter(|known| known.stored() == definition);
-        known.map_or_else(|| Arc::new(CatalogItem::new(definition.clone())), Arc::clone)
+        known.map_or_else(|| Arc::new(CatalogItem::among(stored, definition.clone())), Arc::clone)
     }
 
     /// By name, ascending.
@@ -167,6 +172,17 @@ impl SqlCatalog {
             }
         }
         found.into_values().filter_map(|used| used.captured().cloned()).collect()
+    }
+
+    /// The source that a captured table follows. The table knows it by its first name.
+    pub fn source_of(&self, table: &CapturedTable) -> Option<&Arc<CatalogItem>> {
+        self.by_first_name(DefinitionKind::Source, &table.source)
+    }
+
+    /// The source or the sink that other systems know by this name. At most one of each kind has it.
+    pub fn by_first_name(&self, kind: DefinitionKind, name: &str) -> Option<&Arc<CatalogItem>> {
+        let mut all = self.get(name).into_iter().chain(self.all());
+        all.find(|item| item.kind == kind && item.connector_name() == Some(name))
     }
 
     /// Makes a change as apply would make it. Returns the names that it has freed.

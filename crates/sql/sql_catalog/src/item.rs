@@ -1,4 +1,7 @@
 //! One version of one definition, with the typed values that its text stands for.
+//!
+//! A rename does not change a stored text. Every value here has the current name of the definition and of its inputs instead
+//! (decision 165), so code that stores a definition again must begin with these values, and not with the field `text`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,10 +10,10 @@ use std::sync::{Arc, OnceLock};
 
 use daybook_query::{CreateFunction, CreateView, StoredQuery};
 use daybook_relation::{CreateTable, Relation, TableDefinition};
-use daybook_shards::{Definition, DefinitionKind, connection_name};
-use daybook_sink::{ConnectionDefinition, SinkDefinition};
+use daybook_shards::{Definition, DefinitionKind, Definitions, connection_name};
+use daybook_sink::{ConnectionDefinition, SinkDefinition, SinkInput};
 use daybook_source::{CapturedTable, SourceDefinition, SourceKind};
-use daybook_text::{Scope, SqlError, sqlstate};
+use daybook_text::{NewNames, PUBLIC, Scope, SqlError, quoted, sqlstate, stored_name};
 use daybook_types::Lsn;
 
 use crate::attributes::Attributes;
@@ -22,7 +25,12 @@ type Parsed<T> = OnceLock<Result<T, SqlError>>;
 /// It dereferences to the stored definition. The method for one kind of definition fails for the other kinds.
 pub struct CatalogItem {
     stored: Definition,
+    /// The number of bytes of the name that belong to its schema, with the period. 0 in `public`.
+    schema_bytes: usize,
+    /// The inputs that were renamed since the text was stored.
+    new_names: NewNames,
     parts: OnceLock<Parts>,
+    connector_name: OnceLock<Option<String>>,
     table: Parsed<Box<CreateTable>>,
     relation: Parsed<Arc<Relation>>,
     captured: OnceLock<Option<Box<CapturedTable>>>,
@@ -33,8 +41,10 @@ pub struct CatalogItem {
     connection: Parsed<Box<ConnectionDefinition>>,
 }
 
-/// The stored text has these in order.
+/// The stored text has the attributes, the statement and the binding, in this order.
 struct Parts {
+    /// The text with the current names of the inputs, if that differs from the stored one.
+    text: Option<String>,
     attributes: Attributes,
     /// The bytes of the statement.
     statement: Range<usize>,
@@ -52,18 +62,58 @@ pub fn used_connection(definition: &Definition) -> Option<&str> {
 }
 
 impl CatalogItem {
+    /// For a text that was written with the current names.
     pub fn new(stored: Definition) -> Self {
+        let (schema_bytes, new_names, connector_name) = Default::default();
         let (parts, table, relation, captured, view, function, sink, source, connection) = Default::default();
-        Self { stored, parts, table, relation, captured, view, function, sink, source, connection }
+        Self {
+            stored,
+            schema_bytes,
+            new_names,
+            connector_name,
+            parts,
+            table,
+            relation,
+            captured,
+            view,
+            function,
+            sink,
+            source,
+            connection,
+        }
+    }
+
+    /// For one of `definitions`.
+    pub(crate) fn among(definitions: &Definitions, stored: Definition) -> Self {
+        let new_name = |(bound, current): (&str, &str)| {
+            let (schema, name) = definitions.split_name(current);
+            (bound.to_owned(), (schema.to_owned(), name.to_owned()))
+        };
+        let new_names = stored.renamed_inputs().map(new_name).collect();
+        let schema_bytes = stored.name.len() - definitions.split_name(&stored.name).1.len();
+        Self { schema_bytes, new_names, ..Self::new(stored) }
     }
 
     pub fn stored(&self) -> &Definition {
         &self.stored
     }
 
-    /// The statement as it is stored. Its names need [`Self::scope`].
+    /// The text to store if the definition is to keep its meaning.
+    pub fn current_text(&self) -> &str {
+        self.parts().text.as_deref().unwrap_or(&self.text)
+    }
+
+    /// The text to store if the definition is to read other inputs. It has the complete binding.
+    pub fn text_after(&self, new_names: &NewNames) -> String {
+        match self.binding() {
+            Some(_) => with_new_names(self.kind, &Binding::of(self).text(self.text_without_binding()), new_names),
+            None => with_new_names(self.kind, self.current_text(), new_names),
+        }
+    }
+
+    /// The statement as it is stored. It can have a former name of the definition, and its other names need [`Self::scope`].
     pub fn statement(&self) -> &str {
-        &self.text[self.parts().statement.clone()]
+        &self.current_text()[self.parts().statement.clone()]
     }
 
     pub fn scope(&self) -> &Scope {
@@ -72,6 +122,10 @@ impl CatalogItem {
 
     /// The statement for users. It has the current names of what it refers to, and no secrets.
     pub fn shown(&self, source_kinds: &[SourceKind]) -> String {
+        if let Some(table) = self.captured() {
+            return table.text(&self.name);
+        }
+
         let spelled = match self.kind {
             DefinitionKind::Sink => return self.sink().map(SinkDefinition::shown).unwrap_or_default(),
             DefinitionKind::Source => {
@@ -80,7 +134,7 @@ impl CatalogItem {
             DefinitionKind::Connection => {
                 return self.connection().map(ConnectionDefinition::shown).unwrap_or_default();
             }
-            _ if self.scope().is_empty() => return self.statement().to_owned(),
+            DefinitionKind::Schema => return format!("CREATE SCHEMA {}", quoted(self.shown_name())),
             DefinitionKind::Table => self.create_table().and_then(|table| Ok(table.spelled()?.text().to_owned())),
             DefinitionKind::Function => self.function().and_then(|function| Ok(function.spelled()?.text())),
             _ => self.view().and_then(|view| Ok(view.spelled()?.text().to_owned())),
@@ -95,12 +149,12 @@ impl CatalogItem {
 
     /// The stored text, without the binding of a materialized view.
     pub fn text_without_binding(&self) -> &str {
-        &self.text[..self.parts().statement.end]
+        &self.current_text()[..self.parts().statement.end]
     }
 
     pub fn create_table(&self) -> Result<&CreateTable, SqlError> {
         let parse = || {
-            let mut table = CreateTable::parse(self.statement())?;
+            let mut table = CreateTable::parse(self.statement())?.with_name(self.split_name())?;
             table.definition.created = self.created;
             table.definition.scope = self.scope().clone();
             Ok(Box::new(table))
@@ -136,7 +190,11 @@ impl CatalogItem {
 
     /// A plain or a materialized view.
     pub fn view(&self) -> Result<&CreateView, SqlError> {
-        let parse = || Ok(Box::new(CreateView::parse(self.statement())?.with_scope(self.scope().clone())));
+        let parse = || {
+            let view = CreateView::parse(self.statement())?;
+            let name = self.future_name().map_or(self.split_name(), |name| (PUBLIC, name));
+            Ok(Box::new(view.with_name(name)?.with_scope(self.scope().clone())))
+        };
         parsed(&self.view, parse).map(Box::as_ref)
     }
 
@@ -174,13 +232,21 @@ impl CatalogItem {
     /// A function or an aggregate.
     pub fn function(&self) -> Result<&Arc<CreateFunction>, SqlError> {
         parsed(&self.function, || {
-            Ok(Arc::new(CreateFunction::parse(self.statement())?.with_scope(self.scope().clone())))
+            let (schema, name) = self.split_name();
+            let name = (schema, name.strip_suffix("()").unwrap_or(name));
+            Ok(Arc::new(CreateFunction::parse(self.statement())?.with_name(name)?.with_scope(self.scope().clone())))
         })
     }
 
     pub fn sink(&self) -> Result<&SinkDefinition, SqlError> {
         let parse = || {
-            let mut sink = SinkDefinition { scope: self.scope().clone(), ..SinkDefinition::parse(self.statement())? };
+            let mut sink = SinkDefinition::parse(self.statement())?.renamed(&self.name)?;
+            if let SinkInput::Relation(input) = &mut sink.input {
+                let current = self.scope().renamed.get(input);
+                *input = current.map_or_else(|| input.clone(), |(schema, name)| stored_name(Some(schema), name));
+            } else {
+                sink.scope = self.scope().clone();
+            }
             if let Some(current) = used_connection(self) {
                 sink.connection = Some(current.to_owned());
             }
@@ -192,7 +258,7 @@ impl CatalogItem {
     /// All callers in one process must give the same `kinds`.
     pub fn source(&self, kinds: &[SourceKind]) -> Result<&SourceDefinition, SqlError> {
         let parse = || {
-            let source = SourceDefinition::parse(self.statement(), kinds)?;
+            let source = SourceDefinition::parse(self.statement(), kinds)?.renamed(&self.name);
             Ok(Box::new(used_connection(self).map(|current| source.using(current)).unwrap_or(source)))
         };
         parsed(&self.source, parse).map(Box::as_ref)
@@ -206,14 +272,33 @@ impl CatalogItem {
         parsed(&self.connection, parse).map(Box::as_ref)
     }
 
+    /// For a source or a sink, the name by which other systems know it.
+    pub fn connector_name(&self) -> Option<&str> {
+        let read = || match self.kind {
+            DefinitionKind::Sink => Some(self.sink().ok()?.first_name().to_owned()),
+            DefinitionKind::Source => SourceDefinition::read_first_name(self.statement()).ok(),
+            _ => None,
+        };
+        self.connector_name.get_or_init(read).as_deref()
+    }
+
+    /// The schema, and the name in it.
+    fn split_name(&self) -> (&str, &str) {
+        let (schema, name) = self.name.split_at(self.schema_bytes);
+        (schema.strip_suffix('.').unwrap_or(PUBLIC), name)
+    }
+
     fn parts(&self) -> &Parts {
         self.parts.get_or_init(|| {
-            let (attributes, rest) = Attributes::split(&self.text);
+            let text = (!self.new_names.is_empty()).then(|| with_new_names(self.kind, &self.text, &self.new_names));
+            let whole = text.as_deref().unwrap_or(&self.text);
+            let (attributes, rest) = Attributes::split(whole);
             let bound = (self.kind == DefinitionKind::MaterializedView).then(|| Binding::split(rest)).flatten();
 
-            let start = self.text.len() - rest.len();
+            let start = whole.len() - rest.len();
             let length = bound.as_ref().map_or(rest.len(), |(statement, _)| statement.len());
-            Parts { attributes, statement: start..start + length, binding: bound.map(|(_, binding)| Box::new(binding)) }
+            let binding = bound.map(|(_, binding)| Box::new(binding));
+            Parts { text, attributes, statement: start..start + length, binding }
         })
     }
 }
@@ -237,6 +322,21 @@ impl fmt::Debug for CatalogItem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {:?} at {}", self.kind, self.name, self.altered)
     }
+}
+
+/// Changes the scope and the binding of a stored text. Its statement remains.
+fn with_new_names(kind: DefinitionKind, text: &str, new_names: &NewNames) -> String {
+    let (mut attributes, rest) = Attributes::split(text);
+    attributes.scope.follow(new_names);
+
+    let bound = (kind == DefinitionKind::MaterializedView).then(|| Binding::split(rest)).flatten();
+    let Some((statement, mut binding)) = bound else { return attributes.text(rest) };
+    for input in binding.inputs.values_mut() {
+        if let Some((schema, name)) = new_names.get(&input.name) {
+            input.name = stored_name(Some(schema), name);
+        }
+    }
+    binding.text(&attributes.text(statement))
 }
 
 fn parsed<T>(value: &Parsed<T>, parse: impl FnOnce() -> Result<T, SqlError>) -> Result<&T, SqlError> {

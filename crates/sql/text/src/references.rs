@@ -5,6 +5,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use sqlparser::keywords::RESERVED_FOR_COLUMN_ALIAS;
+
 use crate::{SpannedToken, Token, TokenCursor, is_keyword};
 
 const QUERY_STARTS: [&str; 3] = ["SELECT", "WITH", "VALUES"];
@@ -37,16 +39,56 @@ pub(crate) fn relation_references(text: &str, tokens: &[SpannedToken]) -> Vec<Re
     names.filter(|found| !is_at(tokens, found.tokens.end, &Token::LParen) && !is_query(found)).collect()
 }
 
-/// The names without a schema that can be calls of functions, in the order of the text.
+/// The names that can be calls of functions, in the order of the text.
 pub(crate) fn function_references(text: &str, tokens: &[SpannedToken]) -> Vec<Reference> {
     let can_precede = |token: &Token| {
         !matches!(token, Token::Period | Token::DoubleColon)
             && !["AS", "WITH", "RECURSIVE"].iter().any(|keyword| is_keyword(token, keyword))
     };
 
-    let calls =
-        (1..tokens.len()).filter(|at| is_at(tokens, at + 1, &Token::LParen) && can_precede(&tokens[at - 1].token));
-    calls.filter_map(|at| name_at(text, tokens, at)).collect()
+    let starts = (1..tokens.len()).filter(|at| can_precede(&tokens[at - 1].token));
+    let names = starts.filter_map(|at| name_at(text, tokens, at));
+    names.filter(|found| is_at(tokens, found.tokens.end, &Token::LParen)).collect()
+}
+
+/// The items of select lists that begin with a name, end with a parenthesis or a cast, and have no operator and no alias. For
+/// the first token of each, the byte after its end.
+pub(crate) fn unnamed_calls(tokens: &[SpannedToken]) -> BTreeMap<usize, usize> {
+    let ends = enclosing_ends(tokens);
+    let is_word = |at: usize, keyword| tokens.get(at).is_some_and(|word| is_keyword(&word.token, keyword));
+    let after_group = |at: usize| is_at(tokens, at, &Token::LParen).then(|| ends[at + 1] + 1);
+    let is_end = |at: usize| match tokens.get(at).map(|next| &next.token) {
+        None | Some(Token::Comma | Token::RParen | Token::SemiColon) => true,
+        Some(Token::Word(word)) => RESERVED_FOR_COLUMN_ALIAS.contains(&word.keyword) && !is_word(at, "END"),
+        Some(_) => false,
+    };
+    let end_of_call = |mut at: usize| {
+        while is_at(tokens, at + 1, &Token::Period) {
+            at += 2;
+        }
+        at = after_group(at + 1)?;
+        while is_word(at, "FILTER") || is_word(at, "OVER") || is_at(tokens, at, &Token::DoubleColon) {
+            at = after_group(at + 1).or_else(|| after_group(at + 2)).unwrap_or(at + 2);
+        }
+        tokens.get(at - 1).filter(|_| is_end(at)).map(|last| last.end)
+    };
+
+    let mut calls = BTreeMap::new();
+    for select in (0..tokens.len()).filter(|at| is_word(*at, "SELECT")) {
+        let mut at = select + 1 + usize::from(is_word(select + 1, "DISTINCT") || is_word(select + 1, "ALL"));
+        at = after_group(at + 1).filter(|_| is_word(at, "ON")).unwrap_or(at);
+        loop {
+            calls.extend(end_of_call(at).map(|end| (at, end)));
+            while !is_end(at) {
+                at = after_group(at).unwrap_or(at + 1);
+            }
+            if !is_at(tokens, at, &Token::Comma) {
+                break;
+            }
+            at += 1;
+        }
+    }
+    calls
 }
 
 /// For each name that a `WITH` clause defines, the ranges of tokens in which it has that meaning.

@@ -3,16 +3,16 @@
 //! The query of a definition is stored as it was written. Without an entry in its scope, a name means what it says, and a
 //! name without a schema is in `public`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 use sqlparser::keywords::{Keyword, RESERVED_FOR_TABLE_ALIAS};
 
-use crate::references::{Reference, function_references, relation_references, with_queries};
+use crate::references::{Reference, function_references, relation_references, unnamed_calls, with_queries};
 use crate::{PUBLIC, SpannedToken, Token, TokenCursor, quote_identifier, stored_name, tokenize, written_name};
 
-/// For the former stored name of each renamed relation, its schema and its name now.
+/// For the former stored name of each renamed definition, its schema and its name now.
 pub type NewNames = BTreeMap<String, (String, String)>;
 
 /// The fields are part of the disk format.
@@ -25,7 +25,7 @@ pub struct Scope {
     /// The same for functions.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub functions: BTreeMap<String, String>,
-    /// By [`Self::original_name`].
+    /// By [`Self::original_name`]. The name of a function ends with `()`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub renamed: NewNames,
 }
@@ -46,16 +46,37 @@ impl Scope {
         self.renamed.get(&self.original_name(schema, name)).cloned().or_else(found_in_path)
     }
 
+    /// The same for a function.
+    pub fn function(&self, schema: Option<&str>, name: &str) -> Option<(String, String)> {
+        let found_in_path = self.functions.get(name).filter(|_| schema.is_none());
+        let original = stored_name(schema.or(found_in_path.map(String::as_str)), name);
+
+        match self.renamed.get(&format!("{original}()")) {
+            Some((schema, name)) => Some((schema.clone(), name.strip_suffix("()")?.to_owned())),
+            None => Some((found_in_path?.clone(), name.to_owned())),
+        }
+    }
+
+    /// Lets the names that meant a key of `new_names` mean its value. All of them change at once, so two can be exchanged.
+    pub fn follow(&mut self, new_names: &NewNames) {
+        let mut renamed = new_names.clone();
+        for (original, known) in std::mem::take(&mut self.renamed) {
+            let new = new_names.get(&stored_name(Some(&known.0), &known.1)).cloned();
+            renamed.insert(original, new.unwrap_or(known));
+        }
+
+        renamed.retain(|original, (schema, name)| *original != stored_name(Some(schema), name));
+        self.renamed = renamed;
+    }
+
     /// Prints `query` with the current names, so that it has the same meaning with an empty scope. Its layout and its
     /// comments remain.
     pub fn spelled(&self, query: &str) -> String {
         let Some(tokens) = (!self.is_empty()).then(|| tokenize(query).ok()).flatten() else { return query.to_owned() };
 
         let mut names = self.spelled_relations(query, &tokens);
-        for call in function_references(query, &tokens) {
-            let at = tokens[call.tokens.start].start;
-            names.extend(self.functions.get(&call.name).map(|schema| (at..at, prefix(schema))));
-        }
+        names.extend(self.spelled_qualifiers(query, &tokens));
+        names.extend(self.spelled_functions(query, &tokens));
         names.sort_by_key(|(bytes, _)| bytes.start);
 
         let (mut printed, mut copied) = (String::new(), 0);
@@ -87,20 +108,69 @@ impl Scope {
         };
         relation_references(query, tokens).into_iter().filter_map(spell).collect()
     }
+
+    /// A renamed relation is known in its query by the written name without a schema, so `public.orders.id` loses its schema.
+    fn spelled_qualifiers(&self, query: &str, tokens: &[SpannedToken]) -> Vec<(Range<usize>, String)> {
+        let relations = relation_references(query, tokens);
+        let read: BTreeSet<_> =
+            relations.iter().map(|read| self.original_name(read.schema.as_deref(), &read.name)).collect();
+
+        let spell = |column: &[SpannedToken]| {
+            let [schema, first, name, second] = column else { return None };
+            if first.token != Token::Period || second.token != Token::Period {
+                return None;
+            }
+            let original = stored_name(Some(&word(query, schema)?), &word(query, name)?);
+            let is_renamed = read.contains(&original) && self.renamed.contains_key(&original);
+            is_renamed.then(|| (schema.start..name.start, String::new()))
+        };
+        tokens.windows(4).filter_map(spell).collect()
+    }
+
+    /// The column of a call has the name of its function, so the former name of a renamed one becomes an alias.
+    fn spelled_functions(&self, query: &str, tokens: &[SpannedToken]) -> Vec<(Range<usize>, String)> {
+        let (mut names, unnamed) = (Vec::new(), unnamed_calls(tokens));
+        for call in function_references(query, tokens) {
+            let Some((schema, name)) = self.function(call.schema.as_deref(), &call.name) else { continue };
+            let (start, end) = (tokens[call.tokens.start].start, tokens[call.tokens.end - 1].end);
+            if call.schema.is_none() && name == call.name {
+                names.push((start..start, prefix(&schema)));
+                continue;
+            }
+
+            names.push((start..end, written_name((&schema, &name))));
+            if let Some(end) = unnamed.get(&call.tokens.start).filter(|_| name != call.name) {
+                names.push((*end..*end, format!(" AS {}", quote_identifier(&call.name))));
+            }
+        }
+        names
+    }
 }
 
 fn prefix(schema: &str) -> String {
     format!("{}.", quote_identifier(schema))
 }
 
-/// The former name of a relation remains as its alias if columns are qualified with it.
+fn word(query: &str, token: &SpannedToken) -> Option<String> {
+    let is_word = matches!(token.token, Token::Word(_));
+    is_word.then(|| TokenCursor::new(query, std::slice::from_ref(token)).identifier().ok())?
+}
+
+/// The former name of a relation remains as its alias if columns are qualified with it, or if it can be the argument of a
+/// function that converts a row to JSON.
 fn needs_alias(query: &str, tokens: &[SpannedToken], relation: &Reference) -> bool {
     let has_alias = matches!(tokens.get(relation.tokens.end).map(|next| &next.token), Some(Token::Word(word))
         if word.keyword == Keyword::FOR || !RESERVED_FOR_TABLE_ALIAS.contains(&word.keyword));
-    let is_qualifier = |pair: &[SpannedToken]| {
-        matches!(pair[0].token, Token::Word(_))
-            && pair[1].token == Token::Period
-            && TokenCursor::new(query, pair).identifier().is_ok_and(|name| name == relation.name)
+    if has_alias || relation.is_argument {
+        return false;
+    }
+
+    let is_name = |token: &SpannedToken| word(query, token).is_some_and(|name| name == relation.name);
+    let is_qualifier = |pair: &[SpannedToken]| pair[1].token == Token::Period && is_name(&pair[0]);
+    let is_argument =
+        |pair: &[SpannedToken]| matches!(pair[0].token, Token::LParen | Token::Comma) && is_name(&pair[1]);
+    let is_json_call = |pair: &[SpannedToken]| {
+        pair[1].token == Token::LParen && word(query, &pair[0]).is_some_and(|name| name.contains("json"))
     };
-    !has_alias && !relation.is_argument && tokens.windows(2).any(is_qualifier)
+    tokens.windows(2).any(is_qualifier) || tokens.windows(2).any(is_argument) && tokens.windows(2).any(is_json_call)
 }

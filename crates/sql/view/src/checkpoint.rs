@@ -101,7 +101,7 @@ impl<'a> Live<'a> {
         let result = ResultRows::open(result, progress.rows as i64, progress.result_bytes, bytes_max).map_err(lost)?;
         let window = open_window(runner, &tables, &codec, &position, progress.is_exact)?;
         if !is_new {
-            tracing::info!(view = %runner.shared.name, lsn = %position.lsn, "view resumes from its checkpoint");
+            tracing::info!(view = %runner.shared.name(), lsn = %position.lsn, "view resumes from its checkpoint");
         }
 
         let key =

@@ -4,11 +4,12 @@
 //! changes are proposed: see [`replacement`].
 
 mod alter;
+mod renames;
 mod replacement;
 mod sinks;
 mod temporary;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use daybook_command::{AlterDefinition, CreateDefinition, DefinitionChange, DefinitionRefusal, DropDefinition};
@@ -18,6 +19,7 @@ use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog, UNCOMMITTED};
 use daybook_types::TimestampMs;
 use thiserror::Error;
 
+use self::renames::FormerName;
 pub use self::replacement::Replacement;
 use crate::Views;
 use crate::compiled::{Compiled, Shape};
@@ -30,8 +32,8 @@ pub struct Draft {
     base: Arc<SqlCatalog>,
     definitions: Arc<SqlCatalog>,
     changes: Vec<Arc<DefinitionChange>>,
-    /// The former names of renamed definitions that no other definition has taken, each with the current name.
-    vacated: BTreeMap<String, String>,
+    /// One for each rename of a relation, in order.
+    vacated: Vec<FormerName>,
     /// The names that have a new meaning, which their dependents do not reflect yet.
     redefined: BTreeSet<String>,
 }
@@ -69,9 +71,9 @@ impl Draft {
 
     /// The text of a materialized view must come from [`crate::Checked::text`].
     pub fn create(&mut self, create: CreateDefinition) -> Result<(), DraftError> {
-        let name = create.name.clone();
         self.apply(DefinitionChange::Create(create))?;
-        self.occupy(&name)
+        self.pass_dependents(false)?;
+        self.update_valid_dependents()
     }
 
     /// Returns the names of all dropped definitions.
@@ -83,6 +85,7 @@ impl Draft {
     /// is rebuilt even with the same query.
     pub fn replace(&mut self, alter: AlterDefinition) -> Result<(), DraftError> {
         let old = self.prepare(&alter.name)?;
+        self.vacated.iter_mut().for_each(|former| former.forget(old.id));
         let new = CatalogItem::new(Definition { text: alter.text.clone(), ..old.stored().clone() });
         if old.kind == DefinitionKind::MaterializedView && alter.kind == old.kind {
             let is_stalled = Binding::of(&old).state().is_some_and(|state| self.views.needs_new_state(state));
@@ -106,19 +109,11 @@ impl Draft {
         self.apply(change).map(drop)
     }
 
-    /// Completes the draft. The views that use a former name follow the renamed definition.
+    /// Completes the draft. Fails if it would leave a view or a sink invalid.
     pub fn finish(&mut self) -> Result<(), DraftError> {
-        self.follow_renames()?;
-        self.update_dependents()
-    }
-
-    /// Views that use a vacated name read the definition that takes it.
-    fn occupy(&mut self, name: &str) -> Result<(), DraftError> {
-        if self.vacated.remove(name).is_some_and(|current| current != name) {
-            self.definitions.check_vacated(name)?;
-            self.redefined.insert(name.to_owned());
-        }
-        self.update_valid_dependents()
+        self.pass_dependents(true)?;
+        self.update_dependents()?;
+        self.refuse_lost_names()
     }
 
     /// Stores the complete bindings of `name` and its dependents, which can no longer be derived after a change.
@@ -128,12 +123,16 @@ impl Draft {
         let before = Arc::clone(&self.definitions);
         let affected = before.dependents(name).into_iter().chain([name.to_owned()]);
         for view in affected.filter_map(|name| before.get(&name)) {
-            if view.kind == DefinitionKind::MaterializedView && view.future_name().is_none() {
-                let binding = Binding::of(view);
-                self.store(view, binding.text(view.text_without_binding()), view.uses.clone())?;
-            }
+            self.complete_binding(view)?;
         }
         self.get(name)
+    }
+
+    fn complete_binding(&mut self, view: &CatalogItem) -> Result<(), DraftError> {
+        if view.kind != DefinitionKind::MaterializedView || view.future_name().is_some() {
+            return Ok(());
+        }
+        self.store(view, Binding::of(view).text(view.text_without_binding()), view.uses.clone())
     }
 
     /// A view may be invalid until the draft is finished, because a later change can replace it.
@@ -144,9 +143,8 @@ impl Draft {
         }
     }
 
-    /// Does nothing while a view uses a vacated name, because that view cannot be planned.
     fn update_dependents(&mut self) -> Result<(), DraftError> {
-        if self.redefined.is_empty() || self.vacated.keys().any(|name| self.definitions.users(name).next().is_some()) {
+        if self.redefined.is_empty() {
             return Ok(());
         }
 
@@ -174,7 +172,7 @@ impl Draft {
         }
         if view.kind != DefinitionKind::MaterializedView {
             // It has no state, so it may be invalid until it is replaced too.
-            return self.uses_of(view).map_or(Ok(()), |uses| self.store(view, view.text.clone(), uses));
+            return self.uses_of(view).map_or(Ok(()), |uses| self.store(view, view.current_text().to_owned(), uses));
         }
 
         let binding = Binding::of(view);
@@ -244,7 +242,7 @@ impl Draft {
     }
 
     fn store(&mut self, old: &CatalogItem, text: String, uses: Vec<String>) -> Result<(), DraftError> {
-        if text != old.text || uses != old.uses {
+        if text != old.current_text() || uses != old.uses {
             self.apply(DefinitionChange::Alter(AlterDefinition {
                 kind: old.kind,
                 name: old.name.clone(),
@@ -253,6 +251,13 @@ impl Draft {
             }))?;
         }
         Ok(())
+    }
+
+    /// Makes the entry of the draft the last change of a definition.
+    fn store_again(&mut self, old: &CatalogItem) -> Result<(), DraftError> {
+        let (text, uses) = (old.current_text().to_owned(), old.uses.clone());
+        self.apply(DefinitionChange::Alter(AlterDefinition { kind: old.kind, name: old.name.clone(), text, uses }))
+            .map(drop)
     }
 
     fn apply(&mut self, change: DefinitionChange) -> Result<Vec<String>, DraftError> {
@@ -279,6 +284,6 @@ fn has_same_meaning(old: &CatalogItem, new: &CatalogItem) -> bool {
 
     match (old.view(), new.view()) {
         (Ok(old), Ok(new)) => old.select.spelled() == new.select.spelled(),
-        _ => old.text == new.text,
+        _ => old.current_text() == new.current_text(),
     }
 }

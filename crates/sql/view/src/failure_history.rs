@@ -89,7 +89,7 @@ impl Shared {
     }
 
     pub fn check_failure(&self, lsn: Lsn) -> Result<(), SnapshotError> {
-        self.failure_at(lsn).map_or(Ok(()), |reason| Err(SnapshotError::Failing { view: self.name.clone(), reason }))
+        self.failure_at(lsn).map_or(Ok(()), |reason| Err(SnapshotError::Failing { view: self.name(), reason }))
     }
 
     /// The first LSN in `from..=to` at which the view fails, and the error.
@@ -111,7 +111,7 @@ impl Live<'_> {
             let first = failing.list(1)?.first().map(ToString::to_string);
             let mut history = shared.failures.lock();
             if failing.count() > 0 && !history.skips_errors && history.own.at(lsn).is_none() {
-                tracing::warn!(view = %shared.name, %lsn, "view has failing rows; daybook.errors lists them");
+                tracing::warn!(view = %shared.name(), %lsn, "view has failing rows; daybook.errors lists them");
             }
             history.own.set(lsn, (failing.count() > 0).then(|| first.unwrap_or_default()));
         }

@@ -34,8 +34,9 @@ pub struct TemporaryView {
 }
 
 impl ViewHandle {
-    pub fn name(&self) -> &str {
-        &self.shared.name
+    /// It changes when the view is renamed.
+    pub fn name(&self) -> String {
+        self.shared.name()
     }
 
     /// The same as [`crate::Views::definitions`].
@@ -208,7 +209,7 @@ impl ViewHandle {
         let about = shared.about.lock();
         ViewStatus {
             failure,
-            name: shared.name.clone(),
+            name: shared.name(),
             state: shared.state.lock().clone(),
             lsn,
             oldest,
@@ -262,7 +263,7 @@ impl ViewHandle {
 
 impl std::fmt::Debug for ViewHandle {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ViewHandle").field("name", &self.shared.name).finish_non_exhaustive()
+        f.debug_struct("ViewHandle").field("name", &self.shared.name()).finish_non_exhaustive()
     }
 }
 

@@ -52,7 +52,7 @@ impl ViewHandle {
         let has_failed = is_stalled || shared.failure_at(latest).is_some() || self.lacks_rights();
         let can_skip_rows = !is_stalled && shared.failures.lock().fails_by_own_rows(latest);
 
-        let views = shared.upstreams().iter().map(|view| view.name.clone()).collect();
+        let views = shared.upstreams().iter().map(|view| view.name()).collect();
         let topics = shared.about.lock().topics.clone();
         ViewInputs { topics, views, offsets, output: shared.topic.clone(), has_failed, can_skip_rows }
     }

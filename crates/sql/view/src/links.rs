@@ -103,7 +103,7 @@ impl Shared {
         match &self.links().role {
             Role::Current { since, predecessor } if lsn < *since => {
                 let old = predecessor.upgrade().filter(|old| has_same_columns(old) && !old.is_stopped());
-                let too_old = || SnapshotError::TooOld { view: self.name.clone(), wanted: lsn, oldest: *since };
+                let too_old = || SnapshotError::TooOld { view: self.name(), wanted: lsn, oldest: *since };
                 old.filter(|old| lsn >= old.named_since()).ok_or_else(too_old)
             }
             Role::Replaced { at, .. } if lsn >= *at => Err(self.replaced(*at)),
@@ -120,6 +120,6 @@ impl Shared {
     }
 
     pub fn replaced(&self, at: Lsn) -> SnapshotError {
-        SnapshotError::Replaced { view: self.name.clone(), at }
+        SnapshotError::Replaced { view: self.name(), at }
     }
 }

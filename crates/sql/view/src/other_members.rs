@@ -99,7 +99,7 @@ impl Runner {
             }
             let is_stalled = others.iter().all(|(_, view)| view.is_some_and(|view| view.is_stalled));
             if is_stalled && !self.shared.is_stopped() {
-                tracing::error!(view = %self.shared.name, %reason, "view stalled, and no running member has its state");
+                tracing::error!(view = %self.shared.name(), %reason, "view stalled, and no running member has its state");
             }
             let state = if is_stalled { ViewState::Stalled { reason: reason.clone() } } else { ViewState::Opening };
             if self.rest(state, CHECK_INTERVAL) {
@@ -110,7 +110,7 @@ impl Runner {
 
     /// Replaces the stored state by that of `node`. After a failure the old state remains, and asks for a copy again.
     pub fn copy_from(&self, node: NodeId) -> Result<(), RunError> {
-        let view = &self.shared.name;
+        let view = self.shared.name();
         tracing::info!(%view, from = node.0, "copying a view, because input that it needs was removed");
         // The pause limits the rate of copies if input is removed again before the view has caught up.
         let is_first = self.shared.copies.fetch_add(1, Ordering::AcqRel) == 0;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast::Query;
-use daybook_query::{QueryContext, SqlError, StoredQuery};
+use daybook_query::{QueryContext, SqlError, StoredQuery, check_expansion};
 use daybook_shards::DefinitionKind;
 use daybook_sql_catalog::{Binding, InputTopics, SqlCatalog};
 use parking_lot::Mutex;
@@ -28,6 +28,10 @@ impl Planner {
 
     /// Plans a new view. Also refuses a constant that fails; an existing view with one runs until a row reaches it.
     pub fn bind(&self, select: &StoredQuery, time_zone: &str) -> Result<(Compiled, Binding), SqlError> {
+        if let Ok(query) = select.tree() {
+            self.check_expansion(query)?;
+        }
+
         let names = Arc::new(DefinedNames::current(self.clone()));
         let compiled = Compiled::plan(select, time_zone, &names)?;
         compiled.check_constants()?;
@@ -52,9 +56,18 @@ impl Planner {
 
     /// The definitions that a query uses, directly or through plain views.
     pub fn uses_of(&self, select: Query) -> Result<Vec<String>, SqlError> {
+        self.check_expansion(select.clone())?;
         let names = Arc::new(DefinedNames::current(self.clone()));
         QueryContext::new(Arc::clone(&names) as _).plan_query(select, &[])?;
         Ok(names.used())
+    }
+
+    /// A change of one view plans all its dependents again, so those that have become too large must fail quickly.
+    fn check_expansion(&self, query: Query) -> Result<(), SqlError> {
+        check_expansion(query, &|name| {
+            let view = self.definitions.get(name).filter(|view| view.kind == DefinitionKind::View)?;
+            view.view().ok()?.select.tree().ok()
+        })
     }
 
     /// The shape of the state that is running for `binding`.

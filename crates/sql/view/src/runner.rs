@@ -92,8 +92,8 @@ pub(crate) enum RunError {
 impl Runner {
     /// Runs until a stop is requested or the view stalls.
     pub async fn run(self) {
-        let name = &self.shared.name;
         let ended = AssertUnwindSafe(self.work()).catch_unwind().await;
+        let name = self.shared.name();
         // Handles may outlive the runner. Drop the result, which would keep the tables open.
         *self.shared.kept.write() = None;
 
@@ -115,7 +115,7 @@ impl Runner {
         };
 
         // A dropped view can see the deletion of its topic before it is stopped. A temporary one reports to its client.
-        if self.shard.definitions().get(name).is_some() {
+        if self.shard.definitions().get(&name).is_some() {
             let reason = if can_quote_values { "its query failed; daybook.views has the reason" } else { &reason };
             tracing::error!(view = %name, %reason, "view stalled");
         }
@@ -143,7 +143,7 @@ impl Runner {
                 Err(RunError::InputLost(reason)) => self.recover_from_others(reason, None)?,
                 Err(RunError::Incomplete(node)) => self.copy_from(node)?,
                 Err(RunError::Reopen(reason)) => {
-                    tracing::warn!(view = %self.shared.name, %reason, "resuming from the view's last checkpoint");
+                    tracing::warn!(view = %self.shared.name(), %reason, "resuming from the view's last checkpoint");
                     if self.rest(ViewState::Opening, self.options.retry_pause) {
                         return Err(RunError::Stopped);
                     }
@@ -170,8 +170,8 @@ impl Runner {
     }
 
     fn rest_blocked(&self, reason: &str) -> Result<(), RunError> {
-        if daybook_shards::is_new_error(&format_args!("{}: {reason}", self.shared.name)) {
-            tracing::error!(view = %self.shared.name, %reason, "view stalled; retrying");
+        if daybook_shards::is_new_error(&format_args!("{}: {reason}", self.shared.name())) {
+            tracing::error!(view = %self.shared.name(), %reason, "view stalled; retrying");
         }
 
         let reason = format!("{reason}; the view resumes automatically once this is fixed");

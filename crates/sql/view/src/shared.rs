@@ -30,7 +30,8 @@ use crate::wake_ups::Interest;
 
 /// One view's state, written by its runner and read by any number of readers.
 pub(crate) struct Shared {
-    pub name: String,
+    /// It changes with a rename.
+    pub name: Mutex<String>,
     pub schema: SchemaRef,
     pub key: Option<Vec<usize>>,
     /// The topic its changes are written to.
@@ -109,6 +110,10 @@ pub(crate) struct StatusDetails {
 }
 
 impl Shared {
+    pub fn name(&self) -> String {
+        self.name.lock().clone()
+    }
+
     /// Makes the view advance to `lsn`, which must be applied, even if its inputs have not changed.
     pub fn request(&self, lsn: Lsn) {
         if *self.lsn.borrow() < lsn && *self.interest.requested.borrow() < lsn {
@@ -124,7 +129,7 @@ impl Shared {
 
     /// Builds the error that explains why the view is not readable at `wanted`.
     pub fn refusal(&self, wanted: Lsn) -> SnapshotError {
-        let view = self.name.clone();
+        let view = self.name();
         match &*self.state.lock() {
             ViewState::Stalled { reason } => SnapshotError::Stalled { view, reason: reason.clone() },
             ViewState::Dropped => SnapshotError::Dropped { view },
@@ -137,7 +142,7 @@ impl Shared {
     }
 
     pub fn gone(&self, wanted: Lsn, gone: HistoryGap) -> SnapshotError {
-        let view = self.name.clone();
+        let view = self.name();
         match gone {
             HistoryGap::Before { oldest } => SnapshotError::TooOld { view, wanted, oldest },
             HistoryGap::Skipped { before, after } => SnapshotError::Skipped { view, wanted, before, after },
@@ -150,6 +155,6 @@ impl Shared {
     }
 
     pub fn unreadable(&self, cause: impl ToString) -> SnapshotError {
-        SnapshotError::Unreadable { view: self.name.clone(), cause: cause.to_string() }
+        SnapshotError::Unreadable { view: self.name(), cause: cause.to_string() }
     }
 }

@@ -151,7 +151,7 @@ impl Live<'_> {
                 }
 
                 if self.was_exact {
-                    tracing::info!(view = %self.runner.shared.name, from = %self.position.lsn, to = %cut.lsn, "view skips to the latest position");
+                    tracing::info!(view = %self.runner.shared.name(), from = %self.position.lsn, to = %cut.lsn, "view skips to the latest position");
                 }
                 self.advance(Goal { cut: &cut, is_exact: true, skips_lsns: true })?;
                 Ok(true)

@@ -72,7 +72,7 @@ impl Subscription {
                 continue;
             }
             if self.lsn.changed().await.is_err() {
-                return Err(SnapshotError::Dropped { view: self.view.name.clone() }.into());
+                return Err(SnapshotError::Dropped { view: self.view.name() }.into());
             }
         }
     }
@@ -85,11 +85,11 @@ impl Subscription {
         }
         let Some(kept) = kept.as_ref().filter(|kept| kept.is_exact) else { return Ok(false) };
         if self.view.copies.load(Ordering::Acquire) != self.copies {
-            return Err(SubscriptionError::FellBehind { view: self.view.name.clone(), at: self.at, resume: kept.lsn });
+            return Err(SubscriptionError::FellBehind { view: self.view.name(), at: self.at, resume: kept.lsn });
         }
         let resume = self.view.named_since();
         if self.at < resume {
-            return Err(SubscriptionError::FellBehind { view: self.view.name.clone(), at: self.at, resume });
+            return Err(SubscriptionError::FellBehind { view: self.view.name(), at: self.at, resume });
         }
         // The view was reopened from an older checkpoint and is catching up.
         if kept.lsn < self.at {
@@ -100,7 +100,7 @@ impl Subscription {
                 HistoryGap::Before { oldest } => oldest,
                 HistoryGap::Skipped { after, .. } => after,
             };
-            SubscriptionError::FellBehind { view: self.view.name.clone(), at: self.at, resume }
+            SubscriptionError::FellBehind { view: self.view.name(), at: self.at, resume }
         })?;
 
         // The changes before a failure are still delivered.

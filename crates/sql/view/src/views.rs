@@ -194,7 +194,7 @@ impl Views {
     }
 
     /// Whether a stored definition can have attributes, such as a scope. Members of release 0.1 would ignore them, so
-    /// until those are upgraded, a statement is stored as it is shown.
+    /// until those are upgraded, a statement is stored as it is shown, and nothing can be renamed.
     pub fn stores_attributes(&self) -> bool {
         self.inner.shard.rules() >= RulesVersion::CLUSTER_OPERATIONS
     }
@@ -251,7 +251,7 @@ impl Views {
 
     /// The view that has the state of a definition which is not in the log yet. `None` if that state is new.
     pub fn view_of(&self, definition: &CatalogItem) -> Option<ViewHandle> {
-        let state = &definition.binding()?.origin.as_ref()?.state;
+        let state = &definition.binding().and_then(|_| Binding::of(definition).origin)?.state;
         let set = self.inner.running.lock();
         let running = set.views.values().find(|running| running.dir.ends_with(state))?;
         Some(ViewHandle { shared: Arc::clone(&running.shared) })
@@ -495,7 +495,7 @@ impl Inner {
 
     fn shared(&self, view: &ViewDefinition, schema: SchemaRef, key: Option<Vec<usize>>) -> Arc<Shared> {
         Arc::new(Shared {
-            name: view.name.clone(),
+            name: Mutex::new(view.name.clone()),
             schema,
             key,
             topic: view.topic.as_ref().map(|(topic, _)| topic.clone()),

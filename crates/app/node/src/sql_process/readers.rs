@@ -14,7 +14,7 @@ pub(super) fn observe(shard: &ShardClient, views: &Views, sinks: &[SinkStatus]) 
 }
 
 fn of_view(shard: &ShardClient, view: &ViewHandle, flows: &mut Vec<Flow>) -> Observation {
-    let (name, inputs, catalog) = (view.name().to_owned(), view.inputs(), shard.catalog());
+    let (name, inputs, catalog) = (view.name(), view.inputs(), shard.catalog());
     let topics = inputs.topics.iter().filter_map(|id| Some(FlowEnd::Topic(catalog.topic_by_id(*id)?.name.to_string())));
     let upstreams = inputs.views.into_iter().map(|name| FlowEnd::Reader(ReaderKind::View, name));
     connect(topics.chain(upstreams), FlowEnd::Reader(ReaderKind::View, name.clone()), inputs.output, flows);
@@ -31,7 +31,7 @@ fn of_view(shard: &ShardClient, view: &ViewHandle, flows: &mut Vec<Flow>) -> Obs
 fn of_sink(shard: &ShardClient, views: &Views, status: &SinkStatus, flows: &mut Vec<Flow>) -> Option<Observation> {
     let definitions = views.definitions();
     let sink = definitions.get(&status.name)?.sink().ok()?;
-    let view = views.view_of_sink(sink).map(|view| FlowEnd::Reader(ReaderKind::View, view.name().to_owned()));
+    let view = views.view_of_sink(sink).map(|view| FlowEnd::Reader(ReaderKind::View, view.name()));
     connect(view, FlowEnd::Reader(ReaderKind::Sink, sink.name.clone()), sink.written_topic().map(str::to_owned), flows);
 
     let places = shard.sink(sink.name.clone()).needed.and_then(|needed| {

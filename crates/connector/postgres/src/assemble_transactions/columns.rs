@@ -136,7 +136,7 @@ impl Assembly {
         let columns: Vec<_> = table.columns.iter().map(column).collect();
         let TableName { schema, table: name } = &table.name;
         let value = json!({
-            "source": self.source.name,
+            "source": self.source.first_name(),
             "lsn": lsn,
             "ts_ms": time_ms,
             "schema": schema,

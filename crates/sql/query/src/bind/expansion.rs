@@ -1,15 +1,17 @@
 //! Limits the size of a query with views. A view is planned once for each reference, so the size can multiply at each level.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use datafusion::common::Result;
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::logical_expr::LogicalPlan;
+use datafusion::sql::sqlparser::ast::Query;
 use daybook_function::external;
 use daybook_text::sqlstate;
 
-use crate::SqlError;
+use crate::{SqlError, relation_names};
 
 /// Bounds the time for planning the views of a query. Repeated attempts count too.
 const LOOKUPS_MAX: usize = 1000;
@@ -28,6 +30,19 @@ impl Lookups {
         }
         Err(too_complex(&format!("its views read more than {LOOKUPS_MAX} relations")))
     }
+}
+
+/// Fails if planning `query` would reach the limit of [`Lookups`], but plans nothing. `view_of` returns the query of a plain view.
+pub fn check_expansion(query: Query, view_of: &dyn Fn(&str) -> Option<Query>) -> Result<(), SqlError> {
+    let (lookups, mut inputs) = (Lookups::default(), BTreeMap::new());
+    let mut ahead = relation_names(query);
+
+    while let Some(name) = ahead.pop() {
+        let read = inputs.entry(name).or_insert_with_key(|name| view_of(name).map(relation_names).unwrap_or_default());
+        read.iter().try_for_each(|_| lookups.count())?;
+        ahead.extend(read.iter().cloned());
+    }
+    Ok(())
 }
 
 /// Fails with SQLSTATE 54001 if `plan` is too large. Each copy of a node counts.

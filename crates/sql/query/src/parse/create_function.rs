@@ -111,7 +111,10 @@ impl CreateFunction {
         match &mut self.body {
             Body::Scalar { select, .. } => *select = select.with_scope(scope.clone()),
             Body::Aggregate { step, written_step: QualifiedName { schema, name, .. }, .. } => {
-                *step = stored_name(schema.as_ref().or(scope.functions.get(name)).map(String::as_str), name);
+                *step = match scope.function(schema.as_deref(), name) {
+                    Some((schema, name)) => stored_name(Some(&schema), &name),
+                    None => stored_name(schema.as_deref(), name),
+                };
             }
         }
         Self { scope, ..self }
@@ -125,13 +128,16 @@ impl CreateFunction {
         Ok(Parts { name: written_name(name), ..self.parts.clone() }.parsed()?.with_scope(self.scope.clone()))
     }
 
-    /// The function as it is shown: with the schemas of the functions that it calls, and so without a scope.
+    /// The function as it is shown: with the current names of the functions that it calls, and so without a scope.
     pub fn spelled(&self) -> Result<Self, SqlError> {
         let body = match &self.body {
             _ if self.scope.is_empty() => return Ok(self.clone()),
             Body::Scalar { select, .. } => format!("AS '{}'", select.spelled().text().replace('\'', "''")),
-            Body::Aggregate { written_step: QualifiedName { name, .. }, .. } => {
-                written_name((self.scope.functions.get(name).map_or(PUBLIC, String::as_str), name))
+            Body::Aggregate { written_step: QualifiedName { schema, name, .. }, .. } => {
+                match self.scope.function(schema.as_deref(), name) {
+                    Some((schema, name)) => written_name((&schema, &name)),
+                    None => self.parts.body.clone(),
+                }
             }
         };
         Parts { body, ..self.parts.clone() }.parsed()

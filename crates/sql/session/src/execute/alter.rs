@@ -76,12 +76,8 @@ impl Session {
             return Ok(());
         }
 
-        // Without READ, a user could move a view to a name that it may read.
         if let AlterAction::Rename { to } = action {
-            let needed = [(Operation::Read, name), (Operation::Delete, name), (Operation::Create, to)];
-            return needed
-                .into_iter()
-                .try_for_each(|(right, name)| self.privileges.authorize(right, Resource::view(name)));
+            return self.authorize_rename(DefinitionKind::View, name, to);
         }
 
         self.privileges.authorize(Operation::Alter, Resource::view(name))?;

@@ -54,6 +54,7 @@ impl Session {
             Kind::Drop(drop) => {
                 drop.names.iter().try_for_each(|name| self.authorize_drop(&self.definitions(), name, drop.cascade))
             }
+            Kind::Rename(rename) => self.authorize_rename(rename.kind, &rename.name.stored(), &rename.to.stored()),
             Kind::Alter(alter) => self.authorize_alter(alter),
             // It is checked when the view of the index is known.
             Kind::DropIndex { .. } => Ok(()),

@@ -1,8 +1,8 @@
 //! GRANT and REVOKE write the same rules as Kafka's ACL requests. They change only rules that allow.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use daybook_auth::{AccessRefusal, Acl, ChangeError, Operation, PatternType, Permission, Resource, ResourceType};
+use daybook_auth::{AccessRefusal, Acl, ChangeError, Operation, Permission, Resource};
 use daybook_query::SqlError;
 use daybook_text::sqlstate;
 
@@ -79,50 +79,6 @@ impl Session {
         let notice =
             if grant.revokes { self.remove_rules(grant, names).await } else { self.add_rules(grant, names).await };
         notice.map_err(|error| change_error(&error))
-    }
-
-    /// Gives renamed relations the rules that name them exactly. `moved` has each new name by the former one.
-    ///
-    /// A rule outlives its relation. So only a user who may change rules copies them: another one could otherwise gain a
-    /// right to a later relation with the new name. Such a user cannot rename a relation that has a denial, because the
-    /// denial would no longer apply.
-    pub(super) async fn copy_rules(
-        &mut self,
-        moved: &BTreeMap<String, String>,
-        permission: Permission,
-    ) -> Result<(), SqlError> {
-        let identity = &self.privileges.identity;
-        if moved.is_empty() {
-            return Ok(());
-        }
-
-        let wanted = (ResourceType::View, PatternType::Literal, permission);
-        let mut copies = Vec::new();
-        for acl in self.shared.access.state().acls() {
-            if (acl.resource_type, acl.pattern, acl.permission) == wanted && acl.operation != Operation::Create {
-                copies.extend(moved.get(&acl.name).map(|name| Acl { name: name.clone(), ..acl.clone() }));
-            }
-        }
-        if copies.is_empty() {
-            return Ok(());
-        }
-
-        if !identity.allows(Operation::Alter, Resource::CLUSTER) {
-            let refusal = SqlError::new(
-                sqlstate::INSUFFICIENT_PRIVILEGE,
-                "an access rule denies the relation to a user by its name, and would not apply after the rename",
-            );
-            return match permission {
-                Permission::Allow => Ok(()),
-                Permission::Deny => Err(refusal.with_hint("ask a user who may change access rules to rename it")),
-            };
-        }
-
-        let copied = identity.create_acls(copies).await.map_err(|error| change_error(&error));
-        copied.map_err(|error| match permission {
-            Permission::Allow => error.with_hint("the rename is committed; repeat the grants for the new name"),
-            Permission::Deny => error,
-        })
     }
 
     /// An application that sets a role expects to lose permissions, so the statement must not be ignored.

@@ -37,7 +37,7 @@ impl Session {
 
         let context = self.statement_context();
         let computed = plan(&context, &Arc::new(self.names().rebuilt()), query, given)?;
-        let has_all_input = views.iter().all(|(_, view)| self.shared.views.is_rebuildable(view.name()) == Some(true));
+        let has_all_input = views.iter().all(|(_, view)| self.shared.views.is_rebuildable(&view.name()) == Some(true));
         if !has_all_input || self.privileges.first_denied(&computed.uses.view_inputs).is_some() {
             return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
                 .with_detail("it can be computed only if all its input still exists, and the user may read that input")
@@ -60,7 +60,7 @@ impl Session {
         if self.at.writes.lock().is_none() {
             return false;
         }
-        let Ok(inputs) = self.names().inputs_of(view.name()) else { return true };
+        let Ok(inputs) = self.names().inputs_of(&view.name()) else { return true };
 
         let writes = self.at.writes.lock();
         inputs.iter().any(|input| match input {

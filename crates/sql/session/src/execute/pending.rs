@@ -5,9 +5,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use daybook_auth::{Operation, Permission, Resource};
+use daybook_auth::{Operation, Resource};
 use daybook_command::{
-    AlterDefinition, ChangeDefinitions, CreateDefinition, DefinitionChange, DefinitionRefusal, DropDefinition,
+    AlterDefinition, ChangeDefinitions, CreateDefinition, DefinitionChange, DefinitionKind, DefinitionRefusal,
+    DropDefinition,
 };
 use daybook_query::SqlError;
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
@@ -110,13 +111,13 @@ impl Session {
         }
 
         let applied = match change {
-            Change::Create(create) if self.ownership(&create).is_none() => {
-                self.propose_until_stage(create).await?.map(without_names)
-            }
             Change::Create(create) => {
                 self.check_new_definition(&create)?;
+                let base = self.resolved_with.upgrade().unwrap_or_else(|| self.definitions());
+                let expected = basis_of(&create, &base);
                 let changes = self.with_owners(vec![DefinitionChange::Create(create)]);
-                self.propose_until_stage(ChangeDefinitions { expected: vec![], changes }).await?.map(without_names)
+                let command = self.conditional(&base, expected, changes);
+                self.propose_until_stage(command).await?.map(without_names)
             }
             Change::Drop(drop) if !drops_rows => {
                 self.refuse_dropped_loss(&[DefinitionChange::Drop(drop.clone())]).await?;
@@ -127,6 +128,23 @@ impl Session {
         let Some((lsn, outcome)) = applied else { return Ok(Ok(Vec::new())) };
         self.saw(lsn).await;
         Ok(outcome)
+    }
+
+    /// The command that makes `changes` if the `expected` definitions are still those of `base`.
+    fn conditional(
+        &self,
+        base: &SqlCatalog,
+        expected: BTreeMap<String, Lsn>,
+        changes: Vec<DefinitionChange>,
+    ) -> ChangeDefinitions {
+        // Two definitions can have the same last change, and can have exchanged their names.
+        let is_checked =
+            |found: &&Arc<CatalogItem>| self.shared.views.stores_attributes() && found.future_name().is_none();
+        let known = expected.keys().filter_map(|name| base.get(name)).filter(is_checked);
+        let conditions = known.map(|found| DefinitionChange::ExpectId { name: found.name.clone(), id: found.id });
+
+        let changes = conditions.chain(changes).collect();
+        ChangeDefinitions { expected: expected.into_iter().collect(), changes }
     }
 
     async fn commit_alone(&mut self, change: Change) -> Result<Outcome, SqlError> {
@@ -176,6 +194,15 @@ impl Session {
         }
 
         let mut draft = self.draft();
+        if let (Change::Create(create), Some(base)) = (&change, self.resolved_with.upgrade()) {
+            let has_changed = |(name, altered): &(String, Lsn)| {
+                draft.definitions().get(name).is_none_or(|found| found.altered != *altered)
+            };
+            if let Some((name, _)) = basis_of(create, &base).into_iter().find(has_changed) {
+                return Ok(Err(DefinitionRefusal::Changed { name }));
+            }
+        }
+
         let dropped = match change.apply(&mut draft) {
             Err(DraftError::Refused(refused)) => return Ok(Err(refused)),
             other => other.map_err(|error| self.draft_error(error))?,
@@ -206,14 +233,10 @@ impl Session {
 
     /// The same, together with its rows.
     pub(super) async fn commit_changes(&mut self, pending: Vec<Pending>, rows: RowChanges) -> Result<(), SqlError> {
-        let moved = pending.last().map(|last| moved_names(&last.draft)).unwrap_or_default();
-
-        // In this order, a denial applies to a renamed relation at every moment.
-        self.copy_rules(&moved, Permission::Deny).await?;
         let temporary = self.temporary_after(&pending)?;
         self.write_changes(pending, rows).await?;
         self.at.temporary.commit(temporary);
-        self.copy_rules(&moved, Permission::Allow).await
+        Ok(())
     }
 
     /// `None` if the temporary definitions stay as they are.
@@ -254,8 +277,7 @@ impl Session {
             draft.switch_to(&building.replacements, building.created).map_err(|error| self.draft_error(error))?;
         }
 
-        let command =
-            ChangeDefinitions { expected: expected.into_iter().collect(), changes: draft.changes().cloned().collect() };
+        let command = self.conditional(draft.base(), expected, draft.changes().cloned().collect());
         if !rows.is_empty() {
             self.commit_rows(rows, Some(command)).await?;
             building.iter_mut().for_each(|building| building.replacements.clear());
@@ -281,6 +303,7 @@ impl Session {
         let mut trial = SqlCatalog::clone(&self.shared.definitions());
         let expected = draft.expected(&trial).map_err(|error| refusal(&error))?;
         self.authorize_changes(pending)?;
+        self.refuse_ended_denials(draft)?;
 
         let mut text_bytes = 0;
         for change in draft.changes() {
@@ -314,10 +337,15 @@ impl Session {
         let authorize = |operation, name: &str| self.privileges.authorize(operation, Resource::view(name));
         let mut vacated = Vec::new();
 
-        for Pending { change, .. } in pending {
-            if let Change::Rename { name, .. } = change {
+        for Pending { change, draft, .. } in pending {
+            if let Change::Rename { name, to } = change {
+                // A connector is renamed outside of a transaction, so its statement has just been authorized.
+                let kind = draft.definitions().get(to).map(|renamed| renamed.kind);
+                if matches!(kind, Some(DefinitionKind::Sink | DefinitionKind::Source)) {
+                    continue;
+                }
                 authorize(Operation::Delete, name)?;
-                vacated.push(name);
+                vacated.extend(kind.filter(|kind| kind.is_relation()).map(|_| name));
             }
 
             match change {
@@ -354,13 +382,18 @@ impl Session {
     }
 }
 
-/// The new name of each renamed definition, by its former name. If a name passes from one definition to another, as in
-/// a swap, its rules stay with the name, so these are omitted.
-fn moved_names(draft: &Draft) -> BTreeMap<String, String> {
-    let is_moved = |(former, name): &(String, String)| {
-        draft.definitions().get(former).is_none() && draft.base().get(name).is_none()
+/// The definitions whose change by another session would give a new definition a wrong meaning, each with its last change: its
+/// schema, and the statements that a materialized view copies into its binding.
+fn basis_of(create: &CreateDefinition, resolved_with: &SqlCatalog) -> BTreeMap<String, Lsn> {
+    let schema = resolved_with.get(&format!("{}.", resolved_with.split_name(&create.name).0));
+    let inputs = create.uses.iter().filter_map(|used| resolved_with.get(used));
+    let is_copied = |used: &&Arc<CatalogItem>| {
+        create.kind == DefinitionKind::MaterializedView
+            && matches!(used.kind, DefinitionKind::View | DefinitionKind::Function)
     };
-    draft.renamed().into_iter().filter(is_moved).collect()
+
+    let basis = inputs.filter(is_copied).chain(schema).filter(|found| !is_temporary(&found.name));
+    basis.map(|found| (found.name.clone(), found.altered)).collect()
 }
 
 fn without_names((lsn, outcome): (Lsn, Result<(), DefinitionRefusal>)) -> (Lsn, Outcome) {

@@ -2,7 +2,6 @@
 //!
 //! A view that the log cannot produce again is replaced or dropped only with `daybook.allow_data_loss`.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -186,26 +185,15 @@ fn dropped_views(definitions: &SqlCatalog, changes: &[DefinitionChange]) -> Vec<
         return Vec::new();
     }
 
-    let views = definitions.of_kind(DefinitionKind::MaterializedView);
-    let views = views.filter(|view| view.future_name().is_none());
-    let mut original_names: BTreeMap<_, _> = views.map(|view| (view.name.clone(), view.name.clone())).collect();
-
     let mut trial = definitions.clone();
-    let mut dropped = Vec::new();
-    for change in changes {
-        // The log refuses the same change, and that error is reported.
-        let Ok(freed) = trial.change(change, UNCOMMITTED, Default::default()) else { return Vec::new() };
-        match change {
-            DefinitionChange::Drop(_) => dropped.extend(freed.iter().filter_map(|name| original_names.remove(name))),
-            DefinitionChange::Rename { name, to } | DefinitionChange::Move { name, to } => {
-                if let Some(original) = original_names.remove(name) {
-                    original_names.insert(to.clone(), original);
-                }
-            }
-            _ => {}
-        }
+    // The log refuses the same change, and that error is reported.
+    if changes.iter().any(|change| trial.change(change, UNCOMMITTED, Default::default()).is_err()) {
+        return Vec::new();
     }
-    dropped
+
+    let views = definitions.of_kind(DefinitionKind::MaterializedView);
+    let dropped = views.filter(|view| view.future_name().is_none() && trial.by_id(view.id).is_none());
+    dropped.map(|view| view.name.clone()).collect()
 }
 
 impl Building {

@@ -38,12 +38,17 @@ impl Session {
     /// Fails if the sink has changed after `since`. Returns warnings.
     pub async fn declare_sink(&mut self, sink: &SinkDefinition, since: Lsn) -> Result<Vec<String>, SqlError> {
         self.shared.shard.catch_up().await.map_err(|error| propose(&error))?;
-        let condition = Some(DefinitionChange::ExpectUnchanged { name: sink.name.clone(), since });
-        if self.definitions().get(&sink.name).is_none() {
+
+        // The file can have the name from before a rename.
+        let definitions = self.definitions();
+        let found = definitions.get(&sink.name).or(definitions.by_first_name(DefinitionKind::Sink, sink.first_name()));
+        let name = found.map_or(&sink.name, |found| &found.name);
+        let condition = Some(DefinitionChange::ExpectUnchanged { name: name.clone(), since });
+        if found.is_none() {
             return self.create_sink(sink, condition).await;
         }
 
-        let (stored, old) = self.defined_sink(&sink.name)?;
+        let (stored, old) = self.defined_sink(name)?;
         let new = old.with_options_of(SinkDefinition { paused: old.paused || sink.paused, ..sink.clone() })?;
         if new == old { Ok(vec![]) } else { self.alter_sink(&stored, &new, true, condition).await }
     }
@@ -123,6 +128,8 @@ impl Session {
             return Err(refusal(&DefinitionRefusal::Exists { kind: found.kind, name: sink.name }).with_hint(hint));
         }
 
+        self.privileges.authorize(Operation::Create, Resource::sink(sink.first_name()))?;
+        self.check_first_name(DefinitionKind::Sink, &sink.name, sink.first_name())?;
         let mut uses = self.check_sink(&sink)?;
         let view = self.view_of_sink(&sink).map_err(without_position)?;
         let mut warnings = self.sink_control()?.check(&sink, true).await.map_err(without_position)?;

@@ -73,6 +73,7 @@ impl Session {
 
     async fn create_source(&mut self, source: &SourceDefinition, with_tables: bool) -> Result<Notices, SqlError> {
         refuse_system_name(&source.name)?;
+        self.check_first_name(DefinitionKind::Source, &source.name, source.first_name())?;
         let uses = self.uses_of_source(source)?;
         let mut notices = self.source_control()?.examine(source, true).await?;
         notices.extend(source.has_stored_secret().then(|| STORED_SECRET.to_owned()));

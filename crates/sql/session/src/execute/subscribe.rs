@@ -184,7 +184,7 @@ impl Changes {
             if let Some(summary) = self.view.rejected_summary().filter(|summary| summary.total > self.rejected) {
                 self.rejected = summary.total;
                 let name = self.temporary.is_none().then(|| self.view.name());
-                self.notices.push(omitted_records::of_view(name, &summary, &self.privileges));
+                self.notices.push(omitted_records::of_view(name.as_deref(), &summary, &self.privileges));
             }
         }
     }

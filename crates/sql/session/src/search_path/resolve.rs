@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use daybook_command::DefinitionKind;
+use daybook_command::DefinitionKind;
 use daybook_query::{
     CreateFunction, CreateView, SchemaSearch, SqlError, StoredQuery, build, parse_expression, scope_in_path,
 };
@@ -15,7 +16,7 @@ use super::{SearchPath, schema_exists, unknown_schema};
 use crate::Statement;
 use crate::session::Session;
 use crate::statement::{
-    Alter, AlterAction, Comment, CommentTarget, Drop, DropKind, Grant, Kind, NewTable, TableOfSource,
+    Alter, AlterAction, Comment, CommentTarget, Drop, DropKind, Grant, Kind, NewTable, Rename, TableOfSource,
 };
 
 impl Session {
@@ -72,6 +73,9 @@ impl Session {
             }
             Kind::ExplainView(name) => Kind::ExplainView(QualifiedName::exact(path().existing(name, false))),
             Kind::Refresh(name) => Kind::Refresh(QualifiedName::exact(path().existing(name, false))),
+            Kind::Rename(rename) if rename.kind == DefinitionKind::Function => {
+                Kind::Rename(path().function_rename(rename, text)?)
+            }
             Kind::Alter(alter) => Kind::Alter(path().alter(alter, text)?),
             Kind::DropIndex { if_exists, name } => {
                 Kind::DropIndex { if_exists: *if_exists, name: QualifiedName::exact(path().index(name)) }
@@ -176,6 +180,18 @@ impl SearchPath {
         let exists = |index: &str| self.definitions.all().any(|view| view.indexes().contains_key(index));
         let found = || self.first_with(&written.name, exists).unwrap_or_else(|| self.schema_of_missing());
         stored_name(Some(written.schema.as_deref().unwrap_or_else(found)), &written.name)
+    }
+
+    fn function_rename(&self, rename: &Rename, text: &str) -> Result<Rename, SqlError> {
+        let name = self.existing(&rename.name, true);
+        let (schema, name_in_schema) = self.definitions.split_name(&name);
+        let to = match &rename.to.schema {
+            Some(new) => {
+                self.check_target(new, text, rename.to.byte).map(|()| stored_name(Some(new), name_in_schema))?
+            }
+            None => stored_name(Some(schema), &rename.to.name),
+        };
+        Ok(Rename { name: QualifiedName::exact(name), to: QualifiedName::exact(to), ..rename.clone() })
     }
 
     /// A new name and a new index are in the schema of the relation.

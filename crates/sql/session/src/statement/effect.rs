@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use daybook_command::DefinitionKind;
 use daybook_sink::SinkAction;
 
 use super::{Alter, AlterAction, CursorStatement, Kind, SettingStatement, Statement};
@@ -75,6 +76,10 @@ impl Statement {
             | Kind::DropIndex { .. } => Effect::Changes,
 
             Kind::Source(_) | Kind::TableOfSource(_) | Kind::Connection(_) => Effect::ChangesConnector,
+            Kind::Rename(rename) => match rename.kind {
+                DefinitionKind::Sink | DefinitionKind::Source => Effect::ChangesConnector,
+                _ => Effect::Changes,
+            },
             Kind::Sink(sink) => match sink.action {
                 SinkAction::Wait { .. } | SinkAction::Verify { repair: false } => Effect::NeedsCommit,
                 SinkAction::Create { .. }

@@ -1,14 +1,14 @@
-//! The changes that keep the state of every view: new names, added columns, options and indexes.
+//! The changes that keep the state of every view: added columns, options and indexes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use daybook_command::{DefinitionChange, DefinitionRefusal};
-use daybook_query::{SqlError, StoredQuery};
+use daybook_command::DefinitionRefusal;
+use daybook_query::SqlError;
 use daybook_relation::refuse_renamed_fields;
-use daybook_shards::{Definition, DefinitionKind};
+use daybook_shards::DefinitionKind;
 use daybook_sql_catalog::{Binding, CatalogItem, Commented};
-use daybook_text::{NewNames, sqlstate, stored_name};
+use daybook_text::sqlstate;
 
 use super::{Draft, DraftError};
 
@@ -16,103 +16,6 @@ use super::{Draft, DraftError};
 const INDEXES_PER_VIEW_MAX: usize = 32;
 
 impl Draft {
-    pub fn rename(&mut self, name: &str, to: &str) -> Result<(), DraftError> {
-        let old = self.prepare(name)?;
-        self.apply(DefinitionChange::Rename { name: name.to_owned(), to: to.to_owned() })?;
-
-        if let Some(mut table) = old.captured().cloned() {
-            // A captured table must keep its version, which is derived from the LSN of its last change.
-            table.extends.get_or_insert(old.altered.0);
-            self.store(&*self.get(to)?, old.text_with(&table.text(to), old.scope()), vec![])?;
-        } else if old.kind == DefinitionKind::Table {
-            let table = old.create_table()?.with_name(self.definitions.split_name(to))?;
-            self.store(&*self.get(to)?, old.text_with(table.text(), old.scope()), vec![])?;
-        } else if old.uses.iter().all(|used| self.definitions.get(used).is_some()) {
-            self.store_view(&*self.get(to)?, &NewNames::new())?;
-        }
-
-        self.vacated.values_mut().filter(|current| *current == name).for_each(|current| to.clone_into(current));
-        self.vacated.insert(name.to_owned(), to.to_owned());
-        if self.redefined.remove(name) {
-            self.redefined.insert(to.to_owned());
-        }
-        self.occupy(to)
-    }
-
-    /// The definitions of the log that the draft has renamed, each with its name there and its new name.
-    pub fn renamed(&self) -> Vec<(String, String)> {
-        if !self.changes().any(|change| matches!(change, DefinitionChange::Rename { .. })) {
-            return Vec::new();
-        }
-        let names = self.names_in_log().into_iter().map(|(name, in_log)| (in_log, name));
-        names.filter(|(in_log, name)| in_log != name && self.definitions.get(name).is_some()).collect()
-    }
-
-    /// Lets the views and sinks that use a vacated name refer to the renamed relation.
-    pub(super) fn follow_renames(&mut self) -> Result<(), DraftError> {
-        let vacated = std::mem::take(&mut self.vacated);
-        let new_name = |(former, name): (&String, &String)| {
-            let (schema, name) = self.definitions.split_name(name);
-            (former.clone(), (schema.to_owned(), name.to_owned()))
-        };
-        let new_names: NewNames = vacated.iter().map(new_name).collect();
-
-        let mut users = Vec::new();
-        for found in self.definitions.inputs_first().into_iter().filter(|found| found.future_name().is_none()) {
-            let is_user = found.uses.iter().any(|used| new_names.contains_key(used));
-            // A view can have been renamed while one of its inputs had no name.
-            let is_changed = self.base.get(&found.name) != Some(&found);
-            match found.kind {
-                DefinitionKind::View | DefinitionKind::MaterializedView if is_user || is_changed => {
-                    self.store_view(&found, &new_names)?;
-                }
-                DefinitionKind::Sink if is_user => self.store_sink(&found, &new_names)?,
-                _ => continue,
-            }
-            users.extend(is_user.then(|| found.name.clone()));
-        }
-
-        for name in vacated.keys() {
-            self.definitions.check_vacated(name)?;
-        }
-        users.into_iter().try_for_each(|user| self.refuse_lost_names(user))
-    }
-
-    /// Stores a view with its own current name, and with a scope that has the new names of its inputs.
-    fn store_view(&mut self, view: &CatalogItem, new_names: &NewNames) -> Result<(), DraftError> {
-        let create = view.view()?.with_name(self.definitions.split_name(&view.name))?;
-        let scope = create.select.scope_after(new_names)?;
-        let keeps_scope = scope.is_empty() || self.views.stores_attributes();
-        let create = create.with_scope(scope);
-        let create = if keeps_scope { create } else { create.spelled()? };
-
-        let mut text = view.text_with(create.text(), create.select.scope());
-        if view.kind == DefinitionKind::MaterializedView {
-            let mut binding = Binding::of(view);
-            binding.inputs.values_mut().for_each(|input| input.name = current_name(&input.name, new_names));
-            text = binding.text(&text);
-        }
-        self.store(view, text, view.uses.iter().map(|used| current_name(used, new_names)).collect())
-    }
-
-    /// Fails if the query of `user` has a former name in a place where it cannot stand for the relation, as in
-    /// `public.orders.id`. The query as it is shown must remain valid too, because users run it to create the view again.
-    fn refuse_lost_names(&self, user: String) -> Result<(), DraftError> {
-        let Some(query) = self.get(&user)?.query()? else { return Ok(()) };
-        let planner = self.planner();
-        let error_of = |query: &StoredQuery| query.tree().and_then(|tree| planner.uses_of(tree)).err();
-
-        let error = error_of(&query);
-        let shown_error = if query.scope().is_empty() { error.clone() } else { error_of(&query.spelled()) };
-        let is_about_name =
-            |error: &SqlError| matches!(error.sqlstate, sqlstate::UNDEFINED_TABLE | sqlstate::UNDEFINED_COLUMN);
-
-        // An error that both forms have, and that is not about a name, was not caused by the rename.
-        let cause =
-            error.filter(|error| is_about_name(error) || shown_error.is_none()).or(shown_error.filter(is_about_name));
-        cause.map_or(Ok(()), |cause| Err(DraftError::BreaksView { view: user, cause: cause.into() }))
-    }
-
     /// `column` is a column definition of `CREATE TABLE`. Existing materialized views do not see it.
     pub fn add_column(&mut self, name: &str, column: &str) -> Result<(), DraftError> {
         let old = self.prepare_kind(name, DefinitionKind::Table)?;
@@ -132,7 +35,7 @@ impl Draft {
             return Err(error.with_hint("for other changes, create a second table over the same topic").into());
         }
         refuse_renamed_fields(before, added.as_slice(), self.views.shard())?;
-        self.store(&old, text, vec![])?;
+        self.store(&old, text, old.uses.clone())?;
 
         let plain = self.definitions.users(name).filter(|view| view.kind == DefinitionKind::View);
         let plain = plain.map(|view| view.name.clone()).collect();
@@ -141,12 +44,11 @@ impl Draft {
 
     /// Gives the views of a table without a key new states, because its topic cannot express the removal of a row.
     pub fn truncate(&mut self, name: &str) -> Result<(), DraftError> {
-        let Definition { kind, name, text, uses, .. } =
-            self.prepare_kind(name, DefinitionKind::Table)?.stored().clone();
-        self.redefined.insert(name.clone());
+        let table = self.prepare_kind(name, DefinitionKind::Table)?;
+        self.redefined.insert(table.name.clone());
 
         // With this change, a view that is created before the commit is a conflict.
-        self.apply(DefinitionChange::Alter(daybook_command::AlterDefinition { kind, name, text, uses }))?;
+        self.store_again(&table)?;
         self.update_valid_dependents()
     }
 
@@ -221,9 +123,4 @@ impl Draft {
         }
         Ok(())
     }
-}
-
-/// The stored name that the relation `name` has now.
-pub(super) fn current_name(name: &str, new_names: &NewNames) -> String {
-    new_names.get(name).map_or_else(|| name.to_owned(), |(schema, name)| stored_name(Some(schema), name))
 }

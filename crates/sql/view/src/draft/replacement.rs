@@ -4,10 +4,11 @@
 //! draft drops that name and gives its state to the view.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use daybook_command::{CreateDefinition, DefinitionChange, DefinitionRefusal, DropDefinition};
 use daybook_shards::DefinitionKind;
-use daybook_sql_catalog::{Binding, Origin, SqlCatalog};
+use daybook_sql_catalog::{Binding, CatalogItem, Origin, SqlCatalog};
 use daybook_types::Lsn;
 
 use super::{Draft, DraftError};
@@ -110,13 +111,18 @@ impl Draft {
             let (name, uses, has_users) = match change {
                 DefinitionChange::Create(create) => (&create.name, &create.uses[..], false),
                 DefinitionChange::Alter(alter) => (&alter.name, &alter.uses[..], true),
-                DefinitionChange::Rename { name, .. } => (name, &[][..], true),
+                DefinitionChange::Move { name, .. } => (name, &[][..], true),
                 other => (other.name(), &[][..], false),
             };
             let users = current.users(name).filter(|user| has_users && user.future_name().is_none());
-            let schema = self.base.get(&format!("{}.", self.base.split_name(name).0)).map(|schema| &schema.name);
+            let new_name = if let DefinitionChange::Move { to, .. } = change { Some(to) } else { None };
+            let schema_of = |name: &String| self.base.get(&format!("{}.", self.base.split_name(name).0));
+            let schemas = new_name.into_iter().chain([name]).filter_map(schema_of).map(|schema| &schema.name);
 
-            for other in uses.iter().chain([name]).chain(schema).chain(users.map(|user| &user.name)) {
+            let is_moved_schema = new_name.is_some() && name.ends_with('.');
+            let members = is_moved_schema.then(|| current.members(name)).into_iter().flatten();
+            let related = users.map(|user| &user.name).chain(members.map(|member| &member.name));
+            for other in uses.iter().chain([name]).chain(schemas).chain(related) {
                 if self.base.get(other) != current.get(other) {
                     return Err(DefinitionRefusal::Changed {
                         name: if uses.contains(other) { other } else { name }.clone(),
@@ -130,18 +136,7 @@ impl Draft {
 
     /// For each definition of the draft that is in the log, its name there.
     pub(super) fn names_in_log(&self) -> BTreeMap<String, String> {
-        let mut names: BTreeMap<_, _> = self.base.all().map(|found| (found.name.clone(), found.name.clone())).collect();
-        for change in self.changes() {
-            match change {
-                DefinitionChange::Create(create) => _ = names.remove(&create.name),
-                DefinitionChange::Rename { name, to } | DefinitionChange::Move { name, to } => match names.remove(name)
-                {
-                    Some(in_log) => _ = names.insert(to.clone(), in_log),
-                    None => _ = names.remove(to),
-                },
-                _ => {}
-            }
-        }
-        names
+        let names = |found: &Arc<CatalogItem>| Some((found.name.clone(), self.base.by_id(found.id)?.name.clone()));
+        self.definitions.all().filter_map(names).collect()
     }
 }

@@ -103,7 +103,7 @@ impl Live<'_> {
         match stopped {
             _ if self.runner.is_stopping() => return true,
             Some(span) if !shared.is_stopped() && is_input(span) => {
-                let name = &span.view.name;
+                let name = span.view.name();
                 let reason = format!("it reads view \"{name}\", which has stopped; it continues when that view does");
                 shared.set_state(ViewState::Stalled { reason });
             }

@@ -80,6 +80,10 @@ impl Inner {
                 None => known.expect("only a running view is not planned"),
             };
 
+            if running.planned.is_some() {
+                *running.shared.name.lock() = binding.future_name.clone().unwrap_or_else(|| view.name.clone());
+            }
+
             if let Some(old) = binding.replaces.as_ref().and_then(|state| by_state.remove(state)) {
                 let (since, at) = (old.shared.named_since(), binding.switched.unwrap_or(view.altered));
                 let role = Role::Replaced { since, at, successor: Arc::clone(&running.shared) };
@@ -211,9 +215,10 @@ impl Inner {
         let dir = self.dir.join(binding.state().unwrap_or_default());
         let is_unchanged = |known: &mut Running| match (&known.planned, &plan) {
             (Some(old), Ok((new, _))) => {
-                old.view == new.view && old.inputs == new.inputs && old.shape.has_same_state(&new.shape)
+                let renamed = ViewDefinition { name: new.view.name.clone(), ..old.view.clone() };
+                renamed == new.view && old.inputs == new.inputs && old.shape.has_same_state(&new.shape)
             }
-            (None, Err(_)) => known.shared.name == definition.name,
+            (None, Err(_)) => known.shared.name() == definition.name,
             _ => false,
         };
         if let Some(same) = known.take_if(is_unchanged) {
@@ -273,7 +278,7 @@ impl Set {
         let numbers =
             |columns: &Vec<String>| columns.iter().map(|column| shared.schema.index_of(column).ok()).collect();
         let of_sinks =
-            running.planned.iter().flat_map(|planned| indexes_for_sinks(&shared.name, &planned.shape, definitions));
+            running.planned.iter().flat_map(|planned| indexes_for_sinks(&shared.name(), &planned.shape, definitions));
         let indexes = binding.indexes.values().filter_map(numbers).chain(of_sinks).collect();
 
         let old = self.replaced.iter().find(|(_, old)| Some(state_name(&old.dir)) == binding.replaces);
@@ -286,12 +291,17 @@ impl Set {
         Links { definitions: Arc::clone(definitions.stored()), upstreams: upstreams.collect(), indexes, role, origin }
     }
 
-    /// A temporary view keeps its link to a view whose name is gone, and stops with that view.
+    /// A temporary view follows a renamed view. It keeps its link to a dropped one, and stops with that view.
     pub(super) fn link_temporary(&self, temporary: &Shared) {
         let Some(definitions) = self.definitions.clone() else { return };
 
-        let renew = |old: &UpstreamLink| self.link(temporary, &old.name, &definitions).unwrap_or_else(|| old.clone());
-        let upstreams = temporary.links().upstreams.iter().map(renew).collect();
+        let links = temporary.links();
+        let renew = |old: &UpstreamLink| {
+            let current = links.definitions.get(&old.name).and_then(|view| definitions.by_id(view.id));
+            let name = current.map_or(&old.name, |view| &view.name);
+            self.link(temporary, name, &definitions).unwrap_or_else(|| old.clone())
+        };
+        let upstreams = links.upstreams.iter().map(renew).collect();
         temporary.set_links(Links { definitions: Arc::clone(definitions.stored()), upstreams, ..Links::default() });
     }
 

@@ -110,7 +110,7 @@ async fn views_that_each_fit_in_memory_share_one_limit() {
 
     for view in &views {
         view.checkpoint_and_wait().await;
-        assert_eq!(node.rows(view.name()).await, node.batch(view.name(), node.shard.applied()).await);
+        assert_eq!(node.rows(&view.name()).await, node.batch(&view.name(), node.shard.applied()).await);
     }
     assert!(views.iter().map(|view| view.status().memory_bytes as usize).sum::<usize>() <= memory_bytes_max);
 }

@@ -53,7 +53,7 @@ impl Session {
         let definitions = self.definitions();
         let captured = definitions.of_kind(DefinitionKind::Table).filter_map(|table| table.captured());
         let followed: BTreeSet<_> =
-            captured.filter(|table| table.source == source.name).map(|table| table.upstream.clone()).collect();
+            captured.filter(|table| table.source == source.first_name()).map(|table| table.upstream.clone()).collect();
         tables
             .retain(|table| source.takes(&table.name) && !table.columns.is_empty() && !followed.contains(&table.name));
 
@@ -120,7 +120,7 @@ fn table_definition(
     types: &[(String, String)],
 ) -> Result<CreateDefinition, SqlError> {
     refuse_system_name(name)?;
-    let mut captured = CapturedTable::new(&source.name, upstream, types)?;
+    let mut captured = CapturedTable::new(source.first_name(), upstream, types)?;
     captured.format = source.format;
 
     let text = captured.text(name);

@@ -182,8 +182,8 @@ impl Session {
 
 /// The topics of the dropped tables, except those that another table still reads.
 pub(super) fn freed_topics(before: &SqlCatalog, after: &SqlCatalog) -> BTreeSet<String> {
-    let changed = before.all().filter(|old| after.get(&old.name).is_none_or(|new| new.altered != old.altered));
-    let mut freed: BTreeSet<_> = changed.filter_map(own_topic).collect();
+    let dropped = before.all().filter(|old| after.by_id(old.id).is_none());
+    let mut freed: BTreeSet<_> = dropped.filter_map(own_topic).collect();
     for table in after.of_kind(DefinitionKind::Table) {
         if !freed.is_empty()
             && let Ok(table) = table.table()
