@@ -21,6 +21,7 @@ use crate::commands::man_pages::ManPagesArguments;
 use crate::commands::produce::ProduceArguments;
 use crate::commands::profile::ProfileArguments;
 use crate::commands::restore::RestoreArguments;
+use crate::commands::role::RoleArguments;
 use crate::commands::schema::SchemaArguments;
 use crate::commands::serve::ServeArguments;
 use crate::commands::sink::SinkArguments;
@@ -68,6 +69,8 @@ pub enum Command {
     Cluster(ClusterArguments),
     /// Create, list, alter and delete users.
     User(UserArguments),
+    /// Create, list and delete roles, and change their members.
+    Role(RoleArguments),
     /// Create, list and revoke API tokens.
     Token(TokenArguments),
     /// Add, list and remove access rules.

@@ -18,6 +18,7 @@ pub mod man_pages;
 pub mod produce;
 pub mod profile;
 pub mod restore;
+pub mod role;
 pub mod schema;
 pub mod serve;
 pub mod sink;

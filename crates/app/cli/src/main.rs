@@ -67,6 +67,7 @@ fn run(arguments: Arguments) -> anyhow::Result<()> {
         Command::Transaction(arguments) => session::block_on(commands::transaction::run(&session, arguments)),
         Command::Cluster(arguments) => commands::cluster::run(&session, arguments),
         Command::Cert(arguments) => commands::cert::run(&session, &arguments),
+        Command::Role(arguments) => commands::role::run(&session, arguments),
         Command::User(arguments) => commands::user::run(&session, arguments),
         Command::Token(arguments) => commands::token::run(&session, arguments),
         Command::Acl(arguments) => commands::acl::run(&session, arguments),

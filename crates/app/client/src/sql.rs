@@ -19,6 +19,8 @@ use crate::credentials::Credentials;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const READ_BYTES: usize = 64 * 1024;
 const DEFAULT_USER: &str = "daybook";
+/// With this name, the server asks for a token.
+const TOKEN_USER: &str = "token";
 const DATABASE: &str = "daybook";
 
 /// The server's SQL listener is unreachable.
@@ -82,6 +84,7 @@ impl Canceller {
 impl Connection {
     pub fn connect(address: &str, credentials: &Credentials) -> anyhow::Result<Self> {
         let (tls, user) = (credentials.tls()?, credentials.user.as_deref().unwrap_or(DEFAULT_USER));
+        let user = if credentials.api_token.is_some() { TOKEN_USER } else { user };
         let tcp = open(address).map_err(|source| Unreachable { address: address.to_owned(), source })?;
         // Queries are written whole.
         tcp.set_nodelay(true)?;
@@ -100,11 +103,21 @@ impl Connection {
             match connection.message().with_context(|| format!("{address} does not respond as an SQL listener"))? {
                 Message::AuthenticationSasl(body) => {
                     let offers_binding = body.mechanisms().any(|name| Ok(name == SCRAM_SHA_256_PLUS))?;
+                    if credentials.api_token.is_some() {
+                        bail!("{address} accepts a token only with TLS; set --ca or --tls");
+                    }
                     let password = credentials
                         .password
                         .as_ref()
                         .context("the server requires a password; set --user and DAYBOOK_PASSWORD")?;
                     connection.sign_in(password, binding.clone(), offers_binding)?;
+                }
+                Message::AuthenticationCleartextPassword if user == TOKEN_USER => {
+                    let secret = credentials.api_token.as_ref().or(credentials.password.as_ref());
+                    let secret = secret.context("the server requires a token; set DAYBOOK_API_TOKEN")?;
+                    request.clear();
+                    frontend::password_message(secret.as_bytes(), &mut request)?;
+                    connection.socket.write_all(&request)?;
                 }
                 Message::ParameterStatus(body) if body.name()? == "daybook.node" => {
                     connection.node_description = Some(body.value()?.to_owned());

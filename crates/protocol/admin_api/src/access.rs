@@ -1,7 +1,8 @@
-//! The routes behind `daybook user`, `daybook token` and `daybook acl`, and their documents (`docs/security.md`).
+//! The routes behind `daybook user`, `daybook role`, `daybook token` and `daybook acl`, and their documents (`docs/security.md`).
 //!
 //! Any member accepts them. [`daybook_auth::Identity`] authorizes and audits each change.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use daybook_auth::{AccessRefusal, Acl, Operation, PASSWORD_BYTES_MAX, PutUser, Resource, verifiers_of_password};
@@ -25,6 +26,37 @@ pub struct UserDocument {
     pub administrator: bool,
     /// The SCRAM mechanisms for which the user has a password.
     pub mechanisms: Vec<String>,
+}
+
+/// An item of `GET /roles`, and the body of `POST /roles`. `POST /roles/delete` reads only the name.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RoleDocument {
+    pub name: String,
+    /// The users and roles that are direct members.
+    #[serde(default)]
+    pub members: Vec<String>,
+}
+
+/// The body of `POST /roles/members`.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct MemberChange {
+    pub name: String,
+    #[serde(default)]
+    pub add: Vec<String>,
+    #[serde(default)]
+    pub remove: Vec<String>,
+}
+
+/// An item of `GET /grants`: a privilege on a SQL object, or with the privilege `OWNER` its owner.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+pub struct GrantDocument {
+    /// A user or a role. `*` is every user.
+    pub grantee: String,
+    pub privilege: String,
+    pub kind: String,
+    pub name: String,
 }
 
 /// The body of `POST /tokens`.
@@ -76,6 +108,11 @@ pub fn routes() -> Routes {
         .add(Route::post("/users", "Create a user", alter), create_user)
         .add(Route::post("/users/alter", "Change a user", alter_or_own), alter_user)
         .add(Route::post("/users/delete", "Delete a user", alter), delete_user)
+        .add(Route::get("/roles", "List roles and their members", describe), roles)
+        .add(Route::post("/roles", "Create a role", alter), create_role)
+        .add(Route::post("/roles/members", "Add and remove members of a role", alter), alter_members)
+        .add(Route::post("/roles/delete", "Delete a role", alter), delete_role)
+        .add(Route::get("/grants", "List the owners and privileges of SQL objects", describe), grants)
         .add(Route::get("/tokens", "List the API tokens that the client may see", Permission::SignedIn), tokens)
         .add(Route::post("/tokens", "Create an API token", alter_or_own), create_token)
         .add(Route::delete("/tokens/{id}", "Revoke an API token", alter_or_own), revoke_token)
@@ -118,6 +155,58 @@ async fn put_user(client: Client, change: UserChange, must_exist: bool) -> Answe
 async fn delete_user(client: Client, Json(UserChange { name, .. }): Json<UserChange>) -> Answer<ChangedUser> {
     client.delete_user(&name).await?;
     Ok(Json(ChangedUser { name }))
+}
+
+async fn roles(client: Client, paging: Paging) -> Result<PageAsArray<RoleDocument>, Problem> {
+    let state = client.access().confirmed_state().await?;
+    let mut members: BTreeMap<&String, Vec<String>> = BTreeMap::new();
+    state.memberships().for_each(|(role, member)| members.entry(role).or_default().push(member.clone()));
+
+    Ok(paging.array(state.roles().filter(|name| paging.matches(name)), |name| RoleDocument {
+        name: name.clone(),
+        members: members.get(name).cloned().unwrap_or_default(),
+    }))
+}
+
+async fn create_role(client: Client, Json(RoleDocument { name, members }): Json<RoleDocument>) -> Answer<ChangedUser> {
+    client.create_role(&name).await?;
+    if !members.is_empty() {
+        client.alter_members(&name, Vec::new(), members).await?;
+    }
+    Ok(Json(ChangedUser { name }))
+}
+
+async fn alter_members(client: Client, Json(change): Json<MemberChange>) -> Answer<ChangedUser> {
+    client.alter_members(&change.name, change.remove, change.add).await?;
+    Ok(Json(ChangedUser { name: change.name }))
+}
+
+async fn delete_role(client: Client, Json(RoleDocument { name, .. }): Json<RoleDocument>) -> Answer<ChangedUser> {
+    client.delete_role(&name).await?;
+    Ok(Json(ChangedUser { name }))
+}
+
+async fn grants(client: Client, paging: Paging) -> Result<PageAsArray<GrantDocument>, Problem> {
+    client.access().confirmed_state().await?;
+    let definitions = client.access().definitions();
+
+    let mut all = Vec::new();
+    // The grants of a policy say to whom it applies.
+    for each in definitions.all_with_public_schema().filter(|each| each.as_policy().is_none()) {
+        let document = |grantee: &str, privilege: &str| GrantDocument {
+            grantee: grantee.to_owned(),
+            privilege: privilege.to_owned(),
+            kind: each.kind.to_string(),
+            name: each.shown_name().to_owned(),
+        };
+        all.extend(each.owner.as_deref().map(|owner| document(owner, "OWNER")));
+        for (grantee, granted) in &each.grants {
+            all.extend(granted.iter().map(|privilege| document(grantee.name().unwrap_or("*"), privilege.name())));
+        }
+    }
+
+    let found = all.into_iter().filter(|grant| paging.matches(&grant.grantee) || paging.matches(&grant.name));
+    Ok(paging.array(found, |grant| grant))
 }
 
 async fn tokens(client: Client, paging: Paging) -> Result<PageAsArray<TokenDocument>, Problem> {

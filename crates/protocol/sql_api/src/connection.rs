@@ -110,7 +110,9 @@ fn admit(shared: &Shared, identity: Identity, client: &Client) -> Result<(Sessio
     let connections_max = options.connections_max.saturating_sub(reserved).max(1);
 
     let user = identity.name().to_owned();
-    let session = shared.sql.session(identity, &client.user, &client.database, &client.application);
+    // A token names its own user.
+    let shown = if identity.is_anonymous() { &client.user } else { &user };
+    let session = shared.sql.session(identity, shown, &client.database, &client.application);
     let key = shared.cancels.register(&session, &user, connections_max, share_percent).map_err(|full| {
         shared.meter.connections_refused.increment(1);
         match full {

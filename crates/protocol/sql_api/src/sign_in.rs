@@ -1,4 +1,4 @@
-//! Signs a client in with its certificate or with SCRAM-SHA-256 (PostgreSQL's documentation, "SASL Authentication").
+//! Signs a client in with its certificate, with a token, or with SCRAM-SHA-256 (PostgreSQL's documentation, "SASL Authentication").
 
 use bytes::BytesMut;
 use daybook_auth::{Access, ChannelBinding, Identity, Origin, ScramMechanism, SignInError};
@@ -15,7 +15,11 @@ use crate::termination::{End, Failure};
 
 const MECHANISM: ScramMechanism = ScramMechanism::Sha256;
 const MECHANISM_WITH_BINDING: &str = "SCRAM-SHA-256-PLUS";
-const RESPONSE_BYTES_MAX: usize = 4096;
+/// Enough for a JWT with many groups.
+const RESPONSE_BYTES_MAX: usize = 32 * 1024;
+/// The server chooses the method before the client sends its secret, and the choice must not reveal which users exist.
+/// So a client asks for a token by this user name.
+const TOKEN_USER: &str = "token";
 
 /// `user` is the name in the startup packet. The caller sends AuthenticationOk, and limits the time.
 pub async fn sign_in<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
@@ -36,6 +40,13 @@ pub async fn sign_in<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
         anonymous.admit().map_err(refused)?;
         return Ok(anonymous);
     }
+    if user == TOKEN_USER && (remote.is_encrypted || from.address.to_canonical().is_loopback()) {
+        let response = ask(Authentication::CleartextPassword, input, output).await?;
+        let secret = response.strip_suffix(b"\0").and_then(|secret| std::str::from_utf8(secret).ok());
+        let secret = secret.ok_or_else(|| End::protocol("malformed password message"))?;
+        return Ok(sign_in_token(access, from, secret).await.map_err(refused)?);
+    }
+
     let certificate = remote.channel_binding.as_deref();
     let offered = certificate.map(|_| MECHANISM_WITH_BINDING).into_iter().chain([MECHANISM.name()]);
     let response = ask(Authentication::SASL(offered.map(str::to_owned).collect()), input, output).await?;
@@ -55,6 +66,15 @@ pub async fn sign_in<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
     let (identity, server_final) = exchange.finish(&client_final).map_err(refused)?;
     output.push(&PgWireBackendMessage::Authentication(Authentication::SASLFinal(server_final.into())))?;
     Ok(identity)
+}
+
+/// A user can also be named like [`TOKEN_USER`]. A secret that does not have the form of a token is its password.
+async fn sign_in_token(access: &Access, from: Origin, secret: &str) -> Result<Identity, SignInError> {
+    let is_jwt = secret.starts_with("ey") && secret.split('.').count() == 3;
+    if is_jwt || secret.starts_with("dbk_") {
+        return access.sign_in_bearer(from, secret).await;
+    }
+    access.sign_in_password(from, TOKEN_USER, secret).await
 }
 
 async fn ask<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(

@@ -5,6 +5,7 @@ mod connections;
 mod definitions;
 mod distances;
 mod erasures;
+mod grants;
 mod information_schema;
 pub(crate) mod pg;
 mod relations;
@@ -27,7 +28,7 @@ pub(crate) use relations::{RelationInfo, RelationKind, default_of, relation, rel
 use crate::names::SessionNames;
 
 /// The relations of the schema `daybook`.
-pub(crate) const DAYBOOK: [&str; 21] = [
+pub(crate) const DAYBOOK: [&str; 22] = [
     "acls",
     "connections",
     "consumer_groups",
@@ -36,6 +37,7 @@ pub(crate) const DAYBOOK: [&str; 21] = [
     "erasures",
     "errors",
     "frequent_keys",
+    "grants",
     "indexes",
     "parked_rows",
     "partitions",
@@ -66,6 +68,7 @@ fn daybook_table(names: &SessionNames, name: &str) -> Result<Option<Arc<dyn Tabl
     let privileges = &names.privileges;
     Ok(Some(match name {
         "acls" => Arc::new(acls::acls(privileges)),
+        "grants" => Arc::new(grants::grants(names)),
         "topics" => Arc::new(topics::topics(privileges)),
         "partitions" => Arc::new(topics::partitions(privileges)),
         "streams" => Arc::new(streams::Streams::new(privileges)),

@@ -16,6 +16,7 @@ pub(crate) mod pending;
 mod query;
 mod rename;
 mod replace;
+mod role;
 mod schema;
 pub(crate) mod setting;
 mod show;
@@ -32,6 +33,7 @@ use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use datafusion::scalar::ScalarValue;
 use daybook_text::sqlstate;
 
+pub(crate) use self::grant::{AccessChange, default_grants};
 use self::write::Work;
 use crate::session::Session;
 use crate::statement::{CursorStatement, Kind, SettingStatement, TableForm};
@@ -131,8 +133,9 @@ impl Session {
             Kind::DiscardTemporary => self.discard_temporary().await,
             Kind::Show(show) => self.show(show).await,
             Kind::Refresh(name) => self.refresh(&name.stored()),
-            Kind::Grant(grant) => self.grant(grant).await,
-            Kind::SetRole(role) => self.set_role(role),
+            Kind::Grant(grant) => Box::pin(self.grant(grant)).await,
+            Kind::Role(role) => Box::pin(self.role(role)).await,
+            Kind::SetSessionUser(user) => self.set_session_authorization(user),
             Kind::Setting(setting) => self.setting(setting),
             Kind::Transaction(transaction) => self.transact(transaction).await,
             Kind::Cursor(cursor) => self.cursor_statement(&statement.text, cursor, parameters).await,

@@ -20,7 +20,7 @@ use datafusion::scalar::ScalarValue;
 use daybook_query::SqlError;
 use daybook_text::{TEMPORARY, sqlstate};
 
-use crate::catalog::pg::{Oids, Role, description, pg_type, schema_oid, type_name, type_oid};
+use crate::catalog::pg::{Oids, Roles, description, pg_type, schema_oid, type_name, type_oid};
 use crate::catalog::{RelationInfo, relations};
 use crate::names::SessionNames;
 
@@ -86,6 +86,7 @@ pub(crate) fn of_session(process: i32, names: &Arc<SessionNames>) -> Vec<Arc<Sca
         function("pg_encoding_to_char", &[1], DataType::Utf8, Kind::EncodingName),
         function("pg_get_userbyid", &[1], DataType::Utf8, Kind::RoleName(Arc::clone(names))),
         function("pg_is_in_recovery", &[0], DataType::Boolean, Kind::Value(settings.is_standby().into())),
+        function("session_user", &[0], DataType::Utf8, Kind::Value(settings.session_user().into())),
         function("pg_backend_pid", &[0], DataType::Int32, Kind::Value(ScalarValue::Int32(Some(process)))),
         function("pg_table_size", &[1], DataType::Int64, Kind::Value(ScalarValue::Int64(Some(0)))),
     ];
@@ -242,11 +243,8 @@ impl ScalarUDFImpl for SessionFunction {
             }
             Kind::HasPrivilege(names, object) => Arc::new(has_privilege::call(&names.now(), *object, &args)?),
             Kind::RoleName(names) => {
-                let (roles, oids) = (Role::all(names), array(0, &DataType::Int32)?);
-                let name = |oid: i32| match roles.iter().find(|role| role.oid == oid) {
-                    Some(role) => role.name.clone(),
-                    None => format!("unknown (OID={oid})"),
-                };
+                let (roles, oids) = (Roles::of(&names.now()).by_oid(), array(0, &DataType::Int32)?);
+                let name = |oid: i32| roles.get(&oid).cloned().unwrap_or_else(|| format!("unknown (OID={oid})"));
                 Arc::new(oids.as_primitive::<Int32Type>().iter().map(|oid| oid.map(name)).collect::<StringArray>())
             }
             Kind::Description(names) if self.name == "col_description" => {

@@ -131,7 +131,8 @@ impl SessionNames {
 
     /// Whether the user may read the reason why `view` is stalled, which can quote a value from its inputs.
     pub fn sees_stall_reason(&self, view: &ViewHandle) -> bool {
-        let reads_all = |inputs: Vec<Readable>| !inputs.is_empty() && self.privileges.first_denied(&inputs).is_none();
+        let privileges = self.privileges.committed();
+        let reads_all = |inputs: Vec<Readable>| !inputs.is_empty() && privileges.first_denied(&inputs).is_none();
         // Checked last: if the view was replaced meanwhile, these were the inputs of its successor.
         let is_current = || self.shared.views.view(&view.name()).is_some_and(|current| current.is_same(view));
 
@@ -173,7 +174,11 @@ impl SessionNames {
 
     fn defined(&self, definition: &CatalogItem) -> Result<Named, SqlError> {
         let readable = self.privileges.readable(definition);
-        self.read(readable.clone())?;
+        if crate::execute::write::is_blind_target(&self.at, &definition.name) {
+            Self { is_inside_view: true, ..self.clone() }.read(readable.clone())?;
+        } else {
+            self.read(readable.clone())?;
+        }
 
         // In a transaction, a view can have another name, or no state yet.
         let is_changed = definition.altered == UNCOMMITTED;

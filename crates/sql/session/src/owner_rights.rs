@@ -23,7 +23,7 @@ use futures::StreamExt;
 use parking_lot::Mutex;
 
 use crate::engine::Shared;
-use crate::privileges::{INSUFFICIENT_PRIVILEGE, Privileges};
+use crate::privileges::{Basis, INSUFFICIENT_PRIVILEGE, Privileges};
 
 const REMEDY: &str = "grant that right, or choose another owner with ALTER … OWNER TO";
 
@@ -163,7 +163,8 @@ pub(crate) fn missing_right(
     definition: &CatalogItem,
     all: &Arc<SqlCatalog>,
 ) -> Option<String> {
-    missing::for_definition(&Privileges { identity, shared: Arc::clone(shared) }, definition, all)
+    let owner = Privileges::new(identity, Arc::clone(shared)).with_basis(Basis::Stored(Arc::clone(all)));
+    missing::for_definition(&owner, definition, all)
 }
 
 impl Loss {

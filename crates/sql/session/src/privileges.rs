@@ -3,12 +3,14 @@
 //! A query needs READ on what it names, but not on the inputs of its views. Errors and notices can quote records, so they
 //! lose their details if the user may not read those inputs.
 
+mod definitions;
+
 use std::sync::Arc;
 
 use datafusion::common::DataFusionError;
 use datafusion::execution::SendableRecordBatchStream;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
-use daybook_auth::{Denied, Identity, Operation, Resource, ResourceType};
+use daybook_auth::{Denied, Identity, Operation, Resource};
 use daybook_query::{SqlError, to_sql_error};
 use daybook_relation::{TableDefinition, schema_type_of_option};
 use daybook_shards::DefinitionKind;
@@ -16,7 +18,9 @@ use daybook_sql_catalog::{CatalogItem, SqlCatalog};
 use daybook_text::{is_temporary, sqlstate};
 use daybook_types::PartitionId;
 use futures::{StreamExt, TryStreamExt};
+use parking_lot::Mutex;
 
+pub(crate) use self::definitions::Basis;
 use crate::engine::Shared;
 use crate::internal_relations::final_name;
 
@@ -29,6 +33,8 @@ const STALLED: &str = sqlstate::SYSTEM_ERROR;
 pub(crate) struct Privileges {
     pub identity: Identity,
     pub shared: Arc<Shared>,
+    /// The clones for one session share it.
+    pub basis: Arc<Mutex<Basis>>,
 }
 
 /// Data that a statement reads.
@@ -60,16 +66,19 @@ impl Privileges {
             Readable::Table { name, topic, subjects } => {
                 let is_denied =
                     |subject: &String| operation == Operation::Read && self.identity.denies_subjects(subject);
-                self.allows_records(operation, topic, Resource::view(name)) && !subjects.iter().any(is_denied)
+                let names = self.names_of_records(topic, Resource::view(name));
+                let is_granted =
+                    || self.grants_rows(operation, name, topic) && !self.identity.denies(operation, &names);
+                (self.identity.allows_either(operation, &names) || is_granted()) && !subjects.iter().any(is_denied)
             }
-            Readable::View(name) => self.identity.allows(operation, Resource::view(name)),
+            Readable::View(name) => self.permits(operation, Resource::view(name)),
             Readable::Topic(topic) => self.allows_topic(operation, topic),
             Readable::AllEvents => self.identity.allows_all_streams(operation),
         }
     }
 
     pub fn allows_topic(&self, operation: Operation, topic: &str) -> bool {
-        self.allows_records(operation, topic, Resource::topic(topic))
+        self.identity.allows_either(operation, &self.names_of_records(topic, Resource::topic(topic)))
     }
 
     /// Whether the user may learn why a table has rejected a record of the partition. The reason can quote the record,
@@ -99,14 +108,20 @@ impl Privileges {
             return self.identity.has_any_privilege(definition);
         }
 
-        let resource = resource_of(definition);
-        if resource.resource_type == ResourceType::Sink {
-            return self.identity.allows(Operation::Describe, resource);
+        if self.identity.is_administrator() || is_temporary(&definition.name) {
+            return true;
         }
 
-        self.identity.is_administrator()
-            || (definition.kind != DefinitionKind::Source
-                && self.allows(Operation::Describe, &self.readable(definition)))
+        match (definition.kind, self.readable(definition)) {
+            (DefinitionKind::Source, _) => false,
+            (_, Readable::Table { name, topic, .. }) => {
+                let names = self.names_of_records(&topic, Resource::view(&name));
+                self.identity.allows_either(Operation::Describe, &names)
+                    || (self.grants(Operation::Describe, definition)
+                        && !self.identity.denies(Operation::Describe, &names))
+            }
+            _ => self.permits_on(Operation::Describe, definition),
+        }
     }
 
     pub fn readable(&self, definition: &CatalogItem) -> Readable {
@@ -117,12 +132,12 @@ impl Privileges {
         }
     }
 
+    /// Like [`Self::permits`], and records a denial.
     pub fn authorize(&self, operation: Operation, resource: Resource<'_>) -> Result<(), SqlError> {
-        // Only this session has the objects with such names.
-        if resource.resource_type == ResourceType::View && is_temporary(resource.name) {
+        if self.permits(operation, resource) {
             return Ok(());
         }
-        self.identity.authorize(operation, resource).map_err(|denied| permission_denied(&denied))
+        Err(permission_denied(&self.identity.deny(operation, resource)))
     }
 
     pub fn authorize_subject(&self, operation: Operation, subject: &str) -> Result<(), SqlError> {
@@ -177,7 +192,7 @@ impl Privileges {
             Readable::Topic(topic) => Resource::topic(topic),
             Readable::AllEvents => Resource::category("*"),
         };
-        permission_denied(&self.identity.deny(Operation::Read, resource))
+        self.denied_read(readable, resource)
     }
 
     pub fn first_denied<'r>(&self, reads: &'r [Readable]) -> Option<&'r Readable> {
@@ -207,7 +222,7 @@ impl Privileges {
 
     /// Ends a subscription with an error when the user loses a permission or is no longer signed in.
     pub fn while_allowed(&self, changes: SendableRecordBatchStream, reads: Vec<Readable>) -> SendableRecordBatchStream {
-        let (privileges, schema) = (self.clone(), changes.schema());
+        let (privileges, schema) = (self.committed(), changes.schema());
         let lost = Box::pin(async move {
             loop {
                 privileges.identity.lost(|_| privileges.first_denied(&reads).is_none()).await;
@@ -235,7 +250,7 @@ impl Privileges {
         planned_with: Arc<SqlCatalog>,
         names: Vec<String>,
     ) -> SendableRecordBatchStream {
-        let (Self { identity, shared }, schema) = (self.clone(), changes.schema());
+        let (Self { identity, shared, .. }, schema) = (self.clone(), changes.schema());
         let check = move |change| {
             if identity.is_administrator() {
                 return Ok(change);
@@ -268,10 +283,10 @@ impl Privileges {
     }
 
     /// Rules for a category also apply to the event topic with its name. `alias` is another name for the same records.
-    fn allows_records(&self, operation: Operation, topic: &str, alias: Resource<'_>) -> bool {
+    fn names_of_records<'n>(&self, topic: &'n str, alias: Resource<'n>) -> [Resource<'n>; 3] {
         let has_streams = self.shared.shard.catalog().topic(topic).is_some_and(|topic| topic.settings.streams);
         let category = if has_streams && !topic.starts_with('_') { Resource::category(topic) } else { alias };
-        self.identity.allows_either(operation, &[alias, Resource::topic(topic), category])
+        [alias, Resource::topic(topic), category]
     }
 }
 

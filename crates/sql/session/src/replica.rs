@@ -10,7 +10,8 @@ use daybook_text::sqlstate;
 use futures::StreamExt;
 
 use crate::session::Session;
-use crate::statement::Kind;
+use crate::settings::ROLE;
+use crate::statement::{Kind, SettingStatement};
 
 const ISOLATION_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -22,7 +23,10 @@ impl Session {
             return Ok(());
         }
         self.note_role();
-        let reads = !matches!(kind, Kind::Empty | Kind::Setting(_) | Kind::Transaction(_) | Kind::Nothing { .. });
+        let sets_role =
+            matches!(kind, Kind::Setting(SettingStatement::Set { name, value: Some(_), .. }) if name == ROLE);
+        let reads =
+            sets_role || !matches!(kind, Kind::Empty | Kind::Setting(_) | Kind::Transaction(_) | Kind::Nothing { .. });
         let continues_writing = matches!(kind, Kind::Write(_)) && self.transaction.now_ms.is_some();
         if !reads || continues_writing || self.settings.stale_reads() || self.transaction.snapshot.is_some() {
             return Ok(());

@@ -35,6 +35,7 @@ impl Session {
         let running = self.start_work(match &*statement.kind {
             Kind::Sink(sink) if sink.has_options() => "<a statement about a sink, which can contain a password>".into(),
             Kind::Connection(_) => "<a statement about a connection, which can contain a password>".into(),
+            Kind::Role(role) if role.has_password() => "<a statement about a user, which contains a password>".into(),
             Kind::Source(_) => "<a statement about a source, which can contain a password>".into(),
             _ => Arc::clone(&statement.text),
         });

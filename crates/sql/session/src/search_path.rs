@@ -30,7 +30,7 @@ impl Session {
 
 impl SearchPath {
     pub fn new(settings: &Settings, definitions: Arc<SqlCatalog>) -> Self {
-        let user = settings.get("session_authorization").unwrap_or_default();
+        let user = settings.current_user();
         let existing = |schema: String| match &*schema {
             // The default user has the name of a system schema.
             "$user" => definitions.has_schema(user).then(|| user.to_owned()),

@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 
 use datafusion::arrow::datatypes::DataType;
 use datafusion::scalar::ScalarValue;
-use daybook_auth::{Identity, Operation};
+use daybook_auth::{Identity, Operation, Privilege};
 use daybook_query::{Extras, QueryContext};
 use daybook_shards::Cut;
 use daybook_sql_catalog::SqlCatalog;
@@ -17,6 +17,7 @@ use daybook_types::{Lsn, Timelines};
 use crate::backend::Backend;
 use crate::cursor::Cursor;
 use crate::engine::Shared;
+use crate::execute::AccessChange;
 use crate::execute::pending::Pending;
 use crate::execute::setting::SettingsAtEnd;
 use crate::names::SessionNames;
@@ -24,13 +25,15 @@ use crate::plan::Plans;
 use crate::privileges::{Privileges, Readable};
 use crate::read_at::ReadAt;
 use crate::settings::Settings;
-use crate::statement::{Grant, Kind, Modes};
+use crate::statement::{Kind, Modes};
 use crate::{Answer, Described, Notices, SqlError, Statement, TransactionState};
 
 /// The settings, prepared statements and cursors of one connection.
 pub struct Session {
     pub(crate) shared: Arc<Shared>,
     pub(crate) privileges: Privileges,
+    /// The identity for each value that the setting `role` has had.
+    pub(crate) roles: BTreeMap<String, Identity>,
     pub(crate) user: String,
     pub(crate) database: String,
     pub(crate) backend: Arc<Backend>,
@@ -74,12 +77,14 @@ pub(crate) struct Transaction {
     /// Whether an implicit transaction has had a statement with the effect `Adds`, or `Changes`.
     pub has_added: bool,
     pub has_changed: bool,
-    /// The GRANT and REVOKE statements of an implicit transaction, which run after its commit.
-    pub grants: Vec<Grant>,
+    /// The changes of rules, users and roles in an implicit transaction, which run after its commit.
+    pub grants: Vec<AccessChange>,
     /// The value of `now()` from the first write on.
     pub now_ms: Option<i64>,
     /// The rights on topics that its writes need, which COMMIT checks again.
     pub rights: Vec<(Operation, String)>,
+    /// The same for the privileges on tables.
+    pub table_rights: Vec<(Privilege, String)>,
     pub pending: Vec<Pending>,
     /// What its tables and views read. No administrator can see or drop them yet, so each statement checks this again.
     pub inputs: Vec<Readable>,
@@ -113,6 +118,7 @@ impl Transaction {
             grants: vec![],
             now_ms: None,
             rights: vec![],
+            table_rights: vec![],
             pending: vec![],
             inputs: vec![],
             reads: Default::default(),
@@ -134,7 +140,8 @@ impl Session {
         backend.set_application(application);
 
         Self {
-            privileges: Privileges { identity, shared: Arc::clone(&shared) },
+            privileges: Privileges::new(identity, Arc::clone(&shared)),
+            roles: BTreeMap::new(),
             shared,
             user: user.to_owned(),
             database: database.to_owned(),
@@ -283,7 +290,7 @@ impl Session {
         if let Some((context, _)) = self.context.as_ref().filter(|(_, was_read_only)| *was_read_only == is_read_only) {
             return context.clone();
         }
-        let mut settings = self.settings.query(&self.user, &self.database);
+        let mut settings = self.settings.query(self.settings.current_user(), &self.database);
         settings.partitions = self.shared.options.query_threads;
         let names = Arc::new(self.names());
         let extras = Extras { functions: crate::functions::of_session(self.process(), &names), types: None };
@@ -309,6 +316,7 @@ impl Session {
 
     /// To be called when a setting has changed.
     pub(crate) fn settings_changed(&mut self) {
+        self.follow_role();
         self.context = None;
         self.plans.clear();
         self.backend.set_application(self.settings.get("application_name").unwrap_or_default());

@@ -12,6 +12,9 @@ use daybook_text::sqlstate;
 /// The setting that shows the mode of the transaction.
 pub(crate) const TRANSACTION_READ_ONLY: &str = "transaction_read_only";
 
+/// The setting that SET ROLE changes.
+pub(crate) const ROLE: &str = "role";
+
 /// The names and values of one session. Each plan and each savepoint can have a copy of them.
 const BYTES_MAX: usize = 64 * 1024;
 
@@ -162,6 +165,8 @@ const ROWS: &[Row] = &[
     row("lc_time", "C", Kind::Text, "Accepted for client compatibility."),
     row("lock_timeout", "0", Kind::Milliseconds, "Has no effect: statements take no locks."),
     row("max_identifier_length", "249", Kind::Fixed, "The maximum identifier length."),
+    row("password_encryption", "scram-sha-256", Kind::OneOf(&["scram-sha-256"]), "How passwords are stored."),
+    row(ROLE, "none", Kind::Text, "The role whose rights the session uses instead of those of its user."),
     row("row_security", "on", Kind::Boolean, "Accepted for client compatibility."),
     row(
         "statement_timeout",
@@ -224,6 +229,19 @@ impl Settings {
             (None, Some(value)) => Ok(value.to_owned()),
             (_, None) => Ok(self.initial.get(&key).cloned().unwrap_or_default()),
         }
+    }
+
+    /// The value of SET ROLE.
+    pub fn role(&self) -> Option<&str> {
+        self.values.get(ROLE).map(String::as_str).filter(|role| *role != "none")
+    }
+
+    pub fn session_user(&self) -> &str {
+        self.values.get("session_authorization").map_or("", String::as_str)
+    }
+
+    pub fn current_user(&self) -> &str {
+        self.role().unwrap_or(self.session_user())
     }
 
     pub fn is_standby(&self) -> bool {

@@ -10,6 +10,7 @@ mod grant;
 mod owner;
 mod query;
 mod rename;
+mod role;
 mod setting;
 mod show;
 mod source;
@@ -34,10 +35,11 @@ pub(crate) use copy::CopyOut;
 pub(crate) use cursor::{Count, CursorStatement};
 pub(crate) use define::{Drop, DropKind};
 pub(crate) use effect::Effect;
-pub(crate) use grant::Grant;
+pub(crate) use grant::{Grant, GrantTarget, ObjectClass, Objects, Rules};
 pub(crate) use owner::{AlterOwner, Owner, OwnerStatement};
 pub(crate) use query::QueryStatement;
 pub(crate) use rename::Rename;
+pub(crate) use role::{Password, RoleName, RoleOptions, RoleStatement};
 pub(crate) use setting::SettingStatement;
 pub(crate) use show::{Show, Shown};
 pub(crate) use source::TableOfSource;
@@ -100,8 +102,9 @@ pub(crate) enum Kind {
     Show(Show),
     Refresh(QualifiedName),
     Grant(Grant),
-    /// SET ROLE or SET SESSION AUTHORIZATION.
-    SetRole(String),
+    Role(RoleStatement),
+    /// SET SESSION AUTHORIZATION.
+    SetSessionUser(String),
     Setting(SettingStatement),
     Transaction(TransactionStatement),
     Cursor(CursorStatement),
@@ -211,6 +214,8 @@ fn parse(words: TokenCursor<'_>, source_kinds: &[SourceKind]) -> Result<Kind, Sq
         "SUBSCRIBE" => Ok(Kind::Subscribe(Subscribe::parse(words)?)),
         "EXPLAIN" => explain(words, source_kinds),
         "COPY" => copy::parse(words),
+        _ if RoleStatement::begins(&words) => RoleStatement::parse(words).map(Kind::Role),
+        "ALTER" if words.sees(&["ALTER", "DEFAULT", "PRIVILEGES"]) => Grant::parse_defaults(words).map(Kind::Grant),
         "CREATE" => define::create(words, source_kinds),
         "DROP" | "ALTER" if words.remaining().get(1).is_some_and(|word| is_keyword(&word.token, "SOURCE")) => {
             source::parse(&words, source_kinds)

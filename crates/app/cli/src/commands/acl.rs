@@ -2,7 +2,7 @@
 
 use anyhow::ensure;
 use clap::{Args, Subcommand};
-use daybook_admin_api::access::AclDocument;
+use daybook_admin_api::access::{AclDocument, GrantDocument, RoleDocument};
 use daybook_auth::{Acl, Operation, PatternType, Permission, Resource, ResourceType};
 use daybook_client::http::Client;
 use daybook_client::output::Column::Text;
@@ -31,7 +31,7 @@ enum AclCommand {
     },
     /// List the rules.
     List {
-        /// Only the rules that apply to this user.
+        /// List all that this user may do: its rules, those of its roles, and their privileges on SQL objects.
         name: Option<String>,
     },
 }
@@ -96,12 +96,8 @@ pub fn run(session: &Session, arguments: AclArguments) -> anyhow::Result<()> {
             ensure!(!removed.is_empty(), "no rule has exactly these arguments; `daybook acl list` shows the rules");
             removed
         }
-        AclCommand::List { name } => {
-            let principals = name.map(|name| [user_name(&name), "*"].map(Acl::principal_of));
-            let mut acls: Vec<AclDocument> = client.get("/acls")?;
-            acls.retain(|acl| principals.as_ref().is_none_or(|principals| principals.contains(&acl.principal)));
-            acls
-        }
+        AclCommand::List { name: None } => client.get("/acls")?,
+        AclCommand::List { name: Some(name) } => rights_of(&client, user_name(&name))?,
     };
     if session.is_json {
         return print_json(&acls);
@@ -111,6 +107,32 @@ pub fn run(session: &Session, arguments: AclArguments) -> anyhow::Result<()> {
         table.row([acl.principal, acl.permission, acl.operation, acl.resource_type, acl.pattern, acl.name, acl.host]);
     }
     table.print()
+}
+
+/// A privilege on a SQL object is shown like a rule, with the permission `grant`.
+fn rights_of(client: &Client, user: &str) -> anyhow::Result<Vec<AclDocument>> {
+    let roles: Vec<RoleDocument> = client.get("/roles")?;
+    let mut names = vec![user];
+    while let Some(role) = roles.iter().find(|role| {
+        !names.contains(&role.name.as_str()) && role.members.iter().any(|each| names.contains(&each.as_str()))
+    }) {
+        names.push(&role.name);
+    }
+    let principals: Vec<_> = names.into_iter().chain(["*"]).map(Acl::principal_of).collect();
+
+    let mut rights: Vec<AclDocument> = client.get("/acls")?;
+    let grants: Vec<GrantDocument> = client.get("/grants")?;
+    rights.extend(grants.into_iter().map(|grant| AclDocument {
+        principal: Acl::principal_of(&grant.grantee),
+        permission: "grant".to_owned(),
+        operation: grant.privilege,
+        resource_type: grant.kind,
+        pattern: "object".to_owned(),
+        name: grant.name,
+        host: "*".to_owned(),
+    }));
+    rights.retain(|right| principals.contains(&right.principal));
+    Ok(rights)
 }
 
 impl RuleArguments {

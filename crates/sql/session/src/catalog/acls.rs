@@ -10,9 +10,9 @@ pub(super) fn acls(privileges: &Privileges) -> SystemTable {
     let identity = privileges.identity.clone();
     SystemTable::new(fields.into(), move || {
         let sees_all = identity.allows(Operation::Describe, Resource::CLUSTER);
-        let is_own = |acl: &Acl| {
-            acl.permission == Permission::Allow && [identity.principal(), "User:*"].contains(&acl.principal.as_str())
-        };
+        let mut own: Vec<_> = identity.roles().iter().map(|role| Acl::principal_of(role)).collect();
+        own.extend([identity.principal(), "User:*"].map(str::to_owned));
+        let is_own = |acl: &Acl| acl.permission == Permission::Allow && own.contains(&acl.principal);
         let row = |acl: &Acl| {
             let Acl { principal, permission, operation, resource_type, pattern, name, host } = acl;
             [principal.as_str(), permission.name(), operation.name(), resource_type.name(), pattern.name(), name, host]

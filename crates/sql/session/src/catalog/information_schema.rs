@@ -96,6 +96,8 @@ pub(super) fn table(names: &SessionNames, name: &str) -> Result<Option<Arc<dyn T
         "tables" => Arc::new(tables(names)),
         "columns" => Arc::new(columns(names)),
         "views" => Arc::new(views(names)),
+        "table_privileges" => Arc::new(super::grants::table_privileges(names, true)),
+        "role_table_grants" => Arc::new(super::grants::table_privileges(names, false)),
         "schemata" => Arc::new(schemata(names)),
         "table_constraints" => Arc::new(table_constraints(names)),
         "key_column_usage" => Arc::new(key_column_usage(names)),
@@ -324,9 +326,11 @@ fn views(names: &SessionNames) -> SystemTable {
 
 fn schemata(names: &SessionNames) -> SystemTable {
     let fields = ["catalog_name", "schema_name", "schema_owner", "default_character_set_name", "sql_path"];
-    let schemas = super::schemas(names);
+    let (schemas, roles) = (super::schemas(names), super::pg::Roles::of(names));
+    let definitions = Arc::clone(&names.definitions);
     SystemTable::new(fields.iter().map(|name| text(name)).collect(), move || {
-        let row = |name: &String| vec![texts(DATABASE), texts(name), texts(super::pg::OWNER_NAME), none(), none()];
+        let owner = |name: &str| texts(roles.owner(definitions.schema(name).map(|found| &**found)));
+        let row = |name: &String| vec![texts(DATABASE), texts(name), owner(name), none(), none()];
         Ok(schemas.iter().map(row).collect())
     })
 }

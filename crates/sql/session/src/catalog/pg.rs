@@ -21,7 +21,7 @@ use crate::names::SessionNames;
 
 pub(crate) use empty_queries::{fill, nothing};
 pub(crate) use oids::{Oids, pg_type, schema_oid};
-pub(crate) use roles::{OWNER_NAME, Role};
+pub(crate) use roles::{OWNER_NAME, Roles};
 pub(crate) use types::{type_name, type_oid};
 
 /// A relation of `pg_catalog`.
@@ -38,7 +38,9 @@ pub(super) fn table(names: &SessionNames, name: &str) -> Result<Option<Arc<dyn T
         "pg_matviews" => Arc::new(class::pg_matviews(names)),
         "pg_index" => Arc::new(class::pg_index(names)),
         "pg_constraint" => Arc::new(class::pg_constraint(names)),
-        "pg_roles" | "pg_user" | "pg_authid" => Arc::new(small::pg_roles(names, name)),
+        "pg_roles" | "pg_authid" => Arc::new(roles::pg_roles(names)),
+        "pg_user" => Arc::new(roles::pg_user(names)),
+        "pg_auth_members" => Arc::new(roles::pg_auth_members(names)),
         "pg_settings" => Arc::new(small::pg_settings(names)),
         "pg_stat_activity" => Arc::new(activity::pg_stat_activity(names)),
         "pg_cursors" => Arc::new(cursors::pg_cursors(names)),

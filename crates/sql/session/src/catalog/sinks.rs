@@ -145,12 +145,12 @@ fn row_of(
 
 /// If the query of appends fails over a row, that row is parked with columns that a view may not show.
 fn sees_values(names: &SessionNames, sink: &SinkDefinition) -> bool {
-    let privileges = &names.privileges;
+    let privileges = names.privileges.committed();
     let reads_inputs = |select: StoredQuery| {
         names.unchecked().uses_of(&select).is_ok_and(|uses| privileges.first_denied(&uses.view_inputs).is_none())
     };
 
     privileges.identity.is_administrator()
-        || privileges.identity.allows(Operation::Read, Resource::sink(&sink.name))
+        || privileges.permits(Operation::Read, Resource::sink(&sink.name))
             && (names.shared.views.view_of_sink(sink).is_some() || query_of_sink(sink).is_none_or(reads_inputs))
 }

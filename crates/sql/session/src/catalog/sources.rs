@@ -126,7 +126,7 @@ fn count_rejected(shared: &Shared, rows: &mut [Row], is_cancelled: &dyn Fn() -> 
     Ok(())
 }
 
-fn statuses(Privileges { identity, shared }: &Privileges) -> Vec<(String, SourceStatus)> {
+fn statuses(Privileges { identity, shared, .. }: &Privileges) -> Vec<(String, SourceStatus)> {
     if !identity.allows(Operation::Describe, Resource::CLUSTER) {
         return vec![];
     }

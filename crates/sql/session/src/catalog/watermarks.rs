@@ -8,7 +8,7 @@ use super::system_table::{SystemTable, text, texts, time};
 use crate::privileges::Privileges;
 
 pub(super) fn watermarks(privileges: &Privileges) -> SystemTable {
-    let privileges = privileges.clone();
+    let privileges = privileges.committed();
     SystemTable::new(vec![text("name"), time("watermark")], move || {
         let shard = &privileges.shared.shard;
         let (definitions, catalog) = (privileges.shared.definitions(), shard.catalog());

@@ -60,7 +60,7 @@ impl Session {
     }
 
     pub(super) async fn drop_index(&mut self, index: &str, if_exists: bool) -> Result<Answer, SqlError> {
-        let is_visible = |view: &String| self.privileges.identity.allows(Operation::Describe, Resource::view(view));
+        let is_visible = |view: &String| self.privileges.permits(Operation::Describe, Resource::view(view));
         let Some(name) = self.draft().view_of_index(index).filter(is_visible) else {
             let error = SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("index \"{index}\" does not exist"));
             return skip_if(if_exists, "DROP INDEX", error);
@@ -87,6 +87,9 @@ impl Session {
             AlterAction::AddColumn { .. } if found.kind == DefinitionKind::Table => {
                 let table = found.table()?;
                 table.subjects().iter().try_for_each(|subject| self.privileges.authorize_schemas(subject))?;
+                if found.own_topic().is_some() && self.privileges.identity.owns(&found) {
+                    return Ok(());
+                }
                 self.authorize_inputs(vec![crate::privileges::Readable::Topic(table.topic.clone())])
             }
             AlterAction::SetOptions(options) if found.kind == DefinitionKind::MaterializedView => {

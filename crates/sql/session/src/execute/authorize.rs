@@ -3,12 +3,12 @@
 use daybook_auth::{Operation, Resource};
 use daybook_command::DropDefinition;
 use daybook_query::{CreateFunction, CreateView, SqlError};
-use daybook_shards::Definitions;
+use daybook_shards::{DefinitionKind, Definitions};
 use daybook_sql_catalog::SqlCatalog;
 use daybook_text::sqlstate;
 
-use crate::internal_relations::{is_internal, is_replacement};
-use crate::privileges::{INSUFFICIENT_PRIVILEGE, Readable, permission_denied, resource_of};
+use crate::internal_relations::is_internal;
+use crate::privileges::{INSUFFICIENT_PRIVILEGE, Privileges, Readable, permission_denied, resource_of};
 use crate::session::Session;
 use crate::statement::Kind;
 use crate::{Statement, TransactionState};
@@ -22,7 +22,7 @@ impl Session {
         }
         privileges.admit()?;
         if !matches!(&*statement.kind, Kind::Transaction(_)) {
-            privileges.authorize_reads(&self.transaction.inputs)?;
+            privileges.of_session_user().authorize_reads(&self.transaction.inputs)?;
         }
         match &*statement.kind {
             // They are checked when the topic is known.
@@ -44,16 +44,17 @@ impl Session {
                 _ => Ok(()),
             },
             Kind::ExplainView(name) => {
-                let name = &name.stored();
+                let (name, privileges) = (&name.stored(), privileges.committed());
                 privileges.authorize(Operation::Read, Resource::view(name))?;
                 match self.shared.definitions().get(name) {
                     Some(found) if is_internal(found) => Ok(()),
                     _ => privileges.authorize_reads(&self.names().inputs_of(name)?),
                 }
             }
-            Kind::Drop(drop) => {
-                drop.names.iter().try_for_each(|name| self.authorize_drop(&self.definitions(), name, drop.cascade))
-            }
+            Kind::Drop(drop) => drop
+                .names
+                .iter()
+                .try_for_each(|name| privileges.authorize_drop(&self.definitions(), name, drop.cascade)),
             Kind::Rename(rename) => self.authorize_rename(rename.kind, &rename.name.stored(), &rename.to.stored()),
             Kind::Alter(alter) => self.authorize_alter(alter),
             // It is checked when the view of the index is known.
@@ -73,7 +74,8 @@ impl Session {
                 .authorize_administrator("changing connections")
                 .map_err(|denied| permission_denied(&denied)),
             Kind::Sink(sink) => self.authorize_sink(sink),
-            Kind::Grant(_) => privileges.authorize(Operation::Alter, Resource::CLUSTER),
+            // They are checked when their objects and roles are known.
+            Kind::Grant(_) | Kind::Role(_) => Ok(()),
             Kind::Query(_)
             | Kind::Subscribe(_)
             | Kind::Copy(_)
@@ -84,7 +86,7 @@ impl Session {
             | Kind::Empty
             | Kind::Setting(_)
             | Kind::DiscardTemporary
-            | Kind::SetRole(_)
+            | Kind::SetSessionUser(_)
             | Kind::Transaction(_)
             | Kind::Nothing { .. } => Ok(()),
         }
@@ -105,26 +107,30 @@ impl Session {
         let Some(topic) = view.options.get("topic") else { return Ok(()) };
         self.privileges.authorize_output(topic, view.options.get("format").map(String::as_str))
     }
+}
 
+impl Privileges {
     /// The usual errors list the dependent views, whose names the user may not be allowed to see.
-    pub(super) fn authorize_drop(&self, definitions: &SqlCatalog, name: &str, cascade: bool) -> Result<(), SqlError> {
-        self.privileges.authorize(Operation::Delete, Resource::view(name))?;
-        if let Some(replacement) = definitions.get(name).filter(|found| is_replacement(found)) {
-            self.privileges.authorize(Operation::Delete, resource_of(replacement))?;
+    pub(crate) fn authorize_drop(&self, definitions: &SqlCatalog, name: &str, cascade: bool) -> Result<(), SqlError> {
+        // The name of a sink's rule is not that of a view.
+        match definitions.get(name).filter(|found| found.kind != DefinitionKind::Sink) {
+            Some(found) if self.permits_on(Operation::Delete, found) => {}
+            Some(found) => return Err(permission_denied(&self.identity.deny(Operation::Delete, resource_of(found)))),
+            None => self.authorize(Operation::Delete, Resource::view(name))?,
         }
 
         let mut trial = Definitions::clone(definitions);
         let Some(kind) = trial.get(name).map(|found| found.kind) else { return Ok(()) };
         let dropped = Definitions::drop(&mut trial, &DropDefinition { kind, name: name.to_owned(), cascade: true });
-        let identity = &self.privileges.identity;
         let permanent = dropped.iter().flatten().filter(|name| !daybook_text::is_temporary(name));
-        for view in permanent.filter_map(|name| definitions.get(name)).map(|found| resource_of(found)) {
-            if cascade && identity.authorize(Operation::Delete, view).is_err() {
+        for view in permanent.filter_map(|name| definitions.get(name)) {
+            if cascade && !self.permits_on(Operation::Delete, view) {
+                let _ = self.identity.deny(Operation::Delete, resource_of(view));
                 let message =
                     format!("permission denied: \"{name}\" is used by a view or sink that this user may not drop");
                 return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, message));
             }
-            if !cascade && !identity.allows(Operation::Describe, view) {
+            if !cascade && !self.permits_on(Operation::Describe, view) {
                 return Err(SqlError::new(
                     sqlstate::DEPENDENT_OBJECTS_STILL_EXIST,
                     format!("\"{name}\" is used by a view or sink of another user; ask an administrator"),

@@ -1,72 +1,131 @@
-//! GRANT and REVOKE write the same rules as Kafka's ACL requests. They change only rules that allow.
+//! GRANT and REVOKE (decision 169). A privilege on an object is stored on its definition. The forms for names write the
+//! same rules as Kafka's ACL requests, and change only rules that allow.
+
+mod defaults;
+mod objects;
 
 use std::collections::BTreeSet;
 
-use daybook_auth::{AccessRefusal, Acl, ChangeError, Operation, Permission, Resource};
+use daybook_auth::{AccessRefusal, Acl, ChangeError, Operation, Permission, PutUser, Resource};
 use daybook_query::SqlError;
 use daybook_text::sqlstate;
 
+pub(crate) use self::defaults::default_grants;
 use crate::Answer;
 use crate::define_error::propose;
-use crate::execute::done;
-use crate::internal_relations::is_internal;
 use crate::privileges::permission_denied;
-use crate::search_path::{schema_exists, unknown_schema};
 use crate::session::Session;
-use crate::statement::Grant;
+use crate::statement::{Grant, GrantTarget, Rules};
 
 const RULES_MAX: usize = 100_000;
-/// The statements that wait for one commit.
+/// The changes that wait for one commit.
 const GRANTS_MAX: usize = 1000;
+
+/// A change of rules, users or roles. Each is an entry of its own in the log, so none can be part of a transaction block.
+#[derive(Debug)]
+pub(crate) enum AccessChange {
+    Rules(RuleChange),
+    Members {
+        role: String,
+        remove: Vec<String>,
+        add: Vec<String>,
+    },
+    User(PutUser),
+    /// Of a user or a role.
+    Delete(String),
+}
+
+#[derive(Debug)]
+pub(crate) struct RuleChange {
+    revokes: bool,
+    rules: Rules,
+    /// `*` is PUBLIC.
+    users: Vec<String>,
+}
 
 impl Session {
     pub(super) async fn grant(&mut self, grant: &Grant) -> Result<Answer, SqlError> {
-        let tag = if grant.revokes { "REVOKE" } else { "GRANT" };
-        if self.is_in_block() {
-            let error =
-                SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, format!("{tag} cannot run inside a transaction block"));
-            return Err(error.with_hint("COMMIT first, or use autocommit"));
-        }
+        let (revokes, users) = (grant.revokes, Vec::from_iter(grant.users.iter().map(|user| self.role_named(user))));
+        let mut tag = if revokes { "REVOKE" } else { "GRANT" };
         // Also with stale reads: REVOKE must find the rules that another member has just created.
         self.shared.shard.catch_up().await.map_err(|error| propose(&error))?;
-        let definitions = self.definitions();
-        if let Some(schema) = grant.schemas.iter().find(|schema| !schema_exists(&definitions, schema)) {
-            return Err(unknown_schema(schema));
+
+        let notice = match &grant.target {
+            GrantTarget::Nothing => None,
+            GrantTarget::Objects(objects) => self.grant_objects(objects, &users, revokes).await?,
+            GrantTarget::Defaults { creators, schemas, class, privileges } => {
+                tag = "ALTER DEFAULT PRIVILEGES";
+                let creators = Vec::from_iter(creators.iter().map(|creator| self.role_named(creator)));
+                self.grant_defaults((&creators[..], &schemas[..]), (*class, &privileges[..]), &users, revokes).await?;
+                self.notice_of_grantees(&users).filter(|_| !revokes)
+            }
+            GrantTarget::Rules(rules) => {
+                self.privileges.authorize(Operation::Alter, Resource::CLUSTER)?;
+                let change = RuleChange { revokes, rules: self.resolved_rules(rules, revokes)?, users };
+                self.change_access(tag, vec![AccessChange::Rules(change)]).await?
+            }
+            GrantTarget::Roles(roles) => {
+                tag = if revokes { "REVOKE ROLE" } else { "GRANT ROLE" };
+                self.privileges.authorize(Operation::Alter, Resource::CLUSTER)?;
+                roles.iter().try_for_each(|role| self.check_role(role))?;
+
+                let (remove, add) = if revokes { (users, vec![]) } else { (vec![], users) };
+                let change = |role: &String| AccessChange::Members {
+                    role: role.clone(),
+                    remove: remove.clone(),
+                    add: add.clone(),
+                };
+                self.change_access(tag, roles.iter().map(change).collect()).await?
+            }
+        };
+        Ok(Answer::Done { tag: tag.to_owned(), notice })
+    }
+
+    /// Makes the changes, or keeps them for the commit of an implicit transaction. Returns a notice.
+    pub(super) async fn change_access(
+        &mut self,
+        tag: &str,
+        changes: Vec<AccessChange>,
+    ) -> Result<Option<String>, SqlError> {
+        self.refuse_access_change_in_block(tag)?;
+        for change in &changes {
+            if let AccessChange::Rules(RuleChange { rules, users, .. }) = change
+                && (rules.names.len() * users.len()).saturating_mul(rules.operations.len()) > RULES_MAX
+            {
+                return Err(too_many(tag));
+            }
         }
 
-        let relations = definitions
-            .all()
-            .filter(|each| each.kind.is_relation())
-            .filter(|each| grant.schemas.iter().any(|schema| schema == definitions.split_name(&each.name).0))
-            .filter(|each| !is_internal(each))
-            .map(|each| &each.name);
-        let names: BTreeSet<&String> =
-            grant.names.as_ref().map_or_else(|| relations.collect(), |names| names.iter().collect());
-        if (names.len() * grant.users.len()).saturating_mul(grant.operations.len()) > RULES_MAX {
-            return Err(SqlError::new(
-                sqlstate::PROGRAM_LIMIT_EXCEEDED,
-                format!("{tag} names more than {RULES_MAX} rules"),
-            )
-            .with_hint("use PREFIX"));
-        }
         if !self.transaction.is_implicit {
-            return Ok(Answer::Done { tag: tag.to_owned(), notice: self.change_rules(grant, &names).await? });
+            let mut notice = None;
+            for change in changes {
+                notice = self.run_change(change).await.map_err(|error| change_error(&error))?.or(notice);
+            }
+            return Ok(notice);
         }
 
         // A later statement of the request can still fail.
-        if self.transaction.grants.len() >= GRANTS_MAX {
-            let message = format!("a transaction can have at most {GRANTS_MAX} GRANT and REVOKE statements");
+        if self.transaction.grants.len() + changes.len() > GRANTS_MAX {
+            let message = format!("a transaction can have at most {GRANTS_MAX} changes of rules and roles");
             return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message).with_hint("COMMIT more often"));
         }
-        self.transaction.grants.push(Grant { names: Some(names.into_iter().cloned().collect()), ..grant.clone() });
-        Ok(done(tag))
+        self.transaction.grants.extend(changes);
+        Ok(None)
     }
 
-    /// Runs the statements that have waited for the commit of their transaction.
-    pub(super) async fn run_grants(&mut self, grants: Vec<Grant>) -> Result<(), SqlError> {
-        for grant in grants {
-            let names: BTreeSet<&String> = grant.names.iter().flatten().collect();
-            if let Some(notice) = self.change_rules(&grant, &names).await? {
+    pub(super) fn refuse_access_change_in_block(&self, tag: &str) -> Result<(), SqlError> {
+        if !self.is_in_block() {
+            return Ok(());
+        }
+        Err(SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, format!("{tag} cannot run inside a transaction block"))
+            .with_detail("it changes users, roles or access rules; only the privileges on objects can be rolled back")
+            .with_hint("COMMIT first, or use autocommit"))
+    }
+
+    /// Makes the changes that have waited for the commit of their transaction.
+    pub(super) async fn run_grants(&mut self, changes: Vec<AccessChange>) -> Result<(), SqlError> {
+        for change in changes {
+            if let Some(notice) = self.run_change(change).await.map_err(|error| change_error(&error))? {
                 self.at.notices.push(SqlError::new(sqlstate::SUCCESSFUL_COMPLETION, notice));
             }
             self.is_partly_committed = true;
@@ -75,60 +134,73 @@ impl Session {
     }
 
     /// Returns a notice.
-    async fn change_rules(&mut self, grant: &Grant, names: &BTreeSet<&String>) -> Result<Option<String>, SqlError> {
-        let notice =
-            if grant.revokes { self.remove_rules(grant, names).await } else { self.add_rules(grant, names).await };
-        notice.map_err(|error| change_error(&error))
-    }
-
-    /// An application that sets a role expects to lose permissions, so the statement must not be ignored.
-    pub(super) fn set_role(&self, role: &str) -> Result<Answer, SqlError> {
-        if self.shared.access.is_open() || ["none", "default", self.user.as_str()].contains(&role) {
-            return Ok(done("SET"));
-        }
-        Err(SqlError::unsupported("a session cannot change its user").with_hint(format!("connect as {role}")))
-    }
-
-    /// Returns a notice.
-    async fn add_rules(&mut self, grant: &Grant, names: &BTreeSet<&String>) -> Result<Option<String>, ChangeError> {
-        let mut acls = Vec::new();
-        for resource in names.iter().map(|name| Resource { resource_type: grant.resource_type, name }) {
-            for user in &grant.users {
-                acls.extend(
-                    grant
-                        .operations
-                        .iter()
-                        .map(|operation| Acl { pattern: grant.pattern, ..resource.allow(user, *operation) }),
-                );
+    async fn run_change(&mut self, change: AccessChange) -> Result<Option<String>, ChangeError> {
+        let identity = self.privileges.identity.clone();
+        match change {
+            AccessChange::Rules(change) if change.revokes => {
+                let (remove, create, remaining) = self.revoked_rules(&change);
+                let unchanged = remove
+                    .is_empty()
+                    .then(|| "no privileges could be revoked; daybook.acls lists the rules".to_owned());
+                identity.alter_acls(remove, create).await.map(|()| remaining.or(unchanged))
             }
+            AccessChange::Rules(change) => {
+                identity.create_acls(change.granted_rules()).await?;
+                Ok(self.notice_of_grantees(&change.users))
+            }
+            AccessChange::Members { role, remove, add } => {
+                let notice = self.notice_of_grantees(&add).filter(|_| !add.is_empty());
+                identity.alter_members(&role, remove, add).await.map(|()| notice)
+            }
+            AccessChange::User(put) => identity.put_user(put).await.map(|()| None),
+            AccessChange::Delete(name) if identity.access().state().is_role(&name) => {
+                identity.delete_role(&name).await.map(|()| None)
+            }
+            AccessChange::Delete(name) => identity.delete_user(&name).await.map(|()| None),
         }
-        self.privileges.identity.create_acls(acls).await?;
+    }
+
+    /// The same with stored names. REVOKE also finds a rule that was stored with the name as it is written.
+    fn resolved_rules(&self, rules: &Rules, revokes: bool) -> Result<Rules, SqlError> {
+        let mut names = Vec::new();
+        for name in &rules.names {
+            let resource = Resource { resource_type: rules.resource_type, name };
+            match self.shared.access.resolve_rule(Acl { pattern: rules.pattern, ..resource.allow("*", Operation::All) })
+            {
+                Ok(resolved) => names.push(resolved.name),
+                Err(refused) if !revokes => return Err(change_error(&refused.into())),
+                Err(_) => {}
+            }
+            names.extend(revokes.then(|| name.clone()));
+        }
+        Ok(Rules { names, ..rules.clone() })
+    }
+
+    fn notice_of_grantees(&self, users: &[String]) -> Option<String> {
         let access = &self.shared.access;
         if access.is_open() {
-            return Ok(Some("there are no users, so every client may still do everything".to_owned()));
+            return Some("there are no users, so every client may still do everything".to_owned());
         }
-        let unknown = grant
-            .users
-            .iter()
-            .find(|user| !matches!(user.as_str(), "*" | "ANONYMOUS") && access.state().user(user).is_none());
-        Ok(unknown.map(|user| {
+        let is_unknown = |user: &&String| !matches!(user.as_str(), "*" | "ANONYMOUS") && !access.state().knows(user);
+        users.iter().find(is_unknown).map(|user| {
             format!(
-                "user \"{user}\" does not exist; the rule applies to a later user, certificate or JWT with this name"
+                "user \"{user}\" does not exist; this applies to a later user, role, certificate or JWT with that name"
             )
-        }))
+        })
     }
 
-    /// Revoking a part of ALL leaves rules for the other operations. Returns a notice.
-    async fn remove_rules(&mut self, grant: &Grant, names: &BTreeSet<&String>) -> Result<Option<String>, ChangeError> {
-        let principals: BTreeSet<String> = grant.users.iter().map(|user| Acl::principal_of(user)).collect();
-        let is_revoked = |operation| grant.operations.iter().any(|named| [Operation::All, operation].contains(named));
+    /// The rules to remove and to create, and a notice. Revoking a part of ALL leaves rules for the other operations.
+    fn revoked_rules(&self, RuleChange { rules, users, .. }: &RuleChange) -> (Vec<Acl>, Vec<Acl>, Option<String>) {
+        let principals: BTreeSet<String> = users.iter().map(|user| Acl::principal_of(user)).collect();
+        let names: BTreeSet<&String> = rules.names.iter().filter(|_| !rules.operations.is_empty()).collect();
+        let is_revoked = |operation| rules.operations.iter().any(|named| [Operation::All, operation].contains(named));
         let (mut remove, mut create, mut remaining) = (Vec::new(), Vec::new(), None);
         for acl in self.shared.access.state().acls() {
             let is_own = principals.contains(&acl.principal);
             let is_relevant = acl.permission == Permission::Allow
-                && acl.resource_type == grant.resource_type
+                && acl.resource_type == rules.resource_type
                 && (acl.operation == Operation::All || is_revoked(acl.operation));
-            if is_relevant && is_own && acl.pattern == grant.pattern && names.contains(&acl.name) {
+            if is_relevant && is_own && acl.pattern == rules.pattern && names.contains(&acl.name) {
                 remove.push(acl.clone());
                 let all = Resource { resource_type: acl.resource_type, name: "" }.operations().iter();
                 let kept = all.filter(|operation| acl.operation == Operation::All && !is_revoked(**operation));
@@ -138,21 +210,43 @@ impl Session {
                 remaining = Some(format!("another rule still applies: {acl}"));
             }
         }
-        let unchanged =
-            remove.is_empty().then(|| "no privileges could be revoked; daybook.acls lists the rules".to_owned());
-        self.privileges.identity.alter_acls(remove, create).await?;
-        Ok(remaining.or(unchanged))
+        (remove, create, remaining)
     }
 }
 
-fn change_error(error: &ChangeError) -> SqlError {
-    match error {
-        ChangeError::Denied(denied) => permission_denied(denied),
-        ChangeError::Propose(error) => propose(error),
-        ChangeError::Refused(AccessRefusal::TooMany { .. }) => {
-            SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, error.to_string())
+impl RuleChange {
+    fn granted_rules(&self) -> Vec<Acl> {
+        let Rules { operations, resource_type, pattern, names } = &self.rules;
+        let mut acls = Vec::new();
+        for resource in names.iter().map(|name| Resource { resource_type: *resource_type, name }) {
+            for user in &self.users {
+                acls.extend(operations.iter().map(|each| Acl { pattern: *pattern, ..resource.allow(user, *each) }));
+            }
         }
-        ChangeError::Refused(_) => SqlError::new(sqlstate::INVALID_GRANT_OPERATION, error.to_string()),
-        ChangeError::FirstUser => SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, error.to_string()),
+        acls
     }
+}
+
+fn too_many(tag: &str) -> SqlError {
+    SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, format!("{tag} names more than {RULES_MAX} privileges"))
+        .with_hint("use a role, or PREFIX")
+}
+
+pub(super) fn change_error(error: &ChangeError) -> SqlError {
+    let code = match error {
+        ChangeError::Denied(denied) => return permission_denied(denied),
+        ChangeError::Propose(error) => return propose(error),
+        ChangeError::FirstUser => sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
+        ChangeError::Refused(refused) => match refused {
+            AccessRefusal::TooMany { .. } => sqlstate::PROGRAM_LIMIT_EXCEEDED,
+            AccessRefusal::UnknownUser { .. } | AccessRefusal::UnknownRole { .. } => sqlstate::UNDEFINED_OBJECT,
+            AccessRefusal::UserExists { .. } | AccessRefusal::RoleExists { .. } => sqlstate::DUPLICATE_OBJECT,
+            AccessRefusal::Owns { .. } => sqlstate::DEPENDENT_OBJECTS_STILL_EXIST,
+            AccessRefusal::NeedsUpgrade | AccessRefusal::LastAdministrator { .. } => {
+                sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE
+            }
+            _ => sqlstate::INVALID_GRANT_OPERATION,
+        },
+    };
+    SqlError::new(code, error.to_string())
 }

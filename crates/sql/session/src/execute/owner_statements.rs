@@ -101,7 +101,7 @@ impl Session {
             DefinitionKind::Schema => self.privileges.identity.clone(),
             _ => self.privileges.identity.acting_as(owner).map_err(|denied| permission_denied(&denied))?,
         };
-        identity.authorize(Operation::Create, resource_of(definition)).map_err(|denied| permission_denied(&denied))
+        self.privileges.of(identity).authorize(Operation::Create, resource_of(definition))
     }
 
     /// Warns of each definition that stops, because its new owner lacks a right.
@@ -155,7 +155,7 @@ impl Session {
         for definition in owned {
             refuse_source(&definition)?;
             if remaining.get(&definition.name).is_some() {
-                self.authorize_drop(&remaining, &definition.name, cascade)?;
+                self.privileges.authorize_drop(&remaining, &definition.name, cascade)?;
                 let drop = DropDefinition { kind: definition.kind, name: definition.name.clone(), cascade };
                 let change = DefinitionChange::Drop(drop.clone());
                 remaining.change(&change, UNCOMMITTED, Default::default()).map_err(|error| refusal(&error))?;

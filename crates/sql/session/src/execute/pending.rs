@@ -19,6 +19,7 @@ use daybook_view::{Draft, DraftError};
 use super::write::RowChanges;
 use crate::TransactionState;
 use crate::define_error::refusal;
+use crate::privileges::Basis;
 use crate::session::Session;
 use crate::temporary::definitions_after_commit;
 
@@ -107,6 +108,16 @@ impl Session {
         }
 
         if self.involves_temporary(&change) {
+            return self.commit_alone(change).await;
+        }
+
+        // A draft checks owners and default privileges against the definitions that its commit expects.
+        let needs_draft = match &change {
+            Change::Create(create) => !self.default_grants_of(create).is_empty(),
+            Change::Drop(drop) => !self.privileges.identity.allows(Operation::Delete, Resource::view(&drop.name)),
+            _ => false,
+        };
+        if needs_draft {
             return self.commit_alone(change).await;
         }
 
@@ -208,6 +219,10 @@ impl Session {
             other => other.map_err(|error| self.draft_error(error))?,
         };
         self.settle_owner(&change, &mut draft)?;
+        if let Change::Create(create) = &change {
+            let mut grants = self.default_grants_of(create).into_iter();
+            grants.try_for_each(|grant| draft.annotate(grant)).map_err(|error| self.draft_error(error))?;
+        }
 
         self.check_temporary_definitions(draft.definitions())?;
         self.transaction.pending.push(Pending { change, draft, allows_data_loss: self.settings.allows_data_loss() });
@@ -223,6 +238,8 @@ impl Session {
     }
 
     fn publish_pending(&self) {
+        *self.privileges.basis.lock() =
+            self.transaction.pending.last().map_or(Basis::Committed, |last| Basis::Draft(last.draft.clone()));
         *self.at.uncommitted.lock() = self.transaction.pending.last().map(|last| Arc::clone(last.draft.definitions()));
     }
 
@@ -305,6 +322,7 @@ impl Session {
         self.authorize_changes(pending)?;
         self.refuse_ended_denials(draft)?;
 
+        let privileges = self.privileges.of_session_user().with_basis(Basis::Draft(draft.clone()));
         let mut text_bytes = 0;
         for change in draft.changes() {
             match change {
@@ -313,7 +331,7 @@ impl Session {
                     text_bytes += uses.iter().chain([text]).map(String::len).sum::<usize>();
                 }
                 // Before COMMIT, other users can have added dependent views.
-                DefinitionChange::Drop(drop) => self.authorize_drop(&trial, &drop.name, drop.cascade)?,
+                DefinitionChange::Drop(drop) => privileges.authorize_drop(&trial, &drop.name, drop.cascade)?,
                 DefinitionChange::SetOwner { owner, .. } => {
                     self.authorize_owner(owner.as_deref())?;
                     text_bytes += change.bytes();
@@ -334,10 +352,13 @@ impl Session {
 
     /// Rights can have been revoked since the statements ran.
     fn authorize_changes(&self, pending: &[Pending]) -> Result<(), SqlError> {
-        let authorize = |operation, name: &str| self.privileges.authorize(operation, Resource::view(name));
+        let mut before = self.privileges.of_session_user().committed();
         let mut vacated = Vec::new();
 
         for Pending { change, draft, .. } in pending {
+            let after = before.with_basis(Basis::Draft(draft.clone()));
+            let privileges = std::mem::replace(&mut before, after);
+            let authorize = |operation, name: &str| privileges.authorize(operation, Resource::view(name));
             if let Change::Rename { name, to } = change {
                 // A connector is renamed outside of a transaction, so its statement has just been authorized.
                 let kind = draft.definitions().get(to).map(|renamed| renamed.kind);
@@ -345,15 +366,15 @@ impl Session {
                     continue;
                 }
                 authorize(Operation::Delete, name)?;
-                vacated.extend(kind.filter(|kind| kind.is_relation()).map(|_| name));
+                vacated.extend(kind.filter(|kind| kind.is_relation()).map(|_| (name, privileges.clone())));
             }
 
             match change {
                 Change::Create(CreateDefinition { name, .. }) | Change::Rename { to: name, .. } => {
                     authorize(Operation::Create, name)?;
                     // The views of other users then read the new definition.
-                    if vacated.contains(&name) {
-                        authorize(Operation::Alter, name)?;
+                    for (_, at_rename) in vacated.iter().filter(|(former, _)| *former == name) {
+                        at_rename.authorize(Operation::Alter, Resource::view(name))?;
                     }
                 }
                 Change::Alter(AlterDefinition { name, .. })
@@ -361,7 +382,15 @@ impl Session {
                 | Change::SetOptions { name, .. }
                 | Change::CreateIndex { name, .. }
                 | Change::DropIndex { name, .. } => authorize(Operation::Alter, name)?,
-                Change::Drop(_) | Change::DropAll(_) | Change::Truncate { .. } | Change::Annotate(_) => {}
+                Change::Annotate(changes) => {
+                    let is_grant = |each: &&DefinitionChange| matches!(each, DefinitionChange::Grant { .. });
+                    for name in changes.iter().filter(is_grant).map(DefinitionChange::name) {
+                        if privileges.definition(name).is_some_and(|found| !privileges.may_grant(&found)) {
+                            return Err(self.not_grantor(name));
+                        }
+                    }
+                }
+                Change::Drop(_) | Change::DropAll(_) | Change::Truncate { .. } => {}
             }
         }
         Ok(())

@@ -58,7 +58,7 @@ impl Session {
     pub(super) async fn refuse_loss(&mut self, replacements: &[Replacement]) -> Result<(), SqlError> {
         for name in replacements.iter().filter_map(|replacement| replacement.discards.as_ref()) {
             let is_allowed = self.settings.allows_data_loss();
-            if is_allowed && self.privileges.identity.allows(Operation::Delete, Resource::view(name)) {
+            if is_allowed && self.privileges.permits(Operation::Delete, Resource::view(name)) {
                 continue;
             }
 
@@ -158,10 +158,10 @@ impl Session {
     }
 
     pub(super) fn sees_view(&self, name: &str) -> bool {
-        let definitions = self.definitions();
-        let resource =
-            definitions.get(name).map_or(Resource::view(name), |found| crate::privileges::resource_of(found));
-        self.privileges.identity.allows(Operation::Describe, resource)
+        match self.definitions().get(name) {
+            Some(found) => self.privileges.permits_on(Operation::Describe, found),
+            None => self.privileges.permits(Operation::Describe, Resource::view(name)),
+        }
     }
 
     pub(super) fn view_in_message(&self, name: &str) -> String {

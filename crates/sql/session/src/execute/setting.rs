@@ -5,7 +5,7 @@ use daybook_text::sqlstate;
 use crate::execute::done;
 use crate::position::token_lsn;
 use crate::session::Session;
-use crate::settings::{Settings, TRANSACTION_READ_ONLY};
+use crate::settings::{ROLE, Settings, TRANSACTION_READ_ONLY};
 use crate::statement::{Modes, SettingStatement};
 use crate::{Answer, RowsTag, SqlError, TransactionState, output};
 
@@ -38,8 +38,10 @@ impl Session {
             SettingStatement::Reset(Some(name)) => self.change_setting(name, None, false).map(|()| done("RESET")),
             SettingStatement::Reset(None) => {
                 self.edit_settings(false, |settings| {
+                    // As in PostgreSQL, the role stays.
+                    let role = settings.get(ROLE)?.to_owned();
                     settings.reset_all();
-                    Ok(())
+                    settings.set(ROLE, Some(&role))
                 })?;
                 Ok(done("RESET"))
             }
@@ -74,6 +76,10 @@ impl Session {
             && let Some(token) = value.filter(|token| !token.is_empty())
         {
             token_lsn(&self.shared.shard, token)?;
+        }
+
+        if let Some(role) = value.filter(|_| name.eq_ignore_ascii_case(ROLE)) {
+            self.prepare_role(role)?;
         }
 
         if name.eq_ignore_ascii_case(TRANSACTION_READ_ONLY) && self.transaction.state != TransactionState::Idle {

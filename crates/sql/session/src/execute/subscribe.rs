@@ -75,6 +75,7 @@ impl Session {
                     let mut names = self.names();
                     // A temporary view does not see the definitions of an open transaction.
                     names.definitions = self.shared.definitions();
+                    names.privileges = self.privileges.committed();
                     uses = names.uses_of(&select)?;
                 }
                 let temporary =

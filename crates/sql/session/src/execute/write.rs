@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use datafusion::scalar::ScalarValue;
-use daybook_auth::{Operation, Resource};
+use daybook_auth::{Operation, Privilege, Resource};
 use daybook_shards::{Cut, DefinitionKind};
 use daybook_text::{is_temporary, sqlstate};
 use daybook_write::{Table, Writes};
@@ -22,7 +22,7 @@ pub(super) use self::commit::RowChanges;
 pub use self::copy_in::CopyIn;
 pub(crate) use self::plan::WritePlan;
 pub(crate) use self::reads::StatementReads;
-pub(crate) use self::written_rows::{WrittenRows, written_relation};
+pub(crate) use self::written_rows::{WrittenRows, is_blind_target, written_relation};
 use super::done;
 use super::pending::Change;
 use crate::define_error::refusal;
@@ -112,12 +112,12 @@ impl Session {
                 continue;
             }
             if table.definition.is_keyed() {
-                self.write_rows(&Write::new(name.clone(), WriteAction::Modify(Modification::default())), &[]).await?;
+                let deletion = Write::new(name.clone(), WriteAction::Modify(Modification::default()));
+                self.write_rows(&Write { is_truncate: true, ..deletion }, &[]).await?;
                 continue;
             }
 
-            // As for Kafka's DeleteRecords.
-            self.require(Operation::Delete, &table.definition.topic)?;
+            self.require_on_table(Privilege::Truncate, &table.definition.name)?;
             if !self.transaction.is_implicit {
                 self.snapshot().await?;
             }
@@ -134,7 +134,7 @@ impl Session {
         self.definitions().tables().filter(|table| table.topic == topic).map(|table| table.name.clone()).collect()
     }
 
-    /// The table with this name, if the user may write to it. Returns `known` if that is still its definition.
+    /// The table with this name, if the user may see it. Returns `known` if that is still its definition.
     fn target(&self, (schema, name): &TableName, known: Option<&Arc<Table>>) -> Result<Arc<Table>, SqlError> {
         let name = self.search_path().resolve(schema.as_deref(), name);
         let Some(found) = self.named_definition(&name).filter(|found| self.privileges.sees(found)) else {
@@ -146,9 +146,6 @@ impl Session {
             return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("cannot change {} \"{name}\"", found.kind))
                 .with_hint("write to a table"));
         };
-        if !is_temporary(&name) {
-            self.privileges.authorize(Operation::Write, Resource::topic(&definition.topic))?;
-        }
         self.privileges.refuse_stopped(std::slice::from_ref(&name), &self.definitions())?;
 
         match known.filter(|known| known.definition == *definition) {
@@ -168,6 +165,23 @@ impl Session {
         let right = (operation, topic.to_owned());
         if !self.transaction.rights.contains(&right) {
             self.transaction.rights.push(right);
+        }
+        Ok(())
+    }
+
+    /// Checks a privilege on a table now, and again at the commit.
+    fn require_on_table(&mut self, privilege: Privilege, table: &str) -> Result<(), SqlError> {
+        self.privileges.authorize_write(privilege, table)?;
+        if self.privileges.identity.is_administrator() {
+            return Ok(());
+        }
+
+        // A table that this transaction has created is not in the log, so no other session can revoke a privilege on it.
+        let committed = self.shared.definitions();
+        let in_log = self.definitions().get(table).and_then(|found| committed.by_id(found.id));
+        let right = in_log.map(|found| (privilege, found.name.clone()));
+        if let Some(right) = right.filter(|right| !self.transaction.table_rights.contains(right)) {
+            self.transaction.table_rights.push(right);
         }
         Ok(())
     }

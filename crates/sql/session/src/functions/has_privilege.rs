@@ -8,16 +8,17 @@ use datafusion::arrow::compute::cast;
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarFunctionArgs;
-use daybook_auth::{Identity, Operation, Resource, ResourceType};
-use daybook_query::SqlError;
+use daybook_auth::{Identity, Operation, Privilege, Resource, ResourceType};
+use daybook_query::{CreateFunction, SqlError};
+use daybook_shards::DefinitionKind;
 use daybook_text::parse_dotted;
 
 use super::{external, is_text};
-use crate::catalog::pg::{Oids, Role, schema_oid};
+use crate::catalog::pg::{Oids, Roles, schema_oid};
 use crate::catalog::{self, relations};
 use crate::internal_relations::is_internal;
 use crate::names::SessionNames;
-use crate::privileges::{Privileges, permission_denied};
+use crate::privileges::permission_denied;
 
 pub(super) const FUNCTIONS: [(&str, Object); 7] = [
     ("has_table_privilege", Object::Relation),
@@ -60,6 +61,7 @@ pub(super) fn call(names: &SessionNames, object: Object, args: &ScalarFunctionAr
         let name = match (&objects, object) {
             (Some(by_oid), _) => by_oid.get(row[object_at]).cloned().unwrap_or_default(),
             (None, Object::Relation | Object::Column) => parse_name(names, row[object_at]).unwrap_or_default(),
+            (None, Object::Function) => function_name(names, row[object_at]),
             (None, _) => row[object_at].to_owned(),
         };
         let has_any = |user: &Identity| {
@@ -69,13 +71,13 @@ pub(super) fn call(names: &SessionNames, object: Object, args: &ScalarFunctionAr
         };
 
         let user = match &users {
-            _ if object_at == 0 => Some(caller.name()),
+            _ if object_at == 0 => Some(caller.current_user()),
             Some(by_oid) => by_oid.get(row[0]).map(String::as_str),
             None => Some(if row[0] == "public" { "*" } else { row[0] }),
         };
         match user {
             None => Ok(false),
-            Some(user) if user == caller.name() => Ok(has_any(caller)),
+            Some(user) if user == caller.current_user() => Ok(has_any(caller)),
             Some(user) => caller.ask_about(user, has_any).map_err(|denied| external(permission_denied(&denied))),
         }
     };
@@ -86,37 +88,64 @@ pub(super) fn call(names: &SessionNames, object: Object, args: &ScalarFunctionAr
 
 /// `name` can have a schema.
 fn has(names: &SessionNames, user: &Identity, object: Object, name: &str, privilege: &str) -> bool {
+    let privileges = names.privileges.of(user.clone());
+    let relation = names.definitions.get(name.strip_prefix("public.").unwrap_or(name));
+    let visible = relation.filter(|found| names.privileges.sees(found) && !is_internal(found));
+    let schema = names.definitions.schema(name).filter(|_| object == Object::Schema);
+
     match (object, privilege) {
         _ if user.is_administrator() => true,
-        // A user is a member only of its own role.
-        (Object::Role, _) => name == user.name() && matches!(privilege, "MEMBER" | "USAGE" | "SET"),
+        (Object::Role, _) => user.has_role(name) && matches!(privilege, "MEMBER" | "USAGE" | "SET"),
         (Object::Schema, _) if !catalog::schemas(names).contains(name) => false,
-        _ if privilege.ends_with("WITH GRANT OPTION") => user.allows(Operation::Alter, Resource::CLUSTER),
+        _ if privilege.ends_with("WITH GRANT OPTION") => {
+            let found = if object == Object::Schema {
+                schema.map(|found| &**found)
+            } else {
+                visible.map(|found| found.stored())
+            };
+            user.allows(Operation::Alter, Resource::CLUSTER) || found.is_some_and(|found| privileges.may_grant(found))
+        }
+        (Object::Schema, "CREATE") if schema.is_some_and(|schema| user.has_privilege(schema, Privilege::Create)) => {
+            true
+        }
         (Object::Schema, "CREATE") if names.definitions.has_schema(name) => {
             user.allows(Operation::Create, Resource::view(&format!("{name}.")))
         }
         (Object::Schema | Object::Database, "CREATE") => user.allows_any(Operation::Create, ResourceType::View),
-        (Object::Schema, "USAGE") | (Object::Database, "CONNECT") | (Object::Function, "EXECUTE") => true,
-        (Object::Relation | Object::Column, "INSERT" | "UPDATE" | "DELETE") => {
-            let found = names.definitions.get(name.strip_prefix("public.").unwrap_or(name));
-            let table =
-                found.filter(|found| names.privileges.sees(found)).map(|found| names.privileges.readable(found));
-            matches!(table, Some(crate::privileges::Readable::Table { topic, .. }) if user.allows(Operation::Write, Resource::topic(&topic)))
+        (Object::Schema, "USAGE") => schema.is_none_or(|schema| {
+            let mut members = names.definitions.members(&schema.name);
+            privileges.uses_schema(schema)
+                || members.any(|each| user.allows(Operation::Read, Resource::view(&each.name)))
+        }),
+        (Object::Database, "CONNECT") => true,
+        (Object::Function, "EXECUTE") => {
+            relation.is_none_or(|function| privileges.permits_on(Operation::Read, function))
         }
-        (Object::Relation | Object::Column, "SELECT") => {
-            match names.definitions.get(name.strip_prefix("public.").unwrap_or(name)) {
-                Some(definition) if names.privileges.sees(definition) && !is_internal(definition) => {
-                    let privileges = Privileges { identity: user.clone(), ..names.privileges.clone() };
-                    privileges.allows(Operation::Read, &privileges.readable(definition))
-                }
-                _ => {
-                    let (schema, name) = name.split_once('.').unwrap_or(("pg_catalog", name));
-                    matches!(catalog::table(names, schema, name), Ok(Some(_)))
-                }
+        (Object::Relation | Object::Column, "SELECT") => match visible {
+            Some(definition) => privileges.allows(Operation::Read, &privileges.readable(definition)),
+            None => {
+                let (schema, name) = name.split_once('.').unwrap_or(("pg_catalog", name));
+                matches!(catalog::table(names, schema, name), Ok(Some(_)))
             }
-        }
+        },
+        (Object::Relation | Object::Column, _) => match (visible, privilege.parse::<Privilege>()) {
+            (
+                Some(table),
+                Ok(privilege @ (Privilege::Insert | Privilege::Update | Privilege::Delete | Privilege::Truncate)),
+            ) if table.kind == DefinitionKind::Table => privileges.allows_write(privilege, table),
+            (Some(other), Ok(privilege)) => user.has_privilege(other, privilege),
+            _ => false,
+        },
         _ => false,
     }
+}
+
+/// The name of the definition for a text such as `f(integer)`.
+fn function_name(names: &SessionNames, text: &str) -> String {
+    let name = parse_dotted(text).unwrap_or_default();
+    let in_public = CreateFunction::definition_name(&name);
+    let is_complete = name.contains('.') || names.definitions.get(&in_public).is_some();
+    if is_complete { in_public } else { names.search_path().resolve_function(None, &name) }
 }
 
 fn names_by_oid(names: &SessionNames, object: Object) -> HashMap<String, String> {
@@ -132,7 +161,7 @@ fn names_by_oid(names: &SessionNames, object: Object) -> HashMap<String, String>
         Object::Schema => {
             catalog::schemas(names).into_iter().map(|name| (schema_oid(&name).to_string(), name)).collect()
         }
-        Object::Role => [(Role::of_session(names).oid.to_string(), names.privileges.identity.name().to_owned())].into(),
+        Object::Role => Roles::of(names).by_oid().into_iter().map(|(oid, name)| (oid.to_string(), name)).collect(),
         Object::Database | Object::Function => HashMap::new(),
     }
 }

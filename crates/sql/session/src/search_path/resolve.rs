@@ -16,7 +16,8 @@ use super::{SearchPath, schema_exists, unknown_schema};
 use crate::Statement;
 use crate::session::Session;
 use crate::statement::{
-    Alter, AlterAction, Comment, CommentTarget, Drop, DropKind, Grant, Kind, NewTable, Rename, TableOfSource,
+    Alter, AlterAction, Comment, CommentTarget, Drop, DropKind, Grant, GrantTarget, Kind, NewTable, ObjectClass,
+    Objects, Rename, TableOfSource,
 };
 
 impl Session {
@@ -93,9 +94,14 @@ impl Session {
                 let are_functions = matches!(drop.kind, DropKind::Function | DropKind::Aggregate);
                 Kind::Drop(Drop { names: path().all_existing(&drop.written_names, are_functions), ..drop.clone() })
             }
-            Kind::Grant(grant) if !grant.written_names.is_empty() => {
-                let names = Some(path().all_existing(&grant.written_names, grant.has_functions));
-                Kind::Grant(Grant { names, ..grant.clone() })
+            Kind::Grant(grant @ Grant { target: GrantTarget::Objects(objects), .. })
+                if !objects.written_names.is_empty() =>
+            {
+                let names = path().all_existing(&objects.written_names, objects.class == ObjectClass::Function);
+                Kind::Grant(Grant {
+                    target: GrantTarget::Objects(Objects { names, ..objects.clone() }),
+                    ..grant.clone()
+                })
             }
             _ => return Ok(None),
         }))

@@ -77,7 +77,6 @@ pub(crate) fn create(mut words: TokenCursor<'_>, source_kinds: &[SourceKind]) ->
         "UNLOGGED" => "use CREATE TABLE or CREATE TEMPORARY TABLE",
         "INDEX" | "UNIQUE" => "use CREATE INDEX on a materialized view; a view cannot refuse duplicates",
         "DATABASE" => "there is one database, daybook; use CREATE SCHEMA",
-        "USER" | "ROLE" => "run `daybook user create`, then use GRANT",
         "SINK" => "use CREATE SINK without OR REPLACE, or ALTER SINK … SET",
         _ => "use CREATE TABLE, CREATE VIEW, CREATE MATERIALIZED VIEW or CREATE SOURCE",
     };

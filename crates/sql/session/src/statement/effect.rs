@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use daybook_command::DefinitionKind;
 use daybook_sink::SinkAction;
 
-use super::{Alter, AlterAction, CursorStatement, Kind, SettingStatement, Statement};
+use super::{Alter, AlterAction, CursorStatement, Kind, RoleStatement, SettingStatement, Statement};
 
 /// What a statement can do, whether or not it finds anything to change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +43,7 @@ impl Statement {
             | Kind::Nothing { .. }
             | Kind::Setting(_)
             | Kind::DiscardTemporary
-            | Kind::SetRole(_)
+            | Kind::SetSessionUser(_)
             | Kind::Transaction(_)
             | Kind::Prepare { .. } => Effect::Session,
 
@@ -65,6 +65,7 @@ impl Statement {
             | Kind::Refresh(_) => Effect::Adds,
             Kind::CreateView(view) => adds_unless(view.or_replace),
             Kind::CreateFunction(function) => adds_unless(function.or_replace),
+            Kind::Role(role) => adds_unless(!matches!(role, RoleStatement::Create { .. })),
             Kind::Grant(grant) => adds_unless(grant.revokes),
             Kind::Write(_)
             | Kind::CopyIn(..)

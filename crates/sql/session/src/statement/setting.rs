@@ -4,6 +4,7 @@ use daybook_query::SqlError;
 use daybook_text::{Token, TokenCursor, quoted};
 
 use super::{Kind, Modes, TransactionStatement};
+use crate::settings::ROLE;
 
 /// A statement about settings or other session state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,6 +25,9 @@ pub(crate) enum SettingStatement {
 pub(crate) fn parse(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
     if words.accept(&["SHOW"]) {
         return show(words).map(Kind::Setting);
+    }
+    if words.accept(&["RESET", "SESSION", "AUTHORIZATION"]) {
+        return words.expect_end().map(|()| Kind::SetSessionUser("default".to_owned()));
     }
     if words.accept(&["RESET"]) {
         let name = if words.accept(&["ALL"]) { None } else { Some(name(&mut words)?) };
@@ -68,13 +72,20 @@ fn set(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
     if words.sees(&["SNAPSHOT"]) || words.sees(&["CONSTRAINTS"]) {
         return Ok(Kind::Nothing { tag: "SET" });
     }
-    if words.accept(&["SESSION", "AUTHORIZATION"]) || words.accept(&["ROLE"]) {
+    if words.accept(&["SESSION", "AUTHORIZATION"]) {
         let _ = words.accept(&["TO"]) || words.accept_token(&Token::Eq);
-        return Ok(Kind::SetRole(super::grant::name(&mut words)?));
+        return Ok(Kind::SetSessionUser(super::grant::name(&mut words)?));
     }
     let local = words.accept(&["LOCAL"]);
     if !local {
         words.accept(&["SESSION"]);
+    }
+    let is_of_application = words.remaining().get(1).is_some_and(|word| word.token == Token::Period);
+    if !is_of_application && words.accept(&["ROLE"]) {
+        let _ = words.accept(&["TO"]) || words.accept_token(&Token::Eq);
+        let value = if words.accept(&["DEFAULT"]) { None } else { Some(super::grant::name(&mut words)?) };
+        words.expect_end()?;
+        return Ok(Kind::Setting(SettingStatement::Set { name: ROLE.to_owned(), value, local }));
     }
     if words.accept(&["NAMES"]) {
         let value = Some(words.value()?);

@@ -23,6 +23,8 @@ pub(crate) struct Write {
     pub alias: String,
     pub action: WriteAction,
     pub returning: Option<Vec<SelectItem>>,
+    /// Whether it deletes the rows of a table with a key for TRUNCATE.
+    pub is_truncate: bool,
     /// The index of the parameter at each of their occurrences, ascending.
     pub parameters: Vec<usize>,
     /// Kept for the next execution.
@@ -91,7 +93,16 @@ pub(crate) enum Form {
 impl Write {
     pub fn new(table: TableName, action: WriteAction) -> Self {
         let alias = table.1.clone();
-        Self { with: None, table, alias, action, returning: None, parameters: Vec::new(), plan: Mutex::default() }
+        Self {
+            with: None,
+            table,
+            alias,
+            action,
+            returning: None,
+            is_truncate: false,
+            parameters: Vec::new(),
+            plan: Mutex::default(),
+        }
     }
 
     /// Whether a statement that begins with `WITH` writes.

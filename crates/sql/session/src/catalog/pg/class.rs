@@ -7,7 +7,7 @@ use daybook_query::{SqlError, to_sql_error};
 use std::sync::Arc;
 
 use super::oids::{Oids, int, key_name, name, oid, schema_oid};
-use super::roles::{OWNER, Role};
+use super::roles::Roles;
 use crate::catalog::system_table::{Row, SystemTable, boolean, float, integer, list, text, texts};
 use crate::catalog::{RelationInfo, RelationKind, relations};
 use crate::names::SessionNames;
@@ -67,18 +67,18 @@ pub(super) fn pg_class(names: &SessionNames) -> SystemTable {
         list("reloptions"),
         text("relpartbound"),
     ];
-    let relations = relations(names);
+    let (relations, roles) = (relations(names), Roles::of(names));
     SystemTable::new(fields, move || {
         let oids = Oids::of(&relations);
         let keys = relations.iter().filter_map(|relation| Some((relation, oids.key_of(relation)?)));
-        let keys = keys.map(|(relation, oid)| key_class_row(relation, oid, &oids));
-        Ok(relations.iter().map(|relation| class_row(relation, &oids)).chain(keys).collect())
+        let keys = keys.map(|(relation, oid)| key_class_row(relation, oid, &oids, &roles));
+        Ok(relations.iter().map(|relation| class_row(relation, &oids, &roles)).chain(keys).collect())
     })
 }
 
 /// The row for the index that PostgreSQL would create for a primary key.
-fn key_class_row(relation: &RelationInfo, oid: i32, oids: &Oids) -> Row {
-    let mut row = class_row(relation, oids);
+fn key_class_row(relation: &RelationInfo, oid: i32, oids: &Oids, roles: &Roles) -> Row {
+    let mut row = class_row(relation, oids, roles);
     let columns = i16::try_from(relation.key.len()).unwrap_or(i16::MAX);
     let different = [
         (0, int(oid)),
@@ -87,12 +87,13 @@ fn key_class_row(relation: &RelationInfo, oid: i32, oids: &Oids) -> Row {
         (13, flag(false)),
         (16, texts("i")),
         (17, ScalarValue::Int16(Some(columns))),
+        (30, roles.acl(None)),
     ];
     different.into_iter().for_each(|(column, value)| row[column] = value);
     row
 }
 
-fn class_row(relation: &RelationInfo, oids: &Oids) -> Row {
+fn class_row(relation: &RelationInfo, oids: &Oids, roles: &Roles) -> Row {
     let columns = i16::try_from(relation.columns.fields().len()).unwrap_or(i16::MAX);
     vec![
         int(oids.get(relation)),
@@ -100,7 +101,7 @@ fn class_row(relation: &RelationInfo, oids: &Oids) -> Row {
         int(schema_oid(&relation.schema_name)),
         int(0),
         int(0),
-        int(OWNER),
+        int(roles.oid(roles.owner(roles.definition_of(relation)))),
         int(if matches!(relation.kind, RelationKind::Table | RelationKind::MaterializedView) { 2 } else { 0 }),
         int(0),
         int(0),
@@ -125,7 +126,7 @@ fn class_row(relation: &RelationInfo, oids: &Oids) -> Row {
         int(0),
         int(0),
         int(0),
-        ScalarValue::Utf8(None),
+        roles.acl(roles.definition_of(relation)),
         ScalarValue::Utf8(None),
         ScalarValue::Utf8(None),
     ]
@@ -143,13 +144,13 @@ pub(super) fn pg_tables(names: &SessionNames) -> SystemTable {
         boolean("rowsecurity"),
     ];
     let relations = of_kind(names, RelationKind::Table);
-    let owner = Role::owner(names).name;
+    let roles = Roles::of(names);
     SystemTable::new(fields, move || {
         let rows = relations.iter().map(|table| {
             vec![
                 texts(&table.schema_name),
                 texts(table.name.clone()),
-                texts(owner.clone()),
+                texts(roles.owner(roles.definition_of(table))),
                 ScalarValue::Utf8(None),
                 flag(false),
                 flag(false),
@@ -168,13 +169,13 @@ fn of_kind(names: &SessionNames, kind: RelationKind) -> Vec<RelationInfo> {
 pub(super) fn pg_views(names: &SessionNames) -> SystemTable {
     let fields = vec![name("schemaname"), name("viewname"), name("viewowner"), text("definition")];
     let views = of_kind(names, RelationKind::View);
-    let owner = Role::owner(names).name;
+    let roles = Roles::of(names);
     SystemTable::new(fields, move || {
         let rows = views.iter().map(|view| {
             vec![
                 texts(&view.schema_name),
                 texts(view.name.clone()),
-                texts(owner.clone()),
+                texts(roles.owner(roles.definition_of(view))),
                 ScalarValue::Utf8(view.select.clone()),
             ]
         });
@@ -193,13 +194,13 @@ pub(super) fn pg_matviews(names: &SessionNames) -> SystemTable {
         text("definition"),
     ];
     let views = of_kind(names, RelationKind::MaterializedView);
-    let owner = Role::owner(names).name;
+    let roles = Roles::of(names);
     SystemTable::new(fields, move || {
         let rows = views.iter().map(|view| {
             vec![
                 texts(&view.schema_name),
                 texts(view.name.clone()),
-                texts(owner.clone()),
+                texts(roles.owner(roles.definition_of(view))),
                 ScalarValue::Utf8(None),
                 flag(false),
                 flag(true),

@@ -1,36 +1,196 @@
-//! Users as PostgreSQL's roles. A session sees at most two: its own, and the owner of all objects. They are the same role only
-//! for an administrator, because a view can compare them to decide which rows it shows.
+//! Users and roles as PostgreSQL's roles, and grants as its access control lists.
+//!
+//! What the server owns belongs to the role with the OID 10. An administrator sees that as its own role. Other users see it
+//! as `pg_database_owner`, because a view can compare the owner with its reader to decide which rows it shows.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::{DataType, Field};
+use datafusion::scalar::ScalarValue;
+use daybook_auth::{AccessState, Grantee, Operation, Privilege, Resource};
+use daybook_shards::{Definition, PUBLIC_SCHEMA};
+use daybook_sql_catalog::SqlCatalog;
+use daybook_text::stored_name;
+
+use super::oids::{hashed, int, name, oid};
+use crate::catalog::RelationInfo;
+use crate::catalog::system_table::{Row, SystemTable, boolean, integer, list, text, texts};
 use crate::names::SessionNames;
+use crate::statement::ObjectClass;
 
 pub(super) const OWNER: i32 = 10;
-const ORDINARY_USER: i32 = 16_379;
-/// The owner, as ordinary users see it.
+/// The owner of what the server owns, as ordinary users see it.
 pub(crate) const OWNER_NAME: &str = "pg_database_owner";
 
+/// The roles that a session sees: all with DESCRIBE on the cluster, and otherwise its own and those that its catalogs name.
 #[derive(Clone, Debug)]
-pub(crate) struct Role {
-    pub oid: i32,
-    pub name: String,
-    pub is_administrator: bool,
+pub(crate) struct Roles {
+    oids: BTreeMap<String, i32>,
+    current: String,
+    /// The name of the role with the OID 10.
+    server: String,
+    /// The users and roles whose attributes and memberships the session may see.
+    detailed: BTreeSet<String>,
+    state: Arc<AccessState>,
+    definitions: Arc<SqlCatalog>,
 }
 
-impl Role {
-    pub fn of_session(names: &SessionNames) -> Self {
-        let identity = &names.privileges.identity;
-        let name = names.settings.get("session_authorization").unwrap_or(identity.name()).to_owned();
-        let is_administrator = identity.is_administrator();
-        Self { oid: if is_administrator { OWNER } else { ORDINARY_USER }, name, is_administrator }
+impl Roles {
+    pub fn of(names: &SessionNames) -> Self {
+        let (identity, state) = (&names.privileges.identity, names.shared.access.state());
+        let current = names.settings.current_user().to_owned();
+        let server = if identity.is_administrator() { current.clone() } else { OWNER_NAME.to_owned() };
+
+        let own = [current.as_str(), names.settings.session_user()].map(str::to_owned);
+        let mut detailed: BTreeSet<String> = own.into_iter().chain(identity.roles()).collect();
+        if identity.allows(Operation::Describe, Resource::CLUSTER) {
+            detailed.extend(state.users().map(|(name, _)| name).chain(state.roles()).cloned());
+            detailed.extend(state.memberships().map(|(_, member)| member.clone()));
+        }
+
+        let mut all = detailed.clone();
+        let schemas = crate::catalog::schemas(names);
+        let schemas = schemas.iter().filter_map(|schema| names.definitions.schema(schema)).map(|schema| &**schema);
+        let visible = names.definitions.all().filter(|each| names.privileges.sees(each)).map(|each| each.stored());
+        for definition in visible.chain(schemas) {
+            all.extend(definition.owner.clone());
+            all.extend(definition.grants.keys().filter_map(Grantee::name).map(str::to_owned));
+        }
+
+        let (mut oids, mut taken) = (BTreeMap::from([(server.clone(), OWNER)]), BTreeSet::new());
+        for role in all.into_iter().filter(|role| *role != server) {
+            let mut oid = hashed("pg_roles", &role).cast_signed();
+            while !taken.insert(oid) {
+                oid -= 1;
+            }
+            oids.insert(role, oid);
+        }
+        Self { oids, current, server, detailed, state, definitions: Arc::clone(&names.definitions) }
     }
 
-    pub fn owner(names: &SessionNames) -> Self {
-        let user = Self::of_session(names);
-        if user.is_administrator { user } else { Self { oid: OWNER, name: OWNER_NAME.to_owned(), ..user } }
+    /// 0 for a role that the session does not see.
+    pub fn oid(&self, role: &str) -> i32 {
+        self.oids.get(role).copied().unwrap_or_default()
     }
 
-    pub fn all(names: &SessionNames) -> Vec<Self> {
-        let mut roles = vec![Self::of_session(names), Self::owner(names)];
-        roles.dedup_by_key(|role| role.oid);
-        roles
+    pub fn by_oid(&self) -> BTreeMap<i32, String> {
+        self.oids.iter().map(|(name, oid)| (*oid, name.clone())).collect()
     }
+
+    /// `None` for a relation of the system.
+    pub fn definition_of(&self, relation: &RelationInfo) -> Option<&Definition> {
+        self.definitions.get(&stored_name(Some(&relation.schema_name), &relation.name)).map(|found| found.stored())
+    }
+
+    /// `None` stands for an object of the system.
+    pub fn owner<'a>(&'a self, definition: Option<&'a Definition>) -> &'a str {
+        definition.and_then(|found| found.owner.as_deref()).unwrap_or(&self.server)
+    }
+
+    /// A value such as `relacl`. As in PostgreSQL, it is null while only the owner has privileges.
+    pub fn acl(&self, definition: Option<&Definition>) -> ScalarValue {
+        let null = || ScalarValue::new_null_list(DataType::Utf8, true, 1);
+        let Some(found) = definition.filter(|found| !found.grants.is_empty()) else { return null() };
+        let Some(class) = ObjectClass::of(found.kind) else { return null() };
+
+        let owner = self.owner(definition);
+        let mut grants = found.grants.clone();
+        grants.remove(&Grantee::Named(owner.to_owned()));
+        if found.name == PUBLIC_SCHEMA {
+            grants.entry(Grantee::Public).or_default().insert(Privilege::Usage);
+        }
+
+        let item = |grantee: Option<&str>, granted: &BTreeSet<Privilege>| {
+            let letters: String =
+                class.privileges().iter().filter(|each| granted.contains(*each)).map(letter).collect();
+            texts(format!("{}={letters}/{}", grantee.map(in_acl).unwrap_or_default(), in_acl(owner)))
+        };
+        let mut items = vec![item(Some(owner), &class.privileges().iter().copied().collect())];
+        items.extend(grants.iter().map(|(grantee, granted)| item(grantee.name(), granted)));
+        ScalarValue::List(ScalarValue::new_list_nullable(&items, &DataType::Utf8))
+    }
+
+    fn is_administrator(&self, role: &str) -> bool {
+        (role == self.current && role == self.server)
+            || (self.detailed.contains(role) && self.state.user(role).is_some_and(|user| user.administrator))
+    }
+
+    fn can_log_in(&self, role: &str) -> bool {
+        role != OWNER_NAME && !self.state.is_role(role)
+    }
+}
+
+pub(super) fn pg_roles(names: &SessionNames) -> SystemTable {
+    let mut fields = vec![oid("oid"), name("rolname")];
+    let flags = ["rolsuper", "rolinherit", "rolcreaterole", "rolcreatedb", "rolcanlogin", "rolreplication"];
+    fields.extend(flags.map(boolean));
+    fields.extend([integer("rolconnlimit"), text("rolpassword"), text("rolvaliduntil")]);
+    fields.extend([boolean("rolbypassrls"), list("rolconfig")]);
+
+    of_roles(names, fields, |roles| {
+        let row = |(role, oid): (&String, &i32)| {
+            let mut row = vec![int(*oid), texts(role)];
+            let flags = [roles.is_administrator(role), true, false, false, roles.can_log_in(role), false];
+            row.extend(flags.map(ScalarValue::from));
+            row.extend([int(-1), ScalarValue::Null, ScalarValue::Null, false.into(), ScalarValue::Null]);
+            row
+        };
+        roles.oids.iter().map(row).collect()
+    })
+}
+
+pub(super) fn pg_user(names: &SessionNames) -> SystemTable {
+    let mut fields = vec![name("usename"), oid("usesysid")];
+    fields.extend(["usecreatedb", "usesuper", "userepl", "usebypassrls"].map(boolean));
+    fields.extend([text("passwd"), text("valuntil"), list("useconfig")]);
+
+    of_roles(names, fields, |roles| {
+        let row = |(role, oid): (&String, &i32)| {
+            let mut row = vec![texts(role), int(*oid)];
+            row.extend([false, roles.is_administrator(role), false, false].map(ScalarValue::from));
+            row.extend([ScalarValue::Null, ScalarValue::Null, ScalarValue::Null]);
+            row
+        };
+        roles.oids.iter().filter(|(role, _)| roles.can_log_in(role)).map(row).collect()
+    })
+}
+
+pub(super) fn pg_auth_members(names: &SessionNames) -> SystemTable {
+    let mut fields = vec![oid("roleid"), oid("member"), oid("grantor")];
+    fields.extend(["admin_option", "inherit_option", "set_option"].map(boolean));
+
+    of_roles(names, fields, |roles| {
+        let row = |(role, member): (&String, &String)| {
+            vec![int(roles.oid(role)), int(roles.oid(member)), int(OWNER), false.into(), true.into(), true.into()]
+        };
+        let is_shown =
+            |(role, member): &(&String, &String)| roles.detailed.contains(*role) && roles.detailed.contains(*member);
+        roles.state.memberships().filter(is_shown).map(row).collect()
+    })
+}
+
+fn of_roles(names: &SessionNames, fields: Vec<Field>, rows: fn(&Roles) -> Vec<Row>) -> SystemTable {
+    let names = names.clone();
+    SystemTable::new(fields, move || Ok(rows(&Roles::of(&names.now()))))
+}
+
+fn letter(privilege: &Privilege) -> char {
+    match privilege {
+        Privilege::Select => 'r',
+        Privilege::Insert => 'a',
+        Privilege::Update => 'w',
+        Privilege::Delete => 'd',
+        Privilege::Truncate => 'D',
+        Privilege::References => 'x',
+        Privilege::Trigger => 't',
+        Privilege::Usage => 'U',
+        Privilege::Create => 'C',
+        Privilege::Execute => 'X',
+    }
+}
+
+fn in_acl(role: &str) -> String {
+    let is_plain = role.chars().all(|character| character.is_ascii_alphanumeric() || character == '_');
+    if is_plain { role.to_owned() } else { format!("\"{}\"", role.replace('"', "\"\"")) }
 }

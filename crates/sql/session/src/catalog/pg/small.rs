@@ -1,9 +1,9 @@
-//! Catalogs of a few rows: schemas, the database, the user, settings.
+//! Catalogs of a few rows: schemas, the database, settings.
 
 use datafusion::scalar::ScalarValue;
 
 use super::oids::{int, name, oid, schema_oid};
-use super::roles::{OWNER, Role};
+use super::roles::{OWNER, Roles};
 use crate::catalog::system_table::{SystemTable, boolean, integer, list, text, texts};
 use crate::names::SessionNames;
 
@@ -14,9 +14,13 @@ fn flag(value: bool) -> ScalarValue {
 }
 
 pub(super) fn pg_namespace(names: &SessionNames) -> SystemTable {
-    let schemas = crate::catalog::schemas(names);
+    let (schemas, roles) = (crate::catalog::schemas(names), Roles::of(names));
+    let definitions = std::sync::Arc::clone(&names.definitions);
     SystemTable::new(vec![oid("oid"), name("nspname"), oid("nspowner"), list("nspacl")], move || {
-        let row = |name: &String| vec![int(schema_oid(name)), texts(name), int(OWNER), ScalarValue::Utf8(None)];
+        let row = |name: &String| {
+            let schema = definitions.schema(name).map(|found| &**found);
+            vec![int(schema_oid(name)), texts(name), int(roles.oid(roles.owner(schema))), roles.acl(schema)]
+        };
         Ok(schemas.iter().map(row).collect())
     })
 }
@@ -66,75 +70,6 @@ pub(super) fn pg_database(_names: &SessionNames) -> SystemTable {
             none.clone(),
             none,
         ]])
-    })
-}
-
-pub(super) fn pg_roles(names: &SessionNames, relation: &str) -> SystemTable {
-    let user = Role::of_session(names);
-    if relation == "pg_user" {
-        let fields = vec![
-            name("usename"),
-            oid("usesysid"),
-            boolean("usecreatedb"),
-            boolean("usesuper"),
-            boolean("userepl"),
-            boolean("usebypassrls"),
-            text("passwd"),
-            text("valuntil"),
-            list("useconfig"),
-        ];
-        return SystemTable::new(fields, move || {
-            let none = ScalarValue::Utf8(None);
-            Ok(vec![vec![
-                texts(user.name.clone()),
-                int(user.oid),
-                flag(false),
-                flag(user.is_administrator),
-                flag(false),
-                flag(false),
-                none.clone(),
-                none.clone(),
-                none,
-            ]])
-        });
-    }
-    let fields = vec![
-        oid("oid"),
-        name("rolname"),
-        boolean("rolsuper"),
-        boolean("rolinherit"),
-        boolean("rolcreaterole"),
-        boolean("rolcreatedb"),
-        boolean("rolcanlogin"),
-        boolean("rolreplication"),
-        integer("rolconnlimit"),
-        text("rolpassword"),
-        text("rolvaliduntil"),
-        boolean("rolbypassrls"),
-        list("rolconfig"),
-    ];
-
-    let roles = Role::all(names);
-    SystemTable::new(fields, move || {
-        let none = ScalarValue::Utf8(None);
-        let row = |role: &Role| {
-            vec![
-                int(role.oid),
-                texts(role.name.clone()),
-                flag(role.is_administrator),
-                flag(true),
-                flag(false),
-                flag(false),
-                flag(role.oid == user.oid),
-                flag(false),
-                int(-1),
-                none.clone(),
-                none.clone(),
-                flag(false),
-                none.clone(),
-            ]
-        };
-        Ok(roles.iter().map(row).collect())
     })
 }
 

@@ -14,6 +14,7 @@ use daybook_write::{Commit, CommitError, Writes};
 
 use crate::SqlError;
 use crate::define_error::{propose, refusal};
+use crate::execute::AccessChange;
 use crate::execute::audit::AuditedChange;
 use crate::session::Session;
 use crate::temporary::Committing;
@@ -71,22 +72,14 @@ impl Session {
     /// Commits and ends the transaction, but leaves its settings in effect.
     pub(crate) async fn commit_work(&mut self) -> Result<(), SqlError> {
         let new_views = self.new_views();
+        let authorized = self.authorize_commit();
         let grants = std::mem::take(&mut self.transaction.grants);
         let pending = self.take_pending(0);
-        let (inputs, rights) =
-            (std::mem::take(&mut self.transaction.inputs), std::mem::take(&mut self.transaction.rights));
         let writes = self.at.writes.lock().take();
         let rows = RowChanges { writes, snapshot: self.transaction.snapshot.take(), ..RowChanges::default() };
         let _committing = Committing::begin(&self.at);
         self.discard_work();
-
-        self.privileges.authorize_reads(&inputs)?;
-        rights
-            .iter()
-            .try_for_each(|(operation, topic)| self.privileges.authorize(*operation, Resource::topic(topic)))?;
-        if !grants.is_empty() {
-            self.privileges.authorize(Operation::Alter, Resource::CLUSTER)?;
-        }
+        authorized?;
 
         let has_changes = !pending.is_empty() || !rows.is_empty();
         self.commit_changes(pending, rows).await?;
@@ -95,6 +88,23 @@ impl Session {
 
         for name in new_views {
             self.wait_for_view(&name).await;
+        }
+        Ok(())
+    }
+
+    /// Rights can have been revoked since the statements ran.
+    fn authorize_commit(&self) -> Result<(), SqlError> {
+        let (privileges, transaction) = (self.privileges.of_session_user(), &self.transaction);
+        privileges.authorize_reads(&transaction.inputs)?;
+        for (operation, topic) in &transaction.rights {
+            privileges.authorize(*operation, Resource::topic(topic))?;
+        }
+        for (privilege, table) in &transaction.table_rights {
+            privileges.committed().authorize_write(*privilege, table)?;
+        }
+
+        if transaction.grants.iter().any(|change| !matches!(change, AccessChange::User(_))) {
+            self.privileges.authorize(Operation::Alter, Resource::CLUSTER)?;
         }
         Ok(())
     }
@@ -169,10 +179,13 @@ impl Session {
         }
         rows.created = after.all().filter(|table| table.created == UNCOMMITTED).filter_map(own_topic).collect();
 
-        let catalog = self.shared.shard.catalog();
+        let (catalog, privileges) = (self.shared.shard.catalog(), self.privileges.of_session_user().committed());
         for name in freed_topics(&before, &after) {
             if let Some(topic) = catalog.topic(&name).filter(|topic| !topic.settings.streams) {
-                self.privileges.authorize(Operation::Delete, Resource::topic(&name))?;
+                let table = before.all().find(|table| table.own_topic() == Some(name.as_str()));
+                if !table.is_some_and(|table| privileges.drops_topic(table, &name)) {
+                    privileges.authorize(Operation::Delete, Resource::topic(&name))?;
+                }
                 rows.deleted.push((name, topic.id));
             }
         }

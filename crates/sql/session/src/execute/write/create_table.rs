@@ -17,7 +17,7 @@ use super::rows::Run;
 use crate::define_error::refusal;
 use crate::execute::define::{refuse_relation_name, skipped};
 use crate::execute::done;
-use crate::privileges::Readable;
+use crate::privileges::{INSUFFICIENT_PRIVILEGE, Readable};
 use crate::session::Session;
 use crate::statement::write::{InsertSource, OnConflict, Write, WriteAction};
 use crate::statement::{NewTable, TableForm, TableOfQuery};
@@ -108,10 +108,19 @@ impl Session {
         let owned: BTreeSet<_> = definitions.all().filter_map(own_topic).collect();
         let mut names =
             [table.topic.clone()].into_iter().chain((2..).map(|number: usize| format!("{}_{number}", table.topic)));
-        let name = names.find(|name| options.is_named || !owned.contains(name)).unwrap_or_default();
+        let mut name = names.find(|name| options.is_named || !owned.contains(name)).unwrap_or_default();
 
-        self.require(Operation::Create, &name)?;
-        self.authorize_inputs(vec![Readable::Topic(name.clone())])?;
+        let needed = [Operation::Create, Operation::Read, Operation::Write];
+        let may_have_name =
+            needed.iter().all(|operation| self.privileges.identity.allows(*operation, Resource::topic(&name)));
+        if may_have_name || options.is_named || !self.privileges.creates_in_schema(&table.name) {
+            self.require(Operation::Create, &name)?;
+            self.require(Operation::Write, &name)?;
+            self.authorize_inputs(vec![Readable::Topic(name.clone())])?;
+        } else {
+            name = self.unclaimed_topic(&table.topic, options)?;
+        }
+
         let exists = catalog.topic(&name).is_some() && !freed_topics(self.draft().base(), &definitions).contains(&name);
         if exists || owned.contains(&name) || catalog.is_reserved(&name) {
             let hint =
@@ -126,6 +135,22 @@ impl Session {
             self.at.notices.push(SqlError::new(sqlstate::SUCCESSFUL_COMPLETION, notice));
         }
         TopicName::new(&name).map_err(|error| SqlError::invalid_parameter(error.to_string()))
+    }
+
+    /// The topic of a user who may create only the table. Producers could later expect any name that this user can choose,
+    /// and the table would then show their records. So the name has a random part.
+    fn unclaimed_topic(&self, wanted: &str, options: &OwnTopic) -> Result<String, SqlError> {
+        // Such configs can name other topics and subjects, or make the topic a category of streams.
+        if let Some(config) = options.configs.keys().find(|config| config.starts_with("daybook.")) {
+            let message = format!("permission denied: the option {config} needs CREATE, READ and WRITE on the topic");
+            return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, message).with_hint("omit the option"));
+        }
+
+        let name = format!("{wanted}.{:012x}", uuid::Uuid::new_v4().as_u64_pair().0 >> 16);
+        if self.privileges.identity.denies(Operation::Create, &[Resource::topic(&name)]) {
+            self.privileges.authorize(Operation::Create, Resource::topic(&name))?;
+        }
+        Ok(name)
     }
 }
 

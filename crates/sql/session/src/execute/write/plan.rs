@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::sql::sqlparser::ast::{self, Expr, SelectItem, TableWithJoins};
+use daybook_auth::{Operation, Privilege, Resource};
 use daybook_query::{apply_scope, build};
 use daybook_relation::Column;
 use daybook_text::{PUBLIC, Scope as NameScope, sqlstate};
@@ -16,6 +17,7 @@ use daybook_write::Table;
 
 use super::written_rows::Scope;
 use crate::plan::Planned;
+use crate::privileges::Readable;
 use crate::session::Session;
 use crate::statement::write::{
     ConflictAction, Form, InsertSource, Modification, OnConflict, Value, Write, WriteAction,
@@ -39,6 +41,8 @@ pub(crate) struct WritePlan {
     pub(super) returning: Option<Query>,
     /// For each column.
     pub(super) defaults: Vec<ColumnDefault>,
+    /// Whether it updates or deletes every row, and has no expression that could read one.
+    reads_no_values: bool,
     /// The parameters that are assigned directly, each with its column.
     assigned: Vec<(usize, usize)>,
 }
@@ -93,7 +97,8 @@ impl Session {
         given: &[Option<DataType>],
     ) -> Result<Described, SqlError> {
         let plan = self.write_plan(write)?;
-        let _scope = Scope::open(&self.at, &plan.table);
+        let (scope, is_blind) = (Scope::open(&self.at, &plan.table), self.writes_blindly(&plan));
+        scope.set(|written| written.is_blind = is_blind);
         let plain = |kind: DataType| Arc::new(Field::new("", kind, true));
         let mut fields: Vec<Option<FieldRef>> = given.iter().map(|kind| kind.clone().map(plain)).collect();
         fields.resize(given.len().max(write.parameters.last().map_or(0, |last| last + 1)), None);
@@ -134,12 +139,24 @@ impl Session {
             None => Arc::new(WritePlan::new(table, write)?),
         };
 
-        // The queries of other statements name the table, and so are checked like any query.
-        if matches!(plan.conflict, ConflictAction::Update(_)) {
-            let table = &plan.table.definition;
-            self.privileges.authorize_reads(&[crate::privileges::Readable::table(table.name.clone(), table)])?;
+        let table = &plan.table.definition;
+        plan.privileges(write).try_for_each(|privilege| self.privileges.authorize_write(privilege, &table.name))?;
+
+        // The queries of other statements name the table, and so are checked like any query. A producer knows its records.
+        let is_producer = || self.privileges.identity.allows(Operation::Write, Resource::topic(&table.topic));
+        if matches!(plan.conflict, ConflictAction::Update(_)) || (plan.returning.is_some() && !is_producer()) {
+            self.privileges.authorize_reads(&[Readable::table(table.name.clone(), table)])?;
         }
         Ok(Arc::clone(kept.insert(plan)))
+    }
+
+    /// As in PostgreSQL, `DELETE FROM t` and `UPDATE t SET a = 1` do not need SELECT.
+    pub(super) fn writes_blindly(&self, plan: &WritePlan) -> bool {
+        let table = &plan.table.definition;
+        plan.reads_no_values
+            // A producer can change only the rows whose keys it knows, so its right does not extend to all rows.
+            && !self.privileges.identity.allows(Operation::Write, Resource::topic(&table.topic))
+            && !self.privileges.allows(Operation::Read, &Readable::table(table.name.clone(), table))
     }
 
     pub(super) fn plan_part(&mut self, query: &Query, given: &[Option<DataType>]) -> Result<Arc<Planned>, SqlError> {
@@ -187,7 +204,27 @@ impl WritePlan {
             .map(|column| ColumnDefault::of(column, &table.definition.scope))
             .collect::<Result<_, _>>()?;
         let assigned = planner.assigned;
-        Ok(Self { defaults, table, tag, columns, source, conflict, returning, assigned })
+
+        let reads_no_values = match (&write.action, &source) {
+            (WriteAction::Modify(Modification { from, condition: None, .. }), Source::Changes(changes)) => {
+                let is_computed = changes.assignments.iter().any(|(_, value)| matches!(value, Operand::Computed(_)));
+                from.is_empty() && write.with.is_none() && write.returning.is_none() && !is_computed
+            }
+            _ => false,
+        };
+        Ok(Self { defaults, table, tag, columns, source, conflict, returning, reads_no_values, assigned })
+    }
+
+    /// What the statement needs on its table, apart from SELECT.
+    pub(super) fn privileges(&self, write: &Write) -> impl Iterator<Item = Privilege> + use<> {
+        let own = match &self.source {
+            _ if write.is_truncate => Privilege::Truncate,
+            Source::Changes(changes) if changes.assignments.is_empty() => Privilege::Delete,
+            Source::Changes(_) => Privilege::Update,
+            Source::Values(..) | Source::Query(_) | Source::Copy => Privilege::Insert,
+        };
+        let replaces = matches!(self.conflict, ConflictAction::Replace | ConflictAction::Update(_));
+        [own].into_iter().chain(replaces.then_some(Privilege::Update))
     }
 
     /// That of RETURNING is the last one.

@@ -61,6 +61,10 @@ impl Session {
         let plan = Arc::clone(&run.plan);
         match &plan.source {
             Source::Values(rows, queries) => self.insert_values(&mut run, rows, queries).await?,
+            // The detail of a violated constraint has the values of the row.
+            Source::Changes(changes) if self.writes_blindly(&plan) => {
+                self.change_rows(&mut run, changes).await.map_err(|error| SqlError { detail: None, ..error })?;
+            }
             Source::Changes(changes) => self.change_rows(&mut run, changes).await?,
             Source::Query(query) => {
                 let result = self.query_part(query, parameters).await?;
@@ -77,12 +81,16 @@ impl Session {
         if is_temporary(&plan.table.definition.name) {
             self.prepare_temporary_write(&plan.table.definition).await?;
         } else {
-            self.require(Operation::Write, &plan.table.definition.topic)?;
+            for privilege in plan.privileges(write) {
+                self.require_on_table(privilege, &plan.table.definition.name)?;
+            }
         }
         let privileges = &self.privileges;
         let may_register = |subject: &str| privileges.authorize_subject(Operation::Write, subject);
         let format = RecordEncoder::of_table(&self.shared.shard, &plan.table.definition, &may_register).await?;
         let scope = Scope::open(&self.at, &plan.table);
+        let is_blind = self.writes_blindly(&plan);
+        scope.set(|written| written.is_blind = is_blind);
 
         let given: Vec<_> =
             parameters.iter().map(|value| Some(value.data_type()).filter(|kind| !kind.is_null())).collect();

@@ -16,7 +16,7 @@ use daybook_write::Table;
 
 use crate::read_at::ReadAt;
 
-/// Each field except `table` is a relation in the schema `pg_write`.
+/// `existing`, `proposed` and `defaults` are relations in the schema `pg_write`.
 #[derive(Debug)]
 pub(crate) struct WrittenRows {
     pub table: Arc<Table>,
@@ -24,6 +24,8 @@ pub(crate) struct WrittenRows {
     pub proposed: RecordBatch,
     /// The number of rows that need a default.
     pub defaults: usize,
+    /// Whether the user may not read the table, and the statement shows and tests none of its values.
+    pub is_blind: bool,
 }
 
 /// The relations exist until this value is dropped.
@@ -40,6 +42,11 @@ struct WrittenScan {
 pub(crate) fn written_relation(at: &Arc<ReadAt>, schema: Option<&str>, name: &str) -> Option<Arc<dyn TableProvider>> {
     schema.filter(|schema| *schema == "pg_write")?;
     Some(Arc::new(WrittenScan { name: name.to_owned(), schema: rows(at, name)?.schema(), at: Arc::clone(at) }))
+}
+
+/// Whether the running write finds the rows of the table `name` without the right to read them.
+pub(crate) fn is_blind_target(at: &ReadAt, name: &str) -> bool {
+    at.written.lock().as_ref().is_some_and(|written| written.is_blind && written.table.definition.name == name)
 }
 
 fn rows(at: &ReadAt, name: &str) -> Option<RecordBatch> {
@@ -59,8 +66,13 @@ fn rows(at: &ReadAt, name: &str) -> Option<RecordBatch> {
 impl Scope {
     pub fn open(at: &Arc<ReadAt>, table: &Arc<Table>) -> Self {
         let empty = RecordBatch::new_empty(Arc::clone(table.relation.schema()));
-        *at.written.lock() =
-            Some(WrittenRows { table: Arc::clone(table), existing: empty.clone(), proposed: empty, defaults: 0 });
+        *at.written.lock() = Some(WrittenRows {
+            table: Arc::clone(table),
+            existing: empty.clone(),
+            proposed: empty,
+            defaults: 0,
+            is_blind: false,
+        });
         Self(Arc::clone(at))
     }
 

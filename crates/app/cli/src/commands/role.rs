@@ -1,0 +1,74 @@
+//! `daybook role`.
+
+use clap::{Args, Subcommand};
+use daybook_admin_api::access::RoleDocument;
+use daybook_client::http::Client;
+use daybook_client::output::Column::Text;
+use daybook_client::output::{Table, print_json, print_line};
+use daybook_client::session::Session;
+use serde_json::{Value, json};
+
+#[derive(Debug, Args)]
+pub struct RoleArguments {
+    #[command(subcommand)]
+    command: RoleCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum RoleCommand {
+    /// Create a role. Its rules and privileges apply to its members.
+    Create {
+        /// Name of the role.
+        name: String,
+    },
+    /// Make users or roles members of a role.
+    Grant(Members),
+    /// Remove members from a role.
+    Revoke(Members),
+    /// Delete a role with its privileges and the rules that allow it something.
+    Delete {
+        /// Name of the role.
+        name: String,
+    },
+    /// List the roles and their members.
+    List,
+}
+
+#[derive(Debug, Args)]
+struct Members {
+    /// Name of the role.
+    name: String,
+    /// Names of users or roles.
+    #[arg(required = true)]
+    members: Vec<String>,
+}
+
+pub fn run(session: &Session, arguments: RoleArguments) -> anyhow::Result<()> {
+    let client = Client::new(session)?;
+    let (verb, path, name, mut body) = match arguments.command {
+        RoleCommand::List => return list(session, &client),
+        RoleCommand::Create { name } => ("created", "/roles", name, json!({})),
+        RoleCommand::Grant(Members { name, members }) => ("granted", "/roles/members", name, json!({ "add": members })),
+        RoleCommand::Revoke(Members { name, members }) => {
+            ("revoked", "/roles/members", name, json!({ "remove": members }))
+        }
+        RoleCommand::Delete { name } => ("deleted", "/roles/delete", name, json!({})),
+    };
+
+    body["name"] = json!(name);
+    let answer: Value = client.post(path, &body.to_string())?;
+    if session.is_json { print_json(&answer) } else { print_line(&format!("{verb} role {name}")) }
+}
+
+fn list(session: &Session, client: &Client) -> anyhow::Result<()> {
+    let roles: Vec<RoleDocument> = client.get("/roles")?;
+    if session.is_json {
+        return print_json(&roles);
+    }
+
+    let mut table = Table::new(&[Text("NAME"), Text("MEMBERS")]);
+    for role in roles {
+        table.row([role.name, role.members.join(", ")]);
+    }
+    table.print()
+}

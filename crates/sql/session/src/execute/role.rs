@@ -1,0 +1,224 @@
+//! Statements about users and roles, and SET ROLE.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use daybook_auth::{
+    AccessRefusal, Operation, PASSWORD_BYTES_MAX, PutUser, Resource, ScramMechanism, ScramVerifier,
+    verifiers_of_password,
+};
+use daybook_query::SqlError;
+use daybook_text::sqlstate;
+
+use super::done;
+use super::grant::{AccessChange, change_error};
+use crate::Answer;
+use crate::define_error::propose;
+use crate::privileges::permission_denied;
+use crate::session::Session;
+use crate::settings::ROLE;
+use crate::statement::{Password, RoleName, RoleOptions, RoleStatement};
+
+impl Session {
+    pub(super) async fn role(&mut self, statement: &RoleStatement) -> Result<Answer, SqlError> {
+        self.shared.shard.catch_up().await.map_err(|error| propose(&error))?;
+        match statement {
+            RoleStatement::Create { name, options } => self.create_role(self.role_named(name), options).await,
+            RoleStatement::Alter { name, options } => self.alter_role(self.role_named(name), options).await,
+            RoleStatement::Drop { if_exists, names } => self.drop_roles(names, *if_exists).await,
+        }
+    }
+
+    /// `*` is PUBLIC.
+    pub(crate) fn role_named(&self, name: &RoleName) -> String {
+        match name {
+            RoleName::Named(name) => name.clone(),
+            RoleName::Current => self.privileges.identity.current_user().to_owned(),
+            RoleName::Session => self.privileges.identity.name().to_owned(),
+        }
+    }
+
+    /// It takes effect at once, so that the later statements of its request can name the role.
+    async fn create_role(&mut self, name: String, options: &RoleOptions) -> Result<Answer, SqlError> {
+        self.refuse_access_change_in_block("CREATE ROLE")?;
+        self.privileges.authorize(Operation::Alter, Resource::CLUSTER)?;
+        if self.transaction.grants.iter().any(|change| matches!(change, AccessChange::Delete(_))) {
+            let message = "CREATE ROLE cannot be in one transaction with an earlier DROP ROLE";
+            return Err(SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message).with_hint("put COMMIT between them"));
+        }
+        options.roles.iter().try_for_each(|role| self.check_role(role))?;
+
+        let members: Vec<_> = options.members.iter().map(|member| self.role_named(member)).collect();
+        let identity = self.privileges.identity.clone();
+        let created = if options.can_log_in == Some(true) {
+            if !members.is_empty() {
+                return Err(user_has_no_members(&name));
+            }
+            identity.put_user(self.user_change(&name, options, false).await?).await
+        } else {
+            refuse_options_of_user(options)?;
+            identity.create_role(&name).await
+        };
+        created.map_err(|error| change_error(&error))?;
+        self.is_partly_committed |= self.transaction.is_implicit;
+
+        let adding = |role: &String, add| AccessChange::Members { role: role.clone(), remove: vec![], add };
+        let mut changes: Vec<_> = options.roles.iter().map(|role| adding(role, vec![name.clone()])).collect();
+        changes.extend((!members.is_empty()).then(|| adding(&name, members)));
+        self.change_access("CREATE ROLE", changes).await.map(|_| done("CREATE ROLE"))
+    }
+
+    async fn alter_role(&mut self, name: String, options: &RoleOptions) -> Result<Answer, SqlError> {
+        if name != self.privileges.identity.name() {
+            self.privileges.authorize(Operation::Alter, Resource::CLUSTER)?;
+        }
+
+        let state = self.shared.access.state();
+        if !state.knows(&name) {
+            return Err(unknown_role(&name));
+        }
+        if options.can_log_in == Some(state.is_role(&name)) {
+            return Err(SqlError::unsupported("LOGIN cannot be changed")
+                .with_hint("create a user that is a member of the role; to block a user, drop it"));
+        }
+        if state.is_role(&name) {
+            return refuse_options_of_user(options).map(|()| done("ALTER ROLE"));
+        }
+
+        let change = AccessChange::User(self.user_change(&name, options, true).await?);
+        self.change_access("ALTER ROLE", vec![change]).await.map(|_| done("ALTER ROLE"))
+    }
+
+    async fn drop_roles(&mut self, names: &[String], if_exists: bool) -> Result<Answer, SqlError> {
+        self.privileges.authorize(Operation::Alter, Resource::CLUSTER)?;
+        let (state, identity) = (self.shared.access.state(), &self.privileges.identity);
+        if names.iter().any(|name| name == identity.name() || name == identity.current_user()) {
+            return Err(SqlError::new(sqlstate::OBJECT_IN_USE, "current user cannot be dropped")
+                .with_hint("connect as another user"));
+        }
+
+        let missing = names.iter().find(|name| !state.knows(name)).map(|name| unknown_role(name));
+        let notice = match missing {
+            Some(error) if !if_exists => return Err(error),
+            missing => missing.map(|error| format!("{}, skipping", error.message)),
+        };
+        let changes = names.iter().filter(|name| state.knows(name)).cloned().map(AccessChange::Delete).collect();
+        self.change_access("DROP ROLE", changes).await?;
+        Ok(Answer::Done { tag: "DROP ROLE".to_owned(), notice })
+    }
+
+    /// Fails unless `name` can have members.
+    pub(super) fn check_role(&self, name: &str) -> Result<(), SqlError> {
+        let state = self.shared.access.state();
+        if state.user(name).is_some() {
+            return Err(user_has_no_members(name));
+        }
+        state.check_role(name).map_err(|_| unknown_role(name))
+    }
+
+    async fn user_change(&mut self, name: &str, options: &RoleOptions, exists: bool) -> Result<PutUser, SqlError> {
+        let mut verifiers = match &options.password {
+            Some(Password(Some(text))) => match hashed_by_client(text)? {
+                Some(verifier) => vec![(ScramMechanism::Sha256, Some(verifier))],
+                None => {
+                    let text = text.clone();
+                    let hashed = self.shared.access.hash_off_thread(move || verifiers_of_password(&text)).await;
+                    hashed.map_err(|busy| SqlError::new(sqlstate::INSUFFICIENT_RESOURCES, busy.to_string()))?
+                }
+            },
+            _ => Vec::new(),
+        };
+
+        // The old password must not remain valid for another mechanism.
+        let state = self.shared.access.state();
+        let user = state.user(name).filter(|_| exists && options.password.is_some());
+        for mechanism in user.iter().flat_map(|user| user.verifiers.keys()) {
+            if !verifiers.iter().any(|(new, _)| new == mechanism) {
+                verifiers.push((*mechanism, None));
+            }
+        }
+        Ok(PutUser {
+            name: name.to_owned(),
+            must_exist: Some(exists),
+            administrator: options.is_administrator,
+            verifiers,
+        })
+    }
+
+    /// An application that changes its user expects to lose permissions, so the statement must not be ignored.
+    pub(super) fn set_session_authorization(&mut self, user: &str) -> Result<Answer, SqlError> {
+        if self.shared.access.is_open() || ["default", self.user.as_str()].contains(&user) {
+            return self.change_setting(ROLE, Some("none"), false).map(|()| done("SET"));
+        }
+        Err(SqlError::unsupported("a session cannot change the user who has signed in").with_hint("use SET ROLE"))
+    }
+
+    /// Checks a new value of the setting `role`, and keeps its identity for [`Self::follow_role`].
+    pub(super) fn prepare_role(&mut self, role: &str) -> Result<(), SqlError> {
+        let (own, access) = (&self.backend.identity, &self.shared.access);
+        let is_known = access.state().knows(role);
+        // On an open node, a client chooses its name freely.
+        if role == "none" || role == own.name() || (access.is_open() && !is_known) {
+            self.roles.remove(role);
+            return Ok(());
+        }
+        if !is_known && own.is_administrator() {
+            return Err(unknown_role(role));
+        }
+
+        let acting = own.acting_as(role).map_err(|denied| permission_denied(&denied))?;
+        self.roles.insert(role.to_owned(), acting);
+        Ok(())
+    }
+
+    /// Gives the session the rights of its setting `role`, which a rollback can also change.
+    pub(crate) fn follow_role(&mut self) {
+        let acting = self.settings.role().and_then(|role| self.roles.get(role));
+        self.privileges.identity = acting.unwrap_or(&self.backend.identity).clone();
+    }
+}
+
+/// Checks a password. Returns its verifier if the client has computed that, as psql's `\password` does.
+fn hashed_by_client(text: &str) -> Result<Option<ScramVerifier>, SqlError> {
+    if !(1..=PASSWORD_BYTES_MAX).contains(&text.len()) {
+        return Err(SqlError::invalid_parameter(format!("a password must have 1 to {PASSWORD_BYTES_MAX} bytes"))
+            .with_hint("PASSWORD NULL removes the password"));
+    }
+    if text
+        .strip_prefix("md5")
+        .is_some_and(|hash| hash.len() == 32 && hash.bytes().all(|byte| byte.is_ascii_hexdigit()))
+    {
+        return Err(SqlError::unsupported("MD5 passwords are not supported").with_hint("use SCRAM-SHA-256"));
+    }
+    let Some(fields) = text.strip_prefix("SCRAM-SHA-256$") else { return Ok(None) };
+
+    let parse = || {
+        let [iterations, salt, stored_key, server_key] = Vec::from_iter(fields.split(['$', ':']))[..] else {
+            return None;
+        };
+        let key = |text: &str| STANDARD.decode(text).ok().filter(|key| key.len() == 32);
+        Some(ScramVerifier {
+            iterations: iterations.parse().ok()?,
+            salt: STANDARD.decode(salt).ok()?.into(),
+            stored_key: key(stored_key)?.into(),
+            server_key: key(server_key)?.into(),
+        })
+    };
+    parse().map(Some).ok_or_else(|| SqlError::invalid_parameter("the SCRAM-SHA-256 verifier is malformed"))
+}
+
+fn refuse_options_of_user(options: &RoleOptions) -> Result<(), SqlError> {
+    if options.is_administrator != Some(true) && !matches!(options.password, Some(Password(Some(_)))) {
+        return Ok(());
+    }
+    Err(SqlError::unsupported("a role without LOGIN cannot have a password or be a superuser")
+        .with_hint("use CREATE USER"))
+}
+
+fn user_has_no_members(name: &str) -> SqlError {
+    SqlError::unsupported(format!("\"{name}\" is a user, and a user cannot have members"))
+        .with_hint("create a role without LOGIN, and make both users its members")
+}
+
+pub(super) fn unknown_role(name: &str) -> SqlError {
+    change_error(&AccessRefusal::UnknownRole { name: name.to_owned() }.into())
+}
