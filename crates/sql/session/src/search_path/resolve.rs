@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use daybook_command::DefinitionKind;
-use daybook_command::DefinitionKind;
 use daybook_query::{
     CreateFunction, CreateView, SchemaSearch, SqlError, StoredQuery, build, parse_expression, scope_in_path,
 };
