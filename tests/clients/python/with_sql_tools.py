@@ -132,6 +132,7 @@ def inspected_models(store):
     keyed, view = f"keyed_{store.name}", f"view_{store.name}"
     store.db.execute(f"CREATE TABLE {keyed} (n int, shop varchar(9) DEFAULT 'main', price numeric(6, 2), PRIMARY KEY (shop, n))")
     store.db.execute(f"CREATE MATERIALIZED VIEW {view} AS SELECT n, count(*) FROM {keyed} GROUP BY n")
+    store.db.execute(f"COMMENT ON TABLE {keyed} IS 'Prices'; COMMENT ON COLUMN {keyed}.price IS 'Net'")
     database = dict(ENGINE="django.db.backends.postgresql", NAME="daybook", USER="ann", HOST=store.host(), PORT=store.port())
     (store.directory / "settings.py").write_text(f"DATABASES = {dict(default=database)!r}")
 
@@ -139,6 +140,7 @@ def inspected_models(store):
     that("Unable to inspect" not in printed, f"every table has a model:\n{printed}")
     expected = [f"db_table = '{name}'" for name in (store.name, keyed, view)]
     expected += ["CompositePrimaryKey('shop', 'n')", "n = models.IntegerField(primary_key=True)", "max_digits=6, decimal_places=2"]
+    expected += ["db_table_comment = 'Prices'", "db_comment='Net'"]
     equal([], [line for line in expected if line not in printed], "missing parts of the models")
 
 
@@ -150,6 +152,11 @@ def models(store):
         "dbt_project.yml": {"name": "shop", "profile": "shop", "flags": {"send_anonymous_usage_stats": False}},
         "models/schema.yml": {"models": [{"name": spend, "columns": [{"name": "customer", "data_tests": ["unique", "not_null"]}]}]},
     }
+    files["dbt_project.yml"].setdefault("models", {})["+persist_docs"] = {"relation": True, "columns": True}
+    documented = {"name": paid, "description": "Paid orders", "columns": [{"name": "customer", "description": "The buyer's name"}]}
+    given = {"input": f"ref('{paid}')", "rows": [{"id": 1, "customer": "ann"}, {"id": 2, "customer": "ann"}]}
+    unit_test = {"name": "counts_orders", "model": spend, "given": [given], "expect": {"rows": [{"customer": "ann", "n": 2}]}}
+    files["models/documented.yml"] = {"models": [documented], "unit_tests": [unit_test]}
     (store.directory / "models").mkdir()
     for name, content in files.items():
         (store.directory / name).write_text(json.dumps(content))
@@ -168,9 +175,14 @@ def models(store):
         store.run("dbt", "build")
         equal([(count, count)], store.db.execute(f"SELECT * FROM t_{seed}, m_{seed}").fetchall(), "the models of the seed")
         equal((count,), store.db.execute(f"SELECT sum(n) FROM {spend}").fetchone(), f"the models with {condition}")
+    results = json.loads((store.directory / "target" / "run_results.json").read_text())["results"]
+    equal(["pass"], [each["status"] for each in results if each["unique_id"].startswith("unit_test.")], "the unit test")
+
     store.run("dbt", "docs", "generate")
     catalog = json.loads((store.directory / "target" / "catalog.json").read_text())
     equal(NAMES, list(catalog["nodes"][f"model.shop.{paid}"]["columns"]), "the documented columns")
+    node = catalog["nodes"][f"model.shop.{paid}"]
+    equal(["Paid orders", "The buyer's name"], [node["metadata"]["comment"], node["columns"]["customer"]["comment"]], "the comments")
 
 
 def chart(store):

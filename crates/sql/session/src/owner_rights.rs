@@ -151,7 +151,8 @@ pub(crate) fn own_loss(
     definition: &Arc<CatalogItem>,
     all: &Arc<SqlCatalog>,
 ) -> Option<Arc<Loss>> {
-    definition.owner.as_ref()?;
+    // A temporary object runs only in its session, with the rights of each statement.
+    definition.owner.as_ref().filter(|_| !daybook_text::is_temporary(&definition.name))?;
     let right = missing_right(shared, shared.access.owner_of(definition), definition, all)?;
     Some(Arc::new(Loss { definition: Arc::clone(definition), right }))
 }

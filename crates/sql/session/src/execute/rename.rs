@@ -8,7 +8,7 @@ use std::sync::Arc;
 use daybook_auth::{Acl, Operation, Permission, Resource};
 use daybook_command::{DefinitionKind, DefinitionRefusal};
 use daybook_query::SqlError;
-use daybook_text::{PUBLIC, SYSTEM_SCHEMAS, sqlstate};
+use daybook_text::{PUBLIC, SYSTEM_SCHEMAS, TEMPORARY, sqlstate};
 use daybook_view::Draft;
 
 use super::define::refuse_system_name;
@@ -32,7 +32,10 @@ impl Session {
         if matches!(kind, DefinitionKind::Sink | DefinitionKind::Source) {
             self.refuse_in_transaction(tag)?;
         }
-        if name.strip_suffix('.').is_some_and(|schema| schema == PUBLIC || SYSTEM_SCHEMAS.contains(&schema)) {
+        if name
+            .strip_suffix('.')
+            .is_some_and(|schema| [PUBLIC, TEMPORARY].contains(&schema) || SYSTEM_SCHEMAS.contains(&schema))
+        {
             let message =
                 format!("cannot rename schema \"{}\", because the system requires it", &name[..name.len() - 1]);
             return Err(SqlError::new(sqlstate::RESERVED_NAME, message).with_hint("move its objects with SET SCHEMA"));

@@ -52,17 +52,24 @@ impl Node {
     }
 
     pub async fn with_rules(version: RulesVersion) -> Self {
+        Self::with_options(version, Self::options()).await
+    }
+
+    pub fn options() -> SqlOptions {
+        SqlOptions {
+            wait_max: Duration::from_secs(60),
+            query_threads: 1,
+            source_kinds: vec![POSTGRES],
+            ..SqlOptions::default()
+        }
+    }
+
+    pub async fn with_options(version: RulesVersion, options: SqlOptions) -> Self {
         let log = TestShard::start().await;
         log.handle().propose(UpgradeRules { version }).await.unwrap().unwrap();
 
         let views = ViewOptions { steps_behind_max: 1_000_000, ..ViewOptions::default() };
         let views = Views::start(log.handle().into(), log.dir().join("views"), views).await.unwrap();
-        let options = SqlOptions {
-            wait_max: Duration::from_secs(60),
-            query_threads: 1,
-            source_kinds: vec![POSTGRES],
-            ..SqlOptions::default()
-        };
         let access = Access::new(log.handle(), AccessOptions { audit: true, ..AccessOptions::default() });
         let sql = Sql::new(SqlParts { shard: log.handle().into(), access, views, sources: None, sinks: None, options });
         Self { shard: log.handle(), sql, _log: log }

@@ -5,6 +5,7 @@
 mod activity;
 mod catalog;
 mod changing_views;
+mod comments;
 mod cursors;
 mod definitions;
 mod harness;
@@ -20,6 +21,7 @@ mod search_path;
 mod sessions;
 mod subscriptions;
 mod tables;
+mod temporary;
 mod time_zones;
 mod updates;
 mod view_results;

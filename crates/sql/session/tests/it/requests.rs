@@ -33,15 +33,18 @@ async fn request(client: &mut Client, text: &str) -> Result<String, SqlError> {
 }
 
 /// Each line is `query string => outcome`. The outcome of an error is its SQLSTATE.
-async fn run(script: &str) {
+pub async fn run(script: &str) {
     let node = Node::start().await;
     let mut client = node.client();
     request(&mut client, STOCK).await.unwrap();
+    run_in(&mut client, script).await;
+}
 
+pub async fn run_in(client: &mut Client, script: &str) {
     let mut wrong = Vec::new();
     for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let (text, expected) = line.split_once(" =>").unwrap();
-        let found = request(&mut client, text).await;
+        let found = request(client, text).await;
         let outcome = found.as_ref().map_or_else(|error| error.sqlstate, String::as_str);
         wrong.extend((outcome != expected.trim()).then(|| format!("{line}\n   but: {found:?}")));
     }
