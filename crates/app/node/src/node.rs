@@ -117,6 +117,7 @@ impl Node {
             stopped.clone(),
         )
         .await?;
+        kafka.set_constraint_checker(sql_process.constraint_checker());
         if settings.node.run_sinks {
             declare_sinks(&mut services, &sql_process, sinks);
         }

@@ -5,6 +5,7 @@
 
 mod child;
 mod child_requests;
+mod constraints;
 mod http;
 mod memory_limit;
 mod messages;

@@ -40,6 +40,7 @@ pub(crate) struct Broker {
     pub on_shard: Arc<Semaphore>,
     pub uploads: UploadBudget,
     pub started: Instant,
+    pub constraints: OnceLock<Box<dyn crate::ConstraintChecker>>,
 }
 
 /// The services that answer requests about groups.

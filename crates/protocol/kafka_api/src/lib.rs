@@ -14,6 +14,7 @@ mod authorization;
 mod broker;
 mod cluster;
 mod config_tables;
+mod constraints;
 mod delayed_requests;
 mod error_code;
 mod fetch_session;
@@ -36,6 +37,7 @@ mod wire;
 mod write_response;
 
 pub use broker::Coordinators;
+pub use constraints::{ConstraintChecker, InvalidRecord};
 pub use handlers::{Row, TABLE, decode_request, find_api};
 pub use listener::Server;
 pub use local_client::{LocalCallError, LocalClient};

@@ -52,6 +52,7 @@ impl Server {
             quotas: Quotas::default(),
             telemetry: Telemetry::default(),
             started: Instant::now(),
+            constraints: Default::default(),
             uploads: UploadBudget::new(UploadBudget::USER_BYTES.max(options.request_bytes_max)),
             options,
             access,
@@ -65,6 +66,11 @@ impl Server {
 
     pub fn local_addr(&self) -> SocketAddr {
         self.listener.local_addr()
+    }
+
+    /// Without it, a topic that validates constraints accepts no records.
+    pub fn set_constraint_checker(&self, checker: Box<dyn crate::ConstraintChecker>) {
+        self.broker.constraints.get_or_init(|| checker);
     }
 
     pub fn local_client(&self) -> crate::LocalClient {

@@ -25,6 +25,9 @@ pub struct TableDefinition {
     pub columns: Vec<Column>,
     /// The primary key, if declared, as indexes into `columns`.
     pub primary_key: Vec<usize>,
+    pub checks: Vec<Check>,
+    /// The fields of the columns that were dropped. Old records still have them, so no new column reads one by default.
+    pub dropped_fields: Vec<String>,
     pub format: Format,
     /// Without it, a key is text or bytes, and JSON for the columns that have a path.
     pub key_format: Option<Box<Format>>,
@@ -57,6 +60,34 @@ pub struct Column {
     pub modifier: Option<u32>,
     /// The unit of a date or time that a record has as a plain number.
     pub unit: Option<TimeUnit>,
+    pub identity: Option<ColumnIdentity>,
+}
+
+/// A `CHECK` constraint. Only writes use it, so it never changes the rows of a table.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Check {
+    pub name: String,
+    pub expression: String,
+    /// False for `NOT VALID`.
+    pub is_validated: bool,
+}
+
+/// How an identity or serial column gets its values. `start` is between `min` and `max`, and `increment` is not zero.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ColumnIdentity {
+    pub generation: Generation,
+    pub start: i64,
+    pub increment: i64,
+    pub min: i64,
+    pub max: i64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Generation {
+    Always,
+    ByDefault,
+    /// Like `ByDefault`, but the catalogs show it as a default.
+    Serial,
 }
 
 /// The `WITH` clause of a table without `FROM TOPIC`.
@@ -114,6 +145,47 @@ impl TableDefinition {
     /// The columns that identify a row, if known.
     pub fn key_columns(&self) -> Option<&[usize]> {
         (!self.primary_key.is_empty()).then_some(&self.primary_key[..])
+    }
+
+    pub fn column(&self, name: &str) -> Option<&Column> {
+        self.columns.iter().find(|column| column.name == name)
+    }
+
+    /// The field of the value to which an insert writes the column with this index. It has the name of the column, unless
+    /// a dropped column has used that name.
+    pub fn field_of(&self, at: usize) -> Option<&str> {
+        let column = &self.columns[at];
+        let ColumnOrigin::Value(JsonPath { steps }) = &column.place else { return None };
+        let [Step::Field(field)] = &steps[..] else { return None };
+
+        let may_differ = !self.dropped_fields.is_empty() && !self.primary_key.contains(&at);
+        (*field == column.name || may_differ).then_some(field)
+    }
+
+    /// Whether a member with the initial rules cannot read or enforce the definition.
+    pub fn needs_upgrade(&self) -> bool {
+        !self.checks.is_empty()
+            || !self.dropped_fields.is_empty()
+            || self.columns.iter().any(|column| column.identity.is_some())
+            || self.own_topic.as_ref().is_some_and(|topic| topic.configs.contains_key("daybook.constraint.validation"))
+    }
+
+    /// Whether `later`, a later version of the table, can refuse a row that this version accepts.
+    pub fn is_less_strict_than(&self, later: &Self) -> bool {
+        let is_known = |new: &Check| self.checks.iter().any(|old| old.expression == new.expression);
+        let was_required = |new: &Column| self.column(&new.name).is_some_and(|old| !old.nullable);
+        !later.checks.iter().all(is_known) || !later.columns.iter().filter(|new| !new.nullable).all(was_required)
+    }
+
+    /// The same columns, of which those that `later` has dropped are always NULL. `None` if it has dropped none.
+    pub fn without_values_dropped_in(&self, later: &Self) -> Option<Self> {
+        let is_dropped = |old: &Column| later.column(&old.name).is_none_or(|new| new.place != old.place);
+        let mut table = self.columns.iter().any(is_dropped).then(|| self.clone())?;
+        for column in table.columns.iter_mut().filter(|column| is_dropped(column)) {
+            column.nullable = true;
+            column.place = ColumnOrigin::AnyValue(Vec::new());
+        }
+        Some(table)
     }
 
     /// A NOT NULL column that is read from the path `steps` of the value, or from below it. Case is ignored.

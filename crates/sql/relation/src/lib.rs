@@ -34,7 +34,10 @@ mod watermark;
 
 pub use daybook_format::{JsonPath, Step, schema_type_of_option};
 pub use decode::{Change, Decoded, Decoder, Rejected};
-pub use definition::{Column, ColumnOrigin, Envelope, Format, OwnTopic, PG_TYPE_KEY, TableDefinition, Watermark};
+pub use definition::{
+    Check, Column, ColumnIdentity, ColumnOrigin, Envelope, Format, Generation, OwnTopic, PG_TYPE_KEY, TableDefinition,
+    Watermark,
+};
 pub use infer::Inferred;
 pub use parse::{CreateTable, OnCommit};
 pub use record_encoder::{RecordEncoder, schema_text};

@@ -3,20 +3,26 @@
 //! ```sql
 //! CREATE [TEMPORARY] TABLE [IF NOT EXISTS] name (
 //!     column type [COMPARED AS comparison] [NOT NULL] [DEFAULT expression] [PRIMARY KEY]
+//!         [[CONSTRAINT name] CHECK (expression)] [GENERATED {ALWAYS | BY DEFAULT} AS IDENTITY [(option …)]]
 //!         [UNIT SECONDS | MILLISECONDS | MICROSECONDS | NANOSECONDS]
 //!         [PATH '$.a.b[0]' [OR '$.c' …] | FROM KEY ['$.path']
 //!          | FROM HEADER 'name' | FROM TIMESTAMP | FROM PARTITION | FROM OFFSET],
 //!     …
 //!     [, PRIMARY KEY (column, …)]
+//!     [, [CONSTRAINT name] CHECK (expression) [NOT VALID]]
+//!     [, DROPPED FIELD 'name']
 //!     [, WATERMARK FOR column AS column - INTERVAL '5' SECOND [WITH (idle = '1 minute')]]
 //! ) [FROM TOPIC topic | WITH (topic = '…', partitions = 1, config = value, …)]
 //!   [KEY FORMAT format] [FORMAT format]
 //!   [ENVELOPE APPEND | NONE | UPSERT | DEBEZIUM] [ON COMMIT PRESERVE ROWS | DELETE ROWS | DROP]
 //! ```
 
+mod alter_table;
 mod check;
+mod constraints;
 mod create_table;
 mod format;
+mod identity;
 mod own_topic;
 mod types;
 
@@ -26,7 +32,8 @@ use daybook_types::Lsn;
 use daybook_value::calendar::DAY_MICROS;
 use daybook_value::interval_of_text;
 
-use self::create_table::Parts;
+use self::constraints::WrittenCheck;
+use self::create_table::{ColumnLayout, Layout, Parts};
 pub use self::create_table::{CreateTable, OnCommit};
 use self::format::read_format;
 use crate::definition::{Column, ColumnOrigin, Envelope, Format, TableDefinition, Watermark};
@@ -101,8 +108,13 @@ impl TableDefinition {
         }
         cursor.accept_token(&Token::SemiColon);
         cursor.expect_end()?;
+
+        let checks = constraints::named(&name, &body)?;
+        parts.layout = std::mem::take(&mut body.layout);
         let definition = Self {
             name,
+            checks,
+            dropped_fields: std::mem::take(&mut body.dropped_fields),
             topic,
             own_topic,
             primary_key: body.primary_key()?,
@@ -131,21 +143,31 @@ struct Body {
     columns: Vec<(Column, usize)>,
     keys: Vec<(String, usize)>,
     watermark: Option<(String, Watermark, usize)>,
+    checks: Vec<WrittenCheck>,
+    dropped_fields: Vec<String>,
+    layout: Layout,
 }
 
 impl Body {
     fn read(&mut self, cursor: &mut TokenCursor<'_>) -> Result<(), SqlError> {
         cursor.expect_token(&Token::LParen)?;
         loop {
-            let at = cursor.position();
-            own_topic::table_constraint(cursor)?;
-            if cursor.accept(&["PRIMARY", "KEY"]) {
+            let (at, start) = (cursor.position(), cursor.byte());
+            let is_constraint = constraints::is_next(cursor);
+            let name = if is_constraint { constraints::read_name(cursor)? } else { None };
+            if is_constraint && cursor.accept(&["CHECK"]) {
+                self.read_check(cursor, name, start, true)?;
+            } else if cursor.accept(&["PRIMARY", "KEY"]) {
                 self.read_key(cursor, at)?;
+            } else if cursor.accept(&["DROPPED", "FIELD"]) {
+                self.dropped_fields.push(cursor.string()?);
             } else if cursor.accept(&["WATERMARK", "FOR"]) {
                 self.read_watermark(cursor, at)?;
             } else {
                 self.read_column(cursor)?;
             }
+
+            self.layout.items.push(start..start + cursor.text_since(start).len());
             if !cursor.accept_token(&Token::Comma) {
                 break;
             }
@@ -209,7 +231,9 @@ impl Body {
             return Err(SqlError::syntax(format!("a table can have at most {COLUMNS_MAX} columns")).at(at));
         }
         let type_at = cursor.position();
-        let sql_type = cursor.data_type()?;
+        let serial_type = identity::read_serial(cursor);
+        let is_serial = serial_type.is_some();
+        let sql_type = serial_type.map_or_else(|| cursor.data_type(), Ok)?;
         let (data_type, pg_type) = types::column_type(&sql_type).map_err(|error| error.at(type_at))?;
         let mut column = Column {
             name,
@@ -221,17 +245,24 @@ impl Body {
             default: None,
             modifier: types::modifier(&sql_type),
             unit: None,
+            identity: None,
         };
-        let mut place = None;
+        column.identity = is_serial.then(|| identity::serial(&column)).transpose()?;
+
+        let (mut place, mut nulls) = (None, Vec::new());
         loop {
-            let option_at = cursor.position();
-            own_topic::column_constraint(cursor)?;
+            let (option_at, start) = (cursor.position(), cursor.byte());
+            let constraint = constraints::read_name(cursor)?;
             if cursor.accept(&["DEFAULT"]) {
                 column.default = Some(own_topic::default(cursor)?);
-            } else if cursor.accept(&["NOT", "NULL"]) {
-                column.nullable = false;
-            } else if cursor.accept(&["NULL"]) {
-                column.nullable = true;
+            } else if cursor.sees(&["NOT", "NULL"]) || cursor.sees(&["NULL"]) {
+                column.nullable = !cursor.accept(&["NOT"]);
+                cursor.expect("NULL")?;
+                nulls.push(start..start + cursor.text_since(start).len());
+            } else if cursor.accept(&["CHECK"]) {
+                self.read_check(cursor, constraint, start, false)?;
+            } else if cursor.accept(&["GENERATED"]) {
+                column.identity = Some(identity::read(cursor, &column).map_err(|error| error.at(option_at))?);
             } else if cursor.accept(&["PRIMARY", "KEY"]) {
                 self.keys.push((column.name.clone(), option_at));
             } else if column.unit.is_none() && cursor.accept(&["UNIT"]) {
@@ -244,6 +275,14 @@ impl Body {
                 break;
             }
         }
+
+        if column.identity.is_some() && (column.default.is_some() || column.nullable && !nulls.is_empty()) {
+            let what = format!("identity column \"{}\" can have neither a DEFAULT nor NULL", column.name);
+            return Err(SqlError::syntax(what).at(at));
+        }
+        column.nullable &= column.identity.is_none();
+
+        self.layout.columns.push(ColumnLayout { item: self.layout.items.len(), nulls, has_place: place.is_some() });
         column.place = place.unwrap_or_else(|| ColumnOrigin::Value(JsonPath::field(&column.name)));
         self.columns.push((column, at));
         Ok(())

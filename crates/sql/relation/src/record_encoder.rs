@@ -41,8 +41,11 @@ impl RecordEncoder {
         may_register: MayRegister<'_>,
     ) -> Result<Self, SqlError> {
         refuse_other_subject(table, shard)?;
-        let in_value = table.columns.iter().filter(|column| matches!(column.place, ColumnOrigin::Value(_)));
-        let fields: Vec<_> = in_value.map(|column| (column.name.clone(), shape_of_column(column))).collect();
+        let in_value =
+            table.columns.iter().enumerate().filter(|(_, column)| matches!(column.place, ColumnOrigin::Value(_)));
+        let fields = in_value
+            .map(|(at, column)| (table.field_of(at).unwrap_or(&column.name).to_owned(), shape_of_column(column)));
+        let fields = Vec::from_iter(fields);
 
         let owns_schema = table.own_topic.is_some();
         Target { shard, topic: &table.topic, fields: &fields, owns_schema, hides_other_subjects: false, may_register }
@@ -70,6 +73,13 @@ impl RecordEncoder {
         schema_type: Option<SchemaType>,
         fields: &[NamedShape],
     ) -> Result<Self, SqlError> {
+        if shard.catalog().topic(topic).is_some_and(|topic| topic.settings.validates_constraints) {
+            let message =
+                format!("topic \"{topic}\" validates constraints, which views, sources and sinks do not check");
+            return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                .with_hint("write to another topic, or remove the config daybook.constraint.validation"));
+        }
+
         let registry =
             |schema_type| Format::Registry(RegistryFormat { schema_type, subject: None, reader: None, message: None });
         Target { shard, topic, fields, owns_schema: true, hides_other_subjects: true, may_register: &|_| Ok(()) }

@@ -28,6 +28,8 @@ pub struct RecordPatcher<'a> {
     reader: Reader,
     /// See `TableDefinition::has_own_json`.
     has_own_json: bool,
+    /// The fields of dropped columns, if the latest schema omits them for that reason.
+    dropped_fields: &'a [String],
     schemas: WriterSchemas<'a>,
     /// For a value whose own schema cannot have the change.
     encoder: &'a RecordEncoder,
@@ -61,7 +63,8 @@ impl<'a> RecordPatcher<'a> {
         let format = if let Format::Registry(format) = &table.format { Some(format) } else { None };
         let schemas = WriterSchemas { shard, format, known: BTreeMap::new() };
         let reader = TableDecoder::new(table, shard)?.value_reader;
-        Ok(Self { reader, has_own_json: table.has_own_json(), schemas, encoder })
+        let dropped_fields = if table.own_topic.is_some() { &table.dropped_fields[..] } else { &[] };
+        Ok(Self { reader, has_own_json: table.has_own_json(), dropped_fields, schemas, encoder })
     }
 
     /// The value of `record` with the assignments. The caller must check that the table reads the intended row from it.
@@ -104,7 +107,11 @@ impl<'a> RecordPatcher<'a> {
         if !writer.is_kept_in_json(value) {
             return Err(lossy());
         }
-        let old = payload.to_json(body)?.unwrap_or_default();
+        let mut old = payload.to_json(body)?.unwrap_or_default().as_bytes().to_vec();
+        for field in self.dropped_fields {
+            old = Payload::Json.patch(&old, &JsonPath::field(field), None)?;
+        }
+        let old = String::from_utf8_lossy(&old);
         let json = edits
             .iter()
             .try_fold(old.as_bytes().to_vec(), |json, (path, new)| Payload::Json.patch(&json, path, new.as_deref()))?;

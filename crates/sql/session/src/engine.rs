@@ -108,6 +108,7 @@ pub(crate) struct Shared {
     pub source_statuses: crate::captured_inputs::RecentStatuses,
     pub backends: Backends,
     pub key_indexes: daybook_write::KeyIndexes,
+    pub checks: crate::checks::CheckCache,
     pub temporary_bytes: crate::temporary::TemporaryBytes,
     next_process: AtomicI32,
 }
@@ -135,6 +136,7 @@ impl Sql {
             source_statuses: Default::default(),
             backends: Backends::default(),
             key_indexes: Default::default(),
+            checks: Default::default(),
             temporary_bytes: Default::default(),
             next_process: AtomicI32::new(1),
         });

@@ -109,7 +109,7 @@ impl Session {
             Kind::ExplainView(name) => self.explain_view(&name.stored()),
             Kind::Copy(copy) => self.copy(&statement.kind, copy, parameters).await,
             Kind::Write(write) => Box::pin(self.write(Work::Rows(write, parameters))).await,
-            Kind::Truncate(names) => Box::pin(self.write(Work::Truncate(names))).await,
+            Kind::Truncate(truncate) => Box::pin(self.write(Work::Truncate(truncate))).await,
             Kind::CopyIn(write, format) => Box::pin(self.start_copy(write, format)).await,
             Kind::CreateTable(table) => match table.form {
                 TableForm::OverTopic => Box::pin(self.create_table(&statement.text, &table.name)).await,

@@ -1,6 +1,7 @@
 //! Session functions: settings, identity, and the functions that clients call in catalog queries.
 
 mod has_privilege;
+pub(crate) mod sequences;
 pub(crate) mod set_config;
 pub(crate) mod signal_backend;
 
@@ -20,7 +21,7 @@ use datafusion::scalar::ScalarValue;
 use daybook_query::SqlError;
 use daybook_text::{TEMPORARY, sqlstate};
 
-use crate::catalog::pg::{Oids, Roles, description, pg_type, schema_oid, type_name, type_oid};
+use crate::catalog::pg::{Oids, Roles, check_definition, description, pg_type, schema_oid, type_name, type_oid};
 use crate::catalog::{RelationInfo, relations};
 use crate::names::SessionNames;
 
@@ -30,6 +31,7 @@ enum Kind {
     Value(ScalarValue),
     Setting(BTreeMap<String, String>),
     SetConfig(Arc<SessionNames>),
+    Sequence(Arc<SessionNames>),
     FormatType,
     /// Its first argument, because the catalog has expressions as text.
     Expression,
@@ -94,6 +96,9 @@ pub(crate) fn of_session(process: i32, names: &Arc<SessionNames>) -> Vec<Arc<Sca
         let arguments = [object.arguments(), object.arguments() + 1];
         functions.push(function(name, &arguments, DataType::Boolean, Kind::HasPrivilege(Arc::clone(names), object)));
     }
+    for (name, arguments, returns) in sequences::FUNCTIONS {
+        functions.push(function(name, arguments, returns, Kind::Sequence(Arc::clone(names))));
+    }
     functions.extend(signal_backend::functions(names));
     let none = ScalarValue::Utf8(None);
     for (name, arguments) in NO_TEXT {
@@ -119,7 +124,6 @@ const NO_TEXT: &[(&str, &[usize])] = &[
     ("pg_get_function_arguments", &[1]),
     ("pg_get_function_identity_arguments", &[1]),
     ("pg_get_statisticsobjdef_columns", &[1]),
-    ("pg_get_serial_sequence", &[2]),
     ("pg_tablespace_location", &[1]),
     ("pg_postmaster_start_time", &[0]),
 ];
@@ -142,7 +146,8 @@ const SIZES: &[(&str, &[usize])] = &[
 fn function(name: &'static str, arguments: &[usize], returns: DataType, kind: Kind) -> Arc<ScalarUDF> {
     let signature = |count: &usize| if *count == 0 { TypeSignature::Nullary } else { TypeSignature::Any(*count) };
     // A volatile function is not called during planning.
-    let volatility = if matches!(kind, Kind::SetConfig(_)) { Volatility::Volatile } else { Volatility::Stable };
+    let is_volatile = matches!(kind, Kind::SetConfig(_) | Kind::Sequence(_));
+    let volatility = if is_volatile { Volatility::Volatile } else { Volatility::Stable };
     let signature = Signature::one_of(arguments.iter().map(signature).collect(), volatility);
     Arc::new(ScalarUDF::new_from_impl(SessionFunction { name, signature, returns, kind }))
 }
@@ -203,6 +208,7 @@ impl ScalarUDFImpl for SessionFunction {
         let answer: ArrayRef = match &self.kind {
             Kind::Value(value) => return Ok(ColumnarValue::Scalar(value.clone())),
             Kind::SetConfig(names) => set_config::call(names, &args)?,
+            Kind::Sequence(names) => sequences::call(&names.now(), self.name, &args).map_err(external)?,
             Kind::Setting(values) => {
                 let names = array(0, &DataType::Utf8)?;
                 let value = |name: Option<&str>| values.get(&name?.to_ascii_lowercase()).cloned();
@@ -302,7 +308,10 @@ impl ScalarUDFImpl for SessionFunction {
                 let columns = columns.as_ref().map(|columns| columns.as_primitive::<Int32Type>());
                 let is_index = self.name == "pg_get_indexdef";
                 let define = |(row, oid): (usize, Option<i32>)| {
-                    let keyed = relations.iter().find(|relation| oids.key_of(relation) == oid)?;
+                    let Some(keyed) = relations.iter().find(|relation| oid.is_some() && oids.key_of(relation) == oid)
+                    else {
+                        return check_definition(&relations, &oids, oid.filter(|_| !is_index)?, args.args.len() == 2);
+                    };
                     let column = columns.map_or(0, |columns| columns.value(row));
                     Some(key_definition(keyed, is_index, usize::try_from(column).unwrap_or_default()))
                 };
@@ -386,8 +395,8 @@ fn relation(array: &ArrayRef, names: &SessionNames, must: bool) -> Result<ArrayR
         let (name, schema) = (parts.next().unwrap_or_default(), parts.next());
         let is_in = |own: &str| schema.map_or_else(|| path.is_visible(own, name), |schema| schema == own);
         let found = relations.iter().find(|relation| relation.name == name && is_in(&relation.schema_name));
-        match found {
-            Some(relation) => Ok(Some(oids.get(relation))),
+        match found.map(|relation| oids.get(relation)).or_else(|| sequences::oid_of(&names.now(), text)) {
+            Some(oid) => Ok(Some(oid)),
             // Only `pg_description` refers to the OIDs of the catalogs themselves.
             None if name.starts_with("pg_") || !must => Ok(description::catalog_oid(name).or(must.then_some(0))),
             None => Err(external(SqlError::unknown_relation(text))),

@@ -18,6 +18,7 @@ use daybook_catalog::Catalog;
 use daybook_query::SqlError;
 use daybook_shards::{Definition, DefinitionId, DefinitionKind, Definitions};
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
+use daybook_text::sqlstate;
 use daybook_view::{OwnerCheck, OwnerVerdict};
 use futures::StreamExt;
 use parking_lot::Mutex;
@@ -207,7 +208,7 @@ impl Privileges {
         Ok(())
     }
 
-    /// Ends a subscription with an error when one of the definitions stops.
+    /// Ends a subscription with an error when one of the definitions stops, or a table loses a column.
     pub fn while_running(
         &self,
         changes: SendableRecordBatchStream,

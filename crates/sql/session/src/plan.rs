@@ -160,6 +160,7 @@ pub(crate) fn plan(
     let keep = !reads_clock && !uses.system;
     if !keep {
         refuse_misplaced_calls(&plan)?;
+        crate::functions::sequences::refuse_nested_setval(&plan)?;
     }
     let sets_config = !keep && check_calls(&plan)?;
 

@@ -29,6 +29,7 @@ pub(crate) struct ReadAt {
     /// The rows that the open transaction has written.
     pub writes: Mutex<Option<Writes>>,
     pub temporary: Temporary,
+    pub sequences: Mutex<crate::sequences::SessionSequences>,
     /// Set during a statement that writes.
     pub written: Mutex<Option<WrittenRows>>,
     /// Whether the query has AS OF, and so does not see `writes`.

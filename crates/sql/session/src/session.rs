@@ -85,6 +85,8 @@ pub(crate) struct Transaction {
     pub rights: Vec<(Operation, String)>,
     /// The same for the privileges on tables.
     pub table_rights: Vec<(Privilege, String)>,
+    /// The tables of the log that it has written, as they were when their constraints were checked.
+    pub written_tables: Vec<(daybook_command::DefinitionId, Arc<daybook_write::Table>)>,
     pub pending: Vec<Pending>,
     /// What its tables and views read. No administrator can see or drop them yet, so each statement checks this again.
     pub inputs: Vec<Readable>,
@@ -119,6 +121,7 @@ impl Transaction {
             now_ms: None,
             rights: vec![],
             table_rights: vec![],
+            written_tables: vec![],
             pending: vec![],
             inputs: vec![],
             reads: Default::default(),

@@ -1,6 +1,7 @@
 //! Parses text into statements, without resolving names.
 
 mod alter;
+mod alter_table;
 mod comment;
 mod copy;
 mod cursor;
@@ -30,6 +31,7 @@ use daybook_source::{SourceKind, SourceStatement};
 use daybook_text::{QualifiedName, SpannedToken, Token, TokenCursor, is_keyword, sqlstate, tokenize};
 
 pub(crate) use alter::{Alter, AlterAction};
+pub(crate) use alter_table::TableAction;
 pub(crate) use comment::{Comment, CommentTarget};
 pub(crate) use copy::CopyOut;
 pub(crate) use cursor::{Count, CursorStatement};
@@ -46,7 +48,7 @@ pub(crate) use source::TableOfSource;
 pub(crate) use subscribe::{Subscribe, SubscribeOptions};
 pub(crate) use table::{Like, NewTable, TableElement, TableForm, TableLike, TableOfQuery};
 pub(crate) use transaction::{Modes, TransactionStatement};
-use write::{TableName, Write};
+use write::{Truncate, Write};
 
 /// Maximum statements per query text.
 const STATEMENTS_MAX: usize = 10_000;
@@ -75,7 +77,7 @@ pub(crate) enum Kind {
     Copy(CopyOut),
     CopyIn(Box<Write>, crate::CopyFormat),
     Write(Box<Write>),
-    Truncate(Vec<TableName>),
+    Truncate(Truncate),
     CreateTable(Box<NewTable>),
     TableOfSource(TableOfSource),
     Source(SourceStatement),

@@ -360,7 +360,7 @@ fn read_missed(meta: &Table) -> Result<MissedOffsets, RunError> {
 fn open_inputs(runner: &Runner, meta: &Table) -> Result<Vec<InputRelation>, RunError> {
     let open = |relation: &Arc<daybook_relation::Relation>| {
         let decoder = relation.decoder(&runner.shard).map_err(relation_failed)?;
-        let mut input = InputRelation { relation: Arc::clone(relation), decoder };
+        let mut input = InputRelation { relation: Arc::clone(relation), decoder, reduced: None };
         if let Some(state) = meta.get(decoder_key(&input).as_bytes()).map_err(lost)? {
             input.decoder.restore(state).map_err(|error| RunError::Rebuild(error.to_string()))?;
         }

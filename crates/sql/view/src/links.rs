@@ -3,10 +3,11 @@
 //! A view does not advance while its links are older than the definitions. It therefore sees each switch before it
 //! reaches the LSN of that switch. The links of a view that a change does not affect are renewed before any view is planned.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
+use daybook_relation::Relation;
 use daybook_shards::Definitions;
 use daybook_types::Lsn;
 
@@ -21,6 +22,9 @@ pub(crate) struct Links {
     pub upstreams: Vec<UpstreamLink>,
     /// The columns of each index.
     pub indexes: BTreeSet<Vec<usize>>,
+    /// How to decode the inputs whose tables have lost columns, by their indexes in `Compiled::inputs`. The view does not
+    /// use these columns, and a record that lacks them must not be rejected.
+    pub reduced_inputs: BTreeMap<usize, Arc<Relation>>,
     pub role: Role,
     /// The entry that created the view's state.
     pub origin: Lsn,

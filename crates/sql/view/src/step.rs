@@ -77,6 +77,8 @@ pub(crate) struct Live<'a> {
 pub(crate) struct InputRelation {
     pub relation: Arc<Relation>,
     pub decoder: Decoder,
+    /// What `decoder` decodes, if that is not `relation`: see `Links::reduced_inputs`.
+    pub reduced: Option<Arc<Relation>>,
 }
 
 /// The target of a step.
@@ -281,8 +283,14 @@ impl Live<'_> {
 
     fn decode(&mut self, partition: PartitionId, records: &DecodedRecords, step: &mut Step) -> Result<(), RunError> {
         let Some(inputs) = self.topics.get(&partition.topic) else { return Ok(()) };
+        let links = self.runner.shared.links();
         for index in inputs {
             let input = &mut self.inputs[*index];
+            if let Some(reduced) = links.reduced_inputs.get(index).filter(|new| input.reduced.as_ref() != Some(*new)) {
+                input.decoder = reduced.decoder(&self.runner.shard).map_err(relation_failed)?;
+                input.reduced = Some(Arc::clone(reduced));
+            }
+
             let decoded = input.decoder.decode_chunk(records, partition).map_err(relation_failed)?;
             step.records += records.count() as usize;
             step.input_bytes += records.expanded_bytes;

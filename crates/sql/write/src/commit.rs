@@ -37,6 +37,8 @@ pub struct Commit {
     pub shard: ShardClient,
     pub snapshot: Cut,
     pub definitions: Option<ChangeDefinitions>,
+    /// The tables whose constraints the rows satisfy, each with the LSN of its last change.
+    pub tables: Vec<(String, Lsn)>,
     /// The topics of the dropped tables.
     pub deleted: Vec<TopicId>,
     /// The names of the topics of the new tables that were not dropped again.
@@ -51,6 +53,11 @@ impl Commit {
         let mut command = self.without_records(&mut writes);
         if writes.topics.is_empty() && command.definitions.is_none() {
             return Ok(None);
+        }
+
+        if !self.tables.is_empty() {
+            let unchanged = || ChangeDefinitions { expected: Vec::new(), changes: Vec::new() };
+            command.definitions.get_or_insert_with(unchanged).expected.append(&mut self.tables);
         }
 
         let writes = Arc::new(writes);
@@ -102,11 +109,11 @@ impl Commit {
     fn without_records(&mut self, writes: &mut Writes) -> CommitWrites {
         let mut names = BTreeSet::new();
         writes.topics.reverse();
-        writes.topics.retain(|TopicWrites { topic, start, batches, .. }| {
+        writes.topics.retain(|TopicWrites { topic, start, batches, is_validated, .. }| {
             let has_effect = match start {
                 Start::Created => self.created.contains(topic.name.as_str()),
                 Start::Truncated => true,
-                Start::Existing => !batches.is_empty(),
+                Start::Existing => !batches.is_empty() || *is_validated,
             };
             names.insert(topic.name.clone()) && has_effect && !self.deleted.contains(&topic.id)
         });
@@ -192,7 +199,7 @@ impl Writes {
             hashes: writes
                 .keys
                 .keys()
-                .take_while(|_| has_hashes && writes.start == Start::Existing)
+                .take_while(|_| has_hashes && !writes.conflicts_with_any())
                 .map(|key| key.short())
                 .collect(),
         };
@@ -201,6 +208,10 @@ impl Writes {
 }
 
 impl TopicWrites {
+    fn conflicts_with_any(&self) -> bool {
+        self.start == Start::Truncated || self.is_validated
+    }
+
     fn check(&self, shard: &ShardClient, from: &Cut, to: &Cut) -> Result<(), SqlError> {
         for (partition, end) in to.of_topic(self.topic.id) {
             for chunk in shard.visible(partition, &from.partition(partition).cloned().unwrap_or_default(), end) {
@@ -212,8 +223,8 @@ impl TopicWrites {
                 })?;
 
                 let mut keys = chunk.records.iter().filter_map(|record| record.key.as_deref());
-                let is_removed = self.start == Start::Truncated && !chunk.records.is_empty();
-                if is_removed || keys.any(|key| self.keys.get(&KeyHash::of(key)).is_some()) {
+                let has_any = self.conflicts_with_any() && !chunk.records.is_empty();
+                if has_any || keys.any(|key| self.keys.get(&KeyHash::of(key)).is_some()) {
                     return Err(conflict());
                 }
             }

@@ -28,6 +28,8 @@ use crate::error::{RowError, internal, unreadable};
 use crate::key_map::KeyHash;
 
 const RESERVED_BYTES_MAX: usize = 1024 * 1024;
+/// Of each value in the detail of an error, as in PostgreSQL.
+const SHOWN_BYTES_MAX: usize = 64;
 
 /// A table whose rows can be turned into records.
 #[derive(Debug)]
@@ -71,9 +73,9 @@ impl Table {
             return Err(unwritable("write to", definition, &cause));
         }
 
-        let label = |column: &Column| {
+        let label = |(at, column): (usize, &Column)| {
             let mut label = String::from(",");
-            write_json_string(&mut label, &column.name);
+            write_json_string(&mut label, definition.field_of(at).unwrap_or(&column.name));
             label + ":"
         };
         Ok(Self {
@@ -82,18 +84,17 @@ impl Table {
             shard: shard.clone(),
             is_key_object: has_key_path || key.len() > 1,
             key,
-            labels: columns.iter().map(label).collect(),
+            labels: columns.iter().enumerate().map(label).collect(),
         })
     }
 
     /// Fails unless a row determines a whole new record. The rows of other tables can only be updated and deleted.
     pub fn check_insertable(&self) -> Result<(), SqlError> {
-        let is_plain = |column: &&Column| match &column.place {
-            ColumnOrigin::Value(path) => *path == JsonPath::field(&column.name),
-            place => matches!(place, ColumnOrigin::Key(_)),
+        let is_plain = |(at, column): &(usize, &Column)| {
+            self.definition.field_of(*at).is_some() || matches!(column.place, ColumnOrigin::Key(_))
         };
-        match self.definition.columns.iter().find(|column| !is_plain(column)) {
-            Some(column) => Err(unwritable("insert into", &self.definition, &not_plain(column))),
+        match self.definition.columns.iter().enumerate().find(|column| !is_plain(column)) {
+            Some((_, column)) => Err(unwritable("insert into", &self.definition, &not_plain(column))),
             None => Ok(()),
         }
     }
@@ -153,7 +154,11 @@ impl Table {
         let is_complex = |column: &Column| {
             column.data_type.is_nested() || column.unit.is_some() || matches!(column.pg_type, Some("json" | "jsonb"))
         };
-        if self.definition.format != Format::Json || columns.iter().any(is_complex) {
+        let has_other_field = |at: usize| self.definition.field_of(at).is_some_and(|field| field != columns[at].name);
+        if self.definition.format != Format::Json
+            || columns.iter().any(is_complex)
+            || (0..columns.len()).any(has_other_field)
+        {
             self.verify(rows, &encoded)?;
         }
         Ok(encoded)
@@ -234,6 +239,17 @@ impl Table {
         let message = format!("duplicate key value violates unique constraint \"{}\"", self.constraint_name());
         let detail = format!("Key ({})=({}) already exists.", names.join(", "), values.join(", "));
         RowError::new(row, SqlError::new(sqlstate::UNIQUE_VIOLATION, message).with_detail(detail))
+    }
+
+    /// The detail of an error about a row.
+    pub fn failing_row(&self, rows: &RecordBatch, row: usize) -> String {
+        let shown = |at| match self.text(rows, at, row) {
+            Some(text) if text.len() > SHOWN_BYTES_MAX => {
+                format!("{}...", &text[..text.floor_char_boundary(SHOWN_BYTES_MAX)])
+            }
+            text => text.unwrap_or_else(|| "null".to_owned()),
+        };
+        format!("Failing row contains ({}).", Vec::from_iter((0..rows.num_columns()).map(shown)).join(", "))
     }
 
     /// The records must have ascending offsets from [`UNCOMMITTED_OFFSET`].
@@ -326,7 +342,7 @@ impl Encoded {
         self.headers.get(row).map_or(&[], Vec::as_slice)
     }
 
-    fn record(&self, row: usize) -> Record {
+    pub fn record(&self, row: usize) -> Record {
         Record {
             offset: Offset(UNCOMMITTED_OFFSET.0 + row as i64),
             timestamp: TimestampMs::NONE,

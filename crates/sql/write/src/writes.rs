@@ -51,6 +51,8 @@ pub(crate) struct TopicWrites {
     destinations: KeyMap<Destination>,
     /// Whether a concurrent write to one of the keys is a conflict. After a truncation, any write is one.
     pub is_contested: bool,
+    /// Whether the transaction has validated a constraint for the stored rows. Any concurrent write is then a conflict.
+    pub is_validated: bool,
 }
 
 /// What precedes the records of the transaction.
@@ -99,6 +101,17 @@ impl Writes {
         self.begin(topic, if is_new { Start::Created } else { Start::Truncated });
         self.open(table)?.is_contested = has_snapshot;
         Ok(())
+    }
+
+    /// Makes the commit fail if `topic` has a record after the snapshot.
+    pub fn require_unchanged(&mut self, topic: &Arc<Topic>) {
+        if self.of_topic(topic.name.as_str()).is_none() {
+            self.begin(Arc::clone(topic), Start::Existing);
+        }
+        if let Some(writes) = self.topics.iter_mut().rfind(|writes| writes.topic.name == topic.name) {
+            writes.is_contested = true;
+            writes.is_validated = true;
+        }
     }
 
     /// Appends the given `rows` of `records`. `destinations` is empty, or comes from [`Self::destinations`] for these rows.
@@ -275,6 +288,7 @@ impl Writes {
             keys: KeyMap::default(),
             destinations: KeyMap::default(),
             is_contested: false,
+            is_validated: false,
         });
     }
 }

@@ -35,6 +35,11 @@ daybook_ipc::requests! {
     /// `statement` defines a sink in the configuration file.
     DeclareSink fn declare_sink(statement: String, since: Lsn) -> Result<(), SqlError> =
         child.runtime.block_on(child.runtime.spawn(sinks::declare(child.sql.clone(), statement, since)))?;
+    /// Answers with the index of the first record that violates a constraint.
+    CheckBatch fn check_batch(topic: String, batch: Bytes) -> Result<Option<(usize, SqlError)>, SqlError> = {
+        let sql = child.sql.clone();
+        child.runtime.block_on(child.runtime.spawn(async move { sql.check_batch(&topic, &batch).await }))?
+    };
     PlanErasure fn plan_erasure(request: ErasureRequest) -> Result<ErasurePlan, String> = child.plan_erasure(request)?;
 
     /// The first page is empty. It is sent once the checkpoints are fixed.

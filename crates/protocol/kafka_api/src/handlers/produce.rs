@@ -24,6 +24,7 @@ use daybook_types::{Lsn, PartitionId, TimestampMs, TransactionalId};
 use crate::answer::Answer;
 use crate::broker::{Broker, Caller, Endpoint};
 use crate::cluster::{LeaderHints, can_lead_behind, check_leads, leading};
+use crate::constraints::InvalidRecord;
 use crate::error_code::{self, ErrorCode};
 use crate::frame::Head;
 use crate::handlers::RequestError;
@@ -182,6 +183,9 @@ async fn check_request(
 
                 let batch = checker.check(shard, &catalog, topic, data.records.clone(), caller, now).await?;
                 let transaction = transaction_of(&batch, transactional_id.as_ref(), caller.version)?;
+                if topic.settings.validates_constraints {
+                    check_constraints(broker, topic.name.as_str(), &batch).await?;
+                }
                 waiting.add(route, partition, batch, transaction, replicas);
                 Ok(route)
             };
@@ -190,6 +194,21 @@ async fn check_request(
         waiting.topics.push(TopicSlots { topic: named, partitions });
     }
     waiting
+}
+
+async fn check_constraints(broker: &Broker, topic: &str, batch: &CheckedBatch) -> Result<(), Refusal> {
+    let checked = match broker.constraints.get() {
+        Some(checker) => checker.check(topic.to_owned(), batch.batch.clone()).await,
+        None => Err("this server does not run SQL".to_owned()),
+    };
+
+    // Producers retry after this error, and keep their sequence numbers.
+    let unchecked =
+        |cause| Refusal::new(ErrorCode::NotEnoughReplicas, format!("cannot check the constraints: {cause}"));
+    let Some(InvalidRecord { index, reason }) = checked.map_err(unchecked)? else { return Ok(()) };
+
+    let message = format!("record {index} of the batch is refused: {reason}");
+    Err(Refusal { records: Vec::from_iter(i32::try_from(index)), ..Refusal::new(ErrorCode::InvalidRecord, message) })
 }
 
 fn transaction_of(

@@ -7,7 +7,16 @@ use daybook_text::SqlError;
 use crate::definition::{Column, ColumnOrigin, Envelope, Format, TableDefinition};
 use crate::reader::payload_of;
 
+/// The log stores this many counters for a definition.
+const IDENTITY_COLUMNS_MAX: usize = 64;
+
 pub(super) fn check(mut definition: TableDefinition) -> Result<TableDefinition, SqlError> {
+    if definition.columns.is_empty() {
+        return Err(SqlError::syntax("a table must have a column"));
+    }
+    if definition.columns.iter().filter(|column| column.identity.is_some()).count() > IDENTITY_COLUMNS_MAX {
+        return Err(SqlError::syntax(format!("a table can have at most {IDENTITY_COLUMNS_MAX} identity columns")));
+    }
     if definition.envelope == Envelope::Append && !definition.primary_key.is_empty() {
         let error = SqlError::syntax("an append-only table cannot have a PRIMARY KEY");
         return Err(error.with_hint("Use ENVELOPE UPSERT to keep the last row of each key."));

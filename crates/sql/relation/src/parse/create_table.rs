@@ -3,6 +3,8 @@
 //! The server completes some statements, for example with inferred columns, and `ALTER TABLE` changes them. Both set one
 //! part and print the statement from its parts, so that the others keep their layout and their comments.
 
+use std::ops::Range;
+
 use daybook_format::RegistryFormat;
 use daybook_text::{Scope, SqlError, TokenCursor, quote_identifier, stored_name, written_name};
 
@@ -16,7 +18,7 @@ pub struct CreateTable {
     /// If the statement has no list of columns, this has no columns and is not validated.
     pub definition: TableDefinition,
     text: String,
-    parts: Parts,
+    pub(super) parts: Parts,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -32,6 +34,7 @@ pub(super) struct Parts {
     pub options: Option<String>,
     /// The formats, each with the part of the record that it describes, and the envelope.
     pub clauses: Vec<(Option<Part>, String)>,
+    pub layout: Layout,
     /// Its text is among the clauses.
     pub on_commit: Option<OnCommit>,
 }
@@ -42,6 +45,34 @@ pub enum OnCommit {
     PreserveRows,
     DeleteRows,
     Drop,
+}
+
+/// Where the list of columns has its parts, in bytes of the whole statement.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Layout {
+    /// What the commas separate.
+    pub items: Vec<Range<usize>>,
+    /// In the order of the definition.
+    pub columns: Vec<ColumnLayout>,
+    pub checks: Vec<CheckLayout>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct ColumnLayout {
+    /// An index into [`Layout::items`].
+    pub item: usize,
+    /// Its clauses `NULL` and `NOT NULL`.
+    pub nulls: Vec<Range<usize>>,
+    /// Whether it has a clause `PATH` or `FROM`.
+    pub has_place: bool,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct CheckLayout {
+    pub bytes: Range<usize>,
+    /// `None` if it is a part of a column.
+    pub item: Option<usize>,
+    pub is_named: bool,
 }
 
 impl CreateTable {
@@ -79,9 +110,9 @@ impl CreateTable {
         self.with_parts(&Parts { name: written_name(name), ..self.parts.clone() })
     }
 
-    /// `column` is the definition of one more column. The caller must check that it has changed nothing else.
-    pub fn with_column(&self, column: &str) -> Result<Self, SqlError> {
-        let columns = self.parts.columns.as_ref().map(|columns| format!("{columns}, {column}"));
+    /// `item` is one more column or constraint.
+    pub(super) fn with_item(&self, item: &str) -> Result<Self, SqlError> {
+        let columns = self.parts.columns.as_ref().map(|columns| format!("{columns}, {item}"));
         self.with_parts(&Parts { columns, ..self.parts.clone() })
     }
 
@@ -118,9 +149,13 @@ impl CreateTable {
         self.with_parts(&parts)
     }
 
-    /// The result is parsed from its text, so that it means what it will mean after it is stored.
     fn with_parts(&self, parts: &Parts) -> Result<Self, SqlError> {
-        let mut new = Self::parse(&parts.printed()).map_err(without_position)?;
+        self.with_text(&parts.printed())
+    }
+
+    /// The result is parsed from its text, so that it means what it will mean after it is stored.
+    pub(super) fn with_text(&self, text: &str) -> Result<Self, SqlError> {
+        let mut new = Self::parse(text).map_err(without_position)?;
         new.definition.created = self.definition.created;
         new.definition.scope = self.definition.scope.clone();
         Ok(new)

@@ -1,4 +1,4 @@
-//! The clauses for tables that SQL writes to: the options of the topic, defaults and constraints.
+//! The clauses for tables that SQL writes to: the options of the topic, and defaults.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +10,8 @@ use crate::definition::OwnTopic;
 const PARTITIONS_MAX: i32 = 1000;
 /// Leaves room for a number within the limit of Kafka.
 const DERIVED_NAME_BYTES_MAX: usize = 240;
-const AFTER_DEFAULT: [&str; 10] =
-    ["NOT", "NULL", "PRIMARY", "CONSTRAINT", "CHECK", "UNIQUE", "REFERENCES", "FROM", "PATH", "UNIT"];
+const AFTER_DEFAULT: [&str; 11] =
+    ["NOT", "NULL", "PRIMARY", "CONSTRAINT", "CHECK", "UNIQUE", "REFERENCES", "FROM", "PATH", "UNIT", "GENERATED"];
 
 /// Reads the optional `WITH (…)`, and returns the name of the topic too.
 pub(super) fn read(cursor: &mut TokenCursor<'_>, table: &str) -> Result<(String, Option<Box<OwnTopic>>), SqlError> {
@@ -60,30 +60,4 @@ pub(super) fn default(cursor: &mut TokenCursor<'_>) -> Result<String, SqlError> 
         end = cursor.advance().map(|word| word.end);
     }
     Ok(cursor.text[start..end.ok_or_else(|| cursor.unexpected("an expression"))?].to_owned())
-}
-
-/// Skips the name of a constraint in the list of columns, and refuses the kinds that are not enforced.
-pub(super) fn table_constraint(cursor: &mut TokenCursor<'_>) -> Result<(), SqlError> {
-    // These words are also valid names of columns.
-    let mut kind = cursor.clone();
-    if kind.accept(&["CONSTRAINT"]) {
-        kind.advance();
-    }
-
-    let is_known =
-        kind.accept_any(&["CHECK", "UNIQUE"]) || kind.accept_any(&["PRIMARY", "FOREIGN"]) && kind.accept(&["KEY"]);
-    if is_known && kind.accept_token(&Token::LParen) { column_constraint(cursor) } else { Ok(()) }
-}
-
-/// The same after the type of a column.
-pub(super) fn column_constraint(cursor: &mut TokenCursor<'_>) -> Result<(), SqlError> {
-    if cursor.accept(&["CONSTRAINT"]) {
-        cursor.identifier()?;
-    }
-
-    let kinds = ["CHECK", "UNIQUE", "REFERENCES", "FOREIGN", "GENERATED"];
-    let Some(kind) = kinds.into_iter().find(|kind| cursor.sees(&[kind])) else { return Ok(()) };
-    Err(SqlError::unsupported(format!("{kind} is not supported in CREATE TABLE"))
-        .with_hint("a table can have NOT NULL, DEFAULT and a PRIMARY KEY")
-        .at(cursor.position()))
 }

@@ -125,8 +125,6 @@ pub(super) fn column_type(sql: &SqlType) -> Result<(DataType, Option<&'static st
                 "float4" => plain(DataType::Float32),
                 "float8" => plain(DataType::Float64),
                 "timestamptz" => timestamp(Some("UTC")),
-                "serial" | "smallserial" | "bigserial" => Err(SqlError::unsupported("sequences are not supported")
-                    .with_hint("use uuid DEFAULT gen_random_uuid(), or let the client choose the key")),
                 _ => Err(unknown(sql)),
             }
         }

@@ -6,6 +6,7 @@ use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::catalog::TableProvider;
 use datafusion::scalar::ScalarValue;
 use daybook_query::{PG_TYPE_KEY, SqlError};
+use daybook_relation::Generation;
 
 use super::relations::{RelationInfo, default_of, modifier_of};
 use super::system_table::{Row, SystemTable, integer, text, texts};
@@ -17,7 +18,7 @@ const DATABASE: &str = "daybook";
 const TEXT_BYTES_MAX: i32 = 1 << 30;
 
 /// Relations that are always empty.
-const EMPTY: [(&str, &[&str]); 9] = [
+const EMPTY: [(&str, &[&str]); 7] = [
     (
         "referential_constraints",
         &[
@@ -32,19 +33,6 @@ const EMPTY: [(&str, &[&str]); 9] = [
             "delete_rule",
         ],
     ),
-    (
-        "constraint_column_usage",
-        &[
-            "table_catalog",
-            "table_schema",
-            "table_name",
-            "column_name",
-            "constraint_catalog",
-            "constraint_schema",
-            "constraint_name",
-        ],
-    ),
-    ("check_constraints", &["constraint_catalog", "constraint_schema", "constraint_name", "check_clause"]),
     (
         "routines",
         &[
@@ -100,6 +88,8 @@ pub(super) fn table(names: &SessionNames, name: &str) -> Result<Option<Arc<dyn T
         "role_table_grants" => Arc::new(super::grants::table_privileges(names, false)),
         "schemata" => Arc::new(schemata(names)),
         "table_constraints" => Arc::new(table_constraints(names)),
+        "check_constraints" => Arc::new(check_constraints(names)),
+        "constraint_column_usage" => Arc::new(constraint_column_usage(names)),
         "key_column_usage" => Arc::new(key_column_usage(names)),
         _ => match EMPTY.iter().find(|(known, _)| *known == name) {
             Some((_, columns)) => Arc::new(SystemTable::empty(columns.iter().map(|name| text(name)).collect())),
@@ -173,6 +163,8 @@ fn columns(names: &SessionNames) -> SystemTable {
         text("domain_name"),
         text("is_identity"),
         text("identity_generation"),
+        text("identity_start"),
+        text("identity_increment"),
         text("is_generated"),
         text("generation_expression"),
         text("is_updatable"),
@@ -189,6 +181,7 @@ fn columns(names: &SessionNames) -> SystemTable {
 
 fn column_row(relation: &RelationInfo, at: usize, field: &Field) -> Row {
     let (data_type, udt) = type_names(field);
+    let identity = relation.identity(at);
     let number = |value: Option<i32>| ScalarValue::Int32(value);
     let (precision, radix, scale) = match field.data_type() {
         DataType::Int16 => (Some(16), Some(2), Some(0)),
@@ -236,8 +229,11 @@ fn column_row(relation: &RelationInfo, at: usize, field: &Field) -> Row {
         texts(udt),
         none(),
         none(),
-        texts("NO"),
-        none(),
+        texts(if identity.is_some() { "YES" } else { "NO" }),
+        identity
+            .map_or_else(none, |own| texts(if own.generation == Generation::Always { "ALWAYS" } else { "BY DEFAULT" })),
+        identity.map_or_else(none, |own| texts(own.start.to_string())),
+        identity.map_or_else(none, |own| texts(own.increment.to_string())),
         texts("NEVER"),
         none(),
         texts("NO"),
@@ -350,16 +346,15 @@ fn table_constraints(names: &SessionNames) -> SystemTable {
     ];
     let relations = relations(names);
     SystemTable::new(fields.iter().map(|name| text(name)).collect(), move || {
-        let keyed = relations.iter().filter(|relation| !relation.key.is_empty());
-        let rows = keyed.map(|relation| {
+        let rows = relations.iter().flat_map(constraints).map(|Constraint { relation, name, kind, .. }| {
             vec![
                 texts(DATABASE),
                 texts(&relation.schema_name),
-                texts(format!("{}_pkey", relation.name)),
+                texts(name),
                 texts(DATABASE),
                 texts(&relation.schema_name),
                 texts(relation.name.clone()),
-                texts("PRIMARY KEY"),
+                texts(kind),
                 texts("NO"),
                 texts("NO"),
                 texts("YES"),
@@ -367,6 +362,68 @@ fn table_constraints(names: &SessionNames) -> SystemTable {
         });
         Ok(rows.collect())
     })
+}
+
+fn check_constraints(names: &SessionNames) -> SystemTable {
+    let fields = ["constraint_catalog", "constraint_schema", "constraint_name", "check_clause"];
+    let relations = relations(names);
+    SystemTable::new(fields.iter().map(|name| text(name)).collect(), move || {
+        let mut rows = Vec::new();
+        for relation in &relations {
+            for check in relation.checks() {
+                let clause = format!("({})", check.expression);
+                rows.push(vec![texts(DATABASE), texts(&relation.schema_name), texts(&check.name), texts(clause)]);
+            }
+        }
+        Ok(rows)
+    })
+}
+
+fn constraint_column_usage(names: &SessionNames) -> SystemTable {
+    let fields = [
+        "table_catalog",
+        "table_schema",
+        "table_name",
+        "column_name",
+        "constraint_catalog",
+        "constraint_schema",
+        "constraint_name",
+    ];
+    let relations = relations(names);
+    SystemTable::new(fields.iter().map(|name| text(name)).collect(), move || {
+        let mut rows = Vec::new();
+        for Constraint { relation, name, columns, .. } in relations.iter().flat_map(constraints) {
+            for column in &columns {
+                let schema = relation.schema_name.as_str();
+                rows.push([DATABASE, schema, &relation.name, column, DATABASE, schema, &name].map(texts).to_vec());
+            }
+        }
+        Ok(rows)
+    })
+}
+
+struct Constraint<'a> {
+    relation: &'a RelationInfo,
+    name: String,
+    kind: &'static str,
+    columns: Vec<String>,
+}
+
+fn constraints(relation: &RelationInfo) -> Vec<Constraint<'_>> {
+    let key = (!relation.key.is_empty()).then(|| {
+        let columns = relation.key.iter().filter_map(|at| Some(relation.columns.fields().get(*at)?.name().clone()));
+        Constraint {
+            relation,
+            name: format!("{}_pkey", relation.name),
+            kind: "PRIMARY KEY",
+            columns: columns.collect(),
+        }
+    });
+    let checks = relation.checks().iter().map(|check| {
+        let columns = crate::checks::columns_of(check).into_iter().collect();
+        Constraint { relation, name: check.name.clone(), kind: "CHECK", columns }
+    });
+    key.into_iter().chain(checks).collect()
 }
 
 fn key_column_usage(names: &SessionNames) -> SystemTable {

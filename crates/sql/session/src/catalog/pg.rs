@@ -2,6 +2,7 @@
 
 mod activity;
 mod attribute;
+mod checks;
 mod class;
 mod cursors;
 pub(crate) mod description;
@@ -19,8 +20,9 @@ use daybook_query::SqlError;
 
 use crate::names::SessionNames;
 
+pub(crate) use checks::check_definition;
 pub(crate) use empty_queries::{fill, nothing};
-pub(crate) use oids::{Oids, pg_type, schema_oid};
+pub(crate) use oids::{Oids, hashed, pg_type, schema_oid};
 pub(crate) use roles::{OWNER_NAME, Roles};
 pub(crate) use types::{type_name, type_oid};
 

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::{Field, Schema, SchemaRef};
 use daybook_auth::{Operation, Resource};
 use daybook_query::{Named, Names, QueryContext, SqlError};
-use daybook_relation::Column;
+use daybook_relation::{Check, Column, ColumnIdentity, Generation, Relation};
 use daybook_shards::DefinitionKind;
 use daybook_sql_catalog::CatalogItem;
-use daybook_text::{PUBLIC, SYSTEM_SCHEMAS, stored_name};
+use daybook_text::{PUBLIC, SYSTEM_SCHEMAS, quoted, stored_name};
 
 use super::{DAYBOOK, daybook_schema};
 use crate::internal_relations::is_internal;
@@ -39,6 +39,23 @@ pub(crate) struct RelationInfo {
     pub key: Vec<usize>,
     /// The SELECT of a view.
     pub select: Option<String>,
+    /// The declaration of a table.
+    pub declared: Option<Arc<Relation>>,
+}
+
+impl RelationInfo {
+    pub fn checks(&self) -> &[Check] {
+        match self.declared.as_deref() {
+            Some(Relation::Table { definition, .. }) => &definition.checks,
+            _ => &[],
+        }
+    }
+
+    /// For the column with this index. A serial column is not an identity column.
+    pub fn identity(&self, at: usize) -> Option<ColumnIdentity> {
+        let Relation::Table { definition, .. } = self.declared.as_deref()? else { return None };
+        definition.columns.get(at)?.identity.filter(|identity| identity.generation != Generation::Serial)
+    }
 }
 
 /// The relations that users have defined, and those of `daybook`. A relation whose columns cannot be determined (its underlying
@@ -54,6 +71,7 @@ pub(crate) fn relations(names: &SessionNames) -> Vec<RelationInfo> {
         columns: daybook_schema(names, name).ok().flatten().unwrap_or_else(|| Arc::new(Schema::empty())),
         key: vec![],
         select: None,
+        declared: None,
     });
     of_users.chain(daybook).collect()
 }
@@ -66,7 +84,7 @@ pub(crate) fn relation(names: &SessionNames, schema: Option<&str>, name: &str) -
         None => match names.system(schema, name)? {
             Some((schema_name, Named::Table(table))) => {
                 let (name, kind, columns) = (name.to_owned(), RelationKind::System, table.schema());
-                Some(RelationInfo { schema_name, name, kind, columns, key: vec![], select: None })
+                Some(RelationInfo { schema_name, name, kind, columns, key: vec![], select: None, declared: None })
             }
             _ => None,
         },
@@ -125,7 +143,8 @@ fn defined(names: &SessionNames, definition: &CatalogItem) -> Option<RelationInf
     };
     let columns = columns(names, definition).unwrap_or_else(|_| Arc::new(Schema::empty()));
     let (schema, name) = names.definitions.split_name(&definition.name);
-    Some(RelationInfo { schema_name: schema.to_owned(), name: name.to_owned(), kind, columns, key, select })
+    let declared = (kind == RelationKind::Table).then(|| definition.relation().ok().cloned()).flatten();
+    Some(RelationInfo { schema_name: schema.to_owned(), name: name.to_owned(), kind, columns, key, select, declared })
 }
 
 fn columns(names: &SessionNames, definition: &CatalogItem) -> Result<SchemaRef, SqlError> {
@@ -144,12 +163,19 @@ fn columns(names: &SessionNames, definition: &CatalogItem) -> Result<SchemaRef, 
     }
 
     let table = definition.table()?;
-    let fields = schema.fields().iter().zip(&table.columns).map(|(field, column)| with_declaration(field, column));
+    let name = names.definitions.split_name(&definition.name);
+    let fields =
+        schema.fields().iter().zip(&table.columns).map(|(field, column)| with_declaration(field, column, name));
     Ok(Arc::new(Schema::new(Vec::from_iter(fields))))
 }
 
-fn with_declaration(field: &Field, column: &Column) -> Field {
+fn with_declaration(field: &Field, column: &Column, (schema, table): (&str, &str)) -> Field {
     let mut metadata = field.metadata().clone();
+    if column.identity.is_some_and(|identity| identity.generation == Generation::Serial) {
+        let prefix = if schema == PUBLIC { String::new() } else { format!("{}.", quoted(schema)) };
+        let sequence = prefix + &quoted(&format!("{table}_{}_seq", column.name));
+        metadata.insert(DEFAULT_KEY.to_owned(), format!("nextval('{}'::regclass)", sequence.replace('\'', "''")));
+    }
     if let Some(default) = column.default.as_ref().filter(|default| !default.eq_ignore_ascii_case("null")) {
         metadata.insert(DEFAULT_KEY.to_owned(), default.clone());
     }

@@ -1,4 +1,4 @@
-//! ALTER, CREATE INDEX and DROP INDEX. None of them rebuilds a view.
+//! ALTER, CREATE INDEX and DROP INDEX. The changes of columns and constraints are in `write/alter_table.rs`.
 
 use daybook_auth::{Operation, Resource};
 use daybook_command::DefinitionKind;
@@ -9,10 +9,11 @@ use daybook_text::sqlstate;
 use super::define::refuse_relation_name;
 use super::done;
 use super::pending::Change;
+use super::write::Work;
 use crate::Answer;
 use crate::define_error::refusal;
 use crate::session::Session;
-use crate::statement::{Alter, AlterAction};
+use crate::statement::{Alter, AlterAction, TableAction};
 
 impl Session {
     pub(super) async fn alter_relation(&mut self, alter: &Alter) -> Result<Answer, SqlError> {
@@ -37,8 +38,9 @@ impl Session {
                     let message = format!("column \"{column}\" of table \"{name}\" already exists");
                     return skip_if(if_not_exists, tag, SqlError::new(sqlstate::DUPLICATE_COLUMN, message));
                 }
-                Change::AddColumn { name, definition }
+                return Box::pin(self.write(Work::AlterTable(&name, &[TableAction::AddColumn(definition)]))).await;
             }
+            AlterAction::Table(actions) => return Box::pin(self.write(Work::AlterTable(&name, &actions))).await,
             AlterAction::CreateIndex { if_not_exists, index, columns } => {
                 // Tools such as pandas create indexes on the tables that they write.
                 if found.own_topic().is_some() {
@@ -84,7 +86,7 @@ impl Session {
         let Some(found) = self.named_definition(name) else { return Ok(()) };
         match action {
             // A new column shows more of the topic and of its schemas, and a changelog topic shows the view.
-            AlterAction::AddColumn { .. } if found.kind == DefinitionKind::Table => {
+            AlterAction::AddColumn { .. } | AlterAction::Table(_) if found.kind == DefinitionKind::Table => {
                 let table = found.table()?;
                 table.subjects().iter().try_for_each(|subject| self.privileges.authorize_schemas(subject))?;
                 if found.own_topic().is_some() && self.privileges.identity.owns(&found) {

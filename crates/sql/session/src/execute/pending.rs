@@ -20,6 +20,7 @@ use super::write::RowChanges;
 use crate::TransactionState;
 use crate::define_error::refusal;
 use crate::privileges::Basis;
+use crate::sequences::Counter;
 use crate::session::Session;
 use crate::temporary::definitions_after_commit;
 
@@ -43,6 +44,12 @@ pub(crate) enum Change {
     AddColumn {
         name: String,
         definition: String,
+    },
+    /// See `Draft::alter_table`.
+    AlterTable {
+        name: String,
+        statement: String,
+        rebuilds_views: bool,
     },
     SetOptions {
         name: String,
@@ -76,6 +83,9 @@ impl Change {
             Self::DropAll(drops) => drops.iter().try_for_each(|each| draft.remove(each.clone()).map(|_| ()))?,
             Self::Rename { name, to } => draft.rename(name, to)?,
             Self::AddColumn { name, definition } => draft.add_column(name, definition)?,
+            Self::AlterTable { name, statement, rebuilds_views } => {
+                draft.alter_table(name, statement, *rebuilds_views)?
+            }
             Self::SetOptions { name, options } => draft.set_options(name, options)?,
             Self::CreateIndex { name, index, columns } => draft.create_index(name, index, columns)?,
             Self::Truncate { name } => draft.truncate(name)?,
@@ -225,14 +235,38 @@ impl Session {
         }
 
         self.check_temporary_definitions(draft.definitions())?;
+        self.follow_sequences(&change, draft.definitions());
         self.transaction.pending.push(Pending { change, draft, allows_data_loss: self.settings.allows_data_loss() });
         self.publish_pending();
         Ok(Ok(dropped))
     }
 
+    fn follow_sequences(&self, change: &Change, after: &SqlCatalog) {
+        let (mut sequences, earlier) = (self.at.sequences.lock(), self.transaction.pending.len());
+        match change {
+            Change::Create(create) => {
+                after.get(&create.name).into_iter().for_each(|new| sequences.begin_table(new, earlier))
+            }
+            Change::Annotate(changes) => changes.iter().for_each(|change| sequences.follow(change, after, earlier)),
+            _ => {}
+        }
+    }
+
+    /// Adds the counters that only the transaction has to its changes. Returns those of temporary tables, if it has any.
+    pub(super) fn defer_counters(&mut self) -> Result<Option<Vec<Counter>>, SqlError> {
+        let definitions = self.definitions();
+        let Some((changes, temporary)) = self.at.sequences.lock().at_commit(&definitions) else { return Ok(None) };
+        if let Some(last) = self.transaction.pending.last_mut() {
+            let annotated = changes.into_iter().try_for_each(|change| last.draft.annotate(change));
+            annotated.map_err(|error| self.draft_error(error))?;
+        }
+        Ok(Some(temporary))
+    }
+
     /// Removes and returns all but the first `kept` changes.
     pub(super) fn take_pending(&mut self, kept: usize) -> Vec<Pending> {
         let taken = self.transaction.pending.split_off(kept);
+        self.at.sequences.lock().roll_back(kept);
         self.publish_pending();
         taken
     }
@@ -379,6 +413,7 @@ impl Session {
                 }
                 Change::Alter(AlterDefinition { name, .. })
                 | Change::AddColumn { name, .. }
+                | Change::AlterTable { name, .. }
                 | Change::SetOptions { name, .. }
                 | Change::CreateIndex { name, .. }
                 | Change::DropIndex { name, .. } => authorize(Operation::Alter, name)?,

@@ -65,6 +65,7 @@ impl Session {
                 self.prepared.clear();
                 self.cursors.clear();
                 self.remove_temporary();
+                *self.at.sequences.lock() = Default::default();
                 Ok(done("DISCARD ALL"))
             }
         }

@@ -1,8 +1,11 @@
 //! Statements that write rows (`docs/writing.md`). Each runs in a transaction, which is implicit unless BEGIN came first.
 
+mod alter_table;
 mod commit;
+mod constraints;
 mod copy_in;
 mod create_table;
+mod drop_column;
 mod like;
 mod plan;
 mod reads;
@@ -29,8 +32,8 @@ use crate::define_error::refusal;
 use crate::names::Uses;
 use crate::position::{WaitLimit, find};
 use crate::session::{Session, Transaction};
-use crate::statement::write::{Modification, TableName, Write, WriteAction};
-use crate::statement::{Modes, NewTable};
+use crate::statement::write::{Modification, TableName, Truncate, Write, WriteAction};
+use crate::statement::{Modes, NewTable, TableAction};
 use crate::{Answer, SqlError, TransactionState};
 
 /// The longest pause before a statement runs again after a conflict.
@@ -39,7 +42,9 @@ const BACKOFF_MS_MAX: u64 = 32;
 #[derive(Clone, Copy)]
 pub(super) enum Work<'a> {
     Rows(&'a Write, &'a [ScalarValue]),
-    Truncate(&'a [TableName]),
+    Truncate(&'a Truncate),
+    /// With the name of the table.
+    AlterTable(&'a str, &'a [TableAction]),
     /// With the text of the statement.
     CreateTable(&'a str, &'a NewTable),
 }
@@ -70,11 +75,21 @@ impl Session {
     }
 
     async fn write_once(&mut self, work: Work<'_>) -> Result<Answer, SqlError> {
-        self.begin_write()?;
+        if !matches!(work, Work::AlterTable(..)) {
+            self.refuse_serializable()?;
+        }
+        self.begin_write();
         self.begin_reads();
         let answer = match work {
             Work::Rows(write, parameters) => self.write_rows(write, parameters).await?.into_answer(),
-            Work::Truncate(names) => self.truncate(names).await?,
+            Work::Truncate(Truncate { tables, restarts_identity }) => {
+                let answer = self.truncate(tables).await?;
+                if *restarts_identity {
+                    self.restart_all(tables).await?;
+                }
+                answer
+            }
+            Work::AlterTable(name, actions) => Box::pin(self.alter_table(name, actions)).await?,
             Work::CreateTable(text, table) => self.create_table_and_topic(text, table).await?,
         };
 
@@ -84,14 +99,11 @@ impl Session {
         Ok(answer)
     }
 
-    fn begin_write(&mut self) -> Result<(), SqlError> {
-        self.refuse_serializable()?;
-
+    fn begin_write(&mut self) {
         if self.transaction.state == TransactionState::Idle {
             self.begin_implicit(Modes::default());
         }
         self.transaction.now_ms.get_or_insert_with(|| self.shared.shard.record_time().0);
-        Ok(())
     }
 
     pub(super) fn refuse_serializable(&self) -> Result<(), SqlError> {

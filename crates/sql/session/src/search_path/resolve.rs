@@ -36,7 +36,8 @@ impl Session {
         }
 
         let path = self.search_path();
-        let mut table = table.with_name(path.definitions.split_name(name))?;
+        let mut table = table.with_name(path.definitions.split_name(name))?.with_named_checks()?;
+        self.check_declaration(&table.definition)?;
 
         // An invalid default is reported when it is planned.
         let defaults =

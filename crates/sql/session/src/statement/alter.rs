@@ -6,6 +6,8 @@ use daybook_command::DefinitionKind;
 use daybook_query::{SqlError, view_options};
 use daybook_text::{QualifiedName, Token, TokenCursor, sqlstate, stored_name};
 
+use super::TableAction;
+
 /// As in PostgreSQL.
 const INDEX_COLUMNS_MAX: usize = 32;
 
@@ -33,6 +35,7 @@ pub(crate) enum AlterAction {
         column: String,
         definition: String,
     },
+    Table(Vec<TableAction>),
     /// `None` removes an option.
     SetOptions(BTreeMap<String, Option<String>>),
     CreateIndex {
@@ -55,7 +58,9 @@ impl Alter {
             return Err(unsupported(&words));
         };
 
-        let (if_exists, written_name) = (words.accept(&["IF", "EXISTS"]), words.name()?);
+        let if_exists = words.accept(&["IF", "EXISTS"]);
+        words.accept(&["ONLY"]);
+        let written_name = words.name()?;
         let (action, new_schema) = if words.accept(&["SET", "SCHEMA"]) {
             let (byte, schema) = (words.byte(), words.identifier()?);
             words.expect_end()?;
@@ -103,6 +108,9 @@ pub(crate) fn drop_index(mut words: TokenCursor<'_>) -> Result<super::Kind, SqlE
 }
 
 fn action(mut words: TokenCursor<'_>) -> Result<AlterAction, SqlError> {
+    if TableAction::is_next(&words) {
+        return TableAction::parse_all(words).map(AlterAction::Table);
+    }
     if words.accept(&["ADD"]) {
         words.accept(&["COLUMN"]);
         let if_not_exists = words.accept(&["IF", "NOT", "EXISTS"]);
@@ -142,7 +150,8 @@ fn identifiers(words: &mut TokenCursor<'_>) -> Result<Vec<String>, SqlError> {
 fn unsupported(words: &TokenCursor<'_>) -> SqlError {
     SqlError::unsupported("this form of ALTER is not supported")
         .with_hint(
-            "use RENAME TO, SET SCHEMA, ADD COLUMN or SET (option = value), or change a view with CREATE OR REPLACE",
+            "use RENAME TO, SET SCHEMA, SET (option = value), or ADD, ALTER or DROP for a column or a constraint; \
+             change a view with CREATE OR REPLACE",
         )
         .at_byte(words.text, words.byte())
 }

@@ -22,6 +22,7 @@ pub(crate) struct Write {
     pub table: TableName,
     pub alias: String,
     pub action: WriteAction,
+    pub overriding: Option<Overriding>,
     pub returning: Option<Vec<SelectItem>>,
     /// Whether it deletes the rows of a table with a key for TRUNCATE.
     pub is_truncate: bool,
@@ -35,6 +36,19 @@ pub(crate) struct Write {
 pub(crate) enum WriteAction {
     Insert { columns: Option<Vec<String>>, source: InsertSource, conflict: OnConflict },
     Modify(Modification),
+}
+
+/// Which value of an identity column an insert ignores.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Overriding {
+    System,
+    User,
+}
+
+#[derive(Debug)]
+pub(crate) struct Truncate {
+    pub tables: Vec<TableName>,
+    pub restarts_identity: bool,
 }
 
 #[derive(Debug)]
@@ -98,6 +112,7 @@ impl Write {
             table,
             alias,
             action,
+            overriding: None,
             returning: None,
             is_truncate: false,
             parameters: Vec::new(),
@@ -129,15 +144,16 @@ impl Write {
         let has_alias = words.accept(&["AS"]) || verb != "insert" && !is_clause;
         let alias = if has_alias { words.identifier()? } else { table.1.clone() };
 
+        let mut overriding = None;
         let action = match &*verb {
-            "insert" => insert(&mut words)?,
+            "insert" => insert(&mut words, &mut overriding)?,
             "update" => WriteAction::Modify(update(&mut words)?),
             _ => WriteAction::Modify(modification(&mut words, Vec::new(), "USING")?),
         };
         let returning = clause(&mut words, "RETURNING", &[&["FROM"]]);
         let returning = returning.map(|list| parsed(&words, list, parse_select_list)).transpose()?;
         words.expect_end()?;
-        Ok(Self { with, alias, returning, parameters, ..Self::new(table, action) })
+        Ok(Self { with, alias, overriding, returning, parameters, ..Self::new(table, action) })
     }
 }
 
@@ -191,18 +207,18 @@ fn constant(text: &str, mut tokens: &[SpannedToken]) -> Option<(Form, Option<Box
     words.is_end().then_some((form, cast))
 }
 
-/// `TRUNCATE [TABLE] names`. The other clauses concern sequences and foreign keys, which do not exist.
-pub(super) fn truncate(mut words: TokenCursor<'_>) -> Result<Vec<TableName>, SqlError> {
+/// `TRUNCATE [TABLE] names [RESTART IDENTITY]`. `CASCADE` concerns foreign keys, which do not exist.
+pub(super) fn truncate(mut words: TokenCursor<'_>) -> Result<Truncate, SqlError> {
     words.expect("TRUNCATE")?;
     words.accept(&["TABLE"]);
-    let names = list(&mut words, |words| {
+    let tables = list(&mut words, |words| {
         words.accept(&["ONLY"]);
         words.qualified_name()
     })?;
 
-    let _ = words.accept(&["RESTART", "IDENTITY"]) || words.accept(&["CONTINUE", "IDENTITY"]);
+    let restarts_identity = !words.accept(&["CONTINUE", "IDENTITY"]) && words.accept(&["RESTART", "IDENTITY"]);
     words.accept_any(&["CASCADE", "RESTRICT"]);
-    words.expect_end().map(|()| names)
+    words.expect_end().map(|()| Truncate { tables, restarts_identity })
 }
 
 /// A list of names in parentheses, if one follows.
@@ -224,8 +240,11 @@ pub(super) fn until<'a>(words: &mut TokenCursor<'a>, ends: &[&[&str]]) -> &'a [S
     take(words, |words| ends.iter().any(|end| words.sees(end)))
 }
 
-fn insert(words: &mut TokenCursor<'_>) -> Result<WriteAction, SqlError> {
+fn insert(words: &mut TokenCursor<'_>, overriding: &mut Option<Overriding>) -> Result<WriteAction, SqlError> {
     let columns = column_names(words);
+    let clauses = [("SYSTEM", Overriding::System), ("USER", Overriding::User)];
+    *overriding =
+        clauses.into_iter().find_map(|(whose, which)| words.accept(&["OVERRIDING", whose, "VALUE"]).then_some(which));
     let tokens = until(words, AFTER_SOURCE);
 
     let mut source = TokenCursor::new(words.text, tokens);

@@ -28,6 +28,7 @@ impl Draft {
         let text = old.text_with(create.text(), old.scope());
         let (before, mut after) = (old.table()?, create.definition);
         let added = after.columns.pop();
+        after.checks.truncate(before.checks.len());
         if added.as_ref().is_none_or(|added| !added.nullable || added.default.is_some()) || after != *before {
             let error = SqlError::unsupported(
                 "only a column that allows NULL, has no DEFAULT and is not part of the key can be added",
@@ -40,6 +41,18 @@ impl Draft {
         let plain = self.definitions.users(name).filter(|view| view.kind == DefinitionKind::View);
         let plain = plain.map(|view| view.name.clone()).collect();
         self.refuse_errors(plain, &[sqlstate::AMBIGUOUS_COLUMN, sqlstate::SYNTAX_ERROR, sqlstate::GROUPING_ERROR])
+    }
+
+    /// Gives a table other constraints, or fewer columns. The caller must check that no dependent uses a dropped column.
+    ///
+    /// A materialized view reads the table as it was bound. If the table now takes its rows from other records, set
+    /// `rebuilds_views`.
+    pub fn alter_table(&mut self, name: &str, statement: &str, rebuilds_views: bool) -> Result<(), DraftError> {
+        let old = self.prepare_kind(name, DefinitionKind::Table)?;
+        self.store(&old, old.text_with(statement, old.scope()), old.uses.clone())?;
+
+        self.redefined.extend(rebuilds_views.then(|| name.to_owned()));
+        self.update_valid_dependents()
     }
 
     /// Gives the views of a table without a key new states, because its topic cannot express the removal of a row.

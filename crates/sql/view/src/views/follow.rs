@@ -288,7 +288,12 @@ impl Set {
             None => Role::Current { since: binding.switched.unwrap_or(Lsn(0)), predecessor },
         };
         let origin = binding.origin.as_ref().map(|origin| origin.lsn).unwrap_or_default();
-        Links { definitions: Arc::clone(definitions.stored()), upstreams: upstreams.collect(), indexes, role, origin }
+
+        let inputs = running.planned.iter().flat_map(|planned| planned.inputs.iter().enumerate());
+        let reduced_inputs =
+            inputs.filter_map(|(at, input)| Some((at, reduced(input, binding, definitions)?))).collect();
+        let (definitions, upstreams) = (Arc::clone(definitions.stored()), upstreams.collect());
+        Links { definitions, upstreams, indexes, reduced_inputs, role, origin }
     }
 
     /// A temporary view follows a renamed view. It keeps its link to a dropped one, and stops with that view.
@@ -310,6 +315,19 @@ impl Set {
         let known = reader.links().upstreams.iter().find(|link| Arc::ptr_eq(&link.view, &view)).map(|link| link.since);
         Some(UpstreamLink { name: name.to_owned(), view, since: known.unwrap_or(definitions.get(name)?.altered) })
     }
+}
+
+/// `input` without the values of the columns that its table has lost since the view was bound, if it has lost any.
+fn reduced(input: &Relation, binding: &Binding, definitions: &SqlCatalog) -> Option<Arc<Relation>> {
+    let Relation::Table { definition: bound, .. } = input else { return None };
+    // The binding of a replacement is newer than the log, unless an erasure builds it.
+    if binding.future_name.is_some() && binding.first_origin.is_none() {
+        return None;
+    }
+
+    let current = definitions.get(&binding.inputs.get(&bound.name)?.name)?;
+    let current = current.table().ok().filter(|table| current.captured().is_none() && table.topic == bound.topic)?;
+    Some(Arc::new(Relation::table(bound.without_values_dropped_in(current)?)))
 }
 
 impl Running {

@@ -144,6 +144,7 @@ fn is_inspected(settings: &TopicSettings, header: &BatchHeader) -> bool {
     header.compression() == Compression::None
         || settings.cleanup_compact
         || settings.validates_schemas()
+        || settings.validates_constraints
         || settings.max_decompressed_message_bytes < EXPANDED_BYTES_MAX
         || header.max_timestamp < header.base_timestamp
 }

@@ -2,6 +2,7 @@
 
 use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::scalar::ScalarValue;
+use daybook_relation::{ColumnIdentity, Generation};
 
 use super::oids::{Oids, hashed, int, name, oid, pg_type};
 use crate::catalog::relations::{default_of, relations};
@@ -44,7 +45,7 @@ pub(super) fn pg_attribute(names: &SessionNames) -> SystemTable {
         let rows = relations.iter().flat_map(|relation| {
             let oid = oids.get(relation);
             let columns = relation.columns.fields().iter().enumerate();
-            columns.map(move |(at, field)| row(oid, at, field)).collect::<Vec<_>>()
+            columns.map(move |(at, field)| row(oid, at, field, relation.identity(at))).collect::<Vec<_>>()
         });
         Ok(rows.collect())
     })
@@ -68,7 +69,7 @@ pub(super) fn pg_attrdef(names: &SessionNames) -> SystemTable {
     })
 }
 
-fn row(relation: i32, at: usize, field: &Field) -> Row {
+fn row(relation: i32, at: usize, field: &Field, identity: Option<ColumnIdentity>) -> Row {
     let (type_oid, length, modifier) = pg_type(field);
     let number = i16::try_from(at + 1).unwrap_or(i16::MAX);
     let is_array = matches!(field.data_type(), DataType::List(_));
@@ -91,7 +92,7 @@ fn row(relation: i32, at: usize, field: &Field) -> Row {
         flag(!field.is_nullable()),
         flag(default_of(field).is_some()),
         flag(false),
-        texts(""),
+        texts(identity.map_or("", |identity| if identity.generation == Generation::Always { "a" } else { "d" })),
         texts(""),
         flag(false),
         flag(true),

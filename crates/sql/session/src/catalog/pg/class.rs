@@ -6,6 +6,7 @@ use datafusion::scalar::ScalarValue;
 use daybook_query::{SqlError, to_sql_error};
 use std::sync::Arc;
 
+use super::checks::check_row;
 use super::oids::{Oids, int, key_name, name, oid, schema_oid};
 use super::roles::Roles;
 use crate::catalog::system_table::{Row, SystemTable, boolean, float, integer, list, text, texts};
@@ -87,6 +88,7 @@ fn key_class_row(relation: &RelationInfo, oid: i32, oids: &Oids, roles: &Roles) 
         (13, flag(false)),
         (16, texts("i")),
         (17, ScalarValue::Int16(Some(columns))),
+        (18, ScalarValue::Int16(Some(0))),
         (30, roles.acl(None)),
     ];
     different.into_iter().for_each(|(column, value)| row[column] = value);
@@ -114,7 +116,7 @@ fn class_row(relation: &RelationInfo, oids: &Oids, roles: &Roles) -> Row {
         texts(if relation.schema_name == daybook_text::TEMPORARY { "t" } else { "p" }),
         texts(kind(relation)),
         ScalarValue::Int16(Some(columns)),
-        ScalarValue::Int16(Some(0)),
+        ScalarValue::Int16(i16::try_from(relation.checks().len()).ok()),
         flag(false),
         flag(false),
         flag(false),
@@ -262,7 +264,7 @@ fn key_columns(relation: &RelationInfo) -> Result<ScalarValue, SqlError> {
 }
 
 /// An array.
-fn numbers(values: impl Iterator<Item = i16>) -> Result<ScalarValue, SqlError> {
+pub(super) fn numbers(values: impl Iterator<Item = i16>) -> Result<ScalarValue, SqlError> {
     let mut list = ListBuilder::new(Int16Builder::new());
     values.for_each(|value| list.values().append_value(value));
     list.append(true);
@@ -270,7 +272,7 @@ fn numbers(values: impl Iterator<Item = i16>) -> Result<ScalarValue, SqlError> {
     ScalarValue::try_from_array(&list, 0).map_err(to_sql_error)
 }
 
-/// Primary keys: of tables that declare one, of materialized views that have one.
+/// The primary keys of tables and materialized views, and the `CHECK` constraints of tables.
 pub(super) fn pg_constraint(names: &SessionNames) -> SystemTable {
     let numbers = |name: &str| Field::new_list(name, Field::new_list_field(DataType::Int16, true), true);
     let fields = vec![
@@ -300,11 +302,13 @@ pub(super) fn pg_constraint(names: &SessionNames) -> SystemTable {
     SystemTable::new(fields, move || {
         let oids = Oids::of(&relations);
         let keyed = relations.iter().filter_map(|relation| Some((relation, oids.key_of(relation)?)));
-        keyed.map(|(relation, oid)| constraint_row(relation, oid, oids.get(relation))).collect()
+        let checks = relations.iter().flat_map(|relation| relation.checks().iter().map(move |check| (relation, check)));
+        let checks = checks.map(|(relation, check)| check_row(relation, oids.get(relation), check));
+        keyed.map(|(relation, oid)| constraint_row(relation, oid, oids.get(relation))).chain(checks).collect()
     })
 }
 
-fn constraint_row(relation: &RelationInfo, oid: i32, of: i32) -> Result<Row, SqlError> {
+pub(super) fn constraint_row(relation: &RelationInfo, oid: i32, of: i32) -> Result<Row, SqlError> {
     let key = key_columns(relation)?;
     let none = ScalarValue::try_new_null(&key.data_type()).map_err(to_sql_error)?;
     Ok(vec![

@@ -62,7 +62,7 @@ pub(crate) fn key_name(relation: &RelationInfo) -> String {
 }
 
 /// The FNV-1a hash of the name, mapped to the unreserved OID range.
-pub(super) fn hashed(schema: &str, name: &str) -> u32 {
+pub(crate) fn hashed(schema: &str, name: &str) -> u32 {
     let hash = schema
         .bytes()
         .chain([b'.'])

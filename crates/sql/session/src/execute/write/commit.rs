@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use daybook_auth::{Operation, Resource};
-use daybook_command::{ChangeDefinitions, DropDefinition, Stage};
+use daybook_command::{ChangeDefinitions, DefinitionId, DropDefinition, Stage};
 use daybook_shards::{Cut, DefinitionKind};
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
 use daybook_text::sqlstate;
-use daybook_types::TopicId;
+use daybook_types::{Lsn, TopicId};
 use daybook_view::Draft;
-use daybook_write::{Commit, CommitError, Writes};
+use daybook_write::{Commit, CommitError, Table, Writes};
 
 use crate::SqlError;
 use crate::define_error::{propose, refusal};
@@ -24,6 +24,8 @@ use crate::temporary::Committing;
 pub(crate) struct RowChanges {
     writes: Option<Writes>,
     snapshot: Option<Cut>,
+    /// See `Transaction::written_tables`.
+    tables: Vec<(DefinitionId, Arc<Table>)>,
     created: BTreeSet<String>,
     deleted: Vec<(String, TopicId)>,
 }
@@ -74,15 +76,19 @@ impl Session {
         let new_views = self.new_views();
         let authorized = self.authorize_commit();
         let grants = std::mem::take(&mut self.transaction.grants);
+        let counters = self.defer_counters();
         let pending = self.take_pending(0);
         let writes = self.at.writes.lock().take();
-        let rows = RowChanges { writes, snapshot: self.transaction.snapshot.take(), ..RowChanges::default() };
+        let tables = std::mem::take(&mut self.transaction.written_tables);
+        let rows = RowChanges { writes, snapshot: self.transaction.snapshot.take(), tables, ..RowChanges::default() };
         let _committing = Committing::begin(&self.at);
         self.discard_work();
         authorized?;
+        let temporary_counters = counters?;
 
         let has_changes = !pending.is_empty() || !rows.is_empty();
         self.commit_changes(pending, rows).await?;
+        temporary_counters.into_iter().for_each(|counters| self.at.sequences.lock().keep_temporary(counters));
         self.is_partly_committed |= has_changes && !grants.is_empty();
         self.run_grants(grants).await?;
 
@@ -136,6 +142,7 @@ impl Session {
             shard: self.shared.shard.acknowledging(self.settings.stage()),
             snapshot: rows.snapshot.unwrap_or_else(Cut::empty),
             definitions,
+            tables: self.unchanged_constraints(&rows.tables)?,
             deleted: rows.deleted.into_iter().map(|(_, id)| id).collect(),
             created: rows.created,
             wait: self.settings.wait(),
@@ -163,6 +170,23 @@ impl Session {
             CommitError::Propose(error) => propose(&error),
             CommitError::Definition(error) => refusal(&error),
         })
+    }
+
+    /// The current versions of the `written` tables. Fails if one has a constraint that the rows were not checked against.
+    fn unchanged_constraints(&self, written: &[(DefinitionId, Arc<Table>)]) -> Result<Vec<(String, Lsn)>, SqlError> {
+        let (definitions, mut versions) = (self.shared.definitions(), Vec::new());
+        for (id, old) in written {
+            let Some(new) = definitions.by_id(*id).and_then(|new| definitions.get(&new.name)) else { continue };
+            if old.definition.is_less_strict_than(new.table()?) {
+                let message =
+                    format!("could not serialize access, because table \"{}\" has a new constraint", new.name);
+                return Err(
+                    SqlError::new(sqlstate::SERIALIZATION_FAILURE, message).with_hint("run the transaction again")
+                );
+            }
+            versions.push((new.name.clone(), new.altered));
+        }
+        Ok(versions)
     }
 
     pub(in crate::execute) fn may_drop_topics(&self, drop: &DropDefinition) -> bool {

@@ -50,7 +50,8 @@ impl Session {
         write: &Write,
         format: &CopyFormat,
     ) -> Result<Answer, SqlError> {
-        self.begin_write()?;
+        self.refuse_serializable()?;
+        self.begin_write();
         let run = self.start_run(write, &[]).await?;
         let all = &run.plan.table.definition.columns;
         let columns = run.plan.columns.clone().unwrap_or_else(|| (0..all.len()).collect());

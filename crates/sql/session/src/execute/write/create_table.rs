@@ -96,8 +96,10 @@ impl Session {
 
         // A table that cannot be written, or an invalid default, is reported now.
         let run = self.start_run(&insert(table.name), &[]).await?;
-        for (values, column) in self.with_defaults(&run, &[], &[], 1).await?.iter().zip(&table.columns) {
-            assign(values, column, run.zone)?;
+        for (at, column) in table.columns.iter().enumerate() {
+            if column.default.is_some() {
+                assign(&self.defaults(&run, at, 1).await?, column, run.zone)?;
+            }
         }
         Ok(run)
     }

@@ -1,6 +1,6 @@
 //! `CREATE TABLE name (LIKE other)`: the columns of another relation become part of the new statement.
 
-use daybook_relation::CreateTable;
+use daybook_relation::{ColumnIdentity, CreateTable, Generation};
 use daybook_text::quote_identifier;
 
 use super::plan::without_position;
@@ -31,12 +31,17 @@ impl Session {
         let is_table = source.kind == RelationKind::Table;
 
         let mut list = Vec::new();
-        for field in source.columns.fields() {
+        for (at, field) in source.columns.fields().iter().enumerate() {
             let (oid, _, modifier) = pg_type(field);
             let mut parts = vec![quote_identifier(field.name()), type_name(oid, if is_table { modifier } else { -1 })];
             parts.extend((is_table && !field.is_nullable()).then(|| "NOT NULL".to_owned()));
             parts.extend(default_of(field).filter(|_| like.includes("DEFAULTS")).map(|text| format!("DEFAULT {text}")));
+            parts.extend(source.identity(at).filter(|_| like.includes("IDENTITY")).map(identity_clause));
             list.push(parts.join(" "));
+        }
+
+        for check in source.checks().iter().filter(|_| like.includes("CONSTRAINTS")) {
+            list.push(format!("CONSTRAINT {} CHECK ({})", quote_identifier(&check.name), check.expression));
         }
 
         if is_table && !source.key.is_empty() && like.includes("INDEXES") {
@@ -45,4 +50,11 @@ impl Session {
         }
         Ok(list)
     }
+}
+
+fn identity_clause(ColumnIdentity { generation, start, increment, min, max }: ColumnIdentity) -> String {
+    let when = if generation == Generation::Always { "ALWAYS" } else { "BY DEFAULT" };
+    // The lowest `bigint` is only possible as the default.
+    let min = if min == i64::MIN { String::new() } else { format!(" MINVALUE {min}") };
+    format!("GENERATED {when} AS IDENTITY (START {start} INCREMENT {increment}{min} MAXVALUE {max})")
 }

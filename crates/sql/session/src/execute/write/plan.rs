@@ -10,7 +10,7 @@ use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::sql::sqlparser::ast::{self, Expr, SelectItem, TableWithJoins};
 use daybook_auth::{Operation, Privilege, Resource};
 use daybook_query::{apply_scope, build};
-use daybook_relation::Column;
+use daybook_relation::{Column, Generation};
 use daybook_text::{PUBLIC, Scope as NameScope, sqlstate};
 use daybook_value::NUMERIC;
 use daybook_write::Table;
@@ -20,7 +20,7 @@ use crate::plan::Planned;
 use crate::privileges::Readable;
 use crate::session::Session;
 use crate::statement::write::{
-    ConflictAction, Form, InsertSource, Modification, OnConflict, Value, Write, WriteAction,
+    ConflictAction, Form, InsertSource, Modification, OnConflict, Overriding, Value, Write, WriteAction,
 };
 use crate::statement::{Kind, QueryStatement};
 use crate::{Described, RowsTag, SqlError};
@@ -37,6 +37,7 @@ pub(crate) struct WritePlan {
     /// The columns that the source of an insert has, in its order. `None` for the first ones of the table.
     pub(super) columns: Option<Vec<usize>>,
     pub(super) source: Source,
+    pub(super) overriding: Option<Overriding>,
     pub(super) conflict: ConflictAction<Changes>,
     pub(super) returning: Option<Query>,
     /// For each column.
@@ -82,6 +83,7 @@ pub(super) struct Query {
 pub(super) enum ColumnDefault {
     Constant(Option<String>),
     Query(Query),
+    Identity,
 }
 
 struct Planner<'a> {
@@ -212,7 +214,18 @@ impl WritePlan {
             }
             _ => false,
         };
-        Ok(Self { defaults, table, tag, columns, source, conflict, returning, reads_no_values, assigned })
+        Ok(Self {
+            defaults,
+            table,
+            tag,
+            columns,
+            source,
+            overriding: write.overriding,
+            conflict,
+            returning,
+            reads_no_values,
+            assigned,
+        })
     }
 
     /// What the statement needs on its table, apart from SELECT.
@@ -249,7 +262,14 @@ impl Planner<'_> {
 
         let mut computed = Vec::new();
         let operands = |row: &Vec<Value>| -> Result<Vec<Operand>, SqlError> {
-            row.iter().zip(&columns).map(|(value, at)| self.operand(value, *at, &mut computed)).collect()
+            let operand = |(value, at): (&Value, &usize)| {
+                let column = &self.table.definition.columns[*at];
+                if matches!(value.form, Form::Default) || !takes_value(column, self.write.overriding)? {
+                    return Ok(Operand::Default);
+                }
+                self.operand(value, *at, &mut computed)
+            };
+            row.iter().zip(&columns).map(operand).collect()
         };
         let rows = rows.iter().map(operands).collect::<Result<_, _>>()?;
 
@@ -299,6 +319,13 @@ impl Planner<'_> {
         let mut list: Vec<_> = definition.columns.iter().enumerate().map(old).collect();
         let columns = self.columns(modification.assignments.iter().map(|(name, _)| name))?;
         columns.iter().try_for_each(|at| self.table.check_assignable(*at))?;
+        for (at, (name, value)) in columns.iter().zip(&modification.assignments) {
+            if is_always_generated(&definition.columns[*at]) && !matches!(value.form, Form::Default) {
+                let message = format!("column \"{name}\" can only be updated to DEFAULT");
+                return Err(always_generated(name, message));
+            }
+        }
+
         let assignments = columns.into_iter().zip(&modification.assignments);
         let assignments = assignments.map(|(at, (_, value))| Ok((at, self.operand(value, at, &mut list)?)));
         let assignments = assignments.collect::<Result<_, SqlError>>()?;
@@ -368,6 +395,9 @@ impl Operand {
 
 impl ColumnDefault {
     fn of(column: &Column, scope: &NameScope) -> Result<Self, SqlError> {
+        if column.identity.is_some() {
+            return Ok(Self::Identity);
+        }
         let Some(text) = &column.default else { return Ok(Self::Constant(None)) };
         let value = Value::of_text(text).map_err(without_position)?;
         if let Some(Operand::Constant(text)) = Operand::direct(&value, column) {
@@ -385,6 +415,25 @@ impl Query {
     pub fn new(statement: QueryStatement) -> Self {
         Self { kind: Arc::new(Kind::Empty), statement }
     }
+}
+
+/// Whether an INSERT uses the value that it has for `column`. Fails if it may not have one.
+pub(super) fn takes_value(column: &Column, overriding: Option<Overriding>) -> Result<bool, SqlError> {
+    if overriding.is_none() && is_always_generated(column) {
+        let message = format!("cannot insert a non-DEFAULT value into column \"{}\"", column.name);
+        return Err(always_generated(&column.name, message).with_hint("Use OVERRIDING SYSTEM VALUE to override."));
+    }
+    let is_identity = column.identity.is_some_and(|identity| identity.generation != Generation::Serial);
+    Ok(!is_identity || overriding != Some(Overriding::User))
+}
+
+fn is_always_generated(column: &Column) -> bool {
+    column.identity.is_some_and(|identity| identity.generation == Generation::Always)
+}
+
+fn always_generated(column: &str, message: String) -> SqlError {
+    SqlError::new(sqlstate::GENERATED_ALWAYS, message)
+        .with_detail(format!("Column \"{column}\" is an identity column defined as GENERATED ALWAYS."))
 }
 
 fn computed(value: &Value) -> Result<Expr, SqlError> {

@@ -16,7 +16,9 @@ use daybook_value::Zone;
 use daybook_write::{Encoded, Found, KeyHash, KeySet, RowError, assign, assigned_text};
 use futures::TryStreamExt;
 
-use super::plan::{Changes, ColumnDefault, Operand, Query, Source, WritePlan, inserted_columns, without_position};
+use super::plan::{
+    Changes, ColumnDefault, Operand, Query, Source, WritePlan, inserted_columns, takes_value, without_position,
+};
 use super::written_rows::Scope;
 use crate::execute::done;
 use crate::execute::query::Rows;
@@ -85,6 +87,7 @@ impl Session {
                 self.require_on_table(privilege, &plan.table.definition.name)?;
             }
         }
+        self.note_written(&plan.table);
         let privileges = &self.privileges;
         let may_register = |subject: &str| privileges.authorize_subject(Operation::Write, subject);
         let format = RecordEncoder::of_table(&self.shared.shard, &plan.table.definition, &may_register).await?;
@@ -103,8 +106,15 @@ impl Session {
 
     pub(super) async fn insert_result(&mut self, run: &mut Run, (schema, mut rows): Rows) -> Result<(), SqlError> {
         let columns = inserted_columns(&run.plan.table, run.plan.columns.as_deref(), schema.fields().len())?;
+        let mut places = Vec::new();
+        for (place, at) in columns.iter().enumerate() {
+            places.extend(takes_value(&run.plan.table.definition.columns[*at], run.plan.overriding)?.then_some(place));
+        }
+
+        let columns = Vec::from_iter(places.iter().map(|place| columns[*place]));
         while let Some(batch) = rows.try_next().await.map_err(to_sql_error)? {
-            self.insert_columns(run, &columns, batch.columns(), batch.num_rows()).await?;
+            let values = Vec::from_iter(places.iter().map(|place| Arc::clone(batch.column(*place))));
+            self.insert_columns(run, &columns, &values, batch.num_rows()).await?;
         }
         Ok(())
     }
@@ -119,18 +129,21 @@ impl Session {
         let columns = inserted_columns(&plan.table, plan.columns.as_deref(), rows.first().map_or(0, Vec::len))?;
         let mut arrays: Vec<ArrayRef> = Vec::new();
         for (place, at) in columns.iter().enumerate() {
-            let has_default = rows.iter().any(|row| matches!(row[place], Operand::Default));
-            let defaults = self.defaults(run, *at, if has_default { rows.len() } else { 0 }).await?;
+            let needed = rows.iter().filter(|row| matches!(row[place], Operand::Default)).count();
+            let (defaults, mut used) = (self.defaults(run, *at, needed).await?, 0);
 
             // Each value can have another type.
             let mut texts = StringBuilder::with_capacity(rows.len(), 0);
-            for (number, row) in rows.iter().enumerate() {
+            for row in rows {
                 let value = match &row[place] {
                     Operand::Constant(text) => {
                         texts.append_option(text.as_ref());
                         continue;
                     }
-                    Operand::Default => defaults.slice(number, 1),
+                    Operand::Default => {
+                        used += 1;
+                        defaults.slice(used - 1, 1)
+                    }
                     Operand::Parameter(index) => run.parameter(*index, 1)?,
                     Operand::Computed(index) => Arc::clone(&computed[*index]),
                 };
@@ -172,9 +185,10 @@ impl Session {
         Ok(all)
     }
 
-    async fn defaults(&mut self, run: &Run, at: usize, count: usize) -> Result<ArrayRef, SqlError> {
+    pub(super) async fn defaults(&mut self, run: &Run, at: usize, count: usize) -> Result<ArrayRef, SqlError> {
         match &run.plan.defaults[at] {
             ColumnDefault::Constant(text) => Ok(repeated(text.as_deref(), count)),
+            ColumnDefault::Identity => self.identity_values(&run.plan.table, at, count).await,
             ColumnDefault::Query(_) if count == 0 => Ok(repeated(None, 0)),
             ColumnDefault::Query(query) => {
                 run.scope.set(|written| written.defaults = count);
@@ -189,6 +203,7 @@ impl Session {
         rows: &RecordBatch,
         records: &Encoded,
     ) -> Result<(), RowError> {
+        self.check_rows(&run.plan.table, rows).await?;
         let (plan, mut is_new) = (Arc::clone(&run.plan), vec![true; rows.num_rows()]);
         if !plan.table.definition.is_keyed() || matches!(plan.conflict, ConflictAction::Replace) {
             self.report(run, rows).await?;
@@ -268,6 +283,7 @@ impl Session {
         rows: &RecordBatch,
     ) -> Result<(), RowError> {
         let table = &run.plan.table;
+        self.check_rows(table, rows).await?;
         let old = self.find_rows(run, old_keys.hashes.clone()).await?.into_all_records()?;
         let assigned = Vec::from_iter(changes.assignments.iter().map(|(at, _)| *at));
         let records = table.patch(&old, rows, &assigned, &run.format)?;
@@ -288,6 +304,7 @@ impl Session {
         check_interruption()?;
         let rows: Vec<_> = (0..is_included.len()).filter(|row| is_included[*row]).collect();
         let time = TimestampMs(self.transaction.now_ms.unwrap_or_default());
+        self.check_for_other_tables(&run.plan.table, records, &rows, time).await?;
 
         let mut destinations = Vec::new();
         if run.plan.table.definition.is_keyed() {

@@ -1,0 +1,149 @@
+//! The statement of a table after `ALTER TABLE` has changed a column or a constraint (decision 173).
+//!
+//! A stored statement names all its constraints, so that no later change gives them other names.
+
+use std::ops::Range;
+
+use daybook_format::{JsonPath, Step};
+use daybook_text::{SqlError, quote_identifier, sqlstate};
+
+use super::CreateTable;
+use crate::definition::{Check, ColumnOrigin, Envelope};
+
+/// Some bytes of the statement, and the text that replaces them.
+type Edit = (Range<usize>, String);
+
+impl CreateTable {
+    pub fn with_named_checks(&self) -> Result<Self, SqlError> {
+        let checks = self.parts.layout.checks.iter().zip(&self.definition.checks);
+        let unnamed = checks.filter(|(layout, _)| !layout.is_named);
+        self.edited(unnamed.map(|(layout, check)| (layout.bytes.clone(), printed(check))).collect())
+    }
+
+    /// `constraint` is one more `CHECK` constraint, which becomes the last one.
+    pub fn with_check(&self, constraint: &str) -> Result<Self, SqlError> {
+        self.with_item(constraint)?.with_named_checks()
+    }
+
+    /// `at` is an index into the checks of the definition.
+    pub fn with_validated_check(&self, at: usize) -> Result<Self, SqlError> {
+        let check = Check { is_validated: true, ..self.definition.checks[at].clone() };
+        self.edited(vec![(self.parts.layout.checks[at].bytes.clone(), printed(&check))])
+    }
+
+    pub fn without_check(&self, at: usize) -> Result<Self, SqlError> {
+        let layout = &self.parts.layout.checks[at];
+        let bytes = layout.item.map_or_else(|| self.with_space(&layout.bytes), |item| self.with_comma(item));
+        self.edited(vec![(bytes, String::new())])
+    }
+
+    /// `column` is the definition of one more column. The caller must check that it has changed nothing else.
+    ///
+    /// If old records can have other values in the field with its name, it gets a field with a number.
+    pub fn with_column(&self, column: &str) -> Result<Self, SqlError> {
+        let (old, new) = (&self.definition, self.with_item(column)?.with_named_checks()?);
+        let at = old.columns.len();
+        let Some((added, layout)) = new.definition.columns.get(at).zip(new.parts.layout.columns.get(at)) else {
+            return Ok(new);
+        };
+
+        let fields = (0..at).filter_map(|at| old.field_of(at)).chain(old.dropped_fields.iter().map(String::as_str));
+        let used = Vec::from_iter(fields.map(str::to_lowercase));
+        let is_free = |field: &String| !used.contains(&field.to_lowercase());
+        if layout.has_place || old.dropped_fields.is_empty() || is_free(&added.name) {
+            return Ok(new);
+        }
+
+        let field = (2..used.len() + 3).map(|number| format!("{}_{number}", added.name)).find(is_free);
+        let path = literal(&JsonPath::field(&field.unwrap_or_default()).to_string());
+        let end = new.parts.layout.items[layout.item].end;
+        new.edited(vec![(end..end, format!(" PATH {path}"))])
+    }
+
+    /// `at` is an index into the columns. The caller must first remove the constraints that use the column.
+    pub fn without_column(&self, at: usize) -> Result<Self, SqlError> {
+        let (table, column) = (&self.definition, &self.definition.columns[at]);
+        let is_in_key = table.primary_key.contains(&at)
+            || matches!(column.place, ColumnOrigin::Key(_))
+            || table.envelope == Envelope::Debezium && table.primary_key.is_empty();
+        if is_in_key || table.watermark.is_some_and(|watermark| watermark.column == at) {
+            let user = if is_in_key { "key" } else { "watermark" };
+            let message = format!("cannot drop column \"{}\", because the {user} of its table uses it", column.name);
+            return Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
+                .with_hint("create a new table without the column"));
+        }
+        if table.columns.len() == 1 {
+            let message = format!("cannot drop column \"{}\", which is the only one of its table", column.name);
+            return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message).with_hint("drop the table"));
+        }
+
+        let mut new = self.edited(vec![(self.with_comma(self.parts.layout.columns[at].item), String::new())])?;
+        for path in column.value_paths() {
+            if let [Step::Field(field)] = &path.steps[..]
+                && !new.definition.dropped_fields.contains(field)
+            {
+                new = new.with_item(&format!("DROPPED FIELD {}", literal(field)))?;
+            }
+        }
+
+        // A constraint can be written with one column, and use only others.
+        for check in &table.checks {
+            if !new.definition.checks.contains(check) {
+                new = new.with_item(&printed(check))?;
+            }
+        }
+        Ok(new)
+    }
+
+    pub fn with_nullable(&self, at: usize, nullable: bool) -> Result<Self, SqlError> {
+        let (column, layout) = (&self.definition.columns[at], &self.parts.layout.columns[at]);
+        if nullable && self.definition.primary_key.contains(&at) {
+            let message = format!("column \"{}\" is in a primary key", column.name);
+            return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message));
+        }
+        if nullable && column.identity.is_some() {
+            return Err(SqlError::syntax(format!("column \"{}\" is an identity column", column.name)));
+        }
+
+        let mut edits = Vec::from_iter(layout.nulls.iter().map(|bytes| (self.with_space(bytes), String::new())));
+        let end = self.parts.layout.items[layout.item].end;
+        edits.extend((!nullable).then(|| (end..end, " NOT NULL".to_owned())));
+        self.edited(edits)
+    }
+
+    /// The bytes of an item, with the comma before it. The first item has the one after it.
+    fn with_comma(&self, item: usize) -> Range<usize> {
+        let items = &self.parts.layout.items;
+        match item.checked_sub(1) {
+            Some(previous) => items[previous].end..items[item].end,
+            None => items[0].start..items.get(1).map_or(items[0].end, |next| next.start),
+        }
+    }
+
+    /// The bytes of a clause, with the space before it unless the next word needs that.
+    fn with_space(&self, bytes: &Range<usize>) -> Range<usize> {
+        let is_spare =
+            self.text()[..bytes.start].ends_with(' ') && self.text()[bytes.end..].starts_with([' ', ',', ')']);
+        bytes.start - usize::from(is_spare)..bytes.end
+    }
+
+    /// The edits are in the order of their bytes, and do not overlap.
+    fn edited(&self, edits: Vec<Edit>) -> Result<Self, SqlError> {
+        if edits.is_empty() {
+            return Ok(self.clone());
+        }
+
+        let mut text = self.text().to_owned();
+        edits.into_iter().rev().for_each(|(bytes, new)| text.replace_range(bytes, &new));
+        self.with_text(&text)
+    }
+}
+
+fn printed(Check { name, expression, is_validated }: &Check) -> String {
+    let state = if *is_validated { "" } else { " NOT VALID" };
+    format!("CONSTRAINT {} CHECK ({expression}){state}", quote_identifier(name))
+}
+
+fn literal(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}

@@ -1,0 +1,155 @@
+//! `ALTER TABLE … DROP COLUMN` (decision 173). The records keep the field, and the views that do not use it keep their state.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use datafusion::common::tree_node::TreeNodeRecursion;
+use datafusion::logical_expr::LogicalPlan;
+use daybook_command::{AlterDefinition, DefinitionChange, DefinitionKind, DropDefinition};
+use daybook_query::{StoredQuery, to_sql_error};
+use daybook_relation::{CreateTable, TableDefinition};
+use daybook_sql_catalog::{CatalogItem, Commented, SqlCatalog, UNCOMMITTED};
+use daybook_text::{sqlstate, words_of};
+use daybook_types::TimestampMs;
+use futures::TryStreamExt;
+
+use crate::SqlError;
+use crate::checks::columns_of;
+use crate::define_error::refusal;
+use crate::execute::pending::Change;
+use crate::internal_relations::is_internal;
+use crate::sequences::Sequence;
+use crate::session::Session;
+
+impl Session {
+    /// `at` is the index of the column. As in PostgreSQL, the constraints that use it are dropped with it.
+    pub(super) async fn drop_column(
+        &mut self,
+        item: &Arc<CatalogItem>,
+        at: usize,
+        cascade: bool,
+    ) -> Result<(), SqlError> {
+        let (old, mut new) = (item.table()?, item.create_table()?.clone());
+        let column = &old.columns[at].name;
+        while let Some(check) = new.definition.checks.iter().position(|check| columns_of(check).contains(column)) {
+            new = new.without_check(check)?;
+        }
+        let new = new.without_column(at)?;
+
+        let users = self.users_of_column(item, column, &new)?;
+        if !users.is_empty() && !cascade {
+            let message =
+                format!("cannot drop column {column} of table {} because other objects depend on it", item.name);
+            let error = SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
+                .with_hint("Use DROP ... CASCADE to drop the dependent objects too.");
+            let visible = self.visible_names(&users);
+            return Err(if visible.is_empty() { error } else { error.with_detail(format!("it is used by {visible}")) });
+        }
+        self.drop_users(&users).await?;
+
+        // A record that was omitted because of this column becomes a row, which the views lack.
+        let rows_before =
+            if self.has_view_with_rejections(&item.name) { Some(self.count_rows(old).await?) } else { None };
+        self.store_table(&new, false).await?;
+        if let Some(before) = rows_before
+            && self.count_rows(&new.definition).await? != before
+        {
+            self.store_table(&new, true).await?;
+        }
+
+        let comment = Commented::Column(column);
+        let mut changes = Vec::from_iter(comment.comment_in(item).map(|_| comment.change(&item.name, None)));
+        changes.extend(Sequence::of(item, column).map(|sequence| sequence.change(None)));
+        if changes.is_empty() { Ok(()) } else { self.apply_change(Change::Annotate(changes)).await }
+    }
+
+    /// The definitions that would be invalid, or have another meaning, if `table` had the statement `new`.
+    fn users_of_column(
+        &mut self,
+        table: &CatalogItem,
+        column: &str,
+        new: &CreateTable,
+    ) -> Result<Vec<Arc<CatalogItem>>, SqlError> {
+        let before = self.definitions();
+        let (name, text) = (table.name.clone(), table.text_with(new.text(), table.scope()));
+        let alter = DefinitionChange::Alter(AlterDefinition { kind: table.kind, name, text, uses: table.uses.clone() });
+        let mut after = SqlCatalog::clone(&before);
+        after.change(&alter, UNCOMMITTED, TimestampMs::NONE).map_err(|error| refusal(&error))?;
+        let after = Arc::new(after);
+
+        let mut users = Vec::new();
+        for user in before.users(&table.name).filter(|user| user.future_name().is_none()) {
+            let has_query =
+                matches!(user.kind, DefinitionKind::View | DefinitionKind::MaterializedView | DefinitionKind::Sink);
+            let query = has_query.then(|| user.query().ok().flatten()).flatten();
+            let is_user = match query.and_then(|query| Some((self.scanned_columns(&query, &before).ok()?, query))) {
+                Some((scanned, query)) => self.scanned_columns(&query, &after) != Ok(scanned),
+                None => words_of(user.statement()).contains(column),
+            };
+            users.extend(is_user.then(|| Arc::clone(user)));
+        }
+        Ok(users)
+    }
+
+    /// The columns that `query` reads with these definitions, each with its relation.
+    fn scanned_columns(
+        &mut self,
+        query: &StoredQuery,
+        definitions: &Arc<SqlCatalog>,
+    ) -> Result<BTreeSet<String>, SqlError> {
+        let mut names = self.names().unchecked().rebuilt();
+        names.definitions = Arc::clone(definitions);
+        let context = self.context().with_names(Arc::new(names));
+        let plan = context.optimize(&context.plan_stored(query)?)?;
+
+        let mut columns = BTreeSet::new();
+        let visited = plan.apply_with_subqueries(|node| {
+            if let LogicalPlan::TableScan(scan) = node {
+                columns.extend(scan.projected_schema.field_names());
+            }
+            Ok(TreeNodeRecursion::Continue)
+        });
+        visited.map_err(to_sql_error)?;
+
+        // A join at a time reads flags whose names have the positions of the columns.
+        columns.retain(|column| !column.contains(".daybook_has"));
+        Ok(columns)
+    }
+
+    async fn drop_users(&mut self, users: &[Arc<CatalogItem>]) -> Result<(), SqlError> {
+        let before = self.definitions();
+        for user in users {
+            let definitions = self.definitions();
+            if definitions.get(&user.name).is_some() {
+                self.authorize_drop(&definitions, &user.name, true)?;
+                let drop = DropDefinition { kind: user.kind, name: user.name.clone(), cascade: true };
+                self.apply_change(Change::Drop(drop)).await?;
+            }
+        }
+
+        let after = self.definitions();
+        let dropped =
+            Vec::from_iter(before.all().filter(|old| !users.is_empty() && after.get(&old.name).is_none()).cloned());
+        let visible = self.visible_names(&dropped);
+        if !visible.is_empty() {
+            self.at.notices.push(SqlError::new(sqlstate::SUCCESSFUL_COMPLETION, format!("drop cascades to {visible}")));
+        }
+        Ok(())
+    }
+
+    fn visible_names(&self, definitions: &[Arc<CatalogItem>]) -> String {
+        let visible = definitions.iter().filter(|each| self.privileges.sees(each) && !is_internal(each));
+        Vec::from_iter(visible.map(|each| format!("{} {}", each.kind, each.shown_name()))).join(", ")
+    }
+
+    fn has_view_with_rejections(&self, table: &str) -> bool {
+        let definitions = self.definitions();
+        let mut views = definitions.users(table).filter_map(|user| self.shared.views.view(&user.name));
+        views.any(|view| view.rejected_summary().is_some())
+    }
+
+    async fn count_rows(&mut self, table: &TableDefinition) -> Result<usize, SqlError> {
+        let rows = self.rows_of_table(table).await?;
+        rows.try_fold(0, |count, batch| std::future::ready(Ok(count + batch.num_rows()))).await.map_err(to_sql_error)
+    }
+}

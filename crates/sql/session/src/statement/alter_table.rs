@@ -1,0 +1,115 @@
+//! The actions of `ALTER TABLE` that change columns and constraints.
+
+use daybook_query::SqlError;
+use daybook_text::{Token, TokenCursor};
+
+#[derive(Clone, Debug)]
+pub(crate) enum TableAction {
+    /// With the definition of the column. It is the only action of its statement.
+    AddColumn(String),
+    DropColumn {
+        column: String,
+        if_exists: bool,
+        cascade: bool,
+    },
+    /// With the text of the constraint.
+    AddCheck(String),
+    ValidateConstraint(String),
+    DropConstraint {
+        name: String,
+        if_exists: bool,
+    },
+    SetNullable {
+        column: String,
+        nullable: bool,
+    },
+    /// Without a value, the identity column begins again at its start.
+    Restart {
+        column: String,
+        value: Option<i64>,
+    },
+}
+
+impl TableAction {
+    /// Whether one of the actions that [`Self::parse_all`] reads follows.
+    pub(super) fn is_next(words: &TokenCursor<'_>) -> bool {
+        let mut ahead = words.clone();
+        if !ahead.accept(&["ADD"]) {
+            return ahead.accept_any(&["DROP", "ALTER", "VALIDATE"]);
+        }
+
+        // These words are also valid names of columns.
+        ahead.sees(&["CONSTRAINT"])
+            || ahead.accept_any(&["PRIMARY", "FOREIGN"]) && ahead.sees(&["KEY"])
+            || ahead.accept_any(&["CHECK", "UNIQUE"]) && ahead.accept_token(&Token::LParen)
+    }
+
+    /// Reads to the end of the statement.
+    pub(super) fn parse_all(mut words: TokenCursor<'_>) -> Result<Vec<Self>, SqlError> {
+        let mut actions = vec![Self::parse(&mut words)?];
+        while words.accept_token(&Token::Comma) {
+            actions.push(Self::parse(&mut words)?);
+        }
+        words.expect_end().map(|()| actions)
+    }
+
+    fn parse(words: &mut TokenCursor<'_>) -> Result<Self, SqlError> {
+        if words.accept(&["ADD"]) {
+            return add_check(words);
+        }
+        if words.accept(&["VALIDATE", "CONSTRAINT"]) {
+            return words.identifier().map(Self::ValidateConstraint);
+        }
+        if !words.accept(&["DROP"]) {
+            return alter_column(words);
+        }
+
+        let is_constraint = !words.accept(&["COLUMN"]) && words.accept(&["CONSTRAINT"]);
+        let (if_exists, name) = (words.accept(&["IF", "EXISTS"]), words.identifier()?);
+        let cascade = !words.accept(&["RESTRICT"]) && words.accept(&["CASCADE"]);
+        Ok(if is_constraint {
+            Self::DropConstraint { name, if_exists }
+        } else {
+            Self::DropColumn { column: name, if_exists, cascade }
+        })
+    }
+}
+
+fn add_check(words: &mut TokenCursor<'_>) -> Result<TableAction, SqlError> {
+    let start = words.byte();
+    if words.accept(&["CONSTRAINT"]) {
+        words.identifier()?;
+    }
+    if !words.accept(&["CHECK"]) {
+        return Err(SqlError::unsupported("of the constraints, only CHECK can be added to a table")
+            .with_hint("declare the PRIMARY KEY in CREATE TABLE, and add each column in a statement of its own")
+            .at(words.position()));
+    }
+
+    words.parenthesized()?;
+    words.accept(&["NO", "INHERIT"]);
+    words.accept(&["NOT", "VALID"]);
+    Ok(TableAction::AddCheck(words.text_since(start).to_owned()))
+}
+
+fn alter_column(words: &mut TokenCursor<'_>) -> Result<TableAction, SqlError> {
+    words.expect("ALTER")?;
+    words.accept(&["COLUMN"]);
+    let column = words.identifier()?;
+
+    let nullable = words.accept(&["DROP", "NOT", "NULL"]);
+    if nullable || words.accept(&["SET", "NOT", "NULL"]) {
+        return Ok(TableAction::SetNullable { column, nullable });
+    }
+    if !words.accept(&["RESTART"]) {
+        return Err(SqlError::unsupported("this form of ALTER COLUMN is not supported")
+            .with_hint("use SET NOT NULL, DROP NOT NULL or RESTART")
+            .at(words.position()));
+    }
+
+    let (needs_value, value) = (words.accept(&["WITH"]), words.integer());
+    if needs_value && value.is_none() {
+        return Err(words.unexpected("a whole number"));
+    }
+    Ok(TableAction::Restart { column, value })
+}
