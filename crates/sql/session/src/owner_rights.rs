@@ -82,8 +82,7 @@ impl OwnerCheck for OwnerRights {
     fn verdict(&self, id: DefinitionId) -> OwnerVerdict {
         let Some(shared) = self.shared.upgrade() else { return OwnerVerdict::Unknown };
         let answers = self.answers(&shared);
-        let found = answers.definitions.by_id(id).and_then(|found| answers.definitions.get(&found.name));
-        let Some(definition) = found else { return OwnerVerdict::Unknown };
+        let Some(definition) = answers.by_id(id) else { return OwnerVerdict::Unknown };
 
         match answers.loss(&shared, definition) {
             Some(loss) => OwnerVerdict::Stopped(format!("{}; {REMEDY}", loss.reason(definition, false))),
@@ -118,8 +117,9 @@ impl Answers {
         known(definition).expect("the definition is the last to be examined")
     }
 
-    /// For a definition of an open transaction, which can be newer or older than the one in the log.
-    fn loss_in(&self, shared: &Arc<Shared>, definition: &Arc<CatalogItem>, all: &Arc<SqlCatalog>) -> Option<Arc<Loss>> {
+    /// For a definition as the session of `reader` has it. It can be temporary, or newer or older than the one in the log.
+    fn loss_in(&self, reader: &Privileges, definition: &Arc<CatalogItem>, all: &Arc<SqlCatalog>) -> Option<Arc<Loss>> {
+        let shared = &reader.shared;
         if Arc::ptr_eq(all, &self.definitions) {
             return self.loss(shared, definition);
         }
@@ -128,21 +128,26 @@ impl Answers {
         while let Some(each) = ahead.pop() {
             // An unchanged materialized view is read by its name, and so can have the rows of a later definition.
             let is_read_by_name = each.kind == DefinitionKind::MaterializedView && each.altered != UNCOMMITTED;
-            let in_log = self.definitions.get(&each.name);
-            if let Some(loss) =
-                in_log.filter(|found| is_read_by_name || *found == each).and_then(|found| self.loss(shared, found))
-            {
+            let by_name = self.definitions.get(&each.name).filter(|_| is_read_by_name);
+            let same = self.by_id(each.id).filter(|found| found.altered == each.altered);
+            if let Some(loss) = same.into_iter().chain(by_name).find_map(|found| self.loss(shared, found)) {
                 return Some(loss);
             }
-
-            if in_log != Some(each) {
-                if let Some(loss) = own_loss(shared, each, all) {
-                    return Some(loss);
-                }
-                ahead.extend(each.uses.iter().filter(|used| seen.insert(*used)).filter_map(|used| all.get(used)));
+            if same.is_some() {
+                continue;
             }
+
+            // The grants in `all` can have been revoked since. The basis of the session knows that.
+            if let Some(right) = missing::for_definition(&reader.of(shared.access.owner_of(each)), each, all) {
+                return Some(Arc::new(Loss { definition: Arc::clone(each), right }));
+            }
+            ahead.extend(each.uses.iter().filter(|used| seen.insert(*used)).filter_map(|used| all.get(used)));
         }
         None
+    }
+
+    fn by_id(&self, id: DefinitionId) -> Option<&Arc<CatalogItem>> {
+        self.definitions.get(&self.definitions.by_id(id)?.name)
     }
 }
 
@@ -186,7 +191,7 @@ impl Loss {
 impl Privileges {
     /// If `definition` has stopped, the reason and the remedy for this user.
     pub fn stop_reason(&self, definition: &Arc<CatalogItem>, all: &Arc<SqlCatalog>) -> Option<String> {
-        let loss = self.shared.owner_rights.answers(&self.shared).loss_in(&self.shared, definition, all)?;
+        let loss = self.shared.owner_rights.answers(&self.shared).loss_in(self, definition, all)?;
         Some(format!("{}; {REMEDY}", loss.reason(definition, self.sees(&loss.definition))))
     }
 
@@ -199,7 +204,7 @@ impl Privileges {
 
         let answers = self.shared.owner_rights.answers(&self.shared);
         for definition in names.iter().filter_map(|name| all.get(name)) {
-            if let Some(loss) = answers.loss_in(&self.shared, definition, all) {
+            if let Some(loss) = answers.loss_in(self, definition, all) {
                 let reason = loss.reason(definition, self.sees(&loss.definition));
                 let message = format!("permission denied: {} has stopped: {reason}", described(definition));
                 return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, message).with_hint(REMEDY));
@@ -215,7 +220,7 @@ impl Privileges {
         names: Vec<String>,
         all: Arc<SqlCatalog>,
     ) -> SendableRecordBatchStream {
-        let (privileges, node, schema) = (self.clone(), self.shared.access.internal(), changes.schema());
+        let (privileges, node, schema) = (self.committed(), self.shared.access.internal(), changes.schema());
         let check = Arc::new(move || privileges.refuse_stopped(&names, &all));
 
         let waited = Arc::clone(&check);

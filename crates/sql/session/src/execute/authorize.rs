@@ -113,7 +113,7 @@ impl Privileges {
     /// The usual errors list the dependent views, whose names the user may not be allowed to see.
     pub(crate) fn authorize_drop(&self, definitions: &SqlCatalog, name: &str, cascade: bool) -> Result<(), SqlError> {
         // The name of a sink's rule is not that of a view.
-        match definitions.get(name).filter(|found| found.kind != DefinitionKind::Sink) {
+        match definitions.get(name).filter(|found| found.kind != DefinitionKind::Sink || self.identity.owns(found)) {
             Some(found) if self.permits_on(Operation::Delete, found) => {}
             Some(found) => return Err(permission_denied(&self.identity.deny(Operation::Delete, resource_of(found)))),
             None => self.authorize(Operation::Delete, Resource::view(name))?,

@@ -98,6 +98,8 @@ impl Session {
             return Err(error);
         };
 
+        self.privileges.committed().refuse_stopped(&[name.to_owned()], &self.shared.definitions())?;
+
         let status = view.status();
         let state = match &status.state {
             daybook_view::ViewState::Stalled { .. } if !self.names().sees_stall_reason(&view) => "stalled".to_owned(),

@@ -90,7 +90,7 @@ impl Session {
             return Ok(None);
         };
 
-        let may = |operation| identity.allows(operation, resource_of(old));
+        let may = |operation| self.privileges.permits(operation, resource_of(old));
         if old.owner.is_none() && may(Operation::Delete) && may(Operation::Create) {
             return Ok(Some(claimed));
         }

@@ -146,7 +146,9 @@ impl Session {
 
         let mut remaining = SqlCatalog::clone(&self.definitions());
         let mut owned = remaining.inputs_first();
-        owned.retain(|each| owners.contains(&each.owner));
+        // The session keeps its schema for temporary objects.
+        let is_kept = |each: &CatalogItem| each.kind == DefinitionKind::Schema && is_temporary(&each.name);
+        owned.retain(|each| owners.contains(&each.owner) && !is_kept(each));
         owned.reverse();
         // A policy can call a function, and is dropped only with its table.
         owned.sort_by_key(|each| (each.kind == DefinitionKind::Schema, each.kind == DefinitionKind::Function));
