@@ -4,6 +4,7 @@ mod erasure;
 mod faults;
 mod harness;
 mod memory_target;
+mod owners;
 mod resume;
 mod topics;
 mod upserts;

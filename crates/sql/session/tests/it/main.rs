@@ -11,6 +11,7 @@ mod definitions;
 mod harness;
 mod hidden_data;
 mod key_lookups;
+mod owners;
 mod partitioned_writes;
 mod positions;
 mod privileges;
