@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use datafusion::arrow::datatypes::FieldRef;
 use datafusion::arrow::temporal_conversions::timestamp_ms_to_datetime;
+use datafusion::catalog::TableProvider;
 use datafusion::common::config::Dialect;
 use datafusion::execution::runtime_env::RuntimeEnv;
 use datafusion::execution::session_state::{SessionState, SessionStateBuilder};
@@ -52,6 +53,8 @@ pub struct QueryContext {
     now_ms: Option<i64>,
     /// Set while a view is planned for the query that reads it.
     pub(crate) lookups: Option<Lookups>,
+    /// Set while a [`crate::RowFilter`] is planned: the rows that it filters.
+    pub(crate) unfiltered: Option<Arc<dyn TableProvider>>,
 }
 
 impl QueryContext {
@@ -87,6 +90,7 @@ impl QueryContext {
             deadline: None,
             now_ms: None,
             lookups: None,
+            unfiltered: None,
         }
     }
 

@@ -9,7 +9,8 @@
 //! 1. `parse` turns text into a syntax tree. In a stored query, `scope` gives relations their current names. `user_functions`
 //!    replaces the calls of defined functions.
 //! 2. `rewrite` resolves the names in the tree, and replaces syntax that DataFusion lacks or reads differently.
-//! 3. `bind` turns the tree into a logical plan, and expands views. `time` adds the conditions on the clock and on watermarks.
+//! 3. `bind` turns the tree into a logical plan, and expands views and each `row_filter`. `time` adds the conditions on the
+//!    clock and on watermarks.
 //! 4. `subquery_order` passes the order of a subquery to the nodes that depend on it.
 //! 5. `typing` gives each expression PostgreSQL's type, operators and functions. `as_of_joins` then turns joins at a time
 //!    into window functions.
@@ -32,6 +33,7 @@ mod optimize;
 mod parse;
 mod physical;
 mod rewrite;
+mod row_filter;
 mod scope;
 mod settings;
 mod shared_rows;
@@ -56,10 +58,12 @@ pub use error::to_sql_error;
 pub use names::{Named, Names, Versions};
 pub use parse::as_of::{AsOf, cut_as_of};
 pub use parse::create_function::CreateFunction;
+pub use parse::create_policy::{CreatePolicy, PolicyClauses, PolicyCommand, PolicyCondition, PolicyRole};
 pub use parse::create_view::{CreateView, view_options};
 pub use parse::operator_chains::STACK_BYTES;
 pub use parse::{parse_expression, parse_from_list, parse_query, parse_select_list, parse_statement, parse_with};
 pub use rewrite::{cast_parameters, column_names, output_name};
+pub use row_filter::RowFilter;
 pub use scope::{SchemaSearch, apply_scope, relation_names, scope_in_path};
 pub use settings::QuerySettings;
 pub use stored_query::StoredQuery;

@@ -4,8 +4,9 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use datafusion::catalog::TableProvider;
+use datafusion::sql::sqlparser::ast::{Expr, Function};
 
-use crate::{CreateFunction, SqlError, StoredQuery};
+use crate::{CreateFunction, RowFilter, SqlError, StoredQuery};
 
 /// Resolves the relations that a query names.
 pub trait Names: Debug + Send + Sync {
@@ -50,6 +51,16 @@ pub trait Names: Debug + Send + Sync {
         None
     }
 
+    /// Like [`Self::inside_view`], if the resolver depends on the view. The arguments are those of [`Self::relation`].
+    fn inside_relation(&self, _schema: Option<&str>, _name: &str) -> Option<Arc<dyn Names>> {
+        self.inside_view()
+    }
+
+    /// The constant that replaces `call`, if the resolver has fixed its value.
+    fn constant(&self, _call: &Function) -> Result<Option<Expr>, SqlError> {
+        Ok(None)
+    }
+
     /// How to get a relation that does not exist, if more is known than its name.
     fn hint_for_missing(&self, _schema: Option<&str>, _name: &str) -> Option<String> {
         None
@@ -73,6 +84,8 @@ pub struct Versions {
 pub enum Named {
     /// A relation that can be scanned.
     Table(Arc<dyn TableProvider>),
-    /// A SELECT that replaces the name. It is planned with [`Names::inside_view`].
+    /// A SELECT that replaces the name. It is planned with [`Names::inside_relation`].
     View { select: StoredQuery },
+    /// A relation with row policies.
+    Filtered(Box<RowFilter>),
 }

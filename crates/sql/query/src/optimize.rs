@@ -17,6 +17,7 @@ use daybook_function::external;
 
 use crate::SqlError;
 use crate::correlated_subqueries::JoinUncorrelated;
+use crate::row_filter::add_lookups;
 use crate::subquery_order::PastPlaceholders;
 use crate::time::clock::guards_a_term;
 use crate::workarounds::computed_lists::COMPUTED_LISTS;
@@ -58,13 +59,13 @@ pub(crate) const REPLACEMENTS: &[Replacement<Rule>] = &[
 pub(crate) fn optimize(state: &SessionState, plan: &LogicalPlan, deadline: Option<Instant>) -> Result<LogicalPlan> {
     let account = Account::current();
     if deadline.is_none() && account.is_none() {
-        return state.optimize(plan);
+        return state.optimize(plan).and_then(add_lookups);
     }
 
     let check: Rule = Arc::new(Deadline(deadline, account));
     let rules = state.optimizers().iter().flat_map(|rule| [Arc::clone(&check), Arc::clone(rule)]);
     let analyzed = state.analyzer().execute_and_check(plan.clone(), state.config_options(), |_, _| {})?;
-    Optimizer::with_rules(rules.collect()).optimize(analyzed, state, |_, _| {})
+    Optimizer::with_rules(rules.collect()).optimize(analyzed, state, |_, _| {}).and_then(add_lookups)
 }
 
 pub(crate) fn analyzer_rules() -> Vec<Arc<dyn AnalyzerRule + Send + Sync>> {

@@ -3,6 +3,7 @@
 pub(crate) mod as_of;
 mod as_of_join;
 pub(crate) mod create_function;
+pub(crate) mod create_policy;
 pub(crate) mod create_view;
 mod dialect;
 pub(crate) mod operator_chains;

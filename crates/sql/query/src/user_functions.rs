@@ -87,6 +87,10 @@ impl<'a> Expansion<'a> {
 
     fn replace_call(&mut self, expr: &mut Expr) -> Result<(), SqlError> {
         let Expr::Function(call) = expr else { return Ok(()) };
+        if let Some(constant) = self.names.constant(call)? {
+            *expr = constant;
+            return Ok(());
+        }
         let Some(function) = definition_of(call, &*self.names)? else { return Ok(()) };
         if self.depth == DEPTH_MAX {
             let message = format!("function \"{}\" is nested in more than {DEPTH_MAX} other functions", function.name);

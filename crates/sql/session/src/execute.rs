@@ -13,6 +13,7 @@ mod own_changes;
 mod owner;
 mod owner_statements;
 pub(crate) mod pending;
+mod policy;
 mod query;
 mod rename;
 mod replace;
@@ -133,6 +134,7 @@ impl Session {
             Kind::DiscardTemporary => self.discard_temporary().await,
             Kind::Show(show) => self.show(show).await,
             Kind::Refresh(name) => self.refresh(&name.stored()),
+            Kind::Policy(policy) => Box::pin(self.policy(policy)).await,
             Kind::Grant(grant) => Box::pin(self.grant(grant)).await,
             Kind::Role(role) => Box::pin(self.role(role)).await,
             Kind::SetSessionUser(user) => self.set_session_authorization(user),

@@ -92,6 +92,8 @@ impl KeyLookup {
                 (SkipType::Literal(0), FetchType::Literal(Some(count))) => {
                     (compile(&limit.input)?, LookupStage::Limit(count))
                 }
+                // The stages run in order, so they need no barrier.
+                (SkipType::Literal(0), FetchType::Literal(None)) => return compile(&limit.input),
                 _ => return None,
             },
             _ => return None,

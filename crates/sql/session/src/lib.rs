@@ -32,6 +32,7 @@ mod relations;
 mod removed_input;
 mod replica;
 mod request;
+mod row_security;
 mod running_statement;
 mod search_path;
 mod sequences;

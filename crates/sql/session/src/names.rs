@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use datafusion::catalog::TableProvider;
+use datafusion::sql::sqlparser::ast::{Expr, Function};
 use daybook_auth::Operation;
 use daybook_query::{CreateFunction, Extras, Named, Names, QueryContext, SqlError, StoredQuery, Versions};
 use daybook_relation::Relation;
 use daybook_shards::DefinitionKind;
-use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
+use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED, has_row_security};
 use daybook_text::{SYSTEM_SCHEMAS, quoted, sqlstate};
 use daybook_view::ViewHandle;
 use parking_lot::Mutex;
@@ -18,6 +19,7 @@ use crate::internal_relations::is_internal;
 use crate::privileges::{INSUFFICIENT_PRIVILEGE, Privileges, Readable};
 use crate::read_at::ReadAt;
 use crate::relations::{TopicScan, ViewScan};
+use crate::row_security::{PolicyContext, RowAccess};
 use crate::search_path::SearchPath;
 use crate::settings::Settings;
 
@@ -36,6 +38,7 @@ pub(crate) struct SessionNames {
     is_inside_view: bool,
     /// Whether the query is a stored one, whose scope has resolved its names, so that the session's search path does not apply.
     is_qualified: bool,
+    pub policy_context: PolicyContext,
     uses: Arc<Mutex<Uses>>,
 }
 
@@ -54,7 +57,17 @@ pub(crate) struct Uses {
     pub reads: Vec<Readable>,
     /// What the views in the query read.
     pub view_inputs: Vec<Readable>,
+    /// The relations whose policies apply to the plan.
+    pub restricted: Vec<String>,
     last_denied: Option<Readable>,
+}
+
+impl Uses {
+    pub fn add_definition(&mut self, name: &str) {
+        if !self.definitions.iter().any(|known| known == name) {
+            self.definitions.push(name.to_owned());
+        }
+    }
 }
 
 impl SessionNames {
@@ -70,6 +83,7 @@ impl SessionNames {
             from_log: false,
             is_inside_view: false,
             is_qualified: false,
+            policy_context: PolicyContext::default(),
             uses: Arc::default(),
         }
     }
@@ -105,7 +119,29 @@ impl SessionNames {
 
     /// A resolver for another plan, which is only inspected and never run. It refuses nothing.
     pub fn unchecked(&self) -> Self {
-        Self { is_inside_view: true, uses: Arc::default(), ..self.clone() }
+        let mut names = Self { is_inside_view: true, uses: Arc::default(), ..self.clone() };
+        names.policy_context.is_unchecked = true;
+        names.inspecting()
+    }
+
+    /// The same names for a plan that never runs. It only records which relations have policies for it.
+    pub fn inspecting(mut self) -> Self {
+        self.policy_context.is_inspected = true;
+        self
+    }
+
+    /// The same names for a stored query.
+    pub fn qualified(&self) -> Self {
+        Self { is_qualified: true, ..self.clone() }
+    }
+
+    /// The names for the query of a view. Without `has_view_rights`, the user needs the rights for its inputs.
+    pub fn with_view_rights(&self, has_view_rights: bool) -> Self {
+        Self { is_inside_view: has_view_rights, ..self.qualified() }
+    }
+
+    pub fn note(&self, add: impl FnOnce(&mut Uses)) {
+        add(&mut self.uses.lock());
     }
 
     /// What a view with this SELECT reads. Materialized views are planned with their own resolver, which checks nothing, so
@@ -124,7 +160,11 @@ impl SessionNames {
     pub fn inputs_of(&self, name: &str) -> Result<Vec<Readable>, SqlError> {
         let committed = Self { definitions: self.shared.definitions(), ..self.unchecked() };
         match committed.definitions.get(name).and_then(|view| Some(view.view().ok()?.select.clone())) {
-            Some(select) => Ok(committed.uses_of(&select)?.view_inputs),
+            Some(select) => {
+                let own = committed.definitions.get(name).filter(|view| has_row_security(view));
+                let own = own.map(|view| Readable::AllRows { name: view.name.clone(), allows_history: false });
+                Ok(committed.uses_of(&select)?.view_inputs.into_iter().chain(own).collect())
+            }
             None => Ok(vec![]),
         }
     }
@@ -172,7 +212,8 @@ impl SessionNames {
         self.check(Operation::Describe, &Readable::View(name.to_owned())).map(|()| None)
     }
 
-    fn defined(&self, definition: &CatalogItem) -> Result<Named, SqlError> {
+    /// It does not apply row policies.
+    pub fn defined(&self, definition: &CatalogItem) -> Result<Named, SqlError> {
         let readable = self.privileges.readable(definition);
         if crate::execute::write::is_blind_target(&self.at, &definition.name) {
             Self { is_inside_view: true, ..self.clone() }.read(readable.clone())?;
@@ -186,9 +227,7 @@ impl SessionNames {
         let changed = (is_changed || is_renamed()).then(|| self.shared.views.view_of(definition)).flatten();
 
         let mut uses = self.uses.lock();
-        if !uses.definitions.contains(&definition.name) {
-            uses.definitions.push(definition.name.clone());
-        }
+        uses.add_definition(&definition.name);
         match definition.kind {
             DefinitionKind::Schema | DefinitionKind::Function | DefinitionKind::Connection | DefinitionKind::Policy => {
                 Err(SqlError::unknown_relation(&definition.name))
@@ -207,7 +246,11 @@ impl SessionNames {
             DefinitionKind::Table => {
                 uses.topics = true;
                 drop(uses);
-                Ok(Named::Table(self.topic_scan(Arc::clone(definition.relation()?), &readable)))
+                Ok(Named::Table(self.topic_scan(
+                    Arc::clone(definition.relation()?),
+                    &readable,
+                    has_row_security(definition),
+                )))
             }
             DefinitionKind::View => Ok(Named::View { select: definition.view()?.select.clone() }),
             DefinitionKind::MaterializedView if self.from_log || is_changed && changed.is_none() => {
@@ -238,8 +281,8 @@ impl SessionNames {
         }
     }
 
-    fn topic_scan(&self, relation: Arc<Relation>, readable: &Readable) -> Arc<dyn TableProvider> {
-        let reports_size = self.privileges.allows(Operation::Describe, readable);
+    fn topic_scan(&self, relation: Arc<Relation>, readable: &Readable, hides_size: bool) -> Arc<dyn TableProvider> {
+        let reports_size = !hides_size && self.privileges.allows(Operation::Describe, readable);
         let lookup = crate::table_lookup::TableLookup::new(&relation, &self.shared, &self.at);
         Arc::new(TopicScan {
             relation,
@@ -273,8 +316,9 @@ impl SessionNames {
             .topics(&self.shared.shard.catalog())
             .map_err(|error| SqlError::new(sqlstate::UNDEFINED_TABLE, error.to_string()))?;
 
+        self.note_past_input();
         self.uses.lock().topics = true;
-        Ok(self.topic_scan(Arc::new(relation), readable))
+        Ok(self.topic_scan(Arc::new(relation), readable, false))
     }
 }
 
@@ -284,10 +328,15 @@ impl Names for SessionNames {
             return Ok(Some(Named::Table(rows)));
         }
 
+        if schema == Some("pg_write") {
+            return self.written_with_policies(name);
+        }
+
         let is_system = schema.map_or(name.starts_with("pg_"), |schema| SYSTEM_SCHEMAS.contains(&schema));
         let stored = self.search_path().resolve(schema, name);
         if let Some(definition) = self.definitions.get(&stored).filter(|found| !is_system && !is_internal(found)) {
-            return self.defined(definition).map(Some);
+            let rows = self.defined(definition)?;
+            return self.with_policies(rows, definition, RowAccess::READ, &|names| Arc::new(names)).map(Some);
         }
 
         match self.system(schema, name)? {
@@ -323,10 +372,7 @@ impl Names for SessionNames {
         let Some(function) = found.filter(|found| found.kind == DefinitionKind::Function) else { return Ok(None) };
         self.read(Readable::View(function.name.clone()))?;
 
-        let mut uses = self.uses.lock();
-        if !uses.definitions.contains(&function.name) {
-            uses.definitions.push(function.name.clone());
-        }
+        self.uses.lock().add_definition(&function.name);
         function.function().cloned().map(Some)
     }
 
@@ -345,6 +391,14 @@ impl Names for SessionNames {
 
     fn inside_view(&self) -> Option<Arc<dyn Names>> {
         Some(Arc::new(Self { is_inside_view: true, ..self.clone() }))
+    }
+
+    fn inside_relation(&self, schema: Option<&str>, name: &str) -> Option<Arc<dyn Names>> {
+        Some(Arc::new(self.inside(self.definitions.get(&self.search_path().resolve(schema, name))?)))
+    }
+
+    fn constant(&self, call: &Function) -> Result<Option<Expr>, SqlError> {
+        self.constant_in_policy(call)
     }
 
     /// Only administrators get this hint, because altering a source requires that role.

@@ -24,6 +24,7 @@ pub(crate) type Reports = BTreeMap<String, Arc<ScanReport>>;
 pub(crate) fn after_rows(
     rows: SendableRecordBatchStream,
     reports: Reports,
+    shows_counts: bool,
     notices: &Notices,
     privileges: &Privileges,
 ) -> SendableRecordBatchStream {
@@ -31,7 +32,8 @@ pub(crate) fn after_rows(
         return rows;
     }
     let schema = rows.schema();
-    let state = (rows, ReportOnDrop { reports, notices: notices.clone(), privileges: privileges.clone() });
+    let state =
+        (rows, ReportOnDrop { reports, shows_counts, notices: notices.clone(), privileges: privileges.clone() });
     let rows =
         futures::stream::unfold(state, |(mut rows, report)| async move { Some((rows.next().await?, (rows, report))) });
     Box::pin(RecordBatchStreamAdapter::new(schema, rows.fuse()))
@@ -74,6 +76,8 @@ fn without_details(subject: &str) -> SqlError {
 
 struct ReportOnDrop {
     reports: Reports,
+    /// False if the counts include rows that a policy hides.
+    shows_counts: bool,
     notices: Notices,
     privileges: Privileges,
 }
@@ -93,7 +97,9 @@ impl Drop for ReportOnDrop {
                 let hint = "the result can lack rows or values; check the column types and the producers";
                 self.notices.push(SqlError::new(WARNING, message).with_hint(hint));
             }
-            if let rows @ 1.. = report.superseded() {
+            if let rows @ 1.. = report.superseded()
+                && self.shows_counts
+            {
                 let message = format!(
                     "{relation} has keys in several partitions; the latest timestamps superseded {}",
                     counted(rows, "row")

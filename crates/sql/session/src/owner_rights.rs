@@ -158,7 +158,9 @@ pub(crate) fn own_loss(
     all: &Arc<SqlCatalog>,
 ) -> Option<Arc<Loss>> {
     // A temporary object runs only in its session, with the rights of each statement.
-    definition.owner.as_ref().filter(|_| !daybook_text::is_temporary(&definition.name))?;
+    if daybook_text::is_temporary(&definition.name) {
+        return None;
+    }
     let right = missing_right(shared, shared.access.owner_of(definition), definition, all)?;
     Some(Arc::new(Loss { definition: Arc::clone(definition), right }))
 }
@@ -254,5 +256,6 @@ pub(crate) fn described(definition: &Definition) -> String {
 }
 
 fn lacking(definition: &Definition, right: &str) -> String {
-    format!("its owner \"{}\" does not have {right}", definition.owner.as_deref().unwrap_or_default())
+    let owner = definition.owner.as_ref().map_or_else(|| "it".to_owned(), |owner| format!("its owner \"{owner}\""));
+    format!("{owner} does not have {right}")
 }

@@ -23,6 +23,7 @@ use crate::functions::signal_backend::refuse_misplaced_calls;
 use crate::key_lookup::KeyLookup;
 use crate::names::{SessionNames, Uses};
 use crate::output;
+use crate::row_security::AppliedPolicies;
 use crate::statement::{Kind, QueryStatement};
 
 /// The protocol's limit on the number of parameters.
@@ -42,6 +43,7 @@ pub(crate) struct Planned {
     /// The catalog that the names in `uses` refer to.
     pub definitions: Arc<SqlCatalog>,
     pub captured: CapturedInputs,
+    pub policies: AppliedPolicies,
     /// Whether the plan can be reused.
     pub keep: bool,
     /// Whether the plan can contain the value of `now()`.
@@ -134,6 +136,7 @@ pub(crate) fn plan(
             format!("there are more than {PARAMETERS_MAX} parameters"),
         ));
     }
+    let roles = names.shared.access.state();
     let locate = |error: SqlError| names.record_denial(error).located_in(&query.text);
     let context = context.with_names(Arc::clone(names) as _);
     let mut given = given.to_vec();
@@ -176,8 +179,21 @@ pub(crate) fn plan(
     };
     let lookup = KeyLookup::compile(&plan, &parameters, &context);
     let captured = CapturedInputs::of(&uses.definitions, &names.definitions);
+    let policies = AppliedPolicies::of(names, &roles);
     let definitions = Arc::clone(&names.definitions);
-    Ok(Planned { plan, schema, parameters, uses, definitions, captured, keep, reads_clock, sets_config, lookup })
+    Ok(Planned {
+        plan,
+        schema,
+        parameters,
+        uses,
+        definitions,
+        captured,
+        policies,
+        keep,
+        reads_clock,
+        sets_config,
+        lookup,
+    })
 }
 
 /// The planned columns with their final types, after coercion across all branches.

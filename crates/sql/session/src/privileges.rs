@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 pub(crate) use self::definitions::Basis;
 use crate::engine::Shared;
 use crate::internal_relations::final_name;
+use crate::row_security::is_restricted;
 
 pub(crate) const INSUFFICIENT_PRIVILEGE: &str = sqlstate::INSUFFICIENT_PRIVILEGE;
 /// The message contains the error that stopped a view.
@@ -50,6 +51,12 @@ pub(crate) enum Readable {
     View(String),
     Topic(String),
     AllEvents,
+    /// The rows of a relation with row security, including those that its policies hide. Errors and statistics can reveal them.
+    AllRows {
+        name: String,
+        /// Whether the query applies the user's own policies, and these depend only on the row and the session.
+        allows_history: bool,
+    },
 }
 
 impl Readable {
@@ -74,6 +81,9 @@ impl Privileges {
             Readable::View(name) => self.permits(operation, Resource::view(name)),
             Readable::Topic(topic) => self.allows_topic(operation, topic),
             Readable::AllEvents => self.identity.allows_all_streams(operation),
+            Readable::AllRows { name, .. } => {
+                !self.shared.definitions().get(name).is_some_and(|found| is_restricted(&self.identity, found))
+            }
         }
     }
 
@@ -104,6 +114,9 @@ impl Privileges {
 
     /// Whether catalogs and hints may show the definition.
     pub fn sees(&self, definition: &CatalogItem) -> bool {
+        if let Some((relation, _)) = definition.as_policy() {
+            return self.definition(relation).is_some_and(|relation| self.sees(&relation));
+        }
         if definition.kind == DefinitionKind::Connection {
             return self.identity.has_any_privilege(definition);
         }
@@ -176,7 +189,8 @@ impl Privileges {
     /// For computing views from their `inputs` at an earlier position, which can be from before the user was granted the view.
     /// The history that a materialized view retains is part of that view.
     pub fn authorize_history(&self, inputs: &[Readable]) -> Result<(), SqlError> {
-        let mut records = inputs.iter().filter(|input| !matches!(input, Readable::View(_)));
+        self.authorize_past_policies(inputs)?;
+        let mut records = inputs.iter().filter(|input| !matches!(input, Readable::View(_) | Readable::AllRows { .. }));
         let Some(denied) = records.find(|input| !self.allows(Operation::Read, input)) else { return Ok(()) };
 
         // Only the audit record names the input.
@@ -185,9 +199,28 @@ impl Privileges {
             .with_hint("read the current rows, or a materialized view within its retained history"))
     }
 
+    /// Fails if a query at an earlier position could return rows that the policies of the user hide now.
+    pub fn authorize_past_policies(&self, inputs: &[Readable]) -> Result<(), SqlError> {
+        let mut relations =
+            inputs.iter().filter(|input| matches!(input, Readable::AllRows { allows_history: false, .. }));
+        let Some(denied) = relations.find(|input| !self.allows(Operation::Read, input)) else { return Ok(()) };
+
+        let message = "permission denied: the row policies for this query cannot be applied at an earlier position";
+        Err(SqlError { message: message.to_owned(), ..self.deny_read(denied) }
+            .with_detail("a policy reads another relation or the clock, or a view has the policies of its owner")
+            .with_hint("read the current rows"))
+    }
+
     /// Records the denial.
     pub fn deny_read(&self, readable: &Readable) -> SqlError {
         let resource = match readable {
+            Readable::AllRows { name, .. } => {
+                let message = "permission denied: the statement could reveal rows that a row policy hides".to_owned();
+                return SqlError {
+                    message,
+                    ..permission_denied(&self.identity.deny(Operation::Read, Resource::view(name)))
+                };
+            }
             Readable::Table { name, .. } | Readable::View(name) => Resource::view(name),
             Readable::Topic(topic) => Resource::topic(topic),
             Readable::AllEvents => Resource::category("*"),
@@ -207,7 +240,7 @@ impl Privileges {
                 .with_hint("daybook.views shows its state")
         } else if !is_about_resources && self.first_denied(inputs).is_some() {
             SqlError::new(error.sqlstate, format!("the query failed with SQLSTATE {}", error.sqlstate))
-                .with_detail("the message is hidden, because it can contain values from the inputs of a view")
+                .with_detail("the message is hidden, because it can contain values from the inputs of a view, or rows that a policy hides")
                 .with_hint("a user who may read those inputs gets the full message")
         } else {
             error

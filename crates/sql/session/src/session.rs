@@ -138,7 +138,7 @@ impl Session {
         application: &str,
         process: i32,
     ) -> Self {
-        let settings = Settings::new(user, application, shared.options.wait_max);
+        let settings = Settings::new(user, application, shared.options.wait_max).with_claims(identity.claims());
         let backend = shared.backends.open(process, identity.clone(), user, database, &shared.options);
         backend.set_application(application);
 

@@ -14,6 +14,10 @@ pub(crate) const TRANSACTION_READ_ONLY: &str = "transaction_read_only";
 
 /// The setting that SET ROLE changes.
 pub(crate) const ROLE: &str = "role";
+/// The setting with the claims of the JWT with which the client has signed in. PostgREST has the same name.
+const CLAIMS: &str = "request.jwt.claims";
+/// Policies trust the settings that begin with this, so a client cannot change them.
+const TOKEN_PREFIX: &str = "request.jwt.";
 
 /// The names and values of one session. Each plan and each savepoint can have a copy of them.
 const BYTES_MAX: usize = 64 * 1024;
@@ -167,7 +171,7 @@ const ROWS: &[Row] = &[
     row("max_identifier_length", "249", Kind::Fixed, "The maximum identifier length."),
     row("password_encryption", "scram-sha-256", Kind::OneOf(&["scram-sha-256"]), "How passwords are stored."),
     row(ROLE, "none", Kind::Text, "The role whose rights the session uses instead of those of its user."),
-    row("row_security", "on", Kind::Boolean, "Accepted for client compatibility."),
+    row("row_security", "on", Kind::Boolean, "If off, a statement fails instead of applying row policies."),
     row(
         "statement_timeout",
         "0",
@@ -200,6 +204,14 @@ impl Settings {
         Self { values: initial.clone(), initial, last_reported: BTreeMap::new(), has_unreported: true }
     }
 
+    /// `claims` is a JSON object.
+    pub fn with_claims(mut self, claims: Option<&str>) -> Self {
+        for values in [&mut self.values, &mut self.initial] {
+            values.extend(claims.map(|claims| (CLAIMS.into(), claims.to_owned())));
+        }
+        self
+    }
+
     /// Sets `name`. `None` restores the initial value.
     pub fn set(&mut self, name: &str, value: Option<&str>) -> Result<(), SqlError> {
         let key = key_of(name)?;
@@ -221,6 +233,11 @@ impl Settings {
     pub fn value_after(&self, name: &str, value: Option<&str>) -> Result<String, SqlError> {
         let key = key_of(name)?;
         match (find(name).ok(), value) {
+            _ if key.starts_with(TOKEN_PREFIX) => Err(SqlError::new(
+                sqlstate::CANT_CHANGE_RUNTIME_PARAM,
+                format!("parameter \"{key}\" cannot be changed"),
+            )
+            .with_hint("sign in with a JWT that has the claims")),
             (Some(row), _) if row.kind == Kind::Fixed => Err(SqlError::new(
                 sqlstate::CANT_CHANGE_RUNTIME_PARAM,
                 format!("parameter \"{}\" cannot be changed", row.name),

@@ -9,6 +9,7 @@ mod define;
 mod effect;
 mod grant;
 mod owner;
+mod policy;
 mod query;
 mod rename;
 mod role;
@@ -39,6 +40,7 @@ pub(crate) use define::{Drop, DropKind};
 pub(crate) use effect::Effect;
 pub(crate) use grant::{Grant, GrantTarget, ObjectClass, Objects, Rules};
 pub(crate) use owner::{AlterOwner, Owner, OwnerStatement};
+pub(crate) use policy::{PolicyAction, PolicyStatement};
 pub(crate) use query::QueryStatement;
 pub(crate) use rename::Rename;
 pub(crate) use role::{Password, RoleName, RoleOptions, RoleStatement};
@@ -104,6 +106,7 @@ pub(crate) enum Kind {
     Show(Show),
     Refresh(QualifiedName),
     Grant(Grant),
+    Policy(Box<PolicyStatement>),
     Role(RoleStatement),
     /// SET SESSION AUTHORIZATION.
     SetSessionUser(String),
@@ -200,6 +203,9 @@ fn parse(words: TokenCursor<'_>, source_kinds: &[SourceKind]) -> Result<Kind, Sq
     }
     if let Some(rename) = Rename::read(words.clone())? {
         return Ok(Kind::Rename(rename));
+    }
+    if let Some(policy) = PolicyStatement::read(words.clone())? {
+        return Ok(Kind::Policy(Box::new(policy)));
     }
     if let Some(sink) = SinkStatement::read(words.clone())? {
         return Ok(Kind::Sink(sink));

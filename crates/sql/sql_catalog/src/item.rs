@@ -8,7 +8,7 @@ use std::fmt;
 use std::ops::{Deref, Range};
 use std::sync::{Arc, OnceLock};
 
-use daybook_query::{CreateFunction, CreateView, StoredQuery};
+use daybook_query::{CreateFunction, CreatePolicy, CreateView, StoredQuery};
 use daybook_relation::{CreateTable, Relation, TableDefinition};
 use daybook_shards::{Definition, DefinitionKind, Definitions, connection_name};
 use daybook_sink::{ConnectionDefinition, SinkDefinition, SinkInput};
@@ -36,6 +36,7 @@ pub struct CatalogItem {
     captured: OnceLock<Option<Box<CapturedTable>>>,
     view: Parsed<Box<CreateView>>,
     function: Parsed<Arc<CreateFunction>>,
+    policy: Parsed<Box<CreatePolicy>>,
     sink: Parsed<Box<SinkDefinition>>,
     source: Parsed<Box<SourceDefinition>>,
     connection: Parsed<Box<ConnectionDefinition>>,
@@ -65,7 +66,7 @@ impl CatalogItem {
     /// For a text that was written with the current names.
     pub fn new(stored: Definition) -> Self {
         let (schema_bytes, new_names, connector_name) = Default::default();
-        let (parts, table, relation, captured, view, function, sink, source, connection) = Default::default();
+        let (parts, table, relation, captured, view, function, policy, sink, source, connection) = Default::default();
         Self {
             stored,
             schema_bytes,
@@ -77,6 +78,7 @@ impl CatalogItem {
             captured,
             view,
             function,
+            policy,
             sink,
             source,
             connection,
@@ -135,6 +137,7 @@ impl CatalogItem {
                 return self.connection().map(ConnectionDefinition::shown).unwrap_or_default();
             }
             DefinitionKind::Schema => return format!("CREATE SCHEMA {}", quoted(self.shown_name())),
+            DefinitionKind::Policy => self.policy().map(|policy| crate::policies::shown(policy, self)),
             DefinitionKind::Table => self.create_table().and_then(|table| Ok(table.spelled()?.text().to_owned())),
             DefinitionKind::Function => self.function().and_then(|function| Ok(function.spelled()?.text())),
             _ => self.view().and_then(|view| Ok(view.spelled()?.text().to_owned())),
@@ -236,6 +239,18 @@ impl CatalogItem {
             let name = (schema, name.strip_suffix("()").unwrap_or(name));
             Ok(Arc::new(CreateFunction::parse(self.statement())?.with_name(name)?.with_scope(self.scope().clone())))
         })
+    }
+
+    /// It has the current names of the policy, of its relation, and of what its conditions read. Its roles are the grants.
+    pub fn policy(&self) -> Result<&CreatePolicy, SqlError> {
+        let parse = || {
+            let written = CreatePolicy::parse(self.statement())?;
+            let Some((relation, name)) = self.as_policy() else { return Ok(Box::new(written)) };
+
+            let relation = (self.split_name().0, relation.get(self.schema_bytes..).unwrap_or(relation));
+            Ok(Box::new(CreatePolicy { name: name.to_owned(), ..written.with_current_names(relation, self.scope())? }))
+        };
+        parsed(&self.policy, parse).map(Box::as_ref)
     }
 
     pub fn sink(&self) -> Result<&SinkDefinition, SqlError> {

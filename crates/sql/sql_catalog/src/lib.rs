@@ -13,6 +13,7 @@ mod catalog;
 mod comments;
 mod input_topics;
 mod item;
+mod policies;
 
 pub use attributes::stored_text;
 pub use binding::{Binding, BoundInput, Content, Origin, UNCOMMITTED};
@@ -20,3 +21,4 @@ pub use catalog::{CatalogReader, SqlCatalog, has_keyed_table};
 pub use comments::Commented;
 pub use input_topics::InputTopics;
 pub use item::{CatalogItem, query_of_sink, used_connection};
+pub use policies::{FORCED_ROW_SECURITY_KEY, ROW_SECURITY_KEY, has_forced_row_security, has_row_security};

@@ -10,12 +10,15 @@ use datafusion::logical_expr::{LogicalPlan, TableScan};
 use daybook_dataflow::{
     CompileError, Dataflow, OperatorStatus, Source, SourceId, StateTables, ZBatch, compile, optimize_for_maintenance,
 };
-use daybook_query::{QueryContext, SqlError, StoredQuery, to_sql_error};
+use daybook_query::{Names, QueryContext, SqlError, StoredQuery, to_sql_error};
 use daybook_relation::Relation;
 use daybook_sql_catalog::Binding;
 
 use crate::names::{DefinedNames, Input};
 use crate::upstream::ViewInput;
+
+/// Adds the row policies of a session to the resolver of a view.
+pub(crate) type Restrict<'a> = &'a dyn Fn(Arc<dyn Names>) -> Arc<dyn Names>;
 
 /// A planned query.
 pub(crate) struct Compiled {
@@ -66,7 +69,17 @@ impl Shape {
 impl Compiled {
     /// Plans a SELECT over the definitions. The error names any part that cannot be maintained.
     pub fn plan(select: &StoredQuery, time_zone: &str, names: &Arc<DefinedNames>) -> Result<Self, SqlError> {
-        let context = QueryContext::in_time_zone(Arc::clone(names) as Arc<dyn daybook_query::Names>, time_zone);
+        Self::plan_through(select, time_zone, names, &|names| names)
+    }
+
+    /// Like [`Self::plan`]. `restrict` gets `names`, and returns the resolver that the query uses.
+    pub fn plan_through(
+        select: &StoredQuery,
+        time_zone: &str,
+        names: &Arc<DefinedNames>,
+        restrict: Restrict<'_>,
+    ) -> Result<Self, SqlError> {
+        let context = QueryContext::in_time_zone(restrict(Arc::clone(names) as _), time_zone);
         let plan = optimize_for_maintenance(context.maintainable_stored(select)?, context.state()).map_err(refused)?;
         let plan = daybook_query::finish_view_plan(plan).map_err(daybook_query::to_sql_error)?;
 

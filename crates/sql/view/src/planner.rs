@@ -9,7 +9,7 @@ use daybook_shards::DefinitionKind;
 use daybook_sql_catalog::{Binding, InputTopics, SqlCatalog};
 use parking_lot::Mutex;
 
-use crate::compiled::{Compiled, Shape};
+use crate::compiled::{Compiled, Restrict, Shape};
 use crate::names::DefinedNames;
 
 #[derive(Clone, Debug)]
@@ -28,12 +28,22 @@ impl Planner {
 
     /// Plans a new view. Also refuses a constant that fails; an existing view with one runs until a row reaches it.
     pub fn bind(&self, select: &StoredQuery, time_zone: &str) -> Result<(Compiled, Binding), SqlError> {
+        self.bind_through(select, time_zone, &|names| names)
+    }
+
+    /// The binding does not record `restrict`, so only a temporary view can have it.
+    pub fn bind_through(
+        &self,
+        select: &StoredQuery,
+        time_zone: &str,
+        restrict: Restrict<'_>,
+    ) -> Result<(Compiled, Binding), SqlError> {
         if let Ok(query) = select.tree() {
             self.check_expansion(query)?;
         }
 
         let names = Arc::new(DefinedNames::current(self.clone()));
-        let compiled = Compiled::plan(select, time_zone, &names)?;
+        let compiled = Compiled::plan_through(select, time_zone, &names, restrict)?;
         compiled.check_constants()?;
 
         let binding = Binding {
@@ -47,7 +57,11 @@ impl Planner {
         // The running view will see a captured table without the labels of its enums.
         let reads_captured =
             binding.inputs.keys().filter_map(|name| self.definitions.get(name)).any(|used| used.captured().is_some());
-        Ok((if reads_captured { self.plan(&binding)? } else { compiled }, binding))
+        if !reads_captured {
+            return Ok((compiled, binding));
+        }
+        let bound = Arc::new(DefinedNames::bound(self.clone(), &binding));
+        Ok((Compiled::plan_through(select, time_zone, &bound, restrict)?, binding))
     }
 
     pub fn plan(&self, binding: &Binding) -> Result<Compiled, SqlError> {

@@ -276,18 +276,19 @@ impl Views {
 
     /// Runs a SELECT as a view until the returned value is dropped. The view is first built from the log.
     pub fn temporary(&self, select: &str, skips_errors: bool) -> Result<TemporaryView, SqlError> {
-        self.temporary_in("UTC", &StoredQuery::new(select), skips_errors)
+        self.temporary_in("UTC", &StoredQuery::new(select), skips_errors, &|names| names)
     }
 
-    /// Like [`Self::temporary`], in another time zone than UTC.
+    /// Like [`Self::temporary`], in another time zone than UTC. `restrict` adds row policies to the resolver.
     pub fn temporary_in(
         &self,
         time_zone: &str,
         select: &StoredQuery,
         skips_errors: bool,
+        restrict: crate::compiled::Restrict<'_>,
     ) -> Result<TemporaryView, SqlError> {
         let (started, definitions) = (self.inner.shard.applied(), self.definitions());
-        let (compiled, _) = self.planner(Arc::clone(&definitions)).bind(select, time_zone)?;
+        let (compiled, _) = self.planner(Arc::clone(&definitions)).bind_through(select, time_zone, restrict)?;
         let number = self.inner.temporary.fetch_add(1, Ordering::Relaxed);
         let name = format!("{TEMPORARY} {number}");
         let dir = self.inner.dir.join(TEMPORARY).join(number.to_string());

@@ -17,7 +17,7 @@ pub(super) fn lookup(join: &Join, time: &Expr, conditions: Conditions, names: &d
     let Some((scan, versions)) = found else {
         return Err(refusal(
             "FOR SYSTEM_TIME AS OF needs a table with a PRIMARY KEY",
-            "declare the key, or use an ASOF join, which accepts any table or view",
+            "declare the key, or use an ASOF join, which accepts any table or view, also with row policies",
         ));
     };
     check(join, time, &conditions, &versions)?;

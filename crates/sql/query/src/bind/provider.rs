@@ -14,17 +14,19 @@ use datafusion::datasource::{ViewTable, provider_as_source};
 use datafusion::logical_expr::planner::{ContextProvider, ExprPlanner, RelationPlanner, TypePlanner};
 use datafusion::logical_expr::simplify::SimplifyContext;
 use datafusion::logical_expr::{
-    AggregateUDF, Expr, HigherOrderUDF, LogicalPlanBuilder, ScalarUDF, TableSource, WindowUDF, cast, ident,
+    AggregateUDF, Expr, HigherOrderUDF, LogicalPlan, LogicalPlanBuilder, ScalarUDF, TableSource, WindowUDF, cast, ident,
 };
 use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use datafusion::scalar::ScalarValue;
+use datafusion::sql::sqlparser::ast::Query;
 use daybook_function::external;
 use daybook_text::sqlstate;
 
 use super::expansion::Lookups;
 use crate::error::{nearest, to_sql_error};
+use crate::row_filter::UNFILTERED_SCHEMA;
 use crate::subquery_order::Destination;
-use crate::{Fold, Named, QueryContext, STACK_BYTES, SqlError, StoredQuery};
+use crate::{Fold, Named, Names, QueryContext, STACK_BYTES, SqlError};
 
 /// Maximum nesting of views. Deeper nesting indicates a cycle or a mistake.
 const VIEW_DEPTH_MAX: usize = 32;
@@ -76,11 +78,14 @@ impl<'a> Provider<'a> {
         let late_schema = late_schema.filter(|rest| rest.is_empty() || rest.starts_with('.'));
         let (is_late_rows, schema) = late_schema.map_or((false, schema), |rest| (true, rest.strip_prefix('.')));
 
+        if let Some(rows) = self.context.unfiltered.as_ref().filter(|_| schema == Some(UNFILTERED_SCHEMA)) {
+            return Ok(Arc::clone(rows));
+        }
+
         self.context.lookups.as_ref().map_or(Ok(()), Lookups::count)?;
         match self.context.names().relation(schema, name)? {
             Some(named) if is_late_rows => self.late_rows(name, &named),
-            Some(Named::Table(table)) => self.in_session_zone(name, table),
-            Some(Named::View { select }) => self.view(name, &select),
+            Some(named) => self.rows_of(schema, name, named),
             None => {
                 let full = schema.map_or(name.to_owned(), |schema| format!("{schema}.{name}"));
                 let known = self.context.names().known();
@@ -97,7 +102,29 @@ impl<'a> Provider<'a> {
         }
     }
 
+    fn rows_of(&self, schema: Option<&str>, name: &str, named: Named) -> Result<Arc<dyn TableProvider>, SqlError> {
+        match named {
+            Named::Table(table) => self.in_session_zone(name, table),
+            Named::View { select } => {
+                let names = self.context.names();
+                let inside = names.inside_relation(schema, name).unwrap_or_else(|| Arc::clone(names));
+                let plan = self.nested(&format!("view \"{name}\""), inside, None, &|| select.tree())?;
+                Ok(Arc::new(ViewTable::new(plan, Some(select.text().to_owned()))))
+            }
+            Named::Filtered(filter) => {
+                let rows = self.rows_of(schema, name, filter.rows.clone())?;
+                let subject = format!("a policy of \"{}\"", filter.alias);
+                let plan = self.nested(&subject, Arc::clone(&filter.names), Some(rows), &|| Ok(filter.query()))?;
+                Ok(Arc::new(ViewTable::new(plan, None)))
+            }
+        }
+    }
+
     fn late_rows(&self, name: &str, named: &Named) -> Result<Arc<dyn TableProvider>, SqlError> {
+        if let Named::Filtered(_) = named {
+            return Err(SqlError::unsupported(format!("late_rows cannot apply the row policies of \"{name}\""))
+                .with_hint("run the query as the owner of the table"));
+        }
         if let Named::Table(table) = named
             && let Some(rows) = self.context.names().late_rows(&**table)
         {
@@ -107,30 +134,36 @@ impl<'a> Provider<'a> {
             .with_hint("only a table that declares WATERMARK FOR has late rows"))
     }
 
-    fn view(&self, name: &str, select: &StoredQuery) -> Result<Arc<dyn TableProvider>, SqlError> {
+    /// Plans a query that stands for a relation. Errors call it `subject`.
+    fn nested(
+        &self,
+        subject: &str,
+        names: Arc<dyn Names>,
+        unfiltered: Option<Arc<dyn TableProvider>>,
+        query: &(dyn Fn() -> Result<Query, SqlError> + Sync),
+    ) -> Result<LogicalPlan, SqlError> {
         let depth = VIEW_DEPTH.get();
         if depth >= VIEW_DEPTH_MAX {
             return Err(SqlError::new(
                 sqlstate::STATEMENT_TOO_COMPLEX,
-                format!("view \"{name}\" is nested in more than {VIEW_DEPTH_MAX} other views"),
+                format!("{subject} is nested in more than {VIEW_DEPTH_MAX} other views"),
             ));
         }
-        let names = self.context.names();
-        let mut context = self.context.with_names(names.inside_view().unwrap_or_else(|| Arc::clone(names)));
+        let mut context = self.context.with_names(names);
+        context.unfiltered = unfiltered;
         context.lookups = Some(self.lookups.get_or_init(|| self.context.lookups.clone().unwrap_or_default()).clone());
         let plan = || {
             let outer = VIEW_DEPTH.replace(depth + 1);
-            let plan = select.tree().and_then(|query| context.plan_for(Destination::OuterQuery, &query, &[]));
+            let plan = query().and_then(|query| context.plan_for(Destination::OuterQuery, &query, &[]));
             VIEW_DEPTH.set(outer);
             plan
         };
         let plan = if depth % VIEWS_PER_STACK == VIEWS_PER_STACK - 1 { on_own_stack(plan) } else { plan() };
-        let plan = plan.map_err(|mut error| {
+        plan.map_err(|mut error| {
             error.position = None;
-            error.message = format!("in view \"{name}\": {}", error.message);
+            error.message = format!("in {subject}: {}", error.message);
             error
-        })?;
-        Ok(Arc::new(ViewTable::new(plan, Some(select.text().to_owned()))))
+        })
     }
 
     /// Timestamps with time zone are kept in UTC; a session in another zone sees them in its own, so that days, truncation and

@@ -20,6 +20,8 @@ pub struct CreateView {
     pub or_replace: bool,
     pub if_not_exists: bool,
     pub options: BTreeMap<String, String>,
+    /// The option `security_invoker`: the rights and policies of the reader apply to the inputs.
+    pub has_invoker_rights: bool,
     /// The SELECT, rewritten to include any column list and the option `security_barrier`.
     pub select: StoredQuery,
     /// The character offset of the SELECT in the statement, unless it was rewritten.
@@ -36,7 +38,7 @@ struct Parts {
     name: String,
     /// The text between the parentheses.
     columns: Option<String>,
-    /// Including `security_barrier`.
+    /// Including `security_barrier` and `security_invoker`.
     options: BTreeMap<String, String>,
     query: String,
 }
@@ -142,19 +144,16 @@ impl CreateView {
             Some(columns) => (format!("SELECT * FROM ({select}) AS {} ({columns})", quote_identifier(&name)), None),
             None => (select.to_owned(), Some(before)),
         };
-        let (select, select_offset) = match options
-            .remove("security_barrier")
-            .map(|value| value.to_lowercase())
-            .as_deref()
-        {
-            Some("true" | "on") => (format!("SELECT * FROM ({select}) AS {} OFFSET 0", quote_identifier(&name)), None),
-            Some("false" | "off") | None => (select, select_offset),
-            Some(other) => {
-                return Err(SqlError::invalid_parameter(format!("security_barrier: {other:?} is not true or false")));
-            }
+        let (select, select_offset) = if take_flag(&mut options, "security_barrier")? {
+            (format!("SELECT * FROM ({select}) AS {} OFFSET 0", quote_identifier(&name)), None)
+        } else {
+            (select, select_offset)
         };
+        let has_invoker_rights = !materialized && take_flag(&mut options, "security_invoker")?;
         if !materialized && !options.is_empty() {
-            return Err(SqlError::unsupported("only a materialized view can have options other than security_barrier"));
+            return Err(SqlError::unsupported(
+                "only a materialized view can have options other than security_barrier and security_invoker",
+            ));
         }
         let select = if select_offset.is_some() { written } else { StoredQuery::new(&select) };
         Ok(Self {
@@ -164,6 +163,7 @@ impl CreateView {
             or_replace,
             if_not_exists,
             options,
+            has_invoker_rights,
             select,
             select_offset,
             text,
@@ -182,6 +182,15 @@ impl Parts {
         parts.extend((!options.is_empty()).then(|| format!("WITH ({options})")));
         parts.push(format!("AS {}", self.query));
         parts.join(" ")
+    }
+}
+
+/// Removes an option that is true or false.
+fn take_flag(options: &mut BTreeMap<String, String>, name: &str) -> Result<bool, SqlError> {
+    match options.remove(name).map(|value| value.to_lowercase()).as_deref() {
+        Some("true" | "on") => Ok(true),
+        Some("false" | "off") | None => Ok(false),
+        Some(other) => Err(SqlError::invalid_parameter(format!("{name}: {other:?} is not true or false"))),
     }
 }
 

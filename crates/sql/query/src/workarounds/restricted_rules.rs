@@ -48,7 +48,7 @@ pub(crate) fn repeats_a_key_name(plan: &LogicalPlan) -> bool {
     !aggregate.group_expr.iter().all(|key| names.insert(key.schema_name().to_string()))
 }
 
-/// As in PostgreSQL, no condition is moved below `OFFSET 0`. Views with `security_barrier` depend on this.
+/// As in PostgreSQL, no condition is moved below `OFFSET 0`. Row policies and views with `security_barrier` depend on this.
 ///
 /// ```sql
 /// SELECT a FROM (SELECT a FROM (VALUES (0), (2)) v(a) WHERE a IN (SELECT 2) OFFSET 0) s WHERE 4 / a = 2

@@ -155,7 +155,8 @@ fn columns(names: &SessionNames, definition: &CatalogItem) -> Result<SchemaRef, 
             let plan = QueryContext::new(Arc::new(fresh)).plan_stored(&select)?;
             Arc::clone(plan.schema().inner())
         }
-        None => Arc::new(Schema::empty()),
+        // An unchecked resolver applies no policies.
+        Some(Named::Filtered(_)) | None => Arc::new(Schema::empty()),
     };
     let schema = output::schema(&planned);
     if definition.kind != DefinitionKind::Table {

@@ -17,6 +17,7 @@ use super::system_table::{Row, SystemTable, bigint, boolean, float, integer, mom
 use crate::engine::Shared;
 use crate::names::SessionNames;
 use crate::relations::snapshot_error;
+use crate::row_security::is_restricted;
 
 const LAG_COLUMNS: Range<usize> = 5..7;
 /// From `rows` to `failing_rows`.
@@ -98,6 +99,9 @@ fn row(names: &SessionNames, name: &str) -> Row {
         ViewState::Closed => ("closed", None, None),
         ViewState::Dropped => ("dropped", None, None),
     };
+    // These would count the rows that a policy hides.
+    let is_hidden = names.definitions.get(name).is_some_and(|view| is_restricted(&names.privileges.identity, view));
+    let size = |value: ScalarValue| if is_hidden { ScalarValue::Int64(None) } else { value };
     vec![
         texts(name),
         texts(state),
@@ -106,12 +110,12 @@ fn row(names: &SessionNames, name: &str) -> Row {
         number(status.oldest.0),
         count(None),
         rounded(None),
-        number(status.rows),
-        number(status.state_bytes),
-        number(status.memory_bytes),
+        size(number(status.rows)),
+        size(number(status.state_bytes)),
+        size(number(status.memory_bytes)),
         ScalarValue::Float64(progress),
-        number(status.rejected),
-        number(view.failing_count()),
+        size(number(status.rejected)),
+        size(number(view.failing_count())),
         status.checkpoint.map_or(ScalarValue::Int64(None), |(lsn, _)| number(lsn.0)),
         moment(status.checkpoint.map_or(-1, |(_, time)| time.0)),
         ScalarValue::Utf8(status.topic.clone()),

@@ -6,6 +6,7 @@ use daybook_shards::DefinitionKind;
 
 use super::system_table::{SystemTable, text, texts, time};
 use crate::privileges::Privileges;
+use crate::row_security::is_restricted;
 
 pub(super) fn watermarks(privileges: &Privileges) -> SystemTable {
     let privileges = privileges.committed();
@@ -14,7 +15,8 @@ pub(super) fn watermarks(privileges: &Privileges) -> SystemTable {
         let (definitions, catalog) = (privileges.shared.definitions(), shard.catalog());
         let tables = definitions
             .of_kind(DefinitionKind::Table)
-            .filter(|table| privileges.allows(Operation::Read, &privileges.readable(table)));
+            .filter(|table| privileges.allows(Operation::Read, &privileges.readable(table)))
+            .filter(|table| !is_restricted(&privileges.identity, table));
 
         let rows = tables.filter_map(|definition| {
             let table = definition.table().ok()?;

@@ -32,6 +32,11 @@ impl Session {
         let change = match alter.action.clone() {
             AlterAction::Rename { to } if to == name && alter.new_schema.is_some() => return Ok(done(tag)),
             AlterAction::Rename { to } => refuse_relation_name(&to).map(|()| Change::Rename { name, to })?,
+            AlterAction::SetOptions(options) if found.kind == DefinitionKind::View => {
+                let view = found.view()?.with_options(&options)?;
+                let (kind, text, uses) = (found.kind, found.text_with(view.text(), found.scope()), found.uses.clone());
+                Change::Alter(daybook_command::AlterDefinition { kind, name, text, uses })
+            }
             AlterAction::SetOptions(options) => Change::SetOptions { name, options },
             AlterAction::AddColumn { if_not_exists, column, definition } => {
                 if found.relation().is_ok_and(|table| table.schema().index_of(&column).is_ok()) {
@@ -97,6 +102,12 @@ impl Session {
             AlterAction::SetOptions(options) if found.kind == DefinitionKind::MaterializedView => {
                 let mut view = found.view()?.clone();
                 view.options.extend(options.iter().filter_map(|(name, value)| Some((name.clone(), value.clone()?))));
+                self.authorize_inputs_and_changelog(&view)
+            }
+            // The options of a plain view decide which rows its readers get, so they need the rights for its query.
+            AlterAction::SetOptions(_) if found.kind == DefinitionKind::View => {
+                let mut view = found.view()?.clone();
+                view.or_replace = true;
                 self.authorize_inputs_and_changelog(&view)
             }
             _ => Ok(()),

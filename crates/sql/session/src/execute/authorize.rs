@@ -4,7 +4,7 @@ use daybook_auth::{Operation, Resource};
 use daybook_command::DropDefinition;
 use daybook_query::{CreateFunction, CreateView, SqlError};
 use daybook_shards::{DefinitionKind, Definitions};
-use daybook_sql_catalog::SqlCatalog;
+use daybook_sql_catalog::{CatalogItem, SqlCatalog};
 use daybook_text::sqlstate;
 
 use crate::internal_relations::is_internal;
@@ -56,9 +56,11 @@ impl Session {
                 .iter()
                 .try_for_each(|name| privileges.authorize_drop(&self.definitions(), name, drop.cascade)),
             Kind::Rename(rename) => self.authorize_rename(rename.kind, &rename.name.stored(), &rename.to.stored()),
-            Kind::Alter(alter) => self.authorize_alter(alter),
+            Kind::Alter(alter) => self.authorize_alter(alter).and_then(|()| self.refuse_restricted_change(&alter.name)),
             // It is checked when the view of the index is known.
             Kind::DropIndex { .. } => Ok(()),
+            // It is checked when the relation is known.
+            Kind::Policy(_) => Ok(()),
             // It is checked when the definition is known.
             Kind::Comment(_) | Kind::Owner(_) => Ok(()),
             // Tools send CREATE SCHEMA IF NOT EXISTS before each run, so it is checked only if it has an effect.
@@ -102,7 +104,9 @@ impl Session {
     }
 
     pub(super) fn authorize_inputs_and_changelog(&mut self, view: &CreateView) -> Result<(), SqlError> {
-        let uses = self.names().uses_of(&view.select).map_err(|error| SqlError { position: None, ..error })?;
+        let uses =
+            self.names().inspecting().uses_of(&view.select).map_err(|error| SqlError { position: None, ..error })?;
+        self.refuse_way_around_policies(view, &uses.restricted)?;
         self.authorize_inputs(uses.reads)?;
         let Some(topic) = view.options.get("topic") else { return Ok(()) };
         self.privileges.authorize_output(topic, view.options.get("format").map(String::as_str))
@@ -123,7 +127,10 @@ impl Privileges {
         let Some(kind) = trial.get(name).map(|found| found.kind) else { return Ok(()) };
         let dropped = Definitions::drop(&mut trial, &DropDefinition { kind, name: name.to_owned(), cascade: true });
         let permanent = dropped.iter().flatten().filter(|name| !daybook_text::is_temporary(name));
-        for view in permanent.filter_map(|name| definitions.get(name)) {
+        let goes_with_table = |policy: &CatalogItem| {
+            policy.as_policy().is_some_and(|(table, _)| dropped.iter().flatten().any(|name| name == table))
+        };
+        for view in permanent.filter_map(|name| definitions.get(name)).filter(|found| !goes_with_table(found)) {
             if cascade && !self.permits_on(Operation::Delete, view) {
                 let _ = self.identity.deny(Operation::Delete, resource_of(view));
                 let message =

@@ -18,9 +18,11 @@ use crate::execute::done;
 use crate::execute::pending::Change;
 use crate::functions::set_config::misplaced_call;
 use crate::internal_relations::refuse_view_of_sink;
+use crate::names::Uses;
 use crate::notices::counted;
 use crate::plan::plan;
 use crate::privileges::Readable;
+use crate::row_security::refuse_stored_result;
 use crate::session::Session;
 use crate::settings::checked_time_zone;
 use crate::statement::{Drop, DropKind, QueryStatement};
@@ -92,12 +94,14 @@ impl Session {
         let (stored, uses) = if view.materialized {
             let checked = self.shared.views.check_with(view, self.definitions()).map_err(moved)?;
             // Operand types are checked only in queries, because existing views must continue to run.
-            QueryContext::in_time_zone(Arc::new(self.names()), view.time_zone())
+            let names = Arc::new(self.names().inspecting());
+            QueryContext::in_time_zone(Arc::clone(&names) as _, view.time_zone())
                 .plan_stored(&view.select)
                 .map_err(moved)?;
+            refuse_stored_result(&names.uses().restricted)?;
             (checked.text(text), checked.uses)
         } else {
-            (text.to_owned(), self.check_select(&view.select).map_err(moved)?)
+            (text.to_owned(), self.check_select(&view.select).map_err(moved)?.definitions)
         };
         let kind = if view.materialized { DefinitionKind::MaterializedView } else { DefinitionKind::View };
         let exists = self.definitions().get(&view.name).map(|found| found.kind);
@@ -140,10 +144,10 @@ impl Session {
         view.with_options(&[("time_zone".to_owned(), Some(zone))].into())
     }
 
-    /// Plans a view's SELECT and returns the definitions that it depends on, directly or indirectly.
-    pub(super) fn check_select(&mut self, select: &StoredQuery) -> Result<Vec<String>, SqlError> {
+    /// Plans a view's SELECT and returns what it depends on, directly or indirectly.
+    pub(super) fn check_select(&mut self, select: &StoredQuery) -> Result<Uses, SqlError> {
         let context = self.context();
-        let names = Arc::new(self.names());
+        let names = Arc::new(self.names().inspecting());
         let query = QueryStatement::stored(select)?;
         let planned = plan(&context, &names, &query, &[])?;
         if !planned.parameters.is_empty() {
@@ -157,7 +161,7 @@ impl Session {
             return Err(SqlError::unsupported("a view cannot read catalog relations")
                 .with_hint("catalog relations show the current state of the server, not the contents of the log"));
         }
-        Ok(planned.uses.definitions)
+        Ok(planned.uses)
     }
 
     pub(super) async fn create(
@@ -320,6 +324,9 @@ pub(super) fn refuse_relation_name(name: &str) -> Result<(), SqlError> {
 
 pub(super) fn refuse_system_name(name: &str) -> Result<(), SqlError> {
     refuse_view_of_sink(name)?;
+    if name.contains(" (policy ") {
+        return Err(SqlError::new(sqlstate::RESERVED_NAME, format!("the name \"{name}\" is reserved for a policy")));
+    }
     if name.ends_with(&daybook_shards::connection_name("")) {
         return Err(SqlError::new(
             sqlstate::RESERVED_NAME,

@@ -67,7 +67,7 @@ impl Session {
             Readable::Table { topic, .. } | Readable::Topic(topic) => {
                 writes.as_ref().is_some_and(|writes| writes.uncommitted(topic).is_some())
             }
-            Readable::View(_) | Readable::AllEvents => false,
+            Readable::View(_) | Readable::AllEvents | Readable::AllRows { .. } => false,
         })
     }
 }

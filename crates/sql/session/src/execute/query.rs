@@ -117,7 +117,9 @@ impl Session {
         given: &[Option<DataType>],
     ) -> Result<Arc<Planned>, SqlError> {
         let definitions = self.definitions();
-        if let Some(planned) = self.plans.get(kind, given, &definitions) {
+        if let Some(planned) = self.plans.get(kind, given, &definitions)
+            && planned.policies.are_current(&self.privileges.identity, &definitions)
+        {
             self.privileges.authorize_reads(&planned.uses.reads)?;
             return Ok(planned);
         }
@@ -220,7 +222,8 @@ impl Session {
 
         let rows = self.privileges.redact_rows(rows, &planned.uses.view_inputs);
         self.report_rejected(&planned);
-        let rows = omitted_records::after_rows(rows, self.at.take_reports(), &self.at.notices, &self.privileges);
+        let (reports, shows_counts) = (self.at.take_reports(), planned.uses.restricted.is_empty());
+        let rows = omitted_records::after_rows(rows, reports, shows_counts, &self.at.notices, &self.privileges);
         let rows = (Arc::clone(&planned.schema), output::rows(&planned.schema, rows, timeout));
         Ok((planned, rows))
     }

@@ -226,8 +226,10 @@ impl Session {
         if let SinkInput::Topic(topic) = &sink.input {
             privileges.authorize_reads(&[Readable::Topic(topic.clone())])?;
         }
-        let inputs = query_of_sink(sink).map_or(Ok(vec![]), |select| self.check_select(&select));
-        Ok(inputs.map_err(without_position)?.into_iter().chain(connection).collect())
+        let inputs = query_of_sink(sink).map(|select| self.check_select(&select)).transpose();
+        let inputs = inputs.map_err(without_position)?.unwrap_or_default();
+        crate::row_security::refuse_stored_result(&inputs.restricted)?;
+        Ok(inputs.definitions.into_iter().chain(connection).collect())
     }
 
     fn view_of_sink(&self, sink: &SinkDefinition) -> Result<Option<CreateDefinition>, SqlError> {

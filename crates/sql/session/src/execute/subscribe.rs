@@ -13,7 +13,7 @@ use datafusion::common::DataFusionError;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::scalar::ScalarValue;
 use daybook_dataflow::ZBatch;
-use daybook_query::{SqlError, StoredQuery, to_sql_error};
+use daybook_query::{Names, SqlError, StoredQuery, to_sql_error};
 use daybook_shards::PastPosition;
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
@@ -24,6 +24,7 @@ use crate::captured_inputs::CapturedInputs;
 use crate::position::{RequestedPosition, nearest};
 use crate::privileges::Privileges;
 use crate::relations::{NOT_YET, PASSED, snapshot_error};
+use crate::row_security::{AppliedPolicies, MaintainedNames};
 use crate::running_statement::check_interruption;
 use crate::session::Session;
 use crate::statement::{Kind, Subscribe, SubscribeOptions};
@@ -64,25 +65,36 @@ impl Session {
         }
 
         self.privileges.refuse_stopped(&planned.uses.definitions, &planned.definitions)?;
-        let selected = Selection::of(&subscribe.select, &self.context().with_names(Arc::new(self.names())));
+        if subscribe.as_of.is_some() {
+            self.privileges.authorize_past_policies(&planned.uses.view_inputs)?;
+        }
+
+        let (roles, mut names) = (self.shared.access.state(), Arc::new(self.names()));
+        let selected = Selection::of(&subscribe.select, &self.context().with_names(Arc::clone(&names) as _));
         let mut uses = planned.uses.clone();
         let (view, selection, temporary) = match selected {
             Some((view, selection)) => (view, selection.skipping(self.settings.skips_errors()), None),
             None => {
                 let select = StoredQuery::new(&subscribe.select);
                 let select = select.with_scope(select.scope_in(&self.search_path()));
+                // A temporary view does not see the definitions of an open transaction.
+                let mut session = self.names();
+                session.definitions = self.shared.definitions();
+                session.privileges = self.privileges.committed();
                 if !self.privileges.identity.is_administrator() {
-                    let mut names = self.names();
-                    // A temporary view does not see the definitions of an open transaction.
-                    names.definitions = self.shared.definitions();
-                    names.privileges = self.privileges.committed();
-                    uses = names.uses_of(&select)?;
+                    uses = session.clone().uses_of(&select)?;
                 }
-                let temporary =
-                    self.shared.views.temporary_in(self.settings.time_zone(), &select, self.settings.skips_errors())?;
+
+                let restrict = |view: Arc<dyn Names>| -> Arc<dyn Names> {
+                    Arc::new(MaintainedNames { view, session: session.clone() })
+                };
+                let (zone, skips_errors) = (self.settings.time_zone(), self.settings.skips_errors());
+                let temporary = self.shared.views.temporary_in(zone, &select, skips_errors, &restrict)?;
+                names = Arc::new(session);
                 (ViewHandle::clone(&temporary), Selection::default(), Some(temporary))
             }
         };
+        let policies = AppliedPolicies::of(&names, &roles);
         let from = match self.wanted(subscribe.as_of.as_ref(), parameters).await? {
             RequestedPosition::Exactly(lsn) => Some(lsn),
             RequestedPosition::Time(time) => {
@@ -130,7 +142,7 @@ impl Session {
         // A temporary view has the definitions of the log, and not those of an open transaction.
         let rows = self.privileges.while_running(rows, uses.definitions.clone(), self.shared.definitions());
         let rows = self.privileges.while_defined(rows, definitions, uses.definitions);
-        let rows = self.until_isolated(rows);
+        let rows = self.until_isolated(policies.guard(rows, &self.privileges));
         Ok(Answer::Changes { schema, rows: self.privileges.while_allowed(rows, uses.reads) })
     }
 }

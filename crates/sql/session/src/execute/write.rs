@@ -8,6 +8,7 @@ mod create_table;
 mod drop_column;
 mod like;
 mod plan;
+mod policies;
 mod reads;
 mod rows;
 mod written_rows;
@@ -119,6 +120,7 @@ impl Session {
     async fn truncate(&mut self, names: &[TableName]) -> Result<Answer, SqlError> {
         for name in names {
             let table = self.target(name, None)?;
+            self.refuse_restricted_truncate(&table)?;
             if is_temporary(&table.definition.name) {
                 self.at.temporary.rows.lock().truncate(&table.definition.topic)?;
                 continue;

@@ -2,6 +2,7 @@
 //!
 //! Nothing here is audited, because no client has made a request.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use daybook_auth::{Identity, Operation, Resource};
@@ -10,18 +11,25 @@ use daybook_query::{DirectInputs, FindFunction, SqlError};
 use daybook_relation::{TableDefinition, schema_type_of_option};
 use daybook_shards::{Definition, DefinitionKind, Definitions};
 use daybook_sink::{SinkDefinition, SinkInput};
-use daybook_sql_catalog::{CatalogItem, SqlCatalog};
+use daybook_sql_catalog::{CatalogItem, SqlCatalog, has_row_security};
 
 use super::described;
 use crate::internal_relations::is_replacement;
 use crate::privileges::{Privileges, Readable};
+use crate::row_security::is_restricted;
 
 const ADMINISTRATOR: &str = "the rights of an administrator";
 
 pub(super) fn for_definition(owner: &Privileges, definition: &CatalogItem, all: &Arc<SqlCatalog>) -> Option<String> {
     // Nothing reads a replacement, and an erasure must be able to build one.
-    if owner.identity.is_administrator() || is_replacement(definition) {
+    if is_replacement(definition) {
         return None;
+    }
+
+    // From a plain view, even an administrator gets only the rows that the owner of that view gets.
+    let hidden = for_stored_result(owner, definition, all);
+    if hidden.is_some() || owner.identity.is_administrator() {
+        return hidden;
     }
 
     // If the text cannot be read, the rights that it needs are unknown.
@@ -62,6 +70,45 @@ fn of_kind(owner: &Privileges, definition: &CatalogItem, all: &Arc<SqlCatalog>) 
         DefinitionKind::Source => for_connector(&owner.identity, definition, all),
         DefinitionKind::Schema | DefinitionKind::Connection | DefinitionKind::Policy => None,
     })
+}
+
+/// A materialized view or a sink does not apply row policies, so none may apply to what it reads, also through plain views.
+fn for_stored_result(owner: &Privileges, definition: &CatalogItem, all: &Arc<SqlCatalog>) -> Option<String> {
+    let mut inputs = definition.uses.iter().filter_map(|used| all.get(used));
+    let is_stored = matches!(definition.kind, DefinitionKind::MaterializedView | DefinitionKind::Sink);
+    let is_affected = |input: &Arc<CatalogItem>| has_row_security(input) || input.kind == DefinitionKind::View;
+    if !is_stored || !inputs.any(is_affected) {
+        return None;
+    }
+
+    let catalog = Arc::clone(all);
+    let functions: FindFunction = Arc::new(move |name: &str| catalog.get(name)?.function().ok().cloned());
+    let (mut ahead, mut seen) = (vec![definition], BTreeSet::new());
+    while let Some(reader) = ahead.pop() {
+        let has_invoker_rights = reader.view().is_ok_and(|view| view.has_invoker_rights);
+        let is_own = has_invoker_rights || reader.name == definition.name;
+        let identity = if is_own { owner.identity.clone() } else { owner.shared.access.owner_of(reader) };
+
+        // If the text cannot be read, each input counts as a direct one.
+        let named = reader.query().ok().flatten().and_then(|query| DirectInputs::of_query(&query, &functions).ok());
+        let direct =
+            reader.uses.iter().filter(|used| named.as_ref().is_none_or(|named| named.definitions.contains(*used)));
+        for input in direct.filter_map(|used| all.get(used)) {
+            if is_restricted(&identity, input) {
+                let what = if reader.name == definition.name {
+                    described(input)
+                } else {
+                    "the inputs of its views".to_owned()
+                };
+                return Some(format!("all rows of {what}, because row policies apply"));
+            }
+            if has_invoker_rights && for_input(owner, input).is_some() {
+                return Some("SELECT on the inputs of a view with security_invoker".to_owned());
+            }
+            ahead.extend((input.kind == DefinitionKind::View && seen.insert(&input.name)).then_some(&**input));
+        }
+    }
+    None
 }
 
 /// A topic that was created with its table belongs to that table.

@@ -85,8 +85,11 @@ impl Privileges {
         if is_internal(definition) {
             return self.committed().permits(operation, resource);
         }
+        // A rule for a prefix also covers the names of policies, but it must not allow dropping them.
+        let has_rules = definition.kind != DefinitionKind::Policy;
         is_temporary(&definition.name)
-            || self.identity.allows(operation, resource)
+            || self.identity.is_administrator()
+            || (has_rules && self.identity.allows(operation, resource))
             || (self.grants(operation, definition) && !self.identity.denies(operation, &[resource]))
     }
 

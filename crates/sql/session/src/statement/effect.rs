@@ -74,6 +74,7 @@ impl Statement {
             | Kind::Drop(_)
             | Kind::Owner(_)
             | Kind::Alter(_)
+            | Kind::Policy(_)
             | Kind::DropIndex { .. } => Effect::Changes,
 
             Kind::Source(_) | Kind::TableOfSource(_) | Kind::Connection(_) => Effect::ChangesConnector,

@@ -15,6 +15,7 @@ use daybook_text::{PUBLIC, Scope as NameScope, sqlstate};
 use daybook_value::NUMERIC;
 use daybook_write::Table;
 
+use super::policies::{PolicyChecks, changeable_rows};
 use super::written_rows::Scope;
 use crate::plan::Planned;
 use crate::privileges::Readable;
@@ -28,7 +29,7 @@ use crate::{Described, RowsTag, SqlError};
 /// Of `VALUES`. The time to plan a query grows faster than its number of columns.
 const EXPRESSIONS_PER_QUERY: usize = 100;
 /// The schema from which these queries read the rows of the running statement.
-const WRITTEN: &str = "pg_write";
+pub(super) const WRITTEN: &str = "pg_write";
 
 #[derive(Debug)]
 pub(crate) struct WritePlan {
@@ -44,6 +45,8 @@ pub(crate) struct WritePlan {
     pub(super) defaults: Vec<ColumnDefault>,
     /// Whether it updates or deletes every row, and has no expression that could read one.
     reads_no_values: bool,
+    /// Set if row policies restrict the user.
+    pub(super) policy_checks: Option<PolicyChecks>,
     /// The parameters that are assigned directly, each with its column.
     assigned: Vec<(usize, usize)>,
 }
@@ -136,9 +139,12 @@ impl Session {
     pub(super) fn write_plan(&self, write: &Write) -> Result<Arc<WritePlan>, SqlError> {
         let mut kept = write.plan.lock();
         let table = self.target(&write.table, kept.as_ref().map(|plan| &plan.table))?;
-        let plan = match kept.take().filter(|plan| Arc::ptr_eq(&plan.table, &table)) {
+        let is_restricted = self.is_restricted_in(&table);
+        let fits =
+            |plan: &Arc<WritePlan>| Arc::ptr_eq(&plan.table, &table) && plan.policy_checks.is_some() == is_restricted;
+        let plan = match kept.take().filter(fits) {
             Some(plan) => plan,
-            None => Arc::new(WritePlan::new(table, write)?),
+            None => Arc::new(WritePlan::new(table, write, is_restricted)?),
         };
 
         let table = &plan.table.definition;
@@ -167,7 +173,7 @@ impl Session {
 }
 
 impl WritePlan {
-    fn new(table: Arc<Table>, write: &Write) -> Result<Self, SqlError> {
+    fn new(table: Arc<Table>, write: &Write, is_restricted: bool) -> Result<Self, SqlError> {
         let mut planner = Planner { table: &table, write, assigned: Vec::new() };
         let alias = &write.alias;
         let (tag, columns, source, conflict) = match &write.action {
@@ -190,7 +196,11 @@ impl WritePlan {
             WriteAction::Modify(modification) => {
                 let tag = if modification.assignments.is_empty() { RowsTag::Delete } else { RowsTag::Update };
                 // With its schema, the name cannot mean a query of the WITH clause.
-                let from = build::table(PUBLIC, &table.definition.name, alias);
+                let from = if is_restricted {
+                    changeable_rows(write, modification)
+                } else {
+                    build::table(PUBLIC, &table.definition.name, alias)
+                };
                 (tag, None, Source::Changes(planner.changes(modification, from)?), ConflictAction::Fail)
             }
         };
@@ -205,6 +215,7 @@ impl WritePlan {
             .iter()
             .map(|column| ColumnDefault::of(column, &table.definition.scope))
             .collect::<Result<_, _>>()?;
+        let policy_checks = is_restricted.then(|| PolicyChecks::new(write)).transpose()?;
         let assigned = planner.assigned;
 
         let reads_no_values = match (&write.action, &source) {
@@ -224,6 +235,7 @@ impl WritePlan {
             conflict,
             returning,
             reads_no_values,
+            policy_checks,
             assigned,
         })
     }

@@ -19,6 +19,7 @@ use futures::TryStreamExt;
 use super::plan::{
     Changes, ColumnDefault, Operand, Query, Source, WritePlan, inserted_columns, takes_value, without_position,
 };
+use super::policies::CheckedRows;
 use super::written_rows::Scope;
 use crate::execute::done;
 use crate::execute::query::Rows;
@@ -36,7 +37,7 @@ pub(super) struct Run {
     /// The number of affected rows.
     pub count: usize,
     parameters: Vec<ScalarValue>,
-    scope: Scope,
+    pub scope: Scope,
     /// The keys that must not be changed a second time.
     affected: KeySet,
     returned: Option<(SchemaRef, Vec<RecordBatch>)>,
@@ -64,7 +65,7 @@ impl Session {
         match &plan.source {
             Source::Values(rows, queries) => self.insert_values(&mut run, rows, queries).await?,
             // The detail of a violated constraint has the values of the row.
-            Source::Changes(changes) if self.writes_blindly(&plan) => {
+            Source::Changes(changes) if self.writes_blindly(&plan) || plan.policy_checks.is_some() => {
                 self.change_rows(&mut run, changes).await.map_err(|error| SqlError { detail: None, ..error })?;
             }
             Source::Changes(changes) => self.change_rows(&mut run, changes).await?,
@@ -203,6 +204,7 @@ impl Session {
         rows: &RecordBatch,
         records: &Encoded,
     ) -> Result<(), RowError> {
+        self.check_policies(run, CheckedRows::Inserted, rows).await?;
         self.check_rows(&run.plan.table, rows).await?;
         let (plan, mut is_new) = (Arc::clone(&run.plan), vec![true; rows.num_rows()]);
         if !plan.table.definition.is_keyed() || matches!(plan.conflict, ConflictAction::Replace) {
@@ -233,6 +235,7 @@ impl Session {
         if let ConflictAction::Update(changes) = &plan.conflict
             && found.rows.num_rows() > 0
         {
+            self.check_policies(run, CheckedRows::Conflicting, &found.rows).await?;
             run.scope.set(|written| (written.existing, written.proposed) = (found.rows, rows.clone()));
             self.change_rows(run, changes).await?;
         }
@@ -264,6 +267,9 @@ impl Session {
             }
 
             let rows = table.typed_rows(values)?;
+            if !changes.assignments.is_empty() {
+                self.check_policies(run, CheckedRows::Updated, &rows).await?;
+            }
             self.report(run, &rows).await?;
             if changes.assignments.is_empty() {
                 self.push(run, &old_keys, &vec![true; count]).await?;

@@ -1,0 +1,288 @@
+//! Parses and prints `CREATE POLICY`, and the clauses that it shares with `ALTER POLICY`.
+
+use std::ops::ControlFlow;
+
+use datafusion::sql::sqlparser::ast::{
+    Expr, ObjectNamePart, Query, SetExpr, TableFactor, TableWithJoins, Value, ValueWithSpan,
+};
+use daybook_text::{QualifiedName, Scope, Token, TokenCursor, quote_identifier, sqlstate, tokenize, written_name};
+
+use crate::build::{self, identifier};
+use crate::rewrite::folded;
+use crate::walk::ast::{EachExpr, Pass, walk};
+use crate::{SchemaSearch, SqlError, apply_scope, parse_expression, scope_in_path};
+
+/// `CREATE POLICY name ON relation [AS PERMISSIVE | RESTRICTIVE] [FOR command] [clauses]`.
+#[derive(Clone, Debug)]
+pub struct CreatePolicy {
+    pub name: String,
+    pub relation: QualifiedName,
+    pub is_restrictive: bool,
+    pub command: PolicyCommand,
+    pub clauses: PolicyClauses,
+}
+
+/// The statements to which a policy applies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PolicyCommand {
+    All,
+    Select,
+    Insert,
+    Update,
+    Delete,
+}
+
+/// `[TO roles] [USING (condition)] [WITH CHECK (condition)]`.
+#[derive(Clone, Debug, Default)]
+pub struct PolicyClauses {
+    /// Empty without `TO`.
+    pub roles: Vec<PolicyRole>,
+    pub using: Option<PolicyCondition>,
+    pub check: Option<PolicyCondition>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PolicyRole {
+    Public,
+    CurrentUser,
+    SessionUser,
+    Named(String),
+}
+
+/// An expression over one row of the relation.
+#[derive(Clone, Debug)]
+pub struct PolicyCondition {
+    text: String,
+    tree: Box<Expr>,
+}
+
+impl CreatePolicy {
+    pub fn parse(text: &str) -> Result<Self, SqlError> {
+        Self::parse_words(TokenCursor::new(text, &tokenize(text)?))
+    }
+
+    pub fn parse_words(mut words: TokenCursor<'_>) -> Result<Self, SqlError> {
+        words.expect_all(&["CREATE", "POLICY"])?;
+        let name = words.identifier()?;
+        words.expect("ON")?;
+        let relation = words.name()?;
+
+        let is_restrictive = words.accept(&["AS", "RESTRICTIVE"]);
+        if !is_restrictive {
+            words.accept(&["AS", "PERMISSIVE"]);
+        }
+        let command = if words.accept(&["FOR"]) {
+            let found = PolicyCommand::ALL.into_iter().find(|command| words.accept(&[command.keyword()]));
+            found.ok_or_else(|| words.unexpected("ALL, SELECT, INSERT, UPDATE or DELETE"))?
+        } else {
+            PolicyCommand::All
+        };
+
+        let clauses = PolicyClauses::parse(words)?;
+        clauses.check_for(command)?;
+        Ok(Self { name, relation, is_restrictive, command, clauses })
+    }
+
+    /// The same policy on `relation`, which is a schema and a name. Its conditions no longer need `scope`.
+    pub fn with_current_names(&self, relation: (&str, &str), scope: &Scope) -> Result<Self, SqlError> {
+        let current = |condition: &Option<PolicyCondition>| {
+            condition.as_ref().map(|own| own.with_current_names(scope, &self.relation.name, relation.1)).transpose()
+        };
+        let (using, check) = (current(&self.clauses.using)?, current(&self.clauses.check)?);
+
+        let relation = QualifiedName { schema: Some(relation.0.to_owned()), name: relation.1.to_owned(), byte: 0 };
+        Ok(Self {
+            relation,
+            clauses: PolicyClauses { roles: self.clauses.roles.clone(), using, check },
+            ..self.clone()
+        })
+    }
+
+    /// The statement. It has a `TO` clause only if `roles` is not empty.
+    pub fn text(&self, roles: &[String]) -> String {
+        let schema = self.relation.schema.as_deref().unwrap_or(daybook_text::PUBLIC);
+        let relation = written_name((schema, &self.relation.name));
+
+        let mut parts = vec![format!("CREATE POLICY {} ON {relation}", quote_identifier(&self.name))];
+        parts.extend(self.is_restrictive.then(|| "AS RESTRICTIVE".to_owned()));
+        parts.push(format!("FOR {}", self.command.keyword()));
+        parts.extend((!roles.is_empty()).then(|| format!("TO {}", roles.join(", "))));
+        parts.extend(self.clauses.using.as_ref().map(|using| format!("USING ({})", using.text)));
+        parts.extend(self.clauses.check.as_ref().map(|check| format!("WITH CHECK ({})", check.text)));
+        parts.join(" ")
+    }
+}
+
+impl PolicyCommand {
+    pub const ALL: [Self; 5] = [Self::All, Self::Select, Self::Insert, Self::Update, Self::Delete];
+
+    pub fn keyword(self) -> &'static str {
+        match self {
+            Self::All => "ALL",
+            Self::Select => "SELECT",
+            Self::Insert => "INSERT",
+            Self::Update => "UPDATE",
+            Self::Delete => "DELETE",
+        }
+    }
+}
+
+impl PolicyClauses {
+    /// Reads to the end of the statement.
+    pub fn parse(mut words: TokenCursor<'_>) -> Result<Self, SqlError> {
+        let mut roles = Vec::new();
+        if words.accept(&["TO"]) {
+            roles.push(PolicyRole::parse(&mut words)?);
+            while words.accept_token(&Token::Comma) {
+                roles.push(PolicyRole::parse(&mut words)?);
+            }
+        }
+
+        let using = words.accept(&["USING"]).then(|| PolicyCondition::parse(&mut words)).transpose()?;
+        let check = words.accept(&["WITH", "CHECK"]).then(|| PolicyCondition::parse(&mut words)).transpose()?;
+        words.expect_end()?;
+        Ok(Self { roles, using, check })
+    }
+
+    /// Fails if a condition would never be used for `command`.
+    pub fn check_for(&self, command: PolicyCommand) -> Result<(), SqlError> {
+        match command {
+            PolicyCommand::Select | PolicyCommand::Delete if self.check.is_some() => {
+                Err(SqlError::syntax("WITH CHECK cannot be applied to SELECT or DELETE").with_hint("use USING"))
+            }
+            PolicyCommand::Insert if self.using.is_some() => {
+                Err(SqlError::syntax("USING cannot be applied to INSERT").with_hint("use WITH CHECK"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub fn conditions(&self) -> impl Iterator<Item = &PolicyCondition> {
+        self.using.iter().chain(&self.check)
+    }
+
+    /// The scope that the conditions have with the search path of their session.
+    pub fn scope_in(&self, path: &dyn SchemaSearch) -> Scope {
+        let list = self.conditions().map(|condition| build::item(condition.tree(), "value")).collect();
+        scope_in_path(build::select(list, Vec::new(), None), path)
+    }
+}
+
+impl PolicyRole {
+    fn parse(words: &mut TokenCursor<'_>) -> Result<Self, SqlError> {
+        Ok(if words.accept(&["PUBLIC"]) {
+            Self::Public
+        } else if words.accept_any(&["CURRENT_USER", "CURRENT_ROLE"]) {
+            Self::CurrentUser
+        } else if words.accept(&["SESSION_USER"]) {
+            Self::SessionUser
+        } else {
+            Self::Named(words.identifier()?)
+        })
+    }
+}
+
+impl PolicyCondition {
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
+    /// In parentheses, so that it can be an operand.
+    pub fn tree(&self) -> Expr {
+        Expr::Nested(self.tree.clone())
+    }
+
+    fn parse(words: &mut TokenCursor<'_>) -> Result<Self, SqlError> {
+        let (text, start) = words.parenthesized()?;
+        let mut tree = parse_expression(text).map_err(|error| error.moved_by(words.text[..start].chars().count()))?;
+
+        // The client of a query would choose the value of a parameter.
+        let mut has_parameter = false;
+        let mut visit = |part: &mut Expr| {
+            has_parameter |= matches!(part, Expr::Value(ValueWithSpan { value: Value::Placeholder(_), .. }));
+        };
+        let _ = walk(&mut tree, &mut EachExpr(&mut visit));
+        if has_parameter {
+            return Err(SqlError::new(sqlstate::UNDEFINED_PARAMETER, "a policy cannot have parameters")
+                .with_hint("use current_user or current_setting"));
+        }
+        Ok(Self { text: text.to_owned(), tree: Box::new(tree) })
+    }
+
+    /// The text calls the relation of the policy `written`.
+    fn with_current_names(&self, scope: &Scope, written: &str, current: &str) -> Result<Self, SqlError> {
+        let mut query = build::select(Vec::new(), Vec::new(), Some(Expr::clone(&self.tree)));
+        apply_scope(&mut query, scope);
+        let tree = if let SetExpr::Select(select) = *query.body { select.selection } else { None };
+        let mut tree = tree.ok_or_else(|| SqlError::internal("a scope has removed a condition"))?;
+
+        let mut qualifiers = Qualifiers { written, current, subqueries: Vec::new(), has_changed: false };
+        if written != current {
+            walk(&mut tree, &mut qualifiers).break_value().map_or(Ok(()), Err)?;
+        }
+        let text = if qualifiers.has_changed { tree.to_string() } else { scope.spelled(&self.text) };
+        Ok(Self { text, tree: Box::new(tree) })
+    }
+}
+
+/// Changes `written.column` to `current.column`, unless a subquery has its own relation with the name `written`.
+struct Qualifiers<'a> {
+    written: &'a str,
+    current: &'a str,
+    /// For each enclosing subquery, the names of its relations.
+    subqueries: Vec<Vec<String>>,
+    has_changed: bool,
+}
+
+impl Pass for Qualifiers<'_> {
+    fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<SqlError> {
+        self.subqueries.push(relation_names(&query.body));
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_query(&mut self, _: &mut Query) -> ControlFlow<SqlError> {
+        self.subqueries.pop();
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
+        let is_taken = |name: &str| self.subqueries.iter().flatten().any(|taken| taken == name);
+        let Expr::CompoundIdentifier(path) = expr else { return ControlFlow::Continue(()) };
+        let [relation, _] = &mut path[..] else { return ControlFlow::Continue(()) };
+        if folded(relation) != self.written || is_taken(self.written) {
+            return ControlFlow::Continue(());
+        }
+
+        if is_taken(self.current) {
+            let message = format!("a subquery of the policy uses the name \"{}\" for another relation", self.current);
+            let error = SqlError::new(sqlstate::DUPLICATE_ALIAS, message);
+            return ControlFlow::Break(error.with_hint("drop the policy, and create it with another alias"));
+        }
+        *relation = identifier(self.current);
+        self.has_changed = true;
+        ControlFlow::Continue(())
+    }
+}
+
+fn relation_names(body: &SetExpr) -> Vec<String> {
+    match body {
+        SetExpr::Select(select) => select.from.iter().flat_map(joined_names).collect(),
+        SetExpr::SetOperation { left, right, .. } => [relation_names(left), relation_names(right)].concat(),
+        _ => Vec::new(),
+    }
+}
+
+fn joined_names(from: &TableWithJoins) -> Vec<String> {
+    let factors = [&from.relation].into_iter().chain(from.joins.iter().map(|join| &join.relation));
+    let names = factors.flat_map(|factor| match factor {
+        TableFactor::Table { alias: Some(alias), .. }
+        | TableFactor::Derived { alias: Some(alias), .. }
+        | TableFactor::Function { alias: Some(alias), .. }
+        | TableFactor::UNNEST { alias: Some(alias), .. }
+        | TableFactor::NestedJoin { alias: Some(alias), .. } => vec![folded(&alias.name)],
+        TableFactor::Table { name, .. } => Vec::from_iter(name.0.last().and_then(ObjectNamePart::as_ident).map(folded)),
+        TableFactor::NestedJoin { table_with_joins, .. } => joined_names(table_with_joins),
+        _ => Vec::new(),
+    });
+    names.collect()
+}
