@@ -64,7 +64,7 @@ pub use parse::operator_chains::STACK_BYTES;
 pub use parse::{parse_expression, parse_from_list, parse_query, parse_select_list, parse_statement, parse_with};
 pub use rewrite::{cast_parameters, column_names, output_name};
 pub use row_filter::RowFilter;
-pub use scope::{SchemaSearch, apply_scope, relation_names, scope_in_path};
+pub use scope::{SchemaSearch, apply_scope, function_names, relation_names, scope_in_path};
 pub use settings::QuerySettings;
 pub use stored_query::StoredQuery;
 pub use time::{TimeCondition, TimeConditionKind, constant_length_us, day_variation_us, lower_bound};

@@ -71,6 +71,17 @@ pub fn relation_names(mut query: Query) -> Vec<String> {
     names
 }
 
+/// The written schema and name of each call in `query`.
+pub fn function_names(mut query: Query) -> Vec<(Option<String>, String)> {
+    let mut names = Vec::new();
+    let mut add = |schema: Option<&str>, name: &str| -> Option<(String, String)> {
+        names.push((schema.map(str::to_owned), name.to_owned()));
+        None
+    };
+    visit_names(&mut query, &mut |_, _| None, &mut add);
+    names
+}
+
 /// Gets the written schema and name of a relation or a function, and can return others.
 type Visit<'a> = &'a mut dyn FnMut(Option<&str>, &str) -> Option<(String, String)>;
 /// For each name by which a query knows an item of `FROM`, the new schema and name. `None` unless all items with that name are

@@ -64,6 +64,17 @@ impl Readable {
     pub fn table(name: String, table: &TableDefinition) -> Self {
         Self::Table { name, topic: table.topic.clone(), subjects: table.subjects() }
     }
+
+    /// The same data, with the name that it has in `current`.
+    fn renamed(&self, earlier: &SqlCatalog, current: &SqlCatalog) -> Self {
+        let mut readable = self.clone();
+        if let Self::Table { name, .. } | Self::View(name) | Self::AllRows { name, .. } = &mut readable
+            && let Some(found) = earlier.get(name).and_then(|found| current.by_id(found.id))
+        {
+            name.clone_from(&found.name);
+        }
+        readable
+    }
 }
 
 impl Privileges {
@@ -249,17 +260,32 @@ impl Privileges {
 
     pub fn redact_rows(&self, rows: SendableRecordBatchStream, inputs: &[Readable]) -> SendableRecordBatchStream {
         let (privileges, inputs, schema) = (self.clone(), inputs.to_vec(), rows.schema());
-        let redact = move |error| DataFusionError::External(Box::new(privileges.redact(to_sql_error(error), &inputs)));
+        let named_in = self.shared.definitions();
+        let redact = move |error| {
+            let current = privileges.shared.definitions();
+            let inputs = Vec::from_iter(inputs.iter().map(|input| input.renamed(&named_in, &current)));
+            DataFusionError::External(Box::new(privileges.redact(to_sql_error(error), &inputs)))
+        };
         Box::pin(RecordBatchStreamAdapter::new(schema, rows.map_err(redact)))
     }
 
-    /// Ends a subscription with an error when the user loses a permission or is no longer signed in.
-    pub fn while_allowed(&self, changes: SendableRecordBatchStream, reads: Vec<Readable>) -> SendableRecordBatchStream {
+    /// Ends a subscription with an error when the user loses a permission or is no longer signed in. `reads` has the names of
+    /// the committed definitions `named_in`.
+    pub fn while_allowed(
+        &self,
+        changes: SendableRecordBatchStream,
+        reads: Vec<Readable>,
+        named_in: Arc<SqlCatalog>,
+    ) -> SendableRecordBatchStream {
         let (privileges, schema) = (self.committed(), changes.schema());
         let lost = Box::pin(async move {
+            let reads = || {
+                let current = privileges.shared.definitions();
+                Vec::from_iter(reads.iter().map(|readable| readable.renamed(&named_in, &current)))
+            };
             loop {
-                privileges.identity.lost(|_| privileges.first_denied(&reads).is_none()).await;
-                if let Err(error) = privileges.admit().and_then(|()| privileges.authorize_reads(&reads)) {
+                privileges.identity.lost(|_| privileges.first_denied(&reads()).is_none()).await;
+                if let Err(error) = privileges.admit().and_then(|()| privileges.authorize_reads(&reads())) {
                     return DataFusionError::External(Box::new(error));
                 }
             }
@@ -276,7 +302,8 @@ impl Privileges {
     }
 
     /// Ends a subscription at its next change if one of `names` no longer has its definition in `planned_with`. The right to
-    /// read a name must not continue to apply to a query that was dropped or replaced.
+    /// read a name must not continue to apply to a query that was dropped or replaced. A rename ends it only if another
+    /// definition takes the name, because the client then probably means that one.
     pub fn while_defined(
         &self,
         changes: SendableRecordBatchStream,
@@ -285,16 +312,17 @@ impl Privileges {
     ) -> SendableRecordBatchStream {
         let (Self { identity, shared, .. }, schema) = (self.clone(), changes.schema());
         let check = move |change| {
-            if identity.is_administrator() {
-                return Ok(change);
-            }
             let current = shared.definitions();
             let is_same = |name: &String| {
-                planned_with.get(name).zip(current.get(name)).is_some_and(|(old, new)| match old.kind {
-                    // The subscription receives the rows of the view that has the name at each LSN.
-                    DefinitionKind::MaterializedView => old.kind == new.kind && old.created == new.created,
-                    _ => old.text == new.text,
-                })
+                let Some((old, new)) = planned_with.get(name).and_then(|old| Some((old, current.by_id(old.id)?)))
+                else {
+                    return identity.is_administrator();
+                };
+                let is_taken = current.get(name).is_some_and(|holder| holder.id != old.id);
+
+                // The subscription follows a materialized view through its replacements.
+                let has_same_rows = old.kind == DefinitionKind::MaterializedView || old.text == new.text;
+                !is_taken && (has_same_rows || identity.is_administrator())
             };
             if names.iter().all(is_same) {
                 return Ok(change);

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use daybook_relation::Relation;
-use daybook_shards::Definitions;
+use daybook_shards::{DefinitionId, Definitions};
 use daybook_types::Lsn;
 
 use crate::error::SnapshotError;
@@ -16,6 +16,8 @@ use crate::shared::Shared;
 
 #[derive(Clone, Default)]
 pub(crate) struct Links {
+    /// `None` for a temporary view.
+    pub id: Option<DefinitionId>,
     /// The definitions that these links reflect.
     pub definitions: Arc<Definitions>,
     /// In the order of `Compiled::views`.

@@ -46,8 +46,7 @@ impl OwnerCheckSlot {
 impl crate::shared::Shared {
     /// The links give the id, because another definition can have taken the name since the view last advanced.
     pub fn owner_verdict(&self) -> OwnerVerdict {
-        let id = self.links().definitions.get(&self.name()).map(|found| found.id);
-        id.map_or(OwnerVerdict::Unknown, |id| self.owner_check.verdict(id, &self.shard))
+        self.links().id.map_or(OwnerVerdict::Unknown, |id| self.owner_check.verdict(id, &self.shard))
     }
 }
 

@@ -65,6 +65,7 @@ impl Session {
         let text = stored_text(statement.text(), &table.scope);
         let (name, if_not_exists) = (table.name.clone(), table.if_not_exists);
         refuse_system_name(&name)?;
+        let uses = self.uses_of_table(&table);
         let relation = Relation::table(table);
         relation
             .decoder(&self.shared.shard)
@@ -73,8 +74,13 @@ impl Session {
             Ok(_) => notice,
             Err(error) => Some(format!("{error}; it cannot be read until the topic exists")),
         };
-        let create = CreateDefinition { kind: DefinitionKind::Table, name, text, uses: vec![] };
+        let create = CreateDefinition { kind: DefinitionKind::Table, name, text, uses };
         self.create(create, if_not_exists, "CREATE TABLE", notice).await
+    }
+
+    /// A member of release 0.1 would drop the table together with one of these functions.
+    pub(super) fn uses_of_table(&self, table: &TableDefinition) -> Vec<String> {
+        if self.shared.views.stores_attributes() { self.definitions().functions_of(table) } else { Vec::new() }
     }
 
     pub(super) async fn create_view(&mut self, view: &CreateView) -> Result<Answer, SqlError> {

@@ -109,6 +109,10 @@ pub(crate) struct Pending {
 impl Session {
     /// Proposes the change, or keeps it for COMMIT if a transaction is open.
     pub(crate) async fn change(&mut self, change: Change) -> Result<Outcome, SqlError> {
+        if let Change::Drop(drop) = &change {
+            refuse_dropped_defaults(&self.definitions(), drop)?;
+        }
+
         let drops_rows = matches!(&change, Change::Drop(drop) if self.may_drop_topics(drop));
         if drops_rows {
             self.refuse_serializable()?;
@@ -365,7 +369,10 @@ impl Session {
                     text_bytes += uses.iter().chain([text]).map(String::len).sum::<usize>();
                 }
                 // Before COMMIT, other users can have added dependent views.
-                DefinitionChange::Drop(drop) => privileges.authorize_drop(&trial, &drop.name, drop.cascade)?,
+                DefinitionChange::Drop(drop) => {
+                    privileges.authorize_drop(&trial, &drop.name, drop.cascade)?;
+                    refuse_dropped_defaults(&trial, drop)?;
+                }
                 DefinitionChange::SetOwner { owner, .. } => {
                     self.authorize_owner(owner.as_deref())?;
                     text_bytes += change.bytes();
@@ -458,6 +465,24 @@ fn basis_of(create: &CreateDefinition, resolved_with: &SqlCatalog) -> BTreeMap<S
 
     let basis = inputs.filter(is_copied).chain(schema).filter(|found| !is_temporary(&found.name));
     basis.map(|found| (found.name.clone(), found.altered)).collect()
+}
+
+/// A table depends on the functions in its defaults. Dropping one of them must not remove the rows of that table.
+fn refuse_dropped_defaults(definitions: &SqlCatalog, drop: &DropDefinition) -> Result<(), SqlError> {
+    if !drop.cascade || !matches!(drop.kind, DefinitionKind::Function | DefinitionKind::Schema) {
+        return Ok(());
+    }
+
+    let is_member = |name: &str| drop.kind == DefinitionKind::Schema && name.starts_with(&drop.name);
+    let is_table = |name: &str| definitions.get(name).is_some_and(|found| found.kind == DefinitionKind::Table);
+    if definitions.dependents(&drop.name).iter().all(|name| is_member(name) || !is_table(name)) {
+        return Ok(());
+    }
+    Err(SqlError::new(
+        sqlstate::DEPENDENT_OBJECTS_STILL_EXIST,
+        "cannot drop a function that a DEFAULT of a table calls",
+    )
+    .with_hint("drop that column or table first; the column uses of daybook.definitions shows the table"))
 }
 
 fn without_names((lsn, outcome): (Lsn, Result<(), DefinitionRefusal>)) -> (Lsn, Outcome) {

@@ -22,9 +22,8 @@ use crate::search_path::schema_exists;
 use crate::session::Session;
 use crate::statement::Rename;
 
-/// Those that apply to an existing definition.
-const OPERATIONS: [Operation; 5] =
-    [Operation::Read, Operation::Write, Operation::Alter, Operation::Delete, Operation::Describe];
+/// Those that a rule can allow on an existing definition.
+const OPERATIONS: [Operation; 4] = [Operation::Read, Operation::Alter, Operation::Delete, Operation::Describe];
 
 impl Session {
     pub(super) async fn rename_definition(&mut self, rename: &Rename) -> Result<Answer, SqlError> {
@@ -119,7 +118,14 @@ impl Session {
             has_rows && *operation == Operation::Read || self.privileges.identity.allows(*operation, resource(kind, to))
         };
         let mut needed = OPERATIONS.into_iter().filter(is_needed);
-        needed.try_for_each(|operation| self.privileges.authorize(operation, resource(kind, name)))
+        needed.try_for_each(|operation| self.privileges.authorize(operation, resource(kind, name)))?;
+
+        // The owner of a table can have lost the right to read its topic.
+        let table = self.named_definition(name).filter(|found| found.kind == DefinitionKind::Table);
+        match table.filter(|_| self.privileges.identity.allows(Operation::Read, Resource::view(to))) {
+            Some(table) => self.privileges.authorize_reads(&[self.privileges.readable(&table)]),
+            None => Ok(()),
+        }
     }
 
     /// Fails if a rule denies something for the former name of a definition, and no rule denies it for the new name.
@@ -155,7 +161,7 @@ impl Session {
 }
 
 /// What the access rules call a definition of this kind.
-pub(super) fn resource(kind: DefinitionKind, name: &str) -> Resource<'_> {
+fn resource(kind: DefinitionKind, name: &str) -> Resource<'_> {
     if kind == DefinitionKind::Sink { Resource::sink(name) } else { Resource::view(name) }
 }
 

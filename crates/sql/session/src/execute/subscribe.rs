@@ -53,7 +53,7 @@ impl Session {
     ) -> Result<Answer, SqlError> {
         self.count_against(&self.backend.subscriptions)?;
 
-        let definitions = self.definitions();
+        let (definitions, committed) = (self.definitions(), self.shared.definitions());
         let planned = self.planned(kind, &subscribe.query, &[])?;
         if !planned.parameters.is_empty() {
             return Err(SqlError::unsupported("a SUBSCRIBE cannot have parameters")
@@ -143,7 +143,7 @@ impl Session {
         let rows = self.privileges.while_running(rows, uses.definitions.clone(), self.shared.definitions());
         let rows = self.privileges.while_defined(rows, definitions, uses.definitions);
         let rows = self.until_isolated(policies.guard(rows, &self.privileges));
-        Ok(Answer::Changes { schema, rows: self.privileges.while_allowed(rows, uses.reads) })
+        Ok(Answer::Changes { schema, rows: self.privileges.while_allowed(rows, uses.reads, committed) })
     }
 }
 

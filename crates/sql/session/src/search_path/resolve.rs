@@ -4,11 +4,10 @@
 use std::sync::Arc;
 
 use daybook_command::DefinitionKind;
-use daybook_query::{
-    CreateFunction, CreateView, SchemaSearch, SqlError, StoredQuery, build, parse_expression, scope_in_path,
-};
+use daybook_query::{CreateFunction, CreateView, SchemaSearch, SqlError, StoredQuery};
 use daybook_relation::CreateTable;
 use daybook_sink::{SinkAction, SinkDefinition, SinkInput, SinkStatement};
+use daybook_sql_catalog::scope_of_defaults;
 use daybook_text::{PUBLIC, QualifiedName, SYSTEM_SCHEMAS, Scope, TEMPORARY, is_temporary, sqlstate, stored_name};
 
 use super::{SearchPath, schema_exists, unknown_schema};
@@ -39,11 +38,7 @@ impl Session {
         let mut table = table.with_name(path.definitions.split_name(name))?.with_named_checks()?;
         self.check_declaration(&table.definition)?;
 
-        // An invalid default is reported when it is planned.
-        let defaults =
-            table.definition.columns.iter().filter_map(|column| parse_expression(column.default.as_ref()?).ok());
-        let list = defaults.map(|default| build::item(default, "value")).collect();
-        table.definition.scope = scope_in_path(build::select(list, Vec::new(), None), &path);
+        table.definition.scope = scope_of_defaults(&table.definition, &path);
         if self.can_store(&table.definition.scope) { Ok(table) } else { table.spelled() }
     }
 

@@ -198,12 +198,20 @@ async fn repeating_a_function_keeps_the_state_of_its_views() {
 }
 
 #[tokio::test]
-async fn a_rename_that_would_break_a_view_is_refused() {
+async fn a_replacement_that_makes_a_dependent_too_large_is_refused() {
     let (_node, _, mut client) = Node::with_orders().await;
-    client.done("CREATE VIEW objects AS SELECT row_to_json(spend) FROM spend").await;
+    for number in 0..5 {
+        client.done(&format!("CREATE VIEW v{number} AS SELECT id FROM orders")).await;
+    }
+    client.done("CREATE MATERIALIZED VIEW counted AS SELECT count(*) FROM v0").await;
 
-    client.error("ALTER MATERIALIZED VIEW spend RENAME TO costs").await;
-    assert_eq!(client.rows("SELECT count(*) FROM objects").await, ["2"]);
+    client.done("BEGIN").await;
+    for number in [0, 3, 2, 1] {
+        let query = vec![format!("SELECT id FROM v{}", number + 1); 7].join(" UNION ALL ");
+        client.done(&format!("CREATE OR REPLACE VIEW v{number} AS {query}")).await;
+    }
+    assert!(client.error("COMMIT").await.detail.unwrap().contains("too complex"));
+    assert_eq!(client.rows("SELECT * FROM counted").await, ["3"]);
 }
 
 #[tokio::test]

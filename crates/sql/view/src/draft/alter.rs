@@ -6,7 +6,7 @@ use std::sync::Arc;
 use daybook_command::DefinitionRefusal;
 use daybook_query::SqlError;
 use daybook_relation::refuse_renamed_fields;
-use daybook_shards::DefinitionKind;
+use daybook_shards::{Definition, DefinitionKind};
 use daybook_sql_catalog::{Binding, CatalogItem, Commented};
 use daybook_text::sqlstate;
 
@@ -49,7 +49,10 @@ impl Draft {
     /// `rebuilds_views`.
     pub fn alter_table(&mut self, name: &str, statement: &str, rebuilds_views: bool) -> Result<(), DraftError> {
         let old = self.prepare_kind(name, DefinitionKind::Table)?;
-        self.store(&old, old.text_with(statement, old.scope()), old.uses.clone())?;
+        let new = CatalogItem::new(Definition { text: old.text_with(statement, old.scope()), ..old.stored().clone() });
+        let mut uses = self.definitions.functions_of(new.table()?);
+        uses.retain(|function| old.uses.contains(function));
+        self.store(&old, new.text.clone(), uses)?;
 
         self.redefined.extend(rebuilds_views.then(|| name.to_owned()));
         self.update_valid_dependents()

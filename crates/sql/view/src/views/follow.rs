@@ -91,7 +91,7 @@ impl Inner {
                 set.replaced.push((Instant::now(), old));
             }
 
-            running.shared.set_links(set.links_of(&running, &binding, &definitions));
+            running.shared.set_links(Links { id: Some(view.id), ..set.links_of(&running, &binding, &definitions) });
             set.views.insert(view.name.clone(), running);
         }
 
@@ -293,7 +293,7 @@ impl Set {
         let reduced_inputs =
             inputs.filter_map(|(at, input)| Some((at, reduced(input, binding, definitions)?))).collect();
         let (definitions, upstreams) = (Arc::clone(definitions.stored()), upstreams.collect());
-        Links { definitions, upstreams, indexes, reduced_inputs, role, origin }
+        Links { id: None, definitions, upstreams, indexes, reduced_inputs, role, origin }
     }
 
     /// A temporary view follows a renamed view. It keeps its link to a dropped one, and stops with that view.

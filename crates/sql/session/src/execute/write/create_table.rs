@@ -85,7 +85,8 @@ impl Session {
 
         let statement = if options.is_named { statement } else { statement.with_topic(topic.as_str())? };
         let text = stored_text(statement.text(), &table.scope);
-        let create = CreateDefinition { kind: DefinitionKind::Table, name: table.name.clone(), text, uses: vec![] };
+        let uses = self.uses_of_table(&table);
+        let create = CreateDefinition { kind: DefinitionKind::Table, name: table.name.clone(), text, uses };
         self.create(create, false, TAG, None).await?;
         if is_temporary(&table.name) {
             self.create_temporary_rows(&table, topic);
