@@ -197,11 +197,13 @@ class ControlChecks:
         root, ann = (psycopg.connect(f"postgresql://{user}:{user}-password@{address}/daybook", autocommit=True).execute for user in ("root", "ann"))
 
         def needs(statement, *rights):
+            """Afterwards root owns what ann has created, because an owner needs no rule."""
             for missing in (*rights, None):
                 granted = [right for right in rights if right != missing]
                 for right in granted:
                     root(f"GRANT {right} TO ann")
                 refuses(ann, statement, "permission denied") if missing else ann(statement)
+                root("REASSIGN OWNED BY ann TO root")
                 for right in granted:
                     root(f"REVOKE {right} FROM ann")
 
@@ -215,7 +217,7 @@ class ControlChecks:
         needs("CREATE SINK copies FROM TOPIC notes INTO TOPIC (topic = 'copy')",
               "CREATE ON SINK copies", "READ ON TOPIC notes", "WRITE ON TOPIC copy", "CREATE ON TOPIC copy")
 
-        for right, visible in {"ALL ON VIEW hook": (0, 0), "DESCRIBE ON SINK hook": (1, 0), "READ ON SINK hook": (1, 1)}.items():
+        for right, visible in {"ALL ON VIEW 'hook'": (0, 0), "DESCRIBE ON SINK hook": (1, 0), "READ ON SINK hook": (1, 1)}.items():
             root(f"GRANT {right} TO ann")
             assert (ann("SELECT * FROM daybook.sinks").rowcount, ann("SELECT * FROM daybook.parked_rows").rowcount) == visible, right
 

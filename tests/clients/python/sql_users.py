@@ -25,7 +25,7 @@ class Users(Orders):
         """Runs the command line as the administrator."""
         environment = {"DAYBOOK_HTTP": self.http, "DAYBOOK_SQL": self.sql, "DAYBOOK_CA": f"{CERTS}/ca.pem",
                        "DAYBOOK_USER": "admin", "DAYBOOK_PASSWORD": os.environ["CLIENTS_PASSWORD"]}
-        subprocess.run([PROGRAM, *words], input=text, encoding="utf-8", env=environment, check=True, stdout=subprocess.PIPE)
+        return subprocess.run([PROGRAM, *words], input=text, encoding="utf-8", env=environment, check=True, stdout=subprocess.PIPE).stdout
 
     def granted_view(self):
         """Creates a table with one row, and a view of it that the user may read."""
@@ -46,7 +46,11 @@ class Users(Orders):
         def certificate(name, user):
             return {"user": user, "password": "", "sslcert": f"{CERTS}/{name}.pem", "sslkey": f"{CERTS}/{name}.key"}
 
+        token = self.daybook("token", "create", self.name, "--expires", "1h").strip()
         return [
+            ({"user": "token", "password": token}, f"as {self.name}"),
+            ({"user": "token", "password": token + "x"}, "password authentication failed"),
+            ({"user": "token", "password": "wrong"}, "password authentication failed"),
             ({"channel_binding": "require"}, f"as {self.name}"),
             ({"channel_binding": "disable"}, f"as {self.name}"),
             ({"password": "wrong"}, "password authentication failed"),

@@ -44,4 +44,22 @@ def privileges(store):
         fails(store, "28000", "the connection of a deleted user", lambda: db.execute("SELECT 1"))
 
 
+@scenario
+def roles(store):
+    role, table = f"role_{store.name}", f"rows_{store.name}"
+    store.daybook("role", "create", role)
+    store.daybook("role", "grant", role, store.name)
+    store.daybook("sql", "-c", f"CREATE TABLE {table} (id INT); GRANT SELECT ON {table} TO {role}; GRANT SELECT ON '*' TO {role}")
+    store.daybook("acl", "deny", role, "read", "--view", f"public.hidden_{table}")
+    store.daybook("sql", "-c", f"CREATE TABLE hidden_{table} (id INT)")
+
+    listed = store.daybook("acl", "list", store.name).split()
+    that(table in listed and f"hidden_{table}" in listed, f"the rights of the user: {listed}")
+    with store.connect() as db:
+        equal([], db.execute(f"SELECT * FROM {table}").fetchall(), "the table of the role")
+        fails(store, "42501", "the denied table", lambda: db.execute(f"SELECT * FROM hidden_{table}"))
+        store.daybook("role", "delete", role)
+        fails(store, "42501", "the table of a deleted role", lambda: db.execute(f"SELECT * FROM {table}"))
+
+
 main(Store)

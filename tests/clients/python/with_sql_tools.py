@@ -153,6 +153,8 @@ def models(store):
         "models/schema.yml": {"models": [{"name": spend, "columns": [{"name": "customer", "data_tests": ["unique", "not_null"]}]}]},
     }
     files["dbt_project.yml"].setdefault("models", {})["+persist_docs"] = {"relation": True, "columns": True}
+    files["dbt_project.yml"]["seeds"] = {"+grants": {"select": ["{{ var('reader') }}"]}}
+    files["dbt_project.yml"]["models"]["+grants"] = files["dbt_project.yml"]["seeds"]["+grants"]
     documented = {"name": paid, "description": "Paid orders", "columns": [{"name": "customer", "description": "The buyer's name"}]}
     given = {"input": f"ref('{paid}')", "rows": [{"id": 1, "customer": "ann"}, {"id": 2, "customer": "ann"}]}
     unit_test = {"name": "counts_orders", "model": spend, "given": [given], "expect": {"rows": [{"customer": "ann", "n": 2}]}}
@@ -172,13 +174,18 @@ def models(store):
     for condition, count in [("paid", 500), ("paid AND id <= 100", 50)]:
         (store.directory / "models" / f"{paid}.sql").write_text(f"SELECT * FROM {store.name} WHERE {condition}")
         (store.directory / "seeds" / f"{seed}.csv").write_text(f"name,n,day,rate\nO'Neil,{count},2024-02-29,0.5\n,,,\n")
-        store.run("dbt", "build")
+        store.run("dbt", "build", "--vars", f"reader: reader{count}")
+        granted = store.db.execute("SELECT table_name, grantee FROM information_schema.role_table_grants WHERE grantee LIKE 'reader%'")
+        built = [paid, spend, seed, f"t_{seed}", f"m_{seed}"]
+        # dbt revokes nothing from a materialized view that it refreshes.
+        granted = [(name, reader) for name, reader in granted if name in built and (reader == f"reader{count}" or name not in (spend, f"m_{seed}"))]
+        equal(sorted((name, f"reader{count}") for name in built), sorted(granted), "the grants")
         equal([(count, count)], store.db.execute(f"SELECT * FROM t_{seed}, m_{seed}").fetchall(), "the models of the seed")
         equal((count,), store.db.execute(f"SELECT sum(n) FROM {spend}").fetchone(), f"the models with {condition}")
     results = json.loads((store.directory / "target" / "run_results.json").read_text())["results"]
     equal(["pass"], [each["status"] for each in results if each["unique_id"].startswith("unit_test.")], "the unit test")
 
-    store.run("dbt", "docs", "generate")
+    store.run("dbt", "docs", "generate", "--vars", f"reader: reader{count}")
     catalog = json.loads((store.directory / "target" / "catalog.json").read_text())
     equal(NAMES, list(catalog["nodes"][f"model.shop.{paid}"]["columns"]), "the documented columns")
     node = catalog["nodes"][f"model.shop.{paid}"]

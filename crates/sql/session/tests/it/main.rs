@@ -8,6 +8,7 @@ mod changing_views;
 mod comments;
 mod cursors;
 mod definitions;
+mod grants;
 mod harness;
 mod hidden_data;
 mod key_lookups;

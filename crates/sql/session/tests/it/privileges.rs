@@ -49,7 +49,7 @@ const NEEDS: &[(&str, &[&str])] = &[
     ("CREATE MATERIALIZED VIEW raw AS SELECT key FROM records('orders')", &["CREATE ON raw", "READ ON TOPIC orders"]),
     ("CREATE SCHEMA team", &["CREATE ON PREFIX 'team.'"]),
     ("SET search_path = team; CREATE VIEW one AS SELECT 1", &["CREATE ON SCHEMA team"]),
-    ("SET search_path = team; SELECT * FROM one", &["SELECT ON ALL TABLES IN SCHEMA team"]),
+    ("SET search_path = team; SELECT * FROM one", &["SELECT ON ALL TABLES IN SCHEMA team", "USAGE ON SCHEMA team"]),
     ("DROP SCHEMA team CASCADE", &["DROP ON 'team.'", "DROP ON team.one"]),
     ("SELECT * FROM events()", &["READ ON TOPIC '*'"]),
     ("COPY orders TO STDOUT", &["SELECT ON orders"]),
@@ -83,7 +83,7 @@ const NEEDS: &[(&str, &[&str])] = &[
     ("EXPLAIN CREATE MATERIALIZED VIEW m AS SELECT id FROM orders", &["SELECT ON orders"]),
     ("CREATE TABLE t (id BIGINT) FROM TOPIC orders FORMAT JSON", &["CREATE ON t", "READ ON TOPIC orders"]),
     ("CREATE TABLE inferred FROM TOPIC orders FORMAT JSON", &["ALL ON PREFIX inf", "READ ON TOPIC orders"]),
-    ("CREATE VIEW v AS SELECT id FROM large", &["CREATE ON v", "SELECT ON large"]),
+    ("CREATE VIEW ids AS SELECT id FROM large", &["CREATE ON ids", "SELECT ON large"]),
     ("CREATE OR REPLACE VIEW v AS SELECT id FROM t", &["CREATE ON v", "ALTER ON v", "SELECT ON t"]),
     ("ALTER VIEW v RENAME TO w", &["SELECT ON v", "DROP ON v", "CREATE ON w"]),
     (
@@ -92,7 +92,7 @@ const NEEDS: &[(&str, &[&str])] = &[
     ),
     ("REFRESH MATERIALIZED VIEW m", &["DESCRIBE ON m"]),
     ("DROP TABLE t CASCADE", &["DROP ON t", "DROP ON w"]),
-    ("CREATE FUNCTION f(n INT) RETURNS INT RETURN n", &["CREATE ON FUNCTION f"]),
+    ("CREATE FUNCTION same(n INT) RETURNS INT RETURN n", &["CREATE ON FUNCTION same"]),
     ("CREATE OR REPLACE FUNCTION f(n INT) RETURNS INT RETURN -n", &["CREATE ON FUNCTION f", "ALTER ON FUNCTION f"]),
     ("CREATE FUNCTION g() RETURNS INT RETURN f(1)", &["CREATE ON PREFIX g", "EXECUTE ON FUNCTION f(INT)"]),
     ("SELECT g()", &["EXECUTE ON FUNCTION g"]),
@@ -131,8 +131,8 @@ async fn each_statement_needs_exactly_its_privileges() {
     ] {
         assert_eq!(outcome(user(&node, "bob"), statement).await, "42501", "{statement}");
     }
-    assert_eq!(outcome(user(&node, "bob"), "SET ROLE admin").await, "0A000");
-    assert_eq!(outcome(admin, "GRANT DELETE ON orders TO bob").await, "0LP01");
+    assert_eq!(outcome(user(&node, "bob"), "SET ROLE admin").await, "42501");
+    assert_eq!(outcome(admin, "GRANT DELETE ON 'orders' TO bob").await, "0LP01");
 }
 
 #[tokio::test]
@@ -204,7 +204,7 @@ async fn a_revocation_reaches_prepared_lookups() {
 #[tokio::test]
 async fn a_revocation_reaches_cached_plans_and_subscriptions() {
     let (node, topic, mut admin) = secured().await;
-    admin.done("GRANT ALL ON spend TO bob").await;
+    admin.done("GRANT ALL ON 'spend' TO bob").await;
     let mut bob = user(&node, "bob");
     assert_eq!(bob.rows("PREPARE p AS SELECT n FROM spend; EXECUTE p").await.len(), 2);
     let Ok(Answer::Changes { mut rows, .. }) = bob.answer("SUBSCRIBE spend", &[]).await else { panic!() };
@@ -228,7 +228,7 @@ async fn a_revocation_reaches_cached_plans_and_subscriptions() {
 #[tokio::test]
 async fn a_session_cannot_select_the_input_of_a_view() {
     let (node, _, mut admin) = secured().await;
-    admin.done("GRANT ALL ON v TO bob; GRANT READ ON CATEGORY account TO bob").await;
+    admin.done("GRANT ALL ON 'v' TO bob; GRANT READ ON CATEGORY account TO bob").await;
     let mut bob = user(&node, "bob");
     bob.done("SET application_name = account").await;
     for topic in ["current_setting('application_name')", "CASE WHEN now() < '2999-01-01' THEN 'account' ELSE 'pay' END"]
@@ -245,13 +245,13 @@ async fn an_open_transaction_does_not_keep_a_revoked_right() {
     for (right, next) in
         [("SELECT ON orders", "SELECT * FROM v"), ("SELECT ON orders", "COMMIT"), ("CREATE ON v", "COMMIT")]
     {
-        admin.done("GRANT ALL ON v, orders TO bob").await;
+        admin.done("GRANT ALL ON 'v' TO bob; GRANT SELECT ON orders TO bob").await;
         let mut bob = user(&node, "bob");
         bob.done("BEGIN; CREATE VIEW v AS SELECT id FROM orders").await;
         admin.done(&format!("REVOKE {right} FROM bob")).await;
         assert_eq!(outcome(bob, next).await, "42501", "{next} without {right}");
     }
-    admin.done("GRANT SELECT, CREATE, DROP ON v, large TO bob").await;
+    admin.done("GRANT SELECT, CREATE, DROP ON 'v', 'large' TO bob").await;
     let replace = "BEGIN; ALTER VIEW large RENAME TO v; CREATE VIEW large AS SELECT id, customer FROM orders; COMMIT";
     assert!(user(&node, "bob").error(replace).await.message.contains("ALTER"));
 }
@@ -284,7 +284,7 @@ async fn no_expression_of_a_reader_sees_the_rows_behind_a_security_barrier() {
             "CREATE VIEW b WITH (security_barrier = true) AS SELECT id, customer, amount FROM orders WHERE amount > 1",
         )
         .await;
-    admin.done("GRANT ALL ON open, a, b, ma, mb TO bob").await;
+    admin.done("GRANT ALL ON open, a, b TO bob; GRANT CREATE ON ma, mb TO bob").await;
     let (mut bob, probe) = (user(&node, "bob"), "length(customer) / (id - 8)");
     assert_eq!(bob.error(&format!("SELECT id FROM open WHERE {probe} < 9")).await.sqlstate, "22012");
     let count = bob.rows("SELECT id FROM open").await.len();
@@ -338,7 +338,7 @@ async fn privilege_functions_follow_the_rules() {
 #[tokio::test]
 async fn an_ordinary_user_has_no_other_role_and_owns_nothing() {
     let (node, _, mut admin) = secured().await;
-    admin.done("GRANT SELECT ON v TO bob").await;
+    admin.done("GRANT SELECT ON 'v' TO bob").await;
 
     for (condition, holds) in [
         ("pg_has_role('admin', 'member')", false),
@@ -368,7 +368,9 @@ async fn an_ordinary_user_has_no_other_role_and_owns_nothing() {
         ("SELECT 1 FROM pg_database JOIN pg_user ON usesysid = datdba", false),
     ] {
         assert!(!admin.rows(query).await.is_empty(), "{query}");
-        assert_eq!(!user(&node, "bob").rows(query).await.is_empty(), has_rows, "{query}");
+        let identity = node.sql.access().sign_in_certificate(FROM, "bob").unwrap();
+        let mut bob = Client { session: node.sql.session(identity, "bob", "daybook", "tests") };
+        assert_eq!(!bob.rows(query).await.is_empty(), has_rows, "{query}");
     }
 }
 
@@ -377,7 +379,7 @@ async fn an_uncommitted_view_does_not_reveal_the_reason_of_a_stall() {
     let (node, _, mut admin) = secured().await;
     admin.done("CREATE MATERIALIZED VIEW m AS SELECT ('hidden' || customer)::int AS n FROM orders").await;
     assert!(admin.error("SELECT * FROM m").await.message.contains("hidden"));
-    admin.done("GRANT ALL ON m TO bob; GRANT READ ON CATEGORY account TO bob").await;
+    admin.done("GRANT ALL ON 'm' TO bob; GRANT READ ON CATEGORY account TO bob").await;
 
     let reason = "SELECT reason FROM daybook.views WHERE name = 'm'";
     for replacement in ["SELECT 1", "CREATE MATERIALIZED VIEW m AS SELECT type FROM events('account')"] {
@@ -436,7 +438,7 @@ async fn failing_rows_are_shown_only_to_readers_of_the_inputs() {
 async fn changing_a_view_needs_the_rights_for_its_effects() {
     let (node, topic, mut admin) = secured().await;
     admin.done("CREATE MATERIALIZED VIEW hidden AS SELECT count(*) FROM large; CREATE INDEX i ON spend (n)").await;
-    admin.done("GRANT ALL ON large, orders TO bob; GRANT SELECT ON spend TO bob").await;
+    admin.done("GRANT ALL ON 'large', 'orders' TO bob; GRANT SELECT ON spend TO bob").await;
     crate::changing_views::trim(&node, topic).await;
 
     for change in [

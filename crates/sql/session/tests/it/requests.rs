@@ -63,12 +63,12 @@ async fn nothing_remains_of_a_query_string_that_fails() {
         DELETE FROM t; SAVEPOINT s => 25P01
         SELECT * FROM t => 1|10; 2|20
         SELECT name FROM daybook.definitions => t; total
-        SELECT count(*), current_setting('TimeZone') FROM daybook.acls => 0|UTC
+        SELECT count(*), current_setting('TimeZone') FROM daybook.grants => 0|UTC
 
         INSERT INTO t VALUES (3, 30); COMMIT; DELETE FROM t; SELECT missing => 42703
         SELECT count(*) FROM t => 3
         CREATE VIEW v AS SELECT 1; GRANT SELECT ON ALL TABLES IN SCHEMA public TO ann => GRANT
-        SELECT count(*) FROM daybook.acls => 3")
+        SELECT count(*) FROM daybook.grants => 3")
     .await;
 }
 
