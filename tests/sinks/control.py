@@ -230,6 +230,15 @@ class ControlChecks:
         ann("WAIT FOR SINK paid_out TIMEOUT 120000")
         assert ["private" in str(user("SELECT * FROM daybook.parked_rows").fetchall()) for user in (root, ann)] == [True, False]
 
+        root(f"CREATE CONNECTION hooks TO {self.into('hooks').removeprefix('INTO ')}")
+        root("ALTER CONNECTION hooks SET (targets = 'team/*')")
+        create = "CREATE SINK team FROM notes INTO WEBHOOK CONNECTION hooks (path = '{}')".format
+        for path, words in {"other": "does not allow", "team/../other": "must consist", "team/%2e%2e/other": "must consist"}.items():
+            refuses(root, create(path), words)
+        needs(create("team/notes"), "CREATE ON SINK team", "SELECT ON notes", "USAGE ON CONNECTION hooks")
+        assert "/hooks/team/notes" in self.accepted
+        root("DROP CONNECTION hooks CASCADE")
+
         needs("DROP SINK copies", "DROP ON SINK copies")
         root("GRANT ALL ON TOPIC notes TO ann")
         needs("DROP TABLE notes CASCADE", "DROP ON notes", "DROP ON SINK hook")

@@ -148,6 +148,38 @@ class Postgres(harness.Postgres, Target):
         test.daybook.sql("DROP SINK shared")
         test.refused("would delete", self, test.table(), name="shared")
 
+    def check_connection(self, test):
+        """A sink writes only the tables that its connection allows. A new password continues it without a load."""
+        sql, table = test.daybook.sql, test.table()
+        self.sql("CREATE USER team PASSWORD 'first' IN ROLE writer")
+        sql(f"CREATE CONNECTION db TO POSTGRESQL (connection = '{self.url('team')}', password = 'first', tls_ca_file = 'ca.pem', targets = 'public.team_*')")
+
+        create = f"CREATE SINK team_a FROM {table.view} INTO POSTGRES CONNECTION db "
+        for options, words in {"table = 'public.other'": "does not allow", "table = 'public.\"TEAM_a\"'": "does not allow", "table = 'team_a'": "SCHEMA.TABLE",
+                               "table = 'public.team_a.other'": "SCHEMA.TABLE", "connection = 'host=other'": "belongs to connection",
+                               "tls_ca_file = 'other-ca.pem'": "belongs to connection"}.items():
+            refuses(sql, f"{create}({options})", words)
+        refuses(sql, f"CREATE SINK team_a FROM {table.view} INTO REDIS CONNECTION db", "not for redis")
+
+        table.fill([1, 2])
+        sink = test.sink(self, table, name="team_a", table="public.team_a")
+        sink.alter("SET CONNECTION db")
+        sink.compare()
+        refuses(sink.alter, "SET (table = 'public.other', overwrite = 'true')", "does not allow")
+
+        # A load would correct this row.
+        self.sql("UPDATE team_a SET note = 'kept' WHERE id = 1; ALTER USER team PASSWORD 'second'")
+        sql("ALTER CONNECTION db RENAME TO team_db; ALTER CONNECTION team_db SET (password = 'second')")
+        table.fill([3])
+        sink.wait()
+        assert [row["note"] for row in self.sql("SELECT note FROM team_a ORDER BY id")] == ["kept", "row 2", "row 3"]
+
+        sql("ALTER CONNECTION team_db SET (targets = 'public.other')")
+        wait_until(sink.status, lambda: "does not allow" in str(sink.status()))
+        refuses(sql, "DROP CONNECTION team_db", "sink team_a")
+        sql("DROP CONNECTION team_db CASCADE")
+        test.sinks.remove(sink)
+
     def check_narrow_table(self, test):
         """Nothing is rounded, truncated or replaced by a default. Parked rows arrive after the table is corrected."""
         self.create("narrow", "id int PRIMARY KEY, n int DEFAULT 9 CONSTRAINT positive CHECK (n > 0), note varchar(3), price numeric(5, 1), own int DEFAULT 1")

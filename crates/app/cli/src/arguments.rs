@@ -13,6 +13,7 @@ use crate::commands::completions::CompletionsArguments;
 use crate::commands::config::ConfigArguments;
 use crate::commands::consume::ConsumeArguments;
 use crate::commands::demo::DemoArguments;
+use crate::commands::dump::DumpArguments;
 use crate::commands::erase::EraseArguments;
 use crate::commands::group::GroupArguments;
 use crate::commands::load::LoadArguments;
@@ -103,6 +104,8 @@ pub enum Command {
     Sink(SinkArguments),
     /// Remove the data of people from topics, views, sinks and the bucket.
     Erase(EraseArguments),
+    /// Print all definitions, users and rights as SQL that recreates them on an empty server.
+    Dump(DumpArguments),
     /// Back up a running server to a directory, or update that backup.
     Backup(BackupArguments),
     /// Create a data directory from a backup or a bucket.

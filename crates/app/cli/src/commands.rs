@@ -10,6 +10,7 @@ pub mod completions;
 pub mod config;
 pub mod consume;
 pub mod demo;
+pub mod dump;
 pub mod erase;
 pub mod group;
 pub mod load;

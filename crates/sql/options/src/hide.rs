@@ -44,8 +44,6 @@ pub fn refuse_redirected_secrets(
     let mut changed = changed.map(|name| SecretReference::of(name, "").map_or(name.as_str(), |named| named.option));
     let Some(changed) = changed.find(|name| !is_secret(name) && redirects(name)) else { return Ok(()) };
 
-    let can_be_secret =
-        |name: &str, value: &str| is_secret(name) || Address::of(name, value).is_some_and(|own| own.can_be_secret);
     let kept = new.iter().filter(|(name, value)| !given.contains(&name.as_str()) && can_be_secret(name, value));
     let kept = Vec::from_iter(kept.map(|(name, _)| name.as_str())).join(", ");
     if kept.is_empty() {
@@ -56,12 +54,28 @@ pub fn refuse_redirected_secrets(
         .with_hint("give them in the same SET, or first replace them with OPTION_file or OPTION_env"))
 }
 
+/// The same options, in which each value that can be a secret is replaced by the name of a file: `prefix` and the option.
+pub fn secrets_in_files(options: &BTreeMap<String, String>, prefix: &str) -> BTreeMap<String, String> {
+    let replaced = options.iter().map(|(name, value)| {
+        if !value.is_empty() && can_be_secret(name, value) {
+            (format!("{name}_file"), format!("{prefix}{name}"))
+        } else {
+            (name.clone(), value.clone())
+        }
+    });
+    replaced.collect()
+}
+
 /// The texts that a message must not contain, each with its replacement.
 pub(crate) fn hidden_parts(name: &str, value: &str) -> Vec<(String, String)> {
     let mut parts = vec![(value.to_owned(), shown_option(name, value))];
     parts.extend(Address::of(name, value).into_iter().flat_map(|address| address.hidden_parts));
     parts.retain(|(part, shown)| !part.is_empty() && part != shown);
     parts
+}
+
+fn can_be_secret(name: &str, value: &str) -> bool {
+    is_secret(name) || Address::of(name, value).is_some_and(|own| own.can_be_secret)
 }
 
 fn is_secret(name: &str) -> bool {

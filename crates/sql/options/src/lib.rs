@@ -12,7 +12,7 @@ mod syntax;
 mod values;
 
 pub use connection::{ConnectionDefinition, ConnectionKind, USING_OPTION, unknown_connection, written_kind};
-pub use hide::{has_stored_secret, refuse_redirected_secrets, shown_option, without_credentials};
+pub use hide::{has_stored_secret, refuse_redirected_secrets, secrets_in_files, shown_option, without_credentials};
 pub use policy::{ConnectorPolicy, SecretReference, secret_names};
 pub use postgres::PostgresConnection;
 pub use statement::{ConnectionAction, ConnectionStatement};

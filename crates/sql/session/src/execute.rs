@@ -24,6 +24,7 @@ mod show;
 mod sink;
 mod source;
 mod subscribe;
+mod topic;
 mod transaction;
 mod view_selection;
 pub(crate) mod write;
@@ -136,6 +137,8 @@ impl Session {
             Kind::Refresh(name) => self.refresh(&name.stored()),
             Kind::Policy(policy) => Box::pin(self.policy(policy)).await,
             Kind::Grant(grant) => Box::pin(self.grant(grant)).await,
+            Kind::Acl(acl) => Box::pin(self.change_acl(acl)).await,
+            Kind::CreateTopic(topic) => Box::pin(self.create_topic(topic)).await,
             Kind::Role(role) => Box::pin(self.role(role)).await,
             Kind::SetSessionUser(user) => self.set_session_authorization(user),
             Kind::Setting(setting) => self.setting(setting),

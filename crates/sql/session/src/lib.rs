@@ -10,6 +10,7 @@ mod catalog;
 mod checks;
 mod cursor;
 mod define_error;
+mod dump;
 mod engine;
 mod execute;
 mod forward_scan;

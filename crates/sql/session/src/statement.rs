@@ -1,5 +1,6 @@
 //! Parses text into statements, without resolving names.
 
+mod acl;
 mod alter;
 mod alter_table;
 mod comment;
@@ -18,6 +19,7 @@ mod show;
 mod source;
 mod subscribe;
 mod table;
+mod topic;
 mod transaction;
 pub(crate) mod write;
 
@@ -31,6 +33,7 @@ use daybook_sink::{ConnectionStatement, SinkStatement};
 use daybook_source::{SourceKind, SourceStatement};
 use daybook_text::{QualifiedName, SpannedToken, Token, TokenCursor, is_keyword, sqlstate, tokenize};
 
+pub(crate) use acl::AclStatement;
 pub(crate) use alter::{Alter, AlterAction};
 pub(crate) use alter_table::TableAction;
 pub(crate) use comment::{Comment, CommentTarget};
@@ -49,6 +52,7 @@ pub(crate) use show::{Show, Shown};
 pub(crate) use source::TableOfSource;
 pub(crate) use subscribe::{Subscribe, SubscribeOptions};
 pub(crate) use table::{Like, NewTable, TableElement, TableForm, TableLike, TableOfQuery};
+pub(crate) use topic::NewTopic;
 pub(crate) use transaction::{Modes, TransactionStatement};
 use write::{Truncate, Write};
 
@@ -106,6 +110,8 @@ pub(crate) enum Kind {
     Show(Show),
     Refresh(QualifiedName),
     Grant(Grant),
+    Acl(AclStatement),
+    CreateTopic(NewTopic),
     Policy(Box<PolicyStatement>),
     Role(RoleStatement),
     /// SET SESSION AUTHORIZATION.
@@ -224,6 +230,8 @@ fn parse(words: TokenCursor<'_>, source_kinds: &[SourceKind]) -> Result<Kind, Sq
         "COPY" => copy::parse(words),
         _ if RoleStatement::begins(&words) => RoleStatement::parse(words).map(Kind::Role),
         "ALTER" if words.sees(&["ALTER", "DEFAULT", "PRIVILEGES"]) => Grant::parse_defaults(words).map(Kind::Grant),
+        verb @ ("CREATE" | "DROP") if words.sees(&[verb, "ACL"]) => AclStatement::parse(words).map(Kind::Acl),
+        "CREATE" if words.sees(&["CREATE", "TOPIC"]) => NewTopic::parse(words).map(Kind::CreateTopic),
         "CREATE" => define::create(words, source_kinds),
         "DROP" | "ALTER" if words.remaining().get(1).is_some_and(|word| is_keyword(&word.token, "SOURCE")) => {
             source::parse(&words, source_kinds)

@@ -232,7 +232,12 @@ impl SinkDefinition {
 
     /// The stored form. It contains the secrets that the user has written into the statement.
     pub fn text(&self) -> String {
-        format!("{} ID '{}' RELOADS {}", self.written(|_, value| value.to_owned()), self.id, self.reloads)
+        format!("{} ID '{}' RELOADS {}", self.statement(), self.id, self.reloads)
+    }
+
+    /// The statement that creates such a sink, with its secrets. Its names need [`Self::scope`].
+    pub fn statement(&self) -> String {
+        self.written(|_, value| value.to_owned())
     }
 
     /// The statement for display, with secrets hidden.

@@ -10,7 +10,7 @@ mod written;
 pub use control::{ParkedRow, SinkControl, SinkState, SinkStatus, Verification};
 pub use daybook_options::{
     ConnectionAction, ConnectionDefinition, ConnectionKind, ConnectionStatement, ConnectorOptions as SinkOptions,
-    ConnectorPolicy, SecretReference, unknown_connection, without_credentials,
+    ConnectorPolicy, SecretReference, secret_names, secrets_in_files, unknown_connection, without_credentials,
 };
 pub use definition::{SinkDefinition, SinkInput, SinkMode, sink_of_view};
 pub use statement::{SinkAction, SinkAlteration, SinkStatement, WaitToken};

@@ -104,6 +104,11 @@ impl CapturedTable {
 
     /// The definition to store for the table `name`.
     pub fn text(&self, name: &str) -> String {
+        format!("{}{MARKER}{}", self.statement(name), serde_json::to_string(self).expect("plain values become JSON"))
+    }
+
+    /// The statement for an ordinary table `name` with the same rows.
+    pub fn statement(&self, name: &str) -> String {
         let mut parts: Vec<_> = self.columns.iter().map(|column| column.sql(&column.upstream.name)).collect();
         parts.extend(self.columns.iter().flat_map(|column| column.aliases.iter().map(|alias| column.sql(alias))));
         let key = self.columns.iter().filter(|column| column.upstream.is_key);
@@ -112,13 +117,17 @@ impl CapturedTable {
             parts.push(format!("PRIMARY KEY ({})", key.join(", ")));
         }
         format!(
-            "CREATE TABLE {} ({}) FROM TOPIC {} FORMAT {} ENVELOPE DEBEZIUM{MARKER}{}",
+            "CREATE TABLE {} ({}) FROM TOPIC {} FORMAT {} ENVELOPE DEBEZIUM",
             quote_identifier(name),
             parts.join(", "),
             quote_identifier(&self.topic),
             self.format.map_or("JSON".to_owned(), |format| format!("{format} USING REGISTRY")),
-            serde_json::to_string(self).expect("plain values become JSON")
         )
+    }
+
+    /// The columns for which the user has chosen a type, each with that type.
+    pub fn declared_types(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.columns.iter().filter_map(|column| Some((column.upstream.name.as_str(), column.declared.as_deref()?)))
     }
 
     pub fn column_names(&self) -> Vec<&str> {

@@ -104,6 +104,11 @@ impl SourceDefinition {
         Self { name: name.to_owned(), options, ..self.clone() }
     }
 
+    /// The same source with other options.
+    pub fn with_all_options(&self, options: ConnectorOptions) -> Result<Self, SqlError> {
+        Self::of(&self.name, self.kind, options)
+    }
+
     /// The options as they were written.
     pub fn options(&self) -> &ConnectorOptions {
         &self.options

@@ -2,6 +2,7 @@
 
 mod addresses;
 mod demo;
+mod dump;
 mod follow;
 mod groups;
 mod harness;

@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use daybook_format::RegistryFormat;
+use daybook_format::{Format, RegistryFormat};
 use daybook_text::{Scope, SqlError, TokenCursor, quote_identifier, stored_name, written_name};
 
 use super::format::printed_format;
@@ -125,6 +125,18 @@ impl CreateTable {
         let mut spelled = self.with_parts(&Parts { columns, ..self.parts.clone() })?;
         spelled.definition.scope = Scope::default();
         Ok(spelled)
+    }
+
+    /// The same table without `SCHEMA ID`, so that it takes the latest schemas of its subjects when it is created.
+    pub fn without_schema_ids(&self) -> Result<Self, SqlError> {
+        let mut table = self.clone();
+        let TableDefinition { key_format, format, .. } = &self.definition;
+        for (part, format) in [(Part::Key, key_format.as_deref()), (Part::Value, Some(format))] {
+            if let Some(Format::Registry(format @ RegistryFormat { reader: Some(_), .. })) = format {
+                table = table.with_format(part, &RegistryFormat { reader: None, ..format.clone() })?;
+            }
+        }
+        Ok(table)
     }
 
     /// For a table with a topic of its own, whose statement does not name that topic.

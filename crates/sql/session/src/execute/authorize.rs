@@ -71,6 +71,12 @@ impl Session {
                 .identity
                 .authorize_administrator("using sources")
                 .map_err(|denied| permission_denied(&denied)),
+            Kind::Acl(_) => privileges.authorize(Operation::Alter, Resource::CLUSTER),
+            // Some configs need more rights, which only the requests of Kafka and HTTP check.
+            Kind::CreateTopic(_) => privileges
+                .identity
+                .authorize_administrator("CREATE TOPIC")
+                .map_err(|denied| permission_denied(&denied).with_hint("use daybook topic create")),
             Kind::Connection(_) => privileges
                 .identity
                 .authorize_administrator("changing connections")

@@ -15,7 +15,7 @@ use crate::Answer;
 use crate::define_error::propose;
 use crate::privileges::permission_denied;
 use crate::session::Session;
-use crate::statement::{Grant, GrantTarget, Rules};
+use crate::statement::{AclStatement, Grant, GrantTarget, Rules};
 
 const RULES_MAX: usize = 100_000;
 /// The changes that wait for one commit.
@@ -25,6 +25,10 @@ const GRANTS_MAX: usize = 1000;
 #[derive(Debug)]
 pub(crate) enum AccessChange {
     Rules(RuleChange),
+    Acls {
+        remove: Vec<Acl>,
+        create: Vec<Acl>,
+    },
     Members {
         role: String,
         remove: Vec<String>,
@@ -78,6 +82,28 @@ impl Session {
                 self.change_access(tag, roles.iter().map(change).collect()).await?
             }
         };
+        Ok(Answer::Done { tag: tag.to_owned(), notice })
+    }
+
+    pub(super) async fn change_acl(&mut self, AclStatement { drops, rule }: &AclStatement) -> Result<Answer, SqlError> {
+        self.shared.shard.catch_up().await.map_err(|error| propose(&error))?;
+        let resolved = rule.validate().and_then(|()| self.shared.access.resolve_rule(rule.clone()));
+
+        let (tag, change) = if *drops {
+            // A rule can have been stored with the name as it is written.
+            let mut remove = Vec::from_iter(resolved.into_iter().chain([rule.clone()]));
+            remove.dedup();
+            remove.retain(|each| self.shared.access.state().acl_index().contains(each));
+            if remove.is_empty() {
+                return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("this rule does not exist: {rule}"))
+                    .with_hint("daybook.acls lists the rules"));
+            }
+            ("DROP ACL", AccessChange::Acls { remove, create: vec![] })
+        } else {
+            let create = vec![resolved.map_err(|refused| change_error(&refused.into()))?];
+            ("CREATE ACL", AccessChange::Acls { remove: vec![], create })
+        };
+        let notice = self.change_access(tag, vec![change]).await?;
         Ok(Answer::Done { tag: tag.to_owned(), notice })
     }
 
@@ -148,6 +174,7 @@ impl Session {
                 identity.create_acls(change.granted_rules()).await?;
                 Ok(self.notice_of_grantees(&change.users))
             }
+            AccessChange::Acls { remove, create } => identity.alter_acls(remove, create).await.map(|()| None),
             AccessChange::Members { role, remove, add } => {
                 let notice = self.notice_of_grantees(&add).filter(|_| !add.is_empty());
                 identity.alter_members(&role, remove, add).await.map(|()| notice)

@@ -22,7 +22,10 @@ impl Session {
     pub(super) async fn role(&mut self, statement: &RoleStatement) -> Result<Answer, SqlError> {
         self.shared.shard.catch_up().await.map_err(|error| propose(&error))?;
         match statement {
-            RoleStatement::Create { name, options } => self.create_role(self.role_named(name), options).await,
+            RoleStatement::Create { name, if_not_exists: true, options } => {
+                self.create_missing_role(self.role_named(name), options).await
+            }
+            RoleStatement::Create { name, options, .. } => self.create_role(self.role_named(name), options).await,
             RoleStatement::Alter { name, options } => self.alter_role(self.role_named(name), options).await,
             RoleStatement::Drop { if_exists, names } => self.drop_roles(names, *if_exists).await,
         }
@@ -35,6 +38,21 @@ impl Session {
             RoleName::Current => self.privileges.identity.current_user().to_owned(),
             RoleName::Session => self.privileges.identity.name().to_owned(),
         }
+    }
+
+    /// A dump has this form. The notices tell its reader which users do not have their former passwords.
+    async fn create_missing_role(&mut self, name: String, options: &RoleOptions) -> Result<Answer, SqlError> {
+        self.privileges.authorize(Operation::Alter, Resource::CLUSTER)?;
+        let (state, is_user) = (self.shared.access.state(), options.can_log_in == Some(true));
+
+        let notice = if state.knows(&name) && state.is_role(&name) != is_user {
+            Some(format!("role \"{name}\" already exists, skipping"))
+        } else {
+            self.create_role(name.clone(), options).await?;
+            let lacks_password = is_user && options.password.is_none();
+            lacks_password.then(|| format!("user \"{name}\" has no password; ALTER USER … PASSWORD sets one"))
+        };
+        Ok(Answer::Done { tag: "CREATE ROLE".to_owned(), notice })
     }
 
     /// It takes effect at once, so that the later statements of its request can name the role.

@@ -27,6 +27,9 @@ impl Session {
                 (is_plain || view.kind == DefinitionKind::MaterializedView).then(|| view.kind.to_string())
             }),
             Show::Create { object, schema, name } => self.show_create(*object, schema.as_deref(), name),
+            Show::Dump { with_secrets } => {
+                Ok(self.dump(*with_secrets).await?.into_iter().map(|line| vec![line]).collect())
+            }
             Show::SourcePosition { source, position } => {
                 Ok(vec![vec![self.map_position(source, position).await?.to_string()]])
             }

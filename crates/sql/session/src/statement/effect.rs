@@ -19,7 +19,7 @@ pub(crate) enum Effect {
     Adds,
     /// Writes rows, or changes or removes something that exists.
     Changes,
-    /// Changes a source, a sink or a connection. That involves another system, so no rollback can undo it.
+    /// Changes a source, a sink, a connection or a topic. That involves another system, so no rollback can undo it.
     ChangesConnector,
 }
 
@@ -66,6 +66,7 @@ impl Statement {
             Kind::CreateView(view) => adds_unless(view.or_replace),
             Kind::CreateFunction(function) => adds_unless(function.or_replace),
             Kind::Role(role) => adds_unless(!matches!(role, RoleStatement::Create { .. })),
+            Kind::Acl(acl) => adds_unless(acl.drops),
             Kind::Grant(grant) => adds_unless(grant.revokes),
             Kind::Write(_)
             | Kind::CopyIn(..)
@@ -77,7 +78,9 @@ impl Statement {
             | Kind::Policy(_)
             | Kind::DropIndex { .. } => Effect::Changes,
 
-            Kind::Source(_) | Kind::TableOfSource(_) | Kind::Connection(_) => Effect::ChangesConnector,
+            Kind::Source(_) | Kind::TableOfSource(_) | Kind::Connection(_) | Kind::CreateTopic(_) => {
+                Effect::ChangesConnector
+            }
             Kind::Rename(rename) => match rename.kind {
                 DefinitionKind::Sink | DefinitionKind::Source => Effect::ChangesConnector,
                 _ => Effect::Changes,

@@ -12,7 +12,7 @@ const DEFAULTS: &[&str] = &["INHERIT", "NOCREATEDB", "NOCREATEROLE", "NOREPLICAT
 
 #[derive(Clone, Debug)]
 pub(crate) enum RoleStatement {
-    Create { name: RoleName, options: RoleOptions },
+    Create { name: RoleName, if_not_exists: bool, options: RoleOptions },
     Alter { name: RoleName, options: RoleOptions },
     Drop { if_exists: bool, names: Vec<String> },
 }
@@ -55,13 +55,14 @@ impl RoleStatement {
             return words.expect_end().map(|()| Self::Drop { if_exists, names });
         }
 
+        let if_not_exists = verb == "create" && words.accept(&["IF", "NOT", "EXISTS"]);
         let name = RoleName::parse(&mut words)?;
         let mut options = RoleOptions::parse(words, verb == "create")?;
         if verb == "alter" {
             return Ok(Self::Alter { name, options });
         }
         options.can_log_in.get_or_insert(is_user);
-        Ok(Self::Create { name, options })
+        Ok(Self::Create { name, if_not_exists, options })
     }
 
     pub fn has_password(&self) -> bool {

@@ -29,6 +29,9 @@ pub(crate) enum Show {
         schema: Option<String>,
         name: String,
     },
+    Dump {
+        with_secrets: bool,
+    },
     SourcePosition {
         source: String,
         position: String,
@@ -54,6 +57,7 @@ impl Show {
             Self::Tables { .. } => &["schema", "name", "topic"],
             Self::Views { .. } => &["schema", "name", "kind"],
             Self::Create { .. } => &["name", "definition"],
+            Self::Dump { .. } => &["statement"],
             Self::SourcePosition { .. } => &["commit_position"],
             Self::Columns { .. } => &["column", "type", "nullable", "key"],
         }
@@ -71,6 +75,8 @@ pub(super) fn parse(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
         Show::Views { schema: schema(&mut words)?, only_materialized: false }
     } else if words.accept(&["SHOW", "MATERIALIZED", "VIEWS"]) {
         Show::Views { schema: schema(&mut words)?, only_materialized: true }
+    } else if words.accept(&["SHOW", "DUMP"]) {
+        Show::Dump { with_secrets: words.accept(&["WITH", "SECRETS"]) }
     } else if words.accept(&["SHOW", "SOURCE"]) {
         let source = words.identifier()?;
         words.expect("POSITION")?;

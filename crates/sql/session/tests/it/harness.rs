@@ -60,6 +60,7 @@ impl Node {
             wait_max: Duration::from_secs(60),
             query_threads: 1,
             source_kinds: vec![POSTGRES],
+            connection_kinds: vec![POSTGRES.connection_kind()],
             ..SqlOptions::default()
         }
     }

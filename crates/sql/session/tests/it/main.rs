@@ -6,6 +6,7 @@ mod activity;
 mod catalog;
 mod changing_views;
 mod comments;
+mod connections;
 mod cursors;
 mod definitions;
 mod grants;

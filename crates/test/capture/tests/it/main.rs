@@ -4,6 +4,7 @@
 mod alterations;
 mod comparisons;
 mod completeness;
+mod connections;
 mod harness;
 mod kills;
 mod refusals;

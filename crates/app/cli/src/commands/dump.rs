@@ -1,0 +1,21 @@
+//! `daybook dump`: prints the result of `SHOW DUMP`, which is a script.
+
+use clap::Args;
+use daybook_client::output::{print_json, print_line};
+use daybook_client::session::Session;
+
+use super::sql::Client;
+
+#[derive(Debug, Args)]
+pub struct DumpArguments {
+    /// Include the verifiers of passwords, and the secrets that statements contain.
+    #[arg(long)]
+    with_secrets: bool,
+}
+
+pub fn run(session: &Session, arguments: &DumpArguments) -> anyhow::Result<()> {
+    let statement = if arguments.with_secrets { "SHOW DUMP WITH SECRETS" } else { "SHOW DUMP" };
+    let lines = Vec::from_iter(Client::new(session)?.rows(statement)?.into_iter().flatten().flatten());
+
+    if session.is_json { print_json(&lines) } else { lines.iter().try_for_each(|line| print_line(line)) }
+}
