@@ -1,4 +1,4 @@
-//! Which policies apply to whom (decision 171, `docs/row-security.md`).
+//! Which policies apply to whom (decision 171, `docs/guides/row-security.md`).
 //!
 //! A relation with row security is never resolved without a decision about its policies. The decision does not depend on
 //! the rule or grant that allows reading it. A plan is not used again, and a subscription ends, once the decision changes.

@@ -24,5 +24,5 @@ pub fn has_forced_row_security(relation: &Definition) -> bool {
 /// The statement with the roles that `stored` has now.
 pub(crate) fn shown(policy: &CreatePolicy, stored: &Definition) -> String {
     let roles = stored.grants.keys().map(|role| role.name().map_or_else(|| "PUBLIC".to_owned(), quote_identifier));
-    policy.text(&Vec::from_iter(roles))
+    policy.text(&Vec::from_iter(roles.chain(stored.grants.is_empty().then(|| "NONE".to_owned()))))
 }

@@ -44,6 +44,8 @@ pub struct PolicyClauses {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PolicyRole {
     Public,
+    /// `NONE`, with which a policy is shown after its last role was deleted.
+    NoRole,
     CurrentUser,
     SessionUser,
     Named(String),
@@ -172,6 +174,8 @@ impl PolicyRole {
     fn parse(words: &mut TokenCursor<'_>) -> Result<Self, SqlError> {
         Ok(if words.accept(&["PUBLIC"]) {
             Self::Public
+        } else if words.accept(&["NONE"]) {
+            Self::NoRole
         } else if words.accept_any(&["CURRENT_USER", "CURRENT_ROLE"]) {
             Self::CurrentUser
         } else if words.accept(&["SESSION_USER"]) {

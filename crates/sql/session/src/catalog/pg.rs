@@ -9,6 +9,7 @@ pub(crate) mod description;
 mod empty;
 mod empty_queries;
 mod oids;
+mod policies;
 mod roles;
 mod small;
 mod types;
@@ -43,6 +44,8 @@ pub(super) fn table(names: &SessionNames, name: &str) -> Result<Option<Arc<dyn T
         "pg_roles" | "pg_authid" => Arc::new(roles::pg_roles(names)),
         "pg_user" => Arc::new(roles::pg_user(names)),
         "pg_auth_members" => Arc::new(roles::pg_auth_members(names)),
+        "pg_policy" => Arc::new(policies::pg_policy(names)),
+        "pg_policies" => Arc::new(policies::pg_policies(names)),
         "pg_settings" => Arc::new(small::pg_settings(names)),
         "pg_stat_activity" => Arc::new(activity::pg_stat_activity(names)),
         "pg_cursors" => Arc::new(cursors::pg_cursors(names)),

@@ -171,7 +171,9 @@ impl Session {
                 identity.alter_acls(remove, create).await.map(|()| remaining.or(unchanged))
             }
             AccessChange::Rules(change) => {
-                identity.create_acls(change.granted_rules()).await?;
+                let rules = change.granted_rules();
+                self.warn_about_policies(&rules);
+                identity.create_acls(rules).await?;
                 Ok(self.notice_of_grantees(&change.users))
             }
             AccessChange::Acls { remove, create } => identity.alter_acls(remove, create).await.map(|()| None),

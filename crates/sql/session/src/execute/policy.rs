@@ -211,13 +211,14 @@ impl Session {
     fn grants_of_policy(&self, policy: &str, roles: &[PolicyRole]) -> Vec<DefinitionChange> {
         let identity = &self.privileges.identity;
         let grantee = |role: &PolicyRole| match role {
-            PolicyRole::Public => Grantee::Public,
-            PolicyRole::CurrentUser => Grantee::Named(identity.current_user().to_owned()),
-            PolicyRole::SessionUser => Grantee::Named(identity.name().to_owned()),
-            PolicyRole::Named(name) => Grantee::Named(name.clone()),
+            PolicyRole::NoRole => None,
+            PolicyRole::Public => Some(Grantee::Public),
+            PolicyRole::CurrentUser => Some(Grantee::Named(identity.current_user().to_owned())),
+            PolicyRole::SessionUser => Some(Grantee::Named(identity.name().to_owned())),
+            PolicyRole::Named(name) => Some(Grantee::Named(name.clone())),
         };
         let grantees =
-            BTreeSet::from_iter(roles.iter().map(grantee).chain(roles.is_empty().then_some(Grantee::Public)));
+            BTreeSet::from_iter(roles.iter().filter_map(grantee).chain(roles.is_empty().then_some(Grantee::Public)));
 
         let grant = |grantee: Grantee| {
             let must_exist = grantee.name().is_some_and(|name| identity.access().state().knows(name));
@@ -289,17 +290,33 @@ impl Session {
 
     /// The rules that allow reading or writing the records of `topic`. One that the user may not list is `None`.
     fn rules_for_topic(&self, topic: &str) -> Vec<Option<String>> {
-        let has_streams = self.shared.shard.catalog().topic(topic).is_some_and(|topic| topic.settings.streams);
-        let gives_records = |acl: &&Acl| {
-            let is_named = acl.resource_type == ResourceType::Topic
-                || (has_streams && acl.resource_type == ResourceType::Category);
-            let is_about_records = matches!(acl.operation, Operation::All | Operation::Read | Operation::Write);
-            is_named && is_about_records && acl.permission == Permission::Allow && acl.covers(topic)
-        };
-
         let sees_all = self.privileges.identity.allows(Operation::Describe, Resource::CLUSTER);
         let state = self.shared.access.state();
-        state.acls().filter(gives_records).map(|acl| sees_all.then(|| acl.to_string())).collect()
+        state.acls().filter(|acl| self.gives_records(acl, topic)).map(|acl| sees_all.then(|| acl.to_string())).collect()
+    }
+
+    /// Warns if one of these new rules gives access to the topic of a relation with row security.
+    pub(super) fn warn_about_policies(&self, rules: &[Acl]) {
+        let definitions = self.definitions();
+        let mut protected = definitions.all().filter(|each| has_row_security(each) && self.privileges.sees(each));
+        let is_given = |topic: &str| rules.iter().any(|acl| self.gives_records(acl, topic));
+        if let Some(relation) = protected.find(|each| topic_of(each).is_some_and(is_given)) {
+            let message = format!(
+                "the policies of \"{}\" do not apply to its topic, to which this rule gives access",
+                relation.name
+            );
+            let hint = "if the policies must restrict the user, grant it the table instead";
+            self.at.notices.push(SqlError::new(sqlstate::WARNING, message).with_hint(hint));
+        }
+    }
+
+    fn gives_records(&self, acl: &Acl, topic: &str) -> bool {
+        let has_streams = || self.shared.shard.catalog().topic(topic).is_some_and(|topic| topic.settings.streams);
+        acl.permission == Permission::Allow
+            && matches!(acl.operation, Operation::All | Operation::Read | Operation::Write)
+            && acl.covers(topic)
+            && (acl.resource_type == ResourceType::Topic
+                || (acl.resource_type == ResourceType::Category && has_streams()))
     }
 }
 

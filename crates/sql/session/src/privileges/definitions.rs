@@ -147,6 +147,9 @@ impl Privileges {
 
     /// Whether the user may grant and revoke privileges on the definition.
     pub fn may_grant(&self, definition: &Definition) -> bool {
+        if let Some((table, _)) = definition.as_policy() {
+            return self.definition(table).is_some_and(|table| self.identity.owns(&table));
+        }
         self.identity.allows(Operation::Alter, Resource::CLUSTER)
             || (self.identity.owns(definition)
                 && !self.identity.denies(Operation::Alter, &[Resource::view(&definition.name)]))

@@ -15,6 +15,7 @@ mod hidden_data;
 mod key_lookups;
 mod owners;
 mod partitioned_writes;
+mod policies;
 mod positions;
 mod privileges;
 mod queries;

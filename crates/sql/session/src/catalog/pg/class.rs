@@ -4,6 +4,7 @@ use datafusion::arrow::array::{ArrayRef, Int16Builder, ListBuilder};
 use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::scalar::ScalarValue;
 use daybook_query::{SqlError, to_sql_error};
+use daybook_sql_catalog::{has_forced_row_security, has_row_security};
 use std::sync::Arc;
 
 use super::checks::check_row;
@@ -89,6 +90,8 @@ fn key_class_row(relation: &RelationInfo, oid: i32, oids: &Oids, roles: &Roles) 
         (16, texts("i")),
         (17, ScalarValue::Int16(Some(columns))),
         (18, ScalarValue::Int16(Some(0))),
+        (22, flag(false)),
+        (23, flag(false)),
         (30, roles.acl(None)),
     ];
     different.into_iter().for_each(|(column, value)| row[column] = value);
@@ -120,8 +123,8 @@ fn class_row(relation: &RelationInfo, oids: &Oids, roles: &Roles) -> Row {
         flag(false),
         flag(false),
         flag(false),
-        flag(false),
-        flag(false),
+        flag(roles.definition_of(relation).is_some_and(has_row_security)),
+        flag(roles.definition_of(relation).is_some_and(has_forced_row_security)),
         flag(true),
         texts("d"),
         flag(false),
@@ -157,7 +160,7 @@ pub(super) fn pg_tables(names: &SessionNames) -> SystemTable {
                 flag(false),
                 flag(false),
                 flag(false),
-                flag(false),
+                flag(roles.definition_of(table).is_some_and(has_row_security)),
             ]
         });
         Ok(rows.collect())

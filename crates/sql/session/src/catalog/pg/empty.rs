@@ -5,7 +5,7 @@ use datafusion::arrow::datatypes::{DataType, Field};
 use super::oids::oid;
 use crate::catalog::system_table::{SystemTable, boolean, integer, text};
 
-const TABLES: [(&str, &str); 30] = [
+const TABLES: [(&str, &str); 29] = [
     (
         "pg_proc",
         "oid:oid proname oid:pronamespace oid:proowner oid:prolang prokind provolatile bool:proretset int:pronargs oid:prorettype proargtypes proallargtypes proargmodes proargnames prosrc probin bool:prosecdef bool:proleakproof bool:proisstrict proparallel proacl",
@@ -19,7 +19,6 @@ const TABLES: [(&str, &str); 30] = [
         "oid:oid oid:tgrelid oid:tgparentid tgname oid:tgfoid int:tgtype tgenabled bool:tgisinternal oid:tgconstraint bool:tgdeferrable",
     ),
     ("pg_rewrite", "oid:oid rulename oid:ev_class ev_type ev_enabled bool:is_instead ev_qual ev_action"),
-    ("pg_policy", "oid:oid polname oid:polrelid polcmd bool:polpermissive list:polroles polqual polwithcheck"),
     (
         "pg_statistic_ext",
         "oid:oid oid:stxrelid stxname oid:stxnamespace oid:stxowner int:stxstattarget list:stxkeys stxkind stxexprs",

@@ -133,7 +133,13 @@ pub(super) fn pg_roles(names: &SessionNames) -> SystemTable {
             let mut row = vec![int(*oid), texts(role)];
             let flags = [roles.is_administrator(role), true, false, false, roles.can_log_in(role), false];
             row.extend(flags.map(ScalarValue::from));
-            row.extend([int(-1), ScalarValue::Null, ScalarValue::Null, false.into(), ScalarValue::Null]);
+            row.extend([
+                int(-1),
+                ScalarValue::Null,
+                ScalarValue::Null,
+                roles.is_administrator(role).into(),
+                ScalarValue::Null,
+            ]);
             row
         };
         roles.oids.iter().map(row).collect()
@@ -148,7 +154,9 @@ pub(super) fn pg_user(names: &SessionNames) -> SystemTable {
     of_roles(names, fields, |roles| {
         let row = |(role, oid): (&String, &i32)| {
             let mut row = vec![texts(role), int(*oid)];
-            row.extend([false, roles.is_administrator(role), false, false].map(ScalarValue::from));
+            row.extend(
+                [false, roles.is_administrator(role), false, roles.is_administrator(role)].map(ScalarValue::from),
+            );
             row.extend([ScalarValue::Null, ScalarValue::Null, ScalarValue::Null]);
             row
         };

@@ -87,6 +87,7 @@ impl Session {
         &mut self,
         table: &TableDefinition,
     ) -> Result<SendableRecordBatchStream, SqlError> {
+        self.refuse_hidden_rows(&table.name)?;
         self.snapshot().await?;
         let list = table.columns.iter().map(|column| build::item(build::column("stored", &column.name), &column.name));
         let select = build::select(list.collect(), vec![build::table(PUBLIC, &table.name, "stored")], None);

@@ -86,6 +86,17 @@ impl Session {
         Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message).with_hint("use DELETE"))
     }
 
+    /// For a statement that must examine all rows of the table `name`. With FORCE, policies also restrict its owner.
+    pub(super) fn refuse_hidden_rows(&self, name: &str) -> Result<(), SqlError> {
+        if !self.definitions().get(name).is_some_and(|found| is_restricted(&self.privileges.identity, found)) {
+            return Ok(());
+        }
+        let message = format!("the statement must examine all rows of \"{name}\", but row policies restrict this user");
+        Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message).with_hint(
+            "in one transaction, run NO FORCE ROW LEVEL SECURITY before it, and FORCE ROW LEVEL SECURITY after it",
+        ))
+    }
+
     pub(super) async fn check_policies(
         &mut self,
         run: &Run,
