@@ -17,7 +17,7 @@ use daybook_command::Privilege;
 use daybook_query::{PolicyCommand, SqlError};
 use daybook_shards::{Definition, DefinitionKind};
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, has_forced_row_security, has_row_security};
-use daybook_text::{is_temporary, sqlstate};
+use daybook_text::sqlstate;
 use futures::StreamExt;
 
 pub(crate) use self::maintained::MaintainedNames;
@@ -72,7 +72,7 @@ pub(crate) fn refuse_stored_result(restricted: &[String]) -> Result<(), SqlError
 
 /// The identity whose policies apply in the query of `view`. `None` for the user of the session.
 fn owner_of(view: &Definition, user: &Identity) -> Option<Identity> {
-    let is_own = is_temporary(&view.name) || view.owner.as_deref() == Some(user.current_user());
+    let is_own = view.owner.as_deref() == Some(user.current_user());
     (!is_own).then(|| user.access().owner_of(view))
 }
 

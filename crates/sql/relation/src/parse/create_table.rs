@@ -86,7 +86,12 @@ impl CreateTable {
     /// before `AS`. Each column has a name and a type.
     pub fn of_result(head: &str, columns: &[(String, String)], clauses: &str) -> Result<Self, SqlError> {
         let columns = columns.iter().map(|(name, sql_type)| format!("{} {sql_type}", quote_identifier(name)));
-        let text = format!("{head} ({}) {clauses}", Vec::from_iter(columns).join(", "));
+        Self::of_elements(head, &Vec::from_iter(columns), clauses)
+    }
+
+    /// The same with the whole definition of each column and each constraint.
+    pub fn of_elements(head: &str, elements: &[String], clauses: &str) -> Result<Self, SqlError> {
+        let text = format!("{head} ({}) {clauses}", elements.join(", "));
         Self::parse(text.trim_end()).map_err(without_position)
     }
 

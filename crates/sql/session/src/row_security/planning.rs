@@ -97,7 +97,8 @@ impl SessionNames {
     /// The resolver for the query of `view`.
     pub(crate) fn inside(&self, view: &CatalogItem) -> Self {
         let outer = &self.policy_context;
-        if view.view().is_ok_and(|view| view.has_invoker_rights) {
+        // Nothing stops a temporary view when its user loses an input, so each query checks the rights.
+        if view.view().is_ok_and(|view| view.has_invoker_rights) || daybook_text::is_temporary(&view.name) {
             let mut inside = self.with_view_rights(outer.is_unchecked);
             inside.policy_context.owner.clone_from(&outer.invoker);
             return inside;

@@ -24,6 +24,10 @@ async fn comments_stay_with_their_objects() {
         DROP INDEX i; CREATE INDEX i ON total (n) => CREATE INDEX
         SELECT comment FROM daybook.indexes => NULL
 
+        CREATE TABLE u (LIKE total INCLUDING COMMENTS); SELECT col_description('u'::regclass, 1) => All
+        CREATE POLICY p ON u USING (true); COMMENT ON POLICY p ON u IS 'Open' => COMMENT
+        SELECT comment FROM daybook.definitions WHERE kind = 'policy' => Open
+
         COMMENT ON VIEW total IS 'x' => 42809
         COMMENT ON TABLE missing IS 'x' => 42P01
         COMMENT ON COLUMN total.missing IS 'x' => 42703

@@ -39,6 +39,12 @@ async fn a_temporary_table_accepts_the_writes_of_a_table() {
         CREATE TEMP TABLE plain (LIKE same); INSERT INTO plain (id) VALUES (1) => 23502
         CREATE TEMP TABLE plain (LIKE same); INSERT INTO plain VALUES (1, 1, '', 'abc') => 22001
 
+        CREATE TEMP TABLE counted (id serial, n int CHECK (n > 0)); INSERT INTO counted (n) VALUES (1) => INSERT 0 1
+        INSERT INTO counted (n) VALUES (2) RETURNING id => 2
+        INSERT INTO counted (n) VALUES (0) => 23514
+        ALTER TABLE counted DROP COLUMN n; SELECT * FROM counted => 1; 2
+        DROP TABLE counted => DROP TABLE
+
         SELECT relname, relpersistence FROM pg_class WHERE relnamespace = pg_my_temp_schema() AND relkind = 'r' => copied|t; same|t; u|t
         SELECT table_type FROM information_schema.tables WHERE table_name = 'u' => LOCAL TEMPORARY
         SELECT 1; SELECT name FROM daybook.definitions => t; total

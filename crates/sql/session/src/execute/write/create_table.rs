@@ -17,6 +17,7 @@ use super::rows::Run;
 use crate::define_error::refusal;
 use crate::execute::define::{refuse_relation_name, skipped};
 use crate::execute::done;
+use crate::execute::pending::Change;
 use crate::privileges::{INSUFFICIENT_PRIVILEGE, Readable};
 use crate::session::Session;
 use crate::statement::write::{InsertSource, OnConflict, Write, WriteAction};
@@ -38,10 +39,16 @@ impl Session {
         }
 
         let TableForm::Result(TableOfQuery { head, names, clauses, query, has_data }) = form else {
-            let statement =
-                if let TableForm::Like(like) = form { self.table_like(like)? } else { CreateTable::parse(text)? };
+            let (statement, comments) = match form {
+                TableForm::Like(like) => self.table_like(name, like)?,
+                _ => (CreateTable::parse(text)?, Vec::new()),
+            };
             let statement = self.resolved_table(&statement, name)?;
-            return self.define_with_topic(&statement).await.map(|_| done(TAG));
+            self.define_with_topic(&statement).await?;
+            if !comments.is_empty() {
+                self.change(Change::Annotate(comments)).await?.map_err(|error| refusal(&error))?;
+            }
+            return Ok(done(TAG));
         };
         let query = Query::new(query.clone());
         let statement = CreateTable::of_result(head, &self.columns_of(&query, names)?, clauses)?;

@@ -1,55 +1,71 @@
 //! `CREATE TABLE name (LIKE other)`: the columns of another relation become part of the new statement.
 
+use daybook_command::DefinitionChange;
 use daybook_relation::{ColumnIdentity, CreateTable, Generation};
-use daybook_text::quote_identifier;
+use daybook_sql_catalog::Commented;
+use daybook_text::{quote_identifier, stored_name};
 
-use super::plan::without_position;
 use crate::SqlError;
 use crate::catalog::pg::{pg_type, type_name};
-use crate::catalog::{RelationKind, default_of, relation};
+use crate::catalog::{RelationInfo, RelationKind, default_of, relation};
 use crate::session::Session;
 use crate::statement::{Like, TableElement, TableLike};
 
 impl Session {
+    /// The statement for the table `name`, and the changes that give its columns their comments.
     pub(super) fn table_like(
         &self,
-        TableLike { head, elements, clauses }: &TableLike,
-    ) -> Result<CreateTable, SqlError> {
-        let mut list = Vec::new();
-        for element in elements {
-            match element {
-                TableElement::Written(text) => list.push(text.clone()),
-                TableElement::Like(like) => list.extend(self.elements_like(like)?),
+        name: &str,
+        table: &TableLike,
+    ) -> Result<(CreateTable, Vec<DefinitionChange>), SqlError> {
+        let (mut list, mut comments, definitions) = (Vec::new(), Vec::new(), self.definitions());
+        for element in &table.elements {
+            let like = match element {
+                TableElement::Written(text) => {
+                    list.push(text.clone());
+                    continue;
+                }
+                TableElement::Like(like) => like,
+            };
+
+            // This is only what the catalogs show to the user.
+            let source = relation(&self.names(), like.source.schema.as_deref(), &like.source.name)?;
+            list.extend(elements_like(&source, like));
+
+            let stored = definitions.get(&stored_name(Some(&source.schema_name), &source.name));
+            if let Some(stored) = stored.filter(|_| like.includes("COMMENTS")) {
+                let columns = source.columns.fields().iter().map(|field| Commented::Column(field.name()));
+                comments.extend(
+                    columns.filter_map(|part| Some(part.change(name, Some(part.comment_in(stored)?.to_owned())))),
+                );
             }
         }
-        CreateTable::parse(format!("{head} ({}) {clauses}", list.join(", ")).trim_end()).map_err(without_position)
+        Ok((CreateTable::of_elements(&table.head, &list, &table.clauses)?, comments))
+    }
+}
+
+fn elements_like(source: &RelationInfo, like: &Like) -> Vec<String> {
+    let is_table = source.kind == RelationKind::Table;
+
+    let mut list = Vec::new();
+    for (at, field) in source.columns.fields().iter().enumerate() {
+        let (oid, _, modifier) = pg_type(field);
+        let mut parts = vec![quote_identifier(field.name()), type_name(oid, if is_table { modifier } else { -1 })];
+        parts.extend((is_table && !field.is_nullable()).then(|| "NOT NULL".to_owned()));
+        parts.extend(default_of(field).filter(|_| like.includes("DEFAULTS")).map(|text| format!("DEFAULT {text}")));
+        parts.extend(source.identity(at).filter(|_| like.includes("IDENTITY")).map(identity_clause));
+        list.push(parts.join(" "));
     }
 
-    /// It uses only what the catalogs show to the user.
-    fn elements_like(&self, like: &Like) -> Result<Vec<String>, SqlError> {
-        let source = relation(&self.names(), like.source.schema.as_deref(), &like.source.name)?;
-        let is_table = source.kind == RelationKind::Table;
-
-        let mut list = Vec::new();
-        for (at, field) in source.columns.fields().iter().enumerate() {
-            let (oid, _, modifier) = pg_type(field);
-            let mut parts = vec![quote_identifier(field.name()), type_name(oid, if is_table { modifier } else { -1 })];
-            parts.extend((is_table && !field.is_nullable()).then(|| "NOT NULL".to_owned()));
-            parts.extend(default_of(field).filter(|_| like.includes("DEFAULTS")).map(|text| format!("DEFAULT {text}")));
-            parts.extend(source.identity(at).filter(|_| like.includes("IDENTITY")).map(identity_clause));
-            list.push(parts.join(" "));
-        }
-
-        for check in source.checks().iter().filter(|_| like.includes("CONSTRAINTS")) {
-            list.push(format!("CONSTRAINT {} CHECK ({})", quote_identifier(&check.name), check.expression));
-        }
-
-        if is_table && !source.key.is_empty() && like.includes("INDEXES") {
-            let key = source.key.iter().map(|at| quote_identifier(source.columns.field(*at).name()));
-            list.push(format!("PRIMARY KEY ({})", Vec::from_iter(key).join(", ")));
-        }
-        Ok(list)
+    for check in source.checks().iter().filter(|_| like.includes("CONSTRAINTS")) {
+        list.push(format!("CONSTRAINT {} CHECK ({})", quote_identifier(&check.name), check.expression));
     }
+
+    if is_table && !source.key.is_empty() && like.includes("INDEXES") {
+        let key = source.key.iter().map(|at| quote_identifier(source.columns.field(*at).name()));
+        list.push(format!("PRIMARY KEY ({})", Vec::from_iter(key).join(", ")));
+    }
+    list
 }
 
 fn identity_clause(ColumnIdentity { generation, start, increment, min, max }: ColumnIdentity) -> String {
