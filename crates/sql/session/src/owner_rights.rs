@@ -223,7 +223,10 @@ impl Privileges {
         all: Arc<SqlCatalog>,
     ) -> SendableRecordBatchStream {
         let (privileges, node, schema) = (self.committed(), self.shared.access.internal(), changes.schema());
-        let check = Arc::new(move || privileges.refuse_stopped(&names, &all));
+        let check = Arc::new(move || {
+            refuse_changed_columns(&names, &all, &privileges.shared.definitions())?;
+            privileges.refuse_stopped(&names, &all)
+        });
 
         let waited = Arc::clone(&check);
         let stopped = Box::pin(async move {
@@ -258,4 +261,22 @@ pub(crate) fn described(definition: &Definition) -> String {
 fn lacking(definition: &Definition, right: &str) -> String {
     let owner = definition.owner.as_ref().map_or_else(|| "it".to_owned(), |owner| format!("its owner \"{owner}\""));
     format!("{owner} does not have {right}")
+}
+
+/// A subscription decodes a table as it was in `planned`. After `DROP COLUMN` or a change of `NOT NULL`, it would take
+/// its rows from other records than the table.
+fn refuse_changed_columns(names: &[String], planned: &SqlCatalog, current: &SqlCatalog) -> Result<(), SqlError> {
+    let has_changed = |name: &&String| {
+        let old = planned.get(name).filter(|old| old.kind == DefinitionKind::Table && old.captured().is_none());
+        let new =
+            old.and_then(|old| current.get(&current.by_id(old.id).filter(|new| new.altered != old.altered)?.name));
+        let (Some(Ok(old)), Some(Ok(new))) = (old.map(|old| old.table()), new.map(|new| new.table())) else {
+            return false;
+        };
+        !old.columns.iter().all(|column| new.columns.contains(column))
+    };
+
+    let Some(name) = names.iter().find(has_changed) else { return Ok(()) };
+    let message = format!("a column of table \"{name}\" was dropped or altered");
+    Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint("subscribe again"))
 }

@@ -44,7 +44,8 @@ impl Session {
         let Some((row, constraint)) = checks.first_violation(rows).await? else { return Ok(()) };
 
         let readable = Readable::table(table.definition.name.clone(), &table.definition);
-        let detail = self.privileges.allows(Operation::Read, &readable).then(|| table.failing_row(rows, row));
+        let may_read = self.privileges.allows(Operation::Read, &readable) && !self.is_restricted_in(table);
+        let detail = may_read.then(|| table.failing_row(rows, row));
         Err(RowError::new(row, SqlError { detail, ..checks.violated(constraint) }))
     }
 

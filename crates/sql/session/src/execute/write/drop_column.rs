@@ -84,7 +84,7 @@ impl Session {
             let query = has_query.then(|| user.query().ok().flatten()).flatten();
             let is_user = match query.and_then(|query| Some((self.scanned_columns(&query, &before).ok()?, query))) {
                 Some((scanned, query)) => self.scanned_columns(&query, &after) != Ok(scanned),
-                None => words_of(user.statement()).contains(column),
+                None => names_column(user, column),
             };
             users.extend(is_user.then(|| Arc::clone(user)));
         }
@@ -121,7 +121,7 @@ impl Session {
         for user in users {
             let definitions = self.definitions();
             if definitions.get(&user.name).is_some() {
-                self.authorize_drop(&definitions, &user.name, true)?;
+                self.privileges.authorize_drop(&definitions, &user.name, true)?;
                 let drop = DropDefinition { kind: user.kind, name: user.name.clone(), cascade: true };
                 self.apply_change(Change::Drop(drop)).await?;
             }
@@ -151,5 +151,13 @@ impl Session {
     async fn count_rows(&mut self, table: &TableDefinition) -> Result<usize, SqlError> {
         let rows = self.rows_of_table(table).await?;
         rows.try_fold(0, |count, batch| std::future::ready(Ok(count + batch.num_rows()))).await.map_err(to_sql_error)
+    }
+}
+
+/// For a definition without a plan. Any word can be the column.
+fn names_column(definition: &CatalogItem, column: &str) -> bool {
+    match (definition.kind == DefinitionKind::Policy).then(|| definition.policy()) {
+        Some(Ok(policy)) => policy.clauses.conditions().any(|condition| words_of(condition.text()).contains(column)),
+        _ => words_of(definition.statement()).contains(column),
     }
 }
