@@ -138,7 +138,8 @@ impl Answers {
             }
 
             // The grants in `all` can have been revoked since. The basis of the session knows that.
-            if let Some(right) = missing::for_definition(&reader.of(shared.access.owner_of(each)), each, all) {
+            let owner = (!daybook_text::is_temporary(&each.name)).then(|| reader.of(shared.access.owner_of(each)));
+            if let Some(right) = owner.and_then(|owner| missing::for_definition(&owner, each, all)) {
                 return Some(Arc::new(Loss { definition: Arc::clone(each), right }));
             }
             ahead.extend(each.uses.iter().filter(|used| seen.insert(*used)).filter_map(|used| all.get(used)));

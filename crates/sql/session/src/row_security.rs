@@ -168,7 +168,7 @@ impl AppliedPolicies {
         let schema = changes.schema();
         let changes = futures::stream::unfold(Some((changes, self, privileges.clone())), |state| async move {
             let (mut changes, policies, privileges) = state?;
-            let Privileges { identity, shared } = &privileges;
+            let Privileges { identity, shared, .. } = &privileges;
             let are_current = |_: &Identity| policies.are_current(identity, &shared.definitions());
 
             // A change can be from after a new policy, so it is checked when it has arrived.

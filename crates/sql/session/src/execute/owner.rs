@@ -94,11 +94,11 @@ impl Session {
         if old.owner.is_none() && may(Operation::Delete) && may(Operation::Create) {
             return Ok(Some(claimed));
         }
-        Err(self.not_owner(old))
+        Err(self.must_be_owner(old))
     }
 
     /// Records the denial.
-    pub(super) fn not_owner(&self, definition: &CatalogItem) -> SqlError {
+    pub(super) fn must_be_owner(&self, definition: &CatalogItem) -> SqlError {
         let _ = self.privileges.identity.deny(Operation::Alter, resource_of(definition));
         SqlError::new(INSUFFICIENT_PRIVILEGE, format!("permission denied: must be owner of {}", described(definition)))
             .with_hint("its owner or an administrator can give it to one of your roles with ALTER … OWNER TO")

@@ -51,7 +51,7 @@ impl Session {
             return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
         }
         if !self.privileges.identity.owns(&found) {
-            return Err(self.not_owner(&found));
+            return Err(self.must_be_owner(&found));
         }
 
         let to = self.authorized_owner(&alter.to)?;

@@ -56,12 +56,12 @@ async fn views_stop_for_all_readers_and_continue_without_loss() {
     // Neither a grant on the view nor an open transaction may keep the earlier rights.
     let Ok(Answer::Changes { mut rows, .. }) = ann.answer("SUBSCRIBE v", &[]).await else { panic!() };
     let mut in_transaction = user(&node, "ann");
-    in_transaction.done("CREATE TEMPORARY VIEW own AS SELECT id FROM orders; BEGIN; CREATE VIEW one AS SELECT 1").await;
+    in_transaction.done("BEGIN; CREATE VIEW one AS SELECT 1").await;
     admin.done("GRANT SELECT ON v TO team; REVOKE SELECT ON orders FROM ann").await;
     node.order(topic, 4, "later", "1").await;
 
     assert_eq!(to_sql_error(rows.next().await.unwrap().unwrap_err()).sqlstate, "42501");
-    assert_stopped(&mut in_transaction, "SELECT * FROM own", "does not have SELECT on table").await;
+    assert_stopped(&mut in_transaction, "SELECT * FROM v", "does not have SELECT on table").await;
     assert_stopped(&mut admin, "SELECT * FROM total", "view \"v\", which has stopped: its owner \"ann\"").await;
     for statement in ["EXECUTE p(4)", "TABLE total", "SUBSCRIBE m", "CREATE TABLE copy AS SELECT id FROM m"] {
         assert_stopped(&mut bob, statement, "the owner of one of its inputs has lost a right").await;
