@@ -40,6 +40,7 @@ class Cluster(harness.Cluster):
     def command(self, *words, text=""):
         member = self.members[-1]
         environment = member.environment | {"DAYBOOK_BOOTSTRAP": self.addresses("kafka"), "DAYBOOK_HTTP": member.addresses["http"]}
+        environment["DAYBOOK_SQL"] = member.addresses["sql"]
         return subprocess.run([member.program, *words], input=text, env=environment, capture_output=True, text=True, timeout=PATIENCE_S)
 
     def create(self, topic, *configs):
@@ -206,6 +207,20 @@ def schema_validation(cluster):
     that("strict-value" in cluster.command("produce", "strict", text="{}").stderr, "the error names the subject")
     refused = cluster.command("produce", "strict", "--encode", text='{"strict": 1}\n{"strict": "x"}').stderr
     that("line 2" in refused and 'field "strict"' in refused, refused)
+
+
+@scenario
+def constraint_validation(cluster):
+    """A topic refuses the records that its table would refuse."""
+    cluster.settle()
+    table = "CREATE TABLE checked (n int NOT NULL CONSTRAINT positive CHECK (n > 0)) WITH (daybook.constraint.validation = true)"
+    cluster.command("sql", "-c", table).check_returncode()
+
+    values = [b'{"n": 1}', b'{"n": 0}', b"{}"]
+    errors = cluster.produce([("checked", value + b" " * 500, None) for value in values], **{"compression.type": "zstd"})
+    equal([None, "INVALID_RECORD", "INVALID_RECORD"], errors, "the answers")
+    refused = cluster.command("produce", "checked", text='{"n": -1}').stderr
+    that("record 0" in refused and '"positive"' in refused, refused)
 
 
 if __name__ == "__main__":

@@ -3,6 +3,7 @@
 import decimal
 
 import sqlalchemy as sa
+from sqlalchemy import orm
 
 from scenario import Wrong, equal, main, scenario, that
 from sql_orders import ORDERS, Orders
@@ -86,6 +87,47 @@ def transactions(store):
         equal(first + 10, db.execute(sa.text(f"SELECT count(*) FROM {name}")).scalar(), "in the next")
     with store.engine.connect().execution_options(stream_results=True, yield_per=7) as db:
         equal(110, len(list(db.execute(sa.text(f"SELECT id FROM {name}")))), "a cursor of the server")
+
+
+@scenario
+def models(store):
+    class Base(orm.DeclarativeBase):
+        pass
+
+    class Item(Base):
+        __tablename__ = store.name
+        __table_args__ = (sa.CheckConstraint("count >= 0", name="counted"),)
+        id: orm.Mapped[int] = orm.mapped_column(primary_key=True)
+        name: orm.Mapped[str] = orm.mapped_column(sa.String(30))
+        count: orm.Mapped[int] = orm.mapped_column(default=0)
+
+    class Note(Base):
+        __tablename__ = f"notes_{store.name}"
+        id: orm.Mapped[int] = orm.mapped_column(sa.Identity(always=True, start=10), primary_key=True)
+
+    Base.metadata.create_all(store.engine)
+    with orm.Session(store.engine) as session:
+        items, note = [Item(name=name) for name in "abc"], Note()
+        session.add(items[0])
+        session.commit()
+        session.add_all([*items[1:], note])
+        session.commit()
+        equal([1, 2, 3, 10], [each.id for each in (*items, note)], "the keys")
+        equal(["c", "b", "a"], list(session.scalars(sa.select(Item.name).order_by(Item.id.desc()))), "a query")
+
+        items[0].count = -1
+        try:
+            session.commit()
+        except sa.exc.IntegrityError as error:
+            equal("23514", error.orig.sqlstate, "its code")
+        else:
+            raise Wrong("a row has violated its constraint")
+
+    inspector = sa.inspect(store.engine)
+    equal([("counted", "count >= 0")], [(each["name"], each["sqltext"]) for each in inspector.get_check_constraints(store.name)], "checks")
+    that(inspector.get_columns(store.name)[0]["autoincrement"], "the key is serial")
+    Base.metadata.drop_all(store.engine)
+    that(not sa.inspect(store.engine).has_table(store.name), "the table is dropped")
 
 
 @scenario

@@ -27,7 +27,7 @@ async fn outcome(client: &mut Client, text: &str) -> String {
 }
 
 /// Each line is `statements => outcome`. Those that begin with `B:` run in a second session.
-async fn run(node: &Node, script: &str) {
+pub async fn run(node: &Node, script: &str) {
     let (mut clients, mut wrong) = ([node.client(), node.client()], Vec::new());
     for line in script.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with("--")) {
         let (text, expected) = line.split_once(" =>").unwrap();
