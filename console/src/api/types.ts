@@ -62,7 +62,10 @@ export type SqlHistory = Get<"/sql/history">;
 export type Relation = Item<"/sql/relations">;
 
 // OpenAPI does not list the columns that these take from the tables `daybook.sources` and `daybook.sinks`.
-type Columns<Texts extends string, Numbers extends string> = { state: string } & Record<Texts, string | null> &
+type Columns<Texts extends string, Numbers extends string> = { state: string; owner: string | null } & Record<
+  Texts,
+  string | null
+> &
   Record<Numbers, number | null>;
 export type Source = Item<"/sources"> &
   Columns<"kind" | "reason" | "remedy" | "warnings", "behind_records" | "behind_bytes" | "behind_ms">;

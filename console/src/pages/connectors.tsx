@@ -72,6 +72,7 @@ export function ConnectorsPage({ kind }: { kind: Kind }) {
   const columns: Column<Connector>[] = [
     { title: "Name", cell: ({ name }) => <a href={link([`${kind}s`, name])}>{name}</a> },
     { title: "State", cell: ({ state }) => <Status word={state} /> },
+    { title: "Owner", cell: ({ owner }) => owner },
   ];
 
   return (

@@ -64,7 +64,9 @@ export function ViewPage({ name }: { name: string }) {
       title={name}
       parent={{ title: "Views", href: "#/views" }}
       badge={view && <Status word={view.state} />}
-      description={view && `A materialized view with ${plural(view.rows, "row")}`}
+      description={
+        view && view.state !== "stopped" ? `A materialized view with ${plural(view.rows, "row")}` : undefined
+      }
       actions={
         <a class="button primary" href={link(["sql"], { query })}>
           <SquareTerminal size={15} />

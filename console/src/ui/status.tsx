@@ -10,7 +10,7 @@ const WORDS: [Tone, string[]][] = [
     ["Catching up", "Starting", "Loading", "Copying", "Moving", "Leaving", "Replaying", "Assigning", "Reconciling"],
   ],
   ["warning", ["Behind", "Degraded", "Stalled", "Retrying", "Missed", "Preparing rebalance", "Completing rebalance"]],
-  ["bad", ["At risk", "Lost", "Failed", "Failing", "Not ready", "Overdue"]],
+  ["bad", ["At risk", "Lost", "Failed", "Failing", "Stopped", "Not ready", "Overdue"]],
 ];
 
 export function Status({ word }: { word: string }) {
