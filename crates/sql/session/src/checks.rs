@@ -14,7 +14,7 @@ use datafusion::datasource::empty::EmptyTable;
 use datafusion::datasource::{MemTable, provider_as_source};
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::execute_stream;
-use datafusion::sql::sqlparser::ast::{Expr, Query};
+use datafusion::sql::sqlparser::ast::{Expr, Query, UnaryOperator};
 use daybook_query::{
     Named, Names, QueryContext, SqlError, build, parse_expression, to_sql_error, transform_plan, visit_expressions,
 };
@@ -159,7 +159,9 @@ fn violations(checks: &[Check]) -> Result<Query, SqlError> {
     let mut list = Vec::new();
     for (at, check) in checks.iter().enumerate() {
         let condition = Expr::Nested(Box::new(parse_expression(&check.expression)?));
-        list.push(build::item(Expr::IsFalse(Box::new(condition)), &format!("pg_{at}")));
+        // Unlike IS FALSE, NOT gives PostgreSQL's error for a condition of another type.
+        let is_violated = Expr::Nested(Box::new(Expr::UnaryOp { op: UnaryOperator::Not, expr: Box::new(condition) }));
+        list.push(build::item(Expr::IsTrue(Box::new(is_violated)), &format!("pg_{at}")));
     }
     Ok(build::select(list, vec![build::table(ROWS, ROWS, ROWS)], None))
 }

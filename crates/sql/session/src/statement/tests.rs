@@ -76,7 +76,7 @@ fn unsupported_statements_have_a_hint() {
         "MERGE INTO t USING u",
         "COPY t FROM STDIN (ENCODING 'latin1')",
         "CREATE UNIQUE INDEX ON t (a)",
-        "ALTER TABLE t DROP b",
+        "ALTER TABLE t ALTER b TYPE text",
     ] {
         let error = error(text);
         assert_eq!(error.sqlstate, "0A000", "{text}");

@@ -64,7 +64,8 @@ async fn functions_read_and_set_the_sequence() {
         SELECT setval(pg_get_serial_sequence('"T"', 'id'), coalesce(max("id"), 1), max("id") IS NOT null) FROM "T" => 41
         B: INSERT INTO s."T" (n) VALUES (0); SELECT lastval(), currval('s."T_id_seq"') => 42|42
         SELECT nextval('"T_id_seq"'::regclass) FROM generate_series(1, 2) => 43; 44
-        SELECT setval('"T_id_seq"', 50, false); INSERT INTO "T" VALUES (nextval('"T_id_seq"'), 0), (nextval('"T_id_seq"'), 0) RETURNING id => 50; 51
+        SELECT setval('"T_id_seq"', 50, false) => 50
+        INSERT INTO "T" VALUES (nextval('"T_id_seq"'), 0), (nextval('"T_id_seq"'), 0) RETURNING id => 50; 51
         SELECT setval('"T_id_seq"', 0) => 22003
         SELECT count(*) FROM (SELECT setval('"T_id_seq"', 1)) AS unused => 0A000
         SELECT nextval('missing') => 42P01
