@@ -285,7 +285,17 @@ impl Privileges {
             };
             loop {
                 privileges.identity.lost(|_| privileges.first_denied(&reads()).is_none()).await;
-                if let Err(error) = privileges.admit().and_then(|()| privileges.authorize_reads(&reads())) {
+                let reads = reads();
+                // The privileges on an object end with it.
+                let allowed = match privileges.first_denied(&reads) {
+                    Some(Readable::Table { name, .. } | Readable::View(name))
+                        if privileges.definition(name).is_none() =>
+                    {
+                        Err(no_longer_defined())
+                    }
+                    _ => privileges.authorize_reads(&reads),
+                };
+                if let Err(error) = privileges.admit().and(allowed) {
                     return DataFusionError::External(Box::new(error));
                 }
             }
@@ -327,11 +337,7 @@ impl Privileges {
             if names.iter().all(is_same) {
                 return Ok(change);
             }
-            let error = SqlError::new(
-                sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
-                "a table or view of this subscription was dropped, replaced or not committed",
-            );
-            Err(DataFusionError::External(Box::new(error.with_hint("subscribe again"))))
+            Err(DataFusionError::External(Box::new(no_longer_defined())))
         };
         Box::pin(RecordBatchStreamAdapter::new(schema, changes.map(move |change| change.and_then(&check))))
     }
@@ -358,6 +364,11 @@ pub(crate) fn resource_of(definition: &CatalogItem) -> Resource<'_> {
         DefinitionKind::Sink => Resource::sink(name),
         _ => daybook_sink::sink_of_view(name).map_or(Resource::view(name), Resource::sink),
     }
+}
+
+fn no_longer_defined() -> SqlError {
+    let message = "a table or view of this subscription was dropped, replaced or not committed";
+    SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint("subscribe again")
 }
 
 pub(crate) fn permission_denied(denied: &Denied) -> SqlError {
