@@ -225,6 +225,8 @@ impl Session {
     pub(super) fn authorize_owner(&self, owner: Option<&str>) -> Result<(), SqlError> {
         let identity = self.privileges.identity.as_session_user();
         let allowed = match owner {
+            // The owner can be a name that only a certificate or a token has.
+            _ if identity.is_administrator() => Ok(()),
             Some(owner) => identity.acting_as(owner).map(drop),
             None => identity.authorize_administrator("acting as the server"),
         };

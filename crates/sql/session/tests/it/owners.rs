@@ -33,14 +33,14 @@ async fn the_creator_is_the_owner_and_cannot_be_dropped() {
     ann.done("BEGIN; CREATE TABLE t (id int); CREATE MATERIALIZED VIEW m AS SELECT id FROM t; COMMIT").await;
     ann.done("CREATE OR REPLACE MATERIALIZED VIEW m AS SELECT id + 1 AS id FROM t").await;
     admin.done("CREATE SCHEMA AUTHORIZATION team").await;
-    assert_eq!(owned(&mut admin).await, ["f()|ann", "m|ann", "t|ann", "team.|team", "v|ann"]);
+    assert_eq!(owned(&mut admin).await, ["f()|ann", "m|ann", "team.|team", "t|ann", "v|ann"]);
     assert_eq!(ann.rows("SELECT matviewowner FROM pg_matviews").await, ["ann"]);
 
     let refused = admin.error("DROP USER ann").await;
     assert!(refused.sqlstate == "2BP01" && format!("{refused:?}").contains("f()"), "{refused:?}");
     admin.done("BEGIN; REASSIGN OWNED BY ann TO bob; ROLLBACK; REASSIGN OWNED BY ann, team TO admin").await;
     admin.done("DROP USER ann").await;
-    assert_eq!(owned(&mut admin).await, ["f()|admin", "m|admin", "t|admin", "team.|admin", "v|admin"]);
+    assert_eq!(owned(&mut admin).await, ["f()|admin", "m|admin", "team.|admin", "t|admin", "v|admin"]);
 }
 
 #[tokio::test]
@@ -63,20 +63,20 @@ async fn views_stop_for_all_readers_and_continue_without_loss() {
     assert_eq!(to_sql_error(rows.next().await.unwrap().unwrap_err()).sqlstate, "42501");
     assert_stopped(&mut in_transaction, "SELECT * FROM v", "does not have SELECT on table").await;
     assert_stopped(&mut admin, "SELECT * FROM total", "view \"v\", which has stopped: its owner \"ann\"").await;
-    for statement in ["EXECUTE p(4)", "TABLE total", "SUBSCRIBE m", "CREATE TABLE copy AS SELECT id FROM m"] {
+    for statement in ["EXECUTE p(4)", "SELECT * FROM total", "SUBSCRIBE m", "CREATE TABLE copy AS SELECT id FROM m"] {
         assert_stopped(&mut bob, statement, "the owner of one of its inputs has lost a right").await;
     }
     let states = "SELECT state, rows, owner FROM daybook.views ORDER BY name";
     assert_eq!(bob.rows(states).await, ["stopped|NULL|ann", "stopped|NULL|bob"]);
 
     admin.done("GRANT SELECT ON orders TO team").await;
-    assert_eq!(bob.rows("TABLE total").await, ["4"]);
+    assert_eq!(bob.rows("SELECT * FROM total").await, ["4"]);
     admin.done("REVOKE team FROM ann").await;
-    assert_stopped(&mut bob, "TABLE total", "has stopped").await;
+    assert_stopped(&mut bob, "SELECT * FROM total", "has stopped").await;
     admin.done("ALTER VIEW v OWNER TO team; GRANT SELECT ON v TO ann; ALTER TABLE orders RENAME TO sales").await;
-    assert_eq!(bob.rows("TABLE total").await, ["4"]);
+    assert_eq!(bob.rows("SELECT * FROM total").await, ["4"]);
     admin.done("REVOKE SELECT ON sales FROM team").await;
-    assert_stopped(&mut bob, "TABLE total", "has stopped").await;
+    assert_stopped(&mut bob, "SELECT * FROM total", "has stopped").await;
 }
 
 #[tokio::test]
@@ -86,12 +86,12 @@ async fn each_kind_of_input_is_needed() {
     ann.done("CREATE FUNCTION name() RETURNS TEXT RETURN 'orders'").await;
 
     for (right, create, read) in [
-        ("READ ON TOPIC orders", "TABLE a (id bigint) FROM TOPIC orders FORMAT JSON", "TABLE a"),
-        ("READ ON TOPIC orders", "VIEW b AS SELECT key FROM records('ord' || 'ers')", "TABLE b"),
-        ("READ ON TOPIC orders", "VIEW c AS SELECT key FROM records(name())", "TABLE c"),
-        ("READ ON CATEGORY account", "MATERIALIZED VIEW d AS SELECT count(*) FROM events('account')", "TABLE d"),
-        ("READ ON TOPIC '*'", "VIEW e AS SELECT (SELECT count(*) FROM events())", "TABLE e"),
-        ("SELECT ON large", "VIEW g AS WITH large AS (SELECT id FROM large) SELECT * FROM large", "TABLE g"),
+        ("READ ON TOPIC orders", "TABLE a (id bigint) FROM TOPIC orders FORMAT JSON", "SELECT * FROM a"),
+        ("READ ON TOPIC orders", "VIEW b AS SELECT key FROM records('ord' || 'ers')", "SELECT * FROM b"),
+        ("READ ON TOPIC orders", "VIEW c AS SELECT key FROM records(name())", "SELECT * FROM c"),
+        ("READ ON CATEGORY account", "MATERIALIZED VIEW d AS SELECT count(*) FROM events('account')", "SELECT * FROM d"),
+        ("READ ON TOPIC '*'", "VIEW e AS SELECT (SELECT count(*) FROM events())", "SELECT * FROM e"),
+        ("SELECT ON large", "VIEW g AS WITH large AS (SELECT id FROM large) SELECT * FROM large", "SELECT * FROM g"),
         ("EXECUTE ON FUNCTION f", "FUNCTION h() RETURNS INT RETURN f()", "SELECT h()"),
     ] {
         admin.done(&format!("GRANT {right} TO ann")).await;
@@ -122,7 +122,7 @@ async fn a_changelog_gets_no_row_while_its_owner_may_not_write() {
     let lsn = node.order(topic, 5, "later", "1").await;
     while admin.rows(&format!("SELECT 1 FROM daybook.views WHERE name = 'm' AND lsn >= {lsn}")).await.is_empty() {}
     assert_eq!(records(), 3);
-    assert_stopped(&mut ann, "TABLE m", "WRITE on topic \"out\"").await;
+    assert_stopped(&mut ann, "SELECT * FROM m", "WRITE on topic \"out\"").await;
 
     admin.done("GRANT WRITE ON TOPIC 'out' TO ann").await;
     reach(5).await;
@@ -197,5 +197,5 @@ async fn drop_owned_removes_objects_and_grants_together() {
 
     admin.done("DROP OWNED BY ann CASCADE").await;
     assert!(owned(&mut admin).await.is_empty() && node.shard.catalog().topic("s.t").is_none());
-    assert_eq!(ann.error("TABLE orders").await.sqlstate, "42501");
+    assert_eq!(ann.error("SELECT * FROM orders").await.sqlstate, "42501");
 }
