@@ -213,7 +213,18 @@ class ControlChecks:
             needs(f"CREATE SINK hook FROM notes {self.into('hook')}", *creating)
             needs("WAIT FOR SINK hook TIMEOUT 120000", "DESCRIBE ON SINK hook")
             needs("ALTER SINK hook PAUSE", "ALTER ON SINK hook")
-        needs("ALTER SINK hook SET (concurrency = 1)", "ALTER ON SINK hook", *creating)
+
+        # New options would use the rights of the owner.
+        for right in ("ALTER ON SINK hook", *creating):
+            root(f"GRANT {right} TO ann")
+        refuses(ann, "ALTER SINK hook SET (concurrency = 1)", "must be owner")
+        root("ALTER SINK hook OWNER TO ann")
+        ann("ALTER SINK hook SET (concurrency = 1)")
+        for right in reversed(("ALTER ON SINK hook", *creating)):
+            root(f"REVOKE {right} FROM ann")
+            assert "its owner" in ann("SELECT last_error FROM daybook.sinks").fetchone()[0], right
+        root("ALTER SINK hook OWNER TO root")
+
         needs("CREATE SINK copies FROM TOPIC notes INTO TOPIC (topic = 'copy')",
               "CREATE ON SINK copies", "READ ON TOPIC notes", "WRITE ON TOPIC copy", "CREATE ON TOPIC copy")
 
