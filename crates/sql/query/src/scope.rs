@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use datafusion::sql::sqlparser::ast::{
     Expr, Ident, ObjectName, ObjectNamePart, Query, Select, SelectItem, SelectItemQualifiedWildcardKind, TableFactor,
 };
-use daybook_text::{PUBLIC, Scope, stored_name};
+use daybook_text::{PUBLIC, Scope, sqlstate, stored_name};
 
 use crate::SqlError;
 use crate::build::{identifier, table_alias};
@@ -45,8 +45,14 @@ pub fn scope_in_path(mut query: Query, path: &dyn SchemaSearch) -> Scope {
 /// Gives the relations and functions in `query` their current names. The written name of a renamed relation remains as its
 /// alias, and that of a renamed function as the name of its column.
 pub fn apply_scope(query: &mut Query, scope: &Scope) {
+    let _ = try_apply_scope(query, scope);
+}
+
+/// Like [`apply_scope`]. Fails if a column is qualified with a schema and with a name that several items of `FROM` have, one of
+/// which was renamed. The column could then be taken from another of them.
+pub(crate) fn try_apply_scope(query: &mut Query, scope: &Scope) -> Result<(), SqlError> {
     if scope.is_empty() {
-        return;
+        return Ok(());
     }
     if scope.renamed.keys().any(|name| name.ends_with("()")) {
         let _ = walk(query, &mut ColumnNames { scope });
@@ -55,9 +61,15 @@ pub fn apply_scope(query: &mut Query, scope: &Scope) {
     let changed = visit_names(query, &mut |schema, name| scope.relation(schema, name), &mut |schema, name| {
         scope.function(schema, name)
     });
-    if !scope.renamed.is_empty() {
-        let _ = walk(query, &mut Qualifiers { scope, changed });
+    if scope.renamed.is_empty() {
+        return Ok(());
     }
+
+    let mut qualifiers = Qualifiers { scope, changed, ambiguous: None };
+    let _ = walk(query, &mut qualifiers);
+    let Some(name) = qualifiers.ambiguous else { return Ok(()) };
+    let message = format!("its query reads several relations with the name \"{name}\"; give each of them an alias");
+    Err(SqlError::new(sqlstate::DUPLICATE_ALIAS, message))
 }
 
 /// The stored names of the relations in `query`, one for each reference.
@@ -194,6 +206,8 @@ impl Pass for ColumnNames<'_> {
 struct Qualifiers<'a> {
     scope: &'a Scope,
     changed: Changed,
+    /// A name that can mean something else.
+    ambiguous: Option<String>,
 }
 
 impl Pass for Qualifiers<'_> {
@@ -221,9 +235,15 @@ impl Pass for Qualifiers<'_> {
 }
 
 impl Qualifiers<'_> {
-    fn is_renamed(&self, schema: &Ident, name: &Ident) -> bool {
+    fn is_renamed(&mut self, schema: &Ident, name: &Ident) -> bool {
         let (schema, name) = (folded(schema), folded(name));
-        let Some(Some(current)) = self.changed.get(&name) else { return false };
+        let Some(current) = self.changed.get(&name) else { return false };
+        let Some(current) = current else {
+            if self.scope.renamed.keys().any(|renamed| renamed.rsplit('.').next() == Some(name.as_str())) {
+                self.ambiguous = Some(name);
+            }
+            return false;
+        };
 
         let is_relation = schema != name && self.changed.contains_key(&schema);
         !is_relation && self.scope.renamed.get(&stored_name(Some(&schema), &name)) == Some(current)

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use datafusion::sql::sqlparser::ast::Query;
 use daybook_text::Scope;
 
+use crate::scope::try_apply_scope;
 use crate::{SchemaSearch, SqlError, apply_scope, parse_query, scope_in_path};
 
 /// Clones are cheap, and share the syntax tree.
@@ -51,6 +52,11 @@ impl StoredQuery {
         let mut query = self.parsed()?.clone();
         apply_scope(&mut query, &self.scope);
         Ok(query)
+    }
+
+    /// Fails if a rename has made the qualifier of a column ambiguous.
+    pub fn check_qualifiers(&self) -> Result<(), SqlError> {
+        try_apply_scope(&mut self.parsed()?.clone(), &self.scope)
     }
 
     pub(crate) fn parsed(&self) -> Result<&Query, SqlError> {

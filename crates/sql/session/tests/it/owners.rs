@@ -89,7 +89,11 @@ async fn each_kind_of_input_is_needed() {
         ("READ ON TOPIC orders", "TABLE a (id bigint) FROM TOPIC orders FORMAT JSON", "SELECT * FROM a"),
         ("READ ON TOPIC orders", "VIEW b AS SELECT key FROM records('ord' || 'ers')", "SELECT * FROM b"),
         ("READ ON TOPIC orders", "VIEW c AS SELECT key FROM records(name())", "SELECT * FROM c"),
-        ("READ ON CATEGORY account", "MATERIALIZED VIEW d AS SELECT count(*) FROM events('account')", "SELECT * FROM d"),
+        (
+            "READ ON CATEGORY account",
+            "MATERIALIZED VIEW d AS SELECT count(*) FROM events('account')",
+            "SELECT * FROM d",
+        ),
         ("READ ON TOPIC '*'", "VIEW e AS SELECT (SELECT count(*) FROM events())", "SELECT * FROM e"),
         ("SELECT ON large", "VIEW g AS WITH large AS (SELECT id FROM large) SELECT * FROM large", "SELECT * FROM g"),
         ("EXECUTE ON FUNCTION f", "FUNCTION h() RETURNS INT RETURN f()", "SELECT h()"),

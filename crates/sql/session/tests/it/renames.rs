@@ -25,7 +25,7 @@ async fn a_query_is_stored_as_written_and_shown_with_the_current_names() {
         ("SELECT a /* one */ FROM a", r#"SELECT a /* one */ FROM "s".b"#),
         ("SELECT a.a FROM public.a", r#"SELECT a.a FROM "s".b AS "a""#),
         ("SELECT public.a.a FROM public.a", r#"SELECT a.a FROM "s".b AS "a""#),
-        ("SELECT public.a.* FROM a", r#"SELECT a.* FROM "s".b AS "a""#),
+        ("SELECT public.a.* FROM public.a", r#"SELECT a.* FROM "s".b AS "a""#),
         ("WITH a AS (SELECT a FROM a) SELECT a FROM a", r#"WITH a AS (SELECT a FROM "s".b) SELECT a FROM a"#),
         (
             "WITH b AS (SELECT 2) SELECT (SELECT x.a FROM a x)",
@@ -133,7 +133,7 @@ async fn functions_and_schemas_are_renamed_below_their_views() {
     client.done("CREATE SCHEMA s; CREATE FUNCTION s.plus(a bigint, b bigint) RETURNS bigint RETURN a + b").await;
     client.done("CREATE AGGREGATE total(bigint) (SFUNC = s.plus, STYPE = bigint, INITCOND = 0)").await;
     client.done("CREATE VIEW s.next AS SELECT s.plus(id, 1) FROM orders").await;
-    client.done("CREATE MATERIALIZED VIEW s.summed AS SELECT total(plus) FROM s.next").await;
+    client.done("CREATE MATERIALIZED VIEW s.summed AS SELECT total(plus ORDER BY plus) FROM s.next").await;
     client.done("CREATE MATERIALIZED VIEW report AS SELECT total FROM s.summed").await;
     trim(&node, topic).await;
     let before = node.shard.definitions().get("report").unwrap().altered;
@@ -147,7 +147,7 @@ async fn functions_and_schemas_are_renamed_below_their_views() {
     node.order(topic, 4, "ann", "1").await;
     assert_eq!(client.rows("SELECT plus FROM t.next").await, ["5"]);
     assert_eq!(client.rows("SELECT total FROM report").await, ["14"]);
-    assert_eq!(client.rows("SELECT t.total(id) FROM orders").await, ["4"]);
+    assert_eq!(client.rows("SELECT t.total(id ORDER BY id) FROM orders").await, ["4"]);
     assert_eq!(node.shard.definitions().get("report").unwrap().altered, before);
     assert_eq!(
         client.rows("SHOW CREATE VIEW t.next").await,

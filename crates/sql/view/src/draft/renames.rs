@@ -169,6 +169,10 @@ impl Draft {
     }
 
     fn error_of_names(&self, query: &StoredQuery) -> Option<SqlError> {
+        if let Err(error) = query.check_qualifiers() {
+            return Some(error);
+        }
+
         let planner = self.planner();
         let error_of = |query: &StoredQuery| query.tree().and_then(|tree| planner.uses_of(tree)).err();
         let is_about_name = |error: &SqlError| {
