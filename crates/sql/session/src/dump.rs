@@ -83,14 +83,19 @@ impl Dump<'_> {
             all.iter().filter(move |(rank, _)| ranks.contains(rank)).map(|(_, item)| item)
         };
         let mut created = vec![self.definitions.item_of(self.definitions.public_schema())];
-        for item in of_ranks(Rank::Schema..=Rank::Table) {
+        for item in of_ranks(Rank::Schema..=Rank::Source) {
             created.extend(self.create(item)?.then(|| Arc::clone(item)));
         }
         self.topics();
-        for item in of_ranks(Rank::Query..=Rank::Policy) {
+        for item in of_ranks(Rank::Table..=Rank::Query) {
             created.extend(self.create(item)?.then(|| Arc::clone(item)));
         }
         created.iter().try_for_each(|item| self.details(item))?;
+        for policy in of_ranks(Rank::Policy..=Rank::Policy) {
+            if self.create(policy)? {
+                self.details(policy)?;
+            }
+        }
 
         self.rules();
         created.iter().for_each(|item| self.grants(item));

@@ -74,6 +74,8 @@ fn a_restored_server_has_the_same_dump() {
         assert!(!plain.contains(omitted), "{omitted}: {plain}");
     }
 
+    assert!(plain.contains(r#"COMMENT ON INDEX "sales".by_count"#), "{plain}");
+
     let second = Protected::start();
     second.run(&["sql"], &complete);
     // The administrator keeps its password, and a policy without roles is only a comment.

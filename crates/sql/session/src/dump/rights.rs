@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use daybook_auth::{Acl, Grantee, PatternType, Privilege, ResourceType, ScramMechanism, ScramVerifier};
-use daybook_shards::{DefinitionKind, PUBLIC_SCHEMA};
+use daybook_shards::PUBLIC_SCHEMA;
 use daybook_sql_catalog::CatalogItem;
 use daybook_text::quote_identifier;
 
@@ -73,8 +73,7 @@ impl Dump<'_> {
 
     /// The administrator who restores the dump would otherwise own the definitions of the server.
     pub(super) fn owner(&mut self, item: &CatalogItem) {
-        let has_no_owner = item.kind == DefinitionKind::Policy || item.name == PUBLIC_SCHEMA;
-        let server = (!has_no_owner && self.session.shared.access.has_identities()).then_some(OWNER_NAME);
+        let server = (item.name != PUBLIC_SCHEMA && self.session.shared.access.has_identities()).then_some(OWNER_NAME);
         if let Some(owner) = item.owner.as_deref().or(server) {
             self.statement(&format!("ALTER {} OWNER TO {}", self.object(item), quote_identifier(owner)));
         }
