@@ -214,9 +214,18 @@ impl CatalogItem {
         self.parts().binding.as_deref()
     }
 
-    /// The indexes of a materialized view, each with its columns.
+    /// The indexes of a materialized view, each with its columns. They are in the schema that the view has now.
     pub fn indexes(&self) -> BTreeMap<String, Vec<String>> {
-        self.binding().map(|binding| binding.indexes.clone()).unwrap_or_default()
+        let schema = &self.name[..self.schema_bytes];
+        let is_moved = self.first_name != self.name && (self.first_name.contains('.') || !schema.is_empty());
+        let current = |stored: &String| match stored.split_once('.') {
+            _ if !is_moved => stored.clone(),
+            Some((_, name)) => format!("{schema}{name}"),
+            None => format!("{schema}{stored}"),
+        };
+
+        let stored = self.binding().into_iter().flat_map(|binding| &binding.indexes);
+        stored.map(|(name, columns)| (current(name), columns.clone())).collect()
     }
 
     /// If the definition is a replacement that is being built, the name that it will have.

@@ -91,7 +91,7 @@ impl Draft {
             return Err(SqlError::new(sqlstate::UNDEFINED_COLUMN, message).into());
         }
 
-        let mut binding = Binding::of(&old);
+        let mut binding = Binding { indexes: old.indexes(), ..Binding::of(&old) };
         if binding.indexes.len() >= INDEXES_PER_VIEW_MAX {
             let message = format!("a view can have at most {INDEXES_PER_VIEW_MAX} indexes; drop one first");
             return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message).into());
@@ -102,7 +102,7 @@ impl Draft {
 
     pub fn drop_index(&mut self, view: &str, name: &str) -> Result<(), DraftError> {
         let old = self.prepare_kind(view, DefinitionKind::MaterializedView)?;
-        let mut binding = Binding::of(&old);
+        let mut binding = Binding { indexes: old.indexes(), ..Binding::of(&old) };
 
         binding.indexes.remove(name);
         self.store(&old, binding.text(old.text_without_binding()), old.uses.clone())?;
