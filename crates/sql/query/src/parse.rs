@@ -65,6 +65,7 @@ fn parse_whole<T: VisitMut>(text: &str, read: fn(&mut Parser<'_>) -> Result<T, P
     let mut tokens = with_signs(tokens.map_err(|error| syntax(text, &error.into()))?);
     operator_chains::refuse_long(&tokens)?;
     refuse_misread(&tokens)?;
+    mark_current_role(&mut tokens);
     as_of_join::replace_asof(&mut tokens);
     let has_windows = time_windows::replace_words(&mut tokens);
 
@@ -106,6 +107,20 @@ fn with_signs(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
         }
     }
     all
+}
+
+/// The parser would read `current_role` as a column. With the keyword of its synonym, it is a call without parentheses.
+fn mark_current_role(tokens: &mut [TokenWithSpan]) {
+    let mut follows_period = false;
+    for TokenWithSpan { token, .. } in tokens {
+        if let Token::Word(word) = token
+            && word.keyword == Keyword::CURRENT_ROLE
+            && !follows_period
+        {
+            word.keyword = Keyword::CURRENT_USER;
+        }
+        follows_period = *token == Token::Period;
+    }
 }
 
 /// The parser would read `12abc` as `12 AS abc`.

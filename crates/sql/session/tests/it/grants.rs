@@ -161,7 +161,7 @@ async fn a_session_has_the_rights_of_its_roles_or_of_the_one_that_it_sets() {
          ann: EXECUTE p => 42501
          ann: BEGIN; RESET ROLE; ROLLBACK; EXECUTE p => 42501
          ann: RESET ROLE; BEGIN; SELECT set_config('role', 'staff', true) => staff
-         ann: SELECT current_user => staff
+         ann: SELECT current_role => staff
          ann: COMMIT; EXECUTE p => 2
          ann: SET ROLE admin => 42501
          ann: SET ROLE absent => 42501
