@@ -66,6 +66,13 @@ def commands(store):
 
 
 @scenario
+def rights(store):
+    name = store.made()
+    tell(store, {f"CREATE ROLE r{name}; CREATE ROLE m{name} IN ROLE r{name}; GRANT SELECT ON {name} TO r{name}": []})
+    tell(store, {f"\\du m{name}": ["Cannot login", f"{{r{name}}}"], f"\\dp {name}": [f"r{name}=r/ann"]})
+
+
+@scenario
 def descriptions(store):
     name = store.made()
     tell(store, {
