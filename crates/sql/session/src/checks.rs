@@ -7,14 +7,14 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, OnceLock};
 
 use datafusion::arrow::array::{AsArray, RecordBatch};
-use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::arrow::datatypes::{DataType, SchemaRef};
 use datafusion::catalog::TableProvider;
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::datasource::empty::EmptyTable;
 use datafusion::datasource::{MemTable, provider_as_source};
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::execute_stream;
-use datafusion::sql::sqlparser::ast::{Expr, Query, UnaryOperator};
+use datafusion::sql::sqlparser::ast::{Expr, Query};
 use daybook_query::{
     Named, Names, QueryContext, SqlError, build, parse_expression, to_sql_error, transform_plan, visit_expressions,
 };
@@ -125,7 +125,7 @@ impl Checks {
 /// The names of the columns that a constraint uses.
 pub(crate) fn columns_of(check: &Check) -> BTreeSet<String> {
     let mut columns = BTreeSet::new();
-    let Ok(mut query) = violations(std::slice::from_ref(check)) else { return columns };
+    let Ok(mut query) = query_of(std::slice::from_ref(check), Expr::Nested) else { return columns };
     visit_expressions(&mut query, &mut |expr| {
         if let Expr::Identifier(name) = expr {
             columns.insert(if name.quote_style.is_some() { name.value.clone() } else { name.value.to_lowercase() });
@@ -135,7 +135,7 @@ pub(crate) fn columns_of(check: &Check) -> BTreeSet<String> {
 }
 
 fn plan(context: &QueryContext, checks: &[Check]) -> Result<LogicalPlan, SqlError> {
-    let plan = context.plan_query(violations(checks)?, &[]).map_err(|error| match error.sqlstate {
+    let plan = context.plan_query(query_of(checks, Expr::Nested)?, &[]).map_err(|error| match error.sqlstate {
         sqlstate::UNDEFINED_FUNCTION => error.with_hint("CHECK can call only built-in functions"),
         sqlstate::UNDEFINED_TABLE => error.with_hint("in CHECK, write a column without the name of its table"),
         _ => error,
@@ -152,16 +152,20 @@ fn plan(context: &QueryContext, checks: &[Check]) -> Result<LogicalPlan, SqlErro
     if plan.exists(|node| Ok(!is_of_one_row(node))).map_err(to_sql_error)? {
         return Err(SqlError::unsupported("CHECK cannot have aggregates, windows or functions that return sets"));
     }
-    context.optimize(&plan)
+
+    if let Some(field) = plan.schema().fields().iter().find(|field| *field.data_type() != DataType::Boolean) {
+        let message = format!("argument of CHECK must be type boolean, not type {}", daybook_write::type_name(field));
+        return Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message));
+    }
+    context.optimize(&context.plan_query(query_of(checks, Expr::IsFalse)?, &[])?)
 }
 
-fn violations(checks: &[Check]) -> Result<Query, SqlError> {
+/// A query with one column for each constraint, which `column` makes from its condition.
+fn query_of(checks: &[Check], column: fn(Box<Expr>) -> Expr) -> Result<Query, SqlError> {
     let mut list = Vec::new();
     for (at, check) in checks.iter().enumerate() {
         let condition = Expr::Nested(Box::new(parse_expression(&check.expression)?));
-        // Unlike IS FALSE, NOT gives PostgreSQL's error for a condition of another type.
-        let is_violated = Expr::Nested(Box::new(Expr::UnaryOp { op: UnaryOperator::Not, expr: Box::new(condition) }));
-        list.push(build::item(Expr::IsTrue(Box::new(is_violated)), &format!("pg_{at}")));
+        list.push(build::item(column(Box::new(condition)), &format!("pg_{at}")));
     }
     Ok(build::select(list, vec![build::table(ROWS, ROWS, ROWS)], None))
 }
