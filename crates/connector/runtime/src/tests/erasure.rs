@@ -125,6 +125,7 @@ async fn written_topics_lose_their_history_and_later_their_tombstones() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_view_whose_input_was_trimmed_is_rebuilt_only_on_request() {
     let mut node = Node::start().await;
+    node.upgrade().await;
     node.sql("INSERT INTO e VALUES (1, ''), (10, ''), (100, '')").await;
     for name in ["a", "b"] {
         node.sql(&format!("CREATE MATERIALIZED VIEW {name} AS SELECT sum(id) AS n FROM e")).await;
@@ -209,6 +210,7 @@ async fn a_field_that_a_table_requires_cannot_become_null() {
 #[tokio::test(flavor = "multi_thread")]
 async fn copies_and_all_that_is_derived_from_them_are_named() {
     let mut node = Node::start().await;
+    node.upgrade().await;
     for statement in [
         format!("INSERT INTO t VALUES (1, '{SECRET}'), (2, 'Bob')").as_str(),
         "CREATE MATERIALIZED VIEW names WITH (topic = 'log') AS SELECT id, v FROM t",

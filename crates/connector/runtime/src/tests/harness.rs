@@ -38,6 +38,12 @@ impl Node {
         node
     }
 
+    /// A node starts with the rules of release 0.1.
+    pub async fn upgrade(&self) {
+        let upgrade = daybook_command::UpgradeRules { version: daybook_types::RulesVersion::LATEST };
+        self.log.handle().propose(upgrade).await.unwrap().unwrap();
+    }
+
     async fn over(log: TestShard, steps_behind_max: usize) -> Self {
         let options =
             ViewOptions { steps_behind_max, checkpoint_interval: Duration::from_secs(3600), ..ViewOptions::default() };

@@ -4,10 +4,10 @@ use std::path::PathBuf;
 
 use datafusion::scalar::ScalarValue;
 use daybook_command::{
-    AlterDefinition, AlterTopicConfigs, ChangeDefinitions, CompactedTo, DefinitionKind, TrimPartition,
+    AlterDefinition, AlterTopicConfigs, ChangeDefinitions, CompactedTo, DefinitionKind, TrimPartition, UpgradeRules,
 };
 use daybook_source::{CapturedTable, SourceColumn, TableName, UpstreamTable};
-use daybook_types::Offset;
+use daybook_types::{Offset, RulesVersion};
 use daybook_view::{Draft, ViewOptions};
 
 use crate::batch::texts;
@@ -167,6 +167,7 @@ async fn a_source_that_changes_a_table_does_not_discard_removed_input() {
         CapturedTable::new("shop", &table, &[]).unwrap().text(name)
     };
     let node = with_tables(options()).await;
+    node.propose(UpgradeRules { version: RulesVersion::LATEST }.into()).await;
     node.topic("pages", 1).await;
     node.table(&captured("pages", "INT")).await;
     write(&node, 0..3).await;
