@@ -17,7 +17,7 @@ use crate::parse::create_function::Body;
 use crate::rewrite::folded;
 use crate::scope::visit_names;
 use crate::walk::ast::{Pass, walk};
-use crate::{CreateFunction, Named, Names, QueryContext, SqlError, StoredQuery, build};
+use crate::{CreateFunction, CreatePolicy, Named, Names, QueryContext, SqlError, StoredQuery, build};
 
 /// Returns the function with this stored name.
 pub type FindFunction = Arc<dyn Fn(&str) -> Option<Arc<CreateFunction>> + Send + Sync>;
@@ -34,7 +34,16 @@ pub struct DirectInputs {
 impl DirectInputs {
     /// `functions` is needed because the body of a function can be the name of a topic.
     pub fn of_query(select: &StoredQuery, functions: &FindFunction) -> Result<Self, SqlError> {
-        let mut query = select.tree()?;
+        Ok(Self::of_tree(select.tree()?, functions))
+    }
+
+    /// What the conditions name.
+    pub fn of_policy(policy: &CreatePolicy, functions: &FindFunction) -> Self {
+        let list = policy.clauses.conditions().map(|condition| build::item(condition.tree(), "value")).collect();
+        Self::of_tree(build::select(list, Vec::new(), None), functions)
+    }
+
+    fn of_tree(mut query: Query, functions: &FindFunction) -> Self {
         let mut calls = Calls { found: Self::default(), functions };
         let _ = walk(&mut query, &mut calls);
 
@@ -44,7 +53,7 @@ impl DirectInputs {
             None
         };
         visit_names(&mut query, &mut add_relation, &mut |_, _| None);
-        Ok(found)
+        found
     }
 
     pub fn of_function(function: &CreateFunction, functions: &FindFunction) -> Result<Self, SqlError> {

@@ -209,7 +209,12 @@ impl Privileges {
         for definition in names.iter().filter_map(|name| all.get(name)) {
             if let Some(loss) = answers.loss_in(self, definition, all) {
                 let reason = loss.reason(definition, self.sees(&loss.definition));
-                let message = format!("permission denied: {} has stopped: {reason}", described(definition));
+                let message = if definition.kind == DefinitionKind::Policy && !self.sees(definition) {
+                    "permission denied: a row policy within a view has stopped, because an owner has lost a right"
+                        .to_owned()
+                } else {
+                    format!("permission denied: {} has stopped: {reason}", described(definition))
+                };
                 return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, message).with_hint(REMEDY));
             }
         }
@@ -260,7 +265,8 @@ pub(crate) fn described(definition: &Definition) -> String {
 }
 
 fn lacking(definition: &Definition, right: &str) -> String {
-    let owner = definition.owner.as_ref().map_or_else(|| "it".to_owned(), |owner| format!("its owner \"{owner}\""));
+    let unnamed = if definition.kind == DefinitionKind::Policy { "the owner of its relation" } else { "it" };
+    let owner = definition.owner.as_ref().map_or_else(|| unnamed.to_owned(), |owner| format!("its owner \"{owner}\""));
     format!("{owner} does not have {right}")
 }
 

@@ -26,6 +26,11 @@ pub(super) fn for_definition(owner: &Privileges, definition: &CatalogItem, all: 
         return None;
     }
 
+    // A policy has no owner. The owner of its relation chooses its conditions.
+    let relation = definition.as_policy().and_then(|(relation, _)| all.get(relation));
+    let author = relation.map(|relation| owner.of(owner.shared.access.owner_of(relation)));
+    let owner = author.as_ref().unwrap_or(owner);
+
     // From a plain view, even an administrator gets only the rows that the owner of that view gets.
     let hidden = for_stored_result(owner, definition, all);
     if hidden.is_some() || owner.identity.is_administrator() {
@@ -68,7 +73,8 @@ fn of_kind(owner: &Privileges, definition: &CatalogItem, all: &Arc<SqlCatalog>) 
             named.and_then(inputs).or(own).or_else(|| for_connector(&owner.identity, definition, all))
         }
         DefinitionKind::Source => for_connector(&owner.identity, definition, all),
-        DefinitionKind::Schema | DefinitionKind::Connection | DefinitionKind::Policy => None,
+        DefinitionKind::Policy => inputs(DirectInputs::of_policy(definition.policy()?, &functions)),
+        DefinitionKind::Schema | DefinitionKind::Connection => None,
     })
 }
 

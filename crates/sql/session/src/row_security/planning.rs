@@ -70,6 +70,11 @@ impl SessionNames {
             return Err(SqlError::new(sqlstate::INVALID_OBJECT_DEFINITION, message)
                 .with_hint("let the subquery read a view whose owner gets all rows"));
         }
+        // Within a view, the reader needs no rights for the conditions. So they must stop like the view itself.
+        if self.is_inside_view {
+            self.note(|uses| policies.iter().for_each(|policy| uses.add_definition(&policy.name)));
+        }
+
         let mut inside = self.qualified();
         inside.policy_context.enclosing.push(entered);
 

@@ -19,7 +19,6 @@ use super::plan::Query;
 use crate::define_error::refusal;
 use crate::execute::done;
 use crate::execute::pending::Change;
-use crate::row_security::is_restricted;
 use crate::sequences::Sequence;
 use crate::session::Session;
 use crate::statement::write::TableName;
@@ -89,12 +88,6 @@ impl Session {
         table: &TableDefinition,
     ) -> Result<SendableRecordBatchStream, SqlError> {
         self.refuse_hidden_rows(&table.name)?;
-        if is_restricted(&self.privileges.identity, self.altered_table(&table.name)?.stored()) {
-            let message =
-                format!("cannot check all rows of table \"{}\", whose row policies restrict this user", table.name);
-            return Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message)
-                .with_hint("run the statement as an administrator, or as the owner without FORCE ROW LEVEL SECURITY"));
-        }
 
         self.snapshot().await?;
         let list = table.columns.iter().map(|column| build::item(build::column("stored", &column.name), &column.name));
