@@ -20,7 +20,7 @@ use daybook_types::PartitionId;
 use futures::{StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 
-pub(crate) use self::definitions::Basis;
+pub(crate) use self::definitions::{Basis, OWN_TOPIC_KEY};
 use crate::engine::Shared;
 use crate::internal_relations::final_name;
 use crate::row_security::is_restricted;

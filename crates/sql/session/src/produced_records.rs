@@ -51,8 +51,8 @@ impl Shared {
         let reads_topic = |item: &&Arc<CatalogItem>| item.table().is_ok_and(|table| table.topic == topic);
         let mut tables = Vec::from_iter(definitions.of_kind(DefinitionKind::Table).filter(reads_topic).cloned());
 
-        if tables.iter().any(|table| table.own_topic().is_some()) {
-            tables.retain(|table| table.own_topic().is_some());
+        if tables.iter().any(|table| self.has_own_topic(table)) {
+            tables.retain(|table| self.has_own_topic(table));
         } else {
             tables.retain(|table| self.access.owner_of(table).allows(Operation::AlterConfigs, Resource::topic(topic)));
         }

@@ -94,7 +94,7 @@ impl Session {
             AlterAction::AddColumn { .. } | AlterAction::Table(_) if found.kind == DefinitionKind::Table => {
                 let table = found.table()?;
                 table.subjects().iter().try_for_each(|subject| self.privileges.authorize_schemas(subject))?;
-                if found.own_topic().is_some() && self.privileges.identity.owns(&found) {
+                if self.shared.has_own_topic(&found) && self.privileges.identity.owns(&found) {
                     return Ok(());
                 }
                 self.authorize_inputs(vec![crate::privileges::Readable::Topic(table.topic.clone())])

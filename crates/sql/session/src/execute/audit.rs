@@ -8,6 +8,7 @@ use daybook_shards::Definition;
 use daybook_sql_catalog::CatalogItem;
 use daybook_types::Lsn;
 
+use crate::privileges::OWN_TOPIC_KEY;
 use crate::session::Session;
 
 /// One record, which is written when the outcome of the change is known.
@@ -56,6 +57,7 @@ impl Session {
             DefinitionChange::Revoke { name, grantee, privileges } => {
                 vec![AuditedChange::with_detail("revoke", name, format!("{} FROM {grantee}", listed(&privileges)))]
             }
+            DefinitionChange::SetProperty { key, .. } if key == OWN_TOPIC_KEY => vec![],
             DefinitionChange::SetProperty { name, key, value, .. } => {
                 let text = format!("{key} = {}", value.as_deref().unwrap_or("NULL"));
                 vec![AuditedChange::with_detail("set_property", name, text)]

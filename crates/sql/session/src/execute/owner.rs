@@ -84,8 +84,9 @@ impl Session {
     /// could also drop the definition and create it again becomes its owner by the returned change.
     fn claim(&self, old: &CatalogItem) -> Result<Option<DefinitionChange>, SqlError> {
         let identity = &self.privileges.identity;
-        let uses_rights =
-            old.own_topic().is_none() && old.kind != DefinitionKind::Policy && !daybook_text::is_temporary(&old.name);
+        let uses_rights = !self.shared.has_own_topic(old)
+            && old.kind != DefinitionKind::Policy
+            && !daybook_text::is_temporary(&old.name);
         let Some(claimed) = identity.ownership_of(&old.name).filter(|_| uses_rights && !identity.owns(old)) else {
             return Ok(None);
         };

@@ -260,11 +260,15 @@ impl Session {
     pub(super) fn defer_counters(&mut self) -> Result<Option<Vec<Counter>>, SqlError> {
         let definitions = self.definitions();
         let Some((changes, temporary)) = self.at.sequences.lock().at_commit(&definitions) else { return Ok(None) };
-        if let Some(last) = self.transaction.pending.last_mut() {
-            let annotated = changes.into_iter().try_for_each(|change| last.draft.annotate(change));
-            annotated.map_err(|error| self.draft_error(error))?;
-        }
-        Ok(Some(temporary))
+        self.extend_last_change(changes).map(|()| Some(temporary))
+    }
+
+    /// Adds properties or sequences to the last change of the transaction.
+    pub(super) fn extend_last_change(&mut self, changes: Vec<DefinitionChange>) -> Result<(), SqlError> {
+        let Some(last) = self.transaction.pending.last_mut() else { return Ok(()) };
+        let annotated = changes.into_iter().try_for_each(|change| last.draft.annotate(change));
+        self.publish_pending();
+        annotated.map_err(|error| self.draft_error(error))
     }
 
     /// Removes and returns all but the first `kept` changes.

@@ -60,6 +60,7 @@ fn of_kind(owner: &Privileges, definition: &CatalogItem, all: &Arc<SqlCatalog>) 
     let inputs = |named: DirectInputs| for_inputs(owner, definition, &named, all);
 
     Ok(match definition.kind {
+        DefinitionKind::Table if owner.shared.has_own_topic(definition) => None,
         DefinitionKind::Table => for_table(owner, definition.table()?),
         DefinitionKind::Function => inputs(DirectInputs::of_function(definition.function()?, &functions)?),
         DefinitionKind::View | DefinitionKind::MaterializedView => {
@@ -117,12 +118,7 @@ fn for_stored_result(owner: &Privileges, definition: &CatalogItem, all: &Arc<Sql
     None
 }
 
-/// A topic that was created with its table belongs to that table.
 fn for_table(owner: &Privileges, table: &TableDefinition) -> Option<String> {
-    if table.own_topic.is_some() {
-        return None;
-    }
-
     let denied = || table.subjects().into_iter().find(|subject| owner.identity.denies_subjects(subject));
     for_topic(owner, Some(&table.topic)).or_else(|| Some(format!("READ on subject \"{}\"", denied()?)))
 }

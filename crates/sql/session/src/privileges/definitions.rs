@@ -17,6 +17,18 @@ use super::{INSUFFICIENT_PRIVILEGE, Privileges, Readable, permission_denied, res
 use crate::engine::Shared;
 use crate::internal_relations::is_internal;
 
+/// The property of a table that has the id of the topic that was created with it.
+pub(crate) const OWN_TOPIC_KEY: &str = "own_topic_id";
+
+impl Shared {
+    /// Whether the topic of `table` was created with it. A later topic with the same name can belong to someone else.
+    pub fn has_own_topic(&self, table: &CatalogItem) -> bool {
+        let Some(name) = table.own_topic() else { return false };
+        let id = table.properties.get(OWN_TOPIC_KEY).filter(|_| table.created != UNCOMMITTED);
+        id.is_none_or(|id| self.shard.catalog().topic(name).is_none_or(|topic| topic.id.0.to_string() == *id))
+    }
+}
+
 /// The definitions whose owners and grants decide.
 #[derive(Clone, Debug, Default)]
 pub(crate) enum Basis {
@@ -228,7 +240,7 @@ impl Privileges {
     /// True for a table with its own topic. Otherwise asks `question` about the owner.
     fn owner_may(&self, table: &CatalogItem, question: impl Fn(&Self) -> bool) -> bool {
         // The client can have rights that the stored owner lacks, such as those of the groups in its JWT.
-        table.own_topic().is_some() || question(self) || question(&self.of(self.shared.access.owner_of(table)))
+        self.shared.has_own_topic(table) || question(self) || question(&self.of(self.shared.access.owner_of(table)))
     }
 
     /// The definition of the schema that has, or would have, the object `name`.

@@ -1,6 +1,7 @@
 //! Who owns a definition, and what happens when that owner loses a right.
 
 use daybook_auth::{Operation, Resource};
+use daybook_command::DeleteTopic;
 use daybook_session::{Answer, to_sql_error};
 use daybook_types::TopicId;
 use futures::StreamExt;
@@ -202,4 +203,23 @@ async fn drop_owned_removes_objects_and_grants_together() {
     admin.done("DROP OWNED BY ann CASCADE").await;
     assert!(owned(&mut admin).await.is_empty() && node.shard.catalog().topic("s.t").is_none());
     assert_eq!(ann.error("SELECT * FROM orders").await.sqlstate, "42501");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_has_no_rights_on_a_later_topic_with_the_name_of_its_own() {
+    let (node, _, mut admin) = secured().await;
+    admin.done("CREATE USER ann").await;
+    admin.done("CREATE TABLE notes (n int); ALTER TABLE notes OWNER TO ann").await;
+    let mut ann = user(&node, "ann");
+    ann.done("INSERT INTO notes VALUES (1)").await;
+
+    let id = node.shard.catalog().topic("notes").unwrap().id;
+    node.propose(DeleteTopic { id }.into()).await;
+    node.topic("notes").await;
+    for statement in ["SELECT * FROM notes", "INSERT INTO notes VALUES (1)", "TRUNCATE notes"] {
+        assert_eq!(ann.error(statement).await.sqlstate, "42501", "{statement}");
+    }
+
+    ann.done("DROP TABLE notes").await;
+    assert!(node.shard.catalog().topic("notes").is_some());
 }

@@ -207,6 +207,9 @@ impl Session {
         for name in freed_topics(&before, &after) {
             if let Some(topic) = catalog.topic(&name).filter(|topic| !topic.settings.streams) {
                 let table = before.all().find(|table| table.own_topic() == Some(name.as_str()));
+                if table.is_some_and(|table| !self.shared.has_own_topic(table)) {
+                    continue;
+                }
                 if !table.is_some_and(|table| privileges.drops_topic(table, &name)) {
                     privileges.authorize(Operation::Delete, Resource::topic(&name))?;
                 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use daybook_auth::{Operation, Resource};
 use daybook_catalog::{Topic, topic_config};
-use daybook_command::{CreateDefinition, DefinitionKind, DefinitionRefusal};
+use daybook_command::{CreateDefinition, DefinitionChange, DefinitionKind, DefinitionRefusal};
 use daybook_relation::{CreateTable, OwnTopic, TableDefinition};
 use daybook_sql_catalog::stored_text;
 use daybook_text::{is_temporary, sqlstate};
@@ -18,7 +18,7 @@ use crate::define_error::refusal;
 use crate::execute::define::{refuse_relation_name, skipped};
 use crate::execute::done;
 use crate::execute::pending::Change;
-use crate::privileges::{INSUFFICIENT_PRIVILEGE, Readable};
+use crate::privileges::{INSUFFICIENT_PRIVILEGE, OWN_TOPIC_KEY, Readable};
 use crate::session::Session;
 use crate::statement::write::{InsertSource, OnConflict, Write, WriteAction};
 use crate::statement::{NewTable, TableForm, TableOfQuery};
@@ -99,6 +99,10 @@ impl Session {
             self.create_temporary_rows(&table, topic);
         } else {
             let topic = Topic::new(TopicId(uuid::Uuid::new_v4()), topic, options.partitions, configs);
+            if self.shared.views.stores_attributes() {
+                let (name, key, value) = (table.name.clone(), OWN_TOPIC_KEY.to_owned(), Some(topic.id.0.to_string()));
+                self.extend_last_change(vec![DefinitionChange::SetProperty { name, key, value, must_exist: vec![] }])?;
+            }
             self.with_writes(|writes| writes.create_topic(topic));
         }
 
