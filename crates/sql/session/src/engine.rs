@@ -109,7 +109,7 @@ pub(crate) struct Shared {
     pub backends: Backends,
     pub key_indexes: daybook_write::KeyIndexes,
     pub checks: crate::checks::CheckCache,
-    pub temporary_bytes: crate::temporary::TemporaryBytes,
+    pub temporary_tables: Arc<crate::temporary::TemporaryTables>,
     next_process: AtomicI32,
 }
 
@@ -137,12 +137,14 @@ impl Sql {
             backends: Backends::default(),
             key_indexes: Default::default(),
             checks: Default::default(),
-            temporary_bytes: Default::default(),
+            temporary_tables: Default::default(),
             next_process: AtomicI32::new(1),
         });
 
         let owner_rights = Arc::downgrade(&shared.owner_rights);
         shared.views.set_owner_check(owner_rights);
+        let tables = Arc::clone(&shared.temporary_tables);
+        shared.views.erase_in_sessions(move |erasures| tables.discard_erased(erasures));
         Self { shared }
     }
 

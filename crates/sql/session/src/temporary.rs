@@ -14,7 +14,7 @@ use daybook_catalog::Topic;
 use daybook_command::{CreateDefinition, DefinitionChange, DefinitionKind, DropDefinition};
 use daybook_query::to_sql_error;
 use daybook_relation::{Format, OnCommit, TableDefinition};
-use daybook_shards::{Definition, ShardClient};
+use daybook_shards::{Definition, Erasures, ShardClient};
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
 use daybook_text::{TEMPORARY_PREFIX, is_temporary, sqlstate};
 use daybook_types::{TimestampMs, TopicId, TopicName};
@@ -60,9 +60,12 @@ struct Usage {
     definition_memory: MemoryReservation,
 }
 
-/// The bytes of the temporary records of each user on this member.
+/// The temporary tables of all sessions on this member.
 #[derive(Debug, Default)]
-pub(crate) struct TemporaryBytes(Mutex<HashMap<String, Weak<AtomicUsize>>>);
+pub(crate) struct TemporaryTables {
+    bytes_by_user: Mutex<HashMap<String, Weak<AtomicUsize>>>,
+    sessions: Mutex<Vec<Weak<ReadAt>>>,
+}
 
 /// Keeps the rows of a transaction that has ended while its commit runs. Dropping it removes them unless they were committed.
 pub(crate) struct Committing(Arc<ReadAt>);
@@ -162,9 +165,20 @@ impl Drop for Committing {
     }
 }
 
-impl TemporaryBytes {
-    fn of(&self, user: &str) -> Arc<AtomicUsize> {
-        let mut by_user = self.0.lock();
+impl TemporaryTables {
+    /// Also reaches idle sessions. Blocks.
+    pub fn discard_erased(&self, erasures: &Erasures) {
+        let sessions = Vec::from_iter(self.sessions.lock().iter().filter_map(Weak::upgrade));
+        sessions.iter().for_each(|at| at.temporary.rows.lock().discard_erased(erasures));
+    }
+
+    /// Returns the bytes of the records of `user`.
+    fn add_session(&self, at: &Arc<ReadAt>, user: &str) -> Arc<AtomicUsize> {
+        let mut sessions = self.sessions.lock();
+        sessions.retain(|session| session.strong_count() > 0);
+        sessions.push(Arc::downgrade(at));
+
+        let mut by_user = self.bytes_by_user.lock();
         by_user.retain(|_, bytes| bytes.strong_count() > 0);
         let bytes = by_user.get(user).and_then(Weak::upgrade).unwrap_or_default();
         by_user.insert(user.to_owned(), Arc::downgrade(&bytes));
@@ -275,7 +289,7 @@ impl Session {
         self.at.temporary.usage.get_or_init(|| {
             let runtime = self.shared.runtime_of(&self.privileges.identity);
             let reservation = || MemoryConsumer::new("a temporary table").register(&runtime.memory_pool);
-            let record_bytes = self.shared.temporary_bytes.of(self.privileges.identity.name());
+            let record_bytes = self.shared.temporary_tables.add_session(&self.at, self.privileges.identity.name());
             Usage { record_bytes, row_memory: reservation(), definition_memory: reservation() }
         })
     }

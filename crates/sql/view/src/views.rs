@@ -60,6 +60,7 @@ struct Inner {
     shard: ShardClient,
     definitions: CatalogReader,
     owner_check: Arc<OwnerCheckSlot>,
+    erase_in_sessions: Mutex<Option<erasure::EraseInSessions>>,
     /// The LSN that was applied at the start.
     started: Lsn,
     dir: PathBuf,
@@ -150,6 +151,7 @@ impl Views {
             started: shard.applied(),
             definitions: CatalogReader::new(shard.clone()),
             owner_check: Arc::default(),
+            erase_in_sessions: Mutex::default(),
             shard,
             dir,
             options,

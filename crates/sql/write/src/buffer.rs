@@ -77,10 +77,16 @@ impl Buffer {
         Ok(range)
     }
 
-    /// `range` must come from [`Self::push`].
+    /// Frees all batches, also for the cursors that still refer to them.
+    pub fn discard(&mut self) {
+        *self = self.empty();
+    }
+
+    /// `range` must come from [`Self::push`]. Fails after [`Self::discard`].
     pub fn batch(&self, range: &Range<usize>) -> Result<Bytes, SqlError> {
         let Some(file) = self.file.as_ref().filter(|_| range.end > self.memory_bytes_max) else {
-            return Ok(self.first[self.first.partition_point(|(start, _)| *start < range.start)].1.clone());
+            let found = self.first.get(self.first.partition_point(|(start, _)| *start < range.start));
+            return found.map(|(_, batch)| batch.clone()).ok_or_else(crate::temporary::erased);
         };
 
         let mut batch = vec![0; range.len()];

@@ -53,7 +53,7 @@ struct Version {
     may_have_garbage: bool,
     /// The size after the last rewrite.
     rewritten_bytes: usize,
-    /// Set if a rollback has failed.
+    /// Set if a rollback has failed, or an erasure has discarded the rows.
     failure: Option<SqlError>,
 }
 
@@ -73,17 +73,26 @@ impl TemporaryRows {
     pub fn get(&self, topic: &str, erasures: &Erasures) -> Result<&Writes, SqlError> {
         let Version { writes, failure, .. } = &self.versions[self.index(topic)?];
         if writes.reads.check(erasures).is_err() {
-            let message = "a temporary table has rows from a topic that an erasure has changed since";
-            return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-                .with_hint("TRUNCATE or DROP the temporary table, and fill it again"));
+            return Err(erased());
         }
         failure.clone().map_or(Ok(writes), Err)
+    }
+
+    /// Frees the rows for which [`Self::get`] fails after these erasures, and those that a rollback would restore.
+    pub fn discard_erased(&mut self, erasures: &Erasures) {
+        for version in self.versions.iter_mut().filter(|version| version.writes.reads.check(erasures).is_err()) {
+            version.writes.buffer.lock().discard();
+            let mut empty = Version { failure: Some(erased()), ..version.empty() };
+            empty.writes.reads = std::mem::take(&mut version.writes.reads);
+            *version = empty;
+        }
     }
 
     /// What the caller appends is part of the open transaction.
     pub fn get_mut(&mut self, topic: &str) -> Result<&mut Writes, SqlError> {
         let at = self.index(topic)?;
         let version = &mut self.versions[at];
+        version.failure.clone().map_or(Ok(()), Err)?;
         version.may_have_garbage |= version.is_keyed;
         self.undo.push((at, version.writes.savepoint()));
         Ok(&mut version.writes)
@@ -207,4 +216,10 @@ impl Version {
         new.writes.topics[0].keys = keys;
         Ok(new)
     }
+}
+
+pub(crate) fn erased() -> SqlError {
+    let message = "a temporary table had rows from a topic that an erasure has changed since";
+    SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+        .with_hint("TRUNCATE or DROP the temporary table, and fill it again")
 }

@@ -6,7 +6,7 @@ use daybook_session::SqlOptions;
 use daybook_shards::{Erasure, ErasureRule, Selector};
 use daybook_types::RulesVersion;
 
-use crate::harness::Node;
+use crate::harness::{Node, ORDERS};
 use crate::privileges::{secured, user};
 use crate::requests::{run, run_in};
 
@@ -203,4 +203,30 @@ async fn an_erasure_follows_rows_through_a_temporary_table() {
     let rules = vec![ErasureRule::new(topic, "orders", &[Selector::Key("1".into())])];
     node.propose(Erase(Erasure { id: uuid::Uuid::new_v4(), rules, ..Erasure::default() }).into()).await;
     run_in(&mut client, "SELECT * FROM b => 55000\n TRUNCATE b; SELECT count(*) FROM b => 0").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_erasure_frees_the_rows_of_an_idle_session_before_it_is_reported() {
+    let options = SqlOptions { temporary_bytes_per_user_max: 3_000_000, ..Node::options() };
+    let node = Node::with_options(RulesVersion::LATEST, options).await;
+    let topic = node.topic("orders").await;
+    node.order(topic, 1, "ann", "1").await;
+    let administrator = PutUser { administrator: Some(true), ..PutUser::new("admin") };
+    node.sql.access().internal().put_user(administrator).await.unwrap();
+    node.client().done(&format!("{ORDERS}; GRANT SELECT ON orders TO ann")).await;
+
+    let copy = "CREATE TEMP TABLE a AS SELECT repeat(customer, 30000) AS x FROM orders, generate_series(1, 20)";
+    let fill = "CREATE TEMP TABLE a AS SELECT repeat('x', 100000) AS x FROM generate_series(1, 20)";
+    let (mut idle, mut other) = (user(&node, "ann"), user(&node, "ann"));
+    idle.done(copy).await;
+    idle.done("BEGIN; INSERT INTO a VALUES (''); TRUNCATE a").await;
+    assert_eq!(other.error(fill).await.sqlstate, "53400");
+
+    let rules = vec![ErasureRule::new(topic, "orders", &[Selector::Key("1".into())])];
+    let (lsn, _) = node.propose(Erase(Erasure { id: uuid::Uuid::new_v4(), rules, ..Erasure::default() }).into()).await;
+    while !node.shard.own_places().iter().any(|report| report.place == "views" && report.done >= lsn) {
+        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+    }
+    other.done(fill).await;
+    run_in(&mut idle, "ROLLBACK; SELECT * FROM a => 55000\n TRUNCATE a; SELECT count(*) FROM a => 0").await;
 }

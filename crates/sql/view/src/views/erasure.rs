@@ -36,6 +36,8 @@ const ERASED_KEPT: Duration = Duration::from_secs(3);
 /// The place of the states that belong to no defined view.
 const OTHER_STATES: &str = "views";
 
+pub(super) type EraseInSessions = Box<dyn Fn(&Erasures) + Send>;
+
 /// What one round passes to the next.
 #[derive(Default)]
 struct Remembered {
@@ -85,11 +87,20 @@ pub(super) async fn follow_erasures(inner: Weak<Inner>, shard: ShardClient) {
 }
 
 impl Views {
+    /// `erase` removes what sessions have copied. It is part of the place `views`, so the report waits for it.
+    pub fn erase_in_sessions(&self, erase: impl Fn(&Erasures) + Send + 'static) {
+        *self.inner.erase_in_sessions.lock() = Some(Box::new(erase));
+    }
+
     fn erasure_round(&self, remembered: &mut Remembered) -> Proposals {
         let mut proposals = Proposals::default();
         let Some(survey) = self.survey() else { return proposals };
         for view in survey.views.values() {
             view.shared.has_erased_rows.store(view.condition == Condition::Outdated, Ordering::Release);
+        }
+
+        if let Some(erase) = &*self.inner.erase_in_sessions.lock() {
+            erase(&survey.erasures);
         }
 
         let reasons = self.rebuild_outdated(&survey, &mut proposals.definitions);

@@ -100,6 +100,22 @@ impl Session {
         views.iter().for_each(|view| reads.from.add_all(&view.derived_from(Derivation::Copy)));
     }
 
+    /// Call it before rows reach a temporary table. Their bytes stay there even if the statement fails.
+    pub(super) fn trace_temporary_rows(&self, run: &Run) -> Result<(), SqlError> {
+        let StatementReads { began_at, from, .. } = &self.transaction.reads;
+        let is_deletion = matches!(&run.plan.source, Source::Changes(changes) if changes.assignments.is_empty());
+        if is_deletion || from.is_empty() {
+            return Ok(());
+        }
+
+        let (catalog, earlier) = (self.shared.shard.catalog(), self.at.temporary.rows.lock().trace(&mut from.clone()));
+        self.change_writes(&run.plan.table.definition, |writes| {
+            writes.reads.add_topics_of(&earlier);
+            let topics = from.iter().filter_map(|(topic, ..)| catalog.topic(topic));
+            topics.for_each(|topic| writes.reads.add_topic(topic, *began_at));
+        })
+    }
+
     /// Adds the reads of a write that has ended to its transaction.
     pub(super) fn end_reads(&mut self, run: &Run) -> Result<(), SqlError> {
         // An error can have appeared while the query ran.

@@ -321,6 +321,9 @@ impl Session {
             }
         }
         let table = &run.plan.table;
+        if is_temporary(&table.definition.name) && !rows.is_empty() {
+            self.trace_temporary_rows(run)?;
+        }
         self.change_writes(&table.definition, |writes| writes.push(table, records, &rows, destinations, time))?
     }
 
