@@ -14,7 +14,7 @@ use daybook_command::{
 use daybook_event_store::{Append, Expected, NewEvent, StreamAppend};
 use daybook_format::NamedShape;
 use daybook_record::{BatchBuilder, Compression, PARTIAL_HEADER, partition_of_key};
-use daybook_relation::RecordEncoder;
+use daybook_relation::{RecordEncoder, refuse_validating_topic};
 use daybook_source::DatabaseSource;
 use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs, TopicId, TransactionalId};
 
@@ -189,6 +189,7 @@ impl Writer {
                 _ => ensure_table_topic(self.context.shard(), &self.source, &record.topic).await?,
             };
             let topic = last.insert(topic);
+            refuse_validating_topic(topic)?;
             let mut in_this_step = open.keys().chain(done.iter().map(|(id, _)| id));
             if record.is_beginning && !self.has_records(topic) && !in_this_step.any(|id| id.topic == topic.id) {
                 continue;

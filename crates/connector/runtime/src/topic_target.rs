@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use daybook_command::{AppendBatch, CreateTopic, Derivation, DerivedFrom, NoteDerivation, SinkChange, TopicRefusal};
 use daybook_record::{BatchBuilder, Compression, partition_of_key};
-use daybook_relation::RecordEncoder;
+use daybook_relation::{RecordEncoder, refuse_validating_topic};
 use daybook_shards::ShardClient;
 use daybook_sink_target::{
     Contents, Epoch, RefusedRow, SinkBatch, SinkMode, SinkPosition, StoredRow, Target, TargetError, TargetSpec,
@@ -225,6 +225,12 @@ impl TopicTarget {
     }
 
     async fn append(&mut self) -> Result<(), Fault> {
+        self.log
+            .shard
+            .catalog()
+            .topic_by_id(self.stored.topic)
+            .map_or(Ok(()), |topic| refuse_validating_topic(topic))?;
+
         let mut batches = Vec::new();
         for (index, builders) in std::mem::take(&mut self.pending) {
             for builder in builders {

@@ -40,7 +40,7 @@ pub use definition::{
 };
 pub use infer::Inferred;
 pub use parse::{CreateTable, OnCommit};
-pub use record_encoder::{RecordEncoder, schema_text};
+pub use record_encoder::{RecordEncoder, refuse_validating_topic, schema_text};
 pub use record_patcher::{Assignment, RecordPatcher};
 pub use records::RecordPart;
 pub use rejected_rows::RejectedRowCounter;

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, Field, Fields};
-use daybook_catalog::SchemaSettings;
+use daybook_catalog::{SchemaSettings, Topic};
 use daybook_format::json::eq_ignore_case;
 use daybook_format::{Codec, Format, NamedShape, RegistryFormat, Shape, derive_schema, is_derived};
 use daybook_registry::Registry;
@@ -73,12 +73,7 @@ impl RecordEncoder {
         schema_type: Option<SchemaType>,
         fields: &[NamedShape],
     ) -> Result<Self, SqlError> {
-        if shard.catalog().topic(topic).is_some_and(|topic| topic.settings.validates_constraints) {
-            let message =
-                format!("topic \"{topic}\" validates constraints, which views, sources and sinks do not check");
-            return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-                .with_hint("write to another topic, or remove the config daybook.constraint.validation"));
-        }
+        shard.catalog().topic(topic).map_or(Ok(()), |topic| refuse_validating_topic(topic))?;
 
         let registry =
             |schema_type| Format::Registry(RegistryFormat { schema_type, subject: None, reader: None, message: None });
@@ -106,6 +101,18 @@ impl RecordEncoder {
             SqlError::new(sqlstate::DATA_EXCEPTION, format!("the row does not fit the topic's schema: {cause}"))
         })
     }
+}
+
+/// For the writers that do not check constraints. They call it before each write, because the config can be set at any time.
+pub fn refuse_validating_topic(topic: &Topic) -> Result<(), SqlError> {
+    if !topic.settings.validates_constraints {
+        return Ok(());
+    }
+
+    let message =
+        format!("topic \"{}\" validates constraints, which views, sources and sinks do not check", topic.name);
+    Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+        .with_hint("write to another topic, or remove the config daybook.constraint.validation"))
 }
 
 /// The schema for values with these columns. `previous` is the text of the version that it follows.

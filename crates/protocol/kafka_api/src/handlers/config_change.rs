@@ -140,6 +140,7 @@ fn plan(broker: &Broker, caller: &Caller, catalog: &Catalog, asked: &Asked, mode
             let of_list = |name: &str| find(topic_config::definitions(), name).map(list_default);
             let (changes, after) = change(asked, mode, &topic.configs, of_list)?;
             check_topic(broker, &changes, &after)?;
+            refuse_validated_mirror(topic, &after)?;
             Ok(Command::AlterTopicConfigs(AlterTopicConfigs { id: topic.id, changes }))
         }
         BROKER => {
@@ -278,6 +279,16 @@ fn check_topic(broker: &Broker, changes: &Changes, after: &Configs) -> Result<()
         }
     }
     topic_config::check_together(after).map_err(|refusal| Refusal::new(ErrorCode::InvalidConfig, refusal.to_string()))
+}
+
+/// A mirror copies batches as they are.
+fn refuse_validated_mirror(topic: &daybook_catalog::Topic, after: &Configs) -> Result<(), Refusal> {
+    let validates = daybook_catalog::TopicSettings::of(after, &BTreeMap::new()).validates_constraints;
+    if validates && topic.settings.mirror_of.is_some() {
+        let message = "a mirrored topic cannot validate constraints; promote its source first";
+        return Err(Refusal::new(ErrorCode::InvalidConfig, message));
+    }
+    Ok(())
 }
 
 pub(super) fn check_topic_config(broker: &Broker, name: &str, value: &str) -> Result<(), Refusal> {

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use datafusion::arrow::datatypes::Fields;
 use daybook_command::{AppendBatch, AppendRefusal, CreateTopic, ProposeError, TopicRefusal};
 use daybook_record::{BatchBuilder, Compression, Record, RecordHeader, batches, decode, partition_of_key};
-use daybook_relation::RecordEncoder;
+use daybook_relation::{RecordEncoder, refuse_validating_topic};
 use daybook_shards::{QueryError, ShardClient};
 use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, Term, TimestampMs, TopicId, TopicName};
 use futures::executor::block_on;
@@ -168,6 +168,7 @@ impl Writer {
     ) -> Result<Vec<AppendBatch>, RunError> {
         let catalog = self.shard.catalog();
         let topic = catalog.topic_by_id(self.topic).ok_or_else(|| deleted(&self.name))?;
+        refuse_validating_topic(topic).map_err(not_proposed)?;
         let bytes_max = topic.settings.max_message_bytes.min(BATCH_BYTES_MAX);
         let lsn = Bytes::from(self.state.lsn.to_string());
 
