@@ -34,6 +34,7 @@ impl Session {
             AlterAction::Rename { to } => refuse_relation_name(&to).map(|()| Change::Rename { name, to })?,
             AlterAction::SetOptions(options) if found.kind == DefinitionKind::View => {
                 let view = found.view()?.with_options(&options)?;
+                self.refuse_new_option(&view)?;
                 let (kind, text, uses) = (found.kind, found.text_with(view.text(), found.scope()), found.uses.clone());
                 Change::Alter(daybook_command::AlterDefinition { kind, name, text, uses })
             }

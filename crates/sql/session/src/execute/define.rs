@@ -83,9 +83,18 @@ impl Session {
         if self.shared.views.stores_attributes() { self.definitions().functions_of(table) } else { Vec::new() }
     }
 
+    /// A member of release 0.1 could not read such a view.
+    pub(super) fn refuse_new_option(&self, view: &CreateView) -> Result<(), SqlError> {
+        if view.names_option("security_invoker") && !self.shared.views.stores_attributes() {
+            return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
+        }
+        Ok(())
+    }
+
     pub(super) async fn create_view(&mut self, view: &CreateView) -> Result<Answer, SqlError> {
         let tag = if view.materialized { "CREATE MATERIALIZED VIEW" } else { "CREATE VIEW" };
         if view.materialized { refuse_system_name(&view.name) } else { refuse_relation_name(&view.name) }?;
+        self.refuse_new_option(view)?;
         let moved = |error: SqlError| match view.select_offset {
             Some(offset) => error.moved_by(offset),
             None => SqlError { position: None, ..error },

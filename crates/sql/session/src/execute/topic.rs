@@ -2,14 +2,14 @@
 
 use daybook_auth::Resource;
 use daybook_catalog::topic_config;
-use daybook_command::{CreateTopic, TopicRefusal};
+use daybook_command::{CreateTopic, DefinitionRefusal, TopicRefusal};
 use daybook_query::SqlError;
 use daybook_text::sqlstate;
 use daybook_types::{TopicId, TopicName};
 
 use super::done;
 use crate::Answer;
-use crate::define_error::propose;
+use crate::define_error::{propose, refusal};
 use crate::session::Session;
 use crate::statement::NewTopic;
 
@@ -36,6 +36,10 @@ impl Session {
             SqlError::invalid_parameter(error.to_string())
                 .with_hint("the options are partitions, and the configs of a topic")
         })?;
+
+        if configs.contains_key("daybook.constraint.validation") && !self.shared.views.stores_attributes() {
+            return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
+        }
 
         let create =
             CreateTopic { id: TopicId(uuid::Uuid::new_v4()), name, partitions, configs: Vec::from_iter(configs) };

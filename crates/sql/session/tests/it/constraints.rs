@@ -149,8 +149,15 @@ async fn a_reader_of_a_topic_cannot_stop_its_producers() {
 async fn older_members_must_be_upgraded_first() {
     let node = Node::with_rules(RulesVersion::INITIAL).await;
     let mut client = node.client();
-    client.done("CREATE TABLE t (a int, b int)").await;
-    for statement in ["CREATE TABLE u (n int CHECK (n > 0))", "CREATE TABLE u (n serial)", "ALTER TABLE t DROP b"] {
+    client.done("CREATE TABLE t (a int, b int); CREATE VIEW v AS SELECT a FROM t").await;
+    for statement in [
+        "CREATE TABLE u (n int CHECK (n > 0))",
+        "CREATE TABLE u (n serial)",
+        "ALTER TABLE t DROP b",
+        "CREATE TOPIC u WITH (daybook.constraint.validation = true)",
+        "CREATE VIEW u WITH (security_invoker) AS SELECT 1",
+        "ALTER VIEW v SET (security_invoker = on)",
+    ] {
         assert!(client.error(statement).await.to_string().contains("upgrade"), "{statement}");
     }
 }
