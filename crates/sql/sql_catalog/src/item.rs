@@ -217,9 +217,10 @@ impl CatalogItem {
     /// The indexes of a materialized view, each with its columns. They are in the schema that the view has now.
     pub fn indexes(&self) -> BTreeMap<String, Vec<String>> {
         let schema = &self.name[..self.schema_bytes];
-        let is_moved = self.first_name != self.name && (self.first_name.contains('.') || !schema.is_empty());
+        // A view in `public` can have a period in its name, and then its indexes can have one too.
+        let has_own_period = schema.is_empty() && self.name.contains('.');
         let current = |stored: &String| match stored.split_once('.') {
-            _ if !is_moved => stored.clone(),
+            _ if has_own_period => stored.clone(),
             Some((_, name)) => format!("{schema}{name}"),
             None => format!("{schema}{stored}"),
         };

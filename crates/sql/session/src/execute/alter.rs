@@ -54,7 +54,11 @@ impl Session {
                 }
 
                 refuse_index_without_result(&found)?;
-                let index = index.unwrap_or_else(|| format!("{name}_{}_idx", columns.join("_")));
+                let index = index.unwrap_or_else(|| format!("{name}_{}_idx", columns.join("_").replace('.', "_")));
+                if index.matches('.').count() > name.matches('.').count() {
+                    return Err(SqlError::unsupported("the name of an index cannot contain a period")
+                        .with_hint("omit the schema; an index is always in the schema of its view"));
+                }
                 if self.draft().view_of_index(&index).is_some() {
                     let message = format!("index \"{index}\" already exists");
                     return skip_if(if_not_exists, tag, SqlError::new(sqlstate::DUPLICATE_TABLE, message));

@@ -252,3 +252,17 @@ async fn a_rename_needs_the_upgrade() {
     let (_node, _, mut client) = Node::with_orders_and_rules(RulesVersion::INITIAL).await;
     assert_eq!(client.error("ALTER TABLE orders RENAME TO sales").await.sqlstate, "55000");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn indexes_are_in_the_schema_of_their_view_and_unique_there() {
+    let script = r#"
+        CREATE SCHEMA s; CREATE TABLE t (a int); CREATE MATERIALIZED VIEW v AS SELECT a FROM t => CREATE MATERIALIZED VIEW
+        CREATE MATERIALIZED VIEW s.w AS SELECT a FROM t; CREATE INDEX i ON v (a); CREATE INDEX i ON s.w (a) => CREATE INDEX
+        ALTER MATERIALIZED VIEW v SET SCHEMA s => 42P07
+        DROP INDEX s.i; ALTER MATERIALIZED VIEW v SET SCHEMA s; CREATE INDEX j ON s.v (a) => CREATE INDEX
+        ALTER MATERIALIZED VIEW s.v SET SCHEMA public => ALTER MATERIALIZED VIEW
+        SELECT name FROM daybook.indexes => i; j
+        DROP INDEX j => DROP INDEX
+        CREATE INDEX "s.k" ON v (a) => 0A000"#;
+    crate::writes::run(&Node::start().await, script).await;
+}

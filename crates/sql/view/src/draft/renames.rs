@@ -39,6 +39,9 @@ impl Draft {
 
         let (before, old) = (Arc::clone(&self.definitions), self.get(name)?);
         self.move_to(&old, to)?;
+        if old.kind == DefinitionKind::MaterializedView {
+            self.refuse_duplicate_indexes(&*self.get(to)?)?;
+        }
         if old.kind == DefinitionKind::Sink
             && let Some(view) = before.get(&SinkDefinition::name_of_view(name))
         {
@@ -73,6 +76,17 @@ impl Draft {
             }
         }
         self.apply(DefinitionChange::Move { name: old.name.clone(), to: to.to_owned() }).map(drop)
+    }
+
+    /// The indexes of a view move with it, and their names can be in use in its new schema.
+    fn refuse_duplicate_indexes(&self, moved: &CatalogItem) -> Result<(), SqlError> {
+        let own = moved.indexes();
+        let others = self.definitions.all().filter(|view| view.id != moved.id && view.future_name().is_none());
+        match others.flat_map(|view| view.indexes().into_keys()).find(|index| own.contains_key(index)) {
+            Some(index) => Err(SqlError::new(sqlstate::DUPLICATE_TABLE, format!("index \"{index}\" already exists"))
+                .with_hint("drop the index of the moved view, and create it with another name")),
+            None => Ok(()),
+        }
     }
 
     fn vacate(&mut self, relation: &CatalogItem, passes_users: bool) {
