@@ -161,7 +161,7 @@ impl Privileges {
         if self.permits(operation, resource) {
             return Ok(());
         }
-        Err(permission_denied(&self.identity.deny(operation, resource)))
+        Err(self.denial(operation, resource))
     }
 
     pub fn authorize_subject(&self, operation: Operation, subject: &str) -> Result<(), SqlError> {

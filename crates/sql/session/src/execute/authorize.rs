@@ -125,7 +125,7 @@ impl Privileges {
         // The name of a sink's rule is not that of a view.
         match definitions.get(name).filter(|found| found.kind != DefinitionKind::Sink || self.identity.owns(found)) {
             Some(found) if self.permits_on(Operation::Delete, found) => {}
-            Some(found) => return Err(permission_denied(&self.identity.deny(Operation::Delete, resource_of(found)))),
+            Some(found) => return Err(self.denial(Operation::Delete, resource_of(found))),
             None => self.authorize(Operation::Delete, Resource::view(name))?,
         }
 

@@ -195,9 +195,37 @@ impl Privileges {
         })
     }
 
+    /// Records a denial. The rules call every table, schema and function a view, so the error uses the words of SQL instead.
+    /// It does not depend on whether the name exists.
+    pub fn denial(&self, operation: Operation, resource: Resource<'_>) -> SqlError {
+        let denied = permission_denied(&self.identity.deny(operation, resource));
+        if resource.resource_type != ResourceType::View || self.identity.check().is_err() {
+            return denied;
+        }
+
+        let (class, name) = match (resource.name.strip_suffix('.'), resource.name.strip_suffix("()")) {
+            (Some(schema), _) => ("schema", schema),
+            (_, Some(function)) => ("function", function),
+            _ => ("table or view", resource.name),
+        };
+        let (verb, hint) = match (operation, class) {
+            (Operation::Read, "function") => ("call", "check the name, or ask its owner to GRANT EXECUTE"),
+            (Operation::Read, _) => ("read", "check the name, or ask its owner to GRANT SELECT"),
+            (Operation::Create, "schema") => ("create", "ask an administrator to create it with AUTHORIZATION"),
+            (Operation::Create, _) => ("create", "use another schema, or ask its owner to GRANT CREATE ON SCHEMA"),
+            (Operation::Alter, _) => ("alter", "check the name, or ask its owner or an administrator"),
+            (Operation::Delete, _) => ("drop or rename", "check the name, or ask its owner or an administrator"),
+            _ => return denied,
+        };
+
+        let user = self.identity.current_user();
+        SqlError::new(INSUFFICIENT_PRIVILEGE, format!("permission denied: {user:?} may not {verb} {class} {name:?}"))
+            .with_hint(hint)
+    }
+
     /// The error for a denied read. Its hint names a missing USAGE.
     pub(super) fn denied_read(&self, readable: &Readable, resource: Resource<'_>) -> SqlError {
-        let error = permission_denied(&self.identity.deny(Operation::Read, resource));
+        let error = self.denial(Operation::Read, resource);
         let (Readable::Table { name, .. } | Readable::View(name)) = readable else { return error };
 
         let is_granted = self.definition(name).is_some_and(|found| self.identity.has_any_privilege(&found));

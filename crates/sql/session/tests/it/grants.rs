@@ -272,3 +272,17 @@ async fn before_the_upgrade_only_reading_can_be_granted() {
         assert_eq!(admin.error(statement).await.sqlstate, "55000", "{statement}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_denial_uses_the_words_of_sql() {
+    let (node, ..) = secured().await;
+    for (statement, expected) in [
+        ("SELECT * FROM orders", r#"read table or view "orders""#),
+        ("DROP VIEW large", r#"drop or rename table or view "large""#),
+        ("CREATE SCHEMA s", r#"create schema "s""#),
+        ("CREATE FUNCTION f() RETURNS int LANGUAGE sql AS 'SELECT 1'", r#"create function "f""#),
+    ] {
+        let error = user(&node, "ann").error(statement).await;
+        assert_eq!(error.message, format!(r#"permission denied: "ann" may not {expected}"#));
+    }
+}

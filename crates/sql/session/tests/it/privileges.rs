@@ -253,7 +253,7 @@ async fn an_open_transaction_does_not_keep_a_revoked_right() {
     }
     admin.done("GRANT SELECT, CREATE, DROP ON 'v', 'large' TO bob").await;
     let replace = "BEGIN; ALTER VIEW large RENAME TO v; CREATE VIEW large AS SELECT id, customer FROM orders; COMMIT";
-    assert!(user(&node, "bob").error(replace).await.message.contains("ALTER"));
+    assert!(user(&node, "bob").error(replace).await.message.contains("may not alter"));
 }
 
 #[tokio::test]
