@@ -4,6 +4,7 @@ use daybook_session::{Answer, to_sql_error};
 use futures::TryStreamExt;
 
 use crate::harness::Node;
+use crate::privileges::{secured, user};
 use crate::writes::run;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -70,4 +71,19 @@ async fn a_subscription_to_the_table_ends() {
 
     client.done("ALTER TABLE t DROP b").await;
     assert_eq!(to_sql_error(rows.try_collect::<Vec<_>>().await.unwrap_err()).sqlstate, "55000");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn errors_do_not_name_the_view_of_another_user() {
+    let (node, _, mut admin) = secured().await;
+    admin.done("GRANT CREATE ON SCHEMA public TO ann").await;
+    let mut ann = user(&node, "ann");
+    ann.done("CREATE TABLE t (a int, b int)").await;
+    admin.done("CREATE VIEW secret AS SELECT b FROM t").await;
+
+    for (statement, code) in [("ALTER TABLE t DROP b", "2BP01"), ("ALTER TABLE t DROP b CASCADE", "42501")] {
+        let error = ann.error(statement).await;
+        let text = format!("{error:?}");
+        assert!(error.sqlstate == code && text.contains("ask an administrator") && !text.contains("secret"), "{text}");
+    }
 }

@@ -40,8 +40,12 @@ impl Session {
         if !users.is_empty() && !cascade {
             let message =
                 format!("cannot drop column {column} of table {} because other objects depend on it", item.name);
-            let error = SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
-                .with_hint("Use DROP ... CASCADE to drop the dependent objects too.");
+            let hint = if users.iter().all(|user| self.privileges.sees(user)) {
+                "Use DROP ... CASCADE to drop the dependent objects too."
+            } else {
+                "a view or sink of another user uses it; ask an administrator"
+            };
+            let error = SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message).with_hint(hint);
             let visible = self.visible_names(&users);
             return Err(if visible.is_empty() { error } else { error.with_detail(format!("it is used by {visible}")) });
         }
@@ -121,7 +125,16 @@ impl Session {
         for user in users {
             let definitions = self.definitions();
             if definitions.get(&user.name).is_some() {
-                self.privileges.authorize_drop(&definitions, &user.name, true)?;
+                match self.privileges.authorize_drop(&definitions, &user.name, true) {
+                    Err(_) if !self.privileges.sees(user) => {
+                        let message =
+                            "permission denied: the column is used by a view or sink that this user may not drop";
+                        return Err(
+                            SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message).with_hint("ask an administrator")
+                        );
+                    }
+                    allowed => allowed?,
+                }
                 let drop = DropDefinition { kind: user.kind, name: user.name.clone(), cascade: true };
                 self.apply_change(Change::Drop(drop)).await?;
             }
@@ -139,7 +152,11 @@ impl Session {
 
     fn visible_names(&self, definitions: &[Arc<CatalogItem>]) -> String {
         let visible = definitions.iter().filter(|each| self.privileges.sees(each) && !is_internal(each));
-        Vec::from_iter(visible.map(|each| format!("{} {}", each.kind, each.shown_name()))).join(", ")
+        let described = |each: &Arc<CatalogItem>| match each.as_policy() {
+            Some((table, policy)) => format!("policy {policy} on {table}"),
+            None => format!("{} {}", each.kind, each.shown_name()),
+        };
+        Vec::from_iter(visible.map(described)).join(", ")
     }
 
     fn has_view_with_rejections(&self, table: &str) -> bool {
