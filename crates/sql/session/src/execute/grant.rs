@@ -178,7 +178,12 @@ impl Session {
             }
             AccessChange::Acls { remove, create } => identity.alter_acls(remove, create).await.map(|()| None),
             AccessChange::Members { role, remove, add } => {
-                let notice = self.notice_of_grantees(&add).filter(|_| !add.is_empty());
+                let state = identity.access().state();
+                let other = remove.iter().find(|name| !state.memberships().any(|each| each == (&role, *name)));
+                let notice = match other {
+                    Some(name) => Some(format!("\"{name}\" is not a member of role \"{role}\"")),
+                    None => self.notice_of_grantees(&add).filter(|_| !add.is_empty()),
+                };
                 identity.alter_members(&role, remove, add).await.map(|()| notice)
             }
             AccessChange::User(put) => identity.put_user(put).await.map(|()| None),

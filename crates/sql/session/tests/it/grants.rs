@@ -286,3 +286,18 @@ async fn a_denial_uses_the_words_of_sql() {
         assert_eq!(error.message, format!(r#"permission denied: "ann" may not {expected}"#));
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn revoking_from_a_misspelled_name_gives_a_notice() {
+    let (_node, _, mut admin) = secured().await;
+    admin.done("CREATE ROLE staff; GRANT staff TO ann; GRANT SELECT ON large TO ann").await;
+    for (statement, has_notice) in [
+        ("REVOKE SELECT ON large FROM anne", true),
+        ("REVOKE SELECT ON large FROM ann", false),
+        ("REVOKE staff FROM anne", true),
+        ("REVOKE staff FROM ann", false),
+    ] {
+        let Answer::Done { notice, .. } = admin.answer(statement, &[]).await.unwrap() else { panic!() };
+        assert_eq!(notice.is_some(), has_notice, "{statement}");
+    }
+}

@@ -62,10 +62,15 @@ impl Session {
             self.privileges.authorize(Operation::Alter, Resource::CLUSTER)?;
         }
 
+        let state = self.shared.access.state();
+        let mut unknown = Vec::from_iter(users.iter().filter(|user| *user != "*" && !state.knows(user)));
         let mut changes = Vec::new();
         for name in names.iter().filter(|_| !objects.privileges.is_empty()) {
             match self.granted_object(objects.class, name) {
-                Ok(object) => changes.extend(self.grant_changes(&object, &objects.privileges, users, revokes)?),
+                Ok(object) => {
+                    unknown.retain(|user| !object.grants.contains_key(&grantee(user)));
+                    changes.extend(self.grant_changes(&object, &objects.privileges, users, revokes)?);
+                }
                 // The rule can have outlived its object.
                 Err(_) if removes_rules && removed.iter().any(|acl| acl.name == *name) => {}
                 Err(error) => return Err(error),
@@ -81,11 +86,16 @@ impl Session {
         if !revokes {
             return Ok(self.notice_of_grantees(users));
         }
+        let misspelled = unknown.first().map(|user| {
+            format!("nothing was revoked from \"{user}\", which is not a user or role and has no such grant")
+        });
         if may_change_rules {
-            return Ok(remaining);
+            return Ok(remaining.or(misspelled));
         }
         let is_allowed = remaining.is_some() || !removed.is_empty();
-        Ok(is_allowed.then(|| "an access rule still allows this; ask an administrator to remove it".to_owned()))
+        Ok(is_allowed
+            .then(|| "an access rule still allows this; ask an administrator to remove it".to_owned())
+            .or(misspelled))
     }
 
     fn object_names(&self, objects: &Objects) -> Result<Vec<String>, SqlError> {
