@@ -44,6 +44,7 @@ pub(super) fn table(names: &SessionNames, name: &str) -> Result<Option<Arc<dyn T
         "pg_roles" | "pg_authid" => Arc::new(roles::pg_roles(names)),
         "pg_user" => Arc::new(roles::pg_user(names)),
         "pg_auth_members" => Arc::new(roles::pg_auth_members(names)),
+        "pg_default_acl" => Arc::new(roles::pg_default_acl(names)),
         "pg_policy" => Arc::new(policies::pg_policy(names)),
         "pg_policies" => Arc::new(policies::pg_policies(names)),
         "pg_settings" => Arc::new(small::pg_settings(names)),

@@ -204,6 +204,9 @@ async fn the_catalogs_list_roles_and_grants() {
          ann: SELECT tableowner FROM pg_tables => admin
          ann: SELECT grantor, grantee, privilege_type FROM information_schema.role_table_grants => admin|staff|INSERT; admin|staff|SELECT
          ann: SELECT grantee, privilege, name FROM daybook.grants => PUBLIC|USAGE|s; staff|INSERT|s.t; staff|SELECT|s.t
+         admin: ALTER DEFAULT PRIVILEGES FOR ROLE staff IN SCHEMA s GRANT SELECT ON TABLES TO hidden
+         ann: SELECT pg_get_userbyid(d.defaclrole), n.nspname, d.defaclobjtype, array_to_string(d.defaclacl, ' ') FROM pg_catalog.pg_default_acl d LEFT JOIN pg_namespace n ON n.oid = d.defaclnamespace => staff|s|r|hidden=r/staff
+         bob: SELECT count(*) FROM pg_default_acl => 0
          bob: SELECT count(*) FROM information_schema.table_privileges => 0",
     )
     .await;

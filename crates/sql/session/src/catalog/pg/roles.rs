@@ -13,9 +13,10 @@ use daybook_shards::{Definition, PUBLIC_SCHEMA};
 use daybook_sql_catalog::SqlCatalog;
 use daybook_text::stored_name;
 
-use super::oids::{hashed, int, name, oid};
+use super::oids::{hashed, int, name, oid, schema_oid};
 use crate::catalog::RelationInfo;
 use crate::catalog::system_table::{Row, SystemTable, boolean, integer, list, text, texts};
+use crate::execute::default_grants;
 use crate::names::SessionNames;
 use crate::statement::ObjectClass;
 
@@ -101,11 +102,7 @@ impl Roles {
             grants.entry(Grantee::Public).or_default().insert(Privilege::Usage);
         }
 
-        let item = |grantee: Option<&str>, granted: &BTreeSet<Privilege>| {
-            let letters: String =
-                class.privileges().iter().filter(|each| granted.contains(*each)).map(letter).collect();
-            texts(format!("{}={letters}/{}", grantee.map(in_acl).unwrap_or_default(), in_acl(owner)))
-        };
+        let item = |grantee: Option<&str>, granted: &BTreeSet<Privilege>| acl_item(class, grantee, granted, owner);
         let mut items = vec![item(Some(owner), &class.privileges().iter().copied().collect())];
         items.extend(grants.iter().map(|(grantee, granted)| item(grantee.name(), granted)));
         ScalarValue::List(ScalarValue::new_list_nullable(&items, &DataType::Utf8))
@@ -178,9 +175,47 @@ pub(super) fn pg_auth_members(names: &SessionNames) -> SystemTable {
     })
 }
 
+/// It has the same default privileges as `daybook.grants`.
+pub(super) fn pg_default_acl(names: &SessionNames) -> SystemTable {
+    let fields = vec![oid("oid"), oid("defaclrole"), oid("defaclnamespace"), text("defaclobjtype"), list("defaclacl")];
+    let names = names.clone();
+    SystemTable::new(fields, move || {
+        let names = names.now();
+        let (roles, identity) = (Roles::of(&names), &names.privileges.identity);
+        let sees_all = identity.allows(Operation::Describe, Resource::CLUSTER);
+
+        let mut lists = BTreeMap::<_, Vec<ScalarValue>>::new();
+        for each in
+            default_grants(&names.definitions).iter().filter(|each| sees_all || identity.has_role(&each.creator))
+        {
+            let class = match each.class {
+                ObjectClass::Function => "f",
+                ObjectClass::Schema => "n",
+                _ => "r",
+            };
+            let key = (roles.oid(&each.creator), each.schema.as_deref().map_or(0, schema_oid), class);
+            let item = acl_item(each.class, each.grantee.name(), &each.privileges, &each.creator);
+            lists.entry(key).or_default().push(item);
+        }
+
+        let row = |((role, schema, class), items): ((i32, i32, &str), Vec<ScalarValue>)| {
+            let own = hashed("pg_default_acl", &format!("{role} {schema} {class}")).cast_signed();
+            let items = ScalarValue::List(ScalarValue::new_list_nullable(&items, &DataType::Utf8));
+            vec![int(own), int(role), int(schema), texts(class), items]
+        };
+        Ok(lists.into_iter().map(row).collect())
+    })
+}
+
 fn of_roles(names: &SessionNames, fields: Vec<Field>, rows: fn(&Roles) -> Vec<Row>) -> SystemTable {
     let names = names.clone();
     SystemTable::new(fields, move || Ok(rows(&Roles::of(&names.now()))))
+}
+
+/// Without a `grantee`, it is for PUBLIC.
+fn acl_item(class: ObjectClass, grantee: Option<&str>, granted: &BTreeSet<Privilege>, grantor: &str) -> ScalarValue {
+    let letters: String = class.privileges().iter().filter(|each| granted.contains(*each)).map(letter).collect();
+    texts(format!("{}={letters}/{}", grantee.map(in_acl).unwrap_or_default(), in_acl(grantor)))
 }
 
 fn letter(privilege: &Privilege) -> char {
