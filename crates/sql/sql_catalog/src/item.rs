@@ -13,7 +13,7 @@ use daybook_relation::{CreateTable, Relation, TableDefinition};
 use daybook_shards::{Definition, DefinitionKind, Definitions, connection_name};
 use daybook_sink::{ConnectionDefinition, SinkDefinition, SinkInput};
 use daybook_source::{CapturedTable, SourceDefinition, SourceKind};
-use daybook_text::{NewNames, PUBLIC, Scope, SqlError, quoted, sqlstate, stored_name};
+use daybook_text::{NewNames, PUBLIC, Scope, SqlError, is_temporary, quoted, sqlstate, stored_name};
 use daybook_types::Lsn;
 
 use crate::attributes::Attributes;
@@ -138,6 +138,10 @@ impl CatalogItem {
             }
             DefinitionKind::Schema => return format!("CREATE SCHEMA {}", quoted(self.shown_name())),
             DefinitionKind::Policy => self.policy().map(|policy| crate::policies::shown(policy, self)),
+            // The stored statement names a topic that exists only as a key for the rows.
+            DefinitionKind::Table if is_temporary(&self.name) => {
+                self.create_table().and_then(|table| Ok(table.spelled()?.without_options()?.text().to_owned()))
+            }
             DefinitionKind::Table => self.create_table().and_then(|table| Ok(table.spelled()?.text().to_owned())),
             DefinitionKind::Function => self.function().and_then(|function| Ok(function.spelled()?.text())),
             _ => self.view().and_then(|view| Ok(view.spelled()?.text().to_owned())),

@@ -150,6 +150,11 @@ impl CreateTable {
         self.with_parts(&Parts { options: Some(format!("topic = '{topic}'{others}")), ..self.parts.clone() })
     }
 
+    /// The same statement without the clause `WITH`.
+    pub fn without_options(&self) -> Result<Self, SqlError> {
+        self.with_parts(&Parts { options: None, ..self.parts.clone() })
+    }
+
     /// Each of `columns` is the definition of one column.
     pub(crate) fn with_columns(&self, columns: &[String]) -> Result<Self, SqlError> {
         let columns = Some(format!("\n    {}\n", columns.join(",\n    ")));

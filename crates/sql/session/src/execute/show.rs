@@ -3,7 +3,7 @@
 use daybook_query::SqlError;
 use daybook_shards::{DefinitionKind, connection_name};
 use daybook_sql_catalog::CatalogItem;
-use daybook_text::{sqlstate, stored_name};
+use daybook_text::{is_temporary, sqlstate, stored_name};
 
 use crate::catalog::pg::{pg_type, type_name};
 use crate::internal_relations::is_internal;
@@ -19,6 +19,7 @@ impl Session {
     pub(super) async fn show(&mut self, show: &Show) -> Result<Answer, SqlError> {
         let rows = match show {
             Show::Tables { schema } => self.listed(schema.as_deref(), |table| match self.privileges.readable(table) {
+                Readable::Table { name, .. } if is_temporary(&name) => Some(String::new()),
                 Readable::Table { topic, .. } => Some(topic),
                 _ => None,
             }),

@@ -230,3 +230,12 @@ async fn an_erasure_frees_the_rows_of_an_idle_session_before_it_is_reported() {
     other.done(fill).await;
     run_in(&mut idle, "ROLLBACK; SELECT * FROM a => 55000\n TRUNCATE a; SELECT count(*) FROM a => 0").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_temporary_table_is_shown_without_a_topic() {
+    let node = Node::start().await;
+    let mut client = node.client();
+    client.done("CREATE TEMP TABLE t (a int)").await;
+    assert_eq!(client.rows("SHOW TABLES").await, ["pg_temp|t|"]);
+    assert_eq!(client.rows("SHOW CREATE TABLE t").await, [r#"pg_temp.t|CREATE TEMP TABLE "pg_temp".t (a int)"#]);
+}
