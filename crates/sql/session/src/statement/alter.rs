@@ -54,6 +54,8 @@ impl Alter {
             ("ALTER VIEW", Some(DefinitionKind::View))
         } else if words.accept(&["MATERIALIZED", "VIEW"]) {
             ("ALTER MATERIALIZED VIEW", Some(DefinitionKind::MaterializedView))
+        } else if words.sees(&["INDEX"]) {
+            return Err(unsupported(&words).with_hint("drop the index, and create it again"));
         } else {
             return Err(unsupported(&words));
         };
@@ -123,6 +125,12 @@ fn action(mut words: TokenCursor<'_>) -> Result<AlterAction, SqlError> {
 
     let action = if words.accept(&["RENAME", "TO"]) {
         AlterAction::Rename { to: words.identifier()? }
+    } else if words.sees(&["RENAME", "CONSTRAINT"]) {
+        return Err(unsupported(&words).with_hint("drop the constraint, and add it with the new name"));
+    } else if words.sees(&["RENAME"]) {
+        return Err(SqlError::unsupported("a column cannot be renamed")
+            .with_hint("create a view that selects the column with the new name")
+            .at_byte(words.text, words.byte()));
     } else if words.accept(&["SET"]) {
         AlterAction::SetOptions(
             view_options(&mut words)?.into_iter().map(|(name, value)| (name, Some(value))).collect(),
