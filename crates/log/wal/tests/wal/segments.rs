@@ -9,7 +9,8 @@ use daybook_wal::{Options, ReadError, Wal};
 use daybook_world::Disk;
 
 use crate::fixture::{
-    SEGMENT_BYTES, all, append_durably, dir, fill, open, options, record, segment_files, spare_files,
+    SEGMENT_BYTES, all, append_durably, dir, fill, open, open_without_spares, options, record, segment_files,
+    spare_files,
 };
 
 #[test]
@@ -136,7 +137,7 @@ fn without_spares_writers_make_segments_themselves() {
 #[test]
 fn a_segment_that_cannot_be_taken_back_stays_with_all_after_it() {
     let disk = FaultDisk::new();
-    let (wal, _) = open(&disk);
+    let wal = open_without_spares(&disk);
     let records = fill(&wal, 1, 0, 200, 80);
     let before = segment_files(&disk).len();
     disk.fail_after(FaultPoint::Name, 0, std::io::ErrorKind::PermissionDenied);
