@@ -28,7 +28,7 @@ mod tests;
 
 use std::sync::Arc;
 
-use daybook_query::{CreateFunction, CreateView, SqlError};
+use daybook_query::{CreateFunction, CreateView, RoleName, SqlError};
 use daybook_sink::{ConnectionStatement, SinkStatement};
 use daybook_source::{SourceKind, SourceStatement};
 use daybook_text::{QualifiedName, SpannedToken, Token, TokenCursor, is_keyword, sqlstate, tokenize};
@@ -42,11 +42,11 @@ pub(crate) use cursor::{Count, CursorStatement};
 pub(crate) use define::{Drop, DropKind};
 pub(crate) use effect::Effect;
 pub(crate) use grant::{Grant, GrantTarget, ObjectClass, Objects, Rules};
-pub(crate) use owner::{AlterOwner, Owner, OwnerStatement};
+pub(crate) use owner::{AlterOwner, OwnerStatement};
 pub(crate) use policy::{PolicyAction, PolicyStatement};
 pub(crate) use query::QueryStatement;
 pub(crate) use rename::Rename;
-pub(crate) use role::{Password, RoleName, RoleOptions, RoleStatement};
+pub(crate) use role::{Password, RoleOptions, RoleStatement};
 pub(crate) use setting::SettingStatement;
 pub(crate) use show::{Show, Shown};
 pub(crate) use source::TableOfSource;
@@ -102,7 +102,7 @@ pub(crate) enum Kind {
         if_not_exists: bool,
         /// `None` if the schema is named after its owner.
         name: Option<String>,
-        owner: Option<Owner>,
+        owner: Option<RoleName>,
     },
     Comment(Comment),
     DiscardTemporary,

@@ -5,12 +5,12 @@ use std::ops::ControlFlow;
 use datafusion::sql::sqlparser::ast::{
     Expr, ObjectNamePart, Query, SetExpr, TableFactor, TableWithJoins, Value, ValueWithSpan,
 };
-use daybook_text::{QualifiedName, Scope, Token, TokenCursor, quote_identifier, sqlstate, tokenize, written_name};
+use daybook_text::{QualifiedName, Scope, TokenCursor, quote_identifier, sqlstate, tokenize, written_name};
 
 use crate::build::{self, identifier};
 use crate::rewrite::folded;
 use crate::walk::ast::{EachExpr, Pass, walk};
-use crate::{SchemaSearch, SqlError, apply_scope, parse_expression, scope_in_path};
+use crate::{RoleName, SchemaSearch, SqlError, apply_scope, parse_expression, scope_in_path};
 
 /// `CREATE POLICY name ON relation [AS PERMISSIVE | RESTRICTIVE] [FOR command] [clauses]`.
 #[derive(Clone, Debug)]
@@ -35,20 +35,10 @@ pub enum PolicyCommand {
 /// `[TO roles] [USING (condition)] [WITH CHECK (condition)]`.
 #[derive(Clone, Debug, Default)]
 pub struct PolicyClauses {
-    /// Empty without `TO`.
-    pub roles: Vec<PolicyRole>,
+    /// `None` without `TO`. Empty for `TO NONE`, with which a policy is shown after its last role was deleted.
+    pub roles: Option<Vec<RoleName>>,
     pub using: Option<PolicyCondition>,
     pub check: Option<PolicyCondition>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum PolicyRole {
-    Public,
-    /// `NONE`, with which a policy is shown after its last role was deleted.
-    NoRole,
-    CurrentUser,
-    SessionUser,
-    Named(String),
 }
 
 /// An expression over one row of the relation.
@@ -132,13 +122,11 @@ impl PolicyCommand {
 impl PolicyClauses {
     /// Reads to the end of the statement.
     pub fn parse(mut words: TokenCursor<'_>) -> Result<Self, SqlError> {
-        let mut roles = Vec::new();
-        if words.accept(&["TO"]) {
-            roles.push(PolicyRole::parse(&mut words)?);
-            while words.accept_token(&Token::Comma) {
-                roles.push(PolicyRole::parse(&mut words)?);
-            }
-        }
+        let roles = if words.accept(&["TO", "NONE"]) {
+            Some(Vec::new())
+        } else {
+            words.accept(&["TO"]).then(|| RoleName::parse_list(&mut words)).transpose()?
+        };
 
         let using = words.accept(&["USING"]).then(|| PolicyCondition::parse(&mut words)).transpose()?;
         let check = words.accept(&["WITH", "CHECK"]).then(|| PolicyCondition::parse(&mut words)).transpose()?;
@@ -167,22 +155,6 @@ impl PolicyClauses {
     pub fn scope_in(&self, path: &dyn SchemaSearch) -> Scope {
         let list = self.conditions().map(|condition| build::item(condition.tree(), "value")).collect();
         scope_in_path(build::select(list, Vec::new(), None), path)
-    }
-}
-
-impl PolicyRole {
-    fn parse(words: &mut TokenCursor<'_>) -> Result<Self, SqlError> {
-        Ok(if words.accept(&["PUBLIC"]) {
-            Self::Public
-        } else if words.accept(&["NONE"]) {
-            Self::NoRole
-        } else if words.accept_any(&["CURRENT_USER", "CURRENT_ROLE"]) {
-            Self::CurrentUser
-        } else if words.accept(&["SESSION_USER"]) {
-            Self::SessionUser
-        } else {
-            Self::Named(words.identifier()?)
-        })
     }
 }
 

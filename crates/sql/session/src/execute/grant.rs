@@ -2,7 +2,7 @@
 //! same rules as Kafka's ACL requests, and change only rules that allow.
 
 mod defaults;
-mod objects;
+pub(super) mod objects;
 
 use std::collections::BTreeSet;
 

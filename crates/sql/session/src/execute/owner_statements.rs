@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use daybook_auth::{Acl, Operation, Resource};
 use daybook_command::{DefinitionChange, DefinitionKind, DropDefinition, Grantee};
-use daybook_query::SqlError;
+use daybook_query::{RoleName, SqlError};
 use daybook_shards::{Definition, connection_name};
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
 use daybook_text::{is_temporary, quoted, sqlstate};
@@ -21,7 +21,7 @@ use crate::internal_relations::is_internal;
 use crate::owner_rights::{described, missing_right, own_loss};
 use crate::privileges::{INSUFFICIENT_PRIVILEGE, permission_denied, resource_of};
 use crate::session::Session;
-use crate::statement::{AlterOwner, Owner, OwnerStatement};
+use crate::statement::{AlterOwner, OwnerStatement};
 
 impl Session {
     pub(super) async fn change_owners(&mut self, statement: &OwnerStatement) -> Result<Answer, SqlError> {
@@ -198,13 +198,18 @@ impl Session {
         DefinitionChange::SetOwner { name, owner, must_exist }
     }
 
-    fn authorized_owners(&self, owners: &[Owner]) -> Result<BTreeSet<Option<String>>, SqlError> {
+    fn authorized_owners(&self, owners: &[RoleName]) -> Result<BTreeSet<Option<String>>, SqlError> {
         owners.iter().map(|owner| self.authorized_owner(owner)).collect()
     }
 
     /// The name of an owner as which the user may act. `None` is the server.
-    pub(super) fn authorized_owner(&self, owner: &Owner) -> Result<Option<String>, SqlError> {
-        let (name, access) = (self.name_of(owner), &self.shared.access);
+    pub(super) fn authorized_owner(&self, owner: &RoleName) -> Result<Option<String>, SqlError> {
+        let (name, access) = (self.role_named(owner), &self.shared.access);
+        if name == "*" {
+            let error = SqlError::new(sqlstate::UNDEFINED_OBJECT, "PUBLIC cannot own an object");
+            return Err(error.with_hint("name a user or a role"));
+        }
+
         // On an open node, a client can send any name, and the server owns what it creates.
         let is_unchecked = name == self.user && (access.is_open() || self.privileges.identity.name() != name);
         let is_server = name == OWNER_NAME || name.is_empty() || is_unchecked && !access.state().knows(&name);
@@ -233,17 +238,6 @@ impl Session {
         allowed.map_err(|denied| permission_denied(&denied))
     }
 
-    pub(super) fn name_of(&self, owner: &Owner) -> String {
-        let identity = &self.privileges.identity;
-        let name = match owner {
-            Owner::Named(name) => return name.clone(),
-            Owner::CurrentUser => identity.current_user(),
-            Owner::SessionUser => identity.name(),
-        };
-        let has_no_name = name.is_empty() || name == identity.name() && self.shared.access.is_open();
-        if has_no_name { self.user.clone() } else { name.to_owned() }
-    }
-
     /// The name in a certificate or a token need not be stored. A misspelled name must not become an owner.
     fn is_known(&self, name: &str) -> bool {
         let (state, definitions) = (self.shared.access.state(), self.definitions());
@@ -253,7 +247,7 @@ impl Session {
         state.knows(name)
             || name == self.privileges.identity.name()
             || all.any(|each| each.owner.as_deref() == Some(name) || each.grants.contains_key(&grantee))
-            || name != "*" && state.acls().any(|acl| acl.principal == principal)
+            || state.acls().any(|acl| acl.principal == principal)
     }
 }
 

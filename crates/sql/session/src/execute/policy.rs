@@ -6,7 +6,7 @@ use std::sync::Arc;
 use datafusion::sql::sqlparser::ast::{Expr, Value};
 use daybook_auth::{Acl, Operation, Permission, Resource, ResourceType};
 use daybook_command::{AlterDefinition, CreateDefinition, DefinitionChange, DropDefinition, Grantee, Privilege};
-use daybook_query::{CreatePolicy, CreateView, PolicyClauses, PolicyRole, SqlError, build};
+use daybook_query::{CreatePolicy, CreateView, PolicyClauses, RoleName, SqlError, build};
 use daybook_shards::{DefinitionKind, policy_name};
 use daybook_sql_catalog::{CatalogItem, ROW_SECURITY_KEY, SqlCatalog, has_row_security};
 use daybook_text::{PUBLIC, is_temporary, sqlstate, written_name};
@@ -128,7 +128,7 @@ impl Session {
         Ok(match action {
             PolicyAction::Create(policy) => {
                 let (name, policy) = (unused(&policy.name)?, self.resolved_policy(relation, policy)?);
-                let grants = self.grants_of_policy(&name, &policy.clauses.roles);
+                let grants = self.grants_of_policy(&name, policy.clauses.roles.as_deref());
                 let (text, uses) = (policy.text(&[]), self.check_policy(relation, &policy)?);
                 [vec![DefinitionChange::Create(CreateDefinition { kind, name, text, uses })], grants].concat()
             }
@@ -171,13 +171,13 @@ impl Session {
         let (name, text, uses) = (&stored.name, new.text(&[]), self.check_policy(relation, &new)?);
         let alter = AlterDefinition { kind: stored.kind, name: name.clone(), text, uses };
         let mut changes = vec![DefinitionChange::Alter(alter)];
-        if !clauses.roles.is_empty() {
+        if clauses.roles.is_some() {
             changes.extend(stored.grants.keys().map(|grantee| DefinitionChange::Revoke {
                 name: name.clone(),
                 grantee: grantee.clone(),
                 privileges: vec![Privilege::Usage],
             }));
-            changes.extend(self.grants_of_policy(name, &clauses.roles));
+            changes.extend(self.grants_of_policy(name, clauses.roles.as_deref()));
         }
         Ok(changes)
     }
@@ -208,17 +208,12 @@ impl Session {
         Ok([relation.name.clone()].into_iter().chain(others).collect())
     }
 
-    fn grants_of_policy(&self, policy: &str, roles: &[PolicyRole]) -> Vec<DefinitionChange> {
+    /// Without `roles`, the policy applies to everyone.
+    fn grants_of_policy(&self, policy: &str, roles: Option<&[RoleName]>) -> Vec<DefinitionChange> {
         let identity = &self.privileges.identity;
-        let grantee = |role: &PolicyRole| match role {
-            PolicyRole::NoRole => None,
-            PolicyRole::Public => Some(Grantee::Public),
-            PolicyRole::CurrentUser => Some(Grantee::Named(identity.current_user().to_owned())),
-            PolicyRole::SessionUser => Some(Grantee::Named(identity.name().to_owned())),
-            PolicyRole::Named(name) => Some(Grantee::Named(name.clone())),
-        };
-        let grantees =
-            BTreeSet::from_iter(roles.iter().filter_map(grantee).chain(roles.is_empty().then_some(Grantee::Public)));
+        let named = |role: &RoleName| super::grant::objects::grantee(&self.role_named(role));
+        let grantees: BTreeSet<_> =
+            roles.map_or_else(|| [Grantee::Public].into(), |roles| roles.iter().map(named).collect());
 
         let grant = |grantee: Grantee| {
             let must_exist = grantee.name().is_some_and(|name| identity.access().state().knows(name));

@@ -6,7 +6,7 @@ use daybook_auth::{
     AccessRefusal, Operation, PASSWORD_BYTES_MAX, PutUser, Resource, ScramMechanism, ScramVerifier,
     verifiers_of_password,
 };
-use daybook_query::SqlError;
+use daybook_query::{RoleName, SqlError};
 use daybook_text::sqlstate;
 
 use super::done;
@@ -16,7 +16,7 @@ use crate::define_error::propose;
 use crate::privileges::permission_denied;
 use crate::session::Session;
 use crate::settings::ROLE;
-use crate::statement::{Password, RoleName, RoleOptions, RoleStatement};
+use crate::statement::{Password, RoleOptions, RoleStatement};
 
 impl Session {
     pub(super) async fn role(&mut self, statement: &RoleStatement) -> Result<Answer, SqlError> {
@@ -33,11 +33,14 @@ impl Session {
 
     /// `*` is PUBLIC.
     pub(crate) fn role_named(&self, name: &RoleName) -> String {
-        match name {
-            RoleName::Named(name) => name.clone(),
-            RoleName::Current => self.privileges.identity.current_user().to_owned(),
-            RoleName::Session => self.privileges.identity.name().to_owned(),
-        }
+        let identity = &self.privileges.identity;
+        let name = match name {
+            RoleName::Named(name) => return name.clone(),
+            RoleName::Current => identity.current_user(),
+            RoleName::Session => identity.name(),
+        };
+        let has_no_name = name.is_empty() || name == identity.name() && self.shared.access.is_open();
+        if has_no_name { self.user.clone() } else { name.to_owned() }
     }
 
     /// A dump has this form. The notices tell its reader which users do not have their former passwords.

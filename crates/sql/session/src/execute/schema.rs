@@ -2,7 +2,7 @@
 
 use daybook_auth::{Operation, Resource};
 use daybook_command::{CreateDefinition, DefinitionKind, DefinitionRefusal};
-use daybook_query::SqlError;
+use daybook_query::{RoleName, SqlError};
 use daybook_text::{PUBLIC, SYSTEM_SCHEMAS, TEMPORARY, quoted, sqlstate};
 
 use super::define::refuse_system_name;
@@ -12,7 +12,6 @@ use crate::Answer;
 use crate::define_error::refusal;
 use crate::search_path::schema_exists;
 use crate::session::Session;
-use crate::statement::Owner;
 
 const TAG: &str = "CREATE SCHEMA";
 
@@ -20,10 +19,10 @@ impl Session {
     pub(super) async fn create_schema(
         &mut self,
         schema: Option<&str>,
-        owner: Option<&Owner>,
+        owner: Option<&RoleName>,
         if_not_exists: bool,
     ) -> Result<Answer, SqlError> {
-        let schema = &schema.map_or_else(|| self.name_of(owner.unwrap_or(&Owner::CurrentUser)), str::to_owned);
+        let schema = &schema.map_or_else(|| self.role_named(owner.unwrap_or(&RoleName::Current)), str::to_owned);
         let (kind, name, definitions) = (DefinitionKind::Schema, format!("{schema}."), self.definitions());
         if schema_exists(&definitions, schema) {
             let error = refusal(&DefinitionRefusal::Exists { kind, name });

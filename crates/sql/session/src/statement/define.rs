@@ -1,6 +1,6 @@
 //! CREATE and DROP.
 
-use daybook_query::{CreateFunction, CreateView, SqlError};
+use daybook_query::{CreateFunction, CreateView, RoleName, SqlError};
 use daybook_source::SourceKind;
 use daybook_text::{QualifiedName, Token, TokenCursor, is_keyword};
 
@@ -62,7 +62,7 @@ pub(crate) fn create(mut words: TokenCursor<'_>, source_kinds: &[SourceKind]) ->
     if !or_replace && words.accept(&["SCHEMA"]) {
         let if_not_exists = words.accept(&["IF", "NOT", "EXISTS"]);
         let name = (!words.sees(&["AUTHORIZATION"])).then(|| words.identifier()).transpose()?;
-        let owner = words.accept(&["AUTHORIZATION"]).then(|| super::Owner::parse(&mut words)).transpose()?;
+        let owner = words.accept(&["AUTHORIZATION"]).then(|| RoleName::parse(&mut words)).transpose()?;
         return words.expect_end().map(|()| Kind::CreateSchema { if_not_exists, name, owner });
     }
     if words.sees(&["SOURCE"]) {

@@ -1,10 +1,8 @@
 //! The syntax of GRANT, REVOKE and ALTER DEFAULT PRIVILEGES.
 
 use daybook_auth::{Operation, PatternType, Privilege, Resource, ResourceType};
-use daybook_query::{CreateFunction, SqlError};
+use daybook_query::{CreateFunction, RoleName, SqlError};
 use daybook_text::{QualifiedName, Token, TokenCursor, sqlstate};
-
-use super::role::RoleName;
 
 const TYPES: &[(&[&str], ResourceType)] = &[
     (&["TABLE"], ResourceType::View),
@@ -115,7 +113,7 @@ impl Grant {
         let (mut creators, mut schemas) = (vec![RoleName::Current], Vec::new());
         loop {
             if words.accept(&["FOR", "ROLE"]) || words.accept(&["FOR", "USER"]) {
-                creators = list(&mut words, RoleName::parse)?;
+                creators = RoleName::parse_list(&mut words)?;
             } else if words.accept(&["IN", "SCHEMA"]) {
                 schemas = list(&mut words, |words| words.identifier())?;
             } else {
@@ -150,7 +148,7 @@ impl Grant {
 
     fn with_users(mut words: TokenCursor<'_>, revokes: bool, target: GrantTarget) -> Result<Self, SqlError> {
         words.expect(if revokes { "FROM" } else { "TO" })?;
-        let users = list(&mut words, RoleName::parse)?;
+        let users = RoleName::parse_list(&mut words)?;
         if words.sees(&["WITH"]) {
             return Err(unsupported_option());
         }

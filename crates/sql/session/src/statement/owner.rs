@@ -1,8 +1,8 @@
 //! `ALTER … OWNER TO`, `REASSIGN OWNED` and `DROP OWNED`.
 
 use daybook_command::DefinitionKind;
-use daybook_query::{CreateFunction, SqlError};
-use daybook_text::{QualifiedName, Token, TokenCursor};
+use daybook_query::{CreateFunction, RoleName, SqlError};
+use daybook_text::{QualifiedName, TokenCursor};
 
 /// The words after ALTER, each with its tag and its kind.
 const KINDS: [(&[&str], &str, DefinitionKind); 10] = [
@@ -21,8 +21,8 @@ const KINDS: [(&[&str], &str, DefinitionKind); 10] = [
 #[derive(Clone, Debug)]
 pub(crate) enum OwnerStatement {
     Alter(AlterOwner),
-    Reassign { owners: Vec<Owner>, to: Owner },
-    Drop { owners: Vec<Owner>, cascade: bool },
+    Reassign { owners: Vec<RoleName>, to: RoleName },
+    Drop { owners: Vec<RoleName>, cascade: bool },
 }
 
 #[derive(Clone, Debug)]
@@ -33,15 +33,7 @@ pub(crate) struct AlterOwner {
     pub if_exists: bool,
     /// That of a function ends with `()`.
     pub name: QualifiedName,
-    pub to: Owner,
-}
-
-/// A user or a role, as a statement names it.
-#[derive(Clone, Debug)]
-pub(crate) enum Owner {
-    Named(String),
-    CurrentUser,
-    SessionUser,
+    pub to: RoleName,
 }
 
 impl OwnerStatement {
@@ -49,31 +41,19 @@ impl OwnerStatement {
     pub fn read(mut words: TokenCursor<'_>) -> Result<Option<Self>, SqlError> {
         let statement = if words.accept(&["REASSIGN"]) {
             words.expect_all(&["OWNED", "BY"])?;
-            let owners = owners(&mut words)?;
+            let owners = RoleName::parse_list(&mut words)?;
             words.expect("TO")?;
-            Self::Reassign { owners, to: Owner::parse(&mut words)? }
+            Self::Reassign { owners, to: RoleName::parse(&mut words)? }
         } else if words.accept(&["DROP", "OWNED"]) {
             words.expect("BY")?;
-            let (owners, cascade) = (owners(&mut words)?, words.sees(&["CASCADE"]));
+            let (owners, cascade) = (RoleName::parse_list(&mut words)?, words.sees(&["CASCADE"]));
             words.accept_any(&["CASCADE", "RESTRICT"]);
             Self::Drop { owners, cascade }
         } else {
             let Some((tag, kind, if_exists, name)) = altered(&mut words) else { return Ok(None) };
-            Self::Alter(AlterOwner { tag, kind, if_exists, name, to: Owner::parse(&mut words)? })
+            Self::Alter(AlterOwner { tag, kind, if_exists, name, to: RoleName::parse(&mut words)? })
         };
         words.expect_end().map(|()| Some(statement))
-    }
-}
-
-impl Owner {
-    pub fn parse(words: &mut TokenCursor<'_>) -> Result<Self, SqlError> {
-        if words.accept_any(&["CURRENT_USER", "CURRENT_ROLE"]) {
-            Ok(Self::CurrentUser)
-        } else if words.accept(&["SESSION_USER"]) {
-            Ok(Self::SessionUser)
-        } else {
-            words.identifier().map(Self::Named)
-        }
     }
 }
 
@@ -89,12 +69,4 @@ fn altered(words: &mut TokenCursor<'_>) -> Option<(&'static str, DefinitionKind,
     let name = if kind == DefinitionKind::Function { CreateFunction::parse_reference(words) } else { words.name() };
     let name = name.ok()?;
     words.accept(&["OWNER", "TO"]).then_some((tag, kind, if_exists, name))
-}
-
-fn owners(words: &mut TokenCursor<'_>) -> Result<Vec<Owner>, SqlError> {
-    let mut owners = vec![Owner::parse(words)?];
-    while words.accept_token(&Token::Comma) {
-        owners.push(Owner::parse(words)?);
-    }
-    Ok(owners)
 }

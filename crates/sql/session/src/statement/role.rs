@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use daybook_query::SqlError;
-use daybook_text::{TokenCursor, sqlstate};
+use daybook_query::{RoleName, SqlError};
+use daybook_text::TokenCursor;
 
 use super::grant::{list, name};
 
@@ -15,14 +15,6 @@ pub(crate) enum RoleStatement {
     Create { name: RoleName, if_not_exists: bool, options: RoleOptions },
     Alter { name: RoleName, options: RoleOptions },
     Drop { if_exists: bool, names: Vec<String> },
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum RoleName {
-    /// `*` is PUBLIC.
-    Named(String),
-    Current,
-    Session,
 }
 
 /// `None` means that the statement does not have the option.
@@ -70,26 +62,6 @@ impl RoleStatement {
     }
 }
 
-impl RoleName {
-    pub fn parse(words: &mut TokenCursor<'_>) -> Result<Self, SqlError> {
-        if words.accept_any(&["CURRENT_USER", "CURRENT_ROLE"]) {
-            return Ok(Self::Current);
-        }
-        if words.accept(&["SESSION_USER"]) {
-            return Ok(Self::Session);
-        }
-        if words.accept(&["ANONYMOUS"]) {
-            return Ok(Self::Named("ANONYMOUS".to_owned()));
-        }
-
-        let name = name(words)?;
-        if name.is_empty() || name.contains(char::is_control) {
-            return Err(SqlError::new(sqlstate::RESERVED_NAME, format!("{name:?} is not a role name")));
-        }
-        Ok(Self::Named(if name == "public" { "*".to_owned() } else { name }))
-    }
-}
-
 impl RoleOptions {
     fn parse(mut words: TokenCursor<'_>, is_new: bool) -> Result<Self, SqlError> {
         let mut options = Self::default();
@@ -108,7 +80,7 @@ impl RoleOptions {
             } else if is_new && words.accept(&["IN", "ROLE"]) {
                 options.roles = list(&mut words, name)?;
             } else if is_new && words.accept(&["ROLE"]) {
-                options.members = list(&mut words, RoleName::parse)?;
+                options.members = RoleName::parse_list(&mut words)?;
             } else if !words.accept_any(DEFAULTS) {
                 // The word is not quoted, because it can be a misplaced password.
                 return Err(SqlError::unsupported("this option of a role is not supported")

@@ -177,7 +177,7 @@ impl Session {
     }
 }
 
-pub(super) fn grantee(user: &str) -> Grantee {
+pub(crate) fn grantee(user: &str) -> Grantee {
     if user == "*" { Grantee::Public } else { Grantee::Named(user.to_owned()) }
 }
 
