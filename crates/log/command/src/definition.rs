@@ -95,9 +95,6 @@ pub enum DefinitionChange {
     /// A rename that the dependents follow. So do policies, the members of a schema, and the progress of a connector.
     #[codec(tag = 35)]
     Move { name: String, to: String },
-    /// `name` gets the owner, the grants and the properties of `from` instead of its own, and also takes its policies.
-    #[codec(tag = 36)]
-    TakeOver { name: String, from: String },
     /// `None` is the server. With `must_exist`, the owner must be a stored user or role.
     #[codec(tag = 37)]
     SetOwner { name: String, owner: Option<String>, must_exist: bool },
@@ -156,7 +153,6 @@ impl DefinitionChange {
             | Self::Alter(AlterDefinition { name, .. })
             | Self::Rename { name, .. }
             | Self::Move { name, .. }
-            | Self::TakeOver { name, .. }
             | Self::SetOwner { name, .. }
             | Self::Grant { name, .. }
             | Self::Revoke { name, .. }
@@ -198,10 +194,9 @@ impl DefinitionChange {
             Self::Create(create) => return create.bytes(),
             Self::Alter(alter) => return alter.bytes(),
             Self::Drop(_) | Self::ExpectId { .. } | Self::ExpectUnchanged { .. } => 0,
-            Self::Rename { to: other, .. }
-            | Self::Move { to: other, .. }
-            | Self::TakeOver { from: other, .. }
-            | Self::SetSequence { column: other, .. } => other.len(),
+            Self::Rename { to: other, .. } | Self::Move { to: other, .. } | Self::SetSequence { column: other, .. } => {
+                other.len()
+            }
             Self::SetOwner { owner, .. } => optional(owner),
             Self::Grant { grantee, privileges, .. } | Self::Revoke { grantee, privileges, .. } => {
                 grantee.name().map_or(0, str::len) + privileges.len()

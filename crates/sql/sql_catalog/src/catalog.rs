@@ -195,8 +195,8 @@ impl SqlCatalog {
         let freed = Arc::make_mut(&mut self.stored).change(change, lsn, time)?;
 
         // These can also change the definitions that depend on a name.
-        use DefinitionChange::{Create, Move, Rename, TakeOver};
-        if matches!(change, Create(_) | Rename { .. } | Move { .. } | TakeOver { .. }) {
+        use DefinitionChange::{Create, Move, Rename};
+        if matches!(change, Create(_) | Rename { .. } | Move { .. }) {
             *self = self.followed_by(Arc::clone(&self.stored));
             return Ok(freed);
         }

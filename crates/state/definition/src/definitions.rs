@@ -205,7 +205,6 @@ impl Definitions {
             DefinitionChange::Drop(drop) => return self.drop(drop),
             DefinitionChange::Rename { name, to } => return self.rename(name, to, lsn),
             DefinitionChange::Move { name, to } => return self.move_to(name, to),
-            DefinitionChange::TakeOver { name, from } => return self.take_over(name, from),
             DefinitionChange::SetOwner { name, owner, .. } => self.set_owner(name, owner.as_deref())?,
             DefinitionChange::Grant { name, grantee, privileges, .. } => self.grant(name, grantee, privileges)?,
             DefinitionChange::Revoke { name, grantee, privileges } => self.revoke(name, grantee, privileges)?,

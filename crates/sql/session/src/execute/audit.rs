@@ -47,7 +47,6 @@ impl Session {
             DefinitionChange::Rename { name, to } | DefinitionChange::Move { name, to } => {
                 vec![AuditedChange::new("rename_from", name), AuditedChange::new("rename_to", to)]
             }
-            DefinitionChange::TakeOver { name, from } => vec![AuditedChange::with_detail("take_over", name, from)],
             DefinitionChange::SetOwner { name, owner, .. } => {
                 vec![AuditedChange::with_detail("set_owner", name, owner.unwrap_or_default())]
             }

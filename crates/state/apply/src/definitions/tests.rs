@@ -1,6 +1,6 @@
 //! Ids, renames, rights and sequences. After every entry, the state is compared with one that is restored.
 
-use daybook_command::DefinitionChange::{ExpectUnchanged, SetProperty, SetSequence, TakeOver};
+use daybook_command::DefinitionChange::{ExpectUnchanged, SetProperty, SetSequence};
 use daybook_command::DefinitionKind::{Policy, Schema, Sink, Source, Table, View};
 use daybook_command::*;
 use daybook_definition::property_key;
@@ -115,7 +115,7 @@ fn dependents_members_and_policies_follow_a_move() {
 }
 
 #[test]
-fn a_definition_can_take_the_place_of_another() {
+fn dependents_stay_with_a_name_that_another_definition_takes() {
     let mut log = Fixture::new(RulesVersion::LATEST);
     log.apply(CreateRole { name: "r".into() }).unwrap();
     log.change([
@@ -129,10 +129,11 @@ fn a_definition_can_take_the_place_of_another() {
     let circular = [create(View, "x", &["v"]), renamed("a", "old"), moved("x", "a"), moved("a", "y")];
     assert!(matches!(log.change(circular), Err(DefinitionRefusal::Circular { .. })));
 
-    let take_over = TakeOver { name: "a".into(), from: "old".into() };
-    log.change([renamed("a", "old"), create(View, "a", &[]), take_over, dropped(View, "old")]).unwrap();
-    assert_eq!(log.get("a").owner.as_deref(), Some("r"));
-    assert_eq!(["v", "a (policy p)"].map(|user| log.get(user).dependencies[0].id), [log.get("a").id; 2]);
+    log.change([renamed("a", "old"), create(View, "a", &[]), dropped(View, "old")]).unwrap();
+    assert_eq!(log.get("v").dependencies[0].id, log.get("a").id);
+    // The owner and the policy have gone with the former view.
+    assert_eq!(log.get("a").owner, None);
+    assert_eq!(log.names(), ["a", "v"]);
 
     log.change([create(View, "b", &[]), moved("b", "c"), create(View, "b", &[])]).unwrap();
     assert_ne!(log.get("b").id, log.get("c").id);

@@ -109,18 +109,6 @@ impl Definitions {
         Ok(new_names.into_keys().collect())
     }
 
-    pub(super) fn take_over(&mut self, name: &str, from: &str) -> Result<Vec<String>, DefinitionRefusal> {
-        let (heir, former) = (Arc::clone(self.existing(name)?), Arc::clone(self.existing(from)?));
-        if let Some(other) = [&heir, &former].into_iter().find(|each| !each.kind.is_relation()) {
-            return Err(other_kind(other));
-        }
-
-        let freed = self.pass_policies(from, &heir)?;
-        let Definition { owner, grants, properties, .. } = Definition::clone(&former);
-        self.restore(Definition { owner, grants, properties, ..Definition::clone(&heir) });
-        Ok(freed)
-    }
-
     /// Lets the definitions that a `Rename` has left with `name` depend on the definition that has it now.
     pub(super) fn bind_waiting_users(&mut self, name: &str) {
         let Some(id) = self.get(name).map(|found| found.id) else { return };
