@@ -233,7 +233,7 @@ impl Dataflow {
                 && source.id == id
                 && let SourceKind::Keyed { rows, .. } = &mut source.kind
             {
-                rows.deletions.forget(&mut rows.last, partition, is_final).inspect_err(|_| self.failed = true)?;
+                rows.forget_deletions(partition, is_final).inspect_err(|_| self.failed = true)?;
             }
         }
         Ok(())

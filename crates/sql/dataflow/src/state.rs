@@ -19,7 +19,8 @@ use indexmap::map::raw_entry_v1::{RawEntryApiV1 as _, RawEntryMut};
 pub(crate) use deletions::Deletions;
 pub(crate) use due_keys::DueKeys;
 pub(crate) use group::Group;
-pub(crate) use keyed::{LastRow, RowVersion};
+pub(crate) use keyed::LastRow;
+pub use keyed::RowVersion;
 pub(crate) use sorted::{Sorted, SortedRow, split_time, time_prefix};
 pub(crate) use timers::Timers;
 
@@ -164,6 +165,25 @@ impl<E: Entry> Cache<E> {
             }));
         }
         Ok(Some(&self.slot(key)?.1.entry))
+    }
+
+    /// Like [`Self::get`], but does not add the entry to the cache.
+    pub fn peek<R>(&self, key: &[u8], look: impl FnOnce(&E) -> R) -> Result<R, StateError> {
+        Ok(match (self.slots.get(key), &self.table) {
+            (Some(slot), _) => look(&slot.entry),
+            (None, Some(table)) if !self.complete => look(&E::load(table, key)?),
+            (None, _) => look(&E::default()),
+        })
+    }
+
+    /// The keys as of this moment, and some that have no entry. Each entry must be stored as one value.
+    pub fn keys(&self) -> impl Iterator<Item = Result<Box<[u8]>, StateError>> + Send + use<E> {
+        let stored = self.table.as_ref().map(|table| table.scan(&[])).into_iter().flatten().map(|pair| {
+            let (place, value) = pair?;
+            key_layout::key(&place, &value).map(Box::from).ok_or(StateError::Malformed)
+        });
+        let new = self.slots.iter().filter(|(_, slot)| !slot.in_table).map(|(key, _)| Ok(key.clone()));
+        stored.chain(new.collect::<Vec<_>>())
     }
 
     /// Changes the entry of a key.

@@ -13,7 +13,8 @@ use daybook_types::{Offset, PartitionId, TimestampMs};
 use crate::definition::TableDefinition;
 use crate::events::EventsDecoder;
 use crate::relation::RelationError;
-use crate::table::TableDecoder;
+use crate::table::{Identity, TableDecoder};
+use crate::uncommitted::UNCOMMITTED_OFFSET;
 use crate::watermark::Lateness;
 
 const FORMAT_VERSION: u8 = 1;
@@ -95,6 +96,33 @@ impl Decoder {
 
     pub(crate) fn events(shard: ShardClient) -> Self {
         Self(Kind::Events(Box::new(EventsDecoder::new(shard))))
+    }
+
+    /// Identifies each row by the bytes of its record's key, as the stored state of a view from release 0.1 does.
+    #[must_use]
+    pub fn with_key_bytes(mut self) -> Self {
+        if let Kind::Table(table) = &mut self.0 {
+            table.identity = Identity::Bytes;
+        }
+        self
+    }
+
+    /// The [`Change::key`] of new records with these keys.
+    pub(crate) fn identities(&mut self, keys: &[Bytes], partition: PartitionId) -> Result<Vec<Bytes>, RelationError> {
+        let table = match &mut self.0 {
+            Kind::Table(table) if !matches!(table.identity, Identity::Bytes) => table,
+            _ => return Ok(keys.to_vec()),
+        };
+
+        let record = |key: &Bytes| Record {
+            offset: UNCOMMITTED_OFFSET,
+            timestamp: TimestampMs::NONE,
+            key: Some(key.clone()),
+            value: None,
+            headers: Vec::new(),
+        };
+        let records = Vec::from_iter(keys.iter().map(record));
+        Ok(table.identities(records.iter(), partition).map_err(|error| SqlError::internal(error.to_string()))?)
     }
 
     /// Like [`Self::decode`], and rejects the invalid and the late records of the chunk.

@@ -226,6 +226,19 @@ impl TableDefinition {
         self.own_topic.is_some() && self.format == Format::Json
     }
 
+    /// Whether `other` makes the same rows from the same records. Its name and its rules for writes can differ.
+    pub fn decodes_like(&self, other: &Self) -> bool {
+        let is_same = |(own, other): (&Column, &Column)| {
+            let for_writes = Column { default: own.default.clone(), modifier: own.modifier, ..other.clone() };
+            *own == Column { identity: own.identity, comparison: own.comparison.clone(), ..for_writes }
+        };
+        self.columns.len() == other.columns.len()
+            && self.columns.iter().zip(&other.columns).all(is_same)
+            && (&self.topic, &self.primary_key, self.envelope) == (&other.topic, &other.primary_key, other.envelope)
+            && (&self.format, &self.key_format, self.watermark) == (&other.format, &other.key_format, other.watermark)
+            && self.has_own_json() == other.has_own_json()
+    }
+
     /// Whether the table is the last row of each key.
     pub fn is_keyed(&self) -> bool {
         self.envelope != Envelope::Append && self.versions.is_none() && !self.is_late_rows

@@ -14,12 +14,12 @@ mod definition;
 mod events;
 mod infer;
 mod jsonb;
+mod last_records;
 mod parse;
 mod reader;
 mod record_encoder;
 mod record_patcher;
 mod records;
-mod rejected_rows;
 mod relation;
 mod renamed_fields;
 mod scan;
@@ -28,7 +28,6 @@ mod subject;
 mod table;
 mod time_unit;
 mod uncommitted;
-mod upsert;
 mod versions;
 mod watermark;
 
@@ -39,16 +38,17 @@ pub use definition::{
     Watermark,
 };
 pub use infer::Inferred;
+pub use last_records::{FoundKeys, KeyVersion, KeysOfRows, LastRecords, RecordBatchChanges};
 pub use parse::{CreateTable, OnCommit};
 pub use record_encoder::{RecordEncoder, refuse_validating_topic, schema_text};
 pub use record_patcher::{Assignment, RecordPatcher};
 pub use records::RecordPart;
-pub use rejected_rows::RejectedRowCounter;
 pub use relation::{Relation, RelationError, RelationId};
 pub use renamed_fields::refuse_renamed_fields;
 pub use scan::RelationTable;
 pub use scan_report::{RecordCounts, ScanReport};
 pub use subject::with_schema_ids;
+pub use table::comparable;
 pub use time_unit::TimeUnit;
 pub use uncommitted::{UNCOMMITTED_OFFSET, Uncommitted};
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::SchemaRef;
 use daybook_catalog::Catalog;
 use daybook_codec::DecodeError;
+use daybook_dataflow::DataflowError;
 use daybook_shards::{QueryError, ShardClient, VisibleError};
 use daybook_text::SqlError;
 use daybook_types::TopicId;
@@ -59,6 +60,8 @@ pub enum RelationError {
     Definition(#[from] SqlError),
     #[error("cannot read the stored state of a table: {0}")]
     Decoder(#[from] DecodeError),
+    #[error(transparent)]
+    State(#[from] DataflowError),
 }
 
 impl Relation {

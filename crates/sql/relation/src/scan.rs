@@ -14,20 +14,19 @@ use datafusion::physical_plan::empty::EmptyExec;
 use datafusion::physical_plan::metrics::{ExecutionPlanMetricsSet, SplitMetrics};
 use datafusion::physical_plan::stream::{BatchSplitStream, RecordBatchReceiverStream};
 use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
-use daybook_account::inherit;
 use daybook_event::StreamName;
+use daybook_record::DecodedRecords;
 use daybook_shards::{Cut, PartitionCut, ShardClient};
 use daybook_text::{SqlError, sqlstate};
-use daybook_types::{PartitionId, PartitionIndex, TimestampMs, TopicId};
+use daybook_types::{PartitionId, PartitionIndex, TopicId};
 use tokio::sync::mpsc::Sender;
 
-use crate::decode::{Change, Decoded, Decoder};
+use crate::decode::{Decoded, Decoder};
 use crate::events;
-use crate::rejected_rows::RejectedRows;
+use crate::last_records::LastRecords;
 use crate::relation::{Relation, RelationError, RelationId};
 use crate::scan_report::{RecordCounts, ScanReport};
 use crate::uncommitted::{UNCOMMITTED_OFFSET, Uncommitted};
-use crate::upsert::LastRows;
 
 /// Batches buffered ahead of the consumer.
 const BATCHES_AHEAD: usize = 2;
@@ -159,7 +158,6 @@ impl TableProvider for RelationTable {
                 schema: Arc::clone(&schema),
                 projection: projection.map(<[usize]>::to_vec),
                 limit,
-                threads,
             }) as Arc<dyn PartitionStream>
         };
         let scans = shares.into_iter().map(scan).collect();
@@ -176,8 +174,6 @@ struct Scan {
     schema: SchemaRef,
     projection: Option<Vec<usize>>,
     limit: Option<usize>,
-    /// The maximum number of threads that read the partitions of a keyed relation.
-    threads: usize,
 }
 
 impl PartitionStream for Scan {
@@ -275,76 +271,48 @@ impl Scan {
         }))
     }
 
-    /// The uncommitted changes as one more partition, which supersedes all others.
-    fn last_uncommitted_rows(&self) -> Result<LastRows, DataFusionError> {
-        let mut last = LastRows::new(true);
-        for decoded in self.decode_uncommitted()? {
-            let Decoded { rows, changes, .. } = decoded?;
-            let latest = |change| Change { time: TimestampMs(i64::MAX), kept: Vec::new(), ..change };
-            last.add(self.project(rows)?, changes.into_iter().flatten().map(latest).collect())?;
-        }
-        Ok(last)
-    }
-
+    /// Replays the topic. The uncommitted records supersede all others.
     fn send_last_rows(&self, out: &Output) -> Result<(), DataFusionError> {
-        let read = |share: &[(PartitionId, PartitionCut)]| -> Result<Vec<LastRows>, DataFusionError> {
-            let mut decoder = self.table.relation.decoder(&self.table.shard).map_err(external)?;
-            share.iter().map(|(partition, cut)| self.last_rows(&mut decoder, *partition, cut, out)).collect()
-        };
-        let mut partitions = std::thread::scope(|scope| -> Result<_, DataFusionError> {
-            let mut shares = self.partitions.chunks(self.partitions.len().div_ceil(self.threads).max(1));
-            let first = shares.next().unwrap_or_default();
-            let start = |share| {
-                std::thread::Builder::new().name("scan".to_owned()).spawn_scoped(scope, inherit(move || read(share)))
-            };
-            let threads = shares.map(start).collect::<Result<Vec<_>, _>>()?;
-            let mut partitions = read(first)?;
-            for thread in threads {
-                partitions.extend(thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?);
-            }
-            Ok(partitions)
-        })?;
-        if self.table.uncommitted.is_some() {
-            partitions.push(self.last_uncommitted_rows()?);
-            LastRows::resolve(&mut partitions);
-        } else {
-            self.table.report.set_superseded(LastRows::resolve(&mut partitions));
-        }
+        let RelationTable { relation, shard, uncommitted, report, .. } = &self.table;
+        let Relation::Table { definition, .. } = &**relation else { return Ok(()) };
+        let open = |topic| LastRecords::open(definition, topic, shard, None).map_err(external);
 
-        for rows in partitions.into_iter().flat_map(LastRows::finish) {
-            if out.blocking_send(Ok(rows?)).is_err() {
-                break;
-            }
-        }
-        Ok(())
-    }
-
-    /// Stops early if the consumer wants no more rows.
-    fn last_rows(
-        &self,
-        decoder: &mut Decoder,
-        partition: PartitionId,
-        cut: &PartitionCut,
-        out: &Output,
-    ) -> Result<LastRows, DataFusionError> {
-        let mut last = LastRows::new(self.partitions.len() > 1);
-        let mut rejected = RejectedRows::default();
-        let visible = self.table.shard.visible(partition, &PartitionCut::default(), cut);
-        for records in visible.take_while(|_| !out.is_closed()) {
-            let records = records.map_err(external)?;
-            let decoded = decoder.decode_chunk(&records, partition).map_err(external)?;
-            rejected.add(records.count(), &decoded);
-            let mut changes = decoded.changes.unwrap_or_default();
-            if let Some(projection) = &self.projection {
-                let projected = |column: usize| projection.iter().position(|wanted| *wanted == column);
-                for change in changes.iter_mut().filter(|change| !change.kept.is_empty()) {
-                    change.kept = change.kept.iter().filter_map(|column| projected(*column)).collect();
+        let mut committed = self.partitions.first().map(|(id, _)| open(id.topic)).transpose()?;
+        if let Some(last) = &mut committed {
+            for (partition, cut) in &self.partitions {
+                for records in shard.visible(*partition, &PartitionCut::default(), cut).take_while(|_| !out.is_closed())
+                {
+                    last.apply(records.map_err(external)?, partition.index).map_err(external)?;
                 }
             }
-            last.add(self.project(decoded.rows)?, changes)?;
+            report.set_table(last.counts(), last.superseded());
         }
-        self.table.report.set_records(partition, &rejected.counts());
-        Ok(last)
+
+        let (mut own, mut next_offset) = (None, UNCOMMITTED_OFFSET);
+        for batch in (0..).map_while(|number| uncommitted.as_ref()?.batch(number)) {
+            let (partition, mut records) = batch.map_err(external)?;
+            for record in &mut records {
+                record.offset = next_offset;
+                next_offset = next_offset.next();
+            }
+
+            let last = match &mut own {
+                Some(last) => last,
+                none => none.insert(open(partition.topic)?),
+            };
+            last.apply(DecodedRecords { records, ..DecodedRecords::default() }, partition.index).map_err(external)?;
+        }
+
+        let send = |last: LastRecords, newer: Option<&LastRecords>| {
+            for rows in last.into_rows(newer) {
+                if out.blocking_send(self.project(rows.map_err(external)?)).is_err() {
+                    break;
+                }
+            }
+            Ok::<_, DataFusionError>(())
+        };
+        committed.map_or(Ok(()), |last| send(last, own.as_ref()))?;
+        own.map_or(Ok(()), |last| send(last, None))
     }
 
     fn decode(

@@ -42,9 +42,10 @@ impl ScanReport {
         self.counts().superseded
     }
 
-    pub(crate) fn set_superseded(&self, rows: u64) {
-        let mut counts = self.counts();
-        counts.superseded = counts.superseded.max(rows);
+    /// For a table with keys, whose counts cover all partitions.
+    pub fn set_table(&self, records: RecordCounts, superseded: u64) {
+        let partitions = records.first_rejected.as_ref().map(|first| first.partition).map(|first| (first, records));
+        *self.counts() = Counts { partitions: partitions.into_iter().collect(), superseded };
     }
 
     /// `counts` covers the partition from its beginning.

@@ -2,6 +2,8 @@
 //!
 //! An invalid record never leaves the previous row of its key in the table.
 
+mod identity;
+
 use std::borrow::Cow;
 use std::sync::Arc;
 
@@ -20,6 +22,8 @@ use daybook_text::SqlError;
 use daybook_types::{Offset, PartitionId};
 use daybook_value::Numeric;
 
+pub(crate) use self::identity::Identity;
+pub use self::identity::comparable;
 use crate::columns::{Builder, Cell, Mismatch};
 use crate::debezium::{Debezium, Operation};
 use crate::decode::{Change, Decoded, Rejected};
@@ -46,6 +50,7 @@ pub(crate) struct TableDecoder {
     pub value_reader: Reader,
     key_reader: Option<Reader>,
     envelope: Enveloped,
+    pub identity: Identity,
     /// The paths to extract from values and keys, and the slots that they fill.
     value: WantedPaths,
     value_slots: Vec<Slot>,
@@ -59,7 +64,7 @@ pub(crate) struct TableDecoder {
 }
 
 #[derive(Debug)]
-struct ColumnBuilder {
+pub(crate) struct ColumnBuilder {
     name: String,
     nullable: bool,
     source: Source,
@@ -195,6 +200,7 @@ impl TableDecoder {
             }
         }
         Ok(Self {
+            identity: Identity::of(definition, &columns)?,
             schema,
             columns,
             value_reader: reader(&definition.format, Part::Value)?,
@@ -229,9 +235,12 @@ impl TableDecoder {
             }
         }
 
-        let decoded = self.finish(output, records).and_then(|decoded| match &self.versions {
-            Some(versions) => versions.convert(decoded, partition),
-            None => Ok(decoded),
+        let decoded = self.finish(output, records).and_then(|mut decoded| {
+            self.identify(decoded.changes.as_deref_mut().unwrap_or_default(), records, partition)?;
+            match &self.versions {
+                Some(versions) => versions.convert(decoded, partition),
+                None => Ok(decoded),
+            }
         });
         Ok(decoded.map_err(|error| SqlError::syntax(error.to_string()))?)
     }

@@ -1,6 +1,5 @@
 //! A node's SQL engine: the state shared by its sessions.
 
-use std::collections::HashMap;
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -9,14 +8,13 @@ use datafusion::common::runtime::set_join_set_tracer;
 use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
 use daybook_auth::{Access, Identity};
 use daybook_distance::Distances;
-use daybook_relation::RejectedRowCounter;
+
 use daybook_shards::ShardClient;
 use daybook_sink::{ConnectionKind, SinkControl};
 use daybook_source::{SourceControl, SourceKind};
 use daybook_sql_catalog::SqlCatalog;
-use daybook_types::Lsn;
+
 use daybook_view::Views;
-use parking_lot::Mutex;
 
 use crate::Session;
 use crate::backend::Backends;
@@ -103,11 +101,9 @@ pub(crate) struct Shared {
     /// Its own memory pool is not used: see [`Self::runtime_of`].
     runtime: RuntimeEnv,
     memory: Arc<QueryMemory>,
-    /// For `daybook.source_tables`: by the name of a table and the entry that last changed it.
-    pub rejected_rows: Mutex<HashMap<(String, Lsn), RejectedRowCounter>>,
     pub source_statuses: crate::captured_inputs::RecentStatuses,
     pub backends: Backends,
-    pub key_indexes: daybook_write::KeyIndexes,
+
     pub checks: crate::checks::CheckCache,
     pub temporary_tables: Arc<crate::temporary::TemporaryTables>,
     next_process: AtomicI32,
@@ -132,10 +128,10 @@ impl Sql {
             runtime,
             memory,
             distances: OnceLock::new(),
-            rejected_rows: Mutex::default(),
+
             source_statuses: Default::default(),
             backends: Backends::default(),
-            key_indexes: Default::default(),
+
             checks: Default::default(),
             temporary_tables: Default::default(),
             next_process: AtomicI32::new(1),

@@ -1,4 +1,4 @@
-//! Queries that look up a view's rows by their full key, or in an index.
+//! Queries that look up the rows of a view or a table by their full key, or in an index.
 //!
 //! A physical plan contains the read position and the parameters, so each execution needs its own. Building one takes much
 //! longer than the lookup. A [`KeyLookup`] contains neither, and is kept with the plan of a prepared statement.
@@ -19,14 +19,17 @@ use datafusion::logical_expr::{BinaryExpr, Expr, FetchType, LogicalPlan, Operato
 use datafusion::physical_expr::{PhysicalExpr, create_physical_expr};
 use daybook_query::QueryContext;
 use daybook_types::Lsn;
-use daybook_view::ViewHandle;
+use daybook_view::{TableHandle, ViewHandle};
 
-use crate::relations::ViewScan;
+use crate::read_at::ReadAt;
+use crate::relations::{TopicScan, ViewScan};
 
 /// It does not check privileges.
 #[derive(Clone, Debug)]
 pub(crate) struct KeyLookup {
     pub view: ViewHandle,
+    /// If `view` is the rows of a table: that table, and the session that can have written to it.
+    table: Option<(TableHandle, Arc<ReadAt>)>,
     /// The numbers of the columns in `key`.
     key_numbers: Vec<usize>,
     key: Vec<KeyColumn>,
@@ -104,7 +107,13 @@ impl KeyLookup {
 
     fn of_scan(scan: &TableScan, parameters: &[FieldRef], session: &SessionState) -> Option<Self> {
         let provider = source_as_provider(&scan.source).ok()?;
-        let view = provider.downcast_ref::<ViewScan>().filter(|_| scan.fetch.is_none())?.view.clone();
+        let table =
+            provider.downcast_ref::<TopicScan>().and_then(|scan| Some((scan.stored.clone()?, Arc::clone(&scan.at))));
+        let view = match &table {
+            Some((table, _)) => Some(&table.rows).filter(|_| table.has_same_rows),
+            None => provider.downcast_ref::<ViewScan>().map(|scan| &scan.view),
+        };
+        let view = view.filter(|_| scan.fetch.is_none())?.clone();
         let schema = view.schema();
         let named = parameters
             .iter()
@@ -123,6 +132,7 @@ impl KeyLookup {
         let stages = columns.map(|columns| LookupStage::Columns(columns, Arc::clone(scan.projected_schema.inner())));
         Some(Self {
             view,
+            table,
             key_numbers,
             key,
             parameters: Arc::clone(parameters.inner()),
@@ -130,8 +140,22 @@ impl KeyLookup {
         })
     }
 
+    /// The table that it reads, unless the session writes. Its transaction then needs more than the stored rows.
+    pub fn table(&self) -> Option<&TableHandle> {
+        let (table, at) = self.table.as_ref()?;
+        let is_writing = at.writes.lock().is_some();
+        (!is_writing && at.written.lock().is_none()).then_some(table)
+    }
+
     /// The query's rows as of `at`. Returns `None` on any failure, which the physical plan then reports.
     pub fn rows(&self, at: Lsn, parameters: &[ScalarValue]) -> Option<RecordBatch> {
+        // Only a scan reports the records that a table omits.
+        if self.table.is_some()
+            && self.table().map(TableHandle::counts).is_none_or(|(records, lost)| records.rejected + lost != 0)
+        {
+            return None;
+        }
+
         let parameters = parameters.get(..self.parameters.fields().len())?;
         let key = self.key.iter().map(|column| self.value(column, parameters)).collect::<Option<Vec<_>>>()?;
         let mut found = self.view.lookup_by(at, &self.key_numbers, &key).ok()??;

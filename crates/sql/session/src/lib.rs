@@ -43,6 +43,7 @@ mod skip_errors;
 mod statement;
 mod statement_timeout;
 mod table_lookup;
+mod table_scan;
 mod temporary;
 mod view_progress;
 

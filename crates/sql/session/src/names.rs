@@ -10,7 +10,7 @@ use daybook_relation::Relation;
 use daybook_shards::DefinitionKind;
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED, has_row_security};
 use daybook_text::{SYSTEM_SCHEMAS, quoted, sqlstate};
-use daybook_view::ViewHandle;
+use daybook_view::{TableHandle, ViewHandle};
 use parking_lot::Mutex;
 
 use crate::catalog;
@@ -48,6 +48,8 @@ pub(crate) struct Uses {
     /// The definitions that the plan refers to directly.
     pub definitions: Vec<String>,
     pub views: Vec<(String, ViewHandle)>,
+    /// The tables with keys whose rows are stored.
+    pub tables: Vec<TableHandle>,
     pub topics: bool,
     /// Whether the plan reads system relations, which show current state and cannot be maintained.
     pub system: bool,
@@ -246,11 +248,9 @@ impl SessionNames {
             DefinitionKind::Table => {
                 uses.topics = true;
                 drop(uses);
-                Ok(Named::Table(self.topic_scan(
-                    Arc::clone(definition.relation()?),
-                    &readable,
-                    has_row_security(definition),
-                )))
+                let (relation, stored) = (Arc::clone(definition.relation()?), self.shared.views.table(definition));
+                self.uses.lock().tables.extend(stored.clone());
+                Ok(Named::Table(self.topic_scan(relation, stored, &readable, has_row_security(definition))))
             }
             DefinitionKind::View => Ok(Named::View { select: definition.view()?.select.clone() }),
             DefinitionKind::MaterializedView if self.from_log || is_changed && changed.is_none() => {
@@ -281,13 +281,20 @@ impl SessionNames {
         }
     }
 
-    fn topic_scan(&self, relation: Arc<Relation>, readable: &Readable, hides_size: bool) -> Arc<dyn TableProvider> {
+    fn topic_scan(
+        &self,
+        relation: Arc<Relation>,
+        stored: Option<TableHandle>,
+        readable: &Readable,
+        hides_size: bool,
+    ) -> Arc<dyn TableProvider> {
         let reports_size = !hides_size && self.privileges.allows(Operation::Describe, readable);
-        let lookup = crate::table_lookup::TableLookup::new(&relation, &self.shared, &self.at);
+        let lookup = crate::table_lookup::TableLookup::of(&relation, stored.clone(), &self.shared, &self.at);
         Arc::new(TopicScan {
             relation,
             reports_size,
             lookup,
+            stored,
             shard: self.shared.shard.clone(),
             at: Arc::clone(&self.at),
         })
@@ -318,7 +325,7 @@ impl SessionNames {
 
         self.note_past_input();
         self.uses.lock().topics = true;
-        Ok(self.topic_scan(Arc::new(relation), readable, false))
+        Ok(self.topic_scan(Arc::new(relation), None, readable, false))
     }
 }
 
@@ -362,7 +369,7 @@ impl Names for SessionNames {
         let scan = table.downcast_ref::<TopicScan>()?;
         let (relation, key) = scan.relation.versions()?;
         Some(Versions {
-            changes: Arc::new(TopicScan { relation: Arc::new(relation), lookup: None, ..scan.clone() }),
+            changes: Arc::new(TopicScan { relation: Arc::new(relation), lookup: None, stored: None, ..scan.clone() }),
             key,
         })
     }
@@ -378,7 +385,12 @@ impl Names for SessionNames {
 
     fn late_rows(&self, table: &dyn TableProvider) -> Option<Arc<dyn TableProvider>> {
         let scan = table.downcast_ref::<TopicScan>()?;
-        Some(Arc::new(TopicScan { relation: Arc::new(scan.relation.late_rows()?), lookup: None, ..scan.clone() }))
+        Some(Arc::new(TopicScan {
+            relation: Arc::new(scan.relation.late_rows()?),
+            lookup: None,
+            stored: None,
+            ..scan.clone()
+        }))
     }
 
     fn event_time(&self, table: &dyn TableProvider) -> Option<usize> {

@@ -34,6 +34,10 @@ pub(crate) struct ReadAt {
     pub written: Mutex<Option<WrittenRows>>,
     /// Whether the query has AS OF, and so does not see `writes`.
     pub is_as_of: AtomicBool,
+    /// Whether the query or its transaction has AS OF.
+    pub is_past: AtomicBool,
+    /// Whether the statement tries a later position if a table can no longer be read at this one.
+    pub may_choose_again: AtomicBool,
     /// All definitions, if the open transaction has changed any.
     pub uncommitted: Mutex<Option<Arc<SqlCatalog>>>,
     /// Set during a query that may call `set_config`, which adds to it.
@@ -55,6 +59,11 @@ impl ReadAt {
     /// The report that the statement's scans of `relation` share.
     pub fn report(&self, relation: &Arc<Relation>) -> Arc<ScanReport> {
         self.scanned.lock().push(Arc::clone(relation));
+        self.stored_report(relation)
+    }
+
+    /// The same for a scan of stored rows, which does not need the records of the log.
+    pub fn stored_report(&self, relation: &Relation) -> Arc<ScanReport> {
         Arc::clone(self.reports.lock().entry(relation.to_string()).or_default())
     }
 

@@ -20,12 +20,12 @@ use daybook_relation::{ColumnOrigin, Relation, RelationTable};
 use daybook_shards::ShardClient;
 use daybook_text::{is_temporary, sqlstate};
 use daybook_types::Lsn;
-use daybook_view::{Snapshot, SnapshotError, ViewHandle};
+use daybook_view::{Snapshot, SnapshotError, TableHandle, ViewHandle};
 use parking_lot::Mutex;
 
 use crate::forward_scan::forward_scan;
 use crate::read_at::ReadAt;
-use crate::table_lookup::TableLookup;
+use crate::table_lookup::{TableLookup, restricts_key};
 
 /// A scan of fewer records takes about as long as a lookup, and is not reported.
 const REPORTED_SCAN_RECORDS_MIN: u64 = 1000;
@@ -37,6 +37,8 @@ pub(crate) struct TopicScan {
     /// Whether the user may learn the number of records.
     pub reports_size: bool,
     pub lookup: Option<TableLookup>,
+    /// For a table with keys.
+    pub stored: Option<TableHandle>,
     pub shard: ShardClient,
     pub at: Arc<ReadAt>,
 }
@@ -88,7 +90,7 @@ impl TopicScan {
             format!("{relation} has no usable index on \"{column}\", so the query scans up to {records} records");
         let hint = match relation {
             Relation::Table { .. } => {
-                "a materialized view is indexed by its GROUP BY columns, by the PRIMARY KEY of its table, or with CREATE INDEX"
+                "a table is indexed by its PRIMARY KEY, and a materialized view by its GROUP BY columns or with CREATE INDEX"
             }
             Relation::Events { .. } => "WHERE stream = '…' uses the stream index, once that is built",
         };
@@ -112,7 +114,7 @@ impl TableProvider for TopicScan {
     fn supports_filters_pushdown(&self, filters: &[&Expr]) -> Result<Vec<TableProviderFilterPushDown>> {
         let support = |filter: &&Expr| match self.compared_key(filter) {
             Some(_) => TableProviderFilterPushDown::Inexact,
-            None if self.lookup.as_ref().is_some_and(|lookup| lookup.can_use(filter)) => {
+            None if matches!(&*self.relation, Relation::Table { definition, .. } if restricts_key(definition, filter)) => {
                 TableProviderFilterPushDown::Inexact
             }
             None => TableProviderFilterPushDown::Unsupported,
@@ -135,20 +137,18 @@ impl TopicScan {
         if let Relation::Table { definition, .. } = &*self.relation
             && !self.at.is_as_of.load(Ordering::Relaxed)
         {
-            if let Some(lookup) = &self.lookup
-                && let Some(rows) = lookup.rows(state, filters).await?
-            {
-                return Ok(MemorySourceConfig::try_new_exec(
-                    &[vec![rows]],
-                    self.schema(),
-                    projection.map(<[usize]>::to_vec),
-                )?);
-            }
             let read = self.at.read_writes(&self.shard, definition, |writes| Ok(writes.uncommitted(&definition.topic)));
             uncommitted = read.map_err(|error| DataFusionError::External(Box::new(error)))?;
         } else if matches!(&*self.relation, Relation::Table { definition, .. } if is_temporary(&definition.name)) {
             let error = SqlError::unsupported(format!("{} is temporary, and so has no history", self.relation));
             return Err(DataFusionError::External(Box::new(error.with_hint("read it in a query without AS OF"))));
+        }
+
+        if let Relation::Table { definition, .. } = &*self.relation
+            && definition.is_keyed()
+            && let Some(plan) = self.scan_table(state, definition, uncommitted.as_ref(), (projection, filters)).await?
+        {
+            return Ok(plan);
         }
 
         let table = RelationTable::new(Arc::clone(&self.relation), self.shard.clone(), self.at.cut())

@@ -84,9 +84,15 @@ impl PastRead {
                 return true;
             }
 
-            // A scan of last rows detects by itself whether compaction affects it.
-            let removal = if relation.is_keyed() { history.trimmed } else { history.trimmed.max(history.compacted) };
-            removal > self.complete_since() && self.cut.of_topic(topic).any(|(_, cut)| !cut.is_beginning())
+            // A replay of last rows detects by itself whether compaction affects it. A table keeps the rows whose records
+            // were removed at any time after its creation.
+            let has_removal = match relation {
+                Relation::Table { definition, .. } if definition.is_keyed() => {
+                    history.trimmed > self.complete_since().min(definition.created)
+                }
+                _ => history.trimmed.max(history.compacted) > self.complete_since(),
+            };
+            has_removal && self.cut.of_topic(topic).any(|(_, cut)| !cut.is_beginning())
         };
         self.topics_of(relation).into_iter().any(is_incomplete)
     }

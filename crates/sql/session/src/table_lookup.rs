@@ -1,79 +1,135 @@
-//! Reads the rows of a table by their primary key, instead of scanning its topic.
+//! Finds the rows of a table that SQL can write by their primary key, without waiting for its stored rows (decision 176).
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use datafusion::arrow::array::{ArrayRef, AsArray, LargeBinaryArray, RecordBatch, RecordBatchOptions, UInt32Array};
 use datafusion::arrow::compute::{concat, take};
 use datafusion::catalog::Session;
-use datafusion::common::{DFSchema, DataFusionError, Result};
+use datafusion::common::DFSchema;
 use datafusion::logical_expr::{BinaryExpr, Expr, Operator};
 use daybook_query::SqlError;
-use daybook_relation::{Column, Relation};
+use daybook_relation::{Column, Relation, TableDefinition};
 use daybook_shards::Cut;
-use daybook_types::TimestampMs;
+use daybook_text::sqlstate;
+use daybook_types::{TimestampMs, TopicId};
 use daybook_value::{NUMERIC, Numeric, Zone};
-use daybook_write::{Destination, Found, KeyHash, Table, assign, in_background};
+use daybook_view::TableHandle;
+use daybook_write::{
+    Destination, FindStored, Found, StoredKeys, TABLE_IS_BEHIND, Table, Writes, assign, in_background,
+};
 
 use crate::engine::Shared;
 use crate::read_at::ReadAt;
+use crate::table_scan::table_error;
 
 /// A query that names more keys scans the table.
 const KEYS_MAX: usize = 65_536;
+/// How often a lookup waits for the stored table. One time is enough, unless the table is opened again meanwhile.
+const WAITS_MAX: usize = 5;
 
 #[derive(Clone, Debug)]
 pub(crate) struct TableLookup {
     pub table: Arc<Table>,
-    pub shared: Arc<Shared>,
-    pub at: Arc<ReadAt>,
+    /// `None` if the transaction has created the table, or if it is suspended.
+    stored: Option<TableHandle>,
+    shared: Arc<Shared>,
+    at: Arc<ReadAt>,
 }
 
 impl TableLookup {
-    /// A table over the topic of other producers has an index only in the statements that write to it.
-    pub fn new(relation: &Relation, shared: &Arc<Shared>, at: &Arc<ReadAt>) -> Option<Self> {
+    /// `None` unless `relation` is a table with a key that SQL can write.
+    pub fn of(
+        relation: &Relation,
+        stored: Option<TableHandle>,
+        shared: &Arc<Shared>,
+        at: &Arc<ReadAt>,
+    ) -> Option<Self> {
         let Relation::Table { definition, .. } = relation else { return None };
         let table = Arc::new(Table::new(Some(definition).filter(|table| table.is_keyed())?, &shared.shard).ok()?);
-        let lookup = Self { table, shared: Arc::clone(shared), at: Arc::clone(at) };
-        (definition.own_topic.is_some() || lookup.is_written()).then_some(lookup)
+        Some(Self::new(table, stored, shared, at))
     }
 
-    pub fn can_use(&self, filter: &Expr) -> bool {
-        self.key_columns().any(|column| required(filter, column).is_some())
+    pub fn new(table: Arc<Table>, stored: Option<TableHandle>, shared: &Arc<Shared>, at: &Arc<ReadAt>) -> Self {
+        Self { table, stored, shared: Arc::clone(shared), at: Arc::clone(at) }
     }
 
-    /// At least the rows that pass the filters. `None` if that needs a scan.
-    pub async fn rows(&self, state: &dyn Session, filters: &[Expr]) -> Result<Option<RecordBatch>> {
-        let Some(keys) = self.keys(state, filters) else { return Ok(None) };
-        match self.find(self.at.cut(), keys).await {
-            Err(error) if self.is_written() => Err(DataFusionError::External(Box::new(error))),
-            // The index has only the latest record of each key.
-            found => Ok(found.ok().map(|found| found.rows)),
+    /// The rows with these values of the primary key, at the position of the statement. `None` if the caller has to read
+    /// the stored rows. Only those report the invalid records of other producers, and have earlier versions.
+    pub async fn rows(&self, values: &[ArrayRef]) -> Option<RecordBatch> {
+        let definition = &self.table.definition;
+        if definition.own_topic.is_none() && !self.is_written() {
+            return None;
         }
+
+        let of_column =
+            |column: &usize| Some(Arc::clone(&values[definition.primary_key.iter().position(|at| at == column)?]));
+        let values = self.table.key.iter().map(of_column).collect::<Option<Vec<_>>>()?;
+        let (mut keys, mut seen) = (self.table.keys(&values).ok()?.keys(), std::collections::HashSet::new());
+        keys.retain(|key| seen.insert(key.clone()));
+
+        let found = self.find(self.at.cut(), keys).await.ok()?;
+        (!found.may_lack_rows).then_some(found.rows)
     }
 
-    pub async fn find(&self, snapshot: Cut, keys: Vec<KeyHash>) -> Result<Found, SqlError> {
-        let Self { table, shared, at } = self.clone();
-        in_background(move || {
-            at.read_writes(&shared.shard, &table.definition, |writes| {
-                writes.find(&table, &shared.key_indexes, &snapshot, &keys)
-            })
-        })
-        .await
+    pub async fn find(&self, snapshot: Cut, keys: Vec<Bytes>) -> Result<Found, SqlError> {
+        self.read(snapshot, move |writes, table, stored| writes.find(table, stored, &keys)).await
     }
 
     /// See [`daybook_write::Writes::destinations`].
     pub async fn destinations(
         &self,
         snapshot: Cut,
-        keys: Vec<KeyHash>,
+        keys: Vec<Bytes>,
         now: TimestampMs,
     ) -> Result<Vec<Option<Destination>>, SqlError> {
-        let Self { table, shared, at } = self.clone();
-        in_background(move || {
-            at.read_writes(&shared.shard, &table.definition, |writes| {
-                writes.destinations(&table, &shared.key_indexes, &snapshot, &keys, now)
-            })
-        })
-        .await
+        self.read(snapshot, move |writes, table, stored| writes.destinations(table, stored, &keys, now)).await
+    }
+
+    async fn read<T: Send + 'static>(
+        &self,
+        snapshot: Cut,
+        read: impl Fn(&Writes, &Table, FindStored<'_>) -> Result<T, SqlError> + Send + Sync + 'static,
+    ) -> Result<T, SqlError> {
+        let (read, snapshot, mut lookup) = (Arc::new(read), Arc::new(snapshot), self.clone());
+        for _ in 0..WAITS_MAX {
+            let (this, read, cut) = (lookup.clone(), Arc::clone(&read), Arc::clone(&snapshot));
+            let result = in_background(move || {
+                let stored = |topic: TopicId, keys: &[Bytes]| this.stored_keys(topic, &cut, keys);
+                this.at.read_writes(&this.shared.shard, &this.table.definition, |writes| {
+                    read(writes, &this.table, &stored)
+                })
+            });
+            match result.await {
+                Err(error) if error.sqlstate == TABLE_IS_BEHIND => {}
+                result => return result,
+            }
+
+            if let Some(stored) = lookup.stored.clone()
+                && stored.reach(snapshot.lsn).await.is_err()
+            {
+                lookup.stored = None;
+            }
+        }
+        Err(SqlError::new(sqlstate::SERIALIZATION_FAILURE, "the table has changed meanwhile")
+            .with_hint("run the transaction again"))
+    }
+
+    /// Blocks.
+    fn stored_keys(&self, topic: TopicId, snapshot: &Cut, keys: &[Bytes]) -> Result<StoredKeys, SqlError> {
+        let definition = &self.table.definition;
+        let Some(stored) = &self.stored else {
+            if self.shared.shard.topic_history(topic).trimmed > definition.created {
+                let message = format!("the stored rows of table \"{}\" are not available", definition.name);
+                return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                    .with_hint("a query of the table has the reason"));
+            }
+            return StoredKeys::at(&self.table, topic, snapshot, keys, None);
+        };
+
+        let found = stored.find(keys).map_err(|error| table_error(&definition.name, error))?;
+        let found = found.ok_or_else(|| SqlError::new(TABLE_IS_BEHIND, "the table is not open yet"))?;
+        StoredKeys::at(&self.table, topic, snapshot, keys, Some(found))
     }
 
     fn is_written(&self) -> bool {
@@ -83,30 +139,27 @@ impl TableLookup {
             .as_ref()
             .is_some_and(|written| written.table.definition.name == self.table.definition.name)
     }
+}
 
-    fn key_columns(&self) -> impl Iterator<Item = &Column> {
-        self.table.key.iter().map(|at| &self.table.definition.columns[*at])
+/// Whether `filter` can help to find rows by their primary key.
+pub(crate) fn restricts_key(table: &TableDefinition, filter: &Expr) -> bool {
+    table.is_keyed() && table.primary_key.iter().any(|at| required(filter, &table.columns[*at]).is_some())
+}
+
+/// All combinations of the values that the filters allow for the primary key, with one array for each of its columns.
+pub(crate) fn key_values(state: &dyn Session, table: &TableDefinition, filters: &[Expr]) -> Option<Vec<ArrayRef>> {
+    let values = |column| filters.iter().find_map(|filter| evaluate(state, &required(filter, column)?, column));
+    let mut columns = table.key_columns()?.iter().map(|at| values(&table.columns[*at])).collect::<Option<Vec<_>>>()?;
+    let count =
+        columns.iter().try_fold(1, |count, values| Some(count * values.len()).filter(|count| *count <= KEYS_MAX))?;
+
+    let mut repeats = 1;
+    for values in &mut columns {
+        let rows = UInt32Array::from_iter_values((0..count).map(|row| (row / repeats % values.len()) as u32));
+        repeats *= values.len();
+        *values = take(values, &rows, None).ok()?;
     }
-
-    /// All combinations of the values that the filters allow for the columns of the key.
-    fn keys(&self, state: &dyn Session, filters: &[Expr]) -> Option<Vec<KeyHash>> {
-        let values = |column| filters.iter().find_map(|filter| evaluate(state, &required(filter, column)?, column));
-        let mut columns = self.key_columns().map(values).collect::<Option<Vec<_>>>()?;
-        let count = columns
-            .iter()
-            .try_fold(1, |count, values| Some(count * values.len()).filter(|count| *count <= KEYS_MAX))?;
-
-        let mut repeats = 1;
-        for values in &mut columns {
-            let rows = UInt32Array::from_iter_values((0..count).map(|row| (row / repeats % values.len()) as u32));
-            repeats *= values.len();
-            *values = take(values, &rows, None).ok()?;
-        }
-
-        let (mut keys, mut seen) = (self.table.keys(&columns).ok()?.hashes, std::collections::HashSet::new());
-        keys.retain(|key| seen.insert(*key));
-        Some(keys)
-    }
+    Some(columns)
 }
 
 /// The constants of which `filter` requires the column to equal one. A constant can also be an array of them.

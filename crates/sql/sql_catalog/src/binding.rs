@@ -88,6 +88,13 @@ impl Binding {
         binding
     }
 
+    /// For a table with keys, which is stored like a view of its records. It is not a part of the table's text.
+    pub fn of_table(table: &CatalogItem) -> Self {
+        let state = format!("table-{:016x}-{}", table.id.number, table.id.created);
+        let topics = InputTopics::of(table.relation().map(std::slice::from_ref).unwrap_or_default());
+        Self { origin: Some(Origin { state, lsn: table.created }), topics, ..Self::default() }
+    }
+
     /// The text to store. `statement` includes the attributes of the view.
     pub fn text(&self, statement: &str) -> String {
         format!("{statement}{MARKER}{}", serde_json::to_string(self).expect("plain values become JSON"))

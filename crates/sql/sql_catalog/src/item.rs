@@ -178,6 +178,11 @@ impl CatalogItem {
         Ok(&self.create_table()?.definition)
     }
 
+    /// Whether it is a table whose rows are stored. That includes one whose statement cannot be read, so that its rows stay.
+    pub fn is_stored_table(&self) -> bool {
+        self.kind == DefinitionKind::Table && !self.table().is_ok_and(|table| !table.is_keyed())
+    }
+
     /// For a table whose topic is created and deleted with it, that topic.
     pub fn own_topic(&self) -> Option<&str> {
         let table = (self.kind == DefinitionKind::Table).then(|| self.table())?.ok()?;

@@ -3,6 +3,7 @@
 //! The format is described in `docs/formats/views.md`. `rebuild.rs` handles state that cannot be used.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -15,7 +16,7 @@ use daybook_types::{Lsn, TimestampMs, TopicId};
 
 use crate::change_history::{Change, Window};
 use crate::changelog::{Changelog, ChangelogKey};
-use crate::compiled::{output_schema, refused};
+use crate::compiled::refused;
 use crate::failing_rows::FailingRows;
 use crate::failure_history::FailureHistory;
 use crate::index::Indexes;
@@ -27,20 +28,21 @@ use crate::row_codec::{EncodedRows, RowCodec};
 use crate::runner::{RunError, Runner};
 use crate::shared::Published;
 use crate::step::{InputRelation, Live, cannot_encode, relation_failed, state_failed};
+use crate::table::{IDENTITY, StoredTable};
 use crate::upstream::Upstream;
 
-const META: &str = "view";
-const RESULT: &str = "result";
+pub(crate) const META: &str = "view";
+pub(crate) const RESULT: &str = "result";
 const WINDOW: &str = "window";
 
 const DEFINITION: &[u8] = b"definition";
 const POSITION: &[u8] = b"position";
-const PROGRESS: &[u8] = b"progress";
+pub(crate) const PROGRESS: &[u8] = b"progress";
 const TOPICS: &[u8] = b"topics";
-const REJECTED: &[u8] = b"rejected";
+pub(crate) const REJECTED: &[u8] = b"rejected";
 const FAILURES: &[u8] = b"failures";
 const MISSED: &[u8] = b"missed";
-const OLDEST: &[u8] = b"oldest";
+pub(crate) const OLDEST: &[u8] = b"oldest";
 /// Followed by the relation's id.
 const DECODER: &str = "decoder ";
 
@@ -51,19 +53,19 @@ const FORMAT_VERSION: u8 = 1;
 
 /// Checkpoint metadata other than the position.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Progress {
-    is_exact: bool,
-    was_exact: bool,
-    has_stepped: bool,
-    rows: u64,
-    result_bytes: u64,
-    time: TimestampMs,
+pub(crate) struct Progress {
+    pub is_exact: bool,
+    pub was_exact: bool,
+    pub has_stepped: bool,
+    pub rows: u64,
+    pub result_bytes: u64,
+    pub time: TimestampMs,
 }
 
 /// The metadata loaded from a checkpoint.
-struct LoadedCheckpoint {
-    position: Position,
-    progress: Progress,
+pub(crate) struct LoadedCheckpoint {
+    pub position: Position,
+    pub progress: Progress,
     topics: BTreeMap<TopicId, String>,
     rejected: RejectedRecords,
 }
@@ -71,17 +73,20 @@ struct LoadedCheckpoint {
 impl<'a> Live<'a> {
     /// Opens the stored state, or starts empty.
     pub fn open(runner: &'a Runner) -> Result<Self, RunError> {
-        runner.wait_for_earlier_run()?;
         let tables = open_tables(runner)?;
         let meta = tables.table(META).map_err(state_failed)?;
         check_definition(runner, &meta)?;
         let found = read_meta(runner, &meta)?;
         let is_new = found.is_none();
         if !is_new {
-            mark_checkpointed(runner);
-        } else if runner.dir.join(MARKER_FILE).exists() {
+            mark_checkpointed(&runner.dir);
+        } else if has_checkpoint(&runner.dir) {
             return Err(RunError::Rebuild("the stored state is damaged: its checkpoint is missing".to_owned()));
         }
+
+        let found = found.unwrap_or_else(|| LoadedCheckpoint::nothing(runner));
+        let table = StoredTable::open(runner, &tables, &meta, &found.position)?;
+        let records = table.as_ref().map(|table| Arc::clone(&table.records));
 
         let state = StateTables::stored(tables.clone());
         let dataflow = runner.compiled.dataflow(state).map_err(|error| match error {
@@ -89,10 +94,9 @@ impl<'a> Live<'a> {
             CompileError::State(error) => RunError::Rebuild(error.to_string()),
             error => RunError::Stalled(format!("{}; drop the view and create it again", refused(error))),
         })?;
-        let codec = RowCodec::new(output_schema(&dataflow), dataflow.key()).map_err(cannot_encode)?;
+        let codec = runner.compiled.codec(&runner.compiled.schema(&dataflow), dataflow.key()).map_err(cannot_encode)?;
         let codec = Arc::new(codec);
 
-        let found = found.unwrap_or_else(|| LoadedCheckpoint::nothing(runner));
         let inputs = open_inputs(runner, &meta)?;
         let missed = read_missed(&meta)?;
         let LoadedCheckpoint { position, progress, topics, rejected } = found;
@@ -122,6 +126,7 @@ impl<'a> Live<'a> {
             failing: FailingRows::open(&tables)?,
             lsn: position.lsn,
             is_exact: progress.is_exact,
+            table,
         };
         *runner.shared.failures.lock() =
             FailureHistory::open(meta.get(FAILURES).map_err(lost)?, runner.definition.skips_errors)?;
@@ -147,6 +152,7 @@ impl<'a> Live<'a> {
             dataflow,
             codec,
             inputs,
+            table: records,
             catalog: runner.shard.catalog(),
             topics: BTreeMap::new(),
             stored_position: position.clone(),
@@ -221,6 +227,7 @@ impl<'a> Live<'a> {
         let shared = &self.runner.shared;
         let mut batch = TablesBatch::default();
         self.dataflow.commit_into(&mut batch).map_err(commit_failed)?;
+        self.table.iter().try_for_each(|table| table.lock().commit_into(&mut batch)).map_err(relation_failed)?;
         self.views.iter_mut().try_for_each(|upstream| upstream.consumed.commit_into(&mut batch))?;
         let meta = self.tables.table(META).map_err(state_failed)?;
         let time = self.runner.now();
@@ -230,6 +237,9 @@ impl<'a> Live<'a> {
             kept.result.commit_into(&mut batch).map_err(state_failed)?;
             kept.indexes.commit_into(&mut batch)?;
             kept.failing.commit_into(&mut batch)?;
+            if let Some(table) = &kept.table {
+                batch.put(&meta, IDENTITY, table.identity.encode()).map_err(state_failed)?;
+            }
             let window = self.tables.table(WINDOW).map_err(state_failed)?;
             self.put_window(&window, kept, &mut batch)?;
             batch.put(&meta, OLDEST, kept.window.oldest().0.to_be_bytes()).map_err(state_failed)?;
@@ -244,7 +254,7 @@ impl<'a> Live<'a> {
             self.put_meta(&meta, progress, &mut batch).map_err(state_failed)?;
         }
         self.tables.commit(batch, true).map_err(state_failed)?;
-        mark_checkpointed(self.runner);
+        mark_checkpointed(&self.runner.dir);
         if let Some(kept) = shared.kept.write().as_mut() {
             kept.result.committed();
             kept.indexes.committed();
@@ -303,19 +313,28 @@ impl<'a> Live<'a> {
     }
 }
 
-fn open_tables(runner: &Runner) -> Result<Tables, RunError> {
-    let make = std::fs::create_dir_all(&runner.dir);
-    make.map_err(|error| RunError::Blocked(format!("can't create {}: {error}", runner.dir.display())))?;
+pub(crate) fn open_tables(runner: &Runner) -> Result<Tables, RunError> {
+    open_tables_in(runner, &runner.dir)
+}
+
+pub(crate) fn open_tables_in(runner: &Runner, dir: &Path) -> Result<Tables, RunError> {
+    let make = std::fs::create_dir_all(dir);
+    make.map_err(|error| RunError::Blocked(format!("can't create {}: {error}", dir.display())))?;
+
     let options = TablesOptions { cache: runner.options.block_cache.clone(), ..TablesOptions::default() };
-    Tables::open(&runner.dir, options).map_err(|error| match error {
+    Tables::open(dir, options).map_err(|error| match error {
         TablesError::Locked { .. } => RunError::Reopen(error.to_string()),
         error => RunError::Rebuild(error.to_string()),
     })
 }
 
 /// The checkpoint is valid without the marker, so a failure only leaves it to the next checkpoint.
-fn mark_checkpointed(runner: &Runner) {
-    let _ = std::fs::File::create_new(runner.dir.join(MARKER_FILE));
+pub(crate) fn mark_checkpointed(dir: &Path) {
+    let _ = std::fs::File::create_new(dir.join(MARKER_FILE));
+}
+
+pub(crate) fn has_checkpoint(dir: &Path) -> bool {
+    dir.join(MARKER_FILE).exists()
 }
 
 /// What the last checkpoint has read, also if its operator state is unusable. `None` if that is unknown.
@@ -336,7 +355,7 @@ fn check_definition(runner: &Runner, meta: &Table) -> Result<(), RunError> {
 }
 
 /// Returns `None` if nothing is stored yet.
-fn read_meta(runner: &Runner, meta: &Table) -> Result<Option<LoadedCheckpoint>, RunError> {
+pub(crate) fn read_meta(runner: &Runner, meta: &Table) -> Result<Option<LoadedCheckpoint>, RunError> {
     let get = |key: &[u8]| meta.get(key).map_err(lost);
     let (Some(position), Some(progress)) = (get(POSITION)?, get(PROGRESS)?) else { return Ok(None) };
     let malformed = || RunError::Rebuild("the stored state is malformed".to_owned());
@@ -359,7 +378,7 @@ fn read_missed(meta: &Table) -> Result<MissedOffsets, RunError> {
 
 fn open_inputs(runner: &Runner, meta: &Table) -> Result<Vec<InputRelation>, RunError> {
     let open = |relation: &Arc<daybook_relation::Relation>| {
-        let decoder = relation.decoder(&runner.shard).map_err(relation_failed)?;
+        let decoder = relation.decoder(&runner.shard).map_err(relation_failed)?.with_key_bytes();
         let mut input = InputRelation { relation: Arc::clone(relation), decoder, reduced: None };
         if let Some(state) = meta.get(decoder_key(&input).as_bytes()).map_err(lost)? {
             input.decoder.restore(state).map_err(|error| RunError::Rebuild(error.to_string()))?;
@@ -400,7 +419,7 @@ fn decoder_key(input: &InputRelation) -> String {
     format!("{DECODER}{}", input.relation.id())
 }
 
-fn lost(error: TablesError) -> RunError {
+pub(crate) fn lost(error: TablesError) -> RunError {
     RunError::Rebuild(error.to_string())
 }
 
@@ -420,7 +439,7 @@ impl LoadedCheckpoint {
 }
 
 impl Progress {
-    fn encode(self) -> Vec<u8> {
+    pub fn encode(self) -> Vec<u8> {
         let mut out = BytesMut::new();
         out.put_u8(FORMAT_VERSION);
         out.put_u8(u8::from(self.is_exact) | u8::from(self.was_exact) << 1 | u8::from(self.has_stepped) << 2);

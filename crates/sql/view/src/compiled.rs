@@ -6,15 +6,18 @@ use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::compute::cast;
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use datafusion::arrow::error::ArrowError;
-use datafusion::logical_expr::{LogicalPlan, TableScan};
+use datafusion::common::TableReference;
+use datafusion::datasource::provider_as_source;
+use datafusion::logical_expr::{LogicalPlan, LogicalPlanBuilder, TableScan};
 use daybook_dataflow::{
     CompileError, Dataflow, OperatorStatus, Source, SourceId, StateTables, ZBatch, compile, optimize_for_maintenance,
 };
 use daybook_query::{Names, QueryContext, SqlError, StoredQuery, to_sql_error};
-use daybook_relation::Relation;
+use daybook_relation::{Relation, TableDefinition};
 use daybook_sql_catalog::Binding;
 
 use crate::names::{DefinedNames, Input};
+use crate::row_codec::RowCodec;
 use crate::upstream::ViewInput;
 
 /// Adds the row policies of a session to the resolver of a view.
@@ -34,6 +37,8 @@ pub(crate) struct Compiled {
     pub uses: Vec<String>,
     /// A hash of the query and of the definitions that it uses.
     pub definition_hash: u128,
+    /// Whether the result is the rows of the only input, which is a table with keys.
+    is_table: bool,
 }
 
 /// The schema and key of a result.
@@ -95,7 +100,42 @@ impl Compiled {
         texts.extend(views.iter().map(ViewInput::layout).chain([select.text().to_owned()]));
         texts.extend((time_zone != "UTC").then(|| time_zone.to_owned()));
         let definition_hash = xxhash_rust::xxh3::xxh3_128(texts.join("\0").as_bytes());
-        Ok(Self { plan, context, inputs, views, all_inputs, uses: names.used(), definition_hash })
+        Ok(Self { plan, context, inputs, views, all_inputs, uses: names.used(), definition_hash, is_table: false })
+    }
+
+    /// Plans a table with keys. Its state follows changes of the definition by itself, so the hash is constant.
+    pub fn of_table(relation: &Arc<Relation>, names: DefinedNames) -> Result<Self, SqlError> {
+        let source = provider_as_source(Arc::new(Input { relation: Arc::clone(relation) }));
+        let plan = LogicalPlanBuilder::scan(TableReference::bare("rows"), source, None).and_then(|scan| scan.build());
+        Ok(Self {
+            plan: plan.map_err(to_sql_error)?,
+            context: QueryContext::new(Arc::new(names)),
+            inputs: vec![Arc::clone(relation)],
+            views: Vec::new(),
+            all_inputs: vec![Arc::clone(relation)],
+            uses: Vec::new(),
+            definition_hash: 0,
+            is_table: true,
+        })
+    }
+
+    /// `None` for a view.
+    pub fn table(&self) -> Option<&TableDefinition> {
+        match self.inputs.first().filter(|_| self.is_table).map(|input| &**input)? {
+            Relation::Table { definition, .. } => Some(definition),
+            Relation::Events { .. } => None,
+        }
+    }
+
+    /// The columns of the result.
+    pub fn schema(&self, dataflow: &Dataflow) -> SchemaRef {
+        self.table().map_or_else(|| output_schema(dataflow), TableDefinition::schema)
+    }
+
+    /// Encodes the rows of the result.
+    pub fn codec(&self, schema: &SchemaRef, key: Option<Vec<usize>>) -> Result<RowCodec, ArrowError> {
+        let codec = RowCodec::new(Arc::clone(schema), key)?;
+        Ok(if self.is_table { codec.ignoring_scales() } else { codec })
     }
 
     /// Unlike a fingerprint, this also compares the settings that functions carry.
@@ -125,7 +165,7 @@ impl Compiled {
         let dataflow = self.dataflow(StateTables::in_memory()).map_err(refused)?;
         let fingerprint = (dataflow.fingerprint() ^ self.definition_hash) as u64;
         Ok(Shape {
-            schema: output_schema(&dataflow),
+            schema: self.schema(&dataflow),
             key: dataflow.key(),
             natural_key: dataflow.unique_keys().into_iter().next(),
             operators: dataflow.operators(),
@@ -149,7 +189,7 @@ impl Compiled {
             let is_event_topic = matches!(*relation, Relation::Events { topic: Some(_), .. });
             Some(Source {
                 id: SourceId(id),
-                keyed: relation.is_keyed(),
+                keyed: relation.is_keyed() && !self.is_table,
                 append_only: !relation.is_keyed(),
                 event_time: relation.event_time(),
                 is_event_topic,

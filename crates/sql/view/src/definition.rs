@@ -26,6 +26,8 @@ pub struct ViewDefinition {
     pub format: Option<SchemaType>,
     /// Whether the view stays readable while it has failing rows.
     pub skips_errors: bool,
+    /// Whether it is a table with keys. `select` is then its statement.
+    pub is_table: bool,
 }
 
 impl ViewDefinition {

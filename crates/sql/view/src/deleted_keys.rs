@@ -4,14 +4,17 @@
 //! earlier timestamp in another partition. For the latter, the view remembers it as long as the topic does.
 
 use daybook_dataflow::SourceId;
+use daybook_types::Offset;
 
 use crate::runner::RunError;
-use crate::step::{Live, step_failed};
+use crate::step::{Live, relation_failed, step_failed};
 
 impl Live<'_> {
     /// Call this before a checkpoint, so that a deletion which is final at once is never stored.
     pub fn forget_deleted_keys(&mut self) -> Result<(), RunError> {
-        for (id, cut) in &self.position.partitions {
+        // A write can read a table's store before this checkpoint is in it, so the store must have the deletion already.
+        let position = if self.table.is_some() { &self.stored_position } else { &self.position };
+        for (id, cut) in &position.partitions {
             let Some(topic) = self.catalog.topic_by_id(id.topic) else { continue };
             // Between two cuts, the other partitions can have unread records of any age.
             if topic.partitions > 1 && !self.is_exact {
@@ -28,7 +31,13 @@ impl Live<'_> {
                     let has_expired = offset < start || topic.settings.is_compacted() && time_ms < expired_ms;
                     offset < first_unread && (topic.partitions == 1 || has_expired)
                 };
-                self.dataflow.forget_deletions(SourceId(*input), id.index.0, &is_final).map_err(step_failed)?;
+                if let Some(table) = &self.table {
+                    let mut table = table.lock();
+                    table.forgotten_at = self.runner.shard.applied();
+                    table.forget(id.index, Offset(start), &is_final).map_err(relation_failed)?;
+                } else {
+                    self.dataflow.forget_deletions(SourceId(*input), id.index.0, &is_final).map_err(step_failed)?;
+                }
             }
         }
         Ok(())

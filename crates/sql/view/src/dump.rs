@@ -8,7 +8,9 @@ use bytes::Bytes;
 use daybook_codec::{DecodeError, Reader, Writer};
 use daybook_kv::{Tables, TablesBatch, TablesError, TablesOptions};
 
+use crate::checkpoint::has_checkpoint;
 use crate::handle::ViewHandle;
+use crate::table::REPLACED;
 
 const FORMAT_VERSION: u8 = 1;
 /// A page exceeds this by at most one entry.
@@ -32,6 +34,13 @@ pub trait ViewStates: std::fmt::Debug + Send + Sync {
 
 /// Fixes a recent checkpoint of the view whose state is in `dir`.
 pub(crate) async fn dump(view: ViewHandle, dir: PathBuf) -> Result<DumpPages, String> {
+    // A table without a topic never becomes readable.
+    let has_state =
+        || view.shared.kept.read().is_some() || has_checkpoint(&dir) || dir.with_extension(REPLACED).exists();
+    if view.shared.is_table && !has_state() {
+        return Ok(Box::new(std::iter::empty()));
+    }
+
     if view.wait(view.shared.shard.applied(), WAIT_MAX).await.is_ok() {
         let _ = tokio::time::timeout(WAIT_MAX, view.checkpoint_and_wait()).await;
     }
@@ -40,6 +49,7 @@ pub(crate) async fn dump(view: ViewHandle, dir: PathBuf) -> Result<DumpPages, St
         // A stalled view is included, or its copy would be rebuilt from incomplete input without an error.
         let (mut entries, opened) = match running {
             Some(entries) => (entries, None),
+            None if dir.with_extension(REPLACED).exists() => return Err(TablesError::Closed { dir }),
             None if !dir.exists() => return Ok(Box::new(std::iter::empty())),
             None => Tables::open(&dir, TablesOptions::default()).map(|tables| (tables.export(), Some(tables)))?,
         };

@@ -1,4 +1,5 @@
-//! Materialized views: incremental maintenance, reads at an LSN and subscriptions.
+//! Stored relations, which are materialized views and tables with keys: incremental maintenance, reads at an LSN and
+//! subscriptions.
 //!
 //! [`Views`] runs every materialized view that is defined, on a pool of threads in which no view can stall another
 //! view. A view goes from cut to cut of the log ([`daybook_shards::Cut`]): it reads what became visible, decodes it
@@ -46,6 +47,7 @@ mod snapshot;
 mod status;
 mod step;
 mod subscription;
+mod table;
 mod time;
 mod unavailable_input;
 mod upstream;
@@ -73,6 +75,7 @@ pub use sink_input::{
 pub use snapshot::Snapshot;
 pub use status::{ViewState, ViewStatus};
 pub use subscription::{Subscription, SubscriptionEvent};
+pub use table::TableHandle;
 pub use views::{Checked, ErasurePlan, ErasureRequest, FollowUps, Views, required_columns};
 
 #[cfg(test)]

@@ -103,7 +103,8 @@ impl Live<'_> {
 
             if operators >= result.max(buffer) {
                 self.dataflow.evict();
-                parts[0] = self.dataflow.state_bytes();
+                self.table.iter().for_each(|table| table.lock().evict());
+                parts[0] = self.operator_bytes();
             } else if result >= buffer {
                 self.runner.shared.kept.write().iter_mut().for_each(|kept| kept.result.evict());
                 parts[1] = 0;
@@ -118,7 +119,11 @@ impl Live<'_> {
 
     fn memory_parts(&self) -> [usize; 3] {
         let result = self.runner.shared.kept.read().as_ref().map_or(0, |kept| kept.result.bytes());
-        [self.dataflow.state_bytes(), result, self.tables.buffered_bytes()]
+        [self.operator_bytes(), result, self.tables.buffered_bytes()]
+    }
+
+    fn operator_bytes(&self) -> usize {
+        self.dataflow.state_bytes() + self.table.as_ref().map_or(0, |table| table.lock().bytes())
     }
 }
 

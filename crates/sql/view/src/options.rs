@@ -29,6 +29,8 @@ pub struct ViewOptions {
     pub chunk_records: usize,
     /// The default history limits for views that do not set `retain`.
     pub retain: Retain,
+    /// The history limits of tables. Queries of earlier positions replay the topic.
+    pub table_retain: Retain,
     /// The latest rejected records that are kept for each view.
     pub rejected_max: usize,
     /// The pause before retrying a temporary failure. It is ten times longer if an operator must act.
@@ -55,6 +57,7 @@ impl Default for ViewOptions {
             steps_behind_max: 1000,
             chunk_records: 16 * 1024,
             retain: Retain::default(),
+            table_retain: Retain { bytes: 16 * 1024 * 1024, ..Retain::default() },
             rejected_max: 1000,
             retry_pause: Duration::from_secs(1),
             watermark_interval: Duration::from_secs(1),

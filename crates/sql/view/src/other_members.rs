@@ -12,11 +12,11 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use daybook_kv::{Tables, TablesError, TablesOptions};
 use daybook_shards::{MissedOffsets, ViewReport};
-use daybook_types::NodeId;
+use daybook_types::{NodeId, RulesVersion};
 use tokio::sync::mpsc;
 
 use crate::dump::{import_dump, state_name};
-use crate::rebuild::USE_REMAINING_RECORDS;
+
 use crate::runner::{RunError, Runner, park_on};
 use crate::status::ViewState;
 use crate::step::Live;
@@ -69,7 +69,8 @@ impl Live<'_> {
                     others.iter().any(|(_, view)| view.is_some_and(|view| view.has_lost_input && is_better(&view)));
                 if is_lost && !self.was_exact && best(&others).is_none() {
                     return Err(RunError::InputLost(format!(
-                        "its input was removed, and no member has a state that contains it. {USE_REMAINING_RECORDS}"
+                        "its input was removed, and no member has a state that contains it. {}",
+                        self.runner.remedy()
                     )));
                 }
                 self.is_compared = true;
@@ -160,6 +161,10 @@ impl Runner {
     /// This view on the other members that are in sync and have the same plan. `None` if one has not reported it yet.
     fn others(&self) -> Vec<(NodeId, Option<ViewReport>)> {
         if self.options.other_members.is_none() || !self.shard.is_replicated() {
+            return Vec::new();
+        }
+        // Members of release 0.1 do not store tables, and so never report them.
+        if self.shared.is_table && self.shard.rules() < RulesVersion::CLUSTER_OPERATIONS {
             return Vec::new();
         }
 

@@ -18,12 +18,14 @@ use crate::status::ViewState;
 use crate::step::Live;
 
 /// An empty file beside the store. It exists from the creation of a view until its result is first readable.
-const FIRST_BUILD_FILE: &str = "first-build";
+pub(crate) const FIRST_BUILD_FILE: &str = "first-build";
 
 /// The remedy for a view that has lost a part of its input.
 pub(crate) const USE_REMAINING_RECORDS: &str = "To create it again from the remaining records, SET \
     daybook.allow_data_loss = on and use CREATE OR REPLACE MATERIALIZED VIEW";
 
+/// The same for a table.
+const CREATE_TABLE_AGAIN: &str = "To use the remaining records, drop the table and create it again";
 /// How often a view checks whether its previous run has closed the state.
 const CLOSE_INTERVAL: Duration = Duration::from_millis(2);
 
@@ -41,11 +43,17 @@ impl Runner {
             return self.discard_state(cause);
         };
 
+        let (kind, remedy) = (self.shared.kind(), self.remedy());
         let reason = format!(
-            "{cause}. The view is not rebuilt, because records of {topic} are no longer available; its state is kept. \
-             To continue from it, run the version of Daybook that wrote it, or restore a backup. {USE_REMAINING_RECORDS}"
+            "{cause}. The {kind} is not rebuilt, because records of {topic} are no longer available; its state is kept. \
+             To continue from it, run the version of Daybook that wrote it, or restore a backup. {remedy}"
         );
         self.recover_from_others(reason, stored.map(|stored| stored.missed))
+    }
+
+    /// What the user can do when a part of the input is lost.
+    pub fn remedy(&self) -> &'static str {
+        if self.shared.is_table { CREATE_TABLE_AGAIN } else { USE_REMAINING_RECORDS }
     }
 
     /// Removes the stored state, so that the view is built from the log.
@@ -86,7 +94,7 @@ impl Runner {
         removed.map_err(|error| RunError::Blocked(format!("can't remove {}: {error}", path.display())))
     }
 
-    fn is_first_build(&self) -> bool {
+    pub fn is_first_build(&self) -> bool {
         self.dir.join(FIRST_BUILD_FILE).exists()
     }
 

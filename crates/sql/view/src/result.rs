@@ -18,6 +18,8 @@ use crate::step::{broken_invariant, state_failed};
 
 /// The approximate memory overhead per entry.
 const ENTRY_OVERHEAD_BYTES: usize = 96;
+/// See [`ResultRows::is_scanned_in_memory`].
+const COPIED_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// A special row length: the row's bytes equal its storage key.
 const SAME: u32 = u32::MAX;
 
@@ -110,13 +112,27 @@ impl ResultRows {
         }
     }
 
-    /// Visits the entries in memory that are missing or different in the table.
-    pub fn for_each_in_memory(&self, mut look: impl FnMut(&[u8], &Rows)) {
-        let is_wanted = |entry: &Entry| self.is_complete || entry.is_dirty;
-        self.entries.iter().filter(|(_, entry)| is_wanted(entry)).for_each(|(place, entry)| look(place, &entry.rows));
+    /// Whether a scan copies the rows from memory. It holds the lock meanwhile, so a large result is read from the table.
+    fn is_scanned_in_memory(&self) -> bool {
+        self.is_complete && self.bytes <= COPIED_BYTES_MAX
     }
 
-    /// A snapshot of the stored entries, or nothing if all entries are in memory. The caller must skip keys that are
+    /// Visits the entries that [`Self::stored_rest`] lacks, or has in an earlier state.
+    pub fn for_each_in_memory(&self, mut look: impl FnMut(&[u8], &Rows)) {
+        if self.is_scanned_in_memory() {
+            self.entries.iter().for_each(|(place, entry)| look(place, &entry.rows));
+        } else {
+            self.changed().for_each(|(place, rows)| look(place, rows));
+        }
+    }
+
+    /// The entries that have changed since the last commit.
+    pub fn changed(&self) -> impl Iterator<Item = (&[u8], &Rows)> {
+        let entries = self.dirty.iter().filter_map(|index| self.entries.get_index(*index));
+        entries.map(|(place, entry)| (&place[..], &entry.rows))
+    }
+
+    /// A snapshot of the stored entries, unless a scan needs only those in memory. The caller must skip keys that are
     /// also in memory.
     pub fn stored_rest(
         &self,
@@ -127,7 +143,7 @@ impl ResultRows {
                 (place, rows)
             })
         };
-        (!self.is_complete).then(|| self.table.scan(&[]).map(rows))
+        (!self.is_scanned_in_memory()).then(|| self.table.scan(&[]).map(rows))
     }
 
     /// Writes the changes since the last commit to `batch`.

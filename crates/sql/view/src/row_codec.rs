@@ -20,6 +20,8 @@ pub(crate) struct RowCodec {
     /// `None` if there are no columns; each row is then empty.
     rows: Option<RowConverter>,
     key: Option<Key>,
+    /// Gives equal values of a key column equal bytes.
+    comparable: fn(&ArrayRef) -> ArrayRef,
 }
 
 struct Key {
@@ -52,7 +54,12 @@ impl RowCodec {
             Some(columns) => Some(Key { converter: converter(columns.iter().map(field).collect())?, columns }),
             None => None,
         };
-        Ok(Self { schema, rows, key })
+        Ok(Self { schema, rows, key, comparable: with_one_zero })
+    }
+
+    /// Gives 1.0 and 1.00 the same storage key, as the primary key of a table needs.
+    pub fn ignoring_scales(self) -> Self {
+        Self { comparable: daybook_relation::comparable, ..self }
     }
 
     pub fn schema(&self) -> &SchemaRef {
@@ -64,7 +71,8 @@ impl RowCodec {
         let rows = self.rows.as_ref().map(|rows| rows.convert_columns(all)).transpose()?;
         let keys = match &self.key {
             Some(key) => {
-                let columns: Vec<ArrayRef> = key.columns.iter().map(|column| with_one_zero(&all[*column])).collect();
+                let columns: Vec<ArrayRef> =
+                    key.columns.iter().map(|column| (self.comparable)(&all[*column])).collect();
                 Some(key.converter.as_ref().map(|keys| keys.convert_columns(&columns)).transpose()?)
             }
             None => None,
@@ -83,12 +91,14 @@ impl RowCodec {
         Ok(EncodedChanges { batch, rows: Arc::new(rows) })
     }
 
-    /// The storage key for these values, one per key column. Returns `None` if the result has no key.
-    pub fn place_of_key(&self, values: &[ArrayRef]) -> Option<Result<Vec<u8>, ArrowError>> {
+    /// The storage keys for these values, with one array for each key column. `None` if the result has no key.
+    pub fn places_of_keys(&self, values: &[ArrayRef]) -> Option<Result<Vec<Vec<u8>>, ArrowError>> {
         let key = self.key.as_ref()?;
-        let Some(converter) = &key.converter else { return Some(Ok(Vec::new())) };
-        let values: Vec<ArrayRef> = values.iter().map(with_one_zero).collect();
-        Some(converter.convert_columns(&values).map(|rows| place_of(rows.row(0).data()).into_owned()))
+        let Some(converter) = &key.converter else { return Some(Ok(vec![Vec::new()])) };
+
+        let values: Vec<ArrayRef> = values.iter().map(self.comparable).collect();
+        let places = |rows: Rows| rows.iter().map(|row| place_of(row.data()).into_owned()).collect();
+        Some(converter.convert_columns(&values).map(places))
     }
 
     pub fn key_columns(&self) -> Option<&[usize]> {

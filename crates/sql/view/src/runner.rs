@@ -78,6 +78,9 @@ pub(crate) enum RunError {
     /// Input was removed, but a new build loses nothing: no client has read the result, or the log can produce it again.
     #[error("{0}")]
     RestartBackfill(String),
+    /// The stored rows of a table do not fit its definition, its topic or an erasure.
+    #[error("the table is written again")]
+    Rewrite,
     /// The state in memory is unusable; reopen the last checkpoint.
     #[error("{0}")]
     Reopen(String),
@@ -129,7 +132,13 @@ impl Runner {
 
         let mut starts = 0;
         loop {
-            let ended = self.follow().await;
+            let ended = match self.follow().await {
+                Err(RunError::Rewrite) => match self.rewrite_table() {
+                    Ok(()) => continue,
+                    failed => failed,
+                },
+                ended => ended,
+            };
             // The result visible to readers uses the tables that are about to be reopened.
             match ended {
                 Err(RunError::Rebuild(reason)) if starts < STARTS_MAX => {
@@ -181,6 +190,8 @@ impl Runner {
 
     /// Each iteration is one turn in the pool.
     async fn follow(&self) -> Result<(), RunError> {
+        self.wait_for_earlier_run()?;
+        self.wait_for_topic().await?;
         let mut live = Live::open(self)?;
         let interest = &self.shared.interest;
         loop {

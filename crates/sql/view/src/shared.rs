@@ -1,6 +1,6 @@
 //! State shared between a view's runner and its readers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Weak};
 
@@ -25,8 +25,12 @@ use crate::rejected::RejectedRecords;
 use crate::result::ResultRows;
 use crate::row_codec::RowCodec;
 use crate::status::ViewState;
+use crate::table::StoredTable;
 use crate::views::FollowUps;
 use crate::wake_ups::Interest;
+
+/// More readers than this do not wait for one table at the same time.
+const STOPS_MAX: usize = 1024;
 
 /// One view's state, written by its runner and read by any number of readers.
 pub(crate) struct Shared {
@@ -34,6 +38,8 @@ pub(crate) struct Shared {
     pub name: Mutex<String>,
     pub schema: SchemaRef,
     pub key: Option<Vec<usize>>,
+    /// Whether it is a table with keys.
+    pub is_table: bool,
     /// The topic its changes are written to.
     pub topic: Option<String>,
     /// `None` until the runner has opened the stored state.
@@ -46,6 +52,8 @@ pub(crate) struct Shared {
     pub lsn: watch::Sender<Lsn>,
     pub stop: watch::Sender<Stop>,
     pub interest: Arc<Interest>,
+    /// The LSNs that readers wait for. A step that skips LSNs ends at the first of them.
+    pub stops: Mutex<BTreeSet<Lsn>>,
     /// Whether a caller is waiting for a checkpoint.
     pub wants_checkpoint: AtomicBool,
     /// The number of checkpoints written. Waiting ends when the view ends.
@@ -92,6 +100,19 @@ pub(crate) struct Published {
     pub lsn: Lsn,
     /// Whether the result is as of one LSN, and not somewhere between two.
     pub is_exact: bool,
+    /// `None` for a view.
+    pub table: Option<StoredTable>,
+}
+
+impl Published {
+    pub fn is_readable(&self, shard: &ShardClient) -> bool {
+        self.is_exact && !self.awaits_erasure(shard)
+    }
+
+    /// Whether it is a table that has not applied all erasures of its topic.
+    pub fn awaits_erasure(&self, shard: &ShardClient) -> bool {
+        self.table.as_ref().is_some_and(|table| table.identity.awaits_erasure(shard))
+    }
 }
 
 /// Data for the view's status.
@@ -119,6 +140,30 @@ impl Shared {
         if *self.lsn.borrow() < lsn && *self.interest.requested.borrow() < lsn {
             self.interest.wake(lsn);
         }
+    }
+
+    /// Asks that the view becomes readable at exactly `lsn`, even if it is behind and skips other LSNs.
+    pub fn stop_at(&self, lsn: Lsn) {
+        let reached = *self.lsn.borrow();
+        if reached >= lsn {
+            return;
+        }
+
+        let mut stops = self.stops.lock();
+        stops.retain(|stop| *stop > reached);
+        if stops.len() < STOPS_MAX {
+            stops.insert(lsn);
+        }
+    }
+
+    /// Whether the state is still open as it was when it had this codec.
+    pub fn is_opened_with(&self, codec: &Arc<RowCodec>) -> bool {
+        self.kept.read().as_ref().is_some_and(|kept| Arc::ptr_eq(&kept.codec, codec))
+    }
+
+    /// "table" or "view", for messages.
+    pub fn kind(&self) -> &'static str {
+        if self.is_table { "table" } else { "view" }
     }
 
     pub fn set_state(&self, state: ViewState) {

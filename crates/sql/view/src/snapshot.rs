@@ -1,5 +1,6 @@
 //! A view's rows at one LSN: the current rows with later changes undone.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use datafusion::arrow::array::{ArrayRef, RecordBatch};
@@ -17,6 +18,8 @@ use crate::shared::{Published, Shared};
 
 /// Rows per batch.
 const BATCH_ROWS: usize = 8192;
+/// A batch ends with the row that reaches this size.
+const BATCH_BYTES: usize = 1024 * 1024;
 
 /// Unordered batches of rows. Blocks while reading from disk.
 pub struct Snapshot {
@@ -46,7 +49,7 @@ impl Shared {
         let kept = self.kept.read();
         let at = at.or_else(|| Some(kept.as_ref()?.lsn)).unwrap_or_default();
         let kept = self.readable(kept.as_ref(), at)?;
-        let mut pieces = Pieces { later: self.later(kept, at, None)?, ..Pieces::new() };
+        let mut pieces = Pieces { later: self.later(kept, at, &|_| true)?, ..Pieces::new() };
         let mut in_memory = HashSet::new();
         let rest = kept.result.stored_rest();
         kept.result.for_each_in_memory(|place, rows| {
@@ -64,7 +67,7 @@ impl Shared {
         let kept = self.readable(kept.as_ref(), at)?;
         self.check_failure(at)?;
         let Some(place) = self.place(&kept.codec, key)? else { return Ok(None) };
-        let mut pieces = Pieces { later: self.later(kept, at, Some(&place))?, ..Pieces::new() };
+        let mut pieces = Pieces { later: self.later(kept, at, &|other| other == place)?, ..Pieces::new() };
         let rows = kept.result.get(&place).map_err(|error| self.unreadable(error))?;
         if let ([(row, 1)], true) = (&rows[..], pieces.later.is_empty()) {
             return Ok(Some(vec![kept.codec.decode([&**row]).map_err(|error| self.unreadable(error))?]));
@@ -74,9 +77,24 @@ impl Shared {
         batches.map(Some).map_err(|error| self.unreadable(error))
     }
 
+    /// Like [`Self::lookup`] for many keys, with one array for each column of the key.
+    pub(crate) fn lookup_keys(&self, at: Lsn, keys: &[ArrayRef]) -> Result<Vec<RecordBatch>, SnapshotError> {
+        let kept = self.kept.read();
+        let kept = self.readable(kept.as_ref(), at)?;
+        let places = kept.codec.places_of_keys(keys).ok_or_else(|| self.unreadable("it has no key"))?;
+        let places = BTreeSet::from_iter(places.map_err(|error| self.unreadable(error))?);
+
+        let mut pieces = Pieces { later: self.later(kept, at, &|place| places.contains(place))?, ..Pieces::new() };
+        for place in &places {
+            let rows = kept.result.get(place).map_err(|error| self.unreadable(error))?;
+            rows.iter().for_each(|(row, weight)| pieces.push(row, *weight));
+        }
+        pieces.batches(&kept.codec).collect::<Result<_, _>>().map_err(|error| self.unreadable(error))
+    }
+
     pub(crate) fn readable<'a>(&self, kept: Option<&'a Published>, at: Lsn) -> Result<&'a Published, SnapshotError> {
         match kept {
-            Some(kept) if kept.is_exact && at <= kept.lsn && !self.is_stopped() => Ok(kept),
+            Some(kept) if kept.is_readable(&self.shard) && at <= kept.lsn && !self.is_stopped() => Ok(kept),
             _ => Err(self.refusal(at)),
         }
     }
@@ -88,16 +106,22 @@ impl Shared {
             if value.data_type() == *wanted { value.to_array() } else { value.cast_to(wanted)?.to_array() }
         });
         let values = values.collect::<Result<Vec<ArrayRef>, _>>().map_err(|error| self.unreadable(error))?;
-        codec.place_of_key(&values).transpose().map_err(|error| self.unreadable(error))
+        let places = codec.places_of_keys(&values).transpose().map_err(|error| self.unreadable(error))?;
+        Ok(places.and_then(|mut places| places.pop()))
     }
 
-    /// Each row's change in multiplicity after `at`, restricted to `place` if given.
-    fn later(&self, kept: &Published, at: Lsn, place: Option<&[u8]>) -> Result<HashMap<Box<[u8]>, i64>, SnapshotError> {
+    /// Each row's change in multiplicity after `at`, for the storage keys that `is_wanted` accepts.
+    fn later(
+        &self,
+        kept: &Published,
+        at: Lsn,
+        is_wanted: &dyn Fn(&[u8]) -> bool,
+    ) -> Result<HashMap<Box<[u8]>, i64>, SnapshotError> {
         let mut later: HashMap<Box<[u8]>, i64> = HashMap::new();
         for change in kept.window.after(at).map_err(|gone| self.gone(at, gone))? {
             let rows = kept.window.encoded(change, &kept.codec).map_err(|error| self.unreadable(error))?;
             for (index, weight) in change.batch.weights.iter().enumerate() {
-                if place.is_none_or(|place| rows.place(index) == place) {
+                if is_wanted(&rows.place(index)) {
                     *later.entry_ref(rows.row(index)).or_default() += weight;
                 }
             }
@@ -116,6 +140,12 @@ impl Iterator for Snapshot {
     type Item = Result<RecordBatch, SnapshotError>;
 
     fn next(&mut self) -> Option<Self::Item> {
+        // A table that is written again gets other files under the same names.
+        if self.view.is_table && self.rows.rest.is_some() && !self.view.is_opened_with(&self.codec) {
+            self.rows = Pieces::new();
+            return Some(Err(self.view.unreadable("it was altered or erased during the scan; try again")));
+        }
+
         let batch = self.rows.next_batch(&self.codec)?;
         Some(batch.map_err(|error| self.view.unreadable(error)))
     }
@@ -187,7 +217,7 @@ impl Pieces {
                 if !in_memory.contains(&place[..]) {
                     rows.iter().for_each(|(row, weight)| self.push(row, *weight));
                 }
-                if self.ends.len() >= BATCH_ROWS {
+                if self.ends.len() >= BATCH_ROWS || self.bytes.len() >= BATCH_BYTES {
                     self.rest = Some((rest, in_memory));
                     return Ok(true);
                 }

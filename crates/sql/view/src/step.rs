@@ -3,6 +3,8 @@
 //!
 //! Invariant: the LSN and the offsets of the position only advance.
 
+mod publish;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
@@ -11,11 +13,11 @@ use daybook_catalog::Catalog;
 use daybook_dataflow::{Dataflow, DataflowError, Input, KeyedChange, SourceId, ZBatch};
 use daybook_kv::{Tables, TablesError};
 use daybook_record::DecodedRecords;
-use daybook_relation::{Decoded, Decoder, Relation, RelationError};
+use daybook_relation::{Decoder, LastRecords, Rejected, Relation, RelationError};
 use daybook_shards::{Cut, MissedOffsets, PartitionCut, QueryError, VisibleError, VisibleRecords};
 use daybook_types::{Lsn, Offset, PartitionId, TopicId};
+use parking_lot::Mutex;
 
-use crate::change_history::Change;
 use crate::changelog::Changelog;
 use crate::compiled::with_output_types;
 use crate::failing_rows::InputOffsets;
@@ -25,8 +27,7 @@ use crate::position::Position;
 use crate::rebuild::USE_REMAINING_RECORDS;
 use crate::rejected::RejectedRecord;
 use crate::row_codec::RowCodec;
-use crate::runner::{RunError, Runner, TICK};
-use crate::status::ViewState;
+use crate::runner::{RunError, Runner};
 use crate::unavailable_input::next_available;
 use crate::upstream::Upstream;
 
@@ -42,6 +43,8 @@ pub(crate) struct Live<'a> {
     pub dataflow: Dataflow,
     pub codec: Arc<RowCodec>,
     pub inputs: Vec<InputRelation>,
+    /// For a table, the last records of its only input.
+    pub table: Option<Arc<Mutex<LastRecords>>>,
     /// The materialized views that it reads.
     pub views: Vec<Upstream>,
     pub index_build: Option<IndexBuild>,
@@ -116,6 +119,7 @@ impl Live<'_> {
     fn follow_inputs(&mut self) -> Result<bool, RunError> {
         let applied = self.runner.shard.applied();
         self.check_damage()?;
+        self.check_erasures()?;
         self.checkpoint_if_input_trimmed()?;
         self.find_topics()?;
 
@@ -147,7 +151,7 @@ impl Live<'_> {
                 Ok(!cuts.is_empty())
             }
             None => {
-                let cut = self.runner.shard.cut_of(&topics);
+                let cut = self.next_stop().unwrap_or_else(|| self.runner.shard.cut_of(&topics));
                 if !Arc::ptr_eq(&links.definitions, &self.runner.shard.definitions()) {
                     return Ok(false);
                 }
@@ -159,6 +163,15 @@ impl Live<'_> {
                 Ok(true)
             }
         }
+    }
+
+    /// The cut of the first LSN after the position that a reader waits for.
+    fn next_stop(&self) -> Option<Cut> {
+        let first = self.position.lsn.next().max(*self.runner.readable_from.lock());
+        let stop = self.runner.shared.stops.lock().range(first..).next().copied().filter(|_| self.is_exact)?;
+
+        let cut = self.runner.shard.cut_at(stop)?;
+        Some(cut.of(cut.partitions().map(|(id, _)| id).filter(|id| self.topics.contains_key(&id.topic))))
     }
 
     /// Processes all records that are newly visible at the goal.
@@ -195,6 +208,11 @@ impl Live<'_> {
             self.step_dataflow(goal, &mut step)?;
         }
         self.note_ends(changed.iter().map(|(partition, _, to)| (*partition, to.end)));
+        // Each scan copies the rows that are not stored yet.
+        if self.table.is_some() && !self.is_exact && self.consumed_bytes() > self.runner.options.live_dirty_bytes_max {
+            self.publish_part(goal, &mut step)?;
+            self.checkpoint()?;
+        }
         if goal.is_exact { self.publish_step(goal, step) } else { self.publish_part(goal, &mut step) }
     }
 
@@ -210,13 +228,27 @@ impl Live<'_> {
         let mut read_to = from.end;
         let mut visible = runner.shard.visible(partition, from, to);
         while let Some(records) = next_available(&mut visible, &|| runner.is_stopping())? {
-            let records = records.map_err(|error| self.unreadable(error))?;
+            let records = match records {
+                Err(VisibleError::Trimmed { wanted, start, .. }) if self.table.is_some() && self.was_exact => {
+                    visible = runner.shard.visible(
+                        partition,
+                        &self.pass_removed(partition, [from, to], [wanted, start])?,
+                        to,
+                    );
+                    read_to = read_to.max(start);
+                    continue;
+                }
+                records => records.map_err(|error| self.unreadable(error))?,
+            };
             self.take_missed(&mut visible, partition, from, read_to)?;
             let Some(next) = records.next_offset() else { continue };
             read_to = read_to.max(next);
 
-            self.decode(partition, &records, step)?;
             step.done += records.count();
+            match self.table.clone() {
+                Some(table) => self.apply_records(&table, goal, partition, records, step)?,
+                None => self.decode(partition, &records, step)?,
+            }
             if !self.is_chunk_full(step) {
                 continue;
             }
@@ -247,6 +279,14 @@ impl Live<'_> {
         if missed.count == 0 {
             return Ok(());
         }
+        if self.table.is_some() {
+            return if from.is_beginning() {
+                self.note_removed_start(partition, read_to, missed.count)
+            } else {
+                Ok(())
+            };
+        }
+
         self.check_missed(partition, from, read_to, missed.count)?;
         self.note_missed(missed)
     }
@@ -287,16 +327,14 @@ impl Live<'_> {
         for index in inputs {
             let input = &mut self.inputs[*index];
             if let Some(reduced) = links.reduced_inputs.get(index).filter(|new| input.reduced.as_ref() != Some(*new)) {
-                input.decoder = reduced.decoder(&self.runner.shard).map_err(relation_failed)?;
+                input.decoder = reduced.decoder(&self.runner.shard).map_err(relation_failed)?.with_key_bytes();
                 input.reduced = Some(Arc::clone(reduced));
             }
 
             let decoded = input.decoder.decode_chunk(records, partition).map_err(relation_failed)?;
             step.records += records.count() as usize;
             step.input_bytes += records.expanded_bytes;
-            if !decoded.rejected.is_empty() {
-                reject(self.runner, &input.relation, &decoded);
-            }
+            reject(self.runner, || table_name(&input.relation), &decoded.rejected);
             let changed = match decoded.changes {
                 Some(changes) => {
                     let keyed = |change: daybook_relation::Change| KeyedChange {
@@ -327,9 +365,10 @@ impl Live<'_> {
         let changes = self.dataflow.step(std::mem::take(&mut step.inputs)).map_err(step_failed)?;
         self.has_stepped = true;
         self.collect_failures(&std::mem::take(&mut step.offsets))?;
+        let outranked = self.take_outranked()?;
         // Otherwise the partitions are read one after another, and not in the order of the writes.
         if !goal.skips_lsns {
-            self.reject_outranked();
+            self.reject_outranked(outranked);
         }
         if !changes.is_empty() {
             step.changes_bytes += changes.rows.get_array_memory_size();
@@ -339,8 +378,8 @@ impl Live<'_> {
     }
 
     /// Reports the records that were written after the row of their key, but did not replace it.
-    fn reject_outranked(&self) {
-        for (SourceId(input), change) in self.dataflow.outranked() {
+    fn reject_outranked(&self, changes: Vec<(SourceId, KeyedChange)>) {
+        for (SourceId(input), change) in changes {
             let Some((topic, _)) = self.topics.iter().find(|(_, inputs)| inputs.contains(&input)) else { continue };
             self.runner.shared.rejected.lock().push(RejectedRecord {
                 table: table_name(&self.inputs[input].relation),
@@ -355,96 +394,18 @@ impl Live<'_> {
         }
     }
 
-    /// Completes the step and makes the view readable at its goal.
-    fn publish_step(&mut self, goal: Goal<'_>, step: Step) -> Result<(), RunError> {
-        self.compare_with_others()?;
-        if !self.was_exact {
-            self.runner.end_first_build()?;
-        }
-        let before = self.position.lsn;
-        let lsn = goal.cut.lsn;
-        self.note_failures(lsn)?;
-        self.position.lsn = lsn;
-        self.position.time = goal.cut.time;
-        let changes = self.codec.combine(step.changes).map_err(cannot_encode)?;
-        let was_exact = std::mem::replace(&mut self.is_exact, true);
-        // Without a checkpoint, a restart would have to build the view again from input that can be gone by then.
-        self.is_checkpoint_urgent |= !std::mem::replace(&mut self.was_exact, true);
-        if !changes.batch.is_empty() || !was_exact {
-            self.is_dirty = true;
-        }
-        let batch = changes.batch.clone();
-        let change = Arc::new(Change { lsn, time: goal.cut.time, after: before, skips_lsns: goal.skips_lsns, batch });
-        {
-            let mut kept = self.runner.shared.kept.write();
-            let kept = kept.as_mut().expect("the view is open while it is followed");
-            // If the step fails here, readers must not see a part of it.
-            kept.is_exact = false;
-            kept.result.apply(&changes.rows, &change.batch.weights)?;
-            kept.indexes.update(&kept.result, &changes.batch.rows, &changes.rows, None)?;
-            if !was_exact {
-                kept.window.restart(lsn);
-            } else if !change.batch.is_empty() || goal.skips_lsns {
-                kept.window.cache_encoded(lsn, &changes.rows);
-                kept.window.push(change);
-            }
-            (kept.lsn, kept.is_exact) = (lsn, true);
-        }
-        // Set the state before publishing the position, so that waiters see a live view.
-        if *self.runner.shared.state.lock() != ViewState::Live {
-            *self.runner.shared.state.lock() = ViewState::Live;
-            self.tick();
-        }
-        self.runner.shared.lsn.send_replace(lsn);
-        self.write_changelog(was_exact.then_some((before, &changes)))
-    }
-
-    /// Applies part of a step. The view is unreadable until the step completes.
-    pub fn publish_part(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
-        let changes = self.codec.combine(std::mem::take(&mut step.changes)).map_err(cannot_encode)?;
-        step.changes_bytes = 0;
-        self.is_exact = false;
-        self.is_dirty = true;
-        let (done, of) = (step.done.min(step.of), step.of);
-        let state =
-            if self.was_exact { ViewState::CatchingUp { done, of } } else { ViewState::Backfilling { done, of } };
-        {
-            let mut kept = self.runner.shared.kept.write();
-            let kept = kept.as_mut().expect("the view is open while it is followed");
-            kept.is_exact = false;
-            kept.result.apply(&changes.rows, &changes.batch.weights)?;
-            kept.indexes.update(&kept.result, &changes.batch.rows, &changes.rows, None)?;
-            kept.window.restart(goal.cut.lsn);
-        }
-        self.runner.shared.set_state(state);
-        if self.ticked.elapsed() >= TICK {
-            self.tick();
-        }
-        self.changelog.iter_mut().for_each(Changelog::require_comparison);
-        Ok(())
-    }
-
-    /// Publishes `lsn` when the inputs have no new records up to it.
-    pub fn publish_progress(&mut self, lsn: Lsn) {
-        if self.is_exact {
-            self.inherit_failures(lsn.max(self.position.lsn));
-        }
-        if lsn <= self.position.lsn || !self.is_exact {
-            return;
-        }
-        self.position.lsn = lsn;
-        if let Some(kept) = self.runner.shared.kept.write().as_mut() {
-            kept.lsn = lsn;
-        }
-        self.runner.shared.lsn.send_replace(lsn);
-    }
-
     /// Resolves the input topics. Topics that were already read must still exist.
     pub fn find_topics(&mut self) -> Result<(), RunError> {
         let catalog = self.runner.shard.catalog();
         if Arc::ptr_eq(&catalog, &self.catalog) && !self.topics.is_empty() {
             return Ok(());
         }
+        if let Some((table, records)) = self.runner.compiled.table().zip(self.table.as_ref())
+            && catalog.topic(&table.topic).map(|topic| topic.id) != Some(records.lock().topic())
+        {
+            return Err(RunError::Rewrite);
+        }
+
         let mut topics: BTreeMap<TopicId, Vec<usize>> = BTreeMap::new();
         for (index, input) in self.inputs.iter().enumerate() {
             for topic in input.relation.topics(&catalog).map_err(relation_failed)? {
@@ -516,9 +477,11 @@ impl Live<'_> {
             )),
             VisibleError::DeletionsGone { partition, from } => RunError::InputLost(format!(
                 "topic \"{}\" was compacted, and tombstones in partition {} after offset {from} were removed before \
-                 the view read them. {USE_REMAINING_RECORDS}",
+                 the {} read them. {}",
                 self.topic_name(partition.topic),
                 partition.index,
+                self.runner.shared.kind(),
+                self.runner.remedy(),
             )),
             VisibleError::Read(QueryError::UnknownPartition { .. }) => RunError::Reopen(error.to_string()),
             VisibleError::Read(error) => RunError::Blocked(format!("the log can't be read: {error}")),
@@ -537,10 +500,14 @@ pub(crate) fn table_name(relation: &Relation) -> String {
     }
 }
 
-fn reject(runner: &Runner, relation: &Relation, decoded: &Decoded) {
-    let table = table_name(relation);
+pub(crate) fn reject(runner: &Runner, table: impl FnOnce() -> String, records: &[Rejected]) {
+    if records.is_empty() {
+        return;
+    }
+
+    let table = table();
     let mut rejected = runner.shared.rejected.lock();
-    for record in &decoded.rejected {
+    for record in records {
         rejected.push_first_of(
             record.records,
             RejectedRecord {
@@ -576,6 +543,7 @@ pub(crate) fn relation_failed(error: RelationError) -> RunError {
     match error {
         RelationError::Indexing { .. } | RelationError::Index { .. } => RunError::Reopen(error.to_string()),
         RelationError::Decoder(_) => RunError::Rebuild(error.to_string()),
+        RelationError::State(error) => step_failed(error),
         RelationError::UnknownTopic { .. }
         | RelationError::UnknownEventTopic { .. }
         | RelationError::NotEventTopic { .. } => RunError::Stalled(format!("{error}. {USE_REMAINING_RECORDS}")),

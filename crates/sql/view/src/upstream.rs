@@ -217,9 +217,10 @@ impl Live<'_> {
         Ok(())
     }
 
-    /// The size of the consumed rows that are not stored yet.
+    /// The size of the consumed rows, or of the records of a table, that are not stored yet.
     pub fn consumed_bytes(&self) -> usize {
-        self.views.iter().map(|upstream| upstream.consumed.dirty_bytes).sum()
+        let of_table = self.table.as_ref().map_or(0, |table| table.lock().dirty_bytes());
+        of_table + self.views.iter().map(|upstream| upstream.consumed.dirty_bytes).sum::<usize>()
     }
 }
 

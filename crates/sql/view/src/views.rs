@@ -1,5 +1,6 @@
 //! The views of a shard: starts defined views and stops dropped ones.
 
+mod directories;
 mod erasure;
 mod follow;
 mod replace;
@@ -7,7 +8,7 @@ mod replace;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Instant;
@@ -26,6 +27,7 @@ use futures::future::{Either, select};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use self::directories::remove_dir;
 pub use self::erasure::{ErasurePlan, ErasureRequest, FollowUps, required_columns};
 use self::follow::Planned;
 pub(crate) use self::follow::REPLACED_KEPT;
@@ -45,6 +47,7 @@ use crate::removed_input::ViewOrigin;
 use crate::runner::Runner;
 use crate::shared::{Shared, StatusDetails, Stop};
 use crate::status::ViewState;
+use crate::table::TableHandle;
 use crate::wake_ups::WakeUps;
 
 /// The directory of temporary views and of incomplete copies, emptied at startup.
@@ -265,11 +268,33 @@ impl Views {
             self.inner.follow_definitions();
         }
         let running = self.inner.running.lock();
-        running.views.get(name).map(|running| ViewHandle { shared: Arc::clone(&running.shared) })
+        let view = running.views.get(name).filter(|running| !running.shared.is_table)?;
+        Some(ViewHandle { shared: Arc::clone(&view.shared) })
+    }
+
+    /// The stored rows of a table with keys. `None` if they are not maintained, or if the table is not in the log yet.
+    /// `table` can be a version that an open transaction has altered.
+    pub fn table(&self, table: &CatalogItem) -> Option<TableHandle> {
+        let definition = table.table().ok().filter(|_| table.is_stored_table())?;
+        let name = self.definitions().by_id(table.id)?.name.clone();
+        if !self.inner.is_current(&name) {
+            self.inner.follow_definitions();
+        }
+
+        let set = self.inner.running.lock();
+        let running = set.views.get(&name).filter(|running| running.shared.links().id == Some(table.id))?;
+        let has_same_rows = running.planned.as_ref()?.table()?.decodes_like(definition);
+        let rows = ViewHandle { shared: Arc::clone(&running.shared) };
+        Some(TableHandle { rows, has_same_rows, topic: definition.topic.as_str().into() })
     }
 
     /// By name, ascending, without replacements that are being built.
     pub fn all(&self) -> Vec<ViewHandle> {
+        self.with_tables().into_iter().filter(|view| !view.shared.is_table).collect()
+    }
+
+    /// Like [`Self::all`], and the tables with keys too.
+    pub fn with_tables(&self) -> Vec<ViewHandle> {
         self.inner.follow_definitions();
         let running = self.inner.running.lock();
         let named = running.views.values().filter(|running| !matches!(running.shared.links().role, Role::Unnamed));
@@ -442,33 +467,6 @@ impl Drop for Inner {
 }
 
 impl Inner {
-    fn prepare_dir(&self) -> Result<(), ViewsError> {
-        let temporary = self.dir.join(TEMPORARY);
-        let fail = |verb, path: &Path| {
-            let path = path.to_owned();
-            move |source| ViewsError::Io { verb, path, source }
-        };
-        if temporary.exists() {
-            std::fs::remove_dir_all(&temporary).map_err(fail("remove", &temporary))?;
-        }
-        std::fs::create_dir_all(&self.dir).map_err(fail("make", &self.dir))
-    }
-
-    /// Removes the state of views that were dropped while this process was not running.
-    fn remove_orphaned_state(&self) -> Result<(), ViewsError> {
-        let fail = |source| ViewsError::Io { verb: "list", path: self.dir.clone(), source };
-        let running = self.running.lock();
-        for entry in std::fs::read_dir(&self.dir).map_err(fail)? {
-            let path = entry.map_err(fail)?.path();
-            if path.is_dir() && !path.ends_with(TEMPORARY) && !running.views.values().any(|running| running.dir == path)
-            {
-                tracing::info!(dir = %path.display(), "removing the state of a view that is no longer defined");
-                remove_dir(&path);
-            }
-        }
-        Ok(())
-    }
-
     fn suspension(&self, id: u64) -> Option<String> {
         if !self.options.runs_views {
             return Some(
@@ -483,11 +481,12 @@ impl Inner {
     }
 
     /// A view that is not run. Its state stays on disk.
-    fn stalled(&self, name: &str, dir: PathBuf, reason: String) -> Running {
+    fn stalled(&self, definition: &CatalogItem, dir: PathBuf, reason: String) -> Running {
+        let name = &definition.name;
         tracing::error!(view = %name, %reason, "view stalled");
         let view = ViewDefinition {
             name: name.to_owned(),
-            select: String::new(),
+            is_table: definition.is_stored_table(),
             retain: self.options.retain,
             ..Default::default()
         };
@@ -501,6 +500,7 @@ impl Inner {
             name: Mutex::new(view.name.clone()),
             schema,
             key,
+            is_table: view.is_table,
             topic: view.topic.as_ref().map(|(topic, _)| topic.clone()),
             kept: parking_lot::RwLock::new(None),
             rejected: Mutex::new(RejectedRecords::new(self.options.rejected_max)),
@@ -509,6 +509,7 @@ impl Inner {
             lsn: watch::Sender::new(Lsn(0)),
             stop: watch::Sender::new(Stop::Not),
             interest: self.wake_ups.register(),
+            stops: Mutex::default(),
             wants_checkpoint: false.into(),
             copies: 0.into(),
             links: Mutex::default(),
@@ -572,14 +573,5 @@ impl Inner {
             *shared.kept.write() = None;
             remove_dir(&dir);
         })
-    }
-}
-
-fn remove_dir(dir: &Path) {
-    match std::fs::remove_dir_all(dir) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            tracing::warn!(dir = %dir.display(), %error, "cannot remove the state of a dropped view; retrying at the next start");
-        }
-        _ => {}
     }
 }

@@ -4,9 +4,8 @@
 //! follows the records of its key in each partition that could otherwise determine the row.
 
 use daybook_record::partition_of_key;
+use daybook_relation::KeyVersion;
 use daybook_types::{PartitionIndex, TimestampMs};
-
-use crate::key_index::Place;
 
 /// Where and with which timestamp a transaction writes the records of one key.
 #[derive(Clone, Debug)]
@@ -18,9 +17,9 @@ pub struct Destination {
 
 impl Destination {
     /// For a key whose last records are `current`, which determines its row, and `superseded`.
-    pub(crate) fn after(current: &Place, superseded: &[Place], now: TimestampMs) -> Self {
+    pub(crate) fn after(current: &KeyVersion, superseded: &[KeyVersion], now: TimestampMs) -> Self {
         // An earlier tombstone loses anyway, and the key can leave that partition.
-        let others = superseded.iter().filter(|place| place.has_value || place.time > now);
+        let others = superseded.iter().filter(|place| place.record.is_some() || place.time > now);
         let partitions: Box<[_]> = others.chain([current]).map(|place| place.partition).collect();
 
         // A reader of several partitions must prefer the first copy that it gets to all the old records.

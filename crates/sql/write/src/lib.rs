@@ -1,7 +1,7 @@
 //! Turns the rows that SQL statements write into records, and commits them (decisions 85 and 86).
 //!
 //! A [`Table`] converts values and encodes rows. [`Writes`] keeps the records of one transaction outside the log, finds
-//! rows through the [`KeyIndexes`], and commits. This crate plans no queries and checks no rights.
+//! rows among the [`StoredKeys`], and commits. This crate plans no queries and checks no rights.
 
 mod assign;
 mod buffer;
@@ -9,10 +9,10 @@ mod commit;
 mod destination;
 mod error;
 mod input;
-mod key_index;
 mod key_map;
 mod reads;
 mod staging;
+mod stored_keys;
 mod table;
 mod temporary;
 mod writes;
@@ -21,12 +21,12 @@ pub use assign::{assign, assigned_text, type_name};
 pub use commit::Commit;
 pub use destination::Destination;
 pub use error::{CommitError, RowError};
-pub use key_index::KeyIndexes;
 pub use key_map::{KeyHash, KeySet};
 pub use reads::Reads;
+pub use stored_keys::{StoredKeys, TABLE_IS_BEHIND, keys_of_rows};
 pub use table::{Encoded, Table};
 pub use temporary::{TemporaryRows, TemporarySavepoint};
-pub use writes::{Found, ROW_BYTES_MAX, Savepoint, Writes};
+pub use writes::{FindStored, Found, ROW_BYTES_MAX, Savepoint, Writes};
 
 /// Runs work that blocks or computes for long, in the account of the current statement. It starts at once.
 pub fn in_background<T: Send + 'static>(

@@ -330,6 +330,11 @@ impl Table {
 }
 
 impl Encoded {
+    /// The keys of the records.
+    pub fn keys(&self) -> Vec<Bytes> {
+        self.keys.ranges.iter().map(|range| self.keys.bytes.slice(range.clone())).collect()
+    }
+
     pub(crate) fn key(&self, row: usize) -> Option<&[u8]> {
         self.keys.get(row)
     }

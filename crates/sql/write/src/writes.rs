@@ -5,11 +5,12 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;
 use daybook_catalog::Topic;
 use daybook_record::{BatchBuilder, Compression, Record, partition_of_key};
 use daybook_relation::{RelationError, UNCOMMITTED_OFFSET, Uncommitted};
-use daybook_shards::Cut;
+
 use daybook_text::{SqlError, sqlstate};
 use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
 use parking_lot::Mutex;
@@ -17,7 +18,7 @@ use parking_lot::Mutex;
 use crate::buffer::Buffer;
 use crate::error::{RowError, conflict, internal};
 use crate::key_map::KeyMap;
-use crate::{Destination, Encoded, KeyHash, KeyIndexes, Reads, Table};
+use crate::{Destination, Encoded, KeyHash, KeySet, Reads, StoredKeys, Table};
 
 /// A lookup by key reads a whole batch.
 pub(crate) const BATCH_BYTES: usize = 64 * 1024;
@@ -70,6 +71,9 @@ pub struct Savepoint {
     bytes: usize,
 }
 
+/// Looks up keys in a topic, at the snapshot of the transaction.
+pub type FindStored<'a> = &'a dyn Fn(TopicId, &[Bytes]) -> Result<StoredKeys, SqlError>;
+
 /// The rows that some keys have.
 #[derive(Debug)]
 pub struct Found {
@@ -77,6 +81,8 @@ pub struct Found {
     pub exists: Vec<bool>,
     /// In the order of the keys.
     pub rows: RecordBatch,
+    /// Whether a key without a row can have had one at the snapshot. Writing such a key is a conflict at the commit.
+    pub may_lack_rows: bool,
     records: Vec<Record>,
 }
 
@@ -170,45 +176,39 @@ impl Writes {
     pub fn destinations(
         &self,
         table: &Table,
-        indexes: &KeyIndexes,
-        snapshot: &Cut,
-        keys: &[KeyHash],
+        stored: FindStored<'_>,
+        keys: &[Bytes],
         now: TimestampMs,
     ) -> Result<Vec<Option<Destination>>, SqlError> {
-        match self.stored_topic(table)? {
-            Some(topic) => indexes.destinations(table, topic, snapshot, keys, now),
-            None => Ok(Vec::new()),
-        }
+        let Some(topic) = self.stored_topic(table)? else { return Ok(Vec::new()) };
+
+        let StoredKeys { versions, .. } = stored(topic, keys)?;
+        let last = versions.iter().map(|versions| versions.split_last());
+        Ok(last.map(|last| last.map(|(current, superseded)| Destination::after(current, superseded, now))).collect())
     }
 
-    /// Looks up keys at `snapshot`, with the changes of this transaction. Blocks.
-    pub fn find(
-        &self,
-        table: &Table,
-        indexes: &KeyIndexes,
-        snapshot: &Cut,
-        keys: &[KeyHash],
-    ) -> Result<Found, SqlError> {
+    /// Looks up keys, with the changes of this transaction. Blocks.
+    pub fn find(&self, table: &Table, stored: FindStored<'_>, keys: &[Bytes]) -> Result<Found, SqlError> {
         let writes = self.of_topic(&table.definition.topic);
         let (mut by_batch, mut others) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
         for (number, key) in keys.iter().enumerate() {
-            match writes.and_then(|writes| Some((writes, writes.keys.get(key)?))) {
+            match writes.and_then(|writes| Some((writes, writes.keys.get(&KeyHash::of(key))?))) {
                 Some((writes, (batch, record))) => {
                     let range = &writes.batches[*batch as usize].1;
                     by_batch.entry((range.start, range.end)).or_default().push((number, *record as usize));
                 }
-                None => others.push((number, *key)),
+                None => others.push((number, key.clone())),
             }
         }
 
-        let mut found = match self.stored_topic(table)? {
-            Some(topic) => indexes.records(table, topic, snapshot, &others)?,
-            None => Vec::new(),
-        };
+        let (numbers, others): (Vec<usize>, Vec<Bytes>) = others.into_iter().unzip();
+        let stored = self.stored_topic(table)?.map(|topic| stored(topic, &others)).transpose()?.unwrap_or_default();
+        let records = stored.versions.into_iter().map(|mut versions| versions.pop()?.record);
+        let mut found = Vec::from_iter(numbers.into_iter().zip(records).filter_map(|(at, record)| Some((at, record?))));
         for ((start, end), wanted) in by_batch {
             let records = self.buffer.lock().records(&(start..end))?;
             for (number, at) in wanted {
-                let copy = |bytes: &Option<bytes::Bytes>| bytes.as_deref().map(bytes::Bytes::copy_from_slice);
+                let copy = |bytes: &Option<Bytes>| bytes.as_deref().map(Bytes::copy_from_slice);
                 found.push((
                     number,
                     Record { key: copy(&records[at].key), value: copy(&records[at].value), ..records[at].clone() },
@@ -217,7 +217,12 @@ impl Writes {
         }
 
         found.sort_unstable_by_key(|(number, _)| *number);
-        Found::decode(table, keys.len(), found)
+        Ok(Found { may_lack_rows: stored.may_lack_rows, ..Found::decode(table, keys.len(), found)? })
+    }
+
+    /// The keys that the transaction has written to `topic`.
+    pub fn written_keys(&self, topic: &str) -> KeySet {
+        self.of_topic(topic).into_iter().flat_map(|writes| writes.keys.keys().copied()).collect()
     }
 
     /// What a scan of `topic` must add to the log. Later writes do not change it.
@@ -342,12 +347,13 @@ impl Found {
         let numbered = |(number, record)| Record { offset: Offset(UNCOMMITTED_OFFSET.0 + number as i64), ..record };
         let (records, mut exists): (Vec<_>, _) = (found.into_iter().map(numbered).collect(), vec![false; keys]);
         if records.is_empty() {
-            return Ok(Self { exists, rows: RecordBatch::new_empty(Arc::clone(table.relation.schema())), records });
+            let rows = RecordBatch::new_empty(Arc::clone(table.relation.schema()));
+            return Ok(Self { exists, rows, may_lack_rows: false, records });
         }
 
         let decoded = table.decode(&records)?;
         decoded.offsets.iter().for_each(|offset| exists[(offset.0 - UNCOMMITTED_OFFSET.0) as usize] = true);
-        Ok(Self { exists, rows: decoded.rows, records })
+        Ok(Self { exists, rows: decoded.rows, may_lack_rows: false, records })
     }
 }
 

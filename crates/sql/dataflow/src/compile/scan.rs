@@ -10,10 +10,10 @@ use datafusion::physical_expr::expressions::Column;
 
 use super::{Compiler, Node, NodeOperator, codec};
 use crate::lineage::{Digest, Lineage};
-use crate::operator::source::{KeyedRows, SourceKind, SourceOperator};
+use crate::operator::source::{SourceKind, SourceOperator};
 use crate::state::{Deletions, Sorted};
 use crate::time::ColumnWatermark;
-use crate::{CompileError, Source};
+use crate::{CompileError, LastRows, Source};
 
 /// A table that is scanned.
 struct ScannedTable {
@@ -57,7 +57,7 @@ impl Compiler<'_> {
 
         let kind = if source.keyed {
             let deletions = Deletions(Sorted::new(self.cache("deletions")?));
-            let rows = Box::new(KeyedRows { last: self.cache("rows")?, deletions });
+            let rows = Box::new(LastRows::new(self.cache("rows")?, deletions));
             self.stateful.push((self.table_number(), lineage.stored(&schema)));
             SourceKind::Keyed { codec: codec(&schema)?, rows }
         } else {

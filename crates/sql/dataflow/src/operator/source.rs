@@ -6,9 +6,9 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Operator, StepContext};
 use crate::batch::take_rows;
-use crate::codec::{RowCodec, batch_of};
-use crate::state::{Cache, Deletions, LastRow, RowVersion, State};
-use crate::{DataflowError, Input, KeyedChange, Origin, SourceId, ZBatch};
+use crate::codec::{Encoded, RowCodec, batch_of};
+use crate::state::State;
+use crate::{DataflowError, Input, KeyedChange, LastRows, Origin, RowChanges, SourceId, ZBatch};
 
 /// An input: the only kind of operator that does not read from other operators.
 pub(crate) struct SourceOperator {
@@ -29,13 +29,8 @@ pub(crate) enum SourceKind {
     /// A table with the last row of each key. The row is stored so that it can be retracted when replaced.
     Keyed {
         codec: RowCodec,
-        rows: Box<KeyedRows>,
+        rows: Box<LastRows>,
     },
-}
-
-pub(crate) struct KeyedRows {
-    pub last: Cache<LastRow>,
-    pub deletions: Deletions,
 }
 
 impl SourceOperator {
@@ -62,7 +57,7 @@ impl SourceOperator {
     pub fn confirm_outranked(&mut self) -> Result<(), DataflowError> {
         let SourceKind::Keyed { rows, .. } = &mut self.kind else { return Ok(()) };
         for change in std::mem::take(&mut self.outranked) {
-            if change.is_copy || rows.last.get(&change.key)?.is_some_and(|last| last.is_outranked(change.partition)) {
+            if change.is_copy || rows.is_outranked(&change)? {
                 self.outranked.push(change);
             }
         }
@@ -80,69 +75,22 @@ fn replace(
     keys: &[KeyedChange],
     columns: &[usize],
     codec: &RowCodec,
-    KeyedRows { last, deletions }: &mut KeyedRows,
+    last: &mut LastRows,
     outranked: &mut Vec<KeyedChange>,
     origins: &mut Vec<Origin>,
 ) -> Result<ZBatch, DataflowError> {
     let encoded = codec.encode(rows.columns())?;
-    let mut gone: Vec<Box<[u8]>> = Vec::new();
-    let mut come: Vec<u32> = Vec::with_capacity(keys.len());
-    // New rows that are not in `rows`: they keep some previous columns, or come from another partition.
-    let mut stored: Vec<Box<[u8]>> = Vec::new();
-    let [mut of_gone, mut of_come, mut of_stored] = [const { Vec::new() }; 3];
-
-    let mut apply = |change: &KeyedChange, key: &[u8], last: &mut LastRow| -> Result<(), DataflowError> {
-        let KeyedChange { partition, offset, time_ms, .. } = *change;
-        let previous = last.in_partition(partition);
-        if previous.is_some_and(|previous| offset < previous.offset) {
-            return Ok(());
-        }
-        let row = match (change.row, previous.and_then(|previous| previous.row.as_deref())) {
-            (Some(index), Some(before)) if !change.kept.is_empty() => {
-                Some(merge(rows, index, before, |column| change.kept.contains(&columns[column]), codec)?)
-            }
-            (index, _) => index.map(|index| encoded.row(index).into()),
-        };
-        if row.is_none() {
-            deletions.push(change, key)?;
-        }
-
-        let before = last.set(RowVersion { partition, offset, time_ms, row });
-        if !change.clears && last.is_outranked(partition) {
-            outranked.push(change.clone());
-        }
-        if before.as_deref() != last.row() {
-            gone.extend(before);
-            match (last.row(), change.row) {
-                (Some(row), Some(index)) if row == encoded.row(index) => come.push(index as u32),
-                (row, _) => stored.extend(row.map(Box::from)),
-            }
-
-            let origin = Origin::Key { hash: xxh3_64(key), partition, offset, time_ms };
-            of_gone.resize(gone.len(), origin);
-            of_come.resize(come.len(), origin);
-            of_stored.resize(stored.len(), origin);
-        }
-        Ok(())
-    };
+    let mut changes = EncodedChanges { rows, encoded, columns, codec, output: Output::default() };
     for change in keys {
         if change.clears {
             // This is rare, so a full scan is acceptable.
-            let cleared = last
-                .all()?
-                .filter(|(key, last)| key.starts_with(&change.key) && last.in_partition(change.partition).is_some());
-            for key in cleared.map(|(key, _)| key.to_vec()).collect::<Vec<_>>() {
-                last.update(&key, |last| apply(change, &key, last))??;
-            }
-        } else if change.is_copy {
-            if let Some(key) = key_of_copy(change, last)? {
-                last.update(&key, |last| apply(change, &key, last))??;
-            }
-        } else {
-            last.update(&change.key, |last| apply(change, &change.key, last))??;
+            last.keys().try_for_each(|key| last.clear(change, &key?, &mut changes))?;
+        } else if last.apply(change, &mut changes)? {
+            outranked.push(change.clone());
         }
     }
 
+    let Output { gone, come, stored, origins: [of_gone, of_come, of_stored] } = changes.output;
     origins.extend([of_gone, of_come, of_stored].into_iter().flatten());
     let come = ZBatch::inserts(take_rows(rows, come)?);
     if gone.is_empty() && stored.is_empty() {
@@ -156,20 +104,50 @@ fn replace(
     Ok(ZBatch::concat(&schema, vec![decoded(gone, -1)?, come, decoded(stored, 1)?])?)
 }
 
-/// Equal rows are stored under their key followed by the numbers 1 to n. Returns the key of the row to add or to remove,
-/// or `None` if there is none to remove. Finds n with O(log n) lookups.
-fn key_of_copy(change: &KeyedChange, last: &mut Cache<LastRow>) -> Result<Option<Vec<u8>>, DataflowError> {
-    let key = |number: u64| [&change.key[..], &number.to_be_bytes()].concat();
-    let mut exists = |number: u64| last.get(&key(number)).map(|last| last.and_then(LastRow::row).is_some());
-    let (mut present, mut absent) = (0_u64, 1_u64);
-    while exists(absent)? {
-        (present, absent) = (absent, absent * 2);
+/// The changes of one input, whose rows are stored as their encoded columns.
+struct EncodedChanges<'a> {
+    rows: &'a RecordBatch,
+    encoded: Encoded,
+    columns: &'a [usize],
+    codec: &'a RowCodec,
+    output: Output,
+}
+
+#[derive(Default)]
+struct Output {
+    gone: Vec<Box<[u8]>>,
+    /// The indexes of the new rows in the input.
+    come: Vec<u32>,
+    /// New rows that are not in the input: they keep some previous columns, or come from another partition.
+    stored: Vec<Box<[u8]>>,
+    /// For each of these three lists.
+    origins: [Vec<Origin>; 3],
+}
+
+impl RowChanges for EncodedChanges<'_> {
+    fn row(&mut self, change: &KeyedChange, index: usize, previous: Option<&[u8]>) -> Result<Box<[u8]>, DataflowError> {
+        match previous.filter(|_| !change.kept.is_empty()) {
+            Some(before) => {
+                merge(self.rows, index, before, |column| change.kept.contains(&self.columns[column]), self.codec)
+            }
+            None => Ok(self.encoded.row(index).into()),
+        }
     }
-    while absent - present > 1 {
-        let middle = present.midpoint(absent);
-        if exists(middle)? { present = middle } else { absent = middle }
+
+    fn replaced(&mut self, change: &KeyedChange, key: &[u8], before: Option<Box<[u8]>>, after: Option<&[u8]>) {
+        let Output { gone, come, stored, origins } = &mut self.output;
+        gone.extend(before);
+        match (after, change.row) {
+            (Some(row), Some(index)) if row == self.encoded.row(index) => come.push(index as u32),
+            (row, _) => stored.extend(row.map(Box::from)),
+        }
+
+        let KeyedChange { partition, offset, time_ms, .. } = *change;
+        let origin = Origin::Key { hash: xxh3_64(key), partition, offset, time_ms };
+        for (origins, count) in origins.iter_mut().zip([gone.len(), come.len(), stored.len()]) {
+            origins.resize(count, origin);
+        }
     }
-    Ok(if change.row.is_some() { Some(key(absent)) } else { (present > 0).then(|| key(present)) })
 }
 
 /// Builds a row that keeps some columns of its previous version.
@@ -194,14 +172,14 @@ impl Operator for SourceOperator {
     fn states(&self) -> Vec<&dyn State> {
         match &self.kind {
             SourceKind::Changes => Vec::new(),
-            SourceKind::Keyed { rows, .. } => vec![&rows.last, &rows.deletions.0],
+            SourceKind::Keyed { rows, .. } => rows.states(),
         }
     }
 
     fn states_mut(&mut self) -> Vec<&mut dyn State> {
         match &mut self.kind {
             SourceKind::Changes => Vec::new(),
-            SourceKind::Keyed { rows, .. } => vec![&mut rows.last, &mut rows.deletions.0],
+            SourceKind::Keyed { rows, .. } => rows.states_mut(),
         }
     }
 }

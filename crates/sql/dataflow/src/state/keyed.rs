@@ -14,7 +14,8 @@ pub(crate) struct LastRow {
 }
 
 /// The last change of a key in one partition. A deletion is kept, because an earlier change may become visible later.
-pub(crate) struct RowVersion {
+#[derive(Clone, Debug)]
+pub struct RowVersion {
     pub partition: i32,
     pub offset: i64,
     pub time_ms: i64,
@@ -33,6 +34,11 @@ impl LastRow {
     /// Whether the row comes from another partition and differs from the version of this one.
     pub fn is_outranked(&self, partition: i32) -> bool {
         self.superseded.iter().any(|version| version.partition == partition && version.row.as_deref() != self.row())
+    }
+
+    /// The number of partitions whose row loses against the current version.
+    pub fn superseded_rows(&self) -> i64 {
+        self.superseded.iter().filter(|version| version.row.is_some()).count() as i64
     }
 
     /// Replaces the version of a partition. Returns what [`Self::row`] was before.
@@ -65,7 +71,7 @@ impl LastRow {
     }
 
     /// In ascending rank.
-    fn versions(&self) -> impl Iterator<Item = &RowVersion> {
+    pub fn versions(&self) -> impl Iterator<Item = &RowVersion> {
         self.superseded.iter().chain(&self.current)
     }
 }

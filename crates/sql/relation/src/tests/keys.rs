@@ -1,15 +1,27 @@
 //! Keyed envelopes.
 
 use bytes::Bytes;
-use datafusion::arrow::compute::concat_batches;
+use daybook_record::{DecodedRecords, Record};
 use daybook_types::Offset;
 use proptest::prelude::*;
 
 use super::decoding::{decoder, partition, reasons, record, rows};
-use crate::Change;
 use crate::decode::Decoded;
-use crate::rejected_rows::RejectedRows;
-use crate::upsert::LastRows;
+use crate::{Change, LastRecords, TableDefinition};
+
+fn last_records(sql: &str) -> LastRecords {
+    let (table, log) = (TableDefinition::parse(sql).unwrap(), super::log::Log::new(&[]));
+    LastRecords::open(&table, partition(0).topic, &log.shard, None).unwrap()
+}
+
+fn apply(last: &mut LastRecords, records: &[Record]) {
+    last.apply(DecodedRecords { records: records.to_vec(), ..DecodedRecords::default() }, partition(0).index).unwrap();
+}
+
+fn rows_left(last: LastRecords) -> Vec<String> {
+    let decoded = |rows| Decoded { rows, offsets: vec![], changes: None, rejected: vec![] };
+    last.into_rows(None).flat_map(|batch| rows(&decoded(batch.unwrap()))).collect()
+}
 
 /// Offset, key, row of each change.
 fn changes(decoded: &Decoded) -> Vec<(i64, String, Option<usize>)> {
@@ -41,9 +53,7 @@ fn upserts_put_and_delete() {
 
 #[test]
 fn columns_omitted_from_an_update_are_unchanged() {
-    let mut decoder = decoder(
-        "CREATE TABLE t (id INT PRIMARY KEY, n INT, long TEXT, j JSONB, d DECIMAL(9,2), a TEXT[]) FROM TOPIC x ENVELOPE DEBEZIUM",
-    );
+    let sql = "CREATE TABLE t (id INT PRIMARY KEY, n INT, long TEXT, j JSONB, d DECIMAL(9,2), a TEXT[]) FROM TOPIC x ENVELOPE DEBEZIUM";
     let change = |offset: i64, op: &str, after: &str| {
         record(offset, Some("k"), Some(&format!(r#"{{"before": null, "after": {after}, "op": "{op}"}}"#)))
     };
@@ -60,12 +70,9 @@ fn columns_omitted_from_an_update_are_unchanged() {
     for (count, expected) in
         [(1, r#"1|1|a|{"b": 1}|7.25|[x]"#), (2, "1|2|a|∅|7.25|[x]"), (3, "1|3|a|[1]|7.25|[x]"), (4, "1|4|∅|∅|∅|∅")]
     {
-        let mut last = LastRows::default();
-        let mut decoded = decoder.decode(&records[..count], partition(0)).unwrap();
-        last.add(decoded.rows, decoded.changes.take().unwrap()).unwrap();
-        let left: Vec<_> = last.finish().map(Result::unwrap).collect();
-        let rows_left = concat_batches(&left[0].schema(), &left).unwrap();
-        assert_eq!(rows(&Decoded { rows: rows_left, offsets: vec![], changes: None, rejected: vec![] }), [expected]);
+        let mut last = last_records(sql);
+        records[..count].chunks(2).for_each(|records| apply(&mut last, records));
+        assert_eq!(rows_left(last), [expected]);
     }
 }
 
@@ -162,8 +169,7 @@ proptest! {
     fn the_last_row_of_each_key_is_left(
         ops in proptest::collection::vec((0..6_u8, proptest::option::weighted(0.7, 0..100_i32)), 0..60), size in 1..9_usize
     ) {
-        let mut decoder = decoder("CREATE TABLE t (n INT) FROM TOPIC x ENVELOPE UPSERT");
-        let mut last = LastRows::default();
+        let mut last = last_records("CREATE TABLE t (n INT) FROM TOPIC x ENVELOPE UPSERT");
         let mut model = std::collections::BTreeMap::new();
         for (at, chunk) in ops.chunks(size).enumerate() {
             let records: Vec<_> = chunk.iter().enumerate().map(|(index, (key, n))| {
@@ -176,18 +182,9 @@ proptest! {
                     None => model.remove(key),
                 };
             }
-            let decoded = decoder.decode(&records, partition(0)).unwrap();
-            last.add(decoded.rows, decoded.changes.unwrap()).unwrap();
-            if at % 3 == 2 {
-                last.remove_superseded().unwrap();
-            }
+            apply(&mut last, &records);
         }
-        let left: Vec<_> = last.finish().collect::<Result<_, _>>().unwrap();
-        let mut found: Vec<String> = Vec::new();
-        if let Some(first) = left.first() {
-            let all = concat_batches(&first.schema(), &left).unwrap();
-            found = rows(&Decoded { rows: all, offsets: Vec::new(), changes: None, rejected: Vec::new() });
-        }
+        let mut found = rows_left(last);
         found.sort();
         let mut expected: Vec<String> = model.values().map(i32::to_string).collect();
         expected.sort();
@@ -231,7 +228,7 @@ fn a_row_has_the_offset_and_key_of_its_record() {
 
 #[test]
 fn a_rejected_row_is_counted_until_it_is_corrected() {
-    let mut decoder = decoder("CREATE TABLE t (n NUMERIC(5,1), m INT) FROM TOPIC x ENVELOPE DEBEZIUM");
+    let mut last = last_records("CREATE TABLE t (n NUMERIC(5,1), m INT) FROM TOPIC x ENVELOPE DEBEZIUM");
     let steps = [
         (Some("a"), r#"{"op": "c", "after": {"n": "0.25", "m": 1}}"#, 1),
         (Some("a"), r#"{"op": "u", "after": {"m": "x"}}"#, 1),
@@ -244,9 +241,24 @@ fn a_rejected_row_is_counted_until_it_is_corrected() {
         (None, r#"{"op": "d"}"#, 2),
         (None, r#"{"op": "t"}"#, 0),
     ];
-    let mut rejected = RejectedRows::default();
+
     for (offset, (key, value, count)) in (0..).zip(steps) {
-        rejected.add(1, &decoder.decode(&[record(offset, key, Some(value))], partition(0)).unwrap());
-        assert_eq!(rejected.counts().rejected, count, "{value}");
+        apply(&mut last, &[record(offset, key, Some(value))]);
+        assert_eq!(last.counts().rejected, count, "{value}");
     }
+}
+
+#[test]
+fn a_primary_key_from_the_key_identifies_a_row_in_every_spelling() {
+    let mut last =
+        last_records("CREATE TABLE t (id INT PRIMARY KEY FROM KEY PATH '$.id', n INT) FROM TOPIC x ENVELOPE UPSERT");
+    let records = [
+        record(0, Some(r#"{"id":1}"#), Some(r#"{"n": 10}"#)),
+        record(1, Some(r#"{"id":2}"#), Some(r#"{"n": 20}"#)),
+        record(2, Some(r#"{ "id": 1 }"#), Some(r#"{"n": 11}"#)),
+        record(3, Some(r#"{"id": 2, "unused": true}"#), None),
+        record(4, Some("not JSON"), None),
+    ];
+    apply(&mut last, &records);
+    assert_eq!(rows_left(last), ["1|11"]);
 }

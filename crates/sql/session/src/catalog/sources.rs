@@ -11,6 +11,10 @@ use daybook_source::{CopyingRows, SourceStatus};
 use super::system_table::{Row, SystemTable, bigint, float, number, text, texts};
 use crate::engine::Shared;
 use crate::privileges::Privileges;
+use crate::table_scan::table_error;
+
+/// How often a count that waits for a table checks whether its statement was cancelled.
+const CANCEL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(50);
 
 /// Columns of `daybook.source_tables`.
 const TOPIC: usize = 3;
@@ -105,22 +109,24 @@ pub(super) fn tables(privileges: &Privileges) -> SystemTable {
 
 /// Reports for each topic the SQL table that rejects the most rows.
 fn count_rejected(shared: &Shared, rows: &mut [Row], is_cancelled: &dyn Fn() -> bool) -> Result<(), SqlError> {
-    let mut counters = shared.rejected_rows.lock();
-    let definitions = shared.definitions();
-    counters.retain(|(name, altered), _| definitions.get(name).is_some_and(|table| table.altered == *altered));
+    let (definitions, applied) = (shared.definitions(), shared.shard.applied());
     for table in definitions.of_kind(DefinitionKind::Table) {
-        let (relation, definition) = (table.relation()?, table.table()?);
-        let topic = texts(&definition.topic);
-        let Some(row) = rows.iter_mut().find(|row| relation.is_keyed() && row[TOPIC] == topic) else { continue };
-        let counter = counters.entry((table.name.clone(), table.altered)).or_default();
+        let topic = texts(&table.table()?.topic);
+        let Some(row) = rows.iter_mut().find(|row| row[TOPIC] == topic) else { continue };
+        let Some(stored) = shared.views.table(table) else { continue };
+
+        let reach = || async { tokio::time::timeout(CANCEL_INTERVAL, stored.reach(applied)).await.ok() };
+        let attempts = std::iter::repeat_with(|| tokio::runtime::Handle::current().block_on(reach()));
+        let Some(reached) = attempts.take_while(|_| !is_cancelled()).flatten().next() else { return Ok(()) };
+
         let described = |reason: String| format!("table \"{}\": {reason}", table.name);
-        match counter.count(relation, &shared.shard, is_cancelled) {
-            Ok(Some(counts)) if number(counts.rejected) > row[REJECTED_ROWS] => {
+        match reached.map(|()| stored.counts()) {
+            Ok((counts, _)) if number(counts.rejected) > row[REJECTED_ROWS] => {
                 row[REJECTED_ROWS] = number(counts.rejected);
                 row[REJECTED_REASON] = ScalarValue::Utf8(counts.first_rejected.map(|first| described(first.reason)));
             }
             Ok(_) => {}
-            Err(error) => row[REJECTED_REASON] = texts(described(error.to_string())),
+            Err(error) => row[REJECTED_REASON] = texts(table_error(&table.name, error).message),
         }
     }
     Ok(())

@@ -1,6 +1,7 @@
 //! SELECT and COPY: plans the query, chooses a position and returns rows.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use datafusion::arrow::array::RecordBatch;
@@ -34,6 +35,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// How often a query is planned again, because a view was replaced or restarted while it waited for its position.
 const REPLANS_MAX: usize = 3;
 
+/// How often a statement chooses a later position for the stored rows of a table, before it replays the topic.
+const TABLE_ATTEMPTS_MAX: usize = 5;
 /// SQLSTATE for a position that is no longer available.
 const GONE: &str = sqlstate::INVALID_PARAMETER_VALUE;
 
@@ -304,11 +307,16 @@ impl Session {
             };
             self.refuse_stopped(planned)?;
             self.at.set(cut.clone());
-            self.at.is_as_of.store(is_as_of, std::sync::atomic::Ordering::Relaxed);
+            self.at.is_as_of.store(is_as_of, Ordering::Relaxed);
+            let may_choose_again = !is_fixed && attempt < TABLE_ATTEMPTS_MAX && !planned.uses.tables.is_empty();
+            self.at.may_choose_again.store(may_choose_again, Ordering::Relaxed);
+            self.at.is_past.store(is_as_of || self.transaction.reads_history, Ordering::Relaxed);
+            self.prepare_tables(planned, cut.lsn).await;
+
             let skipped = self.settings.skips_errors().then(|| notices.clone());
             match positioned(context, skipped, planned, parameters, cut.lsn).await {
                 Err(error) if matches!(error.sqlstate, NOT_YET | PASSED) => {
-                    if is_fixed || wait_limit.is_over() {
+                    if is_fixed || wait_limit.is_over() && !may_choose_again {
                         return Err(final_error(error));
                     }
                     tokio::time::sleep(POLL_INTERVAL).await;
@@ -320,6 +328,17 @@ impl Session {
             }
         }
         unreachable!("attempts end by returning")
+    }
+
+    /// The scans wait for their tables one after another, so a later table must not skip `lsn` meanwhile.
+    async fn prepare_tables(&mut self, planned: &Planned, lsn: Lsn) {
+        if planned.uses.tables.len() > 1 {
+            planned.uses.tables.iter().for_each(|table| table.stop_at(lsn));
+        }
+        // If the lookup fails, the scan reports the reason.
+        if let Some(table) = planned.lookup.as_ref().and_then(KeyLookup::table) {
+            let _ = table.reach(lsn).await;
+        }
     }
 
     fn refuse_stopped(&self, planned: &Planned) -> Result<(), SqlError> {

@@ -177,7 +177,7 @@ fn reads_no_query(name: &str, definitions: &SqlCatalog) -> bool {
     sink.is_some_and(|sink| !super::sink::has_query(sink, definitions))
 }
 
-/// The materialized views of `definitions` that `changes` drop, by their names before the changes.
+/// The materialized views and stored tables of `definitions` that `changes` drop, by their names before the changes.
 ///
 /// Replacements are omitted, because they have no readers yet.
 fn dropped_views(definitions: &SqlCatalog, changes: &[DefinitionChange]) -> Vec<String> {

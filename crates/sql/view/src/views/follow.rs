@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use daybook_account::{Account, Owner};
 use daybook_query::SqlError;
-use daybook_relation::Relation;
+use daybook_relation::{Relation, TableDefinition};
 use daybook_shards::{DefinitionKind, Definitions};
 use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog};
 use daybook_text::sqlstate;
@@ -21,6 +21,7 @@ use crate::compiled::{Compiled, Shape};
 use crate::definition::ViewDefinition;
 use crate::dump::state_name;
 use crate::links::{Links, Role, UpstreamLink};
+use crate::names::DefinedNames;
 use crate::planner::Planner;
 use crate::runner::catching_panics;
 use crate::shared::{Shared, Stop};
@@ -72,8 +73,8 @@ impl Inner {
 
         let running = std::mem::take(&mut set.views).into_values();
         let mut by_state: BTreeMap<_, _> = running.map(|running| (state_name(&running.dir), running)).collect();
-        for view in definitions.inputs_first().iter().filter(|view| view.kind == DefinitionKind::MaterializedView) {
-            let binding = Binding::of(view);
+        for (view, binding) in stored_relations(&definitions) {
+            let view = &view;
             let known = binding.state().and_then(|state| by_state.remove(state));
             let running = match plans.remove(&view.name) {
                 Some(plan) => self.update(set, known, plan, view, &binding, &definitions),
@@ -143,8 +144,8 @@ impl Inner {
 
         let mut plans = BTreeMap::new();
         let mut by_name = BTreeMap::<String, (String, Arc<Shape>)>::new();
-        for view in definitions.inputs_first().iter().filter(|view| view.kind == DefinitionKind::MaterializedView) {
-            let binding = Binding::of(view);
+        for (view, binding) in stored_relations(definitions) {
+            let view = &view;
             let state = binding.state().unwrap_or_default();
             let shapes = binding.results().filter_map(|name| by_name.get(name).cloned()).collect();
             let basis = Basis { text: view.text.clone(), visible: binding.visible(definitions), shapes };
@@ -214,6 +215,10 @@ impl Inner {
     ) -> Running {
         let dir = self.dir.join(binding.state().unwrap_or_default());
         let is_unchanged = |known: &mut Running| match (&known.planned, &plan) {
+            (Some(old), Ok((new, _))) if old.view.is_table => {
+                old.view.retain == new.view.retain
+                    && old.table().zip(new.table()).is_some_and(|(old, new)| old.decodes_like(new))
+            }
             (Some(old), Ok((new, _))) => {
                 let renamed = ViewDefinition { name: new.view.name.clone(), ..old.view.clone() };
                 renamed == new.view && old.inputs == new.inputs && old.shape.has_same_state(&new.shape)
@@ -228,7 +233,11 @@ impl Inner {
         let start = StateStart {
             version: binding.version(definitions),
             created: binding.origin_lsn(),
-            moved_to: binding.moved_topics(definitions).into_values().collect(),
+            // A table follows the topic that has its name now.
+            moved_to: match definition.is_stored_table() {
+                true => binding.topics.named.keys().cloned().collect(),
+                false => binding.moved_topics(definitions).into_values().collect(),
+            },
             is_new: known.is_none() && binding.origin_lsn() > self.started,
             is_successor: binding.replaces.is_some(),
         };
@@ -241,7 +250,7 @@ impl Inner {
 
         let (planned, compiled) = match plan {
             Ok(plan) => plan,
-            Err(reason) => return self.stalled(&definition.name, dir, reason),
+            Err(reason) => return self.stalled(definition, dir, reason),
         };
         let shared = self.shared(&planned.view, Arc::clone(&planned.shape.schema), planned.shape.key.clone());
         shared.about.lock().report.fingerprint = planned.shape.fingerprint;
@@ -259,9 +268,21 @@ impl Inner {
         binding: &Binding,
         definitions: &Arc<SqlCatalog>,
     ) -> Result<(Planned, Compiled), SqlError> {
-        let view =
-            ViewDefinition { select: binding.select.clone(), ..ViewDefinition::of(view.view()?, self.options.retain)? };
-        let compiled = Planner::new(Arc::clone(definitions), basis.shapes.clone()).plan(binding)?;
+        let planner = Planner::new(Arc::clone(definitions), basis.shapes.clone());
+        let (view, compiled) = if view.is_stored_table() {
+            let (name, select) = (view.name.clone(), view.statement().to_owned());
+            let table = ViewDefinition {
+                name,
+                select,
+                retain: self.options.table_retain,
+                is_table: true,
+                ..Default::default()
+            };
+            (table, Compiled::of_table(view.relation()?, DefinedNames::current(planner))?)
+        } else {
+            let options = ViewDefinition::of(view.view()?, self.options.retain)?;
+            (ViewDefinition { select: binding.select.clone(), ..options }, planner.plan(binding)?)
+        };
 
         let (shape, inputs) = (Arc::new(compiled.shape()?), compiled.inputs.clone());
         let results = compiled.views.iter().map(|input| input.name.clone()).collect();
@@ -328,6 +349,24 @@ fn reduced(input: &Relation, binding: &Binding, definitions: &SqlCatalog) -> Opt
     let current = definitions.get(&binding.inputs.get(&bound.name)?.name)?;
     let current = current.table().ok().filter(|table| current.captured().is_none() && table.topic == bound.topic)?;
     Some(Arc::new(Relation::table(bound.without_values_dropped_in(current)?)))
+}
+
+/// The tables with keys, and then the materialized views, each after those that it reads.
+fn stored_relations(definitions: &SqlCatalog) -> Vec<(Arc<CatalogItem>, Binding)> {
+    let tables = definitions.all().filter(|table| table.is_stored_table());
+    let tables = tables.map(|table| (Arc::clone(table), Binding::of_table(table)));
+    let views = definitions.inputs_first().into_iter().filter(|view| view.kind == DefinitionKind::MaterializedView);
+    tables.chain(views.map(|view| (Arc::clone(&view), Binding::of(&view)))).collect()
+}
+
+impl Planned {
+    /// `None` for a view.
+    pub(super) fn table(&self) -> Option<&TableDefinition> {
+        match self.inputs.first().filter(|_| self.view.is_table).map(|input| &**input)? {
+            Relation::Table { definition, .. } => Some(definition),
+            Relation::Events { .. } => None,
+        }
+    }
 }
 
 impl Running {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use datafusion::arrow::array::{Array, ArrayRef, BooleanArray, RecordBatch, StringArray, StringBuilder};
 use datafusion::arrow::compute::{concat_batches, filter_record_batch};
 use datafusion::arrow::datatypes::SchemaRef;
@@ -13,7 +14,8 @@ use daybook_relation::RecordEncoder;
 use daybook_text::{is_temporary, sqlstate};
 use daybook_types::TimestampMs;
 use daybook_value::Zone;
-use daybook_write::{Encoded, Found, KeyHash, KeySet, RowError, assign, assigned_text};
+use daybook_view::TableHandle;
+use daybook_write::{Encoded, Found, KeySet, RowError, assign, assigned_text};
 use futures::TryStreamExt;
 
 use super::plan::{
@@ -38,6 +40,8 @@ pub(super) struct Run {
     pub count: usize,
     parameters: Vec<ScalarValue>,
     pub scope: Scope,
+    /// The stored rows of the table.
+    stored: Option<TableHandle>,
     /// The keys that must not be changed a second time.
     affected: KeySet,
     returned: Option<(SchemaRef, Vec<RecordBatch>)>,
@@ -102,7 +106,9 @@ impl Session {
         let returned = returning.map(|planned| (Arc::clone(&planned.schema), Vec::new()));
 
         let (zone, parameters) = (Zone::named(self.time_zone()), parameters.to_vec());
-        Ok(Run { plan, format, zone, count: 0, parameters, scope, affected: KeySet::new(), returned })
+        let stored =
+            self.definitions().get(&plan.table.definition.name).and_then(|table| self.shared.views.table(table));
+        Ok(Run { plan, stored, format, zone, count: 0, parameters, scope, affected: KeySet::new(), returned })
     }
 
     pub(super) async fn insert_result(&mut self, run: &mut Run, (schema, mut rows): Rows) -> Result<(), SqlError> {
@@ -212,7 +218,7 @@ impl Session {
             return self.push(run, records, &is_new).await;
         }
 
-        let found = self.find_rows(run, records.hashes.clone()).await?;
+        let found = self.find_rows(run, records.keys()).await?;
         let mut in_batch = KeySet::with_capacity(rows.num_rows());
         for (row, key) in records.hashes.iter().enumerate() {
             let is_repeated = !in_batch.insert(*key);
@@ -290,14 +296,14 @@ impl Session {
     ) -> Result<(), RowError> {
         let table = &run.plan.table;
         self.check_rows(table, rows).await?;
-        let old = self.find_rows(run, old_keys.hashes.clone()).await?.into_all_records()?;
+        let old = self.find_rows(run, old_keys.keys()).await?.into_all_records()?;
         let assigned = Vec::from_iter(changes.assignments.iter().map(|(at, _)| *at));
         let records = table.patch(&old, rows, &assigned, &run.format)?;
 
         let is_moved: Vec<_> = old_keys.hashes.iter().zip(&records.hashes).map(|(old, new)| old != new).collect();
         if is_moved.contains(&true) {
             self.push(run, old_keys, &is_moved).await?;
-            let (found, mut seen) = (self.find_rows(run, records.hashes.clone()).await?, KeySet::new());
+            let (found, mut seen) = (self.find_rows(run, records.keys()).await?, KeySet::new());
             let is_taken = |row: &usize| is_moved[*row] && (found.exists[*row] || !seen.insert(records.hashes[*row]));
             if let Some(row) = (0..rows.num_rows()).find(is_taken) {
                 return Err(table.duplicate_key(rows, row));
@@ -316,7 +322,8 @@ impl Session {
         if run.plan.table.definition.is_keyed() {
             let snapshot = self.snapshot().await?;
             if !rows.is_empty() && !self.replaces_in_one_partition(run) {
-                let keys = rows.iter().map(|row| records.hashes[*row]).collect();
+                let all = records.keys();
+                let keys = rows.iter().map(|row| all[*row].clone()).collect();
                 destinations = self.table_lookup(run).destinations(snapshot, keys, time).await?;
             }
         }
@@ -327,7 +334,7 @@ impl Session {
         self.change_writes(&table.definition, |writes| writes.push(table, records, &rows, destinations, time))?
     }
 
-    /// Such a load needs no index of the keys, because the offsets alone make its records win.
+    /// Such a load needs no lookup of the keys, because the offsets alone make its records win.
     fn replaces_in_one_partition(&self, run: &Run) -> bool {
         matches!(run.plan.conflict, ConflictAction::Replace)
             && self
@@ -348,13 +355,13 @@ impl Session {
         Ok(())
     }
 
-    async fn find_rows(&mut self, run: &Run, keys: Vec<KeyHash>) -> Result<Found, SqlError> {
+    async fn find_rows(&mut self, run: &Run, keys: Vec<Bytes>) -> Result<Found, SqlError> {
         let snapshot = self.snapshot().await?;
         self.table_lookup(run).find(snapshot, keys).await
     }
 
     fn table_lookup(&self, run: &Run) -> TableLookup {
-        TableLookup { table: Arc::clone(&run.plan.table), shared: Arc::clone(&self.shared), at: Arc::clone(&self.at) }
+        TableLookup::new(Arc::clone(&run.plan.table), run.stored.clone(), &self.shared, &self.at)
     }
 
     pub(super) async fn query_part(&mut self, query: &Query, parameters: &[ScalarValue]) -> Result<Rows, SqlError> {

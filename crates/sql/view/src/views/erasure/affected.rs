@@ -1,6 +1,7 @@
 //! Finds the views whose state can contain erased records.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use daybook_catalog::Catalog;
@@ -20,6 +21,8 @@ pub(super) struct Survey {
     pub definitions: Arc<SqlCatalog>,
     pub catalog: Arc<Catalog>,
     pub views: BTreeMap<String, SurveyedView>,
+    /// The tables with keys, each with its directory. They apply erasures by themselves.
+    pub tables: Vec<(Arc<CatalogItem>, Arc<Shared>, PathBuf)>,
 }
 
 pub(super) struct SurveyedView {
@@ -66,13 +69,18 @@ impl Views {
         let set = self.inner.running.lock();
         let definitions = set.definitions.clone().filter(|_| !set.is_closed)?;
         let running = Vec::from_iter(definitions.inputs_first().into_iter().filter_map(|definition| {
-            let running = set.views.get(&definition.name)?;
+            let running = set.views.get(&definition.name).filter(|running| !running.shared.is_table)?;
             let inputs = running.planned.as_ref().map(|planned| planned.inputs.clone());
             Some((definition, Arc::clone(&running.shared), inputs))
         }));
+        let tables = set.views.iter().filter(|(_, running)| running.shared.is_table).filter_map(|(name, running)| {
+            Some((Arc::clone(definitions.get(name)?), Arc::clone(&running.shared), running.dir.clone()))
+        });
+        let tables = tables.collect();
         drop(set);
 
-        let mut survey = Survey { erasures, definitions, catalog: self.shard().catalog(), views: BTreeMap::new() };
+        let mut survey =
+            Survey { erasures, definitions, catalog: self.shard().catalog(), views: BTreeMap::new(), tables };
         for (definition, shared, inputs) in running {
             // The state can also have records of a topic that was deleted.
             let mut topics = BTreeSet::from_iter(shared.about.lock().names.keys().copied());

@@ -90,6 +90,12 @@ impl Views {
             }
         }
 
+        for table in survey.definitions.tables().filter(|table| table.is_keyed()) {
+            if survey.catalog.topic(&table.topic).is_some_and(|topic| erased.contains(&topic.id)) {
+                plan.steps.push((format!("rows of table {}", table.name), "are written again".to_owned()));
+            }
+        }
+
         plan.unreached.extend(self.unreached(&survey, &erased, &rewritten));
         for name in rebuilt.into_iter().filter(|name| !request.rebuild.contains(name)) {
             plan.refusals.extend(self.loss(&survey, &survey.views[name], &rewritten)?.map(|cause| {

@@ -1,0 +1,200 @@
+//! The last row of each key. This is the only implementation of the order of changes: by offset within a partition, and
+//! by timestamp between partitions (decision 23).
+//!
+//! A row is any sequence of bytes. A table stores the records of the row there, and a view its encoded columns.
+
+use daybook_kv::{Tables, TablesBatch};
+
+use crate::state::{Cache, Deletions, LastRow, RowVersion, Size, Sorted, State};
+use crate::{DataflowError, KeyedChange};
+
+/// The names of its tables, unless it belongs to a dataflow.
+const ROWS: &str = "last records";
+const DELETIONS: &str = "last deletions";
+
+/// A cache over stored state, or state in memory only.
+pub struct LastRows {
+    last: Cache<LastRow>,
+    deletions: Deletions,
+    /// How the number of rows that lose against another partition has changed since it was last taken.
+    superseded: i64,
+}
+
+/// Makes the rows of changes, and receives their effects.
+pub trait RowChanges {
+    /// The row that `change` sets. `index` is its field `row`, and `previous` is the row of its key in its partition.
+    fn row(&mut self, change: &KeyedChange, index: usize, previous: Option<&[u8]>) -> Result<Box<[u8]>, DataflowError>;
+
+    /// `change` has replaced the row of `key`. The two rows differ.
+    fn replaced(&mut self, change: &KeyedChange, key: &[u8], before: Option<Box<[u8]>>, after: Option<&[u8]>);
+}
+
+/// The keys at one moment, including those whose deletion is remembered.
+pub type Keys = Box<dyn Iterator<Item = Result<Box<[u8]>, DataflowError>> + Send>;
+
+impl LastRows {
+    /// `is_empty`: nothing was committed to `tables` yet.
+    pub fn open(tables: Option<&Tables>, is_empty: bool) -> Result<Self, DataflowError> {
+        let table = |name| tables.map(|tables| tables.table(name)).transpose().map_err(DataflowError::State);
+        let deletions = Deletions(Sorted::new(Cache::new(table(DELETIONS)?, is_empty)));
+        Ok(Self::new(Cache::new(table(ROWS)?, is_empty), deletions))
+    }
+
+    pub(crate) fn new(last: Cache<LastRow>, deletions: Deletions) -> Self {
+        Self { last, deletions, superseded: 0 }
+    }
+
+    /// Applies a change of one key. Returns whether another partition determines the row, and has other bytes.
+    pub fn apply(&mut self, change: &KeyedChange, rows: &mut dyn RowChanges) -> Result<bool, DataflowError> {
+        assert!(!change.clears, "a truncation is applied key by key");
+        if !change.is_copy {
+            return self.set(change, &change.key, rows);
+        }
+
+        match self.key_of_copy(change)? {
+            Some(key) => self.set(change, &key, rows),
+            None => Ok(false),
+        }
+    }
+
+    /// Applies a truncation to one of [`Self::keys`].
+    pub fn clear(&mut self, change: &KeyedChange, key: &[u8], rows: &mut dyn RowChanges) -> Result<(), DataflowError> {
+        let is_in_partition = |last: &LastRow| last.in_partition(change.partition).is_some();
+        if key.starts_with(&change.key) && self.last.get(key)?.is_some_and(is_in_partition) {
+            self.set(change, key, rows)?;
+        }
+        Ok(())
+    }
+
+    /// Gives `key` a version that [`Self::versions`] has returned, unless its partition has a later one.
+    pub fn restore(&mut self, key: &[u8], version: RowVersion) -> Result<(), DataflowError> {
+        let RowVersion { partition, offset, time_ms, row } = version;
+        let change = KeyedChange {
+            key: key.to_vec().into(),
+            row: row.as_ref().map(|_| 0),
+            partition,
+            offset,
+            time_ms,
+            kept: Vec::new(),
+            clears: false,
+            is_copy: false,
+        };
+        self.set(&change, key, &mut GivenRow(row.unwrap_or_default())).map(drop)
+    }
+
+    /// The last change of `key` in each partition. The last of them determines the row.
+    pub fn versions(&self, key: &[u8]) -> Result<Vec<RowVersion>, DataflowError> {
+        Ok(self.last.peek(key, |last| last.versions().cloned().collect())?)
+    }
+
+    pub fn keys(&self) -> Keys {
+        Box::new(self.last.keys().map(|key| key.map_err(DataflowError::from)))
+    }
+
+    /// Forgets the oldest deleted keys of a partition, while `is_final` accepts their offset and timestamp. Any later
+    /// change of such a key is applied.
+    pub fn forget_deletions(
+        &mut self,
+        partition: i32,
+        is_final: &dyn Fn(i64, i64) -> bool,
+    ) -> Result<(), DataflowError> {
+        Ok(self.deletions.forget(&mut self.last, partition, is_final)?)
+    }
+
+    /// How the number of rows that lose against another partition has changed since the last call.
+    pub fn take_superseded(&mut self) -> i64 {
+        std::mem::take(&mut self.superseded)
+    }
+
+    /// The approximate size in memory.
+    pub fn bytes(&self) -> usize {
+        self.size().bytes
+    }
+
+    /// The part of [`Self::bytes`] that is not committed.
+    pub fn dirty_bytes(&self) -> usize {
+        self.size().dirty_bytes
+    }
+
+    /// Frees about half of the memory, as far as it is committed.
+    pub fn evict(&mut self) {
+        self.states_mut().into_iter().for_each(State::shrink);
+    }
+
+    /// The caller must commit `batch` before the next change, or drop this value.
+    pub fn commit_into(&mut self, batch: &mut TablesBatch) -> Result<(), DataflowError> {
+        Ok(self.states_mut().into_iter().try_for_each(|state| state.commit_into(batch))?)
+    }
+
+    pub(crate) fn is_outranked(&mut self, change: &KeyedChange) -> Result<bool, DataflowError> {
+        Ok(self.last.get(&change.key)?.is_some_and(|last| last.is_outranked(change.partition)))
+    }
+
+    pub(crate) fn states(&self) -> Vec<&dyn State> {
+        vec![&self.last, &self.deletions.0]
+    }
+
+    pub(crate) fn states_mut(&mut self) -> Vec<&mut dyn State> {
+        vec![&mut self.last, &mut self.deletions.0]
+    }
+
+    fn size(&self) -> Size {
+        let mut size = self.last.size();
+        size.add(self.deletions.0.size());
+        size
+    }
+
+    fn set(&mut self, change: &KeyedChange, key: &[u8], rows: &mut dyn RowChanges) -> Result<bool, DataflowError> {
+        let KeyedChange { partition, offset, time_ms, .. } = *change;
+        let Self { last, deletions, superseded } = self;
+
+        last.update(key, |last| -> Result<bool, DataflowError> {
+            let previous = last.in_partition(partition);
+            if previous.is_some_and(|previous| offset < previous.offset) {
+                return Ok(false);
+            }
+
+            let previous = previous.and_then(|previous| previous.row.as_deref());
+            let row = change.row.map(|index| rows.row(change, index, previous)).transpose()?;
+            if row.is_none() {
+                deletions.push(change, key)?;
+            }
+
+            *superseded -= last.superseded_rows();
+            let before = last.set(RowVersion { partition, offset, time_ms, row });
+            *superseded += last.superseded_rows();
+
+            if before.as_deref() != last.row() {
+                rows.replaced(change, key, before, last.row());
+            }
+            Ok(last.is_outranked(partition))
+        })?
+    }
+
+    /// Equal rows are stored under their key followed by the numbers 1 to n. Returns the key of the row to add or to
+    /// remove, or `None` if there is none to remove. Finds n with O(log n) lookups.
+    fn key_of_copy(&mut self, change: &KeyedChange) -> Result<Option<Vec<u8>>, DataflowError> {
+        let key = |number: u64| [&change.key[..], &number.to_be_bytes()].concat();
+        let mut exists = |number: u64| self.last.get(&key(number)).map(|last| last.and_then(LastRow::row).is_some());
+
+        let (mut present, mut absent) = (0_u64, 1_u64);
+        while exists(absent)? {
+            (present, absent) = (absent, absent * 2);
+        }
+        while absent - present > 1 {
+            let middle = present.midpoint(absent);
+            if exists(middle)? { present = middle } else { absent = middle }
+        }
+        Ok(if change.row.is_some() { Some(key(absent)) } else { (present > 0).then(|| key(present)) })
+    }
+}
+
+struct GivenRow(Box<[u8]>);
+
+impl RowChanges for GivenRow {
+    fn row(&mut self, _: &KeyedChange, _: usize, _: Option<&[u8]>) -> Result<Box<[u8]>, DataflowError> {
+        Ok(std::mem::take(&mut self.0))
+    }
+
+    fn replaced(&mut self, _: &KeyedChange, _: &[u8], _: Option<Box<[u8]>>, _: Option<&[u8]>) {}
+}

@@ -1,0 +1,112 @@
+//! Decodes the stored records of keys into their rows.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use datafusion::arrow::array::{Array, RecordBatch};
+use datafusion::arrow::compute::interleave;
+use daybook_dataflow::DataflowError;
+use daybook_record::Record;
+use daybook_types::{Offset, PartitionId, PartitionIndex};
+
+use super::LastRecords;
+use super::key_records::KeyRecords;
+use crate::decode::{Decoded, Rejected};
+use crate::relation::RelationError;
+
+/// The rows of some keys.
+pub(super) struct KeyRows {
+    pub rows: RecordBatch,
+    /// For each key: whether it has a row, and why that row is missing or incomplete.
+    pub outcomes: Vec<(bool, Option<String>)>,
+}
+
+/// The index of a batch, and of a row in it.
+type RowPlace = (usize, usize);
+
+/// The results of decoding, by the partition and the offset of the record.
+struct DecodedParts<'d> {
+    parts: Vec<(PartitionIndex, &'d Decoded)>,
+    rejected: HashMap<(PartitionIndex, Offset), &'d Rejected>,
+}
+
+impl LastRecords {
+    /// `known` has decoded some of the records already.
+    pub(super) fn rows_of<'k>(
+        &mut self,
+        keys: impl Iterator<Item = &'k KeyRecords> + Clone,
+        known: Option<(PartitionIndex, &Decoded)>,
+    ) -> Result<KeyRows, RelationError> {
+        let known_parts = DecodedParts::new(Vec::from_iter(known));
+        let mut unknown = BTreeMap::<PartitionIndex, BTreeMap<Offset, Record>>::new();
+        for KeyRecords { partition, records } in keys.clone() {
+            for (record, _) in records.iter().filter(|(record, _)| known_parts.row(*partition, record).is_none()) {
+                unknown.entry(*partition).or_default().insert(record.offset, record.clone());
+            }
+        }
+
+        let mut decoded = Vec::new();
+        for (index, records) in unknown {
+            let records = Vec::from_iter(records.into_values());
+            decoded.push((index, self.stored_decoder.decode(&records, PartitionId { topic: self.topic, index })?));
+        }
+        let parts =
+            DecodedParts::new(known.into_iter().chain(decoded.iter().map(|(index, part)| (*index, part))).collect());
+
+        let schema = self.relation.schema();
+        let mut inherited = vec![Vec::new(); schema.fields().len()];
+        let (mut places, mut outcomes) = (Vec::new(), Vec::new());
+        for records in keys {
+            let place = parts.row(records.partition, &records.records[0].0);
+            let reason = parts.inherit(records, |column, from| {
+                inherited[column].extend(place.map(|_| (places.len(), from)));
+            });
+            places.extend(place);
+            outcomes.push((place.is_some(), reason));
+        }
+        if places.is_empty() {
+            return Ok(KeyRows { rows: RecordBatch::new_empty(Arc::clone(schema)), outcomes });
+        }
+
+        let column = |(at, inherited): (usize, Vec<(usize, RowPlace)>)| {
+            let mut places = places.clone();
+            inherited.into_iter().for_each(|(row, from)| places[row] = from);
+            let arrays = parts.parts.iter().map(|(_, part)| part.rows.column(at).as_ref());
+            interleave(&arrays.collect::<Vec<&dyn Array>>(), &places)
+        };
+        let columns = inherited.into_iter().enumerate().map(column).collect::<Result<_, _>>();
+        let rows = columns.and_then(|columns| RecordBatch::try_new(Arc::clone(schema), columns));
+        Ok(KeyRows { rows: rows.map_err(DataflowError::from)?, outcomes })
+    }
+}
+
+impl<'d> DecodedParts<'d> {
+    fn new(parts: Vec<(PartitionIndex, &'d Decoded)>) -> Self {
+        let rejected = parts.iter().flat_map(|(_, part)| &part.rejected);
+        Self { rejected: rejected.map(|each| ((each.partition.index, each.offset), each)).collect(), parts }
+    }
+
+    fn row(&self, partition: PartitionIndex, record: &Record) -> Option<RowPlace> {
+        let mut parts = self.parts.iter().enumerate().filter(|(_, (index, _))| *index == partition);
+        parts.find_map(|(at, (_, part))| Some((at, part.offsets.binary_search(&record.offset).ok()?)))
+    }
+
+    /// Calls `take` for each column that the last record omits, with the row that has its value. Returns why the row is
+    /// missing or incomplete. A value that was invalid stays lost for as long as later records omit it.
+    fn inherit(&self, key: &KeyRecords, mut take: impl FnMut(usize, RowPlace)) -> Option<String> {
+        let rejection = |record: &Record| self.rejected.get(&(key.partition, record.offset));
+        let (last, omitted) = &key.records[0];
+        let mut reason = rejection(last).map(|rejected| rejected.reason.clone());
+
+        let mut needed = omitted.clone();
+        for (earlier, omitted) in &key.records[1..] {
+            for column in needed.extract_if(.., |column| !omitted.contains(column)) {
+                let has_lost =
+                    |rejected: &&&Rejected| rejected.null_columns.is_empty() || rejected.null_columns.contains(&column);
+                reason = reason.or_else(|| rejection(earlier).filter(has_lost).map(|rejected| rejected.reason.clone()));
+                self.row(key.partition, earlier).into_iter().for_each(|from| take(column, from));
+            }
+        }
+        reason
+    }
+}

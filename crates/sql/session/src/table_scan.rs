@@ -1,0 +1,227 @@
+//! Reads a table with keys from its stored rows, with the writes of the transaction (decision 175).
+//!
+//! The topic is replayed only if those rows do not reach back to the position, or have other columns than the statement.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use datafusion::arrow::array::{ArrayRef, BooleanArray, RecordBatch};
+use datafusion::arrow::compute::filter_record_batch;
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::catalog::{Session, TableProvider};
+use datafusion::common::{DataFusionError, Result};
+use datafusion::datasource::memory::MemorySourceConfig;
+use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::logical_expr::Expr;
+use datafusion::physical_plan::ExecutionPlan;
+use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
+use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
+use daybook_query::SqlError;
+use daybook_relation::{RelationTable, TableDefinition, Uncommitted};
+use daybook_shards::Cut;
+use daybook_text::sqlstate;
+use daybook_types::Lsn;
+use daybook_view::{Snapshot, SnapshotError, TableHandle};
+use daybook_write::{KeySet, Table};
+use futures::{StreamExt, TryStreamExt};
+use parking_lot::Mutex;
+
+use crate::relations::{PASSED, TopicScan};
+use crate::table_lookup::key_values;
+
+/// The stored rows that a scan returns.
+enum StoredRows {
+    Found(Vec<RecordBatch>),
+    /// Opened during planning, so that an unavailable position is detected then.
+    All(Mutex<Option<Snapshot>>),
+}
+
+/// What the transaction has written to the table.
+struct OwnRows {
+    table: Arc<Table>,
+    keys: KeySet,
+    rows: Arc<dyn ExecutionPlan>,
+}
+
+struct TableRows {
+    schema: SchemaRef,
+    table: TableHandle,
+    at: Lsn,
+    stored: StoredRows,
+    own: Option<Arc<OwnRows>>,
+}
+
+impl TopicScan {
+    /// The scan of a table with keys. `None` if the caller has to replay its topic.
+    pub(crate) async fn scan_table(
+        &self,
+        state: &dyn Session,
+        definition: &TableDefinition,
+        uncommitted: Option<&Arc<dyn Uncommitted>>,
+        (projection, filters): (Option<&[usize]>, &[Expr]),
+    ) -> Result<Option<Arc<dyn ExecutionPlan>>> {
+        let keys = key_values(state, definition, filters);
+        let is_as_of = self.at.is_as_of.load(Ordering::Relaxed);
+        if let Some((lookup, keys)) = self.lookup.as_ref().filter(|_| !is_as_of).zip(keys.as_deref())
+            && let Some(rows) = lookup.rows(keys).await
+        {
+            let plan =
+                MemorySourceConfig::try_new_exec(&[vec![rows]], self.schema(), projection.map(<[usize]>::to_vec))?;
+            return Ok(Some(plan));
+        }
+
+        let has_topic = self.shard.catalog().topic(&definition.topic).is_some();
+        if !has_topic || uncommitted.is_some_and(|uncommitted| uncommitted.hides_log()) {
+            return Ok(None);
+        }
+        let Some(table) = &self.stored else {
+            return self.replay(definition, "its stored rows are suspended");
+        };
+        if !table.has_same_rows {
+            return self.replay(definition, "the transaction has changed its columns; COMMIT that first");
+        }
+
+        let own = match (uncommitted, &self.lookup) {
+            (None, _) => None,
+            (Some(uncommitted), Some(lookup)) => Some(self.own_rows(state, &lookup.table, uncommitted).await?),
+            (Some(_), None) => {
+                return self.replay(definition, "the transaction has written to its topic; COMMIT that first");
+            }
+        };
+
+        let at = self.at.lsn();
+        let stored = match stored_rows(table, at, keys.as_deref()).await {
+            Ok(stored) => stored,
+            Err(error @ (SnapshotError::TooOld { .. } | SnapshotError::Skipped { .. })) => {
+                if self.at.may_choose_again.load(Ordering::Relaxed) {
+                    return Err(external(SqlError::new(PASSED, error.to_string())));
+                }
+                return self.replay(definition, "its changes since then are no longer retained; use a new transaction");
+            }
+            Err(SnapshotError::Stalled { reason: cause, .. } | SnapshotError::Unreadable { cause, .. }) => {
+                return self.replay(definition, &cause);
+            }
+            Err(_) => return self.replay(definition, "it was dropped"),
+        };
+        self.report_omitted(table);
+
+        let rows =
+            Arc::new(TableRows { schema: self.schema(), table: table.clone(), at, stored, own: own.map(Arc::new) });
+        Ok(Some(Arc::new(StreamingTableExec::try_new(self.schema(), vec![rows], projection, [], false, None)?)))
+    }
+
+    /// Allows a replay, unless the table has rows whose records are gone. `cause` says why those rows cannot be read.
+    fn replay<T>(&self, table: &TableDefinition, cause: &str) -> Result<Option<T>> {
+        let topic = self.shard.catalog().topic(&table.topic).map(|topic| topic.id);
+        let has_lost_records = topic.is_some_and(|topic| self.shard.topic_history(topic).trimmed > table.created);
+        // A read of the past has its own check, which the session can turn off.
+        if !has_lost_records || self.at.is_past.load(Ordering::Relaxed) {
+            return Ok(None);
+        }
+
+        let message = format!("cannot read table \"{}\" at LSN {}: {cause}", table.name, self.at.lsn());
+        let error = SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
+        Err(external(error.with_detail("its topic no longer has the records of all its rows")))
+    }
+
+    async fn own_rows(
+        &self,
+        state: &dyn Session,
+        table: &Arc<Table>,
+        uncommitted: &Arc<dyn Uncommitted>,
+    ) -> Result<OwnRows> {
+        let definition = &table.definition;
+        let keys = self.at.read_writes(&self.shard, definition, |writes| Ok(writes.written_keys(&definition.topic)));
+
+        let replay = RelationTable::new(Arc::clone(&self.relation), self.shard.clone(), Cut::empty());
+        let replay = replay.with_uncommitted(Some(Arc::clone(uncommitted)));
+        let rows = replay.scan(state, None, &[], None).await?;
+        Ok(OwnRows { table: Arc::clone(table), keys: keys.map_err(external)?, rows })
+    }
+
+    fn report_omitted(&self, table: &TableHandle) {
+        let (mut records, superseded) = table.counts();
+        if records.rejected == 0 && superseded == 0 {
+            return;
+        }
+
+        let cut = self.at.cut();
+        records
+            .first_rejected
+            .take_if(|first| cut.partition(first.partition).is_none_or(|cut| first.offset >= cut.end));
+        self.at.stored_report(&self.relation).set_table(records, superseded);
+    }
+}
+
+async fn stored_rows(table: &TableHandle, at: Lsn, keys: Option<&[ArrayRef]>) -> Result<StoredRows, SnapshotError> {
+    loop {
+        table.reach(at).await?;
+        let rows = match keys {
+            Some(keys) => table.lookup(at, keys).map(StoredRows::Found),
+            None => table.rows.scan(at).map(|rows| StoredRows::All(Mutex::new(Some(rows)))),
+        };
+        // The table can have begun a large step since it was readable.
+        if !matches!(rows, Err(SnapshotError::NotYet { .. })) {
+            return rows;
+        }
+    }
+}
+
+impl PartitionStream for TableRows {
+    fn schema(&self) -> &SchemaRef {
+        &self.schema
+    }
+
+    fn execute(&self, context: Arc<TaskContext>) -> SendableRecordBatchStream {
+        let stored: Box<dyn Iterator<Item = Result<RecordBatch, SnapshotError>> + Send> = match &self.stored {
+            StoredRows::Found(rows) => Box::new(rows.clone().into_iter().map(Ok)),
+            StoredRows::All(first) => match first.lock().take().map_or_else(|| self.table.rows.scan(self.at), Ok) {
+                Ok(rows) => Box::new(rows),
+                Err(error) => Box::new(std::iter::once(Err(error))),
+            },
+        };
+
+        let (schema, own, name) = (Arc::clone(&self.schema), self.own.clone(), self.table.rows.name());
+        let stored = stored.map(move |rows| {
+            // The stored rows can have an earlier version of the metadata, such as the labels of an enum.
+            let rows = rows.map_err(|error| unreadable(&name, error))?;
+            let rows = RecordBatch::try_new(Arc::clone(&schema), rows.columns().to_vec())?;
+            own.as_ref().map_or(Ok(rows.clone()), |own| own.without_written(&rows))
+        });
+
+        let own = self.own.as_ref().map(|own| own.rows.execute(0, context));
+        let rows = futures::stream::iter(stored).chain(futures::stream::iter(own).try_flatten());
+        Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&self.schema), rows))
+    }
+}
+
+impl OwnRows {
+    fn without_written(&self, rows: &RecordBatch) -> Result<RecordBatch> {
+        let keys = self.table.deletions(rows).map_err(external)?.hashes;
+        let is_kept = BooleanArray::from(Vec::from_iter(keys.iter().map(|key| !self.keys.contains(key))));
+        Ok(filter_record_batch(rows, &is_kept)?)
+    }
+}
+
+impl std::fmt::Debug for TableRows {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("TableRows").field("table", &self.table).field("at", &self.at).finish_non_exhaustive()
+    }
+}
+
+fn unreadable(table: &str, error: SnapshotError) -> DataFusionError {
+    external(table_error(table, error))
+}
+
+/// The messages of `error` speak of a view.
+pub(crate) fn table_error(table: &str, error: SnapshotError) -> SqlError {
+    let cause = match error {
+        SnapshotError::Stalled { reason: cause, .. } | SnapshotError::Unreadable { cause, .. } => cause,
+        _ => "it has changed meanwhile; try again".to_owned(),
+    };
+    SqlError::new(sqlstate::IO_ERROR, format!("cannot read table \"{table}\": {cause}"))
+}
+
+fn external(error: SqlError) -> DataFusionError {
+    DataFusionError::External(Box::new(error))
+}

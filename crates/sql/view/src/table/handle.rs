@@ -1,0 +1,81 @@
+//! The handle through which statements read a stored table.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use datafusion::arrow::array::{ArrayRef, RecordBatch};
+use daybook_relation::{FoundKeys, RecordCounts};
+use daybook_types::Lsn;
+
+use crate::{SnapshotError, ViewHandle, ViewState};
+
+/// A table that does not open within this time waits for something else than its own work, such as another member.
+const OPENING_MAX: Duration = Duration::from_secs(30);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Reads one table. Clones are cheap.
+#[derive(Clone, Debug)]
+pub struct TableHandle {
+    /// Its rows, which can be read like those of a view.
+    pub rows: ViewHandle,
+    /// False if the caller has a version of the definition that makes other rows. It can then use only the records.
+    pub has_same_rows: bool,
+    pub(crate) topic: Arc<str>,
+}
+
+impl TableHandle {
+    /// Waits until the table has reached `lsn`, which must be applied. A table that is being built is awaited without a
+    /// limit, because reading its topic instead would take as long.
+    pub async fn reach(&self, lsn: Lsn) -> Result<(), SnapshotError> {
+        let shared = &self.rows.shared;
+        shared.stop_at(lsn);
+        let (mut seen, mut worked_at) = (self.rows.lsn(), Instant::now());
+        loop {
+            seen.borrow_and_update();
+            let reached = shared.readable(shared.kept.read().as_ref(), lsn).map(drop);
+            if !matches!(reached, Err(SnapshotError::NotYet { .. })) {
+                return reached;
+            }
+
+            if *shared.state.lock() != ViewState::Opening {
+                worked_at = Instant::now();
+            }
+            if worked_at.elapsed() > OPENING_MAX || shared.shard.catalog().topic(&self.topic).is_none() {
+                return Err(shared.unreadable("its rows are not open"));
+            }
+            let _ = tokio::time::timeout(CHECK_INTERVAL, seen.changed()).await;
+        }
+    }
+
+    /// Announces a later call of [`Self::reach`], so that the table does not skip `lsn` if it is behind.
+    pub fn stop_at(&self, lsn: Lsn) {
+        self.rows.shared.stop_at(lsn);
+    }
+
+    /// The rows at exactly `at` that have one of these primary keys. `keys` has one array for each of its columns.
+    pub fn lookup(&self, at: Lsn, keys: &[ArrayRef]) -> Result<Vec<RecordBatch>, SnapshotError> {
+        self.rows.shared.lookup_keys(at, keys)
+    }
+
+    /// The records that the rows lack now, and the number of rows that lose against another partition.
+    pub fn counts(&self) -> (RecordCounts, u64) {
+        let kept = self.rows.shared.kept.read();
+        let table = kept.as_ref().and_then(|kept| kept.table.as_ref());
+        table.map(|table| (table.counts.clone(), table.superseded)).unwrap_or_default()
+    }
+
+    /// The last records of the keys that records with these `keys` would change. It does not wait for any LSN. `None` if
+    /// the caller must wait with [`Self::reach`]. Blocks.
+    pub fn find(&self, keys: &[Bytes]) -> Result<Option<FoundKeys>, SnapshotError> {
+        let shared = &self.rows.shared;
+        let kept = shared.kept.read();
+        let kept = kept.as_ref().filter(|kept| !shared.is_stopped() && !kept.awaits_erasure(&shared.shard));
+        let Some(table) = kept.filter(|kept| kept.lsn > Lsn(0)).and_then(|kept| kept.table.as_ref()) else {
+            return Ok(None);
+        };
+
+        let found = table.records.lock().find(keys);
+        found.map(Some).map_err(|error| shared.unreadable(error))
+    }
+}

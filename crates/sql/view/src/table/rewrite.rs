@@ -1,0 +1,195 @@
+//! Writes a table again from its own records, after an erasure or a change of its columns (decision 175).
+//!
+//! The log may no longer have these records. The new state is therefore complete before it takes the place of the old one.
+//! It is in a new directory, because the files of a store keep deleted values for some time.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::Path;
+
+use daybook_kv::{Tables, TablesBatch};
+use daybook_relation::{LastRecords, TableDefinition};
+
+use super::{IDENTITY, TableIdentity, open_records};
+use crate::checkpoint::{
+    META, OLDEST, PROGRESS, Progress, REJECTED, RESULT, lost, mark_checkpointed, open_tables, open_tables_in, read_meta,
+};
+use crate::dump::state_name;
+use crate::rebuild::FIRST_BUILD_FILE;
+use crate::rejected::RejectedRecords;
+use crate::result::ResultRows;
+use crate::row_codec::RowCodec;
+use crate::runner::{RunError, Runner};
+use crate::status::ViewState;
+use crate::step::{cannot_encode, reject, relation_failed, state_failed};
+use crate::views::TEMPORARY;
+
+/// The extension of the old directory while the new one takes its name.
+pub(crate) const REPLACED: &str = "replaced";
+
+/// The new state of a table.
+struct Rewritten<'r> {
+    runner: &'r Runner,
+    tables: Tables,
+    codec: RowCodec,
+    records: LastRecords,
+    result: ResultRows,
+}
+
+impl Runner {
+    /// Makes the stored state fit the definition, the topic and the erasures of the table. Blocks.
+    pub fn rewrite_table(&self) -> Result<(), RunError> {
+        let table = self.compiled.table().expect("only a table is rewritten");
+        *self.shared.kept.write() = None;
+        self.shared.set_state(ViewState::Opening);
+
+        let old = open_tables(self)?;
+        let meta = old.table(META).map_err(state_failed)?;
+        let (identity, stored) = (TableIdentity::read(&meta)?, read_meta(self, &meta)?);
+        drop(meta);
+
+        let applied = self.shard.applied();
+        let topic = self.shard.catalog().topic(&table.topic).map(|topic| topic.id);
+        match identity.zip(stored) {
+            Some((identity, stored)) if Some(identity.topic) == topic => {
+                let staging = self.dir.with_file_name(TEMPORARY).join(state_name(&self.dir));
+                let written = self.write_again(table, old, identity, stored.progress, &staging);
+                let replaced =
+                    written.and_then(|()| self.replace_dir(&staging).map_err(|error| self.io_failed(&error)));
+                // The next attempt and the next start remove it too.
+                let _ = fs::remove_dir_all(&staging);
+                replaced
+            }
+            // The log is still being applied, and can create the topic later.
+            Some((_, stored)) if stored.position.lsn > applied => {
+                Err(RunError::Reopen("the stored rows are newer than the log".to_owned()))
+            }
+            _ => {
+                drop(old);
+                self.discard_state("the topic of the table was deleted or has changed")?;
+                self.begin_first_build();
+                Ok(())
+            }
+        }
+    }
+
+    fn write_again(
+        &self,
+        table: &TableDefinition,
+        old: Tables,
+        identity: TableIdentity,
+        progress: Progress,
+        staging: &Path,
+    ) -> Result<(), RunError> {
+        let erasures = self.shard.erasures();
+        let erased = erasures.last_of(identity.topic).max(identity.erased);
+        let is_erased = erased > identity.erased;
+        tracing::info!(table = %self.shared.name(), is_erased, "writing a table again from its stored records");
+
+        let _ = fs::remove_dir_all(staging);
+        let tables = open_tables_in(self, staging)?;
+        let mut new = Rewritten {
+            runner: self,
+            codec: self.compiled.codec(&self.shared.schema, self.shared.key.clone()).map_err(cannot_encode)?,
+            records: open_records(table, identity.topic, &self.shard, &tables)?,
+            result: ResultRows::open(tables.table(RESULT).map_err(state_failed)?, 0, 0, 0).map_err(state_failed)?,
+            tables,
+        };
+        *self.shared.rejected.lock() = RejectedRecords::new(self.options.rejected_max);
+
+        let old_records = LastRecords::open(table, identity.topic, &self.shard, Some(&old)).map_err(relation_failed)?;
+        let (mut keys, erasures) = (old_records.keys(), is_erased.then_some(&*erasures));
+        while let Some((changes, rejected)) =
+            new.records.copy_keys(&old_records, &mut keys, erasures).map_err(relation_failed)?
+        {
+            let changes = new.codec.combine(changes).map_err(cannot_encode)?;
+            new.result.apply(&changes.rows, &changes.batch.weights)?;
+            reject(self, || self.shared.name(), &rejected);
+            new.commit_if_large()?;
+
+            self.shared
+                .set_state(ViewState::Backfilling { done: new.result.count().min(progress.rows), of: progress.rows });
+            if self.is_stopping() {
+                return Err(RunError::Stopped);
+            }
+        }
+        new.records.copy_counts(&old_records, is_erased);
+
+        let new_identity = TableIdentity { erased, ..TableIdentity::new(self, identity.topic) };
+        // The rows are now those of no LSN before the erasure, so the table is readable only after its next step.
+        new.finish(&old, &new_identity, Progress { is_exact: progress.is_exact && !is_erased, ..progress })
+    }
+
+    /// A crash leaves the old or the new state: see [`finish_interrupted_rewrites`].
+    fn replace_dir(&self, staging: &Path) -> io::Result<()> {
+        mark_checkpointed(staging);
+        if self.is_first_build() {
+            fs::write(staging.join(FIRST_BUILD_FILE), [])?;
+        }
+
+        let replaced = self.dir.with_extension(REPLACED);
+        if replaced.exists() {
+            fs::remove_dir_all(&replaced)?;
+        }
+        fs::rename(&self.dir, &replaced)?;
+        if let Err(error) = fs::rename(staging, &self.dir) {
+            return fs::rename(&replaced, &self.dir).and(Err(error));
+        }
+
+        File::open(self.dir.join(".."))?.sync_all()?;
+        fs::remove_dir_all(&replaced)
+    }
+
+    fn io_failed(&self, error: &io::Error) -> RunError {
+        RunError::Blocked(format!("can't replace {}: {error}", self.dir.display()))
+    }
+}
+
+impl Rewritten<'_> {
+    fn commit_if_large(&mut self) -> Result<(), RunError> {
+        if self.records.dirty_bytes() + self.result.dirty_bytes() < self.runner.options.dirty_bytes_max {
+            return Ok(());
+        }
+
+        self.commit(TablesBatch::default(), false)?;
+        self.result.evict();
+        self.records.evict();
+        Ok(())
+    }
+
+    fn commit(&mut self, mut batch: TablesBatch, is_durable: bool) -> Result<(), RunError> {
+        self.records.commit_into(&mut batch).map_err(relation_failed)?;
+        self.result.commit_into(&mut batch).map_err(state_failed)?;
+        self.tables.commit(batch, is_durable).map_err(state_failed)?;
+        self.result.committed();
+        Ok(())
+    }
+
+    /// Stores a checkpoint at the position of the `old` state. The indexes are filled again when the table runs.
+    fn finish(mut self, old: &Tables, identity: &TableIdentity, progress: Progress) -> Result<(), RunError> {
+        let (mut batch, meta) = (TablesBatch::default(), self.tables.table(META).map_err(state_failed)?);
+        for entry in old.table(META).map_err(state_failed)?.scan(&[]) {
+            let (key, value) = entry.map_err(lost)?;
+            if ![OLDEST, REJECTED].contains(&&key[..]) {
+                batch.put(&meta, &key, value).map_err(state_failed)?;
+            }
+        }
+
+        let progress = Progress { rows: self.result.count(), result_bytes: self.result.total_bytes(), ..progress };
+        batch.put(&meta, PROGRESS, progress.encode()).map_err(state_failed)?;
+        batch.put(&meta, IDENTITY, identity.encode()).map_err(state_failed)?;
+        batch.put(&meta, REJECTED, self.runner.shared.rejected.lock().encode()).map_err(state_failed)?;
+        self.commit(batch, true)
+    }
+}
+
+/// Gives each table in `dir` its old state again if a crash has come between the two renames of a rewrite.
+pub(crate) fn finish_interrupted_rewrites(dir: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(dir)? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|extension| extension == REPLACED) && !path.with_extension("").exists() {
+            fs::rename(&path, path.with_extension(""))?;
+        }
+    }
+    Ok(())
+}

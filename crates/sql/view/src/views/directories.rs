@@ -1,0 +1,46 @@
+//! Prepares the directory of all stored relations, and removes the state of those that are gone.
+
+use std::path::Path;
+
+use super::{Inner, TEMPORARY};
+use crate::error::ViewsError;
+use crate::table::finish_interrupted_rewrites;
+
+impl Inner {
+    pub(super) fn prepare_dir(&self) -> Result<(), ViewsError> {
+        let temporary = self.dir.join(TEMPORARY);
+        let fail = |verb, path: &Path| {
+            let path = path.to_owned();
+            move |source| ViewsError::Io { verb, path, source }
+        };
+        if temporary.exists() {
+            std::fs::remove_dir_all(&temporary).map_err(fail("remove", &temporary))?;
+        }
+        std::fs::create_dir_all(&self.dir).map_err(fail("make", &self.dir))?;
+        finish_interrupted_rewrites(&self.dir).map_err(fail("restore a table in", &self.dir))
+    }
+
+    /// Removes the state of views that were dropped while this process was not running.
+    pub(super) fn remove_orphaned_state(&self) -> Result<(), ViewsError> {
+        let fail = |source| ViewsError::Io { verb: "list", path: self.dir.clone(), source };
+        let running = self.running.lock();
+        for entry in std::fs::read_dir(&self.dir).map_err(fail)? {
+            let path = entry.map_err(fail)?.path();
+            if path.is_dir() && !path.ends_with(TEMPORARY) && !running.views.values().any(|running| running.dir == path)
+            {
+                tracing::info!(dir = %path.display(), "removing the state of a view that is no longer defined");
+                remove_dir(&path);
+            }
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn remove_dir(dir: &Path) {
+    match std::fs::remove_dir_all(dir) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+            tracing::warn!(dir = %dir.display(), %error, "cannot remove the state of a dropped view; retrying at the next start");
+        }
+        _ => {}
+    }
+}
