@@ -259,6 +259,8 @@ settings! {
         view_steps_behind_max: u32 = "1000" in 1 ..= 100000;
         /// Milliseconds between checkpoints of a changed materialized view; roughly the work repeated at startup.
         view_checkpoint_interval_ms: u64 = "10000" in 10 ..= 86400000;
+        /// The changes of one table or view that stay on disk for views and sinks that are behind. Beyond it, they load their input again.
+        held_changes_bytes_max: ByteSize = "1GiB" in 0 ..= 1099511627776;
         /// Maximum concurrent streams of server-sent events (SUBSCRIBE over HTTP).
         subscribers_max: u32 = "1000" in 1 ..= 100000;
     }

@@ -34,6 +34,9 @@ pub struct Binding {
     pub inputs: BTreeMap<String, BoundInput>,
     /// The topics that it reads directly. They are known here even if the query can no longer be planned.
     pub topics: InputTopics,
+    /// Whether it reads the stored rows of tables with keys. Otherwise it reads their topics, as in release 0.1.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reads_stored_tables: bool,
     /// The columns of each index.
     pub indexes: BTreeMap<String, Vec<String>>,
     /// The state that the view had before it was last replaced.

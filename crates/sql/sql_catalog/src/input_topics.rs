@@ -1,6 +1,6 @@
 //! The topics that a materialized view reads, as its binding records them (decision 146).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use daybook_catalog::{Catalog, Topic};
@@ -16,6 +16,9 @@ pub struct InputTopics {
     pub named: BTreeMap<String, bool>,
     /// Whether it calls `events()` without a topic.
     pub has_all_events: bool,
+    /// The topics of the tables whose stored rows it reads. It needs none of their records.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub of_tables: BTreeSet<String>,
 }
 
 impl InputTopics {

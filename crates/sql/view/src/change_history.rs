@@ -1,4 +1,9 @@
 //! A view's recent changes, used for reads at earlier LSNs and for subscriptions.
+//!
+//! Views and sinks can also read the earlier changes that they hold.
+
+mod held;
+mod stored;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -7,6 +12,8 @@ use datafusion::arrow::error::ArrowError;
 use daybook_dataflow::ZBatch;
 use daybook_types::{Lsn, TimestampMs};
 
+use self::held::UNFINISHED;
+pub(crate) use self::held::{HeldChanges, HeldStore, Piece};
 use crate::Retain;
 use crate::row_codec::{EncodedRows, RowCodec};
 
@@ -42,6 +49,8 @@ pub(crate) struct Window {
     /// The encoded rows of the changes since the last checkpoint, as far as they fit.
     encoded: BTreeMap<Lsn, Arc<EncodedRows>>,
     encoded_bytes: usize,
+    /// The changes up to `oldest`.
+    pub held: HeldChanges,
 }
 
 /// Why an earlier LSN is unavailable.
@@ -66,6 +75,7 @@ impl Window {
             dirty_bytes: 0,
             encoded: BTreeMap::new(),
             encoded_bytes: 0,
+            held: HeldChanges::default(),
         }
     }
 
@@ -88,6 +98,7 @@ impl Window {
 
     /// Records that new changes were written and expired ones were deleted.
     pub fn committed(&mut self) {
+        self.held.committed();
         self.stored = self.changes.iter().map(|change| change.lsn).collect();
         (self.dirty_bytes, self.encoded, self.encoded_bytes) = Default::default();
     }
@@ -109,7 +120,7 @@ impl Window {
     }
 
     pub fn dirty_bytes(&self) -> usize {
-        self.dirty_bytes
+        self.dirty_bytes + self.held.dirty_bytes()
     }
 
     pub fn oldest(&self) -> Lsn {
@@ -118,6 +129,38 @@ impl Window {
 
     /// Discards the history before `lsn`.
     pub fn restart(&mut self, lsn: Lsn) {
+        self.held.clear();
+        self.empty(lsn);
+    }
+
+    /// Begins a step that is too large for the window, with its first `piece`. Only readers with a hold get its changes.
+    pub fn begin_step(&mut self, piece: Change) {
+        while self.remove_first() {}
+        self.held.push(self.oldest, &Arc::new(Change { lsn: UNFINISHED, batch: piece.batch, ..piece }));
+        self.empty(piece.lsn);
+    }
+
+    /// Adds a further piece of a step that is to end at `lsn`.
+    pub fn continue_step(&mut self, lsn: Lsn, piece: Option<Change>) {
+        match piece {
+            _ if !self.held.is_in_step() => self.held.clear(),
+            Some(piece) => self.held.push(self.oldest, &Arc::new(Change { lsn: UNFINISHED, ..piece })),
+            None => {}
+        }
+        self.empty(lsn);
+    }
+
+    /// Adds the last piece of a step.
+    pub fn end_step(&mut self, piece: &Arc<Change>) {
+        if self.held.is_in_step() {
+            self.held.push(self.oldest, piece)
+        } else {
+            self.held.clear()
+        }
+        self.empty(piece.lsn);
+    }
+
+    fn empty(&mut self, lsn: Lsn) {
         self.changes.clear();
         (self.bytes, self.dirty_bytes, self.encoded, self.encoded_bytes) = Default::default();
         self.oldest = lsn;
@@ -140,10 +183,34 @@ impl Window {
             if !is_old && self.changes.len() <= self.retain.changes && self.bytes <= self.retain.bytes {
                 break;
             }
-            self.bytes -= bytes_of(first);
-            self.oldest = first.lsn;
-            self.changes.pop_front();
+            self.remove_first();
         }
+        self.held.trim();
+    }
+
+    fn remove_first(&mut self) -> bool {
+        let Some(first) = self.changes.pop_front() else { return false };
+        self.bytes -= bytes_of(&first);
+        self.held.push(std::mem::replace(&mut self.oldest, first.lsn), &first);
+        true
+    }
+
+    /// The LSN after which [`Self::pieces_after`] has all changes.
+    pub fn oldest_held(&self) -> Lsn {
+        self.held.oldest().unwrap_or(self.oldest)
+    }
+
+    /// Like [`Self::after`], and includes the changes that readers hold. No step may be unfinished.
+    pub fn pieces_after(&self, lsn: Lsn) -> Result<impl Iterator<Item = Piece>, HistoryGap> {
+        if lsn < self.oldest_held() {
+            return Err(HistoryGap::Before { oldest: self.oldest_held() });
+        }
+
+        let held = self.held.after(lsn);
+        if let Some(next) = held.clone().next().filter(|next| next.skips_lsns && next.after < lsn) {
+            return Err(HistoryGap::Skipped { before: next.after, after: next.lsn });
+        }
+        Ok(held.cloned().chain(self.after(lsn.max(self.oldest))?.map(Piece::of)))
     }
 
     /// The changes after `lsn`, oldest first.

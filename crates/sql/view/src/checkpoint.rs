@@ -9,12 +9,12 @@ use std::time::Instant;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use daybook_codec::{Layout, Reader, ToEnd, Writer};
-use daybook_dataflow::{CompileError, DataflowError, StateTables, ZBatch};
+use daybook_dataflow::{CompileError, DataflowError, StateTables};
 use daybook_kv::{Table, Tables, TablesBatch, TablesError, TablesOptions};
 use daybook_shards::MissedOffsets;
 use daybook_types::{Lsn, TimestampMs, TopicId};
 
-use crate::change_history::{Change, Window};
+use crate::change_history::Window;
 use crate::changelog::{Changelog, ChangelogKey};
 use crate::compiled::refused;
 use crate::failing_rows::FailingRows;
@@ -24,7 +24,7 @@ use crate::position::Position;
 use crate::rejected::RejectedRecords;
 use crate::removed_input::StoredInput;
 use crate::result::ResultRows;
-use crate::row_codec::{EncodedRows, RowCodec};
+
 use crate::runner::{RunError, Runner};
 use crate::shared::Published;
 use crate::step::{InputRelation, Live, cannot_encode, relation_failed, state_failed};
@@ -33,7 +33,6 @@ use crate::upstream::Upstream;
 
 pub(crate) const META: &str = "view";
 pub(crate) const RESULT: &str = "result";
-const WINDOW: &str = "window";
 
 const DEFINITION: &[u8] = b"definition";
 const POSITION: &[u8] = b"position";
@@ -43,6 +42,7 @@ pub(crate) const REJECTED: &[u8] = b"rejected";
 const FAILURES: &[u8] = b"failures";
 const MISSED: &[u8] = b"missed";
 pub(crate) const OLDEST: &[u8] = b"oldest";
+const HISTORIES: &[u8] = b"histories";
 /// Followed by the relation's id.
 const DECODER: &str = "decoder ";
 
@@ -87,6 +87,10 @@ impl<'a> Live<'a> {
         let found = found.unwrap_or_else(|| LoadedCheckpoint::nothing(runner));
         let table = StoredTable::open(runner, &tables, &meta, &found.position)?;
         let records = table.as_ref().map(|table| Arc::clone(&table.records));
+        let views = Upstream::open_all(runner, &tables, meta.get(HISTORIES).map_err(lost)?)?;
+        if !is_new && !found.progress.is_exact && views.iter().any(|upstream| upstream.consumed.is_none()) {
+            return Err(RunError::Reload("it was stopped in the middle of a large step".to_owned()));
+        }
 
         let state = StateTables::stored(tables.clone());
         let dataflow = runner.compiled.dataflow(state).map_err(|error| match error {
@@ -103,7 +107,7 @@ impl<'a> Live<'a> {
         let result = tables.table(RESULT).map_err(state_failed)?;
         let bytes_max = runner.memory.claim(progress.result_bytes as usize);
         let result = ResultRows::open(result, progress.rows as i64, progress.result_bytes, bytes_max).map_err(lost)?;
-        let window = open_window(runner, &tables, &codec, &position, progress.is_exact)?;
+        let (window, held) = Window::open(runner, &tables, &codec, (position.lsn, progress.is_exact))?;
         if !is_new {
             tracing::info!(view = %runner.shared.name(), lsn = %position.lsn, "view resumes from its checkpoint");
         }
@@ -123,6 +127,7 @@ impl<'a> Live<'a> {
             result,
             indexes: Indexes::open(&tables, &codec)?,
             window,
+            held,
             failing: FailingRows::open(&tables)?,
             lsn: position.lsn,
             is_exact: progress.is_exact,
@@ -141,11 +146,14 @@ impl<'a> Live<'a> {
         if progress.is_exact {
             *runner.shared.state.lock() = crate::ViewState::Live;
             runner.shared.lsn.send_replace(position.lsn);
+            runner.shared.hold.set(position.lsn);
         }
 
         Ok(Self {
             runner,
-            views: Upstream::open_all(runner, &tables)?,
+            views,
+            awaited: Lsn(0),
+            has_found_topics: false,
             index_build: None,
             opened_at: runner.shard.applied().max(position.lsn),
             tables,
@@ -217,7 +225,11 @@ impl<'a> Live<'a> {
         drop(kept);
 
         let dirty_bytes = kept_bytes + self.consumed_bytes() + self.dataflow.dirty_bytes();
-        is_urgent || is_late || dirty_bytes > bytes_max || self.exceeds_memory_share(dirty_bytes)
+        is_urgent
+            || is_late
+            || self.holds_many_changes()
+            || dirty_bytes > bytes_max
+            || self.exceeds_memory_share(dirty_bytes)
     }
 
     /// Makes everything up to the position durable.
@@ -228,7 +240,7 @@ impl<'a> Live<'a> {
         let mut batch = TablesBatch::default();
         self.dataflow.commit_into(&mut batch).map_err(commit_failed)?;
         self.table.iter().try_for_each(|table| table.lock().commit_into(&mut batch)).map_err(relation_failed)?;
-        self.views.iter_mut().try_for_each(|upstream| upstream.consumed.commit_into(&mut batch))?;
+        self.views.iter_mut().try_for_each(|upstream| upstream.commit_into(&mut batch))?;
         let meta = self.tables.table(META).map_err(state_failed)?;
         let time = self.runner.now();
         {
@@ -240,9 +252,8 @@ impl<'a> Live<'a> {
             if let Some(table) = &kept.table {
                 batch.put(&meta, IDENTITY, table.identity.encode()).map_err(state_failed)?;
             }
-            let window = self.tables.table(WINDOW).map_err(state_failed)?;
-            self.put_window(&window, kept, &mut batch)?;
-            batch.put(&meta, OLDEST, kept.window.oldest().0.to_be_bytes()).map_err(state_failed)?;
+            kept.window.commit_into(&self.tables, (&self.codec, &kept.held), &mut batch)?;
+
             let progress = Progress {
                 is_exact: self.is_exact,
                 was_exact: self.was_exact,
@@ -262,6 +273,9 @@ impl<'a> Live<'a> {
             kept.failing.committed();
         }
 
+        if self.is_exact {
+            shared.hold.set(self.position.lsn);
+        }
         (self.stored_position, self.is_checkpoint_urgent) = (self.position.clone(), false);
         (self.is_dirty, self.checkpointed) = (false, Instant::now());
         let mut about = shared.about.lock();
@@ -280,6 +294,9 @@ impl<'a> Live<'a> {
         batch.put(meta, PROGRESS, progress.encode())?;
         batch.put(meta, MISSED, [self.missed.count, self.missed.checksum].map(u64::to_be_bytes).concat())?;
         batch.put(meta, TOPICS, encode_topics(&self.runner.shared.about.lock().names))?;
+        // In the middle of a step, the view has a part of some changes, and so continues no history.
+        let histories = self.views.iter().map(|upstream| upstream.history.filter(|_| self.is_exact).unwrap_or(0));
+        batch.put(meta, HISTORIES, Vec::from_iter(histories.flat_map(u64::to_be_bytes)))?;
         batch.put(meta, FAILURES, self.runner.shared.failures.lock().encode())?;
         batch.put(meta, REJECTED, self.runner.shared.rejected.lock().encode())?;
         for input in &self.inputs {
@@ -288,25 +305,12 @@ impl<'a> Live<'a> {
         Ok(())
     }
 
-    fn put_window(&self, table: &Table, kept: &Published, batch: &mut TablesBatch) -> Result<(), RunError> {
-        for lsn in kept.window.stored_and_gone() {
-            batch.remove(table, &lsn.0.to_be_bytes()).map_err(state_failed)?;
-        }
-        for change in kept.window.not_stored() {
-            let rows = kept.window.encoded(change, &self.codec).map_err(cannot_encode)?;
-            let value = encode_change(change, &rows);
-            batch.put(table, &change.lsn.0.to_be_bytes(), value).map_err(state_failed)?;
-        }
-        Ok(())
-    }
-
     /// Periodic maintenance.
     pub fn tick(&mut self) {
         self.ticked = Instant::now();
+        self.trim_changes();
+
         let shared = &self.runner.shared;
-        if let Some(kept) = shared.kept.write().as_mut() {
-            kept.window.trim(self.runner.now());
-        }
         let mut about = shared.about.lock();
         about.operators = self.dataflow.operators();
         about.state_bytes = self.tables.disk_bytes();
@@ -378,7 +382,7 @@ fn read_missed(meta: &Table) -> Result<MissedOffsets, RunError> {
 
 fn open_inputs(runner: &Runner, meta: &Table) -> Result<Vec<InputRelation>, RunError> {
     let open = |relation: &Arc<daybook_relation::Relation>| {
-        let decoder = relation.decoder(&runner.shard).map_err(relation_failed)?.with_key_bytes();
+        let decoder = runner.decoder(relation)?;
         let mut input = InputRelation { relation: Arc::clone(relation), decoder, reduced: None };
         if let Some(state) = meta.get(decoder_key(&input).as_bytes()).map_err(lost)? {
             input.decoder.restore(state).map_err(|error| RunError::Rebuild(error.to_string()))?;
@@ -386,33 +390,6 @@ fn open_inputs(runner: &Runner, meta: &Table) -> Result<Vec<InputRelation>, RunE
         Ok(input)
     };
     runner.compiled.inputs.iter().map(open).collect()
-}
-
-fn open_window(
-    runner: &Runner,
-    tables: &Tables,
-    codec: &RowCodec,
-    position: &Position,
-    is_exact: bool,
-) -> Result<Window, RunError> {
-    let table = tables.table(WINDOW).map_err(state_failed)?;
-    let mut changes = Vec::new();
-    for entry in table.scan(&[]) {
-        let (_, value) = entry.map_err(lost)?;
-        let change =
-            decode_change(value, codec).ok_or_else(|| RunError::Rebuild("a stored change is malformed".to_owned()))?;
-        changes.push(Arc::new(change));
-    }
-    let retain = runner.definition.retain;
-    let mut window = Window::stored(changes, position.lsn, retain);
-    let oldest = tables.table(META).and_then(|meta| meta.get(OLDEST)).map_err(lost)?;
-    if let Some(oldest) = oldest.and_then(|mut bytes| bytes.try_get_u64().ok()) {
-        window.extend_back_to(Lsn(oldest));
-    }
-    if !is_exact {
-        window.restart(position.lsn);
-    }
-    Ok(window)
 }
 
 fn decoder_key(input: &InputRelation) -> String {
@@ -474,31 +451,4 @@ fn encode_topics(topics: &BTreeMap<TopicId, String>) -> Bytes {
 
 fn decode_topics(bytes: Bytes) -> Option<BTreeMap<TopicId, String>> {
     ToEnd::read(&mut Reader::new(bytes)).ok()
-}
-
-fn encode_change(change: &Change, rows: &EncodedRows) -> Vec<u8> {
-    let mut out = BytesMut::new();
-    out.put_u64(change.lsn.0);
-    out.put_i64(change.time.0);
-    out.put_u64(change.after.0);
-    out.put_u8(change.skips_lsns.into());
-    for (index, weight) in change.batch.weights.iter().enumerate() {
-        out.put_i64(*weight);
-        out.put_u32(rows.row(index).len() as u32);
-        out.put_slice(rows.row(index));
-    }
-    out.into()
-}
-
-fn decode_change(mut bytes: Bytes, codec: &RowCodec) -> Option<Change> {
-    let (lsn, time) = (Lsn(bytes.try_get_u64().ok()?), TimestampMs(bytes.try_get_i64().ok()?));
-    let (after, skips_lsns) = (Lsn(bytes.try_get_u64().ok()?), bytes.try_get_u8().ok()? != 0);
-    let (mut rows, mut weights) = (Vec::new(), Vec::new());
-    while !bytes.is_empty() {
-        weights.push(bytes.try_get_i64().ok()?);
-        let length = bytes.try_get_u32().ok()? as usize;
-        rows.push((length <= bytes.len()).then(|| bytes.split_to(length))?);
-    }
-    let rows = codec.decode(rows.iter().map(|row| &row[..])).ok()?;
-    Some(Change { lsn, time, after, skips_lsns, batch: ZBatch { rows, weights } })
 }

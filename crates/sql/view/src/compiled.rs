@@ -14,7 +14,7 @@ use daybook_dataflow::{
 };
 use daybook_query::{Names, QueryContext, SqlError, StoredQuery, to_sql_error};
 use daybook_relation::{Relation, TableDefinition};
-use daybook_sql_catalog::Binding;
+use daybook_sql_catalog::{Binding, InputTopics};
 
 use crate::names::{DefinedNames, Input};
 use crate::row_codec::RowCodec;
@@ -29,7 +29,7 @@ pub(crate) struct Compiled {
     context: QueryContext,
     /// The input relations, indexed by source id.
     pub inputs: Vec<Arc<Relation>>,
-    /// The materialized views that it reads. Their source ids follow those of the relations.
+    /// The materialized views and the tables whose stored rows it reads. Their source ids follow those of the relations.
     pub views: Vec<ViewInput>,
     /// The relations that it reads, also through those views.
     all_inputs: Vec<Arc<Relation>>,
@@ -37,6 +37,8 @@ pub(crate) struct Compiled {
     pub uses: Vec<String>,
     /// A hash of the query and of the definitions that it uses.
     pub definition_hash: u128,
+    /// See [`Binding::reads_stored_tables`].
+    pub reads_stored_tables: bool,
     /// Whether the result is the rows of the only input, which is a table with keys.
     is_table: bool,
 }
@@ -88,8 +90,19 @@ impl Compiled {
         let plan = optimize_for_maintenance(context.maintainable_stored(select)?, context.state()).map_err(refused)?;
         let plan = daybook_query::finish_view_plan(plan).map_err(daybook_query::to_sql_error)?;
 
-        let inputs: Vec<_> = names.relations().into_values().collect();
-        let (mut views, mut all_inputs) = (Vec::new(), inputs.clone());
+        let reads_stored_tables = names.reads_stored_tables;
+        let mut all_inputs: Vec<_> = names.relations().into_values().collect();
+        let (mut inputs, mut views) = (Vec::new(), Vec::new());
+        for relation in &all_inputs {
+            match &**relation {
+                Relation::Table { definition, .. } if reads_stored_tables && definition.is_keyed() => {
+                    let table = ViewInput::of_table(definition.name.clone(), Arc::clone(relation), &plan);
+                    views.extend(table.map_err(to_sql_error)?);
+                }
+                _ => inputs.push(Arc::clone(relation)),
+            }
+        }
+
         for (name, result) in names.results() {
             all_inputs.retain(|known| !result.shape.all_inputs.contains(known));
             all_inputs.extend(result.shape.all_inputs.iter().cloned());
@@ -100,7 +113,17 @@ impl Compiled {
         texts.extend(views.iter().map(ViewInput::layout).chain([select.text().to_owned()]));
         texts.extend((time_zone != "UTC").then(|| time_zone.to_owned()));
         let definition_hash = xxhash_rust::xxh3::xxh3_128(texts.join("\0").as_bytes());
-        Ok(Self { plan, context, inputs, views, all_inputs, uses: names.used(), definition_hash, is_table: false })
+        Ok(Self {
+            plan,
+            context,
+            inputs,
+            views,
+            all_inputs,
+            uses: names.used(),
+            definition_hash,
+            reads_stored_tables,
+            is_table: false,
+        })
     }
 
     /// Plans a table with keys. Its state follows changes of the definition by itself, so the hash is constant.
@@ -115,6 +138,7 @@ impl Compiled {
             all_inputs: vec![Arc::clone(relation)],
             uses: Vec::new(),
             definition_hash: 0,
+            reads_stored_tables: true,
             is_table: true,
         })
     }
@@ -125,6 +149,16 @@ impl Compiled {
             Relation::Table { definition, .. } => Some(definition),
             Relation::Events { .. } => None,
         }
+    }
+
+    /// The tables whose stored rows it reads.
+    pub fn stored_tables(&self) -> Vec<Arc<Relation>> {
+        self.views.iter().filter_map(|input| input.relation.clone()).collect()
+    }
+
+    pub fn topics(&self) -> InputTopics {
+        let of_tables = InputTopics::of(&self.stored_tables()).named.into_keys().collect();
+        InputTopics { of_tables, ..InputTopics::of(&self.inputs) }
     }
 
     /// The columns of the result.

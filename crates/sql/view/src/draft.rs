@@ -113,6 +113,7 @@ impl Draft {
     pub fn finish(&mut self) -> Result<(), DraftError> {
         self.pass_dependents(true)?;
         self.update_dependents()?;
+        self.refuse_incomplete_replacements()?;
         self.refuse_lost_names()
     }
 
@@ -205,7 +206,7 @@ impl Draft {
     fn has_same_plan(&self, view: &CatalogItem, old: &Binding, new: &Binding) -> Result<bool, SqlError> {
         let Some((old_plan, old_shape)) = self.running_plan(old) else { return Ok(false) };
         let planner = self.planner();
-        let new_plan = planner.plan(new)?;
+        let new_plan = planner.plan(&Binding { reads_stored_tables: old.reads_stored_tables, ..new.clone() })?;
 
         // A plan does not show everything about a table or a function.
         let redefined = new.inputs.keys().filter(|name| self.redefined.contains(*name));

@@ -184,9 +184,9 @@ impl ViewHandle {
         self.shared.kept.read().as_ref().map_or(0, |kept| kept.failing.count())
     }
 
-    /// The most recently rejected records, oldest first.
+    /// The records that the view and each of its tables have most recently rejected, oldest first.
     pub fn rejected(&self) -> Vec<RejectedRecord> {
-        self.shared.rejected.lock().latest()
+        self.shared.tables().iter().chain([&self.shared]).flat_map(|each| each.rejected.lock().latest()).collect()
     }
 
     /// Of this view, or else of one that it reads. `None` if no record was rejected.
@@ -196,6 +196,7 @@ impl ViewHandle {
 
     pub fn status(&self) -> ViewStatus {
         let shared = &self.shared;
+        let held_bytes = shared.kept.read().as_ref().map_or(0, |kept| kept.window.held.bytes() as u64);
         let (oldest, rows, memory_bytes) = match &*shared.kept.read() {
             Some(kept) => {
                 (kept.window.oldest().max(shared.named_since()), kept.result.count(), kept.result.bytes() as u64)
@@ -206,6 +207,7 @@ impl ViewHandle {
         let views = shared.with_all_upstreams().into_iter().map(|shared| Self { shared });
         let (lag_records, lag_ms) = views.map(|view| view.lag(view.latest())).max().unwrap_or_default();
         let failure = shared.failure_at(lsn);
+        let rejected = shared.tables().iter().chain([shared]).map(|each| each.rejected.lock().total()).sum();
         let about = shared.about.lock();
         ViewStatus {
             failure,
@@ -218,7 +220,8 @@ impl ViewHandle {
             rows,
             state_bytes: about.state_bytes,
             memory_bytes,
-            rejected: shared.rejected.lock().total(),
+            held_bytes,
+            rejected,
             checkpoint: about.checkpoint,
             topic: shared.topic.clone(),
             operators: about.operators.clone(),
@@ -242,19 +245,18 @@ impl ViewHandle {
     /// Records that aren't in the view, and the age of the oldest of them.
     pub(crate) fn lag(&self, lsn: Lsn) -> (u64, u64) {
         let shared = &self.shared;
-        let about = shared.about.lock();
-        let cut = shared.shard.cut_of(&about.topics);
+        let (topics, ends) = shared.read_offsets();
+        let cut = shared.shard.cut_of(&topics);
         let mut records = 0;
         for (partition, cut) in cut.partitions() {
             let start = || shared.shard.partition(partition).map_or(Offset(0), |ends| ends.start_offset);
-            let read = about.ends.get(&partition).copied().unwrap_or_else(|| start().0);
+            let read = ends.get(&partition).copied().unwrap_or_else(|| start().0);
             records += u64::try_from(cut.end.0 - read).unwrap_or(0);
         }
         if records == 0 {
             return (0, 0);
         }
-        let next =
-            shared.shard.cuts_after(lsn, about.topics.clone(), 1).and_then(|cuts| cuts.first().map(|cut| cut.time));
+        let next = shared.shard.cuts_after(lsn, topics, 1).and_then(|cuts| cuts.first().map(|cut| cut.time));
         let since = next.filter(|time| time.0 >= 0).unwrap_or(cut.time);
         let age_ms = if since.0 < 0 { 0 } else { shared.clock.now_ms() - since.0 };
         (records, u64::try_from(age_ms).unwrap_or(0))

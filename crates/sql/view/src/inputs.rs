@@ -3,14 +3,16 @@
 use std::collections::BTreeMap;
 
 use daybook_command::{Derivation, DerivedFrom};
+use daybook_shards::{NearestCut, PastPosition};
 use daybook_types::{Lsn, Offset, PartitionId, TopicId};
 
+use crate::shared::Shared;
 use crate::{ViewHandle, ViewState};
 
 /// The position of a view in the flow of data.
 #[derive(Debug)]
 pub struct ViewInputs {
-    /// The topics and the views that it reads directly.
+    /// The topics that it reads directly or through tables, and the views that it reads directly.
     pub topics: Vec<TopicId>,
     pub views: Vec<String>,
     /// The next offsets of the slowest of this view and all views before it. `None` if nothing was read yet.
@@ -27,7 +29,7 @@ impl ViewHandle {
     /// The topics whose records the view has read so far, also through other views, for a topic that receives its rows.
     pub fn derived_from(&self, derivation: Derivation) -> DerivedFrom {
         let mut from = DerivedFrom::default();
-        for view in self.shared.with_all_upstreams() {
+        for view in self.shared.with_all_upstreams().into_iter().filter(|view| !view.is_table) {
             // A state keeps the records that were erased after it was created.
             let read_at = Lsn(view.links().origin.0.saturating_sub(1));
             view.about.lock().names.values().for_each(|topic| from.add(topic, derivation, read_at));
@@ -39,10 +41,10 @@ impl ViewHandle {
         let (shared, catalog) = (&self.shared, self.shared.shard.catalog());
         let mut offsets = BTreeMap::<PartitionId, Option<Offset>>::new();
         for view in shared.with_all_upstreams() {
-            let about = view.about.lock();
-            let topics = about.topics.iter().filter_map(|id| catalog.topic_by_id(*id));
+            let (topics, ends) = view.read_offsets();
+            let topics = topics.iter().filter_map(|id| catalog.topic_by_id(*id));
             for partition in topics.flat_map(|topic| topic.partition_ids()) {
-                let next = about.ends.get(&partition).copied().map(Offset);
+                let next = ends.get(&partition).copied().map(Offset);
                 offsets.entry(partition).and_modify(|slowest| *slowest = next.min(*slowest)).or_insert(next);
             }
         }
@@ -52,8 +54,38 @@ impl ViewHandle {
         let has_failed = is_stalled || shared.failure_at(latest).is_some() || self.lacks_rights();
         let can_skip_rows = !is_stalled && shared.failures.lock().fails_by_own_rows(latest);
 
-        let views = shared.upstreams().iter().map(|view| view.name()).collect();
-        let topics = shared.about.lock().topics.clone();
+        let views = shared.upstreams().iter().filter(|view| !view.is_table).map(|view| view.name()).collect();
+        let (topics, _) = shared.read_offsets();
         ViewInputs { topics, views, offsets, output: shared.topic.clone(), has_failed, can_skip_rows }
+    }
+}
+
+impl Shared {
+    /// The topics that the view reads directly or through its tables, and the next offset in each partition that it has read.
+    pub fn read_offsets(&self) -> (Vec<TopicId>, BTreeMap<PartitionId, i64>) {
+        let about = self.about.lock();
+        let (mut topics, mut ends) = (about.topics.clone(), about.ends.clone());
+        drop(about);
+
+        let mut of_tables = Vec::from_iter(self.tables().iter().flat_map(|table| table.about.lock().topics.clone()));
+        of_tables.retain(|topic| !topics.contains(topic));
+        let lsn = *self.lsn.borrow();
+        let cut = if of_tables.is_empty() || lsn == Lsn(0) {
+            None
+        } else if !of_tables.iter().any(|topic| self.shard.may_have_changed(*topic, lsn)) {
+            Some(self.shard.cut_of(&of_tables))
+        } else if let NearestCut::Exact(cut) | NearestCut::Earlier(cut) = self.shard.nearest_cut(PastPosition::Lsn(lsn))
+        {
+            Some(cut)
+        } else {
+            None
+        };
+
+        let read = cut.iter().flat_map(|cut| cut.partitions()).filter(|(id, _)| of_tables.contains(&id.topic));
+        ends.extend(read.map(|(id, cut)| (id, cut.end.0)));
+        topics.append(&mut of_tables);
+        topics.sort_unstable();
+        topics.dedup();
+        (topics, ends)
     }
 }

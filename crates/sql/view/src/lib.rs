@@ -22,6 +22,7 @@ mod error;
 mod failing_rows;
 mod failure_history;
 mod handle;
+mod holds;
 mod index;
 mod inputs;
 mod links;

@@ -22,6 +22,8 @@ pub(crate) struct Links {
     pub definitions: Arc<Definitions>,
     /// In the order of `Compiled::views`.
     pub upstreams: Vec<UpstreamLink>,
+    /// The names of the sinks that read it.
+    pub sinks: Vec<String>,
     /// The columns of each index.
     pub indexes: BTreeSet<Vec<usize>>,
     /// How to decode the inputs whose tables have lost columns, by their indexes in `Compiled::inputs`. The view does not
@@ -57,6 +59,10 @@ impl Shared {
     }
 
     pub fn set_links(&self, links: Links) {
+        for table in links.upstreams.iter().filter(|link| link.view.is_table) {
+            table.view.holders.lock().add_view(&self.hold);
+        }
+
         *self.links.lock() = Arc::new(links);
         self.stop.send_modify(|_| {});
         self.lsn.send_modify(|_| {});
@@ -69,9 +75,14 @@ impl Shared {
         (is_final || Arc::ptr_eq(&links.definitions, &self.shard.definitions())).then_some(links)
     }
 
-    /// The materialized views whose results this view reads.
+    /// The materialized views and the tables whose stored rows this view reads.
     pub fn upstreams(&self) -> Vec<Arc<Self>> {
         self.links().upstreams.iter().map(|link| Arc::clone(&link.view)).collect()
+    }
+
+    /// The tables among [`Self::upstreams`].
+    pub fn tables(&self) -> Vec<Arc<Self>> {
+        self.upstreams().into_iter().filter(|upstream| upstream.is_table).collect()
     }
 
     /// This view and those that it reads, directly or indirectly.

@@ -29,6 +29,8 @@ pub(crate) struct DefinedNames {
     planner: Planner,
     /// Empty for a new view.
     bound: BTreeMap<String, BoundInput>,
+    /// See [`Binding::reads_stored_tables`].
+    pub reads_stored_tables: bool,
     definitions: Arc<SqlCatalog>,
     asked: Mutex<Asked>,
 }
@@ -56,12 +58,24 @@ pub(crate) struct Input {
 
 impl DefinedNames {
     pub fn current(planner: Planner) -> Self {
-        Self { definitions: Arc::clone(&planner.definitions), planner, bound: BTreeMap::new(), asked: Mutex::default() }
+        Self {
+            definitions: Arc::clone(&planner.definitions),
+            reads_stored_tables: planner.reads_stored_tables,
+            planner,
+            bound: BTreeMap::new(),
+            asked: Mutex::default(),
+        }
     }
 
     pub fn bound(planner: Planner, binding: &Binding) -> Self {
         let definitions = Arc::new(SqlCatalog::new(Arc::new(binding.visible(&planner.definitions))));
-        Self { definitions, planner, bound: binding.inputs.clone(), asked: Mutex::default() }
+        Self {
+            definitions,
+            reads_stored_tables: binding.reads_stored_tables,
+            planner,
+            bound: binding.inputs.clone(),
+            asked: Mutex::default(),
+        }
     }
 
     /// The meaning of the names that were used so far.

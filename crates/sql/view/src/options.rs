@@ -31,6 +31,8 @@ pub struct ViewOptions {
     pub retain: Retain,
     /// The history limits of tables. Queries of earlier positions replay the topic.
     pub table_retain: Retain,
+    /// The changes that the views and sinks of one relation can hold on disk, beyond its history.
+    pub held_bytes_max: usize,
     /// The latest rejected records that are kept for each view.
     pub rejected_max: usize,
     /// The pause before retrying a temporary failure. It is ten times longer if an operator must act.
@@ -58,6 +60,7 @@ impl Default for ViewOptions {
             chunk_records: 16 * 1024,
             retain: Retain::default(),
             table_retain: Retain { bytes: 16 * 1024 * 1024, ..Retain::default() },
+            held_bytes_max: 1024 * 1024 * 1024,
             rejected_max: 1000,
             retry_pause: Duration::from_secs(1),
             watermark_interval: Duration::from_secs(1),

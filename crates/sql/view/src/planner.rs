@@ -6,7 +6,7 @@ use std::sync::Arc;
 use datafusion::sql::sqlparser::ast::Query;
 use daybook_query::{QueryContext, SqlError, StoredQuery, check_expansion};
 use daybook_shards::DefinitionKind;
-use daybook_sql_catalog::{Binding, InputTopics, SqlCatalog};
+use daybook_sql_catalog::{Binding, SqlCatalog};
 use parking_lot::Mutex;
 
 use crate::compiled::{Compiled, Restrict, Shape};
@@ -15,6 +15,8 @@ use crate::names::DefinedNames;
 #[derive(Clone, Debug)]
 pub(crate) struct Planner {
     pub definitions: Arc<SqlCatalog>,
+    /// For new views: see [`Binding::reads_stored_tables`].
+    pub reads_stored_tables: bool,
     /// By the name of the state. These views are not planned again.
     running: Arc<BTreeMap<String, Arc<Shape>>>,
     /// By the name of the view.
@@ -23,7 +25,7 @@ pub(crate) struct Planner {
 
 impl Planner {
     pub fn new(definitions: Arc<SqlCatalog>, running: BTreeMap<String, Arc<Shape>>) -> Self {
-        Self { definitions, running: Arc::new(running), planned: Arc::default() }
+        Self { definitions, reads_stored_tables: false, running: Arc::new(running), planned: Arc::default() }
     }
 
     /// Plans a new view. Also refuses a constant that fails; an existing view with one runs until a row reaches it.
@@ -51,7 +53,8 @@ impl Planner {
             scope: select.scope().clone(),
             time_zone: Some(time_zone.to_owned()).filter(|zone| zone != "UTC"),
             inputs: names.bound_inputs(),
-            topics: InputTopics::of(&compiled.inputs),
+            topics: compiled.topics(),
+            reads_stored_tables: self.reads_stored_tables,
             ..Binding::default()
         };
         // The running view will see a captured table without the labels of its enums.

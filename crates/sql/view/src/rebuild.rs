@@ -58,7 +58,7 @@ impl Runner {
 
     /// Removes the stored state, so that the view is built from the log.
     pub fn discard_state(&self, reason: &str) -> Result<(), RunError> {
-        tracing::warn!(view = %self.shared.name(), %reason, "rebuilding the view from the log");
+        tracing::warn!(view = %self.shared.name(), %reason, "building the view again");
         *self.shared.kept.write() = None;
 
         let is_first_build = self.is_first_build();
@@ -106,6 +106,7 @@ impl Runner {
                 return Err(RunError::Stopped);
             }
         }
+        earlier.upgrade().inspect(|earlier| earlier.hold.release());
         Ok(())
     }
 }

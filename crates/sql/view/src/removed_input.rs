@@ -41,12 +41,13 @@ pub(crate) struct ViewOrigin {
 impl ViewOrigin {
     /// The input of a view as its binding names it, with the topics that captured tables have now.
     pub fn of(binding: &Binding, definitions: &SqlCatalog) -> Self {
-        let mut moved = binding.moved_topics(definitions);
+        let moved = binding.moved_topics(definitions);
         let moved_to = moved.values().cloned().collect();
 
         let mut topics = binding.topics.clone();
-        let current = |(name, needs_all): (String, bool)| (moved.remove(&name).unwrap_or(name), needs_all);
-        topics.named = topics.named.into_iter().map(current).collect();
+        let current = |name: String| moved.get(&name).cloned().unwrap_or(name);
+        topics.named = topics.named.into_iter().map(|(name, needs_all)| (current(name), needs_all)).collect();
+        topics.of_tables = topics.of_tables.into_iter().map(current).collect();
         Self { topics, lsn: binding.origin_lsn(), moved_to }
     }
 
@@ -56,7 +57,7 @@ impl ViewOrigin {
             Some(topic) => shard.topic_history(topic.id).created > self.lsn && !self.moved_to.contains(*name),
             None => true,
         };
-        if let Some(name) = self.topics.named.keys().find(is_deleted) {
+        if let Some(name) = self.topics.named.keys().chain(&self.topics.of_tables).find(is_deleted) {
             return Some(described(name));
         }
 

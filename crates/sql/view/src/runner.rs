@@ -10,6 +10,7 @@ use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
 use daybook_query::SqlError;
+use daybook_relation::{Decoder, Relation};
 use daybook_shards::{CLOCK_TOPIC, ShardClient};
 use daybook_types::{Lsn, NodeId, TimestampMs};
 use futures::FutureExt;
@@ -24,7 +25,7 @@ use crate::options::ViewOptions;
 use crate::removed_input::ViewOrigin;
 use crate::shared::{Shared, Stop};
 use crate::status::ViewState;
-use crate::step::{Live, broken_invariant};
+use crate::step::{Live, broken_invariant, relation_failed};
 use crate::wake_ups::WakeUps;
 
 /// When an allocation fails, Arrow panics with this text. Other code ends the process.
@@ -78,6 +79,10 @@ pub(crate) enum RunError {
     /// Input was removed, but a new build loses nothing: no client has read the result, or the log can produce it again.
     #[error("{0}")]
     RestartBackfill(String),
+    /// The changes of a table no longer continue what the view has read. It has no other input than stored rows, so a new
+    /// build loses nothing.
+    #[error("{0}")]
+    Reload(String),
     /// The stored rows of a table do not fit its definition, its topic or an erasure.
     #[error("the table is written again")]
     Rewrite,
@@ -99,6 +104,11 @@ impl Runner {
         let name = self.shared.name();
         // Handles may outlive the runner. Drop the result, which would keep the tables open.
         *self.shared.kept.write() = None;
+
+        // A stalled view keeps its hold, because it continues after a restart.
+        if self.version == Lsn(0) {
+            self.shared.hold.release();
+        }
 
         let can_quote_values = matches!(ended, Ok(Err(RunError::InvalidRow(_))) | Err(_));
         let reason = match ended {
@@ -149,6 +159,7 @@ impl Runner {
                     starts += 1;
                     self.discard_state(&reason)?;
                 }
+                Err(RunError::Reload(reason)) => self.reload(&reason)?,
                 Err(RunError::InputLost(reason)) => self.recover_from_others(reason, None)?,
                 Err(RunError::Incomplete(node)) => self.copy_from(node)?,
                 Err(RunError::Reopen(reason)) => {
@@ -167,6 +178,16 @@ impl Runner {
                 ended => return ended,
             }
         }
+    }
+
+    fn reload(&self, reason: &str) -> Result<(), RunError> {
+        if self.version == Lsn(0) {
+            return Err(RunError::Stalled(format!("{reason}; subscribe again")));
+        }
+
+        self.shared.copies.fetch_add(1, Ordering::AcqRel);
+        self.shared.set_state(ViewState::Opening);
+        self.discard_state(reason)
     }
 
     fn rebuild_when_possible(&self, cause: &str) -> Result<(), RunError> {
@@ -263,6 +284,12 @@ impl Runner {
             park_on(std::pin::pin!(stop.changed()), until);
         }
         *self.shared.stop.borrow() != Stop::Not
+    }
+
+    /// The state of a view that reads the topics of tables with keys has the bytes of those keys.
+    pub fn decoder(&self, relation: &Relation) -> Result<Decoder, RunError> {
+        let decoder = relation.decoder(&self.shard).map_err(relation_failed)?;
+        Ok(if self.compiled.reads_stored_tables { decoder } else { decoder.with_key_bytes() })
     }
 
     pub fn now(&self) -> TimestampMs {

@@ -14,10 +14,11 @@ use daybook_world::Clock;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
-use crate::change_history::{HistoryGap, Window};
+use crate::change_history::{HeldStore, HistoryGap, Window};
 use crate::error::SnapshotError;
 use crate::failing_rows::FailingRows;
 use crate::failure_history::FailureHistory;
+use crate::holds::{Hold, Holders};
 use crate::index::Indexes;
 use crate::links::Links;
 use crate::owner_check::OwnerCheckSlot;
@@ -54,6 +55,9 @@ pub(crate) struct Shared {
     pub interest: Arc<Interest>,
     /// The LSNs that readers wait for. A step that skips LSNs ends at the first of them.
     pub stops: Mutex<BTreeSet<Lsn>>,
+    /// Its hold on the changes of its tables.
+    pub hold: Arc<Hold>,
+    pub holders: Mutex<Holders>,
     /// Whether a caller is waiting for a checkpoint.
     pub wants_checkpoint: AtomicBool,
     /// The number of checkpoints written. Waiting ends when the view ends.
@@ -95,6 +99,7 @@ pub(crate) struct Published {
     pub result: ResultRows,
     pub indexes: Indexes,
     pub window: Window,
+    pub held: HeldStore,
     pub failing: FailingRows,
     /// The LSN of the result. Only valid while `is_exact` is true.
     pub lsn: Lsn,

@@ -102,13 +102,19 @@ impl Views {
     }
 }
 
+/// The sinks that read the rows of the view `name`.
+pub(crate) fn sinks_of<'d>(
+    name: &'d str,
+    definitions: &'d SqlCatalog,
+) -> impl Iterator<Item = (&'d String, &'d SinkDefinition)> {
+    let users = definitions.users(name).filter(|user| user.kind == DefinitionKind::Sink);
+    let sinks = users.filter_map(|user| Some((&user.name, user.sink().ok()?)));
+    sinks.filter(move |(_, sink)| view_of(sink, definitions).as_deref() == Some(name))
+}
+
 /// The indexes through which the sinks of the view `name` find the rows of a key.
 pub(crate) fn indexes_for_sinks(name: &str, shape: &Shape, definitions: &SqlCatalog) -> Vec<Vec<usize>> {
-    let users = definitions.users(name).filter(|user| user.kind == DefinitionKind::Sink);
-    let sinks = users.filter_map(|sink| sink.sink().ok());
-    let readers = sinks.filter(|sink| view_of(sink, definitions).as_deref() == Some(name));
-
-    let keys = readers.filter_map(|sink| upsert_keys(sink, shape).ok());
+    let keys = sinks_of(name, definitions).filter_map(|(_, sink)| upsert_keys(sink, shape).ok());
     keys.filter(|keys| !keys.include(shape.key.as_deref())).map(|keys| keys.columns().to_vec()).collect()
 }
 
@@ -135,7 +141,7 @@ fn upsert_keys(sink: &SinkDefinition, shape: &Shape) -> Result<RowKeys, SqlError
     }
 }
 
-fn nullable(schema: &Schema) -> SchemaRef {
+pub(crate) fn nullable(schema: &Schema) -> SchemaRef {
     Arc::new(Schema::new(Vec::from_iter(
         schema.fields().iter().map(|field| field.as_ref().clone().with_nullable(true)),
     )))

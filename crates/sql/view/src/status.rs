@@ -47,6 +47,8 @@ pub struct ViewStatus {
     pub state_bytes: u64,
     /// The approximate size of the result in memory.
     pub memory_bytes: u64,
+    /// The size of the changes beyond its history that views and sinks hold.
+    pub held_bytes: u64,
     pub rejected: u64,
     /// The LSN and the time of the last checkpoint.
     pub checkpoint: Option<(Lsn, TimestampMs)>,

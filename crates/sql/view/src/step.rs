@@ -45,8 +45,11 @@ pub(crate) struct Live<'a> {
     pub inputs: Vec<InputRelation>,
     /// For a table, the last records of its only input.
     pub table: Option<Arc<Mutex<LastRecords>>>,
-    /// The materialized views that it reads.
+    /// The materialized views and the tables whose stored rows it reads.
     pub views: Vec<Upstream>,
+    /// The last LSN at which it has asked all of them to end a step.
+    pub awaited: Lsn,
+    pub has_found_topics: bool,
     pub index_build: Option<IndexBuild>,
     /// No stored position is later than this.
     pub opened_at: Lsn,
@@ -134,7 +137,7 @@ impl Live<'_> {
             return self.limited_pass(&links, applied, cuts);
         }
 
-        match cuts.filter(|cuts| cuts.len() <= steps_max) {
+        match cuts.filter(|cuts| cuts.len() <= steps_max || self.repeats_steps()) {
             Some(cuts) => {
                 for cut in &cuts {
                     if self.runner.is_stopping() {
@@ -146,8 +149,10 @@ impl Live<'_> {
                         self.checkpoint()?;
                     }
                 }
-                self.follow_clock(applied.next())?;
-                self.publish_progress(applied);
+                if cuts.len() <= steps_max {
+                    self.follow_clock(applied.next())?;
+                    self.publish_progress(applied);
+                }
                 Ok(!cuts.is_empty())
             }
             None => {
@@ -327,7 +332,7 @@ impl Live<'_> {
         for index in inputs {
             let input = &mut self.inputs[*index];
             if let Some(reduced) = links.reduced_inputs.get(index).filter(|new| input.reduced.as_ref() != Some(*new)) {
-                input.decoder = reduced.decoder(&self.runner.shard).map_err(relation_failed)?.with_key_bytes();
+                input.decoder = self.runner.decoder(reduced)?;
                 input.reduced = Some(Arc::clone(reduced));
             }
 
@@ -397,7 +402,7 @@ impl Live<'_> {
     /// Resolves the input topics. Topics that were already read must still exist.
     pub fn find_topics(&mut self) -> Result<(), RunError> {
         let catalog = self.runner.shard.catalog();
-        if Arc::ptr_eq(&catalog, &self.catalog) && !self.topics.is_empty() {
+        if Arc::ptr_eq(&catalog, &self.catalog) && self.has_found_topics {
             return Ok(());
         }
         if let Some((table, records)) = self.runner.compiled.table().zip(self.table.as_ref())
@@ -425,10 +430,13 @@ impl Live<'_> {
                 "{gone} was deleted after the view was created. {USE_REMAINING_RECORDS}"
             )));
         }
-        self.topics = topics;
+        (self.topics, self.has_found_topics) = (topics, true);
         let mut about = self.runner.shared.about.lock();
         about.topics = self.topics.keys().copied().collect();
         for topic in self.topics.keys().filter_map(|id| catalog.topic_by_id(*id)) {
+            about.names.insert(topic.id, topic.name.to_string());
+        }
+        for topic in self.runner.origin.topics.of_tables.iter().filter_map(|name| catalog.topic(name)) {
             about.names.insert(topic.id, topic.name.to_string());
         }
         drop(about);

@@ -4,6 +4,7 @@
 //!
 //! Invariant: readers never get its rows while they can contain a record that an applied erasure has changed.
 
+mod earlier_changes;
 mod handle;
 mod rewrite;
 
@@ -109,7 +110,7 @@ impl TableIdentity {
 }
 
 fn new_history() -> u64 {
-    uuid::Uuid::new_v4().as_u64_pair().1
+    uuid::Uuid::new_v4().as_u64_pair().1.max(1)
 }
 
 fn open_records(

@@ -1,8 +1,9 @@
-//! Reads the stored results of other materialized views (decision 75).
+//! Reads the stored rows of tables and of other materialized views (decisions 75 and 177).
 //!
-//! A dependent follows the change history of an upstream view while that continues what it has consumed. After anything
-//! else (a start, a long delay, a copied state, a replacement) it compares the consumed rows with a snapshot. So an upstream
-//! view never waits or keeps anything for its dependents, and their checkpoints are independent.
+//! A view follows the changes of an input while they continue what it has consumed. It holds those of a table, so they do
+//! after a restart too. If they do not, a view that reads only stored rows is built again. A view that also reads a topic
+//! cannot be, so it stores the consumed rows and compares them with a snapshot. It does the same for each view that it reads,
+//! because that view can be replaced.
 
 mod consumed;
 mod pass;
@@ -11,28 +12,35 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bytes::{Buf, Bytes};
 use datafusion::arrow::array::{RecordBatch, RecordBatchOptions, new_null_array};
 use datafusion::arrow::datatypes::{FieldRef, SchemaRef};
 use datafusion::catalog::TableProvider;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::datasource::empty::EmptyTable;
 use datafusion::datasource::source_as_provider;
 use datafusion::logical_expr::{LogicalPlan, TableScan};
 use daybook_dataflow::{Input, Source, SourceId, ZBatch};
-use daybook_kv::Tables;
+use daybook_kv::{Tables, TablesBatch};
+use daybook_relation::Relation;
 use daybook_types::Lsn;
 
 use self::consumed::ConsumedRows;
-use crate::change_history::Change;
+use crate::change_history::Piece;
 use crate::difference::{difference, encoded};
 use crate::error::SnapshotError;
 use crate::names::StoredResult;
 use crate::row_codec::RowCodec;
 use crate::runner::{RunError, Runner};
 use crate::shared::{Published, Shared};
+use crate::sink_input::nullable;
 use crate::snapshot::Snapshot;
 use crate::step::{Goal, Live, Step, cannot_encode, state_failed};
 
-/// Another view's result, as a plan sees it.
+/// A view takes a checkpoint after it has consumed this much of a table, so that the table need not hold these changes.
+const HELD_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+/// Another view's result or the rows of a table, as a plan sees them.
 #[derive(Clone, Debug)]
 pub(crate) struct ViewInput {
     /// The name in the query.
@@ -42,13 +50,20 @@ pub(crate) struct ViewInput {
     pub key: Option<Vec<String>>,
     /// The columns that the plan reads.
     pub read: SchemaRef,
+    /// `None` for a view.
+    pub relation: Option<Arc<Relation>>,
 }
 
 pub(crate) struct Upstream {
     input: ViewInput,
     /// For the columns that the plan reads.
     codec: Arc<RowCodec>,
-    pub consumed: ConsumedRows,
+    /// `None` for a table, if the view can be built again.
+    pub consumed: Option<ConsumedRows>,
+    /// For a table, the history whose changes were consumed.
+    pub history: Option<u64>,
+    /// The size of the changes since the last checkpoint.
+    held_bytes: usize,
     /// The history whose rows at the dependent's LSN equal `consumed`.
     followed: Option<History>,
     /// The input of the next step.
@@ -61,23 +76,38 @@ struct History {
     /// A view gets a new codec whenever it opens its state.
     opening: Arc<RowCodec>,
     copies: u64,
+    of_table: Option<u64>,
 }
 
 enum Feed {
-    Changes(Vec<Arc<Change>>),
+    Changes(Vec<Piece>),
     Snapshots(Box<[Snapshot; 2]>),
 }
 
 impl ViewInput {
     /// `None` if `plan` does not scan the result.
     pub fn of(name: String, result: StoredResult, plan: &LogicalPlan) -> datafusion::common::Result<Option<Self>> {
-        let schema = result.table.schema();
-        let input = Self { name, table: result.table, key: result.key, read: Arc::clone(&schema) };
+        let read = result.table.schema();
+        Self { name, table: result.table, key: result.key, read, relation: None }.in_plan(plan)
+    }
 
+    /// The same for a table with keys.
+    pub fn of_table(
+        name: String,
+        relation: Arc<Relation>,
+        plan: &LogicalPlan,
+    ) -> datafusion::common::Result<Option<Self>> {
+        let (read, key) = (nullable(relation.schema()), key_names(relation.schema(), relation.key_columns()));
+        Self { name, table: Arc::new(EmptyTable::new(Arc::clone(&read))), key, read, relation: Some(relation) }
+            .in_plan(plan)
+    }
+
+    fn in_plan(self, plan: &LogicalPlan) -> datafusion::common::Result<Option<Self>> {
+        let schema = self.table.schema();
         let mut columns = None::<BTreeSet<usize>>;
         plan.apply(|node| {
             if let LogicalPlan::TableScan(scan) = node
-                && input.is_read_by(scan)
+                && self.is_read_by(scan)
             {
                 let all = || (0..schema.fields().len()).collect();
                 columns.get_or_insert_default().extend(scan.projection.clone().unwrap_or_else(all));
@@ -86,11 +116,14 @@ impl ViewInput {
         })?;
 
         let Some(columns) = columns else { return Ok(None) };
-        Ok(Some(Self { read: Arc::new(schema.project(&Vec::from_iter(columns))?), ..input }))
+        Ok(Some(Self { read: Arc::new(schema.project(&Vec::from_iter(columns))?), ..self }))
     }
 
     pub fn is_read_by(&self, scan: &TableScan) -> bool {
-        source_as_provider(&scan.source).is_ok_and(|table| Arc::ptr_eq(&table, &self.table))
+        match &self.relation {
+            Some(relation) => crate::names::Input::of(scan).is_some_and(|scanned| scanned.id() == relation.id()),
+            None => source_as_provider(&scan.source).is_ok_and(|table| Arc::ptr_eq(&table, &self.table)),
+        }
     }
 
     pub fn source(&self, id: SourceId) -> Source {
@@ -108,41 +141,77 @@ impl ViewInput {
 }
 
 impl Upstream {
-    pub fn open_all(runner: &Runner, tables: &Tables) -> Result<Vec<Self>, RunError> {
+    /// `histories` are those of the last checkpoint.
+    pub fn open_all(runner: &Runner, tables: &Tables, histories: Option<Bytes>) -> Result<Vec<Self>, RunError> {
+        let mut histories = histories.unwrap_or_default();
         let open = |(number, input): (usize, &ViewInput)| {
-            let consumed = ConsumedRows::new(tables.table(&format!("consumed {number}")).map_err(state_failed)?);
-            let codec = Arc::new(RowCodec::new(Arc::clone(&input.read), None).map_err(cannot_encode)?);
-            Ok(Self { input: input.clone(), codec, consumed, followed: None, next: None })
+            let keeps_rows = input.relation.is_none() || !runner.compiled.inputs.is_empty();
+            let table = keeps_rows.then(|| tables.table(&format!("consumed {number}"))).transpose();
+            Ok(Self {
+                input: input.clone(),
+                codec: Arc::new(RowCodec::new(Arc::clone(&input.read), None).map_err(cannot_encode)?),
+                consumed: table.map_err(state_failed)?.map(ConsumedRows::new),
+                history: histories.try_get_u64().ok().filter(|history| *history != 0),
+                held_bytes: 0,
+                followed: None,
+                next: None,
+            })
         };
         runner.compiled.views.iter().enumerate().map(open).collect()
     }
 
+    /// The caller must commit `batch`, or drop this value.
+    pub fn commit_into(&mut self, batch: &mut TablesBatch) -> Result<(), RunError> {
+        self.held_bytes = 0;
+        self.consumed.as_mut().map_or(Ok(()), |consumed| consumed.commit_into(batch))
+    }
+
     /// The changes of `view` after `from` and up to `to`, if they continue the consumed rows.
-    fn changes(&self, view: &Shared, kept: &Published, from: Lsn, to: Lsn) -> Option<Vec<Arc<Change>>> {
-        let followed = self.followed.as_ref().filter(|_| kept.is_exact)?;
-        if !Arc::ptr_eq(&followed.opening, &kept.codec) || followed.copies != view.copies.load(Ordering::Acquire) {
+    fn changes(&self, view: &Shared, kept: &Published, from: Lsn, to: Lsn) -> Option<Vec<Piece>> {
+        let continues = match &kept.table {
+            Some(table) => self.history == Some(table.identity.history),
+            None => self.is_following(kept) && self.followed.as_ref()?.copies == view.copies.load(Ordering::Acquire),
+        };
+        if !continues || !kept.is_readable(&view.shard) {
             return None;
         }
+        Some(kept.window.pieces_after(from).ok()?.take_while(|piece| piece.lsn <= to).collect())
+    }
 
-        Some(kept.window.after(from).ok()?.take_while(|change| change.lsn <= to).cloned().collect())
+    /// Whether the last step has read the same opening of the state.
+    fn is_following(&self, kept: &Published) -> bool {
+        self.followed.as_ref().is_some_and(|followed| Arc::ptr_eq(&followed.opening, &kept.codec))
     }
 
     /// The input for a step from `from` to `to`. `None` if `view` cannot be read at `to`.
     fn feed(&self, view: &Arc<Shared>, from: Lsn, to: Lsn) -> Result<Option<(History, Feed)>, RunError> {
         let guard = view.kept.read();
-        let is_readable = |kept: &&Published| kept.is_exact && to <= kept.lsn && kept.window.after(to).is_ok();
+        let is_readable =
+            |kept: &&Published| kept.is_readable(&view.shard) && to <= kept.lsn && kept.window.pieces_after(to).is_ok();
         let Some(kept) = guard.as_ref().filter(is_readable) else { return Ok(None) };
+        if !self.is_following(kept) {
+            self.check_columns(view)?;
+        }
 
         let copies = view.copies.load(Ordering::Acquire);
-        let history = History { view: Arc::clone(view), opening: Arc::clone(&kept.codec), copies };
+        let of_table = kept.table.as_ref().map(|table| table.identity.history);
+        let history = History { view: Arc::clone(view), opening: Arc::clone(&kept.codec), copies, of_table };
         if let Some(changes) = self.changes(view, kept, from, to) {
             return Ok(Some((history, Feed::Changes(changes))));
         }
         drop(guard);
 
-        self.check_columns(view)?;
+        if self.consumed.is_none() && self.history.is_some() {
+            let cause = match self.history == of_table {
+                true => "no longer has the changes after the position of the view",
+                false => "was erased, altered or built again",
+            };
+            return Err(RunError::Reload(format!("table \"{}\" {cause}", view.name())));
+        }
+
         let (Ok(first), Ok(second)) = (view.snapshot(Some(to)), view.snapshot(Some(to))) else { return Ok(None) };
-        Ok(Some((history, Feed::Snapshots(Box::new([first, second])))))
+        // The table can have been written again since the lock was released.
+        Ok(view.is_opened_with(&history.opening).then(|| (history, Feed::Snapshots(Box::new([first, second])))))
     }
 
     /// A materialized view is planned again when its input changes in this way, but a subscription is not.
@@ -156,7 +225,8 @@ impl Upstream {
         if read.fields().iter().all(exists) && (!uses_key || *key == key_names(&view.schema, view.key.as_deref())) {
             return Ok(());
         }
-        Err(RunError::Stalled("a view that it reads now has other columns or another key; create it again".to_owned()))
+        let kind = view.kind();
+        Err(RunError::Stalled(format!("a {kind} that it reads now has other columns or another key; create it again")))
     }
 }
 
@@ -169,7 +239,11 @@ impl Live<'_> {
 
             match feed {
                 Feed::Changes(changes) => {
-                    for change in changes.iter().filter(|change| !change.batch.is_empty()) {
+                    for piece in changes.iter().filter(|piece| !piece.is_empty) {
+                        let change = history.view.load(piece)?;
+                        self.views[number].held_bytes +=
+                            if history.view.is_table { change.batch.rows.get_array_memory_size() } else { 0 };
+
                         let rows = with_columns(&change.batch.rows, codec.schema())?;
                         self.consume(number, ZBatch { rows, weights: change.batch.weights.clone() }, goal, step)?;
                     }
@@ -178,16 +252,20 @@ impl Live<'_> {
                     let narrow = |rows: Result<RecordBatch, SnapshotError>| match rows {
                         _ if runner.is_stopping() => Err(RunError::Stopped),
                         Ok(rows) => with_columns(&rows, codec.schema()),
+                        Err(error) if history.view.is_table => Err(RunError::Reopen(error.to_string())),
                         Err(error) => Err(RunError::Blocked(error.to_string())),
                     };
                     if !self.is_exact {
                         step.of += history.view.kept.read().as_ref().map_or(0, |kept| kept.result.count());
                     }
 
-                    let (old, new) = (self.views[number].consumed.scan(), (*snapshots).map(|rows| rows.map(narrow)));
+                    let old = self.views[number].consumed.as_ref().map(ConsumedRows::scan).into_iter().flatten();
+                    let new = (*snapshots).map(|rows| rows.map(narrow));
                     difference(&codec, old, new, |change| self.consume(number, change, goal, step))?;
                 }
             }
+            self.is_dirty |= self.views[number].history != history.of_table;
+            self.views[number].history = history.of_table;
             self.views[number].followed = Some(history);
         }
         Ok(())
@@ -201,10 +279,12 @@ impl Live<'_> {
         }
 
         let upstream = &mut self.views[number];
-        for (row, weight) in encoded(&upstream.codec, &change.rows)?.into_iter().zip(&change.weights) {
-            step.input_bytes += row.len();
-            upstream.consumed.add(row, *weight);
+        step.input_bytes += change.rows.get_array_memory_size();
+        if let Some(consumed) = &mut upstream.consumed {
+            let rows = encoded(&upstream.codec, &change.rows)?;
+            rows.into_iter().zip(&change.weights).for_each(|(row, weight)| consumed.add(row, *weight));
         }
+
         self.is_dirty = true;
         (step.records, step.done) = (step.records + change.len(), step.done + change.len() as u64);
 
@@ -220,7 +300,11 @@ impl Live<'_> {
     /// The size of the consumed rows, or of the records of a table, that are not stored yet.
     pub fn consumed_bytes(&self) -> usize {
         let of_table = self.table.as_ref().map_or(0, |table| table.lock().dirty_bytes());
-        of_table + self.views.iter().map(|upstream| upstream.consumed.dirty_bytes).sum::<usize>()
+        of_table + self.views.iter().flat_map(|upstream| &upstream.consumed).map(|rows| rows.dirty_bytes).sum::<usize>()
+    }
+
+    pub fn holds_many_changes(&self) -> bool {
+        self.is_exact && self.views.iter().any(|upstream| upstream.held_bytes > HELD_BYTES_MAX)
     }
 }
 
@@ -229,7 +313,7 @@ pub(crate) fn key_names(schema: &SchemaRef, key: Option<&[usize]>) -> Option<Vec
 }
 
 /// Selects columns by name. Those that `rows` lacks are NULL.
-fn with_columns(rows: &RecordBatch, schema: &SchemaRef) -> Result<RecordBatch, RunError> {
+pub(crate) fn with_columns(rows: &RecordBatch, schema: &SchemaRef) -> Result<RecordBatch, RunError> {
     let count = rows.num_rows();
     let column = |field: &FieldRef| {
         rows.column_by_name(field.name()).cloned().unwrap_or_else(|| new_null_array(field.data_type(), count))

@@ -20,7 +20,7 @@ use daybook_command::DefinitionId;
 use daybook_dataflow::OperatorStatus;
 use daybook_query::{CreateView, SqlError, StoredQuery};
 use daybook_shards::{Definitions, ShardClient, ViewReport};
-use daybook_sql_catalog::{Binding, CatalogItem, CatalogReader, InputTopics, SqlCatalog, UNCOMMITTED};
+use daybook_sql_catalog::{Binding, CatalogItem, CatalogReader, SqlCatalog, UNCOMMITTED};
 use daybook_text::sqlstate;
 use daybook_types::{Lsn, RulesVersion, TopicId, TopicName};
 use futures::future::{Either, select};
@@ -510,6 +510,8 @@ impl Inner {
             stop: watch::Sender::new(Stop::Not),
             interest: self.wake_ups.register(),
             stops: Mutex::default(),
+            hold: Arc::default(),
+            holders: Mutex::default(),
             wants_checkpoint: false.into(),
             copies: 0.into(),
             links: Mutex::default(),
@@ -539,7 +541,7 @@ impl Inner {
         let other_members = self.options.other_members.clone().filter(|_| version != Lsn(0));
         let runner = Runner {
             shared: Arc::clone(&shared),
-            origin: ViewOrigin { topics: InputTopics::of(&compiled.inputs), lsn: created, moved_to },
+            origin: ViewOrigin { topics: compiled.topics(), lsn: created, moved_to },
             compiled,
             definition,
             version,
@@ -566,6 +568,7 @@ impl Inner {
     fn end(&self, Running { shared, job, account, dir, .. }: Running) -> Job {
         shared.stop.send_replace(Stop::Drop);
         shared.set_state(ViewState::Dropped);
+        shared.hold.release();
         account.inspect(|account| account.interrupt(Interruption::Ended));
 
         self.pool.spawn(Account::open(Owner::TemporaryView { subscription: None }), async move {

@@ -257,6 +257,7 @@ fn view_options(settings: &Settings, process_bytes_max: u64) -> ViewOptions {
         memory_bytes_max: sql.view_memory_bytes_max.0.min(process_bytes_max / 4) as usize,
         steps_behind_max: sql.view_steps_behind_max as usize,
         checkpoint_interval: Duration::from_millis(sql.view_checkpoint_interval_ms),
+        held_bytes_max: sql.held_changes_bytes_max.0 as usize,
         block_cache: crate::node::engine_options(settings).view_block_cache(),
         ..ViewOptions::default()
     }

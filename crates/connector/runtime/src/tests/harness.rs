@@ -76,9 +76,9 @@ impl Node {
         Self::over(self.log, steps_behind_max).await
     }
 
-    /// Waits until all views, including that of the sink, have applied the whole log.
+    /// Waits until all tables and views, including that of the sink, have applied the whole log.
     pub async fn wait_for_views(&self) {
-        for view in self.views.all() {
+        for view in self.views.with_tables() {
             view.wait(self.log.handle().applied(), TEST_TIMEOUT).await.unwrap();
         }
     }

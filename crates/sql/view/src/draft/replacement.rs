@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use daybook_command::{CreateDefinition, DefinitionChange, DefinitionRefusal, DropDefinition};
 use daybook_shards::DefinitionKind;
-use daybook_sql_catalog::{Binding, CatalogItem, Origin, SqlCatalog};
+use daybook_sql_catalog::{Binding, CatalogItem, Origin, SqlCatalog, UNCOMMITTED};
+use daybook_text::{SqlError, sqlstate};
 use daybook_types::Lsn;
 
 use super::{Draft, DraftError};
@@ -69,7 +70,7 @@ impl Draft {
 
         for view in self.definitions.inputs_first().iter().filter(|view| view.kind == DefinitionKind::MaterializedView)
         {
-            let mut binding = Binding::of(view);
+            let mut binding = self.binding_of_replacement(view);
             if binding.origin.is_some() {
                 continue;
             }
@@ -95,12 +96,64 @@ impl Draft {
     pub fn switch_to(&mut self, replacements: &[Replacement], lsn: Lsn) -> Result<(), DraftError> {
         for Replacement { view, create, .. } in replacements {
             let view = self.get(view)?;
-            let binding = Binding { origin: Some(Origin::new(&create.name, lsn)), ..Binding::of(&view) };
+            let binding =
+                Binding { origin: Some(Origin::new(&create.name, lsn)), ..self.binding_of_replacement(&view) };
             self.store(&view, binding.text(view.text_without_binding()), view.uses.clone())?;
         }
 
         self.changes.splice(..0, replacements.iter().rev().map(|replacement| replacement.removal().into()));
         Ok(())
+    }
+
+    /// A replacement is built before the draft is applied. If the draft creates or alters one of its tables, those rows are
+    /// not stored yet, so it reads the topics.
+    fn binding_of_replacement(&self, view: &CatalogItem) -> Binding {
+        let mut binding = Binding::of(view);
+        let is_stored = |table: &&Arc<CatalogItem>| {
+            let stored = self.base.by_id(table.id).and_then(|stored| self.base.get(&stored.name)?.table().ok());
+            stored.zip(table.table().ok()).is_some_and(|(stored, table)| stored.decodes_like(table))
+        };
+        if !self.keyed_tables(&binding).iter().all(|table| is_stored(&table)) {
+            binding.reads_stored_tables = false;
+            for topic in std::mem::take(&mut binding.topics.of_tables) {
+                binding.topics.named.entry(topic).or_default();
+            }
+        }
+        binding
+    }
+
+    /// Fails if such a replacement would lack the rows whose records are gone.
+    pub(super) fn refuse_incomplete_replacements(&self) -> Result<(), SqlError> {
+        let (shard, mut views) = (self.views.shard(), Vec::new());
+        if self.definitions.all().any(|each| each.kind == DefinitionKind::Table && each.altered == UNCOMMITTED) {
+            views = self.replacements();
+        }
+
+        for view in views.iter().filter_map(|replacement| self.definitions.get(&replacement.view)) {
+            let binding = self.binding_of_replacement(view);
+            let has_lost_records = |table: &&Arc<CatalogItem>| {
+                let topic = table.table().ok().and_then(|table| Some(shard.catalog().topic(&table.topic)?.id));
+                topic.is_some_and(|topic| shard.topic_history(topic).trimmed > table.created)
+            };
+            if Binding::of(view).reads_stored_tables
+                && !binding.reads_stored_tables
+                && let Some(table) = self.keyed_tables(&binding).iter().find(has_lost_records)
+            {
+                let message = format!(
+                    "view \"{}\" cannot be built in the transaction that changes its tables, because the topic of \"{}\" no \
+                     longer has the records of all its rows",
+                    view.name, table.name
+                );
+                return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                    .with_hint("change the tables first, and the view in a later transaction"));
+            }
+        }
+        Ok(())
+    }
+
+    fn keyed_tables(&self, binding: &Binding) -> Vec<Arc<CatalogItem>> {
+        let inputs = binding.inputs.values().filter_map(|input| self.definitions.get(&input.name));
+        inputs.filter(|input| input.is_stored_table()).cloned().collect()
     }
 
     /// The definitions that the changes rely on, each with the LSN of its last change. Fails if `current` has other

@@ -6,13 +6,14 @@ use std::sync::atomic::Ordering;
 use datafusion::arrow::array::{RecordBatch, UInt32Array};
 use datafusion::arrow::compute::{interleave, take_record_batch};
 use datafusion::arrow::error::ArrowError;
+use daybook_dataflow::ZBatch;
 use daybook_query::SqlError;
 use daybook_types::{Lsn, TimestampMs};
 use hashbrown::{HashMap, HashSet};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::keys::{RowKey, RowKeys, batch_of};
-use crate::change_history::{Change, HistoryGap};
+use crate::change_history::{HistoryGap, Piece};
 use crate::links::Role;
 use crate::row_codec::RowCodec;
 use crate::shared::Published;
@@ -47,7 +48,7 @@ pub struct KeyRows {
 
 /// The changes after the LSN of a lookup, with a hash of each row's key. The next lookup need not encode them again.
 #[derive(Default)]
-pub struct LaterKeys(Vec<(Arc<Change>, Vec<u64>)>);
+pub struct LaterKeys(Vec<(Piece, Vec<u64>)>);
 
 /// What a lookup copies while it holds the view's lock.
 #[derive(Default)]
@@ -55,7 +56,7 @@ struct Found {
     /// The current rows, with their multiplicities.
     rows: HashMap<Box<[u8]>, i64>,
     counts: Vec<usize>,
-    later: Vec<Arc<Change>>,
+    later: Vec<Piece>,
 }
 
 impl KeyedView {
@@ -108,8 +109,9 @@ impl KeyedView {
         }
 
         let mut keys = HashSet::new();
-        for change in &changes {
-            keys.extend(self.keys.of(&change.batch.rows).map_err(|error| shared.unreadable(error))?);
+        for piece in &changes {
+            let rows = self.load(piece).and_then(|change| self.keys.of(&change.rows));
+            keys.extend(rows.map_err(|error| shared.unreadable(error))?);
         }
         Ok(ChangedKeys { lsn, keys, has_steps: !changes.is_empty() })
     }
@@ -119,7 +121,7 @@ impl KeyedView {
         let unreadable = |error| self.view.shared.unreadable(error);
         let deleted = self.keys.to_rows(keys).map_err(unreadable)?;
         let found = self.find(at, &deleted)?;
-        later.update(&found.later, &self.keys).map_err(unreadable)?;
+        later.update(&found.later, self).map_err(unreadable)?;
         self.assemble(keys, &deleted, found, later).map_err(unreadable)
     }
 
@@ -171,16 +173,17 @@ impl KeyedView {
 
         // A row that only shares the hash of a wanted key is ignored below.
         let hashes: HashSet<u64> = wanted.keys().map(|key| xxh3_64(key)).collect();
-        for (change, of_rows) in &later.0 {
+        for (piece, of_rows) in &later.0 {
             let undone = Vec::from_iter((0..of_rows.len()).filter(|row| hashes.contains(&of_rows[*row])));
             if undone.is_empty() {
                 continue;
             }
 
+            let change = self.load(piece)?;
             let indexes = UInt32Array::from_iter_values(undone.iter().map(|row| *row as u32));
-            let encoded = self.codec.encode(&take_record_batch(&change.batch.rows, &indexes)?)?;
+            let encoded = self.codec.encode(&take_record_batch(&change.rows, &indexes)?)?;
             for (at, row) in undone.into_iter().enumerate() {
-                *rows.entry_ref(encoded.row(at)).or_default() -= change.batch.weights[row];
+                *rows.entry_ref(encoded.row(at)).or_default() -= change.weights[row];
             }
         }
 
@@ -197,6 +200,11 @@ impl KeyedView {
         Ok(KeyRows { rows: batch_of(self.keys.schema(), columns.collect::<Result<_, _>>()?, counts.len())?, counts })
     }
 
+    fn load(&self, piece: &Piece) -> Result<ZBatch, ArrowError> {
+        let change = self.view.shared.load(piece).map_err(|error| ArrowError::ExternalError(Box::new(error)))?;
+        Ok(change.batch.clone())
+    }
+
     fn readable<'k>(&self, kept: Option<&'k Published>, at: Lsn) -> Result<&'k Published, SnapshotError> {
         let shared = &self.view.shared;
         if let Role::Replaced { at, .. } = shared.links().role {
@@ -205,23 +213,27 @@ impl KeyedView {
         shared.readable(kept.filter(|kept| !self.uses_index || kept.indexes.is_complete(self.keys.columns())), at)
     }
 
-    fn changes_after(&self, kept: &Published, lsn: Lsn) -> Result<Vec<Arc<Change>>, SnapshotError> {
+    fn changes_after(&self, kept: &Published, lsn: Lsn) -> Result<Vec<Piece>, SnapshotError> {
         let shared = &self.view.shared;
         if lsn < shared.named_since() || shared.copies.load(Ordering::Acquire) != self.copies {
             return Err(shared.gone(lsn, HistoryGap::Before { oldest: kept.lsn }));
         }
-        Ok(kept.window.after(lsn).map_err(|gap| shared.gone(lsn, gap))?.cloned().collect())
+        Ok(kept.window.pieces_after(lsn).map_err(|gap| shared.gone(lsn, gap))?.collect())
     }
 }
 
 impl LaterKeys {
-    fn update(&mut self, changes: &[Arc<Change>], keys: &RowKeys) -> Result<(), ArrowError> {
-        let known = self.0.iter().zip(changes).take_while(|((old, _), new)| Arc::ptr_eq(old, new)).count();
+    fn update(&mut self, pieces: &[Piece], view: &KeyedView) -> Result<(), ArrowError> {
+        let is_same = |old: &Piece, new: &Piece| match (&old.rows, &new.rows) {
+            (Some(old), Some(new)) => Arc::ptr_eq(old, new),
+            _ => old.place == new.place,
+        };
+        let known = self.0.iter().zip(pieces).take_while(|((old, _), new)| is_same(old, new)).count();
         self.0.truncate(known);
 
-        for change in &changes[known..] {
-            let hashes = keys.of(&change.batch.rows)?.iter().map(|key| xxh3_64(key)).collect();
-            self.0.push((Arc::clone(change), hashes));
+        for piece in &pieces[known..] {
+            let hashes = view.keys.of(&view.load(piece)?.rows)?.iter().map(|key| xxh3_64(key)).collect();
+            self.0.push((piece.clone(), hashes));
         }
         Ok(())
     }
@@ -231,7 +243,7 @@ impl ViewHandle {
     /// The time of the first change after `lsn`, or `Some(None)` if there is none. `None` if that is no longer known.
     pub fn first_change_after(&self, lsn: Lsn) -> Option<Option<TimestampMs>> {
         let kept = self.shared.kept.read();
-        let mut changes = kept.as_ref()?.window.after(lsn).ok()?;
-        Some(changes.find(|change| !change.batch.is_empty()).map(|change| change.time))
+        let mut pieces = kept.as_ref().filter(|kept| kept.is_exact)?.window.pieces_after(lsn).ok()?;
+        Some(pieces.find(|piece| !piece.is_empty).map(|piece| piece.time))
     }
 }

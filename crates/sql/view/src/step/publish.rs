@@ -31,15 +31,17 @@ impl Live<'_> {
         }
         let batch = changes.batch.clone();
         let change = Arc::new(Change { lsn, time: goal.cut.time, after: before, skips_lsns: goal.skips_lsns, batch });
+        let hold = self.runner.shared.held_after();
         {
             let mut kept = self.runner.shared.kept.write();
             let kept = kept.as_mut().expect("the view is open while it is followed");
+            kept.window.held.hold = hold;
             // If the step fails here, readers must not see a part of it.
             kept.is_exact = false;
             kept.result.apply(&changes.rows, &change.batch.weights)?;
             kept.indexes.update(&kept.result, &changes.batch.rows, &changes.rows, None)?;
             if !was_exact {
-                kept.window.restart(lsn);
+                kept.window.end_step(&change);
             } else if !change.batch.is_empty() || goal.skips_lsns {
                 kept.window.cache_encoded(lsn, &changes.rows);
                 kept.window.push(change);
@@ -60,7 +62,8 @@ impl Live<'_> {
     pub fn publish_part(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
         let changes = self.codec.combine(std::mem::take(&mut step.changes)).map_err(cannot_encode)?;
         step.changes_bytes = 0;
-        self.is_exact = false;
+        let was_exact = std::mem::replace(&mut self.is_exact, false);
+        let hold = self.runner.shared.held_after();
         self.is_dirty = true;
         let (done, of) = (step.done.min(step.of), step.of);
         let state =
@@ -71,7 +74,16 @@ impl Live<'_> {
             kept.is_exact = false;
             kept.result.apply(&changes.rows, &changes.batch.weights)?;
             kept.indexes.update(&kept.result, &changes.batch.rows, &changes.rows, None)?;
-            kept.window.restart(goal.cut.lsn);
+
+            let (lsn, after) = (goal.cut.lsn, self.position.lsn);
+            let piece = Change { lsn, time: goal.cut.time, after, skips_lsns: goal.skips_lsns, batch: changes.batch };
+            kept.window.held.hold = hold;
+            match was_exact {
+                // The step corrects the rows of an LSN that is already published.
+                true if lsn <= after => kept.window.restart(lsn),
+                true => kept.window.begin_step(piece),
+                false => kept.window.continue_step(lsn, Some(piece)),
+            }
         }
         self.runner.shared.set_state(state);
         if self.ticked.elapsed() >= TICK {

@@ -10,9 +10,11 @@ use std::path::Path;
 use daybook_kv::{Tables, TablesBatch};
 use daybook_relation::{LastRecords, TableDefinition};
 
+use super::earlier_changes::CommonColumns;
 use super::{IDENTITY, TableIdentity, open_records};
 use crate::checkpoint::{
-    META, OLDEST, PROGRESS, Progress, REJECTED, RESULT, lost, mark_checkpointed, open_tables, open_tables_in, read_meta,
+    LoadedCheckpoint, META, OLDEST, PROGRESS, Progress, REJECTED, RESULT, lost, mark_checkpointed, open_tables,
+    open_tables_in, read_meta,
 };
 use crate::dump::state_name;
 use crate::rebuild::FIRST_BUILD_FILE;
@@ -53,7 +55,7 @@ impl Runner {
         match identity.zip(stored) {
             Some((identity, stored)) if Some(identity.topic) == topic => {
                 let staging = self.dir.with_file_name(TEMPORARY).join(state_name(&self.dir));
-                let written = self.write_again(table, old, identity, stored.progress, &staging);
+                let written = self.write_again(table, old, identity, &stored, &staging);
                 let replaced =
                     written.and_then(|()| self.replace_dir(&staging).map_err(|error| self.io_failed(&error)));
                 // The next attempt and the next start remove it too.
@@ -78,9 +80,10 @@ impl Runner {
         table: &TableDefinition,
         old: Tables,
         identity: TableIdentity,
-        progress: Progress,
+        stored: &LoadedCheckpoint,
         staging: &Path,
     ) -> Result<(), RunError> {
+        let progress = stored.progress;
         let erasures = self.shard.erasures();
         let erased = erasures.last_of(identity.topic).max(identity.erased);
         let is_erased = erased > identity.erased;
@@ -97,6 +100,9 @@ impl Runner {
         };
         *self.shared.rejected.lock() = RejectedRecords::new(self.options.rejected_max);
 
+        let earlier = TableDefinition::parse(&identity.statement).ok().filter(|_| progress.is_exact && !is_erased);
+        let mut common = earlier.map(|earlier| CommonColumns::new(&earlier, &self.shared.schema)).transpose()?;
+
         let old_records = LastRecords::open(table, identity.topic, &self.shard, Some(&old)).map_err(relation_failed)?;
         let (mut keys, erasures) = (old_records.keys(), is_erased.then_some(&*erasures));
         while let Some((changes, rejected)) =
@@ -104,6 +110,7 @@ impl Runner {
         {
             let changes = new.codec.combine(changes).map_err(cannot_encode)?;
             new.result.apply(&changes.rows, &changes.batch.weights)?;
+            common.iter_mut().try_for_each(|common| common.add(&changes.batch))?;
             reject(self, || self.shared.name(), &rejected);
             new.commit_if_large()?;
 
@@ -115,7 +122,14 @@ impl Runner {
         }
         new.records.copy_counts(&old_records, is_erased);
 
-        let new_identity = TableIdentity { erased, ..TableIdentity::new(self, identity.topic) };
+        let mut new_identity = TableIdentity { erased, ..TableIdentity::new(self, identity.topic) };
+        if let Some(common) = &mut common
+            && common.equals(&old)?
+        {
+            common.copy_changes(self, [&old, &new.tables], &new.codec, stored.position.lsn)?;
+            new_identity.history = identity.history;
+        }
+
         // The rows are now those of no LSN before the erasure, so the table is readable only after its next step.
         new.finish(&old, &new_identity, Progress { is_exact: progress.is_exact && !is_erased, ..progress })
     }

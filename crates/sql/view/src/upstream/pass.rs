@@ -9,6 +9,7 @@ use daybook_shards::Cut;
 use daybook_types::Lsn;
 
 use super::{Feed, Upstream};
+use crate::change_history::{HistoryGap, Piece};
 use crate::links::{Links, Role, UpstreamLink};
 use crate::runner::RunError;
 use crate::shared::Shared;
@@ -30,6 +31,9 @@ impl Live<'_> {
 
     /// Like `pass`. `cuts` are those of the topics after the position, if they are known.
     pub fn limited_pass(&mut self, links: &Links, applied: Lsn, cuts: Option<Vec<Cut>>) -> Result<bool, RunError> {
+        if links.upstreams.len() != self.views.len() {
+            return Err(RunError::Stalled("a table that it reads no longer exists".to_owned()));
+        }
         let spans = self.spans(links);
         if self.reflect_stalls(&spans) {
             return Ok(false);
@@ -47,12 +51,18 @@ impl Live<'_> {
         if reached < last && (!self.is_exact || self.position.lsn < requested.max(first)) {
             spans.iter().for_each(|span| span.view.request(last));
         }
+        // Inputs that are behind skip different LSNs, unless they are asked to end a step at the same one.
+        if spans.len() > 1 && (self.awaited..last).contains(&reached) {
+            self.awaited = last;
+            spans.iter().for_each(|span| span.view.stop_at(last));
+        }
+        let mut reached = if spans.len() > 1 { readable_in_all(&spans, reached) } else { reached };
         if reached < first {
             return Ok(false);
         }
 
         let from = self.position.lsn;
-        let Some(steps) = self.steps_up_to(reached, &spans, cuts) else {
+        let Some(steps) = self.steps_up_to(&mut reached, &spans, cuts) else {
             let resumes = self.is_exact && self.changes_of(&spans, first).is_none() && self.skip_to(first, &spans)?;
             return Ok(resumes || (!self.is_exact || from < reached) && self.skip_to(reached, &spans)?);
         };
@@ -78,7 +88,11 @@ impl Live<'_> {
     /// A replaced view remains the input up to the switch, unless it is too far behind to be readable.
     fn spans(&self, links: &Links) -> Vec<Span> {
         let old_span = |upstream: &Upstream, link: &UpstreamLink| {
-            let old = &upstream.followed.as_ref().filter(|old| !Arc::ptr_eq(&old.view, &link.view))?.view;
+            let old = &upstream
+                .followed
+                .as_ref()
+                .filter(|old| !old.view.is_table && !Arc::ptr_eq(&old.view, &link.view))?
+                .view;
             let last = before(if let Role::Replaced { at, .. } = old.links().role { at } else { link.since });
             let is_needed = self.position.lsn < last && *old.state.lock() == ViewState::Live;
             is_needed.then(|| Span { view: Arc::clone(old), first: Lsn(0), last })
@@ -104,7 +118,9 @@ impl Live<'_> {
             _ if self.runner.is_stopping() => return true,
             Some(span) if !shared.is_stopped() && is_input(span) => {
                 let name = span.view.name();
-                let reason = format!("it reads view \"{name}\", which has stopped; it continues when that view does");
+                let kind = span.view.kind();
+                let reason =
+                    format!("it reads {kind} \"{name}\", which has stopped; it continues when that {kind} does");
                 shared.set_state(ViewState::Stalled { reason });
             }
             None if shared.is_stopped() => {
@@ -115,21 +131,29 @@ impl Live<'_> {
         stopped.is_some()
     }
 
-    /// One cut for each LSN at which an input changed. `None` if they are unknown or too many.
-    fn steps_up_to(&self, last: Lsn, spans: &[Span], cuts: Option<Vec<Cut>>) -> Option<Vec<Cut>> {
+    /// One cut for each LSN up to `last` at which an input changed. `None` if they are unknown or too many. If the view must
+    /// not skip any, it lowers `last` instead.
+    fn steps_up_to(&self, last: &mut Lsn, spans: &[Span], cuts: Option<Vec<Cut>>) -> Option<Vec<Cut>> {
+        let (cuts, steps_max) = (cuts?, self.runner.options.steps_behind_max);
         let mut steps: BTreeMap<Lsn, Cut> =
-            cuts?.into_iter().filter(|cut| cut.lsn <= last).map(|cut| (cut.lsn, cut)).collect();
-        let position = self.position.to_cut();
+            cuts.into_iter().filter(|cut| cut.lsn <= *last).map(|cut| (cut.lsn, cut)).collect();
 
-        for change in self.changes_of(spans, last)? {
+        let position = self.position.to_cut();
+        for change in self.changes_of(spans, *last)? {
             let mut cut = steps.range(..=change.lsn).next_back().map_or(&position, |(_, cut)| cut).clone();
             (cut.lsn, cut.time) = (change.lsn, change.time.max(cut.time));
             steps.insert(change.lsn, cut);
         }
-        (steps.len() <= self.runner.options.steps_behind_max).then(|| steps.into_values().collect())
+        if steps.len() <= steps_max {
+            return Some(steps.into_values().collect());
+        }
+
+        let steps = self.repeats_steps().then(|| Vec::from_iter(steps.into_values().take(steps_max.max(1))))?;
+        *last = steps.last()?.lsn;
+        Some(steps)
     }
 
-    fn changes_of(&self, spans: &[Span], last: Lsn) -> Option<Vec<Arc<crate::Change>>> {
+    fn changes_of(&self, spans: &[Span], last: Lsn) -> Option<Vec<Piece>> {
         let mut changes = Vec::new();
         for (upstream, Span { view, .. }) in self.views.iter().zip(spans) {
             changes.extend(upstream.changes(view, view.kept.read().as_ref()?, self.position.lsn, last)?);
@@ -139,7 +163,7 @@ impl Live<'_> {
 
     fn is_unchanged_up_to(&self, lsn: Lsn, spans: &[Span]) -> bool {
         let is_known = |span: &Span| {
-            span.view.kept.read().as_ref().is_some_and(|kept| lsn <= kept.lsn && kept.window.after(lsn).is_ok())
+            span.view.kept.read().as_ref().is_some_and(|kept| lsn <= kept.lsn && kept.window.pieces_after(lsn).is_ok())
         };
         spans.iter().all(is_known) && self.changes_of(spans, lsn).is_some_and(|changes| changes.is_empty())
     }
@@ -179,6 +203,26 @@ impl Live<'_> {
         }
         Ok(true)
     }
+}
+
+/// The last LSN up to `lsn` that no step of an input has skipped.
+fn readable_in_all(spans: &[Span], mut lsn: Lsn) -> Lsn {
+    let skipped_from = |span: &Span, lsn| match span
+        .view
+        .kept
+        .read()
+        .as_ref()
+        .filter(|kept| kept.is_exact)?
+        .window
+        .pieces_after(lsn)
+    {
+        Err(HistoryGap::Skipped { before, .. }) => Some(before),
+        _ => None,
+    };
+    while let Some(earlier) = spans.iter().find_map(|span| skipped_from(span, lsn)) {
+        lsn = earlier;
+    }
+    lsn
 }
 
 fn before(lsn: Lsn) -> Lsn {

@@ -164,7 +164,7 @@ impl Views {
         let (temporary, mut is_running) = (self.inner.running.lock().temporary.clone(), false);
         for (started, view) in temporary {
             let Some(view) = view.upgrade().filter(|view| !view.is_stopped()) else { continue };
-            let (topics, links) = (view.about.lock().topics.clone(), view.links());
+            let (topics, links) = (Vec::from_iter(view.about.lock().names.keys().copied()), view.links());
             let mut rebuilds = links.upstreams.iter().filter_map(|link| survey.views.get(&link.name)?.rebuilt_at);
 
             if topics.iter().any(|topic| survey.erasures.last_of(*topic) > started) || rebuilds.any(|at| at > started) {

@@ -25,7 +25,7 @@ use crate::names::DefinedNames;
 use crate::planner::Planner;
 use crate::runner::catching_panics;
 use crate::shared::{Shared, Stop};
-use crate::sink_input::indexes_for_sinks;
+use crate::sink_input::{indexes_for_sinks, sinks_of};
 
 /// How long a replaced view remains for transactions, subscriptions and dependents that have not reached the switch.
 pub(crate) const REPLACED_KEPT: Duration = Duration::from_secs(60);
@@ -36,7 +36,9 @@ pub(super) struct Planned {
     view: ViewDefinition,
     pub shape: Arc<Shape>,
     pub inputs: Vec<Arc<Relation>>,
-    /// The names in the query of the views that it reads.
+    /// The tables whose stored rows it reads.
+    pub stored_tables: Vec<Arc<Relation>>,
+    /// The names in the query of those tables and of the views that it reads.
     results: Vec<String>,
 }
 
@@ -73,6 +75,7 @@ impl Inner {
 
         let running = std::mem::take(&mut set.views).into_values();
         let mut by_state: BTreeMap<_, _> = running.map(|running| (state_name(&running.dir), running)).collect();
+        let mut of_tables = Vec::new();
         for (view, binding) in stored_relations(&definitions) {
             let view = &view;
             let known = binding.state().and_then(|state| by_state.remove(state));
@@ -92,9 +95,17 @@ impl Inner {
                 set.replaced.push((Instant::now(), old));
             }
 
-            running.shared.set_links(Links { id: Some(view.id), ..set.links_of(&running, &binding, &definitions) });
+            let links = Links { id: Some(view.id), ..set.links_of(&running, &binding, &definitions) };
+            if running.shared.is_table {
+                of_tables.push((Arc::clone(&running.shared), links));
+            } else {
+                running.shared.set_links(links);
+            }
             set.views.insert(view.name.clone(), running);
         }
+
+        // A table advances only now, when the holds of its views are known.
+        of_tables.into_iter().for_each(|(table, links)| table.set_links(links));
 
         by_state.into_values().for_each(|dropped| self.remove(set, dropped));
         set.ending.retain(|job| !job.is_finished());
@@ -286,7 +297,7 @@ impl Inner {
 
         let (shape, inputs) = (Arc::new(compiled.shape()?), compiled.inputs.clone());
         let results = compiled.views.iter().map(|input| input.name.clone()).collect();
-        Ok((Planned { basis, view, shape, inputs, results }, compiled))
+        Ok((Planned { basis, view, shape, inputs, stored_tables: compiled.stored_tables(), results }, compiled))
     }
 }
 
@@ -313,8 +324,9 @@ impl Set {
         let inputs = running.planned.iter().flat_map(|planned| planned.inputs.iter().enumerate());
         let reduced_inputs =
             inputs.filter_map(|(at, input)| Some((at, reduced(input, binding, definitions)?))).collect();
+        let sinks = sinks_of(&shared.name(), definitions).map(|(name, _)| name.clone()).collect();
         let (definitions, upstreams) = (Arc::clone(definitions.stored()), upstreams.collect());
-        Links { id: None, definitions, upstreams, indexes, reduced_inputs, role, origin }
+        Links { id: None, definitions, upstreams, sinks, indexes, reduced_inputs, role, origin }
     }
 
     /// A temporary view follows a renamed view. It keeps its link to a dropped one, and stops with that view.
@@ -334,7 +346,8 @@ impl Set {
     pub(super) fn link(&self, reader: &Shared, name: &str, definitions: &SqlCatalog) -> Option<UpstreamLink> {
         let view = Arc::clone(&self.views.get(name)?.shared);
         let known = reader.links().upstreams.iter().find(|link| Arc::ptr_eq(&link.view, &view)).map(|link| link.since);
-        Some(UpstreamLink { name: name.to_owned(), view, since: known.unwrap_or(definitions.get(name)?.altered) })
+        let since = if view.is_table { Lsn(0) } else { known.unwrap_or(definitions.get(name)?.altered) };
+        Some(UpstreamLink { name: name.to_owned(), view, since })
     }
 }
 

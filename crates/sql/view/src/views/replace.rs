@@ -83,7 +83,12 @@ impl Views {
 
     pub(crate) fn planner(&self, definitions: Arc<SqlCatalog>) -> Planner {
         self.inner.follow_definitions();
-        Planner::new(definitions, self.inner.running.lock().views.values().filter_map(super::Running::shape).collect())
+        let running = self.inner.running.lock().views.values().filter_map(super::Running::shape).collect();
+
+        // Members of release 0.1 must be able to maintain the same view.
+        let mut planner = Planner::new(definitions, running);
+        planner.reads_stored_tables = self.stores_attributes();
+        planner
     }
 
     /// For a view without a plan: all records of the topics that it reads. `None` if one of them does not exist.
@@ -91,7 +96,11 @@ impl Views {
         let topics = self.origin_of(name)?.topics;
         let catalog = self.inner.shard.catalog();
 
-        let named = topics.named.keys().map(|topic| catalog.topic(topic).and_then(|_| Relation::records(topic).ok()));
+        let named = topics
+            .named
+            .keys()
+            .chain(&topics.of_tables)
+            .map(|topic| catalog.topic(topic).and_then(|_| Relation::records(topic).ok()));
         let all_events = topics.has_all_events.then(|| Some(Relation::events(None)));
         named.chain(all_events).map(|relation| relation.map(Arc::new)).collect()
     }

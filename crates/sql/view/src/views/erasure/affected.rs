@@ -70,7 +70,7 @@ impl Views {
         let definitions = set.definitions.clone().filter(|_| !set.is_closed)?;
         let running = Vec::from_iter(definitions.inputs_first().into_iter().filter_map(|definition| {
             let running = set.views.get(&definition.name).filter(|running| !running.shared.is_table)?;
-            let inputs = running.planned.as_ref().map(|planned| planned.inputs.clone());
+            let inputs = running.planned.as_ref().map(|planned| [&planned.inputs[..], &planned.stored_tables].concat());
             Some((definition, Arc::clone(&running.shared), inputs))
         }));
         let tables = set.views.iter().filter(|(_, running)| running.shared.is_table).filter_map(|(name, running)| {

@@ -1,0 +1,224 @@
+//! The changes that have left the window of a relation, and that a view or a sink has not stored yet (decision 177).
+//!
+//! They are on disk, and a large step is in several pieces. Their size has a limit. A reader that is behind by more loses
+//! them, and loads its input again.
+//!
+//! Invariant: if there are any pieces, they and the window have all changes after `oldest`.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Buf;
+use daybook_kv::{Table, Tables, TablesBatch};
+use daybook_types::{Lsn, TimestampMs};
+
+use super::stored::{decode_change, decode_head, encode_change};
+use super::{Change, bytes_of};
+use crate::checkpoint::lost;
+use crate::row_codec::RowCodec;
+use crate::runner::RunError;
+use crate::step::{cannot_encode, state_failed};
+
+const TABLE: &str = "held changes";
+/// Sorts before the numbers of the pieces.
+const OLDEST: &[u8] = &[0];
+/// The LSN of the pieces of a step that has not ended. After a crash, it ends at another LSN than was planned.
+pub(super) const UNFINISHED: Lsn = Lsn(u64::MAX);
+/// A piece counts as at least this large, which limits the memory for the list.
+const PIECE_BYTES_MIN: usize = 1024;
+
+/// Some changes of one step. The pieces of a step must be applied in their order.
+#[derive(Clone, Debug)]
+pub(crate) struct Piece {
+    pub lsn: Lsn,
+    pub time: TimestampMs,
+    /// See [`Change`].
+    pub after: Lsn,
+    pub skips_lsns: bool,
+    pub is_empty: bool,
+    /// `None` if the rows are only on disk. Its other fields can be those of an unfinished step.
+    pub rows: Option<Arc<Change>>,
+    /// The opening of the store, and the key in it. `None` for a change of the window.
+    pub place: Option<(u64, u64)>,
+    bytes: usize,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct HeldChanges {
+    /// The readers have stored all changes up to this LSN. `None` if there are no readers.
+    pub hold: Option<Lsn>,
+    pub bytes_max: usize,
+    /// Set when changes that a reader needs were removed.
+    pub has_overflowed: bool,
+    oldest: Lsn,
+    pieces: VecDeque<Piece>,
+    bytes: usize,
+    dirty_bytes: usize,
+    /// The numbers of the pieces on disk, and that of the next piece.
+    stored: Range<u64>,
+    next: u64,
+    opening: u64,
+}
+
+/// The table of the held changes. Its columns are nullable, because a table can have gained NOT NULL since a change.
+pub(crate) struct HeldStore {
+    table: Table,
+    codec: RowCodec,
+}
+
+impl HeldStore {
+    pub fn open(tables: &Tables, result: &RowCodec) -> Result<Self, RunError> {
+        let codec = RowCodec::new(crate::sink_input::nullable(result.schema()), None).map_err(cannot_encode)?;
+        Ok(Self { table: tables.table(TABLE).map_err(state_failed)?, codec })
+    }
+
+    pub fn schema(&self) -> &datafusion::arrow::datatypes::SchemaRef {
+        self.codec.schema()
+    }
+}
+
+impl Piece {
+    pub fn of(change: &Arc<Change>) -> Self {
+        let Change { lsn, time, after, skips_lsns, .. } = **change;
+        let (is_empty, bytes) = (change.batch.is_empty(), bytes_of(change).max(PIECE_BYTES_MIN));
+        Self { lsn, time, after, skips_lsns, is_empty, rows: Some(Arc::clone(change)), place: None, bytes }
+    }
+}
+
+impl HeldChanges {
+    /// It holds everything until [`Self::hold`] is set.
+    pub fn open(store: &HeldStore, bytes_max: usize) -> Result<Self, RunError> {
+        let opening = uuid::Uuid::new_v4().as_u64_pair().1;
+        let mut held = Self { hold: Some(Lsn(0)), bytes_max, opening, ..Self::default() };
+        for entry in store.table.scan(&[]) {
+            let (mut key, mut value) = entry.map_err(lost)?;
+            if key == OLDEST {
+                held.oldest = Lsn(value.try_get_u64().map_err(|_| malformed())?);
+                continue;
+            }
+
+            let (number, bytes) = (key.try_get_u64().map_err(|_| malformed())?, value.len().max(PIECE_BYTES_MIN));
+            let (lsn, time, after, skips_lsns) = decode_head(&mut value).ok_or_else(malformed)?;
+            let place = Some((opening, number));
+            held.stored = if held.pieces.is_empty() { number } else { held.stored.start }..number + 1;
+            held.add(Piece { lsn, time, after, skips_lsns, is_empty: value.is_empty(), rows: None, place, bytes });
+        }
+        held.next = held.stored.end;
+        Ok(held)
+    }
+
+    /// The LSN after which it has all changes. `None` if it has none.
+    pub fn oldest(&self) -> Option<Lsn> {
+        (!self.pieces.is_empty()).then_some(self.oldest)
+    }
+
+    pub fn after(&self, lsn: Lsn) -> impl Iterator<Item = &Piece> + Clone {
+        self.pieces.range(self.pieces.partition_point(|piece| piece.lsn <= lsn)..)
+    }
+
+    /// Whether it has all pieces so far of a step that has not ended.
+    pub fn is_in_step(&self) -> bool {
+        self.pieces.back().is_some_and(|last| last.lsn == UNFINISHED)
+    }
+
+    /// Adds the first change after `previous`, or the next piece of a step.
+    pub fn push(&mut self, previous: Lsn, change: &Arc<Change>) {
+        if self.hold.is_none_or(|hold| hold >= change.lsn) {
+            return self.clear();
+        }
+        if self.pieces.is_empty() {
+            self.oldest = previous;
+        }
+
+        let piece = Piece { place: Some((self.opening, self.next)), ..Piece::of(change) };
+        self.next += 1;
+        self.dirty_bytes += piece.bytes;
+        self.add(piece);
+        self.trim();
+    }
+
+    /// Removes the steps that no reader needs, and those beyond the limit.
+    pub fn trim(&mut self) {
+        while let Some(lsn) = self.pieces.front().map(|first| first.lsn) {
+            let is_needed = self.hold.is_some_and(|hold| hold < lsn);
+            if is_needed && self.bytes <= self.bytes_max {
+                break;
+            }
+
+            self.has_overflowed |= is_needed;
+            self.oldest = lsn;
+            while let Some(piece) = self.pieces.pop_front_if(|piece| piece.lsn == lsn) {
+                self.bytes -= piece.bytes;
+            }
+        }
+    }
+
+    pub fn clear(&mut self) {
+        self.pieces.clear();
+        (self.bytes, self.dirty_bytes) = (0, 0);
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub fn dirty_bytes(&self) -> usize {
+        self.dirty_bytes
+    }
+
+    /// The numbers of the pieces that are on disk and no longer needed.
+    pub fn stored_and_gone(&self) -> Range<u64> {
+        self.stored.start..self.stored.end.min(self.first_number())
+    }
+
+    /// `None` if the piece was removed meanwhile.
+    pub fn load(&self, piece: &Piece, store: &HeldStore) -> Result<Option<Arc<Change>>, RunError> {
+        let Some((_, number)) = piece.place.filter(|(opening, _)| piece.rows.is_none() && *opening == self.opening)
+        else {
+            return Ok(piece.rows.clone());
+        };
+        let value = store.table.get(&number.to_be_bytes()).map_err(state_failed)?;
+        value.map(|value| decode_change(value, &store.codec).map(Arc::new).ok_or_else(malformed)).transpose()
+    }
+
+    pub fn commit_into(&self, store: &HeldStore, batch: &mut TablesBatch) -> Result<(), RunError> {
+        for number in self.stored_and_gone() {
+            batch.remove(&store.table, &number.to_be_bytes()).map_err(state_failed)?;
+        }
+        for (change, (_, number)) in self.pieces.iter().rev().map_while(|piece| piece.rows.as_ref().zip(piece.place)) {
+            let rows = store.codec.encode(&change.batch.rows).map_err(cannot_encode)?;
+            batch.put(&store.table, &number.to_be_bytes(), encode_change(change, &rows)).map_err(state_failed)?;
+        }
+
+        if self.pieces.is_empty() {
+            return Ok(());
+        }
+        batch.put(&store.table, OLDEST, self.oldest.0.to_be_bytes()).map_err(state_failed)
+    }
+
+    /// Call it after the batch from `commit_into` is committed.
+    pub fn committed(&mut self) {
+        self.pieces.iter_mut().rev().map_while(|piece| piece.rows.take()).for_each(drop);
+        (self.stored, self.dirty_bytes) = (self.first_number()..self.next, 0);
+    }
+
+    fn first_number(&self) -> u64 {
+        self.pieces.front().and_then(|first| first.place).map_or(self.next, |(_, number)| number)
+    }
+
+    /// The last piece of a step tells the earlier ones where the step has ended.
+    fn add(&mut self, piece: Piece) {
+        if piece.lsn != UNFINISHED {
+            for earlier in self.pieces.iter_mut().rev().take_while(|earlier| earlier.lsn == UNFINISHED) {
+                (earlier.lsn, earlier.time, earlier.skips_lsns) = (piece.lsn, piece.time, piece.skips_lsns);
+            }
+        }
+        self.bytes += piece.bytes;
+        self.pieces.push_back(piece);
+    }
+}
+
+fn malformed() -> RunError {
+    RunError::Rebuild("a stored change is malformed".to_owned())
+}

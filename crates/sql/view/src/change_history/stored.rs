@@ -1,0 +1,99 @@
+//! The stored form of changes (`docs/formats/views.md`).
+
+use std::sync::Arc;
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use daybook_dataflow::ZBatch;
+use daybook_kv::{Tables, TablesBatch};
+use daybook_types::{Lsn, TimestampMs};
+
+use super::{Change, HeldChanges, HeldStore, Window};
+use crate::checkpoint::{META, OLDEST, lost};
+use crate::row_codec::{EncodedRows, RowCodec};
+use crate::runner::{RunError, Runner};
+use crate::step::{cannot_encode, state_failed};
+
+const WINDOW: &str = "window";
+
+impl Window {
+    /// Restores the changes of a checkpoint at `lsn`.
+    pub fn open(
+        runner: &Runner,
+        tables: &Tables,
+        codec: &RowCodec,
+        (lsn, is_exact): (Lsn, bool),
+    ) -> Result<(Self, HeldStore), RunError> {
+        let mut changes = Vec::new();
+        for entry in tables.table(WINDOW).map_err(state_failed)?.scan(&[]) {
+            let (_, value) = entry.map_err(lost)?;
+            let change = decode_change(value, codec);
+            changes.push(Arc::new(change.ok_or_else(|| RunError::Rebuild("a stored change is malformed".to_owned()))?));
+        }
+
+        let mut window = Self::stored(changes, lsn, runner.definition.retain);
+        let oldest = tables.table(META).and_then(|meta| meta.get(OLDEST)).map_err(lost)?;
+        if let Some(oldest) = oldest.and_then(|mut bytes| bytes.try_get_u64().ok()) {
+            window.extend_back_to(Lsn(oldest));
+        }
+
+        let store = HeldStore::open(tables, codec)?;
+        window.held = HeldChanges::open(&store, runner.options.held_bytes_max)?;
+        if !is_exact {
+            window.continue_step(lsn, None);
+        }
+        Ok((window, store))
+    }
+
+    pub fn commit_into(
+        &self,
+        tables: &Tables,
+        (codec, store): (&RowCodec, &HeldStore),
+        batch: &mut TablesBatch,
+    ) -> Result<(), RunError> {
+        let table = tables.table(WINDOW).map_err(state_failed)?;
+        for lsn in self.stored_and_gone() {
+            batch.remove(&table, &lsn.0.to_be_bytes()).map_err(state_failed)?;
+        }
+        for change in self.not_stored() {
+            let rows = self.encoded(change, codec).map_err(cannot_encode)?;
+            batch.put(&table, &change.lsn.0.to_be_bytes(), encode_change(change, &rows)).map_err(state_failed)?;
+        }
+
+        let meta = tables.table(META).map_err(state_failed)?;
+        batch.put(&meta, OLDEST, self.oldest().0.to_be_bytes()).map_err(state_failed)?;
+        self.held.commit_into(store, batch)
+    }
+}
+
+pub(super) fn encode_change(change: &Change, rows: &EncodedRows) -> Vec<u8> {
+    let mut out = BytesMut::new();
+    out.put_u64(change.lsn.0);
+    out.put_i64(change.time.0);
+    out.put_u64(change.after.0);
+    out.put_u8(change.skips_lsns.into());
+    for (index, weight) in change.batch.weights.iter().enumerate() {
+        out.put_i64(*weight);
+        out.put_u32(rows.row(index).len() as u32);
+        out.put_slice(rows.row(index));
+    }
+    out.into()
+}
+
+/// Takes the fields `lsn`, `time`, `after` and `skips_lsns`.
+pub(super) fn decode_head(bytes: &mut Bytes) -> Option<(Lsn, TimestampMs, Lsn, bool)> {
+    let (lsn, time) = (Lsn(bytes.try_get_u64().ok()?), TimestampMs(bytes.try_get_i64().ok()?));
+    Some((lsn, time, Lsn(bytes.try_get_u64().ok()?), bytes.try_get_u8().ok()? != 0))
+}
+
+pub(super) fn decode_change(mut bytes: Bytes, codec: &RowCodec) -> Option<Change> {
+    let (lsn, time, after, skips_lsns) = decode_head(&mut bytes)?;
+    let (mut rows, mut weights) = (Vec::new(), Vec::new());
+    while !bytes.is_empty() {
+        weights.push(bytes.try_get_i64().ok()?);
+        let length = bytes.try_get_u32().ok()? as usize;
+        rows.push((length <= bytes.len()).then(|| bytes.split_to(length))?);
+    }
+
+    let rows = codec.decode(rows.iter().map(|row| &row[..])).ok()?;
+    Some(Change { lsn, time, after, skips_lsns, batch: ZBatch { rows, weights } })
+}

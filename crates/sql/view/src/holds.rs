@@ -1,0 +1,128 @@
+//! Which changes of a relation its readers still need (decision 177).
+//!
+//! A view holds the changes of its tables after its last checkpoint. A sink holds those after its last commit. That
+//! position is in the log, so every member keeps them for the next leader.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+
+use daybook_types::Lsn;
+use parking_lot::Mutex;
+use serde::Deserialize;
+
+use crate::change_history::{Change, Piece};
+use crate::runner::RunError;
+use crate::shared::Shared;
+use crate::step::Live;
+
+/// The LSN up to which a view has stored the changes of its tables. It holds all changes until its state is open.
+pub(crate) struct Hold(Mutex<Option<Lsn>>);
+
+/// The readers of one relation.
+#[derive(Default)]
+pub(crate) struct Holders {
+    views: Vec<Weak<Hold>>,
+    /// By name. A sink that is missing here holds all changes.
+    sinks: BTreeMap<String, Lsn>,
+}
+
+/// The part of the stored progress of a sink that determines its hold.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct SinkProgress {
+    committed: Option<SinkCommit>,
+    sent: Lsn,
+}
+
+#[derive(Deserialize)]
+struct SinkCommit {
+    lsn: Lsn,
+}
+
+impl Default for Hold {
+    fn default() -> Self {
+        Self(Mutex::new(Some(Lsn(0))))
+    }
+}
+
+impl Hold {
+    pub fn set(&self, lsn: Lsn) {
+        self.0.lock().iter_mut().for_each(|held| *held = lsn);
+    }
+
+    /// For a view that will not run again. Its handles can outlive it.
+    pub fn release(&self) {
+        *self.0.lock() = None;
+    }
+}
+
+impl Holders {
+    pub fn add_view(&mut self, hold: &Arc<Hold>) {
+        self.views.retain(|known| known.strong_count() > 0 && known.as_ptr() != Arc::as_ptr(hold));
+        self.views.push(Arc::downgrade(hold));
+    }
+}
+
+impl Shared {
+    /// The LSN up to which all readers have stored the changes. `None` if there are no readers.
+    pub fn held_after(&self) -> Option<Lsn> {
+        // A new definition can have added a reader.
+        let Some(links) = self.current_links() else { return Some(Lsn(0)) };
+
+        let holders = self.holders.lock();
+        let views = holders.views.iter().filter_map(|hold| *hold.upgrade()?.0.lock());
+        views.chain(links.sinks.iter().map(|sink| holders.sinks.get(sink).copied().unwrap_or_default())).min()
+    }
+
+    /// The rows of a piece of this relation's changes. Fails if it is no longer held.
+    pub fn load(&self, piece: &Piece) -> Result<Arc<Change>, RunError> {
+        let loaded = match &piece.rows {
+            Some(rows) => Ok(Some(Arc::clone(rows))),
+            None => self.kept.read().as_ref().map_or(Ok(None), |kept| kept.window.held.load(piece, &kept.held)),
+        };
+
+        // The store is not that of the reader, so its damage must not rebuild the reader.
+        let unavailable = |cause: String| RunError::Reopen(format!("the changes of \"{}\" {cause}", self.name()));
+        let loaded = loaded.map_err(|error| unavailable(format!("can't be read: {error}")))?;
+        loaded.ok_or_else(|| unavailable("are no longer held".to_owned()))
+    }
+}
+
+impl Live<'_> {
+    /// Reads the positions of the sinks, and removes the changes that are no longer needed. Call it in each tick.
+    pub fn trim_changes(&mut self) {
+        let shared = &self.runner.shared;
+        let known = shared.holders.lock().sinks.clone();
+        let position = |sink: &String| {
+            let stored = serde_json::from_slice(&shared.shard.sink(sink.clone()).progress);
+            let SinkProgress { committed, sent } = stored.unwrap_or_default();
+            // A load sends the changes after its start, and has no commit before its end.
+            let lsn = committed.map(|commit| commit.lsn).or(known.get(sink).copied()).unwrap_or(sent);
+            (sink.clone(), lsn)
+        };
+        let sinks = shared.links().sinks.iter().map(position).collect();
+        shared.holders.lock().sinks = sinks;
+
+        let (hold, now) = (shared.held_after(), self.runner.now());
+        let mut kept = shared.kept.write();
+        let Some(window) = kept.as_mut().map(|kept| &mut kept.window) else { return };
+        window.held.hold = hold;
+        window.trim(now);
+
+        self.is_dirty |= !window.held.stored_and_gone().is_empty();
+        if std::mem::take(&mut window.held.has_overflowed)
+            && daybook_shards::is_new_error(&format_args!("hold of {}", shared.name()))
+        {
+            tracing::warn!(
+                relation = %shared.name(),
+                "a view or a sink is behind by more than sql.held_changes_bytes_max, and will load its input again"
+            );
+        }
+    }
+
+    /// Whether the view must take one step for each LSN, however far it is behind. A reader can have stored the result of
+    /// any LSN that was published before the view was opened.
+    pub fn repeats_steps(&self) -> bool {
+        self.position.lsn < self.opened_at && self.runner.shared.held_after().is_some()
+    }
+}
