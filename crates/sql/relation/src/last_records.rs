@@ -36,6 +36,9 @@ const PART_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// The keys that SQL gives to the records of these rows. `None` if a row cannot have one.
 pub type KeysOfRows = Box<dyn Fn(&RecordBatch) -> Option<Vec<Bytes>> + Send>;
 
+/// The changes of the rows, and the rejected records.
+type Copied = (Vec<ZBatch>, Vec<Rejected>);
+
 pub struct LastRecords {
     /// It has applied at least the records that are visible at this cut. Its owner advances it.
     pub position: Cut,
@@ -239,14 +242,13 @@ impl LastRecords {
         self.rows.keys()
     }
 
-    /// Applies the records that `old` has for the next of its `keys`, as `erasures` leave them. Returns the changes of the
-    /// rows and the rejected records, or `None` after the last key.
+    /// Applies the records that `old` has for the next of its `keys`, as `erasures` leave them. `None` after the last key.
     pub fn copy_keys(
         &mut self,
         old: &Self,
         keys: &mut Keys,
         erasures: Option<&Erasures>,
-    ) -> Result<Option<(Vec<ZBatch>, Vec<Rejected>)>, RelationError> {
+    ) -> Result<Option<Copied>, RelationError> {
         let mut by_partition = BTreeMap::<PartitionIndex, BTreeMap<Offset, Record>>::new();
         let (mut deletions, mut count, mut bytes) = (Vec::new(), 0, 0);
         while count < PART_KEYS_MAX

@@ -15,6 +15,7 @@ mod engine;
 mod execute;
 mod forward_scan;
 mod functions;
+mod index_scan;
 mod internal_relations;
 mod interruptible_plan;
 mod key_lookup;

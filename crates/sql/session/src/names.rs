@@ -275,7 +275,7 @@ impl SessionNames {
                 if !uses.views.iter().any(|(name, _)| *name == definition.name) {
                     uses.views.push((definition.name.clone(), view.clone()));
                 }
-                let scan = ViewScan { view, at: Arc::clone(&self.at) };
+                let scan = ViewScan { view, limit: None, at: Arc::clone(&self.at) };
                 Ok(Named::Table(Arc::new(scan)))
             }
         }
@@ -295,6 +295,7 @@ impl SessionNames {
             reports_size,
             lookup,
             stored,
+            limit: None,
             shard: self.shared.shard.clone(),
             at: Arc::clone(&self.at),
         })

@@ -7,6 +7,7 @@ use daybook_relation::{Relation, ScanReport};
 use daybook_shards::Cut;
 use daybook_sql_catalog::SqlCatalog;
 use daybook_types::Lsn;
+use daybook_view::ViewHandle;
 use daybook_write::Writes;
 use parking_lot::Mutex;
 
@@ -26,6 +27,8 @@ pub(crate) struct ReadAt {
     /// The relations whose scans were planned since the position was set.
     pub scanned: Mutex<Vec<Arc<Relation>>>,
     pub notices: Notices,
+    /// For EXPLAIN: the keys and indexes that those scans have used.
+    pub indexes: Mutex<Vec<String>>,
     /// The rows that the open transaction has written.
     pub writes: Mutex<Option<Writes>>,
     pub temporary: Temporary,
@@ -54,6 +57,14 @@ impl ReadAt {
         *self.cut.lock() = Some(cut);
         self.reports.lock().clear();
         self.scanned.lock().clear();
+        self.indexes.lock().clear();
+    }
+
+    pub fn note_index(&self, relation: &ViewHandle, columns: &[usize]) {
+        let schema = relation.schema();
+        let names = Vec::from_iter(columns.iter().map(|column| schema.field(*column).name().as_str()));
+        let kind = if relation.key().as_deref() == Some(columns) { "Key" } else { "Index" };
+        self.indexes.lock().push(format!("{kind} scan on {} ({})", relation.name(), names.join(", ")));
     }
 
     /// The report that the statement's scans of `relation` share.

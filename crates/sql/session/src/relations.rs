@@ -24,8 +24,9 @@ use daybook_view::{Snapshot, SnapshotError, TableHandle, ViewHandle};
 use parking_lot::Mutex;
 
 use crate::forward_scan::forward_scan;
+use crate::index_scan::{OrderedLimit, read_range};
 use crate::read_at::ReadAt;
-use crate::table_lookup::{TableLookup, restricts_key};
+use crate::table_lookup::TableLookup;
 
 /// A scan of fewer records takes about as long as a lookup, and is not reported.
 const REPORTED_SCAN_RECORDS_MIN: u64 = 1000;
@@ -39,6 +40,7 @@ pub(crate) struct TopicScan {
     pub lookup: Option<TableLookup>,
     /// For a table with keys.
     pub stored: Option<TableHandle>,
+    pub limit: Option<OrderedLimit>,
     pub shard: ShardClient,
     pub at: Arc<ReadAt>,
 }
@@ -114,9 +116,7 @@ impl TableProvider for TopicScan {
     fn supports_filters_pushdown(&self, filters: &[&Expr]) -> Result<Vec<TableProviderFilterPushDown>> {
         let support = |filter: &&Expr| match self.compared_key(filter) {
             Some(_) => TableProviderFilterPushDown::Inexact,
-            None if matches!(&*self.relation, Relation::Table { definition, .. } if restricts_key(definition, filter)) => {
-                TableProviderFilterPushDown::Inexact
-            }
+            None if self.relation.is_keyed() => TableProviderFilterPushDown::Inexact,
             None => TableProviderFilterPushDown::Unsupported,
         };
         Ok(filters.iter().map(support).collect())
@@ -172,9 +172,10 @@ impl TopicScan {
 }
 
 /// A materialized view's rows.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct ViewScan {
     pub view: ViewHandle,
+    pub limit: Option<OrderedLimit>,
     pub at: Arc<ReadAt>,
 }
 
@@ -183,7 +184,10 @@ impl ViewScan {
     fn lookup(&self, filters: &[Expr]) -> Result<Option<Vec<RecordBatch>>, SnapshotError> {
         let found =
             self.view.lookup_columns().into_iter().find_map(|columns| Some((self.values(&columns, filters)?, columns)));
-        found.map_or(Ok(None), |(values, columns)| self.view.lookup_by(self.at.lsn(), &columns, &values))
+        let Some((values, columns)) = found else { return Ok(None) };
+
+        let rows = self.view.lookup_by(self.at.lsn(), &columns, &values)?;
+        Ok(rows.inspect(|_| self.at.note_index(&self.view, &columns)))
     }
 
     /// The values of the columns, if the filters specify all of them.
@@ -229,7 +233,7 @@ impl TableProvider for ViewScan {
 impl ViewScan {
     async fn plan_scan(
         &self,
-        _state: &dyn Session,
+        state: &dyn Session,
         projection: Option<&[usize]>,
         filters: &[Expr],
         _limit: Option<usize>,
@@ -237,7 +241,12 @@ impl ViewScan {
         let at = self.at.lsn();
         let failed = |error: SnapshotError| DataFusionError::External(Box::new(snapshot_error(&error)));
         let schema = self.view.schema();
-        if let Some(rows) = self.lookup(filters).map_err(failed)? {
+        let range = || read_range(state, (&self.view, &self.at), at, (filters, self.limit.as_ref()));
+        let found = match self.lookup(filters).map_err(failed)? {
+            None => range().map_err(failed)?.map(|rows| vec![rows]),
+            found => found,
+        };
+        if let Some(rows) = found {
             return Ok(MemorySourceConfig::try_new_exec(&[rows], schema, projection.map(<[usize]>::to_vec))?);
         }
         let first = Mutex::new(Some(self.view.scan(at).map_err(failed)?));

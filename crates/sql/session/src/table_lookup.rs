@@ -141,11 +141,6 @@ impl TableLookup {
     }
 }
 
-/// Whether `filter` can help to find rows by their primary key.
-pub(crate) fn restricts_key(table: &TableDefinition, filter: &Expr) -> bool {
-    table.is_keyed() && table.primary_key.iter().any(|at| required(filter, &table.columns[*at]).is_some())
-}
-
 /// All combinations of the values that the filters allow for the primary key, with one array for each of its columns.
 pub(crate) fn key_values(state: &dyn Session, table: &TableDefinition, filters: &[Expr]) -> Option<Vec<ArrayRef>> {
     let values = |column| filters.iter().find_map(|filter| evaluate(state, &required(filter, column)?, column));

@@ -26,6 +26,7 @@ use daybook_write::{KeySet, Table};
 use futures::{StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 
+use crate::index_scan::read_range;
 use crate::relations::{PASSED, TopicScan};
 use crate::table_lookup::key_values;
 
@@ -65,6 +66,7 @@ impl TopicScan {
         if let Some((lookup, keys)) = self.lookup.as_ref().filter(|_| !is_as_of).zip(keys.as_deref())
             && let Some(rows) = lookup.rows(keys).await
         {
+            self.stored.iter().for_each(|table| self.at.note_index(&table.rows, &definition.primary_key));
             let plan =
                 MemorySourceConfig::try_new_exec(&[vec![rows]], self.schema(), projection.map(<[usize]>::to_vec))?;
             return Ok(Some(plan));
@@ -90,7 +92,7 @@ impl TopicScan {
         };
 
         let at = self.at.lsn();
-        let stored = match stored_rows(table, at, keys.as_deref()).await {
+        let stored = match self.stored_rows(state, table, (keys.as_deref(), filters), own.is_some()).await {
             Ok(stored) => stored,
             Err(error @ (SnapshotError::TooOld { .. } | SnapshotError::Skipped { .. })) => {
                 if self.at.may_choose_again.load(Ordering::Relaxed) {
@@ -108,6 +110,37 @@ impl TopicScan {
         let rows =
             Arc::new(TableRows { schema: self.schema(), table: table.clone(), at, stored, own: own.map(Arc::new) });
         Ok(Some(Arc::new(StreamingTableExec::try_new(self.schema(), vec![rows], projection, [], false, None)?)))
+    }
+
+    /// The transaction can hide any number of stored rows, so with `has_own_rows` their first rows are not enough.
+    async fn stored_rows(
+        &self,
+        state: &dyn Session,
+        table: &TableHandle,
+        (keys, filters): (Option<&[ArrayRef]>, &[Expr]),
+        has_own_rows: bool,
+    ) -> Result<StoredRows, SnapshotError> {
+        let (at, limit) = (self.at.lsn(), self.limit.as_ref().filter(|_| !has_own_rows));
+        let read = || {
+            if let Some(keys) = keys {
+                let rows = table.lookup(at, keys)?;
+                self.at.note_index(&table.rows, &table.rows.key().unwrap_or_default());
+                return Ok(StoredRows::Found(rows));
+            }
+            match read_range(state, (&table.rows, &self.at), at, (filters, limit))? {
+                Some(rows) => Ok(StoredRows::Found(vec![rows])),
+                None => Ok(StoredRows::All(Mutex::new(Some(table.rows.scan(at)?)))),
+            }
+        };
+
+        loop {
+            table.reach(at).await?;
+            match read() {
+                // The table has begun a large step since it was readable.
+                Err(SnapshotError::NotYet { .. }) => {}
+                rows => return rows,
+            }
+        }
     }
 
     /// Allows a replay, unless the table has rows whose records are gone. `cause` says why those rows cannot be read.
@@ -150,20 +183,6 @@ impl TopicScan {
             .first_rejected
             .take_if(|first| cut.partition(first.partition).is_none_or(|cut| first.offset >= cut.end));
         self.at.stored_report(&self.relation).set_table(records, superseded);
-    }
-}
-
-async fn stored_rows(table: &TableHandle, at: Lsn, keys: Option<&[ArrayRef]>) -> Result<StoredRows, SnapshotError> {
-    loop {
-        table.reach(at).await?;
-        let rows = match keys {
-            Some(keys) => table.lookup(at, keys).map(StoredRows::Found),
-            None => table.rows.scan(at).map(|rows| StoredRows::All(Mutex::new(Some(rows)))),
-        };
-        // The table can have begun a large step since it was readable.
-        if !matches!(rows, Err(SnapshotError::NotYet { .. })) {
-            return rows;
-        }
     }
 }
 

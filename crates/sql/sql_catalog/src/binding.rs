@@ -95,7 +95,7 @@ impl Binding {
     pub fn of_table(table: &CatalogItem) -> Self {
         let state = format!("table-{:016x}-{}", table.id.number, table.id.created);
         let topics = InputTopics::of(table.relation().map(std::slice::from_ref).unwrap_or_default());
-        Self { origin: Some(Origin { state, lsn: table.created }), topics, ..Self::default() }
+        Self { origin: Some(Origin { state, lsn: table.created }), topics, indexes: table.indexes(), ..Self::default() }
     }
 
     /// The text to store. `statement` includes the attributes of the view.

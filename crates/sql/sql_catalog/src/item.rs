@@ -18,6 +18,7 @@ use daybook_types::Lsn;
 
 use crate::attributes::Attributes;
 use crate::binding::Binding;
+use crate::table_indexes::indexes_of;
 
 /// A value that is parsed when it is first needed.
 type Parsed<T> = OnceLock<Result<T, SqlError>>;
@@ -223,9 +224,13 @@ impl CatalogItem {
         self.parts().binding.as_deref()
     }
 
-    /// The indexes of a materialized view, each with its columns. They are in the schema that the view has now.
+    /// The indexes of a materialized view or a table, each with its columns. They are in the schema that it has now.
     pub fn indexes(&self) -> BTreeMap<String, Vec<String>> {
         let schema = &self.name[..self.schema_bytes];
+        let Some(binding) = self.binding() else {
+            return indexes_of(self).map(|(name, columns)| (format!("{schema}{name}"), columns)).collect();
+        };
+
         // A view in `public` can have a period in its name, and then its indexes can have one too.
         let has_own_period = schema.is_empty() && self.name.contains('.');
         let current = |stored: &String| match stored.split_once('.') {
@@ -234,8 +239,7 @@ impl CatalogItem {
             None => format!("{schema}{stored}"),
         };
 
-        let stored = self.binding().into_iter().flat_map(|binding| &binding.indexes);
-        stored.map(|(name, columns)| (current(name), columns.clone())).collect()
+        binding.indexes.iter().map(|(name, columns)| (current(name), columns.clone())).collect()
     }
 
     /// If the definition is a replacement that is being built, the name that it will have.

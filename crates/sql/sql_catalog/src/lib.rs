@@ -15,6 +15,7 @@ mod defaults;
 mod input_topics;
 mod item;
 mod policies;
+mod table_indexes;
 
 pub use attributes::stored_text;
 pub use binding::{Binding, BoundInput, Content, Origin, UNCOMMITTED};
@@ -24,3 +25,4 @@ pub use defaults::scope_of_defaults;
 pub use input_topics::InputTopics;
 pub use item::{CatalogItem, query_of_sink, used_connection};
 pub use policies::{FORCED_ROW_SECURITY_KEY, ROW_SECURITY_KEY, has_forced_row_security, has_row_security};
+pub use table_indexes::index_change;

@@ -1,7 +1,9 @@
-//! The indexes of a view. They change with the result and are stored in the same batch, so they are never behind it.
+//! The indexes of a view or a table. They change with the result and are stored in the same batch, so they are never behind it.
 //!
 //! An entry points from the indexed values and a row to that row's storage key. Writing it is idempotent, so an index is
-//! filled from a snapshot while the view advances.
+//! filled from a snapshot while the view advances. The entries are in the order of the values.
+
+mod range;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,6 +14,7 @@ use datafusion::scalar::ScalarValue;
 use daybook_kv::{Table, Tables, TablesBatch};
 use daybook_types::Lsn;
 
+pub use self::range::{FirstRows, KeyRange};
 use crate::changelog::Changelog;
 use crate::difference::hash_of;
 use crate::error::SnapshotError;
@@ -22,8 +25,10 @@ use crate::shared::{Published, Shared};
 use crate::snapshot::Snapshot;
 use crate::step::{Live, cannot_encode, state_failed};
 
-const LIST: &str = "indexes";
-const ENTRIES: &str = "index entries";
+const LIST: &str = "ordered indexes";
+const ENTRIES: &str = "ordered index entries";
+/// The tables of release 0.1, whose entries are in the order of their hashes.
+const HASHED: [&str; 2] = ["indexes", "index entries"];
 /// A lookup holds the view's lock. If it would return more rows or bytes than this, the query scans instead.
 const LOOKUP_ROWS_MAX: usize = 16 * 1024;
 const LOOKUP_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -54,6 +59,8 @@ pub(crate) type IndexBuild = (Vec<usize>, Snapshot);
 
 impl Indexes {
     pub fn open(tables: &Tables, codec: &RowCodec) -> Result<Self, RunError> {
+        remove_hashed(tables).map_err(state_failed)?;
+
         let (list, entries) = (tables.table(LIST).map_err(state_failed)?, tables.table(ENTRIES).map_err(state_failed)?);
         let mut by_columns = BTreeMap::new();
 
@@ -85,7 +92,7 @@ impl Indexes {
                 let (row, place) = (rows.row(at), rows.place(at));
                 let exists = result.get(&place).map_err(state_failed)?.iter().any(|(found, _)| **found == *row);
 
-                let key = [&index.prefix[..], &hash_of(&values.place(at)), &hash_of(row)].concat();
+                let key = [&index.prefix[..], &values.place(at), &hash_of(row)].concat();
                 self.dirty_bytes += ENTRY_OVERHEAD_BYTES + place.len();
                 self.changed.insert(key, exists.then(|| Bytes::copy_from_slice(&place)));
             }
@@ -96,7 +103,7 @@ impl Indexes {
     /// The current rows whose `columns` have the encoded `values`. `None` without a complete index, or if they are too many.
     pub fn rows(&self, result: &ResultRows, columns: &[usize], values: &[u8]) -> Result<Option<Rows>, RunError> {
         let Some(index) = self.by_columns.get(columns).filter(|index| index.is_complete) else { return Ok(None) };
-        let prefix = [&index.prefix[..], &hash_of(values)].concat();
+        let prefix = [&index.prefix[..], values].concat();
 
         let changed = self.changed.range(prefix.clone()..).take_while(|(key, _)| key.starts_with(&prefix));
         let changed = changed.filter_map(|(key, place)| Some(Ok((Bytes::copy_from_slice(key), place.clone()?))));
@@ -153,6 +160,20 @@ impl Indexes {
         }
         tables.commit(batch, false)
     }
+}
+
+/// These indexes are then filled again like new ones.
+fn remove_hashed(tables: &Tables) -> Result<(), daybook_kv::TablesError> {
+    for name in HASHED.into_iter().filter(|name| tables.has_table(name)) {
+        let table = tables.table(name)?;
+        let mut entries = table.scan(&[]).peekable();
+        while entries.peek().is_some() {
+            let mut batch = TablesBatch::default();
+            entries.by_ref().take(REMOVED_MAX).try_for_each(|entry| batch.remove(&table, &entry?.0))?;
+            tables.commit(batch, false)?;
+        }
+    }
+    Ok(())
 }
 
 impl Index {

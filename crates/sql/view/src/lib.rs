@@ -64,6 +64,7 @@ pub use dump::{DumpPages, ViewStates, import_dump};
 pub use error::{SnapshotError, SubscriptionError, ViewsError};
 pub use failing_rows::{FailingRecord, FailingRow};
 pub use handle::{TemporaryView, ViewHandle};
+pub use index::{FirstRows, KeyRange};
 pub use inputs::ViewInputs;
 pub use options::ViewOptions;
 pub use other_members::OtherMembers;

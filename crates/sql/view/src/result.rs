@@ -126,6 +126,15 @@ impl ResultRows {
         }
     }
 
+    /// The stored entries from the storage key `from` up to and not including `to`. Those of [`Self::changed`] are outdated.
+    pub fn stored_range(
+        &self,
+        from: &[u8],
+        to: &[u8],
+    ) -> impl DoubleEndedIterator<Item = Result<(bytes::Bytes, Rows), TablesError>> + use<> {
+        self.table.range(from, to).map(|entry| entry.map(|(place, value)| (place.clone(), decode_rows(&place, &value))))
+    }
+
     /// The entries that have changed since the last commit.
     pub fn changed(&self) -> impl Iterator<Item = (&[u8], &Rows)> {
         let entries = self.dirty.iter().filter_map(|index| self.entries.get_index(*index));

@@ -11,7 +11,7 @@ use daybook_dataflow::{ZBatch, with_one_zero};
 use xxhash_rust::xxh3::xxh3_128;
 
 /// A longer storage key is truncated and gets a hash of the full value.
-const PLACE_BYTES_MAX: usize = 1024;
+pub(crate) const PLACE_BYTES_MAX: usize = 1024;
 
 /// Encodes rows of one schema and computes their storage keys (places): the encoded key if the result has one,
 /// otherwise the encoded row.

@@ -111,7 +111,7 @@ impl Shared {
     }
 
     /// Each row's change in multiplicity after `at`, for the storage keys that `is_wanted` accepts.
-    fn later(
+    pub(crate) fn later(
         &self,
         kept: &Published,
         at: Lsn,

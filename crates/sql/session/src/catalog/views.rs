@@ -141,7 +141,9 @@ pub(super) fn indexes(names: &SessionNames) -> SystemTable {
         let mut rows = Vec::new();
         for view in names.shared.definitions().all().filter(|view| names.privileges.sees(view)) {
             for (name, columns) in view.indexes() {
-                let is_ready = names.shared.views.view(&view.name).is_some_and(|view| view.has_index(&columns));
+                let views = &names.shared.views;
+                let stored = views.table(view).map(|table| table.rows).or_else(|| views.view(&view.name));
+                let is_ready = stored.is_some_and(|stored| stored.has_index(&columns));
                 let comment =
                     daybook_sql_catalog::Commented::Index(names.definitions.split_name(&name).1).comment_in(view);
                 let comment = ScalarValue::Utf8(comment.map(str::to_owned));

@@ -49,8 +49,9 @@ impl Session {
             AlterAction::Table(actions) => return Box::pin(self.write(Work::AlterTable(&name, &actions))).await,
             AlterAction::CreateIndex { if_not_exists, index, columns } => {
                 // Tools such as pandas create indexes on the tables that they write.
-                if found.own_topic().is_some() {
-                    return skip_if(true, tag, SqlError::unsupported("a table is indexed only by its primary key"));
+                if found.own_topic().is_some() && (!found.is_stored_table() || daybook_text::is_temporary(&name)) {
+                    let message = "a temporary table, or one without a primary key, has no other index";
+                    return skip_if(true, tag, SqlError::unsupported(message));
                 }
 
                 refuse_index_without_result(&found)?;
@@ -121,11 +122,11 @@ impl Session {
 }
 
 fn refuse_index_without_result(relation: &CatalogItem) -> Result<(), SqlError> {
-    if relation.kind == DefinitionKind::MaterializedView {
+    if relation.kind == DefinitionKind::MaterializedView || relation.is_stored_table() {
         return Ok(());
     }
     Err(SqlError::unsupported(format!("the {} \"{}\" cannot have an index", relation.kind, relation.name))
-        .with_hint("create a materialized view of its rows, and an index on that view"))
+        .with_hint("a table with a key and a materialized view can have one; create such a view of its rows"))
 }
 
 fn skip_if(skips: bool, tag: &str, error: SqlError) -> Result<Answer, SqlError> {

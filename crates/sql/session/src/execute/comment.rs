@@ -69,7 +69,7 @@ impl Session {
         self.privileges
             .authorize(Operation::Describe, if is_sink { Resource::sink(name) } else { Resource::view(name) })?;
         Err(match target {
-            CommentTarget::Index => undefined(&format!("index \"{name}\" of a materialized view")),
+            CommentTarget::Index => undefined(&format!("index \"{name}\"")),
             CommentTarget::Definition(DefinitionKind::Schema) => {
                 crate::search_path::unknown_schema(name.trim_end_matches('.'))
             }

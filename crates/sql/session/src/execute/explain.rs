@@ -79,6 +79,7 @@ impl Session {
             Positioned::Plan(physical) => (0, DisplayableExecutionPlan::new(&*physical).indent(verbose).to_string()),
         };
         text.extend(shown.lines().map(str::to_owned));
+        text.append(&mut self.at.indexes.lock());
         if analyze {
             text.push(format!("{rows} rows in {:.3} ms", started.elapsed().as_secs_f64() * 1000.0));
         }

@@ -18,6 +18,7 @@ use daybook_types::{Lsn, TimestampMs};
 use futures::TryStreamExt;
 
 use crate::functions::set_config::SettingChange;
+use crate::index_scan::with_ordered_limits;
 use crate::interruptible_plan::interruptible;
 use crate::key_lookup::KeyLookup;
 use crate::plan::{Planned, bind, plan};
@@ -462,7 +463,7 @@ async fn positioned(
     // A lookup with parameters outside its key can only be compiled with their values.
     match KeyLookup::compile(&bound, &[], context).and_then(|lookup| lookup.rows(lsn, &[])) {
         Some(rows) => Ok(Positioned::Found(rows)),
-        None => context.physical(&bound).await.map(Positioned::Plan),
+        None => context.physical(&with_ordered_limits(bound)?).await.map(Positioned::Plan),
     }
 }
 

@@ -75,7 +75,7 @@ pub(crate) fn create(mut words: TokenCursor<'_>, source_kinds: &[SourceKind]) ->
     let what = words.peek().map(|word| word.token.to_string().to_uppercase()).unwrap_or_default();
     let hint = match what.as_str() {
         "UNLOGGED" => "use CREATE TABLE or CREATE TEMPORARY TABLE",
-        "INDEX" | "UNIQUE" => "use CREATE INDEX on a materialized view; a view cannot refuse duplicates",
+        "INDEX" | "UNIQUE" => "use CREATE INDEX without UNIQUE; only a primary key refuses duplicates",
         "DATABASE" => "there is one database, daybook; use CREATE SCHEMA",
         "SINK" => "use CREATE SINK without OR REPLACE, or ALTER SINK … SET",
         _ => "use CREATE TABLE, CREATE VIEW, CREATE MATERIALIZED VIEW or CREATE SOURCE",

@@ -83,30 +83,47 @@ impl Draft {
         self.store(&old, Binding::of(&old).text(&old.text_with(create.text(), old.scope())), old.uses.clone())
     }
 
-    pub fn create_index(&mut self, view: &str, name: &str, columns: &[String]) -> Result<(), DraftError> {
-        let old = self.prepare_kind(view, DefinitionKind::MaterializedView)?;
-        let shape = self.planner().shape_of(view, false)?;
-        if let Some(unknown) = columns.iter().find(|column| shape.schema.index_of(column).is_err()) {
-            let message = format!("view \"{view}\" has no column \"{unknown}\"");
+    /// `relation` is a materialized view, or a table with keys.
+    pub fn create_index(&mut self, relation: &str, name: &str, columns: &[String]) -> Result<(), DraftError> {
+        let table = Some(self.get(relation)?).filter(|found| found.is_stored_table());
+        let (old, schema) = match table {
+            Some(table) => (Arc::clone(&table), Arc::clone(table.relation()?.schema())),
+            None => {
+                let view = self.prepare_kind(relation, DefinitionKind::MaterializedView)?;
+                (view, Arc::clone(&self.planner().shape_of(relation, false)?.schema))
+            }
+        };
+
+        let kind = if old.is_stored_table() { "table" } else { "view" };
+        if let Some(unknown) = columns.iter().find(|column| schema.index_of(column).is_err()) {
+            let message = format!("{kind} \"{relation}\" has no column \"{unknown}\"");
             return Err(SqlError::new(sqlstate::UNDEFINED_COLUMN, message).into());
         }
-
-        let mut binding = Binding { indexes: old.indexes(), ..Binding::of(&old) };
-        if binding.indexes.len() >= INDEXES_PER_VIEW_MAX {
-            let message = format!("a view can have at most {INDEXES_PER_VIEW_MAX} indexes; drop one first");
+        if old.indexes().len() >= INDEXES_PER_VIEW_MAX {
+            let message = format!("a {kind} can have at most {INDEXES_PER_VIEW_MAX} indexes; drop one first");
             return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message).into());
         }
-        binding.indexes.insert(name.to_owned(), columns.to_vec());
-        self.store(&old, binding.text(old.text_without_binding()), old.uses.clone())
+        self.set_index(&old, name, Some(columns))
     }
 
-    pub fn drop_index(&mut self, view: &str, name: &str) -> Result<(), DraftError> {
-        let old = self.prepare_kind(view, DefinitionKind::MaterializedView)?;
-        let mut binding = Binding { indexes: old.indexes(), ..Binding::of(&old) };
+    pub fn drop_index(&mut self, relation: &str, name: &str) -> Result<(), DraftError> {
+        let table = Some(self.get(relation)?).filter(|found| found.is_stored_table());
+        let old = table.map_or_else(|| self.prepare_kind(relation, DefinitionKind::MaterializedView), Ok)?;
 
-        binding.indexes.remove(name);
-        self.store(&old, binding.text(old.text_without_binding()), old.uses.clone())?;
+        self.set_index(&old, name, None)?;
         self.remove_comment(&old, Commented::Index(self.definitions.split_name(name).1))
+    }
+
+    fn set_index(&mut self, old: &CatalogItem, name: &str, columns: Option<&[String]>) -> Result<(), DraftError> {
+        if old.is_stored_table() {
+            let name = self.definitions.split_name(name).1;
+            return self.annotate(daybook_sql_catalog::index_change(&old.name, name, columns));
+        }
+
+        let mut binding = Binding { indexes: old.indexes(), ..Binding::of(old) };
+        binding.indexes.remove(name);
+        binding.indexes.extend(columns.map(|columns| (name.to_owned(), columns.to_vec())));
+        self.store(old, binding.text(old.text_without_binding()), old.uses.clone())
     }
 
     /// For a part that `definition` no longer has. A later part with the same name must not get its comment.
@@ -114,7 +131,7 @@ impl Draft {
         if part.comment_in(definition).is_some() { self.annotate(part.change(&definition.name, None)) } else { Ok(()) }
     }
 
-    /// The view that has an index with this name.
+    /// The view or the table that has an index with this name.
     pub fn view_of_index(&self, name: &str) -> Option<String> {
         let mut views = self.definitions.all().filter(|view| view.future_name().is_none());
         views.find(|view| view.indexes().contains_key(name)).map(|view| view.name.clone())

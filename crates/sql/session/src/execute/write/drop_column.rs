@@ -61,6 +61,10 @@ impl Session {
             self.store_table(&new, true).await?;
         }
 
+        for (index, _) in item.indexes().into_iter().filter(|(_, columns)| columns.contains(column)) {
+            self.apply_change(Change::DropIndex { name: item.name.clone(), index }).await?;
+        }
+
         let comment = Commented::Column(column);
         let mut changes = Vec::from_iter(comment.comment_in(item).map(|_| comment.change(&item.name, None)));
         changes.extend(Sequence::of(item, column).map(|sequence| sequence.change(None)));
