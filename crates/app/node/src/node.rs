@@ -122,7 +122,7 @@ impl Node {
             declare_sinks(&mut services, &sql_process, sinks);
         }
 
-        let cleaning = cleaner_options(settings);
+        let cleaning = cleaner_options(settings, sql_process.needed_by_tables());
         let parts = SamplerParts {
             shards: shards.clone(),
             store: store.clone(),
@@ -319,7 +319,7 @@ pub(crate) fn engine_options(settings: &Settings) -> daybook::Options {
     }
 }
 
-fn cleaner_options(settings: &Settings) -> daybook_upkeep::Options {
+fn cleaner_options(settings: &Settings, needed_by_tables: daybook_upkeep::NeededByTables) -> daybook_upkeep::Options {
     let cleaner = &settings.cleaner;
     daybook_upkeep::Options {
         retention_interval: Duration::from_millis(cleaner.retention_interval_ms),
@@ -327,6 +327,7 @@ fn cleaner_options(settings: &Settings) -> daybook_upkeep::Options {
         bytes_per_second_max: cleaner.bytes_per_second_max.0,
         key_map_bytes_max: cleaner.key_map_bytes_max.0,
         has_keyed_table: daybook_session::has_keyed_table,
+        needed_by_tables,
         next_retention_ms: Arc::default(),
     }
 }

@@ -33,6 +33,7 @@ use daybook_shards::ViewReport;
 use daybook_sink::Verification;
 use daybook_source::SourceControl;
 use daybook_types::Lsn;
+use daybook_upkeep::NeededByTables;
 use daybook_view::{DumpPages, ErasurePlan, ErasureRequest, ViewStates};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
@@ -61,9 +62,14 @@ pub(crate) struct SqlProcess {
     /// `None` between two children. The sender is dropped after the last one.
     link: watch::Receiver<Option<Arc<Link>>>,
     view_reports: Arc<Mutex<Vec<(String, ViewReport)>>>,
+    needed_by_tables: NeededByTables,
 }
 
 impl SqlProcess {
+    pub fn needed_by_tables(&self) -> NeededByTables {
+        Arc::clone(&self.needed_by_tables)
+    }
+
     /// Binds the SQL port and starts `program`, without waiting for it. The child stops when `stopped` is signalled.
     pub async fn start(
         program: &Path,
@@ -76,7 +82,12 @@ impl SqlProcess {
     ) -> anyhow::Result<Self> {
         let listener = member.bind(Port::Sql, tokio::net::TcpListener::bind).await?.into_std()?;
         let (current, link) = watch::channel(None);
-        let process = Self { address: listener.local_addr()?, link, view_reports: Arc::default() };
+        let process = Self {
+            address: listener.local_addr()?,
+            link,
+            view_reports: Arc::default(),
+            needed_by_tables: Arc::default(),
+        };
 
         let services = NodeServices {
             runtime: tokio::runtime::Handle::current(),
@@ -86,6 +97,7 @@ impl SqlProcess {
             other_members: member.view_fetcher(),
             leader: member.share_sinks(Arc::new(process.clone())),
             view_reports: Arc::clone(&process.view_reports),
+            needed_by_tables: process.needed_by_tables(),
         };
         let shard = member.engine().shards().of_metadata().clone();
         let supervisor = Supervisor {

@@ -22,7 +22,7 @@ mod retention;
 pub mod rewrite;
 mod transaction_timeout;
 
-pub use cleaner::{Cleaner, Options, Worker};
+pub use cleaner::{Cleaner, NeededByTables, Options, Worker};
 pub use compact::Compacted;
 pub use compaction_plan::{Compactable, Dirty, Plan, groups, plan};
 pub use error::CleanerError;

@@ -1,5 +1,7 @@
 //! Proposes new starts for partitions that hold more than their topics' limits.
 
+use std::sync::PoisonError;
+
 use daybook_command::TrimPartition;
 use daybook_shards::ShardHandle;
 use daybook_types::{Offset, PartitionId, ShardId, TimestampMs};
@@ -30,6 +32,7 @@ impl Worker {
     fn retain_in(&self, shards: &[ShardId], leader: &ShardHandle) -> Result<usize, CleanerError> {
         let shard_of = |id| self.shard.placement(id).map_or(self.shard.id(), |placement| placement.shard);
         let has_access_rules = self.shard.has_access_rules();
+        let of_tables = self.options.needed_by_tables.lock().unwrap_or_else(PoisonError::into_inner).clone();
 
         let mut trims = Vec::new();
         for topic in self.shard.catalog().topics() {
@@ -39,7 +42,15 @@ impl Worker {
             }
             let for_sinks = Limits { age_ms: topic.settings.sink_retention_ms_limit(has_access_rules), ..limits };
             let led = topic.partition_ids().filter(|id| shards.contains(&shard_of(*id)));
-            trims.extend(led.filter_map(|id| Some((id, self.start_kept(id, limits, for_sinks)?))));
+            let needed = |id: PartitionId| match &of_tables {
+                Some(needed) => needed.get(&id).copied(),
+                None => {
+                    (self.options.has_keyed_table)(&self.shard.definitions(), topic.name.as_str()).then_some(Offset(0))
+                }
+            };
+            // Asking for the tables of a topic can be slow, so that is done only if retention would remove records.
+            let expired = led.filter(|id| self.start_kept(*id, limits, for_sinks, None).is_some());
+            trims.extend(expired.filter_map(|id| Some((id, self.start_kept(id, limits, for_sinks, needed(id))?))));
         }
 
         let mut trimmed = 0;
@@ -65,12 +76,19 @@ impl Worker {
         TimestampMs(cutoff.0.saturating_add(age_ms))
     }
 
-    /// `for_sinks` are the limits of the records that a sink has not delivered.
-    fn start_kept(&self, id: PartitionId, limits: Limits, for_sinks: Limits) -> Option<Offset> {
+    /// `for_sinks` are the limits of the records that a sink has not delivered, and of those from `not_stored` on, which a
+    /// table has not stored.
+    fn start_kept(
+        &self,
+        id: PartitionId,
+        limits: Limits,
+        for_sinks: Limits,
+        not_stored: Option<Offset>,
+    ) -> Option<Offset> {
         let (start, stable) = self.shard.log(id)?.look(|tail| (tail.start, tail.stable));
         let segments = self.shard.layout(id)?.segments;
 
-        let delivered = self.shard.needed_by_sinks(id).map_or(stable, |needed| needed.min(stable));
+        let delivered = self.shard.needed_by_sinks(id).into_iter().chain(not_stored).fold(stable, Ord::min);
         let kept = |end, limits: Limits| {
             start_kept(&segments, start, end, limits, self.time_for_age(limits.age_ms.unwrap_or(0)))
         };

@@ -141,6 +141,7 @@ impl<'a> Live<'a> {
         about.names = topics;
         (about.report.missed, about.report.has_lost_input) = (missed, false);
         about.ends = position.partitions.iter().map(|(partition, cut)| (*partition, cut.end.0)).collect();
+        about.stored_offsets = position.first_unread();
         about.checkpoint = (!is_new).then_some((position.lsn, progress.time));
         drop(about);
         if progress.is_exact {
@@ -279,6 +280,7 @@ impl<'a> Live<'a> {
         (self.stored_position, self.is_checkpoint_urgent) = (self.position.clone(), false);
         (self.is_dirty, self.checkpointed) = (false, Instant::now());
         let mut about = shared.about.lock();
+        about.stored_offsets = self.position.first_unread();
         about.checkpoint = Some((self.position.lsn, time));
         about.state_bytes = self.tables.disk_bytes();
         drop(about);

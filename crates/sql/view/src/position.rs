@@ -30,6 +30,12 @@ impl Position {
         self.partitions.insert(partition, PartitionCut { end: next, open });
     }
 
+    /// The first offset of each partition that may not have been read.
+    pub fn first_unread(&self) -> BTreeMap<PartitionId, Offset> {
+        let first = |cut: &PartitionCut| cut.open.iter().map(|(_, first)| *first).fold(cut.end, Ord::min);
+        self.partitions.iter().map(|(id, cut)| (*id, first(cut))).collect()
+    }
+
     pub fn topics(&self) -> impl Iterator<Item = TopicId> + '_ {
         self.partitions.keys().map(|partition| partition.topic)
     }

@@ -9,7 +9,7 @@ use daybook_dataflow::OperatorStatus;
 use daybook_kv::Tables;
 use daybook_shards::{ShardClient, ViewReport};
 use daybook_sql_catalog::CatalogReader;
-use daybook_types::{Lsn, PartitionId, TimestampMs, TopicId};
+use daybook_types::{Lsn, Offset, PartitionId, TimestampMs, TopicId};
 use daybook_world::Clock;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
@@ -128,6 +128,8 @@ pub(crate) struct StatusDetails {
     pub names: BTreeMap<TopicId, String>,
     /// How far its inputs have been read, by partition: the offset after the last one.
     pub ends: BTreeMap<PartitionId, i64>,
+    /// The first offset of each partition that it would read after a crash.
+    pub stored_offsets: BTreeMap<PartitionId, Offset>,
     pub state_bytes: u64,
     pub checkpoint: Option<(Lsn, TimestampMs)>,
     pub operators: Vec<OperatorStatus>,

@@ -376,6 +376,11 @@ impl Views {
         Ok(Box::new(futures::future::try_join_all(dumps).await?.into_iter().flatten()))
     }
 
+    /// It does not wait for planning, so the state can be that of an earlier definition with this name.
+    pub(crate) fn running_state(&self, name: &str) -> Option<Arc<Shared>> {
+        self.inner.running.lock().views.get(name).map(|running| Arc::clone(&running.shared))
+    }
+
     pub(crate) fn shard(&self) -> &ShardClient {
         &self.inner.shard
     }

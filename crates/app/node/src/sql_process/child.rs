@@ -184,14 +184,20 @@ fn scrub_views(views: Views, settings: &Settings) {
     }));
 }
 
-/// Sends the node what it reports to the other members, whenever that changes.
+/// Sends the node what it reports to the other members, and what its retention must keep, whenever that changes.
 fn report_views(views: Views, link: Arc<Link>) -> io::Result<()> {
     let mut sent = Vec::new();
+    let mut sent_needed = None;
     spawn_detached("view-reports", move || {
         loop {
             let reports = views.reports();
             if reports != sent && link.call(ToNode::view_reports(reports.clone())).is_ok() {
                 sent = reports;
+            }
+
+            let needed = Vec::from_iter(views.needed_by_tables());
+            if sent_needed.as_ref() != Some(&needed) && link.call(ToNode::needed_by_tables(needed.clone())).is_ok() {
+                sent_needed = Some(needed);
             }
             std::thread::sleep(REPORT_INTERVAL);
         }
