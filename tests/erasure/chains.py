@@ -178,10 +178,11 @@ class Chain:
             assert self.other in names or not link.keeps_others, f"{link.name} has lost another person {context}"
 
     def check_files(self, files, topics):
-        """`files` have the person. `topics` has the name of each topic by its id."""
+        """`files` have the person. `topics` has the name of each topic by its id, and by the id of its table."""
         remains = self.report["remains"]
         for file in files:
-            if found := re.search(r"/partitions/([0-9a-f]{32})", file):
+            # A table with keys stores what its topic has.
+            if found := re.search(r"/partitions/([0-9a-f]{32})", file) or re.search(r"/views/table-([0-9a-f]{16})-", file):
                 is_named = {f"topic {topics[found[1]]}", f"keys in topic {topics[found[1]]}"} & set(remains)
             elif found := re.search(rf"/views/.*({self.label}_\d+(_writer)?)-", file):
                 is_named = any(place.startswith("view ") and place.endswith(f" {found[1]}") for place in remains)
@@ -231,6 +232,7 @@ def run(directory, seed, count, members):
         chain.check_report()
 
     topics = dict(sql(member, "SELECT id, name FROM daybook.topics"))
+    topics.update(sql(member, "SELECT split_part(id, '-', 2), name FROM daybook.definitions WHERE kind = 'table'"))
     daybook(member, "backup", directory / "later-backup")
     for each in cluster.members:
         each.check()

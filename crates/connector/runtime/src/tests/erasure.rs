@@ -32,7 +32,7 @@ async fn erase(node: &Node, topic: &str, offset: i64, choices: Erasure) -> Lsn {
 /// The places of views and sinks that have this state, sorted.
 fn places(node: &Node, lsn: Lsn, state: PlaceState) -> Vec<String> {
     let is_sql = |name: &String| {
-        ["view", "changelog", "earlier", "tombstones", "sink", "target", "topic", "table"]
+        ["view", "changelog", "earlier", "tombstones", "sink", "target", "topic", "table", "rows of"]
             .iter()
             .any(|s| name.starts_with(s))
     };
@@ -125,7 +125,6 @@ async fn written_topics_lose_their_history_and_later_their_tombstones() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_view_whose_input_was_trimmed_is_rebuilt_only_on_request() {
     let mut node = Node::start().await;
-    node.upgrade().await;
     node.sql("INSERT INTO e VALUES (1, ''), (10, ''), (100, '')").await;
     for name in ["a", "b"] {
         node.sql(&format!("CREATE MATERIALIZED VIEW {name} AS SELECT sum(id) AS n FROM e")).await;
@@ -210,7 +209,6 @@ async fn a_field_that_a_table_requires_cannot_become_null() {
 #[tokio::test(flavor = "multi_thread")]
 async fn copies_and_all_that_is_derived_from_them_are_named() {
     let mut node = Node::start().await;
-    node.upgrade().await;
     for statement in [
         format!("INSERT INTO t VALUES (1, '{SECRET}'), (2, 'Bob')").as_str(),
         "CREATE MATERIALIZED VIEW names WITH (topic = 'log') AS SELECT id, v FROM t",
@@ -367,4 +365,24 @@ async fn copies_of_errors_and_parked_rows_are_named() {
     let lsn = erase(&node, "e", 0, Erasure::default()).await;
     until_waiting(&node, lsn, &[]).await;
     assert_eq!(places(&node, lsn, PlaceState::OutOfReach), ["target of sink s", "topic parked", "topic reasons"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_row_is_erased_from_a_table_after_its_record_is_gone() {
+    let mut node = Node::start().await;
+    node.sql(&format!("INSERT INTO t VALUES (1, '{SECRET}'), (2, 'Bob')")).await;
+    node.sql("CREATE INDEX ON t (v)").await;
+    node.sql("CREATE MATERIALIZED VIEW earliest AS SELECT min(v) AS v FROM t").await;
+    node.wait_for_views().await;
+    let changes = vec![("cleanup.policy".to_owned(), Some("delete".to_owned()))];
+    node.log.handle().propose(AlterTopicConfigs { id: node.partition("t").topic, changes }).await.unwrap().unwrap();
+    node.log.handle().propose(TrimPartition { partition: node.partition("t"), to: None }).await.unwrap().unwrap();
+    assert!(is_in_views(&node).await);
+    assert_eq!(plan(&node, "t", &[], &[]).refusals, [""; 0]);
+
+    let lsn = erase(&node, "t", 0, Erasure::default()).await;
+    assert_eq!(node.sql("SELECT * FROM t").await, ["2|Bob"]);
+    until(|| places(&node, lsn, PlaceState::Done).len() == 3).await;
+    assert_eq!(node.sql("SELECT * FROM earliest").await, ["Bob"]);
+    assert!(!is_in_views(&node).await);
 }

@@ -5,11 +5,12 @@ use std::time::{Duration, Instant};
 
 use arrow::util::display::array_value_to_string;
 use daybook_auth::{Access, AccessOptions};
+use daybook_command::UpgradeRules;
 use daybook_session::{Answer, Session, Sql, SqlOptions, SqlParts};
 use daybook_sink::{ConnectorPolicy, SinkControl};
 use daybook_test_shard::TestShard;
 use daybook_text::SqlError;
-use daybook_types::{PartitionId, PartitionIndex};
+use daybook_types::{PartitionId, PartitionIndex, RulesVersion};
 use daybook_view::{ViewOptions, Views};
 use futures::TryStreamExt;
 use parking_lot::Mutex;
@@ -25,29 +26,28 @@ pub struct Node {
     pub store: Arc<Mutex<Store>>,
     session: Session,
     pub views: Views,
+    options: ViewOptions,
     pub log: TestShard,
 }
 
 impl Node {
     pub async fn start() -> Self {
-        let log = TestShard::start().await;
+        Self::with_options(ViewOptions::default()).await
+    }
 
-        let mut node = Self::over(log, usize::MAX / 2).await;
+    pub async fn with_options(options: ViewOptions) -> Self {
+        let log = TestShard::start().await;
+        log.handle().propose(UpgradeRules { version: RulesVersion::LATEST }).await.unwrap().unwrap();
+
+        let mut node = Self::over(log, ViewOptions { steps_behind_max: usize::MAX / 2, ..options }).await;
         node.sql("CREATE TABLE t (id int PRIMARY KEY, v text)").await;
         node.sql("CREATE TABLE e (id int, v text)").await;
         node
     }
 
-    /// A node starts with the rules of release 0.1.
-    pub async fn upgrade(&self) {
-        let upgrade = daybook_command::UpgradeRules { version: daybook_types::RulesVersion::LATEST };
-        self.log.handle().propose(upgrade).await.unwrap().unwrap();
-    }
-
-    async fn over(log: TestShard, steps_behind_max: usize) -> Self {
-        let options =
-            ViewOptions { steps_behind_max, checkpoint_interval: Duration::from_secs(3600), ..ViewOptions::default() };
-        let views = Views::start(log.handle().into(), log.dir().join("views"), options).await.unwrap();
+    async fn over(log: TestShard, options: ViewOptions) -> Self {
+        let options = ViewOptions { checkpoint_interval: Duration::from_secs(3600), ..options };
+        let views = Views::start(log.handle().into(), log.dir().join("views"), options.clone()).await.unwrap();
         let sinks = Sinks::start(
             log.handle().into(),
             views.clone(),
@@ -65,15 +65,15 @@ impl Node {
             options: SqlOptions { wait_max: TEST_TIMEOUT, query_threads: 1, ..SqlOptions::default() },
         });
         let session = sql.session(sql.access().internal(), "tester", "daybook", "tests");
-        Self { sinks, store: store(&log.dir().to_string_lossy()), session, views, log }
+        Self { sinks, store: store(&log.dir().to_string_lossy()), session, views, options, log }
     }
 
-    /// As if the SQL process had ended. A view that is more than `steps_behind_max` behind then merges its steps.
+    /// As if the SQL process had ended. A view without readers that is more than `steps_behind_max` behind then merges its steps.
     pub async fn crash(self, steps_behind_max: usize) -> Self {
         self.sinks.close().await;
         self.views.abandon().await;
         drop((self.session, self.sinks));
-        Self::over(self.log, steps_behind_max).await
+        Self::over(self.log, ViewOptions { steps_behind_max, ..self.options }).await
     }
 
     /// Waits until all tables and views, including that of the sink, have applied the whole log.
@@ -84,7 +84,7 @@ impl Node {
     }
 
     pub async fn checkpoint_views(&self) {
-        for view in self.views.all() {
+        for view in self.views.with_tables() {
             view.checkpoint_and_wait().await;
         }
     }

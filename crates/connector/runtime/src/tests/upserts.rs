@@ -1,6 +1,7 @@
 //! Upserts through outages, crashes, refusals and changed definitions.
 
 use daybook_sink::{SinkControl, SinkState};
+use daybook_view::ViewOptions;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
@@ -35,7 +36,7 @@ async fn a_target_equals_its_query_after_random_faults() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_uncommitted_row_is_removed_although_its_changes_cancel() {
-    for (steps_behind_max, loads) in [(100, 1), (1, 2)] {
+    for steps_behind_max in [100, 1] {
         let mut node = Node::start().await;
         node.create_sink("t", "").await;
         node.assert_equals("t").await;
@@ -51,13 +52,13 @@ async fn an_uncommitted_row_is_removed_although_its_changes_cancel() {
         let mut node = node.crash(steps_behind_max).await;
         node.store.lock().is_down = false;
         node.assert_equals("t").await;
-        assert_eq!(node.store.lock().loads, loads);
+        assert_eq!(node.store.lock().loads, 1);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn after_the_history_has_ended_only_differences_are_written() {
-    let mut node = Node::start().await;
+async fn after_the_hold_is_lost_only_differences_are_written() {
+    let mut node = Node::with_options(ViewOptions { held_bytes_max: 0, ..ViewOptions::default() }).await;
     node.sql("INSERT INTO t SELECT n, 'a' FROM generate_series(1, 300) AS g(n)").await;
     node.sql("CREATE MATERIALIZED VIEW m WITH (retain = '1 change') AS SELECT * FROM t").await;
     node.create_sink("m", "").await;
@@ -242,4 +243,25 @@ async fn a_round_of_several_lookups_ignores_later_changes() {
 
     node.store.lock().is_down = false;
     node.assert_equals("t").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sink_gets_only_the_changed_rows_after_a_pause_a_large_step_and_a_crash() {
+    let mut node =
+        Node::with_options(ViewOptions { chunk_records: 1, dirty_bytes_max: 1, ..ViewOptions::default() }).await;
+    node.sql("INSERT INTO t SELECT n, 'a' FROM generate_series(1, 30) AS g(n)").await;
+    node.create_sink("t", "").await;
+    node.assert_equals("t").await;
+
+    node.sql("ALTER SINK s PAUSE").await;
+    node.sql("UPDATE t SET v = 'b' WHERE id <= 5").await;
+    node.sql("DELETE FROM t WHERE id = 6").await;
+    node.wait_for_views().await;
+    node.checkpoint_views().await;
+
+    let mut node = node.crash(1).await;
+    node.sql("ALTER SINK s RESUME").await;
+    node.assert_equals("t").await;
+    let store = node.store.lock();
+    assert_eq!((store.loads, store.written), (1, 36));
 }

@@ -150,8 +150,8 @@ async fn a_rebuilt_view_corrects_its_topic() {
         std::fs::remove_dir_all(node.views_dir()).unwrap();
     };
     let node = node.without_views(options(), lose_state).await;
-    // The comparison precedes the second step.
-    for _ in 0..2 {
+    // The comparison precedes the second step, so its records precede the third append.
+    for _ in 0..3 {
         node.append(orders, 0, &[("4", None)]).await;
         node.rows("spend").await;
     }

@@ -1,7 +1,5 @@
 //! Views that read the stored results of other views, and state that outlives changes of definitions.
 
-use std::path::PathBuf;
-
 use datafusion::scalar::ScalarValue;
 use daybook_command::{
     AlterDefinition, AlterTopicConfigs, ChangeDefinitions, CompactedTo, DefinitionKind, TrimPartition, UpgradeRules,
@@ -17,7 +15,10 @@ const REPORT: &str =
     "CREATE MATERIALIZED VIEW report AS SELECT page, sum(n) AS n FROM clicks JOIN spend USING (customer) GROUP BY page";
 
 async fn with_tables(options: ViewOptions) -> Node {
-    let node = Node::start(options).await;
+    add_tables(Node::start(options).await).await
+}
+
+async fn add_tables(node: Node) -> Node {
     for (topic, table) in [("orders", ORDERS), ("clicks", CLICKS)] {
         node.topic(topic, 1).await;
         node.table(table).await;
@@ -45,10 +46,6 @@ async fn change(node: &Node, edit: impl FnOnce(&mut Draft)) {
     edit(&mut draft);
     draft.finish().unwrap();
     node.propose(ChangeDefinitions { expected: vec![], changes: draft.changes().cloned().collect() }.into()).await;
-}
-
-fn state_dir(node: &Node, view: &str) -> PathBuf {
-    node.views_dir().join(format!("{view}-{}", node.shard.definitions().get(view).unwrap().created))
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -115,14 +112,14 @@ async fn a_dependent_continues_from_any_pair_of_checkpoints() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dependent_stalls_with_its_input_and_follows_a_corrected_state() {
-    let node = with_tables(options()).await;
+    let node = add_tables(Node::before_upgrade(options()).await).await;
     write(&node, 0..3).await;
     node.view(SPEND).await;
     trim(&node, "orders").await;
     node.view("CREATE MATERIALIZED VIEW customers AS SELECT count(*) FROM spend").await;
     assert_eq!(node.rows("customers").await, ["3"]);
 
-    let dir = state_dir(&node, "spend");
+    let dir = node.state_dir("spend");
     let node = node.without_views(options(), async |_| std::fs::write(dir.join("version"), "damaged").unwrap()).await;
     assert!(node.stalled("customers").await.contains("\"spend\""));
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use daybook_command::{
     AppendBatch, AppendToTransaction, Applied, Command, CreateDefinition, CreateTopic, DefinitionKind, DropDefinition,
-    EndTransaction, InitProducer, Outcome, TransactionalProducer,
+    EndTransaction, InitProducer, Outcome, TransactionalProducer, UpgradeRules,
 };
 use daybook_query::CreateView;
 use daybook_record::{BatchBuilder, Compression, Record, batches, records};
@@ -14,10 +14,10 @@ use daybook_relation::TableDefinition;
 use daybook_shards::ShardHandle;
 use daybook_test_shard::TestShard;
 use daybook_types::{
-    Lsn, Offset, PartitionId, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicId, TopicName,
+    Lsn, Offset, PartitionId, PartitionIndex, ProducerEpoch, ProducerId, RulesVersion, TimestampMs, TopicId, TopicName,
     TransactionalId,
 };
-use daybook_view::{ViewHandle, ViewOptions, ViewState, Views};
+use daybook_view::{TableHandle, ViewHandle, ViewOptions, ViewState, Views};
 use tempfile::TempDir;
 
 use crate::batch::{batch, texts};
@@ -52,7 +52,21 @@ pub fn options() -> ViewOptions {
 
 impl Node {
     pub async fn start(options: ViewOptions) -> Self {
+        let node = Self::before_upgrade(options).await;
+        node.propose(UpgradeRules { version: RulesVersion::LATEST }.into()).await;
+        node
+    }
+
+    /// Its views read the topics of tables with keys, as in release 0.1.
+    pub async fn before_upgrade(options: ViewOptions) -> Self {
         Self::start_in(tempfile::tempdir().unwrap(), options).await
+    }
+
+    /// The stored rows of a table, after it has caught up.
+    pub async fn stored(&self, table: &str) -> TableHandle {
+        let table = self.views.table(self.views.definitions().get(table).unwrap()).unwrap();
+        table.reach(self.shard.applied()).await.unwrap();
+        table
     }
 
     async fn start_in(dir: TempDir, options: ViewOptions) -> Self {
@@ -91,6 +105,10 @@ impl Node {
 
     pub fn views_dir(&self) -> PathBuf {
         self.log.dir().join("views")
+    }
+
+    pub fn state_dir(&self, view: &str) -> PathBuf {
+        self.views_dir().join(format!("{view}-{}", self.shard.definitions().get(view).unwrap().created))
     }
 
     pub async fn propose(&self, command: Command) -> Applied {

@@ -13,5 +13,6 @@ mod other_members;
 mod past;
 mod rebuild;
 mod restart;
+mod tables;
 mod time;
 mod trouble;

@@ -30,7 +30,7 @@ async fn an_expired_lsn_reports_the_available_range() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lagging_view_skips_to_the_latest_position() {
-    let node = Node::start(options()).await;
+    let node = Node::before_upgrade(options()).await;
     let orders = node.topic("orders", 1).await;
     node.table(ORDERS).await;
     node.view(SPEND).await;

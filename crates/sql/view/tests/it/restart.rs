@@ -174,5 +174,6 @@ async fn a_dropped_view_leaves_nothing_and_its_name_is_free() {
     assert_eq!(node.rows("spend").await, ["1"]);
     // A view dropped while views were not running is removed at the next start.
     let node = node.without_views(options(), async |node| node.drop_view("spend").await).await;
-    assert_eq!(std::fs::read_dir(node.views_dir()).unwrap().count(), 0);
+    let mut names = std::fs::read_dir(node.views_dir()).unwrap().map(|entry| entry.unwrap().file_name());
+    assert!(names.all(|name| name.to_string_lossy().starts_with("table-")));
 }

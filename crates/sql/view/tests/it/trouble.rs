@@ -12,7 +12,7 @@ use crate::harness::{CLICKS, Node, ORDERS, SPEND, TEST_TIMEOUT, id, options, ord
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_topic_trimmed_below_what_the_view_has_read() {
-    let node = Node::start(options()).await;
+    let node = Node::before_upgrade(options()).await;
     let orders = node.topic("orders", 1).await;
     node.table(ORDERS).await;
     node.view(SPEND).await;
@@ -71,7 +71,7 @@ async fn a_row_that_the_query_cannot_compute() {
             break error.to_string();
         }
     };
-    assert!(error.contains("division by zero (in \"orders\" at partition 0, offset 1)"), "{error}");
+    assert!(error.contains(r#"division by zero (for the values {"id":2,"amount":0})"#), "{error}");
 
     let node = node.without_views(options(), async |_| {}).await;
     node.append(orders, 0, &[("2", Some(&order("bob", 5)))]).await;
@@ -105,7 +105,7 @@ async fn a_view_resumes_once_the_fault_is_fixed() {
     node.view(SPEND).await;
     node.append(orders, 0, &[("1", Some(&order("ada", 1)))]).await;
     node.rows("spend").await;
-    let state = std::fs::read_dir(node.views_dir()).unwrap().next().unwrap().unwrap().path();
+    let state = node.state_dir("spend");
     let options = ViewOptions { retry_pause: Duration::from_millis(10), ..options() };
     let node = node
         .without_views(options, async |_| {
@@ -177,7 +177,7 @@ async fn a_correction_that_loses_to_another_partition_is_reported() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_first_records_of_a_partition_are_not_skipped_silently() {
-    let node = Node::start(options()).await;
+    let node = Node::before_upgrade(options()).await;
     let orders = node.topic("orders", 1).await;
     node.table(ORDERS).await;
     node.view(SPEND).await;

@@ -1,0 +1,133 @@
+//! Tables with keys as stored relations, and the changes that their views hold.
+
+use daybook_command::TrimPartition;
+use daybook_types::{Offset, TopicId};
+use daybook_view::{Retain, ViewOptions};
+
+use crate::batch::texts;
+use crate::harness::{Node, ORDERS, SPEND, id, options, order};
+
+async fn with_spend(options: ViewOptions) -> (Node, TopicId) {
+    let node = Node::start(options).await;
+    let topic = node.topic("orders", 1).await;
+    node.table(ORDERS).await;
+    node.append(topic, 0, &[("1", Some(&order("ann", 1))), ("2", Some(&order("bob", 2)))]).await;
+    node.view(SPEND).await;
+    (node, topic)
+}
+
+/// One change stays in the history of a table, so its view depends on the hold.
+fn without_history() -> ViewOptions {
+    ViewOptions { table_retain: Retain { changes: 1, ..Retain::default() }, ..options() }
+}
+
+async fn trim(node: &Node, topic: TopicId, to: i64) {
+    node.propose(TrimPartition { partition: id(topic, 0), to: Some(Offset(to)) }.into()).await;
+}
+
+async fn table_rows(node: &Node) -> Vec<String> {
+    let lsn = node.shard.applied();
+    texts(&node.stored("orders").await.rows.snapshot(lsn).unwrap())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_view_stores_no_rows_of_its_table() {
+    let (node, _) = with_spend(options()).await;
+    let operators = node.views.view("spend").unwrap().status().operators;
+    assert!(operators.iter().all(|operator| operator.name != "LastRows"), "{operators:?}");
+
+    node.views.clone().close().await;
+    let dirs = std::fs::read_dir(node.views_dir()).unwrap().map(|entry| entry.unwrap().path());
+    let dir = dirs.into_iter().find(|dir| dir.to_string_lossy().contains("/spend-")).unwrap();
+    assert!(!daybook_kv::Tables::open(&dir, Default::default()).unwrap().has_table("consumed 0"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_view_continues_after_a_crash_whether_it_is_behind_its_table_or_ahead() {
+    for is_ahead in [false, true] {
+        let (node, topic) = with_spend(ViewOptions { steps_behind_max: 2, ..without_history() }).await;
+        node.views.view("spend").unwrap().checkpoint_and_wait().await;
+        let from = node.views.view("spend").unwrap().latest();
+        for amount in 10..20 {
+            node.append(topic, 0, &[("1", Some(&order("ann", amount)))]).await;
+            node.rows("spend").await;
+        }
+
+        let stored = if is_ahead { node.views.view("spend").unwrap() } else { node.stored("orders").await.rows };
+        stored.checkpoint_and_wait().await;
+        let node = node.kill_views(async |node| _ = node.append(topic, 0, &[("2", None)]).await).await;
+
+        // A view that was built again would have no history.
+        assert_eq!(node.rows("spend").await, ["ann|1|19"]);
+        assert!(node.views.view("spend").unwrap().status().oldest <= from);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_view_that_has_lost_its_hold_is_built_from_the_stored_rows() {
+    let (node, topic) = with_spend(ViewOptions { held_bytes_max: 0, ..without_history() }).await;
+    for amount in 10..14 {
+        node.append(topic, 0, &[("1", Some(&order("ann", amount)))]).await;
+        node.stored("orders").await;
+    }
+    node.stored("orders").await.rows.checkpoint_and_wait().await;
+    trim(&node, topic, 6).await;
+
+    let node = node.kill_views(async |_| {}).await;
+    node.append(topic, 0, &[("3", Some(&order("eve", 3)))]).await;
+    assert_eq!(node.rows("spend").await, ["ann|1|13", "bob|1|2", "eve|1|3"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_step_reaches_a_view_in_pieces() {
+    let (node, topic) = with_spend(ViewOptions { chunk_records: 1, dirty_bytes_max: 1, ..options() }).await;
+    let from = node.views.view("spend").unwrap().latest();
+    let orders = [order("ann", 5), order("eve", 7)];
+    node.append(topic, 0, &[("1", Some(&orders[0])), ("3", Some(&orders[1])), ("2", None)]).await;
+
+    assert_eq!(node.rows("spend").await, ["ann|1|5", "eve|1|7"]);
+    assert!(node.stored("orders").await.rows.status().oldest > from);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_reports_records_that_were_removed_before_it_had_stored_them() {
+    let (node, topic) = with_spend(options()).await;
+    let node = node
+        .without_views(options(), async |node| {
+            node.append(topic, 0, &[("3", Some(&order("eve", 3))), ("4", Some(&order("joe", 4)))]).await;
+            trim(node, topic, 3).await;
+        })
+        .await;
+
+    assert_eq!(table_rows(&node).await, ["1|ann|1", "2|bob|2", "4|joe|4"]);
+    assert_eq!(node.rows("spend").await, ["ann|1|1", "bob|1|2", "joe|1|4"]);
+    let (counts, _) = node.stored("orders").await.counts();
+    assert_eq!((counts.rejected, counts.first_rejected.unwrap().offset), (1, Offset(2)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retention_is_told_which_records_a_table_has_not_stored() {
+    let (node, topic) = with_spend(options()).await;
+    let table = node.stored("orders").await.rows;
+    table.checkpoint_and_wait().await;
+    node.append(topic, 0, &[("1", None)]).await;
+    node.stored("orders").await;
+    assert_eq!(node.views.needed_by_tables()[&id(topic, 0)], Offset(2));
+
+    table.checkpoint_and_wait().await;
+    assert_eq!(node.views.needed_by_tables()[&id(topic, 0)], Offset(3));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_crash_between_the_renames_of_a_rewrite_keeps_the_rows() {
+    let (node, topic) = with_spend(options()).await;
+    trim(&node, topic, 2).await;
+    let node = node
+        .without_views(options(), async |node| {
+            let dirs = std::fs::read_dir(node.views_dir()).unwrap().map(|entry| entry.unwrap().path());
+            let dir = dirs.into_iter().find(|dir| dir.to_string_lossy().contains("/table-")).unwrap();
+            std::fs::rename(&dir, dir.with_extension("replaced")).unwrap();
+        })
+        .await;
+    assert_eq!(table_rows(&node).await, ["1|ann|1", "2|bob|2"]);
+}
