@@ -82,7 +82,9 @@ impl From<Fault> for TargetError {
         match fault {
             Fault::Target(error) => error,
             Fault::Incomplete => Self::unavailable(INCOMPLETE),
-            Fault::Gap(cause) => Self::Unavailable(format!("{cause}; if this repeats, raise the view's option retain")),
+            Fault::Gap(cause) => {
+                Self::Unavailable(format!("{cause}; if this repeats, raise sql.held_changes_bytes_max"))
+            }
         }
     }
 }

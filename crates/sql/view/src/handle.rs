@@ -44,6 +44,11 @@ impl ViewHandle {
         self.shared.definitions.current()
     }
 
+    /// Whether these are the stored rows of a table with keys.
+    pub fn is_table(&self) -> bool {
+        self.shared.is_table
+    }
+
     /// False for an earlier or later view with the same name.
     pub fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.shared, &other.shared)

@@ -29,9 +29,10 @@ impl ViewHandle {
     /// The topics whose records the view has read so far, also through other views, for a topic that receives its rows.
     pub fn derived_from(&self, derivation: Derivation) -> DerivedFrom {
         let mut from = DerivedFrom::default();
-        for view in self.shared.with_all_upstreams().into_iter().filter(|view| !view.is_table) {
+        for view in self.shared.with_all_upstreams().into_iter().filter(|view| !view.is_table || self.is_table()) {
             // A state keeps the records that were erased after it was created.
-            let read_at = Lsn(view.links().origin.0.saturating_sub(1));
+            let erased = view.kept.read().as_ref().and_then(|kept| Some(kept.table.as_ref()?.identity.erased));
+            let read_at = Lsn(view.links().origin.0.saturating_sub(1)).max(erased.unwrap_or_default());
             view.about.lock().names.values().for_each(|topic| from.add(topic, derivation, read_at));
         }
         from

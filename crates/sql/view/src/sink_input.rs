@@ -1,4 +1,4 @@
-//! What a sink reads: the keys of a materialized view, or a query without state over records (decision 95).
+//! What a sink reads: the keys of a materialized view or a stored table, or a query without state over records (decision 95).
 
 mod keyed_view;
 mod keys;
@@ -11,7 +11,7 @@ use daybook_command::{AlterDefinition, ChangeDefinitions};
 use daybook_query::{SqlError, StoredQuery};
 use daybook_shards::DefinitionKind;
 use daybook_sink::{SinkDefinition, SinkInput, SinkMode};
-use daybook_sql_catalog::SqlCatalog;
+use daybook_sql_catalog::{Binding, SqlCatalog};
 use daybook_text::sqlstate;
 use daybook_types::TopicId;
 
@@ -19,7 +19,7 @@ pub use self::keyed_view::{ChangedKeys, KeyRows, KeyedView, LaterKeys};
 pub use self::keys::{RowKey, RowKeys};
 pub use self::record_query::{RecordQuery, RecordRows};
 use crate::compiled::Shape;
-use crate::{Draft, DraftError, Views};
+use crate::{Draft, DraftError, ViewHandle, Views};
 
 /// The rows of a sink.
 pub struct SinkPlan {
@@ -42,10 +42,20 @@ impl Views {
     /// Plans a sink whose input has the query `select`. The sink need not be in the log.
     pub fn plan_sink(&self, sink: &SinkDefinition, select: String) -> Result<SinkPlan, SqlError> {
         let planner = self.planner(self.definitions());
-        if let Some(name) = view_of(sink, &planner.definitions) {
-            let shape = planner.shape_of(&name, false)?;
-            let keys = upsert_keys(sink, &shape)?;
-            let view = self.view(&name).ok_or_else(|| SqlError::unknown_relation(&name))?;
+        let stored = view_of(sink, &planner.definitions).and_then(|name| planner.definitions.get(&name));
+        // A leader of release 0.1 needs a view for a table too.
+        if let Some(stored) = stored.filter(|stored| !stored.is_stored_table() || planner.reads_stored_tables) {
+            let shape = match stored.is_stored_table() {
+                true => planner.running_shape(&Binding::of_table(stored)).cloned(),
+                false => Some(planner.shape_of(&stored.name, false)?),
+            };
+            let (shape, view) = shape.zip(self.view_of_sink(sink)).ok_or_else(|| {
+                let message = format!("the stored rows of \"{}\" are not available", stored.name);
+                SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+            })?;
+
+            // A table keeps running, with its earlier schema, if only the labels of an enum change.
+            let keys = upsert_keys(sink, &shape, if view.is_table() { &view.shared.schema } else { &shape.schema })?;
             let feed = SinkFeed::View(Box::new(KeyedView::new(view, keys.clone())?));
             return Ok(SinkPlan { keys, topics: self.topics_of(&shape)?, feed });
         }
@@ -55,14 +65,18 @@ impl Views {
         let topics = self.topics_of(&shape)?;
         let Some(query) = RecordQuery::of(self, sink, &compiled)?.filter(|_| sink.mode != Some(SinkMode::Upsert))
         else {
-            return Ok(SinkPlan { keys: upsert_keys(sink, &shape)?, topics, feed: SinkFeed::NewView(select) });
+            return Ok(SinkPlan {
+                keys: upsert_keys(sink, &shape, &shape.schema)?,
+                topics,
+                feed: SinkFeed::NewView(select),
+            });
         };
 
         let keys = RowKeys::named(&shape.schema, sink.key.as_deref().unwrap_or_default())?;
         Ok(SinkPlan { keys, topics, feed: SinkFeed::Records(Some(Box::new(query))) })
     }
 
-    /// If the table of a sink has gained columns, the change that builds the sink's own view again with them.
+    /// If a sink has its own view of a relation that has gained columns, the change that builds that view again with them.
     pub fn add_sink_columns(&self, sink: &SinkDefinition) -> Result<Option<ChangeDefinitions>, DraftError> {
         let (definitions, name) = (self.definitions(), sink.view_name());
         let (SinkInput::Relation(_), Some(stored), Some(view)) =
@@ -88,9 +102,11 @@ impl Views {
         Ok(Some(ChangeDefinitions { expected, changes: draft.changes().cloned().collect() }))
     }
 
-    /// The materialized view that a sink reads, if any.
-    pub fn view_of_sink(&self, sink: &SinkDefinition) -> Option<crate::ViewHandle> {
-        self.view(&view_of(sink, &self.definitions())?)
+    /// The materialized view or the stored table that a sink reads, if any.
+    pub fn view_of_sink(&self, sink: &SinkDefinition) -> Option<ViewHandle> {
+        let definitions = self.definitions();
+        let stored = definitions.get(&view_of(sink, &definitions)?)?;
+        if stored.is_stored_table() { self.table(stored).map(|table| table.rows) } else { self.view(&stored.name) }
     }
 
     fn topics_of(&self, shape: &Shape) -> Result<Vec<TopicId>, SqlError> {
@@ -102,7 +118,7 @@ impl Views {
     }
 }
 
-/// The sinks that read the rows of the view `name`.
+/// The sinks that read the rows of the view or the table `name`.
 pub(crate) fn sinks_of<'d>(
     name: &'d str,
     definitions: &'d SqlCatalog,
@@ -114,18 +130,22 @@ pub(crate) fn sinks_of<'d>(
 
 /// The indexes through which the sinks of the view `name` find the rows of a key.
 pub(crate) fn indexes_for_sinks(name: &str, shape: &Shape, definitions: &SqlCatalog) -> Vec<Vec<usize>> {
-    let keys = sinks_of(name, definitions).filter_map(|(_, sink)| upsert_keys(sink, shape).ok());
+    let keys = sinks_of(name, definitions).filter_map(|(_, sink)| upsert_keys(sink, shape, &shape.schema).ok());
     keys.filter(|keys| !keys.include(shape.key.as_deref())).map(|keys| keys.columns().to_vec()).collect()
 }
 
+/// The name of the view or the table whose stored rows a sink reads.
 pub(crate) fn view_of(sink: &SinkDefinition, definitions: &SqlCatalog) -> Option<String> {
     let named = if let SinkInput::Relation(name) = &sink.input { Some(name.clone()) } else { None };
-    let is_view =
-        |name: &String| definitions.get(name).is_some_and(|found| found.kind == DefinitionKind::MaterializedView);
-    [sink.view_name()].into_iter().chain(named).find(is_view)
+    let is_stored = |name: &String| {
+        definitions
+            .get(name)
+            .is_some_and(|found| found.kind == DefinitionKind::MaterializedView || found.is_stored_table())
+    };
+    [sink.view_name()].into_iter().chain(named).find(is_stored)
 }
 
-fn upsert_keys(sink: &SinkDefinition, shape: &Shape) -> Result<RowKeys, SqlError> {
+fn upsert_keys(sink: &SinkDefinition, shape: &Shape, schema: &SchemaRef) -> Result<RowKeys, SqlError> {
     if sink.mode == Some(SinkMode::Append) {
         return Err(SqlError::unsupported(
             "mode = 'append' needs a topic, an append-only table, or a query without state over one",
@@ -134,8 +154,8 @@ fn upsert_keys(sink: &SinkDefinition, shape: &Shape) -> Result<RowKeys, SqlError
     }
 
     match (&sink.key, &shape.natural_key) {
-        (Some(names), _) => RowKeys::named(&shape.schema, names),
-        (None, Some(columns)) => RowKeys::new(&shape.schema, columns.clone()),
+        (Some(names), _) => RowKeys::named(schema, names),
+        (None, Some(columns)) => RowKeys::new(schema, columns.clone()),
         (None, None) => Err(SqlError::invalid_parameter("no columns are known to identify a row of the sink")
             .with_hint("name them, as in key = 'shop, id'")),
     }

@@ -31,8 +31,16 @@ fn of_view(shard: &ShardClient, view: &ViewHandle, flows: &mut Vec<Flow>) -> Obs
 fn of_sink(shard: &ShardClient, views: &Views, status: &SinkStatus, flows: &mut Vec<Flow>) -> Option<Observation> {
     let definitions = views.definitions();
     let sink = definitions.get(&status.name)?.sink().ok()?;
-    let view = views.view_of_sink(sink).map(|view| FlowEnd::Reader(ReaderKind::View, view.name()));
-    connect(view, FlowEnd::Reader(ReaderKind::Sink, sink.name.clone()), sink.written_topic().map(str::to_owned), flows);
+    let input = views.view_of_sink(sink).and_then(|view| match view.is_table() {
+        true => Some(FlowEnd::Topic(definitions.get(&view.name())?.table().ok()?.topic.clone())),
+        false => Some(FlowEnd::Reader(ReaderKind::View, view.name())),
+    });
+    connect(
+        input,
+        FlowEnd::Reader(ReaderKind::Sink, sink.name.clone()),
+        sink.written_topic().map(str::to_owned),
+        flows,
+    );
 
     let places = shard.sink(sink.name.clone()).needed.and_then(|needed| {
         let (catalog, mut offsets) = (shard.catalog(), needed.from.into_iter());

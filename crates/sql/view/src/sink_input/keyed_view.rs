@@ -1,4 +1,4 @@
-//! Reads a view by the key of a sink: which keys have changed, and which row each of them has at an LSN.
+//! Reads a view or a stored table by the key of a sink: which keys have changed, and which row each of them has at an LSN.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -72,6 +72,7 @@ impl KeyedView {
 
         let codec = RowCodec::new(Arc::clone(keys.schema()), place)
             .map_err(|error| SqlError::unsupported(error.to_string()))?;
+        let codec = if view.is_table() && !uses_index { codec.ignoring_scales() } else { codec };
         Ok(Self { copies: view.shared.copies.load(Ordering::Acquire), view, keys, codec, uses_index })
     }
 
@@ -80,7 +81,15 @@ impl KeyedView {
         let report = self.view.shared.about.lock().report;
         let parts = [report.fingerprint, report.missed.checksum].into_iter();
         let parts = parts.chain(self.keys.columns().iter().map(|column| *column as u64));
-        xxh3_64(&Vec::from_iter(parts.flat_map(u64::to_be_bytes)))
+        xxh3_64(&Vec::from_iter(parts.chain(self.table_version()).flat_map(u64::to_be_bytes)))
+    }
+
+    /// An erasure or another column replaces a view, but a table keeps its identity.
+    fn table_version(&self) -> Option<u64> {
+        let shared = &self.view.shared;
+        let erased = shared.kept.read().as_ref()?.table.as_ref()?.identity.erased;
+        let columns = shared.schema.fields().iter().map(|field| format!("{}\0{}\0", field.name(), field.data_type()));
+        Some(xxh3_64(format!("{}{} {erased}", String::from_iter(columns), shared.links().origin).as_bytes()))
     }
 
     /// The latest LSN at which keys can be looked up, which is at least `lsn_min`.

@@ -11,7 +11,6 @@ mod rebuilds;
 mod tombstones;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -19,18 +18,14 @@ use std::time::{Duration, Instant};
 
 use daybook_command::{ChangeDefinitions, Erase};
 use daybook_shards::{Erasures, PlaceReport, ShardClient};
-use daybook_sql_catalog::CatalogItem;
 use daybook_types::{Lsn, TopicId};
 use futures::future::{Either, select};
 use uuid::Uuid;
 
-use self::affected::{Condition, Survey};
+use self::affected::{Condition, Survey, SurveyedView};
 pub use self::follow_ups::FollowUps;
 pub use self::plan::{ErasurePlan, ErasureRequest, required_columns};
 use super::{Inner, TEMPORARY, Views};
-use crate::checkpoint::has_checkpoint;
-use crate::dump::state_name;
-use crate::shared::Shared;
 
 /// The pause between rounds for `BUSY_FOR` after a change, and afterwards.
 const BUSY_PAUSE: Duration = Duration::from_millis(200);
@@ -178,39 +173,28 @@ impl Views {
 
     fn has_other_states(&self, survey: &Survey) -> bool {
         let Ok(entries) = std::fs::read_dir(&self.inner.dir) else { return true };
-        let tables = survey.tables.iter().map(|(.., dir)| state_name(dir));
-        let views = survey.views.values().map(|view| view.state.clone());
-        let known = BTreeSet::from_iter(views.chain(tables).chain([TEMPORARY.to_owned()]));
+        let states = survey.views.values().chain(survey.tables.values()).map(|view| view.state.clone());
+        let known = BTreeSet::from_iter(states.chain([TEMPORARY.to_owned()]));
         entries.flatten().any(|entry| entry.path().is_dir() && !known.contains(&*entry.file_name().to_string_lossy()))
     }
 }
 
 /// The tables that can have stored erased records. `reported` has the places of the previous round.
 fn table_places(survey: &Survey, reported: &BTreeMap<String, Lsn>) -> Vec<PlaceReport> {
-    let of_table = |(table, shared, dir): &(Arc<CatalogItem>, Arc<Shared>, PathBuf)| {
-        let topic = survey.catalog.topic(&table.table().ok()?.topic)?.id;
-        let last = Some(survey.erasures.last_of(topic)).filter(|last| *last >= table.created)?;
-
-        let name = format!("rows of table {}", table.name);
-        let erased = shared.kept.read().as_ref().and_then(|kept| Some(kept.table.as_ref()?.identity.erased));
-        let done = match erased {
-            Some(erased) if erased < last => erased.max(before(table.created)),
-            None if has_checkpoint(dir) => {
-                reported.get(&name).copied().unwrap_or(before(table.created)).min(before(last))
-            }
-            _ => survey.erasures.last_lsn(),
-        };
+    let of_table = |table: &SurveyedView| {
+        let (last, name) = (table.last.as_ref()?.lsn, format!("rows of table {}", table.definition.name));
         // An idle table would notice the erasure only at its next tick.
-        shared.request(last);
+        table.shared.request(last);
 
-        let reason = if shared.is_stopped() {
-            "the table is stalled; a query of it has the reason"
-        } else {
-            "they are written again"
+        // A table that is closed does not show which erasures it has applied.
+        let done = table.done.max(reported.get(&name).copied().unwrap_or_default().min(before(last)));
+        let reason = match table.shared.is_stopped() {
+            true => "the table is stalled; a query of it has the reason",
+            false => "they are written again",
         };
-        Some(place(name, vec![topic], done, reason))
+        Some(place(name, table.topics.iter().copied().collect(), done, reason))
     };
-    survey.tables.iter().filter_map(of_table).collect()
+    survey.tables.values().filter_map(of_table).collect()
 }
 
 /// A place that waits for the erasures of `topics` after `done`.

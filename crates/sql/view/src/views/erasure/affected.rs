@@ -1,7 +1,8 @@
 //! Finds the views whose state can contain erased records.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::Path;
+
 use std::sync::Arc;
 
 use daybook_catalog::Catalog;
@@ -13,6 +14,8 @@ use daybook_types::{Lsn, TopicId};
 use super::rebuilds::PURPOSE;
 use super::{before, erasures_of};
 use crate::Views;
+use crate::checkpoint::has_checkpoint;
+use crate::dump::state_name;
 use crate::shared::Shared;
 
 /// All materialized views, as of definitions that are not older than the erasures.
@@ -21,8 +24,8 @@ pub(super) struct Survey {
     pub definitions: Arc<SqlCatalog>,
     pub catalog: Arc<Catalog>,
     pub views: BTreeMap<String, SurveyedView>,
-    /// The tables with keys, each with its directory. They apply erasures by themselves.
-    pub tables: Vec<(Arc<CatalogItem>, Arc<Shared>, PathBuf)>,
+    /// The tables with keys, by their names. They apply erasures by themselves.
+    pub tables: BTreeMap<String, SurveyedView>,
 }
 
 pub(super) struct SurveyedView {
@@ -76,11 +79,19 @@ impl Views {
         let tables = set.views.iter().filter(|(_, running)| running.shared.is_table).filter_map(|(name, running)| {
             Some((Arc::clone(definitions.get(name)?), Arc::clone(&running.shared), running.dir.clone()))
         });
-        let tables = tables.collect();
+        let tables = Vec::from_iter(tables);
         drop(set);
 
-        let mut survey =
-            Survey { erasures, definitions, catalog: self.shard().catalog(), views: BTreeMap::new(), tables };
+        let mut survey = Survey {
+            erasures,
+            definitions,
+            catalog: self.shard().catalog(),
+            views: BTreeMap::new(),
+            tables: BTreeMap::new(),
+        };
+        for (definition, shared, dir) in tables {
+            survey.tables.insert(definition.name.clone(), survey.judge_table(definition, shared, &dir));
+        }
         for (definition, shared, inputs) in running {
             // The state can also have records of a topic that was deleted.
             let mut topics = BTreeSet::from_iter(shared.about.lock().names.keys().copied());
@@ -119,6 +130,34 @@ impl Survey {
             let topic = self.catalog.topic(&table.topic).filter(|topic| !topic.derived_from.is_empty())?;
             Some((format!("table {}", definition.name), topic.id))
         })
+    }
+
+    /// A table is never read with erased rows, so it is outdated only for the report.
+    fn judge_table(&self, definition: Arc<CatalogItem>, shared: Arc<Shared>, dir: &Path) -> SurveyedView {
+        let topics = BTreeSet::from_iter(definition.relation().map(|table| self.topics_of(table)).unwrap_or_default());
+        let last = erasures_of(&self.erasures, &topics).next().filter(|last| last.lsn >= definition.created).cloned();
+
+        let erased = shared.kept.read().as_ref().and_then(|kept| Some(kept.table.as_ref()?.identity.erased));
+        let erased = erased.or_else(|| has_checkpoint(dir).then_some(Lsn(0)));
+        let (condition, done) = match erased.filter(|erased| last.as_ref().is_some_and(|last| *erased < last.lsn)) {
+            Some(erased) => (Condition::Outdated, erased.max(before(definition.created))),
+            None => (Condition::Clean, self.erasures.last_lsn()),
+        };
+
+        SurveyedView {
+            definition,
+            shared,
+            state: state_name(dir),
+            is_replacement: false,
+            inputs: None,
+            upstreams: Vec::new(),
+            all_topics: topics.clone(),
+            topics,
+            last,
+            rebuilt_at: None,
+            condition,
+            done,
+        }
     }
 
     /// The views that it reads must have been judged.

@@ -54,10 +54,13 @@ impl Views {
         all.remove(sink)?.1.remaining(self.shard())
     }
 
-    /// The LSN at which an erasure gave the view of a sink its current state.
+    /// The LSN at which an erasure gave the view or the table of a sink its current state.
     pub fn sink_rebuilt_at(&self, sink: &SinkDefinition) -> Option<Lsn> {
         let definitions = self.definitions();
-        Binding::of(definitions.get(&view_of(sink, &definitions)?)?).rebuilt_at()
+        let stored = definitions.get(&view_of(sink, &definitions)?)?;
+        let Ok(table) = stored.table() else { return Binding::of(stored).rebuilt_at() };
+        let topic = self.shard().catalog().topic(&table.topic)?.id;
+        Some(self.shard().erasures().last_of(topic)).filter(|last| *last > Lsn(0))
     }
 
     pub(super) fn clean_outputs(&self, survey: &Survey) -> Vec<PlaceReport> {
@@ -98,7 +101,7 @@ impl Views {
             // With frequent erasures, a view can be outdated again as soon as it is rebuilt.
             parents.retain(|parent| output.view.is_none_or(|view| parent.lsn <= view.done));
             parents.drain(..parents.len().saturating_sub(FOLLOW_UPS_MAX));
-            let lsn = output.view.map_or(last, |view| view.shared.named_since());
+            let lsn = output.view.filter(|view| !view.shared.is_table).map_or(last, |view| view.shared.named_since());
             let due = FollowUps { lsn, parents, output: output.id, topic: output.topic.clone() };
             match output.view.filter(|_| output.is_changelog()) {
                 _ if due.parents.is_empty() => {}
@@ -150,7 +153,8 @@ impl Views {
 
         let sinks = survey.definitions.of_kind(DefinitionKind::Sink).filter_map(|definition| {
             let sink = definition.sink().ok()?;
-            let view = view_of(sink, &survey.definitions).and_then(|name| survey.views.get(&name));
+            let view = view_of(sink, &survey.definitions)
+                .and_then(|name| survey.views.get(&name).or(survey.tables.get(&name)));
             let inputs = match view {
                 Some(view) => view.all_topics.clone(),
                 None => BTreeSet::from([self.shard().sink(sink.name.clone()).needed?.topic]),
@@ -172,7 +176,10 @@ impl Output<'_> {
     /// It cannot have the records of earlier erasures.
     fn since(&self) -> Lsn {
         let created = self.definition.created;
-        let outdated = self.view.filter(|view| view.condition != Condition::Clean || view.rebuilt_at > Some(created));
+        let outdated = self
+            .view
+            .filter(|view| !view.shared.is_table)
+            .filter(|view| view.condition != Condition::Clean || view.rebuilt_at > Some(created));
         outdated.and_then(|view| view.last.as_ref()).map_or(created, |last| last.lsn.min(created))
     }
 
@@ -202,6 +209,7 @@ impl Output<'_> {
 
     fn reason(&self, condition: Condition) -> &'static str {
         match self.view {
+            Some(view) if condition != Condition::Clean && view.shared.is_table => "its table is written again first",
             _ if condition != Condition::Clean => "its view is built again first",
             _ if self.is_changelog() => "its rows are written again, unless daybook.views shows a failure",
             Some(_) if self.topic.is_none() => "it must catch up and have no parked rows; see daybook.sinks",

@@ -56,8 +56,8 @@ impl Views {
                 view.topics.iter().any(is_erased) || view.upstreams.iter().any(|name| rebuilt.contains(name))
             });
             let output = outputs.iter().position(|output| match output.view {
-                Some(view) => rebuilt.contains(&view.definition.name),
-                None => output.inputs.iter().any(is_erased),
+                Some(view) if !view.shared.is_table => rebuilt.contains(&view.definition.name),
+                _ => output.inputs.iter().any(is_erased),
             });
 
             if let Some((name, view)) = view.map(|at| views.remove(at)) {
