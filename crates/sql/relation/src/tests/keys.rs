@@ -251,7 +251,7 @@ fn a_rejected_row_is_counted_until_it_is_corrected() {
 #[test]
 fn a_primary_key_from_the_key_identifies_a_row_in_every_spelling() {
     let mut last =
-        last_records("CREATE TABLE t (id INT PRIMARY KEY FROM KEY PATH '$.id', n INT) FROM TOPIC x ENVELOPE UPSERT");
+        last_records("CREATE TABLE t (id INT PRIMARY KEY FROM KEY '$.id', n INT) FROM TOPIC x ENVELOPE UPSERT");
     let records = [
         record(0, Some(r#"{"id":1}"#), Some(r#"{"n": 10}"#)),
         record(1, Some(r#"{"id":2}"#), Some(r#"{"n": 20}"#)),

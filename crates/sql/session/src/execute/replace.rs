@@ -1,6 +1,6 @@
 //! Builds the replacements of materialized views, before the entry that switches to them is proposed.
 //!
-//! A view that the log cannot produce again is replaced or dropped only with `daybook.allow_data_loss`.
+//! A view or a table that the log cannot produce again is replaced or dropped only with `daybook.allow_data_loss`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use daybook_auth::{Operation, Resource};
 use daybook_command::{ChangeDefinitions, DefinitionChange};
 use daybook_query::SqlError;
 use daybook_shards::{DefinitionKind, ShardClient};
-use daybook_sql_catalog::{SqlCatalog, UNCOMMITTED};
+use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
 use daybook_view::{Replacement, SnapshotError, ViewState};
@@ -93,7 +93,9 @@ impl Session {
         }
 
         let definitions = self.shared.definitions();
-        for name in dropped_views(&definitions, changes) {
+        let (tables, views): (Vec<_>, Vec<_>) =
+            dropped_relations(&definitions, changes).into_iter().partition(|dropped| dropped.is_stored_table());
+        for name in views.into_iter().map(|view| view.name.clone()) {
             let sink = daybook_sink::sink_of_view(&name);
             if sink.is_some_and(|sink| reads_no_query(sink, &definitions) || self.shared.views.copies_rows(&name)) {
                 continue;
@@ -112,7 +114,22 @@ impl Session {
                 .with_hint(format!("{other_way}, or SET daybook.allow_data_loss = on to drop it"));
             return Err(if self.sees_inputs_of(&name) { error.with_detail(cause) } else { error });
         }
-        Ok(())
+        tables.into_iter().try_for_each(|table| self.refuse_dropped_rows(table))
+    }
+
+    /// A table that owns its topic is meant to be dropped with its data.
+    fn refuse_dropped_rows(&self, table: &CatalogItem) -> Result<(), SqlError> {
+        let (shard, name) = (&self.shared.shard, &table.table()?.topic);
+        let topic = shard.catalog().topic(name).filter(|_| table.own_topic().is_none()).map(|topic| topic.id);
+        if topic.is_none_or(|topic| shard.topic_history(topic).trimmed <= table.created) {
+            return Ok(());
+        }
+
+        let message =
+            format!("the change would drop table \"{}\", which can be the only copy of some rows", table.name);
+        Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+            .with_detail(format!("records of topic \"{name}\" are no longer available"))
+            .with_hint("a new table would use only the remaining records; keep this one, or SET daybook.allow_data_loss = on to drop it"))
     }
 
     /// Why the log cannot produce the view `name` again, if that is so.
@@ -180,7 +197,7 @@ fn reads_no_query(name: &str, definitions: &SqlCatalog) -> bool {
 /// The materialized views and stored tables of `definitions` that `changes` drop, by their names before the changes.
 ///
 /// Replacements are omitted, because they have no readers yet.
-fn dropped_views(definitions: &SqlCatalog, changes: &[DefinitionChange]) -> Vec<String> {
+fn dropped_relations<'d>(definitions: &'d SqlCatalog, changes: &[DefinitionChange]) -> Vec<&'d Arc<CatalogItem>> {
     if !changes.iter().any(|change| matches!(change, DefinitionChange::Drop(_))) {
         return Vec::new();
     }
@@ -191,9 +208,9 @@ fn dropped_views(definitions: &SqlCatalog, changes: &[DefinitionChange]) -> Vec<
         return Vec::new();
     }
 
-    let views = definitions.of_kind(DefinitionKind::MaterializedView);
-    let dropped = views.filter(|view| view.future_name().is_none() && trial.by_id(view.id).is_none());
-    dropped.map(|view| view.name.clone()).collect()
+    let stored =
+        definitions.all().filter(|item| item.kind == DefinitionKind::MaterializedView || item.is_stored_table());
+    stored.filter(|item| item.future_name().is_none() && trial.by_id(item.id).is_none()).collect()
 }
 
 impl Building {

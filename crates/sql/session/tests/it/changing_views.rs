@@ -31,7 +31,7 @@ pub async fn wait_for(client: &mut Client, query: &str, expected: &[&str]) {
 
 #[tokio::test]
 async fn views_and_subscriptions_read_results_whose_input_is_gone() {
-    let (node, topic, mut client) = Node::with_orders().await;
+    let (node, topic, mut client) = Node::with_appended_orders().await;
     trim(&node, topic).await;
 
     client.done("CREATE MATERIALIZED VIEW report AS SELECT * FROM spend").await;
@@ -45,7 +45,7 @@ async fn views_and_subscriptions_read_results_whose_input_is_gone() {
 
 #[tokio::test]
 async fn state_whose_input_is_gone_is_discarded_only_on_request() {
-    let (node, topic, mut client) = Node::with_orders().await;
+    let (node, topic, mut client) = Node::with_appended_orders().await;
     client.done("CREATE VIEW valid AS SELECT id FROM orders WHERE id > 0").await;
     client.done("CREATE MATERIALIZED VIEW counted AS SELECT count(*) FROM valid").await;
     trim(&node, topic).await;
@@ -128,7 +128,7 @@ async fn a_view_that_is_no_longer_read_can_be_dropped() {
 
 #[tokio::test]
 async fn names_columns_and_options_change_without_a_rebuild() {
-    let (node, topic, mut client) = Node::with_orders().await;
+    let (node, topic, mut client) = Node::with_appended_orders().await;
     client.done("CREATE MATERIALIZED VIEW joined AS SELECT orders.*, n FROM orders JOIN spend USING (customer)").await;
     trim(&node, topic).await;
 
@@ -178,7 +178,7 @@ async fn an_index_is_used_until_it_is_dropped() {
         assert_eq!(client.sorted(query).await, rows);
     }
 
-    for (target, code) in [("spend (n)", "42P07"), ("spend (x)", "42703"), ("orders (id)", "0A000")] {
+    for (target, code) in [("spend (n)", "42P07"), ("spend (x)", "42703"), ("orders (x)", "42703")] {
         assert_eq!(client.error(&format!("CREATE INDEX ON {target}")).await.sqlstate, code);
     }
     client.done("DROP INDEX spend_n_idx").await;
@@ -187,7 +187,7 @@ async fn an_index_is_used_until_it_is_dropped() {
 
 #[tokio::test]
 async fn repeating_a_function_keeps_the_state_of_its_views() {
-    let (node, topic, mut client) = Node::with_orders().await;
+    let (node, topic, mut client) = Node::with_appended_orders().await;
     let function = "FUNCTION twice(n BIGINT) RETURNS BIGINT LANGUAGE SQL RETURN n * 2";
     client.done(&format!("CREATE {function}")).await;
     client.done("CREATE MATERIALIZED VIEW doubled AS SELECT max(twice(id)) FROM orders").await;
@@ -216,7 +216,7 @@ async fn a_replacement_that_makes_a_dependent_too_large_is_refused() {
 
 #[tokio::test]
 async fn a_view_whose_input_is_gone_is_dropped_only_on_request() {
-    let (node, topic, mut client) = Node::with_orders().await;
+    let (node, topic, mut client) = Node::with_appended_orders().await;
     client.done("CREATE FUNCTION twice(n bigint) RETURNS bigint LANGUAGE sql IMMUTABLE RETURN n * 2").await;
     client.done("CREATE VIEW valid AS SELECT id FROM orders").await;
     client.done("CREATE SCHEMA sales").await;

@@ -81,11 +81,21 @@ impl Node {
         Self::with_orders_and_rules(RulesVersion::LATEST).await
     }
 
+    /// The table has no keys, so it loses the rows whose records are removed.
+    pub async fn with_appended_orders() -> (Self, TopicId, Client) {
+        Self::with_table(RulesVersion::LATEST, &ORDERS.replace(", PRIMARY KEY (id)", "").replace("UPSERT", "APPEND"))
+            .await
+    }
+
     pub async fn with_orders_and_rules(version: RulesVersion) -> (Self, TopicId, Client) {
+        Self::with_table(version, ORDERS).await
+    }
+
+    async fn with_table(version: RulesVersion, orders: &str) -> (Self, TopicId, Client) {
         let node = Self::with_rules(version).await;
         let topic = node.topic("orders").await;
         let mut client = node.client();
-        client.done(ORDERS).await;
+        client.done(orders).await;
         client.done(SPEND).await;
         for (id, customer, amount) in [(1, "ann", "10.50"), (2, "bob", "3.00"), (3, "ann", "0.25")] {
             node.order(topic, id, customer, amount).await;

@@ -98,7 +98,7 @@ async fn a_transaction_reads_one_lsn() {
 
 #[tokio::test]
 async fn the_past_is_refused_if_its_records_are_gone() {
-    let (node, topic, mut client) = Node::with_orders().await;
+    let (node, topic, mut client) = Node::with_appended_orders().await;
     let count = |lsn| format!("SELECT count(*) FROM orders AS OF LSN {lsn}");
     let before = node.shard.applied();
     let trim = TrimPartition { partition: PartitionId { topic, index: PartitionIndex(0) }, to: Some(Offset(1)) };

@@ -10,7 +10,10 @@ use crate::harness::{Client, Node, lines};
 const FROM: Origin = Origin { protocol: "sql", address: std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST) };
 
 pub async fn secured() -> (Node, TopicId, Client) {
-    let (node, topic, mut admin) = Node::with_orders().await;
+    secure(Node::with_orders().await).await
+}
+
+async fn secure((node, topic, mut admin): (Node, TopicId, Client)) -> (Node, TopicId, Client) {
     node.sql
         .access()
         .internal()
@@ -436,7 +439,7 @@ async fn failing_rows_are_shown_only_to_readers_of_the_inputs() {
 
 #[tokio::test]
 async fn changing_a_view_needs_the_rights_for_its_effects() {
-    let (node, topic, mut admin) = secured().await;
+    let (node, topic, mut admin) = secure(Node::with_appended_orders().await).await;
     admin.done("CREATE MATERIALIZED VIEW hidden AS SELECT count(*) FROM large; CREATE INDEX i ON spend (n)").await;
     admin.done("GRANT ALL ON 'large', 'orders' TO bob; GRANT SELECT ON spend TO bob").await;
     crate::changing_views::trim(&node, topic).await;

@@ -129,7 +129,7 @@ async fn a_table_depends_on_the_functions_of_its_defaults() {
 
 #[tokio::test]
 async fn functions_and_schemas_are_renamed_below_their_views() {
-    let (node, topic, mut client) = Node::with_orders().await;
+    let (node, topic, mut client) = Node::with_appended_orders().await;
     client.done("CREATE SCHEMA s; CREATE FUNCTION s.plus(a bigint, b bigint) RETURNS bigint RETURN a + b").await;
     client.done("CREATE AGGREGATE total(bigint) (SFUNC = s.plus, STYPE = bigint, INITCOND = 0)").await;
     client.done("CREATE VIEW s.next AS SELECT s.plus(id, 1) FROM orders").await;

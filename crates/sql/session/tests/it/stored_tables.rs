@@ -21,9 +21,13 @@ async fn queries_writes_and_new_views_use_rows_whose_records_are_gone() {
 
     assert_eq!(client.error("INSERT INTO orders VALUES (1, 'eve', 1)").await.sqlstate, "23505");
     assert_eq!(client.done("UPDATE orders SET amount = amount + 1 WHERE customer = 'ann'").await, "UPDATE 2");
+    assert_eq!(client.notices(), [""; 0]);
+
     client.done("CREATE MATERIALIZED VIEW total AS SELECT sum(amount) FROM orders").await;
     assert_eq!(client.rows("SELECT * FROM total").await, ["15.75"]);
-    assert_eq!(client.notices(), [""; 0]);
+    client.done("DROP MATERIALIZED VIEW total").await;
+    assert!(client.error("DROP TABLE orders CASCADE").await.message.contains("only copy"));
+    client.done("SET daybook.allow_data_loss = on; DROP TABLE orders CASCADE").await;
 }
 
 #[tokio::test]
@@ -83,7 +87,9 @@ async fn a_view_loses_a_row_that_a_new_column_makes_invalid() {
 async fn a_table_and_its_views_identify_a_row_by_the_decoded_key() {
     let node = Node::start().await;
     let (topic, mut client) = (node.topic("accounts").await, node.client());
-    client.done("CREATE TABLE accounts (id INT PRIMARY KEY FROM KEY PATH '$.id', n INT) FROM TOPIC accounts ENVELOPE UPSERT").await;
+    client
+        .done("CREATE TABLE accounts (id INT PRIMARY KEY FROM KEY '$.id', n INT) FROM TOPIC accounts ENVELOPE UPSERT")
+        .await;
     client.done("CREATE MATERIALIZED VIEW total AS SELECT sum(n) FROM accounts").await;
 
     let records =

@@ -39,7 +39,7 @@ impl Draft {
 
         let (before, old) = (Arc::clone(&self.definitions), self.get(name)?);
         self.move_to(&old, to)?;
-        if old.kind == DefinitionKind::MaterializedView {
+        if old.kind == DefinitionKind::MaterializedView || old.is_stored_table() {
             self.refuse_duplicate_indexes(&*self.get(to)?)?;
         }
         if old.kind == DefinitionKind::Sink
@@ -78,13 +78,13 @@ impl Draft {
         self.apply(DefinitionChange::Move { name: old.name.clone(), to: to.to_owned() }).map(drop)
     }
 
-    /// The indexes of a view move with it, and their names can be in use in its new schema.
+    /// The indexes of a view or a table move with it, and their names can be in use in its new schema.
     fn refuse_duplicate_indexes(&self, moved: &CatalogItem) -> Result<(), SqlError> {
         let own = moved.indexes();
         let others = self.definitions.all().filter(|view| view.id != moved.id && view.future_name().is_none());
         match others.flat_map(|view| view.indexes().into_keys()).find(|index| own.contains_key(index)) {
             Some(index) => Err(SqlError::new(sqlstate::DUPLICATE_TABLE, format!("index \"{index}\" already exists"))
-                .with_hint("drop the index of the moved view, and create it with another name")),
+                .with_hint("drop the index of the moved relation, and create it with another name")),
             None => Ok(()),
         }
     }
