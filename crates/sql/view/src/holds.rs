@@ -125,4 +125,20 @@ impl Live<'_> {
     pub fn repeats_steps(&self) -> bool {
         self.position.lsn < self.opened_at && self.runner.shared.held_after().is_some()
     }
+
+    /// After a restart, the log knows its steps only from its own checkpoint on. If the view is before that LSN and must
+    /// repeat its steps, it skips only up to there.
+    pub fn first_repeatable_lsn(&self) -> Option<Lsn> {
+        let is_known = |lsn| self.runner.shard.cuts_after(Lsn(lsn), Vec::new(), 0).is_some();
+        let (mut unknown, mut known) = (self.position.lsn.0, self.opened_at.0);
+        if !self.is_exact || !self.repeats_steps() || is_known(unknown) || !is_known(known) {
+            return None;
+        }
+
+        while known - unknown > 1 {
+            let middle = unknown.midpoint(known);
+            if is_known(middle) { known = middle } else { unknown = middle }
+        }
+        Some(Lsn(known)).filter(|lsn| *lsn >= *self.runner.readable_from.lock())
+    }
 }

@@ -161,19 +161,23 @@ impl Live<'_> {
                     return Ok(false);
                 }
 
-                if self.was_exact {
+                // Only its records can change the rows of a table.
+                let is_unchanged = |(id, to): (PartitionId, &PartitionCut)| self.position.partition(id) == *to;
+                let skips_lsns = self.table.is_none() || !self.is_exact || !cut.partitions().all(is_unchanged);
+                if self.was_exact && skips_lsns {
                     tracing::info!(view = %self.runner.shared.name(), from = %self.position.lsn, to = %cut.lsn, "view skips to the latest position");
                 }
-                self.advance(Goal { cut: &cut, is_exact: true, skips_lsns: true })?;
+                self.advance(Goal { cut: &cut, is_exact: true, skips_lsns })?;
                 Ok(true)
             }
         }
     }
 
-    /// The cut of the first LSN after the position that a reader waits for.
+    /// The cut of the first LSN after the position that a reader waits for, or from which steps can be repeated.
     fn next_stop(&self) -> Option<Cut> {
         let first = self.position.lsn.next().max(*self.runner.readable_from.lock());
-        let stop = self.runner.shared.stops.lock().range(first..).next().copied().filter(|_| self.is_exact)?;
+        let stop = self.runner.shared.stops.lock().range(first..).next().copied().filter(|_| self.is_exact);
+        let stop = self.first_repeatable_lsn().or(stop)?;
 
         let cut = self.runner.shard.cut_at(stop)?;
         Some(cut.of(cut.partitions().map(|(id, _)| id).filter(|id| self.topics.contains_key(&id.topic))))

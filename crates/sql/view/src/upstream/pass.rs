@@ -63,6 +63,12 @@ impl Live<'_> {
 
         let from = self.position.lsn;
         let Some(steps) = self.steps_up_to(&mut reached, &spans, cuts) else {
+            if let Some(lsn) = self.first_repeatable_lsn().filter(|lsn| (first..=reached).contains(lsn))
+                && self.skip_to(lsn, &spans)?
+            {
+                return Ok(true);
+            }
+
             let resumes = self.is_exact && self.changes_of(&spans, first).is_none() && self.skip_to(first, &spans)?;
             return Ok(resumes || (!self.is_exact || from < reached) && self.skip_to(reached, &spans)?);
         };

@@ -127,7 +127,7 @@ async fn hint(pair: &Pair, sql: &str) -> String {
 
 #[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
-async fn a_view_over_a_dropped_column_can_be_replaced_unless_records_are_gone() {
+async fn a_view_over_a_dropped_column_can_be_replaced_also_if_records_are_gone() {
     let pair = Pair::start(SETUP, "").await;
     let view = |column: &str| format!("CREATE OR REPLACE MATERIALIZED VIEW v AS SELECT sum({column}) AS total FROM t");
     rows(&pair.here, "CREATE TABLE t FROM SOURCE shop TABLE t").await;
@@ -143,7 +143,8 @@ async fn a_view_over_a_dropped_column_can_be_replaced_unless_records_are_gone() 
     pair.change("ALTER TABLE t DROP w").await;
     pair.expect("SELECT state FROM daybook.views", &["stalled"]).await;
     command(&pair.server, "topic trim shop.public.t --before 1");
-    assert!(hint(&pair, &view("id")).await.starts_with("SET daybook.allow_data_loss"));
+    rows(&pair.here, &view("id")).await;
+    pair.expect("SELECT * FROM v", &["3"]).await;
 }
 
 #[requires(postgres)]

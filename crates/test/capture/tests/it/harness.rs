@@ -198,7 +198,9 @@ impl Pair {
     /// Each with the time at which its store was created.
     pub fn view_directories(&self) -> Vec<(std::path::PathBuf, std::time::SystemTime)> {
         let entries = std::fs::read_dir(self.data.path().join("shard-0/views")).unwrap();
-        let paths = entries.map(|entry| entry.unwrap().path());
+        let is_view = |name: &str| !name.starts_with("table-") && name != "temporary";
+        let views = entries.map(Result::unwrap).filter(|entry| is_view(&entry.file_name().to_string_lossy()));
+        let paths = views.map(|entry| entry.path());
         paths.map(|path| (path.clone(), path.join("version").metadata().unwrap().modified().unwrap())).collect()
     }
 
