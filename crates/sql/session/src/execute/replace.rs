@@ -95,7 +95,8 @@ impl Session {
         let definitions = self.shared.definitions();
         let (tables, views): (Vec<_>, Vec<_>) =
             dropped_relations(&definitions, changes).into_iter().partition(|dropped| dropped.is_stored_table());
-        for name in views.into_iter().map(|view| view.name.clone()) {
+        for view in views {
+            let name = view.name.clone();
             let sink = daybook_sink::sink_of_view(&name);
             if sink.is_some_and(|sink| reads_no_query(sink, &definitions) || self.shared.views.copies_rows(&name)) {
                 continue;
