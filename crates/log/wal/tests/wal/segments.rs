@@ -1,6 +1,7 @@
 //! Segments are preallocated, recycled and removed in an order that leaves no gap after a power failure.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use daybook_sim::{FaultDisk, FaultPoint};
@@ -33,7 +34,6 @@ fn purged_segments_are_used_again_with_their_remnants() {
     let disk = FaultDisk::new();
     let mut model = Vec::new();
     let mut next = 0;
-    // Without preparing ahead, every new segment file but the first few is an old one.
     for life in 1..6 {
         let (wal, recovered) = open(&disk);
         assert_eq!(recovered.cut, None, "remnants are not a torn tail");
@@ -50,8 +50,11 @@ fn purged_segments_are_used_again_with_their_remnants() {
         assert!(segment_files(&disk).len() <= 3, "{:?}", segment_files(&disk));
         assert!(spare_files(&disk).len() <= 2);
     }
-    let spare = spare_files(&disk).first().cloned().expect("a spare is kept");
-    assert!(disk.contents(&spare).unwrap().iter().any(|byte| *byte != 0), "it isn't wiped");
+
+    // The background thread may have prepared one spare of zeros before the last purge. It does so only when no spare
+    // exists, so the other spare is then a purged segment.
+    let has_remnants = |spare: &PathBuf| disk.contents(spare).unwrap().iter().any(|byte| *byte != 0);
+    assert!(spare_files(&disk).iter().any(has_remnants), "a purged segment is kept and is not wiped");
 }
 
 #[test]
@@ -130,7 +133,7 @@ fn without_spares_writers_make_segments_themselves() {
     let records = fill(&wal, 1, 0, 200, 80);
     wal.purge_to(Lsn(150)).unwrap();
     wal.close().unwrap();
-    assert_eq!(spare_files(&disk), Vec::<std::path::PathBuf>::new());
+    assert_eq!(spare_files(&disk), Vec::<PathBuf>::new());
     assert_eq!(all(&open(&disk).0), records[151..]);
 }
 
