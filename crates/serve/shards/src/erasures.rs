@@ -254,7 +254,8 @@ impl ShardHandle {
         let held = map.active().filter(|(_, info)| info.wanted.iter().chain(&info.leaving).any(|id| id.node == node));
         let shards = [self.id()].into_iter().chain(held.map(|(id, _)| id)).map(PlaceReport::of_shard);
 
-        let kinds = [DefinitionKind::MaterializedView, DefinitionKind::Sink];
+        // The SQL process names the rows of each table when it first reports this place.
+        let kinds = [DefinitionKind::Table, DefinitionKind::MaterializedView, DefinitionKind::Sink];
         let has_views = kinds.into_iter().any(|kind| definitions.of_kind(kind).next().is_some());
         shards.chain(has_views.then(|| PlaceReport { place: VIEWS.to_owned(), ..PlaceReport::default() })).collect()
     }

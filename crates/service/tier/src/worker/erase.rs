@@ -92,8 +92,9 @@ impl Worker {
     /// The last erasure up to which no member can put erased data into a restore point of this shard.
     fn cleaned_by_members(&self, erasures: &Erasures, marks: &Marks) -> Lsn {
         let own = format!("shard {}", self.tier.shard);
-        let is_stored =
-            |place: &str| place == own || (self.tier.shard == MAIN && (place == "views" || place.starts_with("view ")));
+        let is_relation =
+            |place: &str| place == "views" || place.starts_with("view ") || place.starts_with("rows of table ");
+        let is_stored = |place: &str| place == own || (self.tier.shard == MAIN && is_relation(place));
 
         let marked = marks.last_clean(|_| true);
         let later = erasures.iter().map(|erasure| erasure.lsn).filter(|lsn| *lsn > marked);
