@@ -1,4 +1,4 @@
-//! The flow of data from sources through topics and views to sinks and groups.
+//! The flow of data from sources through topics, tables and views to sinks and groups.
 //!
 //! A large graph is reduced to the worst readers with some of their neighbors, and then the busiest topics.
 
@@ -97,7 +97,10 @@ fn graph(sample: &Sample, user: &Identity, limit: usize) -> FlowGraph {
     });
     let edges = links.iter().map(|[from, to]| {
         let source = readers.get(from).filter(|reader| reader.kind == ReaderKind::Source);
-        let distance = readers.get(to).or(source).map(|reader| distance_from(reader, *from));
+        // A view has its position in a table as offsets in the topic of that table.
+        let table = readers.get(from).filter(|reader| reader.kind == ReaderKind::Table);
+        let input = table.and_then(|table| table.topics.first()).map_or(*from, |part| (TOPIC, part.topic.as_str()));
+        let distance = readers.get(to).or(source).map(|reader| distance_from(reader, input));
         FlowEdge {
             from: id(*from),
             to: id(*to),
@@ -117,8 +120,8 @@ fn links<'a>(sample: &'a Sample, readers: impl Iterator<Item = &'a Reader>) -> V
     };
     let mut links = Vec::from_iter(sample.flows.iter().map(|flow| [key(&flow.from), key(&flow.to)]));
 
-    // The topics of a view include those that it reads through other views. Its direct inputs are among the flows.
-    for reader in readers.filter(|reader| reader.kind != ReaderKind::View) {
+    // The topics of a view include those that it reads through tables and other views. Its direct inputs are among the flows.
+    for reader in readers.filter(|reader| !matches!(reader.kind, ReaderKind::Table | ReaderKind::View)) {
         links.extend(reader.topics.iter().map(|part| [(TOPIC, part.topic.as_str()), key_of(reader)]));
     }
     links

@@ -107,6 +107,7 @@ pub enum StuckKind {
 pub enum Subject {
     Group(String),
     Subscription { group: String, category: String, topic: String },
+    Table { name: String, topic: String, has_row_security: bool },
     View(String),
     Sink(String),
     Transaction(String),

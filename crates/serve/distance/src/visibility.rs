@@ -12,25 +12,57 @@ impl Sample {
         let sees_all = user.is_administrator();
         let is_visible = move |part: &ReaderTopic| sees_all || self.shows_topic(user, &part.topic);
 
-        self.readers.iter().filter(move |reader| sees_all || reader.subject.is_visible(user)).map(move |reader| {
-            if reader.topics.iter().all(is_visible) {
-                return Cow::Borrowed(reader);
-            }
+        self.readers.iter().filter(move |reader| sees_all || self.shows_figures(user, &reader.subject)).map(
+            move |reader| {
+                if reader.topics.iter().all(is_visible) {
+                    return Cow::Borrowed(reader);
+                }
 
-            let mut reader = reader.clone();
-            reader.topics.retain(is_visible);
-            // The right to a view or sink includes its progress. The offsets of a group also need the right to their topic.
-            if matches!(reader.subject, Subject::Group(_)) {
-                reader.distance = Distance::of_all(reader.topics.iter().map(|part| part.distance));
-            }
-            Cow::Owned(reader)
-        })
+                let mut reader = reader.clone();
+                reader.topics.retain(is_visible);
+                // The right to a view or sink includes its progress. The offsets of a group also need the right to their topic.
+                if matches!(reader.subject, Subject::Group(_)) {
+                    reader.distance = Distance::of_all(reader.topics.iter().map(|part| part.distance));
+                }
+                Cow::Owned(reader)
+            },
+        )
     }
 
     pub fn stuck_for<'a>(&'a self, user: &'a Identity) -> impl Iterator<Item = &'a Stuck> {
         self.stuck.iter().filter(|stuck| {
-            stuck.subject.is_visible(user) && stuck.topic.as_ref().is_none_or(|topic| self.shows_topic(user, topic))
+            self.shows(user, &stuck.subject) && stuck.topic.as_ref().is_none_or(|topic| self.shows_topic(user, topic))
         })
+    }
+
+    /// The figures of a table count the records of rows that its policies hide, so they need the right to its topic.
+    fn shows_figures(&self, user: &Identity, subject: &Subject) -> bool {
+        match subject {
+            Subject::Table { topic, has_row_security: true, .. } if !self.shows_topic(user, topic) => false,
+            _ => self.shows(user, subject),
+        }
+    }
+
+    fn shows(&self, user: &Identity, subject: &Subject) -> bool {
+        let describes = |resource| user.allows(Operation::Describe, resource);
+        match subject {
+            Subject::Group(name) => describes(Resource::group(name)),
+            Subject::Subscription { group, category, topic } => {
+                describes(Resource::group(group)) && user.allows_stream(Operation::Describe, category, topic)
+            }
+            Subject::Table { name, topic, .. } => {
+                let has_streams = self.topic(topic).is_some_and(|load| load.has_streams) && !topic.starts_with('_');
+                let category = if has_streams { Resource::category(topic) } else { Resource::topic(topic) };
+                let names = [Resource::view(name), Resource::topic(topic), category];
+
+                user.allows_either(Operation::Describe, &names)
+                    || user.describes(Resource::view(name)) && !user.denies(Operation::Describe, &names)
+            }
+            Subject::View(name) => user.describes(Resource::view(name)),
+            Subject::Sink(name) => user.describes(Resource::sink(name)),
+            Subject::Transaction(id) => describes(Resource::transactional_id(id)),
+            Subject::Cluster => describes(Resource::CLUSTER),
+        }
     }
 
     fn shows_topic(&self, user: &Identity, name: &str) -> bool {
@@ -44,21 +76,5 @@ impl TopicLoad {
         let topic = Resource::topic(&self.name);
         let is_category = self.has_streams && !self.name.starts_with('_');
         user.allows_either(operation, &[topic, if is_category { Resource::category(&self.name) } else { topic }])
-    }
-}
-
-impl Subject {
-    fn is_visible(&self, user: &Identity) -> bool {
-        let describes = |resource| user.allows(Operation::Describe, resource);
-        match self {
-            Self::Group(name) => describes(Resource::group(name)),
-            Self::Subscription { group, category, topic } => {
-                describes(Resource::group(group)) && user.allows_stream(Operation::Describe, category, topic)
-            }
-            Self::View(name) => user.describes(Resource::view(name)),
-            Self::Sink(name) => user.describes(Resource::sink(name)),
-            Self::Transaction(id) => describes(Resource::transactional_id(id)),
-            Self::Cluster => describes(Resource::CLUSTER),
-        }
     }
 }

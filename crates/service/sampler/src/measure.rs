@@ -171,7 +171,7 @@ impl Measurement<'_> {
         track.cursor.note(Reading { activity, position, reached, total: track.total, age }, timing);
 
         let mut retention = self.schedule.retention(&topic.settings);
-        if seen.kind == ReaderKind::Sink {
+        if matches!(seen.kind, ReaderKind::Sink | ReaderKind::Table) {
             let has_access_rules = self.shards.of_metadata().has_access_rules();
             retention.age = topic.settings.sink_retention_ms_limit(has_access_rules).map(seconds);
         }

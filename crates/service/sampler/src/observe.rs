@@ -19,7 +19,7 @@ use crate::model::Activity;
 /// A follower that has answered within this time is catching up, and has not failed.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
-/// The views and sinks, as the SQL process reports them.
+/// The stored tables, views and sinks, as the SQL process reports them.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct SqlReaders {
     pub readers: Vec<Observation>,

@@ -102,7 +102,7 @@ fn parked(reader: &Observation) -> Stuck {
     item(reader, StuckKind::ParkedMessages, problem, command)
 }
 
-/// The error of a view, sink or source can quote records, so it is left to the tables that check the right to read them.
+/// The error of a reader can quote records, so it is left to the system tables that check the right to read them.
 fn failed(reader: &Observation) -> Stuck {
     let (name, kind) = (&reader.name, reader.kind.name());
     let sql = |text: String| command("sql -c", &[&text]);
@@ -128,6 +128,7 @@ fn failed(reader: &Observation) -> Stuck {
             "the sink has failed and is retrying; correct the cause that the command shows, and it continues",
             show("last_error"),
         ),
+        (ReaderKind::Table, _) => ("the table does not advance; the command shows what to correct", show("reason")),
         // The view of a sink has no definition of its own to alter.
         _ if reader.fault == Some(Fault::FailingRows) && matches!(reader.subject, Subject::View(_)) => (
             "the view has failing rows, which daybook.errors lists; correct them, or omit them from the result",

@@ -12,8 +12,9 @@ use crate::{ViewHandle, ViewState};
 /// The position of a view in the flow of data.
 #[derive(Debug)]
 pub struct ViewInputs {
-    /// The topics that it reads directly or through tables, and the views that it reads directly.
+    /// The topics, the stored tables and the views that it reads directly.
     pub topics: Vec<TopicId>,
+    pub tables: Vec<String>,
     pub views: Vec<String>,
     /// The next offsets of the slowest of this view and all views before it. `None` if nothing was read yet.
     pub offsets: BTreeMap<PartitionId, Option<Offset>>,
@@ -56,8 +57,9 @@ impl ViewHandle {
         let can_skip_rows = !is_stalled && shared.failures.lock().fails_by_own_rows(latest);
 
         let views = shared.upstreams().iter().filter(|view| !view.is_table).map(|view| view.name()).collect();
-        let (topics, _) = shared.read_offsets();
-        ViewInputs { topics, views, offsets, output: shared.topic.clone(), has_failed, can_skip_rows }
+        let tables = shared.tables().iter().map(|table| table.name()).collect();
+        let topics = shared.about.lock().topics.clone();
+        ViewInputs { topics, tables, views, offsets, output: shared.topic.clone(), has_failed, can_skip_rows }
     }
 }
 

@@ -1,40 +1,56 @@
-//! Reports the positions of views and sinks to the sampler of the node.
+//! Reports the positions of stored tables, views and sinks to the sampler of the node.
 
 use daybook_distance::{Flow, FlowEnd, ReaderKind, Subject};
 use daybook_sampler::{Activity, Counted, Fault, Observation, Place, Progress, SqlReaders};
 use daybook_shards::ShardClient;
 use daybook_sink::{SinkState, SinkStatus, sink_of_view};
+use daybook_sql_catalog::has_row_security;
 use daybook_view::{ViewHandle, Views};
 
 pub(super) fn observe(shard: &ShardClient, views: &Views, sinks: &[SinkStatus]) -> SqlReaders {
     let mut flows = Vec::new();
-    let mut readers = Vec::from_iter(views.all().iter().map(|view| of_view(shard, view, &mut flows)));
+    let mut readers = Vec::from_iter(views.with_tables().iter().filter_map(|view| of_view(shard, view, &mut flows)));
     readers.extend(sinks.iter().filter_map(|status| of_sink(shard, views, status, &mut flows)));
     SqlReaders { readers, flows }
 }
 
-fn of_view(shard: &ShardClient, view: &ViewHandle, flows: &mut Vec<Flow>) -> Observation {
+/// `None` for a table that was dropped meanwhile.
+fn of_view(shard: &ShardClient, view: &ViewHandle, flows: &mut Vec<Flow>) -> Option<Observation> {
     let (name, inputs, catalog) = (view.name(), view.inputs(), shard.catalog());
+    let subject = subject_of(view, &name)?;
+
     let topics = inputs.topics.iter().filter_map(|id| Some(FlowEnd::Topic(catalog.topic_by_id(*id)?.name.to_string())));
+    let tables = inputs.tables.into_iter().map(|name| FlowEnd::Reader(ReaderKind::Table, name));
     let upstreams = inputs.views.into_iter().map(|name| FlowEnd::Reader(ReaderKind::View, name));
-    connect(topics.chain(upstreams), FlowEnd::Reader(ReaderKind::View, name.clone()), inputs.output, flows);
+    connect(topics.chain(tables).chain(upstreams), FlowEnd::Reader(kind_of(view), name.clone()), inputs.output, flows);
 
     let places = Vec::from_iter(inputs.offsets.into_iter().map(|(partition, next)| Place::new(partition, next)));
     let progress = if places.is_empty() { Progress::Counted(Counted::default()) } else { Progress::Offsets(places) };
-    let subject =
-        sink_of_view(&name).map_or_else(|| Subject::View(name.clone()), |sink| Subject::Sink(sink.to_owned()));
     let activity = if inputs.has_failed { Activity::Failed } else { Activity::Running };
     let fault = inputs.can_skip_rows.then_some(Fault::FailingRows);
-    Observation { fault, ..Observation::new(ReaderKind::View, name, subject, activity, progress) }
+    Some(Observation { fault, ..Observation::new(kind_of(view), name, subject, activity, progress) })
+}
+
+fn kind_of(view: &ViewHandle) -> ReaderKind {
+    if view.is_table() { ReaderKind::Table } else { ReaderKind::View }
+}
+
+fn subject_of(view: &ViewHandle, name: &str) -> Option<Subject> {
+    if !view.is_table() {
+        let of_sink = sink_of_view(name).map(|sink| Subject::Sink(sink.to_owned()));
+        return Some(of_sink.unwrap_or_else(|| Subject::View(name.to_owned())));
+    }
+
+    let definitions = view.definitions();
+    let table = definitions.get(name)?;
+    let topic = table.table().map(|table| table.topic.clone()).unwrap_or_default();
+    Some(Subject::Table { name: name.to_owned(), topic, has_row_security: has_row_security(table) })
 }
 
 fn of_sink(shard: &ShardClient, views: &Views, status: &SinkStatus, flows: &mut Vec<Flow>) -> Option<Observation> {
     let definitions = views.definitions();
     let sink = definitions.get(&status.name)?.sink().ok()?;
-    let input = views.view_of_sink(sink).and_then(|view| match view.is_table() {
-        true => Some(FlowEnd::Topic(definitions.get(&view.name())?.table().ok()?.topic.clone())),
-        false => Some(FlowEnd::Reader(ReaderKind::View, view.name())),
-    });
+    let input = views.view_of_sink(sink).map(|view| FlowEnd::Reader(kind_of(&view), view.name()));
     connect(
         input,
         FlowEnd::Reader(ReaderKind::Sink, sink.name.clone()),
