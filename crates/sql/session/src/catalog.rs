@@ -3,6 +3,7 @@
 mod acls;
 mod connections;
 mod definitions;
+mod dependencies;
 mod distances;
 mod erasures;
 mod grants;
@@ -13,6 +14,7 @@ pub(crate) mod sinks;
 mod sources;
 mod streams;
 mod system_table;
+mod tables;
 mod topics;
 mod views;
 mod watermarks;
@@ -28,12 +30,13 @@ pub(crate) use relations::{RelationInfo, RelationKind, default_of, relation, rel
 use crate::names::SessionNames;
 
 /// The relations of the schema `daybook`.
-pub(crate) const DAYBOOK: [&str; 22] = [
+pub(crate) const DAYBOOK: [&str; 25] = [
     "acls",
     "connections",
     "consumer_groups",
     "contracts",
     "definitions",
+    "dependencies",
     "erasures",
     "errors",
     "frequent_keys",
@@ -48,6 +51,8 @@ pub(crate) const DAYBOOK: [&str; 22] = [
     "sources",
     "streams",
     "stuck",
+    "table_errors",
+    "tables",
     "topics",
     "views",
     "watermarks",
@@ -78,6 +83,9 @@ fn daybook_table(names: &SessionNames, name: &str) -> Result<Option<Arc<dyn Tabl
         "contracts" => Arc::new(distances::contracts(privileges)),
         "stuck" => Arc::new(distances::stuck(privileges)),
         "frequent_keys" => Arc::new(distances::frequent_keys(privileges)),
+        "tables" => Arc::new(tables::tables(names)),
+        "table_errors" => Arc::new(tables::errors(names)),
+        "dependencies" => Arc::new(dependencies::dependencies(names)),
         "views" => Arc::new(views::views(names)),
         "indexes" => Arc::new(views::indexes(names)),
         "watermarks" => Arc::new(watermarks::watermarks(privileges)),

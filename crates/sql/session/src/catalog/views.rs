@@ -10,7 +10,7 @@ use daybook_distance::ReaderKind;
 use daybook_query::SqlError;
 use daybook_shards::DefinitionKind;
 use daybook_sql_catalog::CatalogItem;
-use daybook_view::{FailingRow, RejectedRecord, ViewState};
+use daybook_view::{FailingRow, RejectedRecord, ViewState, ViewStatus};
 
 use super::distances::{count, rounded, sample};
 use super::system_table::{Row, SystemTable, bigint, boolean, float, integer, moment, number, text, texts, time};
@@ -86,26 +86,15 @@ fn row(names: &SessionNames, name: &str) -> Row {
         return row;
     };
     let status = view.status();
-    let (state, progress, reason) = match &status.state {
-        ViewState::Opening => ("opening", Some(0.0), None),
-        ViewState::Backfilling { done, of } => ("backfilling", Some(share(*done, *of)), None),
-        ViewState::Copying { .. } => ("copying", None, None),
-        ViewState::CatchingUp { done, of } => ("catching up", Some(share(*done, *of)), None),
-        ViewState::Live if status.failure.is_some() => {
-            ("failing", Some(1.0), status.failure.clone().filter(|_| names.sees_stall_reason(&view)))
-        }
-        ViewState::Live => ("live", Some(1.0), None),
-        ViewState::Stalled { reason } => ("stalled", None, names.sees_stall_reason(&view).then(|| reason.clone())),
-        ViewState::Closed => ("closed", None, None),
-        ViewState::Dropped => ("dropped", None, None),
-    };
+    let (state, progress, reason) = shown_state(&status);
+    let reason = reason.filter(|_| names.sees_stall_reason(&view));
     // These would count the rows that a policy hides.
     let is_hidden = names.definitions.get(name).is_some_and(|view| is_restricted(&names.privileges.identity, view));
     let size = |value: ScalarValue| if is_hidden { ScalarValue::Int64(None) } else { value };
     vec![
         texts(name),
         texts(state),
-        ScalarValue::Utf8(reason),
+        reason.into(),
         number(status.lsn.0),
         number(status.oldest.0),
         count(None),
@@ -121,6 +110,21 @@ fn row(names: &SessionNames, name: &str) -> Row {
         ScalarValue::Utf8(status.topic.clone()),
         ScalarValue::Boolean(names.shared.views.is_rebuildable(name)),
     ]
+}
+
+/// The state of a view or a table, the part of its input that it has read, and why it fails. The reason can quote values.
+pub(super) fn shown_state(status: &ViewStatus) -> (&'static str, Option<f64>, Option<&str>) {
+    match &status.state {
+        ViewState::Opening => ("opening", Some(0.0), None),
+        ViewState::Backfilling { done, of } => ("backfilling", Some(share(*done, *of)), None),
+        ViewState::Copying { .. } => ("copying", None, None),
+        ViewState::CatchingUp { done, of } => ("catching up", Some(share(*done, *of)), None),
+        ViewState::Live if status.failure.is_some() => ("failing", Some(1.0), status.failure.as_deref()),
+        ViewState::Live => ("live", Some(1.0), None),
+        ViewState::Stalled { reason } => ("stalled", None, Some(reason)),
+        ViewState::Closed => ("closed", None, None),
+        ViewState::Dropped => ("dropped", None, None),
+    }
 }
 
 /// The view is still maintained, so its figures would reveal records that its owner may not read.
@@ -183,7 +187,7 @@ pub(super) fn errors(names: &SessionNames) -> SystemTable {
                 view.rejected()
                     .iter()
                     .filter(|record| privileges.reads_rejections(record.partition))
-                    .map(|record| error_row(shared, &definition.name, record)),
+                    .map(|record| [vec![texts(&definition.name)], error_row(shared, &record.table, record)].concat()),
             );
 
             // A failing row can have values from any input.
@@ -211,11 +215,10 @@ fn failing_row(shared: &Shared, view: &str, row: FailingRow) -> Row {
     ]
 }
 
-fn error_row(shared: &Shared, view: &str, record: &RejectedRecord) -> Row {
+pub(super) fn error_row(shared: &Shared, table: &str, record: &RejectedRecord) -> Row {
     let topic = shared.shard.catalog().topic_by_id(record.partition.topic).map(|topic| topic.name.as_str().to_owned());
     vec![
-        texts(view),
-        texts(record.table.clone()),
+        texts(table),
         ScalarValue::Utf8(topic),
         ScalarValue::Int32(Some(record.partition.index.0)),
         number(record.offset.0),

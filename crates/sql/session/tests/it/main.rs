@@ -29,6 +29,7 @@ mod search_path;
 mod sessions;
 mod stored_tables;
 mod subscriptions;
+mod table_status;
 mod tables;
 mod temporary;
 mod time_zones;

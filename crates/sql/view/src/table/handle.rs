@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use datafusion::arrow::array::{ArrayRef, RecordBatch};
 use daybook_relation::{FoundKeys, RecordCounts};
+use daybook_sql_catalog::CatalogItem;
 use daybook_types::{Lsn, Offset, PartitionId};
 
 use crate::{SnapshotError, ViewHandle, ViewState, Views};
@@ -82,6 +83,14 @@ impl TableHandle {
 }
 
 impl Views {
+    /// For the status of a stored table. Unlike [`Self::table`], it also returns one that is not run.
+    pub fn table_rows(&self, table: &CatalogItem) -> Option<ViewHandle> {
+        self.table(table).map(|table| table.rows).or_else(|| {
+            let shared = self.running_state(&table.name).filter(|shared| shared.links().id == Some(table.id))?;
+            Some(ViewHandle { shared })
+        })
+    }
+
     /// For each partition that a table with keys reads, the first offset that is not in the checkpoints of all such tables.
     /// Retention keeps the records from there on.
     pub fn needed_by_tables(&self) -> BTreeMap<PartitionId, Offset> {
