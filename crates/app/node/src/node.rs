@@ -16,9 +16,10 @@ use daybook_otlp_api::OtlpReceiver;
 use daybook_persistent_subscription::{SubscriptionService, Subscriptions};
 use daybook_sampler::{Sampler, SamplerParts};
 use daybook_settings::{GroupMigration, Settings, WalSync};
-use daybook_shards::{ServiceHandle, Services};
+use daybook_shards::{ServiceHandle, Services, ShardHandle};
 use daybook_share_coordinator::{ShareDelivery, ShareService};
-use daybook_topic_api::TopicApi;
+use daybook_sql_catalog::CatalogReader;
+use daybook_topic_api::{StoredTables, TopicApi};
 use daybook_upkeep::{Cleaner, TransactionTimeout};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use tokio::sync::watch;
@@ -147,8 +148,13 @@ impl Node {
             sql: sql_process.address,
             has_tls: settings.tls.certificate.is_some(),
         };
-        let topics =
-            TopicApi { shards: shards.clone(), kafka: kafka.local_client(), coordinators, stopping: stopped.clone() };
+        let topics = TopicApi {
+            shards: shards.clone(),
+            kafka: kafka.local_client(),
+            coordinators,
+            stored_tables: stored_tables(shards.of_metadata()),
+            stopping: stopped.clone(),
+        };
         let new_topic_partitions =
             settings.kafka.auto_create_topics.then_some(settings.kafka.default_partitions as i32);
         let erasures = ErasureApi {
@@ -317,6 +323,16 @@ pub(crate) fn engine_options(settings: &Settings) -> daybook::Options {
         checkpoint_interval: Duration::from_millis(settings.checkpoint.interval_ms),
         default_partitions: settings.kafka.default_partitions,
     }
+}
+
+fn stored_tables(shard: &ShardHandle) -> StoredTables {
+    let catalog = CatalogReader::new(shard.clone().into());
+    Arc::new(move |topic| {
+        let catalog = catalog.current();
+        let tables = catalog.all().filter(|table| table.is_stored_table());
+        let of_topic = tables.filter(|table| table.table().is_ok_and(|table| table.topic == topic));
+        of_topic.map(|table| table.name.clone()).collect()
+    })
 }
 
 fn cleaner_options(settings: &Settings, needed_by_tables: daybook_upkeep::NeededByTables) -> daybook_upkeep::Options {

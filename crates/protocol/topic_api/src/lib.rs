@@ -27,9 +27,13 @@ pub struct TopicApi {
     pub shards: Shards,
     pub kafka: LocalClient,
     pub coordinators: Coordinators,
+    pub stored_tables: StoredTables,
     /// Turns true when streams of records have to end.
     pub stopping: watch::Receiver<bool>,
 }
+
+/// Returns the names of the tables that store the rows of a topic, in ascending order. Blocks.
+pub type StoredTables = Arc<dyn Fn(&str) -> Vec<String> + Send + Sync>;
 
 type Answer<T> = Result<Json<T>, Problem>;
 

@@ -54,6 +54,14 @@ struct TopicSummary {
 }
 
 #[derive(Serialize, ToSchema)]
+struct TopicDescription {
+    #[serde(flatten)]
+    summary: TopicSummary,
+    /// The tables that keep a row when retention or a trim removes its record. Only those that the client may describe.
+    stored_tables: Vec<String>,
+}
+
+#[derive(Serialize, ToSchema)]
 struct PartitionOffsets {
     partition: i32,
     start_offset: i64,
@@ -129,9 +137,19 @@ async fn list(
     .await
 }
 
-async fn show(State(api): State<TopicApi>, client: Client, Path(name): Path<String>) -> Answer<TopicSummary> {
+async fn show(State(api): State<TopicApi>, client: Client, Path(name): Path<String>) -> Answer<TopicDescription> {
     let topic = api.topic(&client, Operation::Describe, &name).await?;
-    blocking(move || Json(summary(&api, &client, &topic))).await
+
+    blocking(move || {
+        // The right to a topic includes its tables, unless a rule denies another name of the same records.
+        let is_category = topic.settings.streams && !name.starts_with('_');
+        let alias = if is_category { Resource::category(&name) } else { Resource::topic(&name) };
+
+        let mut stored_tables = (api.stored_tables)(&name);
+        stored_tables.retain(|table| !client.denies(Operation::Describe, &[Resource::view(table), alias]));
+        Json(TopicDescription { summary: summary(&api, &client, &topic), stored_tables })
+    })
+    .await
 }
 
 async fn partitions(

@@ -5,6 +5,7 @@ mod trim;
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
+use daybook_client::http::{Client, encoded};
 use daybook_client::leaders::wait_for_leaders;
 use daybook_client::output::{Column, Table, counted, print_json, print_line};
 use daybook_client::session::Session;
@@ -14,7 +15,7 @@ use daybook_kafka_client::{
     TopicView,
 };
 use daybook_types::NodeId;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Args)]
 pub struct TopicArguments {
@@ -28,7 +29,7 @@ enum TopicCommand {
     Create(CreateArguments),
     /// List topics.
     List(ListArguments),
-    /// Show a topic's partitions and configs.
+    /// Show a topic's partitions and configs, and the tables that store its rows.
     Describe(DescribeArguments),
     /// Change configs, or add partitions.
     Alter(AlterArguments),
@@ -192,6 +193,8 @@ struct Description {
     internal: bool,
     partitions: Vec<PartitionRow>,
     configs: Vec<ConfigRow>,
+    /// `None` if they are not known.
+    stored_tables: Option<Vec<String>>,
 }
 
 #[derive(Serialize)]
@@ -230,9 +233,43 @@ async fn describe(session: &Session, cluster: &mut Cluster, arguments: &Describe
         arguments.all_configs || session.is_json || config.origin == ConfigOrigin::Topic || is_spread(config)
     };
     let configs = configs.into_iter().filter(is_shown).map(config_row).collect();
-    let description =
-        Description { topic: topic.name, id: topic.id.to_string(), internal: topic.is_internal, partitions, configs };
+    let stored_tables = stored_tables(session, &topic.name);
+
+    let description = Description {
+        topic: topic.name,
+        id: topic.id.to_string(),
+        internal: topic.is_internal,
+        partitions,
+        configs,
+        stored_tables,
+    };
     if session.is_json { print_json(&description) } else { print_description(&description) }
+}
+
+/// The Kafka protocol does not know tables. If the HTTP port cannot be reached, this warns and the command continues.
+fn stored_tables(session: &Session, topic: &str) -> Option<Vec<String>> {
+    #[derive(Deserialize)]
+    struct Described {
+        /// Absent in release 0.1.
+        stored_tables: Option<Vec<String>>,
+    }
+
+    let path = format!("/topics/{}", encoded(topic));
+    match Client::new(session).and_then(|client| Ok(client.get::<Described>(&path)?)) {
+        Ok(described) => described.stored_tables,
+        Err(error) => {
+            crate::standard_error::write(format!("warning: the tables of the topic are not shown: {error:#}\n"));
+            None
+        }
+    }
+}
+
+fn print_stored_tables(tables: Option<&[String]>) -> anyhow::Result<()> {
+    let Some(tables) = tables.filter(|tables| !tables.is_empty()) else { return Ok(()) };
+
+    let names = tables.join(", ").replace(char::is_control, " ");
+    print_line(&format!("\nthese tables keep a row when retention or a trim removes its record: {names}"))?;
+    print_line("to remove a row, write a tombstone, or use DELETE or `daybook erase`")
 }
 
 async fn partition_rows(cluster: &mut Cluster, topic: &TopicView) -> anyhow::Result<Vec<PartitionRow>> {
@@ -271,7 +308,7 @@ fn config_row(config: ConfigEntry) -> ConfigRow {
 }
 
 fn print_description(description: &Description) -> anyhow::Result<()> {
-    let Description { topic, id, partitions, configs, .. } = description;
+    let Description { topic, id, partitions, configs, stored_tables, .. } = description;
     print_line(&format!("topic {topic}, id {id}, {}\n", counted(partitions.len() as u64, "partition")))?;
     let columns = [
         Column::Number("PARTITION"),
@@ -299,6 +336,8 @@ fn print_description(description: &Description) -> anyhow::Result<()> {
     if !leaderless.is_empty() {
         print_line(&format!("\n{}", super::status::leaderless_text(&leaderless)))?;
     }
+    print_stored_tables(stored_tables.as_deref())?;
+
     if configs.is_empty() {
         return Ok(());
     }

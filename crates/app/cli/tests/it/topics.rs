@@ -44,3 +44,28 @@ fn illegal_topics_are_refused_with_the_servers_reason() {
     assert!(server.fail(&["topic", "create", "a", "--config", "no.such=1"]).contains("INVALID_CONFIG"));
     assert!(server.fail(&["topic", "delete", "a"]).contains("daybook topic list"));
 }
+
+#[test]
+fn a_description_names_the_tables_that_keep_rows_and_status_reports_a_stalled_one() {
+    let data = dir();
+    let server = Server::start_with(data.path(), &["--without-views"]);
+    server.run(&["topic", "create", "orders", "other"]);
+    server.run(&["sql", "-c", "CREATE TABLE latest (id int PRIMARY KEY) FROM TOPIC orders ENVELOPE UPSERT"]);
+    server.run(&["sql", "-c", "CREATE TABLE appended (id int) FROM TOPIC orders"]);
+
+    assert_eq!(server.json(&["topic", "describe", "orders"])["stored_tables"], serde_json::json!(["latest"]));
+    assert!(!server.run(&["topic", "describe", "other"]).contains("these tables"));
+    for command in [&["topic", "describe", "orders"][..], &["topic", "trim", "orders", "--all"]] {
+        assert!(server.run(command).contains("a trim removes its record: latest\n"));
+    }
+
+    // A sample is reused for a short time.
+    let stuck = daybook_test_server::wait_until(std::time::Duration::from_secs(60), || {
+        server.json(&["status"])["stuck"]["items"].get(0).cloned()
+    });
+    let stuck = stuck.expect("a table that is not run is stuck");
+    assert_eq!((&stuck["reader_kind"], &stuck["name"]), (&"table".into(), &"latest".into()));
+
+    let query = stuck["command"].as_str().and_then(|command| command.split('"').nth(1)).expect("a quoted query");
+    assert!(server.run(&["sql", "-c", query]).contains("--without-views"));
+}

@@ -75,5 +75,6 @@ pub async fn run(session: &Session, cluster: &mut Cluster, arguments: &TrimArgum
         return print_json(&json!({ "topic": topic, "trimmed": !dry_run, "partitions": rows }));
     }
     table.print()?;
+    super::print_stored_tables(super::stored_tables(session, topic).as_deref())?;
     if *dry_run { print_line("\nnothing was deleted; omit --dry-run to delete these records") } else { Ok(()) }
 }
