@@ -21,7 +21,7 @@ use crate::OwnerVerdict;
 use crate::row_codec::EncodedChanges;
 use crate::runner::RunError;
 use crate::shared::Stop;
-use crate::step::{Live, cannot_encode};
+use crate::step::cannot_encode;
 pub(crate) use erase::{first_records, has_foreign_records};
 pub(crate) use rows::ChangelogKey;
 use writer::{TopicState, Writer};
@@ -55,10 +55,21 @@ impl Changelog {
     }
 }
 
-impl Live<'_> {
+/// A changelog, and the view whose rows it gets.
+pub(crate) struct ChangelogWork<'a> {
+    pub runner: &'a crate::runner::Runner,
+    pub changelog: &'a mut Option<Changelog>,
+    pub codec: &'a crate::row_codec::RowCodec,
+    pub dataflow: &'a daybook_dataflow::Dataflow,
+    pub position: &'a crate::position::Position,
+    pub missed: daybook_shards::MissedOffsets,
+    pub is_exact: bool,
+}
+
+impl ChangelogWork<'_> {
     /// Follows changes of leadership, and writes what the topic lacks. Call this between steps.
     pub fn sync_changelog(&mut self) -> Result<(), RunError> {
-        let Some(changelog) = &mut self.changelog else { return Ok(()) };
+        let Some(changelog) = self.changelog.as_mut() else { return Ok(()) };
         let may_write = self.runner.shared.may_write_changelog();
         let is_allowed = || self.runner.shared.owner_verdict() == OwnerVerdict::Allowed;
         let term = self.runner.shard.leads().filter(|_| may_write && is_allowed()).map(|leadership| leadership.term);
@@ -76,7 +87,7 @@ impl Live<'_> {
         let written = changelog.writer.as_mut().map_or(Ok(()), |writer| self.write_state(writer, &changelog.key, step));
 
         changelog.writer.take_if(|writer| writer.has_ended);
-        self.changelog = Some(changelog);
+        *self.changelog = Some(changelog);
         written
     }
 

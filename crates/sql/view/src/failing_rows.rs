@@ -8,12 +8,12 @@ use std::fmt;
 
 use bytes::Bytes;
 use daybook_codec::{Codec, DecodeError, Reader, Trailing};
-use daybook_dataflow::{Failure, Origin, SourceId};
+use daybook_dataflow::{Failure, SourceId};
 use daybook_kv::{Table, Tables, TablesBatch};
-use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs};
+use daybook_types::{Offset, PartitionId, TimestampMs};
 
 use crate::runner::RunError;
-use crate::step::{Live, state_failed, table_name};
+use crate::step::state_failed;
 
 const TABLE: &str = "failing";
 /// Sorts before the ids of the rows.
@@ -118,7 +118,7 @@ impl FailingRows {
         self.changed.clear();
     }
 
-    fn add(&mut self, failure: Failure, record: Option<FailingRecord>) -> Result<(), RunError> {
+    pub fn add(&mut self, failure: Failure, record: Option<FailingRecord>) -> Result<(), RunError> {
         let Failure { id, weight, message, row, is_permanent, .. } = failure;
         let new = FailingRow { reason: message, values: row, record, weight };
         (self.count, self.has_changed) = (self.count + weight, true);
@@ -139,43 +139,6 @@ impl FailingRows {
         let total = weight + known.as_ref().map_or(0, |known| known.weight);
         self.changed.insert(id, FailingRow { weight: total, ..known.filter(|_| weight < 0).unwrap_or(new) });
         Ok(())
-    }
-}
-
-impl Live<'_> {
-    /// Stores the failures of the dataflow's last step.
-    pub fn collect_failures(&mut self, offsets: &InputOffsets) -> Result<(), RunError> {
-        let mut failures = self.dataflow.take_failures();
-        // Insertions come first, so that the count is negative only if it stays so.
-        failures.sort_by_key(|failure| failure.weight < 0);
-        for failure in failures {
-            let record = failure.origin.and_then(|(source, origin)| self.record_of(source, origin, offsets));
-            let mut kept = self.runner.shared.kept.write();
-            kept.as_mut().expect("the view is open while it is followed").failing.add(failure, record)?;
-            self.is_dirty = true;
-        }
-        Ok(())
-    }
-
-    /// `None` for a row of another view.
-    fn record_of(&self, source: SourceId, origin: Origin, offsets: &InputOffsets) -> Option<FailingRecord> {
-        let table = table_name(&self.inputs.get(source.0)?.relation);
-        match origin {
-            Origin::Key { partition, offset, time_ms, .. } => {
-                let (topic, _) = self.topics.iter().find(|(_, inputs)| inputs.contains(&source.0))?;
-                let partition = PartitionId { topic: *topic, index: PartitionIndex(partition) };
-                Some(FailingRecord { table, partition, offset: Offset(offset), time: TimestampMs(time_ms) })
-            }
-            Origin::Row(mut index) => {
-                for (_, partition, offsets) in offsets.iter().filter(|(id, ..)| *id == source) {
-                    if let Some(&offset) = offsets.get(index) {
-                        return Some(FailingRecord { table, partition: *partition, offset, time: TimestampMs::NONE });
-                    }
-                    index -= offsets.len();
-                }
-                None
-            }
-        }
     }
 }
 

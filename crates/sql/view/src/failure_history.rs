@@ -4,16 +4,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use daybook_codec::{Codec, Reader};
 use daybook_types::Lsn;
 
 use crate::SnapshotError;
-use crate::failing_rows::malformed;
+use crate::failing_rows::{FailingRows, malformed};
 use crate::runner::RunError;
 use crate::shared::Shared;
-use crate::step::Live;
 
 const FORMAT_VERSION: u8 = 1;
 /// Beyond this many changes, the two oldest periods of failure are joined.
@@ -98,37 +98,26 @@ impl Shared {
         let mut candidates = std::iter::once(from).chain(later).take_while(|lsn| *lsn <= to);
         candidates.find_map(|lsn| Some((lsn, self.check_failure(lsn).err()?)))
     }
-}
 
-impl Live<'_> {
-    /// Extends the history from the position to `lsn`. Call this before `lsn` is published.
-    pub fn note_failures(&self, lsn: Lsn) -> Result<(), RunError> {
-        let shared = &self.runner.shared;
-        let mut kept = shared.kept.write();
-        let failing = &mut kept.as_mut().expect("the view is open while it is followed").failing;
-
+    /// Extends the history of its own failures to `lsn`. Call this before `lsn` is published.
+    pub fn note_failures(&self, failing: &mut FailingRows, lsn: Lsn) -> Result<(), RunError> {
         if std::mem::take(&mut failing.has_changed) {
             let first = failing.list(1)?.first().map(ToString::to_string);
-            let mut history = shared.failures.lock();
+            let mut history = self.failures.lock();
             if failing.count() > 0 && !history.skips_errors && history.own.at(lsn).is_none() {
-                tracing::warn!(view = %shared.name(), %lsn, "view has failing rows; daybook.errors lists them");
+                tracing::warn!(view = %self.name(), %lsn, "view has failing rows; daybook.errors lists them");
             }
             history.own.set(lsn, (failing.count() > 0).then(|| first.unwrap_or_default()));
         }
-        drop(kept);
-
-        self.inherit_failures(lsn);
         Ok(())
     }
 
-    /// Like [`Self::note_failures`], if the view's own rows have not changed.
-    pub fn inherit_failures(&self, lsn: Lsn) {
-        let upstreams = self.upstreams();
-        let changes = upstreams.iter().flat_map(|view| view.failures.lock().changes_after(self.position.lsn));
-
+    /// Like [`Self::note_failures`], for the failures of `upstreams` after `from`.
+    pub fn inherit_failures(&self, upstreams: &[Arc<Self>], from: Lsn, lsn: Lsn) {
+        let changes = upstreams.iter().flat_map(|view| view.failures.lock().changes_after(from));
         for at in changes.filter(|at| *at < lsn).chain([lsn]).collect::<BTreeSet<_>>() {
             let reason = upstreams.iter().find_map(|view| view.check_failure(at).err()).map(|error| error.to_string());
-            self.runner.shared.failures.lock().inherited.set(at, reason);
+            self.failures.lock().inherited.set(at, reason);
         }
     }
 }

@@ -6,14 +6,13 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
-use daybook_types::Lsn;
+use daybook_types::{Lsn, TimestampMs};
 use parking_lot::Mutex;
 use serde::Deserialize;
 
 use crate::change_history::{Change, Piece};
 use crate::runner::RunError;
 use crate::shared::Shared;
-use crate::step::Live;
 
 /// The LSN up to which a view has stored the changes of its tables. It holds all changes until its state is open.
 pub(crate) struct Hold(Mutex<Option<Lsn>>);
@@ -86,59 +85,35 @@ impl Shared {
         let loaded = loaded.map_err(|error| unavailable(format!("can't be read: {error}")))?;
         loaded.ok_or_else(|| unavailable("are no longer held".to_owned()))
     }
-}
 
-impl Live<'_> {
-    /// Reads the positions of the sinks, and removes the changes that are no longer needed. Call it in each tick.
-    pub fn trim_changes(&mut self) {
-        let shared = &self.runner.shared;
-        let known = shared.holders.lock().sinks.clone();
+    /// Reads the positions of the sinks, and removes the changes that are no longer needed. Returns whether the next
+    /// checkpoint has stored ones to remove.
+    pub fn trim_changes(&self, now: TimestampMs) -> bool {
+        let known = self.holders.lock().sinks.clone();
         let position = |sink: &String| {
-            let stored = serde_json::from_slice(&shared.shard.sink(sink.clone()).progress);
+            let stored = serde_json::from_slice(&self.shard.sink(sink.clone()).progress);
             let SinkProgress { committed, sent } = stored.unwrap_or_default();
             // A load sends the changes after its start, and has no commit before its end.
             let lsn = committed.map(|commit| commit.lsn).or(known.get(sink).copied()).unwrap_or(sent);
             (sink.clone(), lsn)
         };
-        let sinks = shared.links().sinks.iter().map(position).collect();
-        shared.holders.lock().sinks = sinks;
+        let sinks = self.links().sinks.iter().map(position).collect();
+        self.holders.lock().sinks = sinks;
 
-        let (hold, now) = (shared.held_after(), self.runner.now());
-        let mut kept = shared.kept.write();
-        let Some(window) = kept.as_mut().map(|kept| &mut kept.window) else { return };
+        let hold = self.held_after();
+        let mut kept = self.kept.write();
+        let Some(window) = kept.as_mut().map(|kept| &mut kept.window) else { return false };
         window.held.hold = hold;
         window.trim(now);
 
-        self.is_dirty |= !window.held.stored_and_gone().is_empty();
         if std::mem::take(&mut window.held.has_overflowed)
-            && daybook_shards::is_new_error(&format_args!("hold of {}", shared.name()))
+            && daybook_shards::is_new_error(&format_args!("hold of {}", self.name()))
         {
             tracing::warn!(
-                relation = %shared.name(),
+                relation = %self.name(),
                 "a view or a sink is behind by more than sql.held_changes_bytes_max, and will load its input again"
             );
         }
-    }
-
-    /// Whether the view must take one step for each LSN, however far it is behind. A reader can have stored the result of
-    /// any LSN that was published before the view was opened.
-    pub fn repeats_steps(&self) -> bool {
-        self.position.lsn < self.opened_at && self.runner.shared.held_after().is_some()
-    }
-
-    /// After a restart, the log knows its steps only from its own checkpoint on. If the view is before that LSN and must
-    /// repeat its steps, it skips only up to there.
-    pub fn first_repeatable_lsn(&self) -> Option<Lsn> {
-        let is_known = |lsn| self.runner.shard.cuts_after(Lsn(lsn), Vec::new(), 0).is_some();
-        let (mut unknown, mut known) = (self.position.lsn.0, self.opened_at.0);
-        if !self.is_exact || !self.repeats_steps() || is_known(unknown) || !is_known(known) {
-            return None;
-        }
-
-        while known - unknown > 1 {
-            let middle = unknown.midpoint(known);
-            if is_known(middle) { known = middle } else { unknown = middle }
-        }
-        Some(Lsn(known)).filter(|lsn| *lsn >= *self.runner.readable_from.lock())
+        !window.held.stored_and_gone().is_empty()
     }
 }

@@ -15,7 +15,6 @@ use daybook_kv::{Table, Tables, TablesBatch};
 use daybook_types::Lsn;
 
 pub use self::range::{FirstRows, KeyRange};
-use crate::changelog::Changelog;
 use crate::difference::hash_of;
 use crate::error::SnapshotError;
 use crate::result::{ResultRows, Rows};
@@ -23,7 +22,7 @@ use crate::row_codec::{EncodedRows, RowCodec};
 use crate::runner::RunError;
 use crate::shared::{Published, Shared};
 use crate::snapshot::Snapshot;
-use crate::step::{Live, cannot_encode, state_failed};
+use crate::step::{cannot_encode, state_failed};
 
 const LIST: &str = "ordered indexes";
 const ENTRIES: &str = "ordered index entries";
@@ -54,8 +53,13 @@ struct Index {
     is_complete: bool,
 }
 
-/// The columns of the index that is being filled, and the rows that it may still lack.
-pub(crate) type IndexBuild = (Vec<usize>, Snapshot);
+/// Creates and drops the indexes of one relation, a part at a time.
+#[derive(Default)]
+pub(crate) struct IndexBuilder {
+    /// The columns of the index that is being filled, and the rows that it may still lack.
+    index_build: Option<(Vec<usize>, Snapshot)>,
+    has_completed: bool,
+}
 
 impl Indexes {
     pub fn open(tables: &Tables, codec: &RowCodec) -> Result<Self, RunError> {
@@ -186,37 +190,39 @@ impl Index {
     }
 }
 
-impl Live<'_> {
-    /// Does a part of the work to create and drop indexes. Returns false if there is none.
-    pub fn maintain_indexes(&mut self, wanted: &BTreeSet<Vec<usize>>) -> Result<bool, RunError> {
-        let of_changelog = self.changelog.as_ref().and_then(Changelog::index);
-        let wanted: BTreeSet<_> = wanted.iter().cloned().chain(of_changelog).collect();
+impl IndexBuilder {
+    /// Whether an index was completed since the last call.
+    pub fn take_completed(&mut self) -> bool {
+        std::mem::take(&mut self.has_completed)
+    }
 
-        let shared = &self.runner.shared;
+    /// Does a part of the work to create and drop indexes. Returns false if there is none.
+    pub fn maintain(&mut self, shared: &Shared, wanted: &BTreeSet<Vec<usize>>) -> Result<bool, RunError> {
         self.index_build.take_if(|(columns, _)| !wanted.contains(columns));
         let next = self.index_build.as_mut().map(|(columns, rows)| (columns.clone(), rows.next()));
 
         let mut guard = shared.kept.write();
-        let Published { indexes, result, .. } = guard.as_mut().expect("the view is open while it is followed");
+        let Published { indexes, result, codec, tables, .. } =
+            guard.as_mut().expect("the view is open while it is followed");
         match next {
             Some((columns, Some(batch))) => {
                 let batch = batch.map_err(|error| RunError::Blocked(error.to_string()))?;
-                indexes.update(result, &batch, &self.codec.encode(&batch).map_err(cannot_encode)?, Some(&columns))?;
+                indexes.update(result, &batch, &codec.encode(&batch).map_err(cannot_encode)?, Some(&columns))?;
                 return Ok(true);
             }
             Some((columns, None)) => {
                 indexes.by_columns.entry(columns).and_modify(|index| index.is_complete = true);
-                (self.index_build, self.is_dirty) = (None, true);
+                (self.index_build, self.has_completed) = (None, true);
             }
             None => {}
         }
 
         if let Some(dropped) = indexes.by_columns.keys().find(|columns| !wanted.contains(*columns)).cloned() {
-            return indexes.remove_part(&dropped, &self.tables).map(|()| true).map_err(state_failed);
+            return indexes.remove_part(&dropped, tables).map(|()| true).map_err(state_failed);
         }
 
         let Some(columns) = wanted.iter().find(|columns| !indexes.is_complete(columns)) else { return Ok(false) };
-        indexes.by_columns.insert(columns.clone(), Index::new(columns, &self.codec)?);
+        indexes.by_columns.insert(columns.clone(), Index::new(columns, codec)?);
         drop(guard);
 
         self.index_build = shared.snapshot(None).ok().map(|rows| (columns.clone(), rows));

@@ -8,13 +8,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::runner::RunError;
-use crate::step::{Live, state_failed};
-
 /// With less, a view would take a checkpoint after every few rows.
-const SHARE_BYTES_MIN: usize = 256 * 1024;
-/// One eviction frees about half of the operators' state, or the result, or the write buffer.
-const EVICTIONS_MAX: usize = 8;
+pub(crate) const SHARE_BYTES_MIN: usize = 256 * 1024;
 
 pub(crate) struct MemoryBudget {
     bytes_max: usize,
@@ -75,55 +70,6 @@ impl Drop for MemoryShare {
     fn drop(&mut self) {
         let mut usage = self.budget.usage.lock();
         usage.total -= usage.by_share.remove(&self.number).unwrap_or(0);
-    }
-}
-
-impl Live<'_> {
-    /// Whether the view must store `dirty_bytes` now, so that it can evict them.
-    pub fn exceeds_memory_share(&self, dirty_bytes: usize) -> bool {
-        if dirty_bytes < SHARE_BYTES_MIN / 4 {
-            return false;
-        }
-
-        let bytes = self.memory_parts().iter().sum();
-        let bytes_max = self.runner.memory.claim(bytes);
-        bytes > bytes_max && dirty_bytes > bytes_max / 4
-    }
-
-    /// Evicts stored state, starting with the largest part, until the view fits into its share.
-    pub fn fit_memory_share(&mut self) -> Result<(), RunError> {
-        let mut parts = self.memory_parts();
-        let bytes_max = self.runner.memory.claim(parts.iter().sum());
-
-        for _ in 0..EVICTIONS_MAX {
-            let [operators, result, buffer] = parts;
-            if operators + result + buffer <= bytes_max {
-                break;
-            }
-
-            if operators >= result.max(buffer) {
-                self.dataflow.evict();
-                self.table.iter().for_each(|table| table.lock().evict());
-                parts[0] = self.operator_bytes();
-            } else if result >= buffer {
-                self.runner.shared.kept.write().iter_mut().for_each(|kept| kept.result.evict());
-                parts[1] = 0;
-            } else {
-                self.tables.flush_buffer().map_err(state_failed)?;
-                parts[2] = 0;
-            }
-            self.runner.memory.claim(parts.iter().sum());
-        }
-        Ok(())
-    }
-
-    fn memory_parts(&self) -> [usize; 3] {
-        let result = self.runner.shared.kept.read().as_ref().map_or(0, |kept| kept.result.bytes());
-        [self.operator_bytes(), result, self.tables.buffered_bytes()]
-    }
-
-    fn operator_bytes(&self) -> usize {
-        self.dataflow.state_bytes() + self.table.as_ref().map_or(0, |table| table.lock().bytes())
     }
 }
 

@@ -19,69 +19,16 @@ use crate::dump::{import_dump, state_name};
 
 use crate::runner::{RunError, Runner, park_on};
 use crate::status::ViewState;
-use crate::step::Live;
 use crate::views::TEMPORARY;
 
 /// How often a waiting view looks at the reports, and for a request to stop.
-const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Reaches the views of the other members.
 pub trait OtherMembers: Debug + Send + Sync {
     /// Starts to fetch [`crate::Views::dump`] of one view. An empty page ends it, once this member has applied all that
     /// the dump reflects. Dropping the receiver cancels the transfer.
     fn fetch(&self, node: NodeId, name: String) -> mpsc::Receiver<Result<Bytes, String>>;
-}
-
-impl Live<'_> {
-    pub fn note_missed(&mut self, missed: MissedOffsets) -> Result<(), RunError> {
-        self.missed += missed;
-        self.is_compared = false;
-        self.runner.shared.about.lock().report.missed = self.missed;
-        self.prefer_better_state()
-    }
-
-    /// Fails with `Incomplete` if another member has a state that has missed less.
-    pub fn prefer_better_state(&self) -> Result<(), RunError> {
-        if self.missed.count == 0 {
-            return Ok(());
-        }
-
-        match best(&self.runner.others()) {
-            Some((missed, node)) if missed < self.missed => Err(RunError::Incomplete(node)),
-            _ => Ok(()),
-        }
-    }
-
-    /// Waits until no other member can arrive at a better state. Members wait only for better ones, so never for each other.
-    pub fn compare_with_others(&mut self) -> Result<(), RunError> {
-        // A first build adopts the result that clients have already read, even if its own files were more complete.
-        if !self.was_exact
-            && let Some((_, node)) = best(&self.runner.others()).filter(|(missed, _)| *missed != self.missed)
-        {
-            return Err(RunError::Incomplete(node));
-        }
-        while !self.is_compared {
-            let others = self.runner.others();
-            self.prefer_better_state()?;
-            let is_better = |view: &ViewReport| view.missed < self.missed;
-            if others.iter().all(|(_, view)| view.is_some_and(|view| view.is_stalled || !is_better(&view))) {
-                let is_lost =
-                    others.iter().any(|(_, view)| view.is_some_and(|view| view.has_lost_input && is_better(&view)));
-                if is_lost && !self.was_exact && best(&others).is_none() {
-                    return Err(RunError::InputLost(format!(
-                        "its input was removed, and no member has a state that contains it. {}",
-                        self.runner.remedy()
-                    )));
-                }
-                self.is_compared = true;
-            } else if self.runner.is_stopping() {
-                return Err(RunError::Stopped);
-            } else {
-                std::thread::sleep(CHECK_INTERVAL);
-            }
-        }
-        Ok(())
-    }
 }
 
 impl Runner {
@@ -159,7 +106,7 @@ impl Runner {
     }
 
     /// This view on the other members that are in sync and have the same plan. `None` if one has not reported it yet.
-    fn others(&self) -> Vec<(NodeId, Option<ViewReport>)> {
+    pub fn others(&self) -> Vec<(NodeId, Option<ViewReport>)> {
         if self.options.other_members.is_none() || !self.shard.is_replicated() {
             return Vec::new();
         }
@@ -184,6 +131,6 @@ impl Runner {
     }
 }
 
-fn best(others: &[(NodeId, Option<ViewReport>)]) -> Option<(MissedOffsets, NodeId)> {
+pub(crate) fn best(others: &[(NodeId, Option<ViewReport>)]) -> Option<(MissedOffsets, NodeId)> {
     others.iter().filter_map(|(node, view)| Some((view.filter(|view| view.is_live)?.missed, *node))).min()
 }

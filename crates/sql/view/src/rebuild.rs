@@ -8,14 +8,11 @@
 
 use std::time::Duration;
 
-use daybook_shards::{MissedOffsets, PartitionCut, VisibleError};
-use daybook_types::{Lsn, Offset, PartitionId};
+use daybook_types::Lsn;
 
 use crate::checkpoint::stored_input;
-use crate::removed_input::{Completeness, StoredInput};
 use crate::runner::{RunError, Runner};
 use crate::status::ViewState;
-use crate::step::Live;
 
 /// An empty file beside the store. It exists from the creation of a view until its result is first readable.
 pub(crate) const FIRST_BUILD_FILE: &str = "first-build";
@@ -108,62 +105,5 @@ impl Runner {
         }
         earlier.upgrade().inspect(|earlier| earlier.hold.release());
         Ok(())
-    }
-}
-
-impl Live<'_> {
-    /// Returns whether the log is known to produce the same result again, and if so, lets the next build rely on that.
-    pub fn allow_rebuild(&self) -> bool {
-        let runner = self.runner;
-        let read = StoredInput { topics: runner.shared.about.lock().names.clone(), missed: self.missed };
-
-        let checked_at = runner.shard.applied();
-        let is_complete = runner.origin.completeness(&runner.shard, Some(&read)) == Completeness::Complete;
-        if is_complete {
-            *runner.complete_at.lock() = Some(checked_at);
-        }
-        is_complete
-    }
-
-    /// Fails if the view needs the `count` records that were missing from offset `next` on, in a read of `partition`
-    /// that began at `from`.
-    pub fn check_missed(
-        &self,
-        partition: PartitionId,
-        from: &PartitionCut,
-        next: Offset,
-        count: u64,
-    ) -> Result<(), RunError> {
-        let runner = self.runner;
-        let Some(topic) = self.catalog.topic_by_id(partition.topic) else { return Ok(()) };
-        // Only a read from the beginning skips trimmed records. Any other read fails by itself.
-        if self.was_exact && !from.is_beginning() {
-            return Ok(());
-        }
-
-        let start = runner.shard.partition(partition).map_or(Offset(0), |ends| ends.start_offset);
-        let history = runner.shard.topic_history(topic.id);
-        let complete_at = *runner.complete_at.lock();
-        let topics = &runner.origin.topics;
-        let is_trimmed =
-            start > next && topics.is_trimmed_after(complete_at.unwrap_or(runner.origin.lsn), topic, &history);
-        if self.was_exact {
-            let trimmed = VisibleError::Trimmed { partition, wanted: next, start };
-            return if is_trimmed { Err(self.unreadable(trimmed)) } else { Ok(()) };
-        }
-
-        let has_gaps = count > u64::try_from(start.0 - next.0).unwrap_or(0);
-        let is_rewritten = has_gaps && topics.is_rewritten_after(complete_at.unwrap_or(Lsn(0)), topic, &history);
-        if !is_trimmed && !is_rewritten || runner.is_first_build() {
-            return Ok(());
-        }
-
-        // The lost state may have missed nothing, so no other member may publish a build that has missed something.
-        runner.shared.about.lock().report.missed = MissedOffsets::default();
-        Err(RunError::InputLost(format!(
-            "its state has to be built again, but records of topic \"{}\" that it had read are no longer available. \
-             Restore a backup to get the state back. {USE_REMAINING_RECORDS}",
-            topic.name
-        )))
     }
 }

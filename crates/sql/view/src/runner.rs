@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use daybook_query::SqlError;
 use daybook_relation::{Decoder, Relation};
-use daybook_shards::{CLOCK_TOPIC, ShardClient};
+use daybook_shards::ShardClient;
 use daybook_types::{Lsn, NodeId, TimestampMs};
 use futures::FutureExt;
 use futures::future::{select, select_all};
@@ -20,12 +20,13 @@ use thiserror::Error;
 
 use crate::compiled::Compiled;
 use crate::definition::ViewDefinition;
+use crate::live::Live;
 use crate::memory_budget::MemoryShare;
 use crate::options::ViewOptions;
 use crate::removed_input::ViewOrigin;
 use crate::shared::{Shared, Stop};
 use crate::status::ViewState;
-use crate::step::{Live, broken_invariant, relation_failed};
+use crate::step::{broken_invariant, relation_failed};
 use crate::wake_ups::WakeUps;
 
 /// When an allocation fails, Arrow panics with this text. Other code ends the process.
@@ -247,26 +248,12 @@ impl Runner {
             return Err(RunError::Stalled("records of its input were erased; subscribe again".to_owned()));
         }
 
-        live.sync_changelog()?;
-        let has_moved = live.pass()?;
-        live.sync_changelog()?;
-        if self.shared.wants_checkpoint.swap(false, Ordering::AcqRel) || live.is_checkpoint_due() {
-            live.checkpoint()?;
-        }
-
-        // An idle view is woken once in each tick, but not always equally late.
-        if live.ticked.elapsed() >= TICK.mul_f32(0.9) {
-            live.tick();
-            live.checkpoint_if_input_compacted()?;
-            live.fit_memory_share()?;
-            live.prefer_better_state()?;
-        }
-        Ok(has_moved)
+        live.take_turn()
     }
 
     fn watch_inputs(&self, live: &mut Live<'_>, upstreams: &[Arc<Shared>]) {
         let inherited = upstreams.iter().flat_map(|view| view.interest.topics.lock().clone());
-        let topics = live.topics.keys().copied().chain(live.uses_clock().then_some(CLOCK_TOPIC)).chain(inherited);
+        let topics = live.topics().into_iter().chain(inherited);
         self.wake_ups.watch(&self.shared.interest, topics.collect());
 
         if let Some(pause) = live.request_tick().filter(|pause| *pause < TICK) {

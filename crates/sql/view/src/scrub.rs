@@ -1,8 +1,6 @@
 //! Verifies the stored state of running views. A view with damage replaces its state as `rebuild.rs` describes.
 
 use crate::Views;
-use crate::runner::RunError;
-use crate::step::Live;
 
 impl Views {
     /// Reads the files of all views once. Blocks. `worked` receives byte counts, and returns whether to continue.
@@ -13,14 +11,5 @@ impl Views {
                 tables.scrub(worked);
             }
         }
-    }
-}
-
-impl Live<'_> {
-    /// Fails with `Rebuild` if a query or the scrub has found damage.
-    pub fn check_damage(&self) -> Result<(), RunError> {
-        self.tables
-            .damage()
-            .map_or(Ok(()), |cause| Err(RunError::Rebuild(format!("the stored state is damaged: {cause}"))))
     }
 }

@@ -20,22 +20,24 @@ use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::datasource::empty::EmptyTable;
 use datafusion::datasource::source_as_provider;
 use datafusion::logical_expr::{LogicalPlan, TableScan};
-use daybook_dataflow::{Input, Source, SourceId, ZBatch};
+use daybook_dataflow::{Source, SourceId, ZBatch};
 use daybook_kv::{Tables, TablesBatch};
 use daybook_relation::Relation;
 use daybook_types::Lsn;
 
 use self::consumed::ConsumedRows;
+pub(crate) use self::pass::{Span, before};
 use crate::change_history::Piece;
 use crate::difference::{difference, encoded};
 use crate::error::SnapshotError;
+use crate::live::Phase;
 use crate::names::StoredResult;
 use crate::row_codec::RowCodec;
 use crate::runner::{RunError, Runner};
 use crate::shared::{Published, Shared};
 use crate::sink_input::nullable;
 use crate::snapshot::Snapshot;
-use crate::step::{Goal, Live, Step, cannot_encode, state_failed};
+use crate::step::{cannot_encode, state_failed};
 
 /// A view takes a checkpoint after it has consumed this much of a table, so that the table need not hold these changes.
 const HELD_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -54,24 +56,29 @@ pub(crate) struct ViewInput {
     pub relation: Option<Arc<Relation>>,
 }
 
-pub(crate) struct Upstream {
+/// The materialized views and the tables whose stored rows a view reads.
+pub(crate) struct Upstreams {
+    all: Vec<Upstream>,
+    /// The last LSN at which all of them were asked to end a step.
+    awaited: Lsn,
+}
+
+struct Upstream {
     input: ViewInput,
     /// For the columns that the plan reads.
     codec: Arc<RowCodec>,
     /// `None` for a table, if the view can be built again.
-    pub consumed: Option<ConsumedRows>,
+    consumed: Option<ConsumedRows>,
     /// For a table, the history whose changes were consumed.
-    pub history: Option<u64>,
+    history: Option<u64>,
     /// The size of the changes since the last checkpoint.
     held_bytes: usize,
     /// The history whose rows at the dependent's LSN equal `consumed`.
     followed: Option<History>,
-    /// The input of the next step.
-    next: Option<(History, Feed)>,
 }
 
 /// Identifies an uninterrupted sequence of changes.
-struct History {
+pub(crate) struct History {
     view: Arc<Shared>,
     /// A view gets a new codec whenever it opens its state.
     opening: Arc<RowCodec>,
@@ -79,7 +86,21 @@ struct History {
     of_table: Option<u64>,
 }
 
-enum Feed {
+/// The input of one step from one upstream relation.
+pub(crate) struct Feed {
+    history: History,
+    rows: FeedRows,
+}
+
+/// A feed with all that is needed to read it, so that the view can change meanwhile.
+pub(crate) struct Reading {
+    feed: Feed,
+    codec: Arc<RowCodec>,
+    /// The consumed rows, if the feed is compared with them.
+    old: Option<Box<dyn Iterator<Item = Result<(Bytes, i64), RunError>>>>,
+}
+
+enum FeedRows {
     Changes(Vec<Piece>),
     Snapshots(Box<[Snapshot; 2]>),
 }
@@ -140,32 +161,150 @@ impl ViewInput {
     }
 }
 
-impl Upstream {
+impl Upstreams {
     /// `histories` are those of the last checkpoint.
-    pub fn open_all(runner: &Runner, tables: &Tables, histories: Option<Bytes>) -> Result<Vec<Self>, RunError> {
+    pub fn open(runner: &Runner, tables: &Tables, histories: Option<Bytes>) -> Result<Self, RunError> {
         let mut histories = histories.unwrap_or_default();
         let open = |(number, input): (usize, &ViewInput)| {
             let keeps_rows = input.relation.is_none() || !runner.compiled.inputs.is_empty();
             let table = keeps_rows.then(|| tables.table(&format!("consumed {number}"))).transpose();
-            Ok(Self {
+            Ok(Upstream {
                 input: input.clone(),
                 codec: Arc::new(RowCodec::new(Arc::clone(&input.read), None).map_err(cannot_encode)?),
                 consumed: table.map_err(state_failed)?.map(ConsumedRows::new),
                 history: histories.try_get_u64().ok().filter(|history| *history != 0),
                 held_bytes: 0,
                 followed: None,
-                next: None,
             })
         };
-        runner.compiled.views.iter().enumerate().map(open).collect()
+        let all = runner.compiled.views.iter().enumerate().map(open).collect::<Result<_, RunError>>()?;
+        Ok(Self { all, awaited: Lsn(0) })
     }
 
     /// The caller must commit `batch`, or drop this value.
     pub fn commit_into(&mut self, batch: &mut TablesBatch) -> Result<(), RunError> {
-        self.held_bytes = 0;
-        self.consumed.as_mut().map_or(Ok(()), |consumed| consumed.commit_into(batch))
+        for upstream in &mut self.all {
+            upstream.held_bytes = 0;
+            upstream.consumed.iter_mut().try_for_each(|consumed| consumed.commit_into(batch))?;
+        }
+        Ok(())
     }
 
+    /// In the middle of a step, the view has a part of some changes, and so continues no history.
+    pub fn encode_histories(&self, phase: Phase) -> Vec<u8> {
+        let histories = self.all.iter().map(|upstream| upstream.history.filter(|_| phase.is_exact()).unwrap_or(0));
+        histories.flat_map(u64::to_be_bytes).collect()
+    }
+
+    pub fn len(&self) -> usize {
+        self.all.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    /// Whether the view stores the rows that it has consumed from each of them.
+    pub fn keep_all_rows(&self) -> bool {
+        self.all.iter().all(|upstream| upstream.consumed.is_some())
+    }
+
+    /// The size of the consumed rows that are not stored yet.
+    pub fn dirty_bytes(&self) -> usize {
+        self.all.iter().flat_map(|upstream| &upstream.consumed).map(|rows| rows.dirty_bytes).sum()
+    }
+
+    pub fn hold_many_changes(&self) -> bool {
+        self.all.iter().any(|upstream| upstream.held_bytes > HELD_BYTES_MAX)
+    }
+
+    /// The input of each for a step from `from` to `to`. `None` if one cannot be read at `to`.
+    pub fn feeds(&self, spans: &[Span], from: Lsn, to: Lsn) -> Result<Option<Vec<Feed>>, RunError> {
+        self.all.iter().zip(spans).map(|(upstream, span)| upstream.feed(&span.view, from, to)).collect()
+    }
+
+    pub fn begin_reading(&self, number: usize, feed: Feed) -> Reading {
+        let upstream = &self.all[number];
+        let compared = upstream.consumed.as_ref().filter(|_| matches!(feed.rows, FeedRows::Snapshots(_)));
+        let old = compared.map(|rows| Box::new(rows.scan()) as Box<dyn Iterator<Item = _>>);
+        Reading { feed, codec: Arc::clone(&upstream.codec), old }
+    }
+
+    pub fn add_held_bytes(&mut self, number: usize, bytes: usize) {
+        self.all[number].held_bytes += bytes;
+    }
+
+    /// Records a change from [`Reading::run`], and returns it with the columns that the dataflow expects.
+    pub fn consume(&mut self, number: usize, change: ZBatch) -> Result<ZBatch, RunError> {
+        let upstream = &mut self.all[number];
+        if let Some(consumed) = &mut upstream.consumed {
+            let rows = encoded(&upstream.codec, &change.rows)?;
+            rows.into_iter().zip(&change.weights).for_each(|(row, weight)| consumed.add(row, *weight));
+        }
+        Ok(ZBatch { rows: with_columns(&change.rows, &upstream.input.table.schema())?, ..change })
+    }
+
+    /// Returns whether the next checkpoint has to store another history.
+    pub fn end_reading(&mut self, number: usize, history: History) -> bool {
+        let upstream = &mut self.all[number];
+        let has_changed = std::mem::replace(&mut upstream.history, history.of_table) != history.of_table;
+        upstream.followed = Some(history);
+        has_changed
+    }
+}
+
+impl Feed {
+    /// Whether a step from `from` to `to` with this input passes LSNs at which the input has changed.
+    pub fn skips_lsns(&self, from: Lsn, to: Lsn) -> bool {
+        match &self.rows {
+            FeedRows::Changes(changes) => changes.iter().any(|change| change.skips_lsns || change.lsn < to),
+            FeedRows::Snapshots(_) => from < before(to),
+        }
+    }
+
+    /// The number of rows that are compared.
+    pub fn snapshot_rows(&self) -> u64 {
+        match self.rows {
+            FeedRows::Changes(_) => 0,
+            FeedRows::Snapshots(_) => self.history.view.kept.read().as_ref().map_or(0, |kept| kept.result.count()),
+        }
+    }
+}
+
+impl Reading {
+    /// Passes each change to `consume`, with the size that the upstream relation holds for it.
+    pub fn run(
+        self,
+        runner: &Runner,
+        mut consume: impl FnMut(ZBatch, usize) -> Result<(), RunError>,
+    ) -> Result<History, RunError> {
+        let Self { feed: Feed { history, rows }, codec, old } = self;
+        match rows {
+            FeedRows::Changes(changes) => {
+                for piece in changes.iter().filter(|piece| !piece.is_empty) {
+                    let change = history.view.load(piece)?;
+                    let held_bytes = if history.view.is_table { change.batch.rows.get_array_memory_size() } else { 0 };
+
+                    let rows = with_columns(&change.batch.rows, codec.schema())?;
+                    consume(ZBatch { rows, weights: change.batch.weights.clone() }, held_bytes)?;
+                }
+            }
+            FeedRows::Snapshots(snapshots) => {
+                let narrow = |rows: Result<RecordBatch, SnapshotError>| match rows {
+                    _ if runner.is_stopping() => Err(RunError::Stopped),
+                    Ok(rows) => with_columns(&rows, codec.schema()),
+                    Err(error) if history.view.is_table => Err(RunError::Reopen(error.to_string())),
+                    Err(error) => Err(RunError::Blocked(error.to_string())),
+                };
+                let new = (*snapshots).map(|rows| rows.map(narrow));
+                difference(&codec, old.into_iter().flatten(), new, |change| consume(change, 0))?;
+            }
+        }
+        Ok(history)
+    }
+}
+
+impl Upstream {
     /// The changes of `view` after `from` and up to `to`, if they continue the consumed rows.
     fn changes(&self, view: &Shared, kept: &Published, from: Lsn, to: Lsn) -> Option<Vec<Piece>> {
         let continues = match &kept.table {
@@ -184,7 +323,7 @@ impl Upstream {
     }
 
     /// The input for a step from `from` to `to`. `None` if `view` cannot be read at `to`.
-    fn feed(&self, view: &Arc<Shared>, from: Lsn, to: Lsn) -> Result<Option<(History, Feed)>, RunError> {
+    fn feed(&self, view: &Arc<Shared>, from: Lsn, to: Lsn) -> Result<Option<Feed>, RunError> {
         let guard = view.kept.read();
         let is_readable =
             |kept: &&Published| kept.is_readable(&view.shard) && to <= kept.lsn && kept.window.pieces_after(to).is_ok();
@@ -197,7 +336,7 @@ impl Upstream {
         let of_table = kept.table.as_ref().map(|table| table.identity.history);
         let history = History { view: Arc::clone(view), opening: Arc::clone(&kept.codec), copies, of_table };
         if let Some(changes) = self.changes(view, kept, from, to) {
-            return Ok(Some((history, Feed::Changes(changes))));
+            return Ok(Some(Feed { history, rows: FeedRows::Changes(changes) }));
         }
         drop(guard);
 
@@ -211,7 +350,9 @@ impl Upstream {
 
         let (Ok(first), Ok(second)) = (view.snapshot(Some(to)), view.snapshot(Some(to))) else { return Ok(None) };
         // The table can have been written again since the lock was released.
-        Ok(view.is_opened_with(&history.opening).then(|| (history, Feed::Snapshots(Box::new([first, second])))))
+        Ok(view
+            .is_opened_with(&history.opening)
+            .then(|| Feed { history, rows: FeedRows::Snapshots(Box::new([first, second])) }))
     }
 
     /// A materialized view is planned again when its input changes in this way, but a subscription is not.
@@ -227,84 +368,6 @@ impl Upstream {
         }
         let kind = view.kind();
         Err(RunError::Stalled(format!("a {kind} that it reads now has other columns or another key; create it again")))
-    }
-}
-
-impl Live<'_> {
-    /// Passes the prepared input of each upstream view to the dataflow.
-    pub fn read_upstreams(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
-        for number in 0..self.views.len() {
-            let Some((history, feed)) = self.views[number].next.take() else { continue };
-            let (codec, runner) = (Arc::clone(&self.views[number].codec), self.runner);
-
-            match feed {
-                Feed::Changes(changes) => {
-                    for piece in changes.iter().filter(|piece| !piece.is_empty) {
-                        let change = history.view.load(piece)?;
-                        self.views[number].held_bytes +=
-                            if history.view.is_table { change.batch.rows.get_array_memory_size() } else { 0 };
-
-                        let rows = with_columns(&change.batch.rows, codec.schema())?;
-                        self.consume(number, ZBatch { rows, weights: change.batch.weights.clone() }, goal, step)?;
-                    }
-                }
-                Feed::Snapshots(snapshots) => {
-                    let narrow = |rows: Result<RecordBatch, SnapshotError>| match rows {
-                        _ if runner.is_stopping() => Err(RunError::Stopped),
-                        Ok(rows) => with_columns(&rows, codec.schema()),
-                        Err(error) if history.view.is_table => Err(RunError::Reopen(error.to_string())),
-                        Err(error) => Err(RunError::Blocked(error.to_string())),
-                    };
-                    if !self.is_exact {
-                        step.of += history.view.kept.read().as_ref().map_or(0, |kept| kept.result.count());
-                    }
-
-                    let old = self.views[number].consumed.as_ref().map(ConsumedRows::scan).into_iter().flatten();
-                    let new = (*snapshots).map(|rows| rows.map(narrow));
-                    difference(&codec, old, new, |change| self.consume(number, change, goal, step))?;
-                }
-            }
-            self.is_dirty |= self.views[number].history != history.of_table;
-            self.views[number].history = history.of_table;
-            self.views[number].followed = Some(history);
-        }
-        Ok(())
-    }
-
-    fn consume(&mut self, number: usize, change: ZBatch, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
-        // The upstream view was corrected, so the rows that were published for this LSN are wrong too.
-        if self.is_exact && goal.cut.lsn <= self.position.lsn {
-            self.publish_part(goal, step)?;
-            self.runner.shared.copies.fetch_add(1, Ordering::AcqRel);
-        }
-
-        let upstream = &mut self.views[number];
-        step.input_bytes += change.rows.get_array_memory_size();
-        if let Some(consumed) = &mut upstream.consumed {
-            let rows = encoded(&upstream.codec, &change.rows)?;
-            rows.into_iter().zip(&change.weights).for_each(|(row, weight)| consumed.add(row, *weight));
-        }
-
-        self.is_dirty = true;
-        (step.records, step.done) = (step.records + change.len(), step.done + change.len() as u64);
-
-        let change = ZBatch { rows: with_columns(&change.rows, &upstream.input.table.schema())?, ..change };
-        step.inputs.push((SourceId(self.inputs.len() + number), Input::Changes(change)));
-        if self.is_chunk_full(step) {
-            self.step_dataflow(goal, step)?;
-            self.publish_if_large(goal, step)?;
-        }
-        Ok(())
-    }
-
-    /// The size of the consumed rows, or of the records of a table, that are not stored yet.
-    pub fn consumed_bytes(&self) -> usize {
-        let of_table = self.table.as_ref().map_or(0, |table| table.lock().dirty_bytes());
-        of_table + self.views.iter().flat_map(|upstream| &upstream.consumed).map(|rows| rows.dirty_bytes).sum::<usize>()
-    }
-
-    pub fn holds_many_changes(&self) -> bool {
-        self.is_exact && self.views.iter().any(|upstream| upstream.held_bytes > HELD_BYTES_MAX)
     }
 }
 

@@ -9,13 +9,13 @@ use daybook_shards::{PartitionCut, ShardClient, VisibleError};
 use daybook_types::{PartitionIndex, TopicId};
 use futures::executor::block_on;
 
+use super::ChangelogWork;
 use super::rows::ChangelogKey;
 use super::writer::{LSN_HEADER, VIEW_HEADER, Writer, header, not_proposed, unreadable};
 use crate::ViewHandle;
 use crate::runner::RunError;
-use crate::step::Live;
 
-impl Live<'_> {
+impl ChangelogWork<'_> {
     /// Call it before rows are written. It proposes only what the catalog lacks.
     pub(super) fn note_derivation(&self, writer: &mut Writer) -> Result<(), RunError> {
         let from = ViewHandle { shared: Arc::clone(&self.runner.shared) }.derived_from(Derivation::Rows);

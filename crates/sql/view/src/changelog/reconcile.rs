@@ -11,15 +11,16 @@ use daybook_shards::PartitionCut;
 use daybook_types::{PartitionIndex, TopicId};
 use xxhash_rust::xxh3::{xxh3_128, xxh3_128_with_seed};
 
+use super::ChangelogWork;
 use super::rows::{ChangelogKey, LastRow};
 use super::writer::{COUNT_HEADER, LSN_HEADER, VIEW_HEADER, Writer, header, unreadable};
 use crate::runner::RunError;
-use crate::step::{Live, cannot_encode};
+use crate::step::cannot_encode;
 
 /// The keys that have a value in the topic, each with the hash of its value and count.
 type Keys = BTreeMap<(PartitionIndex, Bytes), u128>;
 
-impl Live<'_> {
+impl ChangelogWork<'_> {
     /// With `writes_all`, also writes the rows that the topic already has.
     pub(super) fn reconcile(&self, writer: &mut Writer, key: &ChangelogKey, writes_all: bool) -> Result<(), RunError> {
         let blocked = |cause| RunError::Blocked(format!("it can't be compared with its changelog topic: {cause}"));

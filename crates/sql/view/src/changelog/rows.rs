@@ -10,10 +10,11 @@ use daybook_query::SqlError;
 use daybook_text::sqlstate;
 use daybook_value::{JsonRows, JsonStyle, Zone};
 
+use super::ChangelogWork;
 use super::writer::Writer;
 use crate::row_codec::{EncodedChanges, RowCodec};
 use crate::runner::RunError;
-use crate::step::{Live, cannot_encode, state_failed};
+use crate::step::{cannot_encode, state_failed};
 
 /// The columns of the records' keys.
 #[derive(Clone, Debug)]
@@ -64,7 +65,7 @@ impl LastRow {
     }
 }
 
-impl Live<'_> {
+impl ChangelogWork<'_> {
     /// The current record of each key that occurs in `changes`.
     pub(super) fn last_rows(
         &self,

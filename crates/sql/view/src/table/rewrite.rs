@@ -100,7 +100,8 @@ impl Runner {
         };
         *self.shared.rejected.lock() = RejectedRecords::new(self.options.rejected_max);
 
-        let earlier = TableDefinition::parse(&identity.statement).ok().filter(|_| progress.is_exact && !is_erased);
+        let earlier =
+            TableDefinition::parse(&identity.statement).ok().filter(|_| progress.phase.is_exact() && !is_erased);
         let mut common = earlier.map(|earlier| CommonColumns::new(&earlier, &self.shared.schema)).transpose()?;
 
         let old_records = LastRecords::open(table, identity.topic, &self.shard, Some(&old)).map_err(relation_failed)?;
@@ -131,7 +132,8 @@ impl Runner {
         }
 
         // The rows are now those of no LSN before the erasure, so the table is readable only after its next step.
-        new.finish(&old, &new_identity, Progress { is_exact: progress.is_exact && !is_erased, ..progress })
+        let phase = if is_erased { progress.phase.within_step() } else { progress.phase };
+        new.finish(&old, &new_identity, Progress { phase, ..progress })
     }
 
     /// A crash leaves the old or the new state: see [`finish_interrupted_rewrites`].

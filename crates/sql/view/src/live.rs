@@ -1,0 +1,122 @@
+//! A stored relation while it is open. It has three parts, and only this module and its steps connect them.
+//!
+//! - [`LiveInput`] knows what it reads, and how far it has read.
+//! - [`LiveState`] has the operators and the store.
+//! - [`LiveOutput`] publishes the rows, their indexes and their changes.
+//!
+//! `pass.rs` chooses the steps, `advance.rs` takes one, and `store.rs` writes all three parts in one batch.
+
+mod advance;
+mod input;
+mod output;
+mod pass;
+mod state;
+mod store;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use daybook_shards::CLOCK_TOPIC;
+use daybook_types::TopicId;
+
+use self::input::LiveInput;
+use self::output::LiveOutput;
+use self::state::LiveState;
+use crate::changelog::{Changelog, ChangelogWork};
+use crate::runner::{RunError, Runner, TICK};
+use crate::shared::Shared;
+
+pub(crate) struct Live<'a> {
+    runner: &'a Runner,
+    phase: Phase,
+    input: LiveInput<'a>,
+    state: LiveState<'a>,
+    output: LiveOutput<'a>,
+    changelog: Option<Changelog>,
+    ticked: Instant,
+}
+
+/// How the position of a relation relates to the log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Phase {
+    /// It has never reached a cut of the log, so no client has read it.
+    #[default]
+    Building,
+    /// Its position is exactly the log's cut at one LSN, and clients can read it.
+    Exact,
+    /// It was exact, and is now in the middle of a large step.
+    Between,
+}
+
+impl Phase {
+    pub fn is_exact(self) -> bool {
+        self == Self::Exact
+    }
+
+    /// Whether clients may have read the relation.
+    pub fn was_exact(self) -> bool {
+        self != Self::Building
+    }
+
+    /// The phase after a part of a step was applied.
+    pub fn within_step(self) -> Self {
+        if self.was_exact() { Self::Between } else { Self::Building }
+    }
+}
+
+impl Live<'_> {
+    /// Does the work that is due. Returns whether there may be more to do.
+    pub fn take_turn(&mut self) -> Result<bool, RunError> {
+        self.changelog().sync_changelog()?;
+        let has_moved = self.pass()?;
+        self.changelog().sync_changelog()?;
+        if self.runner.shared.wants_checkpoint.swap(false, Ordering::AcqRel) || self.is_checkpoint_due() {
+            self.checkpoint()?;
+        }
+
+        // An idle view is woken once in each tick, but not always equally late.
+        if self.ticked.elapsed() >= TICK.mul_f32(0.9) {
+            self.tick();
+            self.checkpoint_if_input_compacted()?;
+            self.fit_memory_share()?;
+            self.input.prefer_better_state()?;
+        }
+        Ok(has_moved)
+    }
+
+    /// The relations that this one waits for.
+    pub fn upstreams(&self) -> Vec<Arc<Shared>> {
+        self.input.upstream_relations()
+    }
+
+    /// The topics that this one waits for.
+    pub fn topics(&self) -> BTreeSet<TopicId> {
+        self.input.topics().chain(self.state.uses_clock().then_some(CLOCK_TOPIC)).collect()
+    }
+
+    /// Proposes a tick of the log's clock if a row is due. Returns the time until the next call is needed.
+    pub fn request_tick(&mut self) -> Option<Duration> {
+        Some(self.input.request_tick(self.state.due()?))
+    }
+
+    /// Periodic maintenance.
+    fn tick(&mut self) {
+        self.ticked = Instant::now();
+        self.output.trim_changes();
+        self.state.report();
+    }
+
+    fn changelog(&mut self) -> ChangelogWork<'_> {
+        ChangelogWork {
+            runner: self.runner,
+            changelog: &mut self.changelog,
+            codec: self.output.codec(),
+            dataflow: self.state.dataflow(),
+            position: self.input.position(),
+            missed: self.input.missed(),
+            is_exact: self.phase.is_exact(),
+        }
+    }
+}

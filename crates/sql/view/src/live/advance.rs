@@ -1,0 +1,288 @@
+//! Takes one step: reads the input up to a cut, runs the operators and publishes the changes.
+
+use std::sync::atomic::Ordering;
+
+use daybook_dataflow::{Input, SourceId, ZBatch};
+use daybook_record::DecodedRecords;
+use daybook_relation::LastRecords;
+use daybook_shards::VisibleError;
+use daybook_types::{Lsn, PartitionId};
+use parking_lot::Mutex;
+
+use super::input::NewRecords;
+use super::state::Unstored;
+use super::{Live, Phase};
+use crate::changelog::Changelog;
+use crate::runner::{RunError, TICK};
+use crate::shared::Stop;
+use crate::status::ViewState;
+use crate::step::{Goal, Step, reject, relation_failed};
+use crate::unavailable_input::next_available;
+use crate::upstream::Feed;
+
+/// Maximum changes buffered per step. A larger step is applied in parts, and the view is unreadable between them.
+const CHANGES_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// The dataflow runs when its buffered input has this size after expansion, however few records that is.
+const INPUT_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+impl Live<'_> {
+    /// Processes all records that are newly visible at the goal. `feeds` is empty, or has the input of each upstream.
+    pub(super) fn advance(&mut self, goal: Goal<'_>, feeds: Vec<Feed>) -> Result<(), RunError> {
+        let mut step = Step::default();
+        let changed = self.input.new_records(goal.cut)?;
+        if !self.phase.is_exact() || goal.skips_lsns {
+            self.input.measure(goal.cut, self.phase, &mut step);
+        }
+
+        self.set_clock(goal, &mut step)?;
+        for (number, feed) in feeds.into_iter().enumerate() {
+            self.read_upstream(goal, number, feed, &mut step)?;
+        }
+        for new in &changed {
+            self.read_partition(goal, new, &mut step)?;
+            self.input.read_all(new);
+            self.state.note(Unstored::Changes);
+        }
+
+        let has_new_times = self.state.set_watermarks(goal.cut.time, self.input.watermarks_at(goal.cut.lsn));
+        if has_new_times || !step.inputs.is_empty() || !self.state.has_stepped() {
+            self.step_dataflow(goal, &mut step)?;
+        }
+        self.input.note_ends(changed.iter().map(|new| (new.partition, new.to.end)));
+
+        // Each scan copies the rows that are not stored yet.
+        if self.runner.shared.is_table
+            && !self.phase.is_exact()
+            && self.state.dirty_bytes() > self.runner.options.live_dirty_bytes_max
+        {
+            self.publish_part(goal, &mut step)?;
+            self.checkpoint()?;
+        }
+        if goal.is_exact { self.publish_step(goal, step) } else { self.publish_part(goal, &mut step) }
+    }
+
+    /// Publishes `lsn` when the inputs have no new records up to it.
+    pub(super) fn publish_progress(&mut self, lsn: Lsn) {
+        if !self.phase.is_exact() {
+            return;
+        }
+
+        let (from, time) = (self.input.position().lsn, self.input.position().time);
+        self.runner.shared.inherit_failures(&self.upstreams(), from, lsn.max(from));
+        if lsn > from {
+            self.input.reach(lsn, time);
+            self.output.publish_progress(lsn);
+        }
+    }
+
+    /// Call it before the records of a step are read, so that those that have already expired are not stored.
+    ///
+    /// After a long stop, the whole state can be due. The clock then moves in parts, which limits the memory.
+    fn set_clock(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
+        while !self.state.move_clock(goal.cut.time)? {
+            self.state.note(Unstored::Changes);
+            self.step_dataflow(goal, step)?;
+            self.publish_if_large(goal, step)?;
+        }
+        Ok(())
+    }
+
+    /// Passes the input of one upstream relation to the dataflow.
+    fn read_upstream(&mut self, goal: Goal<'_>, number: usize, feed: Feed, step: &mut Step) -> Result<(), RunError> {
+        if !self.phase.is_exact() {
+            step.of += feed.snapshot_rows();
+        }
+
+        let runner = self.runner;
+        let reading = self.input.upstreams().begin_reading(number, feed);
+        let history = reading.run(runner, |change, held_bytes| {
+            self.input.upstreams_mut().add_held_bytes(number, held_bytes);
+            self.consume(goal, number, change, step)
+        })?;
+
+        if self.input.upstreams_mut().end_reading(number, history) {
+            self.state.note(Unstored::Changes);
+        }
+        Ok(())
+    }
+
+    fn consume(&mut self, goal: Goal<'_>, number: usize, change: ZBatch, step: &mut Step) -> Result<(), RunError> {
+        // The upstream view was corrected, so the rows that were published for this LSN are wrong too.
+        if self.phase.is_exact() && goal.cut.lsn <= self.input.position().lsn {
+            self.publish_part(goal, step)?;
+            self.runner.shared.copies.fetch_add(1, Ordering::AcqRel);
+        }
+
+        step.input_bytes += change.rows.get_array_memory_size();
+        step.records += change.len();
+        step.done += change.len() as u64;
+        self.state.note(Unstored::Changes);
+
+        let change = self.input.upstreams_mut().consume(number, change)?;
+        step.inputs.push((self.input.source_of_upstream(number), Input::Changes(change)));
+        if self.is_chunk_full(step) {
+            self.step_dataflow(goal, step)?;
+            self.publish_if_large(goal, step)?;
+        }
+        Ok(())
+    }
+
+    fn read_partition(&mut self, goal: Goal<'_>, new: &NewRecords, step: &mut Step) -> Result<(), RunError> {
+        let runner = self.runner;
+        let mut read_to = new.from.end;
+        let mut visible = runner.shard.visible(new.partition, &new.from, &new.to);
+        while let Some(records) = next_available(&mut visible, &|| runner.is_stopping())? {
+            let records = match records {
+                Err(VisibleError::Trimmed { wanted, start, .. })
+                    if runner.shared.is_table && self.phase.was_exact() =>
+                {
+                    let from = self.input.pass_removed(new, [wanted, start])?;
+                    visible = runner.shard.visible(new.partition, &from, &new.to);
+                    read_to = read_to.max(start);
+                    continue;
+                }
+                records => records.map_err(|error| self.input.unreadable(error, self.phase))?,
+            };
+            self.input.handle_missed(visible.take_missed(), new, read_to, self.phase)?;
+            let Some(next) = records.next_offset() else { continue };
+            read_to = read_to.max(next);
+
+            step.done += records.count();
+            match self.state.records().cloned() {
+                Some(table) => self.apply_records(&table, goal, new.partition, records, step)?,
+                None => self.input.decode(new.partition, &records, step)?,
+            }
+            if !self.is_chunk_full(step) {
+                continue;
+            }
+
+            self.step_dataflow(goal, step)?;
+            // Below that offset, read and unread records are interleaved, which a position cannot represent.
+            if next >= new.from.end {
+                self.input.read_up_to(new, next);
+                self.publish_if_large(goal, step)?;
+            }
+            if runner.is_stopping() {
+                return Err(self.stop_in_between());
+            }
+        }
+        self.input.handle_missed(visible.take_missed(), new, read_to, self.phase)
+    }
+
+    /// Passes the changes of the rows of a table to the dataflow, which only combines them.
+    fn apply_records(
+        &mut self,
+        table: &Mutex<LastRecords>,
+        goal: Goal<'_>,
+        partition: PartitionId,
+        records: DecodedRecords,
+        step: &mut Step,
+    ) -> Result<(), RunError> {
+        step.records += records.count() as usize;
+        step.input_bytes += records.expanded_bytes;
+        let mut batch = table.lock().decode(records, partition.index).map_err(relation_failed)?;
+        reject(self.runner, || self.runner.shared.name(), batch.rejected());
+
+        loop {
+            let change = table.lock().apply_part(&mut batch).map_err(relation_failed)?;
+            let Some(change) = change else { return Ok(()) };
+            step.inputs.push((SourceId(0), Input::Changes(change)));
+
+            if batch.is_in_truncation() {
+                self.step_dataflow(goal, step)?;
+                self.publish_if_large(goal, step)?;
+            }
+        }
+    }
+
+    fn is_chunk_full(&self, step: &Step) -> bool {
+        step.records >= self.runner.options.chunk_records || step.input_bytes >= INPUT_BYTES_MAX
+    }
+
+    fn step_dataflow(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
+        (step.records, step.input_bytes) = (0, 0);
+        let changes = self.state.step(std::mem::take(&mut step.inputs))?;
+
+        let offsets = std::mem::take(&mut step.offsets);
+        for failure in self.state.take_failures() {
+            let record = failure.origin.and_then(|(source, origin)| self.input.record_of(source, origin, &offsets));
+            self.output.add_failure(failure, record)?;
+        }
+
+        let outranked = self.state.take_outranked()?;
+        // Otherwise the partitions are read one after another, and not in the order of the writes.
+        if !goal.skips_lsns {
+            self.input.reject_outranked(outranked);
+        }
+        self.output.buffer(changes, step)
+    }
+
+    /// Limits the memory of a step. The dataflow must have processed exactly the input up to the position.
+    fn publish_if_large(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
+        let dirty_bytes = self.input.upstreams().dirty_bytes() + self.state.dirty_bytes();
+        if self.phase.is_exact()
+            && step.changes_bytes <= CHANGES_BYTES_MAX
+            && dirty_bytes <= self.runner.options.dirty_bytes_max
+        {
+            return Ok(());
+        }
+
+        self.publish_part(goal, step)?;
+        self.checkpoint_if_due()
+    }
+
+    /// Applies part of a step. The view is unreadable until the step completes.
+    fn publish_part(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
+        self.output.publish_part(goal, step, self.input.position().lsn, self.phase)?;
+        self.phase = self.phase.within_step();
+
+        let (done, of) = (step.done.min(step.of), step.of);
+        self.runner.shared.set_state(match self.phase {
+            Phase::Building => ViewState::Backfilling { done, of },
+            Phase::Exact | Phase::Between => ViewState::CatchingUp { done, of },
+        });
+        if self.ticked.elapsed() >= TICK {
+            self.tick();
+        }
+        self.changelog.iter_mut().for_each(Changelog::require_comparison);
+        Ok(())
+    }
+
+    /// Completes the step and makes the view readable at its goal.
+    fn publish_step(&mut self, goal: Goal<'_>, step: Step) -> Result<(), RunError> {
+        let shared = &self.runner.shared;
+        self.input.compare_with_others(self.phase)?;
+        if self.phase == Phase::Building {
+            self.runner.end_first_build()?;
+            // Without a checkpoint, a restart would have to build the view again from input that can be gone by then.
+            self.state.note(Unstored::OnlyCopy);
+        }
+
+        let (after, lsn) = (self.input.position().lsn, goal.cut.lsn);
+        self.output.note_failures(lsn)?;
+        shared.inherit_failures(&self.upstreams(), after, lsn);
+        self.input.reach(lsn, goal.cut.time);
+        let phase = std::mem::replace(&mut self.phase, Phase::Exact);
+        let changes = self.output.publish_step(goal, step, (after, self.input.position()), phase)?;
+
+        // Set the state before publishing the position, so that waiters see a live view.
+        if *shared.state.lock() != ViewState::Live {
+            *shared.state.lock() = ViewState::Live;
+            self.tick();
+        }
+        shared.lsn.send_replace(lsn);
+        self.changelog().write_changelog(phase.is_exact().then_some((after, &changes)))
+    }
+
+    /// Stores the progress since the last checkpoint, if possible.
+    fn stop_in_between(&mut self) -> RunError {
+        let is_closing = *self.runner.shared.stop.borrow() == Stop::Close;
+        if is_closing
+            && !self.phase.is_exact()
+            && let Err(error) = self.checkpoint()
+        {
+            return error;
+        }
+        RunError::Stopped
+    }
+}

@@ -1,0 +1,457 @@
+//! What an open relation reads, and how far it has read.
+//!
+//! Invariant: the LSN and the offsets of the position only advance.
+
+mod clock;
+mod missed;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use daybook_catalog::Catalog;
+use daybook_dataflow::{Input, KeyedChange, Origin, SourceId, ZBatch};
+use daybook_kv::{Table, Tables, TablesBatch};
+use daybook_record::DecodedRecords;
+use daybook_relation::{Decoder, Relation};
+use daybook_shards::{Cut, MissedOffsets, PartitionCut};
+use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
+
+use self::clock::RequestedTick;
+use super::Phase;
+use crate::checkpoint::{DECODER, HISTORIES, MISSED, POSITION, lost, read_missed};
+use crate::failing_rows::{FailingRecord, InputOffsets};
+use crate::position::Position;
+use crate::rebuild::USE_REMAINING_RECORDS;
+use crate::rejected::RejectedRecord;
+use crate::runner::{RunError, Runner};
+use crate::shared::Shared;
+use crate::step::{Step, reject, relation_failed, state_failed, table_name};
+use crate::upstream::Upstreams;
+
+pub(super) struct LiveInput<'a> {
+    runner: &'a Runner,
+    /// The inputs that are read from topics.
+    inputs: Vec<InputRelation>,
+    /// The input topics in ascending order, each with the inputs that read it.
+    topics: BTreeMap<TopicId, Vec<usize>>,
+    /// The catalog in which `topics` were found.
+    catalog: Arc<Catalog>,
+    has_found_topics: bool,
+    upstreams: Upstreams,
+    /// The position that the dataflow and the result have processed.
+    position: Position,
+    /// The position of the last checkpoint.
+    stored_position: Position,
+    /// No stored position is later than this.
+    opened_at: Lsn,
+    /// The shard's count of trims when `stored_position` was last compared with the starts of the partitions.
+    trim_count: u64,
+    missed: MissedOffsets,
+    /// Whether `missed` was compared with the other members since it last grew.
+    is_compared: bool,
+    requested_tick: Option<RequestedTick>,
+}
+
+struct InputRelation {
+    relation: Arc<Relation>,
+    decoder: Decoder,
+    /// What `decoder` decodes, if that is not `relation`: see `Links::reduced_inputs`.
+    reduced: Option<Arc<Relation>>,
+}
+
+/// A partition of an input, and what is newly visible in it.
+pub(super) struct NewRecords {
+    pub partition: PartitionId,
+    pub from: PartitionCut,
+    pub to: PartitionCut,
+}
+
+/// A partition of an input with keys, whose deleted keys the state remembers.
+pub(super) struct KeyedPartition {
+    pub source: SourceId,
+    pub index: PartitionIndex,
+    pub start: Offset,
+    first_unread: Offset,
+    is_only_partition: bool,
+    /// The topic has forgotten the deletions before this time.
+    expired_ms: Option<i64>,
+}
+
+impl<'a> LiveInput<'a> {
+    pub fn open(
+        runner: &'a Runner,
+        (tables, meta): (&Tables, &Table),
+        position: Position,
+        phase: Phase,
+    ) -> Result<Self, RunError> {
+        let missed = read_missed(meta)?;
+        let open = |relation| InputRelation::open(runner, relation, meta);
+        Ok(Self {
+            runner,
+            upstreams: Upstreams::open(runner, tables, meta.get(HISTORIES).map_err(lost)?)?,
+            inputs: runner.compiled.inputs.iter().map(open).collect::<Result<_, _>>()?,
+            topics: BTreeMap::new(),
+            catalog: runner.shard.catalog(),
+            has_found_topics: false,
+            opened_at: runner.shard.applied().max(position.lsn),
+            stored_position: position.clone(),
+            position,
+            trim_count: runner.shard.trim_count(),
+            missed,
+            is_compared: phase.is_exact() || missed.count == 0,
+            requested_tick: None,
+        })
+    }
+
+    pub fn position(&self) -> &Position {
+        &self.position
+    }
+
+    pub fn opened_at(&self) -> Lsn {
+        self.opened_at
+    }
+
+    pub fn missed(&self) -> MissedOffsets {
+        self.missed
+    }
+
+    pub fn topics(&self) -> impl Iterator<Item = TopicId> {
+        self.topics.keys().copied()
+    }
+
+    pub fn upstreams(&self) -> &Upstreams {
+        &self.upstreams
+    }
+
+    pub fn upstreams_mut(&mut self) -> &mut Upstreams {
+        &mut self.upstreams
+    }
+
+    /// The views and tables whose rows are the input at the position.
+    pub fn upstream_relations(&self) -> Vec<Arc<Shared>> {
+        let spans = self.upstreams.spans(&self.runner.shared.links(), self.position.lsn);
+        spans.into_iter().map(|span| span.view).collect()
+    }
+
+    /// The source of the dataflow that gets the rows of an upstream relation.
+    pub fn source_of_upstream(&self, number: usize) -> SourceId {
+        SourceId(self.inputs.len() + number)
+    }
+
+    /// Resolves the input topics. Topics that were already read must still exist, and a table must still have `table_topic`.
+    pub fn find_topics(&mut self, table_topic: impl FnOnce() -> Option<TopicId>) -> Result<(), RunError> {
+        let catalog = self.runner.shard.catalog();
+        if Arc::ptr_eq(&catalog, &self.catalog) && self.has_found_topics {
+            return Ok(());
+        }
+        if let Some(table) = self.runner.compiled.table()
+            && catalog.topic(&table.topic).map(|topic| topic.id) != table_topic()
+        {
+            return Err(RunError::Rewrite);
+        }
+
+        let mut topics: BTreeMap<TopicId, Vec<usize>> = BTreeMap::new();
+        for (index, input) in self.inputs.iter().enumerate() {
+            for topic in input.relation.topics(&catalog).map_err(relation_failed)? {
+                topics.entry(topic).or_default().push(index);
+            }
+        }
+        if let Some(gone) = self.position.topics().find(|topic| !topics.contains_key(topic)) {
+            let known = self.runner.shared.about.lock().names.get(&gone).cloned();
+            let name = known.unwrap_or_else(|| gone.to_string());
+            return Err(RunError::Stalled(format!(
+                "topic \"{name}\", whose records are in the view, was deleted. {USE_REMAINING_RECORDS}"
+            )));
+        }
+        // A state that has not read the deleted topic, as on a new member, must not answer from its successor.
+        if let Some(gone) = self.runner.origin.deleted_topic(&self.runner.shard, &catalog) {
+            return Err(RunError::Stalled(format!(
+                "{gone} was deleted after the view was created. {USE_REMAINING_RECORDS}"
+            )));
+        }
+        (self.topics, self.has_found_topics) = (topics, true);
+        let mut about = self.runner.shared.about.lock();
+        about.topics = self.topics.keys().copied().collect();
+        for topic in self.topics.keys().filter_map(|id| catalog.topic_by_id(*id)) {
+            about.names.insert(topic.id, topic.name.to_string());
+        }
+        for topic in self.runner.origin.topics.of_tables.iter().filter_map(|name| catalog.topic(name)) {
+            about.names.insert(topic.id, topic.name.to_string());
+        }
+        drop(about);
+        self.catalog = catalog;
+        Ok(())
+    }
+
+    /// The cut of the input topics at `lsn`, if the log still knows it.
+    pub fn cut_at(&self, lsn: Lsn) -> Option<Cut> {
+        let cut = self.runner.shard.cut_at(lsn)?;
+        Some(cut.of(cut.partitions().map(|(id, _)| id).filter(|id| self.topics.contains_key(&id.topic))))
+    }
+
+    /// The partitions that have to be read to reach `cut`.
+    pub fn new_records(&self, cut: &Cut) -> Result<Vec<NewRecords>, RunError> {
+        let changed: Vec<_> = cut
+            .partitions()
+            .filter(|(id, _)| self.topics.contains_key(&id.topic))
+            .map(|(partition, to)| NewRecords { partition, from: self.position.partition(partition), to: to.clone() })
+            .filter(|new| new.from != new.to)
+            .collect();
+
+        // Stored state can be ahead of a log that is still being applied. Going back would read records twice.
+        if cut.lsn < self.position.lsn || changed.iter().any(|new| new.to.end < new.from.end) {
+            return Err(RunError::Blocked(format!(
+                "its state contains records that the log does not have at LSN {}",
+                cut.lsn
+            )));
+        }
+        Ok(changed)
+    }
+
+    /// Estimates the total number of records and the number already read.
+    pub fn measure(&self, to: &Cut, phase: Phase, step: &mut Step) {
+        for (partition, cut) in to.partitions() {
+            let read = self.position.partition(partition).end;
+            // The backlog of an existing view, or all input of a new one.
+            let start = if phase.is_exact() {
+                read
+            } else {
+                self.runner.shard.partition(partition).map_or(Offset(0), |ends| ends.start_offset)
+            };
+            let read = read.max(start);
+            step.of += u64::try_from(cut.end.0 - start.0).unwrap_or(0);
+            step.done += u64::try_from(read.0 - start.0).unwrap_or(0);
+        }
+    }
+
+    pub fn decode(
+        &mut self,
+        partition: PartitionId,
+        records: &DecodedRecords,
+        step: &mut Step,
+    ) -> Result<(), RunError> {
+        let Some(inputs) = self.topics.get(&partition.topic) else { return Ok(()) };
+        let links = self.runner.shared.links();
+        for index in inputs {
+            let input = &mut self.inputs[*index];
+            if let Some(reduced) = links.reduced_inputs.get(index).filter(|new| input.reduced.as_ref() != Some(*new)) {
+                input.decoder = self.runner.decoder(reduced)?;
+                input.reduced = Some(Arc::clone(reduced));
+            }
+
+            let decoded = input.decoder.decode_chunk(records, partition).map_err(relation_failed)?;
+            step.records += records.count() as usize;
+            step.input_bytes += records.expanded_bytes;
+            reject(self.runner, || table_name(&input.relation), &decoded.rejected);
+            let changed = match decoded.changes {
+                Some(changes) => {
+                    let keyed = |change: daybook_relation::Change| KeyedChange {
+                        key: change.key,
+                        row: change.row,
+                        partition: partition.index.0,
+                        offset: change.offset.0,
+                        time_ms: change.time.0,
+                        kept: change.kept,
+                        clears: change.clears,
+                        is_copy: change.is_copy,
+                    };
+                    let keys = changes.into_iter().map(keyed).collect();
+                    Input::Keyed { rows: decoded.rows, keys }
+                }
+                None => {
+                    step.offsets.push((SourceId(*index), partition, decoded.offsets));
+                    Input::Changes(ZBatch::inserts(decoded.rows))
+                }
+            };
+            step.inputs.push((SourceId(*index), changed));
+        }
+        Ok(())
+    }
+
+    /// Records that the records of `new` before `next` are processed.
+    pub fn read_up_to(&mut self, new: &NewRecords, next: Offset) {
+        self.position.read_up_to(new.partition, next, &new.to);
+        self.note_ends(std::iter::once((new.partition, next)));
+    }
+
+    /// Records that all records of `new` are read.
+    pub fn read_all(&mut self, new: &NewRecords) {
+        self.position.partitions.insert(new.partition, new.to.clone());
+    }
+
+    /// Records that the position is the log's cut at `lsn`.
+    pub fn reach(&mut self, lsn: Lsn, time: TimestampMs) {
+        assert!(lsn >= self.position.lsn, "the position of a view only advances");
+        self.position.lsn = lsn;
+        self.position.time = time;
+    }
+
+    pub fn note_ends(&self, ends: impl Iterator<Item = (PartitionId, Offset)>) {
+        let mut about = self.runner.shared.about.lock();
+        about.ends.extend(ends.map(|(partition, end)| (partition, end.0)));
+    }
+
+    /// Reports the records that were written after the row of their key, but did not replace it.
+    pub fn reject_outranked(&self, changes: Vec<(SourceId, KeyedChange)>) {
+        for (SourceId(input), change) in changes {
+            let Some((topic, _)) = self.topics.iter().find(|(_, inputs)| inputs.contains(&input)) else { continue };
+            self.runner.shared.rejected.lock().push(RejectedRecord {
+                table: table_name(&self.inputs[input].relation),
+                partition: PartitionId { topic: *topic, index: PartitionIndex(change.partition) },
+                offset: Offset(change.offset),
+                time: TimestampMs(change.time_ms),
+                reason: "its key has the same or a later timestamp in another partition; write it again with a later \
+                         timestamp, or set the topic config message.timestamp.type=LogAppendTime"
+                    .to_owned(),
+                value: None,
+            });
+        }
+    }
+
+    /// The record from which a failing row comes. `None` for a row of another view.
+    pub fn record_of(&self, source: SourceId, origin: Origin, offsets: &InputOffsets) -> Option<FailingRecord> {
+        let table = table_name(&self.inputs.get(source.0)?.relation);
+        match origin {
+            Origin::Key { partition, offset, time_ms, .. } => {
+                let (topic, _) = self.topics.iter().find(|(_, inputs)| inputs.contains(&source.0))?;
+                let partition = PartitionId { topic: *topic, index: PartitionIndex(partition) };
+                Some(FailingRecord { table, partition, offset: Offset(offset), time: TimestampMs(time_ms) })
+            }
+            Origin::Row(mut index) => {
+                for (_, partition, offsets) in offsets.iter().filter(|(id, ..)| *id == source) {
+                    if let Some(&offset) = offsets.get(index) {
+                        return Some(FailingRecord { table, partition: *partition, offset, time: TimestampMs::NONE });
+                    }
+                    index -= offsets.len();
+                }
+                None
+            }
+        }
+    }
+
+    /// The partitions whose deleted keys can be forgotten at the next checkpoint (decision 81).
+    pub fn keyed_partitions(&self, phase: Phase) -> Vec<KeyedPartition> {
+        // A write can read a table's store before this checkpoint is in it, so the store must have the deletion already.
+        let position = if self.runner.shared.is_table { &self.stored_position } else { &self.position };
+        let mut partitions = Vec::new();
+        for (id, first_unread) in position.first_unread() {
+            let Some(topic) = self.catalog.topic_by_id(id.topic) else { continue };
+            // Between two cuts, the other partitions can have unread records of any age.
+            if topic.partitions > 1 && !phase.is_exact() {
+                continue;
+            }
+
+            let expired_ms = self.position.time.0.saturating_sub(topic.settings.delete_retention_ms);
+            let inputs = self.topics.get(&id.topic).into_iter().flatten();
+            let keyed = inputs.filter(|input| self.inputs[**input].relation.is_keyed());
+            partitions.extend(keyed.map(|input| KeyedPartition {
+                source: SourceId(*input),
+                index: id.index,
+                start: self.runner.shard.partition(id).map_or(Offset(0), |ends| ends.start_offset),
+                first_unread,
+                is_only_partition: topic.partitions == 1,
+                expired_ms: topic.settings.is_compacted().then_some(expired_ms),
+            }));
+        }
+        partitions
+    }
+
+    /// Whether records that were read since the last checkpoint have been removed from the log since the last call.
+    pub fn has_lost_unstored_records(&mut self) -> bool {
+        let shard = &self.runner.shard;
+        let count = shard.trim_count();
+        if std::mem::replace(&mut self.trim_count, count) == count {
+            return false;
+        }
+
+        self.position.partitions.iter().any(|(id, current)| {
+            let stored = self.stored_position.partition(*id);
+            let first_needed = stored.open.iter().map(|(_, first)| *first).fold(stored.end, Ord::min);
+            stored != *current && shard.partition(*id).is_some_and(|ends| ends.start_offset > first_needed)
+        })
+    }
+
+    /// Whether a compaction can have let the tombstones after the last checkpoint expire (decision 132).
+    pub fn is_compacted_since_checkpoint(&self) -> bool {
+        let stored = &self.stored_position;
+        let advanced = self.position.partitions.iter().filter(|(id, current)| stored.partition(**id) != **current);
+        let topics: BTreeSet<_> = advanced.map(|(id, _)| id.topic).collect();
+
+        topics.into_iter().any(|id| {
+            self.catalog.topic_by_id(id).is_some_and(|topic| topic.settings.is_compacted())
+                && self.runner.shard.last_removal(id, true) > stored.lsn
+        })
+    }
+
+    /// The caller must commit `batch` and call [`Self::committed`], or drop this value.
+    pub fn commit_into(&mut self, meta: &Table, phase: Phase, batch: &mut TablesBatch) -> Result<(), RunError> {
+        self.upstreams.commit_into(batch)?;
+        batch.put(meta, HISTORIES, self.upstreams.encode_histories(phase)).map_err(state_failed)?;
+        batch.put(meta, POSITION, self.position.encode()).map_err(state_failed)?;
+
+        let missed = [self.missed.count, self.missed.checksum].map(u64::to_be_bytes).concat();
+        batch.put(meta, MISSED, missed).map_err(state_failed)?;
+        for input in &self.inputs {
+            batch.put(meta, input.decoder_key().as_bytes(), input.decoder.encode()).map_err(state_failed)?;
+        }
+        Ok(())
+    }
+
+    pub fn committed(&mut self) {
+        self.stored_position = self.position.clone();
+    }
+
+    /// Whether the view must take one step for each LSN, however far it is behind. A reader can have stored the result of
+    /// any LSN that was published before the view was opened.
+    pub fn repeats_steps(&self) -> bool {
+        self.position.lsn < self.opened_at && self.runner.shared.held_after().is_some()
+    }
+
+    /// After a restart, the log knows its steps only from its own checkpoint on. If the view is before that LSN and must
+    /// repeat its steps, it skips only up to there.
+    pub fn first_repeatable_lsn(&self, phase: Phase) -> Option<Lsn> {
+        let is_known = |lsn| self.runner.shard.cuts_after(Lsn(lsn), Vec::new(), 0).is_some();
+        let (mut unknown, mut known) = (self.position.lsn.0, self.opened_at.0);
+        if !phase.is_exact() || !self.repeats_steps() || is_known(unknown) || !is_known(known) {
+            return None;
+        }
+
+        while known - unknown > 1 {
+            let middle = unknown.midpoint(known);
+            if is_known(middle) { known = middle } else { unknown = middle }
+        }
+        Some(Lsn(known)).filter(|lsn| *lsn >= *self.runner.readable_from.lock())
+    }
+
+    /// The cut of the first LSN after the position that a reader waits for, or from which steps can be repeated.
+    pub fn next_stop(&self, phase: Phase) -> Option<Cut> {
+        let first = self.position.lsn.next().max(*self.runner.readable_from.lock());
+        let stop = self.runner.shared.stops.lock().range(first..).next().copied().filter(|_| phase.is_exact());
+        self.cut_at(self.first_repeatable_lsn(phase).or(stop)?)
+    }
+}
+
+impl InputRelation {
+    fn open(runner: &Runner, relation: &Arc<Relation>, meta: &Table) -> Result<Self, RunError> {
+        let mut input = Self { relation: Arc::clone(relation), decoder: runner.decoder(relation)?, reduced: None };
+        if let Some(state) = meta.get(input.decoder_key().as_bytes()).map_err(lost)? {
+            input.decoder.restore(state).map_err(|error| RunError::Rebuild(error.to_string()))?;
+        }
+        Ok(input)
+    }
+
+    fn decoder_key(&self) -> String {
+        format!("{DECODER}{}", self.relation.id())
+    }
+}
+
+impl KeyedPartition {
+    /// Whether the deletion at `offset` can be forgotten.
+    ///
+    /// A deletion must outrank two kinds of records that arrive after it: an earlier offset whose transaction commits, and an
+    /// earlier timestamp in another partition. For the latter, the view remembers it as long as the topic does.
+    pub fn is_final(&self, offset: i64, time_ms: i64) -> bool {
+        let has_expired = offset < self.start.0 || self.expired_ms.is_some_and(|expired_ms| time_ms < expired_ms);
+        offset < self.first_unread.0 && (self.is_only_partition || has_expired)
+    }
+}

@@ -1,0 +1,57 @@
+//! The times among the input of a view: the log's clock and the watermarks (decision 79).
+//!
+//! The local clock only decides when to request a tick. It never affects a result.
+
+use std::time::{Duration, Instant};
+
+use daybook_command::Tick;
+use daybook_dataflow::SourceId;
+use daybook_types::{Lsn, TimestampMs};
+
+use super::LiveInput;
+use crate::runner::park_on;
+
+/// The minimum time between two ticks that one view requests.
+const TICK_PAUSE: Duration = Duration::from_millis(100);
+/// The same after a tick without effect. The log has no leader then, or its clock is behind the local one.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// A follower waits this long for the leader's copy of the view, which may be stalled or may not exist.
+const FOLLOWER_DELAY_MS: i64 = 500;
+
+/// The last tick that a view has requested.
+#[derive(Clone, Copy)]
+pub(super) struct RequestedTick {
+    at: Instant,
+    due: TimestampMs,
+}
+
+impl LiveInput<'_> {
+    /// Proposes a tick if the time `due` has come. Returns the time until the next call is needed.
+    pub fn request_tick(&mut self, due: TimestampMs) -> Duration {
+        let shard = &self.runner.shard;
+        let pause = |last: RequestedTick| {
+            if last.due == due { RETRY_PAUSE } else { TICK_PAUSE }.saturating_sub(last.at.elapsed())
+        };
+        let delay_ms = if shard.follows() { FOLLOWER_DELAY_MS } else { 0 };
+
+        let early_ms = u64::try_from(due.0 + delay_ms - shard.now().0).unwrap_or(0);
+        let wait = Duration::from_millis(early_ms).max(self.requested_tick.map(pause).unwrap_or_default());
+        if !wait.is_zero() {
+            return wait.min(RETRY_PAUSE);
+        }
+
+        self.requested_tick = Some(RequestedTick { at: Instant::now(), due });
+        // After a failure the row is still due, so the request is repeated.
+        let _ = park_on(std::pin::pin!(shard.propose(Tick)), Instant::now() + TICK_PAUSE);
+        TICK_PAUSE
+    }
+
+    /// The watermark at `lsn` of each source that has one, in microseconds.
+    pub fn watermarks_at(&self, lsn: Lsn) -> impl Iterator<Item = (SourceId, i64)> {
+        let inputs = self.topics.iter().flat_map(|(topic, inputs)| inputs.iter().map(move |input| (*topic, *input)));
+        inputs.filter_map(move |(topic, input)| {
+            let id = self.inputs[input].relation.watermark_id(topic)?;
+            Some((SourceId(input), self.runner.shard.watermark_at(id, lsn).0?))
+        })
+    }
+}

@@ -1,0 +1,240 @@
+//! What a relation does about records that were removed before it read them.
+//!
+//! `rebuild.rs` has the rules for building it again, and `other_members.rs` those for copying it.
+
+use daybook_relation::Rejected;
+use daybook_shards::{MissedOffsets, PartitionCut, QueryError, ViewReport, VisibleError};
+use daybook_types::{Lsn, Offset, PartitionId, TimestampMs, TopicId};
+
+use super::{LiveInput, NewRecords};
+use crate::live::Phase;
+use crate::other_members::{CHECK_INTERVAL, best};
+use crate::rebuild::USE_REMAINING_RECORDS;
+use crate::removed_input::{Completeness, StoredInput};
+use crate::runner::RunError;
+use crate::step::reject;
+
+const LOST_REASON: &str = "the records were removed before the table had stored them; restore a backup, or drop the \
+                           table and create it again from the remaining records";
+
+impl LiveInput<'_> {
+    /// Handles the offsets after `read_to` whose records a read of `new` has not found.
+    pub fn handle_missed(
+        &mut self,
+        missed: MissedOffsets,
+        new: &NewRecords,
+        read_to: Offset,
+        phase: Phase,
+    ) -> Result<(), RunError> {
+        match self.runner.shared.is_table {
+            _ if missed.count == 0 => Ok(()),
+            true if new.from.is_beginning() => self.note_removed_start(new.partition, read_to, missed.count, phase),
+            true => Ok(()),
+            false => {
+                self.check_missed(new, read_to, missed.count, phase)?;
+                self.note_missed(missed)
+            }
+        }
+    }
+
+    /// Lets a table continue after the records from `wanted` up to `start`, which the log no longer has. Returns the cut
+    /// from which the read of `new` continues.
+    pub fn pass_removed(&mut self, new: &NewRecords, [wanted, start]: [Offset; 2]) -> Result<PartitionCut, RunError> {
+        let NewRecords { partition, from, to } = new;
+        let end = start.min(to.end);
+        self.note_removed(*partition, wanted..end, true)?;
+
+        let open =
+            from.open.iter().map(|open| if to.open.contains(open) { *open } else { (open.0, open.1.max(start)) });
+        Ok(PartitionCut { end: end.max(from.end), open: open.collect() })
+    }
+
+    /// Handles unreadable records: rebuilds the view if that loses nothing, and otherwise gives up its state.
+    pub fn unreadable(&self, error: VisibleError, phase: Phase) -> RunError {
+        match error {
+            // Retry with a later cut.
+            VisibleError::Compacted { .. } => {
+                *self.runner.readable_from.lock() = self.runner.shard.applied();
+                RunError::Reopen(error.to_string())
+            }
+            VisibleError::Trimmed { .. } | VisibleError::DeletionsGone { .. } if !phase.was_exact() => {
+                RunError::RestartBackfill(error.to_string())
+            }
+            VisibleError::DeletionsGone { .. } if self.allow_rebuild() => RunError::RestartBackfill(error.to_string()),
+            VisibleError::Trimmed { partition, wanted, start } => RunError::InputLost(format!(
+                "topic \"{}\" was trimmed past the view's position: partition {} begins at offset {start} now, and \
+                 the view needs offset {wanted}. {USE_REMAINING_RECORDS}",
+                self.topic_name(partition.topic),
+                partition.index,
+            )),
+            VisibleError::DeletionsGone { partition, from } => RunError::InputLost(format!(
+                "topic \"{}\" was compacted, and tombstones in partition {} after offset {from} were removed before \
+                 the {} read them. {}",
+                self.topic_name(partition.topic),
+                partition.index,
+                self.runner.shared.kind(),
+                self.runner.remedy(),
+            )),
+            VisibleError::Read(QueryError::UnknownPartition { .. }) => RunError::Reopen(error.to_string()),
+            VisibleError::Read(error) => RunError::Blocked(format!("the log can't be read: {error}")),
+        }
+    }
+
+    /// Fails with `Incomplete` if another member has a state that has missed less.
+    pub fn prefer_better_state(&self) -> Result<(), RunError> {
+        if self.missed.count == 0 {
+            return Ok(());
+        }
+
+        match best(&self.runner.others()) {
+            Some((missed, node)) if missed < self.missed => Err(RunError::Incomplete(node)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Waits until no other member can arrive at a better state. Members wait only for better ones, so never for each other.
+    pub fn compare_with_others(&mut self, phase: Phase) -> Result<(), RunError> {
+        // A first build adopts the result that clients have already read, even if its own files were more complete.
+        if !phase.was_exact()
+            && let Some((_, node)) = best(&self.runner.others()).filter(|(missed, _)| *missed != self.missed)
+        {
+            return Err(RunError::Incomplete(node));
+        }
+        while !self.is_compared {
+            let others = self.runner.others();
+            self.prefer_better_state()?;
+            let is_better = |view: &ViewReport| view.missed < self.missed;
+            if others.iter().all(|(_, view)| view.is_some_and(|view| view.is_stalled || !is_better(&view))) {
+                let is_lost =
+                    others.iter().any(|(_, view)| view.is_some_and(|view| view.has_lost_input && is_better(&view)));
+                if is_lost && !phase.was_exact() && best(&others).is_none() {
+                    return Err(RunError::InputLost(format!(
+                        "its input was removed, and no member has a state that contains it. {}",
+                        self.runner.remedy()
+                    )));
+                }
+                self.is_compared = true;
+            } else if self.runner.is_stopping() {
+                return Err(RunError::Stopped);
+            } else {
+                std::thread::sleep(CHECK_INTERVAL);
+            }
+        }
+        Ok(())
+    }
+
+    fn note_missed(&mut self, missed: MissedOffsets) -> Result<(), RunError> {
+        self.missed += missed;
+        self.is_compared = false;
+        self.runner.shared.about.lock().report.missed = self.missed;
+        self.prefer_better_state()
+    }
+
+    /// Fails if the view needs the `count` records that were missing from offset `next` on, in a read of `new`.
+    fn check_missed(&self, new: &NewRecords, next: Offset, count: u64, phase: Phase) -> Result<(), RunError> {
+        let runner = self.runner;
+        let partition = new.partition;
+        let Some(topic) = self.catalog.topic_by_id(partition.topic) else { return Ok(()) };
+        // Only a read from the beginning skips trimmed records. Any other read fails by itself.
+        if phase.was_exact() && !new.from.is_beginning() {
+            return Ok(());
+        }
+
+        let start = runner.shard.partition(partition).map_or(Offset(0), |ends| ends.start_offset);
+        let history = runner.shard.topic_history(topic.id);
+        let complete_at = *runner.complete_at.lock();
+        let topics = &runner.origin.topics;
+        let is_trimmed =
+            start > next && topics.is_trimmed_after(complete_at.unwrap_or(runner.origin.lsn), topic, &history);
+        if phase.was_exact() {
+            let trimmed = VisibleError::Trimmed { partition, wanted: next, start };
+            return if is_trimmed { Err(self.unreadable(trimmed, phase)) } else { Ok(()) };
+        }
+
+        let has_gaps = count > u64::try_from(start.0 - next.0).unwrap_or(0);
+        let is_rewritten = has_gaps && topics.is_rewritten_after(complete_at.unwrap_or(Lsn(0)), topic, &history);
+        if !is_trimmed && !is_rewritten || runner.is_first_build() {
+            return Ok(());
+        }
+
+        // The lost state may have missed nothing, so no other member may publish a build that has missed something.
+        runner.shared.about.lock().report.missed = MissedOffsets::default();
+        Err(RunError::InputLost(format!(
+            "its state has to be built again, but records of topic \"{}\" that it had read are no longer available. \
+             Restore a backup to get the state back. {USE_REMAINING_RECORDS}",
+            topic.name
+        )))
+    }
+
+    /// Returns whether the log is known to produce the same result again, and if so, lets the next build rely on that.
+    fn allow_rebuild(&self) -> bool {
+        let runner = self.runner;
+        let read = StoredInput { topics: runner.shared.about.lock().names.clone(), missed: self.missed };
+
+        let checked_at = runner.shard.applied();
+        let is_complete = runner.origin.completeness(&runner.shard, Some(&read)) == Completeness::Complete;
+        if is_complete {
+            *runner.complete_at.lock() = Some(checked_at);
+        }
+        is_complete
+    }
+
+    /// Handles the `missed` offsets after `read_to` in a read of a table from the beginning of a partition. A table needs
+    /// only the last record of each key, so it ignores what compaction has removed.
+    fn note_removed_start(
+        &mut self,
+        partition: PartitionId,
+        read_to: Offset,
+        missed: u64,
+        phase: Phase,
+    ) -> Result<(), RunError> {
+        let runner = self.runner;
+        let start = runner.shard.partition(partition).map_or(Offset(0), |ends| ends.start_offset);
+        if start <= read_to {
+            return Ok(());
+        }
+
+        let complete_at = runner.complete_at.lock().unwrap_or(runner.origin.lsn);
+        let had_them = !runner.is_first_build() && runner.shard.topic_history(partition.topic).trimmed > complete_at;
+        let end = start.min(Offset(read_to.0.saturating_add_unsigned(missed)));
+        self.note_removed(partition, read_to..end, phase.was_exact() || read_to > Offset(0) || had_them)
+    }
+
+    /// A table does not stall without these records, because no statement could then repair it. Its queries get a warning,
+    /// unless another member has the records and the table is copied from there.
+    fn note_removed(
+        &mut self,
+        partition: PartitionId,
+        offsets: std::ops::Range<Offset>,
+        is_loss: bool,
+    ) -> Result<(), RunError> {
+        let count = offsets.end.0.abs_diff(offsets.start.0);
+        let at =
+            |offset: Offset| xxhash_rust::xxh3::xxh3_64_with_seed(&offset.0.to_be_bytes(), partition.index.0 as u64);
+        self.note_missed(MissedOffsets { count, checksum: at(offsets.end).wrapping_sub(at(offsets.start)) })?;
+        if !is_loss {
+            return Ok(());
+        }
+
+        let name = self.runner.shared.name();
+        tracing::error!(table = %name, %partition, records = count, "records were removed before the table had stored them");
+        let lost = Rejected {
+            partition,
+            offset: offsets.start,
+            records: count,
+            time: TimestampMs::NONE,
+            reason: LOST_REASON.to_owned(),
+            null_columns: Vec::new(),
+            value: None,
+        };
+        if let Some(table) = self.runner.shared.kept.write().as_mut().and_then(|kept| kept.table.as_mut()) {
+            table.note_lost(&lost);
+        }
+        reject(self.runner, || name, &[lost]);
+        Ok(())
+    }
+
+    fn topic_name(&self, topic: TopicId) -> String {
+        self.catalog.topic_by_id(topic).map_or_else(|| topic.to_string(), |topic| topic.name.to_string())
+    }
+}

@@ -1,0 +1,232 @@
+//! What an open relation publishes: its rows, their indexes, their changes and its failing rows.
+//!
+//! Invariant: readers see either all changes of a step or none.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use daybook_dataflow::{Dataflow, Failure, ZBatch};
+use daybook_kv::{Table, Tables, TablesBatch};
+use daybook_types::Lsn;
+use parking_lot::{MappedRwLockReadGuard, MappedRwLockWriteGuard, RwLockReadGuard, RwLockWriteGuard};
+
+use super::Phase;
+use crate::change_history::{Change, Window};
+use crate::checkpoint::{FAILURES, Progress, REJECTED, RESULT, lost};
+use crate::compiled::with_output_types;
+use crate::failing_rows::{FailingRecord, FailingRows};
+use crate::failure_history::FailureHistory;
+use crate::index::{IndexBuilder, Indexes};
+use crate::position::Position;
+use crate::result::ResultRows;
+use crate::row_codec::{EncodedChanges, RowCodec};
+use crate::runner::{RunError, Runner};
+use crate::shared::Published;
+use crate::step::{Goal, Step, cannot_encode, state_failed};
+use crate::table::{IDENTITY, StoredTable};
+
+const IS_OPEN: &str = "the view is open while it is followed";
+
+pub(super) struct LiveOutput<'a> {
+    runner: &'a Runner,
+    codec: Arc<RowCodec>,
+    index_builder: IndexBuilder,
+    /// Whether it has changed since the last call of [`Self::take_changed`].
+    has_changed: bool,
+}
+
+impl<'a> LiveOutput<'a> {
+    /// Publishes the rows of a checkpoint at `lsn`.
+    pub fn open(
+        runner: &'a Runner,
+        (tables, meta): (&Tables, &Table),
+        dataflow: &Dataflow,
+        (lsn, progress): (Lsn, Progress),
+        table: Option<StoredTable>,
+    ) -> Result<Self, RunError> {
+        let codec = runner.compiled.codec(&runner.compiled.schema(dataflow), dataflow.key()).map_err(cannot_encode)?;
+        let codec = Arc::new(codec);
+
+        let result = tables.table(RESULT).map_err(state_failed)?;
+        let bytes_max = runner.memory.claim(progress.result_bytes as usize);
+        let result = ResultRows::open(result, progress.rows as i64, progress.result_bytes, bytes_max).map_err(lost)?;
+        let is_exact = progress.phase.is_exact();
+        let (window, held) = Window::open(runner, tables, &codec, (lsn, is_exact))?;
+
+        let kept = Published {
+            tables: tables.clone(),
+            codec: Arc::clone(&codec),
+            result,
+            indexes: Indexes::open(tables, &codec)?,
+            window,
+            held,
+            failing: FailingRows::open(tables)?,
+            lsn,
+            is_exact,
+            table,
+        };
+        *runner.shared.failures.lock() =
+            FailureHistory::open(meta.get(FAILURES).map_err(lost)?, runner.definition.skips_errors)?;
+        *runner.shared.kept.write() = Some(kept);
+        Ok(Self { runner, codec, index_builder: IndexBuilder::default(), has_changed: false })
+    }
+
+    pub fn codec(&self) -> &Arc<RowCodec> {
+        &self.codec
+    }
+
+    /// Adds changes of the result to those that `step` will publish.
+    pub fn buffer(&self, changes: ZBatch, step: &mut Step) -> Result<(), RunError> {
+        if !changes.is_empty() {
+            step.changes_bytes += changes.rows.get_array_memory_size();
+            step.changes.push(with_output_types(changes, self.codec.schema()).map_err(cannot_encode)?);
+        }
+        Ok(())
+    }
+
+    pub fn add_failure(&mut self, failure: Failure, record: Option<FailingRecord>) -> Result<(), RunError> {
+        self.has_changed = true;
+        self.write().failing.add(failure, record)
+    }
+
+    /// Extends the history of its own failures to `lsn`. Call this before `lsn` is published.
+    pub fn note_failures(&self, lsn: Lsn) -> Result<(), RunError> {
+        self.runner.shared.note_failures(&mut self.write().failing, lsn)
+    }
+
+    /// Completes a step that began after the LSN `after`, and makes the rows readable at `position`. `phase` is that
+    /// before this call. Returns the changes that were not published in parts.
+    pub fn publish_step(
+        &mut self,
+        goal: Goal<'_>,
+        step: Step,
+        (after, position): (Lsn, &Position),
+        phase: Phase,
+    ) -> Result<EncodedChanges, RunError> {
+        let changes = self.codec.combine(step.changes).map_err(cannot_encode)?;
+        self.has_changed |= !changes.batch.is_empty() || !phase.is_exact();
+
+        let (lsn, batch) = (goal.cut.lsn, changes.batch.clone());
+        let change = Arc::new(Change { lsn, time: goal.cut.time, after, skips_lsns: goal.skips_lsns, batch });
+        let mut kept = self.apply(&changes)?;
+        if !phase.is_exact() {
+            kept.window.end_step(&change);
+        } else if !change.batch.is_empty() || goal.skips_lsns {
+            kept.window.cache_encoded(lsn, &changes.rows);
+            kept.window.push(change);
+        }
+
+        kept.lsn = lsn;
+        kept.is_exact = true;
+        kept.table.iter_mut().for_each(|table| table.publish(position));
+        Ok(changes)
+    }
+
+    /// Applies a part of a step that began after the LSN `after`. The rows are unreadable until the step completes.
+    pub fn publish_part(&mut self, goal: Goal<'_>, step: &mut Step, after: Lsn, phase: Phase) -> Result<(), RunError> {
+        let changes = self.codec.combine(std::mem::take(&mut step.changes)).map_err(cannot_encode)?;
+        step.changes_bytes = 0;
+        self.has_changed = true;
+
+        let mut kept = self.apply(&changes)?;
+        let lsn = goal.cut.lsn;
+        let piece = Change { lsn, time: goal.cut.time, after, skips_lsns: goal.skips_lsns, batch: changes.batch };
+        match phase {
+            // The step corrects the rows of an LSN that is already published.
+            Phase::Exact if lsn <= after => kept.window.restart(lsn),
+            Phase::Exact => kept.window.begin_step(piece),
+            Phase::Building | Phase::Between => kept.window.continue_step(lsn, Some(piece)),
+        }
+        Ok(())
+    }
+
+    /// Makes the unchanged rows readable at `lsn`.
+    pub fn publish_progress(&self, lsn: Lsn) {
+        self.write().lsn = lsn;
+        self.runner.shared.lsn.send_replace(lsn);
+    }
+
+    /// Does a part of the work to create and drop indexes. Returns false if there is none.
+    pub fn maintain_indexes(&mut self, wanted: &BTreeSet<Vec<usize>>) -> Result<bool, RunError> {
+        let has_worked = self.index_builder.maintain(&self.runner.shared, wanted)?;
+        self.has_changed |= self.index_builder.take_completed();
+        Ok(has_worked)
+    }
+
+    /// Removes the changes that are no longer needed. Call it in each tick.
+    pub fn trim_changes(&mut self) {
+        self.has_changed |= self.runner.shared.trim_changes(self.runner.now());
+    }
+
+    pub fn take_changed(&mut self) -> bool {
+        std::mem::take(&mut self.has_changed)
+    }
+
+    /// The size of what is not stored yet.
+    pub fn dirty_bytes(&self) -> usize {
+        let kept = self.read();
+        kept.result.dirty_bytes() + kept.indexes.dirty_bytes + kept.window.dirty_bytes() + kept.failing.dirty_bytes()
+    }
+
+    /// The memory of the rows.
+    pub fn bytes(&self) -> usize {
+        self.read().result.bytes()
+    }
+
+    /// Frees the memory of the rows that are stored.
+    pub fn evict(&self) {
+        self.write().result.evict();
+    }
+
+    /// The number of rows, and their size.
+    pub fn size(&self) -> (u64, u64) {
+        let kept = self.read();
+        (kept.result.count(), kept.result.total_bytes())
+    }
+
+    /// The caller must commit `batch` and call [`Self::committed`], or drop this value.
+    pub fn commit_into(&self, meta: &Table, batch: &mut TablesBatch) -> Result<(), RunError> {
+        let kept = self.read();
+        kept.result.commit_into(batch).map_err(state_failed)?;
+        kept.indexes.commit_into(batch)?;
+        kept.failing.commit_into(batch)?;
+        if let Some(table) = &kept.table {
+            batch.put(meta, IDENTITY, table.identity.encode()).map_err(state_failed)?;
+        }
+        kept.window.commit_into(&kept.tables, (&self.codec, &kept.held), batch)?;
+
+        batch.put(meta, FAILURES, self.runner.shared.failures.lock().encode()).map_err(state_failed)?;
+        batch.put(meta, REJECTED, self.runner.shared.rejected.lock().encode()).map_err(state_failed)
+    }
+
+    pub fn committed(&mut self) {
+        self.has_changed = false;
+        let mut kept = self.write();
+        kept.result.committed();
+        kept.indexes.committed();
+        kept.window.committed();
+        kept.failing.committed();
+    }
+
+    /// Changes the rows and the indexes, and leaves them unreadable.
+    fn apply(&self, changes: &EncodedChanges) -> Result<MappedRwLockWriteGuard<'a, Published>, RunError> {
+        let hold = self.runner.shared.held_after();
+        let mut guard = self.write();
+        let kept = &mut *guard;
+        kept.window.held.hold = hold;
+
+        // If the step fails here, readers must not see a part of it.
+        kept.is_exact = false;
+        kept.result.apply(&changes.rows, &changes.batch.weights)?;
+        kept.indexes.update(&kept.result, &changes.batch.rows, &changes.rows, None)?;
+        Ok(guard)
+    }
+
+    fn read(&self) -> MappedRwLockReadGuard<'a, Published> {
+        RwLockReadGuard::map(self.runner.shared.kept.read(), |kept| kept.as_ref().expect(IS_OPEN))
+    }
+
+    fn write(&self) -> MappedRwLockWriteGuard<'a, Published> {
+        RwLockWriteGuard::map(self.runner.shared.kept.write(), |kept| kept.as_mut().expect(IS_OPEN))
+    }
+}

@@ -1,0 +1,242 @@
+//! Chooses the steps of a relation: one for each LSN at which its input has changed, or one that skips LSNs.
+//!
+//! A step ends at an LSN at which the topics and all upstream relations can be read.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use daybook_shards::{Cut, PartitionCut};
+use daybook_types::{Lsn, PartitionId, TopicId};
+
+use super::Live;
+use crate::changelog::Changelog;
+use crate::links::{Links, Role};
+use crate::runner::RunError;
+use crate::status::ViewState;
+use crate::step::Goal;
+use crate::upstream::{Span, before};
+
+impl Live<'_> {
+    /// Advances to the log's current position. Returns false if there was nothing to do.
+    pub(super) fn pass(&mut self) -> Result<bool, RunError> {
+        let has_moved = self.follow_inputs()?;
+        let Some(links) = self.runner.shared.current_links() else { return Ok(has_moved) };
+
+        let of_changelog = self.changelog.as_ref().and_then(Changelog::index);
+        let wanted: BTreeSet<_> = links.indexes.iter().cloned().chain(of_changelog).collect();
+        Ok(self.output.maintain_indexes(&wanted)? || has_moved)
+    }
+
+    fn follow_inputs(&mut self) -> Result<bool, RunError> {
+        let applied = self.runner.shard.applied();
+        self.state.check_damage()?;
+        self.check_erasures()?;
+        self.checkpoint_if_input_trimmed()?;
+        self.input.find_topics(|| self.state.records().map(|records| records.lock().topic()))?;
+
+        let topics: Vec<TopicId> = self.input.topics().collect();
+        let steps_max = self.runner.options.steps_behind_max;
+        let shard = &self.runner.shard;
+        let can_step = self.phase.is_exact() && self.input.position().lsn >= *self.runner.readable_from.lock();
+        let cuts =
+            if can_step { shard.cuts_after(self.input.position().lsn, topics.clone(), steps_max + 1) } else { None };
+
+        let Some(links) = self.runner.shared.current_links() else { return Ok(false) };
+        if !self.input.upstreams().is_empty() || matches!(links.role, Role::Replaced { .. }) {
+            return self.limited_pass(&links, applied, cuts);
+        }
+
+        match cuts.filter(|cuts| cuts.len() <= steps_max || self.input.repeats_steps()) {
+            Some(cuts) => {
+                for cut in &cuts {
+                    if self.runner.is_stopping() {
+                        return Ok(true);
+                    }
+                    self.follow_clock(cut.lsn)?;
+                    self.advance(Goal { cut, is_exact: true, skips_lsns: false }, Vec::new())?;
+                    self.checkpoint_if_due()?;
+                }
+                if cuts.len() <= steps_max {
+                    self.follow_clock(applied.next())?;
+                    self.publish_progress(applied);
+                }
+                Ok(!cuts.is_empty())
+            }
+            None => {
+                let cut = self.input.next_stop(self.phase).unwrap_or_else(|| self.runner.shard.cut_of(&topics));
+                if !Arc::ptr_eq(&links.definitions, &self.runner.shard.definitions()) {
+                    return Ok(false);
+                }
+
+                // Only its records can change the rows of a table.
+                let is_unchanged = |(id, to): (PartitionId, &PartitionCut)| self.input.position().partition(id) == *to;
+                let skips_lsns =
+                    !self.runner.shared.is_table || !self.phase.is_exact() || !cut.partitions().all(is_unchanged);
+                if self.phase.was_exact() && skips_lsns {
+                    tracing::info!(view = %self.runner.shared.name(), from = %self.input.position().lsn, to = %cut.lsn, "view skips to the latest position");
+                }
+                self.advance(Goal { cut: &cut, is_exact: true, skips_lsns }, Vec::new())?;
+                Ok(true)
+            }
+        }
+    }
+
+    /// Fails with `Rewrite` if an erasure has changed records that the table has stored.
+    fn check_erasures(&mut self) -> Result<(), RunError> {
+        let shared = &self.runner.shared;
+        let is_outdated = shared.kept.read().as_ref().is_some_and(|kept| kept.awaits_erasure(&shared.shard));
+        if is_outdated { self.checkpoint().and(Err(RunError::Rewrite)) } else { Ok(()) }
+    }
+
+    /// For a view that cannot go as far as the log, because it reads stored relations or was replaced.
+    /// `cuts` are those of the topics after the position, if they are known.
+    fn limited_pass(&mut self, links: &Links, applied: Lsn, cuts: Option<Vec<Cut>>) -> Result<bool, RunError> {
+        if links.upstreams.len() != self.input.upstreams().len() {
+            return Err(RunError::Stalled("a table that it reads no longer exists".to_owned()));
+        }
+        let spans = self.input.upstreams().spans(links, self.input.position().lsn);
+        if self.reflect_stalls(&spans) {
+            return Ok(false);
+        }
+
+        // A step that was interrupted may have read up to the LSN at which the view was opened.
+        let own_first = if self.phase.is_exact() { self.input.position().lsn } else { self.input.opened_at() };
+        let own_last = if let Role::Replaced { at, .. } = links.role { before(at) } else { applied };
+        let last = spans.iter().map(|span| span.last).fold(own_last.min(applied), Lsn::min);
+        let readable_from = last.min(*self.runner.readable_from.lock());
+        let first = spans.iter().map(|span| span.first).fold(own_first.max(readable_from), Lsn::max);
+        let reached = spans.iter().map(|span| *span.view.lsn.borrow()).fold(last, Lsn::min);
+        // Asking again after each answer would keep both views busy for as long as any topic is written.
+        let requested = *self.runner.shared.interest.requested.borrow();
+        if reached < last && (!self.phase.is_exact() || self.input.position().lsn < requested.max(first)) {
+            spans.iter().for_each(|span| span.view.request(last));
+        }
+        let mut reached = self.input.upstreams_mut().common_lsn(&spans, reached, last);
+        if reached < first {
+            return Ok(false);
+        }
+
+        let from = self.input.position().lsn;
+        let Some(steps) = self.steps_up_to(&mut reached, &spans, cuts) else {
+            if let Some(lsn) = self.input.first_repeatable_lsn(self.phase).filter(|lsn| (first..=reached).contains(lsn))
+                && self.skip_to(lsn, &spans)?
+            {
+                return Ok(true);
+            }
+
+            let resumes = self.phase.is_exact()
+                && self.input.upstreams().changes(&spans, from, first).is_none()
+                && self.skip_to(first, &spans)?;
+            return Ok(resumes || (!self.phase.is_exact() || from < reached) && self.skip_to(reached, &spans)?);
+        };
+
+        let mut has_skipped = false;
+        for cut in &steps {
+            if self.runner.is_stopping() {
+                return Ok(true);
+            }
+            has_skipped = !self.step_to(cut, &spans, has_skipped)?;
+        }
+
+        if has_skipped {
+            self.skip_to(reached, &spans)?;
+        } else if self.input.upstreams().are_unchanged(&spans, self.input.position().lsn, reached) {
+            self.follow_clock(reached.next())?;
+            self.publish_progress(reached);
+        }
+        // After the last LSN of a replaced view, its successor can be read at once.
+        Ok(self.input.position().lsn > from && (!steps.is_empty() || last < applied))
+    }
+
+    /// The view is stalled for as long as one of its inputs is. Returns whether it has to wait.
+    fn reflect_stalls(&mut self, spans: &[Span]) -> bool {
+        let shared = &self.runner.shared;
+        let stopped = spans.iter().find(|span| span.view.is_stopped());
+        // A view that is restarted for a new definition stops before the links change.
+        let is_input = |span: &Span| {
+            let links = shared.current_links();
+            links.is_some_and(|links| links.upstreams.iter().any(|link| Arc::ptr_eq(&link.view, &span.view)))
+        };
+
+        match stopped {
+            _ if self.runner.is_stopping() => return true,
+            Some(span) if !shared.is_stopped() && is_input(span) => {
+                let name = span.view.name();
+                let kind = span.view.kind();
+                let reason =
+                    format!("it reads {kind} \"{name}\", which has stopped; it continues when that {kind} does");
+                shared.set_state(ViewState::Stalled { reason });
+            }
+            None if shared.is_stopped() => {
+                shared.set_state(if self.phase.is_exact() { ViewState::Live } else { ViewState::Opening });
+            }
+            _ => {}
+        }
+        stopped.is_some()
+    }
+
+    /// One cut for each LSN up to `last` at which an input changed. `None` if they are unknown or too many. If the view must
+    /// not skip any, it lowers `last` instead.
+    fn steps_up_to(&self, last: &mut Lsn, spans: &[Span], cuts: Option<Vec<Cut>>) -> Option<Vec<Cut>> {
+        let (cuts, steps_max) = (cuts?, self.runner.options.steps_behind_max);
+        let mut steps: BTreeMap<Lsn, Cut> =
+            cuts.into_iter().filter(|cut| cut.lsn <= *last).map(|cut| (cut.lsn, cut)).collect();
+
+        let position = self.input.position().to_cut();
+        for change in self.input.upstreams().changes(spans, position.lsn, *last)? {
+            let mut cut = steps.range(..=change.lsn).next_back().map_or(&position, |(_, cut)| cut).clone();
+            (cut.lsn, cut.time) = (change.lsn, change.time.max(cut.time));
+            steps.insert(change.lsn, cut);
+        }
+        if steps.len() <= steps_max {
+            return Some(steps.into_values().collect());
+        }
+
+        let steps = self.input.repeats_steps().then(|| Vec::from_iter(steps.into_values().take(steps_max.max(1))))?;
+        *last = steps.last()?.lsn;
+        Some(steps)
+    }
+
+    fn skip_to(&mut self, lsn: Lsn, spans: &[Span]) -> Result<bool, RunError> {
+        let position = self.input.position();
+        if self.phase.is_exact() && lsn == position.lsn {
+            let cut = position.to_cut();
+            return self.step_to(&cut, spans, false);
+        }
+
+        let skips_lsns = !self.phase.is_exact() || position.lsn < before(lsn);
+        let Some(cut) = self.input.cut_at(lsn) else { return Ok(false) };
+        self.step_to(&cut, spans, skips_lsns)
+    }
+
+    /// Returns false if an upstream relation cannot be read at the cut.
+    fn step_to(&mut self, cut: &Cut, spans: &[Span], skips_lsns: bool) -> Result<bool, RunError> {
+        let from = self.input.position().lsn;
+        let Some(feeds) = self.input.upstreams().feeds(spans, from, cut.lsn)? else { return Ok(false) };
+        let skips_lsns = skips_lsns || feeds.iter().any(|feed| feed.skips_lsns(from, cut.lsn));
+        if !skips_lsns {
+            self.follow_clock(cut.lsn)?;
+        }
+
+        self.advance(Goal { cut, is_exact: true, skips_lsns }, feeds)?;
+        self.checkpoint_if_due()?;
+        Ok(true)
+    }
+
+    /// Takes a step at each LSN before `end` at which a row is due. The inputs must not change before `end`.
+    fn follow_clock(&mut self, end: Lsn) -> Result<(), RunError> {
+        let shard = &self.runner.shard;
+        for steps in 0.. {
+            let due = self.state.due().filter(|_| self.phase.is_exact() && self.input.position().lsn.next() < end);
+            let Some(next) = due.and_then(|due| shard.clock_reaches(due)).filter(|(lsn, _)| *lsn < end) else { break };
+
+            let is_behind = steps >= self.runner.options.steps_behind_max;
+            let last = is_behind.then(|| shard.cut_at(Lsn(end.0 - 1))).flatten();
+            let (lsn, time) = last.map_or(next, |cut| (cut.lsn, cut.time));
+
+            let cut = Cut::new(lsn, time, self.input.position().partitions.clone());
+            self.advance(Goal { cut: &cut, is_exact: true, skips_lsns: is_behind }, Vec::new())?;
+        }
+        Ok(())
+    }
+}

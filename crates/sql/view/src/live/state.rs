@@ -1,0 +1,200 @@
+//! The operators of an open relation, its store, and whether the store is up to date.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use daybook_dataflow::{CompileError, Dataflow, Failure, Input, KeyedChange, SourceId, StateTables, ZBatch};
+use daybook_kv::{Tables, TablesBatch};
+use daybook_relation::LastRecords;
+use daybook_types::{Lsn, TimestampMs};
+use parking_lot::Mutex;
+
+use super::input::KeyedPartition;
+use crate::checkpoint::mark_checkpointed;
+use crate::compiled::refused;
+use crate::runner::{RunError, Runner};
+use crate::step::{relation_failed, state_failed, step_failed};
+
+pub(super) struct LiveState<'a> {
+    runner: &'a Runner,
+    tables: Tables,
+    dataflow: Dataflow,
+    /// For a table, the last records of its only input.
+    records: Option<Arc<Mutex<LastRecords>>>,
+    /// Whether the dataflow has run a step since its state was empty.
+    has_stepped: bool,
+    unstored: Unstored,
+    checkpointed: Instant,
+}
+
+/// What the last checkpoint lacks.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Unstored {
+    Nothing,
+    /// The input can produce it again.
+    Changes,
+    /// A crash before the next checkpoint could lose a part of the result.
+    OnlyCopy,
+}
+
+impl<'a> LiveState<'a> {
+    pub fn open(
+        runner: &'a Runner,
+        tables: Tables,
+        records: Option<Arc<Mutex<LastRecords>>>,
+        has_stepped: bool,
+    ) -> Result<Self, RunError> {
+        let dataflow = runner.compiled.dataflow(StateTables::stored(tables.clone())).map_err(|error| match error {
+            CompileError::StateOfAnotherPlan => RunError::Rebuild(error.to_string()),
+            CompileError::State(error) => RunError::Rebuild(error.to_string()),
+            error => RunError::Stalled(format!("{}; drop the view and create it again", refused(error))),
+        })?;
+        let unstored = Unstored::Nothing;
+        Ok(Self { runner, tables, dataflow, records, has_stepped, unstored, checkpointed: Instant::now() })
+    }
+
+    pub fn tables(&self) -> &Tables {
+        &self.tables
+    }
+
+    pub fn dataflow(&self) -> &Dataflow {
+        &self.dataflow
+    }
+
+    /// `None` for a view.
+    pub fn records(&self) -> Option<&Arc<Mutex<LastRecords>>> {
+        self.records.as_ref()
+    }
+
+    pub fn has_stepped(&self) -> bool {
+        self.has_stepped
+    }
+
+    /// Runs the operators, and returns the changes of the result.
+    pub fn step(&mut self, inputs: Vec<(SourceId, Input)>) -> Result<ZBatch, RunError> {
+        let changes = self.dataflow.step(inputs).map_err(step_failed)?;
+        self.has_stepped = true;
+        Ok(changes)
+    }
+
+    /// The failures of the last step. Insertions come first, so that their count is negative only if it stays so.
+    pub fn take_failures(&mut self) -> Vec<Failure> {
+        let mut failures = self.dataflow.take_failures();
+        failures.sort_by_key(|failure| failure.weight < 0);
+        failures
+    }
+
+    /// The changes of the last step of the dataflow that have lost against another partition.
+    pub fn take_outranked(&self) -> Result<Vec<(SourceId, KeyedChange)>, RunError> {
+        let Some(table) = &self.records else {
+            return Ok(self.dataflow.outranked().map(|(source, change)| (source, change.clone())).collect());
+        };
+        let changes = table.lock().take_outranked().map_err(relation_failed)?;
+        Ok(changes.into_iter().map(|change| (SourceId(0), change)).collect())
+    }
+
+    pub fn uses_clock(&self) -> bool {
+        self.dataflow.due_us().is_some()
+    }
+
+    /// The first value of the clock at which a row enters or leaves.
+    pub fn due(&self) -> Option<TimestampMs> {
+        Some(TimestampMs(self.dataflow.due_us()?.checked_add(999)?.div_euclid(1000)))
+    }
+
+    /// Moves the clock towards `goal`, but only so far that a limited number of rows is due. Returns whether it is there.
+    pub fn move_clock(&mut self, goal: TimestampMs) -> Result<bool, RunError> {
+        let goal_us = goal.0.saturating_mul(1000);
+        let limit_us = self.dataflow.clock_limit_us(goal_us, self.runner.options.chunk_records).map_err(step_failed)?;
+        let clock_us = &mut self.dataflow.times_mut().clock_us;
+        *clock_us = limit_us.max(*clock_us);
+        Ok(limit_us == goal_us)
+    }
+
+    /// Call it after all records of a step are read. Returns whether the dataflow must run even without input.
+    pub fn set_watermarks(&mut self, now: TimestampMs, watermarks_us: impl Iterator<Item = (SourceId, i64)>) -> bool {
+        let mut must_run = self.due().is_some_and(|due| due <= now);
+        for (source, time_us) in watermarks_us {
+            must_run |= self.dataflow.times_mut().watermarks_us.insert(source, time_us) != Some(time_us);
+        }
+
+        if must_run {
+            self.note(Unstored::Changes);
+        }
+        must_run
+    }
+
+    /// Call this before a checkpoint, so that a deletion which is final at once is never stored.
+    pub fn forget_deleted_keys(&mut self, partition: &KeyedPartition) -> Result<(), RunError> {
+        let is_final = |offset: i64, time_ms: i64| partition.is_final(offset, time_ms);
+        if let Some(records) = &self.records {
+            let mut records = records.lock();
+            records.forgotten_at = self.runner.shard.applied();
+            records.forget(partition.index, partition.start, &is_final).map_err(relation_failed)?;
+        } else {
+            self.dataflow.forget_deletions(partition.source, partition.index.0, &is_final).map_err(step_failed)?;
+        }
+        Ok(())
+    }
+
+    /// Fails with `Rebuild` if a query or the scrub has found damage.
+    pub fn check_damage(&self) -> Result<(), RunError> {
+        self.tables
+            .damage()
+            .map_or(Ok(()), |cause| Err(RunError::Rebuild(format!("the stored state is damaged: {cause}"))))
+    }
+
+    pub fn note(&mut self, unstored: Unstored) {
+        self.unstored = self.unstored.max(unstored);
+    }
+
+    /// Whether a checkpoint is due, however little has changed.
+    pub fn is_overdue(&self) -> bool {
+        let is_late = self.checkpointed.elapsed() >= self.runner.options.checkpoint_interval;
+        match self.unstored {
+            Unstored::Nothing => false,
+            Unstored::Changes => is_late,
+            // A temporary view does not outlive a crash.
+            Unstored::OnlyCopy => is_late || self.runner.version != Lsn(0),
+        }
+    }
+
+    /// The size of what the operators and the last records have not stored yet.
+    pub fn dirty_bytes(&self) -> usize {
+        self.dataflow.dirty_bytes() + self.records.as_ref().map_or(0, |records| records.lock().dirty_bytes())
+    }
+
+    /// The memory of the operators and the last records.
+    pub fn bytes(&self) -> usize {
+        self.dataflow.state_bytes() + self.records.as_ref().map_or(0, |records| records.lock().bytes())
+    }
+
+    /// Frees a part of [`Self::bytes`].
+    pub fn evict(&mut self) {
+        self.dataflow.evict();
+        self.records.iter().for_each(|records| records.lock().evict());
+    }
+
+    /// The caller must pass `batch` to [`Self::commit`], or drop this value.
+    pub fn commit_into(&mut self, batch: &mut TablesBatch) -> Result<(), RunError> {
+        let written = self.dataflow.commit_into(batch);
+        written.map_err(|error| RunError::Blocked(format!("the state can't be stored: {error}")))?;
+        self.records.iter().try_for_each(|records| records.lock().commit_into(batch)).map_err(relation_failed)
+    }
+
+    /// Makes a checkpoint durable.
+    pub fn commit(&mut self, batch: TablesBatch) -> Result<(), RunError> {
+        self.tables.commit(batch, true).map_err(state_failed)?;
+        mark_checkpointed(&self.runner.dir);
+        self.unstored = Unstored::Nothing;
+        self.checkpointed = Instant::now();
+        Ok(())
+    }
+
+    /// Updates the status of the relation.
+    pub fn report(&self) {
+        let mut about = self.runner.shared.about.lock();
+        about.operators = self.dataflow.operators();
+        about.state_bytes = self.tables.disk_bytes();
+    }
+}

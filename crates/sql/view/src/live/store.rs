@@ -1,0 +1,195 @@
+//! Opens the three parts of a relation from its checkpoint, writes them in one batch, and limits their memory.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use daybook_kv::TablesBatch;
+
+use super::Live;
+use super::input::LiveInput;
+use super::output::LiveOutput;
+use super::state::{LiveState, Unstored};
+use crate::changelog::{Changelog, ChangelogKey};
+use crate::checkpoint::{
+    DEFINITION, LoadedCheckpoint, META, PROGRESS, Progress, TOPICS, check_definition, encode_topics, has_checkpoint,
+    mark_checkpointed, open_tables, read_meta,
+};
+use crate::memory_budget::SHARE_BYTES_MIN;
+use crate::runner::{RunError, Runner};
+use crate::status::ViewState;
+use crate::step::state_failed;
+use crate::table::StoredTable;
+
+/// One eviction frees about half of the operators' state, or the result, or the write buffer.
+const EVICTIONS_MAX: usize = 8;
+
+impl<'a> Live<'a> {
+    /// Opens the stored state, or starts empty.
+    pub fn open(runner: &'a Runner) -> Result<Self, RunError> {
+        let tables = open_tables(runner)?;
+        let meta = tables.table(META).map_err(state_failed)?;
+        check_definition(runner, &meta)?;
+        let found = read_meta(runner, &meta)?;
+        let is_new = found.is_none();
+        if !is_new {
+            mark_checkpointed(&runner.dir);
+        } else if has_checkpoint(&runner.dir) {
+            return Err(RunError::Rebuild("the stored state is damaged: its checkpoint is missing".to_owned()));
+        }
+
+        let LoadedCheckpoint { position, progress, topics, rejected } =
+            found.unwrap_or_else(|| LoadedCheckpoint::nothing(runner));
+        let (lsn, phase) = (position.lsn, progress.phase);
+        let table = StoredTable::open(runner, &tables, &meta, &position)?;
+        let input = LiveInput::open(runner, (&tables, &meta), position, phase)?;
+        if !is_new && !phase.is_exact() && !input.upstreams().keep_all_rows() {
+            return Err(RunError::Reload("it was stopped in the middle of a large step".to_owned()));
+        }
+
+        let records = table.as_ref().map(|table| Arc::clone(&table.records));
+        let state = LiveState::open(runner, tables.clone(), records, progress.has_stepped)?;
+        let output = LiveOutput::open(runner, (&tables, &meta), state.dataflow(), (lsn, progress), table)?;
+        if !is_new {
+            tracing::info!(view = %runner.shared.name(), %lsn, "view resumes from its checkpoint");
+        }
+
+        let (schema, dataflow) = (output.codec().schema(), state.dataflow());
+        let key = ChangelogKey::new(schema, dataflow.unique_keys(), dataflow.key(), runner.definition.key.as_deref());
+        let key = key.map_err(|error| RunError::Stalled(format!("{error}; set the option to existing columns")))?;
+        let changelog = runner
+            .definition
+            .topic
+            .as_ref()
+            .map(|(topic, partitions)| Changelog::new(topic, *partitions, key, runner.definition.format));
+
+        *runner.shared.rejected.lock() = rejected;
+        let mut about = runner.shared.about.lock();
+        about.names = topics;
+        (about.report.missed, about.report.has_lost_input) = (input.missed(), false);
+        about.ends = input.position().partitions.iter().map(|(partition, cut)| (*partition, cut.end.0)).collect();
+        about.stored_offsets = input.position().first_unread();
+        about.checkpoint = (!is_new).then_some((lsn, progress.time));
+        drop(about);
+        if phase.is_exact() {
+            *runner.shared.state.lock() = ViewState::Live;
+            runner.shared.lsn.send_replace(lsn);
+            runner.shared.hold.set(lsn);
+        }
+        Ok(Self { runner, phase, input, state, output, changelog, ticked: Instant::now() })
+    }
+
+    /// Makes everything up to the position durable.
+    pub fn checkpoint(&mut self) -> Result<(), RunError> {
+        for partition in self.input.keyed_partitions(self.phase) {
+            self.state.forget_deleted_keys(&partition)?;
+        }
+
+        let shared = &self.runner.shared;
+        let mut batch = TablesBatch::default();
+        let meta = self.state.tables().table(META).map_err(state_failed)?;
+        self.input.commit_into(&meta, self.phase, &mut batch)?;
+        self.state.commit_into(&mut batch)?;
+        self.output.commit_into(&meta, &mut batch)?;
+
+        let (rows, result_bytes) = self.output.size();
+        let time = self.runner.now();
+        let progress = Progress { phase: self.phase, has_stepped: self.state.has_stepped(), rows, result_bytes, time };
+        batch.put(&meta, PROGRESS, progress.encode()).map_err(state_failed)?;
+        batch.put(&meta, DEFINITION, self.runner.compiled.definition_hash.to_be_bytes()).map_err(state_failed)?;
+        batch.put(&meta, TOPICS, encode_topics(&shared.about.lock().names)).map_err(state_failed)?;
+
+        self.state.commit(batch)?;
+        self.output.committed();
+        self.input.committed();
+
+        let position = self.input.position();
+        if self.phase.is_exact() {
+            shared.hold.set(position.lsn);
+        }
+        let mut about = shared.about.lock();
+        about.stored_offsets = position.first_unread();
+        about.checkpoint = Some((position.lsn, time));
+        about.state_bytes = self.state.tables().disk_bytes();
+        drop(about);
+
+        self.fit_memory_share()?;
+        shared.checkpoints.send_modify(|made| *made += 1);
+        Ok(())
+    }
+
+    pub(super) fn checkpoint_if_due(&mut self) -> Result<(), RunError> {
+        if self.is_checkpoint_due() { self.checkpoint() } else { Ok(()) }
+    }
+
+    /// Stores the state at once if records that were read since the last checkpoint have been removed from the log.
+    pub(super) fn checkpoint_if_input_trimmed(&mut self) -> Result<(), RunError> {
+        if !self.input.has_lost_unstored_records() {
+            return Ok(());
+        }
+        self.state.note(Unstored::OnlyCopy);
+        self.checkpoint_if_due()
+    }
+
+    /// The same after a compaction.
+    pub(super) fn checkpoint_if_input_compacted(&mut self) -> Result<(), RunError> {
+        if self.input.is_compacted_since_checkpoint() {
+            self.state.note(Unstored::OnlyCopy);
+        }
+        self.checkpoint_if_due()
+    }
+
+    pub(super) fn is_checkpoint_due(&mut self) -> bool {
+        if self.output.take_changed() {
+            self.state.note(Unstored::Changes);
+        }
+
+        let options = &self.runner.options;
+        let bytes_max = if self.phase.is_exact() { options.live_dirty_bytes_max } else { options.dirty_bytes_max };
+        let dirty_bytes = self.input.upstreams().dirty_bytes() + self.state.dirty_bytes() + self.output.dirty_bytes();
+        self.state.is_overdue()
+            || self.phase.is_exact() && self.input.upstreams().hold_many_changes()
+            || dirty_bytes > bytes_max
+            || self.exceeds_memory_share(dirty_bytes)
+    }
+
+    /// Evicts stored state, starting with the largest part, until the view fits into its share.
+    pub(super) fn fit_memory_share(&mut self) -> Result<(), RunError> {
+        let mut parts = self.memory_parts();
+        let bytes_max = self.runner.memory.claim(parts.iter().sum());
+
+        for _ in 0..EVICTIONS_MAX {
+            let [operators, result, buffer] = parts;
+            if operators + result + buffer <= bytes_max {
+                break;
+            }
+
+            if operators >= result.max(buffer) {
+                self.state.evict();
+                parts[0] = self.state.bytes();
+            } else if result >= buffer {
+                self.output.evict();
+                parts[1] = 0;
+            } else {
+                self.state.tables().flush_buffer().map_err(state_failed)?;
+                parts[2] = 0;
+            }
+            self.runner.memory.claim(parts.iter().sum());
+        }
+        Ok(())
+    }
+
+    /// Whether the view must store `dirty_bytes` now, so that it can evict them.
+    fn exceeds_memory_share(&self, dirty_bytes: usize) -> bool {
+        if dirty_bytes < SHARE_BYTES_MIN / 4 {
+            return false;
+        }
+
+        let bytes = self.memory_parts().iter().sum();
+        let bytes_max = self.runner.memory.claim(bytes);
+        bytes > bytes_max && dirty_bytes > bytes_max / 4
+    }
+
+    fn memory_parts(&self) -> [usize; 3] {
+        [self.state.bytes(), self.output.bytes(), self.state.tables().buffered_bytes()]
+    }
+}
