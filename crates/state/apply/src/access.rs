@@ -53,7 +53,10 @@ impl ShardState {
     /// For a user or role that is being deleted. Fails if it owns a definition.
     fn remove_grants(&mut self, name: &str) -> Result<(), AccessRefusal> {
         let before = self.definitions();
-        let mut all = before.owned_by(name).map(|each| (each.kind, each.shown_name().to_owned()));
+        // The view of a sink is given away and dropped with its sink, so the user needs to know only the sink.
+        let is_owned = |sink: &str| before.get(sink).is_some_and(|sink| sink.owner.as_deref() == Some(name));
+        let listed = before.owned_by(name).filter(|each| !each.name.strip_prefix("(sink) ").is_some_and(is_owned));
+        let mut all = listed.map(|each| (each.kind, each.shown_name().to_owned()));
         let owned: Vec<_> = all.by_ref().take(LISTED_MAX).collect();
         if !owned.is_empty() {
             return Err(AccessRefusal::Owns { name: name.to_owned(), owned, more: all.count() });
