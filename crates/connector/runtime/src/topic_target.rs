@@ -75,6 +75,7 @@ pub(crate) async fn prepare(
     match catalog.topic(name) {
         _ if catalog.is_reserved(name) => return refused("is reserved for an internal topic"),
         _ if shard.capturing_source(name.to_owned()).is_some() => return refused("is captured by a source"),
+        _ if shard.definitions().is_sql_only(name) => return refused("belongs to a table with a unique index"),
         Some(topic) if topic.settings.mirror_of.is_some() => return refused("is a read-only mirror"),
         Some(topic) if inputs.contains(&topic.id) => return refused("is an input of the sink itself"),
         Some(topic) if topic.settings.streams => return refused("is an event topic"),

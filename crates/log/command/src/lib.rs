@@ -106,7 +106,7 @@ pub use transaction::{
     TransactionRefusal, TransactionalProducer,
 };
 pub use trim::{TrimPartition, TrimRefusal};
-pub use writes::{CommitRefusal, CommitWrites, KeysUnchanged};
+pub use writes::{CommitRefusal, CommitWrites, KeysUnchanged, SQL_TRANSACTION_PREFIX};
 
 // Every command: its tag on disk, its name in `daybook log dump`, its type, and the answer of apply.
 declare::commands! {

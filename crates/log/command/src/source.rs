@@ -66,7 +66,7 @@ pub enum AdvanceRefusal {
     ReadOnly(#[from] crate::ReadOnlyTopic),
 }
 
-/// Why a writer other than its source cannot change a topic.
+/// Why a writer cannot change a topic that belongs to another one.
 #[derive(Clone, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReadOnlyTopic {
     #[error("topic {topic} is a read-only mirror; write to the original, or run ALTER SOURCE {source_name} PROMOTE")]
@@ -76,6 +76,10 @@ pub enum ReadOnlyTopic {
          database, or use another topic"
     )]
     Captured { topic: TopicName, source_name: String },
+    #[error(
+        "only SQL can write to topic {topic}, because its table has a unique index; use INSERT or COPY, or drop the index"
+    )]
+    SqlOnly { topic: TopicName },
 }
 
 impl EstimatedSize for AdvanceSource {

@@ -12,6 +12,10 @@ use crate::{
     TopicRefusal, TransactionRefusal,
 };
 
+/// The transactional ids under which SQL writes large transactions begin with this. Apply recognizes SQL by it, so
+/// clients cannot use such an id.
+pub const SQL_TRANSACTION_PREFIX: &str = "daybook.sql.";
+
 /// Applied completely or not at all, in the order of its fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Codec)]
 pub struct CommitWrites {

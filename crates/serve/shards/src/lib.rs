@@ -41,8 +41,8 @@ pub use daybook_catalog::{Job, JobKind, JobState, Members, SPREAD_CONFIG, ShardI
 pub use daybook_command::{DefinitionId, WatermarkId};
 pub use daybook_consumer_group::{ConfigsOfGroup, GroupOffsets, Membership, Memberships, SharePartitions};
 pub use daybook_definition::{
-    Definition, DefinitionKind, Definitions, Dependency, PUBLIC_SCHEMA, Progress, SequencesOfDefinition,
-    StoredParkedRow, StoredSink, connection_name, policy_name, property_key,
+    Definition, DefinitionKind, Definitions, Dependency, PUBLIC_SCHEMA, Progress, SQL_ONLY_TOPIC_KEY,
+    SequencesOfDefinition, StoredParkedRow, StoredSink, connection_name, policy_name, property_key,
 };
 pub use daybook_erasure_rule::{
     Erasure, ErasureRule, Erasures, RecordChange, Selector, SelectorKind, earlier_origin_header,

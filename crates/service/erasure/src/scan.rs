@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use daybook_catalog::Topic;
-use daybook_command::{AppendBatch, Command};
+use daybook_command::{AppendBatch, Command, CommitWrites};
 use daybook_erasure_rule::{
     Erasure, ErasureRule, Erasures, NotJson, Selector, SelectorKind, is_letter_of, with_null_fields,
 };
@@ -156,6 +156,8 @@ impl Matches {
     /// The commands that delete the keys, or that permanently delete the streams.
     pub fn tombstones(&self, shard: &ShardHandle, topic: &Topic) -> Result<Vec<Command>, QueryError> {
         let (now, mut commands) = (TimestampMs(shard.clock().record_time_ms()), Vec::new());
+        // A deletion cannot violate a unique index.
+        let is_sql_only = shard.definitions().is_sql_only(topic.name.as_str());
         for (&partition, keys) in &self.keys {
             let mut keys = keys.iter().peekable();
             while keys.peek().is_some() {
@@ -168,7 +170,13 @@ impl Matches {
                         _ => _ = batch.push(now, Some(&key[..]), None, &[]),
                     }
                 }
-                commands.push(AppendBatch { partition, batch: batch.build()? }.into());
+
+                let append = AppendBatch { partition, batch: batch.build()? };
+                commands.push(if is_sql_only {
+                    CommitWrites { batches: vec![append], ..CommitWrites::default() }.into()
+                } else {
+                    append.into()
+                });
             }
         }
         Ok(commands)

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use daybook_catalog::UNCOMMITTED_TOPIC_PREFIX as PREFIX;
 use daybook_command::{
     AppendToTransaction, Command, CreateTopic, DeleteTopic, EndTransaction, InitProducer, Proposable, ProposeError,
-    SweepTransaction, TransactionalProducer,
+    SQL_TRANSACTION_PREFIX, SweepTransaction, TransactionalProducer,
 };
 use daybook_record::join_transaction;
 use daybook_shards::ShardClient;
@@ -37,7 +37,7 @@ pub(crate) struct Staging {
 
 impl Staging {
     pub fn new(shard: &ShardClient, topics: &[CreateTopic]) -> Self {
-        let id = TransactionalId::new(&format!("daybook-sql-{}", uuid::Uuid::new_v4()));
+        let id = TransactionalId::new(&format!("{SQL_TRANSACTION_PREFIX}{}", uuid::Uuid::new_v4()));
         Self { shard: shard.clone(), runtime: tokio::runtime::Handle::current(), id, topics: topics.to_vec() }
     }
 

@@ -17,7 +17,7 @@ use crate::state::ShardState;
 
 /// The result of changes that were checked.
 pub(crate) struct DefinitionsAfter {
-    definitions: Definitions,
+    pub definitions: Definitions,
     /// In the order of the changes. For a source or a sink that has moved, with its new name.
     freed: Vec<(String, Option<String>)>,
     sequences: BTreeMap<DefinitionId, SequencesOfDefinition>,

@@ -64,7 +64,7 @@ impl ShardState {
         Ok(answer)
     }
 
-    /// Refuses the partitions of topics that belong to a source. `writer` is the source that writes, if any.
+    /// Refuses the partitions of topics that belong to a source or to SQL. `writer` is the source that writes, if any.
     pub(crate) fn check_writer(
         &self,
         partitions: impl IntoIterator<Item = PartitionId>,
@@ -75,7 +75,15 @@ impl ShardState {
         topics.try_for_each(|topic| self.check_topic_writer(topic, writer))
     }
 
+    /// For every writer except SQL.
     pub(crate) fn check_topic_writer(&self, topic: &Topic, writer: Option<&str>) -> Result<(), ReadOnlyTopic> {
+        if self.derived.definitions.borrow().is_sql_only(topic.name.as_str()) {
+            return Err(ReadOnlyTopic::SqlOnly { topic: topic.name.clone() });
+        }
+        self.check_topic_source(topic, writer)
+    }
+
+    pub(crate) fn check_topic_source(&self, topic: &Topic, writer: Option<&str>) -> Result<(), ReadOnlyTopic> {
         if topic.settings.mirror_of.as_deref() != writer {
             topic.check_not_mirrored()?;
         }

@@ -2,7 +2,8 @@
 
 use daybook_command::{
     AddToTransaction, AppendRefusal, AppendToTransaction, Appended, CommitOffsetsInTransaction, EndTransaction,
-    InitProducer, ProducerIdAllocated, SweepTransaction, TransactionRefusal, TransactionalProducer,
+    InitProducer, ProducerIdAllocated, SQL_TRANSACTION_PREFIX, SweepTransaction, TransactionRefusal,
+    TransactionalProducer,
 };
 use daybook_partition::{Offered, show};
 use daybook_state_machine::EntryId;
@@ -53,7 +54,11 @@ impl ShardState {
         let id = append.partition;
         let unknown = AppendRefusal::UnknownPartition { partition: id };
         let Some(topic) = self.derived.catalog.read().topic_by_id(id.topic).cloned() else { return Err(unknown) };
-        self.check_topic_writer(&topic, source_of(&append.transactional_id))?;
+        if append.transactional_id.as_str().starts_with(SQL_TRANSACTION_PREFIX) {
+            self.check_topic_source(&topic, None)?;
+        } else {
+            self.check_topic_writer(&topic, source_of(&append.transactional_id))?;
+        }
         let Some(partition) = self.partitions.get_mut(&id) else { return Err(unknown) };
         if topic.settings.internal {
             return Err(AppendRefusal::InternalTopic { name: topic.name.clone() });

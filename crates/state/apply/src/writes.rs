@@ -8,6 +8,7 @@ use daybook_command::{
     AppendRefusal, CommitRefusal, CommitWrites, CreateTopic, DeleteTopic, KeysUnchanged, ReadOnlyTopic, TopicRefusal,
     TrimPartition,
 };
+use daybook_definition::Definitions;
 use daybook_record::BatchHeader;
 use daybook_state_machine::EntryId;
 use daybook_types::{PartitionId, TimestampMs, TopicId};
@@ -31,7 +32,7 @@ impl ShardState {
         commit.definitions.iter().try_for_each(|definitions| self.check_expected(definitions))?;
         let changed = commit.definitions.as_ref().filter(|definitions| !definitions.changes.is_empty());
         if let Some(definitions) = changed {
-            self.definitions_after(at, time, definitions)?;
+            self.check_closed_topics(&self.definitions_after(at, time, definitions)?.definitions, commit)?;
         }
         let catalog = self.catalog_after(commit)?;
         self.check_written_topics(&catalog, commit).map_err(TopicRefusal::from)?;
@@ -52,6 +53,21 @@ impl ShardState {
         // Last, because a view starts as soon as it is defined.
         if let Some(definitions) = changed {
             self.change_all_definitions(at, time, definitions)?;
+        }
+        Ok(())
+    }
+
+    /// If the commit reserves a topic for SQL, the records of another open transaction would become visible unchecked.
+    fn check_closed_topics(&self, after: &Definitions, commit: &CommitWrites) -> Result<(), CommitRefusal> {
+        let (before, catalog) = (self.definitions(), self.derived.catalog());
+        let producer = commit.end.as_ref().map(|end| end.producer.id);
+
+        let closed = after.sql_only_topics().filter(|name| !before.is_sql_only(name));
+        for topic in closed.filter_map(|name| catalog.topic(name)) {
+            let partitions = topic.partition_ids().filter_map(|id| self.partitions.get(&id));
+            if partitions.flat_map(|partition| partition.cut().open).any(|(open, _)| Some(open) != producer) {
+                return Err(CommitRefusal::Unchecked { topic: topic.id });
+            }
         }
         Ok(())
     }
@@ -87,7 +103,7 @@ impl ShardState {
 
         let ids = created.chain(appended).chain(commit.truncate_topics.iter().copied());
         let mut topics = ids.flat_map(|id| [before.topic_by_id(id), after.topic_by_id(id)]).flatten();
-        topics.try_for_each(|topic| self.check_topic_writer(topic, None))
+        topics.try_for_each(|topic| self.check_topic_source(topic, None))
     }
 
     fn check_keys(&self, catalog: &Catalog, condition: &KeysUnchanged) -> Result<(), CommitRefusal> {

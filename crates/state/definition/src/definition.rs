@@ -16,6 +16,8 @@ const VERSION_WITH_ID: u8 = 2;
 
 /// The name by which changes set the owner, the grants and the properties of the schema `public`.
 pub const PUBLIC_SCHEMA: &str = "public.";
+/// The only property that apply interprets. Its value is the name of a topic to which only SQL may write (decision 181).
+pub const SQL_ONLY_TOPIC_KEY: &str = "sql_only_topic";
 const CONNECTION_SUFFIX: &str = " (connection)";
 /// The name of a user or a role has no control characters.
 const KEY_SEPARATOR: &str = "\u{1f}";
@@ -43,7 +45,7 @@ pub struct Definition {
     pub owner: Option<String>,
     /// No set is empty.
     pub grants: BTreeMap<Grantee, BTreeSet<Privilege>>,
-    /// Only the SQL engine interprets them.
+    /// Only the SQL engine interprets them, except [`SQL_ONLY_TOPIC_KEY`].
     pub properties: BTreeMap<String, String>,
 }
 

@@ -13,7 +13,7 @@ use daybook_command::{
 use daybook_types::{Lsn, TimestampMs};
 use serde::{Deserialize, Serialize};
 
-use crate::{Definition, Dependency, FormerNames, PUBLIC_SCHEMA};
+use crate::{Definition, Dependency, FormerNames, PUBLIC_SCHEMA, SQL_ONLY_TOPIC_KEY};
 
 /// Far above practical use; each definition is held in memory.
 pub const DEFINITIONS_MAX: usize = 10_000;
@@ -23,6 +23,8 @@ pub const DEFINITIONS_MAX: usize = 10_000;
 pub struct Definitions {
     by_name: BTreeMap<String, Arc<Definition>>,
     names: BTreeMap<DefinitionId, String>,
+    /// The values of the property [`SQL_ONLY_TOPIC_KEY`], each with the definitions that have it. No set is empty.
+    sql_only_topics: BTreeMap<String, BTreeSet<DefinitionId>>,
     /// It always exists, and is not among the others.
     public_schema: Arc<Definition>,
     former_names: Arc<FormerNames>,
@@ -31,8 +33,8 @@ pub struct Definitions {
 impl Default for Definitions {
     fn default() -> Self {
         let public = Definition::new(DefinitionKind::Schema, PUBLIC_SCHEMA.to_owned(), String::new(), Lsn(0));
-        let (by_name, names, former_names) = Default::default();
-        Self { by_name, names, public_schema: Arc::new(public), former_names }
+        let (by_name, names, sql_only_topics, former_names) = Default::default();
+        Self { by_name, names, sql_only_topics, public_schema: Arc::new(public), former_names }
     }
 }
 
@@ -87,6 +89,15 @@ impl Definitions {
     /// renames are known from `RulesVersion::CLUSTER_OPERATIONS` on.
     pub fn may_have_changed(&self, name: &str, since: Lsn) -> bool {
         self.get(name).is_some_and(|found| found.altered > since) || self.former_names.may_have_changed(name, since)
+    }
+
+    /// The topics to which only SQL may write.
+    pub fn sql_only_topics(&self) -> impl Iterator<Item = &str> {
+        self.sql_only_topics.keys().map(String::as_str)
+    }
+
+    pub fn is_sql_only(&self, topic: &str) -> bool {
+        self.sql_only_topics.contains_key(topic)
     }
 
     pub fn former_names(&self) -> &FormerNames {
@@ -222,6 +233,9 @@ impl Definitions {
     pub fn restore(&mut self, definition: Definition) {
         self.remove(&definition.name);
         self.names.insert(definition.id, definition.name.clone());
+        if let Some(topic) = definition.properties.get(SQL_ONLY_TOPIC_KEY) {
+            self.sql_only_topics.entry(topic.clone()).or_default().insert(definition.id);
+        }
         self.by_name.insert(definition.name.clone(), Arc::new(definition));
     }
 
@@ -232,8 +246,13 @@ impl Definitions {
     }
 
     fn remove(&mut self, name: &str) {
-        if let Some(removed) = self.by_name.remove(name) {
-            self.names.remove(&removed.id);
+        let Some(removed) = self.by_name.remove(name) else { return };
+        self.names.remove(&removed.id);
+        if removed.properties.contains_key(SQL_ONLY_TOPIC_KEY) {
+            self.sql_only_topics.retain(|_, tables| {
+                tables.remove(&removed.id);
+                !tables.is_empty()
+            });
         }
     }
 

@@ -15,7 +15,9 @@ mod source_progress;
 
 pub use complete_topics::CompleteTopics;
 pub use daybook_command::DefinitionKind;
-pub use definition::{Definition, Dependency, PUBLIC_SCHEMA, connection_name, policy_name, property_key};
+pub use definition::{
+    Definition, Dependency, PUBLIC_SCHEMA, SQL_ONLY_TOPIC_KEY, connection_name, policy_name, property_key,
+};
 pub use definitions::{DEFINITIONS_MAX, Definitions};
 pub use former_names::FormerNames;
 pub use sequences::{Sequences, SequencesOfDefinition};

@@ -4,7 +4,7 @@
 //! The answer waits for an fsync even with `wal.sync=os`. Otherwise two producers could get one id across a power failure.
 
 use daybook_auth::{Operation, Resource};
-use daybook_command::{AllocateProducerId, InitProducer, ProducerIdAllocated, SOURCE_TRANSACTION_PREFIX, Stage};
+use daybook_command::{AllocateProducerId, InitProducer, ProducerIdAllocated, Stage};
 use daybook_types::{ProducerEpoch, ProducerId, TransactionalId};
 
 use crate::broker::{Broker, Caller};
@@ -53,7 +53,7 @@ async fn init(
     if transactional_id.0.is_empty() {
         return Err(ErrorCode::InvalidRequest);
     }
-    if transactional_id.0.starts_with(SOURCE_TRANSACTION_PREFIX) {
+    if transactional::is_reserved(&transactional_id.0) {
         return Err(ErrorCode::TransactionalIdAuthorizationFailed);
     }
     let timeout_ms = request.transaction_timeout_ms;

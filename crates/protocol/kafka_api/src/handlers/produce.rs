@@ -27,12 +27,12 @@ use crate::cluster::{LeaderHints, can_lead_behind, check_leads, leading};
 use crate::constraints::InvalidRecord;
 use crate::error_code::{self, ErrorCode};
 use crate::frame::Head;
-use crate::handlers::RequestError;
 use crate::handlers::entry_parts::EntryParts;
 use crate::handlers::produce::check::{CheckedBatch, Refusal};
 pub(crate) use crate::handlers::produce::checker::BatchChecker;
 pub(crate) use crate::handlers::produce::pipeline::Pipeline;
 use crate::handlers::produce::spread::SpreadWrites;
+use crate::handlers::{RequestError, transactional};
 use crate::session::End;
 use crate::topic_ref::TopicRef;
 use crate::wire::messages::produce_response::{
@@ -153,9 +153,10 @@ async fn check_request(
     // Some clients send an empty id with records that are not transactional.
     let transactional_id =
         request.transactional_id.as_ref().filter(|id| !id.is_empty()).map(|id| TransactionalId::new(&id.0));
-    let denied = transactional_id
-        .as_ref()
-        .and_then(|id| caller.check(Operation::Write, Resource::transactional_id(id.as_str())).err());
+    let denied = transactional_id.as_ref().and_then(|id| {
+        let reserved = transactional::is_reserved(id.as_str()).then_some(ErrorCode::TransactionalIdAuthorizationFailed);
+        reserved.or_else(|| caller.check(Operation::Write, Resource::transactional_id(id.as_str())).err())
+    });
     let stages = transport == Transport::Staged && shard.has_data_shards();
     let request_refusal = match request.acks {
         -1..=1 if stages => denied,

@@ -1,6 +1,9 @@
 //! Shared by the transaction requests: producer identity and version-dependent error codes.
 
-use daybook_command::{Proposable, ProposeError, TransactionRefusal, TransactionalProducer};
+use daybook_command::{
+    Proposable, ProposeError, SOURCE_TRANSACTION_PREFIX, SQL_TRANSACTION_PREFIX, TransactionRefusal,
+    TransactionalProducer,
+};
 use daybook_shards::ShardHandle;
 use daybook_types::{ProducerEpoch, ProducerId, TransactionalId};
 
@@ -44,4 +47,9 @@ pub(super) fn fenced_since(first_version: i16, version: i16) -> impl Fn(ErrorCod
         ErrorCode::ProducerFenced if version < first_version => ErrorCode::InvalidProducerEpoch,
         error => error,
     }
+}
+
+/// Whether the id is one of those by which apply recognizes a source or SQL.
+pub(super) fn is_reserved(id: &str) -> bool {
+    [SOURCE_TRANSACTION_PREFIX, SQL_TRANSACTION_PREFIX].iter().any(|prefix| id.starts_with(prefix))
 }

@@ -6,7 +6,7 @@ use daybook_command::{DefinitionRefusal, Grantee, Privilege};
 
 use super::{Definitions, check_size, other_kind};
 use crate::definition::key_has_role;
-use crate::{Definition, PUBLIC_SCHEMA};
+use crate::{Definition, PUBLIC_SCHEMA, SQL_ONLY_TOPIC_KEY};
 
 // These limits are rules of apply, and hold for each definition.
 const ROLE_BYTES_MAX: usize = 255;
@@ -79,7 +79,30 @@ impl Definitions {
     }
 
     pub(super) fn set_property(&mut self, name: &str, key: &str, value: Option<&str>) -> Result<(), DefinitionRefusal> {
-        let properties = &mut self.changeable(name)?.properties;
+        if key != SQL_ONLY_TOPIC_KEY {
+            return self.changeable(name)?.set_property(key, value);
+        }
+
+        let mut changed = Definition::clone(self.existing(name)?);
+        changed.set_property(key, value)?;
+        self.restore(changed);
+        Ok(())
+    }
+
+    fn changeable(&mut self, name: &str) -> Result<&mut Definition, DefinitionRefusal> {
+        match self.by_name.get_mut(name) {
+            // Its owner must not be able to change the schema, nor the reverse.
+            Some(found) if name == PUBLIC_SCHEMA => Err(other_kind(found)),
+            Some(found) => Ok(Arc::make_mut(found)),
+            None if name == PUBLIC_SCHEMA => Ok(Arc::make_mut(&mut self.public_schema)),
+            None => Err(DefinitionRefusal::Unknown { name: name.to_owned() }),
+        }
+    }
+}
+
+impl Definition {
+    fn set_property(&mut self, key: &str, value: Option<&str>) -> Result<(), DefinitionRefusal> {
+        let Self { name, properties, .. } = self;
         let Some(value) = value else {
             properties.remove(key);
             return Ok(());
@@ -92,16 +115,6 @@ impl Definitions {
 
         properties.insert(key.to_owned(), value.to_owned());
         Ok(())
-    }
-
-    fn changeable(&mut self, name: &str) -> Result<&mut Definition, DefinitionRefusal> {
-        match self.by_name.get_mut(name) {
-            // Its owner must not be able to change the schema, nor the reverse.
-            Some(found) if name == PUBLIC_SCHEMA => Err(other_kind(found)),
-            Some(found) => Ok(Arc::make_mut(found)),
-            None if name == PUBLIC_SCHEMA => Ok(Arc::make_mut(&mut self.public_schema)),
-            None => Err(DefinitionRefusal::Unknown { name: name.to_owned() }),
-        }
     }
 }
 
