@@ -13,6 +13,8 @@ const VIEWS: [string, string | RegExp, string?][] = [
   ["topics/page-views?tab=configs&search=ms", "daybook.contract", "Edit retention.ms"],
   ["streams?category=order", "order-1"],
   ["streams/order-1", "OrderPlaced"],
+  ["tables", /orders\s*Live.*page_views\s*Not stored/],
+  ["tables/products", /Rows\s*6.*espresso/],
   ["views", "orders_by_status"],
   ["views/revenue_by_product", /espresso|sencha|mug/],
   ["views/revenue_by_product?tab=definition", "GROUP BY product"],
@@ -70,7 +72,17 @@ test("a new node needs no sign-in, and explains its empty pages", async ({ page 
   await expect(page.getByText("No data yet")).toBeVisible();
   await inspect(page, "empty overview");
 
-  for (const name of ["Topics", "Streams", "Views", "Schemas", "Groups", "Subscriptions", "Sources", "Sinks"]) {
+  for (const name of [
+    "Topics",
+    "Streams",
+    "Tables",
+    "Views",
+    "Schemas",
+    "Groups",
+    "Subscriptions",
+    "Sources",
+    "Sinks",
+  ]) {
     await page.getByRole("link", { name, exact: true }).click();
     await expect(page.locator(".empty strong")).toHaveText(new RegExp(`^No .*${name}$`, "i"));
   }

@@ -72,6 +72,12 @@ export type Source = Item<"/sources"> &
 export type Sink = Item<"/sinks"> &
   Columns<"input" | "target" | "last_error", "rows_written" | "parked_rows" | "lag_ms">;
 
+/** A row of `daybook.tables`. */
+export type TableStatus = { name: string; stored: boolean } & Columns<
+  "topic" | "key" | "source" | "reason",
+  "backfill_progress" | "lsn" | "lag_records" | "rows" | "state_bytes" | "rejected"
+>;
+
 export type Reader = Item<"/distances/readers">;
 export type ReaderKind = Reader["kind"];
 export type Stuck = Item<"/distances/stuck">;

@@ -16,6 +16,7 @@ import { Empty, Loaded, Notice } from "../ui/states";
 import { Status } from "../ui/status";
 import type { Column } from "../ui/table";
 import { Distance } from "./distances/distance";
+import { Inputs } from "./relations";
 import { QueryRows } from "./sql/result";
 
 type Kind = "source" | "sink";
@@ -105,6 +106,7 @@ export function ConnectorPage({ kind, name }: { kind: Kind; name: string }) {
       title={name}
       parent={{ title: KINDS[kind].title, href: link([`${kind}s`]) }}
       badge={connector && <Status word={connector.state} />}
+      description={kind === "sink" && <Inputs name={name} />}
       actions={connector && <Actions kind={kind} connector={connector} />}
     >
       <Loaded resource={resource}>

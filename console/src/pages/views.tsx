@@ -1,9 +1,9 @@
 // Materialized views.
 
-import { CircleCheck, Plus, SquareTerminal, Table2 } from "lucide-preact";
+import { CircleCheck, Eye, Plus, SquareTerminal } from "lucide-preact";
 import { useLoad } from "../api/hooks";
 import { Problem } from "../api/request";
-import { literal, qualified, runSql } from "../api/sql";
+import { literal, qualified, selectRows } from "../api/sql";
 import type { Reader } from "../api/types";
 import { count, duration, plural, rate, sentence } from "../format";
 import { link } from "../route";
@@ -14,7 +14,10 @@ import { Empty, Loaded, Notice } from "../ui/states";
 import { Status } from "../ui/status";
 import { PAGE_ROWS } from "../ui/table";
 import { Distance } from "./distances/distance";
+import { Indexes, Inputs, ReadersOf } from "./relations";
 import { QueryRows } from "./sql/result";
+
+type Described = { state: string; reason: string | null; rows: number | null; definition: string };
 
 const EXAMPLE = "CREATE MATERIALIZED VIEW events_by_type AS\nSELECT type, count(*) FROM events() GROUP BY type";
 
@@ -36,7 +39,7 @@ export function ViewsPage() {
         query={{ kind: "view" }}
         rowKey={(view) => view.name}
         empty={
-          <Empty icon={Table2} title="No materialized views" permittedOnly>
+          <Empty icon={Eye} title="No materialized views" permittedOnly>
             One statement creates a view:
             <Code label="Example" text={EXAMPLE} />
           </Empty>
@@ -65,7 +68,11 @@ export function ViewPage({ name }: { name: string }) {
       parent={{ title: "Views", href: "#/views" }}
       badge={view && <Status word={view.state} />}
       description={
-        view && view.state !== "stopped" ? `A materialized view with ${plural(view.rows, "row")}` : undefined
+        view && (
+          <>
+            A materialized view{view.rows != null && ` with ${plural(view.rows, "row")}`}. <Inputs name={name} />
+          </>
+        )
       }
       actions={
         <a class="button primary" href={link(["sql"], { query })}>
@@ -90,6 +97,8 @@ export function ViewPage({ name }: { name: string }) {
                     />
                   </Card>
                 ),
+                Indexes: <Indexes name={name} />,
+                Readers: <ReadersOf name={name} />,
                 Definition: (
                   <Card padded>
                     <Code label="Definition" text={definition} />
@@ -116,9 +125,7 @@ export function ViewPage({ name }: { name: string }) {
 async function describe(name: string, signal: AbortSignal) {
   const query = `SELECT v.state, v.reason, v.rows, d.definition
     FROM daybook.views v JOIN daybook.definitions d ON d.name = v.name WHERE v.name = ${literal(name)}`;
-  const [row] = (await runSql({ query }, signal)).rows;
-  if (!row) throw new Problem(404, { detail: `the view ${name} does not exist, or you may not describe it` });
-
-  const [state, reason, rows, definition] = row;
-  return { state: state!, reason, rows: Number(rows), definition: definition! };
+  const [view] = await selectRows<Described>(query, signal);
+  if (!view) throw new Problem(404, { detail: `the view ${name} does not exist, or you may not describe it` });
+  return view;
 }

@@ -4,6 +4,7 @@ import {
   ArrowRightFromLine,
   ArrowRightToLine,
   Braces,
+  Eye,
   Gauge,
   GitCommitVertical,
   Inbox,
@@ -30,6 +31,8 @@ import { SqlPage } from "../pages/sql/page";
 import { StreamsPage } from "../pages/streams/list";
 import { StreamPage } from "../pages/streams/stream";
 import { SubscriptionPage, SubscriptionsPage } from "../pages/subscriptions";
+import { TablesPage } from "../pages/tables/list";
+import { TablePage } from "../pages/tables/table";
 import { TopicsPage } from "../pages/topics/list";
 import { TopicPage } from "../pages/topics/topic";
 import { ViewPage, ViewsPage } from "../pages/views";
@@ -61,7 +64,13 @@ export const SECTIONS: Section[] = [
     icon: GitCommitVertical,
     page: (name) => (name ? <StreamPage name={name} /> : <StreamsPage />),
   },
-  { segment: "views", title: "Views", icon: Table2, page: (name) => (name ? <ViewPage name={name} /> : <ViewsPage />) },
+  {
+    segment: "tables",
+    title: "Tables",
+    icon: Table2,
+    page: (name) => (name ? <TablePage name={name} /> : <TablesPage />),
+  },
+  { segment: "views", title: "Views", icon: Eye, page: (name) => (name ? <ViewPage name={name} /> : <ViewsPage />) },
   {
     segment: "schemas",
     title: "Schemas",

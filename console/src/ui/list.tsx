@@ -11,18 +11,24 @@ import { Card } from "./layout";
 import { Loaded } from "./states";
 import { pageQuery, Pager, Table, type TableProps } from "./table";
 
+export type PageQuery = ReturnType<typeof pageQuery>;
+
 interface ListProps<T> extends Omit<TableProps<T>, "rows"> {
   path: string;
   query?: Query;
+  /** Replaces the request. `path` then only identifies the list. */
+  load?: (page: PageQuery, signal: AbortSignal) => Promise<Paged<T>>;
   /** Omits the search box and the other tools. */
   plain?: boolean;
   filters?: ComponentChildren;
   actions?: ComponentChildren;
 }
 
-export function List<T>({ path, query, plain, filters, actions, ...table }: ListProps<T>) {
+export function List<T>({ path, query, load, plain, filters, actions, ...table }: ListProps<T>) {
   const parameters = { ...pageQuery(), ...query };
   const page = useLoad(path, queryString(parameters), async (signal): Promise<Paged<T>> => {
+    if (load) return load(parameters, signal);
+
     const response = await send("GET", path, { query: parameters, signal });
     const body = await response.json();
     // The lists of users, tokens and rules are plain arrays.

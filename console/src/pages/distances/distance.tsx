@@ -16,8 +16,13 @@ const PLOTS: PlotChoice[] = [
   { title: "Rate", series: { "Records read": "read_rate" }, format: rate },
 ];
 
-export function Distance({ kind, name }: { kind: ReaderKind; name: string }) {
-  const readers = useGet<Paged<Reader>>("distances/readers", { kind, name });
+export function useReader(kind: ReaderKind, name: string) {
+  return useGet<Paged<Reader>>("distances/readers", { kind, name });
+}
+
+/** `explained` means that the page already has the `Explanation`. */
+export function Distance({ kind, name, explained }: { kind: ReaderKind; name: string; explained?: boolean }) {
+  const readers = useReader(kind, name);
   const history = useHistory(readers.data?.total ? { kind, name } : null);
 
   return (
@@ -25,11 +30,7 @@ export function Distance({ kind, name }: { kind: ReaderKind; name: string }) {
       {({ items: [reader] }) =>
         reader && (
           <>
-            {explanation(reader) && (
-              <Notice tone={toneOf(reader.status)} quiet>
-                {explanation(reader)}
-              </Notice>
-            )}
+            {!explained && <Explanation reader={reader} />}
             <Figures
               figures={{
                 Status: <Status word={reader.status} />,
@@ -51,4 +52,13 @@ export function Distance({ kind, name }: { kind: ReaderKind; name: string }) {
       }
     </Loaded>
   );
+}
+
+export function Explanation({ reader }: { reader: Reader }) {
+  const text = explanation(reader);
+  return text ? (
+    <Notice tone={toneOf(reader.status)} quiet>
+      {text}
+    </Notice>
+  ) : null;
 }

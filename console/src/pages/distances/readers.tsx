@@ -29,7 +29,7 @@ export function Readers({ topic }: { topic?: string }) {
       }
       empty={
         <Empty icon={Gauge} title={attention ? "No reader needs attention" : "No readers"} permittedOnly>
-          Groups, subscriptions, views, sources, sinks and followers are measured here.
+          Groups, subscriptions, tables, views, sources, sinks and followers are measured here.
         </Empty>
       }
       columns={[

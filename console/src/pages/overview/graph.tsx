@@ -2,7 +2,16 @@
 // The layout depends only on which nodes and edges exist, so nothing moves when a rate or a status changes.
 
 import dagre from "@dagrejs/dagre";
-import { ArrowRightFromLine, ArrowRightToLine, Inbox, Layers, type LucideIcon, Table2, Users } from "lucide-preact";
+import {
+  ArrowRightFromLine,
+  ArrowRightToLine,
+  Eye,
+  Inbox,
+  Layers,
+  type LucideIcon,
+  Table2,
+  Users,
+} from "lucide-preact";
 import { useMemo } from "preact/hooks";
 import type { Graph } from "../../api/types";
 import { compact, duration, rate, words } from "../../format";
@@ -16,7 +25,8 @@ const LABEL = { width: 56, height: 32 };
 const ICONS: Record<string, LucideIcon> = {
   source: ArrowRightToLine,
   topic: Layers,
-  view: Table2,
+  table: Table2,
+  view: Eye,
   sink: ArrowRightFromLine,
   subscription: Inbox,
 };

@@ -4,7 +4,7 @@ import { CircleCheck, Download } from "lucide-preact";
 import type { ComponentChildren } from "preact";
 import { useMemo, useState } from "preact/hooks";
 import { useLoad } from "../../api/hooks";
-import { runSql } from "../../api/sql";
+import { NUMERIC, runSql } from "../../api/sql";
 import type { SqlResult } from "../../api/types";
 import { downloadCsv } from "../../download";
 import { duration, plural } from "../../format";
@@ -19,7 +19,6 @@ type Order = { index: number; sign: number };
 type Row = SqlResult["rows"][number];
 
 const CELL_CHARACTERS_MAX = 80;
-const NUMERIC = /^((small|big)int|integer|int\d|float\d|real|double precision|numeric(\(.*\))?)$/;
 const collator = new Intl.Collator("en", { numeric: true });
 
 export function Result({

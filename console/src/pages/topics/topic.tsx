@@ -11,8 +11,10 @@ import { Field, type FormValues } from "../../ui/controls";
 import { DialogButton, FormDialog } from "../../ui/dialog";
 import { Figures, Page, Tabs } from "../../ui/layout";
 import { List } from "../../ui/list";
-import { Loaded, NoAccess } from "../../ui/states";
+import { Loaded, NoAccess, Notice } from "../../ui/states";
 import { Readers } from "../distances/readers";
+import { Links } from "../relations";
+import { Tables } from "../tables/list";
 import { Activity } from "./activity";
 import { Configs } from "./configs";
 import { retention, TopicBadges } from "./list";
@@ -25,7 +27,7 @@ export function TopicPage({ name }: { name: string }) {
   const unreadable = topic && lacks(topic, "read", "topic");
   const actions = topic && (
     <>
-      <DialogButton icon={Trash2} denied={lacks(topic, "delete", "topic")} opens={<DeleteTopic name={name} />}>
+      <DialogButton icon={Trash2} denied={lacks(topic, "delete", "topic")} opens={<DeleteTopic topic={topic} />}>
         Delete
       </DialogButton>
       <DialogButton kind="primary" icon={Send} denied={lacks(topic, "write", "topic")} opens={<Produce topic={name} />}>
@@ -53,6 +55,7 @@ export function TopicPage({ name }: { name: string }) {
                 Retention: retention(topic),
               }}
             />
+            <StoredTables topic={topic} />
             <Tabs
               tabs={{
                 Records: unreadable ? (
@@ -63,6 +66,7 @@ export function TopicPage({ name }: { name: string }) {
                 Activity: <Activity topic={topic} />,
                 Partitions: <Partitions topic={topic} />,
                 Readers: <Readers topic={name} />,
+                Tables: <Tables topic={name} />,
                 Configs: <Configs topic={topic} />,
               }}
             />
@@ -70,6 +74,18 @@ export function TopicPage({ name }: { name: string }) {
         )}
       </Loaded>
     </Page>
+  );
+}
+
+function StoredTables({ topic: { stored_tables: names } }: { topic: TopicDetail }) {
+  if (!names.length) return null;
+  return (
+    <Notice tone="info">
+      {names.length === 1 ? "The table " : "The tables "}
+      <Links to={names.map((name) => ({ name, kind: "table" }))} />
+      {names.length === 1 ? " keeps" : " keep"} a row when retention or a trim removes its record. To remove a row,
+      write a tombstone, or use DELETE or an erasure.
+    </Notice>
   );
 }
 
@@ -96,7 +112,7 @@ function Partitions({ topic }: { topic: TopicDetail }) {
               kind="quiet"
               icon={Scissors}
               denied={lacks(topic, "delete", "topic")}
-              opens={<Trim topic={topic.name} row={row} />}
+              opens={<Trim topic={topic} row={row} />}
             >
               Trim
             </DialogButton>
@@ -107,13 +123,13 @@ function Partitions({ topic }: { topic: TopicDetail }) {
   );
 }
 
-function Trim({ topic, row: { partition, start_offset, end_offset } }: { topic: string; row: Partition }) {
+function Trim({ topic, row: { partition, start_offset, end_offset } }: { topic: TopicDetail; row: Partition }) {
   async function trim(values: FormValues) {
-    await request("POST", path`topics/${topic}/trim`, { body: { partition, before: Number(values("before")) } });
+    await request("POST", path`topics/${topic.name}/trim`, { body: { partition, before: Number(values("before")) } });
     return `Trimmed partition ${partition}`;
   }
   return (
-    <FormDialog title={`Trim partition ${partition}`} verb="Delete records" confirm={topic} action={trim}>
+    <FormDialog title={`Trim partition ${partition}`} verb="Delete records" confirm={topic.name} action={trim}>
       <Field
         label="Delete all records before offset"
         name="before"
@@ -122,11 +138,12 @@ function Trim({ topic, row: { partition, start_offset, end_offset } }: { topic: 
         required
         hint={`From ${start_offset} to ${end_offset}. Readers that have not reached this offset lose records.`}
       />
+      <StoredTables topic={topic} />
     </FormDialog>
   );
 }
 
-function DeleteTopic({ name }: { name: string }) {
+function DeleteTopic({ topic: { name, stored_tables } }: { topic: TopicDetail }) {
   async function remove() {
     await request("DELETE", path`topics/${name}`);
     go("#/topics");
@@ -135,7 +152,8 @@ function DeleteTopic({ name }: { name: string }) {
   return (
     <FormDialog title="Delete the topic" verb="Delete" confirm={name} action={remove}>
       <p>
-        This deletes all records of <strong>{name}</strong>. It cannot be undone.
+        This deletes all records of <strong>{name}</strong>
+        {stored_tables.length > 0 && ", and the rows that its tables have stored"}. It cannot be undone.
       </p>
     </FormDialog>
   );

@@ -1,0 +1,106 @@
+// What the pages of tables, views and sinks share: their inputs, their readers and their indexes.
+
+import { KeyRound, Workflow } from "lucide-preact";
+import { literal, qualified, useRows } from "../api/sql";
+import { bytes, count, duration, words } from "../format";
+import { link } from "../route";
+import { Card } from "../ui/layout";
+import { Empty, Loaded } from "../ui/states";
+import { Status } from "../ui/status";
+import { SlicedTable } from "../ui/table";
+
+const LINKS_MAX = 8;
+const SECTIONS: Record<string, string> = { table: "tables", "materialized view": "views", sink: "sinks" };
+
+/** A name and a kind of `daybook.definitions`. */
+type Definition = { name: string; kind: string };
+type Reader = Definition & { status: string | null; lag_records: number | null; lag_seconds: number | null };
+type Index = { name: string; columns: string; ready: boolean; bytes: number | null };
+
+export function Links({ to }: { to: Definition[] }) {
+  return (
+    <>
+      {to.slice(0, LINKS_MAX).map((each, index) => (
+        <>
+          {index > 0 && ", "}
+          <a href={addressOf(each)}>{each.name}</a>
+        </>
+      ))}
+      {to.length > LINKS_MAX && ` and ${count(to.length - LINKS_MAX)} more`}
+    </>
+  );
+}
+
+/** A sentence with the tables and views that a view or a sink reads. */
+export function Inputs({ name }: { name: string }) {
+  const inputs = useRows<Definition>(`SELECT input AS name, input_kind AS kind FROM daybook.dependencies
+    WHERE name = ${literal(name)} AND input_kind IN ('table', 'view', 'materialized view') ORDER BY 1`).data;
+  if (!inputs?.length) return null;
+
+  return (
+    <>
+      It reads <Links to={inputs} />.
+    </>
+  );
+}
+
+export function ReadersOf({ name }: { name: string }) {
+  const readers = useRows<Reader>(`SELECT d.name, d.kind, r.status, r.lag_records, r.lag_seconds
+    FROM daybook.dependencies d LEFT JOIN daybook.readers r ON r.name = d.name AND r.kind IN ('view', 'sink')
+    WHERE d.input = ${literal(name)} AND d.kind IN ('view', 'materialized view', 'sink')
+    ORDER BY r.lag_seconds DESC NULLS LAST, d.name`);
+
+  return (
+    <Card>
+      <Loaded resource={readers}>
+        {(rows) => (
+          <SlicedTable
+            label="Readers"
+            rows={rows}
+            rowKey={(reader) => reader.name}
+            empty={<Empty icon={Workflow} title="No view or sink reads it" permittedOnly />}
+            columns={[
+              { title: "Name", cell: (reader) => <a href={addressOf(reader)}>{reader.name}</a> },
+              { title: "Kind", cell: (reader) => words(reader.kind) },
+              { title: "Status", cell: ({ status }) => status && <Status word={status} /> },
+              { title: "Lag", kind: "number", cell: (reader) => count(reader.lag_records) },
+              { title: "Lag in time", kind: "number", cell: (reader) => duration(reader.lag_seconds) },
+            ]}
+          />
+        )}
+      </Loaded>
+    </Card>
+  );
+}
+
+export function Indexes({ name, primaryKey }: { name: string; primaryKey?: string | null }) {
+  const indexes = useRows<Index>(`SELECT * FROM daybook.indexes WHERE view = ${literal(name)} ORDER BY name`);
+
+  return (
+    <Card>
+      <Loaded resource={indexes}>
+        {(rows) => (
+          <SlicedTable
+            label="Indexes"
+            rows={rows}
+            rowKey={(index) => index.name}
+            empty={<Empty icon={KeyRound} title="No indexes" />}
+            columns={[
+              { title: "Name", cell: (index) => index.name },
+              { title: "Columns", kind: "wrap", cell: (index) => index.columns },
+              { title: "State", cell: (index) => <Status word={index.ready ? "ready" : "building"} /> },
+              { title: "Estimated size", kind: "number", cell: (index) => bytes(index.bytes) },
+            ]}
+          />
+        )}
+      </Loaded>
+      {primaryKey && <p class="card-footer">The primary key ({primaryKey}) needs no index.</p>}
+    </Card>
+  );
+}
+
+/** A plain view has no page, so its link opens a query. */
+function addressOf({ name, kind }: Definition): string {
+  const section = SECTIONS[kind];
+  return section ? link([section, name]) : link(["sql"], { query: `SELECT * FROM ${qualified(name)}` });
+}
