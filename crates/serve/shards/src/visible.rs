@@ -208,11 +208,12 @@ impl VisibleRecords {
         Ok(())
     }
 
-    /// Compaction removes records that later ones supersede. If the later ones are after `to`, the state at `to` is
-    /// lost.
+    /// Compaction removes records that later ones supersede. If the later ones are after `to`, or in a transaction that
+    /// is open at `to`, the state at `to` is lost.
     fn check_compaction(&self, bounds: CompactionBounds) -> Result<(), VisibleError> {
-        if bounds.to > self.to.end {
-            return Err(VisibleError::Compacted { partition: self.partition, end: self.to.end, to: bounds.to });
+        let end = self.to.open.first().map_or(self.to.end, |(_, first)| *first);
+        if bounds.to > end {
+            return Err(VisibleError::Compacted { partition: self.partition, end, to: bounds.to });
         }
         if !self.from.is_beginning() && bounds.tombstones_below > self.next {
             return Err(VisibleError::DeletionsGone { partition: self.partition, from: self.next });
