@@ -1,6 +1,6 @@
 //! The commit of a SQL transaction: its definitions, topics and records in one step (decision 85).
 
-use daybook_codec::{Codec, Each};
+use daybook_codec::{Codec, Each, ToEnd};
 use daybook_types::{Lsn, Offset, TopicId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -35,6 +35,10 @@ pub struct CommitWrites {
     /// later erasure in one of them, the command is refused.
     pub reads: Vec<(TopicId, Lsn)>,
     pub derivations: Vec<NoteDerivation>,
+    /// The topics in which all records of the transaction are before `checked_to`. A producer's later record replaces them
+    /// anyway, so their conditions concern only SQL transactions (decision 183). Needs `RulesVersion::CLUSTER_OPERATIONS`.
+    #[codec(with = ToEnd)]
+    pub staged_topics: Vec<TopicId>,
 }
 
 /// Requires that no record after `checked_to` has one of the keys that the transaction writes.
@@ -72,7 +76,8 @@ impl EstimatedSize for CommitWrites {
             parts.into_iter().map(|part| HEAD_BYTES + part.bytes()).sum()
         }
 
-        let topics = of(&self.create_topics) + 16 * (self.delete_topics.len() + self.truncate_topics.len());
+        let ids = self.delete_topics.len() + self.truncate_topics.len() + self.staged_topics.len();
+        let topics = of(&self.create_topics) + 16 * ids;
         let reads = 24 * self.reads.len() + of(&self.derivations);
         of(&self.conditions) + of(&self.end) + topics + of(&self.batches) + of(&self.definitions) + reads
     }

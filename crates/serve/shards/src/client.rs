@@ -139,8 +139,17 @@ impl ShardClient {
 
     /// Like [`Self::propose`], for commands that become visible together at one LSN. Returns one answer per command.
     pub async fn propose_all<C: Proposable>(&self, commands: Vec<C>) -> Result<Vec<C::Answer>, ProposeError> {
-        let applied = self.apply(commands.into_iter().map(Into::into).collect()).await?;
-        applied.answer.into_iter().map(|outcome| C::answer(outcome).ok_or(ProposeError::Unknown)).collect()
+        Ok(self.propose_entry(commands).await?.answer)
+    }
+
+    /// Like [`Self::propose_all`], and also returns that LSN.
+    pub async fn propose_entry<C: Proposable>(
+        &self,
+        commands: Vec<C>,
+    ) -> Result<Applied<Vec<C::Answer>>, ProposeError> {
+        let Applied { lsn, stage, answer } = self.apply(commands.into_iter().map(Into::into).collect()).await?;
+        let answer = answer.into_iter().map(C::answer).collect::<Option<_>>().ok_or(ProposeError::Unknown)?;
+        Ok(Applied { lsn, stage, answer })
     }
 
     /// Like [`Self::propose`], but returns `None` as soon as the command reaches a `stage` before apply.

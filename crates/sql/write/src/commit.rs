@@ -1,6 +1,7 @@
 //! Commits the writes of a transaction, unless another one has written one of their keys since the snapshot.
 //!
-//! The records up to the end of this member's log are compared here. Apply decides about those that follow.
+//! The records up to the end of this member's log are compared here. Apply decides about those that follow. It does not know
+//! the keys of producers, so a transaction that cannot find a pause between their records stages its own (decision 183).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use daybook_command::{
 use daybook_record::{BatchBuilder, Compression};
 use daybook_shards::{Cut, QueryError, ShardClient, VisibleError};
 use daybook_text::{SqlError, sqlstate};
-use daybook_types::{Lsn, PartitionId, TopicId};
+use daybook_types::{Lsn, PartitionId, RulesVersion, TopicId};
 
 use crate::error::{CommitError, check_interruption, conflict, internal, unreadable};
 use crate::reads::erased_meanwhile;
@@ -26,6 +27,8 @@ use crate::{KeyHash, Writes, in_background};
 pub(crate) const ENTRY_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Bounds what repeated attempts add to the log.
 const ATTEMPTS_MAX: u32 = 32;
+/// Staging needs more entries, and leaves aborted records after a conflict, so it begins only after this many attempts.
+const DIRECT_ATTEMPTS_MAX: u32 = 3;
 /// With more keys, the first attempt requires that there is no concurrent write at all. That keeps the entry small.
 const FIRST_HASHES_MAX: usize = 1024;
 /// The same for all attempts and topics together.
@@ -66,13 +69,7 @@ impl Commit {
         let mut staging = None;
         writes.reads.check(&self.shard.erasures())?;
         if bytes > ENTRY_BYTES_MAX {
-            // The segments keep the records of a transaction that is aborted, so an erasure must know of them first.
-            if !command.derivations.is_empty() {
-                self.shard.propose_all(command.derivations.clone()).await?;
-            }
-
-            let staging = staging.insert(Staging::new(&self.shard, &command.create_topics));
-            command.end = Some(staging.write(&writes, bytes).await?);
+            staging = Some(self.stage(&writes, bytes, &mut command).await?);
             checked = self.check(&writes, checked).await?;
         } else {
             writes.for_each_batch(|partition, batch| {
@@ -81,13 +78,13 @@ impl Commit {
             })?;
         }
 
-        let started = Instant::now();
-        for attempt in (0..ATTEMPTS_MAX).take_while(|attempt| *attempt == 0 || started.elapsed() < self.wait) {
+        let mut started = Instant::now();
+        for attempt in 0..ATTEMPTS_MAX {
             command.conditions = writes.conditions(&checked, if attempt == 0 { FIRST_HASHES_MAX } else { HASHES_MAX });
             let applied = self.shard.propose(command.clone()).await?;
-            match applied.answer {
+            let changed = match applied.answer {
                 Ok(()) => return Ok(Some(applied.lsn)),
-                Err(CommitRefusal::Unchecked { .. }) => {}
+                Err(CommitRefusal::Unchecked { topic }) => topic,
                 Err(CommitRefusal::Erased { .. }) => {
                     // The erasure does not cover the records that were staged after it, so its report must name them.
                     if staging.is_some() {
@@ -97,12 +94,48 @@ impl Commit {
                     return Err(erased_meanwhile().into());
                 }
                 Err(refusal) => return Err(refused(refusal)),
-            }
+            };
 
             let _ = tokio::time::timeout(self.wait, self.shard.wait_applied(applied.lsn)).await;
             checked = self.check(&writes, checked).await?;
+
+            let is_starved = attempt + 1 >= DIRECT_ATTEMPTS_MAX || started.elapsed() >= self.wait;
+            if is_starved && staging.is_none() && self.topics_to_stage(&writes).contains(&changed) {
+                staging = Some(self.stage(&writes, bytes, &mut command).await?);
+                checked = self.check(&writes, checked).await?;
+                started = Instant::now();
+            } else if started.elapsed() >= self.wait {
+                break;
+            }
         }
         Err(conflict().with_detail("other clients write to the topic continuously").into())
+    }
+
+    /// Gives the records their offsets, and lets `command` make them visible. The caller must then check the keys again.
+    async fn stage(
+        &self,
+        writes: &Arc<Writes>,
+        bytes: usize,
+        command: &mut CommitWrites,
+    ) -> Result<Staging, CommitError> {
+        // The segments keep the records of a transaction that is aborted, so an erasure must know of them first.
+        if !command.derivations.is_empty() {
+            self.shard.propose_all(command.derivations.clone()).await?;
+        }
+
+        command.staged_topics = self.topics_to_stage(writes);
+        command.batches.clear();
+        let staging = Staging::new(&self.shard, &command.create_topics);
+        command.end = Some(staging.write(writes, bytes).await?);
+        Ok(staging)
+    }
+
+    /// The topics in which a producer's record is no conflict if it follows those of the transaction.
+    fn topics_to_stage(&self, writes: &Writes) -> Vec<TopicId> {
+        if self.shard.rules() < RulesVersion::CLUSTER_OPERATIONS {
+            return Vec::new();
+        }
+        writes.contested().filter(|writes| !writes.conflicts_with_any()).map(|writes| writes.topic.id).collect()
     }
 
     /// Also removes the writes that a later statement has made irrelevant.

@@ -1,4 +1,5 @@
-//! Writes the records of a large transaction ahead of its commit, in a Kafka transaction.
+//! Writes the records of a transaction ahead of its commit, in a Kafka transaction. That is needed if they are large, or
+//! if producers write to their topics without a pause.
 //!
 //! The topic of a new table has a temporary name until the commit, because a dropped table can still have its name.
 //! After its prefix, that name has the time at which the transaction expires, and the id of the topic.
@@ -41,7 +42,7 @@ impl Staging {
         Self { shard: shard.clone(), runtime: tokio::runtime::Handle::current(), id, topics: topics.to_vec() }
     }
 
-    /// Returns the command that makes the records visible.
+    /// Returns the command that makes the records visible. Each later cut of this member includes their offsets.
     pub async fn write(&self, writes: &Arc<Writes>, bytes: usize) -> Result<EndTransaction, CommitError> {
         let timeout_ms = i32::try_from(TIMEOUT_MS_MIN + bytes / BYTES_PER_MS_MIN).unwrap_or(i32::MAX);
         let init = InitProducer { transactional_id: self.id.clone(), timeout_ms, expected: None };
@@ -75,10 +76,12 @@ impl Staging {
                 SqlError::new(sqlstate::SERIALIZATION_FAILURE, format!("the transaction was rolled back: {cause}"));
             CommitError::from(error.with_hint("run it again"))
         };
-        match self.shard.propose_all(commands).await {
-            Err(ProposeError::Unknown) => Err(rolled_back(&"the leader has changed")),
-            answers => answers?.into_iter().collect::<Result<_, _>>().map_err(|refusal| rolled_back(&refusal)),
-        }
+        let applied = match self.shard.propose_entry(commands).await {
+            Err(ProposeError::Unknown) => return Err(rolled_back(&"the leader has changed")),
+            applied => applied?,
+        };
+        self.shard.wait_applied(applied.lsn).await;
+        applied.answer.into_iter().collect::<Result<_, _>>().map_err(|refusal| rolled_back(&refusal))
     }
 }
 

@@ -72,6 +72,7 @@ impl ShardState {
         if count > 0 {
             self.changed.append(id);
             partition.log().wake();
+            self.note_uncommitted(id, appended.base_offset..appended.next_offset);
         }
         Ok(appended)
     }

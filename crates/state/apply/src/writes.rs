@@ -1,6 +1,7 @@
 //! Commits a SQL transaction. Everything that can be refused is checked before the first change.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use daybook_catalog::{Catalog, Topic};
@@ -11,7 +12,7 @@ use daybook_command::{
 use daybook_definition::Definitions;
 use daybook_record::BatchHeader;
 use daybook_state_machine::EntryId;
-use daybook_types::{PartitionId, TimestampMs, TopicId};
+use daybook_types::{Offset, PartitionId, RulesVersion, TimestampMs, TopicId};
 
 use crate::events::circumstances;
 use crate::state::ShardState;
@@ -36,13 +37,26 @@ impl ShardState {
         }
         let catalog = self.catalog_after(commit)?;
         self.check_written_topics(&catalog, commit).map_err(TopicRefusal::from)?;
-        commit.conditions.iter().try_for_each(|condition| self.check_keys(&catalog, condition))?;
+        for condition in &commit.conditions {
+            if self.knows_all_commits() && commit.staged_topics.contains(&condition.topic) {
+                self.check_keys_of_sql(&catalog, condition)?;
+            } else {
+                self.check_keys(&catalog, condition)?;
+            }
+        }
         let trims = self.truncations(&catalog, commit)?;
         check_batches(&catalog, commit)?;
 
         // This is the last step that can refuse.
         if let Some(end) = &commit.end {
+            let before = self.ends_of_conditions(&catalog, commit);
             self.end_transaction(at, time, end)?;
+            for (id, start, hashes) in before {
+                let marker = start..self.end_of(id);
+                if !marker.is_empty() {
+                    self.note_keys(id, marker, hashes);
+                }
+            }
         }
 
         self.change_topics(at, time, commit)?;
@@ -123,6 +137,62 @@ impl ShardState {
         if condition.hashes.iter().any(|hash| later.contains(hash)) { Err(unchecked()) } else { Ok(()) }
     }
 
+    fn check_keys_of_sql(&self, catalog: &Catalog, condition: &KeysUnchanged) -> Result<(), CommitRefusal> {
+        let topic = writable(catalog, condition.topic)?;
+        let unchecked = || CommitRefusal::Unchecked { topic: topic.id };
+
+        let mut later = BTreeSet::new();
+        for (index, id) in topic.partition_ids().enumerate() {
+            let Some(recent) = self.recent_keys.get(&id) else { continue };
+            let checked_to = condition.checked_to.get(index).copied().unwrap_or_default();
+            later.extend(recent.of_sql_after(checked_to).ok_or_else(unchecked)?);
+        }
+
+        let is_any_a_conflict = condition.hashes.is_empty() && !later.is_empty();
+        let has_conflict = is_any_a_conflict || condition.hashes.iter().any(|hash| later.contains(hash));
+        if has_conflict { Err(unchecked()) } else { Ok(()) }
+    }
+
+    /// Whether the recent keys include every SQL transaction, whatever producers have written in between.
+    fn knows_all_commits(&self) -> bool {
+        self.rules() >= RulesVersion::CLUSTER_OPERATIONS
+    }
+
+    /// The partitions whose markers must be noted in the recent keys, each with its end and the hashes of its topic.
+    fn ends_of_conditions<'c>(
+        &self,
+        catalog: &Catalog,
+        commit: &'c CommitWrites,
+    ) -> Vec<(PartitionId, Offset, &'c [u32])> {
+        let mut ends = Vec::new();
+        for condition in commit.conditions.iter().filter(|_| self.knows_all_commits()) {
+            if let Some(topic) = catalog.topic_by_id(condition.topic) {
+                ends.extend(topic.partition_ids().map(|id| (id, self.end_of(id), &condition.hashes[..])));
+            }
+        }
+        ends
+    }
+
+    fn end_of(&self, id: PartitionId) -> Offset {
+        self.partitions.get(&id).map(|partition| partition.stored().end).unwrap_or_default()
+    }
+
+    fn note_keys(&mut self, id: PartitionId, offsets: Range<Offset>, hashes: &[u32]) {
+        let rules = self.rules();
+        self.recent_keys.entry(id).or_default().push(offsets.start, offsets.end, hashes, rules);
+        self.changed.recent_keys.insert(id);
+    }
+
+    /// Without this, the records that one SQL transaction stages would make the concurrent ones stage theirs too.
+    pub(crate) fn note_uncommitted(&mut self, id: PartitionId, offsets: Range<Offset>) {
+        if self.knows_all_commits()
+            && let Some(recent) = self.recent_keys.get_mut(&id)
+            && recent.pass_uncommitted(offsets.start, offsets.end)
+        {
+            self.changed.recent_keys.insert(id);
+        }
+    }
+
     /// A truncation must not remove a part of another transaction.
     fn truncations(&self, catalog: &Catalog, commit: &CommitWrites) -> Result<Vec<TrimPartition>, CommitRefusal> {
         let (producer, mut trims) = (commit.end.as_ref().map(|end| end.producer.id), Vec::new());
@@ -186,8 +256,7 @@ impl ShardState {
         for (id, range) in ranges {
             self.changed.append(id);
             if let Some(condition) = commit.conditions.iter().find(|condition| condition.topic == id.topic) {
-                self.recent_keys.entry(id).or_default().push(range.start, range.end, &condition.hashes);
-                self.changed.recent_keys.insert(id);
+                self.note_keys(id, range, &condition.hashes);
             }
         }
         Ok(())

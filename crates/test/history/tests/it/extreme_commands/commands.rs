@@ -299,6 +299,7 @@ impl Generator {
         }
         commit.reads = self.list(|this| (this.topic(), Lsn(this.u64(9))));
         commit.derivations = self.list(Self::note_derivation);
+        commit.staged_topics = self.list(|this| this.topic());
         commit
     }
 
