@@ -37,6 +37,9 @@ pub struct CapturedTable {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub format: Option<SchemaType>,
     pub topic: String,
+    /// The subject that the config of the topic named when the table was created. The source writes with its schema.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subject: Option<String>,
     columns: Vec<CapturedColumn>,
     /// Dropped columns that views still name.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -91,6 +94,7 @@ impl CapturedTable {
             is_missing: false,
             extends: None,
             format: None,
+            subject: None,
             topic: table.topic.clone(),
             columns,
             dropped: BTreeSet::new(),
@@ -116,12 +120,15 @@ impl CapturedTable {
         if !key.is_empty() {
             parts.push(format!("PRIMARY KEY ({})", key.join(", ")));
         }
+
+        let subject = self.subject.as_ref().map(|name| format!(" SUBJECT '{}'", name.replace('\'', "''")));
+        let with_registry = |format| format!("{format} USING REGISTRY{}", subject.unwrap_or_default());
         format!(
             "CREATE TABLE {} ({}) FROM TOPIC {} FORMAT {} ENVELOPE DEBEZIUM",
             quote_identifier(name),
             parts.join(", "),
             quote_identifier(&self.topic),
-            self.format.map_or("JSON".to_owned(), |format| format!("{format} USING REGISTRY")),
+            self.format.map_or("JSON".to_owned(), with_registry),
         )
     }
 
@@ -203,6 +210,7 @@ impl CapturedTable {
         next.columns = table.columns.iter().map(column).collect();
         let is_dropped = |name: &&String| used.contains(*name) && !table.has_column(name);
         next.dropped = old_names.iter().copied().filter(is_dropped).cloned().collect();
+        next.subject = next.subject.filter(|_| self.topic == table.topic);
         Some(Self { upstream: table.name.clone(), oid: table.oid, topic: table.topic.clone(), extends: None, ..next })
     }
 }

@@ -68,3 +68,15 @@ fn new_labels_do_not_change_the_table_of_a_view() {
     assert_eq!((table.extends, table.columns[0].upstream.sql_type.as_str()), (Some(5), more_labels));
     assert_eq!(columns(&table.as_of(7)), "a TEXT COMPARED AS UNORDERED 'enum'");
 }
+
+#[test]
+fn a_table_keeps_the_subject_of_its_topic_until_it_gets_another_topic() {
+    let usage = TableUsage { altered: 5, latest: 7, views: vec![] };
+    let table = CapturedTable { format: Some(SchemaType::Avro), subject: Some("shop's".to_owned()), ..after(&[]) };
+
+    let altered = table.follow(&upstream(&[(1, "a")]), &usage).unwrap();
+    assert!(altered.statement("t").ends_with(" USING REGISTRY SUBJECT 'shop''s' ENVELOPE DEBEZIUM"));
+
+    let moved = table.follow(&UpstreamTable { topic: "y".to_owned(), ..upstream(&[(1, "a")]) }, &usage).unwrap();
+    assert!(moved.statement("t").ends_with(" USING REGISTRY ENVELOPE DEBEZIUM"));
+}

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use daybook_command::{CreateDefinition, DefinitionChange, DefinitionKind, DefinitionRefusal};
 use daybook_query::SqlError;
 use daybook_relation::TableDefinition;
+use daybook_shards::ShardClient;
 use daybook_source::{CapturedTable, DatabaseSource, SourceDefinition, TableName, UpstreamTable};
 use daybook_text::{SYSTEM_SCHEMAS, sqlstate, stored_name};
 
@@ -37,7 +38,7 @@ impl Session {
         }
 
         let upstream = self.upstream_table(&source, table).await?;
-        let create = table_definition(&source, &upstream, name, types)?;
+        let create = table_definition(&self.shared.shard, &source, &upstream, name, types)?;
         self.source_control()?.ensure_topics(&source, vec![upstream.topic]).await?;
         self.create(create, *if_not_exists, TAG, upstream.warning).await
     }
@@ -67,7 +68,7 @@ impl Session {
                 creates.push(self.schema_definition(&table.name.schema).map_err(about_table)?);
             }
             let name = self.free_name(&source, &table.name).map_err(about_table)?;
-            creates.push(table_definition(&source, table, &name, &[]).map_err(about_table)?);
+            creates.push(table_definition(&self.shared.shard, &source, table, &name, &[]).map_err(about_table)?);
         }
 
         if creates.iter().map(|create| create.text.len()).sum::<usize>() > TEXT_BYTES_MAX {
@@ -114,6 +115,7 @@ impl Session {
 }
 
 fn table_definition(
+    shard: &ShardClient,
     source: &DatabaseSource,
     upstream: &UpstreamTable,
     name: &str,
@@ -122,6 +124,8 @@ fn table_definition(
     refuse_system_name(name)?;
     let mut captured = CapturedTable::new(source.first_name(), upstream, types)?;
     captured.format = source.format;
+    captured.subject =
+        shard.catalog().topic(&upstream.topic).and_then(|topic| topic.settings.value_schema.subject.clone());
 
     let text = captured.text(name);
     // A position would refer to the generated statement.
