@@ -5,35 +5,29 @@
 //! prefix their keys with a table number, so an empty table costs nothing. The mapping from names to numbers is stored
 //! under number 0.
 
+mod engine;
 mod reclaim;
 
 use std::collections::HashMap;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use bytes::Bytes;
 use daybook_types::FaultKind;
-use fjall::{Database, Keyspace, PersistMode, Readable as _};
+use fjall::{PersistMode, Readable as _};
 use thiserror::Error;
 
 use crate::block_cache::BlockCache;
 use crate::error::is_damage;
-use crate::integrity::{Integrity, MARKER_PREFIX, table_files, verify_manifests};
-use crate::store::keyspace_options;
+use crate::integrity::{Integrity, MARKER_PREFIX, table_files};
+use engine::{Engine, Scans};
 use reclaim::Reclaim;
 
 /// Maximum key length: the engine stores key lengths in 16 bits, and two bytes are the table number.
 pub const TABLE_KEY_BYTES_MAX: usize = u16::MAX as usize - 2;
 
-/// Name of the keyspace: disk format.
-const KEYSPACE: &str = "tables";
 /// Table number under which the names are stored.
 const NAMES: u16 = 0;
-const WORKERS: usize = 1;
-/// The engine's minimum.
-const JOURNAL_BYTES_MAX: u64 = 64 * 1024 * 1024;
-const FILES_OPEN_MAX: usize = 64;
 
 #[derive(Debug, Error)]
 pub enum TablesError {
@@ -52,7 +46,7 @@ pub enum TablesError {
     Commit { source: fjall::Error },
     #[error("a key of a table has {bytes} bytes; the maximum is {TABLE_KEY_BYTES_MAX}")]
     Key { bytes: usize },
-    #[error("the tables in {} were closed while they were copied; try again", dir.display())]
+    #[error("the tables in {} were closed meanwhile; try again", dir.display())]
     Closed { dir: PathBuf },
 }
 
@@ -93,27 +87,21 @@ pub struct Tables {
 
 struct Shared {
     /// Dropped first, because it uses the database.
-    reclaim: std::sync::Mutex<Reclaim>,
-    database: Database,
-    keyspace: Keyspace,
+    reclaim: Mutex<Reclaim>,
+    /// `None` after a failure to open it again. Its lock is taken last.
+    engine: RwLock<Option<Engine>>,
+    options: TablesOptions,
     integrity: Arc<Integrity>,
     dir: PathBuf,
-    numbers: std::sync::Mutex<HashMap<String, u16>>,
+    numbers: Mutex<HashMap<String, u16>>,
 }
 
 impl Tables {
     /// Opens or creates the tables in `dir`.
     pub fn open(dir: &Path, options: TablesOptions) -> Result<Self, TablesError> {
-        // The engine panics on some damage to its files. Report that as an error.
-        let opened = catch_unwind(AssertUnwindSafe(|| open(dir, options)));
-        let (database, keyspace, integrity) = match opened {
-            Err(_) => return Err(TablesError::Unreadable { dir: dir.to_owned() }),
-            Ok(Err(fjall::Error::Locked)) => return Err(TablesError::Locked { dir: dir.to_owned() }),
-            Ok(Err(source)) => return Err(TablesError::Open { dir: dir.to_owned(), source }),
-            Ok(Ok(opened)) => opened,
-        };
+        let (engine, integrity) = Engine::open(dir, &options, false)?;
         let mut numbers = HashMap::new();
-        for entry in database.snapshot().prefix(&keyspace, NAMES.to_be_bytes()) {
+        for entry in engine.database.snapshot().prefix(&engine.keyspace, NAMES.to_be_bytes()) {
             let (key, value) = entry.into_inner().map_err(|source| TablesError::Read { source })?;
             if let (Ok(name), Ok(number)) = (std::str::from_utf8(&key[2..]), <[u8; 2]>::try_from(&value[..])) {
                 numbers.insert(name.to_owned(), u16::from_be_bytes(number));
@@ -121,18 +109,18 @@ impl Tables {
         }
         let shared = Shared {
             reclaim: Default::default(),
-            database,
-            keyspace,
-            integrity,
+            engine: RwLock::new(Some(engine)),
+            options,
+            integrity: Arc::new(integrity),
             dir: dir.to_owned(),
-            numbers: std::sync::Mutex::new(numbers),
+            numbers: Mutex::new(numbers),
         };
         Ok(Self { shared: Arc::new(shared) })
     }
 
     /// Returns the named table, creating it if necessary.
     pub fn table(&self, name: &str) -> Result<Table, TablesError> {
-        let mut numbers = self.shared.numbers.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut numbers = self.shared.numbers.lock().unwrap_or_else(PoisonError::into_inner);
         let number = match numbers.get(name) {
             Some(number) => *number,
             None => {
@@ -141,7 +129,8 @@ impl Tables {
                 // Goes to the journal before any batch that uses the number.
                 let mut key = NAMES.to_be_bytes().to_vec();
                 key.extend_from_slice(name.as_bytes());
-                let put = self.shared.keyspace.insert(key, number.to_be_bytes());
+                self.shared.start_thread_if(|engine| engine.lacks_thread(0, &self.shared.options))?;
+                let put = self.shared.with_engine(|engine| engine.keyspace.insert(key, number.to_be_bytes()))?;
                 put.map_err(|source| TablesError::Commit { source })?;
                 numbers.insert(name.to_owned(), number);
                 number
@@ -152,41 +141,42 @@ impl Tables {
 
     /// Whether [`Self::table`] has ever been called with this name in this directory.
     pub fn has_table(&self, name: &str) -> bool {
-        self.shared.numbers.lock().unwrap_or_else(std::sync::PoisonError::into_inner).contains_key(name)
+        self.shared.numbers.lock().unwrap_or_else(PoisonError::into_inner).contains_key(name)
     }
 
     /// Applies `batch` atomically; the last change of a key wins. If `durable`, the batch is on disk on return.
     /// Otherwise a power failure may lose the whole batch until a later durable commit.
     pub fn commit(&self, batch: TablesBatch, durable: bool) -> Result<(), TablesError> {
         let mode = if durable { PersistMode::SyncData } else { PersistMode::Buffer };
+        self.shared.start_thread_if(|engine| engine.lacks_thread(batch.bytes, &self.shared.options))?;
+
         let mut ops = batch.ops;
         // Sorted keys make better use of the CPU cache. The sort is stable, so the last change of a key stays last.
         ops.sort_by(|a, b| a.0.cmp(&b.0));
         let removals = ops.iter().filter(|(_, value)| value.is_none()).count();
 
-        let mut writes = self.shared.database.batch().durability(Some(mode));
-        for (key, value) in ops {
-            match value {
-                Some(value) => writes.insert(&self.shared.keyspace, key, value),
-                None => writes.remove(&self.shared.keyspace, key),
+        let committed = self.shared.with_engine(|Engine { database, keyspace, .. }| {
+            let mut writes = database.batch().durability(Some(mode));
+            for (key, value) in ops {
+                match value {
+                    Some(value) => writes.insert(keyspace, key, value),
+                    None => writes.remove(keyspace, key),
+                }
             }
-        }
-        self.shared
-            .integrity
-            .commit(writes, &[&self.shared.keyspace])
-            .map_err(|source| TablesError::Commit { source })?;
+            self.shared.integrity.commit(writes, &[keyspace])
+        })?;
+        committed.map_err(|source| TablesError::Commit { source })?;
 
-        let mut reclaim = self.shared.reclaim.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        reclaim.after_commit(&self.shared.keyspace, removals);
-        Ok(())
+        let mut reclaim = self.shared.reclaim.lock().unwrap_or_else(PoisonError::into_inner);
+        self.shared.with_engine(|engine| reclaim.after_commit(engine, removals))
     }
 
     /// All entries as of this moment, for [`TablesBatch::put_exported`] in an empty directory. That directory must be
     /// reopened before its tables are used. The iterator does not keep these tables open, and fails once they are closed.
     pub fn export(&self) -> impl Iterator<Item = Result<(Bytes, Bytes), TablesError>> + Send + use<> {
         let (open, dir) = (Arc::downgrade(&self.shared), self.shared.dir.clone());
-        let entries = self.shared.database.snapshot().iter(&self.shared.keyspace).map(move |entry| {
-            let (key, value) = entry.into_inner().map_err(|source| TablesError::Read { source })?;
+        let entries = self.shared.scan(|engine| engine.database.snapshot().iter(&engine.keyspace)).map(move |entry| {
+            let (key, value) = entry?.into_inner().map_err(|source| TablesError::Read { source })?;
             if open.strong_count() == 0 {
                 return Err(TablesError::Closed { dir: dir.clone() });
             }
@@ -201,7 +191,8 @@ impl Tables {
         let open = Arc::downgrade(&self.shared);
         drop(self);
 
-        integrity.scrub(&dir, || open.upgrade().map(|open| table_files(&open.keyspace)).unwrap_or_default(), worked);
+        let files = || open.upgrade()?.with_engine(|engine| table_files(&engine.keyspace)).ok();
+        integrity.scrub(&dir, || files().unwrap_or_default(), worked);
     }
 
     /// The first damage that a read or a scrub has found.
@@ -211,17 +202,80 @@ impl Tables {
 
     /// The size of the committed writes that are still in memory.
     pub fn buffered_bytes(&self) -> usize {
-        self.shared.database.write_buffer_size() as usize
+        self.shared.with_engine(|engine| engine.database.write_buffer_size() as usize).unwrap_or(0)
     }
 
     /// Starts to move the buffered writes to a file, which frees their memory.
     pub fn flush_buffer(&self) -> Result<(), TablesError> {
-        self.shared.keyspace.rotate_memtable().map(drop).map_err(|source| TablesError::Commit { source })
+        self.shared.start_thread_if(|engine| !engine.has_thread)?;
+        let rotated = self.shared.with_engine(|engine| engine.keyspace.rotate_memtable())?;
+        rotated.map(drop).map_err(|source| TablesError::Commit { source })
+    }
+
+    /// Whether the tables have a background thread. They start it when they have to write a file.
+    pub fn has_thread(&self) -> bool {
+        self.shared.with_engine(|engine| engine.has_thread).unwrap_or(false)
+    }
+
+    /// Ends the background thread, unless it or a scan is working. Reads wait meanwhile, so call it only when the tables
+    /// are idle.
+    pub fn end_thread(&self) -> Result<(), TablesError> {
+        let reclaim = self.shared.reclaim.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_merging = |engine: &Engine| reclaim.is_merging() || engine.database.active_compactions() > 0;
+        self.shared.switch_thread_if(|engine| engine.has_thread && engine.is_quiet() && !is_merging(engine))
     }
 
     /// Bytes on disk.
     pub fn disk_bytes(&self) -> u64 {
-        self.shared.keyspace.disk_space()
+        self.shared.with_engine(|engine| engine.keyspace.disk_space()).unwrap_or(0)
+    }
+}
+
+impl Shared {
+    fn with_engine<T>(&self, work: impl FnOnce(&Engine) -> T) -> Result<T, TablesError> {
+        let engine = self.engine.read().unwrap_or_else(PoisonError::into_inner);
+        engine.as_ref().map(work).ok_or_else(|| TablesError::Closed { dir: self.dir.clone() })
+    }
+
+    /// The entries that `begin` selects, or one error if the tables are closed.
+    fn scan(&self, begin: impl FnOnce(&Engine) -> fjall::Iter) -> Scan {
+        match self.with_engine(|engine| (begin(engine), Arc::clone(&engine.scans))) {
+            Ok(entries) => Scan { entries: Some(entries), error: None },
+            Err(error) => Scan { entries: None, error: Some(error) },
+        }
+    }
+
+    /// `is_needed` must be false for an engine that has the thread.
+    fn start_thread_if(&self, is_needed: impl Fn(&Engine) -> bool) -> Result<(), TablesError> {
+        if self.with_engine(&is_needed)? { self.switch_thread_if(is_needed) } else { Ok(()) }
+    }
+
+    fn switch_thread_if(&self, is_due: impl FnOnce(&Engine) -> bool) -> Result<(), TablesError> {
+        let mut engine = self.engine.write().unwrap_or_else(PoisonError::into_inner);
+        if let Some(old) = engine.take_if(|engine| is_due(engine)) {
+            *engine = Some(old.switch_thread(&self.dir, &self.options)?);
+        }
+        Ok(())
+    }
+}
+
+/// Entries of the engine, whose files stay for as long as this exists.
+struct Scan {
+    entries: Option<(fjall::Iter, Arc<Scans>)>,
+    error: Option<TablesError>,
+}
+
+impl Iterator for Scan {
+    type Item = Result<fjall::Guard, TablesError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.entries.as_mut().map_or_else(|| self.error.take().map(Err), |(entries, _)| entries.next().map(Ok))
+    }
+}
+
+impl DoubleEndedIterator for Scan {
+    fn next_back(&mut self) -> Option<Self::Item> {
+        self.entries.as_mut().map_or_else(|| self.error.take().map(Err), |(entries, _)| entries.next_back().map(Ok))
     }
 }
 
@@ -240,14 +294,17 @@ pub struct Table {
 
 impl Table {
     pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, TablesError> {
-        let value = self.shared.keyspace.get(self.place(key)).map_err(self.read_failed())?;
+        let value =
+            self.shared.with_engine(|engine| engine.keyspace.get(self.place(key)))?.map_err(self.read_failed())?;
         Ok(value.map(Bytes::from))
     }
 
     /// All keys that begin with `prefix`, with their values, ascending (descending from the back), as of this moment. An empty
     /// prefix is the whole table.
     pub fn scan(&self, prefix: &[u8]) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes), TablesError>> + use<> {
-        self.shared.database.snapshot().prefix(&self.shared.keyspace, self.place(prefix)).map(self.to_pair())
+        self.shared
+            .scan(|engine| engine.database.snapshot().prefix(&engine.keyspace, self.place(prefix)))
+            .map(self.to_pair())
     }
 
     /// The keys from `from` up to and not including `to`, as of this moment.
@@ -259,14 +316,14 @@ impl Table {
         // The engine does not accept a range that ends before it begins.
         let found = (from < to).then(|| {
             let range = self.place(from)..self.place(to);
-            self.shared.database.snapshot().range(&self.shared.keyspace, range).map(self.to_pair())
+            self.shared.scan(|engine| engine.database.snapshot().range(&engine.keyspace, range)).map(self.to_pair())
         });
         found.into_iter().flatten()
     }
 
-    fn to_pair(&self) -> impl Fn(fjall::Guard) -> Result<(Bytes, Bytes), TablesError> + use<> {
+    fn to_pair(&self) -> impl Fn(Result<fjall::Guard, TablesError>) -> Result<(Bytes, Bytes), TablesError> + use<> {
         let integrity = Arc::clone(&self.shared.integrity);
-        move |entry| match entry.into_inner() {
+        move |entry| match entry?.into_inner() {
             Ok((key, value)) => Ok((Bytes::from(key).slice(2..), value.into())),
             Err(error) => Err(TablesError::Read { source: integrity.noted(error) }),
         }
@@ -338,21 +395,6 @@ impl TablesBatch {
         self.ops.push((table.place(key), value));
         Ok(())
     }
-}
-
-fn open(dir: &Path, options: TablesOptions) -> fjall::Result<(Database, Keyspace, Arc<Integrity>)> {
-    verify_manifests(dir)?;
-
-    let config = Database::builder(dir)
-        .worker_threads(WORKERS)
-        .max_journaling_size(JOURNAL_BYTES_MAX)
-        .max_cached_files(Some(FILES_OPEN_MAX))
-        .into_config();
-    let database = options.cache.open(config)?;
-    let create = || keyspace_options(options.memtable_bytes_max);
-    let keyspace = database.keyspace(KEYSPACE, create)?;
-    let integrity = Integrity::open(&[&keyspace])?.into();
-    Ok((database, keyspace, integrity))
 }
 
 #[cfg(test)]

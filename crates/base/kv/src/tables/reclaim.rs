@@ -6,7 +6,7 @@
 
 use std::thread::JoinHandle;
 
-use fjall::Keyspace;
+use super::engine::Engine;
 
 /// A merge is due if at least one in this many entries is a removal.
 const ENTRIES_PER_REMOVAL: usize = 8;
@@ -22,13 +22,15 @@ pub(super) struct Reclaim {
 
 impl Reclaim {
     /// Starts a merge in the background, if one is due. If it fails, the files are unchanged until the next one.
-    pub fn after_commit(&mut self, keyspace: &Keyspace, removals: usize) {
+    pub fn after_commit(&mut self, engine: &Engine, removals: usize) {
         self.removals += removals;
-        if self.merge.as_ref().is_some_and(|merge| !merge.is_finished()) {
+        // Without the thread, the engine writes no files that a merge could shrink.
+        if !engine.has_thread || self.is_merging() {
             return;
         }
         self.wait();
 
+        let keyspace = &engine.keyspace;
         let is_worthwhile = self.removals * ENTRIES_PER_REMOVAL > keyspace.approximate_len();
         if !is_worthwhile || keyspace.disk_space() == self.merged_bytes {
             return;
@@ -38,6 +40,10 @@ impl Reclaim {
         let merge = move || keyspace.major_compact().map_or(0, |()| keyspace.disk_space());
         self.merge = std::thread::Builder::new().name("reclaim".to_owned()).spawn(merge).ok();
         self.removals = 0;
+    }
+
+    pub fn is_merging(&self) -> bool {
+        self.merge.as_ref().is_some_and(|merge| !merge.is_finished())
     }
 
     /// Waits until no merge runs.

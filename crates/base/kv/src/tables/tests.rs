@@ -10,6 +10,48 @@ fn all(table: &Table, prefix: &[u8]) -> Vec<(Bytes, Bytes)> {
     table.scan(prefix).collect::<Result<_, _>>().expect("reads")
 }
 
+fn write_file(tables: &Tables) {
+    tables.shared.start_thread_if(|engine| !engine.has_thread).unwrap();
+    tables.shared.with_engine(|engine| engine.keyspace.rotate_memtable_and_wait()).unwrap().unwrap();
+}
+
+#[test]
+fn the_thread_exists_only_while_files_are_written_and_scans_outlive_its_start() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = TablesOptions { memtable_bytes_max: 64 * 1024, ..TablesOptions::default() };
+    let write = |tables: &Tables, rows: u32, value: u8| {
+        let (table, mut batch) = (tables.table("t").unwrap(), TablesBatch::default());
+        (0..rows).for_each(|number| batch.put(&table, &number.to_be_bytes(), [value; 100]).unwrap());
+        tables.commit(batch, false).unwrap();
+    };
+
+    let tables = Tables::open(dir.path(), options.clone()).unwrap();
+    write(&tables, 10, 1);
+    assert!(!tables.has_thread());
+    write(&tables, 1000, 1);
+    assert!(tables.has_thread());
+    write_file(&tables);
+    drop(tables);
+
+    // The scan begins without the thread, and the merges replace all files that it reads.
+    let tables = Tables::open(dir.path(), options).unwrap();
+    let scan = tables.table("t").unwrap().scan(&[]);
+    for _ in 0..3 {
+        write(&tables, 1000, 2);
+        write_file(&tables);
+        tables.shared.with_engine(|engine| engine.keyspace.major_compact()).unwrap().unwrap();
+    }
+    tables.end_thread().unwrap();
+    assert!(tables.has_thread());
+    assert_eq!(scan.filter(|entry| entry.as_ref().unwrap().1[0] == 1).count(), 1000);
+
+    // The thread can still be looking for files to merge.
+    while tables.has_thread() {
+        tables.end_thread().unwrap();
+    }
+    assert_eq!(all(&tables.table("t").unwrap(), &[]).iter().filter(|(_, value)| value[0] == 2).count(), 1000);
+}
+
 #[test]
 fn tables_are_independent_and_survive_reopening() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -60,13 +102,14 @@ fn directories_that_share_a_cache_never_read_each_others_blocks() {
         let mut batch = TablesBatch::default();
         batch.put(&tables.table("a").expect("a"), b"k", *value).expect("fits");
         tables.commit(batch, true).expect("commits");
-        tables.shared.keyspace.rotate_memtable_and_wait().expect("writes a file");
+        write_file(&tables);
         (tables, value, dir)
     });
+    let cached_bytes = || written[0].0.shared.with_engine(|engine| engine.database.cache_size()).unwrap();
     for (tables, value, _) in &written {
-        let cached_before = written[0].0.shared.database.cache_size();
+        let cached_before = cached_bytes();
         assert_eq!(tables.table("a").expect("a").get(b"k").expect("reads").as_deref(), Some(&value[..]));
-        assert!(written[0].0.shared.database.cache_size() > cached_before);
+        assert!(cached_bytes() > cached_before);
     }
 }
 
@@ -87,7 +130,7 @@ fn the_files_of_a_queue_do_not_grow() {
         tables.shared.reclaim.lock().unwrap().wait();
 
         sizes.push(tables.disk_bytes());
-        tables.shared.keyspace.rotate_memtable_and_wait().unwrap();
+        write_file(&tables);
     }
 
     assert!(sizes.iter().all(|size| *size <= sizes[1] * 6 / 5), "{sizes:?}");
