@@ -150,11 +150,15 @@ impl ErasureApi {
                 .zip(&plan.found)
                 .filter_map(|(rule, found)| found.part_of_key.map(|(index, offset)| (rule.topic, index, offset))),
         );
-        let request = ErasureRequest { topics, fields, rebuild: rebuild.clone(), keep, parts_of_keys };
+        let erasure = Some(plan.erasure.encode().to_vec());
+        let request = ErasureRequest { topics, fields, rebuild: rebuild.clone(), keep, parts_of_keys, erasure };
         let views = self.sql.plan_erasure(request).await.map_err(Problem::unavailable)?;
         if !views.refusals.is_empty() {
             return Err(Problem::change_refused(views.refusals.join("\n")));
         }
+
+        let daybook_view::StoredMatches { records, used_selectors, used_fields, not_json, .. } = views.stored;
+        plan.add_stored(records, used_selectors, used_fields, not_json).map_err(problem)?;
 
         let effects = views.steps.iter().map(|(place, effect)| format!("{place}: {effect}")).collect();
         let found = Vec::from_iter(plan.found.iter().map(|found| MatchingRecords {

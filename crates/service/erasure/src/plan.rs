@@ -1,5 +1,7 @@
 //! Turns a request into an erasure and its tombstones. Messages name records by offset, never by key or value.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use daybook_catalog::Topic;
 use daybook_command::{Command, Erase, Outcome, ProposeError, Stage};
@@ -17,6 +19,7 @@ use crate::scan::{Matches, has_keyed_state, scan};
 pub const SELECTORS_MAX: usize = 10_000;
 const FIELDS_MAX: usize = 100;
 const UNUSED_SELECTORS_SHOWN: usize = 20;
+const NOT_JSON: &str = "is not a JSON object or array, so it has no fields; erase whole records instead";
 
 /// Erases the records of a topic that any of the selectors names.
 #[derive(Clone, Debug, Default)]
@@ -35,6 +38,16 @@ pub struct Plan {
     pub found: Vec<Found>,
     pub warnings: Vec<String>,
     tombstones: Vec<Command>,
+    unused: Unused,
+}
+
+/// The parts of a request that name no record, by their numbers.
+#[derive(Debug, Default)]
+struct Unused {
+    fields: Vec<(usize, String)>,
+    /// Each with its position in the rule.
+    selectors: Vec<(usize, Option<usize>)>,
+    selector_count: usize,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,8 +92,10 @@ pub async fn plan(shard: &ShardHandle, request: Request) -> Result<Plan, EraseEr
     let matches = scan(shard, topic, &rule).await?;
     check_matches(topic, &matches).map_err(EraseError::Invalid)?;
 
-    let mut plan = Plan { warnings: warnings(topic, &request.fields, &matches), ..Plan::default() };
-    plan.warnings.extend(unused_selectors(&request.selectors, &rule, &matches));
+    let mut unused = Unused::all(&request, &rule);
+    unused.remove(&matches.used_selectors, &matches.used_fields);
+    let warnings = [unused.warnings(), warnings(topic, &request.fields, &matches)].concat();
+    let mut plan = Plan { warnings, unused, ..Plan::default() };
     if let Some(source) = shard.capturing_source(&request.topic) {
         plan.warnings.push(format!("the source {source} captures this topic; change the rows in its database too"));
     }
@@ -139,6 +154,29 @@ pub async fn reapply(shard: &ShardHandle, erasures: Vec<Erasure>) -> Result<usiz
 }
 
 impl Plan {
+    /// Adds the `records` of the request's topic that only tables still have. The sets have the positions in the rule of
+    /// the selectors that name them, and the numbers of the fields that they have. Fails if one of them is `not_json`.
+    pub fn add_stored(
+        &mut self,
+        records: u64,
+        selectors: BTreeSet<usize>,
+        fields: BTreeSet<usize>,
+        not_json: Option<(PartitionIndex, Offset)>,
+    ) -> Result<(), EraseError> {
+        let Some(found) = self.found.first_mut() else { return Ok(()) };
+        if let Some((index, offset)) = not_json {
+            let topic = &found.topic;
+            return Err(EraseError::Invalid(format!("the record at {}:{offset} of topic {topic} {NOT_JSON}", index.0)));
+        }
+        found.records += records;
+
+        // The warnings about unused parts are the first ones.
+        let earlier = self.unused.warnings().len();
+        self.unused.remove(&selectors, &fields);
+        self.warnings.splice(..earlier, self.unused.warnings());
+        Ok(())
+    }
+
     /// Returns the LSN of the erasure. It also covers the records that were written since the plan was made.
     pub async fn commit(self, shard: &ShardHandle) -> Result<Lsn, EraseError> {
         let commands = [vec![Command::from(Erase(self.erasure))], self.tombstones].concat();
@@ -200,7 +238,7 @@ fn steps_of(field: &str) -> Result<Vec<String>, String> {
 
 fn check_matches(topic: &Topic, matches: &Matches) -> Result<(), String> {
     let (problem, (index, offset)) = match (matches.not_json, matches.part_of_key.filter(|_| has_keyed_state(topic))) {
-        (Some(at), _) => ("is not a JSON object or array, so it has no fields; erase whole records instead", at),
+        (Some(at), _) => (NOT_JSON, at),
         (_, Some(at)) if topic.settings.streams => {
             ("is an event of a stream; erase the whole stream by its key, or erase fields", at)
         }
@@ -214,8 +252,7 @@ fn check_matches(topic: &Topic, matches: &Matches) -> Result<(), String> {
 }
 
 fn warnings(topic: &Topic, fields: &[String], matches: &Matches) -> Vec<String> {
-    let unused = fields.iter().enumerate().filter(|(number, _)| !matches.used_fields.contains(number));
-    let mut warnings: Vec<_> = unused.map(|(_, field)| format!("no selected record has a value at {field}")).collect();
+    let mut warnings = Vec::new();
 
     // A captured change has the row twice.
     for (given, other) in [("$.after.", "$.before."), ("$.before.", "$.after.")] {
@@ -231,15 +268,31 @@ fn warnings(topic: &Topic, fields: &[String], matches: &Matches) -> Vec<String> 
     warnings
 }
 
-/// A mistyped key must not look like an erased person.
-fn unused_selectors(selectors: &[Selector], rule: &ErasureRule, matches: &Matches) -> Option<String> {
-    let is_used = |selector| rule.position_of(selector).is_some_and(|at| matches.used_selectors.contains(&at));
-    let unused = (1..).zip(selectors).filter(|(_, selector)| !is_used(selector));
-    let numbers = Vec::from_iter(unused.map(|(number, _)| u32::to_string(&number)));
+impl Unused {
+    fn all(Request { selectors, fields, .. }: &Request, rule: &ErasureRule) -> Self {
+        Self {
+            fields: fields.iter().cloned().enumerate().collect(),
+            selectors: (1..).zip(selectors.iter().map(|selector| rule.position_of(selector))).collect(),
+            selector_count: selectors.len(),
+        }
+    }
 
-    let shown = numbers.chunks(UNUSED_SELECTORS_SHOWN).next()?.join(", ");
-    let more = if numbers.len() > UNUSED_SELECTORS_SHOWN { ", …" } else { "" };
-    Some(format!("no record matches {} of {} selectors: number {shown}{more}", numbers.len(), selectors.len()))
+    fn remove(&mut self, selectors: &BTreeSet<usize>, fields: &BTreeSet<usize>) {
+        self.fields.retain(|(number, _)| !fields.contains(number));
+        self.selectors.retain(|(_, position)| position.is_none_or(|position| !selectors.contains(&position)));
+    }
+
+    /// A mistyped key must not look like an erased person.
+    fn warnings(&self) -> Vec<String> {
+        let of_fields = self.fields.iter().map(|(_, field)| format!("no selected record has a value at {field}"));
+
+        let (count, all) = (self.selectors.len(), self.selector_count);
+        let shown = self.selectors.iter().take(UNUSED_SELECTORS_SHOWN).map(|(number, _)| number.to_string());
+        let shown = Vec::from_iter(shown).join(", ");
+        let more = if count > UNUSED_SELECTORS_SHOWN { ", …" } else { "" };
+        let of_selectors = format!("no record matches {count} of {all} selectors: number {shown}{more}");
+        of_fields.chain((count > 0).then_some(of_selectors)).collect()
+    }
 }
 
 fn keys(selectors: &[Selector]) -> impl Iterator<Item = &Bytes> {

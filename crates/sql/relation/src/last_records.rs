@@ -242,6 +242,17 @@ impl LastRecords {
         self.rows.keys()
     }
 
+    /// The records of the next of its `keys`. `None` after the last key.
+    pub fn next_records(&self, keys: &mut Keys) -> Result<Option<Vec<(PartitionIndex, Record)>>, RelationError> {
+        let Some(key) = keys.next().transpose()? else { return Ok(None) };
+        let mut found = Vec::new();
+        for row in self.rows.versions(&key)?.into_iter().filter_map(|version| version.row) {
+            let KeyRecords { partition, records } = KeyRecords::decode(row)?;
+            found.extend(records.into_iter().map(|(record, _)| (partition, record)));
+        }
+        Ok(Some(found))
+    }
+
     /// Applies the records that `old` has for the next of its `keys`, as `erasures` leave them. `None` after the last key.
     pub fn copy_keys(
         &mut self,

@@ -8,6 +8,7 @@ mod follow_ups;
 mod outputs;
 mod plan;
 mod rebuilds;
+mod stored_records;
 mod tombstones;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,6 +26,7 @@ use uuid::Uuid;
 use self::affected::{Condition, Survey, SurveyedView};
 pub use self::follow_ups::FollowUps;
 pub use self::plan::{ErasurePlan, ErasureRequest, required_columns};
+pub use self::stored_records::StoredMatches;
 use super::{Inner, TEMPORARY, Views};
 
 /// The pause between rounds for `BUSY_FOR` after a change, and afterwards.

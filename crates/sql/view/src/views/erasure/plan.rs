@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use daybook_query::SqlError;
 use daybook_relation::TableDefinition;
-use daybook_shards::ErasurePlace;
+use daybook_shards::{Erasure, ErasurePlace};
 use daybook_sql_catalog::SqlCatalog;
 use daybook_types::{Lsn, Offset, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 
+use super::StoredMatches;
 use super::affected::{Condition, Survey, SurveyedView};
 use crate::Views;
 
@@ -24,6 +25,8 @@ pub struct ErasureRequest {
     pub keep: Vec<String>,
     /// For each topic in which records with keys are removed by a header or an offset, one of those records.
     pub parts_of_keys: Vec<(TopicId, PartitionIndex, Offset)>,
+    /// The encoded erasure. The tables are searched with its first rule.
+    pub erasure: Option<Vec<u8>>,
 }
 
 /// The effects of an [`ErasureRequest`].
@@ -37,6 +40,7 @@ pub struct ErasurePlan {
     pub refusals: Vec<String>,
     /// For the erasure. These are the names of states, which a rename does not change.
     pub kept_views: Vec<String>,
+    pub stored: StoredMatches,
 }
 
 impl Views {
@@ -45,7 +49,16 @@ impl Views {
         let survey = self.survey().ok_or_else(|| SqlError::internal("the server is stopping; try again"))?;
         let mut plan = check_names(&survey, request);
         plan.refusals.extend(rejected_rows(&survey, request));
-        plan.refusals.extend(revived_rows(&survey, request));
+
+        let erasure = request.erasure.clone().map(|bytes| Erasure::decode(bytes.into())).transpose();
+        let erasure = erasure.map_err(|error| SqlError::internal(error.to_string()))?.unwrap_or_default();
+        let mut parts_of_keys = request.parts_of_keys.clone();
+        if let Some(rule) = erasure.rules.first() {
+            plan.stored = survey.stored_matches(rule)?;
+            parts_of_keys.extend(plan.stored.part_of_key.map(|(index, offset)| (rule.topic, index, offset)));
+        }
+        plan.refusals.extend(revived_rows(&survey, &parts_of_keys));
+
         let mut erased = BTreeSet::from_iter(request.topics.iter().copied());
         let (mut views, mut outputs) = (Vec::from_iter(survey.named_views()), self.outputs(&survey));
         let (mut rebuilt, mut rewritten) = (BTreeSet::<&String>::new(), BTreeSet::<TopicId>::new());
@@ -163,10 +176,10 @@ fn check_names(survey: &Survey, request: &ErasureRequest) -> ErasurePlan {
 }
 
 /// In a table with keys, removing only the last record of a key would make the record before it the row.
-fn revived_rows(survey: &Survey, request: &ErasureRequest) -> Vec<String> {
+fn revived_rows(survey: &Survey, parts_of_keys: &[(TopicId, PartitionIndex, Offset)]) -> Vec<String> {
     let refusal = |table: &TableDefinition| {
         let topic = survey.catalog.topic(&table.topic).filter(|_| table.is_keyed())?;
-        let (_, index, offset) = request.parts_of_keys.iter().find(|(id, ..)| *id == topic.id)?;
+        let (_, index, offset) = parts_of_keys.iter().find(|(id, ..)| *id == topic.id)?;
         Some(format!(
             "the record at {}:{offset} of topic {} has a key in table \"{}\", where an older value could take its place; \
              erase by key, or erase fields",

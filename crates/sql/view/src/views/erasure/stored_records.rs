@@ -1,0 +1,122 @@
+//! Finds the records that an erasure names in the tables, as far as the log no longer has them (decision 185).
+//!
+//! The plan of an erasure counts and checks its records. Without this, it would not see those that retention has removed.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use daybook_erasure_rule::{ErasureRule, NotJson, Selector, with_null_fields};
+use daybook_query::SqlError;
+use daybook_record::Record;
+use daybook_relation::LastRecords;
+use daybook_text::sqlstate;
+use daybook_types::{Offset, PartitionIndex};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use super::affected::Survey;
+use crate::shared::Shared;
+
+/// How long a plan waits for a table that is opening or is being written again.
+const OPENING_MAX: Duration = Duration::from_secs(60);
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The records of a rule that only tables have.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct StoredMatches {
+    /// Those to remove or change, in the table that has most of them.
+    pub records: u64,
+    /// The positions in the rule of the selectors that name some record.
+    pub used_selectors: BTreeSet<usize>,
+    /// The numbers of the fields that have a value in some record.
+    pub used_fields: BTreeSet<usize>,
+    pub not_json: Option<(PartitionIndex, Offset)>,
+    /// A record with a key that is removed, but not by that key.
+    pub part_of_key: Option<(PartitionIndex, Offset)>,
+}
+
+impl Survey {
+    /// Reads all stored records of the tables over the topic of `rule`, if that topic has lost any.
+    pub(super) fn stored_matches(&self, rule: &ErasureRule) -> Result<StoredMatches, SqlError> {
+        let mut matches = StoredMatches::default();
+        let Some(topic) = self.catalog.topic_by_id(rule.topic) else { return Ok(matches) };
+
+        for table in self.tables.values().filter(|table| table.topics.contains(&topic.id)).map(|table| &table.shared) {
+            let start_of = |id| table.shard.partition(id).map_or(Offset(0), |ends| ends.start_offset);
+            let starts = Vec::from_iter(topic.partition_ids().map(start_of));
+            if starts.iter().all(|start| *start == Offset(0)) {
+                break;
+            }
+            let Some(stored) = records_of(table)? else { continue };
+
+            let (mut keys, mut count) = (stored.lock().keys(), 0);
+            loop {
+                let part = stored.lock().next_records(&mut keys);
+                let Some(part) = part.map_err(|error| unreadable(table, error))? else { break };
+                for (index, record) in part {
+                    let start = usize::try_from(index.0).ok().and_then(|index| starts.get(index));
+                    if start.is_some_and(|start| record.offset < *start) {
+                        count += u64::from(matches.examine(rule, index, &record));
+                    }
+                }
+            }
+            matches.records = matches.records.max(count);
+        }
+        Ok(matches)
+    }
+}
+
+impl StoredMatches {
+    /// Returns whether the rule removes or changes `record`.
+    fn examine(&mut self, rule: &ErasureRule, index: PartitionIndex, record: &Record) -> bool {
+        let selectors = rule.positions_for(index, record);
+        if selectors.is_empty() {
+            return false;
+        }
+        self.used_selectors.extend(selectors);
+
+        if rule.fields.is_empty() {
+            if record.key.clone().is_some_and(|key| rule.position_of(&Selector::Key(key)).is_none()) {
+                self.part_of_key = Some((index, record.offset));
+            }
+            return true;
+        }
+
+        let mut is_changed = false;
+        for (number, field) in rule.fields.iter().enumerate() {
+            match with_null_fields(record.value.as_deref().unwrap_or_default(), &[&field[..]]) {
+                Ok(None) => continue,
+                Ok(Some(_)) => _ = self.used_fields.insert(number),
+                Err(NotJson) => self.not_json = Some((index, record.offset)),
+            }
+            is_changed = true;
+        }
+        is_changed
+    }
+}
+
+/// `None` if the table is stalled. The erasure then waits for it, and must not be refused because of it.
+fn records_of(table: &Shared) -> Result<Option<Arc<Mutex<LastRecords>>>, SqlError> {
+    let began = Instant::now();
+    while !table.is_stopped() {
+        let kept = table.kept.read();
+        let current = kept.as_ref().filter(|kept| !kept.awaits_erasure(&table.shard));
+        if let Some(stored) = current.and_then(|kept| kept.table.as_ref()) {
+            return Ok(Some(Arc::clone(&stored.records)));
+        }
+        drop(kept);
+
+        if began.elapsed() > OPENING_MAX {
+            return Err(unreadable(table, "it is being written again"));
+        }
+        table.request(table.shard.applied());
+        std::thread::sleep(CHECK_INTERVAL);
+    }
+    Ok(None)
+}
+
+fn unreadable(table: &Shared, cause: impl std::fmt::Display) -> SqlError {
+    let message = format!("the rows of table \"{}\" can't be searched: {cause}; try again later", table.name());
+    SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+}
