@@ -64,12 +64,14 @@ export function Attention() {
 export function explanation(reader: Reader): string | undefined {
   const rates =
     reader.read_rate == null ? "" : ` It reads ${rate(reader.read_rate)} while ${rate(reader.write_rate)} arrive.`;
+  const isHold = reader.loss_cause === "sql.held_changes_bytes_max";
   const remedy = reader.loss_cause
-    ? ` Make it faster, or raise ${reader.loss_cause}${reader.topic ? ` of ${reader.topic}` : ""}.`
+    ? ` Make it faster, or raise ${reader.loss_cause}${reader.topic && !isHold ? ` of ${reader.topic}` : ""}.`
     : "";
 
   switch (reader.status) {
     case "lost":
+      if (isHold) return `It has lost the changes that it held, and loads its input again.${remedy}`;
       return `It has lost ${plural(reader.lost_records, "unread record")}.${rates}${remedy}`;
     case "at_risk":
       return `It loses data ${reader.until_loss_seconds ? `in ${duration(reader.until_loss_seconds)}` : "at any moment"}.${rates}${remedy}`;

@@ -73,7 +73,7 @@ pub enum ReaderStatus {
     Lost,
 }
 
-/// The topic config that removes the unread records.
+/// The topic config or the setting that removes the unread input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub enum LossCause {
     #[serde(rename = "retention.ms")]
@@ -82,6 +82,8 @@ pub enum LossCause {
     Size,
     #[serde(rename = "delete.retention.ms")]
     Tombstones,
+    #[serde(rename = "sql.held_changes_bytes_max")]
+    HeldChanges,
 }
 
 /// Amounts and rates are sums over the partitions. Times and the status are those of the worst partition.
@@ -105,6 +107,9 @@ pub struct Distance {
     /// Absent if no loss is expected at the present rates.
     pub until_loss_seconds: Option<f64>,
     pub loss_cause: Option<LossCause>,
+    /// The changes that a table or a view keeps on disk for it, and their limit. Absent if it holds none.
+    pub held_bytes: Option<u64>,
+    pub held_bytes_max: Option<u64>,
 }
 
 impl Reader {
@@ -152,11 +157,18 @@ impl Distance {
             catch_up_seconds: self.catch_up_seconds.zip(other.catch_up_seconds).map(|(left, right)| left.max(right)),
             until_loss_seconds,
             loss_cause: if until_loss_seconds == self.until_loss_seconds { self.loss_cause } else { other.loss_cause },
+            held_bytes: self.held_bytes.max(other.held_bytes),
+            held_bytes_max: self.held_bytes_max.max(other.held_bytes_max),
         }
     }
 }
 
 impl ReaderKind {
+    /// Whether retention by age waits for it, up to `daybook.sink.hold.ms`.
+    pub fn holds_retention(self) -> bool {
+        matches!(self, Self::Table | Self::View | Self::Sink)
+    }
+
     pub fn name(self) -> &'static str {
         match self {
             Self::Group => "group",
@@ -199,6 +211,7 @@ impl LossCause {
             Self::Age => "retention.ms",
             Self::Size => "retention.bytes",
             Self::Tombstones => "delete.retention.ms",
+            Self::HeldChanges => "sql.held_changes_bytes_max",
         }
     }
 }

@@ -16,7 +16,7 @@ mod stuck;
 mod unread;
 
 pub use history::{HistoryOf, Plot};
-pub use model::Activity;
+pub use model::{Activity, Hold};
 pub use observe::{Counted, Fault, Observation, Place, Progress, SqlReaders};
 pub use sampler::{NodeFigures, Sampler, SamplerOptions, SamplerParts};
 pub use series::record_series;

@@ -8,7 +8,8 @@ use daybook_shards::Shards;
 use daybook_types::{Offset, PartitionId, TopicId};
 
 use crate::model::{
-    Activity, Capacity, Cursor, Lag, Loss, Rate, Reading, Timeline, Timing, catch_up, seconds, until_loss_by_size,
+    Activity, Capacity, Cursor, HoldTrack, Lag, Loss, Rate, Reading, Timeline, Timing, catch_up, seconds,
+    until_loss_by_size,
 };
 use crate::observe::{Counted, Fault, Observation, Place, Progress};
 use crate::partition::{Bounds, Partition, Schedule};
@@ -33,6 +34,7 @@ pub(crate) struct Measurement<'a> {
 pub(crate) struct Track {
     topics: HashMap<TopicId, TopicTrack>,
     counted: Option<Box<CountedTrack>>,
+    hold: HoldTrack,
 }
 
 #[derive(Debug, Default)]
@@ -96,6 +98,7 @@ impl Measurement<'_> {
             }
         };
 
+        let distance = seen.hold.map_or(distance, |hold| track.hold.note(hold, distance, self.timing));
         stuck::of_reader(&seen, &blocked, self.catalog, &mut self.stuck);
         Reader { kind: seen.kind, name: seen.name, protocol: seen.protocol, subject: seen.subject, distance, topics }
     }
@@ -113,6 +116,8 @@ impl Measurement<'_> {
         for place in places {
             let Some(log) = self.partitions.get(&place.partition) else { continue };
             let number = place.partition.index.0;
+            let first = if place.is_stored { Some(log.bounds.start) } else { None };
+            let place = &Place { offset: place.offset.max(first), ..*place };
             while known.next_if(|(other, _)| *other < number).is_some() {}
             let earlier = known.next_if(|(other, earlier)| *other == number && earlier.offset <= place.offset);
             let mut current = earlier.map_or_else(|| PlaceTrack::new(place.offset, log.bounds), |(_, earlier)| earlier);
@@ -153,6 +158,9 @@ impl Measurement<'_> {
         track: &mut PlaceTrack,
     ) -> Distance {
         let (timing, bounds, now) = (self.timing, log.bounds, self.timing.now);
+        if place.is_stored {
+            track.settled = track.settled.max(bounds.start);
+        }
         track.advance(place.offset, bounds, timing);
 
         let from = place.offset.unwrap_or_default().max(bounds.start);
@@ -171,12 +179,17 @@ impl Measurement<'_> {
         track.cursor.note(Reading { activity, position, reached, total: track.total, age }, timing);
 
         let mut retention = self.schedule.retention(&topic.settings);
-        if matches!(seen.kind, ReaderKind::Sink | ReaderKind::Table) {
+        if seen.kind.holds_retention() {
             let has_access_rules = self.shards.of_metadata().has_access_rules();
             retention.age = topic.settings.sink_retention_ms_limit(has_access_rules).map(seconds);
         }
         let (read_rate, write_rate) = (track.cursor.read_rate(timing), log.shape.write_rate);
+        // Retention and compaction wait for a table without a limit, unless it is stalled.
+        let is_safe = place.is_stored || seen.kind == ReaderKind::Table && seen.activity != Activity::Failed;
         let loss = |continues: bool| {
+            if is_safe {
+                return None;
+            }
             let rate = if continues { read_rate? } else { 0.0 };
             let offset = needed.0 as f64 + rate * (now - track.cursor.moved);
             let of_tombstones = log.tombstone_loss(&topic.settings, now, needed.max(track.needed_from), rate);

@@ -2,12 +2,15 @@
 
 mod cursor;
 mod forecast;
+mod hold;
 mod rate;
 mod timeline;
 
 pub use cursor::Activity;
 pub(crate) use cursor::{Capacity, Cursor, Lag, Reading};
 pub(crate) use forecast::{Cycle, Loss, Retention, Segment, Shape, catch_up, until_loss_by_age, until_loss_by_size};
+pub use hold::Hold;
+pub(crate) use hold::HoldTrack;
 pub(crate) use rate::Rate;
 pub(crate) use timeline::Timeline;
 

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::groups::{Subscribed, groups, share_groups};
 pub(crate) use self::sources::sources;
 pub(crate) use self::subscriptions::subscriptions;
-use crate::model::Activity;
+use crate::model::{Activity, Hold};
 
 /// A follower that has answered within this time is catching up, and has not failed.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
@@ -39,6 +39,7 @@ pub struct Observation {
     /// What another system keeps for this reader.
     pub retained_bytes: Option<u64>,
     pub fault: Option<Fault>,
+    pub hold: Option<Hold>,
 }
 
 /// A kind of failure that the activity does not show.
@@ -67,6 +68,8 @@ pub struct Place {
     pub finished: u64,
     /// The group has an offset here, but none of its members subscribes to the topic.
     pub is_abandoned: bool,
+    /// The reader gets these records as the rows of a table, so their removal is not a loss.
+    pub is_stored: bool,
 }
 
 /// A position in a sequence other than a partition.
@@ -88,13 +91,24 @@ pub struct Counted {
 
 impl Observation {
     pub fn new(kind: ReaderKind, name: String, subject: Subject, activity: Activity, progress: Progress) -> Self {
-        Self { kind, name, subject, activity, progress, protocol: None, parked: 0, retained_bytes: None, fault: None }
+        Self {
+            kind,
+            name,
+            subject,
+            activity,
+            progress,
+            protocol: None,
+            parked: 0,
+            retained_bytes: None,
+            fault: None,
+            hold: None,
+        }
     }
 }
 
 impl Place {
     pub fn new(partition: PartitionId, offset: Option<Offset>) -> Self {
-        Self { partition, offset, committed_at: None, finished: 0, is_abandoned: false }
+        Self { partition, offset, committed_at: None, finished: 0, is_abandoned: false, is_stored: false }
     }
 }
 

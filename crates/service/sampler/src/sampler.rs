@@ -234,8 +234,8 @@ impl Shared {
     fn observe(&self, memory: &mut Memory, flows: &mut Vec<Flow>) -> Vec<Observation> {
         let SamplerParts { shards, store, subscriptions, sources, node, .. } = &self.parts;
         let definitions = shards.of_metadata().definitions();
-        let has_sql =
-            definitions.all().any(|one| matches!(one.kind, DefinitionKind::MaterializedView | DefinitionKind::Sink));
+        let kinds = [DefinitionKind::Table, DefinitionKind::MaterializedView, DefinitionKind::Sink];
+        let has_sql = definitions.all().any(|one| kinds.contains(&one.kind));
 
         // While the SQL process is down, its readers stay where they were.
         let reported = if has_sql { node.sql_readers() } else { Some(SqlReaders::default()) };

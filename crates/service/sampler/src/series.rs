@@ -61,6 +61,8 @@ fn record_reader(reader: &Reader) {
     distance.capacity.inspect(|rate| gauge!("daybook_reader_capacity", &labels).set(*rate));
     distance.catch_up_seconds.inspect(|time| gauge!("daybook_reader_catch_up_seconds", &labels).set(*time));
     distance.until_loss_seconds.inspect(|time| gauge!("daybook_reader_until_loss_seconds", &labels).set(*time));
+    distance.held_bytes.inspect(|bytes| gauge!("daybook_reader_held_bytes", &labels).set(*bytes as f64));
+    distance.held_bytes_max.inspect(|bytes| gauge!("daybook_reader_held_bytes_max", &labels).set(*bytes as f64));
     gauge!("daybook_reader_lost_records", &labels).set(distance.lost_records as f64);
 
     labels.push(("status", distance.status.name().to_owned()));

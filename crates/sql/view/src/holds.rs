@@ -10,6 +10,7 @@ use daybook_types::{Lsn, TimestampMs};
 use parking_lot::Mutex;
 use serde::Deserialize;
 
+use crate::ViewHandle;
 use crate::change_history::{Change, Piece};
 use crate::runner::RunError;
 use crate::shared::Shared;
@@ -23,6 +24,15 @@ pub(crate) struct Holders {
     views: Vec<Weak<Hold>>,
     /// By name. A sink that is missing here holds all changes.
     sinks: BTreeMap<String, Lsn>,
+}
+
+/// The changes that one reader holds in one relation, beyond the history of that relation.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct HeldBytes {
+    pub bytes: u64,
+    pub bytes_max: u64,
+    /// Changes that the reader has not read were removed.
+    pub is_lost: bool,
 }
 
 /// The part of the stored progress of a sink that determines its hold.
@@ -62,7 +72,39 @@ impl Holders {
     }
 }
 
+impl ViewHandle {
+    /// Among the holds of this view in its inputs, and that of its changelog. `None` if it has none.
+    pub fn largest_hold(&self) -> Option<HeldBytes> {
+        let (own, read) = (&self.shared.hold, self.latest());
+        let stored = (*own.0.lock())?;
+        let is_held =
+            |input: &Arc<Shared>| input.holders.lock().views.iter().any(|hold| hold.as_ptr() == Arc::as_ptr(own));
+
+        let inputs = self.shared.upstreams().into_iter().filter(is_held);
+        let of_changelog = self.shared.changelog_hold().and_then(|written| self.shared.held_bytes(written, written));
+        inputs
+            .filter_map(|input| input.held_bytes(stored, read))
+            .chain(of_changelog)
+            .max_by_key(|held| (held.is_lost, held.bytes))
+    }
+
+    /// What a sink holds of the changes of this relation. `None` if it does not read them.
+    pub fn held_by_sink(&self, sink: &str) -> Option<HeldBytes> {
+        let committed = *self.shared.holders.lock().sinks.get(sink)?;
+        self.shared.held_bytes(committed, committed)
+    }
+}
+
 impl Shared {
+    /// For a reader that has stored the changes up to `stored`, and has read those up to `read`.
+    fn held_bytes(&self, stored: Lsn, read: Lsn) -> Option<HeldBytes> {
+        let kept = self.kept.read();
+        let held = &kept.as_ref()?.window.held;
+        // A reader at LSN 0 is still loading its input.
+        let is_lost = read > Lsn(0) && read < held.lost_up_to;
+        Some(HeldBytes { bytes: held.bytes_after(stored) as u64, bytes_max: held.bytes_max as u64, is_lost })
+    }
+
     /// The LSN up to which all readers have stored the changes. `None` if there are no readers.
     pub fn held_after(&self) -> Option<Lsn> {
         // A new definition can have added a reader.

@@ -1,6 +1,6 @@
 //! What a view reads, and how far it has read.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use daybook_command::{Derivation, DerivedFrom};
 use daybook_shards::{NearestCut, PastPosition};
@@ -18,6 +18,8 @@ pub struct ViewInputs {
     pub views: Vec<String>,
     /// The next offsets of the slowest of this view and all views before it. `None` if nothing was read yet.
     pub offsets: BTreeMap<PartitionId, Option<Offset>>,
+    /// The topics among those whose records only a table reads for it. Retention can remove them without a loss.
+    pub stored_topics: BTreeSet<TopicId>,
     /// The topic to which its changes are written.
     pub output: Option<String>,
     /// It is stalled, has failing rows, or its owner has lost a right.
@@ -42,7 +44,12 @@ impl ViewHandle {
     pub fn inputs(&self) -> ViewInputs {
         let (shared, catalog) = (&self.shared, self.shared.shard.catalog());
         let mut offsets = BTreeMap::<PartitionId, Option<Offset>>::new();
+        let mut read_topics = BTreeSet::new();
         for view in shared.with_all_upstreams() {
+            if !view.is_table || shared.is_table {
+                read_topics.extend(view.about.lock().topics.iter().copied());
+            }
+
             let (topics, ends) = view.read_offsets();
             let topics = topics.iter().filter_map(|id| catalog.topic_by_id(*id));
             for partition in topics.flat_map(|topic| topic.partition_ids()) {
@@ -59,7 +66,17 @@ impl ViewHandle {
         let views = shared.upstreams().iter().filter(|view| !view.is_table).map(|view| view.name()).collect();
         let tables = shared.tables().iter().map(|table| table.name()).collect();
         let topics = shared.about.lock().topics.clone();
-        ViewInputs { topics, tables, views, offsets, output: shared.topic.clone(), has_failed, can_skip_rows }
+        let stored_topics = offsets.keys().map(|id| id.topic).filter(|id| !read_topics.contains(id)).collect();
+        ViewInputs {
+            stored_topics,
+            topics,
+            tables,
+            views,
+            offsets,
+            output: shared.topic.clone(),
+            has_failed,
+            can_skip_rows,
+        }
     }
 }
 

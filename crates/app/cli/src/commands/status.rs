@@ -44,6 +44,8 @@ const READERS: &[Field] = &[
     (Number("CATCH UP"), "catch_up_seconds", Some(duration_text)),
     (Number("LOSS IN"), "until_loss_seconds", Some(duration_text)),
     (Number("LOST"), "lost_records", None),
+    (Number("HELD"), "held_bytes", Some(bytes)),
+    (Number("HELD MAX"), "held_bytes_max", Some(bytes)),
 ];
 const TOPICS: &[Field] =
     &[(Text("TOPIC"), "name", None), SIZE, WRITE_RATE, BYTES_RATE, (Number("SKEW"), "skew", Some(decimal))];

@@ -1,11 +1,12 @@
 //! Reports the positions of stored tables, views and sinks to the sampler of the node.
 
 use daybook_distance::{Flow, FlowEnd, ReaderKind, Subject};
-use daybook_sampler::{Activity, Counted, Fault, Observation, Place, Progress, SqlReaders};
+use daybook_sampler::{Activity, Counted, Fault, Hold, Observation, Place, Progress, SqlReaders};
 use daybook_shards::ShardClient;
 use daybook_sink::{SinkState, SinkStatus, sink_of_view};
 use daybook_sql_catalog::has_row_security;
-use daybook_view::{ViewHandle, Views};
+use daybook_types::PartitionId;
+use daybook_view::{HeldBytes, ViewHandle, Views};
 
 pub(super) fn observe(shard: &ShardClient, views: &Views, sinks: &[SinkStatus]) -> SqlReaders {
     let mut flows = Vec::new();
@@ -24,11 +25,20 @@ fn of_view(shard: &ShardClient, view: &ViewHandle, flows: &mut Vec<Flow>) -> Opt
     let upstreams = inputs.views.into_iter().map(|name| FlowEnd::Reader(ReaderKind::View, name));
     connect(topics.chain(tables).chain(upstreams), FlowEnd::Reader(kind_of(view), name.clone()), inputs.output, flows);
 
-    let places = Vec::from_iter(inputs.offsets.into_iter().map(|(partition, next)| Place::new(partition, next)));
+    let place = |(partition, next): (PartitionId, _)| Place {
+        is_stored: inputs.stored_topics.contains(&partition.topic),
+        ..Place::new(partition, next)
+    };
+    let places = Vec::from_iter(inputs.offsets.into_iter().map(place));
     let progress = if places.is_empty() { Progress::Counted(Counted::default()) } else { Progress::Offsets(places) };
     let activity = if inputs.has_failed { Activity::Failed } else { Activity::Running };
     let fault = inputs.can_skip_rows.then_some(Fault::FailingRows);
-    Some(Observation { fault, ..Observation::new(kind_of(view), name, subject, activity, progress) })
+    let hold = view.largest_hold().map(hold_of);
+    Some(Observation { fault, hold, ..Observation::new(kind_of(view), name, subject, activity, progress) })
+}
+
+fn hold_of(HeldBytes { bytes, bytes_max, is_lost }: HeldBytes) -> Hold {
+    Hold { bytes, bytes_max, is_lost }
 }
 
 fn kind_of(view: &ViewHandle) -> ReaderKind {
@@ -50,7 +60,9 @@ fn subject_of(view: &ViewHandle, name: &str) -> Option<Subject> {
 fn of_sink(shard: &ShardClient, views: &Views, status: &SinkStatus, flows: &mut Vec<Flow>) -> Option<Observation> {
     let definitions = views.definitions();
     let sink = definitions.get(&status.name)?.sink().ok()?;
-    let input = views.view_of_sink(sink).map(|view| FlowEnd::Reader(kind_of(&view), view.name()));
+    let read = views.view_of_sink(sink);
+    let input = read.as_ref().map(|read| FlowEnd::Reader(kind_of(read), read.name()));
+    let hold = read.and_then(|read| read.held_by_sink(&sink.name)).map(hold_of);
     connect(
         input,
         FlowEnd::Reader(ReaderKind::Sink, sink.name.clone()),
@@ -75,7 +87,7 @@ fn of_sink(shard: &ShardClient, views: &Views, status: &SinkStatus, flows: &mut 
     };
     let (subject, progress) = (Subject::Sink(sink.name.clone()), places.unwrap_or(Progress::Counted(counted)));
     let observation = Observation::new(ReaderKind::Sink, sink.name.clone(), subject, activity, progress);
-    Some(Observation { parked: status.parked_rows, ..observation })
+    Some(Observation { parked: status.parked_rows, hold, ..observation })
 }
 
 fn connect(inputs: impl IntoIterator<Item = FlowEnd>, reader: FlowEnd, output: Option<String>, flows: &mut Vec<Flow>) {

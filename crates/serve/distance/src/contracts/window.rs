@@ -43,10 +43,10 @@ impl<'a> Window<'a> {
         Self { topic, clause, limits }
     }
 
-    /// Retention by age waits for sinks and tables, up to a limit.
+    /// Retention by age waits for sinks, views and stalled tables, up to a limit.
     pub fn for_reader(&self, kind: ReaderKind, has_access_rules: bool) -> Self {
         let mut limits = self.limits.clone();
-        if matches!(kind, ReaderKind::Sink | ReaderKind::Table) {
+        if kind.holds_retention() {
             limits.retain(|limit| limit.config != "retention.ms");
             let held_ms = self.topic.settings.sink_retention_ms_limit(has_access_rules);
             limits.extend(held_ms.map(|ms| by_time("daybook.sink.hold.ms", ms)));

@@ -22,11 +22,15 @@ pub(super) fn sample(shared: &Shared) -> Result<Arc<Sample>, SqlError> {
 
 pub(super) fn readers(privileges: &Privileges) -> SystemTable {
     let fields = vec![text("kind"), text("name"), text("topic"), integer("partition")];
+    let mut fields = with_distance_fields(fields);
+    fields.extend(["held_bytes", "held_bytes_max"].map(bigint));
 
-    of_readers(privileges, with_distance_fields(fields), |reader, rows| {
+    of_readers(privileges, fields, |reader, rows| {
         let (topic, partition) = reader.worst_partition().unzip();
         let row = vec![texts(reader.kind.name()), texts(&reader.name), topic.into(), partition.into()];
-        rows.push(with_distance(row, &reader.distance));
+        let mut row = with_distance(row, &reader.distance);
+        row.extend([reader.distance.held_bytes, reader.distance.held_bytes_max].map(count));
+        rows.push(row);
     })
 }
 

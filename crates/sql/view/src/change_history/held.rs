@@ -51,6 +51,8 @@ pub(crate) struct HeldChanges {
     pub bytes_max: usize,
     /// Set when changes that a reader needs were removed.
     pub has_overflowed: bool,
+    /// The LSN of the last of those changes.
+    pub lost_up_to: Lsn,
     oldest: Lsn,
     pieces: VecDeque<Piece>,
     bytes: usize,
@@ -146,7 +148,11 @@ impl HeldChanges {
                 break;
             }
 
-            self.has_overflowed |= is_needed;
+            if is_needed {
+                // A step that has not ended is after all steps that have.
+                let last = self.pieces.front().filter(|_| lsn == UNFINISHED).map_or(lsn, |first| first.after.next());
+                (self.has_overflowed, self.lost_up_to) = (true, last);
+            }
             self.oldest = lsn;
             while let Some(piece) = self.pieces.pop_front_if(|piece| piece.lsn == lsn) {
                 self.bytes -= piece.bytes;
@@ -161,6 +167,11 @@ impl HeldChanges {
 
     pub fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// The size of the pieces that a reader at `lsn` holds.
+    pub fn bytes_after(&self, lsn: Lsn) -> usize {
+        self.after(lsn).map(|piece| piece.bytes).sum()
     }
 
     pub fn dirty_bytes(&self) -> usize {

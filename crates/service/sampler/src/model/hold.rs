@@ -1,0 +1,62 @@
+//! Judges the changes that a view or a sink holds on disk against their limit.
+
+use daybook_distance::{Distance, LossCause, ReaderStatus};
+use serde::{Deserialize, Serialize};
+
+use super::{Rate, Timing, until_loss_by_size};
+
+/// A loss is predicted only from this share of the limit on, because a healthy reader also holds some changes.
+const PREDICTED_SHARE: f64 = 0.1;
+/// One large statement can take the rest of the limit, so from here on the present rate does not matter.
+const WARNED_SHARE: f64 = 0.5;
+
+/// The changes that a relation keeps for one reader, beyond its own history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Hold {
+    pub bytes: u64,
+    pub bytes_max: u64,
+    /// Changes that it has not read were removed, so it loads its input again.
+    pub is_lost: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct HoldTrack {
+    growth: Rate,
+    lost_until: f64,
+}
+
+impl HoldTrack {
+    /// Returns `distance` with the hold, and with the worse of both statuses.
+    pub fn note(&mut self, hold: Hold, mut distance: Distance, timing: Timing) -> Distance {
+        let (bytes, bytes_max) = (hold.bytes as f64, hold.bytes_max as f64);
+        self.growth.note(timing.now, bytes, timing);
+        if hold.is_lost {
+            self.lost_until = timing.now + timing.stall;
+        }
+
+        let share = bytes / bytes_max.max(1.0);
+        let growth = self.growth.per_second(timing).filter(|_| share >= PREDICTED_SHARE);
+        let until_loss = growth.and_then(|growth| until_loss_by_size(bytes_max - bytes, 0.0, growth));
+        let status = if timing.now < self.lost_until {
+            ReaderStatus::Lost
+        } else if share >= WARNED_SHARE || until_loss.is_some_and(|seconds| seconds <= timing.warning) {
+            ReaderStatus::AtRisk
+        } else {
+            ReaderStatus::Idle
+        };
+
+        let is_first = until_loss.is_some_and(|own| distance.until_loss_seconds.is_none_or(|other| own < other));
+        if is_first || status > distance.status {
+            (distance.until_loss_seconds, distance.loss_cause) = (until_loss, Some(LossCause::HeldChanges));
+        }
+        Distance {
+            status: distance.status.max(status),
+            held_bytes: Some(hold.bytes),
+            held_bytes_max: Some(hold.bytes_max),
+            ..distance
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
