@@ -16,13 +16,16 @@ use daybook_route::{Json, Permission, Problem, Route, Routes};
 use daybook_shard::ShardControl;
 use daybook_shards::{DefinitionKind, ShardHandle};
 use daybook_snapshot::{Pins, SnapshotError};
-use daybook_types::Lsn;
-use daybook_view::{DumpPages, ViewStates};
+use daybook_types::{Lsn, Offset, PartitionId};
+use daybook_view::{DumpPages, SqlCatalog, ViewStates};
 use daybook_world::{Clock, RealClock};
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use self::data_shards::PinnedShards;
+
+/// Retention runs only at intervals, so a second attempt almost always succeeds.
+const ATTEMPTS_MAX: usize = 5;
 
 #[derive(Clone)]
 struct Sender {
@@ -45,7 +48,7 @@ struct PinnedCheckpoint {
     cluster_id: String,
     lsn: u64,
     time_ms: i64,
-    /// Whether the materialized views are included. Null if there are none.
+    /// Whether the materialized views and the rows of tables with keys are included. Null if there are none.
     views: Option<bool>,
 }
 
@@ -73,9 +76,27 @@ async fn pin_current(State(sender): State<Sender>) -> Result<Json<PinnedCheckpoi
         sender.shard.read_barrier().await.map_err(|error| stale(&error))?;
     }
 
-    let views = dump_views(&sender).await.transpose().map_err(|error| stale(&error))?;
-    let lsn = sender.control.checkpoint().await.map_err(|error| stale(&error))?;
-    pin(sender, lsn, views.map(Ok), shards).await
+    // Retention can remove records between the checkpoints of the tables and that of the log. Neither would have them.
+    for _ in 0..ATTEMPTS_MAX {
+        let needed = needed_by_tables(&sender);
+        let views = dump_views(&sender).await.transpose().map_err(|error| stale(&error))?;
+        let lsn = sender.control.checkpoint().await.map_err(|error| stale(&error))?;
+        if needed.iter().all(|(partition, first)| start_of(&sender, *partition) <= *first) {
+            return pin(sender, lsn, views.map(Ok), shards).await;
+        }
+    }
+    Err(stale(&"retention has removed records of a table during each attempt; try again"))
+}
+
+/// The first offset of each partition that the log has now, and that the checkpoint of a table may lack.
+fn needed_by_tables(sender: &Sender) -> Vec<(PartitionId, Offset)> {
+    let stored = sender.views.as_ref().and_then(|views| views.holds().own());
+    let needed = stored.iter().flat_map(|stored| stored.of_tables());
+    needed.map(|(partition, first)| (partition, first.max(start_of(sender, partition)))).collect()
+}
+
+fn start_of(sender: &Sender, partition: PartitionId) -> Offset {
+    sender.shard.partition(partition).map_or(Offset(0), |ends| ends.start_offset)
 }
 
 /// For a member without a quorum, or a node that cannot write.
@@ -88,9 +109,11 @@ async fn pin_stale(State(sender): State<Sender>) -> Result<Json<PinnedCheckpoint
     pin(sender, lsn, views, shards).await
 }
 
-/// `None` if no view is defined. Call before the checkpoint of the shard, which must contain all that the views have read.
+/// `None` if no view and no table with keys is defined. Call before the checkpoint of the shard, which must contain all
+/// that they have read.
 async fn dump_views(sender: &Sender) -> Option<Result<DumpPages, String>> {
-    sender.shard.definitions().of_kind(DefinitionKind::MaterializedView).next()?;
+    let definitions = SqlCatalog::new(sender.shard.definitions());
+    definitions.all().find(|one| one.kind == DefinitionKind::MaterializedView || one.is_stored_table())?;
     Some(match &sender.views {
         Some(views) => views.dump(None).await,
         None => Err("the views have not started yet".to_owned()),
@@ -110,7 +133,9 @@ async fn pin(
         let pin = pins.pin(())?;
         match views {
             Some(Ok(pages)) => pins.attach_views(pin, pages)?,
-            Some(Err(cause)) => tracing::warn!(cause, "the backup does not include the materialized views"),
+            Some(Err(cause)) => {
+                tracing::warn!(cause, "the backup does not include the materialized views and the rows of tables")
+            }
             None => {}
         }
 

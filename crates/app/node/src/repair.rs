@@ -346,10 +346,17 @@ fn rewrite_log(disk: &dyn Disk, shard: &Path, salvage: &Salvage, saved: &Saved<'
     for name in disk.list(&wal)?.iter().filter(|name| !name.ends_with(daybook_wal::SPARE_SUFFIX)) {
         saved.keep(&wal.join(name))?;
     }
-    if salvage.loss.is_some() {
-        // A view can contain the effects of lost entries. Without its state, it is rebuilt.
-        saved.keep(&shard.join("views"))?;
-        disk.sync_dir(shard)?;
+    let views = shard.join(crate::sql_process::VIEWS_DIR);
+    if let Some(loss) = salvage.loss.as_ref().filter(|_| saved.data.join(&views).is_dir()) {
+        // A view can contain the effects of lost entries. Without its state, it is rebuilt. A table can be the only copy
+        // of its rows, so it stays if it is known to be older.
+        for entry in fs::read_dir(saved.data.join(&views))? {
+            let entry = entry?;
+            if entry.path().is_dir() && !daybook_view::is_table_before(&entry.path(), loss.first) {
+                saved.keep(&views.join(entry.file_name()))?;
+            }
+        }
+        disk.sync_dir(&views)?;
     }
     Ok(salvage.rewrite(disk)?)
 }

@@ -9,7 +9,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use daybook_codec::{Layout, Reader, ToEnd, Writer};
 use daybook_kv::{Table, Tables, TablesError, TablesOptions};
 use daybook_shards::MissedOffsets;
-use daybook_types::{TimestampMs, TopicId};
+use daybook_types::{Lsn, TimestampMs, TopicId};
 
 use crate::live::Phase;
 use crate::position::Position;
@@ -85,6 +85,19 @@ pub(crate) fn stored_input(runner: &Runner) -> Option<StoredInput> {
     let meta = tables.table(META).ok()?;
     let found = read_meta(runner, &meta).ok()??;
     Some(StoredInput { topics: found.topics, missed: read_missed(&meta).ok()? })
+}
+
+/// Whether `dir` has the rows of a table as of an LSN before `lsn`. The server must be stopped.
+pub fn is_table_before(dir: &Path, lsn: Lsn) -> bool {
+    let stored_lsn = || {
+        let tables = Tables::open(dir, TablesOptions::default()).ok()?;
+        let meta = tables.table(META).ok()?;
+        meta.get(crate::table::IDENTITY).ok()??;
+
+        Progress::decode(meta.get(PROGRESS).ok()??).filter(|progress| progress.phase.is_exact())?;
+        Some(Position::decode(meta.get(POSITION).ok()??).ok()?.lsn)
+    };
+    has_checkpoint(dir) && stored_lsn().is_some_and(|stored| stored < lsn)
 }
 
 pub(crate) fn check_definition(runner: &Runner, meta: &Table) -> Result<(), RunError> {

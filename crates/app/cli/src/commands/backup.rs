@@ -79,6 +79,9 @@ pub fn backup(session: &Session, arguments: &BackupArguments) -> anyhow::Result<
     }
     if pinned.views == Some(false) {
         result.push_str("\nmaterialized views are not included; a restore rebuilds those whose input is complete, and the others stall");
+        result.push_str(
+            "\ntables with keys are not included; a restore builds them from the records that the log still has",
+        );
     }
     print(
         session,
