@@ -131,6 +131,7 @@ impl LocalMember {
             send_rate: Arc::new(SendRate::new(settings.cluster.snapshot_bytes_per_second_max.0)),
             repairs: Repairs::new(engine.index()),
             reports: Default::default(),
+            stored_offsets: Default::default(),
         });
         let local = Arc::new(Local {
             main,

@@ -73,6 +73,7 @@ impl Replica<'_> {
             send_rate: Arc::clone(&all.local.main.send_rate),
             repairs: Repairs::new(stores.index()),
             reports: Default::default(),
+            stored_offsets: Default::default(),
         });
 
         let ending = async {

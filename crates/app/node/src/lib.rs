@@ -17,6 +17,7 @@ mod recover;
 pub mod repair;
 mod restore;
 mod restored_erasures;
+mod retention_holds;
 mod serve;
 mod sql_process;
 mod stopped_shard;

@@ -32,6 +32,7 @@ use crate::erasure_routes::ErasureApi;
 use crate::event_routes;
 use crate::node_metrics::NodeMetrics;
 use crate::restored_erasures::{apply_pending, pending_path};
+use crate::retention_holds::ClusterHolds;
 use crate::sql_process::SqlProcess;
 
 /// How often histogram samples are aggregated. Otherwise they accumulate until `/metrics` is requested.
@@ -123,7 +124,12 @@ impl Node {
             declare_sinks(&mut services, &sql_process, sinks);
         }
 
-        let cleaning = cleaner_options(settings, sql_process.needed_by_tables());
+        let holds = ClusterHolds {
+            shard: shards.of_metadata().clone(),
+            known: Arc::clone(&sql_process.holds),
+            has_bucket: settings.tier.url.is_some(),
+        };
+        let cleaning = cleaner_options(settings, holds);
         let parts = SamplerParts {
             shards: shards.clone(),
             store: store.clone(),
@@ -335,7 +341,7 @@ fn stored_tables(shard: &ShardHandle) -> StoredTables {
     })
 }
 
-fn cleaner_options(settings: &Settings, needed_by_tables: daybook_upkeep::NeededByTables) -> daybook_upkeep::Options {
+fn cleaner_options(settings: &Settings, holds: ClusterHolds) -> daybook_upkeep::Options {
     let cleaner = &settings.cleaner;
     daybook_upkeep::Options {
         retention_interval: Duration::from_millis(cleaner.retention_interval_ms),
@@ -343,7 +349,7 @@ fn cleaner_options(settings: &Settings, needed_by_tables: daybook_upkeep::Needed
         bytes_per_second_max: cleaner.bytes_per_second_max.0,
         key_map_bytes_max: cleaner.key_map_bytes_max.0,
         has_keyed_table: daybook_session::has_keyed_table,
-        needed_by_tables,
+        holds: Arc::new(holds),
         next_retention_ms: Arc::default(),
     }
 }

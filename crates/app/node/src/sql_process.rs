@@ -33,8 +33,7 @@ use daybook_shards::ViewReport;
 use daybook_sink::Verification;
 use daybook_source::SourceControl;
 use daybook_types::Lsn;
-use daybook_upkeep::NeededByTables;
-use daybook_view::{DumpPages, ErasurePlan, ErasureRequest, ViewStates};
+use daybook_view::{DumpPages, ErasurePlan, ErasureRequest, RetentionHolds, ViewStates};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
@@ -62,14 +61,10 @@ pub(crate) struct SqlProcess {
     /// `None` between two children. The sender is dropped after the last one.
     link: watch::Receiver<Option<Arc<Link>>>,
     view_reports: Arc<Mutex<Vec<(String, ViewReport)>>>,
-    needed_by_tables: NeededByTables,
+    pub holds: Arc<RetentionHolds>,
 }
 
 impl SqlProcess {
-    pub fn needed_by_tables(&self) -> NeededByTables {
-        Arc::clone(&self.needed_by_tables)
-    }
-
     /// Binds the SQL port and starts `program`, without waiting for it. The child stops when `stopped` is signalled.
     pub async fn start(
         program: &Path,
@@ -82,12 +77,8 @@ impl SqlProcess {
     ) -> anyhow::Result<Self> {
         let listener = member.bind(Port::Sql, tokio::net::TcpListener::bind).await?.into_std()?;
         let (current, link) = watch::channel(None);
-        let process = Self {
-            address: listener.local_addr()?,
-            link,
-            view_reports: Arc::default(),
-            needed_by_tables: Arc::default(),
-        };
+        let process =
+            Self { address: listener.local_addr()?, link, view_reports: Arc::default(), holds: Arc::default() };
 
         let services = NodeServices {
             runtime: tokio::runtime::Handle::current(),
@@ -97,7 +88,7 @@ impl SqlProcess {
             other_members: member.view_fetcher(),
             leader: member.share_sinks(Arc::new(process.clone())),
             view_reports: Arc::clone(&process.view_reports),
-            needed_by_tables: process.needed_by_tables(),
+            holds: Arc::clone(&process.holds),
         };
         let shard = member.engine().shards().of_metadata().clone();
         let supervisor = Supervisor {
@@ -160,6 +151,10 @@ impl SqlProcess {
 impl ViewStates for SqlProcess {
     fn reports(&self) -> Vec<(String, ViewReport)> {
         self.view_reports.lock().clone()
+    }
+
+    fn holds(&self) -> &RetentionHolds {
+        &self.holds
     }
 
     async fn dump(&self, only: Option<&str>) -> Result<DumpPages, String> {

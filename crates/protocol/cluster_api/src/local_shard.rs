@@ -2,6 +2,7 @@
 //!
 //! A replica can be reopened only after every reference to it is dropped, so its requests end when it stops.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use daybook_peer::{Network, PeerError};
 use daybook_shard::{ShardControl, Storage};
 use daybook_shards::ShardHandle;
 use daybook_snapshot::Pins;
-use daybook_types::{PartitionId, PartitionIndex, ShardId, TopicId};
+use daybook_types::{NodeId, PartitionId, PartitionIndex, ShardId, TopicId};
 use daybook_wal::Wal;
 use parking_lot::Mutex;
 
@@ -38,6 +39,8 @@ pub struct LocalShard {
     pub send_rate: Arc<SendRate>,
     pub repairs: Repairs,
     pub reports: Mutex<ReceivedReports>,
+    /// From the last reports of all members. Only those of shard 0 have any.
+    pub stored_offsets: Mutex<BTreeMap<NodeId, Bytes>>,
 }
 
 /// A replica of a data shard in this member's data directory.

@@ -41,7 +41,12 @@ impl Local {
     /// Runs until shard 0 stops.
     pub async fn exchange_reports(&self) {
         let usage = Mutex::new(DiskUsage::default());
-        let of_node = || self.with_replicas(self.node_report(), &usage.lock());
+        let of_node = || {
+            if let Some(views) = self.views.get() {
+                views.holds().set_reports(self.main.stored_offsets.lock().clone());
+            }
+            self.with_replicas(self.node_report(), &usage.lock())
+        };
         tokio::select! {
             () = self.main.exchange_reports(&of_node) => {}
             () = self.measure_disk(&usage) => {}
@@ -54,6 +59,7 @@ impl Local {
             scavenge_ended: scavenged.ended.0,
             scavenge_finished: scavenged.finished.0,
             views: self.views.get().into_iter().flat_map(|views| views.reports()).map(encode_view).collect(),
+            stored_offsets: self.views.get().map(|views| views.holds().report()).unwrap_or_default(),
             sources: self.main.shard.own_source_reports().into_iter().collect(),
             places: self.main.shard.own_places().into_iter().map(encode_place).collect(),
             incarnations: self.replicas_if_full().into_iter().collect(),
@@ -165,6 +171,8 @@ impl LocalShard {
 
     fn publish_reports(&self, reports: &[Report]) {
         self.follow_full_members(reports);
+        *self.stored_offsets.lock() =
+            reports.iter().map(|report| (NodeId(report.node), report.stored_offsets.clone())).collect();
         self.shard.set_member_reports(reports.iter().map(|report| (NodeId(report.node), decode(report))).collect());
     }
 

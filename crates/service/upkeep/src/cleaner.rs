@@ -1,20 +1,18 @@
 //! The thread that runs retention and compaction, and its options.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use daybook_shards::{Definitions, ShardHandle, StopSignal};
-use daybook_types::{Offset, PartitionId};
+use daybook_types::PartitionId;
 use daybook_world::Clock;
 use tokio::runtime::Handle;
 
 use crate::error::CleanerError;
+use crate::holds::{HeldRecords, Holds};
 use crate::rewrite::Stop;
-
-/// The first offset of each partition that the tables of this member have not stored. `None` while they do not run.
-pub type NeededByTables = Arc<Mutex<Option<BTreeMap<PartitionId, Offset>>>>;
 
 /// Check intervals and resource limits.
 #[derive(Clone, Debug)]
@@ -29,7 +27,7 @@ pub struct Options {
     pub key_map_bytes_max: u64,
     /// Whether a table reads the last row of each key from the named topic. The caller provides this, because it needs the SQL parser.
     pub has_keyed_table: fn(&Definitions, &str) -> bool,
-    pub needed_by_tables: NeededByTables,
+    pub holds: Arc<dyn Holds>,
     /// Receives the time of the next retention check, as a value of [`Clock::elapsed_ms`].
     pub next_retention_ms: Arc<AtomicI64>,
 }
@@ -42,7 +40,7 @@ impl Default for Options {
             bytes_per_second_max: 64 * 1024 * 1024,
             key_map_bytes_max: 128 * 1024 * 1024,
             has_keyed_table: |_, _| false,
-            needed_by_tables: Arc::default(),
+            holds: Arc::new(HeldRecords::default()),
             next_retention_ms: Arc::default(),
         }
     }

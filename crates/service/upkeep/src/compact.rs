@@ -22,6 +22,7 @@ use crate::cleaner::Worker;
 use crate::compaction_filter::{Bounds, CompactionFilter, is_aborted};
 use crate::compaction_plan::{Compactable, Dirty, Plan, groups, plan};
 use crate::error::CleanerError;
+use crate::holds::HeldRecords;
 use crate::key_map::KeyMap;
 use crate::rewrite::{Pace, Stop, Takeover};
 
@@ -98,10 +99,11 @@ impl Worker {
         self.failed.retain(|_, since| since.elapsed() < RETRY_INTERVAL);
         let mut most: Option<Due> = None;
         let mut count = 0;
+        let held = self.options.holds.held();
         for topic in self.shard.catalog().topics().filter(|topic| topic.settings.is_compacted()) {
             for partition in topic.partition_ids().filter(|id| !self.failed.contains_key(id)) {
                 let Some(holder) = self.only_holder(partition) else { continue };
-                let Some(plan) = self.plan(&holder, topic, partition) else { continue };
+                let Some(plan) = self.plan(&holder, topic, partition, held.as_ref()) else { continue };
                 count += 1;
                 let is_more = most.as_ref().is_none_or(|due| {
                     (plan.is_resumed, plan.dirty_ratio) > (due.plan.is_resumed, due.plan.dirty_ratio)
@@ -122,7 +124,13 @@ impl Worker {
         holder.placement(partition).is_none().then_some(holder)
     }
 
-    fn plan(&self, holder: &ShardHandle, topic: &Topic, partition: PartitionId) -> Option<Plan> {
+    fn plan(
+        &self,
+        holder: &ShardHandle,
+        topic: &Topic,
+        partition: PartitionId,
+        held: Option<&HeldRecords>,
+    ) -> Option<Plan> {
         let files = holder.files().get(partition)?;
         let log = holder.log(partition)?;
         let (start, stable, decided) = log.look(|tail| (tail.start, tail.stable, tail.compaction));
@@ -135,9 +143,15 @@ impl Worker {
             now: self.time_for_age(topic.settings.min_compaction_lag_ms),
         };
         // An unreadable segment is reported when it is compacted.
-        plan(&topic.settings, look, |base| files.first_timestamp(base).ok().flatten())
-            // A follower only carries out what the leader has decided.
-            .filter(|plan| plan.is_resumed || holder.leads().is_some())
+        let plan_for = |look| plan(&topic.settings, look, |base| files.first_timestamp(base).ok().flatten());
+        // A follower only carries out what the leader has decided.
+        let due = plan_for(look).filter(|plan| plan.is_resumed || holder.leads().is_some())?;
+
+        // A tombstone expires only after a compaction has passed it, so a table that has not stored it stops that.
+        match self.held_for_tables(held, topic, partition) {
+            Some(held) if !due.is_resumed && held < due.dirty.to => plan_for(Compactable { stable: held, ..look }),
+            _ => Some(due),
+        }
     }
 
     fn compact_partition(&self, due: &Due) -> Result<Compacted, CleanerError> {

@@ -1,7 +1,5 @@
 //! Proposes new starts for partitions that hold more than their topics' limits.
 
-use std::sync::PoisonError;
-
 use daybook_command::TrimPartition;
 use daybook_shards::ShardHandle;
 use daybook_types::{Offset, PartitionId, ShardId, TimestampMs};
@@ -13,26 +11,38 @@ use crate::retention::{Limits, start_kept};
 /// Partitions trimmed by one entry.
 const TRIMS_MAX: usize = 500;
 
+/// The partitions of one check.
+#[derive(Default)]
+struct Checked {
+    trimmed: usize,
+    /// Those with expired records that a table or a view has not stored.
+    held: usize,
+}
+
 impl Worker {
     /// Checks once every partition that this node leads. Returns the number of partitions whose start advanced.
     pub fn retain(&mut self) -> Result<usize, CleanerError> {
-        let trimmed = self.leader(&self.shard).map_or(Ok(0), |leader| self.retain_in(&[self.shard.id()], &leader))?;
+        let mut checked = Checked::default();
+        if let Some(leader) = self.leader(&self.shard) {
+            self.retain_in(&[self.shard.id()], &leader, &mut checked)?;
+        }
 
         let replicas = self.shard.replicas().into_iter().map(|replica| replica.handle);
         let led: Vec<_> = replicas.filter(|replica| replica.leads().is_some()).map(|replica| replica.id()).collect();
-        if led.is_empty() {
-            return Ok(trimmed);
+        if !led.is_empty() {
+            // Otherwise this member could miss a raised limit, or a new sink, table or view.
+            self.runtime.block_on(self.shard.catch_up())?;
+            self.retain_in(&led, &self.shard, &mut checked)?;
         }
 
-        // Otherwise this member could miss a raised limit or a new sink.
-        self.runtime.block_on(self.shard.catch_up())?;
-        Ok(trimmed + self.retain_in(&led, &self.shard)?)
+        metrics::gauge!("daybook_retention_held_partitions").set(checked.held as f64);
+        Ok(checked.trimmed)
     }
 
-    fn retain_in(&self, shards: &[ShardId], leader: &ShardHandle) -> Result<usize, CleanerError> {
+    fn retain_in(&self, shards: &[ShardId], leader: &ShardHandle, checked: &mut Checked) -> Result<(), CleanerError> {
         let shard_of = |id| self.shard.placement(id).map_or(self.shard.id(), |placement| placement.shard);
         let has_access_rules = self.shard.has_access_rules();
-        let of_tables = self.options.needed_by_tables.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let held = self.options.holds.held();
 
         let mut trims = Vec::new();
         for topic in self.shard.catalog().topics() {
@@ -41,16 +51,15 @@ impl Worker {
                 continue;
             }
             let for_sinks = Limits { age_ms: topic.settings.sink_retention_ms_limit(has_access_rules), ..limits };
-            let led = topic.partition_ids().filter(|id| shards.contains(&shard_of(*id)));
-            let needed = |id: PartitionId| match &of_tables {
-                Some(needed) => needed.get(&id).copied(),
-                None => {
-                    (self.options.has_keyed_table)(&self.shard.definitions(), topic.name.as_str()).then_some(Offset(0))
-                }
-            };
-            // Asking for the tables of a topic can be slow, so that is done only if retention would remove records.
-            let expired = led.filter(|id| self.start_kept(*id, limits, for_sinks, None).is_some());
-            trims.extend(expired.filter_map(|id| Some((id, self.start_kept(id, limits, for_sinks, needed(id))?))));
+            for id in topic.partition_ids().filter(|id| shards.contains(&shard_of(*id))) {
+                // Asking for the tables of a topic can be slow, so that is done only if retention would remove records.
+                let Some(expired) = self.start_kept(id, limits, for_sinks, None, None) else { continue };
+                let for_tables = self.held_for_tables(held.as_ref(), topic, id);
+                let start = self.start_kept(id, limits, for_sinks, for_tables, self.held_for_views(held.as_ref(), id));
+
+                checked.held += usize::from(start < Some(expired));
+                trims.extend(start.map(|start| (id, start)));
+            }
         }
 
         let mut trimmed = 0;
@@ -66,7 +75,8 @@ impl Worker {
             }
         }
         metrics::counter!("daybook_retention_trims_total").increment(trimmed as u64);
-        Ok(trimmed)
+        checked.trimmed += trimmed;
+        Ok(())
     }
 
     /// The time at which to decide whether a record is older than `age_ms`. While the clock is in doubt, no record is.
@@ -76,22 +86,24 @@ impl Worker {
         TimestampMs(cutoff.0.saturating_add(age_ms))
     }
 
-    /// `for_sinks` are the limits of the records that a sink has not delivered, and of those from `not_stored` on, which a
-    /// table has not stored.
+    /// `for_sinks` are the limits of the records that a sink has not delivered, and of those from `for_views` on. The
+    /// records from `for_tables` on are always kept.
     fn start_kept(
         &self,
         id: PartitionId,
         limits: Limits,
         for_sinks: Limits,
-        not_stored: Option<Offset>,
+        for_tables: Option<Offset>,
+        for_views: Option<Offset>,
     ) -> Option<Offset> {
         let (start, stable) = self.shard.log(id)?.look(|tail| (tail.start, tail.stable));
         let segments = self.shard.layout(id)?.segments;
 
-        let delivered = self.shard.needed_by_sinks(id).into_iter().chain(not_stored).fold(stable, Ord::min);
+        let stored = for_tables.map_or(stable, |held| held.min(stable));
+        let delivered = self.shard.needed_by_sinks(id).into_iter().chain(for_views).fold(stored, Ord::min);
         let kept = |end, limits: Limits| {
             start_kept(&segments, start, end, limits, self.time_for_age(limits.age_ms.unwrap_or(0)))
         };
-        kept(delivered, limits).max(kept(stable, for_sinks))
+        kept(delivered, limits).max(kept(stored, for_sinks))
     }
 }

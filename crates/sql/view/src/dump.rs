@@ -26,6 +26,8 @@ pub type DumpPages = Box<dyn Iterator<Item = Result<Bytes, String>> + Send>;
 pub trait ViewStates: std::fmt::Debug + Send + Sync {
     /// See [`crate::Views::reports`]. Does not block.
     fn reports(&self) -> Vec<(String, daybook_shards::ViewReport)>;
+    /// What retention waits for.
+    fn holds(&self) -> &crate::RetentionHolds;
     /// See [`crate::Views::dump`].
     async fn dump(&self, only: Option<&str>) -> Result<DumpPages, String>;
     /// See [`crate::Views::plan_erasure`].
@@ -43,6 +45,13 @@ pub(crate) async fn dump(view: ViewHandle, dir: PathBuf) -> Result<DumpPages, St
 
     if view.wait(view.shared.shard.applied(), WAIT_MAX).await.is_ok() {
         let _ = tokio::time::timeout(WAIT_MAX, view.checkpoint_and_wait()).await;
+    } else if view.shared.lacks_state_of_others(&state_name(&dir)) {
+        return Err(format!(
+            "this member does not have {} \"{}\" yet, and the log no longer has all its input; try again later, or \
+             use another member",
+            view.shared.kind(),
+            view.name()
+        ));
     }
     let export = move || -> Result<DumpPages, TablesError> {
         let running = view.shared.kept.read().as_ref().map(|kept| kept.tables.export());

@@ -39,6 +39,7 @@ mod rejected;
 mod removed_input;
 mod result;
 mod retain;
+mod retention;
 mod row_codec;
 mod runner;
 mod scrub;
@@ -56,6 +57,7 @@ mod wake_ups;
 mod watermarks;
 
 pub use change_history::Change;
+pub use checkpoint::is_table_before;
 pub use daybook_sql_catalog::SqlCatalog;
 pub use definition::ViewDefinition;
 pub use draft::{Draft, DraftError, Replacement};
@@ -63,6 +65,7 @@ pub use dump::{DumpPages, ViewStates, import_dump};
 pub use error::{SnapshotError, SubscriptionError, ViewsError};
 pub use failing_rows::{FailingRecord, FailingRow};
 pub use handle::{TemporaryView, ViewHandle};
+pub use holds::HeldBytes;
 pub use index::{FirstRows, KeyRange};
 pub use inputs::ViewInputs;
 pub use options::ViewOptions;
@@ -70,6 +73,7 @@ pub use other_members::OtherMembers;
 pub use owner_check::{OwnerCheck, OwnerVerdict};
 pub use rejected::{RejectedRecord, RejectedSummary};
 pub use retain::Retain;
+pub use retention::{Copies, HeldOffsets, RetentionHolds, StoredOffsets};
 pub use sink_input::{
     ChangedKeys, KeyRows, KeyedView, LaterKeys, RecordQuery, RecordRows, RowKey, RowKeys, SinkFeed, SinkPlan,
 };
@@ -77,7 +81,7 @@ pub use snapshot::Snapshot;
 pub use status::{ViewState, ViewStatus};
 pub use subscription::{Subscription, SubscriptionEvent};
 pub use table::TableHandle;
-pub use views::{Checked, ErasurePlan, ErasureRequest, FollowUps, Views, required_columns};
+pub use views::{Checked, ErasurePlan, ErasureRequest, FollowUps, StoredMatches, Views, required_columns};
 
 #[cfg(test)]
 mod tests;

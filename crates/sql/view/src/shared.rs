@@ -128,7 +128,7 @@ pub(crate) struct StatusDetails {
     pub names: BTreeMap<TopicId, String>,
     /// How far its inputs have been read, by partition: the offset after the last one.
     pub ends: BTreeMap<PartitionId, i64>,
-    /// The first offset of each partition that it would read after a crash.
+    /// The first offset of each partition that its last readable checkpoint does not contain.
     pub stored_offsets: BTreeMap<PartitionId, Offset>,
     pub state_bytes: u64,
     pub checkpoint: Option<(Lsn, TimestampMs)>,

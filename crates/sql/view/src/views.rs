@@ -28,7 +28,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use self::directories::remove_dir;
-pub use self::erasure::{ErasurePlan, ErasureRequest, FollowUps, required_columns};
+pub use self::erasure::{ErasurePlan, ErasureRequest, FollowUps, StoredMatches, required_columns};
 use self::follow::Planned;
 pub(crate) use self::follow::REPLACED_KEPT;
 use crate::changelog::{ChangelogKey, refuse_second_writer};
@@ -379,6 +379,10 @@ impl Views {
     /// It does not wait for planning, so the state can be that of an earlier definition with this name.
     pub(crate) fn running_state(&self, name: &str) -> Option<Arc<Shared>> {
         self.inner.running.lock().views.get(name).map(|running| Arc::clone(&running.shared))
+    }
+
+    pub(crate) fn runs_views(&self) -> bool {
+        self.inner.options.runs_views
     }
 
     pub(crate) fn shard(&self) -> &ShardClient {

@@ -187,7 +187,7 @@ fn scrub_views(views: Views, settings: &Settings) {
 /// Sends the node what it reports to the other members, and what its retention must keep, whenever that changes.
 fn report_views(views: Views, link: Arc<Link>) -> io::Result<()> {
     let mut sent = Vec::new();
-    let mut sent_needed = None;
+    let mut sent_offsets = None;
     spawn_detached("view-reports", move || {
         loop {
             let reports = views.reports();
@@ -195,9 +195,9 @@ fn report_views(views: Views, link: Arc<Link>) -> io::Result<()> {
                 sent = reports;
             }
 
-            let needed = Vec::from_iter(views.needed_by_tables());
-            if sent_needed.as_ref() != Some(&needed) && link.call(ToNode::needed_by_tables(needed.clone())).is_ok() {
-                sent_needed = Some(needed);
+            let stored = views.stored_offsets();
+            if sent_offsets.as_ref() != Some(&stored) && link.call(ToNode::stored_offsets(stored.clone())).is_ok() {
+                sent_offsets = Some(stored);
             }
             std::thread::sleep(REPORT_INTERVAL);
         }

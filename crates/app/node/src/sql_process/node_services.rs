@@ -14,8 +14,8 @@ use daybook_session::SqlError;
 use daybook_shards::ViewReport;
 use daybook_sink::Verification;
 use daybook_source::{SourceControl, SourceDefinition, SourceStatus, UpstreamTable};
-use daybook_types::{NodeId, Offset, PartitionId};
-use daybook_view::OtherMembers;
+use daybook_types::NodeId;
+use daybook_view::{OtherMembers, RetentionHolds, StoredOffsets};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use tokio::runtime::Handle;
@@ -31,7 +31,7 @@ daybook_ipc::requests! {
 
     Audit fn audit(event: AuditEvent) -> () = node.access.record(event);
     ViewReports fn view_reports(reports: Vec<(String, ViewReport)>) -> () = *node.view_reports.lock() = reports;
-    NeededByTables fn needed_by_tables(needed: Vec<(PartitionId, Offset)>) -> () = node.set_needed_by_tables(Some(needed));
+    StoredOffsets fn stored_offsets(stored: StoredOffsets) -> () = node.holds.set_own(stored);
     Sample fn sample() -> Arc<Sample> = node.sampler.wait().current();
     FrequentKeys fn frequent_keys(topic: String) -> Vec<FrequentKey> = node.frequent_keys(&topic);
 
@@ -65,7 +65,7 @@ pub(super) struct NodeServices {
     /// Set right after the start of the process, because the sampler also calls the process.
     pub sampler: Arc<OnceLock<Sampler>>,
     pub view_reports: Arc<Mutex<Vec<(String, ViewReport)>>>,
-    pub needed_by_tables: daybook_upkeep::NeededByTables,
+    pub holds: Arc<RetentionHolds>,
 }
 
 /// The child's side.
@@ -73,12 +73,6 @@ pub(super) struct NodeServices {
 pub(super) struct NodeClient(pub Arc<Link>);
 
 impl NodeServices {
-    /// `None` after the SQL process has ended.
-    pub fn set_needed_by_tables(&self, needed: Option<Vec<(PartitionId, Offset)>>) {
-        let mut known = self.needed_by_tables.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        *known = needed.map(|needed| needed.into_iter().collect());
-    }
-
     fn frequent_keys(&self, topic: &str) -> Vec<FrequentKey> {
         let sampler = self.sampler.wait();
         sampler.current().topic(topic).map(|load| sampler.frequent_keys(load)).unwrap_or_default()

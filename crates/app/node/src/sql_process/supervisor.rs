@@ -90,7 +90,6 @@ impl Supervisor {
 
         self.current.send_replace(None);
         self.services.view_reports.lock().clear();
-        self.services.set_needed_by_tables(None);
         // A changelog is written exactly once only if no proposal of this child follows one of the next.
         let _ = shard_thread.join();
         status

@@ -29,7 +29,9 @@ impl Worker {
         let is_due = last.is_none_or(|PointId { entry: (point_term, lsn), time }| {
             let is_old = self.shard.clock().now_ms().abs_diff(time.0) >= self.tier.options.restore_point_interval_ms;
             let is_before_gap = lsn.0 < self.tier.point_needed.load(Ordering::Acquire);
-            point_term < term || is_before_gap || (is_old && lsn < self.shard.applied())
+            // Retention waits for the checkpoints of tables and views, which can advance without a new entry.
+            let is_awaited = self.tier.views.get().is_some_and(|views| views.holds().is_ahead_of_bucket());
+            point_term < term || is_before_gap || (is_old && (lsn < self.shard.applied() || is_awaited))
         });
         let damage = self.tier.uploader.lock().damaged.len();
         // A replay cannot pass the last batches of an abandoned shard if they have not reached the bucket.
@@ -75,6 +77,8 @@ impl Worker {
     pub(super) fn take_point(&self) -> Result<PointId, TierError> {
         // This removes the chunk lists that refer to damaged chunks, so that the pin does not get them.
         self.tier.uploader.lock().publish(BTreeSet::new())?;
+        // The dump has these checkpoints or later ones.
+        let stored_offsets = self.tier.views.get().and_then(|views| views.holds().own());
         // Before the checkpoint, which must contain all that the views have read.
         let view_pages = self.tier.views.get().map(|views| self.runtime.block_on(views.dump(None)));
         let view_pages = view_pages.transpose().map_err(TierError::Views)?;
@@ -119,6 +123,9 @@ impl Worker {
             positions::write(&self.tier.bucket, &id, &before)?;
         }
         id.write(&self.tier.bucket, &point)?;
+        if let Some(views) = self.tier.views.get() {
+            views.holds().set_in_bucket(stored_offsets);
+        }
         tracing::info!(shard = self.tier.shard.0, lsn = entry.1.0, "stored a restore point in the bucket");
         Ok(id)
     }

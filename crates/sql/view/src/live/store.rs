@@ -67,7 +67,7 @@ impl<'a> Live<'a> {
         about.names = topics;
         (about.report.missed, about.report.has_lost_input) = (input.missed(), false);
         about.ends = input.position().partitions.iter().map(|(partition, cut)| (*partition, cut.end.0)).collect();
-        about.stored_offsets = input.position().first_unread();
+        about.stored_offsets = if phase.is_exact() { input.position().first_unread() } else { Default::default() };
         about.checkpoint = (!is_new).then_some((lsn, progress.time));
         drop(about);
         if phase.is_exact() {
@@ -103,11 +103,12 @@ impl<'a> Live<'a> {
         self.input.committed();
 
         let position = self.input.position();
+        // Any other state can lack records that another member has, so retention must not rely on it.
         if self.phase.is_exact() {
             shared.hold.set(position.lsn);
+            shared.about.lock().stored_offsets = position.first_unread();
         }
         let mut about = shared.about.lock();
-        about.stored_offsets = position.first_unread();
         about.checkpoint = Some((position.lsn, time));
         about.state_bytes = self.state.tables().disk_bytes();
         drop(about);

@@ -1,6 +1,5 @@
 //! The handle through which statements read a stored table.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -8,7 +7,7 @@ use bytes::Bytes;
 use datafusion::arrow::array::{ArrayRef, RecordBatch};
 use daybook_relation::{FoundKeys, RecordCounts};
 use daybook_sql_catalog::CatalogItem;
-use daybook_types::{Lsn, Offset, PartitionId};
+use daybook_types::Lsn;
 
 use crate::{SnapshotError, ViewHandle, ViewState, Views};
 
@@ -89,23 +88,5 @@ impl Views {
             let shared = self.running_state(&table.name).filter(|shared| shared.links().id == Some(table.id))?;
             Some(ViewHandle { shared })
         })
-    }
-
-    /// For each partition that a table with keys reads, the first offset that is not in the checkpoints of all such tables.
-    /// Retention keeps the records from there on.
-    pub fn needed_by_tables(&self) -> BTreeMap<PartitionId, Offset> {
-        let (definitions, catalog) = (self.definitions(), self.shard().catalog());
-        let mut needed = BTreeMap::new();
-        for table in definitions.all().filter(|table| table.is_stored_table()) {
-            let topic = table.table().ok().and_then(|table| catalog.topic(&table.topic));
-            let Some(topic) = topic.filter(|topic| topic.settings.cleanup_delete) else { continue };
-
-            let stored = self.running_state(&table.name).map(|table| table.about.lock().stored_offsets.clone());
-            for partition in topic.partition_ids() {
-                let first = stored.as_ref().and_then(|stored| stored.get(&partition).copied()).unwrap_or(Offset(0));
-                needed.entry(partition).and_modify(|known| *known = first.min(*known)).or_insert(first);
-            }
-        }
-        needed
     }
 }

@@ -1,11 +1,11 @@
 //! Tables with keys as stored relations, and the changes that their views hold.
 
 use daybook_command::TrimPartition;
-use daybook_types::{Offset, TopicId};
-use daybook_view::{Retain, ViewOptions};
+use daybook_types::{Lsn, Offset, TopicId};
+use daybook_view::{Copies, HeldOffsets, Retain, RetentionHolds, ViewOptions};
 
 use crate::batch::texts;
-use crate::harness::{Node, ORDERS, SPEND, id, options, order};
+use crate::harness::{CLICKS, Node, ORDERS, SPEND, id, options, order};
 
 async fn with_spend(options: ViewOptions) -> (Node, TopicId) {
     let node = Node::start(options).await;
@@ -23,6 +23,14 @@ fn without_history() -> ViewOptions {
 
 async fn trim(node: &Node, topic: TopicId, to: i64) {
     node.propose(TrimPartition { partition: id(topic, 0), to: Some(Offset(to)) }.into()).await;
+}
+
+/// What retention keeps on a single node.
+fn held(node: &Node) -> HeldOffsets {
+    let holds = RetentionHolds::default();
+    holds.set_own(node.views.stored_offsets());
+    let copies = Copies { this_node: node.shard.node(), members: Vec::new(), has_bucket: false, leader: None };
+    holds.held(&copies, &node.shard.definitions()).unwrap()
 }
 
 async fn table_rows(node: &Node) -> Vec<String> {
@@ -112,10 +120,36 @@ async fn retention_is_told_which_records_a_table_has_not_stored() {
     table.checkpoint_and_wait().await;
     node.append(topic, 0, &[("1", None)]).await;
     node.stored("orders").await;
-    assert_eq!(node.views.needed_by_tables()[&id(topic, 0)], Offset(2));
+    assert_eq!(held(&node).for_tables[&id(topic, 0)], Offset(2));
 
     table.checkpoint_and_wait().await;
-    assert_eq!(node.views.needed_by_tables()[&id(topic, 0)], Offset(3));
+    assert_eq!(held(&node).for_tables[&id(topic, 0)], Offset(3));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_view_of_a_topic_holds_its_records_up_to_the_limits() {
+    let node = Node::start(options()).await;
+    let topic = node.topic("clicks", 1).await;
+    node.table(CLICKS).await;
+    let view = node.view("CREATE MATERIALIZED VIEW total AS SELECT count(*) FROM clicks").await;
+    view.checkpoint_and_wait().await;
+    node.append(topic, 0, &[("1", Some("{}"))]).await;
+    node.rows("total").await;
+    assert_eq!(held(&node), HeldOffsets { for_all: [(id(topic, 0), Offset(0))].into(), ..HeldOffsets::default() });
+
+    view.checkpoint_and_wait().await;
+    assert_eq!(held(&node).for_all[&id(topic, 0)], Offset(1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repair_of_the_log_keeps_only_a_table_that_is_before_the_loss() {
+    let (node, _) = with_spend(options()).await;
+    node.views.clone().close().await;
+    let after = node.shard.applied().next();
+
+    let dirs = Vec::from_iter(std::fs::read_dir(node.views_dir()).unwrap().map(|entry| entry.unwrap().path()));
+    let kept_before = |lsn| dirs.iter().filter(|dir| daybook_view::is_table_before(dir, lsn)).count();
+    assert_eq!([after, Lsn(1)].map(kept_before), [1, 0]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

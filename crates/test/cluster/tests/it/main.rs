@@ -20,5 +20,6 @@ mod replicas;
 mod restoring_shards;
 mod safety;
 mod snapshots;
+mod tables;
 mod upgrade_and_compare;
 mod views;

@@ -10,6 +10,7 @@ use tempfile::TempDir;
 
 use crate::client::{Ledger, WAIT_MAX, assert_refused, daybook, launch, operate, run_at};
 use crate::damage::{files_in, flip};
+use crate::tables;
 
 /// A segment of 1 MiB has ten lines.
 const LINE_BYTES: u64 = 100_000;
@@ -311,6 +312,30 @@ fn a_restore_stops_at_an_lsn_or_a_time_and_no_copy_changes_the_original() {
     wait_lsn(&old, "tier_restore_point_lsn");
     old.terminate();
     assert_eq!(restored_lines("", "replaced"), Ok((0..11).chain([50]).collect()));
+}
+
+#[requires(s3)]
+#[test]
+fn retention_waits_until_a_restore_point_has_the_rows_of_a_table() {
+    let site = Site::start();
+    let launch = site.launch("node").set("sql.view_checkpoint_interval_ms", "100");
+    let server = launch.clone().set("tier.restore_point_interval_ms", "3600000").start().unwrap();
+    until("a restore point", || server.log().contains("stored a restore point"));
+    tables::create_people(&server);
+    tables::write_people(&server);
+    tables::wait_until_held(&server);
+    server.terminate();
+
+    let server = launch.start().unwrap();
+    tables::wait_until_removed(&server);
+    assert!(site.has(tables::SECRET));
+    tables::erase(&server, "--topic people --key 1 --now --wait").unwrap();
+    assert!(!site.has(tables::SECRET));
+    server.terminate();
+
+    site.restore("", "restored").unwrap();
+    let restored = site.without_bucket("restored").start().unwrap();
+    assert_eq!(crate::client::number(&restored, "SELECT sum(id) FROM people"), 2);
 }
 
 #[requires(s3)]

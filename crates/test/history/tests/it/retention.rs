@@ -1,5 +1,8 @@
 //! A partition's start offset advances, survives restarts and removes old files.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use bytes::Bytes;
 use daybook_command::{
     Acl, AlterAcls, Command, CreateDefinition, DefinitionKind, NeededRecords, Operation, Outcome, PatternType,
@@ -8,6 +11,8 @@ use daybook_command::{
 use daybook_record::Compression;
 use daybook_shards::ReadError;
 use daybook_types::{Offset, TimestampMs};
+use daybook_upkeep::{HeldRecords, Options, Worker};
+use daybook_world::RealClock;
 
 use crate::compaction::{Log, partition, propose};
 
@@ -162,6 +167,52 @@ async fn retention_waits_for_a_sink_up_to_the_limits_of_size_and_hold() {
         assert!(starts.contains(&start(&log).0), "{config:?} {has_rule}: {}", start(&log));
         log.running.stop().await;
     }
+}
+
+/// A worker for which one table or view has stored the records before `offset`.
+fn worker_with_hold(log: &Log, is_table: bool, offset: i64) -> Worker {
+    let for_views = BTreeMap::from([(partition(), Offset(offset))]);
+    let for_tables = if is_table { for_views.clone() } else { BTreeMap::new() };
+    let holds = Arc::new(HeldRecords { for_tables, for_views });
+    let options =
+        Options { holds, key_map_bytes_max: 1024 * 1024, bytes_per_second_max: u64::MAX, ..Options::default() };
+    Worker::new(log.running.shard.clone(), Arc::new(RealClock), options)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn retention_waits_for_a_table_without_a_limit_and_for_a_view_as_for_a_sink() {
+    for (config, starts_with_view) in [
+        (("retention.bytes", "-1"), 1..=13),
+        (("retention.bytes", "15000"), 14..=33),
+        (("daybook.sink.hold.ms", "1000"), 34..=40),
+    ] {
+        let mut log = Log::open(1, &[DELETE, ("retention.ms", "1000"), config]).await;
+        fill(&mut log, 20).await;
+        log = log.restart().await;
+
+        for (is_table, starts) in [(true, 1..=13), (false, starts_with_view)] {
+            let mut worker = worker_with_hold(&log, is_table, 13);
+            tokio::task::spawn_blocking(move || worker.retain().unwrap()).await.unwrap();
+            assert!(starts.contains(&start(&log).0), "{config:?} {is_table}: {}", start(&log));
+        }
+        log.running.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn compaction_does_not_pass_what_a_table_has_not_stored() {
+    let mut log = Log::open(1, &[("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "0")]).await;
+    for _ in 0..40 {
+        log.append(&[(Some(Bytes::from("key")), Some(Bytes::from(vec![7; 900])))], Compression::None, false).await;
+    }
+    log = log.restart().await;
+
+    for (is_table, ends) in [(true, 1..=13), (false, 14..=40)] {
+        let mut worker = worker_with_hold(&log, is_table, 13);
+        let compacted = tokio::task::spawn_blocking(move || worker.compact().unwrap().unwrap()).await.unwrap();
+        assert!(ends.contains(&compacted.to.0), "{is_table}: {compacted:?}");
+    }
+    log.running.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

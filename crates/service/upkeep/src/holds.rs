@@ -1,0 +1,53 @@
+//! The records that tables and views have not stored yet, for which retention and compaction wait (decision 185).
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+
+use daybook_catalog::Topic;
+use daybook_shards::DefinitionKind;
+use daybook_types::{Offset, PartitionId};
+
+use crate::cleaner::Worker;
+
+/// Knows how far the tables and views of the cluster have stored their input.
+pub trait Holds: Debug + Send + Sync {
+    /// `None` while that is not known.
+    fn held(&self) -> Option<HeldRecords>;
+}
+
+/// The first offsets that are kept. A partition without an entry has no such reader.
+#[derive(Clone, Debug, Default)]
+pub struct HeldRecords {
+    /// The rows of a table can be the only copy of these records, so no limit applies.
+    pub for_tables: BTreeMap<PartitionId, Offset>,
+    /// For views and stalled tables, up to the limits for sinks.
+    pub for_views: BTreeMap<PartitionId, Offset>,
+}
+
+impl Holds for HeldRecords {
+    fn held(&self) -> Option<HeldRecords> {
+        Some(self.clone())
+    }
+}
+
+impl Worker {
+    /// It can be slow if nothing is `known`.
+    pub(crate) fn held_for_tables(
+        &self,
+        known: Option<&HeldRecords>,
+        topic: &Topic,
+        id: PartitionId,
+    ) -> Option<Offset> {
+        match known {
+            Some(known) => known.for_tables.get(&id).copied(),
+            None => (self.options.has_keyed_table)(&self.shard.definitions(), topic.name.as_str()).then_some(Offset(0)),
+        }
+    }
+
+    pub(crate) fn held_for_views(&self, known: Option<&HeldRecords>, id: PartitionId) -> Option<Offset> {
+        match known {
+            Some(known) => known.for_views.get(&id).copied(),
+            None => self.shard.definitions().of_kind(DefinitionKind::MaterializedView).next().map(|_| Offset(0)),
+        }
+    }
+}

@@ -1,0 +1,297 @@
+//! Which records retention keeps for tables and views (decision 185).
+//!
+//! Each member reports the offsets that its checkpoints contain. A record is held until a majority of the members that keep
+//! the relation has stored it, and the last restore point in the bucket too.
+//!
+//! Invariant: a report that is missing, or that is older than a reader of the topic, counts as offset 0.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use daybook_catalog::{Catalog, Topic};
+use daybook_codec::{Codec, Reader};
+use daybook_shards::{DefinitionKind, Definitions};
+use daybook_sql_catalog::CatalogItem;
+use daybook_types::{Lsn, NodeId, Offset, PartitionId, TopicId};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use crate::shared::Shared;
+use crate::{ViewState, Views};
+
+const FORMAT_VERSION: u8 = 1;
+/// The offset of a reader that holds no records.
+const NOT_HELD: Offset = Offset(i64::MAX);
+
+/// For each partition, the first offset that one member would read again after a crash.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Codec)]
+pub struct StoredOffsets {
+    /// The last change of a table or a materialized view that it reflects.
+    definitions: Lsn,
+    /// False if the member maintains no tables and views.
+    is_kept: bool,
+    /// Of the tables with keys that are not stalled.
+    of_tables: BTreeMap<TopicId, StoredTopic>,
+    /// Of all tables with keys, and of the views that read the topic itself.
+    of_all: BTreeMap<TopicId, StoredTopic>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Codec)]
+struct StoredTopic {
+    /// The LSN at which the newest of its readers was created.
+    since: Lsn,
+    /// By the number of the partition.
+    offsets: Vec<Offset>,
+}
+
+/// What a node knows about the stored offsets of all members. It outlives the SQL process, as the checkpoints do.
+#[derive(Debug, Default)]
+pub struct RetentionHolds {
+    known: Mutex<Known>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Known {
+    own: Option<Arc<StoredOffsets>>,
+    /// Those of the last restore point that this member has stored.
+    in_bucket: Option<Arc<StoredOffsets>>,
+    /// Both of them, encoded.
+    report: Bytes,
+    others: BTreeMap<NodeId, Bytes>,
+}
+
+/// The copies that must have a record before retention removes it.
+#[derive(Debug)]
+pub struct Copies {
+    pub this_node: NodeId,
+    /// The members, each with whether it votes.
+    pub members: Vec<(NodeId, bool)>,
+    pub has_bucket: bool,
+    /// The member that stores the restore points.
+    pub leader: Option<NodeId>,
+}
+
+/// The first offsets that retention keeps.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct HeldOffsets {
+    /// Without a limit.
+    pub for_tables: BTreeMap<PartitionId, Offset>,
+    /// Up to the limits for sinks.
+    pub for_all: BTreeMap<PartitionId, Offset>,
+}
+
+/// The offsets of a member, and those of its last restore point.
+type Report = (Option<Arc<StoredOffsets>>, Option<Arc<StoredOffsets>>);
+type Readers = fn(&StoredOffsets) -> &BTreeMap<TopicId, StoredTopic>;
+
+impl RetentionHolds {
+    /// `None` until the SQL process has reported.
+    pub fn own(&self) -> Option<Arc<StoredOffsets>> {
+        self.known.lock().own.clone()
+    }
+
+    pub fn set_own(&self, stored: StoredOffsets) {
+        self.update(|known| known.own = Some(Arc::new(stored)));
+    }
+
+    /// Call it when a restore point is complete, with what [`Self::own`] has returned before its views were dumped.
+    pub fn set_in_bucket(&self, stored: Option<Arc<StoredOffsets>>) {
+        self.update(|known| known.in_bucket = stored);
+    }
+
+    /// Whether a new restore point would let retention remove more records.
+    pub fn is_ahead_of_bucket(&self) -> bool {
+        let known = self.known.lock();
+        known.own.as_ref().is_some_and(|own| !own.of_all.is_empty()) && known.own != known.in_bucket
+    }
+
+    /// What this member sends to the others.
+    pub fn report(&self) -> Bytes {
+        self.known.lock().report.clone()
+    }
+
+    /// Replaces the reports of the other members.
+    pub fn set_reports(&self, reports: BTreeMap<NodeId, Bytes>) {
+        self.known.lock().others = reports;
+    }
+
+    /// `None` while the SQL process has not reported all tables and views of `definitions`.
+    pub fn held(&self, copies: &Copies, definitions: &Definitions) -> Option<HeldOffsets> {
+        let known = self.known.lock().clone();
+        let own = known.own.clone().filter(|own| own.definitions >= last_change(definitions))?;
+        let report_of = |node: NodeId| -> Report {
+            if node == copies.this_node {
+                return (known.own.clone(), known.in_bucket.clone());
+            }
+            let decode = |bytes: &Bytes| daybook_codec::decode(bytes.clone(), FORMAT_VERSION, Reader::get).ok();
+            known.others.get(&node).and_then(decode).unwrap_or_default()
+        };
+
+        // A member without a vote can stay down without stopping the log, so it must not stop retention either.
+        let mut keepers = Vec::from_iter(copies.members.iter().map(|(node, votes)| (*votes, report_of(*node).0)));
+        keepers.retain(|(_, stored)| stored.as_ref().is_none_or(|stored| stored.is_kept));
+        let has_voters = keepers.iter().any(|(votes, _)| *votes);
+        keepers.retain(|(votes, _)| *votes == has_voters);
+
+        let mut members = Vec::from_iter(keepers.into_iter().map(|(_, stored)| stored.unwrap_or_default()));
+        if members.is_empty() {
+            members.push(Arc::clone(&own));
+        }
+        let bucket = copies.has_bucket.then(|| copies.leader.and_then(|node| report_of(node).1).unwrap_or_default());
+
+        Some(HeldOffsets {
+            for_tables: held_for(|stored| &stored.of_tables, &own, &members, bucket.as_deref()),
+            for_all: held_for(|stored| &stored.of_all, &own, &members, bucket.as_deref()),
+        })
+    }
+
+    fn update(&self, change: impl FnOnce(&mut Known)) {
+        let mut known = self.known.lock();
+        change(&mut known);
+        let report: Report = (known.own.clone(), known.in_bucket.clone());
+        known.report = daybook_codec::encode(FORMAT_VERSION, |out| out.put(&report));
+    }
+}
+
+/// `own` names the topics and their readers. `members` must not be empty.
+fn held_for(
+    readers: Readers,
+    own: &StoredOffsets,
+    members: &[Arc<StoredOffsets>],
+    bucket: Option<&StoredOffsets>,
+) -> BTreeMap<PartitionId, Offset> {
+    let mut held = BTreeMap::new();
+    for (topic, wanted) in readers(own) {
+        for (number, partition) in wanted.partitions(*topic).map(|(partition, _)| partition).enumerate() {
+            let offset_in = |stored: &StoredOffsets| {
+                let found = readers(stored).get(topic).filter(|_| stored.definitions >= wanted.since);
+                found.and_then(|found| found.offsets.get(number)).copied().unwrap_or_default()
+            };
+
+            let mut offsets = Vec::from_iter(members.iter().map(|stored| offset_in(stored)));
+            offsets.sort_unstable();
+
+            // A stalled member has not stored the record, so it must not complete a majority while most others run.
+            let running = offsets.partition_point(|offset| *offset < NOT_HELD);
+            if 2 * running > offsets.len() {
+                offsets.truncate(running);
+            }
+            let of_majority = offsets[(offsets.len() - 1) / 2];
+            held.insert(partition, bucket.map_or(of_majority, |bucket| offset_in(bucket).min(of_majority)));
+        }
+    }
+    held
+}
+
+fn last_change(definitions: &Definitions) -> Lsn {
+    let kinds = [DefinitionKind::Table, DefinitionKind::MaterializedView];
+    let relations = definitions.all().filter(|definition| kinds.contains(&definition.kind));
+    relations.map(|definition| definition.altered).max().unwrap_or_default()
+}
+
+impl StoredOffsets {
+    /// The first offset of each partition that a table which is not stalled would read again.
+    pub fn of_tables(&self) -> impl Iterator<Item = (PartitionId, Offset)> {
+        self.of_tables.iter().flat_map(|(topic, stored)| stored.partitions(*topic))
+    }
+}
+
+impl StoredTopic {
+    fn add(&mut self, topic: &Topic, created: Lsn, offset_of: impl Fn(PartitionId) -> Offset) {
+        self.since = self.since.max(created);
+        self.offsets.resize(topic.partition_ids().count(), NOT_HELD);
+        for (first, partition) in self.offsets.iter_mut().zip(topic.partition_ids()) {
+            *first = offset_of(partition).min(*first);
+        }
+    }
+
+    fn partitions(&self, topic: TopicId) -> impl Iterator<Item = (PartitionId, Offset)> {
+        let partition = move |index| PartitionId { topic, index: daybook_types::PartitionIndex(index) };
+        (0..).map(partition).zip(self.offsets.iter().copied())
+    }
+}
+
+impl Views {
+    /// What the checkpoints of this member contain. It does not wait for planning.
+    pub fn stored_offsets(&self) -> StoredOffsets {
+        let (definitions, catalog) = (self.definitions(), self.shard().catalog());
+        let mut stored = StoredOffsets {
+            definitions: last_change(definitions.stored()),
+            is_kept: self.runs_views(),
+            ..StoredOffsets::default()
+        };
+
+        for relation in definitions.all() {
+            let Some((created, mut topics)) = read_topics(relation, &catalog) else { continue };
+            let running = self.running_state(&relation.name).filter(|found| found.links().id == Some(relation.id));
+            let is_stalled = running.as_deref().is_some_and(Shared::is_stalled);
+            let about = running.as_ref().map(|running| running.about.lock());
+            // A source can have moved a table to another topic since the view was bound.
+            topics.extend(
+                about
+                    .iter()
+                    .flat_map(|about| &about.topics)
+                    .filter_map(|id| catalog.topic_by_id(*id))
+                    .map(|topic| &**topic),
+            );
+
+            // A view that has lost input does not continue, so the remaining records are of no use to it.
+            let has_ended = is_stalled && about.as_ref().is_some_and(|about| about.report.has_lost_input);
+            let offset_of = |partition| match &about {
+                _ if has_ended => NOT_HELD,
+                Some(about) => about.stored_offsets.get(&partition).copied().unwrap_or_default(),
+                None => Offset(0),
+            };
+            for topic in topics {
+                stored.of_all.entry(topic.id).or_default().add(topic, created, offset_of);
+                if relation.is_stored_table() {
+                    let while_running = |partition| if is_stalled { NOT_HELD } else { offset_of(partition) };
+                    stored.of_tables.entry(topic.id).or_default().add(topic, created, while_running);
+                }
+            }
+        }
+        stored
+    }
+}
+
+/// For a stored relation, the LSN at which its state was created, and the topics whose records it reads.
+fn read_topics<'c>(relation: &CatalogItem, catalog: &'c Catalog) -> Option<(Lsn, Vec<&'c Topic>)> {
+    if relation.is_stored_table() {
+        return Some((relation.created, vec![&**catalog.topic(&relation.table().ok()?.topic)?]));
+    }
+
+    let binding = relation.binding().filter(|_| relation.kind == DefinitionKind::MaterializedView)?;
+    Some((binding.origin.as_ref().map_or(relation.altered, |origin| origin.lsn), binding.topics.existing(catalog)))
+}
+
+impl Shared {
+    fn is_stalled(&self) -> bool {
+        matches!(*self.state.lock(), ViewState::Stalled { .. })
+    }
+
+    /// Whether the log has lost records after its checkpoint, and another member has a readable state with the name `state`.
+    pub fn lacks_state_of_others(&self, state: &str) -> bool {
+        let (this_node, reports) = (self.shard.node(), self.shard.member_reports());
+        let others = reports.iter().filter(|(node, report)| **node != this_node && report.in_sync);
+        if !others.filter_map(|(_, report)| report.views.get(state)).any(|view| view.is_live) {
+            return false;
+        }
+
+        let about = self.about.lock();
+        let (topics, stored, has_lost_input) =
+            (about.topics.clone(), about.stored_offsets.clone(), about.report.has_lost_input);
+        drop(about);
+
+        let catalog = self.shard.catalog();
+        let is_trimmed = |id: PartitionId| {
+            let first_needed = stored.get(&id).copied().unwrap_or_default();
+            self.shard.partition(id).is_some_and(|ends| ends.start_offset > first_needed)
+        };
+        let topics = topics.iter().filter_map(|id| catalog.topic_by_id(*id));
+        has_lost_input || topics.flat_map(|topic| topic.partition_ids()).any(is_trimmed)
+    }
+}

@@ -1,0 +1,77 @@
+//! The offsets that a majority of the members and the bucket have stored.
+
+use daybook_types::PartitionIndex;
+
+use super::*;
+
+const CREATED: Lsn = Lsn(7);
+
+fn stored(offset: i64) -> StoredOffsets {
+    let topics = BTreeMap::from([(TopicId::default(), StoredTopic { since: CREATED, offsets: vec![Offset(offset)] })]);
+    StoredOffsets { definitions: CREATED, is_kept: true, of_tables: topics.clone(), of_all: topics }
+}
+
+fn member(own: StoredOffsets) -> RetentionHolds {
+    let holds = RetentionHolds::default();
+    holds.set_own(own);
+    holds
+}
+
+/// Node 1 decides, and node 2 leads.
+fn copies(voters: u32, learners: u32) -> Copies {
+    let members = (1..=voters + learners).map(|node| (NodeId(node), node <= voters)).collect();
+    Copies { this_node: NodeId(1), members, has_bucket: false, leader: Some(NodeId(2)) }
+}
+
+fn held(own: &RetentionHolds, others: &[&RetentionHolds], copies: &Copies) -> i64 {
+    own.set_reports((2..).map(NodeId).zip(others.iter().map(|other| other.report())).collect());
+    let held = own.held(copies, &Definitions::default()).unwrap();
+    assert_eq!(held.for_tables, held.for_all);
+    held.for_tables[&PartitionId { topic: TopicId::default(), index: PartitionIndex(0) }].0
+}
+
+#[test]
+fn a_majority_of_the_voters_must_have_stored_a_record() {
+    let [own, second, third] = [30, 20, 10].map(|offset| member(stored(offset)));
+    assert_eq!(held(&own, &[], &copies(1, 0)), 30);
+    assert_eq!(held(&own, &[&second], &copies(2, 0)), 20);
+    assert_eq!(held(&own, &[&second, &third], &copies(3, 0)), 20);
+    assert_eq!(held(&own, &[&second, &third], &copies(5, 0)), 10);
+    assert_eq!(held(&own, &[], &copies(3, 0)), 0);
+    assert_eq!(held(&own, &[], &copies(1, 2)), 30);
+}
+
+#[test]
+fn a_report_from_before_the_newest_reader_does_not_count() {
+    let earlier = member(StoredOffsets { definitions: Lsn(6), ..stored(20) });
+    assert_eq!(held(&member(stored(30)), &[&earlier], &copies(3, 0)), 0);
+}
+
+#[test]
+fn a_stalled_member_does_not_complete_a_majority() {
+    let stalled = || member(stored(NOT_HELD.0));
+    assert_eq!(held(&member(stored(30)), &[&member(stored(10)), &stalled()], &copies(3, 0)), 10);
+    assert_eq!(held(&member(stored(30)), &[&stalled(), &stalled()], &copies(3, 0)), NOT_HELD.0);
+}
+
+#[test]
+fn a_member_without_views_is_not_awaited() {
+    let without = || member(StoredOffsets { is_kept: false, ..stored(0) });
+    assert_eq!(held(&without(), &[&without(), &member(stored(10))], &copies(3, 0)), 10);
+    assert_eq!(held(&without(), &[&member(stored(10))], &copies(1, 1)), 10);
+    assert_eq!(held(&without(), &[], &copies(1, 0)), 0);
+}
+
+#[test]
+fn the_last_restore_point_of_the_leader_must_have_a_record() {
+    let (own, leader) = (member(stored(30)), member(stored(10)));
+    let copies = Copies { has_bucket: true, ..copies(3, 0) };
+    own.set_in_bucket(own.own());
+    assert_eq!(held(&own, &[&leader], &copies), 0);
+
+    leader.set_in_bucket(leader.own());
+    assert!(!leader.is_ahead_of_bucket());
+    leader.set_own(stored(20));
+    assert!(leader.is_ahead_of_bucket());
+    assert_eq!(held(&own, &[&leader], &copies), 10);
+}
