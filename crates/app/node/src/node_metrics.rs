@@ -130,7 +130,8 @@ fn measure_view(status: &ViewStatus, lacks_rights: bool) {
     let labels = [("view", status.name.clone())];
     gauge!("daybook_view_state_bytes", &labels).set(status.state_bytes as f64);
     gauge!("daybook_view_rows", &labels).set(status.rows as f64);
+    let has_failure = status.failure.is_some() || status.changelog_failure.is_some();
     gauge!("daybook_view_stalled", &labels)
-        .set(f64::from(matches!(status.state, ViewState::Stalled { .. }) || status.failure.is_some() || lacks_rights));
+        .set(f64::from(matches!(status.state, ViewState::Stalled { .. }) || has_failure || lacks_rights));
     counter!("daybook_view_rejected_total", &labels).absolute(status.rejected);
 }

@@ -84,9 +84,12 @@ impl Environment {
 }
 
 impl Connectors for Environment {
-    const KIND: DefinitionKind = DefinitionKind::Source;
     type Api = watch::Receiver<SourceStatus>;
     type Runner = Runner;
+
+    fn runs(&self, stored: &Definition) -> bool {
+        stored.kind == DefinitionKind::Source
+    }
 
     fn prepare(
         self: &Arc<Self>,

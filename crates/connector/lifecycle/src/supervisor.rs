@@ -6,7 +6,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use daybook_shards::{Definition, DefinitionId, DefinitionKind, Definitions, ShardClient};
+use daybook_shards::{Definition, DefinitionId, Definitions, ShardClient};
 use daybook_types::{Lsn, Term};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -20,11 +20,17 @@ pub type DefinitionVersions = BTreeMap<String, Lsn>;
 
 /// The sources, or the sinks.
 pub trait Connectors: Send + Sync + 'static {
-    const KIND: DefinitionKind;
-
     /// What statements use to reach a run.
     type Api: Clone + Send;
     type Runner: Send + 'static;
+
+    /// Whether the definition is one of these connectors.
+    fn runs(&self, stored: &Definition) -> bool;
+
+    /// What it writes, if the log does not fence it there. A run starts only after all earlier ones with this target.
+    fn unfenced_target(&self, _stored: &Definition) -> Option<String> {
+        None
+    }
 
     /// `None` if there is nothing to run. The runner must propose only in `term`.
     fn prepare(
@@ -53,6 +59,8 @@ struct Runs<Api> {
     by_name: BTreeMap<String, Run<Api>>,
     /// What `by_name` reflects.
     followed: Option<(Arc<Definitions>, Option<Term>)>,
+    /// Whether those definitions have any connector.
+    has_any: bool,
     is_closed: bool,
 }
 
@@ -60,6 +68,7 @@ struct Run<Api> {
     id: DefinitionId,
     term: Term,
     versions: DefinitionVersions,
+    target: Option<String>,
     api: Api,
     /// The run ends when this is dropped.
     stop: Option<oneshot::Sender<()>>,
@@ -70,7 +79,7 @@ struct Run<Api> {
 impl<C: Connectors> Supervisor<C> {
     pub fn start(shard: ShardClient, environment: C, runtime: Handle) -> Arc<Self> {
         let mut definitions = shard.watch_definitions();
-        let runs = Mutex::new(Runs { by_name: BTreeMap::new(), followed: None, is_closed: false });
+        let runs = Mutex::new(Runs { by_name: BTreeMap::new(), followed: None, has_any: false, is_closed: false });
         let supervisor = Arc::new(Self { environment: Arc::new(environment), shard, runtime, runs });
 
         let weak = Arc::downgrade(&supervisor);
@@ -100,7 +109,7 @@ impl<C: Connectors> Supervisor<C> {
 
     /// Ends all runs, and starts no others.
     pub async fn close(&self) {
-        let closed = Runs { by_name: BTreeMap::new(), followed: None, is_closed: true };
+        let closed = Runs { by_name: BTreeMap::new(), followed: None, has_any: false, is_closed: true };
         let runs = std::mem::replace(&mut *self.runs.lock(), closed);
         let ends = Vec::from_iter(runs.by_name.into_values().map(|run| run.ended));
         all_ended(ends).await;
@@ -110,7 +119,10 @@ impl<C: Connectors> Supervisor<C> {
     fn follow(&self) -> bool {
         let mut runs = self.runs.lock();
         let definitions = self.shard.definitions();
-        let has_any = !runs.is_closed && definitions.of_kind(C::KIND).next().is_some();
+        if runs.followed.as_ref().is_none_or(|(known, _)| !Arc::ptr_eq(known, &definitions)) {
+            runs.has_any = !runs.is_closed && definitions.all().any(|stored| self.environment.runs(stored));
+        }
+        let has_any = runs.has_any;
         let term = has_any.then(|| self.shard.leads()).flatten().map(|leadership| leadership.term);
 
         let before = runs.followed.replace((Arc::clone(&definitions), term));
@@ -126,16 +138,21 @@ impl<C: Connectors> Supervisor<C> {
         self.environment.clean_up(&definitions);
 
         let Some(term) = term else { return has_any };
-        for stored in definitions.of_kind(C::KIND) {
+        for stored in definitions.all().filter(|stored| self.environment.runs(stored)) {
             if runs.by_name.get(&stored.name).is_some_and(|run| run.stop.is_some()) {
                 continue;
             }
 
             // A renamed connector can still run under its former name.
-            let previous = runs.by_name.iter().filter(|(name, run)| **name == stored.name || run.id == stored.id);
+            let target = self.environment.unfenced_target(stored);
+            let has_target = |run: &Run<C::Api>| run.stop.is_none() && target.is_some() && run.target == target;
+            let previous = runs
+                .by_name
+                .iter()
+                .filter(|(name, run)| **name == stored.name || run.id == stored.id || has_target(run));
             let previous = previous.map(|(_, run)| run.ended.clone()).collect();
             if let Some(run) = self.spawn(stored, term, &definitions, previous) {
-                runs.by_name.insert(stored.name.clone(), run);
+                runs.by_name.insert(stored.name.clone(), Run { target, ..run });
             }
         }
         has_any
@@ -163,13 +180,13 @@ impl<C: Connectors> Supervisor<C> {
             });
             drop(running);
         });
-        Some(Run { id: stored.id, term, versions, api, stop: Some(stop), ended })
+        Some(Run { id: stored.id, term, versions, target: None, api, stop: Some(stop), ended })
     }
 }
 
 impl<C: Connectors> fmt::Debug for Supervisor<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Supervisor").field(&C::KIND).finish()
+        f.debug_struct("Supervisor").finish_non_exhaustive()
     }
 }
 

@@ -35,13 +35,14 @@ const WAIT_INTERVAL: Duration = Duration::from_millis(2);
 pub struct Sinks(Arc<Supervisor<Environment>>);
 
 impl Sinks {
-    /// Runs the defined sinks whenever this node leads. Each has its own directory in `scratch`.
+    /// Runs the defined sinks and the changelogs of views whenever this node leads. Each has its own directory in
+    /// `scratch`. Without `kinds`, only the changelogs run.
     pub fn start(
         shard: ShardClient,
         views: Views,
         policy: ConnectorPolicy,
         scratch: PathBuf,
-        kinds: &'static [TargetKind],
+        kinds: Option<&'static [TargetKind]>,
     ) -> Self {
         Self(Supervisor::start(shard.clone(), Environment { shard, views, policy, scratch, kinds }, Handle::current()))
     }
@@ -183,6 +184,11 @@ impl SinkControl for Sinks {
         let sink = self.definition(name)?.sink()?.clone();
         if self.0.environment.views.view_of_sink(&sink).is_none() {
             return Err(SqlError::unsupported(format!("sink \"{name}\" appends, and only upserts can be verified")));
+        }
+
+        if sink.is_changelog() {
+            return Err(SqlError::unsupported(format!("sink \"{name}\" is a changelog, and cannot be verified"))
+                .with_hint("ALTER SINK … RELOAD compares the topic with the input, and writes the differences"));
         }
 
         let stopped = || {

@@ -20,9 +20,10 @@ pub(crate) struct CapturedTopics {
 
 impl CapturedTopics {
     pub fn of(view: &KeyedView) -> Self {
-        let view = view.view.clone();
-        let tables = view.definitions().captured_inputs(&view.name());
-        Self { view, topics: tables.into_iter().map(|table| table.topic).collect() }
+        // A changelog shows every state of its input.
+        let tables = view.view.definitions().captured_inputs(&view.view.name());
+        let topics = tables.into_iter().filter(|_| !view.is_changelog()).map(|table| table.topic).collect();
+        Self { view: view.view.clone(), topics }
     }
 
     /// Fails unless all tables had all their rows at `lsn`. The fault is [`Fault::Incomplete`] if waiting can help.

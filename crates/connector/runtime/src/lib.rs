@@ -1,7 +1,8 @@
 //! Runs sinks on the leader: feeds, positions, retries, parking, verification and status (decisions 93 to 95).
 //!
 //! The supervisor starts a `runner` for each sink, which connects again after every fault. During one connection, `upserts`
-//! or `appends` reads the input, and `writer` keeps the target and the log in step.
+//! or `appends` reads the input, and `writer` keeps the target and the log in step. The changelog of a view is such a
+//! sink, except that `view_changelog` keeps its position in its topic (decision 182).
 //!
 //! Invariants: a row is sent only after the log durably says that rows of its LSN may be in the target. A refused row is in
 //! the log before the target's position passes it. No rows are queued: the input is read when the target is ready. Within one
@@ -21,6 +22,7 @@ mod runner;
 mod target_rows;
 mod topic_target;
 mod upserts;
+mod view_changelog;
 mod writer;
 
 pub use control::Sinks;

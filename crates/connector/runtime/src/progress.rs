@@ -1,9 +1,11 @@
 //! What the log stores about a sink (`docs/formats/sinks.md`), and where a new connection continues.
 
+use std::sync::Arc;
+
 use arrow::datatypes::Schema;
 use bytes::Bytes;
 use daybook_command::{SinkChange, UpdateSink};
-use daybook_shards::{Definition, ShardClient, StoredSink};
+use daybook_shards::{Definition, DefinitionKind, ShardClient, StoredSink};
 use daybook_sink::{SinkOptions, SinkState, WrittenPlaces, without_credentials};
 use daybook_sink_target::{Epoch, Origin, ParkedAppend, ParkedAppends, SinkPosition, TargetError, WriteVersion};
 use daybook_types::{Lsn, Offset, TimestampMs};
@@ -11,6 +13,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::fault::Fault;
+use crate::view_changelog::ViewChangelog;
 
 /// The options that say where the rows are, in the kinds of targets that an erasure can clean.
 const LOCATION_OPTIONS: [&str; 7] = ["connection", "database", "index", "prefix", "stream", "table", "url"];
@@ -20,7 +23,9 @@ const LOCATION_OPTIONS: [&str; 7] = ["connection", "database", "index", "prefix"
 pub(crate) struct SinkLog {
     pub shard: ShardClient,
     pub name: String,
-    created: Lsn,
+    pub created: Lsn,
+    /// Takes the place of the log if the sink is the changelog of a view.
+    pub of_view: Option<Arc<ViewChangelog>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -65,14 +70,19 @@ pub(crate) struct Report {
 
 impl SinkLog {
     pub fn new(shard: ShardClient, sink: &Definition) -> Self {
-        Self { shard, name: sink.name.clone(), created: sink.created }
+        let of_view = (sink.kind == DefinitionKind::MaterializedView).then(|| Arc::new(ViewChangelog::new(sink)));
+        Self { shard, name: sink.name.clone(), created: sink.created, of_view }
     }
 
     pub fn stored(&self) -> StoredSink {
-        self.shard.sink(self.name.clone())
+        self.of_view.as_ref().map_or_else(|| self.shard.sink(self.name.clone()), |own| own.stored.lock().clone())
     }
 
     pub async fn update(&self, change: SinkChange) -> Result<u64, Fault> {
+        if let Some(changelog) = &self.of_view {
+            return changelog.update(&self.shard, change);
+        }
+
         let applied = self.shard.propose(UpdateSink { sink: self.name.clone(), created: self.created, change }).await?;
         self.shard.wait_applied(applied.lsn).await;
         Ok(applied.answer?)

@@ -36,6 +36,11 @@ pub(crate) struct NewRecord {
     pub headers: Vec<RecordHeader>,
 }
 
+/// The value of the first header with this name.
+pub(crate) fn header<'r>(headers: &'r [RecordHeader], wanted: &[u8]) -> Option<&'r Bytes> {
+    headers.iter().find(|(name, _)| name == wanted)?.1.as_ref()
+}
+
 /// Below this offset, every transaction has ended.
 pub(crate) fn stable_end(cut: &PartitionCut) -> Offset {
     cut.open.first().map_or(cut.end, |(_, first)| *first)

@@ -15,7 +15,7 @@ use daybook_sink_target::{
 };
 use daybook_text::{SqlError, sqlstate};
 use daybook_types::{RulesVersion, Term};
-use daybook_view::{DraftError, RowKeys, SinkFeed, SinkPlan, Views};
+use daybook_view::{DraftError, RowKeys, SinkFeed, SinkPlan, Views, changelog_of};
 use tokio::sync::mpsc;
 
 use crate::copies::CapturedTopics;
@@ -50,7 +50,8 @@ pub(crate) struct Environment {
     pub views: Views,
     pub policy: ConnectorPolicy,
     pub scratch: PathBuf,
-    pub kinds: &'static [TargetKind],
+    /// `None` if this node runs only the changelogs of views.
+    pub kinds: Option<&'static [TargetKind]>,
 }
 
 pub(crate) struct Runner {
@@ -64,9 +65,16 @@ pub(crate) struct Runner {
 }
 
 impl Connectors for Environment {
-    const KIND: DefinitionKind = DefinitionKind::Sink;
     type Api = mpsc::Sender<VerifyRequest>;
     type Runner = Runner;
+
+    fn runs(&self, stored: &Definition) -> bool {
+        self.sink_of(stored).is_some()
+    }
+
+    fn unfenced_target(&self, stored: &Definition) -> Option<String> {
+        self.sink_of(stored).filter(|_| stored.kind != DefinitionKind::Sink)?.written_topic().map(str::to_owned)
+    }
 
     fn prepare(
         self: &Arc<Self>,
@@ -74,8 +82,10 @@ impl Connectors for Environment {
         term: Term,
         versions: &DefinitionVersions,
     ) -> Option<(Self::Api, Runner)> {
-        let sink = self.views.definitions().item_of(stored).sink().ok()?.clone();
-        let log = SinkLog::new(self.shard.fenced(term).acknowledging(Stage::Durable), stored);
+        let (sink, shard) = (self.sink_of(stored)?, self.shard.fenced(term));
+        // The log cannot lose the input of a view's changelog without losing its later records too.
+        let shard = if stored.kind == DefinitionKind::Sink { shard.acknowledging(Stage::Durable) } else { shard };
+        let log = SinkLog::new(shard, stored);
         let (sender, requests) = mpsc::channel(REQUESTS_MAX);
         Some((
             sender,
@@ -96,7 +106,9 @@ impl Connectors for Environment {
 
     /// What cannot be removed now is tried again at the next change.
     fn clean_up(&self, _: &Definitions) {
-        let used = Vec::from_iter(self.views.definitions().sinks().map(|sink| self.scratch_of(sink)));
+        let definitions = self.views.definitions();
+        let sinks = definitions.sinks().cloned().chain(definitions.all().filter_map(|view| changelog_of(view)));
+        let used = Vec::from_iter(sinks.map(|sink| self.scratch_of(&sink)));
 
         let found = std::fs::read_dir(&self.scratch).into_iter().flatten().flatten();
         for path in found.map(|entry| entry.path()).filter(|path| !used.contains(path)) {
@@ -121,7 +133,7 @@ impl Runner {
             let (started, epoch, mut options) = (Instant::now(), self.log.stored().epoch, None);
             let attempt = Box::pin(self.connect_and_write(fenced_by, &mut options));
             let Err(fault) = attempts.run(attempt, |cause| TargetError::invalid(cause).into()).await;
-            if matches!(fault, Fault::Incomplete) {
+            if matches!(fault, Fault::Incomplete) || self.waits_for_own_view() {
                 attempts.pause(Duration::ZERO).await;
                 continue;
             }
@@ -144,10 +156,19 @@ impl Runner {
             };
             let message = error.to_string();
             let message = shortened(&options.map_or_else(|| message.clone(), |options| options.redact(&message)));
-            self.report(state, message, has_claimed).await;
+            // A view shows only the failures of its changelog. Its other faults come from the log, and quote no rows.
+            let can_quote_rows = has_claimed && (self.log.of_view.is_none() || state == SinkState::Failed);
+            self.report(state, message, can_quote_rows).await;
 
             attempts.pause(pause_min).await;
         }
+    }
+
+    /// Whether the sink is the changelog of a view that cannot feed it. The view reports the reason.
+    fn waits_for_own_view(&self) -> bool {
+        let Environment { shard, views, .. } = &*self.environment;
+        let can_feed = || views.view(&self.sink.name).is_some_and(|view| !view.is_stopped() && !view.lacks_rights());
+        self.log.of_view.is_some() && !(shard.leads().is_some() && can_feed())
     }
 
     async fn report(&mut self, state: SinkState, error: String, can_quote_rows: bool) {
@@ -156,7 +177,8 @@ impl Runner {
         }
 
         let reported = self.log.report(state, Some(error.clone())).await;
-        let error = if can_quote_rows { "it can quote a row, so only daybook.sinks shows it" } else { &error };
+        let error =
+            if can_quote_rows { "it can quote a row, so only daybook.sinks or daybook.views shows it" } else { &error };
         match reported {
             Ok(false) => {}
             _ if state == SinkState::Waiting => {
@@ -173,6 +195,11 @@ impl Runner {
         resolved: &mut Option<SinkOptions>,
     ) -> Result<Infallible, Fault> {
         let (environment, log) = (Arc::clone(&self.environment), self.log.clone());
+        if let Some((changelog, view)) =
+            log.of_view.as_ref().and_then(|own| Some((own, environment.views.view(&log.name)?)))
+        {
+            view.attach_changelog(&changelog.shared_with_view);
+        }
         self.add_columns().await?;
         self.hold_records().await?;
         check_owner_rights(environment.views.owner_verdict(self.definition))?;
@@ -309,11 +336,21 @@ pub(crate) async fn connect(kind: &TargetKind, spec: TargetSpec) -> Result<Box<d
 }
 
 impl Environment {
+    /// The sink that this node runs for a definition.
+    fn sink_of(&self, stored: &Definition) -> Option<SinkDefinition> {
+        let item = || self.views.definitions().item_of(stored);
+        match stored.kind {
+            DefinitionKind::Sink if self.kinds.is_some() => item().sink().ok().cloned(),
+            DefinitionKind::MaterializedView => changelog_of(&item()),
+            _ => None,
+        }
+    }
+
     pub fn plan(&self, sink: &SinkDefinition) -> Result<SinkPlan, SqlError> {
         let SinkInput::Topic(name) = &sink.input else {
             return self.views.plan_sink(sink, sink.input.select().unwrap_or_default());
         };
-        if sink.mode == Some(daybook_sink::SinkMode::Upsert) {
+        if sink.requires_upserts() {
             return Err(SqlError::unsupported("the records of a topic can only be appended")
                 .with_hint("for upserts, create a table with a key over the topic"));
         }
@@ -341,9 +378,10 @@ impl Environment {
 
     /// `None` for a topic of this cluster.
     fn kind_of(&self, sink: &SinkDefinition) -> Result<Option<&'static TargetKind>, SqlError> {
-        let kind = self.kinds.iter().find(|kind| kind.names.contains(&&*sink.kind));
+        let kinds = self.kinds.unwrap_or_default();
+        let kind = kinds.iter().find(|kind| kind.names.contains(&&*sink.kind));
         if kind.is_none() && sink.written_topic().is_none() {
-            let names = Vec::from_iter(self.kinds.iter().flat_map(|kind| kind.names).copied().chain(["topic"]));
+            let names = Vec::from_iter(kinds.iter().flat_map(|kind| kind.names).copied().chain(["topic"]));
             return Err(SqlError::new(
                 sqlstate::UNDEFINED_OBJECT,
                 format!("\"{}\" is not a kind of target", sink.kind),

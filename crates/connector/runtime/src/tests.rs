@@ -1,4 +1,5 @@
 mod appends;
+mod changelogs;
 mod dropping;
 mod erasure;
 mod faults;

@@ -1,16 +1,20 @@
 //! Keeps a target equal to a view. Each round sends the rows, at one LSN, of the keys that have changed since the last.
+//!
+//! A changelog does that for each step of the view. It parks nothing, and never sends the same state of a key twice.
 
 mod load;
 mod verify;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use daybook_sink_target::TargetError;
 use daybook_types::Lsn;
 use daybook_view::{ChangedKeys, KeyRows, KeyedView, LaterKeys, RowKey, SnapshotError};
 use tokio::sync::mpsc;
+use xxhash_rust::xxh3::xxh3_128;
 
 pub(crate) use self::verify::VerifyRequest;
 use crate::copies::CapturedTopics;
@@ -24,6 +28,7 @@ const VIEW_INTERVAL: Duration = Duration::from_millis(20);
 /// A lookup holds the lock of the view, and undoes all later changes.
 const LOOKUP_KEYS_MAX: usize = if cfg!(test) { 50 } else { 16_384 };
 const SHARED_KEY: &str = "several different rows have this key; correct them, or choose a key that identifies a row";
+const TOO_MANY_ROWS: &str = "too many rows have the same key; choose columns that identify a row with the option key";
 
 struct Upserts {
     writer: Writer,
@@ -34,6 +39,10 @@ struct Upserts {
     old_rows: Option<TargetRows>,
     /// Whether a load also sends the rows that the target already has.
     writes_all: bool,
+    /// During a load of a changelog: the hashes of the keys with several rows that were sent.
+    shared_keys: HashSet<u128>,
+    /// For the lookups of one round or load.
+    later_keys: LaterKeys,
 }
 
 /// Waits until the view has reached `lsn`, and fails if it has failing rows.
@@ -52,7 +61,9 @@ pub(crate) async fn run(
     let (mut progress, input) = (view.view.lsn(), input_of(&view, &connection));
     let writer = Writer::resume(connection, input, None).await?;
     let captured = CapturedTopics::of(&view);
-    let mut sink = Upserts { writer, view, captured, scratch, old_rows: None, writes_all: false };
+    let (shared_keys, later_keys) = Default::default();
+    let mut sink =
+        Upserts { writer, view, captured, scratch, old_rows: None, writes_all: false, shared_keys, later_keys };
     if sink.writer.progress.committed.is_none() {
         sink.load().await?;
     }
@@ -62,6 +73,7 @@ pub(crate) async fn run(
         progress.borrow_and_update();
         let has_read = sink.round().await?;
         sink.handle_erasures().await?;
+        sink.later_keys = LaterKeys::default();
 
         if let Some(request) = request.take().or_else(|| requests.try_recv().ok()) {
             sink.answer(request).await?;
@@ -89,16 +101,16 @@ impl Upserts {
             return self.load().await.map(|()| true);
         }
 
-        let mut changed = changed?;
+        let mut steps = changed?;
         self.writer.read_requests().await?;
         for row in self.writer.parking.due() {
-            if let RowId::Upsert(key) = row {
-                changed.keys.insert(key);
+            if let (RowId::Upsert(key), Some(last)) = (row, steps.last_mut()) {
+                last.keys.insert(key);
             }
         }
 
-        let has_read = changed.has_steps || !changed.keys.is_empty();
-        self.send_changes(changed).await?;
+        let has_read = steps.iter().any(|step| step.has_steps || !step.keys.is_empty());
+        self.send_changes(steps).await?;
         if self.writer.is_awaited() {
             // An idle view advances only on request.
             self.view.view.lsn();
@@ -128,22 +140,33 @@ impl Upserts {
         Ok(())
     }
 
-    async fn changed_keys(&self) -> Result<ChangedKeys, Fault> {
+    async fn changed_keys(&self) -> Result<Vec<ChangedKeys>, Fault> {
         let Writer { position, progress, .. } = &self.writer;
         let changed = when_readable(|| self.view.changed_keys(position.lsn, progress.sent)).await?;
         if progress.basis.is_none_or(|basis| basis.input != input_of(&self.view, &self.writer.connection)) {
             return Err(Fault::Gap("the view was computed from other records".to_owned()));
         }
-        self.check_complete(changed.lsn).map(|()| changed)
+        changed.iter().try_for_each(|step| self.check_complete(step.lsn))?;
+        Ok(changed)
     }
 
     fn check_complete(&self, lsn: Lsn) -> Result<(), Fault> {
         self.captured.check_complete(&self.writer.connection.log.shard, lsn)
     }
 
-    async fn send_changes(&mut self, changed: ChangedKeys) -> Result<(), Fault> {
-        self.send(changed.keys.into_iter().collect(), changed.lsn, false).await?;
-        self.writer.position.lsn = changed.lsn;
+    async fn send_changes(&mut self, steps: Vec<ChangedKeys>) -> Result<(), Fault> {
+        // One entry then announces all steps.
+        if let Some(last) = steps.last().filter(|_| steps.iter().any(|step| !step.keys.is_empty())) {
+            self.writer.progress.sent = self.writer.progress.sent.max(last.lsn);
+        }
+
+        for ChangedKeys { lsn, keys, .. } in steps {
+            self.send(keys.into_iter().collect(), lsn, false).await?;
+            self.writer.position.lsn = lsn;
+            if self.writer.connection.target.is_full() {
+                self.writer.commit().await?;
+            }
+        }
         Ok(())
     }
 
@@ -152,15 +175,24 @@ impl Upserts {
         // The order of the keys also suits the indexes of most targets.
         keys.sort_unstable();
         keys.dedup();
+        if !self.shared_keys.is_empty() {
+            keys.retain(|key| !self.shared_keys.contains(&xxh3_128(key)));
+        }
 
-        let (mut rest, mut later_keys) = (&keys[..], LaterKeys::default());
+        let mut rest = &keys[..];
         while !rest.is_empty() {
             let count = rest.len().min(LOOKUP_KEYS_MAX);
-            let found = when_readable(|| self.view.rows(lsn, &rest[..count], &mut later_keys)).await?;
+            let found = when_readable(|| self.view.rows(lsn, &rest[..count], &mut self.later_keys)).await?;
             let (sent, later) = rest.split_at(found.counts.len());
             if !self.writer.parking.is_empty() {
                 let replaced = sent.iter().zip(&found.counts).filter(|(_, count)| !is_load || **count > 0);
                 replaced.for_each(|(key, _)| self.writer.parking.deliver(&RowId::Upsert(key.clone())));
+            }
+
+            // The scan of a load returns such a key once for each of its rows.
+            if is_load && self.view.is_changelog() {
+                let shared = sent.iter().zip(&found.counts).filter(|(_, count)| **count > 1);
+                self.shared_keys.extend(shared.map(|(key, _)| xxh3_128(key)));
             }
 
             self.write(found, lsn, is_load).await?;
@@ -169,9 +201,17 @@ impl Upserts {
         Ok(())
     }
 
-    async fn write(&mut self, KeyRows { rows, counts }: KeyRows, lsn: Lsn, is_load: bool) -> Result<(), Fault> {
+    async fn write(&mut self, KeyRows { rows, mut counts }: KeyRows, lsn: Lsn, is_load: bool) -> Result<(), Fault> {
         let mut batch = self.writer.batch(rows, lsn);
         batch.deletes = counts.iter().map(|count| *count == 0).collect();
+        if self.view.is_changelog() {
+            if counts.iter().any(|count| *count >= KeyRows::TOO_MANY) {
+                return Err(TargetError::invalid(TOO_MANY_ROWS).into());
+            }
+            // One record stands for all rows of its key.
+            batch.counts.clone_from(&counts);
+            counts.iter_mut().for_each(|count| *count = usize::from(*count > 0));
+        }
 
         let mut is_equal = vec![false; counts.len()];
         if let (Some(old), Some(contents)) = (&mut self.old_rows, self.writer.connection.target.contents()) {

@@ -193,7 +193,7 @@ impl Writer {
 
     pub fn batch(&self, rows: RecordBatch, lsn: Lsn) -> SinkBatch {
         let (deletes, generation) = (vec![false; rows.num_rows()], self.progress.generation);
-        SinkBatch { rows, deletes, origins: Vec::new(), generation, lsn, version: self.version }
+        SinkBatch { rows, deletes, counts: Vec::new(), origins: Vec::new(), generation, lsn, version: self.version }
     }
 
     pub fn next_version(&mut self) -> Result<WriteVersion, Fault> {
@@ -444,6 +444,7 @@ pub(crate) fn select(batch: &SinkBatch, chosen: &[usize]) -> Result<SinkBatch, F
     Ok(SinkBatch {
         rows: take_record_batch(&batch.rows, &UInt32Array::from_iter_values(chosen.iter().map(|row| *row as u32)))?,
         deletes: chosen.iter().map(|row| batch.deletes[*row]).collect(),
+        counts: chosen.iter().filter_map(|row| batch.counts.get(*row).copied()).collect(),
         origins: chosen.iter().filter_map(|row| batch.origins.get(*row).copied()).collect(),
         ..*batch
     })

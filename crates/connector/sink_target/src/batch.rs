@@ -17,6 +17,8 @@ pub struct SinkBatch {
     pub rows: RecordBatch,
     /// For each row, whether its key is deleted. The key may not exist in the target.
     pub deletes: Vec<bool>,
+    /// For each row of a changelog, how many rows have its key. Otherwise empty.
+    pub counts: Vec<usize>,
     /// For each row of appends, where it comes from. Empty for upserts.
     pub origins: Vec<Origin>,
     /// Increases with each load and after a restore, when LSNs and offsets can be used again.

@@ -148,6 +148,11 @@ pub trait Target: Send {
         Duration::ZERO
     }
 
+    /// Whether a changelog must commit before it writes its next step, so that the step is not divided.
+    fn is_full(&self) -> bool {
+        false
+    }
+
     /// The largest number of rows in a batch.
     fn batch_rows_max(&self) -> usize {
         16_384

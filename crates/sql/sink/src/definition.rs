@@ -72,6 +72,8 @@ pub enum SinkInput {
 pub enum SinkMode {
     Upsert,
     Append,
+    /// Upserts into a topic, with a record for every change.
+    Changelog,
 }
 
 /// The reverse of [`SinkDefinition::view_name`].
@@ -103,8 +105,10 @@ impl SinkDefinition {
             None => None,
             Some("upsert") => Some(SinkMode::Upsert),
             Some("append") => Some(SinkMode::Append),
+            Some("changelog") if kind.eq_ignore_ascii_case("topic") => Some(SinkMode::Changelog),
             Some(other) => {
-                return Err(SqlError::invalid_parameter(format!("mode must be upsert or append, not '{other}'")));
+                return Err(SqlError::invalid_parameter(format!("mode must be upsert or append, not '{other}'"))
+                    .with_hint("a sink INTO TOPIC also has the mode changelog"));
             }
         };
         let invalid_key = || SqlError::invalid_parameter("key must list distinct columns, as in key = 'shop, id'");
@@ -215,6 +219,16 @@ impl SinkDefinition {
         secret_names(&self.options)
     }
 
+    /// Whether its mode is [`SinkMode::Changelog`].
+    pub fn is_changelog(&self) -> bool {
+        self.mode == Some(SinkMode::Changelog)
+    }
+
+    /// Whether its mode excludes appends.
+    pub fn requires_upserts(&self) -> bool {
+        matches!(self.mode, Some(SinkMode::Upsert | SinkMode::Changelog))
+    }
+
     /// The topic of this cluster that the sink writes.
     pub fn written_topic(&self) -> Option<&str> {
         (self.kind == "topic").then(|| self.options.get("topic").map_or(self.first_name(), String::as_str))
@@ -264,8 +278,13 @@ impl SinkDefinition {
 
     fn all_options(&self) -> BTreeMap<String, String> {
         let list = |key: &Vec<String>| Vec::from_iter(key.iter().map(|column| quoted(column))).join(", ");
+        let mode = self.mode.map(|mode| match mode {
+            SinkMode::Upsert => "upsert",
+            SinkMode::Append => "append",
+            SinkMode::Changelog => "changelog",
+        });
         let own = [
-            ("mode", self.mode.map(|mode| if mode == SinkMode::Upsert { "upsert" } else { "append" }.to_owned())),
+            ("mode", mode.map(str::to_owned)),
             (USING_OPTION, self.connection.clone()),
             (FIRST_NAME_OPTION, self.former_name.clone()),
             ("key", self.key.as_ref().map(list)),

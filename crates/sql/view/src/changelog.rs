@@ -1,166 +1,158 @@
-//! Writes a view's changes to a compacted topic. The last record of a key holds its row; a tombstone means that it has
-//! none (decision 77).
+//! The option `topic` of a materialized view. It defines a sink with the mode `changelog` (decision 182).
 //!
-//! The leader moves the topic from one readable state of the view to a later one. The last record of each state names
-//! it, so a new leader continues with the view's changes since then. If that state is unknown or its changes are not
-//! retained, the topic is compared with the view. Either way, nothing is written twice, and the view's checkpoints do
-//! not depend on the topic.
+//! The runtime of sinks runs it. This file derives its definition, checks its topic, and recognizes its records.
 
-mod erase;
-mod reconcile;
-mod rows;
-mod writer;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use daybook_catalog::Catalog;
+use daybook_command::{CreateTopic, ProposeError, TopicRefusal};
 use daybook_query::SqlError;
-use daybook_shards::DefinitionKind;
-use daybook_sql_catalog::SqlCatalog;
-use daybook_types::{Lsn, SchemaType};
-use xxhash_rust::xxh3::xxh3_64;
+use daybook_record::Record;
+use daybook_shards::{DefinitionKind, PartitionCut, ShardClient, VisibleError};
+use daybook_sink::{SinkDefinition, SinkInput, SinkMode};
+use daybook_sql_catalog::{CatalogItem, SqlCatalog};
+use daybook_text::{Scope, parse_identifiers};
+use daybook_types::{Lsn, PartitionIndex, TopicId, TopicName};
+use parking_lot::Mutex;
+use uuid::Uuid;
 
-use crate::OwnerVerdict;
-use crate::row_codec::EncodedChanges;
-use crate::runner::RunError;
-use crate::shared::Stop;
-use crate::step::cannot_encode;
-pub(crate) use erase::{first_records, has_foreign_records};
-pub(crate) use rows::ChangelogKey;
-use writer::{TopicState, Writer};
+use crate::shared::Shared;
+use crate::{OwnerVerdict, ViewHandle};
 
-/// The changelog topic of a view.
-pub(crate) struct Changelog {
-    topic: String,
+/// On every record of a changelog: an LSN at which it is valid.
+pub const LSN_HEADER: &[u8] = b"daybook-lsn";
+/// On the last record of each commit of a view's changelog: its position.
+pub const POSITION_HEADER: &[u8] = b"daybook-view";
+
+/// What a view knows about its changelog while this member writes it.
+#[derive(Debug, Default)]
+pub struct ChangelogProgress {
+    /// The view keeps its changes after this LSN.
+    pub held_after: Lsn,
+    /// Why the topic cannot be written. It can quote values.
+    pub failure: Option<String>,
+}
+
+/// The sink that writes the changelog of a definition. It has the name, the owner and the rights of its view.
+pub fn changelog_of(view: &CatalogItem) -> Option<SinkDefinition> {
+    if view.kind != DefinitionKind::MaterializedView || view.future_name().is_some() {
+        return None;
+    }
+    let given = Some(&view.view().ok()?.options).filter(|options| options.contains_key("topic"))?;
+
+    let names = ["topic", "partitions", "format"].into_iter();
+    let mut options = BTreeMap::from_iter(names.filter_map(|name| Some((name.to_owned(), given.get(name)?.clone()))));
+    // A view takes over the topic of an earlier view.
+    options.insert("overwrite".to_owned(), "true".to_owned());
+
+    Some(SinkDefinition {
+        id: Uuid::from_u64_pair(view.id.created.0, view.id.number),
+        name: view.name.clone(),
+        former_name: None,
+        input: SinkInput::Relation(view.name.clone()),
+        scope: Scope::default(),
+        kind: "topic".to_owned(),
+        connection: None,
+        mode: Some(SinkMode::Changelog),
+        key: given.get("key").map(|key| parse_identifiers(key)).transpose().ok()?,
+        paused: false,
+        reloads: 0,
+        options,
+    })
+}
+
+/// Whether a changelog has written the record.
+pub fn is_changelog_record(record: &Record) -> bool {
+    record.headers.iter().any(|(name, _)| name == LSN_HEADER || name == POSITION_HEADER)
+}
+
+/// Creates the topic of a sink or a changelog. It is not an error if the topic exists.
+pub async fn create_output_topic(
+    shard: &ShardClient,
+    name: TopicName,
     partitions: i32,
-    key: ChangelogKey,
-    format: Option<SchemaType>,
-    /// `None` while this node does not lead.
-    writer: Option<Writer>,
+    is_compacted: bool,
+) -> Result<Result<(), TopicRefusal>, ProposeError> {
+    let configs = Vec::from_iter(is_compacted.then(|| ("cleanup.policy".to_owned(), "compact".to_owned())));
+    let applied = shard.propose(CreateTopic { id: TopicId(Uuid::new_v4()), name, partitions, configs }).await?;
+    shard.wait_applied(applied.lsn).await;
+
+    Ok(match applied.answer {
+        Err(TopicRefusal::Exists { .. }) => Ok(()),
+        answer => answer,
+    })
 }
 
-impl Changelog {
-    /// `partitions` applies if the topic has to be created.
-    pub fn new(topic: &str, partitions: i32, key: ChangelogKey, format: Option<SchemaType>) -> Self {
-        Self { topic: topic.to_owned(), partitions, key, format, writer: None }
-    }
-
-    /// The columns on which the view must keep an index.
-    pub fn index(&self) -> Option<Vec<usize>> {
-        self.key.needs_index.then(|| self.key.columns.clone())
-    }
-
-    /// Call this when the result changes in a way that its history does not record.
-    pub fn require_comparison(&mut self) {
-        if let Some(writer) = &mut self.writer {
-            writer.state.view = None;
-        }
+impl ViewHandle {
+    /// The view holds its changes and shows the failure for as long as `progress` exists.
+    pub fn attach_changelog(&self, progress: &Arc<Mutex<ChangelogProgress>>) {
+        *self.shared.changelog.lock() = Arc::downgrade(progress);
     }
 }
 
-/// A changelog, and the view whose rows it gets.
-pub(crate) struct ChangelogWork<'a> {
-    pub runner: &'a crate::runner::Runner,
-    pub changelog: &'a mut Option<Changelog>,
-    pub codec: &'a crate::row_codec::RowCodec,
-    pub dataflow: &'a daybook_dataflow::Dataflow,
-    pub position: &'a crate::position::Position,
-    pub missed: daybook_shards::MissedOffsets,
-    pub is_exact: bool,
-}
+impl Shared {
+    /// Call it before the view opens, so that the topic exists once the view is readable. After a failure, the sink creates it.
+    pub async fn create_changelog_topic(&self, (topic, partitions): &(String, i32)) {
+        let leadership = self.shard.leads().filter(|_| self.shard.catalog().topic(topic).is_none());
+        let Some((leadership, name)) = leadership.zip(TopicName::new(topic).ok()) else { return };
 
-impl ChangelogWork<'_> {
-    /// Follows changes of leadership, and writes what the topic lacks. Call this between steps.
-    pub fn sync_changelog(&mut self) -> Result<(), RunError> {
-        let Some(changelog) = self.changelog.as_mut() else { return Ok(()) };
-        let may_write = self.runner.shared.may_write_changelog();
-        let is_allowed = || self.runner.shared.owner_verdict() == OwnerVerdict::Allowed;
-        let term = self.runner.shard.leads().filter(|_| may_write && is_allowed()).map(|leadership| leadership.term);
-        if term != changelog.writer.as_ref().map(|writer| writer.term) {
-            let start = |term| Writer::start(&self.runner.shard, term, changelog, self.codec.schema().fields());
-            changelog.writer = term.map(start).transpose()?.flatten();
+        let view = self.definitions.current().get(&self.name()).cloned();
+        let view =
+            view.filter(|view| changelog_of(view).is_some_and(|sink| sink.written_topic() == Some(topic.as_str())));
+        if view.is_some_and(|view| self.owner_check.verdict(view.id, &self.shard) == OwnerVerdict::Allowed) {
+            let _ = create_output_topic(&self.shard.fenced(leadership.term), name, *partitions, true).await;
         }
-
-        self.write_changelog(None)
     }
 
-    /// Brings the topic to the view's position. `step` has the changes after an LSN, if the caller has them.
-    pub fn write_changelog(&mut self, step: Option<(Lsn, &EncodedChanges)>) -> Result<(), RunError> {
-        let Some(mut changelog) = self.changelog.take() else { return Ok(()) };
-        let written = changelog.writer.as_mut().map_or(Ok(()), |writer| self.write_state(writer, &changelog.key, step));
-
-        changelog.writer.take_if(|writer| writer.has_ended);
-        *self.changelog = Some(changelog);
-        written
+    pub fn changelog_hold(&self) -> Option<Lsn> {
+        Some(self.changelog.lock().upgrade()?.lock().held_after)
     }
 
-    fn write_state(
-        &self,
-        writer: &mut Writer,
-        key: &ChangelogKey,
-        step: Option<(Lsn, &EncodedChanges)>,
-    ) -> Result<(), RunError> {
-        let (shared, lsn) = (&self.runner.shared, self.position.lsn);
-        let is_dropped = *shared.stop.borrow() == Stop::Drop;
-        if !self.is_exact || lsn < writer.state.lsn || is_dropped || shared.failure_at(lsn).is_some() {
-            return Ok(());
-        }
-        // The position can have passed a revocation since the writer was started.
-        if shared.owner_verdict() != OwnerVerdict::Allowed {
-            return Ok(());
-        }
-        if key.needs_index && !shared.kept.read().as_ref().is_some_and(|kept| kept.indexes.is_complete(&key.columns)) {
-            return Ok(());
-        }
-
-        self.note_derivation(writer)?;
-
-        let state = TopicState { view: Some(self.result_identity(key)), lsn };
-        let time = if self.position.time.0 > 0 { self.position.time } else { self.runner.now() };
-        let before = writer.begin(state, time);
-
-        let retained;
-        let changes = match step {
-            _ if before.view != state.view => None,
-            Some((after, changes)) if after == before.lsn => Some(changes),
-            _ if before.lsn == lsn => return self.erase_history(writer, key),
-            _ => {
-                retained = self.retained_changes(before.lsn)?;
-                retained.as_ref()
-            }
-        };
-
-        match changes {
-            Some(changes) => self.last_rows(key, writer, changes)?.into_iter().try_for_each(|row| writer.push(row))?,
-            None => self.reconcile(writer, key, false)?,
-        }
-        writer.finish()?;
-        self.erase_history(writer, key)
-    }
-
-    /// The sum of the changes after `lsn`, if they are retained.
-    fn retained_changes(&self, lsn: Lsn) -> Result<Option<EncodedChanges>, RunError> {
-        let kept = self.runner.shared.kept.read();
-        let Some(Ok(changes)) = kept.as_ref().map(|kept| kept.window.after(lsn)) else { return Ok(None) };
-        self.codec.combine(changes.map(|change| change.batch.clone()).collect()).map(Some).map_err(cannot_encode)
-    }
-
-    /// Views with the same identity have the same records at the same LSN.
-    fn result_identity(&self, key: &ChangelogKey) -> u64 {
-        let plan = (self.dataflow.fingerprint() ^ self.runner.compiled.definition_hash) as u64;
-        let parts = [self.runner.version.0, plan, self.missed.checksum];
-        let parts = parts.into_iter().chain(key.columns.iter().map(|column| *column as u64));
-        let parts = parts.chain(self.runner.definition.format.map(|format| u64::MAX - format as u64));
-        xxh3_64(&Vec::from_iter(parts.flat_map(u64::to_be_bytes)))
+    pub fn changelog_failure(&self) -> Option<String> {
+        self.changelog.lock().upgrade()?.lock().failure.clone()
     }
 }
 
-/// Fails if a view other than `name` writes to `topic`. Each would delete the rows of the other.
-pub(crate) fn refuse_second_writer(topic: &str, name: &str, definitions: &SqlCatalog) -> Result<(), SqlError> {
-    let views = definitions.of_kind(DefinitionKind::MaterializedView);
-    let others = views.filter(|view| view.name != name && view.future_name().is_none());
-    let mut topics = others.filter_map(|view| view.view().ok()?.options.get("topic"));
-    if topics.all(|other| other != topic) {
+/// Fails unless the view `name`, which reads the topics `inputs`, may write its changes to `topic`.
+pub(crate) fn check_topic(
+    topic: &str,
+    name: &str,
+    inputs: &[TopicId],
+    (catalog, definitions): (&Catalog, &SqlCatalog),
+) -> Result<(), SqlError> {
+    TopicName::new(topic).map_err(|error| SqlError::invalid_parameter(format!("topic: {error}")))?;
+    let refused = match catalog.topic(topic) {
+        Some(own) if inputs.contains(&own.id) => format!("topic: \"{topic}\" is an input of the view itself"),
+        Some(own) if own.settings.streams => {
+            format!("topic: \"{topic}\" is an event topic and cannot be a changelog topic")
+        }
+        _ if catalog.is_reserved(topic) => format!("topic: \"{topic}\" is reserved for an internal topic"),
+        _ => return refuse_second_writer(topic, name, definitions),
+    };
+    Err(SqlError::invalid_parameter(refused).with_hint("write its changes to another topic"))
+}
+
+/// Each of two writers would delete the rows of the other.
+fn refuse_second_writer(topic: &str, name: &str, definitions: &SqlCatalog) -> Result<(), SqlError> {
+    let of_views = definitions.all().filter(|view| view.name != name).filter_map(|view| changelog_of(view));
+    if !of_views.chain(definitions.sinks().cloned()).any(|other| other.written_topic() == Some(topic)) {
         return Ok(());
     }
 
-    Err(SqlError::invalid_parameter(format!("topic: another view already writes to \"{topic}\""))
+    Err(SqlError::invalid_parameter(format!("topic: another view or a sink already writes to \"{topic}\""))
         .with_hint("choose another topic, or replace that view; daybook.views shows the topic of each view"))
+}
+
+/// The first visible record of each partition that has one.
+pub(crate) fn first_records(
+    shard: &ShardClient,
+    topic: TopicId,
+) -> Result<Vec<(PartitionIndex, Record)>, VisibleError> {
+    let mut first = Vec::new();
+    for (partition, cut) in shard.cut_of(&[topic]).partitions() {
+        let chunk = shard.visible(partition, &PartitionCut::default(), cut).next().transpose()?;
+        first.extend(chunk.and_then(|chunk| chunk.records.into_iter().next()).map(|record| (partition.index, record)));
+    }
+    Ok(first)
 }

@@ -3,7 +3,6 @@
 use daybook_query::{CreateView, SqlError};
 use daybook_relation::schema_type_of_option;
 use daybook_text::parse_identifiers;
-use daybook_types::SchemaType;
 
 use crate::Retain;
 
@@ -22,8 +21,6 @@ pub struct ViewDefinition {
     pub topic: Option<(String, i32)>,
     /// The columns of the changelog's key, if the user has chosen them.
     pub key: Option<Vec<String>>,
-    /// The language of the changelog's schema. `None` is plain JSON.
-    pub format: Option<SchemaType>,
     /// Whether the view stays readable while it has failing rows.
     pub skips_errors: bool,
     /// Whether it is a table with keys. `select` is then its statement.
@@ -43,7 +40,7 @@ impl ViewDefinition {
                 "key" => {
                     view.key = Some(parse_identifiers(value).map_err(|error| SqlError { position: None, ..error })?)
                 }
-                "format" => view.format = schema_type_of_option(value).map_err(SqlError::invalid_parameter)?,
+                "format" => _ = schema_type_of_option(value).map_err(SqlError::invalid_parameter)?,
                 // The session has checked the zone, and the binding has it.
                 "time_zone" => {}
                 "on_error" => {
@@ -72,7 +69,7 @@ impl ViewDefinition {
         }
         match &mut view.topic {
             Some((_, number)) => *number = partitions,
-            None if create.options.contains_key("partitions") || view.key.is_some() || view.format.is_some() => {
+            None if ["key", "format", "partitions"].into_iter().any(|name| create.options.contains_key(name)) => {
                 return Err(SqlError::invalid_parameter(
                     "the options key, format and partitions apply to a changelog topic and require the option topic",
                 ));

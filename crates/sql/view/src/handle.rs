@@ -229,6 +229,7 @@ impl ViewHandle {
             rejected,
             checkpoint: about.checkpoint,
             topic: shared.topic.clone(),
+            changelog_failure: shared.changelog_failure(),
             operators: about.operators.clone(),
         }
     }
@@ -240,6 +241,11 @@ impl ViewHandle {
         self.shared.stop.send_modify(|_| {});
         // An error means that the view has ended and there is nothing left to store.
         let _ = checkpoints.changed().await;
+    }
+
+    /// Whether the view is stalled, closed or dropped.
+    pub fn is_stopped(&self) -> bool {
+        self.shared.is_stopped()
     }
 
     /// Whether the view was asked to stop.

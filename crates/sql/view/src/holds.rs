@@ -112,6 +112,7 @@ impl Shared {
 
         let holders = self.holders.lock();
         let views = holders.views.iter().filter_map(|hold| *hold.upgrade()?.0.lock());
+        let views = views.chain(self.changelog_hold());
         views.chain(links.sinks.iter().map(|sink| holders.sinks.get(sink).copied().unwrap_or_default())).min()
     }
 

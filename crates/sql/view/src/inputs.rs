@@ -60,7 +60,8 @@ impl ViewHandle {
 
         let is_stalled = matches!(*shared.state.lock(), ViewState::Stalled { .. });
         let latest = self.latest();
-        let has_failed = is_stalled || shared.failure_at(latest).is_some() || self.lacks_rights();
+        let failure = shared.failure_at(latest).or_else(|| shared.changelog_failure());
+        let has_failed = is_stalled || failure.is_some() || self.lacks_rights();
         let can_skip_rows = !is_stalled && shared.failures.lock().fails_by_own_rows(latest);
 
         let views = shared.upstreams().iter().filter(|view| !view.is_table).map(|view| view.name()).collect();

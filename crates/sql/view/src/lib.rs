@@ -57,6 +57,9 @@ mod wake_ups;
 mod watermarks;
 
 pub use change_history::Change;
+pub use changelog::{
+    ChangelogProgress, LSN_HEADER, POSITION_HEADER, changelog_of, create_output_topic, is_changelog_record,
+};
 pub use checkpoint::is_table_before;
 pub use daybook_sql_catalog::SqlCatalog;
 pub use definition::ViewDefinition;

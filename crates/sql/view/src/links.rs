@@ -4,7 +4,6 @@
 //! reaches the LSN of that switch. The links of a view that a change does not affect are renewed before any view is planned.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use daybook_relation::Relation;
@@ -95,23 +94,6 @@ impl Shared {
             }
         }
         found
-    }
-
-    /// Only the runner calls this, between its writes. A replacement starts to write after the old view has stopped.
-    pub fn may_write_changelog(&self) -> bool {
-        match &self.links().role {
-            Role::Unnamed => false,
-            Role::Current { since, .. } if *self.lsn.borrow() < *since => false,
-            Role::Current { predecessor, .. } => predecessor.upgrade().is_none_or(|old| {
-                old.topic != self.topic || old.has_left_changelog.load(Ordering::Acquire) || old.is_stopped()
-            }),
-            Role::Replaced { successor, .. } => {
-                if !self.has_left_changelog.swap(true, Ordering::AcqRel) {
-                    successor.stop.send_modify(|_| {});
-                }
-                false
-            }
-        }
     }
 
     /// The view that had this one's name at `lsn`, if it is still there and has the same columns.

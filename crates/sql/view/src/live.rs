@@ -24,7 +24,6 @@ use daybook_types::TopicId;
 use self::input::LiveInput;
 use self::output::LiveOutput;
 use self::state::LiveState;
-use crate::changelog::{Changelog, ChangelogWork};
 use crate::runner::{RunError, Runner, TICK};
 use crate::shared::Shared;
 
@@ -34,7 +33,6 @@ pub(crate) struct Live<'a> {
     input: LiveInput<'a>,
     state: LiveState<'a>,
     output: LiveOutput<'a>,
-    changelog: Option<Changelog>,
     ticked: Instant,
 }
 
@@ -69,9 +67,7 @@ impl Phase {
 impl Live<'_> {
     /// Does the work that is due. Returns whether there may be more to do.
     pub fn take_turn(&mut self) -> Result<bool, RunError> {
-        self.changelog().sync_changelog()?;
         let has_moved = self.pass()?;
-        self.changelog().sync_changelog()?;
         if self.runner.shared.wants_checkpoint.swap(false, Ordering::AcqRel) || self.is_checkpoint_due() {
             self.checkpoint()?;
         }
@@ -106,17 +102,5 @@ impl Live<'_> {
         self.ticked = Instant::now();
         self.output.trim_changes();
         self.state.report();
-    }
-
-    fn changelog(&mut self) -> ChangelogWork<'_> {
-        ChangelogWork {
-            runner: self.runner,
-            changelog: &mut self.changelog,
-            codec: self.output.codec(),
-            dataflow: self.state.dataflow(),
-            position: self.input.position(),
-            missed: self.input.missed(),
-            is_exact: self.phase.is_exact(),
-        }
     }
 }

@@ -39,7 +39,7 @@ pub(crate) struct EncodedRows {
     remaining: Option<Vec<u32>>,
 }
 
-/// Changes to a result. They are encoded once, for the result, the changelog topic and the checkpoint.
+/// Changes to a result. They are encoded once, for the result and the checkpoint.
 pub(crate) struct EncodedChanges {
     pub batch: ZBatch,
     pub rows: Arc<EncodedRows>,

@@ -214,6 +214,9 @@ impl Runner {
     async fn follow(&self) -> Result<(), RunError> {
         self.wait_for_earlier_run()?;
         self.wait_for_topic().await?;
+        if let Some(topic) = &self.definition.topic {
+            self.shared.create_changelog_topic(topic).await;
+        }
         let mut live = Live::open(self)?;
         let interest = &self.shared.interest;
         loop {

@@ -15,6 +15,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 use crate::change_history::{HeldStore, HistoryGap, Window};
+use crate::changelog::ChangelogProgress;
 use crate::error::SnapshotError;
 use crate::failing_rows::FailingRows;
 use crate::failure_history::FailureHistory;
@@ -27,7 +28,6 @@ use crate::result::ResultRows;
 use crate::row_codec::RowCodec;
 use crate::status::ViewState;
 use crate::table::StoredTable;
-use crate::views::FollowUps;
 use crate::wake_ups::Interest;
 
 /// More readers than this do not wait for one table at the same time.
@@ -67,12 +67,10 @@ pub(crate) struct Shared {
     pub links: Mutex<Arc<Links>>,
     /// The run that used the same state before this one.
     pub earlier: Mutex<Weak<Shared>>,
-    /// Whether the view was replaced, and has made its last write to its changelog topic.
-    pub has_left_changelog: AtomicBool,
+    /// Set while this member writes its changelog.
+    pub changelog: Mutex<Weak<Mutex<ChangelogProgress>>>,
     /// Whether an erasure is about to replace the view, or to end it if it is temporary.
     pub has_erased_rows: AtomicBool,
-    /// The erasures that its changelog has to handle.
-    pub follow_ups: Mutex<Option<FollowUps>>,
     pub definitions: CatalogReader,
     pub owner_check: Arc<OwnerCheckSlot>,
     pub shard: ShardClient,

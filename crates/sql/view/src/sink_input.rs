@@ -18,6 +18,7 @@ use daybook_types::TopicId;
 pub use self::keyed_view::{ChangedKeys, KeyRows, KeyedView, LaterKeys};
 pub use self::keys::{RowKey, RowKeys};
 pub use self::record_query::{RecordQuery, RecordRows};
+use crate::changelog::changelog_of;
 use crate::compiled::Shape;
 use crate::{Draft, DraftError, ViewHandle, Views};
 
@@ -63,8 +64,7 @@ impl Views {
         let (compiled, _) = planner.bind(&StoredQuery::new(&select).with_scope(sink.scope.clone()), "UTC")?;
         let shape = compiled.shape()?;
         let topics = self.topics_of(&shape)?;
-        let Some(query) = RecordQuery::of(self, sink, &compiled)?.filter(|_| sink.mode != Some(SinkMode::Upsert))
-        else {
+        let Some(query) = RecordQuery::of(self, sink, &compiled)?.filter(|_| !sink.requires_upserts()) else {
             return Ok(SinkPlan {
                 keys: upsert_keys(sink, &shape, &shape.schema)?,
                 topics,
@@ -128,9 +128,11 @@ pub(crate) fn sinks_of<'d>(
     sinks.filter(move |(_, sink)| view_of(sink, definitions).as_deref() == Some(name))
 }
 
-/// The indexes through which the sinks of the view `name` find the rows of a key.
+/// The indexes through which the sinks and the changelog of the view `name` find the rows of a key.
 pub(crate) fn indexes_for_sinks(name: &str, shape: &Shape, definitions: &SqlCatalog) -> Vec<Vec<usize>> {
-    let keys = sinks_of(name, definitions).filter_map(|(_, sink)| upsert_keys(sink, shape, &shape.schema).ok());
+    let changelog = definitions.get(name).and_then(|view| changelog_of(view));
+    let sinks = sinks_of(name, definitions).map(|(_, sink)| sink.clone()).chain(changelog);
+    let keys = sinks.filter_map(|sink| upsert_keys(&sink, shape, &shape.schema).ok());
     keys.filter(|keys| !keys.include(shape.key.as_deref())).map(|keys| keys.columns().to_vec()).collect()
 }
 
@@ -150,15 +152,17 @@ fn upsert_keys(sink: &SinkDefinition, shape: &Shape, schema: &SchemaRef) -> Resu
         return Err(SqlError::unsupported(
             "mode = 'append' needs a topic, an append-only table, or a query without state over one",
         )
-        .with_hint("use upserts; or give a materialized view the option topic, and append FROM TOPIC"));
+        .with_hint("use upserts; or write a changelog topic, and append FROM TOPIC"));
     }
 
-    match (&sink.key, &shape.natural_key) {
+    let keys = match (&sink.key, &shape.natural_key) {
         (Some(names), _) => RowKeys::named(schema, names),
         (None, Some(columns)) => RowKeys::new(schema, columns.clone()),
+        (None, None) if sink.is_changelog() => RowKeys::new(schema, (0..schema.fields().len()).collect()),
         (None, None) => Err(SqlError::invalid_parameter("no columns are known to identify a row of the sink")
             .with_hint("name them, as in key = 'shop, id'")),
-    }
+    };
+    keys.map(|keys| keys.for_changelog(sink.is_changelog()))
 }
 
 pub(crate) fn nullable(schema: &Schema) -> SchemaRef {

@@ -54,6 +54,8 @@ pub struct ViewStatus {
     pub checkpoint: Option<(Lsn, TimestampMs)>,
     /// The topic its changes are written to.
     pub topic: Option<String>,
+    /// Why this member cannot write that topic. Can quote values.
+    pub changelog_failure: Option<String>,
     /// The operators, starting with the output. Each is listed before its inputs.
     pub operators: Vec<OperatorStatus>,
 }

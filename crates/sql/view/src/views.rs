@@ -15,14 +15,13 @@ use std::time::Instant;
 
 use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use daybook_account::{Account, Interruption, Owner};
-use daybook_catalog::Catalog;
 use daybook_command::DefinitionId;
 use daybook_dataflow::OperatorStatus;
 use daybook_query::{CreateView, SqlError, StoredQuery};
 use daybook_shards::{Definitions, ShardClient, ViewReport};
 use daybook_sql_catalog::{Binding, CatalogItem, CatalogReader, SqlCatalog, UNCOMMITTED};
 use daybook_text::sqlstate;
-use daybook_types::{Lsn, RulesVersion, TopicId, TopicName};
+use daybook_types::{Lsn, RulesVersion};
 use futures::future::{Either, select};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -31,7 +30,7 @@ use self::directories::remove_dir;
 pub use self::erasure::{ErasurePlan, ErasureRequest, FollowUps, StoredMatches, required_columns};
 use self::follow::Planned;
 pub(crate) use self::follow::REPLACED_KEPT;
-use crate::changelog::{ChangelogKey, refuse_second_writer};
+use crate::changelog::check_topic;
 use crate::compiled::{Compiled, Shape};
 use crate::definition::ViewDefinition;
 use crate::dump::{DumpPages, dump, state_name};
@@ -75,7 +74,7 @@ struct Inner {
     /// Held while views are planned and started. It is locked before `running`.
     following: Mutex<()>,
     temporary: AtomicU64,
-    /// By the name of the sink, each with the last change of its definition.
+    /// By the name of the sink or of the view with a changelog, each with the last change of its definition.
     sink_follow_ups: Mutex<BTreeMap<String, (Lsn, FollowUps)>>,
     follower: Mutex<Option<tokio::task::JoinHandle<()>>>,
 }
@@ -227,7 +226,9 @@ impl Views {
         definitions: &SqlCatalog,
     ) -> Result<(), SqlError> {
         let view = ViewDefinition::of(create, self.inner.options.retain)?;
-        ChangelogKey::new(&shape.schema, Vec::new(), None, view.key.as_deref())?;
+        if let Some(name) = view.key.iter().flatten().find(|name| shape.schema.index_of(name).is_err()) {
+            return Err(SqlError::new(sqlstate::UNDEFINED_COLUMN, format!("key: the view has no column \"{name}\"")));
+        }
 
         let catalog = self.inner.shard.catalog();
         let mut topics = Vec::new();
@@ -248,8 +249,7 @@ impl Views {
             );
         }
         if let Some((topic, _)) = &view.topic {
-            check_topic(topic, &topics, &catalog)?;
-            refuse_second_writer(topic, &create.name, definitions)?;
+            check_topic(topic, &create.name, &topics, (&catalog, definitions))?;
         }
         Ok(())
     }
@@ -429,22 +429,6 @@ impl Views {
     }
 }
 
-/// Whether a view over `inputs` may write its changes to a topic.
-fn check_topic(topic: &str, inputs: &[TopicId], catalog: &Catalog) -> Result<(), SqlError> {
-    TopicName::new(topic).map_err(|error| SqlError::invalid_parameter(format!("topic: {error}")))?;
-    let refused = match catalog.topic(topic) {
-        Some(own) if inputs.contains(&own.id) => format!("topic: \"{topic}\" is an input of the view itself"),
-        Some(own) if own.settings.streams => {
-            format!("topic: \"{topic}\" is an event topic and cannot be a changelog topic")
-        }
-        _ if catalog.is_reserved(topic) => {
-            format!("topic: \"{topic}\" is reserved for an internal topic")
-        }
-        _ => return Ok(()),
-    };
-    Err(SqlError::invalid_parameter(refused).with_hint("write its changes to another topic"))
-}
-
 /// Starts and stops views when the definitions change.
 async fn follow(inner: Weak<Inner>, mut definitions: watch::Receiver<Arc<Definitions>>) {
     while let Some(inner) = inner.upgrade() {
@@ -525,9 +509,8 @@ impl Inner {
             copies: 0.into(),
             links: Mutex::default(),
             earlier: Mutex::default(),
-            has_left_changelog: false.into(),
+            changelog: Mutex::default(),
             has_erased_rows: false.into(),
-            follow_ups: Mutex::default(),
             failures: Mutex::default(),
             checkpoints: watch::Sender::new(0),
             definitions: self.definitions.clone(),

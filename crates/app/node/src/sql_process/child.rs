@@ -121,8 +121,9 @@ async fn serve(
     scrub_views(views.clone(), settings);
 
     let (policy, scratch) = (connector_policy(settings), settings.data.join(SINKS_DIR));
-    let start_sinks = || Sinks::start(shard.clone(), views.clone(), policy, scratch, daybook_sinks::KINDS);
-    let sinks = settings.node.run_sinks.then(start_sinks);
+    let kinds = settings.node.run_sinks.then_some(daybook_sinks::KINDS);
+    let outputs = Sinks::start(shard.clone(), views.clone(), policy, scratch, kinds);
+    let sinks = settings.node.run_sinks.then(|| outputs.clone());
     let control =
         sinks.clone().map(|local| Arc::new(MemberSinks { local, shard: shard.clone(), node: node.clone() }) as _);
 
@@ -154,7 +155,7 @@ async fn serve(
         metrics,
         shard: shard.clone(),
         views: views.clone(),
-        sinks: sinks.clone(),
+        sinks,
         sql,
         access,
         routes,
@@ -168,9 +169,7 @@ async fn serve(
     if tokio::time::timeout(GRACE, server).await.is_err() {
         tracing::warn!("shutting down with queries still running");
     }
-    if let Some(sinks) = sinks {
-        sinks.close().await;
-    }
+    outputs.close().await;
     views.close().await;
     Ok(())
 }

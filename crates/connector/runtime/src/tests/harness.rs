@@ -53,7 +53,7 @@ impl Node {
             views.clone(),
             ConnectorPolicy::default(),
             log.dir().join("sinks"),
-            KINDS,
+            Some(KINDS),
         );
 
         let sql = Sql::new(SqlParts {
@@ -74,6 +74,15 @@ impl Node {
         self.views.abandon().await;
         drop((self.session, self.sinks));
         Self::over(self.log, ViewOptions { steps_behind_max, ..self.options }).await
+    }
+
+    /// Stops the views and the sinks cleanly, runs `meanwhile`, and starts them with `options`.
+    pub async fn restart(self, options: ViewOptions, meanwhile: impl AsyncFnOnce(&Self)) -> Self {
+        self.sinks.close().await;
+        self.views.clone().close().await;
+        meanwhile(&self).await;
+        drop((self.session, self.sinks, self.views));
+        Self::over(self.log, options).await
     }
 
     /// Waits until all tables and views, including that of the sink, have applied the whole log.

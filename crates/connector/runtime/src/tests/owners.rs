@@ -4,6 +4,7 @@ use daybook_auth::{Access, PutUser};
 use daybook_command::UpgradeRules;
 use daybook_sink::{SinkControl, SinkState};
 use daybook_types::RulesVersion;
+use daybook_view::ViewHandle;
 
 use super::harness::{Node, until};
 
@@ -39,4 +40,26 @@ async fn a_sink_stops_across_a_restart_and_continues_without_loss() {
         node.sql("REASSIGN OWNED BY bob TO admin").await;
         assert_eq!(node.delivered().await, ["1|before", "2|after"]);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_sink_of_a_query_has_a_view_and_its_owner_is_not_asked_to_drop_it() {
+    let mut node = Node::start().await;
+    for statement in [
+        "CREATE MATERIALIZED VIEW m AS SELECT v, count(*) AS n FROM t GROUP BY v",
+        "CREATE SINK of_table FROM t INTO TOPIC",
+        "CREATE SINK by_column FROM t INTO TOPIC (key = 'v')",
+        "CREATE SINK of_view FROM m INTO TOPIC",
+        "CREATE SINK of_query FROM (SELECT id FROM t) INTO TOPIC",
+        "CREATE ROLE team",
+        "GRANT SELECT ON t TO team",
+        "GRANT WRITE, CREATE ON TOPIC 'of_query' TO team",
+        "ALTER SINK of_query OWNER TO team",
+    ] {
+        node.sql(statement).await;
+    }
+    assert_eq!(Vec::from_iter(node.views.all().iter().map(ViewHandle::name)), ["(sink) of_query", "m"]);
+
+    let error = node.try_sql("DROP ROLE team").await.unwrap_err();
+    assert!(error.message.contains("owns sink \"of_query\";"), "{error}");
 }

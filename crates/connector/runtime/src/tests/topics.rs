@@ -1,5 +1,6 @@
 //! Sinks into topics of the same node.
 
+use daybook_record::Record;
 use daybook_shards::ShardClient;
 use daybook_types::Offset;
 
@@ -7,13 +8,16 @@ use super::harness::Node;
 
 /// Each record as `key=value`.
 pub fn records(node: &Node, topic: &str) -> Vec<String> {
-    let (shard, partition) = (ShardClient::from(node.log.handle()), node.partition(topic));
     let text = |bytes: Option<bytes::Bytes>| String::from_utf8(bytes.unwrap_or_default().into()).unwrap();
+    stored_records(node, topic).into_iter().map(|record| text(record.key) + "=" + &text(record.value)).collect()
+}
 
+pub fn stored_records(node: &Node, topic: &str) -> Vec<Record> {
+    let (shard, partition) = (ShardClient::from(node.log.handle()), node.partition(topic));
     let (mut found, mut next, end) = (Vec::new(), Offset(0), shard.partition(partition).unwrap().end_offset);
     while next < end {
         let chunk = crate::records::read(&shard, partition, next..end, usize::MAX).unwrap();
-        found.extend(chunk.records.records.into_iter().map(|record| text(record.key) + "=" + &text(record.value)));
+        found.extend(chunk.records.records);
         next = chunk.next;
     }
     found

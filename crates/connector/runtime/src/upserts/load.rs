@@ -2,6 +2,10 @@
 //!
 //! Changes are sent between the batches, so a load can take longer than the view keeps its history. At its commit the target
 //! equals the view at one LSN, except that a key whose row is parked keeps its earlier row.
+//!
+//! A changelog could then repeat a row. It loads one LSN, and its hold keeps the later changes.
+
+use std::collections::HashSet;
 
 use daybook_sink::SinkState;
 use daybook_sink_target::{SinkPosition, WriteVersion};
@@ -26,7 +30,8 @@ impl Upserts {
         }
 
         self.view.restart();
-        let snapshot = when_readable(|| self.view.view.scan(self.view.latest(self.writer.progress.sent)?)).await?;
+        let lsn_min = self.writer.progress.sent.max(self.writer.connection.log.created);
+        let snapshot = when_readable(|| self.view.scan(lsn_min)).await?;
         assert!(snapshot.lsn >= self.writer.progress.sent, "the target has no row from after the start of a load");
         self.check_complete(snapshot.lsn)?;
 
@@ -48,9 +53,11 @@ impl Upserts {
         for rows in snapshot {
             let (rows, rows_max) = (rows?, self.writer.batch_rows_max());
             for first in (0..rows.num_rows()).step_by(rows_max) {
-                let changed = self.changed_keys().await?;
-                has_changed |= !changed.keys.is_empty();
-                self.send_changes(changed).await?;
+                if !self.view.is_changelog() {
+                    let changed = self.changed_keys().await?;
+                    has_changed |= changed.iter().any(|step| !step.keys.is_empty());
+                    self.send_changes(changed).await?;
+                }
 
                 // Until the view changes, the scanned rows are current and need no lookup.
                 let (rows, lsn) = (rows.slice(first, rows_max.min(rows.num_rows() - first)), self.writer.position.lsn);
@@ -61,6 +68,7 @@ impl Upserts {
             }
         }
 
+        self.shared_keys = HashSet::new();
         self.remove_stale_rows().await?;
         self.end_load(version).await?;
         self.writer.commit().await?;

@@ -14,6 +14,7 @@ fn batch(id: i64) -> SinkBatch {
     SinkBatch {
         rows: rows.unwrap(),
         deletes: vec![false],
+        counts: Vec::new(),
         origins: Vec::new(),
         generation: 1,
         lsn: Lsn(1),

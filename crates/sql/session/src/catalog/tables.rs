@@ -128,7 +128,7 @@ fn status(names: &SessionNames, table: &CatalogItem, distance: Distance) -> Row 
 
     // The reason can quote a value.
     let reason = reason.filter(|_| privileges.allows(Operation::Read, &privileges.readable(table)));
-    let mut row = vec![texts(state), reason.into(), progress.into()];
+    let mut row = vec![texts(state), ScalarValue::Utf8(reason), progress.into()];
     row.extend(figures(&status, distance));
     row
 }

@@ -94,7 +94,7 @@ fn row(names: &SessionNames, name: &str) -> Row {
     vec![
         texts(name),
         texts(state),
-        reason.into(),
+        ScalarValue::Utf8(reason),
         number(status.lsn.0),
         number(status.oldest.0),
         count(None),
@@ -113,15 +113,19 @@ fn row(names: &SessionNames, name: &str) -> Row {
 }
 
 /// The state of a view or a table, the part of its input that it has read, and why it fails. The reason can quote values.
-pub(super) fn shown_state(status: &ViewStatus) -> (&'static str, Option<f64>, Option<&str>) {
+pub(super) fn shown_state(status: &ViewStatus) -> (&'static str, Option<f64>, Option<String>) {
     match &status.state {
         ViewState::Opening => ("opening", Some(0.0), None),
         ViewState::Backfilling { done, of } => ("backfilling", Some(share(*done, *of)), None),
         ViewState::Copying { .. } => ("copying", None, None),
         ViewState::CatchingUp { done, of } => ("catching up", Some(share(*done, *of)), None),
-        ViewState::Live if status.failure.is_some() => ("failing", Some(1.0), status.failure.as_deref()),
+        ViewState::Live if status.failure.is_some() => ("failing", Some(1.0), status.failure.clone()),
+        ViewState::Live if status.changelog_failure.is_some() => {
+            let reason = |cause: &String| format!("its changelog topic can't be written: {cause}");
+            ("stalled", Some(1.0), status.changelog_failure.as_ref().map(reason))
+        }
         ViewState::Live => ("live", Some(1.0), None),
-        ViewState::Stalled { reason } => ("stalled", None, Some(reason)),
+        ViewState::Stalled { reason } => ("stalled", None, Some(reason.clone())),
         ViewState::Closed => ("closed", None, None),
         ViewState::Dropped => ("dropped", None, None),
     }

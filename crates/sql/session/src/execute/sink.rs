@@ -120,6 +120,9 @@ impl Session {
     ) -> Result<Vec<String>, SqlError> {
         let (sink, definitions) = (sink.with_new_id(), self.definitions());
         refuse_system_name(&sink.name)?;
+        if sink.is_changelog() && !self.shared.views.stores_attributes() {
+            return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
+        }
         if let Some(found) = definitions.get(&sink.name) {
             let hint = match found.kind {
                 DefinitionKind::Sink => "use ALTER SINK … SET, or choose another name",

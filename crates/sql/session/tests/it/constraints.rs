@@ -161,25 +161,3 @@ async fn older_members_must_be_upgraded_first() {
         assert!(client.error(statement).await.to_string().contains("upgrade"), "{statement}");
     }
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_changelog_stops_when_its_topic_begins_to_validate() {
-    async fn wait_for(client: &mut crate::harness::Client, query: &str) {
-        while !client.rows_of(query, &[]).await.is_ok_and(|rows| !rows.is_empty()) {
-            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-        }
-    }
-
-    let node = Node::start().await;
-    let mut client = node.client();
-    client.done("CREATE TABLE t AS SELECT 1 AS n").await;
-    client.done("CREATE MATERIALIZED VIEW v WITH (topic = 'out') AS SELECT n FROM t").await;
-    wait_for(&mut client, "SELECT 1 FROM records('out')").await;
-
-    let id = node.shard.catalog().topic("out").unwrap().id;
-    let changes = vec![("daybook.constraint.validation".to_owned(), Some("true".to_owned()))];
-    node.propose(daybook_command::AlterTopicConfigs { id, changes }.into()).await;
-    client.done("INSERT INTO t VALUES (2)").await;
-    wait_for(&mut client, "SELECT 1 FROM daybook.views WHERE reason LIKE '%validates constraints%'").await;
-    assert_eq!(client.rows("SELECT count(*) FROM records('out')").await, ["1"]);
-}

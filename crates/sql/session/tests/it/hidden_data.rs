@@ -129,19 +129,3 @@ async fn a_table_does_not_reveal_the_schema_of_another_subject() {
         assert_eq!(outcome(user(&node, "ann"), statement).await, "42501", "{statement}");
     }
 }
-
-#[tokio::test]
-async fn the_error_of_a_changelog_does_not_name_the_fields_of_another_subject() {
-    let (node, _, mut admin) = secured().await;
-    admin.done("CREATE TABLE pay (bonus int) FORMAT AVRO").await;
-    node.topic_with("out", 1, vec![("daybook.value.schema.subject".to_owned(), "pay-value".to_owned())]).await;
-    admin.done("CREATE MATERIALIZED VIEW m WITH (topic = 'out', format = 'avro') AS SELECT id, customer AS bonus FROM orders").await;
-
-    let reason = loop {
-        match admin.rows("SELECT reason FROM daybook.views WHERE state = 'stalled'").await.pop() {
-            Some(reason) => break reason,
-            None => tokio::time::sleep(std::time::Duration::from_millis(2)).await,
-        }
-    };
-    assert!(reason.contains("daybook.value.schema.subject") && !reason.contains("bonus"), "{reason}");
-}

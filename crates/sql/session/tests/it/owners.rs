@@ -108,32 +108,6 @@ async fn each_kind_of_input_is_needed() {
 }
 
 #[tokio::test]
-async fn a_changelog_gets_no_row_while_its_owner_may_not_write() {
-    let (node, topic, mut admin, mut ann) = with_authors().await;
-    let written = node.topic("out").await;
-    let records = || node.shard.cut_of(&[written]).partitions().map(|(_, cut)| cut.end.0).sum::<i64>();
-    let reach = async |count| {
-        while records() < count {
-            tokio::time::sleep(std::time::Duration::from_millis(2)).await;
-        }
-    };
-
-    admin.done("GRANT WRITE, CREATE ON TOPIC 'out' TO ann").await;
-    ann.done("CREATE MATERIALIZED VIEW m WITH (topic = 'out') AS SELECT id FROM orders").await;
-    reach(3).await;
-
-    admin.done("REVOKE WRITE ON TOPIC 'out' FROM ann").await;
-    node.order(topic, 4, "later", "1").await;
-    let lsn = node.order(topic, 5, "later", "1").await;
-    while admin.rows(&format!("SELECT 1 FROM daybook.views WHERE name = 'm' AND lsn >= {lsn}")).await.is_empty() {}
-    assert_eq!(records(), 3);
-    assert_stopped(&mut ann, "SELECT * FROM m", "WRITE on topic \"out\"").await;
-
-    admin.done("GRANT WRITE ON TOPIC 'out' TO ann").await;
-    reach(5).await;
-}
-
-#[tokio::test]
 async fn no_user_borrows_the_rights_of_another_owner() {
     let (node, _, mut admin, mut ann) = with_authors().await;
     ann.done("CREATE VIEW v AS SELECT id FROM orders").await;

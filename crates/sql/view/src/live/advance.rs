@@ -12,7 +12,6 @@ use parking_lot::Mutex;
 use super::input::NewRecords;
 use super::state::Unstored;
 use super::{Live, Phase};
-use crate::changelog::Changelog;
 use crate::runner::{RunError, TICK};
 use crate::shared::Stop;
 use crate::status::ViewState;
@@ -244,7 +243,6 @@ impl Live<'_> {
         if self.ticked.elapsed() >= TICK {
             self.tick();
         }
-        self.changelog.iter_mut().for_each(Changelog::require_comparison);
         Ok(())
     }
 
@@ -263,7 +261,7 @@ impl Live<'_> {
         shared.inherit_failures(&self.upstreams(), after, lsn);
         self.input.reach(lsn, goal.cut.time);
         let phase = std::mem::replace(&mut self.phase, Phase::Exact);
-        let changes = self.output.publish_step(goal, step, (after, self.input.position()), phase)?;
+        self.output.publish_step(goal, step, (after, self.input.position()), phase)?;
 
         // Set the state before publishing the position, so that waiters see a live view.
         if *shared.state.lock() != ViewState::Live {
@@ -271,7 +269,7 @@ impl Live<'_> {
             self.tick();
         }
         shared.lsn.send_replace(lsn);
-        self.changelog().write_changelog(phase.is_exact().then_some((after, &changes)))
+        Ok(())
     }
 
     /// Stores the progress since the last checkpoint, if possible.

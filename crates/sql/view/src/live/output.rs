@@ -71,10 +71,6 @@ impl<'a> LiveOutput<'a> {
         Ok(Self { runner, codec, index_builder: IndexBuilder::default(), has_changed: false })
     }
 
-    pub fn codec(&self) -> &Arc<RowCodec> {
-        &self.codec
-    }
-
     /// Adds changes of the result to those that `step` will publish.
     pub fn buffer(&self, changes: ZBatch, step: &mut Step) -> Result<(), RunError> {
         if !changes.is_empty() {
@@ -102,7 +98,7 @@ impl<'a> LiveOutput<'a> {
         step: Step,
         (after, position): (Lsn, &Position),
         phase: Phase,
-    ) -> Result<EncodedChanges, RunError> {
+    ) -> Result<(), RunError> {
         let changes = self.codec.combine(step.changes).map_err(cannot_encode)?;
         self.has_changed |= !changes.batch.is_empty() || !phase.is_exact();
 
@@ -119,7 +115,7 @@ impl<'a> LiveOutput<'a> {
         kept.lsn = lsn;
         kept.is_exact = true;
         kept.table.iter_mut().for_each(|table| table.publish(position));
-        Ok(changes)
+        Ok(())
     }
 
     /// Applies a part of a step that began after the LSN `after`. The rows are unreadable until the step completes.

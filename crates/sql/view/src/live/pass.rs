@@ -9,7 +9,6 @@ use daybook_shards::{Cut, PartitionCut};
 use daybook_types::{Lsn, PartitionId, TopicId};
 
 use super::Live;
-use crate::changelog::Changelog;
 use crate::links::{Links, Role};
 use crate::runner::RunError;
 use crate::status::ViewState;
@@ -22,9 +21,7 @@ impl Live<'_> {
         let has_moved = self.follow_inputs()?;
         let Some(links) = self.runner.shared.current_links() else { return Ok(has_moved) };
 
-        let of_changelog = self.changelog.as_ref().and_then(Changelog::index);
-        let wanted: BTreeSet<_> = links.indexes.iter().cloned().chain(of_changelog).collect();
-        Ok(self.output.maintain_indexes(&wanted)? || has_moved)
+        Ok(self.output.maintain_indexes(&links.indexes)? || has_moved)
     }
 
     fn follow_inputs(&mut self) -> Result<bool, RunError> {

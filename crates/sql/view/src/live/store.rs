@@ -9,7 +9,6 @@ use super::Live;
 use super::input::LiveInput;
 use super::output::LiveOutput;
 use super::state::{LiveState, Unstored};
-use crate::changelog::{Changelog, ChangelogKey};
 use crate::checkpoint::{
     DEFINITION, LoadedCheckpoint, META, PROGRESS, Progress, TOPICS, check_definition, encode_topics, has_checkpoint,
     mark_checkpointed, open_tables, read_meta,
@@ -53,15 +52,6 @@ impl<'a> Live<'a> {
             tracing::info!(view = %runner.shared.name(), %lsn, "view resumes from its checkpoint");
         }
 
-        let (schema, dataflow) = (output.codec().schema(), state.dataflow());
-        let key = ChangelogKey::new(schema, dataflow.unique_keys(), dataflow.key(), runner.definition.key.as_deref());
-        let key = key.map_err(|error| RunError::Stalled(format!("{error}; set the option to existing columns")))?;
-        let changelog = runner
-            .definition
-            .topic
-            .as_ref()
-            .map(|(topic, partitions)| Changelog::new(topic, *partitions, key, runner.definition.format));
-
         *runner.shared.rejected.lock() = rejected;
         let mut about = runner.shared.about.lock();
         about.names = topics;
@@ -75,7 +65,7 @@ impl<'a> Live<'a> {
             runner.shared.lsn.send_replace(lsn);
             runner.shared.hold.set(lsn);
         }
-        Ok(Self { runner, phase, input, state, output, changelog, ticked: Instant::now() })
+        Ok(Self { runner, phase, input, state, output, ticked: Instant::now() })
     }
 
     /// Makes everything up to the position durable.

@@ -9,6 +9,7 @@ use datafusion::arrow::error::ArrowError;
 use daybook_dataflow::ZBatch;
 use daybook_query::SqlError;
 use daybook_types::{Lsn, TimestampMs};
+use daybook_value::{JsonRows, JsonStyle};
 use hashbrown::{HashMap, HashSet};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -17,10 +18,12 @@ use crate::change_history::{HistoryGap, Piece};
 use crate::links::Role;
 use crate::row_codec::RowCodec;
 use crate::shared::Published;
-use crate::{SnapshotError, ViewHandle};
+use crate::{Snapshot, SnapshotError, ViewHandle};
 
 /// A lookup ends with the key that reaches this size.
 const LOOKUP_BYTES: usize = 8 * 1024 * 1024;
+/// A changelog that is further behind combines the steps, because the lookups for one step undo all later ones.
+const STEPS_MAX: usize = 128;
 
 /// All methods block. [`SnapshotError::NotYet`] means that the caller should wait for the view.
 pub struct KeyedView {
@@ -42,8 +45,14 @@ pub struct ChangedKeys {
 /// One row for each of the first keys of a lookup.
 pub struct KeyRows {
     pub rows: RecordBatch,
-    /// How many different rows have the key. With none, the other columns are NULL.
+    /// How many different rows have the key. With none, the other columns are NULL. For a changelog, equal rows count
+    /// too, and the row is the one with the greatest JSON text.
     pub counts: Vec<usize>,
+}
+
+impl KeyRows {
+    /// A key with more rows than an index returns has at least this count.
+    pub const TOO_MANY: usize = usize::MAX / 2;
 }
 
 /// The changes after the LSN of a lookup, with a hash of each row's key. The next lookup need not encode them again.
@@ -76,6 +85,11 @@ impl KeyedView {
         Ok(Self { copies: view.shared.copies.load(Ordering::Acquire), view, keys, codec, uses_index })
     }
 
+    /// Whether the reader needs every step. It then also waits while the view has failing rows.
+    pub fn is_changelog(&self) -> bool {
+        self.keys.is_changelog()
+    }
+
     /// Views with the same identity have the same keys and rows at the same LSN, on every member.
     pub fn identity(&self) -> u64 {
         let report = self.view.shared.about.lock().report;
@@ -103,26 +117,66 @@ impl KeyedView {
         self.copies = self.view.shared.copies.load(Ordering::Acquire);
     }
 
-    /// The keys that have changed after `after`. The target may have rows of any LSN up to `sent`, so a step that skips
-    /// one of those is a gap too.
-    pub fn changed_keys(&self, after: Lsn, sent: Lsn) -> Result<ChangedKeys, SnapshotError> {
+    /// All rows at an LSN that is at least `lsn_min`: the latest, or for a changelog the earliest that is retained.
+    pub fn scan(&self, lsn_min: Lsn) -> Result<Snapshot, SnapshotError> {
+        let (shared, latest) = (&self.view.shared, self.latest(lsn_min)?);
+        if self.is_changelog() {
+            let oldest = shared.kept.read().as_ref().map_or(latest, |kept| kept.window.oldest());
+            if let Ok(snapshot) = self.view.scan(oldest.max(lsn_min).max(shared.named_since())) {
+                return Ok(snapshot);
+            }
+        }
+
+        self.check_failure(latest)?;
+        self.view.scan(latest)
+    }
+
+    /// The keys that have changed after `after`: one item, or for a changelog one for each step that can be read. The
+    /// target may have rows of any LSN up to `sent`, so a step that skips one of those is a gap too.
+    pub fn changed_keys(&self, after: Lsn, sent: Lsn) -> Result<Vec<ChangedKeys>, SnapshotError> {
         let shared = &self.view.shared;
         let guard = shared.kept.read();
         let kept = self.readable(guard.as_ref(), after.max(sent))?;
-        let (lsn, changes) = (kept.lsn, self.changes_after(kept, after)?);
+        let (lsn, mut changes) = (kept.lsn, self.changes_after(kept, after)?.peekable());
+
+        // A changelog still gets the steps from before a failure.
+        let first = changes.peek().filter(|_| self.is_changelog()).map_or(lsn, |first| first.lsn);
+        self.check_failure(lsn).or_else(|_| self.check_failure(first))?;
+        let changes = Vec::from_iter(changes);
         drop(guard);
 
-        shared.check_failure(lsn)?;
         if let Some(step) = changes.iter().find(|step| step.skips_lsns && step.after < sent) {
             return Err(shared.gone(sent, HistoryGap::Skipped { before: step.after, after: step.lsn }));
         }
 
-        let mut keys = HashSet::new();
-        for piece in &changes {
-            let rows = self.load(piece).and_then(|change| self.keys.of(&change.rows));
-            keys.extend(rows.map_err(|error| shared.unreadable(error))?);
+        let (mut steps, mut pieces) = (Vec::new(), changes.iter().peekable());
+        for lsn in self.ends_of_steps(&changes, lsn) {
+            let mut step = ChangedKeys { lsn, keys: HashSet::new(), has_steps: false };
+            while let Some(piece) = pieces.next_if(|piece| piece.lsn <= lsn) {
+                let rows = self.load(piece).and_then(|change| self.keys.of(&change.rows));
+                step.keys.extend(rows.map_err(|error| shared.unreadable(error))?);
+                step.has_steps = true;
+            }
+            steps.push(step);
         }
-        Ok(ChangedKeys { lsn, keys, has_steps: !changes.is_empty() })
+        Ok(steps)
+    }
+
+    /// The LSNs up to `latest` at which the reader looks up its keys.
+    fn ends_of_steps(&self, changes: &[Piece], latest: Lsn) -> Vec<Lsn> {
+        if !self.is_changelog() {
+            return vec![latest];
+        }
+
+        let mut ends = Vec::from_iter(changes.iter().map(|piece| piece.lsn).chain([latest]));
+        ends.dedup();
+        ends.retain(|lsn| self.view.shared.failure_at(*lsn).is_none());
+        if ends.len() > STEPS_MAX { ends.split_off(ends.len() - 1) } else { ends }
+    }
+
+    fn check_failure(&self, lsn: Lsn) -> Result<(), SnapshotError> {
+        let shared = &self.view.shared;
+        shared.check_failure(lsn).map_err(|error| if self.is_changelog() { shared.refusal(lsn.next()) } else { error })
     }
 
     /// The rows at `at` of as many of the distinct `keys` as fit into a batch, and at least of the first.
@@ -137,7 +191,7 @@ impl KeyedView {
     /// What a lookup of these scanned rows would return at the LSN of the scan. `None` if rows can share a key,
     /// or are too large for one batch.
     pub fn scanned(&self, rows: &RecordBatch) -> Option<KeyRows> {
-        if self.uses_index {
+        if self.uses_index || self.is_changelog() {
             return None;
         }
 
@@ -152,7 +206,7 @@ impl KeyedView {
 
         let guard = shared.kept.read();
         let kept = self.readable(guard.as_ref(), at)?;
-        let (mut found, mut bytes) = (Found { later: self.changes_after(kept, at)?, ..Found::default() }, 0);
+        let (mut found, mut bytes) = (Found { later: self.changes_after(kept, at)?.collect(), ..Found::default() }, 0);
         while found.counts.len() < keys.num_rows() && bytes < LOOKUP_BYTES {
             let place = places.place(found.counts.len());
             let rows = if self.uses_index {
@@ -163,8 +217,7 @@ impl KeyedView {
                 Some(kept.result.get(&place).map_err(|error| shared.unreadable(error))?.to_vec())
             };
 
-            // An index does not return very many rows.
-            found.counts.push(if rows.is_some() { 0 } else { 2 });
+            found.counts.push(if rows.is_some() { 0 } else { KeyRows::TOO_MANY });
             found.rows.extend(rows.into_iter().flatten().inspect(|(row, _)| bytes += row.len()));
         }
         Ok(found)
@@ -196,12 +249,16 @@ impl KeyedView {
             }
         }
 
-        let present = self.codec.decode(rows.iter().filter(|(_, count)| **count > 0).map(|(row, _)| &**row))?;
+        let rows = Vec::from_iter(rows.iter().filter(|(_, count)| **count > 0));
+        let present = self.codec.decode(rows.iter().map(|(row, _)| &***row))?;
         let mut picked = Vec::from_iter((0..counts.len()).map(|key| (0, key)));
         for (row, key) in self.keys.of(&present)?.iter().enumerate() {
-            if let Some(&key) = wanted.get(&**key) {
-                (picked[key], counts[key]) = ((1, row), counts[key] + 1);
+            let Some(&key) = wanted.get(&**key) else { continue };
+            let (source, other) = picked[key];
+            if source == 0 || self.is_changelog() && json_text(&present, row)? > json_text(&present, other)? {
+                picked[key] = (1, row);
             }
+            counts[key] += if self.is_changelog() { *rows[row].1 as usize } else { 1 };
         }
 
         let pairs = deleted.columns().iter().zip(present.columns());
@@ -222,13 +279,19 @@ impl KeyedView {
         shared.readable(kept.filter(|kept| !self.uses_index || kept.indexes.is_complete(self.keys.columns())), at)
     }
 
-    fn changes_after(&self, kept: &Published, lsn: Lsn) -> Result<Vec<Piece>, SnapshotError> {
+    fn changes_after(&self, kept: &Published, lsn: Lsn) -> Result<impl Iterator<Item = Piece>, SnapshotError> {
         let shared = &self.view.shared;
         if lsn < shared.named_since() || shared.copies.load(Ordering::Acquire) != self.copies {
             return Err(shared.gone(lsn, HistoryGap::Before { oldest: kept.lsn }));
         }
-        Ok(kept.window.pieces_after(lsn).map_err(|gap| shared.gone(lsn, gap))?.collect())
+        kept.window.pieces_after(lsn).map_err(|gap| shared.gone(lsn, gap))
     }
+}
+
+fn json_text(rows: &RecordBatch, row: usize) -> Result<String, ArrowError> {
+    let columns = Vec::from_iter(0..rows.num_columns());
+    let text = JsonRows::new(&rows.slice(row, 1), &columns, JsonStyle::Changelog).and_then(|rows| rows.object(0));
+    text.map_err(|error| ArrowError::CastError(error.to_string()))
 }
 
 impl LaterKeys {
@@ -237,6 +300,8 @@ impl LaterKeys {
             (Some(old), Some(new)) => Arc::ptr_eq(old, new),
             _ => old.place == new.place,
         };
+        let passed = pieces.first().and_then(|first| self.0.iter().position(|(old, _)| is_same(old, first)));
+        self.0.drain(..passed.unwrap_or(0));
         let known = self.0.iter().zip(pieces).take_while(|((old, _), new)| is_same(old, new)).count();
         self.0.truncate(known);
 

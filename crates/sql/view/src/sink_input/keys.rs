@@ -20,6 +20,7 @@ pub struct RowKeys {
     schema: SchemaRef,
     columns: Vec<usize>,
     codec: Arc<RowCodec>,
+    is_changelog: bool,
 }
 
 impl RowKeys {
@@ -44,7 +45,17 @@ impl RowKeys {
             codec: Arc::new(codec.map_err(|error| SqlError::unsupported(format!("key: {error}")))?),
             schema,
             columns,
+            is_changelog: false,
         })
+    }
+
+    /// In a changelog, several rows can have one key, and 0 and -0 are different keys.
+    pub(super) fn for_changelog(self, is_changelog: bool) -> Self {
+        Self { is_changelog, ..self }
+    }
+
+    pub fn is_changelog(&self) -> bool {
+        self.is_changelog
     }
 
     /// Every column is nullable.
@@ -58,7 +69,8 @@ impl RowKeys {
 
     /// The key of each row.
     pub fn of(&self, rows: &RecordBatch) -> Result<Vec<RowKey>, ArrowError> {
-        let columns = self.columns.iter().map(|column| with_one_zero(rows.column(*column))).collect();
+        let comparable = |column: &ArrayRef| if self.is_changelog { Arc::clone(column) } else { with_one_zero(column) };
+        let columns = self.columns.iter().map(|column| comparable(rows.column(*column))).collect();
         let encoded = self.codec.encode(&batch_of(self.codec.schema(), columns, rows.num_rows())?)?;
         Ok((0..rows.num_rows()).map(|row| encoded.row(row).into()).collect())
     }
@@ -76,7 +88,10 @@ impl RowKeys {
 
     /// Whether a key determines the place at which a view with the key `stored` keeps its row.
     pub(super) fn include(&self, stored: Option<&[usize]>) -> bool {
-        stored.is_some_and(|stored| stored.iter().all(|column| self.columns.contains(column)))
+        match stored {
+            Some(stored) => stored.iter().all(|column| self.columns.contains(column)),
+            None => self.is_changelog && (0..self.schema.fields().len()).all(|column| self.columns.contains(&column)),
+        }
     }
 }
 

@@ -9,12 +9,12 @@ use daybook_command::{
     EndTransaction, InitProducer, Outcome, TransactionalProducer, UpgradeRules,
 };
 use daybook_query::CreateView;
-use daybook_record::{BatchBuilder, Compression, Record, batches, records};
+use daybook_record::{BatchBuilder, Compression};
 use daybook_relation::TableDefinition;
 use daybook_shards::ShardHandle;
 use daybook_test_shard::TestShard;
 use daybook_types::{
-    Lsn, Offset, PartitionId, PartitionIndex, ProducerEpoch, ProducerId, RulesVersion, TimestampMs, TopicId, TopicName,
+    Lsn, PartitionId, PartitionIndex, ProducerEpoch, ProducerId, RulesVersion, TimestampMs, TopicId, TopicName,
     TransactionalId,
 };
 use daybook_view::{TableHandle, ViewHandle, ViewOptions, ViewState, Views};
@@ -261,21 +261,6 @@ impl Node {
             }
         };
         tokio::time::timeout(TEST_TIMEOUT, stalled).await.unwrap()
-    }
-
-    /// Every record of a topic's partition.
-    pub fn records(&self, topic: TopicId, partition: i32) -> Vec<Record> {
-        let partition = id(topic, partition);
-        let (mut next, mut found) = (Offset(0), Vec::new());
-        let end = self.shard.partition(partition).unwrap().end_offset;
-        while next < end {
-            let fetched = self.shard.read(partition, next, 1 << 20, true).unwrap();
-            next = fetched.next_offset;
-            for batch in batches(fetched.to_bytes().unwrap()) {
-                found.extend(records(&batch.unwrap().1).unwrap().map(Result::unwrap));
-            }
-        }
-        found
     }
 
     pub fn topic_id(&self, name: &str) -> TopicId {

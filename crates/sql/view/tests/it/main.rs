@@ -3,7 +3,6 @@
 #![allow(clippy::unwrap_used)]
 
 mod batch;
-mod changelog;
 mod data_shards;
 mod dependents;
 mod equal;

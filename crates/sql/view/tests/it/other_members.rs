@@ -9,6 +9,7 @@ use daybook_types::{NodeId, Offset, RulesVersion};
 use daybook_view::{OtherMembers, ViewOptions};
 use tokio::sync::mpsc;
 
+use crate::batch::texts;
 use crate::harness::{CLICKS, Node, TEST_TIMEOUT, id, options, reset_to_first_build};
 
 const OTHER: NodeId = NodeId(9);
@@ -24,16 +25,17 @@ impl OtherMembers for Dumped {
     }
 }
 
-async fn wait_for_changelog(node: &Node, value: &str) {
-    let has_value = || node.records(node.topic_id("changes"), 0).pop().unwrap().value.is_some_and(|last| last == value);
-    let mut applied = node.shard.watch_applied();
-    while !has_value() {
-        tokio::time::timeout(TEST_TIMEOUT, applied.changed()).await.unwrap().unwrap();
+async fn wait_for_count(node: &Node, count: &str) {
+    let view = node.views.view("seen").unwrap();
+    let has_count = || view.snapshot(view.latest()).is_ok_and(|rows| texts(&rows) == [count]);
+    let mut changes = view.lsn();
+    while !has_count() {
+        tokio::time::timeout(TEST_TIMEOUT, changes.changed()).await.unwrap().unwrap();
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_view_and_its_changelog_are_corrected_and_its_subscriptions_end() {
+async fn the_view_is_corrected_and_its_subscriptions_end() {
     let node = Node::start(options()).await;
     for member in [node.shard.node(), OTHER] {
         let (version, rules_max) = (String::new(), RulesVersion::LATEST);
@@ -46,7 +48,7 @@ async fn the_view_and_its_changelog_are_corrected_and_its_subscriptions_end() {
     let clicks = node.topic("clicks", 1).await;
     node.table(CLICKS).await;
     node.append(clicks, 0, &[("", Some("{}")); 3]).await;
-    node.view("CREATE MATERIALIZED VIEW seen WITH (topic = 'changes') AS SELECT count(*) AS n FROM clicks").await;
+    node.view("CREATE MATERIALIZED VIEW seen AS SELECT count(*) AS n FROM clicks").await;
     let other: Arc<dyn OtherMembers> = Arc::new(Dumped(node.views.dump(None).await.unwrap().collect()));
     let report = MemberReport { views: node.views.reports().into_iter().collect(), ..MemberReport::default() };
 
@@ -55,11 +57,11 @@ async fn the_view_and_its_changelog_are_corrected_and_its_subscriptions_end() {
     let options = ViewOptions { other_members: Some(other), ..options() };
     let dir = node.views_dir().join(report.views.keys().next().unwrap());
     let node = node.without_views(options, async |_| reset_to_first_build(&dir)).await;
-    wait_for_changelog(&node, r#"{"n":1}"#).await;
+    wait_for_count(&node, "1").await;
     let (_, mut subscription) = node.views.view("seen").unwrap().snapshot_and_subscribe().unwrap();
 
     node.shard.set_member_reports([(OTHER, MemberReport { in_sync: true, ..report })].into());
-    wait_for_changelog(&node, r#"{"n":3}"#).await;
+    wait_for_count(&node, "3").await;
     assert_eq!(node.rows("seen").await, ["3"]);
     assert!(subscription.next().await.is_err());
 }

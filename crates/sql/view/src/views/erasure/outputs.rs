@@ -14,7 +14,7 @@ use super::affected::{Condition, Survey, SurveyedView};
 use super::follow_ups::{FollowUps, follow_up_id, is_follow_up_of};
 use super::{before, erasures_of, place};
 use crate::Views;
-use crate::changelog::has_foreign_records;
+use crate::changelog::{first_records, is_changelog_record};
 use crate::sink_input::view_of;
 
 /// An output handles all erasures at once. If there are more than this, the earliest get no follow-up of their own.
@@ -47,7 +47,7 @@ struct SinkReport {
 }
 
 impl Views {
-    /// What the sink has to handle, if its definition was last changed at `altered`. Returns it once in each round.
+    /// What a sink or the changelog of a view has to handle, if its definition was last changed at `altered`. Returns it once in each round.
     pub fn take_follow_ups(&self, sink: &str, altered: Lsn, written: Lsn) -> Option<FollowUps> {
         let mut all = self.inner.sink_follow_ups.lock();
         all.get(sink).filter(|(version, due)| *version == altered && due.lsn <= written)?;
@@ -103,13 +103,8 @@ impl Views {
             parents.drain(..parents.len().saturating_sub(FOLLOW_UPS_MAX));
             let lsn = output.view.filter(|view| !view.shared.is_table).map_or(last, |view| view.shared.named_since());
             let due = FollowUps { lsn, parents, output: output.id, topic: output.topic.clone() };
-            match output.view.filter(|_| output.is_changelog()) {
-                _ if due.parents.is_empty() => {}
-                Some(view) => {
-                    *view.shared.follow_ups.lock() = Some(due);
-                    view.shared.stop.send_modify(|_| {});
-                }
-                None => _ = of_sinks.insert(output.definition.name.clone(), (output.definition.altered, due)),
+            if !due.parents.is_empty() {
+                of_sinks.insert(output.definition.name.clone(), (output.definition.altered, due));
             }
         }
 
@@ -132,7 +127,10 @@ impl Views {
     /// Why the earlier records of a changelog topic must stay.
     pub(super) fn foreign_records(&self, output: &Output<'_>) -> Option<String> {
         let (topic, name) = output.topic.as_ref().filter(|_| output.is_changelog())?;
-        matches!(has_foreign_records(self.shard(), *topic), Ok(true))
+        let first = first_records(self.shard(), *topic).ok()?;
+        first
+            .iter()
+            .any(|(_, record)| !is_changelog_record(record))
             .then(|| format!("topic \"{name}\" begins with records that no view wrote; erase it separately"))
     }
 
