@@ -179,10 +179,10 @@ impl SourceControl for Sources {
         self.call(source, |upstream, context| async move { upstream.tables(&context, &progress).await }).await
     }
 
-    async fn ensure_topics(&self, source: &SourceDefinition, topics: Vec<String>) -> Result<(), SqlError> {
+    async fn ensure_topics(&self, source: &SourceDefinition, topics: Vec<(String, bool)>) -> Result<(), SqlError> {
         let source = DatabaseSource::of(source)?;
-        for topic in topics {
-            ensure_table_topic(self.shard(), &source, &topic).await?;
+        for (topic, has_key) in topics {
+            ensure_table_topic(self.shard(), &source, &topic, has_key).await?;
         }
         Ok(())
     }

@@ -105,11 +105,13 @@ pub fn source_kinds(kinds: &[UpstreamKind]) -> Vec<SourceKind> {
     kinds.iter().map(|kind| kind.source).collect()
 }
 
-/// Returns the source's topic of that name, creating it if necessary.
+/// Returns the source's topic of that name, creating it if necessary. A new topic never deletes the record of a current row:
+/// it is compacted if its table `has_key`, and otherwise keeps everything.
 pub async fn ensure_table_topic(
     shard: &ShardHandle,
     source: &DatabaseSource,
     name: &str,
+    has_key: bool,
 ) -> Result<Arc<Topic>, CaptureError> {
     if shard.catalog().is_reserved(name) {
         let error = CaptureError::new(format!("the name {name} is reserved for an internal topic"));
@@ -117,6 +119,7 @@ pub async fn ensure_table_topic(
     }
 
     let partitions = if name == source.description_topic() { 1 } else { source.partitions as i32 };
-    // Unlimited retention, because tables are derived from these records.
-    Ok(shard.ensure_topic(&TopicName::new(name)?, partitions, &[("retention.ms", "-1")]).await?)
+    let policy = if has_key { "compact" } else { "delete" };
+    let configs = [("cleanup.policy", policy), ("retention.ms", "-1"), ("retention.bytes", "-1")];
+    Ok(shard.ensure_topic(&TopicName::new(name)?, partitions, &configs).await?)
 }

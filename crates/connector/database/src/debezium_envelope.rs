@@ -78,6 +78,7 @@ impl Envelope {
             time_ms: place.committed_us().div_euclid(1000),
             is_for_all: operation == Operation::Truncate,
             is_beginning: false,
+            is_keyed: table.has_key,
         }
     }
 

@@ -76,7 +76,7 @@ impl<'a> ColumnFollower<'a> {
             let next = found.map_or_else(|| table.mark_missing(&usage), |found| table.follow(found, &usage));
             let Some(next) = next else { continue };
             if let Some(found) = found {
-                ensure_table_topic(self.context.shard(), &self.source, &found.topic).await?;
+                ensure_table_topic(self.context.shard(), &self.source, &found.topic, found.has_key()).await?;
             }
             let alter = AlterDefinition {
                 kind: DefinitionKind::Table,

@@ -69,6 +69,8 @@ pub struct Record {
     pub is_for_all: bool,
     /// The record invalidates all earlier records of the topic. It is unnecessary if the topic is empty.
     pub is_beginning: bool,
+    /// Whether its table has a key. A truncation of such a table has none itself.
+    pub is_keyed: bool,
 }
 
 /// A row of an outbox.

@@ -46,7 +46,7 @@ pub struct Table {
     pub value_schema: Option<Vec<u8>>,
     pub event_fields: Arc<[NamedShape]>,
     pub(crate) dialect: &'static Dialect,
-    has_key: bool,
+    pub(crate) has_key: bool,
     /// Whether the format cannot omit a field.
     uses_placeholders: bool,
 }

@@ -186,7 +186,7 @@ impl Writer {
         for record in records {
             let topic = match last.take() {
                 Some(topic) if topic.name.as_str() == &*record.topic => topic,
-                _ => ensure_table_topic(self.context.shard(), &self.source, &record.topic).await?,
+                _ => ensure_table_topic(self.context.shard(), &self.source, &record.topic, record.is_keyed).await?,
             };
             let topic = last.insert(topic);
             refuse_validating_topic(topic)?;

@@ -469,6 +469,7 @@ impl Assembly {
                     time_ms,
                     is_for_all: false,
                     is_beginning: false,
+                    is_keyed: false,
                 };
                 if self.is_between() { self.whole.push(record) } else { self.part.push(record) }
             }

@@ -18,6 +18,10 @@ pub struct UpstreamTable {
 }
 
 impl UpstreamTable {
+    pub fn has_key(&self) -> bool {
+        self.columns.iter().any(|column| column.is_key)
+    }
+
     pub(crate) fn has_column(&self, name: &str) -> bool {
         self.columns.iter().any(|column| column.name == name)
     }
@@ -44,7 +48,8 @@ pub trait SourceControl: Send + Sync {
     async fn tables(&self, source: &SourceDefinition) -> Result<Vec<UpstreamTable>, SqlError>;
 
     /// Creates the topics of tables, unless they exist.
-    async fn ensure_topics(&self, source: &SourceDefinition, topics: Vec<String>) -> Result<(), SqlError>;
+    /// Each name comes with whether its table has a key.
+    async fn ensure_topics(&self, source: &SourceDefinition, topics: Vec<(String, bool)>) -> Result<(), SqlError>;
 
     /// The position here that replaces a checkpoint of an upstream reader.
     async fn map_position(&self, source: &SourceDefinition, position: String) -> Result<u64, SqlError>;

@@ -46,7 +46,7 @@ daybook_ipc::requests! {
         node.runtime.block_on(node.sources.examine(&parse(&source)?, is_new));
     SourceTables fn source_tables(source: String) -> Result<Vec<UpstreamTable>, SqlError> =
         node.runtime.block_on(node.sources.tables(&parse(&source)?));
-    EnsureSourceTopics fn ensure_source_topics(source: String, topics: Vec<String>) -> Result<(), SqlError> =
+    EnsureSourceTopics fn ensure_source_topics(source: String, topics: Vec<(String, bool)>) -> Result<(), SqlError> =
         node.runtime.block_on(node.sources.ensure_topics(&parse(&source)?, topics));
     MapSourcePosition fn map_source_position(source: String, position: String) -> Result<u64, SqlError> =
         node.runtime.block_on(node.sources.map_position(&parse(&source)?, position));
@@ -104,7 +104,7 @@ impl SourceControl for NodeClient {
         self.call(ToNode::source_tables(source.text())).await
     }
 
-    async fn ensure_topics(&self, source: &SourceDefinition, topics: Vec<String>) -> Result<(), SqlError> {
+    async fn ensure_topics(&self, source: &SourceDefinition, topics: Vec<(String, bool)>) -> Result<(), SqlError> {
         self.call(ToNode::ensure_source_topics(source.text(), topics)).await
     }
 

@@ -153,6 +153,7 @@ impl Assembly {
             time_ms,
             is_for_all: false,
             is_beginning: false,
+            is_keyed: false,
         }
     }
 }

@@ -142,6 +142,7 @@ async fn a_view_over_a_dropped_column_can_be_replaced_also_if_records_are_gone()
 
     pair.change("ALTER TABLE t DROP w").await;
     pair.expect("SELECT state FROM daybook.views", &["stalled"]).await;
+    command(&pair.server, "topic alter shop.public.t --config cleanup.policy=delete");
     command(&pair.server, "topic trim shop.public.t --before 1");
     rows(&pair.here, &view("id")).await;
     pair.expect("SELECT * FROM v", &["3"]).await;

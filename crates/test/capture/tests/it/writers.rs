@@ -40,10 +40,12 @@ async fn a_captured_topic_refuses_other_writers_until_its_source_is_dropped() {
     let error = producer(&pair, &[("transactional.id", "daybook.source.shop")]).init_transactions(TEST_TIMEOUT);
     assert_eq!(error.unwrap_err().rdkafka_error_code(), Some(RDKafkaErrorCode::TransactionalIdAuthorizationFailed));
 
-    let body = r#"{"records": [{"value": {"text": "{}"}}]}"#;
+    let body = r#"{"records": [{"key": {"text": "{}"}, "value": {"text": "{}"}}]}"#;
     let answer = http_post(pair.server.http(), &format!("/topics/{TOPIC}/records"), body).unwrap();
     assert!(answer.body.contains("source shop captures"), "{}", answer.body);
 
+    // A compacted topic would refuse these writers earlier, because their records have no key.
+    command(&pair.server, "topic alter shop.public.t --config cleanup.policy=delete");
     rows(&pair.here, "CREATE TABLE raw (op text) FROM TOPIC shop.public.t").await;
     rows(&pair.here, "CREATE TABLE notes (op text)").await;
     for sql in ["INSERT INTO raw VALUES ('t')", "CREATE SINK s FROM notes INTO TOPIC (topic = 'shop.public.t')"] {
@@ -65,7 +67,6 @@ async fn a_key_can_be_erased_from_a_compacted_captured_topic() {
     rows(&pair.here, "ALTER SOURCE shop CREATE TABLES").await;
     pair.expect("SELECT count(*) FROM t", &["2"]).await;
 
-    command(&pair.server, "topic alter shop.public.t --config cleanup.policy=compact");
     command(&pair.server, r#"erase --topic shop.public.t --key {"id":1}"#);
     pair.expect("SELECT id FROM t", &["2"]).await;
 }

@@ -39,7 +39,7 @@ impl Session {
 
         let upstream = self.upstream_table(&source, table).await?;
         let create = table_definition(&self.shared.shard, &source, &upstream, name, types)?;
-        self.source_control()?.ensure_topics(&source, vec![upstream.topic]).await?;
+        self.source_control()?.ensure_topics(&source, vec![(upstream.topic.clone(), upstream.has_key())]).await?;
         self.create(create, *if_not_exists, TAG, upstream.warning).await
     }
 
@@ -78,12 +78,14 @@ impl Session {
         }
 
         let notice = format!("created {} table{}", tables.len(), if tables.len() == 1 { "" } else { "s" });
-        control.ensure_topics(&source, tables.into_iter().map(|table| table.topic).collect()).await?;
+        control
+            .ensure_topics(&source, tables.iter().map(|table| (table.topic.clone(), table.has_key())).collect())
+            .await?;
         Ok((creates.into_iter().map(DefinitionChange::Create).collect(), vec![notice]))
     }
 
     pub(super) async fn check_copy(&mut self, source: &SourceDefinition, table: &TableName) -> Result<(), SqlError> {
-        let has_key = self.upstream_table(source, table).await?.columns.iter().any(|column| column.is_key);
+        let has_key = self.upstream_table(source, table).await?.has_key();
         if has_key || source.kind.copy_replaces_rows {
             return Ok(());
         }
