@@ -139,7 +139,7 @@ impl LastRecords {
     /// Applies the next changes of `batch`, and returns how the rows change. `None` when all are applied.
     pub fn apply_part(&mut self, batch: &mut RecordBatchChanges) -> Result<Option<ZBatch>, RelationError> {
         let Some(first) = batch.changes.front() else { return Ok(None) };
-        let mut effects = Effects { records: &batch.records, replaced: Vec::new(), bytes: 0 };
+        let mut effects = Effects { records: &batch.records, replaced: Vec::new(), bytes: 0, is_respelled: false };
 
         batch.is_in_truncation = first.clears;
         if first.clears {
@@ -165,6 +165,7 @@ impl LastRecords {
         }
 
         self.omitted.superseded += self.rows.take_superseded();
+        self.omitted.has_respelled_keys |= effects.is_respelled;
         let replaced = effects.replaced.into_iter().map(|(records, weight)| Ok((records?, weight)));
         let replaced = replaced.collect::<Result<Vec<_>, DataflowError>>()?;
         self.changed_rows(&replaced, Some((batch.partition, &batch.decoded))).map(Some)
@@ -326,6 +327,11 @@ impl LastRecords {
         self.omitted.superseded.max(0).unsigned_abs()
     }
 
+    /// Whether the topic has had two encodings of one key. Compaction takes them for different keys.
+    pub fn has_respelled_keys(&self) -> bool {
+        self.omitted.has_respelled_keys
+    }
+
     /// See [`LastRows::forget_deletions`]. Also forgets the rejected records without a key before `start`.
     pub fn forget(
         &mut self,
@@ -453,6 +459,16 @@ struct Effects<'r> {
     records: &'r [Record],
     replaced: Vec<(Result<KeyRecords, DataflowError>, i64)>,
     bytes: usize,
+    is_respelled: bool,
+}
+
+impl Effects<'_> {
+    /// Whether the record of `change` has other bytes for its key than the `replaced` one.
+    fn respells(&self, change: &KeyedChange, replaced: &KeyRecords) -> bool {
+        let index = self.records.partition_point(|record| record.offset.0 < change.offset);
+        let key = self.records.get(index).and_then(|record| record.key.as_ref()).filter(|_| !change.clears);
+        key.zip(replaced.records[0].0.key.as_ref()).is_some_and(|(new, old)| new != old)
+    }
 }
 
 impl RowChanges for Effects<'_> {
@@ -464,7 +480,10 @@ impl RowChanges for Effects<'_> {
 
     fn replaced(&mut self, change: &KeyedChange, _key: &[u8], before: Option<Box<[u8]>>, after: Option<&[u8]>) {
         self.bytes += before.as_ref().map_or(0, |row| row.len());
-        self.replaced.extend(before.map(|row| (KeyRecords::decode(row), -1)));
+        if let Some(before) = before.map(KeyRecords::decode) {
+            self.is_respelled |= before.as_ref().is_ok_and(|before| self.respells(change, before));
+            self.replaced.push((before, -1));
+        }
 
         let Some(after) = after else { return };
         let records = match change.row.filter(|_| change.kept.is_empty() && KeyRecords::is_of(after, change)) {

@@ -38,6 +38,7 @@ pub(crate) struct StoredTable {
     /// As of the last step.
     pub counts: RecordCounts,
     pub superseded: u64,
+    pub has_respelled_keys: bool,
 }
 
 /// What the stored rows were made from.
@@ -67,7 +68,8 @@ impl StoredTable {
         records.position = position.to_cut();
         records.forgotten_at = runner.shard.applied();
         let (counts, superseded) = (records.counts(), records.superseded());
-        Ok(Some(Self { identity, records: Arc::new(Mutex::new(records)), counts, superseded }))
+        let has_respelled_keys = records.has_respelled_keys();
+        Ok(Some(Self { identity, records: Arc::new(Mutex::new(records)), counts, superseded, has_respelled_keys }))
     }
 
     /// Records that the log has removed records which the table had not stored.
@@ -82,6 +84,7 @@ impl StoredTable {
         let mut records = self.records.lock();
         records.position = position.to_cut();
         (self.counts, self.superseded) = (records.counts(), records.superseded());
+        self.has_respelled_keys = records.has_respelled_keys();
     }
 }
 

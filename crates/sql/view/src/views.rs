@@ -4,6 +4,7 @@ mod directories;
 mod erasure;
 mod follow;
 mod replace;
+mod respelled_keys;
 #[cfg(test)]
 mod tests;
 
@@ -177,7 +178,9 @@ impl Views {
             inner.options.clone(),
         ));
         let erasures = Box::pin(erasure::follow_erasures(Arc::downgrade(&inner), inner.shard.clone()));
-        let follower = tokio::spawn(async { drop(select(definitions, select(watermarks, erasures)).await) });
+        let tombstones = Box::pin(respelled_keys::keep_tombstones(Arc::downgrade(&inner)));
+        let periodic = select(watermarks, tombstones);
+        let follower = tokio::spawn(async { drop(select(definitions, select(periodic, erasures)).await) });
         *inner.follower.lock() = Some(follower);
         Ok(Self { inner })
     }

@@ -33,6 +33,8 @@ pub(super) struct Omitted {
     pub rejected: MarkedRecords,
     /// The last records whose keys are not those that SQL gives to their rows.
     pub misplaced: MarkedRecords,
+    /// Whether a record has ever replaced one whose key has other bytes.
+    pub has_respelled_keys: bool,
     without_key: BTreeMap<PartitionIndex, WithoutKey>,
     table: Option<Table>,
 }
@@ -56,6 +58,7 @@ struct StoredCounts {
     rejected: u64,
     misplaced: u64,
     without_key: BTreeMap<PartitionIndex, WithoutKey>,
+    has_respelled_keys: bool,
 }
 
 impl Omitted {
@@ -66,12 +69,12 @@ impl Omitted {
         let stored = table.as_ref().map(|table| table.get(KEY)).transpose().map_err(DataflowError::State)?.flatten();
         let is_empty = stored.is_none();
         let stored = stored.map(|bytes| daybook_codec::decode(bytes, FORMAT_VERSION, Reader::get::<StoredCounts>));
-        let StoredCounts { read, superseded, rejected, misplaced, without_key } =
+        let StoredCounts { read, superseded, rejected, misplaced, without_key, has_respelled_keys } =
             stored.transpose()?.unwrap_or_default();
 
         let rejected = MarkedRecords::open(open(REJECTED)?, rejected).map_err(DataflowError::State)?;
         let misplaced = MarkedRecords::open(open(MISPLACED)?, misplaced).map_err(DataflowError::State)?;
-        Ok((Self { read, superseded, rejected, misplaced, without_key, table }, is_empty))
+        Ok((Self { read, superseded, rejected, misplaced, has_respelled_keys, without_key, table }, is_empty))
     }
 
     pub fn add_without_key(&mut self, rejected: &Rejected, is_lost: bool) {
@@ -94,6 +97,7 @@ impl Omitted {
 
     pub fn copy_from(&mut self, old: &Self, is_erased: bool) {
         self.read = old.read;
+        self.has_respelled_keys |= old.has_respelled_keys;
         self.without_key.clone_from(&old.without_key);
         for known in self.without_key.values_mut().filter(|known| is_erased && !known.has_lost) {
             ERASED_REASON.clone_into(&mut known.reason);
@@ -134,6 +138,7 @@ impl Omitted {
             rejected: self.rejected.count(),
             misplaced: self.misplaced.count(),
             without_key: self.without_key.clone(),
+            has_respelled_keys: self.has_respelled_keys,
         };
         batch.put(table, KEY, daybook_codec::encode(FORMAT_VERSION, |out| out.put(&counts)))?;
 
