@@ -15,6 +15,7 @@
 //! ) [FROM TOPIC topic | WITH (topic = '…', partitions = 1, config = value, …)]
 //!   [KEY FORMAT format] [FORMAT format]
 //!   [ENVELOPE APPEND | NONE | UPSERT | DEBEZIUM] [ON COMMIT PRESERVE ROWS | DELETE ROWS | DROP]
+//!   [WITH (retain = '…')]
 //! ```
 
 mod alter_table;
@@ -71,17 +72,15 @@ impl TableDefinition {
             parts.columns = Some(list.parenthesized()?.0.to_owned());
         }
 
-        let mut origin = cursor.clone();
+        let origin = cursor.byte();
         let (topic, own_topic) = if cursor.accept(&["FROM"]) {
             cursor.expect("TOPIC")?;
             (topic(&mut cursor)?, None)
         } else {
-            own_topic::read(&mut cursor, &name)?
+            own_topic::read(&mut cursor, &name, &mut parts)?
         };
         if own_topic.is_none() {
-            parts.topic = Some(cursor.text_since(origin.byte()).to_owned());
-        } else if origin.accept(&["WITH"]) {
-            parts.options = Some(origin.parenthesized()?.0.to_owned());
+            parts.topic = Some(cursor.text_since(origin).to_owned());
         }
         let implied = if own_topic.is_some() && !body.keys.is_empty() { Envelope::Upsert } else { Envelope::Append };
 
@@ -101,6 +100,9 @@ impl TableDefinition {
             } else if parts.on_commit.is_none() && cursor.accept(&["ON", "COMMIT"]) {
                 parts.on_commit = Some(OnCommit::read(&mut cursor)?);
                 None
+            } else if parts.retain.is_none() && cursor.accept(&["WITH"]) {
+                parts.retain = Some(own_topic::retain(&mut cursor)?);
+                continue;
             } else {
                 break;
             };

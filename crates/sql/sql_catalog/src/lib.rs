@@ -16,6 +16,7 @@ mod input_topics;
 mod item;
 mod policies;
 mod table_indexes;
+mod table_retain;
 
 pub use attributes::stored_text;
 pub use binding::{Binding, BoundInput, Content, Origin, UNCOMMITTED};
@@ -26,3 +27,4 @@ pub use input_topics::InputTopics;
 pub use item::{CatalogItem, query_of_sink, used_connection};
 pub use policies::{FORCED_ROW_SECURITY_KEY, ROW_SECURITY_KEY, has_forced_row_security, has_row_security};
 pub use table_indexes::index_change;
+pub use table_retain::{retain_change, retain_of};

@@ -25,6 +25,8 @@ pub struct ViewDefinition {
     pub skips_errors: bool,
     /// Whether it is a table with keys. `select` is then its statement.
     pub is_table: bool,
+    /// Whether it is a table with the option `retain`. It takes one step for each LSN, however far it is behind.
+    pub keeps_every_lsn: bool,
 }
 
 impl ViewDefinition {

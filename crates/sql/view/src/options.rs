@@ -29,7 +29,7 @@ pub struct ViewOptions {
     pub chunk_records: usize,
     /// The default history limits for views that do not set `retain`.
     pub retain: Retain,
-    /// The history limits of tables. Queries of earlier positions replay the topic.
+    /// The same for tables. Queries of earlier positions replay the topic.
     pub table_retain: Retain,
     /// The changes that the views and sinks of one relation can hold on disk, beyond its history.
     pub held_bytes_max: usize,

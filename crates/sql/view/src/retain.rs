@@ -1,8 +1,13 @@
-//! History retention of a view: `WITH (retain = '10 minutes')`.
+//! History retention of a view or a table: `WITH (retain = '10 minutes')`.
 
 use std::time::Duration;
 
-/// A view's past changes are kept while they are within all of these bounds.
+use daybook_command::DefinitionChange;
+use daybook_query::SqlError;
+use daybook_relation::TableDefinition;
+use daybook_text::is_temporary;
+
+/// A relation's past changes are kept while they are within all of these bounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retain {
     pub changes: usize,
@@ -17,6 +22,22 @@ impl Default for Retain {
 }
 
 impl Retain {
+    /// The change that gives `table` the option with this `value`. `None` removes it.
+    pub fn change_of_table(table: &TableDefinition, value: Option<String>) -> Result<DefinitionChange, SqlError> {
+        if is_temporary(&table.name) {
+            return Err(SqlError::unsupported("a temporary table has no history").with_hint("omit the option retain"));
+        }
+        if !table.is_keyed() {
+            let message = format!("table \"{}\" only adds rows, so it cannot have the option retain", table.name);
+            return Err(SqlError::unsupported(message).with_hint("its history is its topic; set retention.ms there"));
+        }
+
+        if let Some(value) = &value {
+            Self::default().parse(value).map_err(SqlError::invalid_parameter)?;
+        }
+        Ok(daybook_sql_catalog::retain_change(&table.name, value))
+    }
+
     /// Parses comma-separated limits such as `1 hour`, `500 changes` or `64 MB`. Unspecified limits are taken from
     /// `self`.
     pub fn parse(self, text: &str) -> Result<Self, String> {

@@ -30,8 +30,10 @@ pub(super) struct Parts {
     pub columns: Option<String>,
     /// The clause `FROM TOPIC`.
     pub topic: Option<String>,
-    /// The text between the parentheses of `WITH`.
+    /// The options of the topic, which are between the parentheses of `WITH`.
     pub options: Option<String>,
+    /// The value of the option `retain`.
+    pub retain: Option<String>,
     /// The formats, each with the part of the record that it describes, and the envelope.
     pub clauses: Vec<(Option<Part>, String)>,
     pub layout: Layout,
@@ -155,6 +157,13 @@ impl CreateTable {
         self.with_parts(&Parts { options: None, ..self.parts.clone() })
     }
 
+    /// The statement without the option `retain`, and its value. The option is stored beside the statement.
+    pub fn split_retain(&self) -> Result<(Self, Option<String>), SqlError> {
+        let mut parts = self.parts.clone();
+        let Some(retain) = parts.retain.take() else { return Ok((self.clone(), None)) };
+        Ok((self.with_parts(&parts)?, Some(retain)))
+    }
+
     /// Each of `columns` is the definition of one column.
     pub(crate) fn with_columns(&self, columns: &[String]) -> Result<Self, SqlError> {
         let columns = Some(format!("\n    {}\n", columns.join(",\n    ")));
@@ -206,6 +215,7 @@ impl Parts {
         parts.extend(self.topic.clone());
         parts.extend(self.options.as_ref().map(|options| format!("WITH ({options})")));
         parts.extend(self.clauses.iter().map(|(_, clause)| clause.clone()));
+        parts.extend(self.retain.as_ref().map(|retain| format!("WITH (retain = '{}')", retain.replace('\'', "''"))));
         parts.join(" ")
     }
 }

@@ -4,8 +4,11 @@ use std::collections::BTreeMap;
 
 use daybook_text::{SqlError, Token, TokenCursor, is_keyword};
 
+use super::create_table::Parts;
 use crate::definition::OwnTopic;
 
+/// The only option that concerns the table, and not its topic.
+const RETAIN: &str = "retain";
 /// The commit of a transaction names each partition of its topics.
 const PARTITIONS_MAX: i32 = 1000;
 /// Leaves room for a number within the limit of Kafka.
@@ -13,17 +16,31 @@ const DERIVED_NAME_BYTES_MAX: usize = 240;
 const AFTER_DEFAULT: [&str; 11] =
     ["NOT", "NULL", "PRIMARY", "CONSTRAINT", "CHECK", "UNIQUE", "REFERENCES", "FROM", "PATH", "UNIT", "GENERATED"];
 
-/// Reads the optional `WITH (…)`, and returns the name of the topic too.
-pub(super) fn read(cursor: &mut TokenCursor<'_>, table: &str) -> Result<(String, Option<Box<OwnTopic>>), SqlError> {
+/// Reads the optional `WITH (…)` into `parts`, and returns the name of the topic too.
+pub(super) fn read(
+    cursor: &mut TokenCursor<'_>,
+    table: &str,
+    parts: &mut Parts,
+) -> Result<(String, Option<Box<OwnTopic>>), SqlError> {
     let (at, mut configs) = (cursor.position(), BTreeMap::new());
     if cursor.accept(&["WITH"]) {
+        let (mut whole, mut of_topic) = (cursor.clone(), Vec::new());
         cursor.expect_token(&Token::LParen)?;
         while configs.is_empty() || cursor.accept_token(&Token::Comma) {
+            let start = cursor.byte();
             let name = cursor.dotted()?;
             cursor.expect_token(&Token::Eq)?;
+            let is_of_topic = name != RETAIN;
             configs.insert(name, cursor.value()?);
+            of_topic.extend(is_of_topic.then(|| cursor.text_since(start)));
         }
         cursor.expect_token(&Token::RParen)?;
+
+        parts.retain = configs.remove(RETAIN);
+        parts.options = match parts.retain {
+            Some(_) => (!of_topic.is_empty()).then(|| of_topic.join(", ")),
+            None => Some(whole.parenthesized()?.0.to_owned()),
+        };
     }
 
     let Ok(partitions @ 1..=PARTITIONS_MAX) = configs.remove("partitions").map_or(Ok(1), |count| count.parse()) else {
@@ -37,6 +54,18 @@ pub(super) fn read(cursor: &mut TokenCursor<'_>, table: &str) -> Result<(String,
     let topic = OwnTopic { is_named: named.is_some(), partitions, configs };
     let name = named.unwrap_or_else(|| table.chars().map(legal).take(DERIVED_NAME_BYTES_MAX).collect());
     Ok((name, Some(Box::new(topic))))
+}
+
+/// Reads `(retain = '…')`, after a `WITH` that does not describe a topic.
+pub(super) fn retain(cursor: &mut TokenCursor<'_>) -> Result<String, SqlError> {
+    cursor.expect_token(&Token::LParen)?;
+    if !cursor.accept(&["RETAIN"]) {
+        return Err(cursor.unexpected("retain").with_hint("set the configs of a topic with `daybook topic alter`"));
+    }
+
+    cursor.expect_token(&Token::Eq)?;
+    let value = cursor.value()?;
+    cursor.expect_token(&Token::RParen).map(|()| value)
 }
 
 /// Reads the text of the expression after `DEFAULT`.

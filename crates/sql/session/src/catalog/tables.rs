@@ -12,7 +12,7 @@ use daybook_auth::Operation;
 use daybook_distance::{Distance, ReaderKind};
 use daybook_query::SqlError;
 use daybook_shards::DefinitionKind;
-use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
+use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED, retain_of};
 use daybook_text::is_temporary;
 use daybook_view::{ViewState, ViewStatus};
 
@@ -23,11 +23,11 @@ use crate::names::SessionNames;
 use crate::row_security::is_restricted;
 
 /// The columns before these follow from the definition.
-const STATUS_COLUMNS: Range<usize> = 6..19;
+const STATUS_COLUMNS: Range<usize> = 7..20;
 
 pub(super) fn tables(names: &SessionNames) -> SystemTable {
     let mut fields = vec![text("name"), text("topic"), boolean("stored"), text("key"), text("source"), text("owner")];
-    fields.extend([text("state"), text("reason"), float("backfill_progress")]);
+    fields.extend([text("retain"), text("state"), text("reason"), float("backfill_progress")]);
     fields.extend(["lsn", "oldest_lsn", "lag_records"].map(bigint));
     fields.push(float("lag_seconds"));
     fields.extend(["rows", "state_bytes", "memory_bytes", "rejected", "checkpoint_lsn"].map(bigint));
@@ -88,6 +88,7 @@ fn declaration(names: &SessionNames, definitions: &SqlCatalog, table: &CatalogIt
         ScalarValue::Utf8(key),
         ScalarValue::Utf8(source.filter(|source| names.privileges.sees(source)).map(|source| source.name.clone())),
         ScalarValue::Utf8(table.owner.clone()),
+        ScalarValue::Utf8(retain_of(table).map(str::to_owned)),
     ]
 }
 

@@ -6,7 +6,7 @@ use daybook_query::SqlError;
 use daybook_shards::DefinitionKind;
 use daybook_sink::{ConnectionDefinition, SinkDefinition, SinkInput, secret_names, secrets_in_files};
 use daybook_source::{CapturedTable, DatabaseSource, Promotion, SourceDefinition};
-use daybook_sql_catalog::{CatalogItem, Commented, has_forced_row_security, has_row_security};
+use daybook_sql_catalog::{CatalogItem, Commented, has_forced_row_security, has_row_security, retain_of};
 use daybook_text::{PUBLIC, quote_identifier, written_name};
 
 use super::{Dump, literal};
@@ -93,7 +93,7 @@ impl Dump<'_> {
         }
     }
 
-    /// The indexes, the positions of sequences, the switches of row security and the comments.
+    /// The indexes, the option `retain` of a table, the positions of sequences, the switches of row security and the comments.
     pub(super) fn details(&mut self, item: &CatalogItem) -> Result<(), SqlError> {
         let (all, name) = (self.definitions, self.name_of(item));
         let indexes = item.indexes();
@@ -103,6 +103,10 @@ impl Dump<'_> {
                 "CREATE INDEX {} ON {name} ({columns})",
                 quote_identifier(all.split_name(index).1)
             ));
+        }
+
+        if let Some(retain) = retain_of(item) {
+            self.statement(&format!("ALTER TABLE {name} SET (retain = {})", literal(retain)));
         }
 
         if item.kind == DefinitionKind::Table {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use daybook_auth::{Operation, Resource};
+use daybook_catalog::Topic;
 use daybook_command::{
     AlterDefinition, CreateDefinition, DefinitionKind, DefinitionRefusal, DropDefinition, Proposable, ProposeError,
     Stage,
@@ -12,6 +13,7 @@ use daybook_relation::{CreateTable, Inferred, Relation, TableDefinition, with_sc
 use daybook_sql_catalog::stored_text;
 use daybook_text::{TEMPORARY_PREFIX, is_temporary, sqlstate};
 use daybook_types::Lsn;
+use daybook_view::Retain;
 
 use crate::define_error::{propose, refusal};
 use crate::execute::done;
@@ -42,9 +44,8 @@ impl Session {
         if table.has_columns() {
             return self.define_table(&table, None).await;
         }
-        let TableDefinition { name, if_not_exists, .. } = &table.definition;
-        if *if_not_exists && self.definitions().get(name).is_some_and(|found| found.kind == DefinitionKind::Table) {
-            return Ok(skipped("CREATE TABLE", name));
+        if self.skips_table(&table.definition) {
+            return Ok(skipped("CREATE TABLE", &table.definition.name));
         }
 
         let shard = self.shared.shard.clone();
@@ -61,7 +62,12 @@ impl Session {
     }
 
     async fn define_table(&mut self, statement: &CreateTable, notice: Option<String>) -> Result<Answer, SqlError> {
+        let (statement, retain) = statement.split_retain()?;
         let table = statement.definition.clone();
+        let retain = retain.map(|value| Retain::change_of_table(&table, Some(value))).transpose()?;
+        let is_skipped = self.skips_table(&table);
+        let kept_rows =
+            self.shared.shard.catalog().topic(&table.topic).and_then(|topic| notice_of_kept_rows(&table, topic));
         let text = stored_text(statement.text(), &table.scope);
         let (name, if_not_exists) = (table.name.clone(), table.if_not_exists);
         refuse_system_name(&name)?;
@@ -71,11 +77,22 @@ impl Session {
             .decoder(&self.shared.shard)
             .map_err(|error| SqlError::new(sqlstate::SYNTAX_ERROR, error.to_string()))?;
         let notice = match relation.topics(&self.shared.shard.catalog()) {
-            Ok(_) => notice,
+            Ok(_) => [notice, kept_rows].into_iter().flatten().reduce(|first, second| format!("{first}\n{second}")),
             Err(error) => Some(format!("{error}; it cannot be read until the topic exists")),
         };
         let create = CreateDefinition { kind: DefinitionKind::Table, name, text, uses };
-        self.create(create, if_not_exists, "CREATE TABLE", notice).await
+        let Some(retain) = retain.filter(|_| !is_skipped) else {
+            return self.create(create, if_not_exists, "CREATE TABLE", notice).await;
+        };
+
+        self.change_together(vec![Change::Create(create), Change::Annotate(vec![retain])]).await?;
+        Ok(Answer::Done { tag: "CREATE TABLE".to_owned(), notice })
+    }
+
+    /// Whether `IF NOT EXISTS` applies.
+    fn skips_table(&self, table: &TableDefinition) -> bool {
+        let is_table = self.definitions().get(&table.name).is_some_and(|found| found.kind == DefinitionKind::Table);
+        table.if_not_exists && is_table
     }
 
     /// A member of release 0.1 would drop the table together with one of these functions.
@@ -326,6 +343,18 @@ impl Session {
             .with_detail("it uses another database, where ROLLBACK would have no effect")
             .with_hint("COMMIT first"))
     }
+}
+
+/// `None` unless retention can remove the record of a row that `table` keeps.
+pub(super) fn notice_of_kept_rows(table: &TableDefinition, topic: &Topic) -> Option<String> {
+    let settings = &topic.settings;
+    let deletes = settings.cleanup_delete && (settings.retention_ms >= 0 || settings.retention_bytes >= 0);
+    (deletes && table.is_keyed()).then(|| {
+        format!(
+            "retention removes old records from topic \"{}\", but table \"{}\" keeps their rows and is then their only copy",
+            topic.name, table.name
+        )
+    })
 }
 
 pub(super) fn skipped(tag: &str, name: &str) -> Answer {

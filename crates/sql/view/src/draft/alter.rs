@@ -68,8 +68,20 @@ impl Draft {
         self.update_valid_dependents()
     }
 
-    /// Changes options of a materialized view. `None` removes one.
+    /// Changes options of a materialized view or a table. `None` removes one.
     pub fn set_options(&mut self, name: &str, options: &BTreeMap<String, Option<String>>) -> Result<(), DraftError> {
+        let found = self.get(name)?;
+        if found.kind == DefinitionKind::Table {
+            if let Some(other) = options.keys().find(|option| *option != "retain") {
+                let error =
+                    SqlError::invalid_parameter(format!("tables have no option \"{other}\" that can be altered"));
+                let hint = "the only one is retain; set the configs of a topic with `daybook topic alter`";
+                return Err(error.with_hint(hint).into());
+            }
+            let retain = options.get("retain").cloned().flatten();
+            return self.annotate(crate::Retain::change_of_table(found.table()?, retain)?);
+        }
+
         let old = self.prepare_kind(name, DefinitionKind::MaterializedView)?;
         if options.contains_key("time_zone") {
             let error =

@@ -219,9 +219,13 @@ impl Live<'_> {
     /// Limits the memory of a step. The dataflow must have processed exactly the input up to the position.
     fn publish_if_large(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
         let dirty_bytes = self.input.upstreams().dirty_bytes() + self.state.dirty_bytes();
+        let (definition, options) = (&self.runner.definition, &self.runner.options);
+        // A step in parts ends the retained history, so one that the option `retain` covers gets more memory.
+        let retained_bytes = if definition.keeps_every_lsn { definition.retain.bytes } else { 0 };
+        let retained_bytes = retained_bytes.min(options.memory_bytes_max / 4);
         if self.phase.is_exact()
-            && step.changes_bytes <= CHANGES_BYTES_MAX
-            && dirty_bytes <= self.runner.options.dirty_bytes_max
+            && step.changes_bytes <= CHANGES_BYTES_MAX.max(retained_bytes)
+            && dirty_bytes <= options.dirty_bytes_max.max(2 * retained_bytes)
         {
             return Ok(());
         }

@@ -13,7 +13,7 @@ use daybook_dataflow::{Input, KeyedChange, Origin, SourceId, ZBatch};
 use daybook_kv::{Table, Tables, TablesBatch};
 use daybook_record::DecodedRecords;
 use daybook_relation::{Decoder, Relation};
-use daybook_shards::{Cut, MissedOffsets, PartitionCut};
+use daybook_shards::{Cut, MissedOffsets, NearestCut, PartitionCut, PastPosition};
 use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
 
 use self::clock::RequestedTick;
@@ -185,8 +185,11 @@ impl<'a> LiveInput<'a> {
 
     /// The cut of the input topics at `lsn`, if the log still knows it.
     pub fn cut_at(&self, lsn: Lsn) -> Option<Cut> {
-        let cut = self.runner.shard.cut_at(lsn)?;
-        Some(cut.of(cut.partitions().map(|(id, _)| id).filter(|id| self.topics.contains_key(&id.topic))))
+        Some(self.only_inputs(&self.runner.shard.cut_at(lsn)?))
+    }
+
+    fn only_inputs(&self, cut: &Cut) -> Cut {
+        cut.of(cut.partitions().map(|(id, _)| id).filter(|id| self.topics.contains_key(&id.topic)))
     }
 
     /// The partitions that have to be read to reach `cut`.
@@ -404,7 +407,8 @@ impl<'a> LiveInput<'a> {
     /// Whether the view must take one step for each LSN, however far it is behind. A reader can have stored the result of
     /// any LSN that was published before the view was opened.
     pub fn repeats_steps(&self) -> bool {
-        self.position.lsn < self.opened_at && self.runner.shared.held_after().is_some()
+        self.runner.definition.keeps_every_lsn
+            || self.position.lsn < self.opened_at && self.runner.shared.held_after().is_some()
     }
 
     /// After a restart, the log knows its steps only from its own checkpoint on. If the view is before that LSN and must
@@ -427,7 +431,33 @@ impl<'a> LiveInput<'a> {
     pub fn next_stop(&self, phase: Phase) -> Option<Cut> {
         let first = self.position.lsn.next().max(*self.runner.readable_from.lock());
         let stop = self.runner.shared.stops.lock().range(first..).next().copied().filter(|_| phase.is_exact());
-        self.cut_at(self.first_repeatable_lsn(phase).or(stop)?)
+        self.next_stored_cut(phase).or_else(|| self.cut_at(self.first_repeatable_lsn(phase).or(stop)?))
+    }
+
+    /// After a crash, a table can be before the steps that the log knows. If it keeps every LSN, it finds them in the
+    /// stored history of cuts: first the last cut without new records, and then the one after it.
+    fn next_stored_cut(&self, phase: Phase) -> Option<Cut> {
+        let (shard, from) = (&self.runner.shard, self.position.lsn);
+        let last = self.opened_at.min(shard.applied());
+        let can_step = phase.is_exact() && from >= *self.runner.readable_from.lock();
+        if !self.runner.definition.keeps_every_lsn || !can_step || from >= last {
+            return None;
+        }
+
+        let cut_near = |lsn: u64| match shard.nearest_cut(PastPosition::Lsn(Lsn(lsn))) {
+            NearestCut::Exact(cut) | NearestCut::Earlier(cut) if cut.lsn > from => Some(self.only_inputs(&cut)),
+            _ => None,
+        };
+        let has_records = |lsn: u64| {
+            cut_near(lsn).is_some_and(|cut| cut.partitions().any(|(id, to)| self.position.partition(id) != *to))
+        };
+
+        let (mut without, mut with) = (from.0, if has_records(from.0 + 1) { from.0 + 1 } else { last.0 });
+        while with - without > 1 {
+            let middle = without.midpoint(with);
+            if has_records(middle) { with = middle } else { without = middle }
+        }
+        cut_near(without).or_else(|| cut_near(with))
     }
 }
 

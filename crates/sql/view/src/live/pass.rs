@@ -67,8 +67,8 @@ impl Live<'_> {
 
                 // Only its records can change the rows of a table.
                 let is_unchanged = |(id, to): (PartitionId, &PartitionCut)| self.input.position().partition(id) == *to;
-                let skips_lsns =
-                    !self.runner.shared.is_table || !self.phase.is_exact() || !cut.partitions().all(is_unchanged);
+                let is_one_step = cut.lsn == self.input.position().lsn.next() || cut.partitions().all(is_unchanged);
+                let skips_lsns = !self.runner.shared.is_table || !self.phase.is_exact() || !is_one_step;
                 if self.phase.was_exact() && skips_lsns {
                     tracing::info!(view = %self.runner.shared.name(), from = %self.input.position().lsn, to = %cut.lsn, "view skips to the latest position");
                 }

@@ -12,7 +12,7 @@ use daybook_account::{Account, Owner};
 use daybook_query::SqlError;
 use daybook_relation::{Relation, TableDefinition};
 use daybook_shards::{DefinitionKind, Definitions};
-use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog};
+use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog, retain_of};
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
 
@@ -49,6 +49,8 @@ type NewPlan = Result<(Planned, Compiled), String>;
 #[derive(Clone, PartialEq)]
 struct Basis {
     text: String,
+    /// The option of a table.
+    retain: Option<String>,
     visible: Definitions,
     /// The shapes of the views that it reads, by the names of their states.
     shapes: BTreeMap<String, Arc<Shape>>,
@@ -159,7 +161,8 @@ impl Inner {
             let view = &view;
             let state = binding.state().unwrap_or_default();
             let shapes = binding.results().filter_map(|name| by_name.get(name).cloned()).collect();
-            let basis = Basis { text: view.text.clone(), visible: binding.visible(definitions), shapes };
+            let retain = retain_of(view).map(str::to_owned);
+            let basis = Basis { text: view.text.clone(), retain, visible: binding.visible(definitions), shapes };
 
             let shape = match by_state.remove(state).filter(|(known, _)| *known == basis) {
                 Some((_, shape)) => Some(shape),
@@ -227,7 +230,7 @@ impl Inner {
         let dir = self.dir.join(binding.state().unwrap_or_default());
         let is_unchanged = |known: &mut Running| match (&known.planned, &plan) {
             (Some(old), Ok((new, _))) if old.view.is_table => {
-                old.view.retain == new.view.retain
+                (old.view.retain, old.view.keeps_every_lsn) == (new.view.retain, new.view.keeps_every_lsn)
                     && old.table().zip(new.table()).is_some_and(|(old, new)| old.decodes_like(new))
             }
             (Some(old), Ok((new, _))) => {
@@ -282,10 +285,13 @@ impl Inner {
         let planner = Planner::new(Arc::clone(definitions), basis.shapes.clone());
         let (view, compiled) = if view.is_stored_table() {
             let (name, select) = (view.name.clone(), view.statement().to_owned());
+            let default = self.options.table_retain;
+            let retain = retain_of(view).and_then(|text| default.parse(text).ok());
             let table = ViewDefinition {
                 name,
                 select,
-                retain: self.options.table_retain,
+                retain: retain.unwrap_or(default),
+                keeps_every_lsn: retain.is_some(),
                 is_table: true,
                 ..Default::default()
             };
