@@ -36,6 +36,11 @@ pub trait Names: Debug + Send + Sync {
         None
     }
 
+    /// `row_versions(name)`, where `table` is what [`Self::relation`] has returned for that name.
+    fn row_versions(&self, _name: &str, _table: &dyn TableProvider) -> Result<Arc<dyn TableProvider>, SqlError> {
+        Err(SqlError::unknown_relation("row_versions"))
+    }
+
     /// The column of an append-only table that has a watermark.
     fn event_time(&self, _table: &dyn TableProvider) -> Option<usize> {
         None

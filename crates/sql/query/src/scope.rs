@@ -11,7 +11,7 @@ use daybook_text::{PUBLIC, Scope, sqlstate, stored_name};
 use crate::SqlError;
 use crate::build::{identifier, table_alias};
 use crate::rewrite::{column_names, folded};
-use crate::time::LATE_ROWS_SCHEMA;
+use crate::time::split_function_schema;
 use crate::walk::ast::{Pass, walk};
 
 /// The search path of the session that writes a statement.
@@ -170,13 +170,11 @@ impl EachName<'_> {
             return None;
         }
 
-        // The parser has put the argument of `late_rows` in a schema of its own, which ends with the written one.
-        let late = schema.as_deref().and_then(|schema| schema.strip_prefix(LATE_ROWS_SCHEMA));
-        let Some(rest) = late.filter(|rest| rest.is_empty() || rest.starts_with('.')) else {
+        let Some((function, written)) = schema.as_deref().and_then(split_function_schema) else {
             return (self.relation)(schema.as_deref(), &name);
         };
-        let (schema, name) = (self.relation)(rest.strip_prefix('.'), &name)?;
-        Some((format!("{LATE_ROWS_SCHEMA}.{schema}"), name))
+        let (schema, name) = (self.relation)(written, &name)?;
+        Some((format!("{function}.{schema}"), name))
     }
 }
 

@@ -19,8 +19,17 @@ use daybook_value::{Zone, interval_of_text};
 pub(crate) const EMIT_MARK: &str = "daybook_emit_on_window_close";
 /// `late_rows(t)` is the relation `t` of this schema.
 pub(crate) const LATE_ROWS_SCHEMA: &str = "daybook_late_rows";
+/// The same for `row_versions(t)`.
+pub(crate) const ROW_VERSIONS_SCHEMA: &str = "daybook_row_versions";
 /// Earlier changes of a time zone are ignored for event times, because they would delay the end of every window.
 const FIRST_EVENT_YEAR: i64 = 1970;
+
+/// If the parser has made `schema` for the argument of a function: the schema of that function, and the written one.
+pub(crate) fn split_function_schema(schema: &str) -> Option<(&'static str, Option<&str>)> {
+    let (own, written) = schema.split_once('.').map_or((schema, None), |(own, written)| (own, Some(written)));
+    let function = [LATE_ROWS_SCHEMA, ROW_VERSIONS_SCHEMA].into_iter().find(|known| *known == own)?;
+    Some((function, written))
+}
 
 /// Compares a row's time with a time of the log. The row's time is the least sum of an argument and its offset.
 #[derive(Debug, PartialEq, Eq, Hash)]

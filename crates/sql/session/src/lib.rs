@@ -35,6 +35,7 @@ mod removed_input;
 mod replica;
 mod request;
 mod row_security;
+mod row_versions;
 mod running_statement;
 mod search_path;
 mod sequences;

@@ -51,6 +51,10 @@ pub(crate) struct Uses {
     /// The tables with keys whose rows are stored.
     pub tables: Vec<TableHandle>,
     pub topics: bool,
+    /// Whether it reads records that are not those of `tables`.
+    pub replays: bool,
+    /// Whether it calls `row_versions`.
+    pub row_versions: bool,
     /// Whether the plan reads system relations, which show current state and cannot be maintained.
     pub system: bool,
     /// The names of those in the schema `daybook`.
@@ -288,6 +292,7 @@ impl SessionNames {
         readable: &Readable,
         hides_size: bool,
     ) -> Arc<dyn TableProvider> {
+        self.uses.lock().replays |= stored.is_none();
         let reports_size = !hides_size && self.privileges.allows(Operation::Describe, readable);
         let lookup = crate::table_lookup::TableLookup::of(&relation, stored.clone(), &self.shared, &self.at);
         Arc::new(TopicScan {
@@ -369,6 +374,7 @@ impl Names for SessionNames {
     fn versions(&self, table: &dyn TableProvider) -> Option<Versions> {
         let scan = table.downcast_ref::<TopicScan>()?;
         let (relation, key) = scan.relation.versions()?;
+        self.uses.lock().replays = true;
         Some(Versions {
             changes: Arc::new(TopicScan { relation: Arc::new(relation), lookup: None, stored: None, ..scan.clone() }),
             key,
@@ -384,8 +390,14 @@ impl Names for SessionNames {
         function.function().cloned().map(Some)
     }
 
+    fn row_versions(&self, name: &str, table: &dyn TableProvider) -> Result<Arc<dyn TableProvider>, SqlError> {
+        self.uses.lock().row_versions = true;
+        Ok(Arc::new(crate::row_versions::VersionScan::of(name, table)?))
+    }
+
     fn late_rows(&self, table: &dyn TableProvider) -> Option<Arc<dyn TableProvider>> {
         let scan = table.downcast_ref::<TopicScan>()?;
+        self.uses.lock().replays = true;
         Some(Arc::new(TopicScan {
             relation: Arc::new(scan.relation.late_rows()?),
             lookup: None,

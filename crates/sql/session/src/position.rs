@@ -77,10 +77,10 @@ pub(crate) async fn find(
         RequestedPosition::Exactly(lsn) => {
             reach(shard, uses, lsn, wait_limit).await?;
             // Views know every LSN in their own history.
-            if uses.topics { nearest(shard, PastPosition::Lsn(lsn), wait_limit.notices) } else { at(shard, uses, lsn) }
+            if uses.topics { past(shard, uses, PastPosition::Lsn(lsn), wait_limit).await } else { at(shard, uses, lsn) }
         }
         RequestedPosition::Time(time) => {
-            let cut = nearest(shard, PastPosition::Time(time), wait_limit.notices)?;
+            let cut = past(shard, uses, PastPosition::Time(time), wait_limit).await?;
             reach(shard, uses, cut.lsn, wait_limit).await?;
             Ok(cut)
         }
@@ -98,9 +98,55 @@ pub(crate) async fn find(
     }
 }
 
+/// Like [`nearest`]. The log forgets most of its old cuts, but tables know every LSN in their own history.
+async fn past(
+    shard: &ShardClient,
+    uses: &Uses,
+    position: PastPosition,
+    wait_limit: WaitLimit<'_>,
+) -> Result<Cut, SqlError> {
+    let found = shard.nearest_cut(position);
+    if matches!(found, NearestCut::Exact(_)) || uses.replays {
+        return accept(shard, found, wait_limit.notices);
+    }
+
+    for table in &uses.tables {
+        // If this fails, the scan reports the reason.
+        let _ = table.reach(shard.applied()).await;
+    }
+    let lsn = match position {
+        PastPosition::Lsn(lsn) => Some(lsn),
+        PastPosition::Time(_) if !uses.views.is_empty() => None,
+        PastPosition::Time(time) => {
+            let known = if let NearestCut::Earlier(cut) = &found { cut.lsn } else { Lsn(0) };
+            uses.tables.iter().try_fold(known, |last, table| Some(last.max(table.last_change_until(time)?)))
+        }
+    };
+    lsn.and_then(|lsn| retained(uses, lsn)).map_or_else(|| accept(shard, found, wait_limit.notices), Ok)
+}
+
+/// A position without offsets, if the statement reads only tables whose retained changes reach back to `lsn`.
+fn retained(uses: &Uses, lsn: Lsn) -> Option<Cut> {
+    let is_retained = !uses.replays && !uses.tables.is_empty() && uses.tables.iter().all(|table| table.retains(lsn));
+    is_retained.then(|| without_offsets(lsn))
+}
+
+fn without_offsets(lsn: Lsn) -> Cut {
+    Cut::new(lsn, TimestampMs::NONE, Default::default())
+}
+
+/// Whether `cut` has only an LSN, so that no records can be read at it.
+pub(crate) fn lacks_offsets(cut: &Cut) -> bool {
+    cut.lsn > Lsn(0) && cut.time == TimestampMs::NONE && cut.partitions().next().is_none()
+}
+
 /// The cut at `position`. If only an earlier one is known, a notice names its LSN.
 pub(crate) fn nearest(shard: &ShardClient, position: PastPosition, notices: &Notices) -> Result<Cut, SqlError> {
-    match shard.nearest_cut(position) {
+    accept(shard, shard.nearest_cut(position), notices)
+}
+
+fn accept(shard: &ShardClient, found: NearestCut, notices: &Notices) -> Result<Cut, SqlError> {
+    match found {
         NearestCut::Exact(cut) => Ok(cut),
         NearestCut::Earlier(cut) => {
             let notice = SqlError::new(sqlstate::WARNING, format!("the statement reads as of LSN {}", cut.lsn));
@@ -133,13 +179,15 @@ fn common(uses: &Uses, latest: bool) -> Lsn {
 pub(crate) fn at(shard: &ShardClient, uses: &Uses, lsn: Lsn) -> Result<Cut, SqlError> {
     // Views check their own history.
     if !uses.topics {
-        return Ok(Cut::new(lsn, TimestampMs::NONE, Default::default()));
+        return Ok(without_offsets(lsn));
     }
 
     match shard.nearest_cut(PastPosition::Lsn(lsn)) {
         NearestCut::Exact(cut) => Ok(cut),
-        _ => Err(SqlError::invalid_parameter(format!("topics can no longer be read as of exactly LSN {lsn}"))
-            .with_hint("run the statement in a new transaction, and without daybook.stale_reads")),
+        _ => retained(uses, lsn).ok_or_else(|| {
+            SqlError::invalid_parameter(format!("topics can no longer be read as of exactly LSN {lsn}"))
+                .with_hint("run the statement in a new transaction, and without daybook.stale_reads")
+        }),
     }
 }
 

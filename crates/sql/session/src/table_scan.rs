@@ -27,6 +27,7 @@ use futures::{StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 
 use crate::index_scan::read_range;
+use crate::position::lacks_offsets;
 use crate::relations::{PASSED, TopicScan};
 use crate::table_lookup::key_values;
 
@@ -148,7 +149,7 @@ impl TopicScan {
         let topic = self.shard.catalog().topic(&table.topic).map(|topic| topic.id);
         let has_lost_records = topic.is_some_and(|topic| self.shard.topic_history(topic).trimmed > table.created);
         // A read of the past has its own check, which the session can turn off.
-        if !has_lost_records || self.at.is_past.load(Ordering::Relaxed) {
+        if (!has_lost_records || self.at.is_past.load(Ordering::Relaxed)) && !lacks_offsets(&self.at.cut()) {
             return Ok(None);
         }
 

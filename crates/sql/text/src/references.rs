@@ -13,7 +13,7 @@ const QUERY_STARTS: [&str; 3] = ["SELECT", "WITH", "VALUES"];
 /// The keywords that end a `FROM` clause.
 const AFTER_FROM: [&str; 9] = ["SELECT", "WHERE", "GROUP", "HAVING", "WINDOW", "ORDER", "LIMIT", "OFFSET", "VALUES"];
 /// The table functions whose first argument is a relation.
-const TABLE_FUNCTIONS: [&str; 5] = ["TUMBLE", "HOP", "CUMULATE", "SESSION", "LATE_ROWS"];
+const TABLE_FUNCTIONS: [&str; 6] = ["TUMBLE", "HOP", "CUMULATE", "SESSION", "LATE_ROWS", "ROW_VERSIONS"];
 
 /// A name in a query.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -83,7 +83,7 @@ pub use sink_input::{
 pub use snapshot::Snapshot;
 pub use status::{ViewState, ViewStatus};
 pub use subscription::{Subscription, SubscriptionEvent};
-pub use table::TableHandle;
+pub use table::{RowVersions, TableHandle, VERSION_COLUMNS};
 pub use views::{Checked, ErasurePlan, ErasureRequest, FollowUps, StoredMatches, Views, required_columns};
 
 #[cfg(test)]

@@ -31,6 +31,8 @@ pub(crate) struct DefinedNames {
     bound: BTreeMap<String, BoundInput>,
     /// See [`Binding::reads_stored_tables`].
     pub reads_stored_tables: bool,
+    /// False if the query is planned only to learn what it uses.
+    is_maintained: bool,
     definitions: Arc<SqlCatalog>,
     asked: Mutex<Asked>,
 }
@@ -61,10 +63,16 @@ impl DefinedNames {
         Self {
             definitions: Arc::clone(&planner.definitions),
             reads_stored_tables: planner.reads_stored_tables,
+            is_maintained: true,
             planner,
             bound: BTreeMap::new(),
             asked: Mutex::default(),
         }
+    }
+
+    /// For a query that is not maintained, such as that of a plain view.
+    pub fn inspecting(planner: Planner) -> Self {
+        Self { is_maintained: false, ..Self::current(planner) }
     }
 
     pub fn bound(planner: Planner, binding: &Binding) -> Self {
@@ -72,6 +80,7 @@ impl DefinedNames {
         Self {
             definitions,
             reads_stored_tables: binding.reads_stored_tables,
+            is_maintained: true,
             planner,
             bound: binding.inputs.clone(),
             asked: Mutex::default(),
@@ -196,6 +205,16 @@ impl Names for DefinedNames {
 
     fn late_rows(&self, table: &dyn TableProvider) -> Option<Arc<dyn TableProvider>> {
         Some(self.input(table.downcast_ref::<Input>()?.relation.late_rows()?))
+    }
+
+    fn row_versions(&self, _name: &str, table: &dyn TableProvider) -> Result<Arc<dyn TableProvider>, SqlError> {
+        if self.is_maintained {
+            return Err(SqlError::unsupported(
+                "a materialized view, a sink or a subscription cannot read row_versions",
+            )
+            .with_hint("use a query or a plain view; SUBSCRIBE to the table returns its changes"));
+        }
+        Ok(Arc::new(EmptyTable::new(crate::RowVersions::schema_of(&table.schema()))))
     }
 
     fn event_time(&self, table: &dyn TableProvider) -> Option<usize> {

@@ -74,7 +74,7 @@ impl Planner {
     /// The definitions that a query uses, directly or through plain views.
     pub fn uses_of(&self, select: Query) -> Result<Vec<String>, SqlError> {
         self.check_expansion(select.clone())?;
-        let names = Arc::new(DefinedNames::current(self.clone()));
+        let names = Arc::new(DefinedNames::inspecting(self.clone()));
         QueryContext::new(Arc::clone(&names) as _).plan_query(select, &[])?;
         Ok(names.used())
     }

@@ -7,6 +7,7 @@
 mod earlier_changes;
 mod handle;
 mod rewrite;
+mod versions;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use parking_lot::Mutex;
 
 pub use self::handle::TableHandle;
 pub(crate) use self::rewrite::{REPLACED, finish_interrupted_rewrites};
+pub use self::versions::{RowVersions, VERSION_COLUMNS};
 use crate::checkpoint::{has_checkpoint, lost};
 use crate::position::Position;
 use crate::runner::{RunError, Runner};

@@ -26,7 +26,8 @@ use super::expansion::Lookups;
 use crate::error::{nearest, to_sql_error};
 use crate::row_filter::UNFILTERED_SCHEMA;
 use crate::subquery_order::Destination;
-use crate::{Fold, Named, Names, QueryContext, STACK_BYTES, SqlError};
+use crate::time::{LATE_ROWS_SCHEMA, ROW_VERSIONS_SCHEMA, split_function_schema};
+use crate::{Fold, Named, Names, QueryContext, RowFilter, STACK_BYTES, SqlError};
 
 /// Maximum nesting of views. Deeper nesting indicates a cycle or a mistake.
 const VIEW_DEPTH_MAX: usize = 32;
@@ -74,9 +75,7 @@ impl<'a> Provider<'a> {
     }
 
     fn relation(&self, schema: Option<&str>, name: &str) -> Result<Arc<dyn TableProvider>, SqlError> {
-        let late_schema = schema.and_then(|schema| schema.strip_prefix(crate::time::LATE_ROWS_SCHEMA));
-        let late_schema = late_schema.filter(|rest| rest.is_empty() || rest.starts_with('.'));
-        let (is_late_rows, schema) = late_schema.map_or((false, schema), |rest| (true, rest.strip_prefix('.')));
+        let (function, schema) = schema.and_then(split_function_schema).unwrap_or(("", schema));
 
         if let Some(rows) = self.context.unfiltered.as_ref().filter(|_| schema == Some(UNFILTERED_SCHEMA)) {
             return Ok(Arc::clone(rows));
@@ -84,7 +83,10 @@ impl<'a> Provider<'a> {
 
         self.context.lookups.as_ref().map_or(Ok(()), Lookups::count)?;
         match self.context.names().relation(schema, name)? {
-            Some(named) if is_late_rows => self.late_rows(name, &named),
+            Some(named) if function == LATE_ROWS_SCHEMA => self.late_rows(name, &named),
+            Some(named) if function == ROW_VERSIONS_SCHEMA => {
+                self.rows_of(schema, name, self.row_versions(name, &named)?)
+            }
             Some(named) => self.rows_of(schema, name, named),
             None => {
                 let full = schema.map_or(name.to_owned(), |schema| format!("{schema}.{name}"));
@@ -132,6 +134,19 @@ impl<'a> Provider<'a> {
         }
         Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a table with a watermark"))
             .with_hint("only a table that declares WATERMARK FOR has late rows"))
+    }
+
+    /// The row policies of the table apply to each version.
+    fn row_versions(&self, name: &str, named: &Named) -> Result<Named, SqlError> {
+        match named {
+            Named::Table(table) => self.context.names().row_versions(name, &**table).map(Named::Table),
+            Named::Filtered(filter) => {
+                let rows = self.row_versions(name, &filter.rows)?;
+                Ok(Named::Filtered(Box::new(RowFilter { rows, ..RowFilter::clone(filter) })))
+            }
+            Named::View { .. } => Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a table"))
+                .with_hint("only a table has versions; read a view with AS OF")),
+        }
     }
 
     /// Plans a query that stands for a relation. Errors call it `subject`.

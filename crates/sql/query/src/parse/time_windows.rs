@@ -1,4 +1,5 @@
-//! Reads the table functions of time windows, `late_rows` and `EMIT ON WINDOW CLOSE`, and replaces them with ordinary syntax.
+//! Reads the table functions of time windows, `late_rows`, `row_versions` and `EMIT ON WINDOW CLOSE`, and replaces them
+//! with ordinary syntax.
 
 use std::ops::ControlFlow;
 
@@ -14,7 +15,7 @@ use super::parse_query;
 use crate::SqlError;
 use crate::build::table_alias as alias;
 use crate::rewrite::folded;
-use crate::time::{EMIT_MARK, LATE_ROWS_SCHEMA};
+use crate::time::{EMIT_MARK, LATE_ROWS_SCHEMA, ROW_VERSIONS_SCHEMA};
 use crate::walk::ast::{Pass, walk};
 
 /// Each function with its arguments after the table.
@@ -25,14 +26,16 @@ const WINDOWS: [(&str, &str); 4] = [
     ("session", " [PARTITION BY key, …], time_column, gap"),
 ];
 
+/// The functions whose only argument is a table, each with the schema that stands for it.
+const OF_TABLE: [(&str, &str); 2] = [("late_rows", LATE_ROWS_SCHEMA), ("row_versions", ROW_VERSIONS_SCHEMA)];
+
 /// Replaces the words that the parser does not know. Returns whether the query needs [`expand`].
 ///
 /// `SESSION(TABLE t PARTITION BY k, …)` becomes `SESSION(t, k, …)`, and `EMIT ON WINDOW CLOSE` becomes a locking clause.
 pub(super) fn replace_words(tokens: &mut Vec<TokenWithSpan>) -> bool {
     let is_window = |token: &Token| WINDOWS.iter().any(|(name, _)| is_keyword(token, name));
-    if !tokens
-        .iter()
-        .any(|word| is_window(&word.token) || is_keyword(&word.token, "late_rows") || is_keyword(&word.token, "EMIT"))
+    let is_of_table = |token: &Token| OF_TABLE.iter().any(|(name, _)| is_keyword(token, name));
+    if !tokens.iter().any(|word| is_window(&word.token) || is_of_table(&word.token) || is_keyword(&word.token, "EMIT"))
     {
         return false;
     }
@@ -100,11 +103,12 @@ fn expand_function(factor: &mut TableFactor) -> Result<(), SqlError> {
         _ => return Ok(()),
     };
     let name = name.to_string().to_lowercase();
+    let own_schema = OF_TABLE.iter().find(|(known, _)| *known == name).map(|(_, schema)| *schema);
     let usage = match WINDOWS.iter().find(|(known, _)| *known == name) {
         // This is the function of one time.
         Some(("hop", _)) if arguments.len() == 3 => return Ok(()),
         Some((_, usage)) => *usage,
-        None if name == "late_rows" => "",
+        None if own_schema.is_some() => "",
         None => return Ok(()),
     };
     let misused =
@@ -115,9 +119,9 @@ fn expand_function(factor: &mut TableFactor) -> Result<(), SqlError> {
     let table = table_name(source);
     let outer_alias = given_alias.clone().unwrap_or_else(|| alias(table.cloned().unwrap_or_else(|| Ident::new(&name))));
 
-    let selects = match table {
-        Some(table) if name == "late_rows" && others.is_empty() => {
-            let schema = late_rows_schema(source);
+    let selects = match table.zip(own_schema) {
+        Some((table, own_schema)) if others.is_empty() => {
+            let schema = function_schema(own_schema, source);
             *factor = derived(parse_query(&format!("SELECT * FROM {schema}.{table} AS t"))?, outer_alias);
             return Ok(());
         }
@@ -187,11 +191,11 @@ fn table_name(source: &Expr) -> Option<&Ident> {
     }
 }
 
-/// [`LATE_ROWS_SCHEMA`], followed by the schema of the table if the query names one.
-fn late_rows_schema(table: &Expr) -> Ident {
+/// The schema of a function, followed by that of the table if the query names one.
+fn function_schema(own: &str, table: &Expr) -> Ident {
     let schema = if let Expr::CompoundIdentifier(parts) = table { parts.iter().nth_back(1) } else { None };
     let suffix = schema.map(|schema| format!(".{}", folded(schema))).unwrap_or_default();
-    Ident::with_quote('"', format!("{LATE_ROWS_SCHEMA}{suffix}"))
+    Ident::with_quote('"', format!("{own}{suffix}"))
 }
 
 fn value(argument: &FunctionArg) -> Option<&Expr> {

@@ -286,6 +286,8 @@ impl Session {
         let is_as_of = matches!(wanted, RequestedPosition::Exactly(_) | RequestedPosition::Time(_));
         if is_as_of || self.transaction.reads_history {
             self.privileges.authorize_history(&planned.uses.view_inputs)?;
+        } else if planned.uses.row_versions {
+            self.privileges.authorize_past_policies(&planned.uses.view_inputs)?;
         }
 
         let notices = self.notices();

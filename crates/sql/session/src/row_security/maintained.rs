@@ -59,6 +59,10 @@ impl Names for MaintainedNames {
         self.view.late_rows(table)
     }
 
+    fn row_versions(&self, name: &str, table: &dyn TableProvider) -> Result<Arc<dyn TableProvider>, SqlError> {
+        self.view.row_versions(name, table)
+    }
+
     fn event_time(&self, table: &dyn TableProvider) -> Option<usize> {
         self.view.event_time(table)
     }

@@ -1,0 +1,199 @@
+//! The versions of the rows of a table: its rows at one LSN, and its retained changes up to there (decision 184).
+//!
+//! A version begins with the change that adds its row, and ends with the one that removes it. A row that no retained
+//! change has added has no known start.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use datafusion::arrow::array::{ArrayRef, Int64Array, RecordBatch, TimestampMicrosecondArray};
+use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit};
+use datafusion::arrow::error::ArrowError;
+use daybook_types::{Lsn, TimestampMs};
+use hashbrown::HashMap;
+
+use crate::change_history::Change;
+use crate::row_codec::RowCodec;
+use crate::shared::Shared;
+use crate::{SnapshotError, TableHandle};
+
+/// The columns that follow those of the table.
+pub const VERSION_COLUMNS: [&str; 4] = ["version_start", "version_end", "version_start_lsn", "version_end_lsn"];
+/// Ended versions per batch.
+const BATCH_ROWS: usize = 1024;
+
+/// Unordered batches of versions. Blocks while reading from disk.
+pub struct RowVersions {
+    /// The bounds of the last step that has combined several LSNs. The versions between them are missing.
+    pub skipped: Option<(Lsn, Lsn)>,
+    table: Arc<Shared>,
+    codec: Arc<RowCodec>,
+    schema: SchemaRef,
+    current: Box<dyn Iterator<Item = Result<RecordBatch, SnapshotError>> + Send>,
+    /// When the copies of each row were added, for those that are not removed or returned yet.
+    starts: HashMap<Box<[u8]>, Vec<Moment>>,
+    ended: Vec<(Box<[u8]>, Period)>,
+}
+
+#[derive(Clone, Copy)]
+struct Moment {
+    lsn: Lsn,
+    time: TimestampMs,
+}
+
+#[derive(Clone, Copy)]
+struct Period {
+    start: Option<Moment>,
+    end: Option<Moment>,
+}
+
+impl TableHandle {
+    /// The versions that have begun up to `at`. `keys` limits them as in [`Self::lookup`], and `schema` comes from
+    /// [`RowVersions::schema_of`].
+    pub fn versions(
+        &self,
+        at: Lsn,
+        keys: Option<&[ArrayRef]>,
+        schema: SchemaRef,
+    ) -> Result<RowVersions, SnapshotError> {
+        let table = Arc::clone(&self.rows.shared);
+        let (codec, changes) = table.retained_up_to(at)?;
+        let current: Box<dyn Iterator<Item = Result<RecordBatch, SnapshotError>> + Send> = match keys {
+            Some(keys) => Box::new(self.lookup(at, keys)?.into_iter().map(Ok)),
+            None => Box::new(self.rows.scan(at)?),
+        };
+        if !table.is_opened_with(&codec) {
+            return Err(table.refusal(at));
+        }
+
+        let places = keys.and_then(|keys| codec.places_of_keys(keys)).transpose();
+        let places = places.map_err(|error| table.unreadable(error))?.map(BTreeSet::from_iter);
+        let skipped = changes.iter().rfind(|change| change.skips_lsns).map(|change| (change.after, change.lsn));
+        let mut versions =
+            RowVersions { skipped, table, codec, schema, current, starts: HashMap::new(), ended: Vec::new() };
+        for change in changes {
+            versions.add(&change, places.as_ref()).map_err(|error| versions.table.unreadable(error))?;
+        }
+        Ok(versions)
+    }
+
+    /// Whether the retained changes give the rows at `lsn`. The table must have reached it.
+    pub fn retains(&self, lsn: Lsn) -> bool {
+        let shared = &self.rows.shared;
+        let kept = shared.kept.read();
+        self.has_same_rows && shared.readable(kept.as_ref(), lsn).is_ok_and(|kept| kept.window.after(lsn).is_ok())
+    }
+
+    /// The LSN of the last retained change up to `time`, or 0. `None` if the next step can have such changes too.
+    pub fn last_change_until(&self, time: TimestampMs) -> Option<Lsn> {
+        let kept = self.rows.shared.kept.read();
+        let window = &kept.as_ref()?.window;
+
+        let mut last = Lsn(0);
+        for change in window.after(window.oldest()).ok()? {
+            if change.time > time {
+                return (!change.skips_lsns).then_some(last);
+            }
+            last = change.lsn;
+        }
+        Some(last)
+    }
+}
+
+impl Shared {
+    fn retained_up_to(&self, at: Lsn) -> Result<(Arc<RowCodec>, Vec<Arc<Change>>), SnapshotError> {
+        let kept = self.kept.read();
+        let kept = self.readable(kept.as_ref(), at)?;
+        let changes = kept.window.after(kept.window.oldest()).map_err(|gap| self.gone(at, gap))?;
+        let changes = changes.take_while(|change| change.lsn <= at).cloned().collect();
+        Ok((Arc::clone(&kept.codec), changes))
+    }
+}
+
+impl RowVersions {
+    /// The columns of a table, and then [`VERSION_COLUMNS`].
+    pub fn schema_of(table: &Schema) -> SchemaRef {
+        let time = DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into()));
+        let types = [time.clone(), time, DataType::Int64, DataType::Int64];
+        let added = VERSION_COLUMNS.into_iter().zip(types).map(|(name, kind)| Arc::new(Field::new(name, kind, true)));
+        Arc::new(Schema::new(Vec::from_iter(table.fields().iter().cloned().chain(added))))
+    }
+
+    fn add(&mut self, change: &Change, places: Option<&BTreeSet<Vec<u8>>>) -> Result<(), ArrowError> {
+        let rows = self.codec.encode(&change.batch.rows)?;
+        let moment = Moment { lsn: change.lsn, time: change.time };
+        for (index, weight) in change.batch.weights.iter().enumerate() {
+            if places.is_some_and(|places| !places.contains(&rows.place(index)[..])) {
+                continue;
+            }
+
+            let row = rows.row(index);
+            for _ in 0..*weight {
+                self.starts.entry_ref(row).or_default().push(moment);
+            }
+            for _ in *weight..0 {
+                let start = self.take_start(row);
+                self.ended.push((row.into(), Period { start, end: Some(moment) }));
+            }
+        }
+        Ok(())
+    }
+
+    fn take_start(&mut self, row: &[u8]) -> Option<Moment> {
+        let starts = self.starts.get_mut(row)?;
+        let start = starts.pop();
+        if starts.is_empty() {
+            self.starts.remove(row);
+        }
+        start
+    }
+
+    fn current_batch(&mut self, rows: &RecordBatch) -> Result<RecordBatch, ArrowError> {
+        let encoded = self.codec.encode(rows)?;
+        let period = |index| Period { start: self.take_start(encoded.row(index)), end: None };
+        let periods = Vec::from_iter((0..rows.num_rows()).map(period));
+        self.with_periods(rows, &periods)
+    }
+
+    fn ended_batch(&mut self) -> Result<RecordBatch, ArrowError> {
+        let ended = self.ended.split_off(self.ended.len().saturating_sub(BATCH_ROWS));
+        let rows = self.codec.decode(ended.iter().map(|(row, _)| &row[..]))?;
+        self.with_periods(&rows, &Vec::from_iter(ended.iter().map(|(_, period)| *period)))
+    }
+
+    fn with_periods(&self, rows: &RecordBatch, periods: &[Period]) -> Result<RecordBatch, ArrowError> {
+        let starts = Vec::from_iter(periods.iter().map(|period| period.start));
+        let ends = Vec::from_iter(periods.iter().map(|period| period.end));
+
+        let mut columns = rows.columns().to_vec();
+        columns.extend([times(&starts), times(&ends), lsns(&starts), lsns(&ends)]);
+        RecordBatch::try_new(Arc::clone(&self.schema), columns)
+    }
+}
+
+impl Iterator for RowVersions {
+    type Item = Result<RecordBatch, SnapshotError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let batch = if self.ended.is_empty() {
+            match self.current.next()? {
+                Ok(rows) => self.current_batch(&rows),
+                failed => return Some(failed),
+            }
+        } else {
+            self.ended_batch()
+        };
+        Some(batch.map_err(|error| self.table.unreadable(error)))
+    }
+}
+
+fn times(moments: &[Option<Moment>]) -> ArrayRef {
+    let micros = |moment: &Option<Moment>| {
+        moment.filter(|moment| moment.time != TimestampMs::NONE).map(|moment| moment.time.0.saturating_mul(1000))
+    };
+    Arc::new(TimestampMicrosecondArray::from_iter(moments.iter().map(micros)).with_timezone("UTC"))
+}
+
+fn lsns(moments: &[Option<Moment>]) -> ArrayRef {
+    Arc::new(Int64Array::from_iter(moments.iter().map(|moment| moment.map(|moment| moment.lsn.0 as i64))))
+}
