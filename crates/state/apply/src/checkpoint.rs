@@ -5,12 +5,12 @@ use std::sync::Arc;
 use daybook_codec::DecodeError;
 use daybook_kv::{KvError, Space, Store};
 use daybook_state_machine::CheckpointContent;
-use daybook_types::{FaultKind, PartitionId, ShardId, UnsupportedRules};
+use daybook_types::{FaultKind, Lsn, PartitionId, ShardId, UnsupportedRules};
 use thiserror::Error;
 
 use crate::kinds::KINDS;
 use crate::state::ShardState;
-use crate::steps::Steps;
+use crate::steps::{Cuts, Steps};
 
 /// Why the state cannot be restored from a checkpoint.
 #[derive(Debug, Error)]
@@ -51,10 +51,19 @@ impl ShardState {
         for kind in KINDS {
             kind.restore(&mut self, kv)?;
         }
-        let cuts = self.partitions.iter().map(|(id, partition)| (*id, partition.cut()));
-        *self.derived.steps.write() = Steps::new(self.applied, cuts).with_clock(self.clock);
+        *self.derived.steps.write() = self.stored_steps();
         self.publish(self.applied);
         Ok(self)
+    }
+
+    fn stored_steps(&self) -> Steps {
+        let cuts: Cuts = self.partitions.iter().map(|(id, partition)| (*id, partition.cut())).collect();
+        let existed =
+            |id: &PartitionId, lsn: Lsn| cuts.contains_key(id) && self.derived.removal(id.topic).created <= lsn;
+
+        let steps = self.derived.history().exact_steps(&existed);
+        let steps = steps.and_then(|steps| steps.up_to_checkpoint(self.applied, self.clock, &cuts));
+        steps.unwrap_or_else(|| Steps::new(self.applied, cuts.into_iter()).with_clock(self.clock))
     }
 
     pub(crate) fn take_checkpoint_content(&mut self) -> CheckpointContent {

@@ -13,7 +13,7 @@ use daybook_codec::{Codec, DecodeError, Reader};
 use daybook_partition::PartitionCut;
 use daybook_types::{Lsn, Offset, PartitionId, TimestampMs, TopicId};
 
-use crate::Cuts;
+use crate::{Cuts, Steps};
 
 const FORMAT_VERSION: u8 = 1;
 /// A block is full with this many steps and changes of partitions, which take about 60 KB.
@@ -106,6 +106,28 @@ impl History {
             let since = previous.replace(step.clock).filter(|_| step.first < step.last).unwrap_or(step.clock);
             step.changes.iter().for_each(|(id, cut)| visit(*id, cut.end, since..=step.clock));
         }
+    }
+
+    /// The latest steps, which are all exact. A change is left out unless its partition `existed` at its LSN as it does now.
+    pub(crate) fn exact_steps(&self, existed: &dyn Fn(&PartitionId, Lsn) -> bool) -> Option<Steps> {
+        let first_exact = self.blocks.iter().find(|(_, (level, _))| *level == 0).map(|(first, _)| *first);
+        let first_exact = first_exact.or(self.open.first().map(|step| step.first))?;
+
+        let full = self.blocks.values().flat_map(|(_, bytes)| steps_of(bytes));
+        let mut all = full.chain(self.open.iter().cloned()).map(|mut step| {
+            step.changes.retain(|(id, _)| existed(id, step.last));
+            step
+        });
+
+        let mut partitions = Cuts::new();
+        let first = all.find(|step| {
+            partitions.extend(step.changes.iter().cloned());
+            step.first >= first_exact
+        })?;
+
+        let mut steps = Steps::new(first.last, partitions.into_iter()).with_clock(first.clock);
+        all.for_each(|step| steps.note(step.last, step.clock, step.changes.into_iter()));
+        Some(steps)
     }
 
     /// The first LSN that has a cut.

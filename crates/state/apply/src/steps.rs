@@ -1,8 +1,8 @@
 //! The recent steps of the log: which partitions each entry changed, and their ends afterwards.
 //!
 //! Used to read all partitions as of one LSN. Nothing is stored per record; an entry costs a few words per changed
-//! partition. The oldest steps are dropped to bound memory. This is not replicated state: after a restart, the history
-//! begins at the checkpoint.
+//! partition. The oldest steps are dropped to bound memory. This is not replicated state. After a restart, it begins with
+//! the steps that are still exact in the stored history, so that a table which is behind the checkpoint can repeat them.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -76,6 +76,19 @@ impl Steps {
 
     pub(crate) fn with_clock(self, from_time: TimestampMs) -> Self {
         Self { from_time, ..self }
+    }
+
+    /// Extends the steps to a checkpoint at `lsn` with these partitions. `None` if the steps do not lead to them.
+    pub(crate) fn up_to_checkpoint(mut self, lsn: Lsn, clock: TimestampMs, partitions: &Cuts) -> Option<Self> {
+        for (id, cut) in partitions {
+            self.partitions.entry(*id).or_insert_with(|| History { before: Some(cut.clone()), after: VecDeque::new() });
+        }
+
+        if self.to > lsn || self.time_at(self.to) != clock {
+            return None;
+        }
+        self.to = lsn;
+        (self.at(lsn, None)? == *partitions).then_some(self)
     }
 
     #[cfg(test)]

@@ -86,7 +86,7 @@ async fn cuts_and_removals_are_known_after_a_restart() {
     let trimmed = node.propose(TrimPartition { partition: crate::harness::id(orders, 0), to: None }.into()).await.lsn;
 
     let node = node.kill().await;
-    assert_eq!(node.shard.cut_at(cuts[0].lsn), None, "the log is not replayed");
+    assert_eq!(node.shard.cuts_after(cuts[0].lsn, &[orders], 10).unwrap(), cuts[1..]);
     for cut in cuts {
         assert_eq!(node.shard.nearest_cut(PastPosition::Lsn(cut.lsn)), NearestCut::Exact(cut));
     }

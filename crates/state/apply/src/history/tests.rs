@@ -41,4 +41,16 @@ fn old_steps_are_coarser_and_restarts_change_nothing() {
     }
     assert!(inexact > 0);
     assert_eq!(restarted.find(Lsn(u64::MAX), TimestampMs(9)), None);
+
+    let cuts_at = |lsn: u64| Cuts::from_iter((lsn - 2..=lsn).map(change));
+    let steps_to = |cuts: &Cuts| {
+        let steps = restarted.exact_steps(&|_, _| true).unwrap();
+        steps.up_to_checkpoint(Lsn(ENTRIES + 5), TimestampMs(10 * ENTRIES as i64), cuts)
+    };
+    assert!(steps_to(&cuts_at(ENTRIES - 1)).is_none());
+
+    let steps = steps_to(&cuts_at(ENTRIES)).unwrap();
+    let (oldest, latest) = steps.range();
+    assert!(oldest <= Lsn(ENTRIES - 15_000) && latest == Lsn(ENTRIES + 5));
+    assert!((oldest.0..=ENTRIES).all(|lsn| steps.at(Lsn(lsn), None) == Some(cuts_at(lsn))));
 }
