@@ -24,10 +24,19 @@ impl Position {
         self.partitions.get(&id).cloned().unwrap_or_default()
     }
 
-    /// Records of `partition` up to and not including `next` have been read, of those visible at `to`.
-    pub fn read_up_to(&mut self, partition: PartitionId, next: Offset, to: &PartitionCut) {
-        let open = to.open.iter().filter(|(_, first)| *first < next).copied().collect();
-        self.partitions.insert(partition, PartitionCut { end: next, open });
+    /// Records of `partition` up to and not including `next` have been read, of those visible at `to` and not at `from`.
+    pub fn read_up_to(&mut self, partition: PartitionId, next: Offset, [from, to]: [&PartitionCut; 2]) {
+        let cut = if next >= from.end {
+            PartitionCut { end: next, open: to.open.iter().filter(|(_, first)| *first < next).copied().collect() }
+        } else {
+            // Below that end, only the transactions that have ended are new. Their unread parts now begin at `next`.
+            let unread =
+                from.open.iter().map(|open| if to.open.contains(open) { *open } else { (open.0, open.1.max(next)) });
+            let mut open = Vec::from_iter(unread);
+            open.sort_by_key(|(_, first)| *first);
+            PartitionCut { end: from.end, open }
+        };
+        self.partitions.insert(partition, cut);
     }
 
     /// The first offset of each partition that may not have been read.

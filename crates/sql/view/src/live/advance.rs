@@ -156,11 +156,8 @@ impl Live<'_> {
             }
 
             self.step_dataflow(goal, step)?;
-            // Below that offset, read and unread records are interleaved, which a position cannot represent.
-            if next >= new.from.end {
-                self.input.read_up_to(new, next);
-                self.publish_if_large(goal, step)?;
-            }
+            self.input.read_up_to(new, next);
+            self.publish_if_large(goal, step)?;
             if runner.is_stopping() {
                 return Err(self.stop_in_between());
             }

@@ -273,8 +273,8 @@ impl<'a> LiveInput<'a> {
 
     /// Records that the records of `new` before `next` are processed.
     pub fn read_up_to(&mut self, new: &NewRecords, next: Offset) {
-        self.position.read_up_to(new.partition, next, &new.to);
-        self.note_ends(std::iter::once((new.partition, next)));
+        self.position.read_up_to(new.partition, next, [&new.from, &new.to]);
+        self.note_ends(std::iter::once((new.partition, next.max(new.from.end))));
     }
 
     /// Records that all records of `new` are read.
