@@ -23,7 +23,7 @@ use crate::step::{cannot_encode, state_failed};
 const TABLE: &str = "held changes";
 /// Sorts before the numbers of the pieces.
 const OLDEST: &[u8] = &[0];
-/// The LSN of the pieces of a step that has not ended. After a crash, it ends at another LSN than was planned.
+/// The LSN of the pieces of a step that has not ended. After a crash, it can end at another LSN than was planned.
 pub(super) const UNFINISHED: Lsn = Lsn(u64::MAX);
 /// A piece counts as at least this large, which limits the memory for the list.
 const PIECE_BYTES_MIN: usize = 1024;

@@ -1,5 +1,6 @@
 //! A shard with views, in a directory that survives restarts.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -38,7 +39,8 @@ pub struct Node {
 /// A producer with a transactional id.
 pub struct Transactional {
     producer: TransactionalProducer,
-    sequence: i32,
+    /// The next sequence number, by partition.
+    sequences: BTreeMap<PartitionId, i32>,
 }
 
 /// Options that disable automatic checkpoints and skipping.
@@ -147,7 +149,7 @@ impl Node {
         let applied = self.propose(Command::InitProducer(init)).await;
         let Outcome::InitProducer(Ok(allocated)) = &applied.answer[0] else { panic!("{applied:?}") };
         let producer = TransactionalProducer { transactional_id, id: allocated.id, epoch: allocated.epoch };
-        Transactional { producer, sequence: 0 }
+        Transactional { producer, sequences: BTreeMap::new() }
     }
 
     pub async fn append_in(
@@ -158,7 +160,9 @@ impl Node {
         pairs: &[Pair<'_>],
     ) -> Lsn {
         let (id_, epoch): (ProducerId, ProducerEpoch) = (transactional.producer.id, transactional.producer.epoch);
-        let sequence = transactional.sequence;
+        let next = transactional.sequences.entry(id(topic, partition)).or_default();
+        let sequence = *next;
+        *next += pairs.len() as i32;
         let batch = build(pairs, |batch| batch.producer(id_, epoch, sequence).transactional(true));
         let append = AppendToTransaction {
             transactional_id: transactional.producer.transactional_id.clone(),

@@ -165,3 +165,31 @@ async fn a_crash_between_the_renames_of_a_rewrite_keeps_the_rows() {
         .await;
     assert_eq!(table_rows(&node).await, ["1|ann|1", "2|bob|2"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_transaction_is_applied_in_parts_that_survive_a_crash() {
+    let options =
+        ViewOptions { chunk_records: 1, dirty_bytes_max: 100_000, live_dirty_bytes_max: usize::MAX, ..options() };
+    let (node, topic) = with_spend(options).await;
+    let from = node.views.view("spend").unwrap().latest();
+
+    // Each batch is larger than a chunk of a read. The other transaction is open during the commit.
+    let (mut large, mut other) = (node.transactional("large").await, node.transactional("other").await);
+    node.append_in(&mut other, topic, 0, &[("9", Some(&order("joe", 9)))]).await;
+    let padding = " ".repeat(600_000);
+    for (key, amount) in [("1", 5), ("3", 6), ("1", 7)] {
+        node.append_in(&mut large, topic, 0, &[(key, Some(&(order("ann", amount) + &padding)))]).await;
+        node.append(topic, 0, &[("2", Some(&order("bob", amount)))]).await;
+    }
+    node.stored("orders").await;
+
+    let committed = node.end(&large, true).await;
+    assert_eq!(node.rows("spend").await, ["ann|2|13", "bob|1|7"]);
+    assert_eq!(node.stored("orders").await.rows.status().oldest, committed);
+
+    // The view has stored the end of the step, and the table only its parts.
+    node.views.view("spend").unwrap().checkpoint_and_wait().await;
+    let node = node.kill_views(async |node| _ = node.end(&other, true).await).await;
+    assert_eq!(node.rows("spend").await, ["ann|2|13", "bob|1|7", "joe|1|9"]);
+    assert!(node.views.view("spend").unwrap().status().oldest <= from);
+}
