@@ -20,7 +20,11 @@ const STATUS_AGE_MAX: Duration = Duration::from_millis(100);
 
 /// The captured tables behind each relation of a query.
 #[derive(Clone, Debug)]
-pub(crate) struct CapturedInputs(Arc<[(String, CapturedTable)]>);
+pub(crate) struct CapturedInputs {
+    tables: Arc<[(String, CapturedTable)]>,
+    /// The last LSN at which all of them were found complete. Asking the log costs more than a lookup by key.
+    complete_at: Arc<Mutex<Option<Lsn>>>,
+}
 
 /// By the name of a source and the entry that last changed it.
 #[derive(Default)]
@@ -34,11 +38,11 @@ impl CapturedInputs {
             let tables = definitions.captured_inputs(name);
             tables.into_iter().map(|table| (name.clone(), table))
         });
-        Self(inputs.collect())
+        Self { tables: inputs.collect(), complete_at: Arc::default() }
     }
 
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.tables.is_empty()
     }
 
     /// The notices for a result as of `lsn`.
@@ -47,14 +51,24 @@ impl CapturedInputs {
             return Vec::new();
         }
 
-        let topics = self.0.iter().map(|(_, table)| table.topic.clone());
-        let inputs = self.0.iter().zip(shared.shard.are_complete(topics.collect(), lsn));
+        let inputs = self.tables.iter().zip(self.are_complete(shared, lsn));
         let notices = inputs.filter_map(|((name, table), is_complete)| {
             let notice =
                 SqlError::new(sqlstate::WARNING, format!("\"{name}\" {}", problem(shared, table, is_complete)?));
             Some(notice.with_hint("daybook.sources and daybook.source_tables have the details"))
         });
         notices.collect()
+    }
+
+    fn are_complete(&self, shared: &Shared, lsn: Lsn) -> Vec<bool> {
+        if *self.complete_at.lock() == Some(lsn) {
+            return vec![true; self.tables.len()];
+        }
+
+        let topics = self.tables.iter().map(|(_, table)| table.topic.clone());
+        let are_complete = shared.shard.are_complete(topics.collect(), lsn);
+        *self.complete_at.lock() = Some(lsn).filter(|_| !are_complete.contains(&false));
+        are_complete
     }
 }
 

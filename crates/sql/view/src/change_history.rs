@@ -87,19 +87,21 @@ impl Window {
     /// Changes that are not on disk yet.
     pub fn not_stored(&self) -> impl Iterator<Item = &Arc<Change>> {
         let last = self.stored.back().copied();
-        self.changes.iter().filter(move |change| last.is_none_or(|last| change.lsn > last))
+        self.changes.range(self.changes.partition_point(|change| Some(change.lsn) <= last)..)
     }
 
     /// Changes on disk that now exceed the retention limits.
     pub fn stored_and_gone(&self) -> impl Iterator<Item = Lsn> {
         let first = self.changes.front().map(|change| change.lsn);
-        self.stored.iter().copied().filter(move |lsn| first.is_none_or(|first| *lsn < first))
+        self.stored.iter().copied().take_while(move |lsn| first.is_none_or(|first| *lsn < first))
     }
 
     /// Records that new changes were written and expired ones were deleted.
     pub fn committed(&mut self) {
         self.held.committed();
-        self.stored = self.changes.iter().map(|change| change.lsn).collect();
+        let added = Vec::from_iter(self.not_stored().map(|change| change.lsn));
+        self.stored.drain(..self.stored_and_gone().count());
+        self.stored.extend(added);
         (self.dirty_bytes, self.encoded, self.encoded_bytes) = Default::default();
     }
 
