@@ -20,6 +20,8 @@ use crate::step::{broken_invariant, state_failed};
 const ENTRY_OVERHEAD_BYTES: usize = 96;
 /// See [`ResultRows::is_scanned_in_memory`].
 const COPIED_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// A larger result is not loaded when it opens, so that the time of a restart does not grow with it.
+const LOADED_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// A special row length: the row's bytes equal its storage key.
 const SAME: u32 = u32::MAX;
 
@@ -48,8 +50,8 @@ struct Entry {
 }
 
 impl ResultRows {
-    /// Opens the committed result of `count` rows in `table`. Loads it into memory if it needs at most half of
-    /// `bytes_max`.
+    /// Opens the committed result of `count` rows in `table`. Loads it into memory if it is small, and needs at most
+    /// half of `bytes_max`.
     pub fn open(table: Table, count: i64, stored_bytes: u64, bytes_max: usize) -> Result<Self, TablesError> {
         let mut result = Self {
             entries: IndexMap::default(),
@@ -61,7 +63,7 @@ impl ResultRows {
             dirty: Vec::new(),
             dirty_bytes: 0,
         };
-        if stored_bytes > bytes_max as u64 / 2 {
+        if stored_bytes > LOADED_BYTES_MAX.min(bytes_max / 2) as u64 {
             result.is_complete = false;
             return Ok(result);
         }

@@ -13,7 +13,7 @@ use bytes::Buf;
 use daybook_kv::{Table, Tables, TablesBatch};
 use daybook_types::{Lsn, TimestampMs};
 
-use super::stored::{decode_change, decode_head, encode_change};
+use super::stored::{HEAD_BYTES, decode_change, decode_head, encode_change};
 use super::{Change, bytes_of};
 use crate::checkpoint::lost;
 use crate::row_codec::RowCodec;
@@ -21,7 +21,9 @@ use crate::runner::RunError;
 use crate::step::{cannot_encode, state_failed};
 
 const TABLE: &str = "held changes";
-/// Sorts before the numbers of the pieces.
+/// Lists the pieces without their rows, so that a restart need not read those.
+const LIST: &str = "held pieces";
+/// A key of the list, which sorts before the numbers of the pieces.
 const OLDEST: &[u8] = &[0];
 /// The LSN of the pieces of a step that has not ended. After a crash, it can end at another LSN than was planned.
 pub(super) const UNFINISHED: Lsn = Lsn(u64::MAX);
@@ -66,13 +68,15 @@ pub(crate) struct HeldChanges {
 /// The table of the held changes. Its columns are nullable, because a table can have gained NOT NULL since a change.
 pub(crate) struct HeldStore {
     table: Table,
+    list: Table,
     codec: RowCodec,
 }
 
 impl HeldStore {
     pub fn open(tables: &Tables, result: &RowCodec) -> Result<Self, RunError> {
         let codec = RowCodec::new(crate::sink_input::nullable(result.schema()), None).map_err(cannot_encode)?;
-        Ok(Self { table: tables.table(TABLE).map_err(state_failed)?, codec })
+        let table = |name| tables.table(name).map_err(state_failed);
+        Ok(Self { table: table(TABLE)?, list: table(LIST)?, codec })
     }
 
     pub fn schema(&self) -> &datafusion::arrow::datatypes::SchemaRef {
@@ -93,18 +97,21 @@ impl HeldChanges {
     pub fn open(store: &HeldStore, bytes_max: usize) -> Result<Self, RunError> {
         let opening = uuid::Uuid::new_v4().as_u64_pair().1;
         let mut held = Self { hold: Some(Lsn(0)), bytes_max, opening, ..Self::default() };
-        for entry in store.table.scan(&[]) {
+        for entry in store.list.scan(&[]) {
             let (mut key, mut value) = entry.map_err(lost)?;
             if key == OLDEST {
                 held.oldest = Lsn(value.try_get_u64().map_err(|_| malformed())?);
                 continue;
             }
 
-            let (number, bytes) = (key.try_get_u64().map_err(|_| malformed())?, value.len().max(PIECE_BYTES_MIN));
+            let number = key.try_get_u64().map_err(|_| malformed())?;
             let (lsn, time, after, skips_lsns) = decode_head(&mut value).ok_or_else(malformed)?;
+            let row_bytes = value.try_get_u64().map_err(|_| malformed())? as usize;
+            let (is_empty, bytes) = (row_bytes == 0, row_bytes.max(PIECE_BYTES_MIN));
+
             let place = Some((opening, number));
             held.stored = if held.pieces.is_empty() { number } else { held.stored.start }..number + 1;
-            held.add(Piece { lsn, time, after, skips_lsns, is_empty: value.is_empty(), rows: None, place, bytes });
+            held.add(Piece { lsn, time, after, skips_lsns, is_empty, rows: None, place, bytes });
         }
         held.next = held.stored.end;
         Ok(held)
@@ -196,16 +203,21 @@ impl HeldChanges {
     pub fn commit_into(&self, store: &HeldStore, batch: &mut TablesBatch) -> Result<(), RunError> {
         for number in self.stored_and_gone() {
             batch.remove(&store.table, &number.to_be_bytes()).map_err(state_failed)?;
+            batch.remove(&store.list, &number.to_be_bytes()).map_err(state_failed)?;
         }
         for (change, (_, number)) in self.pieces.iter().rev().map_while(|piece| piece.rows.as_ref().zip(piece.place)) {
             let rows = store.codec.encode(&change.batch.rows).map_err(cannot_encode)?;
-            batch.put(&store.table, &number.to_be_bytes(), encode_change(change, &rows)).map_err(state_failed)?;
+            let encoded = encode_change(change, &rows);
+            let (head, rows) = encoded.split_at(HEAD_BYTES);
+            let listed = [head, &(rows.len() as u64).to_be_bytes()].concat();
+            batch.put(&store.list, &number.to_be_bytes(), listed).map_err(state_failed)?;
+            batch.put(&store.table, &number.to_be_bytes(), encoded).map_err(state_failed)?;
         }
 
         if self.pieces.is_empty() {
             return Ok(());
         }
-        batch.put(&store.table, OLDEST, self.oldest.0.to_be_bytes()).map_err(state_failed)
+        batch.put(&store.list, OLDEST, self.oldest.0.to_be_bytes()).map_err(state_failed)
     }
 
     /// Call it after the batch from `commit_into` is committed.

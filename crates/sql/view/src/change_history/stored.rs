@@ -14,6 +14,8 @@ use crate::runner::{RunError, Runner};
 use crate::step::{cannot_encode, state_failed};
 
 const WINDOW: &str = "window";
+/// The size of an encoded change without its rows.
+pub(super) const HEAD_BYTES: usize = 25;
 
 impl Window {
     /// Restores the changes of a checkpoint at `lsn`.
