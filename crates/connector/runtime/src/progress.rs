@@ -43,6 +43,8 @@ pub(crate) struct Progress {
     pub committed_at: TimestampMs,
     /// The target has no row from after this LSN.
     pub sent: Lsn,
+    /// No uncommitted row is from an LSN between this one and `sent`. `None` if that is not known.
+    pub sent_before: Option<Lsn>,
     /// Parked rows that are delivered if the commit with this version has succeeded.
     pub delivering: Option<(WriteVersion, Vec<u64>)>,
     pub last_parked_id: u64,
@@ -119,6 +121,13 @@ impl SinkLog {
 }
 
 impl Progress {
+    /// Records that the target may get rows of `lsn`.
+    pub fn note_sent(&mut self, lsn: Lsn) {
+        if lsn > self.sent {
+            self.sent_before = Some(std::mem::replace(&mut self.sent, lsn));
+        }
+    }
+
     /// Where upserts continue if the target has the position `found`. `None` if it must be loaded.
     pub fn resume_upserts(&self, found: Option<&SinkPosition>, is_restored: bool) -> Option<SinkPosition> {
         let found =

@@ -27,6 +27,8 @@ use crate::writer::{Connection, Writer};
 const VIEW_INTERVAL: Duration = Duration::from_millis(20);
 /// A lookup holds the lock of the view, and undoes all later changes.
 const LOOKUP_KEYS_MAX: usize = if cfg!(test) { 50 } else { 16_384 };
+/// A round with more keys sends them in parts, because held changes can have more keys than fit into memory.
+const PART_KEYS_MAX: usize = if cfg!(test) { 1000 } else { 256 * 1024 };
 const SHARED_KEY: &str = "several different rows have this key; correct them, or choose a key that identifies a row";
 const TOO_MANY_ROWS: &str = "too many rows have the same key; choose columns that identify a row with the option key";
 
@@ -49,7 +51,7 @@ struct Upserts {
 pub(crate) async fn check_view(view: &KeyedView, lsn: Lsn) -> Result<(), Fault> {
     // An idle view advances only on request.
     let _progress = view.view.lsn();
-    when_readable(|| view.changed_keys(view.latest(lsn)?, lsn)).await.map(drop)
+    when_readable(|| view.changed_keys(view.latest(lsn)?, [lsn; 2])).await.map(drop)
 }
 
 pub(crate) async fn run(
@@ -142,7 +144,8 @@ impl Upserts {
 
     async fn changed_keys(&self) -> Result<Vec<ChangedKeys>, Fault> {
         let Writer { position, progress, .. } = &self.writer;
-        let changed = when_readable(|| self.view.changed_keys(position.lsn, progress.sent)).await?;
+        let sent = [progress.sent_before.unwrap_or(progress.sent), progress.sent];
+        let changed = when_readable(|| self.view.changed_keys(position.lsn, sent)).await?;
         if progress.basis.is_none_or(|basis| basis.input != input_of(&self.view, &self.writer.connection)) {
             return Err(Fault::Gap("the view was computed from other records".to_owned()));
         }
@@ -156,13 +159,17 @@ impl Upserts {
 
     async fn send_changes(&mut self, steps: Vec<ChangedKeys>) -> Result<(), Fault> {
         // One entry then announces all steps.
-        if let Some(last) = steps.last().filter(|_| steps.iter().any(|step| !step.keys.is_empty())) {
-            self.writer.progress.sent = self.writer.progress.sent.max(last.lsn);
+        if !steps.iter().all(ChangedKeys::is_empty) {
+            steps.iter().for_each(|step| self.writer.progress.note_sent(step.lsn));
         }
 
-        for ChangedKeys { lsn, keys, .. } in steps {
-            self.send(keys.into_iter().collect(), lsn, false).await?;
-            self.writer.position.lsn = lsn;
+        for mut step in steps {
+            while !step.is_empty() {
+                self.view.read_keys(&mut step, PART_KEYS_MAX)?;
+                self.send(step.keys.drain().collect(), step.lsn, false).await?;
+            }
+
+            self.writer.position.lsn = step.lsn;
             if self.writer.connection.target.is_full() {
                 self.writer.commit().await?;
             }

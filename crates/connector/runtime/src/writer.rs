@@ -326,7 +326,7 @@ impl Writer {
     async fn announce(&mut self, lsn: Lsn) -> Result<(), Fault> {
         self.check_owner_rights()?;
         self.stop_if_outdated().await;
-        self.progress.sent = self.progress.sent.max(lsn);
+        self.progress.note_sent(lsn);
         if lsn > self.saved.sent { self.save().await } else { Ok(()) }
     }
 

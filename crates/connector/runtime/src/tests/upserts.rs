@@ -265,3 +265,19 @@ async fn a_sink_gets_only_the_changed_rows_after_a_pause_a_large_step_and_a_cras
     let store = node.store.lock();
     assert_eq!((store.loads, store.written), (1, 36));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backlog_with_many_keys_is_sent_in_parts() {
+    let mut node = Node::start().await;
+    node.create_sink("t", "").await;
+    node.assert_equals("t").await;
+
+    node.sql("ALTER SINK s PAUSE").await;
+    node.sql("INSERT INTO t SELECT n, 'a' FROM generate_series(1, 1100) AS g(n)").await;
+    node.sql("UPDATE t SET v = 'b' WHERE id > 1050").await;
+    node.sql("DELETE FROM t WHERE id <= 50").await;
+    node.sql("ALTER SINK s RESUME").await;
+
+    node.assert_equals("t").await;
+    assert_eq!(node.store.lock().loads, 1);
+}

@@ -55,7 +55,7 @@ impl Upserts {
             for first in (0..rows.num_rows()).step_by(rows_max) {
                 if !self.view.is_changelog() {
                     let changed = self.changed_keys().await?;
-                    has_changed |= changed.iter().any(|step| !step.keys.is_empty());
+                    has_changed |= changed.iter().any(|step| !step.is_empty());
                     self.send_changes(changed).await?;
                 }
 

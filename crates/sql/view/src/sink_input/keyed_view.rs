@@ -11,7 +11,7 @@ use daybook_query::SqlError;
 use daybook_types::{Lsn, TimestampMs};
 use daybook_value::{JsonRows, JsonStyle};
 use hashbrown::{HashMap, HashSet};
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use super::keys::{RowKey, RowKeys, batch_of};
 use crate::change_history::{HistoryGap, Piece};
@@ -38,8 +38,12 @@ pub struct KeyedView {
 /// The keys that any step up to `lsn` has changed, even if a later one has changed them back.
 pub struct ChangedKeys {
     pub lsn: Lsn,
+    /// Those that [`KeyedView::read_keys`] has read, and that the caller has not taken.
     pub keys: HashSet<RowKey>,
     pub has_steps: bool,
+    unread: std::vec::IntoIter<Piece>,
+    /// For a changelog, the hashes of the keys of the earlier parts.
+    earlier: HashSet<u128>,
 }
 
 /// One row for each of the first keys of a lookup.
@@ -132,8 +136,8 @@ impl KeyedView {
     }
 
     /// The keys that have changed after `after`: one item, or for a changelog one for each step that can be read. The
-    /// target may have rows of any LSN up to `sent`, so a step that skips one of those is a gap too.
-    pub fn changed_keys(&self, after: Lsn, sent: Lsn) -> Result<Vec<ChangedKeys>, SnapshotError> {
+    /// target may have rows of `sent` and of any LSN up to `sent_before`, so a step that skips one of those is a gap too.
+    pub fn changed_keys(&self, after: Lsn, [sent_before, sent]: [Lsn; 2]) -> Result<Vec<ChangedKeys>, SnapshotError> {
         let shared = &self.view.shared;
         let guard = shared.kept.read();
         let kept = self.readable(guard.as_ref(), after.max(sent))?;
@@ -145,21 +149,43 @@ impl KeyedView {
         let changes = Vec::from_iter(changes);
         drop(guard);
 
-        if let Some(step) = changes.iter().find(|step| step.skips_lsns && step.after < sent) {
+        let skips_sent = |step: &Piece| step.after < sent_before || step.after < sent && sent < step.lsn;
+        if let Some(step) = changes.iter().find(|step| step.skips_lsns && skips_sent(step)) {
             return Err(shared.gone(sent, HistoryGap::Skipped { before: step.after, after: step.lsn }));
         }
 
-        let (mut steps, mut pieces) = (Vec::new(), changes.iter().peekable());
-        for lsn in self.ends_of_steps(&changes, lsn) {
-            let mut step = ChangedKeys { lsn, keys: HashSet::new(), has_steps: false };
-            while let Some(piece) = pieces.next_if(|piece| piece.lsn <= lsn) {
-                let rows = self.load(piece).and_then(|change| self.keys.of(&change.rows));
-                step.keys.extend(rows.map_err(|error| shared.unreadable(error))?);
-                step.has_steps = true;
+        let ends = self.ends_of_steps(&changes, lsn);
+        let mut pieces = changes.into_iter().peekable();
+        let step = |lsn: Lsn| {
+            let unread = Vec::from_iter(std::iter::from_fn(|| pieces.next_if(|piece| piece.lsn <= lsn)));
+            ChangedKeys {
+                lsn,
+                keys: HashSet::new(),
+                has_steps: !unread.is_empty(),
+                unread: unread.into_iter(),
+                earlier: HashSet::new(),
             }
-            steps.push(step);
+        };
+        Ok(ends.into_iter().map(step).collect())
+    }
+
+    /// Reads further keys, until `changed` has at least `keys_max` or all. A key that was taken can come again,
+    /// except in a changelog.
+    pub fn read_keys(&self, changed: &mut ChangedKeys, keys_max: usize) -> Result<(), SnapshotError> {
+        while changed.keys.len() < keys_max
+            && let Some(piece) = changed.unread.next()
+        {
+            let keys = self.load(&piece).and_then(|change| self.keys.of(&change.rows));
+            let keys = keys.map_err(|error| self.view.shared.unreadable(error))?.into_iter();
+            changed
+                .keys
+                .extend(keys.filter(|key| changed.earlier.is_empty() || !changed.earlier.contains(&xxh3_128(key))));
         }
-        Ok(steps)
+
+        if self.is_changelog() && !changed.unread.as_slice().is_empty() {
+            changed.earlier.extend(changed.keys.iter().map(|key| xxh3_128(key)));
+        }
+        Ok(())
     }
 
     /// The LSNs up to `latest` at which the reader looks up its keys.
@@ -292,6 +318,13 @@ fn json_text(rows: &RecordBatch, row: usize) -> Result<String, ArrowError> {
     let columns = Vec::from_iter(0..rows.num_columns());
     let text = JsonRows::new(&rows.slice(row, 1), &columns, JsonStyle::Changelog).and_then(|rows| rows.object(0));
     text.map_err(|error| ArrowError::CastError(error.to_string()))
+}
+
+impl ChangedKeys {
+    /// Whether it has no keys, also after [`KeyedView::read_keys`].
+    pub fn is_empty(&self) -> bool {
+        self.keys.is_empty() && self.unread.as_slice().iter().all(|piece| piece.is_empty)
+    }
 }
 
 impl LaterKeys {
