@@ -9,18 +9,20 @@ mod engine;
 mod reclaim;
 
 use std::collections::HashMap;
+use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use bytes::Bytes;
 use daybook_types::FaultKind;
-use fjall::{PersistMode, Readable as _};
+use fjall::util::prefix_to_range;
+use fjall::{KvPair, PersistMode, Readable as _};
 use thiserror::Error;
 
 use crate::block_cache::BlockCache;
 use crate::error::is_damage;
 use crate::integrity::{Integrity, MARKER_PREFIX, table_files};
-use engine::{Engine, Scans};
+use engine::{Engine, Entries, KeyRange, Scans};
 use reclaim::Reclaim;
 
 /// Maximum key length: the engine stores key lengths in 16 bits, and two bytes are the table number.
@@ -175,8 +177,8 @@ impl Tables {
     /// reopened before its tables are used. The iterator does not keep these tables open, and fails once they are closed.
     pub fn export(&self) -> impl Iterator<Item = Result<(Bytes, Bytes), TablesError>> + Send + use<> {
         let (open, dir) = (Arc::downgrade(&self.shared), self.shared.dir.clone());
-        let entries = self.shared.scan(|engine| engine.database.snapshot().iter(&engine.keyspace)).map(move |entry| {
-            let (key, value) = entry?.into_inner().map_err(|source| TablesError::Read { source })?;
+        let entries = self.shared.scan(&(Bound::Unbounded, Bound::Unbounded)).map(move |entry| {
+            let (key, value) = entry?.map_err(|source| TablesError::Read { source })?;
             if open.strong_count() == 0 {
                 return Err(TablesError::Closed { dir: dir.clone() });
             }
@@ -237,9 +239,9 @@ impl Shared {
         engine.as_ref().map(work).ok_or_else(|| TablesError::Closed { dir: self.dir.clone() })
     }
 
-    /// The entries that `begin` selects, or one error if the tables are closed.
-    fn scan(&self, begin: impl FnOnce(&Engine) -> fjall::Iter) -> Scan {
-        match self.with_engine(|engine| (begin(engine), Arc::clone(&engine.scans))) {
+    /// The entries with these keys, or one error if the tables are closed.
+    fn scan(&self, keys: &KeyRange) -> Scan {
+        match self.with_engine(|engine| (engine.entries(keys), Arc::clone(&engine.scans))) {
             Ok(entries) => Scan { entries: Some(entries), error: None },
             Err(error) => Scan { entries: None, error: Some(error) },
         }
@@ -261,21 +263,26 @@ impl Shared {
 
 /// Entries of the engine, whose files stay for as long as this exists.
 struct Scan {
-    entries: Option<(fjall::Iter, Arc<Scans>)>,
+    entries: Option<(Entries, Arc<Scans>)>,
     error: Option<TablesError>,
 }
 
+/// The outer error means that the tables are closed.
+type Scanned = Result<fjall::Result<KvPair>, TablesError>;
+
 impl Iterator for Scan {
-    type Item = Result<fjall::Guard, TablesError>;
+    type Item = Scanned;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.entries.as_mut().map_or_else(|| self.error.take().map(Err), |(entries, _)| entries.next().map(Ok))
+        let Some((entries, _)) = &mut self.entries else { return self.error.take().map(Err) };
+        Some(Ok(entries.next()?.map_err(fjall::Error::from)))
     }
 }
 
 impl DoubleEndedIterator for Scan {
     fn next_back(&mut self) -> Option<Self::Item> {
-        self.entries.as_mut().map_or_else(|| self.error.take().map(Err), |(entries, _)| entries.next_back().map(Ok))
+        let Some((entries, _)) = &mut self.entries else { return self.error.take().map(Err) };
+        Some(Ok(entries.next_back()?.map_err(fjall::Error::from)))
     }
 }
 
@@ -302,9 +309,7 @@ impl Table {
     /// All keys that begin with `prefix`, with their values, ascending (descending from the back), as of this moment. An empty
     /// prefix is the whole table.
     pub fn scan(&self, prefix: &[u8]) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes), TablesError>> + use<> {
-        self.shared
-            .scan(|engine| engine.database.snapshot().prefix(&engine.keyspace, self.place(prefix)))
-            .map(self.to_pair())
+        self.shared.scan(&prefix_to_range(&self.place(prefix))).map(self.to_pair())
     }
 
     /// The keys from `from` up to and not including `to`, as of this moment.
@@ -315,15 +320,15 @@ impl Table {
     ) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes), TablesError>> + use<> {
         // The engine does not accept a range that ends before it begins.
         let found = (from < to).then(|| {
-            let range = self.place(from)..self.place(to);
-            self.shared.scan(|engine| engine.database.snapshot().range(&engine.keyspace, range)).map(self.to_pair())
+            let keys: KeyRange = (Bound::Included(self.place(from).into()), Bound::Excluded(self.place(to).into()));
+            self.shared.scan(&keys).map(self.to_pair())
         });
         found.into_iter().flatten()
     }
 
-    fn to_pair(&self) -> impl Fn(Result<fjall::Guard, TablesError>) -> Result<(Bytes, Bytes), TablesError> + use<> {
+    fn to_pair(&self) -> impl Fn(Scanned) -> Result<(Bytes, Bytes), TablesError> + use<> {
         let integrity = Arc::clone(&self.shared.integrity);
-        move |entry| match entry?.into_inner() {
+        move |entry| match entry? {
             Ok((key, value)) => Ok((Bytes::from(key).slice(2..), value.into())),
             Err(error) => Err(TablesError::Read { source: integrity.noted(error) }),
         }

@@ -5,11 +5,12 @@
 //!
 //! Invariant: without the thread, no file of the tables is written or removed, except for the journal.
 
+use std::ops::Bound;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
-use fjall::{AbstractTree as _, Database, Keyspace, Snapshot};
+use fjall::{AbstractTree as _, AnyTree, Database, Keyspace, KvPair, LsmError, Slice};
 
 use super::{TablesError, TablesOptions};
 use crate::integrity::{Integrity, verify_manifests};
@@ -33,7 +34,13 @@ pub(super) struct Engine {
 
 /// Protects the files that the scans of one [`Engine`] read, after another one has taken its place.
 #[derive(Default)]
-pub(super) struct Scans(OnceLock<(Snapshot, Arc<Scans>)>);
+pub(super) struct Scans(OnceLock<(Files, Arc<Scans>)>);
+
+/// The engine removes no file of this list while it exists. It does not export the type.
+type Files = Box<dyn Send + Sync>;
+
+pub(super) type KeyRange = (Bound<Slice>, Bound<Slice>);
+pub(super) type Entries = Box<dyn DoubleEndedIterator<Item = Result<KvPair, LsmError>> + Send>;
 
 impl Engine {
     pub fn open(dir: &Path, options: &TablesOptions, has_thread: bool) -> Result<(Self, Integrity), TablesError> {
@@ -55,8 +62,19 @@ impl Engine {
         drop((keyspace, database));
 
         let (engine, _) = Self::open(dir, options, !has_thread)?;
-        scans.0.get_or_init(|| (engine.database.snapshot(), Arc::clone(&engine.scans)));
+        let files: Files = Box::new(engine.keyspace.tree.current_version());
+        scans.0.get_or_init(|| (files, Arc::clone(&engine.scans)));
         Ok(engine)
+    }
+
+    /// The entries as of this moment. They keep only the files and the write buffers that exist now.
+    ///
+    /// For as long as a snapshot of the engine exists, all later write buffers stay in memory too, and all replaced values
+    /// stay on disk. The snapshot therefore ends here, and not with the scan.
+    pub fn entries(&self, keys: &KeyRange) -> Entries {
+        let AnyTree::Standard(tree) = &self.keyspace.tree else { unreachable!("values are stored with their keys") };
+        let snapshot = self.database.snapshot();
+        Box::new(tree.create_range::<Slice, KeyRange>(keys, snapshot.seqno(), None))
     }
 
     /// Whether the thread must be started before `bytes` more are written.

@@ -136,3 +136,33 @@ fn the_files_of_a_queue_do_not_grow() {
     assert!(sizes.iter().all(|size| *size <= sizes[1] * 6 / 5), "{sizes:?}");
     assert_eq!(queue.scan(&[]).count(), 1000);
 }
+
+#[test]
+fn a_long_scan_does_not_keep_later_writes_in_memory() {
+    const VALUE_BYTES: usize = 100_000;
+    let dir = tempfile::tempdir().unwrap();
+    let tables = open(dir.path());
+    let table = tables.table("t").unwrap();
+    let write = |round: u8| {
+        let mut batch = TablesBatch::default();
+        batch.put(&table, b"k", vec![round; VALUE_BYTES]).unwrap();
+        tables.commit(batch, false).unwrap();
+    };
+
+    // The first scan begins before the thread starts, and the second reads a file that is merged later.
+    write(0);
+    let first = table.scan(&[]);
+    write_file(&tables);
+    let second = table.scan(&[]);
+    for round in 1..=20 {
+        write(round);
+        write_file(&tables);
+    }
+
+    let kept_bytes =
+        |engine: &Engine| fjall::AbstractTree::get_version_history_lock(&engine.keyspace.tree).memtable_size_sum();
+    assert!(tables.shared.with_engine(kept_bytes).unwrap() < 10 * VALUE_BYTES as u64);
+    for scan in [first, second] {
+        assert_eq!(scan.map(|entry| entry.unwrap().1[0]).collect::<Vec<_>>(), [0]);
+    }
+}
