@@ -9,6 +9,11 @@ import statistics
 DAYBOOK = "Daybook"
 # By part. The last one receives the figures.
 RESULTS = {}
+EARLIER = "earlier program"
+# The ratios to the earlier program that count as no regression.
+RATE_TARGET, TIME_TARGET = "≥ 0.8", "≤ 1.25"
+# Whether the figures of Daybook now come from the earlier program.
+measures_earlier = False
 
 
 def begin(part):
@@ -23,6 +28,11 @@ def note(title, unit, value, system=DAYBOOK, target=None):
     `target` is "≥ N" or "≤ N". With Daybook's sample it applies to the value. With another system's sample it applies to the
     ratio of Daybook to that system.
     """
+    if measures_earlier:
+        if system != DAYBOOK:
+            return
+        system, target = EARLIER, RATE_TARGET if unit.endswith("/s") else TIME_TARGET if unit in ("s", "ms", "µs") else None
+
     row = next(reversed(RESULTS.values()))["rows"].setdefault(title, {"unit": unit, "samples": {}, "targets": {}})
     row["samples"].setdefault(system, []).append(round(value, 3))
     if target:
@@ -37,6 +47,7 @@ def versus(title, unit, value, system, ratio_target):
 
 def point(title, unit, value, system, axis, x):
     """Adds one sample to the plot of the part. `x` is a positive integer, and `axis` is its label."""
+    system = EARLIER if measures_earlier and system == DAYBOOK else system
     plot = next(reversed(RESULTS.values())).setdefault("plot", {"title": title, "unit": unit, "axis": axis, "series": {}})
     plot["series"].setdefault(system, {}).setdefault(str(x), []).append(round(value, 3))
     print(f"  {system}: {axis} {x}: {shown(value)} {unit}", flush=True)

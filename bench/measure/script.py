@@ -30,14 +30,28 @@ SHARED_SERVERS = []
 
 def main(description, parts, **sizes):
     """Runs the selected parts. Each is a function of the options and an empty directory. See `arguments` for `sizes`."""
-    options = arguments(description, {name: function.__doc__ for name, function in parts.items()}, **sizes)
+    options = arguments(description, {name: function.__doc__ for name, function in parts.items()},
+                        against=("", "", "an earlier `daybook`; both programs then run each part twice, in turns"), **sizes)
+    programs = [options]
+    if options.against:
+        require_program(earlier := pathlib.Path(options.against).resolve())
+        programs.append(argparse.Namespace(**vars(options) | {"program": earlier, "peers": False}))
+
     for name in options.parts:
-        data = directory(options.data)
         with part(options, name):
-            parts[name](options, data)
+            for each in in_turns(1 if options.smoke else len(programs), programs):
+                figures.measures_earlier = each is not options
+                run_in_new_directory(parts[name], each)
+    finish(options)
+
+
+def run_in_new_directory(function, options):
+    data = directory(options.data)
+    try:
+        function(options, data)
+    finally:
         end_all(keep=[process for server in SHARED_SERVERS for process in server.processes])
         shutil.rmtree(data)
-    finish(options)
 
 
 def arguments(description, parts, **sizes):
@@ -52,7 +66,7 @@ def arguments(description, parts, **sizes):
     parser.add_argument("--peers", action=argparse.BooleanOptionalAction, help="measure the other systems too (the default without --smoke)")
     parser.add_argument("--data", default="/var/tmp", help="where the servers keep their data; this file system is measured (default: /var/tmp)")
     for name, (default, _, text) in sizes.items():
-        parser.add_argument(flag(name), type=type(default), help=f"{text} (default: {default})")
+        parser.add_argument(flag(name), type=type(default), help=f"{text} (default: {default})" if default != "" else text)
     options = parser.parse_args()
     if unknown := set(options.parts) - set(parts):
         parser.error(f"{', '.join(unknown)} is not a part; choose from {', '.join(parts)}")
