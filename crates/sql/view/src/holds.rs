@@ -116,6 +116,11 @@ impl Shared {
         views.chain(links.sinks.iter().map(|sink| holders.sinks.get(sink).copied().unwrap_or_default())).min()
     }
 
+    /// The latest LSN that a view has stored. After a crash, it can be later than the LSN that the log has applied.
+    pub fn latest_hold(&self) -> Lsn {
+        self.holders.lock().views.iter().filter_map(|hold| *hold.upgrade()?.0.lock()).max().unwrap_or_default()
+    }
+
     /// The rows of a piece of this relation's changes. Fails if it is no longer held.
     pub fn load(&self, piece: &Piece) -> Result<Arc<Change>, RunError> {
         let loaded = match &piece.rows {

@@ -28,6 +28,7 @@ impl Live<'_> {
     /// Processes all records that are newly visible at the goal. `feeds` is empty, or has the input of each upstream.
     pub(super) fn advance(&mut self, goal: Goal<'_>, feeds: Vec<Feed>) -> Result<(), RunError> {
         let mut step = Step::default();
+        self.state.begin_step(goal.cut.lsn);
         let changed = self.input.new_records(goal.cut)?;
         if !self.phase.is_exact() || goal.skips_lsns {
             self.input.measure(goal.cut, self.phase, &mut step);
@@ -262,7 +263,16 @@ impl Live<'_> {
         shared.inherit_failures(&self.upstreams(), after, lsn);
         self.input.reach(lsn, goal.cut.time);
         let phase = std::mem::replace(&mut self.phase, Phase::Exact);
-        self.output.publish_step(goal, step, (after, self.input.position()), phase)?;
+
+        // After a crash, such a step could end elsewhere or have other pieces, so it is stored before readers learn of it.
+        let is_repeatable = phase.is_exact() && !goal.skips_lsns;
+        let is_stored_first = phase.was_exact() && !is_repeatable && shared.held_after().is_some();
+        let is_readable = phase.is_exact() || !is_stored_first;
+        self.output.publish_step(goal, step, (after, self.input.position()), (phase, is_readable))?;
+        if is_stored_first {
+            self.checkpoint()?;
+            self.output.reveal();
+        }
 
         // Set the state before publishing the position, so that waiters see a live view.
         if *shared.state.lock() != ViewState::Live {

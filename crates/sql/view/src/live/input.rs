@@ -415,14 +415,15 @@ impl<'a> LiveInput<'a> {
     /// Whether the view must take one step for each LSN, however far it is behind. A reader can have stored the result of
     /// any LSN that was published before the view was opened.
     pub fn repeats_steps(&self) -> bool {
+        let shared = &self.runner.shared;
         self.runner.definition.keeps_every_lsn
-            || self.position.lsn < self.opened_at && self.runner.shared.held_after().is_some()
+            || self.position.lsn < self.opened_at.max(shared.latest_hold()) && shared.held_after().is_some()
     }
 
-    /// After a restart, the log knows its steps only from its own checkpoint on. If the view is before that LSN and must
+    /// After a restart, the log knows only its recent steps. If the view is before that LSN and must
     /// repeat its steps, it skips only up to there.
     pub fn first_repeatable_lsn(&self, phase: Phase) -> Option<Lsn> {
-        let is_known = |lsn| self.runner.shard.cuts_after(Lsn(lsn), Vec::new(), 0).is_some();
+        let is_known = |lsn| self.runner.shard.cut_at(Lsn(lsn)).is_some();
         let (mut unknown, mut known) = (self.position.lsn.0, self.opened_at.0);
         if !phase.is_exact() || !self.repeats_steps() || is_known(unknown) || !is_known(known) {
             return None;

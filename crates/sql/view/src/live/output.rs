@@ -90,14 +90,14 @@ impl<'a> LiveOutput<'a> {
         self.runner.shared.note_failures(&mut self.write().failing, lsn)
     }
 
-    /// Completes a step that began after the LSN `after`, and makes the rows readable at `position`. `phase` is that
-    /// before this call. Returns the changes that were not published in parts.
+    /// Completes a step that began after the LSN `after`, and ends at `position`. `phase` is that before this call.
+    /// Unless `is_readable`, the rows stay unreadable until [`Self::reveal`].
     pub fn publish_step(
         &mut self,
         goal: Goal<'_>,
         step: Step,
         (after, position): (Lsn, &Position),
-        phase: Phase,
+        (phase, is_readable): (Phase, bool),
     ) -> Result<(), RunError> {
         let changes = self.codec.combine(step.changes).map_err(cannot_encode)?;
         self.has_changed |= !changes.batch.is_empty() || !phase.is_exact();
@@ -113,9 +113,13 @@ impl<'a> LiveOutput<'a> {
         }
 
         kept.lsn = lsn;
-        kept.is_exact = true;
+        kept.is_exact = is_readable;
         kept.table.iter_mut().for_each(|table| table.publish(position));
         Ok(())
+    }
+
+    pub fn reveal(&self) {
+        self.write().is_exact = true;
     }
 
     /// Applies a part of a step that began after the LSN `after`. The rows are unreadable until the step completes.

@@ -15,6 +15,9 @@ use crate::compiled::refused;
 use crate::runner::{RunError, Runner};
 use crate::step::{relation_failed, state_failed, step_failed};
 
+/// A checkpoint of the log has about twice as many exact steps (decision 78).
+const UNSTORED_LSNS_MAX: u64 = 8192;
+
 pub(super) struct LiveState<'a> {
     runner: &'a Runner,
     tables: Tables,
@@ -24,6 +27,8 @@ pub(super) struct LiveState<'a> {
     /// Whether the dataflow has run a step since its state was empty.
     has_stepped: bool,
     unstored: Unstored,
+    /// The LSN of the first step that can have changed something since the last checkpoint.
+    unstored_from: Lsn,
     checkpointed: Instant,
 }
 
@@ -50,7 +55,16 @@ impl<'a> LiveState<'a> {
             error => RunError::Stalled(format!("{}; drop the view and create it again", refused(error))),
         })?;
         let unstored = Unstored::Nothing;
-        Ok(Self { runner, tables, dataflow, records, has_stepped, unstored, checkpointed: Instant::now() })
+        Ok(Self {
+            runner,
+            tables,
+            dataflow,
+            records,
+            has_stepped,
+            unstored,
+            unstored_from: Lsn(0),
+            checkpointed: Instant::now(),
+        })
     }
 
     pub fn tables(&self) -> &Tables {
@@ -68,6 +82,12 @@ impl<'a> LiveState<'a> {
 
     pub fn has_stepped(&self) -> bool {
         self.has_stepped
+    }
+
+    pub fn begin_step(&mut self, lsn: Lsn) {
+        if self.unstored == Unstored::Nothing {
+            self.unstored_from = lsn;
+        }
     }
 
     /// Runs the operators, and returns the changes of the result.
@@ -157,6 +177,11 @@ impl<'a> LiveState<'a> {
             // A temporary view does not outlive a crash.
             Unstored::OnlyCopy => is_late || self.runner.version != Lsn(0),
         }
+    }
+
+    /// Whether the log may soon be unable to repeat the steps since the last checkpoint, if it has reached `lsn`.
+    pub fn is_far_behind(&self, lsn: Lsn) -> bool {
+        self.unstored > Unstored::Nothing && lsn.0.saturating_sub(self.unstored_from.0) > UNSTORED_LSNS_MAX
     }
 
     /// The size of what the operators and the last records have not stored yet.

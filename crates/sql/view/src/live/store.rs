@@ -138,6 +138,9 @@ impl<'a> Live<'a> {
         let bytes_max = if self.phase.is_exact() { options.live_dirty_bytes_max } else { options.dirty_bytes_max };
         let dirty_bytes = self.input.upstreams().dirty_bytes() + self.state.dirty_bytes() + self.output.dirty_bytes();
         self.state.is_overdue()
+            || self.state.is_far_behind(self.input.position().lsn)
+                && self.phase.is_exact()
+                && self.runner.shared.held_after().is_some()
             || self.phase.is_exact() && self.input.upstreams().hold_many_changes()
             || dirty_bytes > bytes_max
             || self.exceeds_memory_share(dirty_bytes)
