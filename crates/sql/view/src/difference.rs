@@ -61,6 +61,17 @@ pub(crate) fn difference(
     output.flush()
 }
 
+/// The rows of a scan in the form of the old rows of [`difference`].
+pub(crate) fn counted_once(
+    codec: &RowCodec,
+    scan: impl Iterator<Item = Result<RecordBatch, RunError>>,
+) -> impl Iterator<Item = Result<(Bytes, i64), RunError>> {
+    scan.flat_map(move |rows| match rows.and_then(|rows| encoded(codec, &rows)) {
+        Ok(rows) => rows.into_iter().map(|row| Ok((row, 1))).collect(),
+        Err(error) => vec![Err(error)],
+    })
+}
+
 pub(crate) fn encoded(codec: &RowCodec, batch: &RecordBatch) -> Result<Vec<Bytes>, RunError> {
     let rows = codec.encode(batch).map_err(cannot_encode)?;
     Ok((0..batch.num_rows()).map(|index| Bytes::copy_from_slice(rows.row(index))).collect())

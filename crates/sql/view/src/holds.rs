@@ -1,6 +1,6 @@
 //! Which changes of a relation its readers still need (decision 177).
 //!
-//! A view holds the changes of its tables after its last checkpoint. A sink holds those after its last commit. That
+//! A view holds the changes of its inputs after its last checkpoint. A sink holds those after its last commit. That
 //! position is in the log, so every member keeps them for the next leader.
 
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use crate::change_history::{Change, Piece};
 use crate::runner::RunError;
 use crate::shared::Shared;
 
-/// The LSN up to which a view has stored the changes of its tables. It holds all changes until its state is open.
+/// The LSN up to which a view has stored the changes of its inputs. It holds all changes until its state is open.
 pub(crate) struct Hold(Mutex<Option<Lsn>>);
 
 /// The readers of one relation.
@@ -46,6 +46,11 @@ struct SinkProgress {
 #[derive(Deserialize)]
 struct SinkCommit {
     lsn: Lsn,
+}
+
+/// An id for a new uninterrupted sequence of changes. It is never 0.
+pub(crate) fn new_history() -> u64 {
+    uuid::Uuid::new_v4().as_u64_pair().1.max(1)
 }
 
 impl Default for Hold {

@@ -57,11 +57,13 @@ impl Shared {
         Arc::clone(&self.links.lock())
     }
 
-    pub fn set_links(&self, links: Links) {
-        for table in links.upstreams.iter().filter(|link| link.view.is_table) {
-            table.view.holders.lock().add_view(&self.hold);
-        }
+    /// Makes the upstream relations keep the changes that this view has not stored.
+    pub fn hold_inputs(&self, links: &Links) {
+        links.upstreams.iter().for_each(|link| link.view.holders.lock().add_view(&self.hold));
+    }
 
+    pub fn set_links(&self, links: Links) {
+        self.hold_inputs(&links);
         *self.links.lock() = Arc::new(links);
         self.stop.send_modify(|_| {});
         self.lsn.send_modify(|_| {});

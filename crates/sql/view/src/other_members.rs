@@ -10,13 +10,14 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use daybook_kv::{Tables, TablesError, TablesOptions};
+use daybook_kv::{Tables, TablesBatch, TablesError, TablesOptions};
 use daybook_shards::{MissedOffsets, ViewReport};
 use daybook_types::{NodeId, RulesVersion};
 use tokio::sync::mpsc;
 
+use crate::checkpoint::{HISTORY, META};
 use crate::dump::{import_dump, state_name};
-
+use crate::holds::new_history;
 use crate::runner::{RunError, Runner, park_on};
 use crate::status::ViewState;
 use crate::views::TEMPORARY;
@@ -97,6 +98,7 @@ impl Runner {
         if !staging.join(&name).exists() {
             return Err("that member no longer has the view".into());
         }
+        begin_history(&staging.join(&name))?;
         // A backup may be reading the old state.
         if let Err(error @ TablesError::Locked { .. }) = Tables::open(&self.dir, TablesOptions::default()) {
             return Err(error.into());
@@ -129,6 +131,13 @@ impl Runner {
             .filter(|(_, view)| view.is_none_or(|view| view.fingerprint == fingerprint))
             .collect()
     }
+}
+
+/// An earlier copy from the same member can have diverged, so the readers of a copy must not continue it.
+fn begin_history(dir: &Path) -> Result<(), TablesError> {
+    let (tables, mut batch) = (Tables::open(dir, TablesOptions::default())?, TablesBatch::default());
+    batch.put(&tables.table(META)?, HISTORY, new_history().to_be_bytes())?;
+    tables.commit(batch, true)
 }
 
 pub(crate) fn best(others: &[(NodeId, Option<ViewReport>)]) -> Option<(MissedOffsets, NodeId)> {

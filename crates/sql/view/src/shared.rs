@@ -55,7 +55,7 @@ pub(crate) struct Shared {
     pub interest: Arc<Interest>,
     /// The LSNs that readers wait for. A step that skips LSNs ends at the first of them.
     pub stops: Mutex<BTreeSet<Lsn>>,
-    /// Its hold on the changes of its tables.
+    /// Its hold on the changes of the tables and views that it reads.
     pub hold: Arc<Hold>,
     pub holders: Mutex<Holders>,
     /// Whether a caller is waiting for a checkpoint.
@@ -103,11 +103,18 @@ pub(crate) struct Published {
     pub lsn: Lsn,
     /// Whether the result is as of one LSN, and not somewhere between two.
     pub is_exact: bool,
+    /// For a view: see [`Self::history`].
+    pub view_history: u64,
     /// `None` for a view.
     pub table: Option<StoredTable>,
 }
 
 impl Published {
+    /// Identifies an uninterrupted sequence of changes, also after a restart.
+    pub fn history(&self) -> u64 {
+        self.table.as_ref().map_or(self.view_history, |table| table.identity.history)
+    }
+
     pub fn is_readable(&self, shard: &ShardClient) -> bool {
         self.is_exact && !self.awaits_erasure(shard)
     }

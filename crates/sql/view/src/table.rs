@@ -24,6 +24,7 @@ pub use self::handle::TableHandle;
 pub(crate) use self::rewrite::{REPLACED, finish_interrupted_rewrites};
 pub use self::versions::{RowVersions, VERSION_COLUMNS};
 use crate::checkpoint::{has_checkpoint, lost};
+use crate::holds::new_history;
 use crate::position::Position;
 use crate::runner::{RunError, Runner};
 use crate::step::relation_failed;
@@ -114,10 +115,6 @@ impl TableIdentity {
         self.statement == runner.definition.select
             || TableDefinition::parse(&self.statement).is_ok_and(|stored| stored.decodes_like(table))
     }
-}
-
-fn new_history() -> u64 {
-    uuid::Uuid::new_v4().as_u64_pair().1.max(1)
 }
 
 fn open_records(

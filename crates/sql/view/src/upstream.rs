@@ -1,16 +1,17 @@
 //! Reads the stored rows of tables and of other materialized views (decisions 75 and 177).
 //!
-//! A view follows the changes of an input while they continue what it has consumed. It holds those of a table, so they do
-//! after a restart too. If they do not, a view that reads only stored rows is built again. A view that also reads a topic
-//! cannot be, so it stores the consumed rows and compares them with a snapshot. It does the same for each view that it reads,
-//! because that view can be replaced.
+//! A view holds the changes of each input, and follows them while they continue what it has consumed. If they do not, a view
+//! that reads only stored rows is built again. A view that also reads a topic cannot be, so it stores the consumed rows and
+//! compares them with a snapshot.
+//!
+//! When an input is replaced, the rows of the replaced view are the consumed rows.
 
 mod consumed;
+mod feed;
 mod pass;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::{Buf, Bytes};
 use datafusion::arrow::array::{RecordBatch, RecordBatchOptions, new_null_array};
@@ -26,11 +27,12 @@ use daybook_relation::Relation;
 use daybook_types::Lsn;
 
 use self::consumed::ConsumedRows;
+pub(crate) use self::feed::Feed;
+use self::feed::{FeedRows, History, Read, Reading};
 pub(crate) use self::pass::{Span, before};
 use crate::change_history::Piece;
-use crate::difference::{difference, encoded};
-use crate::error::SnapshotError;
-use crate::live::Phase;
+use crate::difference::encoded;
+use crate::links::Role;
 use crate::names::StoredResult;
 use crate::row_codec::RowCodec;
 use crate::runner::{RunError, Runner};
@@ -39,7 +41,7 @@ use crate::sink_input::nullable;
 use crate::snapshot::Snapshot;
 use crate::step::{cannot_encode, state_failed};
 
-/// A view takes a checkpoint after it has consumed this much of a table, so that the table need not hold these changes.
+/// A view takes a checkpoint after it has consumed this much of an input, so that the input need not hold these changes.
 const HELD_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Another view's result or the rows of a table, as a plan sees them.
@@ -67,42 +69,23 @@ struct Upstream {
     input: ViewInput,
     /// For the columns that the plan reads.
     codec: Arc<RowCodec>,
-    /// `None` for a table, if the view can be built again.
+    /// `None` if the view can be built again.
     consumed: Option<ConsumedRows>,
-    /// For a table, the history whose changes were consumed.
+    /// The history whose changes were consumed. `None` before and during a comparison.
     history: Option<u64>,
+    cursor: Cursor,
     /// The size of the changes since the last checkpoint.
     held_bytes: usize,
-    /// The history whose rows at the dependent's LSN equal `consumed`.
+    /// What the last step has read.
     followed: Option<History>,
 }
 
-/// Identifies an uninterrupted sequence of changes.
-pub(crate) struct History {
-    view: Arc<Shared>,
-    /// A view gets a new codec whenever it opens its state.
-    opening: Arc<RowCodec>,
-    copies: u64,
-    of_table: Option<u64>,
-}
-
-/// The input of one step from one upstream relation.
-pub(crate) struct Feed {
-    history: History,
-    rows: FeedRows,
-}
-
-/// A feed with all that is needed to read it, so that the view can change meanwhile.
-pub(crate) struct Reading {
-    feed: Feed,
-    codec: Arc<RowCodec>,
-    /// The consumed rows, if the feed is compared with them.
-    old: Option<Box<dyn Iterator<Item = Result<(Bytes, i64), RunError>>>>,
-}
-
-enum FeedRows {
-    Changes(Vec<Piece>),
-    Snapshots(Box<[Snapshot; 2]>),
+/// How far the changes of a history were consumed. It is after the position of the view only in the middle of a step.
+#[derive(Clone, Copy, Default)]
+struct Cursor {
+    lsn: Lsn,
+    /// How many pieces of the step at `lsn` were consumed. 0 means all.
+    pieces: u64,
 }
 
 impl ViewInput {
@@ -164,15 +147,20 @@ impl ViewInput {
 impl Upstreams {
     /// `histories` are those of the last checkpoint.
     pub fn open(runner: &Runner, tables: &Tables, histories: Option<Bytes>) -> Result<Self, RunError> {
-        let mut histories = histories.unwrap_or_default();
+        // Release 0.1 can have advanced such a view, and would have left these values unchanged.
+        let is_portable = !runner.compiled.reads_stored_tables;
+        let mut histories = histories.filter(|_| !is_portable).unwrap_or_default();
+
+        let keeps_rows = is_portable || !runner.compiled.inputs.is_empty();
         let open = |(number, input): (usize, &ViewInput)| {
-            let keeps_rows = input.relation.is_none() || !runner.compiled.inputs.is_empty();
             let table = keeps_rows.then(|| tables.table(&format!("consumed {number}"))).transpose();
+            let [history, lsn, pieces] = [(); 3].map(|()| histories.try_get_u64().unwrap_or(0));
             Ok(Upstream {
                 input: input.clone(),
                 codec: Arc::new(RowCodec::new(Arc::clone(&input.read), None).map_err(cannot_encode)?),
                 consumed: table.map_err(state_failed)?.map(ConsumedRows::new),
-                history: histories.try_get_u64().ok().filter(|history| *history != 0),
+                history: Some(history).filter(|history| *history != 0),
+                cursor: Cursor { lsn: Lsn(lsn), pieces },
                 held_bytes: 0,
                 followed: None,
             })
@@ -190,10 +178,9 @@ impl Upstreams {
         Ok(())
     }
 
-    /// In the middle of a step, the view has a part of some changes, and so continues no history.
-    pub fn encode_histories(&self, phase: Phase) -> Vec<u8> {
-        let histories = self.all.iter().map(|upstream| upstream.history.filter(|_| phase.is_exact()).unwrap_or(0));
-        histories.flat_map(u64::to_be_bytes).collect()
+    pub fn encode_histories(&self) -> Vec<u8> {
+        let values = |Upstream { history, cursor, .. }: &Upstream| [history.unwrap_or(0), cursor.lsn.0, cursor.pieces];
+        self.all.iter().flat_map(values).flat_map(u64::to_be_bytes).collect()
     }
 
     pub fn len(&self) -> usize {
@@ -204,9 +191,9 @@ impl Upstreams {
         self.all.is_empty()
     }
 
-    /// Whether the view stores the rows that it has consumed from each of them.
-    pub fn keep_all_rows(&self) -> bool {
-        self.all.iter().all(|upstream| upstream.consumed.is_some())
+    /// Whether a stored state knows which rows it has consumed from each of them.
+    pub fn can_continue(&self) -> bool {
+        self.all.iter().all(|upstream| upstream.consumed.is_some() || upstream.history.is_some())
     }
 
     /// The size of the consumed rows that are not stored yet.
@@ -223,15 +210,20 @@ impl Upstreams {
         self.all.iter().zip(spans).map(|(upstream, span)| upstream.feed(&span.view, from, to)).collect()
     }
 
-    pub fn begin_reading(&self, number: usize, feed: Feed) -> Reading {
-        let upstream = &self.all[number];
-        let compared = upstream.consumed.as_ref().filter(|_| matches!(feed.rows, FeedRows::Snapshots(_)));
-        let old = compared.map(|rows| Box::new(rows.scan()) as Box<dyn Iterator<Item = _>>);
-        Reading { feed, codec: Arc::clone(&upstream.codec), old }
+    pub fn begin_reading(&mut self, number: usize, feed: Feed) -> Reading {
+        let upstream = &mut self.all[number];
+        let is_compared = matches!(feed.rows, FeedRows::Snapshots { .. });
+        let consumed = upstream.consumed.as_ref().filter(|_| is_compared);
+        let consumed = consumed.map(|rows| Box::new(rows.scan()) as Box<dyn Iterator<Item = _>>);
+
+        upstream.history.take_if(|_| is_compared);
+        Reading { feed, codec: Arc::clone(&upstream.codec), cursor: upstream.cursor, consumed }
     }
 
-    pub fn add_held_bytes(&mut self, number: usize, bytes: usize) {
-        self.all[number].held_bytes += bytes;
+    /// Call it before the change that `read` describes is consumed.
+    pub fn note_read(&mut self, number: usize, read: Read) {
+        self.all[number].cursor = read.cursor;
+        self.all[number].held_bytes += read.held_bytes;
     }
 
     /// Records a change from [`Reading::run`], and returns it with the columns that the dataflow expects.
@@ -244,77 +236,28 @@ impl Upstreams {
         Ok(ZBatch { rows: with_columns(&change.rows, &upstream.input.table.schema())?, ..change })
     }
 
-    /// Returns whether the next checkpoint has to store another history.
-    pub fn end_reading(&mut self, number: usize, history: History) -> bool {
+    /// Records that `history` is consumed up to `lsn`. Returns whether it is another one than before.
+    pub fn end_reading(&mut self, number: usize, history: History, lsn: Lsn) -> bool {
         let upstream = &mut self.all[number];
-        let has_changed = std::mem::replace(&mut upstream.history, history.of_table) != history.of_table;
+        let has_changed = upstream.history.replace(history.id) != Some(history.id);
+        upstream.cursor = Cursor { lsn, pieces: 0 };
         upstream.followed = Some(history);
         has_changed
     }
 }
 
-impl Feed {
-    /// Whether a step from `from` to `to` with this input passes LSNs at which the input has changed.
-    pub fn skips_lsns(&self, from: Lsn, to: Lsn) -> bool {
-        match &self.rows {
-            FeedRows::Changes(changes) => changes.iter().any(|change| change.skips_lsns || change.lsn < to),
-            FeedRows::Snapshots(_) => from < before(to),
-        }
-    }
-
-    /// The number of rows that are compared.
-    pub fn snapshot_rows(&self) -> u64 {
-        match self.rows {
-            FeedRows::Changes(_) => 0,
-            FeedRows::Snapshots(_) => self.history.view.kept.read().as_ref().map_or(0, |kept| kept.result.count()),
-        }
-    }
-}
-
-impl Reading {
-    /// Passes each change to `consume`, with the size that the upstream relation holds for it.
-    pub fn run(
-        self,
-        runner: &Runner,
-        mut consume: impl FnMut(ZBatch, usize) -> Result<(), RunError>,
-    ) -> Result<History, RunError> {
-        let Self { feed: Feed { history, rows }, codec, old } = self;
-        match rows {
-            FeedRows::Changes(changes) => {
-                for piece in changes.iter().filter(|piece| !piece.is_empty) {
-                    let change = history.view.load(piece)?;
-                    let held_bytes = if history.view.is_table { change.batch.rows.get_array_memory_size() } else { 0 };
-
-                    let rows = with_columns(&change.batch.rows, codec.schema())?;
-                    consume(ZBatch { rows, weights: change.batch.weights.clone() }, held_bytes)?;
-                }
-            }
-            FeedRows::Snapshots(snapshots) => {
-                let narrow = |rows: Result<RecordBatch, SnapshotError>| match rows {
-                    _ if runner.is_stopping() => Err(RunError::Stopped),
-                    Ok(rows) => with_columns(&rows, codec.schema()),
-                    Err(error) if history.view.is_table => Err(RunError::Reopen(error.to_string())),
-                    Err(error) => Err(RunError::Blocked(error.to_string())),
-                };
-                let new = (*snapshots).map(|rows| rows.map(narrow));
-                difference(&codec, old.into_iter().flatten(), new, |change| consume(change, 0))?;
-            }
-        }
-        Ok(history)
-    }
-}
-
 impl Upstream {
-    /// The changes of `view` after `from` and up to `to`, if they continue the consumed rows.
+    /// The changes of `view` after `from` and up to `to` that are not consumed yet, if they continue the consumed rows.
     fn changes(&self, view: &Shared, kept: &Published, from: Lsn, to: Lsn) -> Option<Vec<Piece>> {
-        let continues = match &kept.table {
-            Some(table) => self.history == Some(table.identity.history),
-            None => self.is_following(kept) && self.followed.as_ref()?.copies == view.copies.load(Ordering::Acquire),
-        };
-        if !continues || !kept.is_readable(&view.shard) {
+        if self.history != Some(kept.history()) || !kept.is_readable(&view.shard) {
             return None;
         }
-        Some(kept.window.pieces_after(from).ok()?.take_while(|piece| piece.lsn <= to).collect())
+
+        // A step with several pieces was stored before it was published, so it has the same pieces after a crash.
+        let Cursor { lsn, pieces } = self.cursor;
+        let later = kept.window.pieces_after(if pieces == 0 { from.max(lsn) } else { from }).ok()?;
+        let unread = later.skip_while(|piece| piece.lsn < lsn).skip(pieces as usize);
+        Some(unread.take_while(|piece| piece.lsn <= to).collect())
     }
 
     /// Whether the last step has read the same opening of the state.
@@ -324,6 +267,11 @@ impl Upstream {
 
     /// The input for a step from `from` to `to`. `None` if `view` cannot be read at `to`.
     fn feed(&self, view: &Arc<Shared>, from: Lsn, to: Lsn) -> Result<Option<Feed>, RunError> {
+        // The log is still being applied.
+        if to < self.cursor.lsn {
+            return Ok(None);
+        }
+
         let guard = view.kept.read();
         let is_readable =
             |kept: &&Published| kept.is_readable(&view.shard) && to <= kept.lsn && kept.window.pieces_after(to).is_ok();
@@ -332,27 +280,40 @@ impl Upstream {
             self.check_columns(view)?;
         }
 
-        let copies = view.copies.load(Ordering::Acquire);
-        let of_table = kept.table.as_ref().map(|table| table.identity.history);
-        let history = History { view: Arc::clone(view), opening: Arc::clone(&kept.codec), copies, of_table };
+        let history = History { view: Arc::clone(view), opening: Arc::clone(&kept.codec), id: kept.history() };
         if let Some(changes) = self.changes(view, kept, from, to) {
             return Ok(Some(Feed { history, rows: FeedRows::Changes(changes) }));
         }
         drop(guard);
 
-        if self.consumed.is_none() && self.history.is_some() {
-            let cause = match self.history == of_table {
-                true => "no longer has the changes after the position of the view",
-                false => "was erased, altered or built again",
-            };
-            return Err(RunError::Reload(format!("table \"{}\" {cause}", view.name())));
-        }
+        let old = match self.history.filter(|_| self.consumed.is_none()) {
+            Some(id) => Some(self.replaced_rows(view, id, from).ok_or_else(|| {
+                let cause = match id == history.id {
+                    true => "no longer has the changes after the position of the view",
+                    false => "was erased, altered or built again",
+                };
+                RunError::Reload(format!("{} \"{}\" {cause}", view.kind(), view.name()))
+            })?),
+            None => None,
+        };
 
         let (Ok(first), Ok(second)) = (view.snapshot(Some(to)), view.snapshot(Some(to))) else { return Ok(None) };
+        let rows = FeedRows::Snapshots { old: old.map(Box::new), new: Box::new([first, second]) };
         // The table can have been written again since the lock was released.
-        Ok(view
-            .is_opened_with(&history.opening)
-            .then(|| Feed { history, rows: FeedRows::Snapshots(Box::new([first, second])) }))
+        Ok(view.is_opened_with(&history.opening).then_some(Feed { history, rows }))
+    }
+
+    /// The rows at `lsn` of the view with the history `id`, if `successor` has replaced it a short time ago.
+    fn replaced_rows(&self, successor: &Shared, id: u64, lsn: Lsn) -> Option<Snapshot> {
+        let predecessor = match &successor.links().role {
+            Role::Current { predecessor, .. } => predecessor.upgrade(),
+            Role::Unnamed | Role::Replaced { .. } => None,
+        };
+        let mut known = self.followed.iter().map(|followed| Arc::clone(&followed.view)).chain(predecessor);
+
+        let has_history = |view: &Arc<Shared>| view.kept.read().as_ref().is_some_and(|kept| kept.history() == id);
+        let old = known.find(|view| matches!(view.links().role, Role::Replaced { .. }) && has_history(view))?;
+        old.snapshot(Some(lsn)).ok().filter(|_| self.cursor.lsn <= lsn)
     }
 
     /// A materialized view is planned again when its input changes in this way, but a subscription is not.

@@ -94,14 +94,15 @@ impl Live<'_> {
         }
 
         let runner = self.runner;
-        let reading = self.input.upstreams().begin_reading(number, feed);
-        let history = reading.run(runner, |change, held_bytes| {
-            self.input.upstreams_mut().add_held_bytes(number, held_bytes);
+        let reading = self.input.upstreams_mut().begin_reading(number, feed);
+        let history = reading.run(runner, |change, read| {
+            self.input.upstreams_mut().note_read(number, read);
             self.consume(goal, number, change, step)
         })?;
 
-        if self.input.upstreams_mut().end_reading(number, history) {
-            self.state.note(Unstored::Changes);
+        // The earlier history can be gone after a restart.
+        if self.input.upstreams_mut().end_reading(number, history, goal.cut.lsn) {
+            self.state.note(Unstored::OnlyCopy);
         }
         Ok(())
     }

@@ -394,9 +394,9 @@ impl<'a> LiveInput<'a> {
     }
 
     /// The caller must commit `batch` and call [`Self::committed`], or drop this value.
-    pub fn commit_into(&mut self, meta: &Table, phase: Phase, batch: &mut TablesBatch) -> Result<(), RunError> {
+    pub fn commit_into(&mut self, meta: &Table, batch: &mut TablesBatch) -> Result<(), RunError> {
         self.upstreams.commit_into(batch)?;
-        batch.put(meta, HISTORIES, self.upstreams.encode_histories(phase)).map_err(state_failed)?;
+        batch.put(meta, HISTORIES, self.upstreams.encode_histories()).map_err(state_failed)?;
         batch.put(meta, POSITION, self.position.encode()).map_err(state_failed)?;
         batch.put(meta, GOAL, self.goal.0.to_be_bytes()).map_err(state_failed)?;
 

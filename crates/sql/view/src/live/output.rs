@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use bytes::Buf;
 use daybook_dataflow::{Dataflow, Failure, ZBatch};
 use daybook_kv::{Table, Tables, TablesBatch};
 use daybook_types::Lsn;
@@ -12,10 +13,11 @@ use parking_lot::{MappedRwLockReadGuard, MappedRwLockWriteGuard, RwLockReadGuard
 
 use super::Phase;
 use crate::change_history::{Change, Window};
-use crate::checkpoint::{FAILURES, Progress, REJECTED, RESULT, lost};
+use crate::checkpoint::{FAILURES, HISTORY, Progress, REJECTED, RESULT, lost};
 use crate::compiled::with_output_types;
 use crate::failing_rows::{FailingRecord, FailingRows};
 use crate::failure_history::FailureHistory;
+use crate::holds::new_history;
 use crate::index::{IndexBuilder, Indexes};
 use crate::position::Position;
 use crate::result::ResultRows;
@@ -25,6 +27,8 @@ use crate::shared::Published;
 use crate::step::{Goal, Step, cannot_encode, state_failed};
 use crate::table::{IDENTITY, StoredTable};
 
+/// The history of a state that release 0.1 has written.
+const FIRST_HISTORY: u64 = 1;
 const IS_OPEN: &str = "the view is open while it is followed";
 
 pub(super) struct LiveOutput<'a> {
@@ -53,6 +57,10 @@ impl<'a> LiveOutput<'a> {
         let is_exact = progress.phase.is_exact();
         let (window, held) = Window::open(runner, tables, &codec, (lsn, is_exact))?;
 
+        let stored_history = meta.get(HISTORY).map_err(lost)?.and_then(|mut bytes| bytes.try_get_u64().ok());
+        let view_history =
+            stored_history.unwrap_or_else(|| if progress.phase.was_exact() { FIRST_HISTORY } else { new_history() });
+
         let kept = Published {
             tables: tables.clone(),
             codec: Arc::clone(&codec),
@@ -63,6 +71,7 @@ impl<'a> LiveOutput<'a> {
             failing: FailingRows::open(tables)?,
             lsn,
             is_exact,
+            view_history,
             table,
         };
         *runner.shared.failures.lock() =
@@ -133,7 +142,10 @@ impl<'a> LiveOutput<'a> {
         let piece = Change { lsn, time: goal.cut.time, after, skips_lsns: goal.skips_lsns, batch: changes.batch };
         match phase {
             // The step corrects the rows of an LSN that is already published.
-            Phase::Exact if lsn <= after => kept.window.restart(lsn),
+            Phase::Exact if lsn <= after => {
+                kept.window.restart(lsn);
+                kept.view_history = new_history();
+            }
             Phase::Exact => kept.window.begin_step(piece),
             Phase::Building | Phase::Between => kept.window.continue_step(lsn, Some(piece)),
         }
@@ -195,6 +207,7 @@ impl<'a> LiveOutput<'a> {
         }
         kept.window.commit_into(&kept.tables, (&self.codec, &kept.held), batch)?;
 
+        batch.put(meta, HISTORY, kept.view_history.to_be_bytes()).map_err(state_failed)?;
         batch.put(meta, FAILURES, self.runner.shared.failures.lock().encode()).map_err(state_failed)?;
         batch.put(meta, REJECTED, self.runner.shared.rejected.lock().encode()).map_err(state_failed)
     }

@@ -41,8 +41,8 @@ impl<'a> Live<'a> {
         let (lsn, phase) = (position.lsn, progress.phase);
         let table = StoredTable::open(runner, &tables, &meta, &position)?;
         let input = LiveInput::open(runner, (&tables, &meta), position, phase)?;
-        if !is_new && !phase.is_exact() && !input.upstreams().keep_all_rows() {
-            return Err(RunError::Reload("it was stopped in the middle of a large step".to_owned()));
+        if !is_new && !input.upstreams().can_continue() {
+            return Err(RunError::Reload("it was stopped while it loaded its input".to_owned()));
         }
 
         let records = table.as_ref().map(|table| Arc::clone(&table.records));
@@ -77,7 +77,7 @@ impl<'a> Live<'a> {
         let shared = &self.runner.shared;
         let mut batch = TablesBatch::default();
         let meta = self.state.tables().table(META).map_err(state_failed)?;
-        self.input.commit_into(&meta, self.phase, &mut batch)?;
+        self.input.commit_into(&meta, &mut batch)?;
         self.state.commit_into(&mut batch)?;
         self.output.commit_into(&meta, &mut batch)?;
 

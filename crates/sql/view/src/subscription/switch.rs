@@ -8,7 +8,7 @@ use daybook_types::TimestampMs;
 
 use super::Subscription;
 use crate::change_history::Change;
-use crate::difference::{difference, encoded};
+use crate::difference::{counted_once, difference};
 use crate::error::SnapshotError;
 use crate::handle::ViewHandle;
 use crate::links::Role;
@@ -47,10 +47,7 @@ impl Subscription {
 fn between(old: Snapshot, new: [Snapshot; 2]) -> Result<ZBatch, RunError> {
     let codec = RowCodec::new(old.schema(), None).map_err(cannot_encode)?;
     let read = |rows: Result<RecordBatch, SnapshotError>| rows.map_err(|error| RunError::Blocked(error.to_string()));
-    let old = old.flat_map(|rows| match read(rows).and_then(|rows| encoded(&codec, &rows)) {
-        Ok(rows) => rows.into_iter().map(|row| Ok((row, 1))).collect(),
-        Err(error) => vec![Err(error)],
-    });
+    let old = counted_once(&codec, old.map(read));
 
     let mut parts = Vec::new();
     difference(&codec, old, new.map(|rows| rows.map(read)), |part| {

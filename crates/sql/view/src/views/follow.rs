@@ -77,7 +77,7 @@ impl Inner {
 
         let running = std::mem::take(&mut set.views).into_values();
         let mut by_state: BTreeMap<_, _> = running.map(|running| (state_name(&running.dir), running)).collect();
-        let mut of_tables = Vec::new();
+        let mut new_links = Vec::new();
         for (view, binding) in stored_relations(&definitions) {
             let view = &view;
             let known = binding.state().and_then(|state| by_state.remove(state));
@@ -98,16 +98,13 @@ impl Inner {
             }
 
             let links = Links { id: Some(view.id), ..set.links_of(&running, &binding, &definitions) };
-            if running.shared.is_table {
-                of_tables.push((Arc::clone(&running.shared), links));
-            } else {
-                running.shared.set_links(links);
-            }
+            running.shared.hold_inputs(&links);
+            new_links.push((Arc::clone(&running.shared), links));
             set.views.insert(view.name.clone(), running);
         }
 
-        // A table advances only now, when the holds of its views are known.
-        of_tables.into_iter().for_each(|(table, links)| table.set_links(links));
+        // A relation advances only now, when the holds of its readers are known.
+        new_links.into_iter().for_each(|(relation, links)| relation.set_links(links));
 
         by_state.into_values().for_each(|dropped| self.remove(set, dropped));
         set.ending.retain(|job| !job.is_finished());

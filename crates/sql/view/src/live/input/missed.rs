@@ -7,6 +7,7 @@ use daybook_shards::{MissedOffsets, PartitionCut, QueryError, ViewReport, Visibl
 use daybook_types::{Lsn, Offset, PartitionId, TimestampMs, TopicId};
 
 use super::{LiveInput, NewRecords};
+use crate::holds::new_history;
 use crate::live::Phase;
 use crate::other_members::{CHECK_INTERVAL, best};
 use crate::rebuild::USE_REMAINING_RECORDS;
@@ -32,6 +33,10 @@ impl LiveInput<'_> {
             true => Ok(()),
             false => {
                 self.check_missed(new, read_to, missed.count, phase)?;
+                // Before a crash, readers can have received the changes that these records made.
+                if phase.was_exact() && self.position.lsn < self.opened_at {
+                    self.runner.shared.kept.write().iter_mut().for_each(|kept| kept.view_history = new_history());
+                }
                 self.note_missed(missed)
             }
         }

@@ -1,0 +1,116 @@
+//! The input of one step from one table or view: its changes, or the difference between two sets of rows.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use datafusion::arrow::array::RecordBatch;
+use daybook_dataflow::ZBatch;
+use daybook_types::Lsn;
+
+use super::{Cursor, before, with_columns};
+use crate::change_history::Piece;
+use crate::difference::{counted_once, difference};
+use crate::error::SnapshotError;
+use crate::row_codec::RowCodec;
+use crate::runner::{RunError, Runner};
+use crate::shared::Shared;
+use crate::snapshot::Snapshot;
+
+pub(crate) struct Feed {
+    pub(super) history: History,
+    pub(super) rows: FeedRows,
+}
+
+pub(super) enum FeedRows {
+    Changes(Vec<Piece>),
+    /// `old` has the consumed rows, if the view keeps no copy of them. `new` has two scans of the same rows.
+    Snapshots {
+        old: Option<Box<Snapshot>>,
+        new: Box<[Snapshot; 2]>,
+    },
+}
+
+/// An uninterrupted sequence of changes, and the relation that has it.
+pub(crate) struct History {
+    pub(super) view: Arc<Shared>,
+    /// A view gets a new codec whenever it opens its state.
+    pub(super) opening: Arc<RowCodec>,
+    pub(super) id: u64,
+}
+
+/// A feed with all that is needed to read it, so that the view can change meanwhile.
+pub(crate) struct Reading {
+    pub(super) feed: Feed,
+    pub(super) codec: Arc<RowCodec>,
+    pub(super) cursor: Cursor,
+    /// The copy of the consumed rows, if the feed is compared with it.
+    pub(super) consumed: Option<CountedRows>,
+}
+
+type CountedRows = Box<dyn Iterator<Item = Result<(Bytes, i64), RunError>>>;
+
+/// How far one change advances a [`Reading`].
+pub(crate) struct Read {
+    pub(super) cursor: Cursor,
+    /// The size that the upstream relation holds for the change.
+    pub(super) held_bytes: usize,
+}
+
+impl Feed {
+    /// Whether a step from `from` to `to` with this input passes LSNs at which the input has changed.
+    pub fn skips_lsns(&self, from: Lsn, to: Lsn) -> bool {
+        match &self.rows {
+            FeedRows::Changes(changes) => changes.iter().any(|change| change.skips_lsns || change.lsn < to),
+            FeedRows::Snapshots { .. } => from < before(to),
+        }
+    }
+
+    /// The number of rows that are compared.
+    pub fn snapshot_rows(&self) -> u64 {
+        match self.rows {
+            FeedRows::Changes(_) => 0,
+            FeedRows::Snapshots { .. } => self.history.view.kept.read().as_ref().map_or(0, |kept| kept.result.count()),
+        }
+    }
+}
+
+impl Reading {
+    /// Passes each change to `consume`, with the columns that the view reads.
+    pub fn run(
+        self,
+        runner: &Runner,
+        mut consume: impl FnMut(ZBatch, Read) -> Result<(), RunError>,
+    ) -> Result<History, RunError> {
+        let Self { feed: Feed { history, rows }, codec, mut cursor, consumed } = self;
+        match rows {
+            FeedRows::Changes(pieces) => {
+                let mut pieces = pieces.into_iter().peekable();
+                while let Some(piece) = pieces.next() {
+                    let is_last = pieces.peek().is_none_or(|next| next.lsn != piece.lsn);
+                    cursor = Cursor { lsn: piece.lsn, pieces: if is_last { 0 } else { cursor.pieces + 1 } };
+                    if piece.is_empty {
+                        continue;
+                    }
+
+                    let change = history.view.load(&piece)?;
+                    let read = Read { cursor, held_bytes: change.batch.rows.get_array_memory_size() };
+                    let rows = with_columns(&change.batch.rows, codec.schema())?;
+                    consume(ZBatch { rows, weights: change.batch.weights.clone() }, read)?;
+                }
+            }
+            FeedRows::Snapshots { old, new } => {
+                let narrow = |rows: Result<RecordBatch, SnapshotError>| match rows {
+                    _ if runner.is_stopping() => Err(RunError::Stopped),
+                    Ok(rows) => with_columns(&rows, codec.schema()),
+                    Err(error) if history.view.is_table => Err(RunError::Reopen(error.to_string())),
+                    Err(error) => Err(RunError::Blocked(error.to_string())),
+                };
+                let replaced = counted_once(&codec, old.into_iter().flatten().map(narrow));
+                let old = consumed.into_iter().flatten().chain(replaced);
+                let new = (*new).map(|rows| rows.map(narrow));
+                difference(&codec, old, new, |change| consume(change, Read { cursor, held_bytes: 0 }))?;
+            }
+        }
+        Ok(history)
+    }
+}
