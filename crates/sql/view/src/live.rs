@@ -19,13 +19,14 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use daybook_shards::CLOCK_TOPIC;
-use daybook_types::TopicId;
+use daybook_types::{Lsn, TopicId};
 
 use self::input::LiveInput;
 use self::output::LiveOutput;
 use self::state::LiveState;
 use crate::runner::{RunError, Runner, TICK};
 use crate::shared::Shared;
+use crate::wake_ups::Ticks;
 
 pub(crate) struct Live<'a> {
     runner: &'a Runner,
@@ -78,8 +79,27 @@ impl Live<'_> {
             self.checkpoint_if_input_compacted()?;
             self.fit_memory_share()?;
             self.input.prefer_better_state()?;
+            self.state.end_idle_thread()?;
         }
         Ok(has_moved)
+    }
+
+    pub fn needed_ticks(&self) -> Ticks {
+        let shared = &self.runner.shared;
+        let has_timed_work = !self.phase.is_exact()
+            || !self.state.is_stored()
+            || self.state.uses_clock()
+            || self.output.has_work()
+            || self.input.missed().count > 0
+            || self.runner.version == Lsn(0);
+
+        if has_timed_work {
+            Ticks::All
+        } else if shared.is_table && shared.links().sinks.is_empty() {
+            Ticks::WhileWatched
+        } else {
+            Ticks::WhileLogAdvances
+        }
     }
 
     /// The relations that this one waits for.

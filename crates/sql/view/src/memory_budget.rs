@@ -34,6 +34,10 @@ impl MemoryBudget {
         Arc::new(Self { bytes_max, usage: Mutex::default() })
     }
 
+    pub fn is_exceeded(&self) -> bool {
+        self.usage.lock().total > self.bytes_max
+    }
+
     pub fn share(self: &Arc<Self>) -> MemoryShare {
         let mut usage = self.usage.lock();
         usage.shares_made += 1;

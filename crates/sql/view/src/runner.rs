@@ -27,7 +27,7 @@ use crate::removed_input::ViewOrigin;
 use crate::shared::{Shared, Stop};
 use crate::status::ViewState;
 use crate::step::{broken_invariant, relation_failed};
-use crate::wake_ups::WakeUps;
+use crate::wake_ups::{Ticks, WakeUps};
 
 /// When an allocation fails, Arrow panics with this text. Other code ends the process.
 const ARROW_OUT_OF_MEMORY: &str = "failed to allocate memory";
@@ -233,7 +233,9 @@ impl Runner {
                 Stop::Abandon | Stop::Drop => return Err(RunError::Stopped),
             }
 
+            *interest.ticks.lock() = Ticks::All;
             let has_more = self.take_turn(&mut live)?;
+            *interest.ticks.lock() = live.needed_ticks();
             self.watch_inputs(&mut live, &upstreams);
             if has_more {
                 let_others_run().await;

@@ -1,5 +1,7 @@
 //! Verifies the stored state of running views. A view with damage replaces its state as `rebuild.rs` describes.
 
+use daybook_types::Lsn;
+
 use crate::Views;
 
 impl Views {
@@ -9,6 +11,7 @@ impl Views {
             let tables = view.shared.kept.read().as_ref().map(|kept| kept.tables.clone());
             if let Some(tables) = tables {
                 tables.scrub(worked);
+                view.shared.interest.wake(Lsn(0));
             }
         }
     }

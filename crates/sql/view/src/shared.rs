@@ -211,7 +211,9 @@ impl Shared {
         matches!(*self.state.lock(), ViewState::Stalled { .. } | ViewState::Dropped | ViewState::Closed)
     }
 
+    /// Also wakes the view, because the read may have found damage.
     pub fn unreadable(&self, cause: impl ToString) -> SnapshotError {
+        self.interest.wake(Lsn(0));
         SnapshotError::Unreadable { view: self.name(), cause: cause.to_string() }
     }
 }

@@ -147,10 +147,11 @@ impl Views {
     /// Starts all defined views and watches for definition changes. State is stored in `dir`. On return, every defined
     /// view has a handle.
     pub async fn start(shard: ShardClient, dir: PathBuf, options: ViewOptions) -> Result<Self, ViewsError> {
+        let memory = MemoryBudget::new(options.memory_bytes_max);
         let inner = Arc::new(Inner {
             pool: Pool::start().map_err(ViewsError::Thread)?,
-            wake_ups: WakeUps::start(shard.clone()).map_err(ViewsError::Thread)?,
-            memory: MemoryBudget::new(options.memory_bytes_max),
+            wake_ups: WakeUps::start(shard.clone(), Arc::clone(&memory)).map_err(ViewsError::Thread)?,
+            memory,
             started: shard.applied(),
             definitions: CatalogReader::new(shard.clone()),
             owner_check: Arc::default(),
@@ -492,6 +493,7 @@ impl Inner {
     }
 
     fn shared(&self, view: &ViewDefinition, schema: SchemaRef, key: Option<Vec<usize>>) -> Arc<Shared> {
+        let interest = self.wake_ups.register();
         Arc::new(Shared {
             name: Mutex::new(view.name.clone()),
             schema,
@@ -502,9 +504,9 @@ impl Inner {
             rejected: Mutex::new(RejectedRecords::new(self.options.rejected_max)),
             about: Mutex::new(StatusDetails::default()),
             state: Mutex::new(ViewState::Opening),
-            lsn: watch::Sender::new(Lsn(0)),
+            lsn: interest.reached.clone(),
             stop: watch::Sender::new(Stop::Not),
-            interest: self.wake_ups.register(),
+            interest,
             stops: Mutex::default(),
             hold: Arc::default(),
             holders: Mutex::default(),

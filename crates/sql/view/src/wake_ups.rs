@@ -1,12 +1,13 @@
 //! Wakes a view when one of its topics has changed or its timer is due. Writes to other topics wake nothing.
 //!
 //! To wake a view is to request the applied LSN from it. Changes of the catalog and trims are rare, and wake all views.
+//! Periodic work is done in ticks, which an idle view gets only rarely (decision 179).
 
 use std::collections::BTreeSet;
 use std::io;
 use std::pin::pin;
 use std::sync::{Arc, Weak};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use daybook_shards::ShardClient;
 use daybook_types::{Lsn, TopicId};
@@ -14,14 +15,29 @@ use futures::future::select;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use crate::memory_budget::MemoryBudget;
 use crate::runner::{TICK, park_on};
+
+/// Every view gets a tick this often.
+const RARE_TICK: Duration = Duration::from_secs(20);
+/// The same in entries, so that the log still knows the steps after the position of an idle view.
+const RARE_TICK_LSNS: u64 = 32 * 1024;
 
 /// Its thread ends when it is dropped.
 pub(crate) struct WakeUps {
     shard: ShardClient,
-    views: Mutex<Vec<Weak<Interest>>>,
+    memory: Arc<MemoryBudget>,
+    views: Mutex<Interests>,
+    timers: Mutex<Vec<(Instant, Weak<Interest>)>>,
     /// When the thread looks at the timers next.
     next_check: watch::Sender<Instant>,
+}
+
+#[derive(Default)]
+struct Interests {
+    all: Vec<Weak<Interest>>,
+    /// Each view with each of its topics.
+    by_topic: Vec<(TopicId, Weak<Interest>)>,
 }
 
 /// What one view waits for.
@@ -29,16 +45,30 @@ pub(crate) struct WakeUps {
 pub(crate) struct Interest {
     /// The LSN that the view should reach. The view wakes whenever this is sent.
     pub requested: watch::Sender<Lsn>,
+    /// The LSN that it has reached.
+    pub reached: watch::Sender<Lsn>,
     /// Includes the topics of the views that it reads.
     pub topics: Mutex<BTreeSet<TopicId>>,
-    timer: Mutex<Option<Instant>>,
+    pub ticks: Mutex<Ticks>,
+}
+
+/// Which ticks a view needs in addition to the rare ones.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Ticks {
+    /// It has work that is due at some time, such as a checkpoint.
+    #[default]
+    All,
+    /// It only has to follow the LSN of the log.
+    WhileLogAdvances,
+    /// The same, but only while a reader watches its LSN.
+    WhileWatched,
 }
 
 impl WakeUps {
-    pub fn start(shard: ShardClient) -> io::Result<Arc<Self>> {
+    pub fn start(shard: ShardClient, memory: Arc<MemoryBudget>) -> io::Result<Arc<Self>> {
         let (next_check, timers) = watch::channel(Instant::now());
         let changes = shard.watch_topics(&[]);
-        let wake_ups = Arc::new(Self { shard, views: Mutex::default(), next_check });
+        let wake_ups = Arc::new(Self { shard, memory, views: Mutex::default(), timers: Mutex::default(), next_check });
 
         let weak = Arc::downgrade(&wake_ups);
         daybook_world::spawn_detached("view-wake-ups", move || run(&weak, changes, timers))?;
@@ -47,52 +77,64 @@ impl WakeUps {
 
     pub fn register(&self) -> Arc<Interest> {
         let interest = Arc::default();
-        self.views.lock().push(Arc::downgrade(&interest));
+        self.views.lock().all.push(Arc::downgrade(&interest));
         interest
     }
 
     /// If the topics are new, the view is woken once, because it may have missed a change.
-    pub fn watch(&self, view: &Interest, topics: BTreeSet<TopicId>) {
+    pub fn watch(&self, view: &Arc<Interest>, topics: BTreeSet<TopicId>) {
         if *view.topics.lock() == topics {
             return;
         }
-        *view.topics.lock() = topics;
 
-        self.watch_all(&self.views.lock());
+        let (mut views, weak) = (self.views.lock(), Arc::downgrade(view));
+        views.by_topic.retain(|(_, known)| !known.ptr_eq(&weak));
+        views.by_topic.extend(topics.iter().map(|topic| (*topic, weak.clone())));
+        self.watch_all(&views);
+        drop(views);
+
+        *view.topics.lock() = topics;
         view.wake(self.shard.applied());
     }
 
-    /// Wakes the view at `time`, in addition to once in each [`TICK`].
-    pub fn set_timer(&self, view: &Interest, time: Instant) {
-        *view.timer.lock() = Some(time);
+    /// Wakes the view at `time`, in addition to its ticks.
+    pub fn set_timer(&self, view: &Arc<Interest>, time: Instant) {
+        let (mut timers, weak) = (self.timers.lock(), Arc::downgrade(view));
+        timers.retain(|(_, known)| !known.ptr_eq(&weak));
+        timers.push((time, weak));
         self.check_by(time);
     }
 
-    fn watch_all(&self, views: &[Weak<Interest>]) {
-        let topics = views.iter().filter_map(Weak::upgrade).flat_map(|view| view.topics.lock().clone());
-        self.shard.watch_topics(&topics.collect::<Vec<_>>());
+    fn watch_all(&self, views: &Interests) {
+        self.shard.watch_topics(&Vec::from_iter(views.by_topic.iter().map(|(topic, _)| *topic)));
     }
 
     fn check_by(&self, time: Instant) {
         self.next_check.send_if_modified(|next| std::mem::replace(next, time.min(*next)) > time);
     }
 
-    fn wake_views(&self, checked: Lsn, applied: Lsn, wakes_all: bool) {
-        let (now, mut views) = (Instant::now(), self.views.lock());
-        if views.extract_if(.., |view| view.strong_count() == 0).count() > 0 {
+    /// Wakes the views whose topics have changed after `checked`, and those whose timers are due.
+    fn wake_affected(&self, checked: Lsn, applied: Lsn) {
+        let wake = |view: &Weak<Interest>| view.upgrade().into_iter().for_each(|view| view.wake(applied));
+        let views = self.views.lock();
+        let changed = views.by_topic.iter().filter(|(topic, _)| self.shard.may_have_changed(*topic, checked));
+        changed.for_each(|(_, view)| wake(view));
+        drop(views);
+
+        let (now, mut timers) = (Instant::now(), self.timers.lock());
+        timers.extract_if(.., |(time, _)| *time <= now).for_each(|(_, view)| wake(&view));
+        timers.iter().for_each(|(time, _)| self.check_by(*time));
+    }
+
+    fn tick(&self, applied: Lsn, wakes_all: bool) {
+        let mut views = self.views.lock();
+        if views.all.extract_if(.., |view| view.strong_count() == 0).count() > 0 {
+            views.by_topic.retain(|(_, view)| view.strong_count() > 0);
             self.watch_all(&views);
         }
 
-        for view in views.iter().filter_map(Weak::upgrade) {
-            let mut timer = view.timer.lock();
-            let is_due = timer.take_if(|time| *time <= now).is_some();
-            timer.inspect(|time| self.check_by(*time));
-
-            let has_changed = |topic: &TopicId| self.shard.may_have_changed(*topic, checked);
-            if wakes_all || is_due || view.topics.lock().iter().any(has_changed) {
-                view.wake(applied);
-            }
-        }
+        let running = views.all.iter().filter_map(Weak::upgrade);
+        running.filter(|view| wakes_all || view.needs_tick(applied)).for_each(|view| view.wake(applied));
     }
 }
 
@@ -100,26 +142,45 @@ impl Interest {
     pub fn wake(&self, lsn: Lsn) {
         self.requested.send_modify(|requested| *requested = lsn.max(*requested));
     }
+
+    fn needs_tick(&self, applied: Lsn) -> bool {
+        let is_behind = *self.reached.borrow() < applied;
+        match *self.ticks.lock() {
+            Ticks::All => true,
+            Ticks::WhileLogAdvances => is_behind,
+            Ticks::WhileWatched => is_behind && self.reached.receiver_count() > 0,
+        }
+    }
 }
 
 fn run(wake_ups: &Weak<WakeUps>, mut changes: watch::Receiver<Lsn>, mut timers: watch::Receiver<Instant>) {
     let (mut checked, mut next_tick, mut metadata) = (Lsn(0), Instant::now(), None);
+    let mut woke_all = (Instant::now(), Lsn(0));
     while let Some(wake_ups) = wake_ups.upgrade() {
         let (shard, now) = (&wake_ups.shard, Instant::now());
         let applied = shard.applied();
-        let (catalog, trims) = (shard.catalog(), shard.trim_count());
+        let (catalog, trims) = (shard.catalog(), (shard.trim_count(), shard.erasures().iter().len()));
         let before = metadata.replace((Arc::clone(&catalog), trims));
         let is_same = before.is_some_and(|before| Arc::ptr_eq(&before.0, &catalog) && before.1 == trims);
 
-        let wakes_all = !is_same || now >= next_tick;
-        if wakes_all {
+        if !is_same || now >= next_tick {
+            let is_rare_tick = now >= woke_all.0 + RARE_TICK || applied.0 > woke_all.1.0 + RARE_TICK_LSNS;
+            // Each view evicts its own state.
+            let wakes_all = !is_same || is_rare_tick || wake_ups.memory.is_exceeded();
+            if wakes_all {
+                woke_all = (now, applied);
+            }
             next_tick = now + TICK;
+            wake_ups.tick(applied, wakes_all);
         }
         wake_ups.next_check.send_replace(next_tick);
-        wake_ups.wake_views(std::mem::replace(&mut checked, applied), applied, wakes_all);
+        wake_ups.wake_affected(std::mem::replace(&mut checked, applied), applied);
         drop(wake_ups);
 
         let until = *timers.borrow_and_update();
         park_on(pin!(select(pin!(changes.changed()), pin!(timers.changed()))), until);
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -170,6 +170,11 @@ impl<'a> LiveOutput<'a> {
         self.has_changed |= self.runner.shared.trim_changes(self.runner.now());
     }
 
+    /// Whether it has something to store, or changes to remove when its readers have advanced.
+    pub fn has_work(&self) -> bool {
+        self.has_changed || self.read().window.held.bytes() > 0
+    }
+
     pub fn take_changed(&mut self) -> bool {
         std::mem::take(&mut self.has_changed)
     }

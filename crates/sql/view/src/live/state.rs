@@ -1,7 +1,7 @@
 //! The operators of an open relation, its store, and whether the store is up to date.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use daybook_dataflow::{CompileError, Dataflow, Failure, Input, KeyedChange, SourceId, StateTables, ZBatch};
 use daybook_kv::{Tables, TablesBatch};
@@ -15,6 +15,8 @@ use crate::compiled::refused;
 use crate::runner::{RunError, Runner};
 use crate::step::{relation_failed, state_failed, step_failed};
 
+/// The store keeps its thread this long after a checkpoint, because reads wait while it starts or ends one.
+const THREAD_KEPT: Duration = Duration::from_secs(30);
 /// A checkpoint of the log has about twice as many exact steps (decision 78).
 const UNSTORED_LSNS_MAX: u64 = 8192;
 
@@ -168,6 +170,10 @@ impl<'a> LiveState<'a> {
         self.unstored = self.unstored.max(unstored);
     }
 
+    pub fn is_stored(&self) -> bool {
+        self.unstored == Unstored::Nothing
+    }
+
     /// Whether a checkpoint is due, however little has changed.
     pub fn is_overdue(&self) -> bool {
         let is_late = self.checkpointed.elapsed() >= self.runner.options.checkpoint_interval;
@@ -214,6 +220,11 @@ impl<'a> LiveState<'a> {
         self.unstored = Unstored::Nothing;
         self.checkpointed = Instant::now();
         Ok(())
+    }
+
+    pub fn end_idle_thread(&self) -> Result<(), RunError> {
+        let is_idle = self.is_stored() && self.checkpointed.elapsed() >= THREAD_KEPT && self.tables.has_thread();
+        if is_idle { self.tables.end_thread().map_err(state_failed) } else { Ok(()) }
     }
 
     /// Updates the status of the relation.
