@@ -1,6 +1,7 @@
 //! A view's recent changes, used for reads at earlier LSNs and for subscriptions.
 //!
-//! Views and sinks can also read the earlier changes that they hold.
+//! Views and sinks can also read the earlier changes that they hold. The rows of a stored change can leave the memory, and
+//! are then read from the store.
 
 mod held;
 mod stored;
@@ -14,8 +15,10 @@ use daybook_types::{Lsn, TimestampMs};
 
 use self::held::UNFINISHED;
 pub(crate) use self::held::{HeldChanges, HeldStore, Piece};
+use self::stored::WindowStore;
 use crate::Retain;
 use crate::row_codec::{EncodedRows, RowCodec};
+use crate::runner::RunError;
 
 /// The approximate memory overhead per entry.
 const ENTRY_OVERHEAD_BYTES: usize = 160;
@@ -35,12 +38,16 @@ pub struct Change {
 }
 
 /// Past changes, oldest first, without a gap.
-#[derive(Debug)]
 pub(crate) struct Window {
     /// The oldest readable LSN.
     oldest: Lsn,
-    changes: VecDeque<Arc<Change>>,
+    /// Each is a whole step. Those without rows in memory come first.
+    changes: VecDeque<Piece>,
     bytes: usize,
+    /// The part of `bytes` that is in memory.
+    loaded_bytes: usize,
+    /// `None` if all rows stay in memory.
+    store: Option<WindowStore>,
     retain: Retain,
     /// The LSNs of the changes on disk. The oldest may already have been removed from `changes`.
     stored: VecDeque<Lsn>,
@@ -62,14 +69,16 @@ pub(crate) enum HistoryGap {
 
 impl Window {
     /// Restores a stored window whose last change is at or before `lsn`.
-    pub fn stored(changes: Vec<Arc<Change>>, lsn: Lsn, retain: Retain) -> Self {
+    pub fn stored(changes: Vec<Piece>, lsn: Lsn, retain: Retain) -> Self {
         let oldest = changes.first().map_or(lsn, |first| first.after);
-        let bytes = changes.iter().map(|change| bytes_of(change)).sum();
+        let bytes = changes.iter().map(|change| change.bytes).sum();
         let stored = changes.iter().map(|change| change.lsn).collect();
         Self {
             oldest,
             changes: changes.into(),
             bytes,
+            loaded_bytes: 0,
+            store: None,
             retain,
             stored,
             dirty_bytes: 0,
@@ -87,7 +96,9 @@ impl Window {
     /// Changes that are not on disk yet.
     pub fn not_stored(&self) -> impl Iterator<Item = &Arc<Change>> {
         let last = self.stored.back().copied();
-        self.changes.range(self.changes.partition_point(|change| Some(change.lsn) <= last)..)
+        self.changes
+            .range(self.changes.partition_point(|change| Some(change.lsn) <= last)..)
+            .flat_map(|change| &change.rows)
     }
 
     /// Changes on disk that now exceed the retention limits.
@@ -123,6 +134,37 @@ impl Window {
 
     pub fn dirty_bytes(&self) -> usize {
         self.dirty_bytes + self.held.dirty_bytes()
+    }
+
+    /// All memory that it uses.
+    pub fn memory_bytes(&self) -> usize {
+        let list_bytes = (self.changes.len() + self.held.piece_count()) * size_of::<Piece>();
+        list_bytes + self.loaded_bytes + self.encoded_bytes.min(ENCODED_BYTES_MAX) + self.held.dirty_bytes()
+    }
+
+    /// Frees the rows of the changes that are on disk.
+    pub fn evict(&mut self) {
+        let last = self.stored.back().copied();
+        let first = self.changes.partition_point(|change| change.rows.is_none());
+        for change in self.changes.range_mut(first..).take_while(|change| Some(change.lsn) <= last) {
+            change.rows = None;
+            change.place = Some(self.held.place_in_window(change.lsn));
+            self.loaded_bytes -= change.bytes;
+        }
+    }
+
+    /// The rows of a piece from [`Self::after`] or [`Self::pieces_after`]. `None` if it was removed meanwhile.
+    pub fn load(&self, piece: &Piece, held: &HeldStore) -> Result<Option<Arc<Change>>, RunError> {
+        if piece.rows.is_some() || piece.place != Some(self.held.place_in_window(piece.lsn)) {
+            return self.held.load(piece, held);
+        }
+        if self.changes.front().is_some_and(|first| first.lsn <= piece.lsn) {
+            return self.store.as_ref().map_or(Ok(None), |store| store.load(piece.lsn));
+        }
+
+        let moved =
+            self.held.after(piece.after).find(|held| held.lsn >= piece.lsn).filter(|held| held.lsn == piece.lsn);
+        moved.map_or(Ok(None), |moved| self.held.load(moved, held))
     }
 
     pub fn oldest(&self) -> Lsn {
@@ -164,6 +206,7 @@ impl Window {
 
     fn empty(&mut self, lsn: Lsn) {
         self.changes.clear();
+        self.loaded_bytes = 0;
         (self.bytes, self.dirty_bytes, self.encoded, self.encoded_bytes) = Default::default();
         self.oldest = lsn;
     }
@@ -171,7 +214,8 @@ impl Window {
     pub fn push(&mut self, change: Arc<Change>) {
         let bytes = bytes_of(&change);
         (self.bytes, self.dirty_bytes) = (self.bytes + bytes, self.dirty_bytes + bytes);
-        self.changes.push_back(change);
+        self.loaded_bytes += bytes;
+        self.changes.push_back(Piece { bytes, ..Piece::of(&change) });
         self.trim(TimestampMs::NONE);
     }
 
@@ -192,8 +236,17 @@ impl Window {
 
     fn remove_first(&mut self) -> bool {
         let Some(first) = self.changes.pop_front() else { return false };
-        self.bytes -= bytes_of(&first);
-        self.held.push(std::mem::replace(&mut self.oldest, first.lsn), &first);
+        self.bytes -= first.bytes;
+        self.loaded_bytes -= if first.rows.is_some() { first.bytes } else { 0 };
+
+        // If the rows can't be read, the readers that need them load their input again.
+        let previous = std::mem::replace(&mut self.oldest, first.lsn);
+        let is_needed = self.held.hold.is_some_and(|hold| hold < first.lsn);
+        let stored = || self.store.as_ref().filter(|_| is_needed)?.load(first.lsn).ok()?;
+        match first.rows.clone().or_else(stored) {
+            Some(rows) => self.held.push(previous, &rows),
+            None => self.held.clear(),
+        }
         true
     }
 
@@ -212,11 +265,11 @@ impl Window {
         if let Some(next) = held.clone().next().filter(|next| next.skips_lsns && next.after < lsn) {
             return Err(HistoryGap::Skipped { before: next.after, after: next.lsn });
         }
-        Ok(held.cloned().chain(self.after(lsn.max(self.oldest))?.map(Piece::of)))
+        Ok(held.chain(self.after(lsn.max(self.oldest))?).cloned())
     }
 
     /// The changes after `lsn`, oldest first.
-    pub fn after(&self, lsn: Lsn) -> Result<impl Iterator<Item = &Arc<Change>>, HistoryGap> {
+    pub fn after(&self, lsn: Lsn) -> Result<impl Iterator<Item = &Piece>, HistoryGap> {
         if lsn < self.oldest {
             return Err(HistoryGap::Before { oldest: self.oldest });
         }

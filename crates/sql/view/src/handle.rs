@@ -203,9 +203,11 @@ impl ViewHandle {
         let shared = &self.shared;
         let held_bytes = shared.kept.read().as_ref().map_or(0, |kept| kept.window.held.bytes() as u64);
         let (oldest, rows, memory_bytes) = match &*shared.kept.read() {
-            Some(kept) => {
-                (kept.window.oldest().max(shared.named_since()), kept.result.count(), kept.result.bytes() as u64)
-            }
+            Some(kept) => (
+                kept.window.oldest().max(shared.named_since()),
+                kept.result.count(),
+                (kept.result.bytes() + kept.window.memory_bytes()) as u64,
+            ),
             None => (Lsn(0), 0, 0),
         };
         let lsn = *shared.lsn.borrow();

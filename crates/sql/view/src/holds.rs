@@ -130,7 +130,7 @@ impl Shared {
     pub fn load(&self, piece: &Piece) -> Result<Arc<Change>, RunError> {
         let loaded = match &piece.rows {
             Some(rows) => Ok(Some(Arc::clone(rows))),
-            None => self.kept.read().as_ref().map_or(Ok(None), |kept| kept.window.held.load(piece, &kept.held)),
+            None => self.kept.read().as_ref().map_or(Ok(None), |kept| kept.window.load(piece, &kept.held)),
         };
 
         // The store is not that of the reader, so its damage must not rebuild the reader.

@@ -247,7 +247,8 @@ impl Shared {
         let current = kept.indexes.rows(&kept.result, columns, &values).map_err(|error| self.unreadable(error))?;
         let Some(mut rows) = current.map(BTreeMap::from_iter) else { return Ok(None) };
 
-        for change in kept.window.after(at).map_err(|gone| self.gone(at, gone))? {
+        for piece in kept.window.after(at).map_err(|gone| self.gone(at, gone))? {
+            let change = self.retained(kept, piece)?;
             let later = codec.encode(&change.batch.rows).map_err(|error| self.unreadable(error))?;
             for (index, weight) in change.batch.weights.iter().enumerate() {
                 if later.place(index) == values {

@@ -1,19 +1,24 @@
-//! One limit for the state that all views keep in memory (decision 83).
+//! One limit for the memory of all stored relations (decision 180).
 //!
-//! While the total fits, a view may use any amount. Otherwise small views keep what they have, and the others share the
-//! rest equally. Each view evicts its own state, after a checkpoint and once in each tick.
+//! While the total fits, a relation may use any amount. Otherwise small ones keep what they have, and the others share the
+//! rest equally. Each evicts its own state, after a checkpoint and in each tick.
+//!
+//! The large steps that are running share a quarter of the limit for their buffers.
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 
-/// With less, a view would take a checkpoint after every few rows.
-pub(crate) const SHARE_BYTES_MIN: usize = 256 * 1024;
+/// The limits for the buffers of one step. With less, it would be published after every few rows.
+const STEP_BYTES_MIN: usize = 1024 * 1024;
+const STEP_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 pub(crate) struct MemoryBudget {
     bytes_max: usize,
     usage: Mutex<Usage>,
+    large_steps: AtomicUsize,
 }
 
 #[derive(Default)]
@@ -29,13 +34,16 @@ pub(crate) struct MemoryShare {
     number: u64,
 }
 
+/// Reserves the memory for the buffers of one step, until it is dropped.
+pub(crate) struct LargeStep(Arc<MemoryBudget>);
+
 impl MemoryBudget {
     pub fn new(bytes_max: usize) -> Arc<Self> {
-        Arc::new(Self { bytes_max, usage: Mutex::default() })
+        Arc::new(Self { bytes_max, usage: Mutex::default(), large_steps: AtomicUsize::new(0) })
     }
 
     pub fn is_exceeded(&self) -> bool {
-        self.usage.lock().total > self.bytes_max
+        self.usage.lock().total > self.state_bytes_max()
     }
 
     pub fn share(self: &Arc<Self>) -> MemoryShare {
@@ -43,15 +51,20 @@ impl MemoryBudget {
         usage.shares_made += 1;
         MemoryShare { budget: Arc::clone(self), number: usage.shares_made }
     }
+
+    fn state_bytes_max(&self) -> usize {
+        self.bytes_max - (self.large_steps.load(Ordering::Relaxed) * STEP_BYTES_MAX).min(self.bytes_max / 4)
+    }
 }
 
 impl MemoryShare {
     /// Records that the view uses `bytes`, and returns how much it may use.
     pub fn claim(&self, bytes: usize) -> usize {
+        let bytes_max = self.budget.state_bytes_max();
         let mut usage = self.budget.usage.lock();
         let before = usage.by_share.insert(self.number, bytes).unwrap_or(0);
         usage.total = usage.total - before + bytes;
-        if let Some(free) = self.budget.bytes_max.checked_sub(usage.total) {
+        if let Some(free) = bytes_max.checked_sub(usage.total) {
             return bytes + free;
         }
 
@@ -59,14 +72,31 @@ impl MemoryShare {
         drop(usage);
         sizes.sort_unstable();
 
-        let (mut rest, mut sharing) = (self.budget.bytes_max, sizes.len());
+        let (mut rest, mut sharing) = (bytes_max, sizes.len());
         for size in sizes {
             if size > rest / sharing {
                 break;
             }
             (rest, sharing) = (rest - size, sharing - 1);
         }
-        (rest / sharing).max(SHARE_BYTES_MIN.min(self.budget.bytes_max))
+        rest / sharing
+    }
+
+    /// How much the input and the changes of a step may use together now.
+    pub fn step_bytes_max(&self) -> usize {
+        let steps = self.budget.large_steps.load(Ordering::Relaxed).max(1);
+        (self.budget.bytes_max / 4 / steps).clamp(STEP_BYTES_MIN, STEP_BYTES_MAX)
+    }
+
+    pub fn begin_large_step(&self) -> LargeStep {
+        self.budget.large_steps.fetch_add(1, Ordering::Relaxed);
+        LargeStep(Arc::clone(&self.budget))
+    }
+}
+
+impl Drop for LargeStep {
+    fn drop(&mut self) {
+        self.0.large_steps.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

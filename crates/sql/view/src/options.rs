@@ -12,7 +12,7 @@ use crate::{OtherMembers, Retain};
 /// Limits that apply to each view.
 #[derive(Clone, Debug)]
 pub struct ViewOptions {
-    /// The memory for the operators and results of all views together, above which stored state is evicted.
+    /// The memory for the state, the history and the buffers of all stored relations together.
     pub memory_bytes_max: usize,
     /// Caches the stored state of all views.
     pub block_cache: BlockCache,

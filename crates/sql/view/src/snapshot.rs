@@ -11,6 +11,7 @@ use daybook_kv::TablesError;
 use daybook_types::Lsn;
 use hashbrown::{HashMap, HashSet};
 
+use crate::change_history::{Change, Piece};
 use crate::error::SnapshotError;
 use crate::result::Rows;
 use crate::row_codec::RowCodec;
@@ -110,6 +111,12 @@ impl Shared {
         Ok(places.and_then(|mut places| places.pop()))
     }
 
+    /// The rows of a change that the window of `kept` has.
+    pub(crate) fn retained(&self, kept: &Published, piece: &Piece) -> Result<Arc<Change>, SnapshotError> {
+        let change = kept.window.load(piece, &kept.held).map_err(|error| self.unreadable(error))?;
+        change.ok_or_else(|| self.unreadable("a retained change is missing in its store"))
+    }
+
     /// Each row's change in multiplicity after `at`, for the storage keys that `is_wanted` accepts.
     pub(crate) fn later(
         &self,
@@ -118,8 +125,9 @@ impl Shared {
         is_wanted: &dyn Fn(&[u8]) -> bool,
     ) -> Result<HashMap<Box<[u8]>, i64>, SnapshotError> {
         let mut later: HashMap<Box<[u8]>, i64> = HashMap::new();
-        for change in kept.window.after(at).map_err(|gone| self.gone(at, gone))? {
-            let rows = kept.window.encoded(change, &kept.codec).map_err(|error| self.unreadable(error))?;
+        for piece in kept.window.after(at).map_err(|gone| self.gone(at, gone))? {
+            let change = self.retained(kept, piece)?;
+            let rows = kept.window.encoded(&change, &kept.codec).map_err(|error| self.unreadable(error))?;
             for (index, weight) in change.batch.weights.iter().enumerate() {
                 if is_wanted(&rows.place(index)) {
                     *later.entry_ref(rows.row(index)).or_default() += weight;

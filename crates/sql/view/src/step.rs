@@ -6,6 +6,7 @@ use daybook_relation::{Rejected, Relation, RelationError};
 use daybook_shards::Cut;
 
 use crate::failing_rows::InputOffsets;
+use crate::memory_budget::LargeStep;
 use crate::rebuild::USE_REMAINING_RECORDS;
 use crate::rejected::RejectedRecord;
 use crate::runner::{RunError, Runner};
@@ -29,6 +30,8 @@ pub(crate) struct Step {
     pub input_bytes: usize,
     pub changes: Vec<ZBatch>,
     pub changes_bytes: usize,
+    /// Set once the step has more than one chunk of input.
+    pub reservation: Option<LargeStep>,
     /// Progress counters: records read and records in total.
     pub done: u64,
     pub of: u64,

@@ -18,6 +18,8 @@ use crate::shared::Shared;
 
 /// Changes that are taken from the window at once.
 const TAKEN_MAX: usize = 256;
+/// A change of this size that is read from the disk is the last one that is taken.
+const LOADED_BYTES_MAX: usize = 16 * 1024;
 
 /// Follows one view.
 pub struct Subscription {
@@ -105,15 +107,20 @@ impl Subscription {
 
         // The changes before a failure are still delivered.
         let failure = self.view.first_failure(self.at, kept.lsn);
-        self.taken.extend(
-            after
-                .take_while(|change| failure.as_ref().is_none_or(|(lsn, _)| change.lsn < *lsn))
-                .take(TAKEN_MAX)
-                .cloned(),
-        );
+        let mut is_full = false;
+        for piece in after.take_while(|piece| failure.as_ref().is_none_or(|(lsn, _)| piece.lsn < *lsn)) {
+            let change = self.view.retained(kept, piece)?;
+            let is_large = piece.rows.is_none() && change.batch.rows.get_array_memory_size() > LOADED_BYTES_MAX;
+            self.taken.push_back(change);
+
+            is_full = is_large || self.taken.len() == TAKEN_MAX;
+            if is_full {
+                break;
+            }
+        }
         let reached = match (self.taken.back(), failure) {
             (None, Some((_, error))) => return Err(error.into()),
-            (Some(last), failure) if failure.is_some() || self.taken.len() == TAKEN_MAX => last.lsn,
+            (Some(last), failure) if failure.is_some() || is_full => last.lsn,
             _ => kept.lsn,
         };
         let is_news = self.reported != Some(reached);

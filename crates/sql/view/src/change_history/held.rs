@@ -41,9 +41,9 @@ pub(crate) struct Piece {
     pub is_empty: bool,
     /// `None` if the rows are only on disk. Its other fields can be those of an unfinished step.
     pub rows: Option<Arc<Change>>,
-    /// The opening of the store, and the key in it. `None` for a change of the window.
+    /// The opening of the store, and the key in it. `None` for a change of the window that is in memory.
     pub place: Option<(u64, u64)>,
-    bytes: usize,
+    pub(super) bytes: usize,
 }
 
 #[derive(Debug, Default)]
@@ -124,6 +124,15 @@ impl HeldChanges {
 
     pub fn after(&self, lsn: Lsn) -> impl Iterator<Item = &Piece> + Clone {
         self.pieces.range(self.pieces.partition_point(|piece| piece.lsn <= lsn)..)
+    }
+
+    pub fn piece_count(&self) -> usize {
+        self.pieces.len()
+    }
+
+    /// The place of a change that is stored in the window. No held piece has it.
+    pub fn place_in_window(&self, lsn: Lsn) -> (u64, u64) {
+        (self.opening, !lsn.0)
     }
 
     /// Whether it has all pieces so far of a step that has not ended.
@@ -242,6 +251,6 @@ impl HeldChanges {
     }
 }
 
-fn malformed() -> RunError {
+pub(super) fn malformed() -> RunError {
     RunError::Rebuild("a stored change is malformed".to_owned())
 }

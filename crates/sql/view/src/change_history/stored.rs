@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use daybook_dataflow::ZBatch;
-use daybook_kv::{Tables, TablesBatch};
+use daybook_kv::{Table, Tables, TablesBatch};
 use daybook_types::{Lsn, TimestampMs};
 
-use super::{Change, HeldChanges, HeldStore, Window};
+use super::held::malformed;
+use super::{Change, ENTRY_OVERHEAD_BYTES, HeldChanges, HeldStore, Piece, Window};
 use crate::checkpoint::{META, OLDEST, lost};
 use crate::row_codec::{EncodedRows, RowCodec};
 use crate::runner::{RunError, Runner};
@@ -17,6 +18,19 @@ const WINDOW: &str = "window";
 /// The size of an encoded change without its rows.
 pub(super) const HEAD_BYTES: usize = 25;
 
+/// Reads the changes of a window that are not in memory.
+pub(super) struct WindowStore {
+    table: Table,
+    codec: RowCodec,
+}
+
+impl WindowStore {
+    pub fn load(&self, lsn: Lsn) -> Result<Option<Arc<Change>>, RunError> {
+        let value = self.table.get(&lsn.0.to_be_bytes()).map_err(state_failed)?;
+        value.map(|value| decode_change(value, &self.codec).map(Arc::new).ok_or_else(malformed)).transpose()
+    }
+}
+
 impl Window {
     /// Restores the changes of a checkpoint at `lsn`.
     pub fn open(
@@ -25,21 +39,26 @@ impl Window {
         codec: &RowCodec,
         (lsn, is_exact): (Lsn, bool),
     ) -> Result<(Self, HeldStore), RunError> {
+        let store = HeldStore::open(tables, codec)?;
+        let held = HeldChanges::open(&store, runner.options.held_bytes_max)?;
+
+        let table = tables.table(WINDOW).map_err(state_failed)?;
         let mut changes = Vec::new();
-        for entry in tables.table(WINDOW).map_err(state_failed)?.scan(&[]) {
-            let (_, value) = entry.map_err(lost)?;
-            let change = decode_change(value, codec);
-            changes.push(Arc::new(change.ok_or_else(|| RunError::Rebuild("a stored change is malformed".to_owned()))?));
+        for entry in table.scan(&[]) {
+            let (_, mut value) = entry.map_err(lost)?;
+            let (lsn, time, after, skips_lsns) = decode_head(&mut value).ok_or_else(malformed)?;
+            let (place, bytes) = (Some(held.place_in_window(lsn)), ENTRY_OVERHEAD_BYTES + value.len());
+            changes.push(Piece { lsn, time, after, skips_lsns, is_empty: value.is_empty(), rows: None, place, bytes });
         }
 
-        let mut window = Self::stored(changes, lsn, runner.definition.retain);
+        let codec = RowCodec::new(Arc::clone(codec.schema()), None).map_err(cannot_encode)?;
+        let restored = Self::stored(changes, lsn, runner.definition.retain);
+        let mut window = Self { held, store: Some(WindowStore { table, codec }), ..restored };
         let oldest = tables.table(META).and_then(|meta| meta.get(OLDEST)).map_err(lost)?;
         if let Some(oldest) = oldest.and_then(|mut bytes| bytes.try_get_u64().ok()) {
             window.extend_back_to(Lsn(oldest));
         }
 
-        let store = HeldStore::open(tables, codec)?;
-        window.held = HeldChanges::open(&store, runner.options.held_bytes_max)?;
         if !is_exact {
             window.continue_step(lsn, None);
         }

@@ -19,11 +19,6 @@ use crate::step::{Goal, Step, reject, relation_failed};
 use crate::unavailable_input::next_available;
 use crate::upstream::Feed;
 
-/// Maximum changes buffered per step. A larger step is applied in parts, and the view is unreadable between them.
-const CHANGES_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// The dataflow runs when its buffered input has this size after expansion, however few records that is.
-const INPUT_BYTES_MAX: usize = 16 * 1024 * 1024;
-
 impl Live<'_> {
     /// Processes all records that are newly visible at the goal. `feeds` is empty, or has the input of each upstream.
     pub(super) fn advance(&mut self, goal: Goal<'_>, feeds: Vec<Feed>) -> Result<(), RunError> {
@@ -193,8 +188,9 @@ impl Live<'_> {
         }
     }
 
+    /// Whether the dataflow must run. The size of the input counts after its expansion.
     fn is_chunk_full(&self, step: &Step) -> bool {
-        step.records >= self.runner.options.chunk_records || step.input_bytes >= INPUT_BYTES_MAX
+        step.records >= self.runner.options.chunk_records || step.input_bytes >= self.runner.memory.step_bytes_max() / 4
     }
 
     fn step_dataflow(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
@@ -217,14 +213,16 @@ impl Live<'_> {
 
     /// Limits the memory of a step. The dataflow must have processed exactly the input up to the position.
     fn publish_if_large(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
+        step.reservation.get_or_insert_with(|| self.runner.memory.begin_large_step());
+        let bytes_max = self.runner.memory.step_bytes_max() / 2;
         let dirty_bytes = self.input.upstreams().dirty_bytes() + self.state.dirty_bytes();
         let (definition, options) = (&self.runner.definition, &self.runner.options);
         // A step in parts ends the retained history, so one that the option `retain` covers gets more memory.
         let retained_bytes = if definition.keeps_every_lsn { definition.retain.bytes } else { 0 };
         let retained_bytes = retained_bytes.min(options.memory_bytes_max / 4);
         if self.phase.is_exact()
-            && step.changes_bytes <= CHANGES_BYTES_MAX.max(retained_bytes)
-            && dirty_bytes <= options.dirty_bytes_max.max(2 * retained_bytes)
+            && step.changes_bytes <= bytes_max.max(retained_bytes)
+            && dirty_bytes <= options.dirty_bytes_max.min(bytes_max).max(2 * retained_bytes)
         {
             return Ok(());
         }

@@ -186,12 +186,27 @@ impl<'a> LiveOutput<'a> {
     }
 
     /// The memory of the rows.
-    pub fn bytes(&self) -> usize {
+    pub fn row_bytes(&self) -> usize {
         self.read().result.bytes()
     }
 
+    pub fn history_bytes(&self) -> usize {
+        self.read().window.memory_bytes()
+    }
+
+    /// The memory that only a checkpoint frees.
+    pub fn unevictable_bytes(&self) -> usize {
+        let kept = self.read();
+        kept.indexes.dirty_bytes + kept.failing.dirty_bytes()
+    }
+
+    /// Frees the memory of the changes that are stored.
+    pub fn evict_history(&self) {
+        self.write().window.evict();
+    }
+
     /// Frees the memory of the rows that are stored.
-    pub fn evict(&self) {
+    pub fn evict_rows(&self) {
         self.write().result.evict();
     }
 

@@ -1,5 +1,6 @@
 //! Opens the three parts of a relation from its checkpoint, writes them in one batch, and limits their memory.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -13,14 +14,28 @@ use crate::checkpoint::{
     DEFINITION, LoadedCheckpoint, META, PROGRESS, Progress, TOPICS, check_definition, encode_topics, has_checkpoint,
     mark_checkpointed, open_tables, read_meta,
 };
-use crate::memory_budget::SHARE_BYTES_MIN;
 use crate::runner::{RunError, Runner};
 use crate::status::ViewState;
 use crate::step::state_failed;
 use crate::table::StoredTable;
 
-/// One eviction frees about half of the operators' state, or the result, or the write buffer.
-const EVICTIONS_MAX: usize = 8;
+/// One eviction frees about half of the operators' state, or another part.
+const EVICTIONS_MAX: usize = 10;
+/// Less than this is not worth a checkpoint or a file.
+const WRITE_BYTES_MIN: usize = 64 * 1024;
+
+/// The memory of a relation that it can free without a checkpoint.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum MemoryPart {
+    Operators,
+    Rows,
+    History,
+    WriteBuffer,
+}
+
+impl MemoryPart {
+    const ALL: [Self; 4] = [Self::Operators, Self::Rows, Self::History, Self::WriteBuffer];
+}
 
 impl<'a> Live<'a> {
     /// Opens the stored state, or starts empty.
@@ -146,44 +161,63 @@ impl<'a> Live<'a> {
             || self.exceeds_memory_share(dirty_bytes)
     }
 
-    /// Evicts stored state, starting with the largest part, until the view fits into its share.
+    /// Evicts what is stored, starting with the largest part, until the relation fits into its share.
     pub(super) fn fit_memory_share(&mut self) -> Result<(), RunError> {
-        let mut parts = self.memory_parts();
-        let bytes_max = self.runner.memory.claim(parts.iter().sum());
+        let mut parts = MemoryPart::ALL.map(|part| (part, self.bytes_of(part)));
+        let bytes_max = self.runner.memory.claim(self.memory_bytes());
+        let mut remaining = self.input.upstreams().dirty_bytes() + self.output.unevictable_bytes();
 
         for _ in 0..EVICTIONS_MAX {
-            let [operators, result, buffer] = parts;
-            if operators + result + buffer <= bytes_max {
+            parts.sort_unstable_by_key(|(_, bytes)| Reverse(*bytes));
+            let (part, before) = parts[0];
+            if before == 0 || remaining + parts.iter().map(|(_, bytes)| bytes).sum::<usize>() <= bytes_max {
                 break;
             }
 
-            if operators >= result.max(buffer) {
-                self.state.evict();
-                parts[0] = self.state.bytes();
-            } else if result >= buffer {
-                self.output.evict();
-                parts[1] = 0;
-            } else {
-                self.state.tables().flush_buffer().map_err(state_failed)?;
-                parts[2] = 0;
-            }
-            self.runner.memory.claim(parts.iter().sum());
+            // Only the operators free more when they are asked again.
+            let left = self.evict(part)?;
+            let is_exhausted = part != MemoryPart::Operators || left >= before;
+            parts[0].1 = if is_exhausted { 0 } else { left };
+            remaining += left - parts[0].1;
+            self.runner.memory.claim(remaining + parts.iter().map(|(_, bytes)| bytes).sum::<usize>());
         }
         Ok(())
     }
 
-    /// Whether the view must store `dirty_bytes` now, so that it can evict them.
+    /// Returns the size of what remains of `part`.
+    fn evict(&mut self, part: MemoryPart) -> Result<usize, RunError> {
+        match part {
+            MemoryPart::Operators => self.state.evict(),
+            MemoryPart::Rows => self.output.evict_rows(),
+            MemoryPart::History => self.output.evict_history(),
+            MemoryPart::WriteBuffer if self.bytes_of(part) < WRITE_BYTES_MIN => {}
+            MemoryPart::WriteBuffer => return self.state.tables().flush_buffer().map(|()| 0).map_err(state_failed),
+        }
+        Ok(self.bytes_of(part))
+    }
+
+    /// Whether the relation must store `dirty_bytes` now, so that it can evict them.
     fn exceeds_memory_share(&self, dirty_bytes: usize) -> bool {
-        if dirty_bytes < SHARE_BYTES_MIN / 4 {
+        if dirty_bytes < WRITE_BYTES_MIN {
             return false;
         }
 
-        let bytes = self.memory_parts().iter().sum();
+        let bytes = self.memory_bytes();
         let bytes_max = self.runner.memory.claim(bytes);
         bytes > bytes_max && dirty_bytes > bytes_max / 4
     }
 
-    fn memory_parts(&self) -> [usize; 3] {
-        [self.state.bytes(), self.output.bytes(), self.state.tables().buffered_bytes()]
+    fn memory_bytes(&self) -> usize {
+        let evictable: usize = MemoryPart::ALL.into_iter().map(|part| self.bytes_of(part)).sum();
+        evictable + self.input.upstreams().dirty_bytes() + self.output.unevictable_bytes()
+    }
+
+    fn bytes_of(&self, part: MemoryPart) -> usize {
+        match part {
+            MemoryPart::Operators => self.state.bytes(),
+            MemoryPart::Rows => self.output.row_bytes(),
+            MemoryPart::History => self.output.history_bytes(),
+            MemoryPart::WriteBuffer => self.state.tables().buffered_bytes(),
+        }
     }
 }

@@ -18,3 +18,19 @@ fn large_views_share_what_small_views_leave() {
     drop(second);
     assert_eq!(first.claim(85 * MIB), 90 * MIB);
 }
+
+#[test]
+fn the_shares_of_any_number_of_relations_and_steps_fit() {
+    let budget = MemoryBudget::new(100 * MIB);
+    let shares = Vec::from_iter((0..1000).map(|_| budget.share()));
+    for share in &shares {
+        share.claim(MIB);
+    }
+
+    let steps = Vec::from_iter(shares.iter().take(10).map(|share| share.begin_large_step()));
+    let state_bytes: usize = shares.iter().map(|share| share.claim(MIB)).sum();
+    assert!(state_bytes + steps.len() * shares[0].step_bytes_max() <= 100 * MIB);
+
+    drop(steps);
+    assert_eq!(shares[0].claim(MIB), 100 * MIB / 1000);
+}

@@ -78,7 +78,7 @@ impl CommonColumns {
 
         let mut previous = window.oldest_held();
         for piece in window.pieces_after(previous).into_iter().flatten() {
-            let change = window.held.load(&piece, &old_store)?.expect("a closed table keeps its changes");
+            let change = window.load(&piece, &old_store)?.expect("a closed table keeps its changes");
             let rows = with_columns(&with_columns(&change.batch.rows, self.common.schema())?, store.schema())?;
             let batch = ZBatch { rows, weights: change.batch.weights.clone() };
             let change =

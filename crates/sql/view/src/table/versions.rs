@@ -12,7 +12,7 @@ use datafusion::arrow::error::ArrowError;
 use daybook_types::{Lsn, TimestampMs};
 use hashbrown::HashMap;
 
-use crate::change_history::Change;
+use crate::change_history::{Change, Piece};
 use crate::row_codec::RowCodec;
 use crate::shared::Shared;
 use crate::{SnapshotError, TableHandle};
@@ -71,8 +71,14 @@ impl TableHandle {
         let skipped = changes.iter().rfind(|change| change.skips_lsns).map(|change| (change.after, change.lsn));
         let mut versions =
             RowVersions { skipped, table, codec, schema, current, starts: HashMap::new(), ended: Vec::new() };
-        for change in changes {
-            versions.add(&change, places.as_ref()).map_err(|error| versions.table.unreadable(error))?;
+        for piece in changes {
+            match versions.table.retained_in(&versions.codec, &piece, at)? {
+                Some(change) => {
+                    versions.add(&change, places.as_ref()).map_err(|error| versions.table.unreadable(error))?
+                }
+                // It has expired meanwhile, and so have the earlier ones.
+                None => (versions.starts, versions.ended) = Default::default(),
+            }
         }
         Ok(versions)
     }
@@ -101,7 +107,14 @@ impl TableHandle {
 }
 
 impl Shared {
-    fn retained_up_to(&self, at: Lsn) -> Result<(Arc<RowCodec>, Vec<Arc<Change>>), SnapshotError> {
+    /// The rows of a piece from [`Self::retained_up_to`], which has returned `codec`.
+    fn retained_in(&self, codec: &Arc<RowCodec>, piece: &Piece, at: Lsn) -> Result<Option<Arc<Change>>, SnapshotError> {
+        let kept = self.kept.read();
+        let kept = kept.as_ref().filter(|kept| Arc::ptr_eq(&kept.codec, codec)).ok_or_else(|| self.refusal(at))?;
+        kept.window.load(piece, &kept.held).map_err(|error| self.unreadable(error))
+    }
+
+    fn retained_up_to(&self, at: Lsn) -> Result<(Arc<RowCodec>, Vec<Piece>), SnapshotError> {
         let kept = self.kept.read();
         let kept = self.readable(kept.as_ref(), at)?;
         let changes = kept.window.after(kept.window.oldest()).map_err(|gap| self.gone(at, gap))?;

@@ -33,6 +33,11 @@ fn held(node: &Node) -> HeldOffsets {
     holds.held(&copies, &node.shard.definitions()).unwrap()
 }
 
+fn state_of(node: &Node, view: &str) -> std::path::PathBuf {
+    let mut dirs = std::fs::read_dir(node.views_dir()).unwrap().map(|entry| entry.unwrap().path());
+    dirs.find(|dir| dir.to_string_lossy().contains(&format!("/{view}-"))).unwrap()
+}
+
 async fn table_rows(node: &Node) -> Vec<String> {
     let lsn = node.shard.applied();
     texts(&node.stored("orders").await.rows.snapshot(lsn).unwrap())
@@ -45,8 +50,7 @@ async fn a_view_stores_no_rows_of_its_table() {
     assert!(operators.iter().all(|operator| operator.name != "LastRows"), "{operators:?}");
 
     node.views.clone().close().await;
-    let dirs = std::fs::read_dir(node.views_dir()).unwrap().map(|entry| entry.unwrap().path());
-    let dir = dirs.into_iter().find(|dir| dir.to_string_lossy().contains("/spend-")).unwrap();
+    let dir = state_of(&node, "spend");
     assert!(!daybook_kv::Tables::open(&dir, Default::default()).unwrap().has_table("consumed 0"));
 }
 
@@ -191,5 +195,75 @@ async fn a_large_transaction_is_applied_in_parts_that_survive_a_crash() {
     node.views.view("spend").unwrap().checkpoint_and_wait().await;
     let node = node.kill_views(async |node| _ = node.end(&other, true).await).await;
     assert_eq!(node.rows("spend").await, ["ann|2|13", "bob|1|7", "joe|1|9"]);
+    assert!(node.views.view("spend").unwrap().status().oldest <= from);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_view_continues_a_large_step_after_a_crash() {
+    let options = ViewOptions { chunk_records: 1, dirty_bytes_max: 1, live_dirty_bytes_max: usize::MAX, ..options() };
+    let (node, topic) = with_spend(options).await;
+    let (mut large, padding) = (node.transactional("large").await, " ".repeat(600_000));
+    for key in ["1", "3", "4"] {
+        node.append_in(&mut large, topic, 0, &[(key, Some(&(order("ann", 5) + &padding)))]).await;
+    }
+    node.end(&large, true).await;
+    assert_eq!(node.rows("spend").await, ["ann|3|15", "bob|1|2"]);
+
+    // The last checkpoint of the view is between the pieces, and its history would end with a new build.
+    let history = |node: &Node| {
+        let tables = daybook_kv::Tables::open(&state_of(node, "spend"), Default::default()).unwrap();
+        tables.table("view").unwrap().get(b"history").unwrap().unwrap()
+    };
+    let mut before = None;
+    let node = node.kill_views(async |node| before = Some(history(node))).await;
+    assert_eq!(node.rows("spend").await, ["ann|3|15", "bob|1|2"]);
+
+    node.views.clone().close().await;
+    assert_eq!(Some(history(&node)), before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_view_of_a_view_stores_no_rows_and_continues_after_a_crash_of_the_node() {
+    for ahead in ["spend", "most"] {
+        let (node, topic) = with_spend(ViewOptions { steps_behind_max: 2, ..without_history() }).await;
+        let from = node.view("CREATE MATERIALIZED VIEW most AS SELECT max(total) FROM spend").await.latest();
+        for amount in 10..20 {
+            node.append(topic, 0, &[("1", Some(&order("ann", amount)))]).await;
+            node.rows("most").await;
+        }
+
+        node.views.view(ahead).unwrap().checkpoint_and_wait().await;
+        let node = node.kill().await;
+        assert_eq!(node.rows("most").await, ["19"]);
+        assert!(node.views.view("most").unwrap().status().oldest <= from, "{ahead}");
+
+        node.views.clone().close().await;
+        assert!(
+            !daybook_kv::Tables::open(&state_of(&node, "most"), Default::default()).unwrap().has_table("consumed 0")
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn history_leaves_the_memory_and_stays_readable() {
+    let retain = Retain { changes: 6, ..Retain::default() };
+    let (node, topic) = with_spend(ViewOptions { memory_bytes_max: 0, table_retain: retain, ..options() }).await;
+    let table = node.stored("orders").await.rows;
+
+    let mut expected = Vec::new();
+    for amount in 0..10 {
+        let lsn = node.append(topic, 0, &[("1", Some(&order(&"x".repeat(10_000), amount)))]).await;
+        expected.push((lsn, table_rows(&node).await));
+        table.checkpoint_and_wait().await;
+    }
+    assert!(table.status().memory_bytes < 10_000);
+    for (lsn, rows) in &expected[4..] {
+        assert_eq!(texts(&table.snapshot(*lsn).unwrap()), *rows);
+    }
+
+    // The view needs changes that were on disk when they left the history.
+    let (rows, from) = (node.rows("spend").await, expected[0].0);
+    let node = node.kill_views(async |_| {}).await;
+    assert_eq!(node.rows("spend").await, rows);
     assert!(node.views.view("spend").unwrap().status().oldest <= from);
 }
