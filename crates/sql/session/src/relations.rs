@@ -86,6 +86,19 @@ impl TopicScan {
         }
     }
 
+    /// `FOR SYSTEM_TIME AS OF` takes the versions of a table from its topic.
+    fn report_compacted_versions(&self) {
+        if let Relation::Table { definition, .. } = &*self.relation
+            && definition.versions.is_some()
+            && let Some(topic) = self.shard.catalog().topic(&definition.topic)
+            && self.shard.topic_history(topic.id).compacted > Lsn(0)
+        {
+            let message = format!("compaction can have removed earlier versions of table \"{}\"", definition.name);
+            let hint = "join with row_versions of the table, or set cleanup.policy=delete on its topic";
+            self.at.notices.push(SqlError::new(sqlstate::WARNING, message).with_hint(hint));
+        }
+    }
+
     fn report_scan(&self, column: &str, records: u64) {
         let relation = &*self.relation;
         let message =
@@ -151,6 +164,7 @@ impl TopicScan {
             return Ok(plan);
         }
 
+        self.report_compacted_versions();
         let table = RelationTable::new(Arc::clone(&self.relation), self.shard.clone(), self.at.cut())
             .with_uncommitted(uncommitted)
             .with_report(self.at.report(&self.relation));
