@@ -12,7 +12,7 @@ use daybook_auth::{Access, AccessOptions};
 use daybook_command::{AppendBatch, Command, CreateTopic, Outcome, UpgradeRules};
 use daybook_record::{BatchBuilder, Compression, Record};
 use daybook_session::{Answer, Session, Sql, SqlError, SqlOptions, SqlParts, to_sql_error};
-use daybook_shards::ShardHandle;
+use daybook_shards::{ShardClient, ShardHandle};
 use daybook_source::{DATABASE_OPTIONS, SourceKind};
 use daybook_test_shard::TestShard;
 use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, RulesVersion, TimestampMs, TopicId, TopicName};
@@ -66,13 +66,29 @@ impl Node {
     }
 
     pub async fn with_options(version: RulesVersion, options: SqlOptions) -> Self {
+        Self::with_connection(version, options, |shard| shard).await
+    }
+
+    /// `connect` returns the client that sessions use.
+    pub async fn with_connection(
+        version: RulesVersion,
+        options: SqlOptions,
+        connect: impl FnOnce(ShardClient) -> ShardClient,
+    ) -> Self {
         let log = TestShard::start().await;
         log.handle().propose(UpgradeRules { version }).await.unwrap().unwrap();
 
         let views = ViewOptions { steps_behind_max: 1_000_000, ..ViewOptions::default() };
         let views = Views::start(log.handle().into(), log.dir().join("views"), views).await.unwrap();
         let access = Access::new(log.handle(), AccessOptions { audit: true, ..AccessOptions::default() });
-        let sql = Sql::new(SqlParts { shard: log.handle().into(), access, views, sources: None, sinks: None, options });
+        let sql = Sql::new(SqlParts {
+            shard: connect(log.handle().into()),
+            access,
+            views,
+            sources: None,
+            sinks: None,
+            options,
+        });
         Self { shard: log.handle(), sql, _log: log }
     }
 

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod activity;
+mod busy_producers;
 mod catalog;
 mod changing_views;
 mod comments;
@@ -29,6 +30,7 @@ mod search_path;
 mod sessions;
 mod stored_tables;
 mod subscriptions;
+mod table_history;
 mod table_status;
 mod tables;
 mod temporary;

@@ -1,6 +1,7 @@
 //! Tables with keys as stored relations, and the changes that their views hold.
 
-use daybook_command::TrimPartition;
+use daybook_command::{AlterTopicConfigs, ChangeDefinitions, CompactedTo, TrimPartition};
+use daybook_shards::{PartitionCut, VisibleError};
 use daybook_types::{Lsn, Offset, TopicId};
 use daybook_view::{Copies, HeldOffsets, Retain, RetentionHolds, ViewOptions};
 
@@ -266,4 +267,51 @@ async fn history_leaves_the_memory_and_stays_readable() {
     let node = node.kill_views(async |_| {}).await;
     assert_eq!(node.rows("spend").await, rows);
     assert!(node.views.view("spend").unwrap().status().oldest <= from);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_with_retain_has_every_lsn_after_it_was_behind_and_after_a_crash() {
+    let mut node = Node::start(ViewOptions { steps_behind_max: 2, ..options() }).await;
+    let topic = node.topic("orders", 1).await;
+    node.table(ORDERS).await;
+    let changes = vec![daybook_sql_catalog::retain_change("orders", Some("1 day".to_owned()))];
+    node.propose(ChangeDefinitions { expected: Vec::new(), changes }.into()).await;
+    node.stored("orders").await.rows.checkpoint_and_wait().await;
+
+    let mut lsns = Vec::new();
+    let write = async |node: &Node| {
+        for amount in 0..6 {
+            lsns.push(node.append(topic, 0, &[("1", Some(&order("ann", amount)))]).await);
+            node.topic(&format!("other-{amount}"), 1).await;
+        }
+    };
+    node = node.kill_views(write).await;
+
+    // The table repeats the steps: first those that the log knows, and then those before the checkpoint of the log.
+    for _ in 0..2 {
+        let table = node.stored("orders").await;
+        for (amount, lsn) in lsns.iter().enumerate() {
+            assert_eq!(texts(&table.rows.snapshot(*lsn).unwrap()), [format!("1|ann|{amount}")]);
+        }
+        drop(table);
+        node = node.kill().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cut_is_unreadable_after_a_compaction_of_its_open_transaction() {
+    let node = Node::start(options()).await;
+    let topic = node.topic("orders", 1).await;
+    let changes = vec![("cleanup.policy".to_owned(), Some("compact".to_owned()))];
+    node.propose(AlterTopicConfigs { id: topic, changes }.into()).await;
+
+    node.append(topic, 0, &[("1", Some(&order("ann", 1)))]).await;
+    let mut producer = node.transactional("producer").await;
+    let open = node.append_in(&mut producer, topic, 0, &[("1", Some(&order("ann", 2)))]).await;
+    node.end(&producer, true).await;
+    node.propose(CompactedTo { partition: id(topic, 0), to: Offset(2), done_to: Offset(0) }.into()).await;
+
+    let (shard, cut) = (daybook_shards::ShardClient::from(node.shard.clone()), node.shard.cut_at(open).unwrap());
+    let mut records = shard.visible(id(topic, 0), &PartitionCut::default(), cut.partition(id(topic, 0)).unwrap());
+    assert!(matches!(records.next(), Some(Err(VisibleError::Compacted { .. }))));
 }

@@ -1,0 +1,197 @@
+//! The option `retain` of tables, `AS OF` after a compaction, and `row_versions`.
+
+use std::time::Duration;
+
+use daybook_command::{AppendBatch, CompactedTo, Erase, Outcome};
+use daybook_record::{BatchBuilder, Compression};
+use daybook_session::Answer;
+use daybook_shards::{Erasure, ErasureRule, Selector};
+use daybook_types::{Offset, PartitionId, PartitionIndex, RulesVersion, TimestampMs, TopicId};
+
+use crate::changing_views::trim;
+use crate::harness::{Client, Node, ORDERS};
+use crate::privileges::{secured, user};
+use crate::writes::run;
+
+async fn compacted_topic(node: &Node, name: &str) -> TopicId {
+    node.topic_with(name, 1, vec![("cleanup.policy".to_owned(), "compact".to_owned())]).await
+}
+
+fn first_partition(topic: TopicId) -> PartitionId {
+    PartitionId { topic, index: PartitionIndex(0) }
+}
+
+async fn notice_of(client: &mut Client, statement: &str) -> String {
+    let Answer::Done { notice, .. } = client.answer(statement, &[]).await.unwrap() else { panic!("{statement}") };
+    notice.into_iter().chain(client.notices()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retain_is_set_altered_and_checked() {
+    let node = Node::start().await;
+    node.topic("orders").await;
+    let script = "
+        CREATE TABLE a (id int PRIMARY KEY) WITH (partitions = 2, retain = '1 day') => CREATE TABLE
+        CREATE TABLE b (id int PRIMARY KEY) FROM TOPIC orders ENVELOPE UPSERT WITH (retain = '2 days') => CREATE TABLE
+        CREATE TABLE IF NOT EXISTS b (id int) FROM TOPIC orders WITH (retain = '3 days') ENVELOPE UPSERT => CREATE TABLE
+        SELECT name, retain FROM daybook.tables => a|1 day; b|2 days
+        SELECT count(*) FROM daybook.definitions WHERE definition LIKE '%retain%' => 0
+        ALTER TABLE a RESET (retain); ALTER TABLE b SET (retain = '1 GB'); ALTER TABLE b ADD COLUMN n int => ALTER TABLE
+        ALTER TABLE b RENAME TO c; BEGIN; ALTER TABLE c RESET (retain); ROLLBACK => ROLLBACK
+        SELECT name, retain FROM daybook.tables => a|NULL; c|1 GB
+        ALTER TABLE a SET (retain = 'long') => 22023
+        ALTER TABLE a SET (fillfactor = 70) => 22023
+        CREATE TABLE d (id int) WITH (retain = '1 day') => 0A000
+        CREATE TEMPORARY TABLE d (id int PRIMARY KEY) WITH (retain = '1 day') => 0A000
+        CREATE TABLE d (id int) FROM TOPIC orders WITH (retention.ms = 1) => 42601";
+    run(&node, script).await;
+
+    let (_node, _, mut client) = Node::with_orders_and_rules(RulesVersion::INITIAL).await;
+    let error = client.error("ALTER TABLE orders SET (retain = '1 day')").await;
+    assert!(format!("{error:?}").contains("upgrade"), "{error:?}");
+}
+
+#[tokio::test]
+async fn after_a_compaction_as_of_is_exact_within_retain_and_refused_before() {
+    let node = Node::start().await;
+    let (topic, mut client) = (compacted_topic(&node, "orders").await, node.client());
+    client.done(&format!("{ORDERS} WITH (retain = '3 changes')")).await;
+    client.rows("SELECT * FROM orders").await;
+
+    let mut lsns = Vec::new();
+    for amount in 0..6 {
+        lsns.push(node.order(topic, 1, "ann", &amount.to_string()).await);
+    }
+    assert_eq!(client.rows("SELECT amount FROM orders").await, ["5.00"]);
+    let compacted = CompactedTo { partition: first_partition(topic), to: Offset(6), done_to: Offset(0) };
+    assert!(matches!(node.propose(compacted.into()).await.1, Outcome::CompactedTo(Ok(_))));
+
+    for (amount, lsn) in lsns.iter().enumerate() {
+        let rows = client.rows_of(&format!("SELECT amount FROM orders AS OF LSN {lsn}"), &[]).await;
+        assert_eq!(rows.ok(), (amount >= 2).then(|| vec![format!("{amount}.00")]));
+    }
+
+    // A higher limit keeps what the table has.
+    client.done("ALTER TABLE orders SET (retain = '100 changes')").await;
+    node.order(topic, 1, "ann", "6").await;
+    assert_eq!(client.rows("SELECT amount FROM orders").await, ["6.00"]);
+    assert_eq!(client.rows(&format!("SELECT amount FROM orders AS OF LSN {}", lsns[2])).await, ["2.00"]);
+}
+
+#[tokio::test]
+async fn row_versions_has_each_version_with_its_period_until_an_erasure() {
+    let (node, topic, mut client) = Node::with_orders().await;
+    client.rows("SELECT * FROM orders").await;
+    let (added, changed) = (node.order(topic, 7, "eve", "1").await, node.order(topic, 7, "eve", "2").await);
+    let (deleted, again) = (node.append(topic, "7", None).await, node.order(topic, 7, "eve", "1").await);
+    client.rows("SELECT * FROM orders").await;
+    trim(&node, topic).await;
+
+    let select = "SELECT amount, version_start_lsn, version_end_lsn FROM row_versions(orders)";
+    let expected =
+        [format!("1.00|{added}|{changed}"), format!("2.00|{changed}|{deleted}"), format!("1.00|{again}|NULL")];
+    for condition in ["id = 7", "customer = 'eve'"] {
+        assert_eq!(client.rows(&format!("{select} WHERE {condition} ORDER BY 2")).await, expected);
+    }
+    let earlier = client.rows(&format!("{select} WHERE id = 7 AS OF LSN {added}")).await;
+    assert_eq!(earlier, [format!("1.00|{added}|NULL")]);
+
+    client.done("SET TIME ZONE 'Asia/Tokyo'").await;
+    let start = "SELECT (extract(epoch FROM version_start) * 1000)::bigint FROM row_versions(public.orders) \
+                 WHERE id = 7 AND version_end IS NULL";
+    assert_eq!(client.rows(start).await, [node.shard.cut_at(again).unwrap().time.0.to_string()]);
+
+    client.done("CREATE VIEW audit AS SELECT * FROM row_versions(orders); ALTER TABLE orders RENAME TO sales").await;
+    assert_eq!(client.rows("SELECT count(*) FROM audit WHERE id = 7").await, ["3"]);
+    assert_eq!(client.error("SELECT * FROM row_versions(spend)").await.sqlstate, "42809");
+    assert_eq!(client.error("CREATE MATERIALIZED VIEW copy AS SELECT * FROM audit").await.sqlstate, "0A000");
+
+    let rules = vec![ErasureRule::new(topic, "orders", &[Selector::Key("7".into())])];
+    node.propose(Erase(Erasure { id: uuid::Uuid::new_v4(), rules, ..Erasure::default() }).into()).await;
+    assert_eq!(client.sorted("SELECT id FROM audit").await, ["1", "2", "3"]);
+    client.error(&format!("SELECT * FROM audit AS OF LSN {changed}")).await;
+}
+
+#[tokio::test]
+async fn row_versions_needs_the_rights_of_the_table_and_applies_its_policies() {
+    let (node, topic, mut admin) = secured().await;
+    admin.rows("SELECT * FROM orders").await;
+    node.order(topic, 1, "bob", "7").await;
+
+    let (mut ann, versions) = (user(&node, "ann"), "SELECT customer, amount FROM row_versions(orders) WHERE id = 1");
+    assert_eq!(ann.error(versions).await.sqlstate, "42501");
+    admin.done("GRANT SELECT ON orders, spend TO ann").await;
+    assert_eq!(ann.sorted(versions).await, ["ann|10.50", "bob|7.00"]);
+
+    admin.done("ALTER TABLE orders ENABLE ROW LEVEL SECURITY").await;
+    admin.done("CREATE POLICY mine ON orders USING (customer = current_user)").await;
+    assert_eq!(ann.sorted(versions).await, ["ann|10.50"]);
+    assert_eq!(ann.error("ALTER TABLE orders SET (retain = '1 day')").await.sqlstate, "42501");
+
+    admin.done("CREATE POLICY recent ON orders USING (now() > '2000-01-01')").await;
+    assert_eq!(ann.error(versions).await.sqlstate, "42501");
+}
+
+#[tokio::test]
+async fn create_table_says_when_it_will_outlive_its_records() {
+    let node = Node::start().await;
+    let mut client = node.client();
+    node.topic_with("expiring", 1, vec![("retention.ms".to_owned(), "3600000".to_owned())]).await;
+    compacted_topic(&node, "compacted").await;
+
+    for (rest, has_notice) in [
+        ("a (id int PRIMARY KEY) FROM TOPIC expiring ENVELOPE UPSERT", true),
+        ("b (id int) FROM TOPIC expiring", false),
+        ("c (id int PRIMARY KEY) FROM TOPIC compacted ENVELOPE UPSERT", false),
+        ("d (id int PRIMARY KEY)", false),
+        ("e (id int PRIMARY KEY) WITH (cleanup.policy = 'delete', retention.ms = 3600000)", true),
+    ] {
+        let notice = notice_of(&mut client, &format!("CREATE TABLE {rest}")).await;
+        assert_eq!(notice.contains("keeps their rows"), has_notice, "{rest}: {notice}");
+    }
+}
+
+#[tokio::test]
+async fn a_table_without_a_key_stores_equal_rows_and_their_versions() {
+    let node = Node::start().await;
+    let (topic, mut client) = (node.topic("visits").await, node.client());
+    client.done("CREATE TABLE visits (page TEXT) FROM TOPIC visits ENVELOPE DEBEZIUM").await;
+    let mut change = async |value: &str| {
+        client.rows("SELECT * FROM visits").await;
+        trim(&node, topic).await;
+
+        let mut batch = BatchBuilder::new(Compression::None);
+        batch.push(TimestampMs(1), None, Some(value.as_bytes()), &[]);
+        node.propose(AppendBatch { partition: first_partition(topic), batch: batch.build().unwrap() }.into()).await;
+    };
+    for _ in 0..3 {
+        change(r#"{"op": "c", "before": null, "after": {"page": "home"}}"#).await;
+    }
+    change(r#"{"op": "d", "before": {"page": "home"}, "after": null}"#).await;
+
+    assert_eq!(client.rows("SELECT * FROM visits").await, ["home", "home"]);
+    assert_eq!(client.rows("SELECT count(*), count(version_end) FROM row_versions(visits)").await, ["3|1"]);
+}
+
+#[tokio::test]
+async fn tombstones_do_not_expire_once_a_key_has_had_two_encodings() {
+    let node = Node::start().await;
+    let mut client = node.client();
+    for (name, deleted) in [("same", r#"{"id":1}"#), ("spaced", r#"{"id": 1}"#)] {
+        let topic = compacted_topic(&node, name).await;
+        let columns = "(id INT PRIMARY KEY FROM KEY '$.id')";
+        client.done(&format!("CREATE TABLE {name} {columns} FROM TOPIC {name} ENVELOPE UPSERT")).await;
+        node.append(topic, r#"{"id":1}"#, Some("{}")).await;
+        node.append(topic, deleted, None).await;
+        assert_eq!(client.rows(&format!("SELECT count(*) FROM {name}")).await, ["0"]);
+    }
+
+    let is_unlimited = |name| node.shard.catalog().topic(name).unwrap().settings.delete_retention_ms == i64::MAX;
+    let until_unlimited = async {
+        while !is_unlimited("spaced") {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), until_unlimited).await.unwrap();
+    assert!(!is_unlimited("same"));
+}
