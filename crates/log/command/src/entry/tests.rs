@@ -514,4 +514,7 @@ fn a_derivation_has_the_documented_bytes() {
     let reads = vec![(topic, daybook_types::Lsn(9))];
     let commit = crate::CommitWrites { reads, derivations: vec![note], ..Default::default() };
     data_shards::check(commit, 75, "4:0 1:0 4:0 4:0 4:0 4:0 1:0 4:1 T 8:9 4:1 T 4:1 4:1 t 1:2 8:7");
+
+    let staged = crate::CommitWrites { staged_topics: vec![topic], ..Default::default() };
+    data_shards::check(staged, 75, "4:0 1:0 4:0 4:0 4:0 4:0 1:0 4:0 4:0 T");
 }

@@ -12,6 +12,22 @@ use crate::harness::{Pair, TEST_TIMEOUT, command, daybook, rows, try_command};
 
 #[requires(postgres)]
 #[tokio::test(flavor = "multi_thread")]
+async fn only_topics_with_a_key_are_compacted_and_a_source_keeps_retain() {
+    let pair = Pair::start("CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE log (line text)", "").await;
+    rows(&pair.here, "ALTER SOURCE shop CREATE TABLES").await;
+    let policies = "SELECT configs FROM daybook.topics WHERE name LIKE 'shop.%' ORDER BY name";
+    let expected =
+        ["delete", "compact"].map(|policy| format!("cleanup.policy={policy},retention.bytes=-1,retention.ms=-1"));
+    assert_eq!(rows(&pair.here, policies).await, expected);
+
+    rows(&pair.here, "ALTER TABLE t SET (retain = '1 day')").await;
+    pair.change("ALTER TABLE t ADD COLUMN n int; INSERT INTO t VALUES (1, 2)").await;
+    pair.agree("SELECT id, n FROM t").await;
+    assert_eq!(rows(&pair.here, "SELECT retain FROM daybook.tables WHERE name = 't'").await, ["1 day"]);
+}
+
+#[requires(postgres)]
+#[tokio::test(flavor = "multi_thread")]
 async fn compaction_keeps_omitted_values_and_truncations() {
     let setup = "CREATE TABLE t (id int PRIMARY KEY, likes int, a text, b text);
         ALTER TABLE t ALTER a SET STORAGE EXTERNAL, ALTER b SET STORAGE EXTERNAL; INSERT INTO t VALUES (0)";
