@@ -22,7 +22,6 @@ pub(crate) const RESULT: &str = "result";
 
 pub(crate) const DEFINITION: &[u8] = b"definition";
 pub(crate) const POSITION: &[u8] = b"position";
-pub(crate) const GOAL: &[u8] = b"goal";
 pub(crate) const PROGRESS: &[u8] = b"progress";
 pub(crate) const TOPICS: &[u8] = b"topics";
 pub(crate) const REJECTED: &[u8] = b"rejected";

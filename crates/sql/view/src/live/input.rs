@@ -8,7 +8,6 @@ mod missed;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use bytes::Buf;
 use daybook_catalog::Catalog;
 use daybook_dataflow::{Input, KeyedChange, Origin, SourceId, ZBatch};
 use daybook_kv::{Table, Tables, TablesBatch};
@@ -19,7 +18,7 @@ use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, TimestampMs, Topic
 
 use self::clock::RequestedTick;
 use super::Phase;
-use crate::checkpoint::{DECODER, GOAL, HISTORIES, MISSED, POSITION, lost, read_missed};
+use crate::checkpoint::{DECODER, HISTORIES, MISSED, POSITION, lost, read_missed};
 use crate::failing_rows::{FailingRecord, InputOffsets};
 use crate::position::Position;
 use crate::rebuild::USE_REMAINING_RECORDS;
@@ -43,8 +42,6 @@ pub(super) struct LiveInput<'a> {
     position: Position,
     /// The position of the last checkpoint.
     stored_position: Position,
-    /// The LSN at which the last step that has begun is to end.
-    goal: Lsn,
     /// No stored position is later than this.
     opened_at: Lsn,
     /// The shard's count of trims when `stored_position` was last compared with the starts of the partitions.
@@ -88,7 +85,6 @@ impl<'a> LiveInput<'a> {
         phase: Phase,
     ) -> Result<Self, RunError> {
         let missed = read_missed(meta)?;
-        let goal = meta.get(GOAL).map_err(lost)?.and_then(|mut bytes| bytes.try_get_u64().ok());
         let open = |relation| InputRelation::open(runner, relation, meta);
         Ok(Self {
             runner,
@@ -97,7 +93,6 @@ impl<'a> LiveInput<'a> {
             topics: BTreeMap::new(),
             catalog: runner.shard.catalog(),
             has_found_topics: false,
-            goal: goal.map(Lsn).unwrap_or_default(),
             opened_at: runner.shard.applied().max(position.lsn),
             stored_position: position.clone(),
             position,
@@ -197,8 +192,8 @@ impl<'a> LiveInput<'a> {
         cut.of(cut.partitions().map(|(id, _)| id).filter(|id| self.topics.contains_key(&id.topic)))
     }
 
-    /// Begins a step to `cut`, and returns the partitions that have to be read.
-    pub fn new_records(&mut self, cut: &Cut) -> Result<Vec<NewRecords>, RunError> {
+    /// The partitions that have to be read to reach `cut`.
+    pub fn new_records(&self, cut: &Cut) -> Result<Vec<NewRecords>, RunError> {
         let changed: Vec<_> = cut
             .partitions()
             .filter(|(id, _)| self.topics.contains_key(&id.topic))
@@ -213,8 +208,6 @@ impl<'a> LiveInput<'a> {
                 cut.lsn
             )));
         }
-
-        self.goal = cut.lsn;
         Ok(changed)
     }
 
@@ -398,7 +391,6 @@ impl<'a> LiveInput<'a> {
         self.upstreams.commit_into(batch)?;
         batch.put(meta, HISTORIES, self.upstreams.encode_histories()).map_err(state_failed)?;
         batch.put(meta, POSITION, self.position.encode()).map_err(state_failed)?;
-        batch.put(meta, GOAL, self.goal.0.to_be_bytes()).map_err(state_failed)?;
 
         let missed = [self.missed.count, self.missed.checksum].map(u64::to_be_bytes).concat();
         batch.put(meta, MISSED, missed).map_err(state_failed)?;
@@ -439,11 +431,6 @@ impl<'a> LiveInput<'a> {
     /// The cut of the first LSN after the position that a reader waits for, or from which steps can be repeated.
     pub fn next_stop(&self, phase: Phase) -> Option<Cut> {
         let first = self.position.lsn.next().max(*self.runner.readable_from.lock());
-        // An interrupted step can have ended after its last checkpoint, and readers can have stored its result.
-        if phase == Phase::Between && self.goal >= first {
-            return self.cut_at(self.goal);
-        }
-
         let stop = self.runner.shared.stops.lock().range(first..).next().copied().filter(|_| phase.is_exact());
         self.next_stored_cut(phase).or_else(|| self.cut_at(self.first_repeatable_lsn(phase).or(stop)?))
     }

@@ -192,7 +192,6 @@ async fn a_large_transaction_is_applied_in_parts_that_survive_a_crash() {
     assert_eq!(node.rows("spend").await, ["ann|2|13", "bob|1|7"]);
     assert_eq!(node.stored("orders").await.rows.status().oldest, committed);
 
-    // The view has stored the end of the step, and the table only its parts.
     node.views.view("spend").unwrap().checkpoint_and_wait().await;
     let node = node.kill_views(async |node| _ = node.end(&other, true).await).await;
     assert_eq!(node.rows("spend").await, ["ann|2|13", "bob|1|7", "joe|1|9"]);
