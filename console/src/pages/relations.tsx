@@ -8,13 +8,14 @@ import { Card } from "../ui/layout";
 import { Empty, Loaded } from "../ui/states";
 import { Status } from "../ui/status";
 import { SlicedTable } from "../ui/table";
+import { held } from "./distances/readers";
 
 const LINKS_MAX = 8;
 const SECTIONS: Record<string, string> = { table: "tables", "materialized view": "views", sink: "sinks" };
 
 /** A name and a kind of `daybook.definitions`. */
 type Definition = { name: string; kind: string };
-type Reader = Definition & { status: string | null; lag_records: number | null; lag_seconds: number | null };
+type Reader = Definition & { status: string | null } & Record<"lag_records" | "lag_seconds" | "held_bytes" | "held_bytes_max", number | null>;
 type Index = { name: string; columns: string; ready: boolean; bytes: number | null };
 
 export function Links({ to }: { to: Definition[] }) {
@@ -45,7 +46,7 @@ export function Inputs({ name }: { name: string }) {
 }
 
 export function ReadersOf({ name }: { name: string }) {
-  const readers = useRows<Reader>(`SELECT d.name, d.kind, r.status, r.lag_records, r.lag_seconds
+  const readers = useRows<Reader>(`SELECT d.name, d.kind, r.status, r.lag_records, r.lag_seconds, r.held_bytes, r.held_bytes_max
     FROM daybook.dependencies d LEFT JOIN daybook.readers r ON r.name = d.name AND r.kind IN ('view', 'sink')
     WHERE d.input = ${literal(name)} AND d.kind IN ('view', 'materialized view', 'sink')
     ORDER BY r.lag_seconds DESC NULLS LAST, d.name`);
@@ -65,6 +66,7 @@ export function ReadersOf({ name }: { name: string }) {
               { title: "Status", cell: ({ status }) => status && <Status word={status} /> },
               { title: "Lag", kind: "number", cell: (reader) => count(reader.lag_records) },
               { title: "Lag in time", kind: "number", cell: (reader) => duration(reader.lag_seconds) },
+              { title: "Held changes", kind: "number", cell: held },
             ]}
           />
         )}

@@ -8,7 +8,7 @@ import { Loaded, Notice } from "../../ui/states";
 import { Status, toneOf } from "../../ui/status";
 import { explanation } from "./findings";
 import { Period, type PlotChoice, Plots, useHistory } from "./history";
-import { catchUp, lost, untilLoss } from "./readers";
+import { catchUp, held, lost, untilLoss } from "./readers";
 
 const PLOTS: PlotChoice[] = [
   { title: "Lag", series: { Records: "lag_records" }, format: compact },
@@ -40,6 +40,7 @@ export function Distance({ kind, name, explained }: { kind: ReaderKind; name: st
                 "Catches up in": catchUp(reader),
                 "Loses data in": untilLoss(reader),
                 "Records lost": lost(reader),
+                "Held changes": held(reader) ?? false,
               }}
             />
             <div class="row">

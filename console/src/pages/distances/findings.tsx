@@ -9,7 +9,7 @@ import { Code } from "../../ui/code";
 import { Card } from "../../ui/layout";
 import { Badge, Loaded, type Tone } from "../../ui/states";
 import { toneOf } from "../../ui/status";
-import { linkTo } from "./readers";
+import { held, linkTo } from "./readers";
 
 const SHOWN_OF_EACH = 4;
 
@@ -68,6 +68,14 @@ export function explanation(reader: Reader): string | undefined {
   const remedy = reader.loss_cause
     ? ` Make it faster, or raise ${reader.loss_cause}${reader.topic && !isHold ? ` of ${reader.topic}` : ""}.`
     : "";
+
+  if (reader.loss_cause === "sql.held_changes_bytes_max" && ["lost", "at_risk"].includes(reader.status)) {
+    const problem =
+      reader.status === "lost"
+        ? "Its input could not hold all changes for it, so it loads that input again."
+        : `Its input holds ${held(reader)} of changes for it. Beyond that, it loads the input again.`;
+    return `${problem} Make it faster, or raise ${reader.loss_cause}.`;
+  }
 
   switch (reader.status) {
     case "lost":

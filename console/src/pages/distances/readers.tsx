@@ -2,7 +2,7 @@
 
 import { Gauge } from "lucide-preact";
 import type { Reader, ReaderKind } from "../../api/types";
-import { count, duration, rate, UNKNOWN, words } from "../../format";
+import { bytes, count, duration, rate, UNKNOWN, words } from "../../format";
 import { link, parameter } from "../../route";
 import { Segments } from "../../ui/controls";
 import { List } from "../../ui/list";
@@ -50,6 +50,7 @@ export function Readers({ topic }: { topic?: string }) {
         { title: "Catches up in", kind: "number", cell: catchUp },
         { title: "Loses data in", kind: "number", cell: untilLoss },
         { title: "Lost", kind: "number", cell: lost },
+        { title: "Holds", kind: "number", cell: (reader) => bytes(reader.held_bytes) },
       ]}
     />
   );
@@ -80,4 +81,9 @@ export function untilLoss({ status, until_loss_seconds: seconds }: Reader) {
 
 export function lost({ lost_records }: Reader) {
   return lost_records && <span class="toned bad">{count(lost_records)}</span>;
+}
+
+/** The changes that its input keeps on disk for a view or a sink. */
+export function held({ held_bytes, held_bytes_max }: Pick<Reader, "held_bytes" | "held_bytes_max">) {
+  return held_bytes == null ? undefined : `${bytes(held_bytes)} of ${bytes(held_bytes_max)}`;
 }
