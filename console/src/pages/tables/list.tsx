@@ -68,7 +68,7 @@ async function load(topic: string | undefined, page: PageQuery, signal: AbortSig
   const items = await selectRows<TableStatus & { total: number }>(
     `SELECT *, count(*) OVER () AS total FROM daybook.tables
     WHERE strpos(lower(name), lower(${literal(page.search)})) > 0 ${topic ? `AND topic = ${literal(topic)}` : ""}
-    ORDER BY state IN ('stalled', 'failing') DESC, name LIMIT ${page.limit} OFFSET ${page.offset}`,
+    ORDER BY state IN ('stalled', 'stopped', 'failing') DESC, name LIMIT ${page.limit} OFFSET ${page.offset}`,
     signal,
   );
   return { items, total: items[0]?.total ?? 0 };

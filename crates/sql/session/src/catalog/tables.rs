@@ -1,6 +1,7 @@
 //! `daybook.tables` and `daybook.table_errors`.
 //!
-//! Invariant: a user whose rows a policy restricts gets no figure of the table, because each one depends on the hidden rows.
+//! Invariant: each figure depends on all records of the topic. So a user whose rows a policy restricts gets none, and a table
+//! whose owner has lost the right to its topic has none.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -101,7 +102,10 @@ fn add_status(names: &SessionNames, rows: &mut [Row]) -> Result<(), SqlError> {
         let table = row[0].try_as_str().flatten().and_then(|name| definitions.get(name));
         let Some(table) = table.filter(|table| names.privileges.sees(table)) else { continue };
 
-        let known = status(names, table, distances.get(table.name.as_str()).copied().unwrap_or_default());
+        let known = match names.privileges.stop_reason(table, &definitions) {
+            Some(reason) => vec![texts("stopped"), texts(reason)],
+            None => status(names, table, distances.get(table.name.as_str()).copied().unwrap_or_default()),
+        };
         row[STATUS_COLUMNS][..known.len()].clone_from_slice(&known);
     }
     Ok(())

@@ -50,6 +50,12 @@ async fn a_user_gets_nothing_about_hidden_tables_readers_or_rows() {
     assert_eq!(ann.rows("SELECT name FROM daybook.dependencies").await, ["large"]);
     assert_eq!(ann.rows("SELECT * FROM daybook.table_errors").await, [""; 0]);
 
+    admin.done("GRANT READ ON TOPIC orders TO ann; ALTER TABLE orders OWNER TO ann").await;
+    assert_eq!(ann.rows("SELECT count(*) FROM daybook.table_errors").await, ["1"]);
+    admin.done("REVOKE READ ON TOPIC orders FROM ann").await;
+    assert_eq!(ann.rows(figures).await, ["stopped|NULL|NULL"]);
+
+    admin.done("ALTER TABLE orders OWNER TO admin; GRANT SELECT ON orders TO ann").await;
     admin.done("ALTER TABLE orders ENABLE ROW LEVEL SECURITY").await;
     let row = ann.rows("SELECT * FROM daybook.tables").await.remove(0);
     let (_, after_state) = row.split_once("|live|").unwrap();
