@@ -65,7 +65,9 @@ pub use number_casts::number_cast;
 pub use numbers::round_to_even;
 pub use numeric::{numeric_call, sum_of_array};
 pub use optional::{UNTYPED, optional, single_outer_row, single_row};
-pub use overloads::{Parameter, Type, bind, check_texts, function as overloaded, parameters};
+pub use overloads::{
+    Parameter, Type, adds_time_zone, bind, check_texts, function as overloaded, move_to_utc, parameters,
+};
 pub use quantified::QUANTIFIED;
 pub use session::VERSION;
 pub use session_window::{SESSION_END, SESSION_START};

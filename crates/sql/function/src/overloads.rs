@@ -87,6 +87,22 @@ pub fn bind(call: &mut ScalarFunction, schema: &DFSchema) -> Result<()> {
     Ok(())
 }
 
+/// Makes a call equal to the one that a session in UTC has.
+pub fn move_to_utc(call: &mut ScalarFunction) {
+    if let Some(own) = call.func.inner().downcast_ref::<Overloaded>().filter(|own| own.zone != "UTC") {
+        call.func = Arc::new(Overloaded { zone: "UTC".to_owned(), ..own.clone() }.into());
+    }
+}
+
+/// Whether the call converts an argument to `timestamptz`, and so uses the time zone of the session.
+pub fn adds_time_zone(call: &ScalarFunction) -> bool {
+    let Some(Overloaded { name, given: Some(given), .. }) = call.func.inner().downcast_ref::<Overloaded>() else {
+        return false;
+    };
+    let is_converted = |(given, wanted): (&Type, &Parameter)| wanted.kind == Type::Timestamptz && *given != wanted.kind;
+    choose(name, given).is_ok_and(|overload| given.iter().zip(overload.each_parameter()).any(is_converted))
+}
+
 /// Refuses a `text` where the function takes a time or a number. In `given`, string constants have the type `Null`.
 pub fn check_texts(call: &ScalarFunction, given: &[Type]) -> Result<()> {
     let own = call.func.inner().downcast_ref::<Overloaded>();

@@ -29,6 +29,7 @@ mod correlated_subqueries;
 mod direct_inputs;
 mod error;
 mod names;
+mod one_relation;
 mod optimize;
 mod parse;
 mod physical;
@@ -50,12 +51,15 @@ mod tests;
 
 pub use bind::expansion::check_expansion;
 pub use context::{Extras, QueryContext, finish_view_plan};
-pub use daybook_function::{Fold, SESSION_END, SESSION_START, VERSION, bytea_of_text, jsonb_field, uuid_field};
+pub use daybook_function::{
+    Fold, SESSION_END, SESSION_START, VERSION, adds_time_zone, bytea_of_text, jsonb_field, move_to_utc, uuid_field,
+};
 pub use daybook_text::SqlError;
 pub use daybook_value::PG_TYPE_KEY;
 pub use direct_inputs::{DirectInputs, FindFunction};
 pub use error::to_sql_error;
 pub use names::{Named, Names, Versions};
+pub use one_relation::{context_of_rows, is_row_by_row, over_scan, select_from_rows};
 pub use parse::as_of::{AsOf, cut_as_of};
 pub use parse::create_function::CreateFunction;
 pub use parse::create_policy::{CreatePolicy, PolicyClauses, PolicyCommand, PolicyCondition};
@@ -64,7 +68,7 @@ pub use parse::operator_chains::STACK_BYTES;
 pub use parse::role_name::RoleName;
 pub use parse::{parse_expression, parse_from_list, parse_query, parse_select_list, parse_statement, parse_with};
 pub use rewrite::{cast_parameters, column_names, output_name};
-pub use row_filter::RowFilter;
+pub use row_filter::{RowFilter, with_lookup};
 pub use scope::{SchemaSearch, apply_scope, function_names, relation_names, scope_in_path};
 pub use settings::QuerySettings;
 pub use stored_query::StoredQuery;

@@ -66,8 +66,9 @@ fn is_about_one_row(term: &Expr) -> bool {
     !has_subquery && !term.is_volatile() && !term.contains_outer()
 }
 
-/// `terms` are true for each row of `plan` that is needed.
-fn with_lookup(plan: LogicalPlan, terms: Vec<Expr>) -> Result<LogicalPlan> {
+/// Gives `terms` to the first scan in `plan`, which only looks up their constants. They are true for each row of `plan`
+/// that is needed.
+pub fn with_lookup(plan: LogicalPlan, terms: Vec<Expr>) -> Result<LogicalPlan> {
     let terms: Vec<_> = terms.into_iter().filter_map(|term| over_input(term, &plan)).collect();
     if terms.is_empty() {
         return Ok(plan);

@@ -39,7 +39,7 @@ pub use definition::{
 };
 pub use infer::Inferred;
 pub use last_records::{FoundKeys, KeyVersion, KeysOfRows, LastRecords, RecordBatchChanges};
-pub use parse::{CreateTable, OnCommit};
+pub use parse::{CreateTable, OnCommit, UniqueConstraint};
 pub use record_encoder::{RecordEncoder, refuse_validating_topic, schema_text};
 pub use record_patcher::{Assignment, RecordPatcher};
 pub use records::RecordPart;

@@ -2,7 +2,7 @@
 //!
 //! ```sql
 //! CREATE [TEMPORARY] TABLE [IF NOT EXISTS] name (
-//!     column type [COMPARED AS comparison] [NOT NULL] [DEFAULT expression] [PRIMARY KEY]
+//!     column type [COMPARED AS comparison] [NOT NULL] [DEFAULT expression] [PRIMARY KEY] [UNIQUE]
 //!         [[CONSTRAINT name] CHECK (expression)] [GENERATED {ALWAYS | BY DEFAULT} AS IDENTITY [(option …)]]
 //!         [UNIT SECONDS | MILLISECONDS | MICROSECONDS | NANOSECONDS]
 //!         [PATH '$.a.b[0]' [OR '$.c' …] | FROM KEY ['$.path']
@@ -10,6 +10,7 @@
 //!     …
 //!     [, PRIMARY KEY (column, …)]
 //!     [, [CONSTRAINT name] CHECK (expression) [NOT VALID]]
+//!     [, [CONSTRAINT name] UNIQUE (column, …)]
 //!     [, DROPPED FIELD 'name']
 //!     [, WATERMARK FOR column AS column - INTERVAL '5' SECOND [WITH (idle = '1 minute')]]
 //! ) [FROM TOPIC topic | WITH (topic = '…', partitions = 1, config = value, …)]
@@ -35,7 +36,7 @@ use daybook_value::interval_of_text;
 
 use self::constraints::WrittenCheck;
 use self::create_table::{ColumnLayout, Layout, Parts};
-pub use self::create_table::{CreateTable, OnCommit};
+pub use self::create_table::{CreateTable, OnCommit, UniqueConstraint};
 use self::format::read_format;
 use crate::definition::{Column, ColumnOrigin, Envelope, Format, TableDefinition, Watermark};
 use crate::subject::Part;
@@ -111,6 +112,13 @@ impl TableDefinition {
         cursor.accept_token(&Token::SemiColon);
         cursor.expect_end()?;
 
+        if own_topic.is_none() && !body.layout.unique.is_empty() {
+            return Err(SqlError::unsupported(
+                "UNIQUE is not supported with FROM TOPIC, because producers do not check it",
+            )
+            .with_hint("create the table without FROM TOPIC, and write it with SQL"));
+        }
+
         let checks = constraints::named(&name, &body)?;
         parts.layout = std::mem::take(&mut body.layout);
         let definition = Self {
@@ -159,6 +167,8 @@ impl Body {
             let name = if is_constraint { constraints::read_name(cursor)? } else { None };
             if is_constraint && cursor.accept(&["CHECK"]) {
                 self.read_check(cursor, name, start, true)?;
+            } else if is_constraint && cursor.accept(&["UNIQUE"]) {
+                self.read_unique(cursor, name, start, None)?;
             } else if cursor.accept(&["PRIMARY", "KEY"]) {
                 self.read_key(cursor, at)?;
             } else if cursor.accept(&["DROPPED", "FIELD"]) {
@@ -263,6 +273,8 @@ impl Body {
                 nulls.push(start..start + cursor.text_since(start).len());
             } else if cursor.accept(&["CHECK"]) {
                 self.read_check(cursor, constraint, start, false)?;
+            } else if cursor.accept(&["UNIQUE"]) {
+                self.read_unique(cursor, constraint, start, Some(&column.name))?;
             } else if cursor.accept(&["GENERATED"]) {
                 column.identity = Some(identity::read(cursor, &column).map_err(|error| error.at(option_at))?);
             } else if cursor.accept(&["PRIMARY", "KEY"]) {

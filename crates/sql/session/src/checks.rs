@@ -4,19 +4,18 @@
 //! built-in functions whose values depend on their arguments alone.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use datafusion::arrow::array::{AsArray, RecordBatch};
 use datafusion::arrow::datatypes::{DataType, SchemaRef};
-use datafusion::catalog::TableProvider;
-use datafusion::common::tree_node::{Transformed, TreeNode};
-use datafusion::datasource::empty::EmptyTable;
+use datafusion::common::tree_node::Transformed;
 use datafusion::datasource::{MemTable, provider_as_source};
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::execute_stream;
 use datafusion::sql::sqlparser::ast::{Expr, Query};
 use daybook_query::{
-    Named, Names, QueryContext, SqlError, build, parse_expression, to_sql_error, transform_plan, visit_expressions,
+    QueryContext, SqlError, context_of_rows, is_row_by_row, parse_expression, select_from_rows, to_sql_error,
+    transform_plan, visit_expressions,
 };
 use daybook_relation::{Check, TableDefinition};
 use daybook_text::sqlstate;
@@ -25,8 +24,6 @@ use parking_lot::Mutex;
 
 /// The tables whose plans are kept.
 const CACHED_MAX: usize = 1024;
-/// The schema and the name of the only relation. It is not that of the table, which can be renamed.
-const ROWS: &str = "pg_rows";
 
 /// The planned constraints of one table.
 #[derive(Debug)]
@@ -43,12 +40,8 @@ pub(crate) struct Checks {
 /// Planning takes much longer than the check of a few rows.
 #[derive(Debug, Default)]
 pub(crate) struct CheckCache {
-    context: OnceLock<QueryContext>,
     by_table: Mutex<HashMap<String, Arc<Checks>>>,
 }
-
-#[derive(Debug)]
-struct RowNames(SchemaRef);
 
 impl CheckCache {
     /// `None` if the table has no constraints. Fails if one of them is invalid.
@@ -64,8 +57,7 @@ impl CheckCache {
             return Ok(Some(known));
         }
 
-        let names: Arc<dyn Names> = Arc::new(RowNames(Arc::clone(&schema)));
-        let context = self.context.get_or_init(|| QueryContext::new(Arc::clone(&names))).with_names(names);
+        let context = context_of_rows(&schema);
         let plan = plan(&context, &checks).map_err(|error| SqlError { position: None, ..error })?;
         let planned = Arc::new(Checks { table: table.name.clone(), schema, checks, context, plan });
 
@@ -122,10 +114,10 @@ impl Checks {
     }
 }
 
-/// The names of the columns that a constraint uses.
-pub(crate) fn columns_of(check: &Check) -> BTreeSet<String> {
+/// The names of the columns that the expression of a constraint or an index uses.
+pub(crate) fn columns_of(expression: &str) -> BTreeSet<String> {
     let mut columns = BTreeSet::new();
-    let Ok(mut query) = query_of(std::slice::from_ref(check), Expr::Nested) else { return columns };
+    let mut query = select_from_rows(parse_expression(expression).ok());
     visit_expressions(&mut query, &mut |expr| {
         if let Expr::Identifier(name) = expr {
             columns.insert(if name.quote_style.is_some() { name.value.clone() } else { name.value.to_lowercase() });
@@ -146,10 +138,7 @@ fn plan(context: &QueryContext, checks: &[Check]) -> Result<LogicalPlan, SqlErro
             .with_hint("compare columns with each other or with constants"));
     }
 
-    let is_of_one_row = |node: &LogicalPlan| {
-        matches!(node, LogicalPlan::Projection(_) | LogicalPlan::SubqueryAlias(_) | LogicalPlan::TableScan(_))
-    };
-    if plan.exists(|node| Ok(!is_of_one_row(node))).map_err(to_sql_error)? {
+    if !is_row_by_row(&plan) {
         return Err(SqlError::unsupported("CHECK cannot have aggregates, windows or functions that return sets"));
     }
 
@@ -162,24 +151,6 @@ fn plan(context: &QueryContext, checks: &[Check]) -> Result<LogicalPlan, SqlErro
 
 /// A query with one column for each constraint, which `column` makes from its condition.
 fn query_of(checks: &[Check], column: fn(Box<Expr>) -> Expr) -> Result<Query, SqlError> {
-    let mut list = Vec::new();
-    for (at, check) in checks.iter().enumerate() {
-        let condition = Expr::Nested(Box::new(parse_expression(&check.expression)?));
-        list.push(build::item(column(Box::new(condition)), &format!("pg_{at}")));
-    }
-    Ok(build::select(list, vec![build::table(ROWS, ROWS, ROWS)], None))
-}
-
-impl Names for RowNames {
-    fn relation(&self, schema: Option<&str>, _name: &str) -> Result<Option<Named>, SqlError> {
-        Ok((schema == Some(ROWS)).then(|| Named::Table(Arc::new(EmptyTable::new(Arc::clone(&self.0))))))
-    }
-
-    fn events(&self, _topic: Option<&str>) -> Result<Arc<dyn TableProvider>, SqlError> {
-        Err(SqlError::unknown_relation("events"))
-    }
-
-    fn known(&self) -> Vec<String> {
-        Vec::new()
-    }
+    let condition = |check: &Check| Ok(column(Box::new(Expr::Nested(Box::new(parse_expression(&check.expression)?)))));
+    checks.iter().map(condition).collect::<Result<Vec<_>, SqlError>>().map(select_from_rows)
 }

@@ -9,6 +9,7 @@ mod define;
 mod explain;
 mod function;
 mod grant;
+mod index;
 mod own_changes;
 mod owner;
 mod owner_statements;

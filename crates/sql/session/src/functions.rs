@@ -21,8 +21,10 @@ use datafusion::scalar::ScalarValue;
 use daybook_query::SqlError;
 use daybook_text::{TEMPORARY, sqlstate};
 
-use crate::catalog::pg::{Oids, Roles, check_definition, description, pg_type, schema_oid, type_name, type_oid};
-use crate::catalog::{RelationInfo, relations};
+use crate::catalog::pg::{
+    Oids, Roles, check_definition, description, index_definition, pg_type, schema_oid, type_name, type_oid,
+};
+use crate::catalog::relations;
 use crate::names::SessionNames;
 
 /// The kind of result that a function returns.
@@ -307,13 +309,16 @@ impl ScalarUDFImpl for SessionFunction {
                 let columns = if args.args.len() == 3 { Some(array(1, &DataType::Int32)?) } else { None };
                 let columns = columns.as_ref().map(|columns| columns.as_primitive::<Int32Type>());
                 let is_index = self.name == "pg_get_indexdef";
+                let indexes = oids.indexes(&relations);
                 let define = |(row, oid): (usize, Option<i32>)| {
-                    let Some(keyed) = relations.iter().find(|relation| oid.is_some() && oids.key_of(relation) == oid)
-                    else {
+                    let Some((relation, index, _)) = indexes.iter().find(|(.., own)| Some(*own) == oid) else {
                         return check_definition(&relations, &oids, oid.filter(|_| !is_index)?, args.args.len() == 2);
                     };
+                    if !is_index {
+                        return Some(format!("{} ({})", index.constraint_type()?, index.definition.list()));
+                    }
                     let column = columns.map_or(0, |columns| columns.value(row));
-                    Some(key_definition(keyed, is_index, usize::try_from(column).unwrap_or_default()))
+                    Some(index_definition(relation, index, usize::try_from(column).unwrap_or_default()))
                 };
                 Arc::new(keys.as_primitive::<Int32Type>().iter().enumerate().map(define).collect::<StringArray>())
             }
@@ -336,19 +341,6 @@ fn current_schemas(names: &SessionNames, includes_implicit: Option<&ColumnarValu
     }
     let schemas: Vec<_> = schemas.into_iter().map(ScalarValue::from).collect();
     ScalarValue::List(ScalarValue::new_list_nullable(&schemas, &DataType::Utf8))
-}
-
-/// `column` starts at 1; 0 requests the whole definition.
-fn key_definition(relation: &RelationInfo, is_index: bool, column: usize) -> String {
-    let names: Vec<_> = relation.key.iter().map(|at| relation.columns.field(*at).name().as_str()).collect();
-    match (column.checked_sub(1), is_index) {
-        (Some(column), _) => names.get(column).copied().unwrap_or_default().to_owned(),
-        (None, false) => format!("PRIMARY KEY ({})", names.join(", ")),
-        (None, true) => {
-            let RelationInfo { schema_name, name, .. } = relation;
-            format!("CREATE UNIQUE INDEX {name}_pkey ON {schema_name}.{name} USING btree ({})", names.join(", "))
-        }
-    }
 }
 
 fn pretty(bytes: i64) -> String {

@@ -1,28 +1,27 @@
-//! Queries that look up the rows of a view or a table by their full key, or in an index.
+//! Queries that read a few rows of a view or a table by their full key, or in a range of the key or of an index.
 //!
 //! A physical plan contains the read position and the parameters, so each execution needs its own. Building one takes much
 //! longer than the lookup. A [`KeyLookup`] contains neither, and is kept with the plan of a prepared statement.
 
 use std::sync::Arc;
 
-use datafusion::arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions};
-use datafusion::arrow::compute::{concat_batches, filter_record_batch};
-use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
-use datafusion::common::cast::as_boolean_array;
-use datafusion::common::tree_node::{Transformed, TreeNode};
-use datafusion::common::{DFSchema, ScalarValue};
+use datafusion::arrow::array::RecordBatch;
+use datafusion::arrow::compute::concat_batches;
+use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
+use datafusion::common::ScalarValue;
 use datafusion::datasource::source_as_provider;
-use datafusion::execution::session_state::SessionState;
-use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext;
-use datafusion::logical_expr::utils::{conjunction, split_conjunction};
-use datafusion::logical_expr::{BinaryExpr, Expr, FetchType, LogicalPlan, Operator, SkipType, TableScan, ident};
-use datafusion::physical_expr::{PhysicalExpr, create_physical_expr};
+use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator};
 use daybook_query::QueryContext;
 use daybook_types::Lsn;
 use daybook_view::{TableHandle, ViewHandle};
 
+use crate::index_scan::{RangeScan, stored_rows};
 use crate::read_at::ReadAt;
-use crate::relations::{TopicScan, ViewScan};
+use crate::relations::TopicScan;
+use crate::row_steps::{Computed, RowSteps, scan_below};
+
+/// For more rows, a physical plan takes a small part of the time.
+const RANGE_ROWS_MAX: usize = 1024;
 
 /// It does not check privileges.
 #[derive(Clone, Debug)]
@@ -30,114 +29,55 @@ pub(crate) struct KeyLookup {
     pub view: ViewHandle,
     /// If `view` is the rows of a table: that table, and the session that can have written to it.
     table: Option<(TableHandle, Arc<ReadAt>)>,
-    /// The numbers of the columns in `key`.
-    key_numbers: Vec<usize>,
-    key: Vec<KeyColumn>,
-    /// The columns `$1`, `$2`, …
-    parameters: SchemaRef,
-    stages: Vec<LookupStage>,
+    source: Source,
+    /// The types of `$1`, `$2`, …
+    parameters: Vec<DataType>,
+    steps: RowSteps,
 }
 
 #[derive(Clone, Debug)]
-struct KeyColumn {
-    field: FieldRef,
-    /// The expression that the column must equal.
-    expr: Expr,
-    value: KeyValue,
-}
-
-#[derive(Clone, Debug)]
-enum KeyValue {
-    Parameter(usize),
-    /// Over one row of parameters.
-    Computed(Arc<dyn PhysicalExpr>),
-}
-
-/// An operation on the rows that were found.
-#[derive(Clone, Debug)]
-enum LookupStage {
-    Columns(Vec<usize>, SchemaRef),
-    Filter(Arc<dyn PhysicalExpr>),
-    Project(Vec<Arc<dyn PhysicalExpr>>, SchemaRef),
-    Limit(usize),
+enum Source {
+    /// Each column of the key, with the value that it must equal.
+    Key(Vec<(FieldRef, Computed)>),
+    Range(Box<RangeScan>),
 }
 
 impl KeyLookup {
-    /// Returns `None` unless `plan` only filters, projects and limits the rows of one key of one view, and has parameters
-    /// only in that key. A plan with a constant that fails is left to the physical planner, which reports it.
+    /// Returns `None` unless `plan` only filters, projects, sorts and limits rows that the key or an index of one relation
+    /// finds. A plan with a constant that fails is left to the physical planner, which reports it.
     pub fn compile(plan: &LogicalPlan, parameters: &[FieldRef], context: &QueryContext) -> Option<Self> {
-        Self::of_plan(plan, parameters, context.state()).filter(|_| context.check_constants(plan).is_ok())
-    }
-
-    fn of_plan(plan: &LogicalPlan, parameters: &[FieldRef], session: &SessionState) -> Option<Self> {
-        let compile = |input: &LogicalPlan| Self::of_plan(input, parameters, session);
-        let (mut lookup, stage) = match plan {
-            LogicalPlan::TableScan(scan) => return Self::of_scan(scan, parameters, session),
-            LogicalPlan::SubqueryAlias(alias) => return compile(&alias.input),
-            LogicalPlan::Filter(filter) => {
-                let lookup = compile(&filter.input)?;
-                let mut conditions = split_conjunction(&filter.predicate);
-                // The lookup has applied the conditions on the key. After a projection, a name can mean another column.
-                if let LogicalPlan::TableScan(_) = *filter.input {
-                    for key in &lookup.key {
-                        conditions.retain(|condition| required_value(condition, &key.field) != Some(&key.expr));
-                    }
-                }
-                let Some(rest) = conjunction(conditions.into_iter().cloned()) else { return Some(lookup) };
-                (lookup, LookupStage::Filter(physical(&rest, filter.input.schema(), session)?))
-            }
-            LogicalPlan::Projection(projection) => {
-                let lookup = compile(&projection.input)?;
-                let columns = projection.expr.iter().map(|expr| physical(expr, projection.input.schema(), session));
-                (lookup, LookupStage::Project(columns.collect::<Option<_>>()?, Arc::clone(projection.schema.inner())))
-            }
-            LogicalPlan::Limit(limit) => match (limit.get_skip_type().ok()?, limit.get_fetch_type().ok()?) {
-                (SkipType::Literal(0), FetchType::Literal(Some(count))) => {
-                    (compile(&limit.input)?, LookupStage::Limit(count))
-                }
-                // The stages run in order, so they need no barrier.
-                (SkipType::Literal(0), FetchType::Literal(None)) => return compile(&limit.input),
-                _ => return None,
-            },
-            _ => return None,
-        };
-        lookup.stages.push(stage);
-        Some(lookup)
-    }
-
-    fn of_scan(scan: &TableScan, parameters: &[FieldRef], session: &SessionState) -> Option<Self> {
+        let (scan, state) = (scan_below(plan)?, context.state());
+        let (view, _) = stored_rows(scan)?;
         let provider = source_as_provider(&scan.source).ok()?;
         let table =
             provider.downcast_ref::<TopicScan>().and_then(|scan| Some((scan.stored.clone()?, Arc::clone(&scan.at))));
-        let view = match &table {
-            Some((table, _)) => Some(&table.rows).filter(|_| table.has_same_rows),
-            None => provider.downcast_ref::<ViewScan>().map(|scan| &scan.view),
-        };
-        let view = view.filter(|_| scan.fetch.is_none())?.clone();
+
         let schema = view.schema();
-        let named = parameters
-            .iter()
-            .zip(1..)
-            .map(|(field, number)| Field::clone(field).with_name(format!("${number}")).with_nullable(true));
-        let parameters = DFSchema::try_from(Schema::new(named.collect::<Vec<_>>())).ok()?;
-        let key_column = |column: usize| {
-            let field = Arc::clone(&schema.fields()[column]);
-            let expr = scan.filters.iter().find_map(|filter| required_value(filter, &field))?.clone();
-            Some(KeyColumn { value: KeyValue::compile(&expr, &parameters, session)?, field, expr })
+        let with_value = |column: usize| {
+            let field = &schema.fields()[column];
+            Some((field, scan.filters.iter().find_map(|filter| required_value(filter, field))?))
         };
-        let with_values =
-            |numbers: Vec<usize>| Some((numbers.iter().copied().map(key_column).collect::<Option<_>>()?, numbers));
-        let (key, key_numbers) = view.lookup_columns().into_iter().find_map(with_values)?;
-        let columns = scan.projection.clone().filter(|columns| columns.iter().copied().ne(0..schema.fields().len()));
-        let stages = columns.map(|columns| LookupStage::Columns(columns, Arc::clone(scan.projected_schema.inner())));
-        Some(Self {
-            view,
-            table,
-            key_numbers,
-            key,
-            parameters: Arc::clone(parameters.inner()),
-            stages: stages.into_iter().collect(),
-        })
+        let key = view.key().and_then(|key| key.into_iter().map(with_value).collect::<Option<Vec<_>>>());
+        let is_applied = |condition: &Expr| {
+            key.iter().flatten().any(|(field, value)| required_value(condition, field) == Some(*value))
+        };
+        let steps = RowSteps::compile(plan, state, &is_applied)?;
+
+        let source = match &key {
+            Some(key) => {
+                let column =
+                    |(field, value): &(&FieldRef, &Expr)| Some((Arc::clone(field), Computed::constant(value, state)?));
+                Source::Key(key.iter().map(column).collect::<Option<_>>()?)
+            }
+            None if steps.is_volatile => return None,
+            None => {
+                Source::Range(Box::new(RangeScan::all(&view, &scan.filters, Some(&steps), state).into_iter().next()?))
+            }
+        };
+
+        context.check_constants(plan).ok()?;
+        let parameters = parameters.iter().map(|field| field.data_type().clone()).collect();
+        Some(Self { view, table, source, parameters, steps })
     }
 
     /// The table that it reads, unless the session writes. Its transaction then needs more than the stored rows.
@@ -156,64 +96,49 @@ impl KeyLookup {
             return None;
         }
 
-        let parameters = parameters.get(..self.parameters.fields().len())?;
-        let key = self.key.iter().map(|column| self.value(column, parameters)).collect::<Option<Vec<_>>>()?;
-        let mut found = self.view.lookup_by(at, &self.key_numbers, &key).ok()??;
+        let given = parameters.get(..self.parameters.len())?.iter().zip(&self.parameters);
+        let typed = given.map(
+            |(value, kind)| if value.data_type() == *kind { Some(value.clone()) } else { value.cast_to(kind).ok() },
+        );
+        let parameters = typed.collect::<Option<Vec<_>>>()?;
+
+        let rows = match &self.source {
+            Source::Key(key) => self.rows_of_key(at, key, &parameters)?,
+            Source::Range(range) => {
+                range.read((&self.view, at), Some(&self.steps), &parameters, RANGE_ROWS_MAX).ok()??
+            }
+        };
+        self.steps.apply(rows, &parameters)
+    }
+
+    /// For EXPLAIN.
+    pub fn note_range(&self, at: &ReadAt) {
+        if let Source::Range(range) = &self.source {
+            at.note_index(&self.view, Some(&range.key));
+        }
+    }
+
+    fn rows_of_key(&self, at: Lsn, key: &[(FieldRef, Computed)], parameters: &[ScalarValue]) -> Option<RecordBatch> {
+        let key = key.iter().map(|(column, value)| key_value(column, value, parameters)).collect::<Option<Vec<_>>>()?;
+        let mut found = self.view.lookup(at, &key).ok()??;
         // A view can have a group for NULL, but nothing equals NULL.
         if key.iter().any(ScalarValue::is_null) {
             found.clear();
         }
-        let rows = if found.len() == 1 { found.pop()? } else { concat_batches(&self.view.schema(), &found).ok()? };
-        self.stages.iter().try_fold(rows, |rows, stage| stage.apply(&rows))
-    }
-
-    fn value(&self, column: &KeyColumn, parameters: &[ScalarValue]) -> Option<ScalarValue> {
-        let parameter = |at: usize| match self.parameters.field(at).data_type() {
-            kind if *kind == parameters[at].data_type() => Some(parameters[at].clone()),
-            kind => parameters[at].cast_to(kind).ok(),
-        };
-        let value = match &column.value {
-            KeyValue::Parameter(at) => parameter(*at)?,
-            KeyValue::Computed(expr) => {
-                let row = batch(&self.parameters, (0..parameters.len()).map(|at| parameter(at)?.to_array().ok()), 1)?;
-                ScalarValue::try_from_array(&evaluate(expr, &row)?, 0).ok()?
-            }
-        };
-        match (value.data_type(), column.field.data_type()) {
-            (from, to) if from == *to => Some(value),
-            // A number that is out of range matches no row.
-            (from, to) if is_widening(to, &from) => value.cast_to(to).or_else(|_| ScalarValue::try_new_null(to)).ok(),
-            _ => None,
-        }
+        if found.len() == 1 { found.pop() } else { concat_batches(&self.view.schema(), &found).ok() }
     }
 }
 
-impl KeyValue {
-    fn compile(expr: &Expr, parameters: &DFSchema, session: &SessionState) -> Option<Self> {
-        if let Expr::Placeholder(parameter) = expr {
-            return parameters.index_of_column_by_name(None, &parameter.id).map(Self::Parameter);
-        }
-        let over_columns = expr.clone().transform(|part| match part {
-            Expr::Placeholder(parameter) => Ok(Transformed::yes(ident(parameter.id))),
-            other => Ok(Transformed::no(other)),
-        });
-        physical(&over_columns.ok()?.data, parameters, session).map(Self::Computed)
-    }
-}
-
-impl LookupStage {
-    fn apply(&self, rows: &RecordBatch) -> Option<RecordBatch> {
-        let count = rows.num_rows();
-        match self {
-            Self::Columns(columns, schema) => {
-                batch(schema, columns.iter().map(|at| rows.columns().get(*at).cloned()), count)
-            }
-            Self::Filter(predicate) => {
-                filter_record_batch(rows, as_boolean_array(&evaluate(predicate, rows)?).ok()?).ok()
-            }
-            Self::Project(columns, schema) => batch(schema, columns.iter().map(|expr| evaluate(expr, rows)), count),
-            Self::Limit(max) => Some(rows.slice(0, count.min(*max))),
-        }
+fn key_value(column: &Field, value: &Computed, parameters: &[ScalarValue]) -> Option<ScalarValue> {
+    let value = match value {
+        Computed::Parameter(at) => parameters.get(*at)?.clone(),
+        other => ScalarValue::try_from_array(&other.value(parameters)?, 0).ok()?,
+    };
+    match (value.data_type(), column.data_type()) {
+        (from, to) if from == *to => Some(value),
+        // A number that is out of range matches no row.
+        (from, to) if is_widening(to, &from) => value.cast_to(to).or_else(|_| ScalarValue::try_new_null(to)).ok(),
+        _ => None,
     }
 }
 
@@ -231,17 +156,4 @@ fn required_value<'e>(condition: &'e Expr, column: &Field) -> Option<&'e Expr> {
 
 fn is_widening(from: &DataType, to: &DataType) -> bool {
     from.is_signed_integer() && to.is_signed_integer() && from.primitive_width() <= to.primitive_width()
-}
-
-fn physical(expr: &Expr, schema: &DFSchema, session: &SessionState) -> Option<Arc<dyn PhysicalExpr>> {
-    create_physical_expr(expr, schema, session.execution_props(), &PhysicalPlanningContext::default()).ok()
-}
-
-fn evaluate(expr: &Arc<dyn PhysicalExpr>, rows: &RecordBatch) -> Option<ArrayRef> {
-    expr.evaluate(rows).and_then(|value| value.into_array(rows.num_rows())).ok()
-}
-
-fn batch(schema: &SchemaRef, columns: impl Iterator<Item = Option<ArrayRef>>, rows: usize) -> Option<RecordBatch> {
-    let options = RecordBatchOptions::new().with_row_count(Some(rows));
-    RecordBatch::try_new_with_options(Arc::clone(schema), columns.collect::<Option<_>>()?, &options).ok()
 }

@@ -50,7 +50,7 @@ pub(crate) struct Planned {
     pub reads_clock: bool,
     /// Whether the plan calls `set_config`.
     pub sets_config: bool,
-    /// Replaces the plan if the query reads one key of a view.
+    /// Replaces the plan if the query reads a few rows of one relation by its key or an index.
     pub lookup: Option<KeyLookup>,
 }
 

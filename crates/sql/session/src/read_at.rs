@@ -7,7 +7,7 @@ use daybook_relation::{Relation, ScanReport};
 use daybook_shards::Cut;
 use daybook_sql_catalog::SqlCatalog;
 use daybook_types::Lsn;
-use daybook_view::ViewHandle;
+use daybook_view::{IndexKey, ViewHandle};
 use daybook_write::Writes;
 use parking_lot::Mutex;
 
@@ -60,11 +60,21 @@ impl ReadAt {
         self.indexes.lock().clear();
     }
 
-    pub fn note_index(&self, relation: &ViewHandle, columns: &[usize]) {
-        let schema = relation.schema();
-        let names = Vec::from_iter(columns.iter().map(|column| schema.field(*column).name().as_str()));
-        let kind = if relation.key().as_deref() == Some(columns) { "Key" } else { "Index" };
-        self.indexes.lock().push(format!("{kind} scan on {} ({})", relation.name(), names.join(", ")));
+    /// Without `index`, the scan has used the whole key of the relation.
+    pub fn note_index(&self, relation: &ViewHandle, index: Option<&IndexKey>) {
+        let (schema, key) = (relation.schema(), relation.key().unwrap_or_default());
+        let note = match index.filter(|index| !index.has_columns(&key)) {
+            Some(index) => format!("Index scan on {} ({})", relation.name(), index.list()),
+            None => {
+                let names = Vec::from_iter(key.iter().map(|column| schema.field(*column).name().as_str()));
+                format!("Key scan on {} ({})", relation.name(), names.join(", "))
+            }
+        };
+
+        let mut notes = self.indexes.lock();
+        if !notes.contains(&note) {
+            notes.push(note);
+        }
     }
 
     /// The report that the statement's scans of `relation` share.

@@ -24,8 +24,9 @@ use daybook_view::{Snapshot, SnapshotError, TableHandle, ViewHandle};
 use parking_lot::Mutex;
 
 use crate::forward_scan::forward_scan;
-use crate::index_scan::{OrderedLimit, read_range};
+use crate::index_scan::read_range;
 use crate::read_at::ReadAt;
+use crate::row_steps::RowSteps;
 use crate::table_lookup::TableLookup;
 
 /// A scan of fewer records takes about as long as a lookup, and is not reported.
@@ -40,7 +41,8 @@ pub(crate) struct TopicScan {
     pub lookup: Option<TableLookup>,
     /// For a table with keys.
     pub stored: Option<TableHandle>,
-    pub limit: Option<OrderedLimit>,
+    /// Set if the query needs only the first rows in an order.
+    pub limit: Option<Arc<RowSteps>>,
     pub shard: ShardClient,
     pub at: Arc<ReadAt>,
 }
@@ -189,19 +191,18 @@ impl TopicScan {
 #[derive(Clone, Debug)]
 pub(crate) struct ViewScan {
     pub view: ViewHandle,
-    pub limit: Option<OrderedLimit>,
+    /// Set if the query needs only the first rows in an order.
+    pub limit: Option<Arc<RowSteps>>,
     pub at: Arc<ReadAt>,
 }
 
 impl ViewScan {
-    /// Looks up the rows if the filters specify the key or the columns of an index.
+    /// Looks up the rows if the filters specify the key.
     fn lookup(&self, filters: &[Expr]) -> Result<Option<Vec<RecordBatch>>, SnapshotError> {
-        let found =
-            self.view.lookup_columns().into_iter().find_map(|columns| Some((self.values(&columns, filters)?, columns)));
-        let Some((values, columns)) = found else { return Ok(None) };
+        let Some(values) = self.view.key().and_then(|key| self.values(&key, filters)) else { return Ok(None) };
 
-        let rows = self.view.lookup_by(self.at.lsn(), &columns, &values)?;
-        Ok(rows.inspect(|_| self.at.note_index(&self.view, &columns)))
+        let rows = self.view.lookup(self.at.lsn(), &values)?;
+        Ok(rows.inspect(|_| self.at.note_index(&self.view, None)))
     }
 
     /// The values of the columns, if the filters specify all of them.
@@ -255,7 +256,7 @@ impl ViewScan {
         let at = self.at.lsn();
         let failed = |error: SnapshotError| DataFusionError::External(Box::new(snapshot_error(&error)));
         let schema = self.view.schema();
-        let range = || read_range(state, (&self.view, &self.at), at, (filters, self.limit.as_ref()));
+        let range = || read_range(state, (&self.view, &self.at), at, (filters, self.limit.as_deref()));
         let found = match self.lookup(filters).map_err(failed)? {
             None => range().map_err(failed)?.map(|rows| vec![rows]),
             found => found,

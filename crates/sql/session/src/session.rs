@@ -86,7 +86,7 @@ pub(crate) struct Transaction {
     /// The same for the privileges on tables.
     pub table_rights: Vec<(Privilege, String)>,
     /// The tables of the log that it has written, as they were when their constraints were checked.
-    pub written_tables: Vec<(daybook_command::DefinitionId, Arc<daybook_write::Table>)>,
+    pub written_tables: Vec<crate::execute::write::WrittenTable>,
     pub pending: Vec<Pending>,
     /// What its tables and views read. No administrator can see or drop them yet, so each statement checks this again.
     pub inputs: Vec<Readable>,

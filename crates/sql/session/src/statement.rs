@@ -9,6 +9,7 @@ mod cursor;
 mod define;
 mod effect;
 mod grant;
+mod index;
 mod owner;
 mod policy;
 mod query;
@@ -236,7 +237,7 @@ fn parse(words: TokenCursor<'_>, source_kinds: &[SourceKind]) -> Result<Kind, Sq
         "DROP" | "ALTER" if words.remaining().get(1).is_some_and(|word| is_keyword(&word.token, "SOURCE")) => {
             source::parse(&words, source_kinds)
         }
-        "DROP" if words.sees(&["DROP", "INDEX"]) => alter::drop_index(words),
+        "DROP" if words.sees(&["DROP", "INDEX"]) => index::drop_index(words),
         "DROP" => Ok(Kind::Drop(Drop::parse(words)?)),
         "ALTER" => Alter::parse(words).map(Kind::Alter),
         "COMMENT" => Comment::parse(words).map(Kind::Comment),

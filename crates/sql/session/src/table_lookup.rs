@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use datafusion::arrow::array::{ArrayRef, AsArray, LargeBinaryArray, RecordBatch, RecordBatchOptions, UInt32Array};
-use datafusion::arrow::compute::{concat, take};
+use datafusion::arrow::array::{ArrayRef, AsArray, LargeBinaryArray, RecordBatch, RecordBatchOptions};
+use datafusion::arrow::compute::concat;
 use datafusion::catalog::Session;
 use datafusion::common::DFSchema;
 use datafusion::logical_expr::{BinaryExpr, Expr, Operator};
@@ -20,6 +20,7 @@ use daybook_write::{
 };
 
 use crate::engine::Shared;
+use crate::index_scan::combinations;
 use crate::read_at::ReadAt;
 use crate::table_scan::table_error;
 
@@ -144,17 +145,8 @@ impl TableLookup {
 /// All combinations of the values that the filters allow for the primary key, with one array for each of its columns.
 pub(crate) fn key_values(state: &dyn Session, table: &TableDefinition, filters: &[Expr]) -> Option<Vec<ArrayRef>> {
     let values = |column| filters.iter().find_map(|filter| evaluate(state, &required(filter, column)?, column));
-    let mut columns = table.key_columns()?.iter().map(|at| values(&table.columns[*at])).collect::<Option<Vec<_>>>()?;
-    let count =
-        columns.iter().try_fold(1, |count, values| Some(count * values.len()).filter(|count| *count <= KEYS_MAX))?;
-
-    let mut repeats = 1;
-    for values in &mut columns {
-        let rows = UInt32Array::from_iter_values((0..count).map(|row| (row / repeats % values.len()) as u32));
-        repeats *= values.len();
-        *values = take(values, &rows, None).ok()?;
-    }
-    Some(columns)
+    let columns = table.key_columns()?.iter().map(|at| values(&table.columns[*at]));
+    combinations(columns.collect::<Option<_>>()?, KEYS_MAX)
 }
 
 /// The constants of which `filter` requires the column to equal one. A constant can also be an array of them.

@@ -67,7 +67,7 @@ impl TopicScan {
         if let Some((lookup, keys)) = self.lookup.as_ref().filter(|_| !is_as_of).zip(keys.as_deref())
             && let Some(rows) = lookup.rows(keys).await
         {
-            self.stored.iter().for_each(|table| self.at.note_index(&table.rows, &definition.primary_key));
+            self.stored.iter().for_each(|table| self.at.note_index(&table.rows, None));
             let plan =
                 MemorySourceConfig::try_new_exec(&[vec![rows]], self.schema(), projection.map(<[usize]>::to_vec))?;
             return Ok(Some(plan));
@@ -121,11 +121,11 @@ impl TopicScan {
         (keys, filters): (Option<&[ArrayRef]>, &[Expr]),
         has_own_rows: bool,
     ) -> Result<StoredRows, SnapshotError> {
-        let (at, limit) = (self.at.lsn(), self.limit.as_ref().filter(|_| !has_own_rows));
+        let (at, limit) = (self.at.lsn(), self.limit.as_deref().filter(|_| !has_own_rows));
         let read = || {
             if let Some(keys) = keys {
                 let rows = table.lookup(at, keys)?;
-                self.at.note_index(&table.rows, &table.rows.key().unwrap_or_default());
+                self.at.note_index(&table.rows, None);
                 return Ok(StoredRows::Found(rows));
             }
             match read_range(state, (&table.rows, &self.at), at, (filters, limit))? {

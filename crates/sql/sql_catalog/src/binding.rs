@@ -12,7 +12,7 @@ use daybook_text::Scope;
 use daybook_types::Lsn;
 use serde::{Deserialize, Serialize};
 
-use crate::{CatalogItem, InputTopics, SqlCatalog};
+use crate::{CatalogItem, IndexPart, InputTopics, SqlCatalog};
 
 /// The LSN of a definition that is not in the log yet.
 pub const UNCOMMITTED: Lsn = Lsn(u64::MAX);
@@ -37,8 +37,8 @@ pub struct Binding {
     /// Whether it reads the stored rows of tables with keys. Otherwise it reads their topics, as in release 0.1.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reads_stored_tables: bool,
-    /// The columns of each index.
-    pub indexes: BTreeMap<String, Vec<String>>,
+    /// Release 0.1 cannot read a binding with an expression here.
+    pub indexes: BTreeMap<String, Vec<IndexPart>>,
     /// The state that the view had before it was last replaced.
     pub replaces: Option<String>,
     /// The LSN of that replacement.
@@ -95,7 +95,12 @@ impl Binding {
     pub fn of_table(table: &CatalogItem) -> Self {
         let state = format!("table-{:016x}-{}", table.id.number, table.id.created);
         let topics = InputTopics::of(table.relation().map(std::slice::from_ref).unwrap_or_default());
-        Self { origin: Some(Origin { state, lsn: table.created }), topics, indexes: table.indexes(), ..Self::default() }
+        Self {
+            origin: Some(Origin { state, lsn: table.created }),
+            topics,
+            indexes: table.index_parts(),
+            ..Self::default()
+        }
     }
 
     /// The text to store. `statement` includes the attributes of the view.

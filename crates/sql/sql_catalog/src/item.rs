@@ -18,7 +18,7 @@ use daybook_types::Lsn;
 
 use crate::attributes::Attributes;
 use crate::binding::Binding;
-use crate::table_indexes::indexes_of;
+use crate::indexes::{IndexDefinition, IndexKind, indexes_of};
 
 /// A value that is parsed when it is first needed.
 type Parsed<T> = OnceLock<Result<T, SqlError>>;
@@ -224,11 +224,11 @@ impl CatalogItem {
         self.parts().binding.as_deref()
     }
 
-    /// The indexes of a materialized view or a table, each with its columns. They are in the schema that it has now.
-    pub fn indexes(&self) -> BTreeMap<String, Vec<String>> {
+    /// The indexes of a materialized view or a table. They are in the schema that it has now.
+    pub fn indexes(&self) -> BTreeMap<String, IndexDefinition> {
         let schema = &self.name[..self.schema_bytes];
         let Some(binding) = self.binding() else {
-            return indexes_of(self).map(|(name, columns)| (format!("{schema}{name}"), columns)).collect();
+            return indexes_of(self).map(|(name, index)| (format!("{schema}{name}"), index)).collect();
         };
 
         // A view in `public` can have a period in its name, and then its indexes can have one too.
@@ -239,7 +239,13 @@ impl CatalogItem {
             None => format!("{schema}{stored}"),
         };
 
-        binding.indexes.iter().map(|(name, columns)| (current(name), columns.clone())).collect()
+        let indexes = binding.indexes.clone().into_iter();
+        indexes.map(|(name, parts)| (current(&name), IndexDefinition { parts, kind: IndexKind::Plain })).collect()
+    }
+
+    /// The same, as a binding has them.
+    pub fn index_parts(&self) -> BTreeMap<String, Vec<crate::IndexPart>> {
+        self.indexes().into_iter().map(|(name, index)| (name, index.parts)).collect()
     }
 
     /// If the definition is a replacement that is being built, the name that it will have.

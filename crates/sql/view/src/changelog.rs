@@ -128,6 +128,7 @@ pub(crate) fn check_topic(
             format!("topic: \"{topic}\" is an event topic and cannot be a changelog topic")
         }
         _ if catalog.is_reserved(topic) => format!("topic: \"{topic}\" is reserved for an internal topic"),
+        _ if definitions.is_sql_only(topic) => format!("topic: \"{topic}\" belongs to a table with a unique index"),
         _ => return refuse_second_writer(topic, name, definitions),
     };
     Err(SqlError::invalid_parameter(refused).with_hint("write its changes to another topic"))

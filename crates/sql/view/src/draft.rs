@@ -197,7 +197,7 @@ impl Draft {
 
         let replaces = old.state().map(str::to_owned).or(old.replaces);
         let mut indexes = old.indexes;
-        indexes.retain(|_, columns| columns.iter().all(|column| checked.schema.index_of(column).is_ok()));
+        indexes.retain(|_, parts| crate::IndexKey::new(&checked.schema, parts).is_ok());
 
         self.redefined.insert(view.name.clone());
         self.store(view, Binding { replaces, indexes, ..new }.text(statement), checked.uses)

@@ -8,13 +8,14 @@ use std::time::Duration;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::scalar::ScalarValue;
-use daybook_sql_catalog::SqlCatalog;
+use daybook_sql_catalog::{IndexPart, SqlCatalog};
 use daybook_types::{Lsn, Offset};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::error::SnapshotError;
 use crate::failing_rows::{FailingRow, LISTED_MAX};
+use crate::index::IndexKey;
 use crate::links::Role;
 use crate::rejected::{RejectedRecord, RejectedSummary};
 use crate::shared::{Shared, Stop};
@@ -115,35 +116,25 @@ impl ViewHandle {
     /// Looks up the rows with this key as of exactly `at`, without a scan. Returns `None` if the view has no key with
     /// that number of columns.
     pub fn lookup(&self, at: Lsn, key: &[ScalarValue]) -> Result<Option<Vec<RecordBatch>>, SnapshotError> {
-        self.lookup_by(at, self.shared.key.as_deref().unwrap_or_default(), key)
-    }
-
-    /// The column lists that [`Self::lookup_by`] accepts: the key, and then the indexes, longest first.
-    pub fn lookup_columns(&self) -> Vec<Vec<usize>> {
-        let mut indexes = Vec::from_iter(self.shared.links().indexes.iter().cloned());
-        indexes.sort_by_key(|columns| std::cmp::Reverse(columns.len()));
-        self.key().into_iter().chain(indexes).collect()
-    }
-
-    /// The rows at `at` that have these values in `columns`. `None` if the caller has to scan.
-    pub fn lookup_by(
-        &self,
-        at: Lsn,
-        columns: &[usize],
-        values: &[ScalarValue],
-    ) -> Result<Option<Vec<RecordBatch>>, SnapshotError> {
         let view = self.shared.version_at(at)?;
-        if view.key.as_deref() == Some(columns) {
-            view.lookup(at, values)
-        } else {
-            view.lookup_in_index(at, columns, values)
-        }
+        if view.key == self.shared.key { view.lookup(at, key) } else { Ok(None) }
     }
 
-    /// Whether an index on these columns is built.
-    pub fn has_index(&self, columns: &[String]) -> bool {
-        let columns: Vec<_> = columns.iter().filter_map(|name| self.shared.schema.index_of(name).ok()).collect();
-        self.shared.kept.read().as_ref().is_some_and(|kept| kept.indexes.is_complete(&columns))
+    /// What [`Self::range`] accepts: the key, and then the indexes.
+    pub fn index_keys(&self) -> Vec<Arc<IndexKey>> {
+        let key = self.shared.key.as_ref().and_then(|key| IndexKey::of_columns(&self.shared.schema, key));
+        key.into_iter().chain(self.shared.links().indexes.iter().cloned()).collect()
+    }
+
+    /// Whether an index with these parts is built.
+    pub fn has_index(&self, parts: &[IndexPart]) -> bool {
+        let Ok(key) = IndexKey::new(&self.shared.schema, parts) else { return false };
+        self.shared.kept.read().as_ref().is_some_and(|kept| kept.indexes.has(&key))
+    }
+
+    /// The number of rows at the latest LSN.
+    pub fn row_count(&self) -> u64 {
+        self.shared.kept.read().as_ref().map_or(0, |kept| kept.result.count())
     }
 
     /// Whether records were removed before the view could read them.

@@ -3,22 +3,23 @@
 //! An entry points from the indexed values and a row to that row's storage key. Writing it is idempotent, so an index is
 //! filled from a snapshot while the view advances. The entries are in the order of the values.
 
+mod key;
 mod range;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;
-use datafusion::scalar::ScalarValue;
+use datafusion::arrow::datatypes::SchemaRef;
 use daybook_kv::{Table, Tables, TablesBatch};
-use daybook_types::Lsn;
+use daybook_sql_catalog::IndexPart;
 
+pub use self::key::{IndexKey, KeyPart, comparable_form};
 pub use self::range::{FirstRows, KeyRange};
 use crate::difference::hash_of;
-use crate::error::SnapshotError;
 use crate::result::{ResultRows, Rows};
-use crate::row_codec::{EncodedRows, RowCodec};
+use crate::row_codec::{EncodedRows, RowCodec, place_of};
 use crate::runner::RunError;
 use crate::shared::{Published, Shared};
 use crate::snapshot::Snapshot;
@@ -29,7 +30,7 @@ const ENTRIES: &str = "ordered index entries";
 /// The tables of release 0.1, whose entries are in the order of their hashes.
 const HASHED: [&str; 2] = ["indexes", "index entries"];
 /// A lookup holds the view's lock. If it would return more rows or bytes than this, the query scans instead.
-const LOOKUP_ROWS_MAX: usize = 16 * 1024;
+pub const LOOKUP_ROWS_MAX: usize = 16 * 1024;
 const LOOKUP_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The entries of a dropped index that are removed between two steps.
 const REMOVED_MAX: usize = 16 * 1024;
@@ -39,25 +40,24 @@ const ENTRY_OVERHEAD_BYTES: usize = 96;
 pub(crate) struct Indexes {
     list: Table,
     entries: Table,
-    by_columns: BTreeMap<Vec<usize>, Index>,
+    /// By the start of the keys of their entries.
+    by_prefix: BTreeMap<Vec<u8>, Index>,
     /// The entries that changed since the last checkpoint. `None` removes one.
     changed: BTreeMap<Vec<u8>, Option<Bytes>>,
     pub dirty_bytes: usize,
 }
 
 struct Index {
-    /// The start of the keys of its entries.
-    prefix: Vec<u8>,
-    /// Its storage keys are the indexed values.
-    codec: RowCodec,
+    /// `None` if its expressions can no longer be planned. It is then only removed.
+    key: Option<Arc<IndexKey>>,
     is_complete: bool,
 }
 
 /// Creates and drops the indexes of one relation, a part at a time.
 #[derive(Default)]
 pub(crate) struct IndexBuilder {
-    /// The columns of the index that is being filled, and the rows that it may still lack.
-    index_build: Option<(Vec<usize>, Snapshot)>,
+    /// The prefix of the index that is being filled, and the rows that it may still lack.
+    index_build: Option<(Vec<u8>, Snapshot)>,
     has_completed: bool,
 }
 
@@ -66,37 +66,42 @@ impl Indexes {
         remove_hashed(tables).map_err(state_failed)?;
 
         let (list, entries) = (tables.table(LIST).map_err(state_failed)?, tables.table(ENTRIES).map_err(state_failed)?);
-        let mut by_columns = BTreeMap::new();
+        let mut by_prefix = BTreeMap::new();
 
         for entry in list.scan(&[]) {
             let (prefix, value) = entry.map_err(state_failed)?;
-            let numbers = prefix.as_chunks().0.iter().map(|number| usize::from(u16::from_be_bytes(*number)));
-            let columns: Vec<usize> = numbers.skip(1).collect();
-            let index = Index { is_complete: value[..] == [1], ..Index::new(&columns, codec)? };
-            by_columns.insert(columns, index);
+            let key = stored_key(codec.schema(), &prefix, value.get(1..).unwrap_or_default());
+            by_prefix.insert(prefix.to_vec(), Index { is_complete: key.is_some() && value.starts_with(&[1]), key });
         }
-        Ok(Self { list, entries, by_columns, changed: BTreeMap::new(), dirty_bytes: 0 })
+        Ok(Self { list, entries, by_prefix, changed: BTreeMap::new(), dirty_bytes: 0 })
     }
 
+    /// For the index on the stored bytes of these columns.
     pub fn is_complete(&self, columns: &[usize]) -> bool {
-        self.by_columns.get(columns).is_some_and(|index| index.is_complete)
+        self.of_columns(columns).is_some()
     }
 
-    /// Makes the entries for these rows agree with `result`, in the index on `only` or in all.
+    pub fn has(&self, key: &IndexKey) -> bool {
+        self.by_prefix.get(&key.prefix).is_some_and(|index| index.is_complete)
+    }
+
+    /// Makes the entries for these rows agree with `result`, in the index with the prefix `only` or in all.
     pub fn update(
         &mut self,
         result: &ResultRows,
         batch: &RecordBatch,
         rows: &EncodedRows,
-        only: Option<&[usize]>,
+        only: Option<&[u8]>,
     ) -> Result<(), RunError> {
-        for (_, index) in self.by_columns.iter().filter(|(columns, _)| only.is_none_or(|only| only == *columns)) {
-            let values = index.codec.encode(batch).map_err(cannot_encode)?;
+        let keys = self.by_prefix.values().filter_map(|index| index.key.as_ref());
+        for index in keys.filter(|key| batch.num_rows() > 0 && only.is_none_or(|only| only == key.prefix)) {
+            let values = index.stored_values(batch).map_err(|error| RunError::Blocked(error.message))?;
+            let values = index.encode(&values).map_err(cannot_encode)?;
             for at in 0..batch.num_rows() {
                 let (row, place) = (rows.row(at), rows.place(at));
                 let exists = result.get(&place).map_err(state_failed)?.iter().any(|(found, _)| **found == *row);
 
-                let key = [&index.prefix[..], &values.place(at), &hash_of(row)].concat();
+                let key = [&index.prefix[..], &place_of(values.row(at).data()), &hash_of(row)].concat();
                 self.dirty_bytes += ENTRY_OVERHEAD_BYTES + place.len();
                 self.changed.insert(key, exists.then(|| Bytes::copy_from_slice(&place)));
             }
@@ -106,7 +111,7 @@ impl Indexes {
 
     /// The current rows whose `columns` have the encoded `values`. `None` without a complete index, or if they are too many.
     pub fn rows(&self, result: &ResultRows, columns: &[usize], values: &[u8]) -> Result<Option<Rows>, RunError> {
-        let Some(index) = self.by_columns.get(columns).filter(|index| index.is_complete) else { return Ok(None) };
+        let Some(index) = self.of_columns(columns) else { return Ok(None) };
         let prefix = [&index.prefix[..], values].concat();
 
         let changed = self.changed.range(prefix.clone()..).take_while(|(key, _)| key.starts_with(&prefix));
@@ -130,8 +135,13 @@ impl Indexes {
     }
 
     pub fn commit_into(&self, batch: &mut TablesBatch) -> Result<(), RunError> {
-        for index in self.by_columns.values() {
-            batch.put(&self.list, &index.prefix, [u8::from(index.is_complete)]).map_err(state_failed)?;
+        for (prefix, Index { key, is_complete }) in &self.by_prefix {
+            let mut value = vec![u8::from(*is_complete)];
+            if let Some(key) = key.as_ref().filter(|key| key.is_computed()) {
+                let parts = Vec::from_iter(key.parts.iter().map(|part| &part.written));
+                value.extend(serde_json::to_vec(&parts).expect("plain values become JSON"));
+            }
+            batch.put(&self.list, prefix, value).map_err(state_failed)?;
         }
 
         let write = |(key, place): (&Vec<u8>, &Option<Bytes>)| match place {
@@ -145,25 +155,42 @@ impl Indexes {
         (self.changed, self.dirty_bytes) = Default::default();
     }
 
+    /// The complete index on the stored bytes of these columns.
+    fn of_columns(&self, columns: &[usize]) -> Option<&IndexKey> {
+        let complete = self.by_prefix.values().filter(|index| index.is_complete);
+        complete.filter_map(|index| index.key.as_deref()).find(|key| key.has_columns(columns))
+    }
+
     /// Removes some entries of a dropped index, and with the last of them the index. This is valid for any checkpoint.
-    fn remove_part(&mut self, columns: &[usize], tables: &Tables) -> Result<(), daybook_kv::TablesError> {
-        let Some(index) = self.by_columns.get_mut(columns) else { return Ok(()) };
-        index.is_complete = false;
-        self.changed.retain(|key, _| !key.starts_with(&index.prefix));
+    fn remove_part(&mut self, prefix: &[u8], tables: &Tables) -> Result<(), daybook_kv::TablesError> {
+        self.by_prefix.insert(prefix.to_vec(), Index { key: None, is_complete: false });
+        self.changed.retain(|key, _| !key.starts_with(prefix));
 
         let mut batch = TablesBatch::default();
-        for entry in self.entries.scan(&index.prefix).take(REMOVED_MAX) {
+        for entry in self.entries.scan(prefix).take(REMOVED_MAX) {
             batch.remove(&self.entries, &entry?.0)?;
         }
 
         if batch.len() < REMOVED_MAX {
-            batch.remove(&self.list, &index.prefix)?;
-            self.by_columns.remove(columns);
+            batch.remove(&self.list, prefix)?;
+            self.by_prefix.remove(prefix);
         } else {
-            batch.put(&self.list, &index.prefix, [0])?;
+            batch.put(&self.list, prefix, [0])?;
         }
         tables.commit(batch, false)
     }
+}
+
+/// The key of a stored index. `parts` is empty if the prefix has only the numbers of columns.
+fn stored_key(schema: &SchemaRef, prefix: &[u8], parts: &[u8]) -> Option<Arc<IndexKey>> {
+    let key = if parts.is_empty() {
+        let numbers = prefix.as_chunks().0.iter().skip(1).map(|number| usize::from(u16::from_be_bytes(*number)));
+        let columns = numbers.map(|column| Some(column).filter(|column| *column < schema.fields().len()));
+        IndexKey::of_columns(schema, &columns.collect::<Option<Vec<_>>>()?)?
+    } else {
+        Arc::new(IndexKey::new(schema, &serde_json::from_slice::<Vec<IndexPart>>(parts).ok()?).ok()?)
+    };
+    Some(key).filter(|key| key.prefix == prefix)
 }
 
 /// These indexes are then filled again like new ones.
@@ -180,16 +207,6 @@ fn remove_hashed(tables: &Tables) -> Result<(), daybook_kv::TablesError> {
     Ok(())
 }
 
-impl Index {
-    fn new(columns: &[usize], result: &RowCodec) -> Result<Self, RunError> {
-        let numbers = [columns.len()].into_iter().chain(columns.iter().copied());
-        let prefix = numbers.flat_map(|number| (number as u16).to_be_bytes()).collect();
-
-        let codec = RowCodec::new(Arc::clone(result.schema()), Some(columns.to_vec())).map_err(cannot_encode)?;
-        Ok(Self { prefix, codec, is_complete: false })
-    }
-}
-
 impl IndexBuilder {
     /// Whether an index was completed since the last call.
     pub fn take_completed(&mut self) -> bool {
@@ -197,71 +214,36 @@ impl IndexBuilder {
     }
 
     /// Does a part of the work to create and drop indexes. Returns false if there is none.
-    pub fn maintain(&mut self, shared: &Shared, wanted: &BTreeSet<Vec<usize>>) -> Result<bool, RunError> {
-        self.index_build.take_if(|(columns, _)| !wanted.contains(columns));
-        let next = self.index_build.as_mut().map(|(columns, rows)| (columns.clone(), rows.next()));
+    pub fn maintain(&mut self, shared: &Shared, wanted: &[Arc<IndexKey>]) -> Result<bool, RunError> {
+        let is_wanted = |prefix: &Vec<u8>| wanted.iter().any(|key| key.prefix == *prefix);
+        self.index_build.take_if(|(prefix, _)| !is_wanted(prefix));
+        let next = self.index_build.as_mut().map(|(prefix, rows)| (prefix.clone(), rows.next()));
 
         let mut guard = shared.kept.write();
         let Published { indexes, result, codec, tables, .. } =
             guard.as_mut().expect("the view is open while it is followed");
         match next {
-            Some((columns, Some(batch))) => {
+            Some((prefix, Some(batch))) => {
                 let batch = batch.map_err(|error| RunError::Blocked(error.to_string()))?;
-                indexes.update(result, &batch, &codec.encode(&batch).map_err(cannot_encode)?, Some(&columns))?;
+                indexes.update(result, &batch, &codec.encode(&batch).map_err(cannot_encode)?, Some(&prefix))?;
                 return Ok(true);
             }
-            Some((columns, None)) => {
-                indexes.by_columns.entry(columns).and_modify(|index| index.is_complete = true);
+            Some((prefix, None)) => {
+                indexes.by_prefix.entry(prefix).and_modify(|index| index.is_complete = true);
                 (self.index_build, self.has_completed) = (None, true);
             }
             None => {}
         }
 
-        if let Some(dropped) = indexes.by_columns.keys().find(|columns| !wanted.contains(*columns)).cloned() {
+        if let Some(dropped) = indexes.by_prefix.keys().find(|prefix| !is_wanted(prefix)).cloned() {
             return indexes.remove_part(&dropped, tables).map(|()| true).map_err(state_failed);
         }
 
-        let Some(columns) = wanted.iter().find(|columns| !indexes.is_complete(columns)) else { return Ok(false) };
-        indexes.by_columns.insert(columns.clone(), Index::new(columns, codec)?);
+        let Some(key) = wanted.iter().find(|key| !indexes.has(key)) else { return Ok(false) };
+        indexes.by_prefix.insert(key.prefix.clone(), Index { key: Some(Arc::clone(key)), is_complete: false });
         drop(guard);
 
-        self.index_build = shared.snapshot(None).ok().map(|rows| (columns.clone(), rows));
+        self.index_build = shared.snapshot(None).ok().map(|rows| (key.prefix.clone(), rows));
         Ok(self.index_build.is_some())
-    }
-}
-
-impl Shared {
-    /// The rows at `at` whose `columns` have these values. `None` if the caller has to scan.
-    pub fn lookup_in_index(
-        &self,
-        at: Lsn,
-        columns: &[usize],
-        values: &[ScalarValue],
-    ) -> Result<Option<Vec<RecordBatch>>, SnapshotError> {
-        let kept = self.kept.read();
-        let kept = self.readable(kept.as_ref(), at)?;
-        self.check_failure(at)?;
-
-        let Some(Index { codec, .. }) = kept.indexes.by_columns.get(columns) else { return Ok(None) };
-        let Some(values) = self.place(codec, values)? else { return Ok(None) };
-        let current = kept.indexes.rows(&kept.result, columns, &values).map_err(|error| self.unreadable(error))?;
-        let Some(mut rows) = current.map(BTreeMap::from_iter) else { return Ok(None) };
-
-        for piece in kept.window.after(at).map_err(|gone| self.gone(at, gone))? {
-            let change = self.retained(kept, piece)?;
-            let later = codec.encode(&change.batch.rows).map_err(|error| self.unreadable(error))?;
-            for (index, weight) in change.batch.weights.iter().enumerate() {
-                if later.place(index) == values {
-                    *rows.entry(later.row(index).into()).or_default() -= weight;
-                }
-            }
-        }
-
-        let copies = rows.iter().flat_map(|(row, count)| (0..*count).map(|_| &row[..]));
-        let copies: Vec<&[u8]> = copies.take(LOOKUP_ROWS_MAX + 1).collect();
-        if copies.len() > LOOKUP_ROWS_MAX || copies.iter().map(|row| row.len()).sum::<usize>() > LOOKUP_BYTES_MAX {
-            return Ok(None);
-        }
-        Ok(Some(vec![codec.decode(copies).map_err(|error| self.unreadable(error))?]))
     }
 }

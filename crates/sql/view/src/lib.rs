@@ -69,7 +69,7 @@ pub use error::{SnapshotError, SubscriptionError, ViewsError};
 pub use failing_rows::{FailingRecord, FailingRow};
 pub use handle::{TemporaryView, ViewHandle};
 pub use holds::HeldBytes;
-pub use index::{FirstRows, KeyRange};
+pub use index::{FirstRows, IndexKey, KeyPart, KeyRange, LOOKUP_ROWS_MAX, comparable_form};
 pub use inputs::ViewInputs;
 pub use options::ViewOptions;
 pub use other_members::OtherMembers;

@@ -3,7 +3,7 @@
 //! A view does not advance while its links are older than the definitions. It therefore sees each switch before it
 //! reaches the LSN of that switch. The links of a view that a change does not affect are renewed before any view is planned.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use daybook_relation::Relation;
@@ -11,6 +11,7 @@ use daybook_shards::{DefinitionId, Definitions};
 use daybook_types::Lsn;
 
 use crate::error::SnapshotError;
+use crate::index::IndexKey;
 use crate::shared::Shared;
 
 #[derive(Clone, Default)]
@@ -23,8 +24,7 @@ pub(crate) struct Links {
     pub upstreams: Vec<UpstreamLink>,
     /// The names of the sinks that read it.
     pub sinks: Vec<String>,
-    /// The columns of each index.
-    pub indexes: BTreeSet<Vec<usize>>,
+    pub indexes: Vec<Arc<IndexKey>>,
     /// How to decode the inputs whose tables have lost columns, by their indexes in `Compiled::inputs`. The view does not
     /// use these columns, and a record that lacks them must not be rejected.
     pub reduced_inputs: BTreeMap<usize, Arc<Relation>>,

@@ -142,7 +142,7 @@ impl EncodedRows {
 }
 
 /// Shortens `identity` to fit in a table key.
-fn place_of(identity: &[u8]) -> Cow<'_, [u8]> {
+pub(crate) fn place_of(identity: &[u8]) -> Cow<'_, [u8]> {
     if identity.len() <= PLACE_BYTES_MAX {
         return identity.into();
     }

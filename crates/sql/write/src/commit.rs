@@ -1,4 +1,5 @@
-//! Commits the writes of a transaction, unless another one has written one of their keys since the snapshot.
+//! Commits the writes of a transaction, unless another one has written one of their keys or unique values since
+//! the snapshot.
 //!
 //! The records up to the end of this member's log are compared here. Apply decides about those that follow. It does not know
 //! the keys of producers, so a transaction that cannot find a pause between their records stages its own (decision 183).
@@ -135,18 +136,18 @@ impl Commit {
         if self.shard.rules() < RulesVersion::CLUSTER_OPERATIONS {
             return Vec::new();
         }
-        writes.contested().filter(|writes| !writes.conflicts_with_any()).map(|writes| writes.topic.id).collect()
+        writes.contested().filter(|writes| !writes.needs_all_records()).map(|writes| writes.topic.id).collect()
     }
 
     /// Also removes the writes that a later statement has made irrelevant.
     fn without_records(&mut self, writes: &mut Writes) -> CommitWrites {
         let mut names = BTreeSet::new();
         writes.topics.reverse();
-        writes.topics.retain(|TopicWrites { topic, start, batches, is_validated, .. }| {
+        writes.topics.retain(|TopicWrites { topic, start, batches, is_validated, unique, .. }| {
             let has_effect = match start {
                 Start::Created => self.created.contains(topic.name.as_str()),
                 Start::Truncated => true,
-                Start::Existing => !batches.is_empty() || *is_validated,
+                Start::Existing => !batches.is_empty() || *is_validated || unique.creates_index(),
             };
             names.insert(topic.name.clone()) && has_effect && !self.deleted.contains(&topic.id)
         });
@@ -225,14 +226,16 @@ impl Writes {
     }
 
     fn conditions(&self, checked: &Cut, hashes_max: usize) -> Vec<KeysUnchanged> {
-        let has_hashes = self.contested().map(|writes| writes.keys.len()).sum::<usize>() <= hashes_max;
+        let has_hashes =
+            self.contested().map(|writes| writes.keys.len() + writes.unique.claimed.len()).sum::<usize>() <= hashes_max;
         let condition = |writes: &TopicWrites| KeysUnchanged {
             topic: writes.topic.id,
             checked_to: checked.of_topic(writes.topic.id).map(|(_, cut)| cut.end).collect(),
             hashes: writes
                 .keys
                 .keys()
-                .take_while(|_| has_hashes && !writes.conflicts_with_any())
+                .chain(writes.unique.claimed.keys())
+                .take_while(|_| has_hashes && !writes.needs_all_records())
                 .map(|key| key.short())
                 .collect(),
         };
@@ -243,6 +246,11 @@ impl Writes {
 impl TopicWrites {
     fn conflicts_with_any(&self) -> bool {
         self.start == Start::Truncated || self.is_validated
+    }
+
+    /// Whether apply must refuse the commit after any record that this member has not compared.
+    fn needs_all_records(&self) -> bool {
+        self.conflicts_with_any() || self.unique.creates_index()
     }
 
     fn check(&self, shard: &ShardClient, from: &Cut, to: &Cut) -> Result<(), SqlError> {
@@ -260,6 +268,7 @@ impl TopicWrites {
                 if has_any || keys.any(|key| self.keys.get(&KeyHash::of(key)).is_some()) {
                     return Err(conflict());
                 }
+                self.unique.check(&chunk.records)?;
             }
         }
         Ok(())

@@ -23,7 +23,7 @@ struct Part<V> {
 }
 
 impl KeyHash {
-    pub(crate) fn of(key: &[u8]) -> Self {
+    pub fn of(key: &[u8]) -> Self {
         let hash = xxhash_rust::xxh3::xxh3_128(key);
         Self([hash as u64, (hash >> 64) as u64])
     }

@@ -15,6 +15,7 @@ mod staging;
 mod stored_keys;
 mod table;
 mod temporary;
+mod unique;
 mod writes;
 
 pub use assign::{assign, assigned_text, type_name};
@@ -26,6 +27,7 @@ pub use reads::Reads;
 pub use stored_keys::{StoredKeys, TABLE_IS_BEHIND, keys_of_rows};
 pub use table::{Encoded, Table};
 pub use temporary::{TemporaryRows, TemporarySavepoint};
+pub use unique::{ExistingValues, UniqueKey};
 pub use writes::{FindStored, Found, ROW_BYTES_MAX, Savepoint, Writes};
 
 /// Runs work that blocks or computes for long, in the account of the current statement. It starts at once.

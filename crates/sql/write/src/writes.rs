@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use crate::buffer::Buffer;
 use crate::error::{RowError, conflict, internal};
 use crate::key_map::KeyMap;
+use crate::unique::UniqueValues;
 use crate::{Destination, Encoded, KeyHash, KeySet, Reads, StoredKeys, Table};
 
 /// A lookup by key reads a whole batch.
@@ -38,6 +39,8 @@ pub struct Writes {
     pub(crate) topics: Vec<TopicWrites>,
     /// What the records were computed from.
     pub reads: Reads,
+    /// For a rollback: the claims that other rows have replaced, each with the index of its topic, its value and its key.
+    pub(crate) replaced_claims: Vec<(usize, KeyHash, Bytes)>,
 }
 
 #[derive(Debug)]
@@ -54,6 +57,7 @@ pub(crate) struct TopicWrites {
     pub is_contested: bool,
     /// Whether the transaction has validated a constraint for the stored rows. Any concurrent write is then a conflict.
     pub is_validated: bool,
+    pub unique: UniqueValues,
 }
 
 /// What precedes the records of the transaction.
@@ -69,6 +73,7 @@ pub(crate) enum Start {
 pub struct Savepoint {
     topics: usize,
     bytes: usize,
+    replaced_claims: usize,
 }
 
 /// Looks up keys in a topic, at the snapshot of the transaction.
@@ -93,7 +98,12 @@ impl Writes {
     }
 
     pub(crate) fn with_buffer(buffer: Buffer) -> Self {
-        Self { buffer: Arc::new(Mutex::new(buffer)), topics: Vec::new(), reads: Reads::default() }
+        Self {
+            buffer: Arc::new(Mutex::new(buffer)),
+            topics: Vec::new(),
+            reads: Reads::default(),
+            replaced_claims: Vec::new(),
+        }
     }
 
     pub fn create_topic(&mut self, topic: Topic) {
@@ -233,10 +243,15 @@ impl Writes {
     }
 
     pub fn savepoint(&self) -> Savepoint {
-        Savepoint { topics: self.topics.len(), bytes: self.buffer.lock().end() }
+        Savepoint {
+            topics: self.topics.len(),
+            bytes: self.buffer.lock().end(),
+            replaced_claims: self.replaced_claims.len(),
+        }
     }
 
     pub fn roll_back(&mut self, to: Savepoint) -> Result<(), SqlError> {
+        self.restore_claims(to.replaced_claims);
         self.topics.truncate(to.topics);
         for writes in &mut self.topics {
             let kept = writes.batches.partition_point(|(_, range)| range.start < to.bytes);
@@ -254,18 +269,18 @@ impl Writes {
     }
 
     /// The topic with the stored rows of `table`. `None` if this transaction has created or truncated it.
-    fn stored_topic(&self, table: &Table) -> Result<Option<TopicId>, SqlError> {
+    pub fn stored_topic(&self, table: &Table) -> Result<Option<TopicId>, SqlError> {
         match self.of_topic(&table.definition.topic) {
             Some(writes) => Ok((writes.start == Start::Existing).then_some(writes.topic.id)),
             None => Ok(Some(topic_of(table)?.id)),
         }
     }
 
-    fn of_topic(&self, name: &str) -> Option<&TopicWrites> {
+    pub(crate) fn of_topic(&self, name: &str) -> Option<&TopicWrites> {
         self.topics.iter().rfind(|writes| writes.topic.name.as_str() == name)
     }
 
-    fn open(&mut self, table: &Table) -> Result<&mut TopicWrites, SqlError> {
+    pub(crate) fn open(&mut self, table: &Table) -> Result<&mut TopicWrites, SqlError> {
         let known = self.topics.iter().rposition(|writes| writes.topic.name.as_str() == table.definition.topic);
         let at = known.unwrap_or(self.topics.len());
         if known.is_none() {
@@ -294,6 +309,7 @@ impl Writes {
             destinations: KeyMap::default(),
             is_contested: false,
             is_validated: false,
+            unique: UniqueValues::default(),
         });
     }
 }

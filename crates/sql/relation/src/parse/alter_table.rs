@@ -7,7 +7,7 @@ use std::ops::Range;
 use daybook_format::{JsonPath, Step};
 use daybook_text::{SqlError, quote_identifier, sqlstate};
 
-use super::CreateTable;
+use super::{CreateTable, UniqueConstraint};
 use crate::definition::{Check, ColumnOrigin, Envelope};
 
 /// Some bytes of the statement, and the text that replaces them.
@@ -35,6 +35,17 @@ impl CreateTable {
         let layout = &self.parts.layout.checks[at];
         let bytes = layout.item.map_or_else(|| self.with_space(&layout.bytes), |item| self.with_comma(item));
         self.edited(vec![(bytes, String::new())])
+    }
+
+    /// The statement without its `UNIQUE` constraints, and those constraints.
+    pub fn split_unique(&self) -> Result<(Self, Vec<UniqueConstraint>), SqlError> {
+        let (mut table, mut constraints) = (self.clone(), Vec::new());
+        while let Some((constraint, bytes, item)) = table.parts.layout.unique.first().cloned() {
+            let bytes = item.map_or_else(|| table.with_space(&bytes), |item| table.with_comma(item));
+            table = table.edited(vec![(bytes, String::new())])?;
+            constraints.push(constraint);
+        }
+        Ok((table, constraints))
     }
 
     /// `column` is the definition of one more column. The caller must check that it has changed nothing else.

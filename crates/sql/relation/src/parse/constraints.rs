@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 use daybook_text::{SpannedToken, SqlError, Token, TokenCursor, is_keyword, sqlstate};
 
 use super::Body;
-use super::create_table::CheckLayout;
+use super::create_table::{CheckLayout, UniqueConstraint};
 use crate::definition::Check;
 
 /// Each is evaluated for every written row.
 const CHECKS_MAX: usize = 256;
+const UNIQUE_MAX: usize = 32;
 
 pub(super) struct WrittenCheck {
     name: Option<String>,
@@ -58,6 +59,55 @@ impl Body {
         self.checks.push(WrittenCheck { name, words: daybook_text::words_of(&expression), expression, is_validated });
         Ok(())
     }
+
+    /// Reads what follows `UNIQUE`. The constraint begins at the byte `start`, and can be a part of a `column`.
+    pub(super) fn read_unique(
+        &mut self,
+        cursor: &mut TokenCursor<'_>,
+        name: Option<String>,
+        start: usize,
+        column: Option<&str>,
+    ) -> Result<(), SqlError> {
+        if self.layout.unique.len() == UNIQUE_MAX {
+            let message = format!("a table can have at most {UNIQUE_MAX} UNIQUE constraints");
+            return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message).at(cursor.position()));
+        }
+
+        let constraint = UniqueConstraint::read(cursor, name, column)?;
+        let bytes = start..start + cursor.text_since(start).len();
+        self.layout.unique.push((constraint, bytes, column.is_none().then_some(self.layout.items.len())));
+        Ok(())
+    }
+}
+
+impl UniqueConstraint {
+    /// Reads what follows `UNIQUE`. In the definition of a `column`, it has no list of columns.
+    pub fn read(cursor: &mut TokenCursor<'_>, name: Option<String>, column: Option<&str>) -> Result<Self, SqlError> {
+        cursor.accept(&["NULLS", "DISTINCT"]);
+        refuse_unique_options(cursor)?;
+
+        let mut columns = Vec::from_iter(column.map(str::to_owned));
+        if column.is_none() {
+            cursor.expect_token(&Token::LParen)?;
+            while columns.is_empty() || cursor.accept_token(&Token::Comma) {
+                columns.push(cursor.identifier()?);
+            }
+            cursor.expect_token(&Token::RParen)?;
+        }
+
+        cursor.accept(&["NOT", "DEFERRABLE"]);
+        cursor.accept(&["INITIALLY", "IMMEDIATE"]);
+        refuse_unique_options(cursor).map(|()| Self { name, columns })
+    }
+}
+
+fn refuse_unique_options(cursor: &TokenCursor<'_>) -> Result<(), SqlError> {
+    let options: [&[&str]; 5] =
+        [&["NULLS", "NOT", "DISTINCT"], &["DEFERRABLE"], &["INITIALLY", "DEFERRED"], &["INCLUDE"], &["USING", "INDEX"]];
+    let Some(option) = options.into_iter().find(|option| cursor.sees(option)) else { return Ok(()) };
+    Err(SqlError::unsupported(format!("UNIQUE with {} is not supported", option.join(" ")))
+        .with_hint("omit the option")
+        .at(cursor.position()))
 }
 
 /// Whether a constraint follows in the list of columns. Its first words are also valid names of columns.
@@ -69,17 +119,17 @@ pub(super) fn is_next(cursor: &TokenCursor<'_>) -> bool {
 
     let is_known =
         kind.accept_any(&["CHECK", "UNIQUE"]) || kind.accept_any(&["PRIMARY", "FOREIGN"]) && kind.accept(&["KEY"]);
-    is_known && kind.accept_token(&Token::LParen)
+    is_known && (kind.accept_token(&Token::LParen) || kind.sees(&["NULLS"]))
 }
 
 /// Reads the optional name of a constraint, and refuses the kinds that are not enforced.
 pub(super) fn read_name(cursor: &mut TokenCursor<'_>) -> Result<Option<String>, SqlError> {
     let name = cursor.accept(&["CONSTRAINT"]).then(|| cursor.identifier()).transpose()?;
 
-    let kinds = ["UNIQUE", "REFERENCES", "FOREIGN"];
+    let kinds = ["REFERENCES", "FOREIGN"];
     let Some(kind) = kinds.into_iter().find(|kind| cursor.sees(&[kind])) else { return Ok(name) };
     Err(SqlError::unsupported(format!("{kind} is not supported in CREATE TABLE"))
-        .with_hint("a table can have NOT NULL, DEFAULT, CHECK and a PRIMARY KEY")
+        .with_hint("a table can have NOT NULL, DEFAULT, CHECK, UNIQUE and a PRIMARY KEY")
         .at(cursor.position()))
 }
 

@@ -57,6 +57,15 @@ pub(super) struct Layout {
     /// In the order of the definition.
     pub columns: Vec<ColumnLayout>,
     pub checks: Vec<CheckLayout>,
+    /// Each with its bytes, and with its index in `items` unless it is a part of a column.
+    pub unique: Vec<(UniqueConstraint, Range<usize>, Option<usize>)>,
+}
+
+/// A stored statement has none, because each becomes an index of the table (decision 181).
+#[derive(Clone, Debug)]
+pub struct UniqueConstraint {
+    pub name: Option<String>,
+    pub columns: Vec<String>,
 }
 
 #[derive(Clone, Debug)]

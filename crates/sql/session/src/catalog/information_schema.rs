@@ -410,20 +410,15 @@ struct Constraint<'a> {
 }
 
 fn constraints(relation: &RelationInfo) -> Vec<Constraint<'_>> {
-    let key = (!relation.key.is_empty()).then(|| {
-        let columns = relation.key.iter().filter_map(|at| Some(relation.columns.fields().get(*at)?.name().clone()));
-        Constraint {
-            relation,
-            name: format!("{}_pkey", relation.name),
-            kind: "PRIMARY KEY",
-            columns: columns.collect(),
-        }
+    let keys = relation.indexes.iter().filter_map(|index| {
+        let columns = index.definition.parts.iter().filter_map(|part| part.column().map(str::to_owned)).collect();
+        Some(Constraint { relation, name: index.name.clone(), kind: index.constraint_type()?, columns })
     });
     let checks = relation.checks().iter().map(|check| {
-        let columns = crate::checks::columns_of(check).into_iter().collect();
+        let columns = crate::checks::columns_of(&check.expression).into_iter().collect();
         Constraint { relation, name: check.name.clone(), kind: "CHECK", columns }
     });
-    key.into_iter().chain(checks).collect()
+    keys.chain(checks).collect()
 }
 
 fn key_column_usage(names: &SessionNames) -> SystemTable {
@@ -441,16 +436,17 @@ fn key_column_usage(names: &SessionNames) -> SystemTable {
     let relations = relations(names);
     SystemTable::new(fields, move || {
         let mut rows = Vec::new();
-        for relation in &relations {
-            for (at, column) in relation.key.iter().enumerate() {
+        let keys = relations.iter().flat_map(constraints).filter(|constraint| constraint.kind != "CHECK");
+        for Constraint { relation, name, columns, .. } in keys {
+            for (at, column) in columns.iter().enumerate() {
                 rows.push(vec![
                     texts(DATABASE),
                     texts(&relation.schema_name),
-                    texts(format!("{}_pkey", relation.name)),
+                    texts(&name),
                     texts(DATABASE),
                     texts(&relation.schema_name),
                     texts(relation.name.clone()),
-                    texts(relation.columns.field(*column).name().clone()),
+                    texts(column),
                     ScalarValue::Int32(i32::try_from(at + 1).ok()),
                     ScalarValue::Int32(None),
                 ]);

@@ -8,6 +8,7 @@ mod cursors;
 pub(crate) mod description;
 mod empty;
 mod empty_queries;
+mod indexes;
 mod oids;
 mod policies;
 mod roles;
@@ -23,6 +24,7 @@ use crate::names::SessionNames;
 
 pub(crate) use checks::check_definition;
 pub(crate) use empty_queries::{fill, nothing};
+pub(crate) use indexes::index_definition;
 pub(crate) use oids::{Oids, hashed, pg_type, schema_oid};
 pub(crate) use roles::{OWNER_NAME, Roles};
 pub(crate) use types::{type_name, type_oid};
@@ -39,8 +41,9 @@ pub(super) fn table(names: &SessionNames, name: &str) -> Result<Option<Arc<dyn T
         "pg_tables" => Arc::new(class::pg_tables(names)),
         "pg_views" => Arc::new(class::pg_views(names)),
         "pg_matviews" => Arc::new(class::pg_matviews(names)),
-        "pg_index" => Arc::new(class::pg_index(names)),
-        "pg_constraint" => Arc::new(class::pg_constraint(names)),
+        "pg_index" => Arc::new(indexes::pg_index(names)),
+        "pg_indexes" => Arc::new(indexes::pg_indexes(names)),
+        "pg_constraint" => Arc::new(indexes::pg_constraint(names)),
         "pg_roles" | "pg_authid" => Arc::new(roles::pg_roles(names)),
         "pg_user" => Arc::new(roles::pg_user(names)),
         "pg_auth_members" => Arc::new(roles::pg_auth_members(names)),

@@ -8,7 +8,7 @@ use daybook_auth::{Operation, Resource};
 use daybook_query::{Named, Names, QueryContext, SqlError};
 use daybook_relation::{Check, Column, ColumnIdentity, Generation, Relation};
 use daybook_shards::DefinitionKind;
-use daybook_sql_catalog::CatalogItem;
+use daybook_sql_catalog::{CatalogItem, IndexDefinition, IndexKind};
 use daybook_text::{PUBLIC, SYSTEM_SCHEMAS, quoted, stored_name};
 
 use super::{DAYBOOK, daybook_schema};
@@ -41,6 +41,27 @@ pub(crate) struct RelationInfo {
     pub select: Option<String>,
     /// The declaration of a table.
     pub declared: Option<Arc<Relation>>,
+    /// The first one is the index that PostgreSQL would have for `key`.
+    pub indexes: Vec<IndexInfo>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct IndexInfo {
+    /// Without a schema.
+    pub name: String,
+    pub definition: IndexDefinition,
+    pub is_primary: bool,
+}
+
+impl IndexInfo {
+    /// `None` unless the index belongs to a constraint, which then has the same name.
+    pub fn constraint_type(&self) -> Option<&'static str> {
+        (self.definition.kind == IndexKind::Constraint).then_some(if self.is_primary {
+            "PRIMARY KEY"
+        } else {
+            "UNIQUE"
+        })
+    }
 }
 
 impl RelationInfo {
@@ -72,6 +93,7 @@ pub(crate) fn relations(names: &SessionNames) -> Vec<RelationInfo> {
         key: vec![],
         select: None,
         declared: None,
+        indexes: vec![],
     });
     of_users.chain(daybook).collect()
 }
@@ -84,7 +106,16 @@ pub(crate) fn relation(names: &SessionNames, schema: Option<&str>, name: &str) -
         None => match names.system(schema, name)? {
             Some((schema_name, Named::Table(table))) => {
                 let (name, kind, columns) = (name.to_owned(), RelationKind::System, table.schema());
-                Some(RelationInfo { schema_name, name, kind, columns, key: vec![], select: None, declared: None })
+                Some(RelationInfo {
+                    schema_name,
+                    name,
+                    kind,
+                    columns,
+                    key: vec![],
+                    select: None,
+                    declared: None,
+                    indexes: vec![],
+                })
             }
             _ => None,
         },
@@ -144,7 +175,30 @@ fn defined(names: &SessionNames, definition: &CatalogItem) -> Option<RelationInf
     let columns = columns(names, definition).unwrap_or_else(|_| Arc::new(Schema::empty()));
     let (schema, name) = names.definitions.split_name(&definition.name);
     let declared = (kind == RelationKind::Table).then(|| definition.relation().ok().cloned()).flatten();
-    Some(RelationInfo { schema_name: schema.to_owned(), name: name.to_owned(), kind, columns, key, select, declared })
+
+    let key_names = Vec::from_iter(key.iter().filter_map(|at| Some(columns.fields().get(*at)?.name().clone())));
+    let primary = (!key_names.is_empty()).then(|| IndexInfo {
+        name: format!("{name}_pkey"),
+        definition: IndexDefinition::of_columns(&key_names, IndexKind::Constraint),
+        is_primary: true,
+    });
+    let others = definition.indexes().into_iter().map(|(name, definition)| IndexInfo {
+        name: names.definitions.split_name(&name).1.to_owned(),
+        definition,
+        is_primary: false,
+    });
+
+    let indexes = primary.into_iter().chain(others).collect();
+    Some(RelationInfo {
+        schema_name: schema.to_owned(),
+        name: name.to_owned(),
+        kind,
+        columns,
+        key,
+        select,
+        declared,
+        indexes,
+    })
 }
 
 fn columns(names: &SessionNames, definition: &CatalogItem) -> Result<SchemaRef, SqlError> {

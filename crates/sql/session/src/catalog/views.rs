@@ -148,20 +148,14 @@ pub(super) fn indexes(names: &SessionNames) -> SystemTable {
     SystemTable::new(vec![text("name"), text("view"), text("columns"), boolean("ready"), text("comment")], move || {
         let mut rows = Vec::new();
         for view in names.shared.definitions().all().filter(|view| names.privileges.sees(view)) {
-            for (name, columns) in view.indexes() {
+            for (name, index) in view.indexes() {
                 let views = &names.shared.views;
                 let stored = views.table(view).map(|table| table.rows).or_else(|| views.view(&view.name));
-                let is_ready = stored.is_some_and(|stored| stored.has_index(&columns));
+                let is_ready = stored.is_some_and(|stored| stored.has_index(&index.parts));
                 let comment =
                     daybook_sql_catalog::Commented::Index(names.definitions.split_name(&name).1).comment_in(view);
                 let comment = ScalarValue::Utf8(comment.map(str::to_owned));
-                rows.push(vec![
-                    texts(name),
-                    texts(view.name.clone()),
-                    texts(columns.join(", ")),
-                    is_ready.into(),
-                    comment,
-                ]);
+                rows.push(vec![texts(name), texts(view.name.clone()), texts(index.list()), is_ready.into(), comment]);
             }
         }
         Ok(rows)

@@ -6,7 +6,9 @@ use daybook_query::SqlError;
 use daybook_shards::DefinitionKind;
 use daybook_sink::{ConnectionDefinition, SinkDefinition, SinkInput, secret_names, secrets_in_files};
 use daybook_source::{CapturedTable, DatabaseSource, Promotion, SourceDefinition};
-use daybook_sql_catalog::{CatalogItem, Commented, has_forced_row_security, has_row_security, retain_of};
+use daybook_sql_catalog::{
+    CatalogItem, Commented, IndexKind, IndexPart, has_forced_row_security, has_row_security, retain_of,
+};
 use daybook_text::{PUBLIC, quote_identifier, written_name};
 
 use super::{Dump, literal};
@@ -97,12 +99,14 @@ impl Dump<'_> {
     pub(super) fn details(&mut self, item: &CatalogItem) -> Result<(), SqlError> {
         let (all, name) = (self.definitions, self.name_of(item));
         let indexes = item.indexes();
-        for (index, columns) in &indexes {
-            let columns = Vec::from_iter(columns.iter().map(|column| quote_identifier(column))).join(", ");
-            self.statement(&format!(
-                "CREATE INDEX {} ON {name} ({columns})",
-                quote_identifier(all.split_name(index).1)
-            ));
+        for (index, definition) in &indexes {
+            let index = quote_identifier(all.split_name(index).1);
+            let parts = Vec::from_iter(definition.parts.iter().map(IndexPart::sql)).join(", ");
+            self.statement(&match definition.kind {
+                IndexKind::Plain => format!("CREATE INDEX {index} ON {name} ({parts})"),
+                IndexKind::Unique => format!("CREATE UNIQUE INDEX {index} ON {name} ({parts})"),
+                IndexKind::Constraint => format!("ALTER TABLE {name} ADD CONSTRAINT {index} UNIQUE ({parts})"),
+            });
         }
 
         if let Some(retain) = retain_of(item) {

@@ -1,9 +1,8 @@
-//! ALTER, CREATE INDEX and DROP INDEX. The changes of columns and constraints are in `write/alter_table.rs`.
+//! ALTER for tables and views. The changes of columns and constraints are in `write/alter_table.rs`.
 
 use daybook_auth::{Operation, Resource};
 use daybook_command::DefinitionKind;
 use daybook_query::SqlError;
-use daybook_sql_catalog::CatalogItem;
 use daybook_text::sqlstate;
 
 use super::define::refuse_relation_name;
@@ -47,41 +46,13 @@ impl Session {
                 return Box::pin(self.write(Work::AlterTable(&name, &[TableAction::AddColumn(definition)]))).await;
             }
             AlterAction::Table(actions) => return Box::pin(self.write(Work::AlterTable(&name, &actions))).await,
-            AlterAction::CreateIndex { if_not_exists, index, columns } => {
-                // Tools such as pandas create indexes on the tables that they write.
-                if found.own_topic().is_some() && (!found.is_stored_table() || daybook_text::is_temporary(&name)) {
-                    let message = "a temporary table, or one without a primary key, has no other index";
-                    return skip_if(true, tag, SqlError::unsupported(message));
-                }
-
-                refuse_index_without_result(&found)?;
-                let index = index.unwrap_or_else(|| format!("{name}_{}_idx", columns.join("_").replace('.', "_")));
-                if index.matches('.').count() > name.matches('.').count() {
-                    return Err(SqlError::unsupported("the name of an index cannot contain a period")
-                        .with_hint("omit the schema; an index is always in the schema of its view"));
-                }
-                if self.draft().view_of_index(&index).is_some() {
-                    let message = format!("index \"{index}\" already exists");
-                    return skip_if(if_not_exists, tag, SqlError::new(sqlstate::DUPLICATE_TABLE, message));
-                }
-                Change::CreateIndex { name, index, columns }
+            AlterAction::CreateIndex { if_not_exists, index, definition } => {
+                return self.create_index(&found, index, definition, if_not_exists).await;
             }
         };
 
         self.change(change).await?.map_err(|error| refusal(&error))?;
         Ok(done(tag))
-    }
-
-    pub(super) async fn drop_index(&mut self, index: &str, if_exists: bool) -> Result<Answer, SqlError> {
-        let is_visible = |view: &String| self.privileges.permits(Operation::Describe, Resource::view(view));
-        let Some(name) = self.draft().view_of_index(index).filter(is_visible) else {
-            let error = SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("index \"{index}\" does not exist"));
-            return skip_if(if_exists, "DROP INDEX", error);
-        };
-        self.privileges.authorize(Operation::Alter, Resource::view(&name))?;
-
-        self.change(Change::DropIndex { name, index: index.to_owned() }).await?.map_err(|error| refusal(&error))?;
-        Ok(done("DROP INDEX"))
     }
 
     pub(super) fn authorize_alter(&mut self, Alter { name, action, .. }: &Alter) -> Result<(), SqlError> {
@@ -121,15 +92,7 @@ impl Session {
     }
 }
 
-fn refuse_index_without_result(relation: &CatalogItem) -> Result<(), SqlError> {
-    if relation.kind == DefinitionKind::MaterializedView || relation.is_stored_table() {
-        return Ok(());
-    }
-    Err(SqlError::unsupported(format!("the {} \"{}\" cannot have an index", relation.kind, relation.name))
-        .with_hint("a table with a key and a materialized view can have one; create such a view of its rows"))
-}
-
-fn skip_if(skips: bool, tag: &str, error: SqlError) -> Result<Answer, SqlError> {
+pub(super) fn skip_if(skips: bool, tag: &str, error: SqlError) -> Result<Answer, SqlError> {
     if !skips {
         return Err(error);
     }

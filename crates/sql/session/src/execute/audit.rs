@@ -56,7 +56,11 @@ impl Session {
             DefinitionChange::Revoke { name, grantee, privileges } => {
                 vec![AuditedChange::with_detail("revoke", name, format!("{} FROM {grantee}", listed(&privileges)))]
             }
-            DefinitionChange::SetProperty { key, .. } if key == OWN_TOPIC_KEY => vec![],
+            DefinitionChange::SetProperty { key, .. }
+                if key == OWN_TOPIC_KEY || key == daybook_shards::SQL_ONLY_TOPIC_KEY =>
+            {
+                vec![]
+            }
             DefinitionChange::SetProperty { name, key, value, .. } => {
                 let text = format!("{key} = {}", value.as_deref().unwrap_or("NULL"));
                 vec![AuditedChange::with_detail("set_property", name, text)]

@@ -58,7 +58,7 @@ pub(crate) enum Change {
     CreateIndex {
         name: String,
         index: String,
-        columns: Vec<String>,
+        definition: daybook_sql_catalog::IndexDefinition,
     },
     DropIndex {
         name: String,
@@ -87,7 +87,7 @@ impl Change {
                 draft.alter_table(name, statement, *rebuilds_views)?
             }
             Self::SetOptions { name, options } => draft.set_options(name, options)?,
-            Self::CreateIndex { name, index, columns } => draft.create_index(name, index, columns)?,
+            Self::CreateIndex { name, index, definition } => draft.create_index(name, index, definition)?,
             Self::Truncate { name } => draft.truncate(name)?,
             Self::DropIndex { name, index } => draft.drop_index(name, index)?,
             Self::Annotate(changes) => changes.iter().try_for_each(|change| draft.annotate(change.clone()))?,

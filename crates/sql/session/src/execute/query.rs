@@ -18,6 +18,7 @@ use daybook_types::{Lsn, TimestampMs};
 use futures::TryStreamExt;
 
 use crate::functions::set_config::SettingChange;
+use crate::index_join::with_index_joins;
 use crate::index_scan::with_ordered_limits;
 use crate::interruptible_plan::interruptible;
 use crate::key_lookup::KeyLookup;
@@ -317,7 +318,7 @@ impl Session {
             self.prepare_tables(planned, cut.lsn).await;
 
             let skipped = self.settings.skips_errors().then(|| notices.clone());
-            match positioned(context, skipped, planned, parameters, cut.lsn).await {
+            match positioned(context, skipped, planned, parameters, &self.at).await {
                 Err(error) if matches!(error.sqlstate, NOT_YET | PASSED) => {
                     if is_fixed || wait_limit.is_over() && !may_choose_again {
                         return Err(final_error(error));
@@ -446,15 +447,18 @@ fn types_of(parameters: &[ScalarValue]) -> Vec<Option<DataType>> {
     parameters.iter().map(|value| Some(value.data_type()).filter(|kind| !kind.is_null())).collect()
 }
 
-/// `lsn` must be the position of the session's scans. With `skipped`, failing rows are omitted and reported there.
+/// `at` has the position of the session's scans. With `skipped`, failing rows are omitted and reported there.
 async fn positioned(
     context: &QueryContext,
     skipped: Option<Notices>,
     planned: &Planned,
     parameters: &[ScalarValue],
-    lsn: Lsn,
+    at: &crate::read_at::ReadAt,
 ) -> Result<Positioned, SqlError> {
-    if let Some(rows) = planned.lookup.as_ref().and_then(|lookup| lookup.rows(lsn, parameters)) {
+    if let Some(lookup) = &planned.lookup
+        && let Some(rows) = lookup.rows(at.lsn(), parameters)
+    {
+        lookup.note_range(at);
         return Ok(Positioned::Found(rows));
     }
     let bound = bind(planned, parameters)?;
@@ -462,11 +466,8 @@ async fn positioned(
         return context.physical(&skip_errors::rewrite(bound, context, notices)?).await.map(Positioned::Plan);
     }
 
-    // A lookup with parameters outside its key can only be compiled with their values.
-    match KeyLookup::compile(&bound, &[], context).and_then(|lookup| lookup.rows(lsn, &[])) {
-        Some(rows) => Ok(Positioned::Found(rows)),
-        None => context.physical(&with_ordered_limits(bound)?).await.map(Positioned::Plan),
-    }
+    let plan = Box::pin(with_index_joins(with_ordered_limits(bound, context.state())?, context)).await?;
+    context.physical(&plan).await.map(Positioned::Plan)
 }
 
 /// Converts a position error to the one reported once retries have stopped.

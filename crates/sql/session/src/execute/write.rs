@@ -2,6 +2,7 @@
 
 mod alter_table;
 mod commit;
+mod conflicts;
 mod constraints;
 mod copy_in;
 mod create_table;
@@ -11,6 +12,8 @@ mod plan;
 mod policies;
 mod reads;
 mod rows;
+mod unique;
+mod unique_index;
 mod written_rows;
 
 use std::sync::Arc;
@@ -23,6 +26,7 @@ use daybook_text::{is_temporary, sqlstate};
 use daybook_write::{Table, Writes};
 
 pub(super) use self::commit::RowChanges;
+pub(crate) use self::constraints::WrittenTable;
 pub use self::copy_in::CopyIn;
 pub(crate) use self::plan::WritePlan;
 pub(crate) use self::reads::StatementReads;

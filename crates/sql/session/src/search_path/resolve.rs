@@ -195,7 +195,7 @@ impl SearchPath {
         Ok(Rename { name: QualifiedName::exact(name), to: QualifiedName::exact(to), ..rename.clone() })
     }
 
-    /// A new name and a new index are in the schema of the relation.
+    /// A new name is in the schema of the relation.
     fn alter(&self, alter: &Alter, text: &str) -> Result<Alter, SqlError> {
         let mut alter = Alter { name: self.existing(&alter.written_name, false), ..alter.clone() };
         let (schema, name) = self.definitions.split_name(&alter.name);
@@ -205,7 +205,7 @@ impl SearchPath {
                 self.check_target(new_schema, text, *byte)?;
                 *to = stored_name(Some(new_schema), name);
             }
-            (AlterAction::Rename { to: new } | AlterAction::CreateIndex { index: Some(new), .. }, _) => {
+            (AlterAction::Rename { to: new }, _) => {
                 *new = stored_name(Some(schema), new);
             }
             _ => {}

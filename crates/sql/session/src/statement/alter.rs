@@ -1,15 +1,13 @@
-//! ALTER, CREATE INDEX and DROP INDEX.
+//! ALTER for tables and views.
 
 use std::collections::BTreeMap;
 
 use daybook_command::DefinitionKind;
 use daybook_query::{SqlError, view_options};
-use daybook_text::{QualifiedName, Token, TokenCursor, sqlstate, stored_name};
+use daybook_sql_catalog::IndexDefinition;
+use daybook_text::{QualifiedName, Token, TokenCursor, stored_name};
 
 use super::TableAction;
-
-/// As in PostgreSQL.
-const INDEX_COLUMNS_MAX: usize = 32;
 
 /// A change to one table or view that keeps all state.
 #[derive(Clone, Debug)]
@@ -40,8 +38,9 @@ pub(crate) enum AlterAction {
     SetOptions(BTreeMap<String, Option<String>>),
     CreateIndex {
         if_not_exists: bool,
+        /// Without a schema.
         index: Option<String>,
-        columns: Vec<String>,
+        definition: IndexDefinition,
     },
 }
 
@@ -72,41 +71,6 @@ impl Alter {
         };
         Ok(Self { tag, kind, if_exists, name: written_name.stored(), written_name, action, new_schema })
     }
-
-    /// The rest of `CREATE INDEX [CONCURRENTLY] [[IF NOT EXISTS] name] ON view [USING method] (columns)`.
-    pub fn parse_index(mut words: TokenCursor<'_>) -> Result<Self, SqlError> {
-        words.accept(&["CONCURRENTLY"]);
-        let if_not_exists = words.accept(&["IF", "NOT", "EXISTS"]);
-        let index = if words.sees(&["ON"]) { None } else { Some(words.identifier()?) };
-
-        words.expect("ON")?;
-        let written_name = words.name()?;
-        if words.accept(&["USING"]) && !words.accept_any(&["BTREE", "HASH"]) {
-            return Err(words.unexpected("btree or hash"));
-        }
-
-        let columns = identifiers(&mut words)?;
-        words.expect_end()?;
-        if columns.len() > INDEX_COLUMNS_MAX {
-            let message = format!("an index can have at most {INDEX_COLUMNS_MAX} columns");
-            return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message));
-        }
-
-        let action = AlterAction::CreateIndex { if_not_exists, index, columns };
-        let name = written_name.stored();
-        Ok(Self { tag: "CREATE INDEX", kind: None, if_exists: false, name, written_name, action, new_schema: None })
-    }
-}
-
-/// `DROP INDEX [CONCURRENTLY] [IF EXISTS] name [CASCADE | RESTRICT]`.
-pub(crate) fn drop_index(mut words: TokenCursor<'_>) -> Result<super::Kind, SqlError> {
-    words.expect_all(&["DROP", "INDEX"])?;
-    words.accept(&["CONCURRENTLY"]);
-    let (if_exists, name) = (words.accept(&["IF", "EXISTS"]), words.name()?);
-
-    words.accept_any(&["CASCADE", "RESTRICT"]);
-    words.expect_end()?;
-    Ok(super::Kind::DropIndex { if_exists, name })
 }
 
 fn action(mut words: TokenCursor<'_>) -> Result<AlterAction, SqlError> {

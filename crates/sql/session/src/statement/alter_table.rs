@@ -1,6 +1,8 @@
 //! The actions of `ALTER TABLE` that change columns and constraints.
 
 use daybook_query::SqlError;
+use daybook_relation::UniqueConstraint;
+use daybook_sql_catalog::{IndexDefinition, IndexKind};
 use daybook_text::{Token, TokenCursor};
 
 #[derive(Clone, Debug)]
@@ -14,6 +16,11 @@ pub(crate) enum TableAction {
     },
     /// With the text of the constraint.
     AddCheck(String),
+    /// A unique index or constraint. Its name has no schema.
+    AddUnique {
+        name: Option<String>,
+        index: IndexDefinition,
+    },
     ValidateConstraint(String),
     DropConstraint {
         name: String,
@@ -41,7 +48,8 @@ impl TableAction {
         // These words are also valid names of columns.
         ahead.sees(&["CONSTRAINT"])
             || ahead.accept_any(&["PRIMARY", "FOREIGN"]) && ahead.sees(&["KEY"])
-            || ahead.accept_any(&["CHECK", "UNIQUE"]) && ahead.accept_token(&Token::LParen)
+            || ahead.accept_any(&["CHECK", "UNIQUE"])
+                && (ahead.accept_token(&Token::LParen) || ahead.accept_any(&["NULLS", "USING"]))
     }
 
     /// Reads to the end of the statement.
@@ -55,7 +63,7 @@ impl TableAction {
 
     fn parse(words: &mut TokenCursor<'_>) -> Result<Self, SqlError> {
         if words.accept(&["ADD"]) {
-            return add_check(words);
+            return add_constraint(words);
         }
         if words.accept(&["VALIDATE", "CONSTRAINT"]) {
             return words.identifier().map(Self::ValidateConstraint);
@@ -75,13 +83,18 @@ impl TableAction {
     }
 }
 
-fn add_check(words: &mut TokenCursor<'_>) -> Result<TableAction, SqlError> {
+fn add_constraint(words: &mut TokenCursor<'_>) -> Result<TableAction, SqlError> {
     let start = words.byte();
-    if words.accept(&["CONSTRAINT"]) {
-        words.identifier()?;
+    let name = words.accept(&["CONSTRAINT"]).then(|| words.identifier()).transpose()?;
+    if words.accept(&["UNIQUE"]) {
+        let UniqueConstraint { name, columns } = UniqueConstraint::read(words, name, None)?;
+        return Ok(TableAction::AddUnique {
+            name,
+            index: IndexDefinition::of_columns(&columns, IndexKind::Constraint),
+        });
     }
     if !words.accept(&["CHECK"]) {
-        return Err(SqlError::unsupported("of the constraints, only CHECK can be added to a table")
+        return Err(SqlError::unsupported("of the constraints, only CHECK and UNIQUE can be added to a table")
             .with_hint("declare the PRIMARY KEY in CREATE TABLE, and add each column in a statement of its own")
             .at(words.position()));
     }

@@ -2,6 +2,7 @@
 
 use daybook_query::{CreateFunction, CreateView, RoleName, SqlError};
 use daybook_source::SourceKind;
+use daybook_sql_catalog::IndexKind;
 use daybook_text::{QualifiedName, Token, TokenCursor, is_keyword};
 
 use super::Kind;
@@ -57,7 +58,10 @@ pub(crate) fn create(mut words: TokenCursor<'_>, source_kinds: &[SourceKind]) ->
         return Ok(Kind::CreateFunction(Box::new(CreateFunction::parse_words(whole)?)));
     }
     if !or_replace && words.accept(&["INDEX"]) {
-        return super::Alter::parse_index(words).map(Kind::Alter);
+        return super::index::create_index(words, IndexKind::Plain);
+    }
+    if !or_replace && words.accept(&["UNIQUE", "INDEX"]) {
+        return super::index::create_index(words, IndexKind::Unique);
     }
     if !or_replace && words.accept(&["SCHEMA"]) {
         let if_not_exists = words.accept(&["IF", "NOT", "EXISTS"]);
@@ -75,7 +79,7 @@ pub(crate) fn create(mut words: TokenCursor<'_>, source_kinds: &[SourceKind]) ->
     let what = words.peek().map(|word| word.token.to_string().to_uppercase()).unwrap_or_default();
     let hint = match what.as_str() {
         "UNLOGGED" => "use CREATE TABLE or CREATE TEMPORARY TABLE",
-        "INDEX" | "UNIQUE" => "use CREATE INDEX without UNIQUE; only a primary key refuses duplicates",
+        "INDEX" | "UNIQUE" => "use CREATE [UNIQUE] INDEX without OR REPLACE",
         "DATABASE" => "there is one database, daybook; use CREATE SCHEMA",
         "SINK" => "use CREATE SINK without OR REPLACE, or ALTER SINK … SET",
         _ => "use CREATE TABLE, CREATE VIEW, CREATE MATERIALIZED VIEW or CREATE SOURCE",

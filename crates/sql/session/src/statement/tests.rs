@@ -75,7 +75,7 @@ fn unsupported_statements_have_a_hint() {
     for text in [
         "MERGE INTO t USING u",
         "COPY t FROM STDIN (ENCODING 'latin1')",
-        "CREATE UNIQUE INDEX ON t (a)",
+        "CREATE INDEX ON t (a) WHERE a > 0",
         "ALTER TABLE t ALTER b TYPE text",
     ] {
         let error = error(text);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast::{DataType as SqlType, Expr, SelectItem, TableWithJoins, With};
 use daybook_query::{SqlError, cut_as_of, parse_expression, parse_from_list, parse_select_list, parse_with};
+use daybook_sql_catalog::IndexPart;
 use daybook_text::{SpannedToken, Token, TokenCursor, is_keyword, tokenize};
 use parking_lot::Mutex;
 
@@ -68,7 +69,7 @@ pub(crate) struct Modification {
 
 #[derive(Debug, Default)]
 pub(crate) struct OnConflict {
-    pub columns: Option<Vec<String>>,
+    pub parts: Option<Vec<IndexPart>>,
     pub constraint: Option<String>,
     pub action: ConflictAction<Modification>,
 }
@@ -263,19 +264,19 @@ fn insert(words: &mut TokenCursor<'_>, overriding: &mut Option<Overriding>) -> R
 }
 
 fn on_conflict(words: &mut TokenCursor<'_>) -> Result<OnConflict, SqlError> {
-    let columns = column_names(words);
+    let parts = sees_token(words, &Token::LParen).then(|| super::index::index_parts(words)).transpose()?;
     let constraint = words.accept(&["ON", "CONSTRAINT"]).then(|| words.identifier()).transpose()?;
     if words.accept(&["DO", "NOTHING"]) {
-        return Ok(OnConflict { columns, constraint, action: ConflictAction::Ignore });
+        return Ok(OnConflict { parts, constraint, action: ConflictAction::Ignore });
     }
 
     words.expect_all(&["DO", "UPDATE"])?;
-    if columns.is_none() && constraint.is_none() {
+    if parts.is_none() && constraint.is_none() {
         return Err(
             SqlError::syntax("ON CONFLICT DO UPDATE must name the key").with_hint("write ON CONFLICT (column, …)")
         );
     }
-    Ok(OnConflict { columns, constraint, action: ConflictAction::Update(update(words)?) })
+    Ok(OnConflict { parts, constraint, action: ConflictAction::Update(update(words)?) })
 }
 
 fn update(words: &mut TokenCursor<'_>) -> Result<Modification, SqlError> {

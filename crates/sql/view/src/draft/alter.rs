@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use daybook_command::DefinitionRefusal;
+use daybook_command::{DefinitionChange, DefinitionRefusal};
 use daybook_query::SqlError;
 use daybook_relation::refuse_renamed_fields;
-use daybook_shards::{Definition, DefinitionKind};
-use daybook_sql_catalog::{Binding, CatalogItem, Commented};
+use daybook_shards::{Definition, DefinitionKind, SQL_ONLY_TOPIC_KEY};
+use daybook_sql_catalog::{Binding, CatalogItem, Commented, IndexDefinition, IndexPart, index_change, indexes_of};
 use daybook_text::sqlstate;
 
 use super::{Draft, DraftError};
+use crate::IndexKey;
 
 /// Each index is updated with every change of its view.
 const INDEXES_PER_VIEW_MAX: usize = 32;
@@ -24,7 +25,7 @@ impl Draft {
             return Err(error.with_hint("add the column in the upstream database").into());
         }
 
-        let create = old.create_table()?.with_column(column)?;
+        let (create, _) = old.create_table()?.with_column(column)?.split_unique()?;
         let text = old.text_with(create.text(), old.scope());
         let (before, mut after) = (old.table()?, create.definition);
         let added = after.columns.pop();
@@ -95,8 +96,8 @@ impl Draft {
         self.store(&old, Binding::of(&old).text(&old.text_with(create.text(), old.scope())), old.uses.clone())
     }
 
-    /// `relation` is a materialized view, or a table with keys.
-    pub fn create_index(&mut self, relation: &str, name: &str, columns: &[String]) -> Result<(), DraftError> {
+    /// `relation` is a materialized view, or a table with keys. For a unique index, the caller must check the rows.
+    pub fn create_index(&mut self, relation: &str, name: &str, index: &IndexDefinition) -> Result<(), DraftError> {
         let table = Some(self.get(relation)?).filter(|found| found.is_stored_table());
         let (old, schema) = match table {
             Some(table) => (Arc::clone(&table), Arc::clone(table.relation()?.schema())),
@@ -107,7 +108,9 @@ impl Draft {
         };
 
         let kind = if old.is_stored_table() { "table" } else { "view" };
-        if let Some(unknown) = columns.iter().find(|column| schema.index_of(column).is_err()) {
+        if let Some(unknown) =
+            index.parts.iter().filter_map(IndexPart::column).find(|column| schema.index_of(column).is_err())
+        {
             let message = format!("{kind} \"{relation}\" has no column \"{unknown}\"");
             return Err(SqlError::new(sqlstate::UNDEFINED_COLUMN, message).into());
         }
@@ -115,7 +118,12 @@ impl Draft {
             let message = format!("a {kind} can have at most {INDEXES_PER_VIEW_MAX} indexes; drop one first");
             return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message).into());
         }
-        self.set_index(&old, name, Some(columns))
+        if index.parts.iter().any(|part| part.column().is_none()) && !self.views.stores_attributes() {
+            return Err(DefinitionRefusal::NeedsUpgrade.into());
+        }
+
+        IndexKey::new(&schema, &index.parts)?;
+        self.set_index(&old, name, Some(index))
     }
 
     pub fn drop_index(&mut self, relation: &str, name: &str) -> Result<(), DraftError> {
@@ -126,16 +134,29 @@ impl Draft {
         self.remove_comment(&old, Commented::Index(self.definitions.split_name(name).1))
     }
 
-    fn set_index(&mut self, old: &CatalogItem, name: &str, columns: Option<&[String]>) -> Result<(), DraftError> {
+    fn set_index(&mut self, old: &CatalogItem, name: &str, index: Option<&IndexDefinition>) -> Result<(), DraftError> {
         if old.is_stored_table() {
-            let name = self.definitions.split_name(name).1;
-            return self.annotate(daybook_sql_catalog::index_change(&old.name, name, columns));
+            let changes_unique = index.or(old.indexes().get(name)).is_some_and(IndexDefinition::is_unique);
+            self.annotate(index_change(&old.name, self.definitions.split_name(name).1, index))?;
+            return if changes_unique { self.note_unique_change(&old.name) } else { Ok(()) };
         }
 
-        let mut binding = Binding { indexes: old.indexes(), ..Binding::of(old) };
+        assert!(index.is_none_or(|index| !index.is_unique()), "a view cannot refuse a row");
+        let mut binding = Binding { indexes: old.index_parts(), ..Binding::of(old) };
         binding.indexes.remove(name);
-        binding.indexes.extend(columns.map(|columns| (name.to_owned(), columns.to_vec())));
+        binding.indexes.extend(index.map(|index| (name.to_owned(), index.parts.clone())));
         self.store(old, binding.text(old.text_without_binding()), old.uses.clone())
+    }
+
+    /// Only SQL may write a table with a unique index. The table also gets a new version, so that concurrent writes, which
+    /// were checked against the earlier indexes, fail.
+    fn note_unique_change(&mut self, name: &str) -> Result<(), DraftError> {
+        let table = self.prepare_kind(name, DefinitionKind::Table)?;
+        let (topic, key) = (&table.table()?.topic, SQL_ONLY_TOPIC_KEY.to_owned());
+        let value = indexes_of(&table).any(|(_, index)| index.is_unique()).then(|| topic.clone());
+
+        self.store_again(&table)?;
+        self.annotate(DefinitionChange::SetProperty { name: name.to_owned(), key, value, must_exist: Vec::new() })
     }
 
     /// For a part that `definition` no longer has. A later part with the same name must not get its comment.

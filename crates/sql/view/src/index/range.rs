@@ -8,32 +8,35 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use datafusion::arrow::array::{ArrayRef, RecordBatch};
+use datafusion::arrow::compute::concat_batches;
 use datafusion::arrow::row::{RowConverter, SortField};
 use daybook_dataflow::with_one_zero;
 use daybook_kv::TablesError;
 use daybook_types::Lsn;
 
-use super::{Index, LOOKUP_BYTES_MAX, LOOKUP_ROWS_MAX};
+use super::{IndexKey, LOOKUP_BYTES_MAX};
 use crate::difference::hash_of;
 use crate::result::Rows;
-use crate::row_codec::PLACE_BYTES_MAX;
-use crate::shared::Published;
+use crate::row_codec::{PLACE_BYTES_MAX, place_of};
+use crate::shared::{Published, Shared};
 use crate::{SnapshotError, ViewHandle};
 
-/// The rows that are tested at once, unless more are needed.
+/// If the first rows do not pass the conditions of the query, at least this many more are tested at once.
 const TESTED_ROWS_MIN: usize = 32;
 
-/// Each value is an array with one element of its column's type, and is not NULL.
+/// Each array has the type of its part of the key, and no NULL.
 pub struct KeyRange<'a> {
-    /// One of [`ViewHandle::lookup_columns`].
-    pub columns: &'a [usize],
-    /// The values of the first columns.
+    /// One of [`ViewHandle::index_keys`].
+    pub key: &'a IndexKey,
+    /// The values of the first parts. The arrays have the same length, and each of their rows is looked up.
     pub equal: Vec<ArrayRef>,
-    /// The limits of the next column, which are included.
+    /// The limits of the next part, which are included. Each has one element.
     pub from: Option<ArrayRef>,
     pub to: Option<ArrayRef>,
-    /// If set, only the first rows in the order of that next column are needed.
+    /// If set, only the first rows in the order of that next part are needed. `equal` must then have one row at most.
     pub first: Option<FirstRows<'a>>,
+    /// The read holds the lock of the relation, so it ends without a result after this many rows.
+    pub rows_max: usize,
 }
 
 pub struct FirstRows<'a> {
@@ -53,7 +56,11 @@ type Entries<'a> = Box<dyn Iterator<Item = Entry> + 'a>;
 
 /// The rows that were read so far, each as often as it existed at the LSN of the read.
 struct Found {
+    /// Those that were tested.
+    decoded: Vec<RecordBatch>,
     rows: Vec<Box<[u8]>>,
+    /// How many more rows it may take.
+    room: usize,
     bytes: usize,
     /// The changes after that LSN.
     later: hashbrown::HashMap<Box<[u8]>, i64>,
@@ -64,39 +71,88 @@ impl ViewHandle {
     pub fn range(&self, at: Lsn, range: &KeyRange<'_>) -> Result<Option<RecordBatch>, SnapshotError> {
         let view = self.shared.version_at(at)?;
         let kept = view.kept.read();
-        let kept = view.readable(kept.as_ref(), at)?;
-        view.check_failure(at)?;
+        view.read_range(view.readable(kept.as_ref(), at)?, at, range)
+    }
 
-        let index = kept.indexes.by_columns.get(range.columns).filter(|index| index.is_complete);
-        let is_key = view.key.as_deref() == Some(range.columns);
-        let Some((prefix, parts)) = range.bytes().filter(|_| is_key || index.is_some()) else { return Ok(None) };
+    /// The same at the latest LSN, which must not be before `earliest`.
+    pub fn latest_range(&self, earliest: Lsn, range: &KeyRange<'_>) -> Result<Option<RecordBatch>, SnapshotError> {
+        let kept = self.shared.kept.read();
+        let kept = self.shared.readable(kept.as_ref(), earliest)?;
+        self.shared.read_range(kept, kept.lsn, range)
+    }
+}
 
+impl Shared {
+    fn read_range(
+        &self,
+        kept: &Published,
+        at: Lsn,
+        range: &KeyRange<'_>,
+    ) -> Result<Option<RecordBatch>, SnapshotError> {
+        self.check_failure(at)?;
+        let is_key = self.key.as_deref().is_some_and(|key| range.key.has_columns(key));
+        let Some(prefixes) = range.prefixes().filter(|_| is_key || kept.indexes.has(range.key)) else {
+            return Ok(None);
+        };
+        let Some(parts) = prefixes.iter().map(|prefix| range.bytes(prefix)).collect::<Option<Vec<_>>>() else {
+            return Ok(None);
+        };
+
+        let parts = parts.into_iter().flatten();
         let is_descending = range.first.as_ref().is_some_and(|first| first.is_descending);
-        let entries = parts.into_iter().flat_map(|part| match index.filter(|_| !is_key) {
-            Some(index) => of_index(kept, index, part, is_descending),
-            None => of_key(kept, part, is_descending),
-        });
-        let found = Found { rows: Vec::new(), bytes: 0, later: view.later(kept, at, &|_| true)? };
-        let found = found.read(kept, range, &prefix, Box::new(entries)).map_err(|error| view.unreadable(error))?;
+        let entries: Entries<'_> = if !is_key {
+            Box::new(parts.flat_map(|part| of_index(kept, &range.key.prefix, part, is_descending)))
+        } else if range.equal.len() == range.key.parts.len() {
+            Box::new(parts.map(|part| kept.result.get(&part.start).map(|rows| (Bytes::new(), rows.into_owned()))))
+        } else {
+            of_key(kept, parts.collect(), is_descending)
+        };
 
-        let decode = |rows: Vec<Box<[u8]>>| kept.codec.decode(rows.iter().map(|row| &row[..]));
-        found.map(decode).transpose().map_err(|error| view.unreadable(error))
+        let later = self.later(kept, at, &|_| true)?;
+        let found = Found { decoded: Vec::new(), rows: Vec::new(), room: range.rows_max, bytes: 0, later };
+        let prefix = prefixes.first().map_or(&[][..], Vec::as_slice);
+        let Some(mut found) = found.read(kept, range, prefix, entries).map_err(|error| self.unreadable(error))? else {
+            return Ok(None);
+        };
+
+        if !found.rows.is_empty() {
+            let rows = kept.codec.decode(found.rows.iter().map(|row| &row[..]));
+            found.decoded.push(rows.map_err(|error| self.unreadable(error))?);
+        }
+        match &found.decoded[..] {
+            [only] => Ok(Some(only.clone())),
+            all => concat_batches(kept.codec.schema(), all).map(Some).map_err(|error| self.unreadable(error)),
+        }
     }
 }
 
 impl KeyRange<'_> {
-    /// The bytes of the equal values, and the ranges of keys in the order in which they are read. `None` if a value is so
-    /// long that keys have only its beginning.
-    fn bytes(&self) -> Option<(Vec<u8>, Vec<Keys>)> {
-        let prefix = self.equal.iter().map(encode).collect::<Option<Vec<_>>>()?.concat();
-        let with = |rest: &[u8]| Some([&prefix[..], rest].concat()).filter(|key| key.len() <= PLACE_BYTES_MAX);
-        if self.equal.len() == self.columns.len() {
-            let part = with(&[])?..successor(prefix.clone())?;
-            return Some((prefix, vec![part]));
+    /// The bytes of the rows of `equal`, ascending and without duplicates.
+    fn prefixes(&self) -> Option<Vec<Vec<u8>>> {
+        if self.equal.is_empty() {
+            return Some(vec![Vec::new()]);
         }
 
-        let from = self.from.as_ref().map_or_else(|| with(&[1]), |from| with(&encode(from)?))?;
-        let to = self.to.as_ref().map_or_else(|| with(&[u8::MAX]), |to| successor(with(&encode(to)?)?))?;
+        let mut prefixes = encode(&self.equal)?;
+        prefixes.sort_unstable();
+        prefixes.dedup();
+        assert!(self.first.is_none() || prefixes.len() <= 1, "the first rows are those of one range");
+        Some(prefixes)
+    }
+
+    /// The ranges of the keys that begin with `prefix`, in the order in which they are read. `None` if a value is so long
+    /// that keys have only its beginning.
+    fn bytes(&self, prefix: &[u8]) -> Option<Vec<Keys>> {
+        if self.equal.len() == self.key.parts.len() {
+            let place = place_of(prefix).into_owned();
+            return Some(Vec::from([place.clone()..successor(place)?]));
+        }
+
+        let with = |rest: &[u8]| Some([prefix, rest].concat()).filter(|key| key.len() <= PLACE_BYTES_MAX);
+        let with_value = |value: &ArrayRef| with(&encode(std::slice::from_ref(value))?.pop()?);
+        let from = self.from.as_ref().map_or_else(|| with(&[1]), with_value)?;
+        let to = self.to.as_ref().map_or_else(|| with(&[u8::MAX]), |to| successor(with_value(to)?))?;
+
         let mut parts = Vec::from([from..to]);
         if self.from.is_none() && self.to.is_none() {
             parts.insert(
@@ -104,7 +160,7 @@ impl KeyRange<'_> {
                 with(&[0])?..with(&[1])?,
             );
         }
-        Some((prefix, parts))
+        Some(parts)
     }
 }
 
@@ -116,8 +172,8 @@ impl Found {
         range: &KeyRange<'_>,
         prefix: &[u8],
         mut entries: Entries<'_>,
-    ) -> Result<Option<Vec<Box<[u8]>>>, TablesError> {
-        let (mut tested, mut passed) = (0, 0);
+    ) -> Result<Option<Self>, TablesError> {
+        let mut passed = 0;
         // Once there are enough rows: the beginning of the keys that are still needed.
         let mut tie = None::<Vec<u8>>;
         while let Some((key, rows)) = entries.next().transpose()? {
@@ -129,28 +185,33 @@ impl Found {
                 return Ok(None);
             }
 
+            // The row at a limit that the query excludes does not pass, so one more is read.
             let Some(first) = range.first.as_ref().filter(|_| tie.is_none()) else { continue };
-            if self.rows.len() - tested < TESTED_ROWS_MIN.max(first.count.saturating_sub(passed)) {
+            let missing = first.count.saturating_sub(passed);
+            if self.rows.len() <= if self.decoded.is_empty() { missing } else { missing.max(TESTED_ROWS_MIN) } {
                 continue;
             }
-            let rows = kept.codec.decode(self.rows[tested..].iter().map(|row| &row[..])).ok();
+            let rows = kept.codec.decode(self.rows.iter().map(|row| &row[..])).ok();
             let Some((count, rows)) = rows.and_then(|rows| Some(((first.passing)(&rows)?, rows))) else {
                 return Ok(None);
             };
-            (tested, passed) = (self.rows.len(), passed + count);
+            passed += count;
+            self.rows.clear();
+            self.decoded.push(rows.clone());
 
             if passed >= first.count && !first.needs_ties {
                 break;
             } else if passed >= first.count {
-                let last = rows.column(range.columns[range.equal.len()]).slice(rows.num_rows() - 1, 1);
-                let Some(last) = encode(&last) else { return Ok(None) };
+                let last = range.key.stored_values(&rows.slice(rows.num_rows() - 1, 1)).ok();
+                let last = last.and_then(|values| encode(&values[range.equal.len()..][..1])?.pop());
+                let Some(last) = last else { return Ok(None) };
                 tie = Some([prefix, &last].concat());
             }
         }
 
         // These were deleted after the LSN, so no entry has them.
         let deleted = std::mem::take(&mut self.later).into_iter().map(|(row, grown)| (row, -grown));
-        Ok(self.add(deleted.collect()).then_some(self.rows))
+        Ok(self.add(deleted.collect()).then_some(self))
     }
 
     /// Returns false if there are too many rows now.
@@ -159,26 +220,33 @@ impl Found {
             let grown = if self.later.is_empty() { 0 } else { self.later.remove(&row).unwrap_or(0) };
             let count = usize::try_from(weight - grown).unwrap_or(0);
             self.bytes = self.bytes.saturating_add(row.len().saturating_mul(count));
-            if self.rows.len() + count > LOOKUP_ROWS_MAX || self.bytes > LOOKUP_BYTES_MAX {
+            if count > self.room || self.bytes > LOOKUP_BYTES_MAX {
                 return false;
             }
+            self.room -= count;
             self.rows.extend(std::iter::repeat_n(row, count));
         }
         true
     }
 }
 
-fn of_key(kept: &Published, keys: Keys, is_descending: bool) -> Entries<'_> {
-    let is_wanted = |(place, _): &(&[u8], &Rows)| (&keys.start[..]..&keys.end[..]).contains(place);
-    let mut changed = Vec::from_iter(kept.result.changed().filter(is_wanted));
+/// The changed entries are not in order, so those of all `parts` are found and sorted at once.
+fn of_key(kept: &Published, parts: Vec<Keys>, is_descending: bool) -> Entries<'_> {
+    let from = parts.iter().map(|keys| &keys.start[..]).min().unwrap_or_default();
+    let to = parts.iter().map(|keys| &keys.end[..]).max().unwrap_or_default();
+    let mut changed = Vec::from_iter(kept.result.changed().filter(|(place, _)| (from..to).contains(place)));
     changed.sort_unstable_by_key(|(place, _)| *place);
 
-    let changed = changed.into_iter().map(|(place, rows)| (Bytes::copy_from_slice(place), rows.clone()));
-    Box::new(merged(kept.result.stored_range(&keys.start, &keys.end), changed, is_descending))
+    Box::new(parts.into_iter().flat_map(move |keys| {
+        let [start, end] = [&keys.start, &keys.end].map(|key| changed.partition_point(|(place, _)| *place < &key[..]));
+        let changed = Vec::from(&changed[start..end.max(start)]).into_iter();
+        let changed = changed.map(|(place, rows)| (Bytes::copy_from_slice(place), rows.clone()));
+        merged(kept.result.stored_range(&keys.start, &keys.end), changed, is_descending)
+    }))
 }
 
-fn of_index<'k>(kept: &'k Published, index: &'k Index, keys: Keys, is_descending: bool) -> Entries<'k> {
-    let [from, to] = [keys.start, keys.end].map(|key| [&index.prefix[..], &key].concat());
+fn of_index<'k>(kept: &'k Published, prefix: &'k [u8], keys: Keys, is_descending: bool) -> Entries<'k> {
+    let [from, to] = [keys.start, keys.end].map(|key| [prefix, &key].concat());
     let stored = kept.indexes.entries.range(&from, &to).map(|entry| entry.map(|(key, place)| (key, Some(place))));
     let changed = kept.indexes.changed.range(from.clone()..to.max(from));
     let changed = changed.map(|(key, place)| (Bytes::copy_from_slice(key), place.clone()));
@@ -187,7 +255,7 @@ fn of_index<'k>(kept: &'k Published, index: &'k Index, keys: Keys, is_descending
         let (key, place) = entry?;
         let rows = place.map(|place| kept.result.get(&place)).transpose()?.unwrap_or_default();
         let row = rows.iter().find(|(row, _)| key.ends_with(&hash_of(row)));
-        Ok((key.slice(index.prefix.len()..), Vec::from_iter(row.cloned())))
+        Ok((key.slice(prefix.len()..), Vec::from_iter(row.cloned())))
     }))
 }
 
@@ -217,9 +285,12 @@ fn directed<I: DoubleEndedIterator>(mut items: I, is_descending: bool) -> impl I
     std::iter::from_fn(move || if is_descending { items.next_back() } else { items.next() })
 }
 
-fn encode(value: &ArrayRef) -> Option<Vec<u8>> {
-    let converter = RowConverter::new(vec![SortField::new(value.data_type().clone())]).ok()?;
-    Some(converter.convert_columns(&[with_one_zero(value)]).ok()?.row(0).data().to_vec())
+/// The bytes of each row of `values`.
+fn encode(values: &[ArrayRef]) -> Option<Vec<Vec<u8>>> {
+    let converter =
+        RowConverter::new(values.iter().map(|part| SortField::new(part.data_type().clone())).collect()).ok()?;
+    let rows = converter.convert_columns(&Vec::from_iter(values.iter().map(with_one_zero))).ok()?;
+    Some(rows.iter().map(|row| row.data().to_vec()).collect())
 }
 
 /// The first key after all those that begin with `key`.

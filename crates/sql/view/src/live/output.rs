@@ -2,7 +2,6 @@
 //!
 //! Invariant: readers see either all changes of a step or none.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Buf;
@@ -18,7 +17,7 @@ use crate::compiled::with_output_types;
 use crate::failing_rows::{FailingRecord, FailingRows};
 use crate::failure_history::FailureHistory;
 use crate::holds::new_history;
-use crate::index::{IndexBuilder, Indexes};
+use crate::index::{IndexBuilder, IndexKey, Indexes};
 use crate::position::Position;
 use crate::result::ResultRows;
 use crate::row_codec::{EncodedChanges, RowCodec};
@@ -159,7 +158,7 @@ impl<'a> LiveOutput<'a> {
     }
 
     /// Does a part of the work to create and drop indexes. Returns false if there is none.
-    pub fn maintain_indexes(&mut self, wanted: &BTreeSet<Vec<usize>>) -> Result<bool, RunError> {
+    pub fn maintain_indexes(&mut self, wanted: &[Arc<IndexKey>]) -> Result<bool, RunError> {
         let has_worked = self.index_builder.maintain(&self.runner.shared, wanted)?;
         self.has_changed |= self.index_builder.take_completed();
         Ok(has_worked)

@@ -2,7 +2,7 @@
 //!
 //! A step ends at an LSN at which the topics and all upstream relations can be read.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use daybook_shards::{Cut, PartitionCut};

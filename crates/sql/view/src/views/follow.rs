@@ -20,6 +20,7 @@ use super::{Inner, Running, Set, StateStart};
 use crate::compiled::{Compiled, Shape};
 use crate::definition::ViewDefinition;
 use crate::dump::state_name;
+use crate::index::IndexKey;
 use crate::links::{Links, Role, UpstreamLink};
 use crate::names::DefinedNames;
 use crate::planner::Planner;
@@ -310,11 +311,11 @@ impl Set {
         let results = running.planned.iter().flat_map(|planned| &planned.results);
         let upstreams = results.filter_map(|name| self.link(shared, &binding.inputs.get(name)?.name, definitions));
 
-        let numbers =
-            |columns: &Vec<String>| columns.iter().map(|column| shared.schema.index_of(column).ok()).collect();
+        let declared = binding.indexes.values().filter_map(|parts| IndexKey::new(&shared.schema, parts).ok());
         let of_sinks =
             running.planned.iter().flat_map(|planned| indexes_for_sinks(&shared.name(), &planned.shape, definitions));
-        let indexes = binding.indexes.values().filter_map(numbers).chain(of_sinks).collect();
+        let of_sinks = of_sinks.filter_map(|columns| IndexKey::of_columns(&shared.schema, &columns));
+        let indexes = declared.map(Arc::new).chain(of_sinks).collect();
 
         let old = self.replaced.iter().find(|(_, old)| Some(state_name(&old.dir)) == binding.replaces);
         let predecessor = old.map(|(_, old)| Arc::downgrade(&old.shared)).unwrap_or_default();

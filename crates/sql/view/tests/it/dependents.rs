@@ -9,6 +9,9 @@ use daybook_types::{Offset, RulesVersion};
 use daybook_view::{Draft, ViewOptions};
 
 use crate::batch::texts;
+use daybook_sql_catalog::{IndexDefinition, IndexKind, IndexPart};
+use daybook_view::{IndexKey, KeyRange};
+
 use crate::harness::{CLICKS, Node, ORDERS, SPEND, TEST_TIMEOUT, id, options, order};
 
 const REPORT: &str =
@@ -133,12 +136,14 @@ async fn an_index_equals_a_scan_at_every_lsn_and_after_a_crash() {
     let node = with_tables(options()).await;
     write(&node, 0..5).await;
     let view = node.view("CREATE MATERIALIZED VIEW buyers AS SELECT customer, amount % 2 FROM orders").await;
-    let (from, columns) = (node.shard.applied(), ["customer".to_owned()]);
+    let from = node.shard.applied();
+    let parts = vec![IndexPart::Expression { expression: "upper(customer)".to_owned() }];
+    let index = IndexDefinition { parts, kind: IndexKind::Plain };
 
-    change(&node, |draft| draft.create_index("buyers", "by_customer", &columns).unwrap()).await;
+    change(&node, |draft| draft.create_index("buyers", "by_customer", &index).unwrap()).await;
     write(&node, 5..10).await;
     let built = async {
-        while !view.has_index(&columns) {
+        while !view.has_index(&index.parts) {
             tokio::task::yield_now().await;
         }
     };
@@ -151,7 +156,13 @@ async fn an_index_equals_a_scan_at_every_lsn_and_after_a_crash() {
     for lsn in (from.0.max(view.status().oldest.0)..=view.latest().0).map(daybook_types::Lsn) {
         let mut scanned = texts(&view.snapshot(lsn).unwrap());
         scanned.retain(|row| row.starts_with("ann"));
-        assert_eq!(texts(&view.lookup_by(lsn, &[0], &[ScalarValue::from("ann")]).unwrap().unwrap()), scanned, "{lsn}");
+
+        let (key, equal) = (&IndexKey::new(&view.schema(), &index.parts).unwrap(), ScalarValue::from("ANN"));
+        let equal = vec![equal.to_array().unwrap()];
+        let range = KeyRange { key, equal, from: None, to: None, first: None, rows_max: 100 };
+        let mut found = texts(&[view.range(lsn, &range).unwrap().unwrap()]);
+        found.retain(|row| row.starts_with("ann"));
+        assert_eq!(found, scanned, "{lsn}");
     }
 }
 

@@ -4,7 +4,7 @@ use datafusion::scalar::ScalarValue;
 use daybook_query::SqlError;
 use daybook_relation::Check;
 
-use super::class::{constraint_row, numbers};
+use super::indexes::{constraint_row, numbers};
 use super::oids::{Oids, hashed, int};
 use crate::catalog::RelationInfo;
 use crate::catalog::system_table::{Row, texts};
@@ -21,17 +21,16 @@ pub(crate) fn check_definition(relations: &[RelationInfo], oids: &Oids, oid: i32
 
 /// The row of `pg_constraint`. `table` is the OID of `relation`.
 pub(super) fn check_row(relation: &RelationInfo, table: i32, check: &Check) -> Result<Row, SqlError> {
-    let used = columns_of(check);
+    let used = columns_of(&check.expression);
     let columns = relation.columns.fields().iter().zip(1..=i16::MAX).filter(|(field, _)| used.contains(field.name()));
 
-    let mut row = constraint_row(relation, oid_of(table, check), table)?;
+    let columns = numbers(columns.map(|(_, number)| number))?;
+    let mut row = constraint_row(relation, &check.name, oid_of(table, check), table, columns)?;
     let different = [
-        (1, texts(&check.name)),
         (3, texts("c")),
         (6, ScalarValue::Boolean(Some(check.is_validated))),
         (9, int(0)),
         (17, ScalarValue::Boolean(Some(false))),
-        (18, numbers(columns.map(|(_, number)| number))?),
         (20, texts(format!("({})", check.expression))),
     ];
     different.into_iter().for_each(|(column, value)| row[column] = value);

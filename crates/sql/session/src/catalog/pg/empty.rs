@@ -5,7 +5,7 @@ use datafusion::arrow::datatypes::{DataType, Field};
 use super::oids::oid;
 use crate::catalog::system_table::{SystemTable, boolean, integer, text};
 
-const TABLES: [(&str, &str); 29] = [
+const TABLES: [(&str, &str); 28] = [
     (
         "pg_proc",
         "oid:oid proname oid:pronamespace oid:proowner oid:prolang prokind provolatile bool:proretset int:pronargs oid:prorettype proargtypes proallargtypes proargmodes proargnames prosrc probin bool:prosecdef bool:proleakproof bool:proisstrict proparallel proacl",
@@ -53,7 +53,6 @@ const TABLES: [(&str, &str); 29] = [
         "pg_sequence",
         "oid:seqrelid oid:seqtypid int:seqstart int:seqincrement int:seqmax int:seqmin int:seqcache bool:seqcycle",
     ),
-    ("pg_indexes", "schemaname tablename indexname tablespace indexdef"),
     ("pg_stat_user_tables", "oid:relid schemaname relname int:seq_scan int:n_live_tup int:n_dead_tup"),
     ("pg_prepared_statements", "name statement parameter_types bool:from_sql"),
 ];

@@ -7,7 +7,7 @@ use datafusion::scalar::ScalarValue;
 use daybook_query::PG_TYPE_KEY;
 
 use crate::catalog::RelationInfo;
-use crate::catalog::relations::modifier_of;
+use crate::catalog::relations::{IndexInfo, modifier_of};
 
 /// The first OID that PostgreSQL does not reserve.
 const FIRST: u32 = 16_384;
@@ -34,8 +34,10 @@ impl Oids {
         let mut taken: BTreeMap<u32, ()> = BTreeMap::new();
         let mut by_name = HashMap::new();
         let names = relations.iter().map(|relation| (relation.schema_name.clone(), relation.name.clone()));
-        let keyed = relations.iter().filter(|relation| !relation.key.is_empty());
-        for (schema, name) in names.chain(keyed.map(|relation| (relation.schema_name.clone(), key_name(relation)))) {
+        let indexes = relations.iter().flat_map(|relation| {
+            relation.indexes.iter().map(|index| (relation.schema_name.clone(), index.name.clone()))
+        });
+        for (schema, name) in names.chain(indexes) {
             let mut oid = hashed(&schema, &name);
             while taken.insert(oid, ()).is_some() {
                 oid = if oid == i32::MAX.unsigned_abs() { FIRST } else { oid + 1 };
@@ -49,16 +51,14 @@ impl Oids {
         self.by_name.get(&(relation.schema_name.clone(), relation.name.clone())).copied().unwrap_or(0)
     }
 
-    /// The OID of the relation's primary key, used for both the constraint and the index.
-    pub fn key_of(&self, relation: &RelationInfo) -> Option<i32> {
-        let name = (!relation.key.is_empty()).then(|| key_name(relation))?;
-        self.by_name.get(&(relation.schema_name.clone(), name)).copied()
+    /// Each index with its relation and its OID, which its constraint has too.
+    pub fn indexes<'r>(&self, relations: &'r [RelationInfo]) -> Vec<(&'r RelationInfo, &'r IndexInfo, i32)> {
+        let all = relations.iter().flat_map(|relation| relation.indexes.iter().map(move |index| (relation, index)));
+        let with_oid = |(relation, index): (&'r RelationInfo, &'r IndexInfo)| {
+            Some((relation, index, *self.by_name.get(&(relation.schema_name.clone(), index.name.clone()))?))
+        };
+        all.filter_map(with_oid).collect()
     }
-}
-
-/// PostgreSQL's default name for a primary key.
-pub(crate) fn key_name(relation: &RelationInfo) -> String {
-    format!("{}_pkey", relation.name)
 }
 
 /// The FNV-1a hash of the name, mapped to the unreserved OID range.

@@ -11,11 +11,12 @@ use daybook_auth::{Operation, Resource};
 use daybook_command::{DefinitionKind, DefinitionRefusal, SequenceValue};
 use daybook_query::{build, to_sql_error};
 use daybook_relation::{CreateTable, TableDefinition};
-use daybook_sql_catalog::CatalogItem;
+use daybook_sql_catalog::{CatalogItem, IndexKind};
 use daybook_text::{PUBLIC, is_temporary, sqlstate};
 use futures::TryStreamExt;
 
 use super::plan::Query;
+use super::unique_index::index_of_constraint;
 use crate::define_error::refusal;
 use crate::execute::done;
 use crate::execute::pending::Change;
@@ -43,13 +44,11 @@ impl Session {
                     self.store_table(&item.create_table()?.with_check(constraint)?, false).await?;
                     self.validate_checks_from(name, item.table()?.checks.len()).await?;
                 }
+                TableAction::AddUnique { name, index } => self.add_unique(&item, (name.clone(), index.clone())).await?,
                 TableAction::ValidateConstraint(constraint) => self.validate_constraint(&item, constraint).await?,
-                TableAction::DropConstraint { name, if_exists } => match check_index(item.table()?, name) {
-                    Ok(at) => self.store_table(&item.create_table()?.without_check(at)?, false).await?,
-                    Err(error) => {
-                        self.skip_missing(*if_exists && error.sqlstate == sqlstate::UNDEFINED_OBJECT, error)?
-                    }
-                },
+                TableAction::DropConstraint { name, if_exists } => {
+                    self.drop_constraint(&item, name, *if_exists).await?
+                }
                 TableAction::SetNullable { column, nullable } => self.set_nullable(&item, column, *nullable).await?,
                 TableAction::Restart { column, value } => self.restart(&item, column, *value).await?,
             }
@@ -112,8 +111,9 @@ impl Session {
 
     async fn add_column(&mut self, old: &CatalogItem, definition: &str) -> Result<(), SqlError> {
         self.apply_change(Change::AddColumn { name: old.name.clone(), definition: definition.to_owned() }).await?;
-        let (new, old) = (self.altered_table(&old.name)?, old.table()?);
-        let new = new.table()?;
+        let (_, unique) = old.create_table()?.with_column(definition)?.split_unique()?;
+        let (item, old) = (self.altered_table(&old.name)?, old.table()?);
+        let new = item.table()?;
         self.check_declaration(new)?;
 
         let (at, added) = (old.columns.len(), &new.columns[old.columns.len()].name);
@@ -121,7 +121,22 @@ impl Session {
             let notice = format!("in the records, column \"{added}\" is the field \"{field}\"");
             self.at.notices.push(SqlError::new(sqlstate::SUCCESSFUL_COMPLETION, notice));
         }
+        for constraint in unique {
+            self.add_unique(&item, index_of_constraint(constraint)).await?;
+        }
         self.validate_checks_from(&new.name, old.checks.len()).await
+    }
+
+    async fn drop_constraint(&mut self, item: &CatalogItem, name: &str, if_exists: bool) -> Result<(), SqlError> {
+        let index = daybook_text::stored_name(Some(self.definitions().split_name(&item.name).0), name);
+        if item.indexes().get(&index).is_some_and(|index| index.kind == IndexKind::Constraint) {
+            return self.apply_change(Change::DropIndex { name: item.name.clone(), index }).await;
+        }
+
+        match check_index(item.table()?, name) {
+            Ok(at) => self.store_table(&item.create_table()?.without_check(at)?, false).await,
+            Err(error) => self.skip_missing(if_exists && error.sqlstate == sqlstate::UNDEFINED_OBJECT, error),
+        }
     }
 
     /// The constraint is enforced already, so concurrent writes cannot violate it.
@@ -182,7 +197,8 @@ impl Session {
             }
             self.require_no_later_rows(table);
         }
-        self.store_table(&changed, true).await
+        self.store_table(&changed, true).await?;
+        self.validate_unique_again(&item.name).await
     }
 
     async fn restart(&mut self, item: &Arc<CatalogItem>, column: &str, value: Option<i64>) -> Result<(), SqlError> {

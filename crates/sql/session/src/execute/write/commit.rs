@@ -4,14 +4,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use daybook_auth::{Operation, Resource};
-use daybook_command::{ChangeDefinitions, DefinitionId, DropDefinition, Stage};
+use daybook_command::{ChangeDefinitions, DropDefinition, Stage};
 use daybook_shards::{Cut, DefinitionKind};
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
 use daybook_text::sqlstate;
 use daybook_types::{Lsn, TopicId};
 use daybook_view::Draft;
-use daybook_write::{Commit, CommitError, Table, Writes};
+use daybook_write::{Commit, CommitError, Writes};
 
+use super::WrittenTable;
 use crate::SqlError;
 use crate::define_error::{propose, refusal};
 use crate::execute::AccessChange;
@@ -25,7 +26,7 @@ pub(crate) struct RowChanges {
     writes: Option<Writes>,
     snapshot: Option<Cut>,
     /// See `Transaction::written_tables`.
-    tables: Vec<(DefinitionId, Arc<Table>)>,
+    tables: Vec<WrittenTable>,
     created: BTreeSet<String>,
     deleted: Vec<(String, TopicId)>,
 }
@@ -173,11 +174,11 @@ impl Session {
     }
 
     /// The current versions of the `written` tables. Fails if one has a constraint that the rows were not checked against.
-    fn unchanged_constraints(&self, written: &[(DefinitionId, Arc<Table>)]) -> Result<Vec<(String, Lsn)>, SqlError> {
+    fn unchanged_constraints(&self, written: &[WrittenTable]) -> Result<Vec<(String, Lsn)>, SqlError> {
         let (definitions, mut versions) = (self.shared.definitions(), Vec::new());
-        for (id, old) in written {
-            let Some(new) = definitions.by_id(*id).and_then(|new| definitions.get(&new.name)) else { continue };
-            if old.definition.is_less_strict_than(new.table()?) {
+        for old in written {
+            let Some(new) = definitions.by_id(old.id).and_then(|new| definitions.get(&new.name)) else { continue };
+            if old.is_less_strict_than(new)? {
                 let message =
                     format!("could not serialize access, because table \"{}\" has a new constraint", new.name);
                 return Err(

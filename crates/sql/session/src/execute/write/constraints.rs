@@ -4,18 +4,46 @@ use std::sync::Arc;
 
 use datafusion::arrow::array::{ArrayRef, Int64Array, RecordBatch};
 use daybook_auth::Operation;
-use daybook_command::DefinitionRefusal;
+use daybook_command::{DefinitionId, DefinitionRefusal};
 use daybook_record::Record;
 use daybook_relation::TableDefinition;
-use daybook_sql_catalog::UNCOMMITTED;
+use daybook_shards::{DefinitionKind, SQL_ONLY_TOPIC_KEY};
+use daybook_sql_catalog::{CatalogItem, IndexPart, UNCOMMITTED};
+use daybook_text::sqlstate;
 use daybook_types::TimestampMs;
 use daybook_write::{Encoded, RowError, Table};
 
+use super::plan::WritePlan;
+use super::unique::unique_indexes;
 use crate::SqlError;
 use crate::define_error::refusal;
 use crate::privileges::Readable;
 use crate::sequences::Sequence;
 use crate::session::Session;
+
+/// What the rows of a transaction were checked against.
+#[derive(Debug)]
+pub(crate) struct WrittenTable {
+    pub(super) id: DefinitionId,
+    /// `None` if the rows were written through another table over its topic.
+    table: Option<Arc<Table>>,
+    /// The parts of each unique index.
+    unique: Vec<Vec<IndexPart>>,
+}
+
+impl WrittenTable {
+    /// Whether `later`, a later version of the table, can refuse one of the rows.
+    pub(super) fn is_less_strict_than(&self, later: &CatalogItem) -> Result<bool, SqlError> {
+        let (old, new) = (self.table.as_ref(), later.table()?);
+        Ok(old.is_some_and(|old| old.definition.is_less_strict_than(new))
+            || unique_indexes(later).any(|(_, index)| !self.unique.contains(&index.parts)))
+    }
+
+    fn is_same(&self, other: &Self) -> bool {
+        let [own, of_other] = [self, other].map(|written| written.table.as_ref().map(|table| &table.definition));
+        self.id == other.id && own == of_other && self.unique == other.unique
+    }
+}
 
 impl Session {
     /// Fails if a new or changed table has an invalid constraint, or one that some members would not know.
@@ -26,16 +54,38 @@ impl Session {
         self.shared.checks.of(table).map(drop)
     }
 
-    /// Makes the commit fail if `table` gets another constraint before it.
-    pub(super) fn note_written(&mut self, table: &Arc<Table>) {
-        let definitions = self.definitions();
-        let Some(item) = definitions.get(&table.definition.name) else { return };
+    /// Makes the commit fail if the table of `plan` gets another constraint before it.
+    pub(super) fn note_written(&mut self, plan: &WritePlan) -> Result<(), SqlError> {
+        let (definitions, table) = (self.definitions(), &plan.table.definition);
+        let Some(item) = definitions.get(&table.name).filter(|_| self.shared.views.stores_attributes()) else {
+            return Ok(());
+        };
+        if definitions.is_sql_only(&table.topic) && !item.properties.contains_key(SQL_ONLY_TOPIC_KEY) {
+            let message = format!(
+                "cannot change table \"{}\", because another table of its topic has a unique index",
+                table.name
+            );
+            return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                .with_hint("write to the table that was created with the topic"));
+        }
 
-        // The commit of a transaction that has changed the table relies on that table already.
-        let mut written = self.transaction.written_tables.iter();
-        let is_known = written.any(|(id, known)| *id == item.id && known.definition == table.definition);
-        if !is_known && item.altered != UNCOMMITTED && self.shared.views.stores_attributes() {
-            self.transaction.written_tables.push((item.id, Arc::clone(table)));
+        let unique = plan.unique.iter().map(|index| index.definition.parts.clone()).collect();
+        self.note_table(item, WrittenTable { id: item.id, table: Some(Arc::clone(&plan.table)), unique });
+        if table.own_topic.is_none() {
+            for owner in
+                definitions.of_kind(DefinitionKind::Table).filter(|other| other.own_topic() == Some(&table.topic))
+            {
+                self.note_table(owner, WrittenTable { id: owner.id, table: None, unique: Vec::new() });
+            }
+        }
+        Ok(())
+    }
+
+    /// The commit of a transaction that has changed the table relies on that table already.
+    fn note_table(&mut self, item: &CatalogItem, written: WrittenTable) {
+        let all = &mut self.transaction.written_tables;
+        if item.altered != UNCOMMITTED && !all.iter().any(|known| known.is_same(&written)) {
+            all.push(written);
         }
     }
 

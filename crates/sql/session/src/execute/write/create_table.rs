@@ -15,6 +15,7 @@ use daybook_write::{ROW_BYTES_MAX, assign, type_name};
 use super::commit::{freed_topics, own_topic};
 use super::plan::Query;
 use super::rows::Run;
+use super::unique_index::index_of_constraint;
 use crate::define_error::refusal;
 use crate::execute::define::{notice_of_kept_rows, refuse_relation_name, skipped};
 use crate::execute::done;
@@ -40,12 +41,21 @@ impl Session {
         }
 
         let TableForm::Result(TableOfQuery { head, names, clauses, query, has_data }) = form else {
-            let (statement, comments) = match form {
+            let (statement, comments, copied) = match form {
                 TableForm::Like(like) => self.table_like(name, like)?,
-                _ => (CreateTable::parse(text)?, Vec::new()),
+                _ => (CreateTable::parse(text)?, Vec::new(), Vec::new()),
             };
+            let (statement, unique) = statement.split_unique()?;
             let statement = self.resolved_table(&statement, name)?;
             self.define_with_topic(&statement).await?;
+
+            let can_have_indexes = statement.definition.is_keyed() && !is_temporary(name);
+            let copied = copied.into_iter().filter(|index| can_have_indexes || index.is_unique());
+            let indexes =
+                Vec::from_iter(unique.into_iter().map(index_of_constraint).chain(copied.map(|index| (None, index))));
+            for index in indexes {
+                self.add_index(name, index).await?;
+            }
             if !comments.is_empty() {
                 self.change(Change::Annotate(comments)).await?.map_err(|error| refusal(&error))?;
             }

@@ -8,7 +8,7 @@ use datafusion::logical_expr::LogicalPlan;
 use daybook_command::{AlterDefinition, DefinitionChange, DefinitionKind, DropDefinition};
 use daybook_query::{StoredQuery, to_sql_error};
 use daybook_relation::{CreateTable, TableDefinition};
-use daybook_sql_catalog::{CatalogItem, Commented, SqlCatalog, UNCOMMITTED};
+use daybook_sql_catalog::{CatalogItem, Commented, IndexPart, SqlCatalog, UNCOMMITTED};
 use daybook_text::{sqlstate, words_of};
 use daybook_types::TimestampMs;
 use futures::TryStreamExt;
@@ -22,7 +22,7 @@ use crate::sequences::Sequence;
 use crate::session::Session;
 
 impl Session {
-    /// `at` is the index of the column. As in PostgreSQL, the constraints that use it are dropped with it.
+    /// `at` is the index of the column. As in PostgreSQL, the constraints and indexes that use it are dropped with it.
     pub(super) async fn drop_column(
         &mut self,
         item: &Arc<CatalogItem>,
@@ -31,7 +31,9 @@ impl Session {
     ) -> Result<(), SqlError> {
         let (old, mut new) = (item.table()?, item.create_table()?.clone());
         let column = &old.columns[at].name;
-        while let Some(check) = new.definition.checks.iter().position(|check| columns_of(check).contains(column)) {
+        while let Some(check) =
+            new.definition.checks.iter().position(|check| columns_of(&check.expression).contains(column))
+        {
             new = new.without_check(check)?;
         }
         let new = new.without_column(at)?;
@@ -61,9 +63,11 @@ impl Session {
             self.store_table(&new, true).await?;
         }
 
-        for (index, _) in item.indexes().into_iter().filter(|(_, columns)| columns.contains(column)) {
+        let uses_column = |part: &IndexPart| columns_of(&part.sql()).contains(column);
+        for (index, _) in item.indexes().into_iter().filter(|(_, index)| index.parts.iter().any(uses_column)) {
             self.apply_change(Change::DropIndex { name: item.name.clone(), index }).await?;
         }
+        self.validate_unique_again(&item.name).await?;
 
         let comment = Commented::Column(column);
         let mut changes = Vec::from_iter(comment.comment_in(item).map(|_| comment.change(&item.name, None)));

@@ -2,7 +2,7 @@
 
 use daybook_command::DefinitionChange;
 use daybook_relation::{ColumnIdentity, CreateTable, Generation};
-use daybook_sql_catalog::Commented;
+use daybook_sql_catalog::{Commented, IndexDefinition};
 use daybook_text::{quote_identifier, stored_name};
 
 use crate::SqlError;
@@ -12,12 +12,13 @@ use crate::session::Session;
 use crate::statement::{Like, TableElement, TableLike};
 
 impl Session {
-    /// The statement for the table `name`, and the changes that give its columns their comments.
+    /// The statement for the table `name`, the changes that give its columns their comments, and its indexes.
     pub(super) fn table_like(
         &self,
         name: &str,
         table: &TableLike,
-    ) -> Result<(CreateTable, Vec<DefinitionChange>), SqlError> {
+    ) -> Result<(CreateTable, Vec<DefinitionChange>, Vec<IndexDefinition>), SqlError> {
+        let mut indexes = Vec::new();
         let (mut list, mut comments, definitions) = (Vec::new(), Vec::new(), self.definitions());
         for element in &table.elements {
             let like = match element {
@@ -31,6 +32,11 @@ impl Session {
             // This is only what the catalogs show to the user.
             let source = relation(&self.names(), like.source.schema.as_deref(), &like.source.name)?;
             list.extend(elements_like(&source, like));
+            if source.kind == RelationKind::Table && like.includes("INDEXES") {
+                indexes.extend(
+                    source.indexes.iter().filter(|index| !index.is_primary).map(|index| index.definition.clone()),
+                );
+            }
 
             let stored = definitions.get(&stored_name(Some(&source.schema_name), &source.name));
             if let Some(stored) = stored.filter(|_| like.includes("COMMENTS")) {
@@ -40,7 +46,7 @@ impl Session {
                 );
             }
         }
-        Ok((CreateTable::of_elements(&table.head, &list, &table.clauses)?, comments))
+        Ok((CreateTable::of_elements(&table.head, &list, &table.clauses)?, comments, indexes))
     }
 }
 

@@ -3,7 +3,6 @@
 //! `UPDATE t SET a = a + 1, b = 'x' WHERE c` becomes `SELECT t.*, a + 1 FROM t WHERE c`. Constants and parameters are
 //! converted directly, so most inserts plan no query.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
@@ -15,7 +14,9 @@ use daybook_text::{PUBLIC, Scope as NameScope, sqlstate};
 use daybook_value::NUMERIC;
 use daybook_write::Table;
 
+use super::conflicts::Arbiter;
 use super::policies::{PolicyChecks, changeable_rows};
+use super::unique::{UniqueIndex, unique_indexes};
 use super::written_rows::Scope;
 use crate::plan::Planned;
 use crate::privileges::Readable;
@@ -40,6 +41,8 @@ pub(crate) struct WritePlan {
     pub(super) source: Source,
     pub(super) overriding: Option<Overriding>,
     pub(super) conflict: ConflictAction<Changes>,
+    pub(super) arbiter: Arbiter,
+    pub(super) unique: Vec<UniqueIndex>,
     pub(super) returning: Option<Query>,
     /// For each column.
     pub(super) defaults: Vec<ColumnDefault>,
@@ -91,6 +94,8 @@ pub(super) enum ColumnDefault {
 
 struct Planner<'a> {
     table: &'a Table,
+    unique: &'a [UniqueIndex],
+    arbiter: Arbiter,
     write: &'a Write,
     assigned: Vec<(usize, usize)>,
 }
@@ -140,11 +145,20 @@ impl Session {
         let mut kept = write.plan.lock();
         let table = self.target(&write.table, kept.as_ref().map(|plan| &plan.table))?;
         let is_restricted = self.is_restricted_in(&table);
-        let fits =
-            |plan: &Arc<WritePlan>| Arc::ptr_eq(&plan.table, &table) && plan.policy_checks.is_some() == is_restricted;
+        let name = &table.definition.name;
+        let item = self.definitions().get(name).cloned().ok_or_else(|| SqlError::unknown_relation(name))?;
+        let fits = |plan: &Arc<WritePlan>| {
+            let planned = plan.unique.iter().map(|index| (index.name.as_str(), index.definition.clone()));
+            Arc::ptr_eq(&plan.table, &table)
+                && plan.policy_checks.is_some() == is_restricted
+                && planned.eq(unique_indexes(&item))
+        };
         let plan = match kept.take().filter(fits) {
             Some(plan) => plan,
-            None => Arc::new(WritePlan::new(table, write, is_restricted)?),
+            None => {
+                let unique = UniqueIndex::all_of(&item, &table)?;
+                Arc::new(WritePlan::new(table, unique, write, is_restricted)?)
+            }
         };
 
         let table = &plan.table.definition;
@@ -173,8 +187,9 @@ impl Session {
 }
 
 impl WritePlan {
-    fn new(table: Arc<Table>, write: &Write, is_restricted: bool) -> Result<Self, SqlError> {
-        let mut planner = Planner { table: &table, write, assigned: Vec::new() };
+    fn new(table: Arc<Table>, unique: Vec<UniqueIndex>, write: &Write, is_restricted: bool) -> Result<Self, SqlError> {
+        let mut planner =
+            Planner { table: &table, unique: &unique, arbiter: Arbiter::Any, write, assigned: Vec::new() };
         let alias = &write.alias;
         let (tag, columns, source, conflict) = match &write.action {
             WriteAction::Insert { columns, source, conflict } => {
@@ -216,7 +231,7 @@ impl WritePlan {
             .map(|column| ColumnDefault::of(column, &table.definition.scope))
             .collect::<Result<_, _>>()?;
         let policy_checks = is_restricted.then(|| PolicyChecks::new(write)).transpose()?;
-        let assigned = planner.assigned;
+        let Planner { assigned, arbiter, .. } = planner;
 
         let reads_no_values = match (&write.action, &source) {
             (WriteAction::Modify(Modification { from, condition: None, .. }), Source::Changes(changes)) => {
@@ -233,6 +248,8 @@ impl WritePlan {
             source,
             overriding: write.overriding,
             conflict,
+            arbiter,
+            unique,
             returning,
             reads_no_values,
             policy_checks,
@@ -290,27 +307,15 @@ impl Planner<'_> {
     }
 
     fn conflict(&mut self, conflict: &OnConflict) -> Result<ConflictAction<Changes>, SqlError> {
-        let definition = &self.table.definition;
-        let named = conflict.columns.as_ref().map(|names| self.columns(names.iter())).transpose()?;
-        if named.is_some_and(|named| BTreeSet::from_iter(&named) != BTreeSet::from_iter(&definition.primary_key))
-            || conflict
-                .constraint
-                .as_ref()
-                .is_some_and(|name| *name != self.table.constraint_name() || !definition.is_keyed())
-        {
-            let message = "there is no unique or exclusion constraint matching the ON CONFLICT specification";
-            return Err(SqlError::new(sqlstate::INVALID_COLUMN_REFERENCE, message)
-                .with_hint("name the columns of the primary key"));
-        }
-
+        self.arbiter = Arbiter::of(conflict, self.table, self.unique)?;
         Ok(match &conflict.action {
             ConflictAction::Fail => ConflictAction::Fail,
             ConflictAction::Ignore => ConflictAction::Ignore,
             ConflictAction::Replace => ConflictAction::Replace,
             ConflictAction::Update(modification) => {
                 let alias = &self.write.alias;
-                let key = definition.primary_key.iter().map(|at| &definition.columns[*at].name);
-                let pairs = key.map(|name| (build::column(alias, name), build::column("excluded", name)));
+                let values = |alias| self.arbiter.values(self.table, self.unique, alias);
+                let pairs = values(alias)?.into_iter().zip(values("excluded")?);
                 let existing = build::table(WRITTEN, "existing", alias);
                 let from = build::join(existing, build::table(WRITTEN, "proposed", "excluded"), pairs);
                 ConflictAction::Update(self.changes(modification, from)?)

@@ -60,7 +60,7 @@ pub(super) fn changeable_rows(write: &Write, modification: &Modification) -> Tab
 /// False only if the statement certainly uses no column of the table.
 fn reads_rows(write: &Write) -> bool {
     let reads = match &write.action {
-        WriteAction::Insert { conflict, .. } => conflict.columns.is_some() || conflict.constraint.is_some(),
+        WriteAction::Insert { conflict, .. } => conflict.parts.is_some() || conflict.constraint.is_some(),
         WriteAction::Modify(Modification { assignments, from, condition }) => {
             let is_computed = assignments.iter().any(|(_, value)| matches!(value.form, Form::Other(_)));
             is_computed || !from.is_empty() || condition.is_some()

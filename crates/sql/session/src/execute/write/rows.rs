@@ -18,6 +18,7 @@ use daybook_view::TableHandle;
 use daybook_write::{Encoded, Found, KeySet, RowError, assign, assigned_text};
 use futures::TryStreamExt;
 
+use super::conflicts::{Arbiter, new_rows};
 use super::plan::{
     Changes, ColumnDefault, Operand, Query, Source, WritePlan, inserted_columns, takes_value, without_position,
 };
@@ -41,9 +42,9 @@ pub(super) struct Run {
     parameters: Vec<ScalarValue>,
     pub scope: Scope,
     /// The stored rows of the table.
-    stored: Option<TableHandle>,
+    pub stored: Option<TableHandle>,
     /// The keys that must not be changed a second time.
-    affected: KeySet,
+    pub affected: KeySet,
     returned: Option<(SchemaRef, Vec<RecordBatch>)>,
 }
 
@@ -92,7 +93,7 @@ impl Session {
                 self.require_on_table(privilege, &plan.table.definition.name)?;
             }
         }
-        self.note_written(&plan.table);
+        self.note_written(&plan)?;
         let privileges = &self.privileges;
         let may_register = |subject: &str| privileges.authorize_subject(Operation::Write, subject);
         let format = RecordEncoder::of_table(&self.shared.shard, &plan.table.definition, &may_register).await?;
@@ -212,37 +213,35 @@ impl Session {
     ) -> Result<(), RowError> {
         self.check_policies(run, CheckedRows::Inserted, rows).await?;
         self.check_rows(&run.plan.table, rows).await?;
-        let (plan, mut is_new) = (Arc::clone(&run.plan), vec![true; rows.num_rows()]);
+        let plan = Arc::clone(&run.plan);
         if !plan.table.definition.is_keyed() || matches!(plan.conflict, ConflictAction::Replace) {
+            let claims =
+                self.claims_of_replacements(run, plan.unique.iter().collect(), records, (rows, records)).await?;
             self.report(run, rows).await?;
-            return self.push(run, records, &is_new).await;
+            self.push(run, records, &vec![true; rows.num_rows()]).await?;
+            self.note_claims(run, &claims, records);
+            return Ok(());
         }
 
         let found = self.find_rows(run, records.keys()).await?;
-        let mut in_batch = KeySet::with_capacity(rows.num_rows());
-        for (row, key) in records.hashes.iter().enumerate() {
-            let is_repeated = !in_batch.insert(*key);
-            is_new[row] = !is_repeated && !found.exists[row];
-            match plan.conflict {
-                ConflictAction::Fail if !is_new[row] => return Err(plan.table.duplicate_key(rows, row)),
-                ConflictAction::Update(_) if is_repeated || run.affected.contains(key) => {
-                    let message = "ON CONFLICT DO UPDATE command cannot affect row a second time";
-                    return Err(SqlError::new(sqlstate::CARDINALITY_VIOLATION, message)
-                        .with_hint("insert each key once")
-                        .into());
-                }
-                ConflictAction::Update(_) if is_new[row] => _ = run.affected.insert(*key),
-                _ => {}
-            }
+        let mut claims = self.claims(run, plan.unique.iter().collect(), rows).await?;
+        let is_new = new_rows(run, (rows, records), &found, &mut claims)?;
+        for claims in claims.iter().filter(|claims| !claims.taken.is_empty()) {
+            // The statement must not act on a row that is newer than its snapshot.
+            self.find_rows(run, plan.table.deletions(&claims.holders)?.keys()).await?;
         }
 
         self.report(run, &selected(rows, &is_new)?).await?;
         self.push(run, records, &is_new).await?;
+        self.note_claims(run, &claims, records);
+
         if let ConflictAction::Update(changes) = &plan.conflict
-            && found.rows.num_rows() > 0
+            && is_new.contains(&false)
         {
-            self.check_policies(run, CheckedRows::Conflicting, &found.rows).await?;
-            run.scope.set(|written| (written.existing, written.proposed) = (found.rows, rows.clone()));
+            let existing =
+                if let Arbiter::Index(at) = plan.arbiter { claims.swap_remove(at).holders } else { found.rows };
+            self.check_policies(run, CheckedRows::Conflicting, &existing).await?;
+            run.scope.set(|written| (written.existing, written.proposed) = (existing, rows.clone()));
             self.change_rows(run, changes).await?;
         }
         Ok(())
@@ -309,7 +308,15 @@ impl Session {
                 return Err(table.duplicate_key(rows, row));
             }
         }
-        self.push(run, &records, &vec![true; rows.num_rows()]).await
+
+        let is_changed = |index: &&super::unique::UniqueIndex| {
+            is_moved.contains(&true) || assigned.iter().any(|at| index.uses_column(&table.definition.columns[*at].name))
+        };
+        let changed = Vec::from_iter(run.plan.unique.iter().filter(is_changed));
+        let claims = self.claims_of_replacements(run, changed, old_keys, (rows, &records)).await?;
+        self.push(run, &records, &vec![true; rows.num_rows()]).await?;
+        self.note_claims(run, &claims, &records);
+        Ok(())
     }
 
     async fn push(&mut self, run: &Run, records: &Encoded, is_included: &[bool]) -> Result<(), RowError> {
@@ -355,7 +362,7 @@ impl Session {
         Ok(())
     }
 
-    async fn find_rows(&mut self, run: &Run, keys: Vec<Bytes>) -> Result<Found, SqlError> {
+    pub(super) async fn find_rows(&mut self, run: &Run, keys: Vec<Bytes>) -> Result<Found, SqlError> {
         let snapshot = self.snapshot().await?;
         self.table_lookup(run).find(snapshot, keys).await
     }
@@ -399,6 +406,6 @@ fn repeated(text: Option<&str>, count: usize) -> ArrayRef {
     Arc::new(StringArray::from_iter(std::iter::repeat_n(text, count)))
 }
 
-fn selected(rows: &RecordBatch, is_included: &[bool]) -> Result<RecordBatch, SqlError> {
+pub(super) fn selected(rows: &RecordBatch, is_included: &[bool]) -> Result<RecordBatch, SqlError> {
     filter_record_batch(rows, &BooleanArray::from(is_included.to_vec())).map_err(to_sql_error)
 }

@@ -1,0 +1,223 @@
+//! Checks the rows of a write against the unique indexes of its table (decision 181).
+//!
+//! A value is taken if a stored row has it that the transaction has not written, or if a row of the transaction has it. The
+//! stored rows are at least as new as the snapshot, and the commit checks all records after the snapshot.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use datafusion::arrow::array::RecordBatch;
+use datafusion::arrow::compute::concat_batches;
+use datafusion::physical_plan::execute_stream;
+use daybook_query::{Named, to_sql_error};
+use daybook_sql_catalog::{CatalogItem, IndexDefinition, IndexKind, indexes_of};
+use daybook_text::sqlstate;
+use daybook_view::{IndexKey, KeyRange, SnapshotError};
+use daybook_write::{Encoded, KeyHash, KeySet, RowError, Table, UniqueKey, in_background};
+use futures::TryStreamExt;
+
+use super::rows::{Run, selected};
+use crate::SqlError;
+use crate::interruptible_plan::interruptible;
+use crate::session::Session;
+
+/// A lookup holds the lock of the table.
+const LOOKUP_VALUES_MAX: usize = 1024;
+
+#[derive(Debug)]
+pub(super) struct UniqueIndex {
+    /// Without a schema.
+    pub name: String,
+    pub definition: IndexDefinition,
+    pub key: Arc<IndexKey>,
+}
+
+/// What some new rows need of one unique index.
+pub(super) struct Claims<'a> {
+    pub index: &'a UniqueIndex,
+    /// For each new row. `None` if it needs no value.
+    pub values: Vec<Option<KeyHash>>,
+    /// The rows that have one of these values now.
+    pub holders: RecordBatch,
+    /// For each of these values that is taken, the key of its row.
+    pub taken: HashMap<KeyHash, KeyHash>,
+}
+
+/// The unique indexes of `table`, by their names without a schema.
+pub(super) fn unique_indexes(table: &CatalogItem) -> impl Iterator<Item = (&str, IndexDefinition)> {
+    indexes_of(table).filter(|(_, index)| index.is_unique())
+}
+
+impl UniqueIndex {
+    pub fn all_of(item: &CatalogItem, table: &Table) -> Result<Vec<Self>, SqlError> {
+        let planned = |(name, definition): (&str, IndexDefinition)| {
+            let key = Arc::new(IndexKey::new(table.relation.schema(), &definition.parts)?);
+            Ok(Self { name: name.to_owned(), definition, key })
+        };
+        unique_indexes(item).map(planned).collect()
+    }
+
+    pub fn is_constraint(&self, name: &str) -> bool {
+        self.definition.kind == IndexKind::Constraint && self.name == name
+    }
+
+    pub fn uses_column(&self, name: &str) -> bool {
+        self.key.parts.iter().any(|part| part.compared.column_refs().iter().any(|column| column.name == name))
+    }
+
+    pub fn violated(&self, rows: &RecordBatch, row: usize) -> RowError {
+        let message = format!("duplicate key value violates unique constraint \"{}\"", self.name);
+        let detail = format!("Key {} already exists.", self.key.describe(rows, row));
+        RowError::new(row, SqlError::new(sqlstate::UNIQUE_VIOLATION, message).with_detail(detail))
+    }
+}
+
+impl Session {
+    /// Finds the rows that have the values of the new `rows`.
+    pub(super) async fn claims<'a>(
+        &mut self,
+        run: &Run,
+        indexes: Vec<&'a UniqueIndex>,
+        rows: &RecordBatch,
+    ) -> Result<Vec<Claims<'a>>, SqlError> {
+        let mut all = Vec::new();
+        for index in indexes {
+            let values = index.key.hashes(rows)?;
+            let wanted = KeySet::from_iter(values.iter().flatten().copied());
+            let with_values = selected(rows, &Vec::from_iter(values.iter().map(Option::is_some)))?;
+
+            let holders = match self.indexed_holders(run, &index.key, &with_values, &wanted).await? {
+                Some(candidates) => with_wanted(&candidates, &index.key, &wanted)?,
+                None => Box::pin(self.scanned_holders(run, &index.key, &wanted)).await?,
+            };
+            let keys = run.plan.table.deletions(&holders)?.hashes;
+            let taken = index.key.hashes(&holders)?.into_iter().flatten().zip(keys).collect();
+            all.push(Claims { index, values, holders, taken });
+        }
+        Ok(all)
+    }
+
+    /// Like [`Self::claims`] for `rows` that replace those with the `old` keys. Fails if a value is taken. Of several `records`
+    /// with one key, the last one counts.
+    pub(super) async fn claims_of_replacements<'a>(
+        &mut self,
+        run: &Run,
+        indexes: Vec<&'a UniqueIndex>,
+        old: &Encoded,
+        (rows, records): (&RecordBatch, &Encoded),
+    ) -> Result<Vec<Claims<'a>>, RowError> {
+        let mut all = self.claims(run, indexes, rows).await?;
+        for Claims { index, values, taken, .. } in &mut all {
+            let (replaced, mut seen) = (KeySet::from_iter(old.hashes.iter().copied()), KeySet::new());
+            let last: HashMap<_, _> = records.hashes.iter().zip(0_usize..).collect();
+
+            for (row, value) in values.iter_mut().enumerate() {
+                value.take_if(|_| last[&records.hashes[row]] != row);
+                let Some(value) = value else { continue };
+                if taken.get(value).is_some_and(|holder| !replaced.contains(holder)) || !seen.insert(*value) {
+                    return Err(index.violated(rows, row));
+                }
+            }
+        }
+        Ok(all)
+    }
+
+    /// Call it after the `records` were pushed.
+    pub(super) fn note_claims(&self, run: &Run, claims: &[Claims<'_>], records: &Encoded) {
+        for Claims { index, values, .. } in claims {
+            self.with_writes(|writes| writes.claim(&run.plan.table, Arc::clone(&index.key) as _, values, records));
+        }
+    }
+
+    /// At least the rows that have the `wanted` values, which are those of `rows`. `None` if the index is not available.
+    async fn indexed_holders(
+        &mut self,
+        run: &Run,
+        key: &Arc<IndexKey>,
+        rows: &RecordBatch,
+        wanted: &KeySet,
+    ) -> Result<Option<RecordBatch>, SqlError> {
+        let table = &run.plan.table;
+        let (topic, schema) = (&table.definition.topic, table.relation.schema());
+        let has_stored_rows =
+            self.at.read_writes(&self.shared.shard, &table.definition, |writes| writes.stored_topic(table))?;
+
+        let mut found = Vec::new();
+        for start in (0..rows.num_rows()).step_by(LOOKUP_VALUES_MAX).filter(|_| has_stored_rows.is_some()) {
+            let part = rows.slice(start, LOOKUP_VALUES_MAX.min(rows.num_rows() - start));
+            let Some(stored) = self.stored_holders(run, key, &part).await? else { return Ok(None) };
+            found.push(stored);
+        }
+        let stored = concat_batches(schema, &found).map_err(to_sql_error)?;
+
+        let keys = table.deletions(&stored)?;
+        let (is_stored, mut own) = self.at.read_writes(&self.shared.shard, &table.definition, |writes| {
+            let is_stored = Vec::from_iter(keys.hashes.iter().map(|key| !writes.has_written(topic, key)));
+            Ok((is_stored, Vec::from_iter(wanted.iter().filter_map(|value| writes.claimant(topic, value)))))
+        })?;
+        own.extend(keys.keys().into_iter().zip(&is_stored).filter(|(_, is_stored)| !**is_stored).map(|(key, _)| key));
+        own.sort_unstable();
+        own.dedup();
+
+        let mut holders = vec![selected(&stored, &is_stored)?];
+        if !own.is_empty() {
+            holders.push(self.find_rows(run, own).await?.rows);
+        }
+        concat_batches(schema, &holders).map(Some).map_err(to_sql_error)
+    }
+
+    /// The latest stored rows that have the values of `rows`. `None` if the index is not available.
+    async fn stored_holders(
+        &mut self,
+        run: &Run,
+        key: &Arc<IndexKey>,
+        rows: &RecordBatch,
+    ) -> Result<Option<RecordBatch>, SqlError> {
+        let Some(table) = run.stored.as_ref().filter(|table| table.has_same_rows) else { return Ok(None) };
+        let (lsn, values) = (self.snapshot().await?.lsn, key.values(rows)?);
+
+        while table.reach(lsn).await.is_ok() {
+            let (view, key, equal) = (table.rows.clone(), Arc::clone(key), values.clone());
+            let found = in_background(move || {
+                let range = KeyRange { key: &key, equal, from: None, to: None, first: None, rows_max: usize::MAX };
+                Ok(view.latest_range(lsn, &range))
+            });
+            match found.await? {
+                // The table has begun a large step since it was readable.
+                Err(SnapshotError::NotYet { .. }) => {}
+                found => return Ok(found.ok().flatten()),
+            }
+        }
+        Ok(None)
+    }
+
+    /// The rows that have the `wanted` values at the snapshot, whatever the user may read.
+    async fn scanned_holders(&mut self, run: &Run, key: &IndexKey, wanted: &KeySet) -> Result<RecordBatch, SqlError> {
+        let name = &run.plan.table.definition.name;
+        let item = self.definitions().get(name).cloned().ok_or_else(|| SqlError::unknown_relation(name))?;
+        let Named::Table(rows) = self.names().unchecked().defined(&item)? else {
+            return Err(SqlError::unknown_relation(name));
+        };
+
+        let snapshot = self.snapshot().await?;
+        self.at.set(snapshot);
+        for flag in [&self.at.is_as_of, &self.at.is_past, &self.at.may_choose_again] {
+            flag.store(false, Ordering::Relaxed);
+        }
+
+        let context = self.context();
+        let plan = rows.scan(context.state(), None, &[], None).await.map_err(to_sql_error)?;
+        let mut batches = execute_stream(interruptible(plan)?, context.task()).map_err(to_sql_error)?;
+        let mut holders = Vec::new();
+        while let Some(batch) = batches.try_next().await.map_err(to_sql_error)? {
+            holders.push(with_wanted(&batch, key, wanted)?);
+        }
+        concat_batches(run.plan.table.relation.schema(), &holders).map_err(to_sql_error)
+    }
+}
+
+fn with_wanted(rows: &RecordBatch, key: &IndexKey, wanted: &KeySet) -> Result<RecordBatch, SqlError> {
+    let values = key.hashes(rows)?.into_iter();
+    selected(rows, &Vec::from_iter(values.map(|value| value.is_some_and(|value| wanted.contains(&value)))))
+}

@@ -1,0 +1,86 @@
+//! Adds a unique index or a `UNIQUE` constraint to a table (decision 181).
+//!
+//! The rows are checked at the snapshot of the transaction, and its commit checks the later ones. The commit of a write fails
+//! if its table has a later unique index. So no row escapes both checks.
+
+use std::sync::Arc;
+
+use datafusion::arrow::array::RecordBatch;
+use daybook_query::to_sql_error;
+use daybook_relation::UniqueConstraint;
+use daybook_sql_catalog::{CatalogItem, IndexDefinition, IndexKind};
+use daybook_text::sqlstate;
+use daybook_view::IndexKey;
+use daybook_write::{ExistingValues, Table, UniqueKey};
+use futures::TryStreamExt;
+
+use crate::SqlError;
+use crate::execute::pending::Change;
+use crate::session::Session;
+
+/// A new index of a table, with the name that was written for it.
+pub(super) type NewIndex = (Option<String>, IndexDefinition);
+
+pub(super) fn index_of_constraint(UniqueConstraint { name, columns }: UniqueConstraint) -> NewIndex {
+    (name, IndexDefinition::of_columns(&columns, IndexKind::Constraint))
+}
+
+impl Session {
+    /// It does not check the rows of the table. Returns the stored name of the index.
+    pub(super) async fn add_index(&mut self, table: &str, (name, definition): NewIndex) -> Result<String, SqlError> {
+        let item = self.definitions().get(table).cloned().ok_or_else(|| SqlError::unknown_relation(table))?;
+        let index = self.name_of_new_index(&item, name.as_deref(), &definition)?;
+        self.apply_change(Change::CreateIndex { name: table.to_owned(), index: index.clone(), definition }).await?;
+        Ok(index)
+    }
+
+    pub(super) async fn add_unique(&mut self, item: &CatalogItem, new: NewIndex) -> Result<(), SqlError> {
+        let index = new.1.clone();
+        let name = self.add_index(&item.name, new).await?;
+        self.validate_unique(item, &name, &index).await
+    }
+
+    /// Call it after a change of the table `name` through which a record that it has omitted can become a row.
+    pub(super) async fn validate_unique_again(&mut self, name: &str) -> Result<(), SqlError> {
+        let Some(item) = self.definitions().get(name).cloned() else { return Ok(()) };
+        let mut unique = item.indexes();
+        unique.retain(|_, index| index.is_unique());
+
+        // Only a producer can have written such a record, so all of them are older than the indexes.
+        let Some(stored) = self.shared.views.table(&item).filter(|_| !unique.is_empty()) else { return Ok(()) };
+        if stored.reach(self.snapshot().await?.lsn).await.is_ok() && stored.counts().0.rejected == 0 {
+            return Ok(());
+        }
+        for (name, index) in &unique {
+            self.validate_unique(&item, name, index).await?;
+        }
+        Ok(())
+    }
+
+    async fn validate_unique(
+        &mut self,
+        item: &CatalogItem,
+        name: &str,
+        index: &IndexDefinition,
+    ) -> Result<(), SqlError> {
+        let table = Arc::new(Table::new(item.table()?, &self.shared.shard)?);
+        let (schema, mut existing) = (table.relation.schema(), ExistingValues::default());
+        let key = Arc::new(IndexKey::new(schema, &index.parts)?);
+
+        let mut batches = self.rows_of_table(&table.definition).await?;
+        while let Some(batch) = batches.try_next().await.map_err(to_sql_error)? {
+            let rows = RecordBatch::try_new(Arc::clone(schema), table.stored_columns(&batch)?).map_err(to_sql_error)?;
+            let (values, records) = (key.hashes(&rows)?, table.deletions(&rows)?);
+
+            let is_repeated =
+                |row: &usize| values[*row].is_some_and(|value| !existing.insert(value, records.hashes[*row]));
+            if let Some(row) = (0..rows.num_rows()).find(is_repeated) {
+                let message = format!("could not create unique index \"{}\"", self.definitions().split_name(name).1);
+                let detail = format!("Key {} is duplicated.", key.describe(&rows, row));
+                return Err(SqlError::new(sqlstate::UNIQUE_VIOLATION, message).with_detail(detail));
+            }
+            self.with_writes(|writes| writes.claim(&table, Arc::clone(&key) as _, &values, &records));
+        }
+        self.with_writes(|writes| writes.require_unique(&table, key, existing))
+    }
+}

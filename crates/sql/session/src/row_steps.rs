@@ -1,0 +1,276 @@
+//! The part of a plan that filters, projects, sorts and limits the rows of one scan, in a form that needs no physical plan.
+//!
+//! It contains neither the read position nor the values of parameters, so it is kept with the plan of a prepared statement.
+//! The steps run in the order of the plan, so an expression gets only the rows that a row policy below it allows. Any
+//! failure gives `None`, and the physical plan then reports it.
+
+use std::sync::Arc;
+
+use datafusion::arrow::array::{Array, ArrayRef, AsArray, RecordBatch, RecordBatchOptions};
+use datafusion::arrow::compute::{
+    SortColumn, SortOptions, cast, filter_record_batch, lexsort_to_indices, take_record_batch,
+};
+use datafusion::arrow::datatypes::{DataType, Int64Type, Schema, SchemaRef};
+use datafusion::catalog::Session;
+use datafusion::common::cast::as_boolean_array;
+use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::{DFSchema, DFSchemaRef, ScalarValue};
+use datafusion::logical_expr::execution_props::ExecutionProps;
+use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext;
+use datafusion::logical_expr::utils::{conjunction, split_conjunction};
+use datafusion::logical_expr::{Expr, LogicalPlan, TableScan};
+use datafusion::physical_expr::{PhysicalExpr, create_physical_expr};
+use daybook_query::over_scan;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RowSteps {
+    steps: Vec<Step>,
+    /// Set if the result needs only the first rows in an order.
+    pub order: Option<FirstOrder>,
+    /// Whether an expression can give another result if it runs again.
+    pub is_volatile: bool,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct FirstOrder {
+    /// The first key of the sort, over the columns of the scan.
+    pub value: Expr,
+    pub options: SortOptions,
+    pub has_more_keys: bool,
+    /// The index of the sort among the steps.
+    step: usize,
+}
+
+/// An expression that can have parameters.
+#[derive(Clone, Debug)]
+pub(crate) enum Computed {
+    Constant(ScalarValue),
+    Parameter(usize),
+    Fixed(Arc<dyn PhysicalExpr>),
+    /// Functions treat a constant unlike a column, so it is compiled with the values of its parameters.
+    Open(Box<(Expr, DFSchemaRef, ExecutionProps)>),
+}
+
+#[derive(Clone, Debug)]
+enum Step {
+    Columns(Vec<usize>, SchemaRef),
+    Filter(Computed),
+    Project(Vec<Computed>, SchemaRef),
+    /// With the number of rows that remain.
+    Sort(Vec<(Computed, SortOptions)>, Option<usize>),
+    Limit {
+        skip: Option<Computed>,
+        fetch: Option<Computed>,
+    },
+}
+
+/// The scan below `plan`, if that has only nodes that can be steps.
+pub(crate) fn scan_below(mut plan: &LogicalPlan) -> Option<&TableScan> {
+    use LogicalPlan::{Filter, Limit, Projection, Sort, SubqueryAlias};
+    while let Filter(_) | Limit(_) | Projection(_) | Sort(_) | SubqueryAlias(_) = plan {
+        plan = plan.inputs()[0];
+    }
+    let LogicalPlan::TableScan(scan) = plan else { return None };
+    Some(scan).filter(|scan| scan.fetch.is_none() && scan.skip.is_none())
+}
+
+impl RowSteps {
+    /// The steps get all columns of the relation. `is_applied` selects the conditions on them that the caller applies itself.
+    pub fn compile(plan: &LogicalPlan, state: &dyn Session, is_applied: &dyn Fn(&Expr) -> bool) -> Option<Self> {
+        let mut steps = Self::default();
+        steps.add(plan, state, is_applied)?;
+        if steps.order.as_ref().is_some_and(|order| steps.is_volatile || steps.limit_after(order.step).is_none()) {
+            steps.order = None;
+        }
+        Some(steps)
+    }
+
+    /// Each of `parameters` must have the type with which the plan was made.
+    pub fn apply(&self, rows: RecordBatch, parameters: &[ScalarValue]) -> Option<RecordBatch> {
+        self.steps.iter().try_fold(rows, |rows, step| step.apply(&rows, parameters))
+    }
+
+    /// The number of rows that reach the sort of [`Self::order`].
+    pub fn passing(&self, rows: &RecordBatch, parameters: &[ScalarValue]) -> Option<usize> {
+        let mut before = self.steps[..self.order.as_ref()?.step].iter();
+        Some(before.try_fold(rows.clone(), |rows, step| step.apply(&rows, parameters))?.num_rows())
+    }
+
+    /// How many of these rows the result needs.
+    pub fn needed(&self, parameters: &[ScalarValue]) -> Option<usize> {
+        match self.limit_after(self.order.as_ref()?.step)? {
+            Step::Sort(_, fetch) => *fetch,
+            Step::Limit { skip, fetch } => {
+                count(fetch.as_ref(), parameters)??.checked_add(count(skip.as_ref(), parameters)?.unwrap_or(0))
+            }
+            _ => None,
+        }
+    }
+
+    /// The step that limits the rows of the sort at the index `sort`.
+    fn limit_after(&self, sort: usize) -> Option<&Step> {
+        let is_neutral = |(at, step): &(usize, &Step)| {
+            matches!(step, Step::Project(..)) || *at == 0 && matches!(step, Step::Sort(_, None))
+        };
+        let (at, step) = self.steps[sort..].iter().enumerate().find(|step| !is_neutral(step))?;
+        (at == 0 || matches!(step, Step::Limit { fetch: Some(_), .. })).then_some(step)
+    }
+
+    fn add(&mut self, plan: &LogicalPlan, state: &dyn Session, is_applied: &dyn Fn(&Expr) -> bool) -> Option<()> {
+        if let LogicalPlan::TableScan(scan) = plan {
+            let all = 0..scan.source.schema().fields().len();
+            let columns = scan.projection.clone().filter(|columns| columns.iter().copied().ne(all));
+            self.steps.extend(columns.map(|columns| Step::Columns(columns, Arc::clone(scan.projected_schema.inner()))));
+            return Some(());
+        }
+
+        let input = *plan.inputs().first()?;
+        self.add(input, state, is_applied)?;
+        self.is_volatile |= plan.expressions().iter().any(Expr::is_volatile);
+
+        let computed = |expr: &Expr| Computed::compile(expr, input.schema(), state);
+        let step = match plan {
+            LogicalPlan::SubqueryAlias(_) => return Some(()),
+            LogicalPlan::Filter(filter) => {
+                // After a projection, a name can mean another column.
+                let mut conditions = split_conjunction(&filter.predicate);
+                conditions.retain(|condition| !(matches!(input, LogicalPlan::TableScan(_)) && is_applied(condition)));
+                let Some(rest) = conjunction(conditions.into_iter().cloned()) else { return Some(()) };
+                Step::Filter(computed(&rest)?)
+            }
+            LogicalPlan::Projection(projection) => {
+                let columns = projection.expr.iter().map(computed).collect::<Option<_>>()?;
+                Step::Project(columns, Arc::clone(projection.schema.inner()))
+            }
+            LogicalPlan::Sort(sort) => {
+                let options = sort.expr.iter().map(|key| SortOptions::new(!key.asc, key.nulls_first));
+                let keys = sort.expr.iter().zip(options).map(|(key, options)| Some((computed(&key.expr)?, options)));
+                let keys: Vec<_> = keys.collect::<Option<_>>()?;
+
+                if !self.steps.iter().any(|step| matches!(step, Step::Sort(..) | Step::Limit { .. })) {
+                    let (options, has_more_keys, step) = (keys.first()?.1, keys.len() > 1, self.steps.len());
+                    let value = over_scan(sort.expr[0].expr.clone(), input);
+                    self.order = value.map(|value| FirstOrder { value, options, has_more_keys, step });
+                }
+                Step::Sort(keys, sort.fetch)
+            }
+            LogicalPlan::Limit(limit) => {
+                let optional =
+                    |expr: Option<&Expr>| expr.map_or(Some(None), |expr| Computed::constant(expr, state).map(Some));
+                let (skip, fetch) = (optional(limit.skip.as_deref())?, optional(limit.fetch.as_deref())?);
+                // `OFFSET 0` only keeps the optimizer from moving expressions.
+                if fetch.is_none() && matches!(skip, None | Some(Computed::Constant(ScalarValue::Int64(Some(0))))) {
+                    return Some(());
+                }
+                Step::Limit { skip, fetch }
+            }
+            _ => return None,
+        };
+        self.steps.push(step);
+        Some(())
+    }
+}
+
+impl Step {
+    fn apply(&self, rows: &RecordBatch, parameters: &[ScalarValue]) -> Option<RecordBatch> {
+        let length = rows.num_rows();
+        match self {
+            Self::Columns(columns, schema) => {
+                batch(schema, columns.iter().map(|at| rows.columns().get(*at).cloned()), length)
+            }
+            Self::Filter(predicate) => {
+                filter_record_batch(rows, as_boolean_array(&predicate.evaluate(rows, parameters)?).ok()?).ok()
+            }
+            Self::Project(columns, schema) => {
+                batch(schema, columns.iter().map(|expr| expr.evaluate(rows, parameters)), length)
+            }
+            Self::Sort(keys, fetch) => {
+                let column = |(key, options): &(Computed, SortOptions)| {
+                    Some(SortColumn { values: key.evaluate(rows, parameters)?, options: Some(*options) })
+                };
+                let order = lexsort_to_indices(&keys.iter().map(column).collect::<Option<Vec<_>>>()?, *fetch).ok()?;
+                take_record_batch(rows, &order).ok()
+            }
+            Self::Limit { skip, fetch } => {
+                let skip = count(skip.as_ref(), parameters)?.unwrap_or(0).min(length);
+                Some(rows.slice(skip, count(fetch.as_ref(), parameters)?.unwrap_or(length).min(length - skip)))
+            }
+        }
+    }
+}
+
+impl Computed {
+    pub fn compile(expr: &Expr, columns: &DFSchemaRef, state: &dyn Session) -> Option<Self> {
+        let has = |is_wanted: fn(&Expr) -> bool| expr.exists(|part| Ok(is_wanted(part))).unwrap_or(true);
+        Some(match expr {
+            Expr::Literal(value, _) => Self::Constant(value.clone()),
+            Expr::Placeholder(parameter) => Self::Parameter(parameter_index(&parameter.id)?),
+            _ if has(is_subquery) => return None,
+            _ if has(|part| matches!(part, Expr::Placeholder(_))) => {
+                Self::Open(Box::new((expr.clone(), Arc::clone(columns), state.execution_props().clone())))
+            }
+            _ => Self::Fixed(physical(expr, columns, state.execution_props())?),
+        })
+    }
+
+    /// `None` unless `expr` has one value for the whole statement.
+    pub fn constant(expr: &Expr, state: &dyn Session) -> Option<Self> {
+        let is_constant = !expr.any_column_refs() && !expr.is_volatile();
+        is_constant.then(|| Self::compile(expr, &Arc::new(DFSchema::empty()), state))?
+    }
+
+    /// The value of a constant, as an array with one element.
+    pub fn value(&self, parameters: &[ScalarValue]) -> Option<ArrayRef> {
+        self.evaluate(&batch(&Arc::new(Schema::empty()), std::iter::empty(), 1)?, parameters)
+    }
+
+    pub fn evaluate(&self, rows: &RecordBatch, parameters: &[ScalarValue]) -> Option<ArrayRef> {
+        let expr = match self {
+            Self::Constant(value) => return value.to_array_of_size(rows.num_rows()).ok(),
+            Self::Parameter(at) => return parameters.get(*at)?.to_array_of_size(rows.num_rows()).ok(),
+            Self::Fixed(expr) => Arc::clone(expr),
+            Self::Open(open) => {
+                let (expr, columns, properties) = &**open;
+                let bound = expr.clone().transform_up(|part| {
+                    let at =
+                        if let Expr::Placeholder(parameter) = &part { parameter_index(&parameter.id) } else { None };
+                    let value = at.and_then(|at| parameters.get(at));
+                    Ok(value.map_or_else(
+                        || Transformed::no(part),
+                        |value| Transformed::yes(Expr::Literal(value.clone(), None)),
+                    ))
+                });
+                physical(&bound.ok()?.data, columns, properties)?
+            }
+        };
+        expr.evaluate(rows).and_then(|value| value.into_array(rows.num_rows())).ok()
+    }
+}
+
+pub(crate) fn is_subquery(expr: &Expr) -> bool {
+    matches!(expr, Expr::ScalarSubquery(_) | Expr::Exists(_) | Expr::InSubquery(_) | Expr::SetComparison(_))
+}
+
+/// The value of LIMIT or OFFSET, which can be missing or NULL. `None` if it is invalid.
+fn count(number: Option<&Computed>, parameters: &[ScalarValue]) -> Option<Option<usize>> {
+    let Some(number) = number else { return Some(None) };
+    let value = number.value(parameters)?;
+    if value.is_null(0) {
+        return Some(None);
+    }
+    let value = cast(&value, &DataType::Int64).ok()?;
+    usize::try_from(value.as_primitive::<Int64Type>().iter().next()??).ok().map(Some)
+}
+
+fn parameter_index(name: &str) -> Option<usize> {
+    name.strip_prefix('$')?.parse::<usize>().ok()?.checked_sub(1)
+}
+
+fn physical(expr: &Expr, schema: &DFSchema, properties: &ExecutionProps) -> Option<Arc<dyn PhysicalExpr>> {
+    create_physical_expr(expr, schema, properties, &PhysicalPlanningContext::default()).ok()
+}
+
+fn batch(schema: &SchemaRef, columns: impl Iterator<Item = Option<ArrayRef>>, rows: usize) -> Option<RecordBatch> {
+    let options = RecordBatchOptions::new().with_row_count(Some(rows));
+    RecordBatch::try_new_with_options(Arc::clone(schema), columns.collect::<Option<_>>()?, &options).ok()
+}

@@ -1,0 +1,91 @@
+//! CREATE INDEX, DROP INDEX, and the parts of an index, which `ON CONFLICT` also names.
+
+use daybook_query::SqlError;
+use daybook_sql_catalog::{IndexDefinition, IndexKind, IndexPart};
+use daybook_text::{SpannedToken, Token, TokenCursor, is_keyword, sqlstate};
+
+use super::{Alter, AlterAction, Kind};
+
+/// Each is evaluated for every changed row.
+const EXPRESSION_BYTES_MAX: usize = 4096;
+/// Text always sorts by its bytes, so these change nothing.
+const OPERATOR_CLASSES: [&str; 3] = ["TEXT_OPS", "TEXT_PATTERN_OPS", "VARCHAR_PATTERN_OPS"];
+
+/// The rest of `CREATE [UNIQUE] INDEX [CONCURRENTLY] [[IF NOT EXISTS] name] ON relation [USING method] (parts)`.
+pub(super) fn create_index(mut words: TokenCursor<'_>, kind: IndexKind) -> Result<Kind, SqlError> {
+    words.accept(&["CONCURRENTLY"]);
+    let if_not_exists = words.accept(&["IF", "NOT", "EXISTS"]);
+    let index = if words.sees(&["ON"]) { None } else { Some(words.identifier()?) };
+
+    words.expect("ON")?;
+    words.accept(&["ONLY"]);
+    let written_name = words.name()?;
+    if words.accept(&["USING"]) && !words.accept_any(&["BTREE", "HASH"]) {
+        return Err(words.unexpected("btree or hash"));
+    }
+
+    let parts = index_parts(&mut words)?;
+    words.accept(&["NULLS", "DISTINCT"]);
+    let options: [&[&str]; 4] = [&["WHERE"], &["INCLUDE"], &["NULLS", "NOT", "DISTINCT"], &["WITH"]];
+    if let Some(option) = options.into_iter().find(|option| words.sees(option)) {
+        return Err(SqlError::unsupported(format!("an index with {} is not supported", option.join(" ")))
+            .with_hint("omit it; instead of WHERE, index (CASE WHEN condition THEN value END)")
+            .at(words.position()));
+    }
+    words.expect_end()?;
+
+    let action = AlterAction::CreateIndex { if_not_exists, index, definition: IndexDefinition { parts, kind } };
+    let (tag, name) = ("CREATE INDEX", written_name.stored());
+    Ok(Kind::Alter(Alter { tag, kind: None, if_exists: false, name, written_name, action, new_schema: None }))
+}
+
+/// `DROP INDEX [CONCURRENTLY] [IF EXISTS] name [CASCADE | RESTRICT]`.
+pub(super) fn drop_index(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
+    words.expect_all(&["DROP", "INDEX"])?;
+    words.accept(&["CONCURRENTLY"]);
+    let (if_exists, name) = (words.accept(&["IF", "EXISTS"]), words.name()?);
+
+    words.accept_any(&["CASCADE", "RESTRICT"]);
+    words.expect_end()?;
+    Ok(Kind::DropIndex { if_exists, name })
+}
+
+/// A list in parentheses. An index is read in both directions, so the order of a part is ignored.
+pub(super) fn index_parts(words: &mut TokenCursor<'_>) -> Result<Vec<IndexPart>, SqlError> {
+    words.expect_token(&Token::LParen)?;
+    let mut parts = Vec::new();
+    while parts.is_empty() || words.accept_token(&Token::Comma) {
+        parts.push(part(words)?);
+        words.accept_any(&OPERATOR_CLASSES);
+        words.accept_any(&["ASC", "DESC"]);
+        let _ = words.accept(&["NULLS", "FIRST"]) || words.accept(&["NULLS", "LAST"]);
+    }
+    words.expect_token(&Token::RParen).map(|()| parts)
+}
+
+fn part(words: &mut TokenCursor<'_>) -> Result<IndexPart, SqlError> {
+    let (at, start, ahead) = (words.position(), words.byte(), words.remaining());
+    let is_open = |words: &TokenCursor<'_>| words.peek().is_some_and(|word| word.token == Token::LParen);
+    if !is_open(words) {
+        let name = words.dotted()?;
+        if !is_open(words) {
+            return Ok(IndexPart::Column(name));
+        }
+    }
+
+    words.parenthesized()?;
+    let is_refused = |word: &SpannedToken| {
+        ["SELECT", "TABLE"].iter().any(|keyword| is_keyword(&word.token, keyword))
+            || matches!(word.token, Token::Placeholder(_))
+    };
+    if ahead[..ahead.len() - words.remaining().len()].iter().any(is_refused) {
+        return Err(SqlError::unsupported("an index cannot have a subquery or a parameter").at(at));
+    }
+
+    let expression = words.text_since(start).to_owned();
+    if expression.len() > EXPRESSION_BYTES_MAX {
+        let message = format!("an expression of an index can have at most {EXPRESSION_BYTES_MAX} bytes");
+        return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message).at(at));
+    }
+    Ok(IndexPart::Expression { expression })
+}

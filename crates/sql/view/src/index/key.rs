@@ -1,0 +1,301 @@
+//! The values by which an index orders rows (decision 181).
+//!
+//! A part of a key has the form in which the planner compares it, such as `sort_key(amount)` for a `numeric`. So equal
+//! values have equal bytes, and a condition of a query contains exactly that expression.
+//!
+//! Invariant: a value depends only on its row. It is the same in every session and on every member.
+
+use std::collections::HashMap;
+use std::sync::{Arc, LazyLock};
+
+use bytes::BytesMut;
+use datafusion::arrow::array::{Array, ArrayRef, RecordBatch};
+use datafusion::arrow::datatypes::{DataType, FieldRef, Schema, SchemaRef};
+use datafusion::arrow::error::ArrowError;
+use datafusion::arrow::row::{RowConverter, Rows, SortField};
+use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
+use datafusion::common::{Column, DFSchema};
+use datafusion::datasource::empty::EmptyTable;
+use datafusion::datasource::provider_as_source;
+use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext;
+use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, Operator, ident};
+use datafusion::physical_expr::{PhysicalExpr, create_physical_expr, expressions};
+use datafusion::sql::sqlparser::ast;
+use daybook_dataflow::{evaluate_rows, with_one_zero};
+use daybook_query::{
+    QueryContext, SqlError, adds_time_zone, context_of_rows, is_row_by_row, move_to_utc, over_scan, parse_expression,
+    select_from_rows, to_sql_error,
+};
+use daybook_sql_catalog::IndexPart;
+use daybook_text::sqlstate;
+use daybook_value::{Cells, Zone, write_text};
+use daybook_write::{KeyHash, UniqueKey};
+use parking_lot::Mutex;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
+
+/// Takes the place of the number of a column in the prefix of an index. A hash of the expression follows it.
+const COMPUTED: u16 = u16::MAX;
+/// The parts whose plans are kept.
+const CACHED_MAX: usize = 4096;
+
+/// By the columns of the relation, and the part as it was written.
+type PlannedParts = HashMap<(SchemaRef, IndexPart), Arc<KeyPart>>;
+
+/// Planning takes much longer than a write of a few rows.
+static PLANNED: LazyLock<Mutex<PlannedParts>> = LazyLock::new(Mutex::default);
+
+/// The key of a relation, or of one of its indexes.
+#[derive(Debug)]
+pub struct IndexKey {
+    pub parts: Vec<Arc<KeyPart>>,
+    /// Identifies the index in its relation. The keys of its entries begin with it.
+    pub(super) prefix: Vec<u8>,
+    /// Unlike the prefix, it does not depend on the numbers of the columns.
+    id: [u8; 16],
+    converter: RowConverter,
+}
+
+#[derive(Debug)]
+pub struct KeyPart {
+    pub written: IndexPart,
+    /// Over columns without qualifiers, after [`comparable_form`].
+    pub compared: Expr,
+    pub data_type: DataType,
+    /// Set if `compared` is only this column.
+    column: Option<usize>,
+    values: Arc<dyn PhysicalExpr>,
+    /// The value as it was written, for messages.
+    shown: (Arc<dyn PhysicalExpr>, FieldRef),
+}
+
+impl IndexKey {
+    /// Fails if a part is not valid for a relation with this schema.
+    pub fn new(schema: &SchemaRef, parts: &[IndexPart]) -> Result<Self, SqlError> {
+        Self::of_parts(parts.iter().map(|part| KeyPart::cached(schema, part)).collect::<Result<_, _>>()?)
+    }
+
+    /// A key whose values are the stored bytes of these columns. `None` without columns.
+    pub(crate) fn of_columns(schema: &Schema, columns: &[usize]) -> Option<Arc<Self>> {
+        let parts = columns.iter().map(|column| Arc::new(KeyPart::of_column(schema, *column))).collect();
+        Self::of_parts(parts).ok().filter(|_| !columns.is_empty()).map(Arc::new)
+    }
+
+    /// For each part, its values for `rows`. Fails if an expression fails.
+    pub fn values(&self, rows: &RecordBatch) -> Result<Vec<ArrayRef>, SqlError> {
+        let values = self.parts.iter().map(|part| part.values.evaluate(rows)?.into_array(rows.num_rows()));
+        values.collect::<Result<_, _>>().map_err(to_sql_error)
+    }
+
+    /// The parts as they are shown, separated by commas.
+    pub fn list(&self) -> String {
+        Vec::from_iter(self.parts.iter().map(|part| part.written.to_string())).join(", ")
+    }
+
+    /// `(a, b)=(1, 2)`, as PostgreSQL shows a key in the detail of an error.
+    pub fn describe(&self, rows: &RecordBatch, row: usize) -> String {
+        let row = rows.slice(row, 1);
+        let text = |part: &Arc<KeyPart>| {
+            let ((values, field), mut text) = (&part.shown, BytesMut::new());
+            let cells = Cells::of(field, &values.evaluate(&row).ok()?.into_array(1).ok()?).ok()?;
+            write_text(&mut text, &cells, 0, Zone::UTC).ok()?;
+            Some(String::from_utf8_lossy(&text).into_owned())
+        };
+        format!("({})=({})", self.list(), Vec::from_iter(self.parts.iter().filter_map(text)).join(", "))
+    }
+
+    /// Whether each part is only the column with its number in `columns`.
+    pub fn has_columns(&self, columns: &[usize]) -> bool {
+        self.parts.iter().map(|part| part.column).eq(columns.iter().copied().map(Some))
+    }
+
+    pub(super) fn is_computed(&self) -> bool {
+        self.parts.iter().any(|part| part.column.is_none())
+    }
+
+    /// Like [`Self::values`]. A producer's row cannot be refused, so a value that fails is NULL.
+    pub(super) fn stored_values(&self, rows: &RecordBatch) -> Result<Vec<ArrayRef>, SqlError> {
+        let values = self.parts.iter().map(|part| evaluate_rows(&part.values, rows).map(|(values, _)| values));
+        values.collect::<Result<_, _>>().map_err(to_sql_error)
+    }
+
+    /// Bytes that sort like the `values` of all parts.
+    pub(super) fn encode(&self, values: &[ArrayRef]) -> Result<Rows, ArrowError> {
+        self.converter.convert_columns(&Vec::from_iter(values.iter().map(with_one_zero)))
+    }
+
+    fn of_parts(parts: Vec<Arc<KeyPart>>) -> Result<Self, SqlError> {
+        let mut prefix = Vec::from((parts.len() as u16).to_be_bytes());
+        for part in &parts {
+            prefix.extend(part.column.map_or(COMPUTED, |column| column as u16).to_be_bytes());
+            if part.column.is_none() {
+                // If another release plans the expression differently, it fills another index.
+                prefix.extend(xxh3_64(format!("{} {}", part.written, part.compared).as_bytes()).to_be_bytes());
+            }
+        }
+
+        let written = Vec::from_iter(parts.iter().map(|part| part.written.to_string())).join("\0");
+        let fields = parts.iter().map(|part| SortField::new(part.data_type.clone())).collect();
+        let converter = RowConverter::new(fields).map_err(|error| SqlError::unsupported(error.to_string()))?;
+        Ok(Self { parts, prefix, id: xxh3_128(written.as_bytes()).to_be_bytes(), converter })
+    }
+}
+
+impl UniqueKey for IndexKey {
+    fn id(&self) -> &[u8] {
+        &self.id
+    }
+
+    fn hashes(&self, rows: &RecordBatch) -> Result<Vec<Option<KeyHash>>, SqlError> {
+        let values = self.values(rows)?;
+        let encoded = self.encode(&values).map_err(|error| SqlError::internal(error.to_string()))?;
+        let nulls = Vec::from_iter(values.iter().filter_map(|values| values.logical_nulls()));
+
+        let hash = |row: usize| KeyHash::of(&[&self.id[..], encoded.row(row).data()].concat());
+        Ok((0..rows.num_rows()).map(|row| nulls.iter().all(|nulls| nulls.is_valid(row)).then(|| hash(row))).collect())
+    }
+}
+
+impl KeyPart {
+    fn of_column(schema: &Schema, column: usize) -> Self {
+        let field = &schema.fields()[column];
+        let values: Arc<dyn PhysicalExpr> = Arc::new(expressions::Column::new(field.name(), column));
+        Self {
+            written: IndexPart::Column(field.name().clone()),
+            compared: ident(field.name()),
+            data_type: field.data_type().clone(),
+            column: Some(column),
+            shown: (Arc::clone(&values), Arc::clone(field)),
+            values,
+        }
+    }
+
+    fn cached(schema: &SchemaRef, part: &IndexPart) -> Result<Arc<Self>, SqlError> {
+        let key = (Arc::clone(schema), part.clone());
+        if let Some(known) = PLANNED.lock().get(&key) {
+            return Ok(Arc::clone(known));
+        }
+
+        let planned = Arc::new(Self::plan(schema, part).map_err(|error| SqlError { position: None, ..error })?);
+        let mut all = PLANNED.lock();
+        if all.len() >= CACHED_MAX {
+            all.clear();
+        }
+        all.insert(key, Arc::clone(&planned));
+        Ok(planned)
+    }
+
+    fn plan(schema: &SchemaRef, part: &IndexPart) -> Result<Self, SqlError> {
+        let (context, value) = (context_of_rows(schema), parse_expression(&part.sql())?);
+        let columns = DFSchema::try_from(Arc::clone(schema)).map_err(to_sql_error)?;
+
+        let plan =
+            context.plan_query(select_from_rows([value.clone()]), &[]).map_err(|error| match error.sqlstate {
+                sqlstate::UNDEFINED_FUNCTION => error.with_hint("an index can call only built-in functions"),
+                _ => error,
+            })?;
+        if !context.is_immutable(&plan) {
+            return Err(not_immutable().with_hint("remove the current time, the session or the random value"));
+        }
+        let shown = result_of(&context.optimize(&plan)?, schema).filter(|_| is_row_by_row(&plan));
+        let shown = shown.ok_or_else(|| {
+            SqlError::unsupported("an index cannot have aggregates, windows or functions that return sets")
+        })?;
+        if depends_on_time_zone(&shown, &columns) {
+            return Err(not_immutable().with_hint("convert each timestamptz with AT TIME ZONE 'UTC' first"));
+        }
+
+        let compared = compared_form(&context, schema, value)?;
+        let physical = |expr: &Expr| {
+            let planning = PhysicalPlanningContext::default();
+            create_physical_expr(expr, &columns, context.state().execution_props(), &planning).map_err(to_sql_error)
+        };
+        let values = physical(&compared)?;
+        Ok(Self {
+            written: part.clone(),
+            data_type: values.data_type(schema).map_err(to_sql_error)?,
+            column: compared.try_as_col().and_then(|column| schema.index_of(&column.name).ok()),
+            shown: (physical(&shown)?, shown.to_field(&columns).map_err(to_sql_error)?.1),
+            compared,
+            values,
+        })
+    }
+}
+
+/// Removes what differs between sessions, or between conditions and sorts. If the result equals a part of an index, it has
+/// the order of `value`, because no part depends on the time zone.
+pub fn comparable_form(value: Expr, columns: &Schema) -> Expr {
+    let type_of = |expr: &Expr| Some(columns.field_with_name(&expr.try_as_col()?.name).ok()?.data_type().clone());
+    let simplified = value.clone().transform_up(|part| {
+        Ok(match part {
+            Expr::Column(column) => Transformed::yes(Expr::Column(Column::new_unqualified(column.name))),
+            Expr::Cast(cast)
+                if type_of(&cast.expr).is_some_and(|from| is_same_instant(&from, cast.field.data_type())) =>
+            {
+                Transformed::yes(*cast.expr)
+            }
+            Expr::ScalarFunction(mut call)
+                if call.name() == "sort_key"
+                    && call.args.first().and_then(type_of).is_some_and(|kind| kind.is_floating()) =>
+            {
+                Transformed::yes(call.args.swap_remove(0))
+            }
+            Expr::ScalarFunction(mut call) => {
+                move_to_utc(&mut call);
+                Transformed::yes(Expr::ScalarFunction(call))
+            }
+            other => Transformed::no(other),
+        })
+    });
+    simplified.map_or(value, |simplified| simplified.data)
+}
+
+fn is_same_instant(from: &DataType, to: &DataType) -> bool {
+    matches!((from, to), (DataType::Timestamp(from, Some(_)), DataType::Timestamp(to, Some(_))) if from == to)
+}
+
+/// What the planner makes of an operand of `value = value`.
+fn compared_form(context: &QueryContext, schema: &SchemaRef, value: ast::Expr) -> Result<Expr, SqlError> {
+    let operand = Box::new(ast::Expr::Nested(Box::new(value)));
+    let test = ast::Expr::BinaryOp { left: operand.clone(), op: ast::BinaryOperator::Eq, right: operand };
+    let plan = context.plan_query(select_from_rows([test]), &[])?;
+
+    let unsupported = || SqlError::unsupported("values of this type cannot be indexed").with_hint("cast them to text");
+    let Some(Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, .. })) = result_of(&plan, schema) else {
+        return Err(unsupported());
+    };
+
+    let scan =
+        LogicalPlanBuilder::scan("pg_rows", provider_as_source(Arc::new(EmptyTable::new(Arc::clone(schema)))), None);
+    let plan = scan.and_then(|scan| scan.project([(*left).alias("pg_0")])?.build()).map_err(to_sql_error)?;
+    result_of(&context.optimize(&plan)?, schema).ok_or_else(unsupported)
+}
+
+/// The only column of `plan`, as an expression over its scan.
+fn result_of(plan: &LogicalPlan, schema: &Schema) -> Option<Expr> {
+    let column = plan.schema().columns().into_iter().next()?;
+    Some(comparable_form(over_scan(Expr::Column(column), plan)?, schema))
+}
+
+/// Functions take the zone of a `timestamptz` from the session, so only `AT TIME ZONE` may get such a value.
+fn depends_on_time_zone(value: &Expr, columns: &DFSchema) -> bool {
+    let has_zone = |expr: &Expr| matches!(expr.get_type(columns), Ok(DataType::Timestamp(_, Some(_))));
+    let is_conversion = |expr: &Expr| matches!(expr, Expr::ScalarFunction(call) if call.name() == "timezone");
+    let misuses_zone = |expr: &Expr| {
+        if matches!(expr, Expr::ScalarFunction(call) if adds_time_zone(call)) {
+            return Ok(true);
+        } else if is_conversion(expr) || expr.try_as_col().is_some() {
+            return Ok(false);
+        }
+        let mut is_used = has_zone(expr);
+        let visited = expr.apply_children(|operand| {
+            is_used |= has_zone(operand);
+            Ok(TreeNodeRecursion::Continue)
+        });
+        visited.map(|_| is_used)
+    };
+    value.exists(misuses_zone).unwrap_or(true)
+}
+
+fn not_immutable() -> SqlError {
+    SqlError::new(sqlstate::INVALID_OBJECT_DEFINITION, "functions in index expression must be marked IMMUTABLE")
+}
