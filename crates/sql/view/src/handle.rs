@@ -132,6 +132,14 @@ impl ViewHandle {
         self.shared.kept.read().as_ref().is_some_and(|kept| kept.indexes.has(&key))
     }
 
+    /// The estimated size of the index with these parts. `None` until it is built. Blocks.
+    pub fn index_bytes(&self, parts: &[IndexPart]) -> Option<u64> {
+        let key = IndexKey::new(&self.shared.schema, parts).ok()?;
+        let kept = self.shared.kept.read();
+        let kept = kept.as_ref()?;
+        Some(kept.indexes.entry_bytes(&key)?.saturating_mul(kept.result.count()))
+    }
+
     /// The number of rows at the latest LSN.
     pub fn row_count(&self) -> u64 {
         self.shared.kept.read().as_ref().map_or(0, |kept| kept.result.count())

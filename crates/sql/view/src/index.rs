@@ -34,6 +34,8 @@ pub const LOOKUP_ROWS_MAX: usize = 16 * 1024;
 const LOOKUP_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The entries of a dropped index that are removed between two steps.
 const REMOVED_MAX: usize = 16 * 1024;
+/// The number of entries from which the size of an index is estimated.
+const SAMPLED_MAX: usize = 64;
 /// The approximate memory overhead per entry.
 const ENTRY_OVERHEAD_BYTES: usize = 96;
 
@@ -83,6 +85,17 @@ impl Indexes {
 
     pub fn has(&self, key: &IndexKey) -> bool {
         self.by_prefix.get(&key.prefix).is_some_and(|index| index.is_complete)
+    }
+
+    /// The average size of the first entries of a complete index, before compression.
+    pub fn entry_bytes(&self, key: &IndexKey) -> Option<u64> {
+        let prefix = self.has(key).then_some(&key.prefix)?;
+        let stored = self.entries.scan(prefix).map_while(Result::ok).map(|(key, place)| key.len() + place.len());
+        let changed = self.changed.range(prefix.clone()..).take_while(|(key, _)| key.starts_with(prefix));
+        let changed = changed.filter_map(|(key, place)| Some(key.len() + place.as_ref()?.len()));
+
+        let sizes = Vec::from_iter(stored.chain(changed).take(SAMPLED_MAX));
+        Some((sizes.iter().sum::<usize>() / sizes.len().max(1)) as u64)
     }
 
     /// Makes the entries for these rows agree with `result`, in the index with the prefix `only` or in all.

@@ -10,7 +10,7 @@ use daybook_distance::ReaderKind;
 use daybook_query::SqlError;
 use daybook_shards::DefinitionKind;
 use daybook_sql_catalog::CatalogItem;
-use daybook_view::{FailingRow, RejectedRecord, ViewState, ViewStatus};
+use daybook_view::{FailingRow, RejectedRecord, ViewHandle, ViewState, ViewStatus};
 
 use super::distances::{count, rounded, sample};
 use super::system_table::{Row, SystemTable, bigint, boolean, float, integer, moment, number, text, texts, time};
@@ -22,6 +22,7 @@ use crate::row_security::is_restricted;
 const LAG_COLUMNS: Range<usize> = 5..7;
 /// From `rows` to `failing_rows`.
 const RESULT_COLUMNS: Range<usize> = 7..13;
+const INDEX_BYTES_COLUMN: usize = 6;
 
 pub(super) fn views(names: &SessionNames) -> SystemTable {
     let fields = vec![
@@ -144,22 +145,48 @@ fn share(done: u64, of: u64) -> f64 {
 }
 
 pub(super) fn indexes(names: &SessionNames) -> SystemTable {
-    let names = names.unchecked();
-    SystemTable::new(vec![text("name"), text("view"), text("columns"), boolean("ready"), text("comment")], move || {
+    let mut fields = vec![text("name"), text("view"), text("columns"), boolean("ready"), text("comment")];
+    fields.extend([boolean("is_unique"), bigint("bytes")]);
+
+    let (names, of_sizes) = (names.unchecked(), names.unchecked());
+    SystemTable::new(fields, move || {
         let mut rows = Vec::new();
         for view in names.shared.definitions().all().filter(|view| names.privileges.sees(view)) {
             for (name, index) in view.indexes() {
-                let views = &names.shared.views;
-                let stored = views.table(view).map(|table| table.rows).or_else(|| views.view(&view.name));
-                let is_ready = stored.is_some_and(|stored| stored.has_index(&index.parts));
+                let is_ready = stored_rows(&names.shared, view).is_some_and(|stored| stored.has_index(&index.parts));
                 let comment =
                     daybook_sql_catalog::Commented::Index(names.definitions.split_name(&name).1).comment_in(view);
                 let comment = ScalarValue::Utf8(comment.map(str::to_owned));
-                rows.push(vec![texts(name), texts(view.name.clone()), texts(index.list()), is_ready.into(), comment]);
+
+                let mut row = vec![texts(name), texts(&view.name), texts(index.list()), is_ready.into(), comment];
+                row.extend([index.is_unique().into(), count(None)]);
+                rows.push(row);
             }
         }
         Ok(rows)
     })
+    .with_slow_columns(INDEX_BYTES_COLUMN..INDEX_BYTES_COLUMN + 1, move |rows, _| {
+        for row in rows {
+            row[INDEX_BYTES_COLUMN] = count(index_bytes(&of_sizes, row));
+        }
+        Ok(())
+    })
+}
+
+/// The size reveals the number of rows, so it is hidden like that number.
+fn index_bytes(names: &SessionNames, row: &Row) -> Option<u64> {
+    let (privileges, definitions) = (&names.privileges, names.shared.definitions());
+    let relation = definitions.get(row[1].try_as_str()??).filter(|relation| privileges.sees(relation))?;
+    if is_restricted(&privileges.identity, relation) || privileges.stop_reason(relation, &definitions).is_some() {
+        return None;
+    }
+
+    let index = relation.indexes().remove(row[0].try_as_str()??)?;
+    stored_rows(&names.shared, relation)?.index_bytes(&index.parts)
+}
+
+fn stored_rows(shared: &Shared, relation: &CatalogItem) -> Option<ViewHandle> {
+    shared.views.table(relation).map(|table| table.rows).or_else(|| shared.views.view(&relation.name))
 }
 
 /// The most recent records that each view rejected because they did not match their table, and its failing rows.

@@ -173,7 +173,8 @@ async fn an_index_is_used_until_it_is_dropped() {
     let query = "SELECT customer FROM spend WHERE n = 1";
     for (change, rows) in [("CREATE INDEX ON spend (n)", &["bob"][..]), (LARGE, &["ann", "bob"])] {
         client.done(change).await;
-        wait_for(&mut client, "SELECT * FROM daybook.indexes", &["spend_n_idx|spend|n|true|NULL"]).await;
+        wait_for(&mut client, "SELECT name, view, columns, ready FROM daybook.indexes", &["spend_n_idx|spend|n|true"])
+            .await;
         assert_eq!(client.rows(&format!("EXPLAIN {query}")).await[0], "KeyLookup");
         assert_eq!(client.sorted(query).await, rows);
     }

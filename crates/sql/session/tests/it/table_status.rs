@@ -3,6 +3,7 @@
 use daybook_auth::PutUser;
 use daybook_distance::{Distance, Reader, ReaderKind, Sample, Subject};
 
+use crate::changing_views::wait_for;
 use crate::harness::Node;
 use crate::privileges::{secured, user};
 
@@ -45,7 +46,9 @@ async fn a_user_gets_nothing_about_hidden_tables_readers_or_rows() {
     let figures = "SELECT state, rows, rejected FROM daybook.tables";
     assert_eq!(ann.rows(figures).await, [""; 0]);
 
-    admin.done("GRANT SELECT ON orders, large TO ann").await;
+    admin.done("GRANT SELECT ON orders, large TO ann; CREATE INDEX ON orders (lower(customer))").await;
+    let size = "SELECT bytes BETWEEN 60 AND 600 FROM daybook.indexes";
+    wait_for(&mut ann, size, &["true"]).await;
     assert_eq!(ann.rows(figures).await, ["live|3|1"]);
     assert_eq!(ann.rows("SELECT name FROM daybook.dependencies").await, ["large"]);
     assert_eq!(ann.rows("SELECT * FROM daybook.table_errors").await, [""; 0]);
@@ -54,12 +57,14 @@ async fn a_user_gets_nothing_about_hidden_tables_readers_or_rows() {
     assert_eq!(ann.rows("SELECT count(*) FROM daybook.table_errors").await, ["1"]);
     admin.done("REVOKE READ ON TOPIC orders FROM ann").await;
     assert_eq!(ann.rows(figures).await, ["stopped|NULL|NULL"]);
+    assert_eq!(ann.rows(size).await, ["NULL"]);
 
     admin.done("ALTER TABLE orders OWNER TO admin; GRANT SELECT ON orders TO ann").await;
     admin.done("ALTER TABLE orders ENABLE ROW LEVEL SECURITY").await;
     let row = ann.rows("SELECT * FROM daybook.tables").await.remove(0);
     let (_, after_state) = row.split_once("|live|").unwrap();
     assert!(after_state.split('|').all(|value| value == "NULL"), "{row}");
+    assert_eq!(ann.rows(size).await, ["NULL"]);
 
     // The rates and the lag of the table count hidden rows too.
     let identity = node.sql.access().on_behalf_of("ann", std::net::Ipv4Addr::LOCALHOST.into());
