@@ -227,10 +227,15 @@ impl<'a> LiveState<'a> {
         if is_idle { self.tables.end_thread().map_err(state_failed) } else { Ok(()) }
     }
 
+    /// Includes the committed writes that are so far only in the journal. A small relation has no others.
+    pub fn stored_bytes(&self) -> u64 {
+        self.tables.disk_bytes() + self.tables.buffered_bytes() as u64
+    }
+
     /// Updates the status of the relation.
     pub fn report(&self) {
         let mut about = self.runner.shared.about.lock();
         about.operators = self.dataflow.operators();
-        about.state_bytes = self.tables.disk_bytes();
+        about.state_bytes = self.stored_bytes();
     }
 }

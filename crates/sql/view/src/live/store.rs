@@ -115,7 +115,7 @@ impl<'a> Live<'a> {
         }
         let mut about = shared.about.lock();
         about.checkpoint = Some((position.lsn, time));
-        about.state_bytes = self.state.tables().disk_bytes();
+        about.state_bytes = self.state.stored_bytes();
         drop(about);
 
         self.fit_memory_share()?;
