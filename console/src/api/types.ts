@@ -74,8 +74,8 @@ export type Sink = Item<"/sinks"> &
 
 /** A row of `daybook.tables`. */
 export type TableStatus = { name: string; stored: boolean } & Columns<
-  "topic" | "key" | "source" | "reason",
-  "backfill_progress" | "lsn" | "lag_records" | "rows" | "state_bytes" | "rejected"
+  "topic" | "key" | "source" | "retain" | "reason",
+  "backfill_progress" | "lsn" | "oldest_lsn" | "lag_records" | "rows" | "state_bytes" | "rejected"
 >;
 
 export type Reader = Item<"/distances/readers">;

@@ -15,8 +15,11 @@ const SECTIONS: Record<string, string> = { table: "tables", "materialized view":
 
 /** A name and a kind of `daybook.definitions`. */
 type Definition = { name: string; kind: string };
-type Reader = Definition & { status: string | null } & Record<"lag_records" | "lag_seconds" | "held_bytes" | "held_bytes_max", number | null>;
-type Index = { name: string; columns: string; ready: boolean; bytes: number | null };
+type Reader = Definition & { status: string | null } & Record<
+    "lag_records" | "lag_seconds" | "held_bytes" | "held_bytes_max",
+    number | null
+  >;
+type Index = { name: string; columns: string; ready: boolean; is_unique: boolean; bytes: number | null };
 
 export function Links({ to }: { to: Definition[] }) {
   return (
@@ -46,7 +49,8 @@ export function Inputs({ name }: { name: string }) {
 }
 
 export function ReadersOf({ name }: { name: string }) {
-  const readers = useRows<Reader>(`SELECT d.name, d.kind, r.status, r.lag_records, r.lag_seconds, r.held_bytes, r.held_bytes_max
+  const readers =
+    useRows<Reader>(`SELECT d.name, d.kind, r.status, r.lag_records, r.lag_seconds, r.held_bytes, r.held_bytes_max
     FROM daybook.dependencies d LEFT JOIN daybook.readers r ON r.name = d.name AND r.kind IN ('view', 'sink')
     WHERE d.input = ${literal(name)} AND d.kind IN ('view', 'materialized view', 'sink')
     ORDER BY r.lag_seconds DESC NULLS LAST, d.name`);
@@ -89,7 +93,8 @@ export function Indexes({ name, primaryKey }: { name: string; primaryKey?: strin
             empty={<Empty icon={KeyRound} title="No indexes" />}
             columns={[
               { title: "Name", cell: (index) => index.name },
-              { title: "Columns", kind: "wrap", cell: (index) => index.columns },
+              { title: "Columns and expressions", kind: "wrap", cell: (index) => index.columns },
+              { title: "Unique", cell: (index) => (index.is_unique ? "Yes" : "No") },
               { title: "State", cell: (index) => <Status word={index.ready ? "ready" : "building"} /> },
               { title: "Estimated size", kind: "number", cell: (index) => bytes(index.bytes) },
             ]}

@@ -118,6 +118,8 @@ function Sizes({ table }: { table: TableStatus }) {
         Rows: count(table.rows),
         "Size on disk": bytes(table.state_bytes),
         "Position (LSN)": count(table.lsn),
+        "History from LSN": count(table.oldest_lsn),
+        "History kept": table.retain ?? "Default",
         "Unread records": count(table.lag_records),
         "Invalid records": count(table.rejected),
       }}
