@@ -18,7 +18,8 @@ INSERT INTO orders (customer) VALUES ('ann'); ALTER TABLE orders DROP COLUMN old
 CREATE VIEW large AS SELECT id, twice(amount) AS amount FROM orders -- a comment
     WHERE amount > 1;
 CREATE MATERIALIZED VIEW a_total WITH (retain = '1 hour') AS SELECT amount, count(*) AS n FROM large GROUP BY amount;
-CREATE INDEX by_count ON a_total (n);
+CREATE INDEX by_count ON a_total (n); CREATE INDEX ON a_total ((amount / n));
+ALTER TABLE orders ADD UNIQUE (customer, amount); CREATE UNIQUE INDEX ON orders (lower(customer));
 ALTER TABLE orders ENABLE ROW LEVEL SECURITY; ALTER TABLE orders FORCE ROW LEVEL SECURITY;
 CREATE POLICY own ON orders TO ann USING (customer = current_user);
 CREATE POLICY unused ON orders TO gone USING (true); DROP ROLE gone;

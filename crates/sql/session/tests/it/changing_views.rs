@@ -179,7 +179,7 @@ async fn an_index_is_used_until_it_is_dropped() {
         assert_eq!(client.sorted(query).await, rows);
     }
 
-    for (target, code) in [("spend (n)", "42P07"), ("spend (x)", "42703"), ("orders (x)", "42703")] {
+    for (target, code) in [("spend (n, n + 1)", "42601"), ("spend (x)", "42703"), ("orders (x)", "42703")] {
         assert_eq!(client.error(&format!("CREATE INDEX ON {target}")).await.sqlstate, code);
     }
     client.done("DROP INDEX spend_n_idx").await;

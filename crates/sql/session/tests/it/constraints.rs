@@ -86,7 +86,7 @@ async fn new_constraints_are_validated() {
         ALTER TABLE u DROP CONSTRAINT positive, DROP CONSTRAINT IF EXISTS gone, DROP CONSTRAINT t_check; UPDATE u SET n = 0, m = 5 => UPDATE 3
         ALTER TABLE u DROP CONSTRAINT gone => 42704
         ALTER TABLE u DROP CONSTRAINT u_pkey => 0A000
-        ALTER TABLE u ADD UNIQUE (n) => 0A000
+        ALTER TABLE u ADD FOREIGN KEY (n) REFERENCES u => 0A000
         ALTER TABLE v ADD CHECK (n > 0) => 42809";
     run(&Node::start().await, script).await;
 }

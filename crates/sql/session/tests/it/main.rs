@@ -35,6 +35,7 @@ mod table_status;
 mod tables;
 mod temporary;
 mod time_zones;
+mod unique;
 mod updates;
 mod view_results;
 mod writes;
