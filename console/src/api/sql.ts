@@ -16,7 +16,7 @@ export async function selectRows<T>(query: string, signal: AbortSignal): Promise
   const { columns, rows } = await runSql({ query }, signal);
   const value = (text: string | null | undefined, type: string) => {
     if (text == null) return null;
-    if (type === "boolean") return text.startsWith("t");
+    if (type === "bool") return text.startsWith("t");
     return NUMERIC.test(type) ? Number(text) : text;
   };
   return rows.map((row) => Object.fromEntries(columns.map(({ name, type }, at) => [name, value(row[at], type)])) as T);

@@ -74,9 +74,17 @@ export function Result({
   );
 }
 
+interface QueryRowsProps {
+  label: string;
+  query: string;
+  empty: ComponentChildren;
+  /** Does not repeat the query. */
+  once?: boolean;
+}
+
 /** The current rows of a query that the console has written. */
-export function QueryRows({ label, query, empty }: { label: string; query: string; empty: ComponentChildren }) {
-  const resource = useLoad(query, "", (signal) => runSql({ query }, signal));
+export function QueryRows({ label, query, empty, once }: QueryRowsProps) {
+  const resource = useLoad(query, "", (signal) => runSql({ query }, signal), once ? 0 : undefined);
   return <Loaded resource={resource}>{(result) => <Rows label={label} result={result} empty={empty} />}</Loaded>;
 }
 

@@ -127,12 +127,20 @@ function Sizes({ table }: { table: TableStatus }) {
   );
 }
 
-/** A query of a table that is not ready would wait or fail, so it is not sent. */
-function FirstRows({ table: { state }, query }: { table: TableStatus; query: string }) {
+/**
+ * A query of a table that is not ready would wait or fail, so it is not sent. A table that is not stored returns the rows
+ * of any partition first, so each repetition would show other rows.
+ */
+function FirstRows({ table: { state, stored }, query }: { table: TableStatus; query: string }) {
   return (
     <Card>
       {state === "live" || state === "not stored" ? (
-        <QueryRows label="Rows" query={`${query} LIMIT ${PAGE_ROWS}`} empty={<Empty title="The table has no rows" />} />
+        <QueryRows
+          label="Rows"
+          query={`${query} LIMIT ${PAGE_ROWS}`}
+          once={!stored}
+          empty={<Empty title="The table has no rows" />}
+        />
       ) : (
         <Empty icon={Hourglass} title={`The rows are not shown while the table is ${state}`} />
       )}
