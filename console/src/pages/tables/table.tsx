@@ -82,7 +82,7 @@ export function TablePage({ name }: { name: string }) {
 }
 
 function Origin({ table }: { table: TableStatus }) {
-  const { stored, source } = table;
+  const { stored, source, retain } = table;
   return (
     <>
       {stored ? "Stores the current rows of the topic " : "Has a row for each record of the topic "}
@@ -95,6 +95,7 @@ function Origin({ table }: { table: TableStatus }) {
       {stored
         ? ". It keeps a row when retention removes its record."
         : ". It stores nothing itself, so retention removes its rows."}
+      {retain && ` Its history is limited to ${retain}.`}
     </>
   );
 }
@@ -119,7 +120,6 @@ function Sizes({ table }: { table: TableStatus }) {
         "Size on disk": bytes(table.state_bytes),
         "Position (LSN)": count(table.lsn),
         "History from LSN": count(table.oldest_lsn),
-        "History kept": table.retain ?? "Default",
         "Unread records": count(table.lag_records),
         "Invalid records": count(table.rejected),
       }}

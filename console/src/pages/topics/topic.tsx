@@ -81,10 +81,12 @@ function StoredTables({ topic: { stored_tables: names } }: { topic: TopicDetail 
   if (!names.length) return null;
   return (
     <Notice tone="info">
-      {names.length === 1 ? "The table " : "The tables "}
-      <Links to={names.map((name) => ({ name, kind: "table" }))} />
-      {names.length === 1 ? " keeps" : " keep"} a row when retention or a trim removes its record. To remove a row,
-      write a tombstone, or use DELETE or an erasure.
+      <p>
+        {names.length === 1 ? "The table " : "The tables "}
+        <Links to={names.map((name) => ({ name, kind: "table" }))} />
+        {names.length === 1 ? " keeps" : " keep"} a row when retention or a trim removes its record. To remove a row,
+        write a tombstone, or use DELETE or an erasure.
+      </p>
     </Notice>
   );
 }
