@@ -263,5 +263,23 @@ def users_see_only_what_they_may_describe(server):
     server.json(user, "GET", f"/distances/history?kind=group&name={hidden}", status=404)
 
 
+@scenario
+def a_topic_has_only_the_tables_that_the_user_may_describe(server):
+    topic, shown, hidden = (f"{server.name}{suffix}" for suffix in ["", "_open", "_secret"])
+    server.json("admin", "POST", "/topics", {"name": topic})
+    for table in (shown, hidden):
+        server.json("admin", "POST", "/sql", {"query": f'CREATE TABLE "{table}" (id int PRIMARY KEY) FROM TOPIC "{topic}" ENVELOPE UPSERT'})
+    user = server.user(f"describe --topic {topic}")
+    server.daybook("acl", "deny", user, "describe", "--view", hidden)
+
+    def readers(user):
+        return sorted(each["name"] for each in server.json(user, "GET", f"/distances/readers?kind=table&topic={topic}")["items"])
+
+    eventually("both tables read the topic", lambda: readers("admin") == [shown, hidden])
+    equal([shown], readers(user), "the visible readers")
+    for client, tables in [("admin", [shown, hidden]), (user, [shown])]:
+        equal(tables, server.json(client, "GET", f"/topics/{topic}")["stored_tables"], f"the tables for {client}")
+
+
 if __name__ == "__main__":
     main(SecuredServer)
