@@ -45,6 +45,8 @@ const WAKE_INTERVAL: Duration = Duration::from_millis(50);
 /// A third of the usual share of a busy processor. With less, views would fall behind under heavy writes.
 const NICE_INCREMENT: i32 = 5;
 const REPORT_INTERVAL: Duration = Duration::from_millis(50);
+/// A report visits every table and view, so it is made less often if there are many.
+const REPORT_INTERVAL_PER_RELATION: Duration = Duration::from_millis(1);
 /// How long clients have to receive their responses after shutdown begins.
 const GRACE: Duration = Duration::from_secs(5);
 
@@ -190,6 +192,7 @@ fn report_views(views: Views, link: Arc<Link>) -> io::Result<()> {
     spawn_detached("view-reports", move || {
         loop {
             let reports = views.reports();
+            let pause = REPORT_INTERVAL.max(REPORT_INTERVAL_PER_RELATION * reports.len() as u32);
             if reports != sent && link.call(ToNode::view_reports(reports.clone())).is_ok() {
                 sent = reports;
             }
@@ -198,7 +201,7 @@ fn report_views(views: Views, link: Arc<Link>) -> io::Result<()> {
             if sent_offsets.as_ref() != Some(&stored) && link.call(ToNode::stored_offsets(stored.clone())).is_ok() {
                 sent_offsets = Some(stored);
             }
-            std::thread::sleep(REPORT_INTERVAL);
+            std::thread::sleep(pause);
         }
     })
 }
