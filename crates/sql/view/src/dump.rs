@@ -1,5 +1,6 @@
 //! The stored state of views as a sequence of pages, for backups and for other members (`docs/formats/views.md`).
 
+use std::collections::BTreeSet;
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -8,7 +9,7 @@ use bytes::Bytes;
 use daybook_codec::{DecodeError, Reader, Writer};
 use daybook_kv::{Tables, TablesBatch, TablesError, TablesOptions};
 
-use crate::checkpoint::has_checkpoint;
+use crate::checkpoint::{META, POSITION, has_checkpoint, mark_checkpointed};
 use crate::handle::ViewHandle;
 use crate::table::REPLACED;
 
@@ -37,9 +38,7 @@ pub trait ViewStates: std::fmt::Debug + Send + Sync {
 /// Fixes a recent checkpoint of the view whose state is in `dir`.
 pub(crate) async fn dump(view: ViewHandle, dir: PathBuf) -> Result<DumpPages, String> {
     // A table without a topic never becomes readable.
-    let has_state =
-        || view.shared.kept.read().is_some() || has_checkpoint(&dir) || dir.with_extension(REPLACED).exists();
-    if view.shared.is_table && !has_state() {
+    if view.shared.is_table && !has_topic(&view) && !has_checkpoint(&dir) {
         return Ok(Box::new(std::iter::empty()));
     }
 
@@ -71,6 +70,13 @@ pub(crate) async fn dump(view: ViewHandle, dir: PathBuf) -> Result<DumpPages, St
     tokio::task::spawn_blocking(export).await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
 }
 
+fn has_topic(table: &ViewHandle) -> bool {
+    let (definitions, catalog) = (table.definitions(), table.shared.shard.catalog());
+    let id = table.shared.links().id;
+    let item = definitions.all().find(|item| Some(item.id) == id);
+    item.is_some_and(|item| item.table().is_ok_and(|table| catalog.topic(&table.topic).is_some()))
+}
+
 /// Creates the directory of each dumped view in `dir`, where it must not exist yet. Blocks until they are durable.
 pub fn import_dump(
     pages: impl Iterator<Item = Result<Bytes, String>>,
@@ -78,6 +84,7 @@ pub fn import_dump(
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
     std::fs::create_dir_all(dir)?;
     let mut open: Option<(String, Tables)> = None;
+    let mut imported = BTreeSet::new();
     for page in pages {
         let mut from = Reader::new(page?);
         from.format_version(FORMAT_VERSION)?;
@@ -94,7 +101,16 @@ pub fn import_dump(
             batch.put_exported(&from.slice()?, &from.slice()?)?;
         }
         tables.commit(batch, true)?;
+        imported.insert(dir.join(&name));
         open = Some((name, tables));
+    }
+    drop(open);
+
+    // An erasure and a repair look for the marker, also before the relation has been opened.
+    for state in imported {
+        if Tables::open(&state, TablesOptions::default())?.table(META)?.get(POSITION)?.is_some() {
+            mark_checkpointed(&state);
+        }
     }
     Ok([dir, &dir.join("..")].into_iter().try_for_each(|dir| std::fs::File::open(dir)?.sync_all())?)
 }

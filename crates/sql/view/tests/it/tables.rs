@@ -158,6 +158,17 @@ async fn a_repair_of_the_log_keeps_only_a_table_that_is_before_the_loss() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_imported_table_is_known_to_have_a_checkpoint_before_it_is_opened() {
+    let (node, _) = with_spend(options()).await;
+    node.stored("orders").await.rows.checkpoint_and_wait().await;
+    let copy = tempfile::tempdir().unwrap();
+    daybook_view::import_dump(node.views.dump(None).await.unwrap(), copy.path()).unwrap();
+
+    let dirs = std::fs::read_dir(copy.path()).unwrap().map(|entry| entry.unwrap().path());
+    assert_eq!(dirs.filter(|dir| daybook_view::is_table_before(dir, node.shard.applied().next())).count(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_crash_between_the_renames_of_a_rewrite_keeps_the_rows() {
     let (node, topic) = with_spend(options()).await;
     trim(&node, topic, 2).await;
