@@ -20,6 +20,7 @@ use crate::dump::{import_dump, state_name};
 use crate::holds::new_history;
 use crate::runner::{RunError, Runner, park_on};
 use crate::status::ViewState;
+use crate::table::{IDENTITY, TableIdentity};
 use crate::views::TEMPORARY;
 
 /// How often a waiting view looks at the reports, and for a request to stop.
@@ -78,7 +79,6 @@ impl Runner {
         if self.is_stopping() { Err(RunError::Stopped) } else { Ok(()) }
     }
 
-    /// A crash between the two renames leaves no state, so the view is copied again.
     fn install(&self, node: NodeId, staging: &Path) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
         let name = state_name(&self.dir);
         if staging.exists() {
@@ -103,8 +103,7 @@ impl Runner {
         if let Err(error @ TablesError::Locked { .. }) = Tables::open(&self.dir, TablesOptions::default()) {
             return Err(error.into());
         }
-        fs::rename(&self.dir, staging.join("replaced"))?;
-        Ok(fs::rename(staging.join(name), &self.dir)?)
+        Ok(self.switch_to_dir(&staging.join(name))?)
     }
 
     /// This view on the other members that are in sync and have the same plan. `None` if one has not reported it yet.
@@ -134,10 +133,15 @@ impl Runner {
 }
 
 /// An earlier copy from the same member can have diverged, so the readers of a copy must not continue it.
-fn begin_history(dir: &Path) -> Result<(), TablesError> {
+fn begin_history(dir: &Path) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     let (tables, mut batch) = (Tables::open(dir, TablesOptions::default())?, TablesBatch::default());
-    batch.put(&tables.table(META)?, HISTORY, new_history().to_be_bytes())?;
-    tables.commit(batch, true)
+    let meta = tables.table(META)?;
+    batch.put(&meta, HISTORY, new_history().to_be_bytes())?;
+    if let Some(mut identity) = TableIdentity::read(&meta)? {
+        identity.history = new_history();
+        batch.put(&meta, IDENTITY, identity.encode())?;
+    }
+    Ok(tables.commit(batch, true)?)
 }
 
 pub(crate) fn best(others: &[(NodeId, Option<ViewReport>)]) -> Option<(MissedOffsets, NodeId)> {

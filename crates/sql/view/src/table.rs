@@ -97,7 +97,7 @@ impl TableIdentity {
         Self { topic, erased, history: new_history(), statement: runner.definition.select.clone() }
     }
 
-    fn read(meta: &Table) -> Result<Option<Self>, RunError> {
+    pub fn read(meta: &Table) -> Result<Option<Self>, RunError> {
         let stored = meta.get(IDENTITY).map_err(lost)?;
         let decoded = stored.map(|bytes| daybook_codec::decode(bytes, FORMAT_VERSION, Reader::get::<Self>));
         decoded.transpose().map_err(|error| RunError::Rebuild(format!("the stored state is malformed: {error}")))

@@ -136,13 +136,16 @@ impl Runner {
         new.finish(&old, &new_identity, Progress { phase, ..progress })
     }
 
-    /// A crash leaves the old or the new state: see [`finish_interrupted_rewrites`].
     fn replace_dir(&self, staging: &Path) -> io::Result<()> {
         mark_checkpointed(staging);
         if self.is_first_build() {
             fs::write(staging.join(FIRST_BUILD_FILE), [])?;
         }
+        self.switch_to_dir(staging)
+    }
 
+    /// Makes `staging` the stored state. A crash leaves the old or the new one: see [`finish_interrupted_rewrites`].
+    pub fn switch_to_dir(&self, staging: &Path) -> io::Result<()> {
         let replaced = self.dir.with_extension(REPLACED);
         if replaced.exists() {
             fs::remove_dir_all(&replaced)?;
@@ -199,7 +202,7 @@ impl Rewritten<'_> {
     }
 }
 
-/// Gives each table in `dir` its old state again if a crash has come between the two renames of a rewrite.
+/// Gives each relation in `dir` its old state again if a crash has come between the two renames of a rewrite or a copy.
 pub(crate) fn finish_interrupted_rewrites(dir: &Path) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
