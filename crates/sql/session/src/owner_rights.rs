@@ -13,7 +13,7 @@ use std::sync::Arc;
 use datafusion::common::DataFusionError;
 use datafusion::execution::SendableRecordBatchStream;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
-use daybook_auth::{Access, AccessState, Identity};
+use daybook_auth::{Access, AccessState, Identity, Operation, Resource};
 use daybook_catalog::Catalog;
 use daybook_query::SqlError;
 use daybook_shards::{Definition, DefinitionId, DefinitionKind, Definitions};
@@ -88,6 +88,18 @@ impl OwnerCheck for OwnerRights {
             Some(loss) => OwnerVerdict::Stopped(format!("{}; {REMEDY}", loss.reason(definition, false))),
             None => OwnerVerdict::Allowed,
         }
+    }
+
+    fn may_configure_topic(&self, id: DefinitionId) -> bool {
+        let Some(shared) = self.shared.upgrade() else { return false };
+        let answers = self.answers(&shared);
+        let Some(item) = answers.by_id(id) else { return false };
+        let Ok(table) = item.table() else { return false };
+
+        // A source chooses the configs of its topics, as CREATE TABLE does for the topic that it creates.
+        item.captured().is_some()
+            || shared.has_own_topic(item)
+            || shared.access.owner_of(item).allows(Operation::AlterConfigs, Resource::topic(&table.topic))
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use daybook_auth::PutUser;
 use daybook_command::{AppendBatch, CompactedTo, Erase, Outcome};
 use daybook_record::{BatchBuilder, Compression};
 use daybook_session::Answer;
@@ -175,12 +176,15 @@ async fn a_table_without_a_key_stores_equal_rows_and_their_versions() {
 
 #[tokio::test]
 async fn tombstones_do_not_expire_once_a_key_has_had_two_encodings() {
-    let node = Node::start().await;
-    let mut client = node.client();
-    for (name, deleted) in [("same", r#"{"id":1}"#), ("spaced", r#"{"id": 1}"#)] {
+    let (node, _, mut client) = secured().await;
+    node.sql.access().internal().put_user(PutUser::new("ann")).await.unwrap();
+    for (name, deleted) in [("lent", r#"{"id": 1}"#), ("same", r#"{"id":1}"#), ("spaced", r#"{"id": 1}"#)] {
         let topic = compacted_topic(&node, name).await;
         let columns = "(id INT PRIMARY KEY FROM KEY '$.id')";
         client.done(&format!("CREATE TABLE {name} {columns} FROM TOPIC {name} ENVELOPE UPSERT")).await;
+        if name == "lent" {
+            client.done("GRANT READ ON TOPIC lent TO ann; ALTER TABLE lent OWNER TO ann").await;
+        }
         node.append(topic, r#"{"id":1}"#, Some("{}")).await;
         node.append(topic, deleted, None).await;
         assert_eq!(client.rows(&format!("SELECT count(*) FROM {name}")).await, ["0"]);
@@ -194,4 +198,5 @@ async fn tombstones_do_not_expire_once_a_key_has_had_two_encodings() {
     };
     tokio::time::timeout(Duration::from_secs(60), until_unlimited).await.unwrap();
     assert!(!is_unlimited("same"));
+    assert!(!is_unlimited("lent"), "its owner may only read the topic");
 }
