@@ -20,7 +20,8 @@ const SKIPPED_TERMS_MAX: u64 = 10_000;
 type UsedTerm = (Term, String);
 
 impl Tier {
-    /// A leader may store restore points and entries of its term only if this returns `None`.
+    /// A leader may store restore points and entries of its term only if this returns `None`. A member must pass only
+    /// terms in which it leads.
     pub(crate) fn claim_term(&self, term: Term) -> Result<Option<UsedTerm>, TierError> {
         let mut claimed = self.claimed_term.lock();
         if *claimed < term {
@@ -32,6 +33,11 @@ impl Tier {
             *claimed = term;
         }
         Ok(None)
+    }
+
+    /// Whether this process has claimed `term`, or a later one.
+    pub(crate) fn has_claimed(&self, term: Term) -> bool {
+        *self.claimed_term.lock() >= term
     }
 }
 

@@ -89,7 +89,9 @@ impl Worker {
         let after = positions_of(&self.shard);
 
         let entry = Storage::checkpoint_id_in(|key| pinned.meta(key))?.ok_or(TierError::NoCheckpoint)?;
-        if self.tier.claim_term(entry.0)?.is_some() {
+        // If another member was elected meanwhile, the checkpoint can have an entry of its term. A restore point with
+        // that term would keep the new leader from claiming it.
+        if !self.tier.has_claimed(entry.0) {
             return Err(TierError::LeaderChanged);
         }
         let id = PointId { entry, time: TimestampMs(self.shard.clock().now_ms()) };
