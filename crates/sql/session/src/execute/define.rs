@@ -66,6 +66,7 @@ impl Session {
         let table = statement.definition.clone();
         let retain = retain.map(|value| Retain::change_of_table(&table, Some(value))).transpose()?;
         let is_skipped = self.skips_table(&table);
+        let missed_rows = self.notice_of_missed_rows(&table.name, &table.topic).filter(|_| table.is_keyed());
         let kept_rows =
             self.shared.shard.catalog().topic(&table.topic).and_then(|topic| notice_of_kept_rows(&table, topic));
         let text = stored_text(statement.text(), &table.scope);
@@ -77,7 +78,7 @@ impl Session {
             .decoder(&self.shared.shard)
             .map_err(|error| SqlError::new(sqlstate::SYNTAX_ERROR, error.to_string()))?;
         let notice = match relation.topics(&self.shared.shard.catalog()) {
-            Ok(_) => [notice, kept_rows].into_iter().flatten().reduce(|first, second| format!("{first}\n{second}")),
+            Ok(_) => joined([notice, missed_rows, kept_rows]),
             Err(error) => Some(format!("{error}; it cannot be read until the topic exists")),
         };
         let create = CreateDefinition { kind: DefinitionKind::Table, name, text, uses };
@@ -87,6 +88,17 @@ impl Session {
 
         self.change_together(vec![Change::Create(create), Change::Annotate(vec![retain])]).await?;
         Ok(Answer::Done { tag: "CREATE TABLE".to_owned(), notice })
+    }
+
+    /// For a new table with keys. `None` unless the topic has lost records, whose rows an older table can still have.
+    pub(super) fn notice_of_missed_rows(&self, table: &str, topic: &str) -> Option<String> {
+        let id = self.shared.shard.catalog().topic(topic)?.id;
+        (self.shared.shard.topic_history(id).trimmed > Lsn(0)).then(|| {
+            format!(
+                "old records of topic \"{topic}\" were removed, so table \"{table}\" lacks the rows that have not \
+                 been written since"
+            )
+        })
     }
 
     /// Whether `IF NOT EXISTS` applies.
@@ -355,6 +367,11 @@ pub(super) fn notice_of_kept_rows(table: &TableDefinition, topic: &Topic) -> Opt
             topic.name, table.name
         )
     })
+}
+
+/// One notice with a line for each of `notices`.
+pub(super) fn joined(notices: impl IntoIterator<Item = Option<String>>) -> Option<String> {
+    notices.into_iter().flatten().reduce(|first, second| format!("{first}\n{second}"))
 }
 
 pub(super) fn skipped(tag: &str, name: &str) -> Answer {

@@ -153,6 +153,18 @@ async fn create_table_says_when_it_will_outlive_its_records() {
 }
 
 #[tokio::test]
+async fn create_table_says_when_its_topic_has_lost_records() {
+    let (node, topic, mut client) = Node::with_orders().await;
+    let create = |name: &str| format!("CREATE TABLE {name} (id int PRIMARY KEY) FROM TOPIC orders ENVELOPE UPSERT");
+    assert!(!notice_of(&mut client, &create("early")).await.contains("lacks the rows"));
+
+    trim(&node, topic).await;
+    assert!(notice_of(&mut client, &create("late")).await.contains("table \"late\" lacks the rows"));
+    let unkeyed = notice_of(&mut client, "CREATE TABLE appended (id int) FROM TOPIC orders").await;
+    assert!(!unkeyed.contains("lacks the rows"), "{unkeyed}");
+}
+
+#[tokio::test]
 async fn a_table_without_a_key_stores_equal_rows_and_their_versions() {
     let node = Node::start().await;
     let (topic, mut client) = (node.topic("visits").await, node.client());

@@ -12,7 +12,7 @@ use daybook_text::{SYSTEM_SCHEMAS, sqlstate, stored_name};
 use super::Notices;
 use crate::Answer;
 use crate::define_error::refusal;
-use crate::execute::define::refuse_system_name;
+use crate::execute::define::{joined, refuse_system_name};
 use crate::execute::pending::TEXT_BYTES_MAX;
 use crate::search_path::schema_exists;
 use crate::session::Session;
@@ -40,7 +40,17 @@ impl Session {
         let upstream = self.upstream_table(&source, table).await?;
         let create = table_definition(&self.shared.shard, &source, &upstream, name, types)?;
         self.source_control()?.ensure_topics(&source, vec![(upstream.topic.clone(), upstream.has_key())]).await?;
-        self.create(create, *if_not_exists, TAG, upstream.warning).await
+        let missed_rows = self.notice_of_missed_copy(&source, &upstream, name);
+        self.create(create, *if_not_exists, TAG, joined([upstream.warning, missed_rows])).await
+    }
+
+    /// The source does not copy the rows again for a new table, so the notice names the statement that does.
+    fn notice_of_missed_copy(&self, source: &DatabaseSource, upstream: &UpstreamTable, name: &str) -> Option<String> {
+        let notice = self.notice_of_missed_rows(name, upstream.topic.as_str())?;
+        if !upstream.has_key() && !source.kind.copy_replaces_rows {
+            return Some(notice);
+        }
+        Some(format!("{notice}; to get them, run ALTER SOURCE {} COPY TABLE {}", source.name, upstream.name))
     }
 
     /// The schemas and tables for the captured tables that no SQL table follows yet. Creates their topics.
