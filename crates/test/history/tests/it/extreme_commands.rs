@@ -17,7 +17,7 @@ use daybook_history::Journal;
 use daybook_shard::{Shard, ShardOptions, Storage, StorageOptions};
 use daybook_shards::ShardHandle;
 use daybook_sim::FaultDisk;
-use daybook_types::{NodeId, RulesVersion, ShardId, Term, TimestampMs};
+use daybook_types::{NodeId, PartitionId, PartitionIndex, RulesVersion, ShardId, Term, TimestampMs};
 use daybook_world::{Clock, Disk};
 use tempfile::TempDir;
 
@@ -92,6 +92,9 @@ async fn history(mut generator: Generator, never_accepted: &mut BTreeSet<&str>) 
             }
         }
 
+        if start == STARTS - 1 && write_dead_letters(&handle, &mut generator).await {
+            never_accepted.remove("write_dead_letters");
+        }
         if start == STARTS - 1 && recover_a_shard(&handle).await {
             never_accepted.remove("recover_shard");
         }
@@ -105,6 +108,29 @@ async fn history(mut generator: Generator, never_accepted: &mut BTreeSet<&str>) 
 
     let restored = open(&disk, index.path()).1.digest();
     assert_eq!(restored.to_string(), journal.replay(restored.lsn()).to_string());
+}
+
+/// A generated `WriteDeadLetters` rarely names a topic that takes dead letters. These name a new one that does. Returns
+/// whether one was accepted.
+async fn write_dead_letters(handle: &ShardHandle, generator: &mut Generator) -> bool {
+    const ATTEMPTS: usize = 10;
+
+    let Command::CreateTopic(mut create) = generator.command("create_topic") else { unreachable!() };
+    create.partitions = 1;
+    create.configs = vec![("errors.deadletterqueue.group.enable".into(), "true".into())];
+    let partition = PartitionId { topic: create.id, index: PartitionIndex(0) };
+    if handle.propose(create).await.unwrap().is_err() {
+        return false;
+    }
+
+    let mut is_accepted = false;
+    for _ in 0..ATTEMPTS {
+        let Command::WriteDeadLetters(mut write) = generator.command("write_dead_letters") else { unreachable!() };
+        (write.put.partition, write.letters.partition) = (partition, partition);
+        write.put.only_if = None;
+        is_accepted |= handle.propose(write).await.unwrap().is_ok();
+    }
+    is_accepted
 }
 
 /// A generated `RecoverShard` is always refused, because it must name a planned replica and the next batch. This one
