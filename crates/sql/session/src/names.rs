@@ -392,7 +392,7 @@ impl Names for SessionNames {
 
     fn row_versions(&self, name: &str, table: &dyn TableProvider) -> Result<Arc<dyn TableProvider>, SqlError> {
         self.uses.lock().row_versions = true;
-        Ok(Arc::new(crate::row_versions::VersionScan::of(name, table)?))
+        Ok(Arc::new(crate::row_versions::VersionScan::of(name, table, &self.definitions)?))
     }
 
     fn late_rows(&self, table: &dyn TableProvider) -> Option<Arc<dyn TableProvider>> {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use datafusion::arrow::array::{ArrayRef, RecordBatch};
 use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::arrow::temporal_conversions::timestamp_ms_to_datetime;
 use datafusion::catalog::{Session, TableProvider};
 use datafusion::common::{DataFusionError, Result};
 use datafusion::datasource::TableType;
@@ -16,9 +17,10 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
 use daybook_query::SqlError;
 use daybook_relation::Relation;
+use daybook_sql_catalog::SqlCatalog;
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
-use daybook_view::{RowVersions, SnapshotError, TableHandle, VERSION_COLUMNS};
+use daybook_view::{RowVersions, Shortened, ShortenedBy, SnapshotError, TableHandle, VERSION_COLUMNS};
 use parking_lot::Mutex;
 
 use crate::forward_scan::forward_scan;
@@ -33,6 +35,7 @@ pub(crate) struct VersionScan {
     table: TableHandle,
     schema: SchemaRef,
     at: Arc<ReadAt>,
+    is_captured: bool,
 }
 
 struct VersionRows {
@@ -46,7 +49,7 @@ struct VersionRows {
 
 impl VersionScan {
     /// `rows` is what the name `name` refers to.
-    pub fn of(name: &str, rows: &dyn TableProvider) -> Result<Self, SqlError> {
+    pub fn of(name: &str, rows: &dyn TableProvider, definitions: &SqlCatalog) -> Result<Self, SqlError> {
         let Some(scan) = rows.downcast_ref::<TopicScan>().filter(|scan| scan.relation.is_keyed()) else {
             return Err(SqlError::new(
                 sqlstate::WRONG_OBJECT_TYPE,
@@ -68,7 +71,8 @@ impl VersionScan {
         }
 
         let schema = RowVersions::schema_of(columns);
-        Ok(Self { relation: Arc::clone(&scan.relation), table, schema, at: Arc::clone(&scan.at) })
+        let is_captured = definitions.get(&table.rows.name()).is_some_and(|item| item.captured().is_some());
+        Ok(Self { relation: Arc::clone(&scan.relation), table, schema, at: Arc::clone(&scan.at), is_captured })
     }
 
     async fn plan_scan(
@@ -91,6 +95,18 @@ impl VersionScan {
                 SqlError::new(sqlstate::WARNING, message)
                     .with_detail("it was behind, and has applied these changes in one step")
                     .with_hint("with the option retain, a table applies every LSN separately"),
+            );
+        }
+
+        if let Some(shortened) = self.table.shortened() {
+            self.at.notices.push(notice_of_start(&name, shortened));
+        }
+        if self.is_captured {
+            let message = format!("table \"{name}\" can lack versions that were replaced soon after their commit");
+            self.at.notices.push(
+                SqlError::new(sqlstate::SUCCESSFUL_COMPLETION, message)
+                    .with_detail("its source stores transactions that arrive together at one LSN")
+                    .with_hint("for every change, keep all records of its topic and read records('topic')"),
             );
         }
 
@@ -150,6 +166,18 @@ impl std::fmt::Debug for VersionRows {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("VersionRows").field("table", &self.table).field("at", &self.at).finish_non_exhaustive()
     }
+}
+
+fn notice_of_start(table: &str, Shortened { time, cause }: Shortened) -> SqlError {
+    let time = timestamp_ms_to_datetime(time.0).map_or_else(|| time.to_string(), |time| format!("{time}+00"));
+    let cause = match cause {
+        ShortenedBy::Limits => "it has reached the size or the number of changes that retain allows",
+        ShortenedBy::LargeStep => "one step changed too many rows",
+        ShortenedBy::Erasure => "records of its topic were erased",
+        ShortenedBy::Columns => "its earlier versions do not fit its new columns",
+    };
+    let message = format!("the history of table \"{table}\" begins at {time}, because {cause}");
+    SqlError::new(sqlstate::SUCCESSFUL_COMPLETION, message)
 }
 
 fn unreadable(table: &str, error: SnapshotError) -> DataFusionError {

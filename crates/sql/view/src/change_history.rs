@@ -4,6 +4,7 @@
 //! are then read from the store.
 
 mod held;
+mod shortened;
 mod stored;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -15,6 +16,7 @@ use daybook_types::{Lsn, TimestampMs};
 
 use self::held::UNFINISHED;
 pub(crate) use self::held::{HeldChanges, HeldStore, Piece};
+pub use self::shortened::{Shortened, ShortenedBy};
 use self::stored::WindowStore;
 use crate::Retain;
 use crate::row_codec::{EncodedRows, RowCodec};
@@ -58,6 +60,8 @@ pub(crate) struct Window {
     encoded_bytes: usize,
     /// The changes up to `oldest`.
     pub held: HeldChanges,
+    /// Only a table stores it.
+    pub shortened: Option<Shortened>,
 }
 
 /// Why an earlier LSN is unavailable.
@@ -85,6 +89,7 @@ impl Window {
             encoded: BTreeMap::new(),
             encoded_bytes: 0,
             held: HeldChanges::default(),
+            shortened: None,
         }
     }
 
@@ -180,6 +185,7 @@ impl Window {
     /// Begins a step that is too large for the window, with its first `piece`. Only readers with a hold get its changes.
     pub fn begin_step(&mut self, piece: Change) {
         while self.remove_first() {}
+        self.shortened = Some(Shortened { time: piece.time, cause: ShortenedBy::LargeStep });
         self.held.push(self.oldest, &Arc::new(Change { lsn: UNFINISHED, batch: piece.batch, ..piece }));
         self.empty(piece.lsn);
     }
@@ -201,6 +207,7 @@ impl Window {
         } else {
             self.held.clear()
         }
+        self.shortened = self.shortened.map(|shortened| Shortened { time: piece.time, ..shortened });
         self.empty(piece.lsn);
     }
 
@@ -221,16 +228,21 @@ impl Window {
 
     /// Removes changes that exceed the retention limits. The age limit applies only if `now` is known.
     pub fn trim(&mut self, now: TimestampMs) {
-        while let Some(first) = self.changes.front() {
-            let age_ms = now.0.saturating_sub(first.time.0);
-            let is_old = now != TimestampMs::NONE
-                && first.time != TimestampMs::NONE
-                && u128::try_from(age_ms).is_ok_and(|age_ms| age_ms > self.retain.age.as_millis());
-            if !is_old && self.changes.len() <= self.retain.changes && self.bytes <= self.retain.bytes {
+        let age_max_ms = self.retain.age.as_millis();
+        let is_old = |time: TimestampMs| {
+            now != TimestampMs::NONE
+                && time != TimestampMs::NONE
+                && u128::try_from(now.0.saturating_sub(time.0)).is_ok_and(|age_ms| age_ms > age_max_ms)
+        };
+
+        while let Some(time) = self.changes.front().map(|first| first.time) {
+            if !is_old(time) && self.changes.len() <= self.retain.changes && self.bytes <= self.retain.bytes {
                 break;
             }
+            self.shortened = Some(Shortened { time, cause: ShortenedBy::Limits });
             self.remove_first();
         }
+        self.shortened = self.shortened.filter(|shortened| !is_old(shortened.time));
         self.held.trim();
     }
 

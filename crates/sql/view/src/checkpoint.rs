@@ -28,6 +28,7 @@ pub(crate) const REJECTED: &[u8] = b"rejected";
 pub(crate) const FAILURES: &[u8] = b"failures";
 pub(crate) const MISSED: &[u8] = b"missed";
 pub(crate) const OLDEST: &[u8] = b"oldest";
+pub(crate) const SHORTENED: &[u8] = b"shortened";
 pub(crate) const HISTORY: &[u8] = b"history";
 pub(crate) const HISTORIES: &[u8] = b"histories";
 /// Followed by the relation's id.

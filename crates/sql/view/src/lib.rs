@@ -56,7 +56,7 @@ mod views;
 mod wake_ups;
 mod watermarks;
 
-pub use change_history::Change;
+pub use change_history::{Change, Shortened, ShortenedBy};
 pub use changelog::{
     ChangelogProgress, LSN_HEADER, POSITION_HEADER, changelog_of, create_output_topic, is_changelog_record,
 };

@@ -54,6 +54,12 @@ async fn as_of_reads_the_retained_changes_and_refuses_an_incomplete_replay() {
     assert_eq!(client.sorted(&format!("SELECT id FROM orders AS OF LSN {before}")).await, ["1", "2", "3"]);
 
     client.done("ALTER TABLE orders ADD COLUMN note TEXT").await;
+    assert_eq!(client.sorted(&format!("SELECT id FROM orders AS OF LSN {before}")).await, ["1", "2", "3"]);
+
+    // The new column makes a row invalid, which ends the history.
+    node.append(topic, "4", Some(r#"{"id": 4, "customer": "eve", "amount": 4, "rank": "high"}"#)).await;
+    client.rows("SELECT * FROM orders").await;
+    client.done("ALTER TABLE orders ADD COLUMN rank INT").await;
     let error = client.error(&format!("SELECT id FROM orders AS OF LSN {before}")).await;
     assert!(error.message.contains("no longer has all records"), "{error:?}");
 }

@@ -27,6 +27,11 @@ async fn notice_of(client: &mut Client, statement: &str) -> String {
     notice.into_iter().chain(client.notices()).collect()
 }
 
+/// The notices of `row_versions` that say where the history begins.
+fn start_of_history(client: &Client) -> String {
+    client.notices().into_iter().filter(|notice| notice.starts_with("the history of table")).collect()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn retain_is_set_altered_and_checked() {
     let node = Node::start().await;
@@ -110,7 +115,66 @@ async fn row_versions_has_each_version_with_its_period_until_an_erasure() {
     let rules = vec![ErasureRule::new(topic, "orders", &[Selector::Key("7".into())])];
     node.propose(Erase(Erasure { id: uuid::Uuid::new_v4(), rules, ..Erasure::default() }).into()).await;
     assert_eq!(client.sorted("SELECT id FROM audit").await, ["1", "2", "3"]);
+    assert!(start_of_history(&client).ends_with("were erased"));
     client.error(&format!("SELECT * FROM audit AS OF LSN {changed}")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_history_survives_added_and_dropped_columns() {
+    let node = Node::start().await;
+    let script = "
+        CREATE TABLE t (id int PRIMARY KEY, a int, b int) WITH (retain = '1 day') => CREATE TABLE
+        SELECT count(*) FROM t => 0
+        INSERT INTO t VALUES (1, 1, 1) => INSERT 0 1
+        UPDATE t SET a = 2 => UPDATE 1
+        UPDATE t SET b = 2 => UPDATE 1
+        SELECT count(*) FROM row_versions(t) => 3
+        ALTER TABLE t ADD COLUMN c int => ALTER TABLE
+        SELECT a, b, c FROM row_versions(t) ORDER BY version_start_lsn => 1|1|NULL; 2|1|NULL; 2|2|NULL
+        UPDATE t SET c = 3 => UPDATE 1
+        SELECT count(*), count(version_start), count(version_end) FROM row_versions(t) => 4|4|3
+        ALTER TABLE t DROP COLUMN b => ALTER TABLE
+        SELECT a, c, count(version_start), count(version_end) FROM row_versions(t) GROUP BY a, c ORDER BY a, c => 1|NULL|1|1; 2|3|1|0; 2|NULL|1|1";
+    run(&node, script).await;
+}
+
+#[tokio::test]
+async fn only_the_current_version_has_a_field_that_was_written_before_its_column() {
+    let node = Node::start().await;
+    let (topic, mut client) = (node.topic("t").await, node.client());
+    client.done("CREATE TABLE t (id INT PRIMARY KEY, n INT) FROM TOPIC t ENVELOPE UPSERT").await;
+    client.rows("SELECT * FROM t").await;
+    let first = node.append(topic, "1", Some(r#"{"id": 1, "n": 1, "note": "old"}"#)).await;
+    let second = node.append(topic, "1", Some(r#"{"id": 1, "n": 2, "note": "new"}"#)).await;
+    client.rows("SELECT * FROM t").await;
+
+    client.done("ALTER TABLE t ADD COLUMN note TEXT").await;
+    let versions = client.sorted("SELECT n, note, version_start_lsn, version_end_lsn FROM row_versions(t)").await;
+    assert_eq!(versions, [format!("1|NULL|{first}|{second}"), format!("2|new|{second}|NULL")]);
+    assert_eq!(client.rows(&format!("SELECT n FROM t AS OF LSN {first}")).await, ["1"]);
+    assert_eq!(start_of_history(&client), "");
+}
+
+#[tokio::test]
+async fn row_versions_says_why_the_history_is_short() {
+    let node = Node::start().await;
+    let (topic, mut client) = (node.topic("t").await, node.client());
+    let columns = "(id INT PRIMARY KEY, n INT)";
+    client.done(&format!("CREATE TABLE t {columns} FROM TOPIC t ENVELOPE UPSERT WITH (retain = '1 change')")).await;
+    client.rows("SELECT * FROM t").await;
+    for n in 0..3 {
+        node.append(topic, "1", Some(&format!(r#"{{"id": 1, "n": {n}, "rank": "high"}}"#))).await;
+    }
+    assert_eq!(client.sorted("SELECT n FROM row_versions(t)").await, ["1", "2"]);
+    assert!(start_of_history(&client).ends_with("that retain allows"));
+
+    client.done("ALTER TABLE t ADD COLUMN note TEXT").await;
+    assert_eq!(client.sorted("SELECT n FROM row_versions(t)").await, ["1", "2"]);
+    assert!(start_of_history(&client).ends_with("that retain allows"));
+
+    client.done("ALTER TABLE t ADD COLUMN rank INT").await;
+    assert_eq!(client.rows("SELECT count(*) FROM row_versions(t)").await, ["0"]);
+    assert!(start_of_history(&client).ends_with("do not fit its new columns"));
 }
 
 #[tokio::test]

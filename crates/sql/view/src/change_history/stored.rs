@@ -8,7 +8,7 @@ use daybook_kv::{Table, Tables, TablesBatch};
 use daybook_types::{Lsn, TimestampMs};
 
 use super::held::malformed;
-use super::{Change, ENTRY_OVERHEAD_BYTES, HeldChanges, HeldStore, Piece, Window};
+use super::{Change, ENTRY_OVERHEAD_BYTES, HeldChanges, HeldStore, Piece, Shortened, Window};
 use crate::checkpoint::{META, OLDEST, lost};
 use crate::row_codec::{EncodedRows, RowCodec};
 use crate::runner::{RunError, Runner};
@@ -54,7 +54,9 @@ impl Window {
         let codec = RowCodec::new(Arc::clone(codec.schema()), None).map_err(cannot_encode)?;
         let restored = Self::stored(changes, lsn, runner.definition.retain);
         let mut window = Self { held, store: Some(WindowStore { table, codec }), ..restored };
-        let oldest = tables.table(META).and_then(|meta| meta.get(OLDEST)).map_err(lost)?;
+        let meta = tables.table(META).map_err(lost)?;
+        window.shortened = Shortened::read(&meta)?;
+        let oldest = meta.get(OLDEST).map_err(lost)?;
         if let Some(oldest) = oldest.and_then(|mut bytes| bytes.try_get_u64().ok()) {
             window.extend_back_to(Lsn(oldest));
         }
@@ -63,6 +65,13 @@ impl Window {
             window.continue_step(lsn, None);
         }
         Ok((window, store))
+    }
+
+    /// Adds a change to the stored window of a relation that is not open.
+    pub fn store(tables: &Tables, change: &Change, codec: &RowCodec, batch: &mut TablesBatch) -> Result<(), RunError> {
+        let table = tables.table(WINDOW).map_err(state_failed)?;
+        let rows = codec.encode(&change.batch.rows).map_err(cannot_encode)?;
+        batch.put(&table, &change.lsn.0.to_be_bytes(), encode_change(change, &rows)).map_err(state_failed)
     }
 
     pub fn commit_into(

@@ -11,7 +11,7 @@ use daybook_types::Lsn;
 use parking_lot::{MappedRwLockReadGuard, MappedRwLockWriteGuard, RwLockReadGuard, RwLockWriteGuard};
 
 use super::Phase;
-use crate::change_history::{Change, Window};
+use crate::change_history::{Change, Shortened, Window};
 use crate::checkpoint::{FAILURES, HISTORY, Progress, REJECTED, RESULT, lost};
 use crate::compiled::with_output_types;
 use crate::failing_rows::{FailingRecord, FailingRows};
@@ -223,6 +223,7 @@ impl<'a> LiveOutput<'a> {
         kept.failing.commit_into(batch)?;
         if let Some(table) = &kept.table {
             batch.put(meta, IDENTITY, table.identity.encode()).map_err(state_failed)?;
+            Shortened::commit_into(kept.window.shortened, meta, batch)?;
         }
         kept.window.commit_into(&kept.tables, (&self.codec, &kept.held), batch)?;
 

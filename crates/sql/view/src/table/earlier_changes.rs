@@ -1,20 +1,22 @@
-//! Lets the readers of a table continue after its columns have changed, if the columns that remain have the same values.
+//! Keeps the changes of a table, for its readers and as its history, when its columns change and those that remain have the
+//! same values.
 //!
 //! A new column can make a record invalid, so only a comparison of all rows shows that.
 
 use std::sync::Arc;
 
-use datafusion::arrow::datatypes::{Schema, SchemaRef};
+use datafusion::arrow::array::{Array, RecordBatch};
+use datafusion::arrow::datatypes::{FieldRef, Schema, SchemaRef};
 use daybook_dataflow::ZBatch;
 use daybook_kv::{Tables, TablesBatch};
-use daybook_relation::TableDefinition;
+use daybook_relation::{Column, TableDefinition};
 use daybook_types::Lsn;
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::change_history::{Change, HeldChanges, HeldStore, Window};
+use crate::change_history::{Change, HeldChanges, HeldStore, Piece, Shortened, ShortenedBy, Window};
 use crate::checkpoint::{META, OLDEST, RESULT};
 use crate::result::ResultRows;
-use crate::row_codec::RowCodec;
+use crate::row_codec::{EncodedRows, RowCodec};
 use crate::runner::{RunError, Runner};
 use crate::sink_input::nullable;
 use crate::step::{cannot_encode, state_failed};
@@ -25,24 +27,57 @@ const BATCH_ROWS: usize = 1024;
 
 /// Compares the old rows of a table with the new ones.
 pub(super) struct CommonColumns {
+    /// A renamed column has its new name here.
     old: RowCodec,
     common: RowCodec,
+    /// The new columns, all nullable.
+    padded: RowCodec,
+    /// Whether the key is the same, and each remaining column has its type and reads its field.
+    keeps_meaning: bool,
+    /// Whether a new row has a value in a column that the old ones lack.
+    has_new_values: bool,
     /// The sum of the hashes of the new rows, minus those of the old rows.
     sum: u128,
 }
 
 impl CommonColumns {
-    pub fn new(old: &TableDefinition, new: &SchemaRef) -> Result<Self, RunError> {
-        let old = old.schema();
-        let remains = |name: &str, kind| new.field_with_name(name).is_ok_and(|field| field.data_type() == kind);
-        let fields = old.fields().iter().filter(|field| remains(field.name(), field.data_type())).cloned();
+    /// `schema` is that of the rows of `new`.
+    pub fn new(old: &TableDefinition, new: &TableDefinition, schema: &SchemaRef) -> Result<Self, RunError> {
+        let renamed = |field: &FieldRef| field.as_ref().clone().with_name(new_name(field.name(), old, new));
+        let earlier = Arc::new(Schema::new(Vec::from_iter(old.schema().fields().iter().map(renamed))));
+        let remains = |name: &str, kind| schema.field_with_name(name).is_ok_and(|field| field.data_type() == kind);
+        let fields = earlier.fields().iter().filter(|field| remains(field.name(), field.data_type())).cloned();
         let common = RowCodec::new(nullable(&Schema::new(Vec::from_iter(fields))), None).map_err(cannot_encode)?;
-        Ok(Self { old: RowCodec::new(old, None).map_err(cannot_encode)?, common, sum: 0 })
+
+        let is_unchanged = |column: &Column| {
+            let found = new.column(new_name(&column.name, old, new));
+            found.is_none_or(|found| found.data_type == column.data_type && reads_same_field(column, found))
+        };
+        let old_key = old.primary_key.iter().map(|at| new_name(&old.columns[*at].name, old, new));
+        let has_same_key = old_key.eq(new.primary_key.iter().map(|at| new.columns[*at].name.as_str()));
+
+        Ok(Self {
+            old: RowCodec::new(earlier, None).map_err(cannot_encode)?,
+            common,
+            padded: RowCodec::new(nullable(schema), None).map_err(cannot_encode)?,
+            keeps_meaning: has_same_key && old.columns.iter().all(is_unchanged),
+            has_new_values: false,
+            sum: 0,
+        })
     }
 
     /// Adds changes of the new rows.
     pub fn add(&mut self, change: &ZBatch) -> Result<(), RunError> {
-        let rows = self.common.encode(&with_columns(&change.rows, self.common.schema())?).map_err(cannot_encode)?;
+        let mut columns = change.rows.schema_ref().fields().iter().zip(change.rows.columns());
+        let has_new_values = columns.any(|(field, values)| {
+            self.common.schema().index_of(field.name()).is_err() && values.logical_null_count() < values.len()
+        });
+        self.has_new_values |= has_new_values;
+        self.add_to_sum(change)
+    }
+
+    fn add_to_sum(&mut self, change: &ZBatch) -> Result<(), RunError> {
+        let rows = self.encode_common(&change.rows)?;
         for (index, weight) in change.weights.iter().enumerate() {
             self.sum = self.sum.wrapping_add(xxh3_128(rows.row(index)).wrapping_mul(i128::from(*weight) as u128));
         }
@@ -58,31 +93,39 @@ impl CommonColumns {
             let part = entries.by_ref().take(BATCH_ROWS).collect::<Result<Vec<_>, _>>().map_err(state_failed)?;
             let rows = || part.iter().flat_map(|(_, rows)| rows);
             let decoded = self.old.decode(rows().map(|(row, _)| &row[..])).map_err(cannot_encode)?;
-            self.add(&ZBatch { rows: decoded, weights: rows().map(|(_, count)| -count).collect() })?;
+            self.add_to_sum(&ZBatch { rows: decoded, weights: rows().map(|(_, count)| -count).collect() })?;
         }
         Ok(self.sum == 0)
     }
 
-    /// Copies the changes up to `lsn` from `old` to `new`, whose rows have the encoding `codec`. They lack the new columns,
-    /// so they become held changes, which no query reads.
+    /// Copies the changes up to `lsn` from `old` to `new`, which has the rows `result`. Those up to the last one that does
+    /// not fit the new columns become held changes, which no query reads.
     pub fn copy_changes(
         &self,
         runner: &Runner,
         [old, new]: [&Tables; 2],
-        codec: &RowCodec,
+        (codec, result): (&RowCodec, &ResultRows),
         lsn: Lsn,
-    ) -> Result<(), RunError> {
+    ) -> Result<Option<Shortened>, RunError> {
         let (window, old_store) = Window::open(runner, old, &self.old, (lsn, true))?;
+        let load =
+            |piece: &Piece| window.load(piece, &old_store).map(|rows| rows.expect("a closed table keeps its changes"));
+        let retained = || window.after(window.oldest()).into_iter().flatten();
+
+        let (mut oldest, mut shortened) = (window.oldest(), window.shortened);
+        for piece in retained() {
+            if !self.keeps_meaning || self.converted(&load(piece)?.batch, codec, result)?.is_none() {
+                (oldest, shortened) = (piece.lsn, Some(Shortened { time: piece.time, cause: ShortenedBy::Columns }));
+            }
+        }
+
         let store = HeldStore::open(new, codec)?;
         let mut held = HeldChanges::open(&store, runner.options.held_bytes_max)?;
-
         let mut previous = window.oldest_held();
-        for piece in window.pieces_after(previous).into_iter().flatten() {
-            let change = window.load(&piece, &old_store)?.expect("a closed table keeps its changes");
+        for piece in window.pieces_after(previous).into_iter().flatten().take_while(|piece| piece.lsn <= oldest) {
+            let change = load(&piece)?;
             let rows = with_columns(&with_columns(&change.batch.rows, self.common.schema())?, store.schema())?;
-            let batch = ZBatch { rows, weights: change.batch.weights.clone() };
-            let change =
-                Change { lsn: piece.lsn, time: piece.time, after: piece.after, skips_lsns: piece.skips_lsns, batch };
+            let change = change_of(&piece, ZBatch { rows, weights: change.batch.weights.clone() });
             held.push(std::mem::replace(&mut previous, piece.lsn), &Arc::new(change));
 
             if held.dirty_bytes() > runner.options.dirty_bytes_max {
@@ -90,11 +133,96 @@ impl CommonColumns {
             }
         }
 
-        // Nothing has changed since the last piece, so the new rows are valid from there on.
-        let mut batch = TablesBatch::default();
-        batch.put(&new.table(META).map_err(state_failed)?, OLDEST, previous.0.to_be_bytes()).map_err(state_failed)?;
-        commit(&mut held, &store, new, batch)
+        let (mut batch, mut bytes) = (TablesBatch::default(), 0);
+        for piece in retained().filter(|piece| piece.lsn > oldest) {
+            let rows = self.converted(&load(piece)?.batch, codec, result)?.expect("the changes after `oldest` fit");
+            if !rows.is_empty() || piece.skips_lsns {
+                bytes += rows.rows.get_array_memory_size();
+                Window::store(new, &change_of(piece, rows), codec, &mut batch)?;
+            }
+
+            if bytes > runner.options.dirty_bytes_max {
+                new.commit(std::mem::take(&mut batch), false).map_err(state_failed)?;
+                bytes = 0;
+            }
+        }
+
+        batch.put(&new.table(META).map_err(state_failed)?, OLDEST, oldest.0.to_be_bytes()).map_err(state_failed)?;
+        commit(&mut held, &store, new, batch)?;
+        Ok(shortened)
     }
+
+    /// An old change with the columns of `codec`. `None` if one of its rows cannot have them.
+    ///
+    /// Equal old rows give equal new rows, and a current one gives its row in `result`. So the changes still cancel.
+    fn converted(&self, change: &ZBatch, codec: &RowCodec, result: &ResultRows) -> Result<Option<ZBatch>, RunError> {
+        let mut rows = with_columns(&with_columns(&change.rows, self.common.schema())?, self.padded.schema())?;
+        if self.has_new_values {
+            let Some(completed) = self.with_current_values(&rows, codec, result)? else { return Ok(None) };
+            rows = completed;
+        }
+
+        // An earlier version can have NULL in a column that is now NOT NULL.
+        let Ok(rows) = with_columns(&rows, codec.schema()) else { return Ok(None) };
+        // Two versions can have differed only in a column that was dropped.
+        let encoded = codec.encode(&rows).map_err(cannot_encode)?;
+        let change = ZBatch { rows, weights: change.weights.clone() };
+        Ok(Some(change.merge_equal(|index| encoded.row(index)).map_err(cannot_encode)?.0))
+    }
+
+    /// Replaces each of `rows` by the current row that has the same common columns, if one exists. `None` if that row
+    /// cannot be identified.
+    fn with_current_values(
+        &self,
+        rows: &RecordBatch,
+        codec: &RowCodec,
+        result: &ResultRows,
+    ) -> Result<Option<RecordBatch>, RunError> {
+        if codec.key_columns().is_none() {
+            return Ok(None);
+        }
+
+        let (encoded, wanted) = (codec.encode(rows).map_err(cannot_encode)?, self.encode_common(rows)?);
+        let mut chosen = Vec::<Box<[u8]>>::new();
+        for index in 0..rows.num_rows() {
+            let current = result.get(&encoded.place(index)).map_err(state_failed)?;
+            let decoded = codec.decode(current.iter().map(|(row, _)| &row[..])).map_err(cannot_encode)?;
+            let found = self.encode_common(&decoded)?;
+
+            let mut equal = (0..current.len()).filter(|at| found.row(*at) == wanted.row(index));
+            chosen.push(equal.next().map_or_else(|| encoded.row(index).into(), |at| current[at].0.clone()));
+            if equal.next().is_some() {
+                return Ok(None);
+            }
+        }
+        self.padded.decode(chosen.iter().map(|row| &row[..])).map(Some).map_err(cannot_encode)
+    }
+
+    fn encode_common(&self, rows: &RecordBatch) -> Result<EncodedRows, RunError> {
+        self.common.encode(&with_columns(rows, self.common.schema())?).map_err(cannot_encode)
+    }
+}
+
+fn reads_same_field(old: &Column, new: &Column) -> bool {
+    old.place == new.place || old.value_paths().iter().any(|path| new.value_paths().contains(path))
+}
+
+/// The name that a column of `old` has in `new`, or its own if it was dropped.
+fn new_name<'a>(name: &'a str, old: &TableDefinition, new: &'a TableDefinition) -> &'a str {
+    let Some(column) = old.column(name).filter(|_| new.column(name).is_none()) else { return name };
+    let only_in = |own: &TableDefinition, other: &TableDefinition| {
+        let is_candidate = |found: &&Column| other.column(&found.name).is_none() && reads_same_field(column, found);
+        Vec::from_iter(own.columns.iter().filter(is_candidate).map(|found| found.name.clone()))
+    };
+
+    match (&only_in(old, new)[..], &only_in(new, old)[..]) {
+        ([_], [renamed]) => new.column(renamed).map_or(name, |found| found.name.as_str()),
+        _ => name,
+    }
+}
+
+fn change_of(piece: &Piece, batch: ZBatch) -> Change {
+    Change { lsn: piece.lsn, time: piece.time, after: piece.after, skips_lsns: piece.skips_lsns, batch }
 }
 
 fn commit(held: &mut HeldChanges, store: &HeldStore, tables: &Tables, mut batch: TablesBatch) -> Result<(), RunError> {

@@ -12,9 +12,10 @@ use daybook_relation::{LastRecords, TableDefinition};
 
 use super::earlier_changes::CommonColumns;
 use super::{IDENTITY, TableIdentity, open_records};
+use crate::change_history::{Shortened, ShortenedBy};
 use crate::checkpoint::{
-    LoadedCheckpoint, META, OLDEST, PROGRESS, Progress, REJECTED, RESULT, lost, mark_checkpointed, open_tables,
-    open_tables_in, read_meta,
+    LoadedCheckpoint, META, OLDEST, PROGRESS, Progress, REJECTED, RESULT, SHORTENED, lost, mark_checkpointed,
+    open_tables, open_tables_in, read_meta,
 };
 use crate::dump::state_name;
 use crate::rebuild::FIRST_BUILD_FILE;
@@ -102,7 +103,7 @@ impl Runner {
 
         let earlier =
             TableDefinition::parse(&identity.statement).ok().filter(|_| progress.phase.is_exact() && !is_erased);
-        let mut common = earlier.map(|earlier| CommonColumns::new(&earlier, &self.shared.schema)).transpose()?;
+        let mut common = earlier.map(|earlier| CommonColumns::new(&earlier, table, &self.shared.schema)).transpose()?;
 
         let old_records = LastRecords::open(table, identity.topic, &self.shard, Some(&old)).map_err(relation_failed)?;
         let (mut keys, erasures) = (old_records.keys(), is_erased.then_some(&*erasures));
@@ -124,16 +125,19 @@ impl Runner {
         new.records.copy_counts(&old_records, is_erased);
 
         let mut new_identity = TableIdentity { erased, ..TableIdentity::new(self, identity.topic) };
+        let cause = if is_erased { ShortenedBy::Erasure } else { ShortenedBy::Columns };
+        let mut shortened = progress.phase.was_exact().then_some(Shortened { time: stored.position.time, cause });
         if let Some(common) = &mut common
             && common.equals(&old)?
         {
-            common.copy_changes(self, [&old, &new.tables], &new.codec, stored.position.lsn)?;
+            shortened =
+                common.copy_changes(self, [&old, &new.tables], (&new.codec, &new.result), stored.position.lsn)?;
             new_identity.history = identity.history;
         }
 
         // The rows are now those of no LSN before the erasure, so the table is readable only after its next step.
         let phase = if is_erased { progress.phase.within_step() } else { progress.phase };
-        new.finish(&old, &new_identity, Progress { phase, ..progress })
+        new.finish(&old, &new_identity, Progress { phase, ..progress }, shortened)
     }
 
     fn replace_dir(&self, staging: &Path) -> io::Result<()> {
@@ -185,11 +189,17 @@ impl Rewritten<'_> {
     }
 
     /// Stores a checkpoint at the position of the `old` state. The indexes are filled again when the table runs.
-    fn finish(mut self, old: &Tables, identity: &TableIdentity, progress: Progress) -> Result<(), RunError> {
+    fn finish(
+        mut self,
+        old: &Tables,
+        identity: &TableIdentity,
+        progress: Progress,
+        shortened: Option<Shortened>,
+    ) -> Result<(), RunError> {
         let (mut batch, meta) = (TablesBatch::default(), self.tables.table(META).map_err(state_failed)?);
         for entry in old.table(META).map_err(state_failed)?.scan(&[]) {
             let (key, value) = entry.map_err(lost)?;
-            if ![OLDEST, REJECTED].contains(&&key[..]) {
+            if ![OLDEST, REJECTED, SHORTENED].contains(&&key[..]) {
                 batch.put(&meta, &key, value).map_err(state_failed)?;
             }
         }
@@ -198,6 +208,7 @@ impl Rewritten<'_> {
         batch.put(&meta, PROGRESS, progress.encode()).map_err(state_failed)?;
         batch.put(&meta, IDENTITY, identity.encode()).map_err(state_failed)?;
         batch.put(&meta, REJECTED, self.runner.shared.rejected.lock().encode()).map_err(state_failed)?;
+        Shortened::commit_into(shortened, &meta, &mut batch)?;
         self.commit(batch, true)
     }
 }

@@ -12,7 +12,7 @@ use datafusion::arrow::error::ArrowError;
 use daybook_types::{Lsn, TimestampMs};
 use hashbrown::HashMap;
 
-use crate::change_history::{Change, Piece};
+use crate::change_history::{Change, Piece, Shortened};
 use crate::row_codec::RowCodec;
 use crate::shared::Shared;
 use crate::{SnapshotError, TableHandle};
@@ -81,6 +81,11 @@ impl TableHandle {
             }
         }
         Ok(versions)
+    }
+
+    /// Set if changes were removed before the age in `retain`.
+    pub fn shortened(&self) -> Option<Shortened> {
+        self.rows.shared.kept.read().as_ref()?.window.shortened
     }
 
     /// Whether the retained changes give the rows at `lsn`. The table must have reached it.

@@ -1,0 +1,48 @@
+//! Why the changes of a table do not reach back as far as the age in its `retain` (decision 184).
+
+use bytes::Buf;
+use daybook_kv::{Table, TablesBatch};
+use daybook_types::TimestampMs;
+
+use super::held::malformed;
+use crate::checkpoint::{SHORTENED, lost};
+use crate::runner::RunError;
+use crate::step::state_failed;
+
+/// The last loss of changes that were not old enough to expire.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Shortened {
+    /// When the remaining history begins.
+    pub time: TimestampMs,
+    pub cause: ShortenedBy,
+}
+
+/// The numbers are stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ShortenedBy {
+    /// The size or the number of changes in `retain`.
+    Limits = 0,
+    LargeStep = 1,
+    Erasure = 2,
+    Columns = 3,
+}
+
+impl Shortened {
+    pub(super) fn read(meta: &Table) -> Result<Option<Self>, RunError> {
+        let Some(mut bytes) = meta.get(SHORTENED).map_err(lost)? else { return Ok(None) };
+        let time = TimestampMs(bytes.try_get_i64().map_err(|_| malformed())?);
+        let cause = match bytes.try_get_u8() {
+            Ok(0) => ShortenedBy::Limits,
+            Ok(1) => ShortenedBy::LargeStep,
+            Ok(2) => ShortenedBy::Erasure,
+            Ok(3) => ShortenedBy::Columns,
+            _ => return Err(malformed()),
+        };
+        Ok(Some(Self { time, cause }))
+    }
+
+    pub(crate) fn commit_into(value: Option<Self>, meta: &Table, batch: &mut TablesBatch) -> Result<(), RunError> {
+        let Some(Self { time, cause }) = value else { return batch.remove(meta, SHORTENED).map_err(state_failed) };
+        batch.put(meta, SHORTENED, [&time.0.to_be_bytes()[..], &[cause as u8]].concat()).map_err(state_failed)
+    }
+}
