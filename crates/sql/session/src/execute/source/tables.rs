@@ -62,13 +62,15 @@ impl Session {
         let mut tables = control.tables(&source).await?;
 
         let definitions = self.definitions();
+        // A new source copies all rows, also into a topic that an earlier one has left.
+        let exists = definitions.get(&source.name).is_some();
         let captured = definitions.of_kind(DefinitionKind::Table).filter_map(|table| table.captured());
         let followed: BTreeSet<_> =
             captured.filter(|table| table.source == source.first_name()).map(|table| table.upstream.clone()).collect();
         tables
             .retain(|table| source.takes(&table.name) && !table.columns.is_empty() && !followed.contains(&table.name));
 
-        let (mut creates, mut schemas) = (Vec::new(), BTreeSet::new());
+        let (mut creates, mut schemas, mut notices) = (Vec::new(), BTreeSet::new(), Vec::new());
         for table in &tables {
             let about_table = |error: SqlError| {
                 let message = format!("cannot create a table for {}: {}", table.name, error.message);
@@ -79,6 +81,7 @@ impl Session {
             }
             let name = self.free_name(&source, &table.name).map_err(about_table)?;
             creates.push(table_definition(&self.shared.shard, &source, table, &name, &[]).map_err(about_table)?);
+            notices.extend(self.notice_of_missed_copy(&source, table, &name).filter(|_| exists));
         }
 
         if creates.iter().map(|create| create.text.len()).sum::<usize>() > TEXT_BYTES_MAX {
@@ -87,11 +90,11 @@ impl Session {
                 .with_hint("Begin with fewer tables, then use ALTER SOURCE … ADD TABLE and CREATE TABLES."));
         }
 
-        let notice = format!("created {} table{}", tables.len(), if tables.len() == 1 { "" } else { "s" });
+        notices.insert(0, format!("created {} table{}", tables.len(), if tables.len() == 1 { "" } else { "s" }));
         control
             .ensure_topics(&source, tables.iter().map(|table| (table.topic.clone(), table.has_key())).collect())
             .await?;
-        Ok((creates.into_iter().map(DefinitionChange::Create).collect(), vec![notice]))
+        Ok((creates.into_iter().map(DefinitionChange::Create).collect(), notices))
     }
 
     pub(super) async fn check_copy(&mut self, source: &SourceDefinition, table: &TableName) -> Result<(), SqlError> {
