@@ -67,7 +67,7 @@ pub use parse::create_view::{CreateView, view_options};
 pub use parse::operator_chains::STACK_BYTES;
 pub use parse::role_name::RoleName;
 pub use parse::{parse_expression, parse_from_list, parse_query, parse_select_list, parse_statement, parse_with};
-pub use rewrite::{cast_parameters, column_names, output_name};
+pub use rewrite::{cast_parameters, column_names, output_name, without_marks};
 pub use row_filter::{RowFilter, with_lookup};
 pub use scope::{SchemaSearch, apply_scope, function_names, relation_names, scope_in_path};
 pub use settings::QuerySettings;

@@ -15,7 +15,7 @@ pub fn output_name(name: &str) -> &str {
 }
 
 /// Removes the marks from the names in `message`.
-pub(crate) fn without_marks(message: &str) -> String {
+pub fn without_marks(message: &str) -> String {
     let mut parts = message.split(MARK);
     let first = parts.next().into_iter();
     first.chain(parts.map(|part| part.trim_start_matches(|own: char| own.is_ascii_digit()))).collect()

@@ -6,7 +6,7 @@ use datafusion::physical_plan::display::DisplayableExecutionPlan;
 use datafusion::physical_plan::execute_stream;
 use datafusion::scalar::ScalarValue;
 use daybook_dataflow::Growth;
-use daybook_query::{SqlError, to_sql_error};
+use daybook_query::{SqlError, to_sql_error, without_marks};
 use daybook_text::sqlstate;
 use futures::TryStreamExt;
 
@@ -135,6 +135,7 @@ fn operator_line(operator: &daybook_dataflow::OperatorStatus) -> String {
 }
 
 fn lines(text: impl Iterator<Item = String>) -> Answer {
-    let (schema, rows) = output::one(output::texts(&[("QUERY PLAN", text.map(Some).collect())]));
+    let (schema, rows) =
+        output::one(output::texts(&[("QUERY PLAN", text.map(|line| Some(without_marks(&line))).collect())]));
     Answer::Rows { schema, rows, tag: RowsTag::Explain }
 }

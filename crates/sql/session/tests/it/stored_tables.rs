@@ -108,6 +108,13 @@ async fn a_table_and_its_views_identify_a_row_by_the_decoded_key() {
 }
 
 #[tokio::test]
+async fn explain_shows_a_repeated_column_name_without_its_mark() {
+    let (_node, _, mut client) = Node::with_orders().await;
+    let plan = client.rows("EXPLAIN SELECT a.id, b.id FROM orders a JOIN orders b ON a.customer = b.customer").await;
+    assert!(plan.iter().all(|line| !line.contains(char::is_control)), "{plan:?}");
+}
+
+#[tokio::test]
 async fn a_table_follows_the_topic_that_has_its_name() {
     let node = Node::start().await;
     let mut client = node.client();
