@@ -125,6 +125,13 @@ class Kafka(Upstream):
         self.old = Clients(self.broker.port)
         self.old.administer("create_acls", admin.AclBinding("GROUP", "*", "LITERAL", "User:reader", "*", "DESCRIBE", "ALLOW"))
 
+        # The broker loads its classes for TLS and SCRAM during the first sign-in. On a busy machine, that takes longer than a source waits.
+        first_client = admin.AdminClient({
+            "bootstrap.servers": f"127.0.0.1:{self.broker.secure_port}", "security.protocol": "SASL_SSL", "ssl.ca.location": str(self.certificates / "ca.pem"),
+            "sasl.mechanism": "SCRAM-SHA-512", "sasl.username": "sink", "sasl.password": "sesame",
+        })
+        first_client.list_topics(timeout=WAIT_SECONDS_MAX)
+
     @property
     def new(self):
         return Clients(int(self.daybook.bootstrap.rpartition(":")[2]))
