@@ -60,17 +60,32 @@ impl Parked {
             metadata: Some(why(number, &reason)),
             ..NewEvent::default()
         };
-        self.append_with_retry(&self.stream, event).await
+        self.append_with_retry(&self.stream, Expected::Any, event).await.is_ok()
     }
 
-    /// Durably deletes the parked events below `version`.
+    /// Durably deletes the parked events below `version`. Returns `false` if the store is closed.
+    ///
+    /// A replay and a truncation can do this at the same time. The lower version must not be written last, because the
+    /// events that the other call has deleted would return. So the append expects the metadata that was compared.
     pub async fn cut(&self, version: u64) -> bool {
-        if let Ok(info) = self.store.stream_info(&self.stream).await
-            && info.settings.truncate_before.is_some_and(|before| before.0 >= version)
-        {
-            return true;
+        let metadata = self.stream.metadata();
+        loop {
+            let expected = match self.store.stream_info(&metadata).await.map(|info| info.state) {
+                Ok(StreamState::At(last)) => Expected::Exact(last),
+                Ok(StreamState::None) | Err(ReadError::NoStream { .. }) => Expected::NoStream,
+                Ok(_) | Err(_) => Expected::Any,
+            };
+            if let Ok(info) = self.store.stream_info(&self.stream).await
+                && info.settings.truncate_before.is_some_and(|before| before.0 >= version)
+            {
+                return true;
+            }
+
+            let appended = self.append_with_retry(&metadata, expected, truncation(version)).await;
+            if !matches!(appended, Err(AppendError::Conflict(_))) {
+                return appended.is_ok();
+            }
         }
-        self.append_with_retry(&self.stream.metadata(), truncation(version)).await
     }
 
     /// The links with these versions.
@@ -132,13 +147,21 @@ impl Parked {
     }
 
     /// Retries after temporary refusals, because an event that must be parked cannot be handled in any other way.
-    async fn append_with_retry(&self, stream: &StreamName, event: NewEvent) -> bool {
+    /// Fails only if the store is closed, or if the stream is not as `expected`.
+    async fn append_with_retry(
+        &self,
+        stream: &StreamName,
+        expected: Expected,
+        event: NewEvent,
+    ) -> Result<(), AppendError> {
         let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
         loop {
-            let part = StreamAppend { stream: stream.clone(), expected: Expected::Any, events: vec![event.clone()] };
+            let part = StreamAppend { stream: stream.clone(), expected, events: vec![event.clone()] };
             match self.store.append(Append { streams: vec![part], ..Append::default() }).await {
-                Ok(_) => return true,
-                Err(Propose(ProposeError::Closed | ProposeError::NotLeader)) => return false,
+                Ok(_) => return Ok(()),
+                Err(error @ (Propose(ProposeError::Closed | ProposeError::NotLeader) | AppendError::Conflict(_))) => {
+                    return Err(error);
+                }
                 Err(error) => self.complain(&error),
             }
             tokio::time::sleep(backoff.next_pause()).await;
