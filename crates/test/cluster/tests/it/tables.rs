@@ -160,9 +160,10 @@ fn the_distances_show_held_changes_and_an_erasure_removes_them() {
     sql(&server, "ALTER SINK copy PAUSE").unwrap();
     expect_one("SELECT count(*) FROM daybook.sinks WHERE state = 'paused'");
 
+    // The earlier changes then exist only for the readers that hold them.
+    sql(&server, "ALTER TABLE people SET (retain = '1 change')").unwrap();
     write_people(&server);
     wait_until_removed(&server);
-    // After a new column, the earlier changes exist only for the readers that hold them.
     sql(&server, "ALTER TABLE people ADD COLUMN phone TEXT").unwrap();
     expect_one("SELECT count(*) FROM daybook.readers WHERE name = 'copy' AND held_bytes BETWEEN 1 AND held_bytes_max");
     assert_eq!(number(&server, "SELECT sum(lost_records) FROM daybook.readers"), 0);
