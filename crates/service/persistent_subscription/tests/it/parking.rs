@@ -53,7 +53,10 @@ async fn replayed_events_stay_parked_until_settled() {
     assert_eq!(node.read(&parked).await.len(), 3, "but it is still there");
     ack(&consumer, &replayed).await;
     let again = take(&consumer, 1).await;
-    node.until(&name, |info| info.last_checkpointed == Some(2)).await;
+    // The settled event is removed in the background.
+    while node.read(&parked).await.len() > 2 {
+        tokio::time::sleep(std::time::Duration::from_millis(2)).await;
+    }
 
     // A crash while a consumer holds the event loses nothing.
     drop(consumer);
