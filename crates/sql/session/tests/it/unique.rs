@@ -96,6 +96,8 @@ async fn concurrent_transactions_cannot_both_commit_a_value() {
         COMMIT => 40001
         BEGIN; SELECT count(*) FROM t => 5
         B: INSERT INTO t VALUES (6, 'f') => INSERT 0 1
+        -- This waits until the table has stored that row. Otherwise only the commit would find the conflict.
+        B: SELECT count(*) FROM t => 6
         INSERT INTO t VALUES (7, 'f') ON CONFLICT (email) DO UPDATE SET n = 1 => 40001
         ROLLBACK; UPDATE t SET n = id; BEGIN; INSERT INTO t VALUES (7, 'g', 1) => INSERT 0 1
         B: CREATE UNIQUE INDEX by_n ON t (n) => CREATE INDEX
