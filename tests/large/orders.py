@@ -41,6 +41,10 @@ class Database:
     def __init__(self, postgres, url):
         self.postgres, self.url = postgres, url
 
+    @classmethod
+    def of(cls, postgres):
+        return cls(postgres, f"postgresql://{postgres.user}@127.0.0.1:{postgres.port}/postgres")
+
     def psql(self, text):
         return [self.postgres.program("psql"), self.url, "-XqAt", "-v", "ON_ERROR_STOP=1", "-c", text]
 
@@ -76,11 +80,8 @@ class Orders:
 
     def __init__(self, postgres, server, rows):
         self.postgres, self.rows, self.marks = postgres, rows, 0
-        self.source = self.database("postgres")
+        self.source = Database.of(postgres)
         self.daybook = Database(postgres, f"postgresql://orders@{server.addresses['sql']}/daybook?options=-cdaybook.wait_ms%3D{WAIT_SECONDS_MAX * 1000}")
-
-    def database(self, name):
-        return Database(self.postgres, f"postgresql://{self.postgres.user}@127.0.0.1:{self.postgres.port}/{name}")
 
     def fill(self):
         self.source.sql(f"{SCHEMA}; CREATE TABLE marks (id int PRIMARY KEY)")
@@ -89,8 +90,8 @@ class Orders:
         self.source.sql(INDEX)
         self.source.sql("VACUUM ANALYZE orders")
 
-    def capture(self):
-        self.daybook.sql(f"CREATE SOURCE shop FROM POSTGRES (connection = '{self.source.url}') FOR ALL TABLES")
+    def capture(self, record_format="json"):
+        self.daybook.sql(f"CREATE SOURCE shop FROM POSTGRES (connection = '{self.source.url}', format = '{record_format}') FOR ALL TABLES")
         self.wait_for("SELECT state FROM daybook.sources", "streaming")
         self.catch_up()
 
