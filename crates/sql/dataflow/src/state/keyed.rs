@@ -129,7 +129,10 @@ impl Entry for LastRow {
     }
 
     fn bytes(&self) -> usize {
-        let rows = self.versions().filter_map(|version| version.row.as_deref()).map(<[u8]>::len);
-        size_of::<Self>() + size_of_val(&*self.superseded) + rows.sum::<usize>()
+        size_of::<Self>() + size_of_val(&*self.superseded) + self.rewritten_bytes()
+    }
+
+    fn rewritten_bytes(&self) -> usize {
+        self.versions().filter_map(|version| version.row.as_deref()).map(<[u8]>::len).sum()
     }
 }

@@ -6,7 +6,7 @@ use datafusion::logical_expr::TableScan;
 use daybook_kv::{Tables, TablesBatch};
 
 use super::harness::{Harness, batch, context, row, schema};
-use crate::{CompileError, Dataflow, Input, Source, SourceId, StateTables, ZBatch, compile};
+use crate::{CompileError, Dataflow, Input, LastRows, RowVersion, Source, SourceId, StateTables, ZBatch, compile};
 
 /// The plan is not optimized, so that it has the nodes of the query's text.
 fn open(sql: &str, tables: &Tables) -> Result<Dataflow, CompileError> {
@@ -86,4 +86,21 @@ fn fingerprints_do_not_change_between_releases() {
         combined, 180471651278321280578488408887023770445,
         "existing views would be rebuilt or stall; see docs/formats/view-state.md"
     );
+}
+
+#[test]
+fn an_update_of_a_last_row_counts_the_whole_row_as_not_stored() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let tables = Tables::open(dir.path(), Default::default()).expect("opens");
+    let mut rows = LastRows::open(Some(&tables), true).expect("opens");
+
+    for offset in 0..2 {
+        let version = RowVersion { partition: 0, offset, time_ms: 0, row: Some(vec![offset as u8; 1000].into()) };
+        rows.restore(b"key", version).expect("applies");
+        assert!(rows.dirty_bytes() >= 1000, "{} bytes at offset {offset}", rows.dirty_bytes());
+
+        let mut batch = TablesBatch::default();
+        rows.commit_into(&mut batch).expect("encodes");
+        tables.commit(batch, false).expect("commits");
+    }
 }
