@@ -5,13 +5,14 @@
 //!
 //! Invariant: if there are any pieces, they and the window have all changes after `oldest`.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Buf;
 use daybook_kv::{Table, Tables, TablesBatch};
 use daybook_types::{Lsn, TimestampMs};
+use parking_lot::Mutex;
 
 use super::stored::{HEAD_BYTES, decode_change, decode_head, encode_change};
 use super::{Change, bytes_of};
@@ -70,17 +71,33 @@ pub(crate) struct HeldStore {
     table: Table,
     list: Table,
     codec: RowCodec,
+    /// The pieces that a reader is using, by their number.
+    in_use: Mutex<BTreeMap<u64, Weak<Change>>>,
 }
 
 impl HeldStore {
     pub fn open(tables: &Tables, result: &RowCodec) -> Result<Self, RunError> {
         let codec = RowCodec::new(crate::sink_input::nullable(result.schema()), None).map_err(cannot_encode)?;
         let table = |name| tables.table(name).map_err(state_failed);
-        Ok(Self { table: table(TABLE)?, list: table(LIST)?, codec })
+        Ok(Self { table: table(TABLE)?, list: table(LIST)?, codec, in_use: Mutex::default() })
     }
 
     pub fn schema(&self) -> &datafusion::arrow::datatypes::SchemaRef {
         self.codec.schema()
+    }
+
+    /// All readers of a relation need a piece at about the same time, so they share one copy of it.
+    fn load(&self, number: u64) -> Result<Option<Arc<Change>>, RunError> {
+        let mut in_use = self.in_use.lock();
+        in_use.retain(|_, change| change.strong_count() > 0);
+        if let Some(change) = in_use.get(&number).and_then(Weak::upgrade) {
+            return Ok(Some(change));
+        }
+
+        let Some(value) = self.table.get(&number.to_be_bytes()).map_err(state_failed)? else { return Ok(None) };
+        let change = Arc::new(decode_change(value, &self.codec).ok_or_else(malformed)?);
+        in_use.insert(number, Arc::downgrade(&change));
+        Ok(Some(change))
     }
 }
 
@@ -205,8 +222,7 @@ impl HeldChanges {
         else {
             return Ok(piece.rows.clone());
         };
-        let value = store.table.get(&number.to_be_bytes()).map_err(state_failed)?;
-        value.map(|value| decode_change(value, &store.codec).map(Arc::new).ok_or_else(malformed)).transpose()
+        store.load(number)
     }
 
     pub fn commit_into(&self, store: &HeldStore, batch: &mut TablesBatch) -> Result<(), RunError> {

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use datafusion::arrow::datatypes::Schema;
 use daybook_dataflow::ZBatch;
+use daybook_kv::{Tables, TablesBatch, TablesOptions};
 use daybook_types::{Lsn, TimestampMs};
 
-use crate::change_history::{HistoryGap, Window};
+use crate::change_history::{HeldChanges, HeldStore, HistoryGap, Window};
+use crate::row_codec::RowCodec;
 use crate::{Change, Retain};
 
 fn change(after: u64, lsn: u64, skips_lsns: bool) -> Arc<Change> {
@@ -64,4 +66,23 @@ fn what_was_stored_is_removed_once() {
     assert_eq!(window.stored_and_gone().count(), 0);
     window.restart(Lsn(30));
     assert_eq!(window.stored_and_gone().collect::<Vec<_>>(), [Lsn(21), Lsn(22)]);
+}
+
+#[test]
+fn readers_share_one_copy_of_a_stored_piece() {
+    let dir = tempfile::tempdir().unwrap();
+    let tables = Tables::open(dir.path(), TablesOptions::default()).unwrap();
+    let store = HeldStore::open(&tables, &RowCodec::new(Arc::new(Schema::empty()), None).unwrap()).unwrap();
+    let mut held = HeldChanges::open(&store, usize::MAX).unwrap();
+    held.push(Lsn(10), &change(10, 12, false));
+
+    let mut batch = TablesBatch::default();
+    held.commit_into(&store, &mut batch).unwrap();
+    tables.commit(batch, false).unwrap();
+    held.committed();
+
+    let piece = held.after(Lsn(10)).next().unwrap();
+    let [first, second] = [(); 2].map(|()| held.load(piece, &store).unwrap().unwrap());
+    assert!(Arc::ptr_eq(&first, &second));
+    assert_eq!(Arc::strong_count(&first), 2, "the store keeps no copy");
 }
