@@ -8,8 +8,6 @@ pub(crate) struct CacheBudget {
     pub event_bytes: u64,
     /// Blocks of the index store.
     pub block_bytes: u64,
-    /// Blocks of the state of all views, in the SQL process.
-    pub view_block_bytes: u64,
     /// Blocks of the indexes of segments.
     pub segment_index_bytes: u64,
     /// Entries of the index store that are not in table files yet. This is in addition to the shares of the caches.
@@ -22,8 +20,7 @@ impl CacheBudget {
         Self {
             tail_bytes: percent(60),
             event_bytes: percent(20),
-            block_bytes: percent(10),
-            view_block_bytes: percent(5),
+            block_bytes: percent(15),
             segment_index_bytes: percent(5),
             memtable_bytes: percent(10),
         }

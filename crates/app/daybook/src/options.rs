@@ -78,11 +78,6 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Creates the cache for the state of materialized views, with its share of `cache_bytes_max`.
-    pub fn view_block_cache(&self) -> BlockCache {
-        BlockCache::new(self.budget().view_block_bytes)
-    }
-
     pub(crate) fn storage(&self, shard: ShardId, cache: BlockCache) -> StorageOptions {
         let segment_bytes = self.wal_segment_bytes;
         let mut wal = daybook_wal::Options { segment_bytes, sync: self.sync, ..Default::default() };

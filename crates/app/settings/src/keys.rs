@@ -252,8 +252,8 @@ settings! {
         /// Memory of the SQL process, for all sessions and views. Above it, the process is restarted. If empty, half of the
         /// memory of the machine or container.
         process_memory_bytes_max: Option<ByteSize> = "";
-        /// Memory for the state, history and buffers of all materialized views and tables with keys. Above it, the largest
-        /// evict what is also on disk. At most a quarter of sql.process_memory_bytes_max is used.
+        /// Memory for the state, history and buffers of all materialized views and tables with keys. A quarter of it caches
+        /// their files. Above it, the largest evict what is also on disk. At most a quarter of sql.process_memory_bytes_max is used.
         view_memory_bytes_max: ByteSize = "512MiB" in 1048576 ..= 1099511627776;
         /// A view that is more than this number of changes behind skips to the latest position in one step.
         view_steps_behind_max: u32 = "1000" in 1 ..= 100000;
@@ -267,7 +267,7 @@ settings! {
 
     /// Memory use; see docs/operations.md.
     memory: MemorySettings for sql_process {
-        /// Memory for all caches together: recent records, events, and blocks of indexes and of view state.
+        /// Memory for all caches together: recent records, events, and blocks of indexes.
         cache_bytes_max: ByteSize = "240MiB" in 16777216 ..= 1099511627776;
     }
 

@@ -227,8 +227,9 @@ fn process_limits(settings: &Settings, start: &Start) -> ProcessLimits {
     let (options, process_bytes_max) = (sql_options(settings, start.memory_bytes_max), start.memory_bytes_max as usize);
 
     // Operators spill at the configured limit, by their own estimate. A statement also holds the copies that spilling
-    // makes, batches between operators, and the blocks that it has read into the views' share of the caches.
-    let statement_bytes = 2 * options.memory_bytes_max + 64 * MIB + settings.memory.cache_bytes_max.0 as usize / 20;
+    // makes, batches between operators, and the blocks that it has read into the cache of the stored relations.
+    let (_, block_bytes) = stored_relation_memory(settings, start.memory_bytes_max);
+    let statement_bytes = 2 * options.memory_bytes_max + 64 * MIB + block_bytes as usize;
     let interrupted_cpu_max = Duration::from_millis(settings.sql.cancelled_cpu_ms_max);
     ProcessLimits {
         statement_bytes_max: statement_bytes.min(process_bytes_max / 3 * 2),
@@ -258,15 +259,22 @@ fn sql_options(settings: &Settings, process_bytes_max: u64) -> SqlOptions {
     }
 }
 
+/// Divides the budget of the stored relations into the bytes for their state and for the blocks that they read.
+fn stored_relation_memory(settings: &Settings, process_bytes_max: u64) -> (u64, u64) {
+    let bytes = settings.sql.view_memory_bytes_max.0.min(process_bytes_max / 4);
+    (bytes - bytes / 4, bytes / 4)
+}
+
 fn view_options(settings: &Settings, process_bytes_max: u64) -> ViewOptions {
     let sql = &settings.sql;
+    let (state_bytes, block_bytes) = stored_relation_memory(settings, process_bytes_max);
     ViewOptions {
         runs_views: settings.node.run_views,
-        memory_bytes_max: sql.view_memory_bytes_max.0.min(process_bytes_max / 4) as usize,
+        memory_bytes_max: state_bytes as usize,
         steps_behind_max: sql.view_steps_behind_max as usize,
         checkpoint_interval: Duration::from_millis(sql.view_checkpoint_interval_ms),
         held_bytes_max: sql.held_changes_bytes_max.0 as usize,
-        block_cache: crate::node::engine_options(settings).view_block_cache(),
+        block_cache: daybook_kv::BlockCache::new(block_bytes),
         ..ViewOptions::default()
     }
 }
