@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use daybook_column_cache::ColumnCache;
 use daybook_kv::BlockCache;
 use daybook_world::{Clock, RealClock};
 
@@ -16,6 +17,8 @@ pub struct ViewOptions {
     pub memory_bytes_max: usize,
     /// Caches the stored state of all views.
     pub block_cache: BlockCache,
+    /// Has the chunks of all relations. The default is off.
+    pub column_cache: ColumnCache,
     /// A view's state is made durable this often if it changed.
     pub checkpoint_interval: Duration,
     /// The size of uncommitted state that triggers an immediate checkpoint.
@@ -53,6 +56,7 @@ impl Default for ViewOptions {
         Self {
             memory_bytes_max: 512 * 1024 * 1024,
             block_cache: BlockCache::default(),
+            column_cache: ColumnCache::default(),
             checkpoint_interval: Duration::from_secs(10),
             dirty_bytes_max: 32 * 1024 * 1024,
             live_dirty_bytes_max: 1024 * 1024,

@@ -16,6 +16,7 @@ use std::time::Instant;
 
 use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use daybook_account::{Account, Interruption, Owner};
+use daybook_column_cache::ColumnCache;
 use daybook_command::DefinitionId;
 use daybook_dataflow::OperatorStatus;
 use daybook_query::{CreateView, SqlError, StoredQuery};
@@ -189,6 +190,10 @@ impl Views {
     /// The catalog after the last applied entry. Everything in the SQL process reads the definitions from here.
     pub fn definitions(&self) -> Arc<SqlCatalog> {
         self.inner.definitions.current()
+    }
+
+    pub fn column_cache(&self) -> &ColumnCache {
+        &self.inner.options.column_cache
     }
 
     /// Until this is called, changelogs and sinks wait if any definition has an owner.
