@@ -38,6 +38,26 @@ fn a_chunk_is_limited_by_its_size_after_expansion() {
 }
 
 #[test]
+fn a_range_of_offsets_has_the_visible_records_in_it() {
+    let mut log = Log::new();
+    for action in [Action::Plain, Action::Plain, Action::InTransaction(0), Action::Plain, Action::Plain] {
+        log.apply(action);
+    }
+    let cut = log.shard.cut();
+    let within = |log: &Log, start, end| {
+        let shard = ShardClient::from(log.shard.clone());
+        let records =
+            shard.visible_in(log.partition, Offset(start)..Offset(end), cut.partition(log.partition).unwrap());
+        Vec::from_iter(records.flat_map(|chunk| chunk.unwrap().records).map(|record| record.offset.0))
+    };
+    assert_eq!(within(&log, 1, 4), [1, 3]);
+    assert_eq!(within(&log, -5, 99), [0, 1, 3, 4]);
+
+    log.apply(Action::Trim(2));
+    assert_eq!(within(&log, 1, 99), [3, 4]);
+}
+
+#[test]
 fn picking_counts_whole_decompressed_batches() {
     let log = log_of_large_batches();
     let picked_within = |bytes_max| {

@@ -1,5 +1,7 @@
 //! The records of a partition that are visible at one cut and not yet at another. Erasures apply at every cut.
 
+use std::ops::Range;
+
 use bytes::{Buf, Bytes};
 use daybook_command::CompactionBounds;
 use daybook_partition::PartitionCut;
@@ -47,6 +49,8 @@ pub struct VisibleRecords {
     partition: PartitionId,
     from: PartitionCut,
     to: PartitionCut,
+    /// Below this offset, no transaction is open at the requested cut. `to` can end earlier.
+    stable_end: Offset,
     /// Transactions that were open at `from` and have ended at `to`.
     ended: Vec<(ProducerId, Offset)>,
     next: Offset,
@@ -70,12 +74,22 @@ impl ShardClient {
             next: first.unwrap_or(from.end),
             from: from.clone(),
             to: to.clone(),
+            stable_end: to.open.first().map_or(to.end, |(_, first)| *first),
             ended,
             ahead: None,
             is_ended: false,
             counted: first.unwrap_or(from.end),
             missed: MissedOffsets::default(),
         }
+    }
+
+    /// The records in `offsets` that are visible at `cut`, without those that were trimmed.
+    pub fn visible_in(&self, partition: PartitionId, offsets: Range<Offset>, cut: &PartitionCut) -> VisibleRecords {
+        let mut records = self.visible(partition, &PartitionCut::default(), cut);
+        records.to.end = cut.end.min(offsets.end);
+        records.next = offsets.start.max(Offset(0));
+        records.counted = records.next;
+        records
     }
 }
 
@@ -211,7 +225,7 @@ impl VisibleRecords {
     /// Compaction removes records that later ones supersede. If the later ones are after `to`, or in a transaction that
     /// is open at `to`, the state at `to` is lost.
     fn check_compaction(&self, bounds: CompactionBounds) -> Result<(), VisibleError> {
-        let end = self.to.open.first().map_or(self.to.end, |(_, first)| *first);
+        let end = self.stable_end;
         if bounds.to > end {
             return Err(VisibleError::Compacted { partition: self.partition, end, to: bounds.to });
         }

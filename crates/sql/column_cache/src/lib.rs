@@ -33,19 +33,27 @@ pub struct ColumnCache {}
 
 impl ColumnCache {
     /// Loads the chunks that `dir` has. If the directory is not usable, nothing is cached.
-    pub fn open(dir: std::path::PathBuf, options: CacheOptions) -> Self { todo!() }
+    pub fn open(dir: std::path::PathBuf, options: CacheOptions) -> Self {
+        todo!()
+    }
 
-    pub fn options(&self) -> &CacheOptions { todo!() }
+    pub fn options(&self) -> &CacheOptions {
+        todo!()
+    }
 
     /// The set of `identity.relation`, which is empty at first. If its chunks have another identity or schema, they are
     /// deleted. This needs no disk access otherwise, so call it for each scan.
     ///
     /// `None` if the cache is off, if a column has a type that it cannot store, or if one of the topics has an erasure
     /// after `identity.erased_to`.
-    pub fn set(&self, identity: &SetIdentity, schema: &SchemaRef) -> Option<ChunkSet> { todo!() }
+    pub fn set(&self, identity: &SetIdentity, schema: &SchemaRef) -> Option<ChunkSet> {
+        todo!()
+    }
 
     /// All sets, including those that were loaded from disk and have not been used since.
-    pub fn sets(&self) -> Vec<ChunkSet> { todo!() }
+    pub fn sets(&self) -> Vec<ChunkSet> {
+        todo!()
+    }
 }
 
 /// What the rows of a set belong to. The set is deleted when that is dropped.
@@ -75,30 +83,44 @@ pub struct SetIdentity {
 pub struct ChunkSet {}
 
 impl ChunkSet {
-    pub fn identity(&self) -> &SetIdentity { todo!() }
+    pub fn identity(&self) -> &SetIdentity {
+        todo!()
+    }
 
     /// The rows of a full chunk.
-    pub fn chunk_rows(&self) -> usize { todo!() }
+    pub fn chunk_rows(&self) -> usize {
+        todo!()
+    }
 
     /// Fewer rows than this are not worth a chunk, or a request: a sixteenth of a chunk, and at least 1.
-    pub fn rows_min(&self) -> usize { todo!() }
+    pub fn rows_min(&self) -> usize {
+        todo!()
+    }
 
     /// The current chunks, in no order. Any chunk can disappear at any time (eviction, damage), so expect gaps. After a
     /// crash in [`Self::replace`], removed and added chunks can both exist, so expect overlaps too.
-    pub fn chunks(&self) -> Arc<Vec<Chunk>> { todo!() }
+    pub fn chunks(&self) -> Arc<Vec<Chunk>> {
+        todo!()
+    }
 
     /// Has the background thread call `work` until it returns [`Progress::Done`] or fails. One call should write about
     /// one chunk, because all sets take turns. A set has one work at a time: a request replaces the earlier one after
     /// the current call. Requests are ignored for some time after a failure, such as a full cache.
     ///
     /// With `is_immediate` the caller does the work, so request before calling [`Self::chunks`], and hold no lock.
-    pub fn request(&self, work: impl FnMut(&ChunkSet) -> Result<Progress, CacheError> + Send + 'static) { todo!() }
+    pub fn request(&self, work: impl FnMut(&ChunkSet) -> Result<Progress, CacheError> + Send + 'static) {
+        todo!()
+    }
 
     /// Begins a chunk, with the schema that was given to [`ColumnCache::set`].
-    pub fn writer(&self) -> Result<ChunkWriter, CacheError> { todo!() }
+    pub fn writer(&self) -> Result<ChunkWriter, CacheError> {
+        todo!()
+    }
 
     /// Removes and adds chunks in one step. Removed chunks that the set no longer has are ignored.
-    pub fn replace(&self, removed: &[Chunk], added: Vec<NewChunk>) -> Result<(), CacheError> { todo!() }
+    pub fn replace(&self, removed: &[Chunk], added: Vec<NewChunk>) -> Result<(), CacheError> {
+        todo!()
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,22 +144,32 @@ pub enum CacheError {
 }
 
 impl CacheError {
-    pub fn of_source(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self { Self::Source(error.into()) }
+    pub fn of_source(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
+        Self::Source(error.into())
+    }
 }
 
 pub struct ChunkWriter {}
 
 impl ChunkWriter {
     /// Appends rows. They keep their order.
-    pub fn write(&mut self, rows: &RecordBatch) -> Result<(), CacheError> { todo!() }
+    pub fn write(&mut self, rows: &RecordBatch) -> Result<(), CacheError> {
+        todo!()
+    }
 
-    pub fn rows(&self) -> usize { todo!() }
+    pub fn rows(&self) -> usize {
+        todo!()
+    }
 
     /// Whether it has enough rows or bytes. Finish it at the next possible boundary; more rows are accepted.
-    pub fn is_full(&self) -> bool { todo!() }
+    pub fn is_full(&self) -> bool {
+        todo!()
+    }
 
     /// `covers` describes the rows for [`Chunk::covers`]. They were read from the log up to `lsn`. A chunk can be empty.
-    pub fn finish<T: Codec>(self, covers: &T, lsn: Lsn) -> Result<NewChunk, CacheError> { todo!() }
+    pub fn finish<T: Codec>(self, covers: &T, lsn: Lsn) -> Result<NewChunk, CacheError> {
+        todo!()
+    }
 }
 
 /// A chunk that [`ChunkSet::replace`] has not added yet. It is in memory, so add each one soon.
@@ -149,20 +181,32 @@ pub struct Chunk {}
 
 impl Chunk {
     /// Unique in this process.
-    pub fn id(&self) -> u64 { todo!() }
+    pub fn id(&self) -> u64 {
+        todo!()
+    }
 
     /// What was given to [`ChunkWriter::finish`]. It is decoded once. `None` if it has another type.
-    pub fn covers<T: Codec + Send + Sync + 'static>(&self) -> Option<&T> { todo!() }
+    pub fn covers<T: Codec + Send + Sync + 'static>(&self) -> Option<&T> {
+        todo!()
+    }
 
-    pub fn lsn(&self) -> Lsn { todo!() }
+    pub fn lsn(&self) -> Lsn {
+        todo!()
+    }
 
-    pub fn rows(&self) -> usize { todo!() }
+    pub fn rows(&self) -> usize {
+        todo!()
+    }
 
-    pub fn bytes(&self) -> u64 { todo!() }
+    pub fn bytes(&self) -> u64 {
+        todo!()
+    }
 
     /// All rows of some columns of the set's schema, in the order in which they were written. Blocks. Damage is found
     /// before this returns, and removes the chunk from its set.
-    pub fn read(&self, columns: &[usize]) -> Result<Batches, CacheError> { todo!() }
+    pub fn read(&self, columns: &[usize]) -> Result<Batches, CacheError> {
+        todo!()
+    }
 }
 
 pub type Batches = Box<dyn Iterator<Item = Result<RecordBatch, DataFusionError>> + Send>;
@@ -206,8 +250,12 @@ pub struct ChunkScan<'a> {
 
 impl ChunkScan<'_> {
     /// The plan has the statistics of the parts that are not skipped.
-    pub fn plan(self) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> { todo!() }
+    pub fn plan(self) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
+        todo!()
+    }
 }
 
 /// The rows, value ranges, null counts and distinct values of `chunks`, for all columns of `schema`. All are inexact.
-pub fn statistics(schema: &SchemaRef, chunks: &[Chunk]) -> Statistics { todo!() }
+pub fn statistics(schema: &SchemaRef, chunks: &[Chunk]) -> Statistics {
+    todo!()
+}

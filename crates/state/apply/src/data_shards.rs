@@ -24,7 +24,7 @@ use daybook_types::{DecisionNumber, NodeId, PartitionId, RulesVersion, ShardId, 
 use tokio::sync::watch;
 
 pub use self::align::{Mismatch, MismatchKind};
-pub use self::recover::{RecoveryPlan, ShardOutline};
+pub use self::recover::{RecoveryPlan, SKIPPED_BATCHES, ShardOutline};
 pub use self::replica::StageProgress;
 pub(crate) use self::replica::Staged;
 use crate::{DerivedState, ShardState};

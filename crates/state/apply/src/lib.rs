@@ -33,7 +33,7 @@ mod writes;
 
 pub use change_counters::{CLOCK_TOPIC, ChangeCounters, Metadata};
 pub use checkpoint::RestoreError;
-pub use data_shards::{Mismatch, MismatchKind, RecoveryPlan, ShardOutline, StageProgress};
+pub use data_shards::{Mismatch, MismatchKind, RecoveryPlan, SKIPPED_BATCHES, ShardOutline, StageProgress};
 pub use daybook_partition::OrderProgress;
 pub use derived::{DerivedState, leader_epoch};
 pub use digest::Digest;

@@ -13,8 +13,8 @@ use daybook_definition::{SequencesOfDefinition, StoredParkedRow, StoredSink};
 use daybook_record::EXPANDED_BYTES_MAX;
 use daybook_subject::SubjectState;
 use daybook_types::{
-    Lsn, NodeId, Offset, PartitionId, PartitionIndex, Position, ProducerId, RegisteredSchema, RulesVersion, Schema,
-    SchemaId, SchemaKey, SchemaSource, ShardId, StreamVersion, Timelines, TimestampMs, TopicId,
+    LeaderEpoch, Lsn, NodeId, Offset, PartitionId, PartitionIndex, Position, ProducerId, RegisteredSchema,
+    RulesVersion, Schema, SchemaId, SchemaKey, SchemaSource, ShardId, StreamVersion, Timelines, TimestampMs, TopicId,
 };
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -22,7 +22,7 @@ use thiserror::Error;
 use super::ShardClient;
 use crate::{
     BLOCKING_BYTES_MAX, Cut, ErasurePlace, EventLocation, Located, MemberReport, NearestCut, Order, PartitionEnds,
-    PastPosition, PickedRecord, PlaceReport, ReadError, RecordPicker, ShardHandle, Stream, TopicHistory,
+    PastPosition, PickedRecord, PlaceReport, ReadError, RecordPicker, ShardHandle, StoredForm, Stream, TopicHistory,
 };
 
 /// An answer exceeds this by at most one batch or record.
@@ -67,6 +67,14 @@ daybook_ipc::requests! {
     /// The ends of those of `ids` that exist, and their approximate bytes if known.
     PartitionSizes pub fn partition_sizes(ids: Vec<PartitionId>) -> BTreeMap<PartitionId, (PartitionEnds, Option<u64>)> =
         ids.into_iter().filter_map(|id| Some((id, (shard.partition(id)?, shard.partition_bytes(id))))).collect();
+    /// The stored forms of those of `ids` that exist.
+    StoredForms pub fn stored_forms(ids: Vec<PartitionId>) -> BTreeMap<PartitionId, StoredForm> =
+        ids.into_iter().filter_map(|id| Some((id, shard.stored_form(id)?))).collect();
+    LocalFrom pub fn local_from(id: PartitionId) -> Option<Offset> = shard.local_from(id);
+    EpochAt pub fn epoch_at(id: PartitionId, offset: Offset) -> Result<Option<LeaderEpoch>, QueryError> =
+        shard.epoch_at(id, offset).map_err(QueryError::from);
+    OffsetForTimestamp pub fn offset_for_timestamp(id: PartitionId, at: TimestampMs)
+        -> Result<Option<(Offset, TimestampMs)>, QueryError> = shard.offset_for_timestamp(id, at).map_err(QueryError::from);
     /// The first batches that have records in `offsets`. The caller must apply the erasures to their records.
     Batches pub fn batches(id: PartitionId, offsets: Range<Offset>) -> Result<BatchRange, QueryError> =
         shard.read_batches(id, offsets, READ_BYTES).map_err(QueryError::from);

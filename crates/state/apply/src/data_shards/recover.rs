@@ -21,7 +21,7 @@ use super::spread::topic_decision;
 use crate::{DerivedState, ShardState};
 
 /// A recovery skips this many batch numbers, so that apply can recognize the orders of a former leader.
-pub(super) const SKIPPED_BATCHES: u64 = 1 << 40;
+pub const SKIPPED_BATCHES: u64 = 1 << 40;
 /// The lost replicas can have held elections of which neither the main shard nor the remaining replica knows.
 const SKIPPED_TERMS: u64 = 1000;
 
