@@ -10,7 +10,7 @@ use std::sync::OnceLock;
 
 use anyhow::{Context, anyhow, ensure};
 use clap::Args;
-use daybook_kafka_client::Wire;
+use daybook_kafka_client::{ClusterOptions, Reconnects, Wire, WireError};
 use serde::Deserialize;
 
 use crate::session::{Session, block_on};
@@ -136,20 +136,29 @@ impl Session {
 
     /// Asks the first broker of a list that answers.
     fn describe_broker<'a>(&self, bootstrap: &'a str) -> anyhow::Result<(&'a str, Option<String>)> {
-        let ask = |address: &'a str| {
-            block_on(async {
-                Ok((address, Wire::connect(address, self.wire_options()?).await?.node_description().await?))
-            })
-        };
-        let ask_all = || {
-            let mut addresses = bootstrap.split(',').map(str::trim);
-            let first = ask(addresses.next().unwrap_or_default());
-            addresses.fold(first, |answer, next| answer.or_else(|_| ask(next)))
-        };
+        let ask_all = || block_on(self.ask_brokers(bootstrap));
 
         ensure!(!bootstrap.is_empty(), "the address is empty");
         // The caller can be inside a runtime, which cannot start another one on its thread.
         std::thread::scope(|scope| scope.spawn(ask_all).join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    }
+
+    async fn ask_brokers<'a>(&self, bootstrap: &'a str) -> anyhow::Result<(&'a str, Option<String>)> {
+        let options = self.wire_options()?;
+        let mut reconnects = Reconnects::new(ClusterOptions::default().retry_timeout_ms);
+        loop {
+            let mut errors = Vec::new();
+            for address in bootstrap.split(',').map(str::trim) {
+                let asked = async { Wire::connect(address, options.clone()).await?.node_description().await };
+                match asked.await {
+                    Ok(line) => return Ok((address, line)),
+                    Err(error) => errors.push(error),
+                }
+            }
+            if !errors.iter().any(WireError::is_closed) || !reconnects.back_off().await {
+                return Err(errors.pop().context("the address is empty")?.into());
+            }
+        }
     }
 }
 

@@ -83,9 +83,10 @@ fn for_wire(error: &WireError) -> Option<&'static str> {
         }
         WireError::Tls { .. } => Some("check that the server uses TLS, and that --ca names the CA of its certificate"),
         WireError::SignIn { .. } => Some("check --user, --password and --sasl-mechanism, or --api-token"),
-        WireError::Closed { .. } | WireError::Read { .. } => {
-            Some("if the server requires TLS, add --ca FILE or --tls; if it has users, add --user and --password")
-        }
+        WireError::Closed { .. } | WireError::Read { .. } => Some(
+            "if the server requires TLS, add --ca FILE or --tls; if it has users, add --user and --password; \
+                 in a cluster, `daybook cluster status` shows whether it has a leader",
+        ),
         WireError::AnswerTimeout { .. } => Some("the server may be overloaded or stalled; check its log"),
         WireError::Unsupported { .. } => Some("the server is older or newer than this command; Kafka 4.x is expected"),
         _ => None,

@@ -17,7 +17,7 @@ use crate::fetch::{FetchLimits, FetchPosition, FetchedPartition};
 use crate::metadata::{ClusterView, TopicView, node};
 use crate::offsets::TopicPartition;
 use crate::produce::{Acks, PartitionBatch, ProducedPartition, ProducerIdentity};
-use crate::retry::Retry;
+use crate::retry::{Reconnects, Retry};
 
 /// Connection options and timeouts.
 #[derive(Clone, Debug)]
@@ -304,8 +304,9 @@ impl Cluster {
 
     /// Calls whichever broker answers; another one where a connection fails.
     pub(crate) async fn call_any<R: Request>(&mut self, request: &R) -> Result<R::Response, ClientError> {
-        // A cached connection may have been closed meanwhile, which is not a failure.
+        let mut reconnects = Reconnects::new(self.options.retry_timeout_ms);
         loop {
+            // A cached connection may have been closed meanwhile, which is not a failure.
             let was_kept = self.first_wire.is_some();
             let mut wire = match self.first_wire.take() {
                 Some(wire) => wire,
@@ -320,7 +321,7 @@ impl Cluster {
                     self.first_wire = Some(wire);
                     return Err(error.into());
                 }
-                Err(WireError::Closed { .. } | WireError::Write { .. } | WireError::Read { .. }) if was_kept => {}
+                Err(error) if error.is_closed() && (was_kept || reconnects.back_off().await) => {}
                 Err(error) => return Err(error.into()),
             }
         }
@@ -341,14 +342,31 @@ impl Cluster {
         request: &R,
         newest: i16,
     ) -> Result<R::Response, ClientError> {
+        let closed = match self.call_node_once(node, request, newest).await {
+            Err(ClientError::Wire(error)) if error.is_closed() => error,
+            result => return result,
+        };
+
+        // Members close their connections during an election, which has ended when one of them answers.
+        if self.refresh(Some(&[]), false).await.is_ok() && self.view.broker(node).is_some() {
+            return self.call_node_once(node, request, newest).await;
+        }
+        Err(closed.into())
+    }
+
+    async fn call_node_once<R: Request>(
+        &mut self,
+        node: NodeId,
+        request: &R,
+        newest: i16,
+    ) -> Result<R::Response, ClientError> {
         loop {
             let was_kept = self.wires.contains_key(&node);
             let wire = self.wire_to(node).await?;
             let version = wire.version_up_to::<R>(newest)?;
             let answer = wire.call_version(request, version).await;
             match self.keep_or_drop(node, answer) {
-                Err(ClientError::Wire(WireError::Closed { .. } | WireError::Write { .. } | WireError::Read { .. }))
-                    if was_kept => {}
+                Err(ClientError::Wire(error)) if was_kept && error.is_closed() => {}
                 result => return result,
             }
         }
@@ -371,13 +389,20 @@ impl Cluster {
                 addresses.push(address);
             }
         }
-        let mut last = None;
-        for address in &addresses {
-            match Wire::connect(address, self.options.wire.clone()).await {
-                Ok(wire) => return Ok(wire),
-                Err(error) => last = Some(error),
+
+        let mut reconnects = Reconnects::new(self.options.retry_timeout_ms);
+        let last = loop {
+            let mut errors = Vec::new();
+            for address in &addresses {
+                match Wire::connect(address, self.options.wire.clone()).await {
+                    Ok(wire) => return Ok(wire),
+                    Err(error) => errors.push(error),
+                }
             }
-        }
+            if !errors.iter().any(WireError::is_closed) || !reconnects.back_off().await {
+                break errors.pop();
+            }
+        };
         match last {
             Some(error) if addresses.len() == 1 => Err(error.into()),
             Some(last) => Err(ClientError::NoBroker { addresses: addresses.join(", "), last }),

@@ -112,6 +112,11 @@ pub enum WireError {
 }
 
 impl WireError {
+    /// Whether the server has accepted the connection, and has then ended it.
+    pub fn is_closed(&self) -> bool {
+        matches!(self, Self::Closed { .. } | Self::Write { .. } | Self::Read { .. })
+    }
+
     pub fn kind(&self) -> FaultKind {
         match self {
             // rustls reports a refused certificate or protocol in this way.

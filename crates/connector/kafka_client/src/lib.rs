@@ -46,6 +46,7 @@ pub use metadata::{Broker, ClusterView, PartitionView, TopicView};
 pub use offsets::{CommittedOffset, FoundOffset, OffsetQuery, TopicPartition};
 pub use open_transactions::OpenTransaction;
 pub use produce::{Acks, PartitionBatch, ProducedPartition, ProducerIdentity};
+pub use retry::Reconnects;
 pub use sasl::{SaslCredentials, SaslMechanism};
 pub use topics::NewTopic;
 pub use transaction::TransactionalProducer;

@@ -34,3 +34,33 @@ impl Retry {
         true
     }
 }
+
+/// The attempts after a server has closed a new connection.
+///
+/// A member without a leader closes it after a second. A server that requires TLS or a user closes it at once. A fixed
+/// number of attempts therefore outlasts an election, and still reports a refusal in less than a second.
+#[derive(Debug)]
+pub struct Reconnects {
+    deadline: Instant,
+    attempts_left: u32,
+}
+
+const RECONNECTS_MAX: u32 = 12;
+const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
+
+impl Reconnects {
+    pub fn new(timeout_ms: u64) -> Self {
+        Self { deadline: Instant::now() + Duration::from_millis(timeout_ms), attempts_left: RECONNECTS_MAX }
+    }
+
+    /// Waits before another attempt; false when the attempts or the time are used up.
+    pub async fn back_off(&mut self) -> bool {
+        if self.attempts_left == 0 || Instant::now() + RECONNECT_PAUSE > self.deadline {
+            return false;
+        }
+
+        self.attempts_left -= 1;
+        tokio::time::sleep(RECONNECT_PAUSE).await;
+        true
+    }
+}

@@ -6,10 +6,10 @@ use std::thread::JoinHandle;
 
 use bytes::BytesMut;
 use kafka_protocol::messages::api_versions_response::ApiVersion;
-use kafka_protocol::messages::{ApiKey, ApiVersionsResponse, ListGroupsRequest, ListGroupsResponse};
+use kafka_protocol::messages::{ApiKey, ApiVersionsResponse, ListGroupsRequest, ListGroupsResponse, MetadataResponse};
 use kafka_protocol::protocol::Encodable;
 
-use crate::{KafkaCode, Wire, WireError, WireOptions};
+use crate::{Cluster, ClusterOptions, KafkaCode, Wire, WireError, WireOptions};
 
 /// Serves one connection in a thread and returns the address.
 fn peer(script: impl FnOnce(TcpStream) + Send + 'static) -> (String, JoinHandle<()>) {
@@ -134,5 +134,27 @@ async fn a_cut_answer_is_an_error() {
     let mut wire = connect(&address).await.expect("negotiated");
     let error = wire.call(&ListGroupsRequest::default()).await.expect_err("refused");
     assert!(matches!(error, WireError::Malformed { api: "ListGroups", version: 2, .. }), "{error}");
+    thread.join().expect("the script ran");
+}
+
+#[tokio::test]
+async fn a_cluster_connects_again_if_its_first_connections_are_closed() {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = listener.local_addr().expect("bound").to_string();
+    let metadata = ApiVersion::default().with_api_key(ApiKey::Metadata as i16).with_min_version(4).with_max_version(8);
+    let versions = encoded(&ApiVersionsResponse::default().with_api_keys(vec![metadata]), 3);
+    let answers = [versions, encoded(&MetadataResponse::default(), 8)];
+
+    // Each connection answers one request more than the one before it.
+    let thread = std::thread::spawn(move || {
+        for count in 0..=answers.len() {
+            let mut stream = listener.accept().expect("a connection").0;
+            for answer in &answers[..count] {
+                let (_, _, correlation, _) = read_request(&mut stream);
+                stream.write_all(&frame(correlation, answer)).expect("written");
+            }
+        }
+    });
+    Cluster::connect(&address, ClusterOptions::default()).await.expect("the third connection answers");
     thread.join().expect("the script ran");
 }
