@@ -15,7 +15,7 @@ pub trait Holds: Debug + Send + Sync {
     fn held(&self) -> Option<HeldRecords>;
 }
 
-/// The first offsets that are kept. A partition without an entry has no such reader.
+/// The first offsets that are kept. A partition without an entry has no such reader, or is newer than the last report.
 #[derive(Clone, Debug, Default)]
 pub struct HeldRecords {
     /// The rows of a table can be the only copy of these records, so no limit applies.
@@ -31,23 +31,24 @@ impl Holds for HeldRecords {
 }
 
 impl Worker {
-    /// It can be slow if nothing is `known`.
+    /// It can be slow if nothing is `known` about the partition.
     pub(crate) fn held_for_tables(
         &self,
         known: Option<&HeldRecords>,
         topic: &Topic,
         id: PartitionId,
     ) -> Option<Offset> {
-        match known {
-            Some(known) => known.for_tables.get(&id).copied(),
-            None => (self.options.has_keyed_table)(&self.shard.definitions(), topic.name.as_str()).then_some(Offset(0)),
-        }
+        let reported = known.and_then(|known| known.for_tables.get(&id).copied());
+        let has_table = || (self.options.has_keyed_table)(&self.shard.definitions(), topic.name.as_str());
+        reported.or_else(|| has_table().then_some(Offset(0)))
     }
 
     pub(crate) fn held_for_views(&self, known: Option<&HeldRecords>, id: PartitionId) -> Option<Offset> {
-        match known {
-            Some(known) => known.for_views.get(&id).copied(),
-            None => self.shard.definitions().of_kind(DefinitionKind::MaterializedView).next().map(|_| Offset(0)),
-        }
+        let Some(HeldRecords { for_views, .. }) = known else {
+            return self.shard.definitions().of_kind(DefinitionKind::MaterializedView).next().map(|_| Offset(0));
+        };
+
+        let is_topic_read = || for_views.keys().any(|other| other.topic == id.topic);
+        for_views.get(&id).copied().or_else(|| is_topic_read().then_some(Offset(0)))
     }
 }

@@ -10,7 +10,7 @@ use daybook_command::{
 };
 use daybook_record::Compression;
 use daybook_shards::ReadError;
-use daybook_types::{Offset, TimestampMs};
+use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs};
 use daybook_upkeep::{HeldRecords, Options, Worker};
 use daybook_world::RealClock;
 
@@ -267,4 +267,20 @@ async fn a_batch_much_later_than_a_segments_first_begins_another() {
         log.running.stop().await;
     }
     assert!(most > 1, "none of the seeds has a batch that is later");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_partition_that_is_newer_than_the_last_report_is_held() {
+    let mut log = Log::open(1, &[DELETE, ("retention.ms", "1000")]).await;
+    fill(&mut log, 20).await;
+    log = log.restart().await;
+
+    let for_views = BTreeMap::from([(PartitionId { index: PartitionIndex(1), ..partition() }, Offset(40))]);
+    let with_view = Options { holds: Arc::new(HeldRecords { for_views, ..Default::default() }), ..Options::default() };
+    let with_table = Options { has_keyed_table: |_, _| true, ..Options::default() };
+    for (options, trimmed) in [(with_view, 0), (with_table, 0), (Options::default(), 1)] {
+        let mut worker = Worker::new(log.running.shard.clone(), Arc::new(RealClock), options);
+        assert_eq!(tokio::task::spawn_blocking(move || worker.retain().unwrap()).await.unwrap(), trimmed);
+    }
+    log.running.stop().await;
 }

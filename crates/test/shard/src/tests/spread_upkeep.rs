@@ -1,10 +1,12 @@
 //! Retention and compaction of a spread partition.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use daybook_command::Command;
 use daybook_shards::ShardHandle;
-use daybook_upkeep::{Options, Worker};
+use daybook_types::Offset;
+use daybook_upkeep::{HeldRecords, Options, Worker};
 use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::harness::{SPREAD, append, configure, partition, placed, start, visible};
@@ -15,6 +17,27 @@ const SEGMENTS: (&str, &str) = ("segment.bytes", "3000");
 fn run<T: Send + 'static>(main: &ShardHandle, step: fn(&mut Worker) -> T) -> JoinHandle<T> {
     let mut worker = Worker::new(main.clone(), Arc::clone(main.clock()), Options::default());
     spawn_blocking(move || step(&mut worker))
+}
+
+/// Like [`run`], if a table has stored only the records before `offset`.
+async fn run_with_hold<T: Send + 'static>(main: &ShardHandle, offset: i64, step: fn(&mut Worker) -> T) -> T {
+    let for_tables = BTreeMap::from([(partition(), Offset(offset))]);
+    let holds = Arc::new(HeldRecords { for_views: for_tables.clone(), for_tables });
+    let mut worker = Worker::new(main.clone(), Arc::clone(main.clock()), Options { holds, ..Options::default() });
+    spawn_blocking(move || step(&mut worker)).await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_data_leader_neither_trims_nor_compacts_what_a_table_has_not_stored() {
+    let limits = [("cleanup.policy", "compact,delete"), ("retention.ms", "-1"), ("retention.bytes", "2000")];
+    let (log, main, replica) = start(&[&[SPREAD, SEGMENTS][..], &limits[..]].concat()).await;
+    append(&main, 0..6).await;
+    placed(&main).await;
+    tokio::join!(log.checkpoint(), replica.log.checkpoint());
+
+    assert_eq!(run_with_hold(&main, 0, Worker::compact).await.unwrap(), None);
+    run_with_hold(&main, 2, Worker::retain).await.unwrap();
+    assert_eq!(visible(&main).unwrap(), [2, 3, 4, 5]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
