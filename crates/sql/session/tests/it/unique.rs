@@ -1,9 +1,11 @@
 //! Unique indexes and `UNIQUE` constraints.
 
 use daybook_command::{
-    AppendBatch, AppendRefusal, AppendToTransaction, EndTransaction, InitProducer, ReadOnlyTopic, TransactionalProducer,
+    AppendBatch, AppendRefusal, AppendToTransaction, EndTransaction, Erase, InitProducer, ReadOnlyTopic,
+    TransactionalProducer,
 };
 use daybook_record::{BatchBuilder, Compression, join_transaction};
+use daybook_shards::{Erasure, ErasureRule, Selector};
 use daybook_types::{PartitionId, PartitionIndex, RulesVersion, TransactionalId};
 
 use crate::constraints::copy;
@@ -190,4 +192,26 @@ async fn only_sql_writes_the_topic() {
     let end = EndTransaction { producer, commits: true, bumps_epoch: false, seen: None };
     node.shard.propose(end).await.unwrap().unwrap();
     assert_eq!(client.error("ALTER TABLE t ADD UNIQUE (email)").await.sqlstate, "23505");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn duplicates_from_an_erasure_are_all_read_and_never_updated_together() {
+    let node = with_users().await;
+    node.client().done("CREATE UNIQUE INDEX filled ON t (coalesce(email, 'none'))").await;
+    let keys = ["1", "2"].map(|key| Selector::Key(key.into()));
+    let rule = ErasureRule::new(partition(&node).topic, "t", &keys);
+    let rules = vec![ErasureRule { fields: vec![vec!["email".to_owned()]], ..rule }];
+    node.propose(Erase(Erasure { id: uuid::Uuid::new_v4(), rules, ..Erasure::default() }).into()).await;
+
+    let script = "
+        SELECT id FROM t WHERE coalesce(email, 'none') = 'none' ORDER BY id => 1; 2
+        INSERT INTO t VALUES (3, NULL) => 23505
+        INSERT INTO t VALUES (3, NULL) ON CONFLICT DO NOTHING => INSERT 0 0
+        INSERT INTO t VALUES (3, NULL) ON CONFLICT (coalesce(email, 'none')) DO UPDATE SET n = 7 => 23505
+        UPDATE t SET email = 'none' WHERE id = 1 => 23505
+        UPDATE t SET email = 'none' WHERE id = 2 => 23505
+        UPDATE t SET n = 1 => UPDATE 2
+        UPDATE t SET email = 'c' WHERE id = 1 => UPDATE 1
+        INSERT INTO t VALUES (3, NULL) ON CONFLICT (coalesce(email, 'none')) DO UPDATE SET n = 7 RETURNING id => 2";
+    run(&node, script).await;
 }

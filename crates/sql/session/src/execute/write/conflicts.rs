@@ -104,7 +104,8 @@ pub(super) fn new_rows(
             Some(Arbiter::Any) => (has_key || claims.iter().any(is_taken), None),
             Some(Arbiter::PrimaryKey) => (has_key, found.exists[row].then_some(*key)),
             Some(Arbiter::Index(at)) => {
-                (is_taken(&claims[at]), claims[at].values[row].and_then(|value| claims[at].taken.get(&value).copied()))
+                let holders = claims[at].values[row].and_then(|value| claims[at].taken.get(&value));
+                (is_taken(&claims[at]), holders.and_then(|keys| keys.last().copied()))
             }
         };
         is_new.push(!is_handled);

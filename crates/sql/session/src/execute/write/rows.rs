@@ -230,6 +230,9 @@ impl Session {
             // The statement must not act on a row that is newer than its snapshot.
             self.find_rows(run, plan.table.deletions(&claims.holders)?.keys()).await?;
         }
+        if let (ConflictAction::Update(_), Arbiter::Index(at)) = (&plan.conflict, plan.arbiter) {
+            claims[at].require_single_holders()?;
+        }
 
         self.report(run, &selected(rows, &is_new)?).await?;
         self.push(run, records, &is_new).await?;

@@ -40,8 +40,8 @@ pub(super) struct Claims<'a> {
     pub values: Vec<Option<KeyHash>>,
     /// The rows that have one of these values now.
     pub holders: RecordBatch,
-    /// For each of these values that is taken, the key of its row.
-    pub taken: HashMap<KeyHash, KeyHash>,
+    /// For each of these values that is taken, the keys of its rows. The erasure of a field can give it several.
+    pub taken: HashMap<KeyHash, Vec<KeyHash>>,
 }
 
 /// The unique indexes of `table`, by their names without a schema.
@@ -73,6 +73,20 @@ impl UniqueIndex {
     }
 }
 
+impl Claims<'_> {
+    /// Fails if a value does not identify the row that `ON CONFLICT` has to update.
+    pub fn require_single_holders(&self) -> Result<(), SqlError> {
+        if self.taken.values().all(|keys| keys.len() == 1) {
+            return Ok(());
+        }
+
+        let message = format!("several rows have the same value in unique index \"{}\"", self.index.name);
+        Err(SqlError::new(sqlstate::UNIQUE_VIOLATION, message)
+            .with_detail("The erasure of a field can make values equal.")
+            .with_hint("give these rows different values, or delete them"))
+    }
+}
+
 impl Session {
     /// Finds the rows that have the values of the new `rows`.
     pub(super) async fn claims<'a>(
@@ -92,7 +106,10 @@ impl Session {
                 None => Box::pin(self.scanned_holders(run, &index.key, &wanted)).await?,
             };
             let keys = run.plan.table.deletions(&holders)?.hashes;
-            let taken = index.key.hashes(&holders)?.into_iter().flatten().zip(keys).collect();
+            let mut taken = HashMap::<KeyHash, Vec<KeyHash>>::new();
+            for (value, key) in index.key.hashes(&holders)?.into_iter().flatten().zip(keys) {
+                taken.entry(value).or_default().push(key);
+            }
             all.push(Claims { index, values, holders, taken });
         }
         Ok(all)
@@ -115,7 +132,8 @@ impl Session {
             for (row, value) in values.iter_mut().enumerate() {
                 value.take_if(|_| last[&records.hashes[row]] != row);
                 let Some(value) = value else { continue };
-                if taken.get(value).is_some_and(|holder| !replaced.contains(holder)) || !seen.insert(*value) {
+                let is_taken = taken.get(value).into_iter().flatten().any(|holder| !replaced.contains(holder));
+                if is_taken || !seen.insert(*value) {
                     return Err(index.violated(rows, row));
                 }
             }
