@@ -6,6 +6,7 @@
 //!
 //! Invariant: the sum of all returned changes is the rows of the records that are stored now.
 
+mod hashed_deletions;
 mod key_records;
 mod marked;
 mod omitted;
@@ -158,6 +159,7 @@ impl LastRecords {
             }
         } else {
             while let Some(change) = batch.changes.pop_front_if(|change| !change.clears) {
+                self.recall_deletions(&change.key)?;
                 if self.rows.apply(&change, &mut effects)? && !change.is_copy {
                     self.outranked.push(change);
                 }
@@ -219,7 +221,11 @@ impl LastRecords {
     pub fn find(&mut self, keys: &[Bytes]) -> Result<FoundKeys, RelationError> {
         let partition = self.partition(PartitionIndex(0));
         let keys = self.stored_decoder.identities(keys, partition)?;
-        let with_versions = |key: Bytes| self.rows.versions(&key).map(|versions| (key, versions));
+        let with_versions = |key: Bytes| -> Result<_, DataflowError> {
+            let mut versions = self.rows.versions(&key)?;
+            versions.extend(self.hashed_deletions(&key)?);
+            Ok((key, versions))
+        };
 
         Ok(FoundKeys {
             topic: self.topic,
@@ -271,24 +277,18 @@ impl LastRecords {
             let (with_rows, deleted): (Vec<_>, Vec<_>) =
                 old.rows.versions(&key)?.into_iter().partition(|version| version.row.is_some());
 
-            let mut has_records = false;
             for row in with_rows.into_iter().filter_map(|version| version.row) {
                 bytes += row.len();
                 let KeyRecords { partition, records } = KeyRecords::decode(row)?;
                 let mut records = Vec::from_iter(records.into_iter().map(|(record, _)| record));
                 erasures.inspect(|erasures| erasures.apply_all(self.partition(partition), &mut records));
-                has_records |= !records.is_empty();
                 by_partition.entry(partition).or_default().extend(records.into_iter().map(|each| (each.offset, each)));
             }
-
-            // A deleted key can be erased data itself.
-            if has_records || erasures.is_none() {
-                deletions.extend(deleted.into_iter().map(|version| (key.clone(), version)));
-            }
+            deletions.extend(deleted.into_iter().map(|version| (key.clone(), version)));
         }
 
         // A deletion comes first, because it can hide the record of another partition.
-        deletions.into_iter().try_for_each(|(key, version)| self.rows.restore(&key, version))?;
+        deletions.into_iter().try_for_each(|(key, version)| self.copy_deletion(&key, version, erasures.is_some()))?;
 
         let (mut changes, mut rejected) = (Vec::new(), Vec::new());
         for (partition, records) in by_partition {

@@ -35,6 +35,8 @@ pub(super) struct Omitted {
     pub misplaced: MarkedRecords,
     /// Whether a record has ever replaced one whose key has other bytes.
     pub has_respelled_keys: bool,
+    /// Whether some deletions were stored under the hashes of their keys.
+    pub has_hashed_deletions: bool,
     without_key: BTreeMap<PartitionIndex, WithoutKey>,
     table: Option<Table>,
 }
@@ -59,6 +61,7 @@ struct StoredCounts {
     misplaced: u64,
     without_key: BTreeMap<PartitionIndex, WithoutKey>,
     has_respelled_keys: bool,
+    has_hashed_deletions: bool,
 }
 
 impl Omitted {
@@ -69,12 +72,29 @@ impl Omitted {
         let stored = table.as_ref().map(|table| table.get(KEY)).transpose().map_err(DataflowError::State)?.flatten();
         let is_empty = stored.is_none();
         let stored = stored.map(|bytes| daybook_codec::decode(bytes, FORMAT_VERSION, Reader::get::<StoredCounts>));
-        let StoredCounts { read, superseded, rejected, misplaced, without_key, has_respelled_keys } =
-            stored.transpose()?.unwrap_or_default();
+        let StoredCounts {
+            read,
+            superseded,
+            rejected,
+            misplaced,
+            without_key,
+            has_respelled_keys,
+            has_hashed_deletions,
+        } = stored.transpose()?.unwrap_or_default();
 
         let rejected = MarkedRecords::open(open(REJECTED)?, rejected).map_err(DataflowError::State)?;
         let misplaced = MarkedRecords::open(open(MISPLACED)?, misplaced).map_err(DataflowError::State)?;
-        Ok((Self { read, superseded, rejected, misplaced, has_respelled_keys, without_key, table }, is_empty))
+        let omitted = Self {
+            read,
+            superseded,
+            rejected,
+            misplaced,
+            has_respelled_keys,
+            has_hashed_deletions,
+            without_key,
+            table,
+        };
+        Ok((omitted, is_empty))
     }
 
     pub fn add_without_key(&mut self, rejected: &Rejected, is_lost: bool) {
@@ -139,6 +159,7 @@ impl Omitted {
             misplaced: self.misplaced.count(),
             without_key: self.without_key.clone(),
             has_respelled_keys: self.has_respelled_keys,
+            has_hashed_deletions: self.has_hashed_deletions,
         };
         batch.put(table, KEY, daybook_codec::encode(FORMAT_VERSION, |out| out.put(&counts)))?;
 

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use daybook_record::{DecodedRecords, Record};
-use daybook_types::Offset;
+use daybook_shards::Erasures;
+use daybook_types::{Offset, TimestampMs};
 use proptest::prelude::*;
 
 use super::decoding::{decoder, partition, reasons, record, rows};
@@ -261,4 +262,29 @@ fn a_primary_key_from_the_key_identifies_a_row_in_every_spelling() {
     ];
     apply(&mut last, &records);
     assert_eq!(rows_left(last), ["1|11"]);
+}
+
+#[test]
+fn deletions_outlast_erasures_without_their_keys() {
+    const TABLE: &str = "CREATE TABLE t (n INT) FROM TOPIC x ENVELOPE UPSERT";
+    let row = |offset, key, n: i32| record(offset, Some(key), Some(&format!(r#"{{"n": {n}}}"#)));
+    let mut last = last_records(TABLE);
+    apply(&mut last, &[record(5, Some("ann"), None), record(6, Some("bob"), None), record(7, Some("eve"), None)]);
+
+    // The second rewrite is for a new column.
+    let erasures = Erasures::default();
+    for erasures in [Some(&erasures), None, Some(&erasures)] {
+        let old = std::mem::replace(&mut last, last_records(TABLE));
+        let mut keys = old.keys();
+        while last.copy_keys(&old, &mut keys, erasures).unwrap().is_some() {}
+        assert!(last.keys().all(|key| !key.unwrap().ends_with(b"ann")));
+    }
+    let found = last.find(&[Bytes::from_static(b"ann")]).unwrap().into_versions().unwrap();
+    assert_eq!(found[0][0].offset, Offset(5));
+
+    // A transaction that was open since before the deletion, a new row, and an older record in another partition.
+    apply(&mut last, &[row(4, "ann", 1), row(8, "bob", 2)]);
+    let records = vec![Record { timestamp: TimestampMs(1000), ..row(0, "eve", 3) }];
+    last.apply(DecodedRecords { records, ..DecodedRecords::default() }, partition(1).index).unwrap();
+    assert_eq!(rows_left(last), ["2"]);
 }

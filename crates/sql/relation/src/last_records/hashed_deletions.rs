@@ -1,0 +1,57 @@
+//! Remembers deletions across an erasure, without their keys (decision 175).
+//!
+//! A deleted key can be erased data itself, and its record may be gone, so the rules of the erasure cannot decide that. Each
+//! deletion is therefore stored under a hash of its key. The next change of the key first takes these deletions back.
+//!
+//! Invariant: the deletions under a hash apply only while the key itself has no versions.
+
+use daybook_dataflow::{DataflowError, RowVersion};
+use sha2::{Digest, Sha256};
+
+use super::LastRecords;
+
+/// Precedes the hash. Neither a decoded key nor a text begins with its first byte.
+const PREFIX: &[u8] = b"\xfddeleted key";
+const HASH_BYTES: usize = 16;
+
+impl LastRecords {
+    /// Takes over a deletion from the earlier state of the table.
+    pub(super) fn copy_deletion(
+        &mut self,
+        key: &[u8],
+        deletion: RowVersion,
+        is_erased: bool,
+    ) -> Result<(), DataflowError> {
+        let is_hashed = key.starts_with(PREFIX);
+        self.omitted.has_hashed_deletions |= is_hashed || is_erased;
+
+        let hashed = (is_erased && !is_hashed).then(|| self.hashed(key));
+        self.rows.restore(hashed.as_deref().unwrap_or(key), deletion)
+    }
+
+    /// Call it before a change of `key` is applied.
+    pub(super) fn recall_deletions(&mut self, key: &[u8]) -> Result<(), DataflowError> {
+        let deletions = self.hashed_deletions(key)?;
+        deletions.into_iter().try_for_each(|deletion| self.rows.restore(key, deletion))
+    }
+
+    /// The deletions from before an erasure, unless `key` has changed since.
+    pub(super) fn hashed_deletions(&self, key: &[u8]) -> Result<Vec<RowVersion>, DataflowError> {
+        if !self.omitted.has_hashed_deletions {
+            return Ok(Vec::new());
+        }
+
+        let mut deletions = self.rows.versions(&self.hashed(key))?;
+        deletions.retain(|version| version.row.is_none());
+        let applies = !deletions.is_empty() && self.rows.versions(key)?.is_empty();
+        Ok(if applies { deletions } else { Vec::new() })
+    }
+
+    /// The topic is the salt, as for the selectors of an erasure.
+    fn hashed(&self, key: &[u8]) -> Vec<u8> {
+        let mut hasher = Sha256::new();
+        hasher.update(self.topic.as_bytes());
+        hasher.update(key);
+        [PREFIX, &hasher.finalize()[..HASH_BYTES]].concat()
+    }
+}
