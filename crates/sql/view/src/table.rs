@@ -36,6 +36,8 @@ const FORMAT_VERSION: u8 = 1;
 /// What only a table publishes.
 pub(crate) struct StoredTable {
     pub identity: TableIdentity,
+    /// A hash of how its columns are read from records. It is the same on every member.
+    pub decoding: u64,
     /// Its lock is taken after that of the result, or alone.
     pub records: Arc<Mutex<LastRecords>>,
     /// As of the last step.
@@ -72,7 +74,8 @@ impl StoredTable {
         records.forgotten_at = runner.shard.applied();
         let (counts, superseded) = (records.counts(), records.superseded());
         let has_respelled_keys = records.has_respelled_keys();
-        Ok(Some(Self { identity, records: Arc::new(Mutex::new(records)), counts, superseded, has_respelled_keys }))
+        let records = Arc::new(Mutex::new(records));
+        Ok(Some(Self { identity, decoding: decoding_of(table), records, counts, superseded, has_respelled_keys }))
     }
 
     /// Records that the log has removed records which the table had not stored.
@@ -115,6 +118,12 @@ impl TableIdentity {
         self.statement == runner.definition.select
             || TableDefinition::parse(&self.statement).is_ok_and(|stored| stored.decodes_like(table))
     }
+}
+
+/// Columns with the same names and types can make other rows. For example, DROP NOT NULL adds those that were omitted.
+fn decoding_of(table: &TableDefinition) -> u64 {
+    let columns = Vec::from_iter(table.columns.iter().map(|column| (&column.place, column.nullable, &column.unit)));
+    xxhash_rust::xxh3::xxh3_64(format!("{columns:?} {:?}", table.primary_key).as_bytes())
 }
 
 fn open_records(

@@ -1,6 +1,9 @@
 //! Upserts through outages, crashes, refusals and changed definitions.
 
+use daybook_command::AppendBatch;
+use daybook_record::{BatchBuilder, Compression};
 use daybook_sink::{SinkControl, SinkState};
+use daybook_types::TimestampMs;
 use daybook_view::ViewOptions;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -177,6 +180,22 @@ async fn an_added_column_reaches_the_target() {
     node.sql("ALTER TABLE t ADD COLUMN w int").await;
     node.sql("INSERT INTO t VALUES (2, 'b', 7)").await;
     assert_eq!(node.delivered().await, ["1|a|null", "2|b|7"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_row_that_not_null_has_omitted_reaches_the_target_when_that_is_dropped() {
+    let mut node = Node::start().await;
+    node.sql("ALTER TABLE t ALTER COLUMN v SET NOT NULL").await;
+    let mut batch = BatchBuilder::new(Compression::None);
+    batch.push(TimestampMs(1), Some(b"1"), Some(br#"{"id": 1}"#), &[]);
+    let append = AppendBatch { partition: node.partition("t"), batch: batch.build().unwrap() };
+    node.log.handle().propose(append).await.unwrap().unwrap();
+
+    node.sql("INSERT INTO t VALUES (2, 'b')").await;
+    node.create_sink("t", "").await;
+    assert_eq!(node.delivered().await, ["2|b"]);
+    node.sql("ALTER TABLE t ALTER COLUMN v DROP NOT NULL").await;
+    assert_eq!(node.delivered().await, ["1|null", "2|b"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

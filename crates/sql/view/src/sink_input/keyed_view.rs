@@ -105,9 +105,10 @@ impl KeyedView {
     /// An erasure or another column replaces a view, but a table keeps its identity.
     fn table_version(&self) -> Option<u64> {
         let shared = &self.view.shared;
-        let erased = shared.kept.read().as_ref()?.table.as_ref()?.identity.erased;
+        let (erased, decoding) =
+            shared.kept.read().as_ref()?.table.as_ref().map(|table| (table.identity.erased, table.decoding))?;
         let columns = shared.schema.fields().iter().map(|field| format!("{}\0{}\0", field.name(), field.data_type()));
-        Some(xxh3_64(format!("{}{} {erased}", String::from_iter(columns), shared.links().origin).as_bytes()))
+        Some(xxh3_64(format!("{}{} {erased} {decoding}", String::from_iter(columns), shared.links().origin).as_bytes()))
     }
 
     /// The latest LSN at which keys can be looked up, which is at least `lsn_min`.
