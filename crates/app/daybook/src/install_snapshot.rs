@@ -16,6 +16,8 @@ use crate::data_dir::{DataDir, DataDirError, io_error};
 use crate::error::OpenError;
 use crate::local_storage::ERASED_FILE;
 
+/// The chunks of the SQL process, in the directory of their shard. Remove it whenever the log can lose entries.
+pub const COLUMN_CACHE_DIR: &str = "column-cache";
 /// The directories that make up a checkpoint.
 const PARTS: [&str; 2] = ["index", "partitions"];
 
@@ -38,11 +40,13 @@ impl DataDir {
         accept().map_err(io_error("accept the snapshot in", &incoming))
     }
 
-    /// Installs the incoming snapshot now, and removes the views that were computed from the old state. The shard must not
-    /// be open, or be ahead of the snapshot.
+    /// Installs the incoming snapshot now, and removes the views and chunks that were computed from the old state. The shard
+    /// must not be open, or be ahead of the snapshot.
     pub fn replace_state(&self, shard: ShardId) -> Result<(), DataDirError> {
-        let views = self.path.join(Storage::shard_dir(shard)).join("views");
-        remove(&views).map_err(io_error("remove", &views))?;
+        for name in [COLUMN_CACHE_DIR, "views"] {
+            let derived = self.path.join(Storage::shard_dir(shard)).join(name);
+            remove(&derived).map_err(io_error("remove", &derived))?;
+        }
         self.install_snapshot(shard)
     }
 

@@ -64,7 +64,7 @@ pub use crate::data_dir::{
 };
 pub use crate::daybook::Daybook;
 pub use crate::error::OpenError;
-pub use crate::install_snapshot::incoming_snapshot_dir;
+pub use crate::install_snapshot::{COLUMN_CACHE_DIR, incoming_snapshot_dir};
 pub use crate::local_storage::{DAMAGED_PREFIX, EngineStorage};
 pub use crate::open_shard::{OpenShard, ShardBudget, ShardStores};
 pub use crate::options::{Options, TierConnection};

@@ -133,6 +133,12 @@ pub fn repair(
         return Ok(report);
     }
 
+    // A chunk can have records that the repair removes.
+    let chunks = data.path.join(Storage::shard_dir(SHARD)).join(daybook::COLUMN_CACHE_DIR);
+    if report.loses_data() && chunks.exists() {
+        fs::remove_dir_all(&chunks).with_context(|| format!("cannot remove {}", chunks.display()))?;
+    }
+
     let saved = Saved { data: &data.path, dir: data.path.join(format!("{DAMAGED_PREFIX}{}", RealClock.now_ms())) };
     plans.into_iter().try_for_each(|plan| plan.execute(&saved))?;
     if report.loses_entries() {

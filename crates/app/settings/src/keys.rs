@@ -261,6 +261,10 @@ settings! {
         view_checkpoint_interval_ms: u64 = "10000" in 10 ..= 86400000;
         /// The changes of one table or view that stay on disk for views and sinks that are behind. Beyond it, they load their input again.
         held_changes_bytes_max: ByteSize = "1GiB" in 0 ..= 1099511627776;
+        /// Disk space for the column cache, which speeds up scans; 0 turns it off. See docs/sql/column-cache.md.
+        column_cache_bytes_max: ByteSize = "10GiB" in 0 ..= 1125899906842624;
+        /// For tests. If not 0, chunks of the column cache have this many rows, and a query writes them before it runs.
+        column_cache_test_rows: u32 = "0" in 0 ..= 1000000;
         /// Maximum concurrent streams of server-sent events (SUBSCRIBE over HTTP).
         subscribers_max: u32 = "1000" in 1 ..= 100000;
     }
@@ -281,7 +285,7 @@ settings! {
     wal: WalSettings {
         /// When a write is acknowledged: "always", after fsync; "os", once the operating system has it, so a power
         /// failure may lose the latest writes.
-        sync: WalSync = "always";
+        sync: WalSync = "always", for sql_process;
         /// Size to which a file of the log is preallocated.
         segment_bytes: ByteSize = "64MiB" in 1048576 ..= 1073741824;
         /// An existing directory on another device, to which the next start moves the log. If empty, it is not moved.

@@ -1,5 +1,6 @@
 //! The views of a shard: starts defined views and stops dropped ones.
 
+mod cached;
 mod directories;
 mod erasure;
 mod follow;
@@ -16,7 +17,6 @@ use std::time::Instant;
 
 use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use daybook_account::{Account, Interruption, Owner};
-use daybook_column_cache::ColumnCache;
 use daybook_command::DefinitionId;
 use daybook_dataflow::OperatorStatus;
 use daybook_query::{CreateView, SqlError, StoredQuery};
@@ -170,6 +170,7 @@ impl Views {
         let started = tokio::task::spawn_blocking(move || {
             starting.prepare_dir()?;
             starting.follow_definitions();
+            starting.start_column_cache();
             starting.remove_orphaned_state()
         });
         started.await.expect("starting views does not panic, and is not cancelled")?;
@@ -190,10 +191,6 @@ impl Views {
     /// The catalog after the last applied entry. Everything in the SQL process reads the definitions from here.
     pub fn definitions(&self) -> Arc<SqlCatalog> {
         self.inner.definitions.current()
-    }
-
-    pub fn column_cache(&self) -> &ColumnCache {
-        &self.inner.options.column_cache
     }
 
     /// Until this is called, changelogs and sinks wait if any definition has an owner.
@@ -418,6 +415,7 @@ impl Views {
         }
         let inner = Arc::clone(&self.inner);
         let ended = tokio::task::spawn_blocking(move || {
+            inner.options.column_cache.stop_work();
             let mut set = inner.running.lock();
             set.is_closed = true;
             let replaced = std::mem::take(&mut set.replaced);
@@ -442,7 +440,10 @@ impl Views {
 async fn follow(inner: Weak<Inner>, mut definitions: watch::Receiver<Arc<Definitions>>) {
     while let Some(inner) = inner.upgrade() {
         let (following, mut meanwhile) = (Arc::clone(&inner), definitions.clone());
-        let mut followed = tokio::task::spawn_blocking(move || following.follow_definitions());
+        let mut followed = tokio::task::spawn_blocking(move || {
+            following.follow_definitions();
+            following.options.column_cache.remove_dropped();
+        });
         let followed = loop {
             match select(&mut followed, std::pin::pin!(meanwhile.changed())).await {
                 Either::Left((followed, _)) => break followed,

@@ -9,10 +9,11 @@ use std::time::Duration;
 use anyhow::Context;
 use daybook_account::ProcessLimits;
 use daybook_auth::Access;
+use daybook_column_cache::{CacheOptions, ColumnCache};
 use daybook_ipc::{Link, SharedCounters};
 use daybook_runtime::Sinks;
 use daybook_session::{STACK_BYTES, Sql, SqlOptions, SqlParts};
-use daybook_settings::Settings;
+use daybook_settings::{Settings, WalSync};
 use daybook_shard::Storage;
 use daybook_shards::ShardClient;
 use daybook_sql_api::{Options, Server};
@@ -116,6 +117,7 @@ async fn serve(
     let options = ViewOptions {
         other_members: Some(node.clone()),
         suspended: start.suspended_views,
+        column_cache: open_column_cache(settings, &shard)?,
         ..view_options(settings, start.memory_bytes_max)
     };
     let views = Views::start(shard.clone(), directory, options).await.context("can't start the materialized views")?;
@@ -174,6 +176,23 @@ async fn serve(
     outputs.close().await;
     views.close().await;
     Ok(())
+}
+
+fn open_column_cache(settings: &Settings, shard: &ShardClient) -> anyhow::Result<ColumnCache> {
+    // Without fsync, a power failure can remove records that a chunk has, and other records then get their offsets.
+    let boot = if settings.wal.sync == WalSync::Always { String::new() } else { daybook_membership::boot_id() };
+    let options = CacheOptions {
+        disk_bytes_max: settings.sql.column_cache_bytes_max.0,
+        origin: format!("{} {boot}", env!("CARGO_PKG_VERSION")),
+        ..match settings.sql.column_cache_test_rows {
+            0 => CacheOptions::default(),
+            rows => CacheOptions::immediate(rows as usize),
+        }
+    };
+
+    let dir = settings.data.join(Storage::shard_dir(shard.id())).join(daybook::COLUMN_CACHE_DIR);
+    ColumnCache::open(dir.clone(), options)
+        .with_context(|| format!("can't open the column cache; delete {}, which loses no data", dir.display()))
 }
 
 fn scrub_views(views: Views, settings: &Settings) {

@@ -35,8 +35,9 @@ const IDLE_PAUSE: Duration = Duration::from_secs(5);
 const BUSY_FOR: Duration = Duration::from_secs(30);
 /// Replaces [`super::REPLACED_KEPT`] while an erasure waits.
 const ERASED_KEPT: Duration = Duration::from_secs(3);
-/// The place of the states that belong to no defined view.
+/// The place of the states that belong to no defined view, and of the column cache.
 const OTHER_STATES: &str = "views";
+const REPORTER: &str = "sql";
 
 pub(super) type EraseInSessions = Box<dyn Fn(&Erasures) + Send>;
 
@@ -88,6 +89,15 @@ pub(super) async fn follow_erasures(inner: Weak<Inner>, shard: ShardClient) {
     }
 }
 
+impl Inner {
+    /// An erasure waits for a place that has not reported only if a definition exists, but `events()` has chunks without one.
+    pub(super) fn await_first_erasure(&self) {
+        if self.shard.erasures().last_lsn() == Lsn(0) {
+            self.shard.report_places(REPORTER.to_owned(), vec![place(OTHER_STATES.to_owned(), Vec::new(), Lsn(0), "")]);
+        }
+    }
+}
+
 impl Views {
     /// `erase` removes what sessions have copied. It is part of the place `views`, so the report waits for it.
     pub fn erase_in_sessions(&self, erase: impl Fn(&Erasures) + Send + 'static) {
@@ -105,6 +115,12 @@ impl Views {
             erase(&survey.erasures);
         }
 
+        // Without a report, the erasure waits.
+        if let Err(error) = self.column_cache().erase(&survey.erasures) {
+            tracing::error!(%error, "cannot delete erased chunks; check the directory column-cache, or delete it");
+            return proposals;
+        }
+
         let reasons = self.rebuild_outdated(&survey, &mut proposals.definitions);
         let mut places = self.state_places(&survey, reasons, &mut remembered.done);
         places.extend(self.clean_outputs(&survey));
@@ -112,7 +128,7 @@ impl Views {
             survey.derived_tables().map(|(name, topic)| place(name, vec![topic], survey.erasures.last_lsn(), "")),
         );
         places.extend(self.remove_tombstones(&survey, &mut remembered.with_tombstones, &mut proposals.erasures));
-        self.shard().report_places("sql".to_owned(), places);
+        self.shard().report_places(REPORTER.to_owned(), places);
 
         if self.shard().follows() { Proposals::default() } else { proposals }
     }

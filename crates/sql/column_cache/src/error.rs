@@ -1,0 +1,36 @@
+//! Why a chunk cannot be written or read. A query does not fail for these reasons.
+
+use datafusion::arrow::error::ArrowError;
+use datafusion::common::DataFusionError;
+use parquet::errors::ParquetError;
+
+#[derive(Debug, thiserror::Error)]
+pub enum CacheError {
+    #[error("the column cache or its disk is full")]
+    Full,
+    #[error("the chunks were deleted")]
+    Deleted,
+    #[error("the file of a chunk is damaged")]
+    Damaged,
+    /// The owner of the set could not read the rows. See [`Self::of_source`].
+    #[error("{0}")]
+    Source(Box<dyn std::error::Error + Send + Sync>),
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+    #[error(transparent)]
+    Arrow(#[from] ArrowError),
+    #[error(transparent)]
+    Parquet(#[from] ParquetError),
+}
+
+impl CacheError {
+    pub fn of_source(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
+        Self::Source(error.into())
+    }
+}
+
+impl From<DataFusionError> for CacheError {
+    fn from(error: DataFusionError) -> Self {
+        Self::of_source(error)
+    }
+}

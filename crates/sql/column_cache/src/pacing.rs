@@ -1,0 +1,66 @@
+//! Slows the writing of chunks while the processors are busy.
+//!
+//! A low priority is not enough: it applies only within the SQL process, and the node also works to read the records.
+
+use std::time::{Duration, Instant};
+
+/// On a busy machine, the pause is this many times as long as the work before it, but not longer than `PAUSE_MAX`.
+const PAUSE_FACTOR: u32 = 7;
+const PAUSE_MAX: Duration = Duration::from_secs(3);
+/// The shortest time that the kernel's counters can measure well.
+const MEASURED_MIN: Duration = Duration::from_millis(50);
+/// The unit of `/proc/stat`.
+const TICK: Duration = Duration::from_millis(10);
+
+/// Measures the idle time of the machine.
+pub(crate) struct Pacing {
+    began: Instant,
+    idle: Option<Duration>,
+}
+
+impl Pacing {
+    pub fn begin() -> Self {
+        Self { began: Instant::now(), idle: idle_time() }
+    }
+
+    pub fn is_measurable(&self) -> bool {
+        self.began.elapsed() >= MEASURED_MIN
+    }
+
+    /// Returns at once if half a processor was idle beside the work. Otherwise it sleeps until one has become idle.
+    pub fn pause(self) {
+        let worked = self.began.elapsed();
+        if self.idle_processors() >= 0.5 {
+            return;
+        }
+
+        let end = Instant::now() + (worked * PAUSE_FACTOR).min(PAUSE_MAX);
+        while Instant::now() < end {
+            let sleeping = Self::begin();
+            std::thread::sleep(4 * MEASURED_MIN);
+            if sleeping.idle_processors() >= 0.9 * usable_processors().min(1.5) {
+                return;
+            }
+        }
+    }
+
+    /// The average since the beginning. If it is unknown, the machine counts as idle.
+    fn idle_processors(&self) -> f64 {
+        let idle = self.idle.zip(idle_time()).map(|(before, now)| now.saturating_sub(before));
+        idle.map_or(f64::INFINITY, |idle| idle.div_duration_f64(self.began.elapsed()))
+    }
+}
+
+fn usable_processors() -> f64 {
+    std::thread::available_parallelism().map_or(1.0, |count| count.get() as f64)
+}
+
+/// The sum for all processors, including waits for the disk.
+fn idle_time() -> Option<Duration> {
+    let text = std::fs::read_to_string("/proc/stat").ok()?;
+    let mut columns = text.lines().next()?.split_whitespace().skip(4).map(|ticks| ticks.parse::<u64>().ok());
+    let ticks = columns.next()?? + columns.next()??;
+
+    // A sandbox can show only zeros.
+    (ticks > 0).then(|| Duration::from_millis(ticks * TICK.as_millis() as u64))
+}

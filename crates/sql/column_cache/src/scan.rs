@@ -1,0 +1,279 @@
+//! The operator that scans chunks, and the rows beside them.
+//!
+//! Chunks are skipped during planning, so that the statistics describe the remaining ones, and the threads get equal shares.
+
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+
+use datafusion::arrow::array::{AsArray, BooleanArray, RecordBatch};
+use datafusion::arrow::buffer::BooleanBuffer;
+use datafusion::arrow::compute::filter_record_batch;
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::common::tree_node::TreeNodeRecursion;
+use datafusion::common::{DataFusionError, Statistics, internal_err};
+use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::logical_expr::Expr;
+use datafusion::physical_expr::{EquivalenceProperties, PhysicalExpr};
+use datafusion::physical_plan::coop::make_cooperative;
+use datafusion::physical_plan::execution_plan::{Boundedness, EmissionType, SchedulingType};
+use datafusion::physical_plan::metrics::{Count, ExecutionPlanMetricsSet, MetricBuilder, MetricsSet};
+use datafusion::physical_plan::stream::{RecordBatchReceiverStream, RecordBatchStreamAdapter};
+use datafusion::physical_plan::{
+    DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties, StatisticsArgs,
+};
+use futures::stream::{self, BoxStream, StreamExt};
+
+use crate::chunk::{BATCH_ROWS, Wanted};
+use crate::condition::{Condition, evaluate};
+use crate::statistics::estimate;
+use crate::{Batches, CacheError, Chunk};
+
+/// A row from the source takes about this many times as long as one from a chunk.
+const SOURCE_ROW_COST: usize = 16;
+/// The batches of a source that are buffered ahead of the consumer.
+const BATCHES_AHEAD: usize = 2;
+/// Batches are split only for the small sizes of tests, because each slice counts with the memory of its whole batch.
+const SPLIT_BELOW_ROWS: usize = 1024;
+/// How many of the skipped chunks a scan verifies in tests.
+const VERIFIED_CHUNKS_MAX: usize = 3;
+
+type Result<T, E = DataFusionError> = std::result::Result<T, E>;
+
+/// Some rows of a scan: those of a chunk, or rows that have none.
+pub trait Part: Send + Sync {
+    fn chunk(&self) -> Option<&Chunk>;
+
+    /// The estimated number of rows.
+    fn rows(&self) -> usize;
+
+    /// Which rows of the chunk belong to the part, with one bit for each row. `None` means all. It is called only if the
+    /// chunk is not skipped, and can use [`Chunk::read`]. After an error, the scan calls [`Self::read_source`].
+    fn selection(&self) -> Result<Option<BooleanBuffer>, CacheError> {
+        Ok(None)
+    }
+
+    /// The same rows without the chunk, with these columns. It is called if the part has no chunk, or if that is damaged
+    /// or gone; no row of the chunk has been returned then. It runs on a thread that may block.
+    fn read_source(&self, columns: &[usize]) -> Result<Batches>;
+}
+
+/// A scan of parts. It also works without any chunk.
+pub struct ChunkScan<'a> {
+    /// Shown by `EXPLAIN`.
+    pub name: String,
+    /// The schema of the relation. Chunks have these columns first, and can have more.
+    pub schema: SchemaRef,
+    pub projection: Option<&'a [usize]>,
+    /// Conditions on `schema`, pushed down as `Inexact`. The scan uses the comparisons with constants among them to omit
+    /// chunks and rows. It evaluates nothing that can fail.
+    pub filters: &'a [Expr],
+    pub parts: Vec<Arc<dyn Part>>,
+    /// The most partitions of the plan. Each gets consecutive parts, so with 1 the rows keep their order.
+    pub threads: usize,
+    /// `EXPLAIN ANALYZE` shows the rows that `read_source` has returned under this name, such as `rows_from_log`.
+    pub source_metric: &'static str,
+    /// Whether `EXPLAIN ANALYZE` may show the numbers of chunks and rows to this user.
+    pub shows_counts: bool,
+}
+
+struct ChunkScanExec {
+    name: String,
+    reader: Arc<PartReader>,
+    partitions: Vec<Vec<Arc<dyn Part>>>,
+    properties: Arc<PlanProperties>,
+    statistics: OnceLock<Arc<Statistics>>,
+    /// `None` if they are not shown.
+    metrics: Option<ExecutionPlanMetricsSet>,
+}
+
+struct PartReader {
+    columns: Vec<usize>,
+    /// The schema of these columns.
+    schema: SchemaRef,
+    condition: Condition,
+    chunks_read: Count,
+    source_rows: Count,
+}
+
+impl ChunkScan<'_> {
+    /// The plan has the statistics of the parts that are not skipped.
+    pub fn plan(self) -> Result<Arc<dyn ExecutionPlan>> {
+        let columns = self.projection.map_or_else(|| (0..self.schema.fields().len()).collect(), <[usize]>::to_vec);
+        let schema = Arc::new(self.schema.project(&columns)?);
+        let condition = Condition::of_filters(self.filters, &self.schema);
+
+        let set = self.parts.iter().find_map(|part| part.chunk()?.set());
+        let is_needed = |part: &Arc<dyn Part>| part.chunk().is_none_or(|chunk| condition.may_match(chunk));
+        let (parts, skipped): (Vec<_>, Vec<_>) = self.parts.into_iter().partition(is_needed);
+        if let Some(set) = set {
+            set.note_scan();
+            if set.0.options.is_immediate {
+                verify_skipped(&skipped, self.filters, &self.schema)?;
+            }
+        }
+
+        let metrics = ExecutionPlanMetricsSet::new();
+        let count = |name: &'static str| MetricBuilder::new(&metrics).counter(name, 0);
+        let chunks_read = count("chunks_read");
+        count("chunks_skipped").add(skipped.len());
+        metrics::counter!("daybook_column_cache_skipped_chunks_total").increment(skipped.len() as u64);
+        let source_rows = count(self.source_metric);
+
+        let partitions = divide(parts, self.threads);
+        let properties = PlanProperties::new(
+            EquivalenceProperties::new(Arc::clone(&schema)),
+            Partitioning::UnknownPartitioning(partitions.len()),
+            EmissionType::Incremental,
+            Boundedness::Bounded,
+        );
+        Ok(Arc::new(ChunkScanExec {
+            name: self.name,
+            reader: Arc::new(PartReader { columns, schema, condition, chunks_read, source_rows }),
+            partitions,
+            properties: Arc::new(properties.with_scheduling_type(SchedulingType::Cooperative)),
+            statistics: OnceLock::new(),
+            metrics: self.shows_counts.then_some(metrics),
+        }))
+    }
+}
+
+/// At least one and at most `threads` runs of parts, with about the same cost.
+fn divide(parts: Vec<Arc<dyn Part>>, threads: usize) -> Vec<Vec<Arc<dyn Part>>> {
+    let cost = |part: &Arc<dyn Part>| {
+        (part.rows() as u128 + 1) * if part.chunk().is_some() { 1 } else { SOURCE_ROW_COST as u128 }
+    };
+    let total: u128 = parts.iter().map(cost).sum();
+
+    let (mut runs, mut before) = (vec![Vec::new(); threads.max(1)], 0);
+    for part in parts {
+        let run = (before + cost(&part) / 2) * runs.len() as u128 / total;
+        before += cost(&part);
+        runs[run as usize].push(part);
+    }
+
+    runs.retain(|run| !run.is_empty());
+    runs.resize_with(runs.len().max(1), Vec::new);
+    runs
+}
+
+/// Fails if a row of a skipped chunk satisfies the filters.
+fn verify_skipped(skipped: &[Arc<dyn Part>], filters: &[Expr], schema: &SchemaRef) -> Result<()> {
+    let passing = |rows: RecordBatch, filter: &Expr| {
+        let result = evaluate(filter, &rows)?;
+        filter_record_batch(&rows, result.as_boolean_opt().unwrap_or(&BooleanArray::new_null(rows.num_rows()))).ok()
+    };
+
+    let columns = Vec::from_iter(0..schema.fields().len());
+    let sample = skipped.iter().step_by(skipped.len().div_ceil(VERIFIED_CHUNKS_MAX).max(1));
+    for chunk in sample.filter_map(|part| part.chunk()) {
+        let wanted = Wanted { columns: &columns, schema: Arc::clone(schema), rows: None, batch_rows: BATCH_ROWS };
+        for rows in chunk.read_wanted(wanted).into_iter().flatten() {
+            if filters.iter().try_fold(rows?, passing).is_some_and(|rows| rows.num_rows() > 0) {
+                return internal_err!("the scan has skipped chunk {}, in which a row satisfies {filters:?}", chunk.id());
+            }
+        }
+    }
+    Ok(())
+}
+
+impl PartReader {
+    fn open(self: &Arc<Self>, part: Arc<dyn Part>, batch_rows: usize) -> BoxStream<'static, Result<RecordBatch>> {
+        if let Some(Ok(batches)) = part.chunk().map(|chunk| self.read_chunk(&*part, chunk, batch_rows)) {
+            self.chunks_read.add(1);
+            metrics::counter!("daybook_column_cache_read_chunks_total").increment(1);
+            return stream::iter(batches).boxed();
+        }
+
+        let mut stream = RecordBatchReceiverStream::builder(Arc::clone(&self.schema), BATCHES_AHEAD);
+        let (reader, out) = (Arc::clone(self), stream.tx());
+        stream.spawn_blocking(move || {
+            let piece_rows = if batch_rows < SPLIT_BELOW_ROWS { batch_rows } else { usize::MAX };
+            for rows in part.read_source(&reader.columns)?.take_while(|_| !out.is_closed()) {
+                let rows = rows?;
+                reader.source_rows.add(rows.num_rows());
+                for start in (0..rows.num_rows()).step_by(piece_rows) {
+                    let _ = out.blocking_send(Ok(rows.slice(start, piece_rows.min(rows.num_rows() - start))));
+                }
+            }
+            Ok(())
+        });
+        stream.build().boxed()
+    }
+
+    fn read_chunk(&self, part: &dyn Part, chunk: &Chunk, batch_rows: usize) -> Result<Batches, CacheError> {
+        let rows = match self.condition.select(chunk)? {
+            Some(matching) if matching.count_set_bits() == 0 => Some(matching),
+            Some(matching) => Some(part.selection()?.map_or_else(|| matching.clone(), |own| &own & &matching)),
+            None => part.selection()?,
+        };
+        chunk.read_wanted(Wanted { columns: &self.columns, schema: Arc::clone(&self.schema), rows, batch_rows })
+    }
+}
+
+impl ChunkScanExec {
+    fn statistics_of(&self, partitions: &[Vec<Arc<dyn Part>>]) -> Arc<Statistics> {
+        let parts = || partitions.iter().flatten();
+        let chunks = Vec::from_iter(parts().filter_map(|part| part.chunk().cloned()));
+        let rows = parts().map(|part| part.rows()).fold(0, usize::saturating_add);
+        Arc::new(estimate(&self.reader.schema, &self.reader.columns, &chunks, rows))
+    }
+}
+
+impl fmt::Debug for ChunkScanExec {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ChunkScanExec").field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+impl DisplayAs for ChunkScanExec {
+    fn fmt_as(&self, _: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let columns = Vec::from_iter(self.reader.schema.fields().iter().map(|field| field.name().as_str()));
+        write!(f, "ChunkScanExec: {}, projection=[{}]", self.name, columns.join(", "))
+    }
+}
+
+impl ExecutionPlan for ChunkScanExec {
+    fn name(&self) -> &str {
+        "ChunkScanExec"
+    }
+
+    fn properties(&self) -> &Arc<PlanProperties> {
+        &self.properties
+    }
+
+    fn children(&self) -> Vec<&Arc<dyn ExecutionPlan>> {
+        Vec::new()
+    }
+
+    fn with_new_children(self: Arc<Self>, _: Vec<Arc<dyn ExecutionPlan>>) -> Result<Arc<dyn ExecutionPlan>> {
+        Ok(self)
+    }
+
+    fn apply_expressions(
+        &self,
+        _: &mut dyn FnMut(&Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecursion>,
+    ) -> Result<TreeNodeRecursion> {
+        Ok(TreeNodeRecursion::Continue)
+    }
+
+    fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
+        let Some(parts) = self.partitions.get(partition).cloned() else {
+            return internal_err!("the scan of {} has no partition {partition}", self.name);
+        };
+
+        let (reader, batch_rows) = (Arc::clone(&self.reader), context.session_config().batch_size().max(1));
+        let rows = stream::iter(parts).flat_map(move |part| reader.open(part, batch_rows));
+        Ok(make_cooperative(Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&self.reader.schema), rows))))
+    }
+
+    fn metrics(&self) -> Option<MetricsSet> {
+        self.metrics.as_ref().map(ExecutionPlanMetricsSet::clone_inner)
+    }
+
+    fn statistics_from_inputs(&self, _: &[Arc<Statistics>], args: &StatisticsArgs) -> Result<Arc<Statistics>> {
+        Ok(match args.partition().and_then(|partition| self.partitions.get(partition)) {
+            Some(parts) => self.statistics_of(std::slice::from_ref(parts)),
+            None => Arc::clone(self.statistics.get_or_init(|| self.statistics_of(&self.partitions))),
+        })
+    }
+}

@@ -1,0 +1,31 @@
+//! Tells the column cache which relations exist.
+
+use daybook_column_cache::{CachedRelation, ColumnCache, SetIdentity};
+
+use super::{Inner, Views};
+
+impl Views {
+    pub fn column_cache(&self) -> &ColumnCache {
+        &self.inner.options.column_cache
+    }
+}
+
+impl Inner {
+    /// Blocks.
+    pub(super) fn start_column_cache(&self) {
+        let (cache, shard, definitions) = (&self.options.column_cache, self.shard.clone(), self.definitions.clone());
+        if cache.options().disk_bytes_max == 0 {
+            return;
+        }
+
+        cache.keep_only(move |identity: &SetIdentity| {
+            let catalog = shard.catalog();
+            let exists = match &identity.relation {
+                CachedRelation::Definition(id) => definitions.current().by_id(*id).is_some(),
+                CachedRelation::Topic(topic, _) => catalog.topic_by_id(*topic).is_some(),
+            };
+            exists && identity.topics.iter().all(|topic| catalog.topic_by_id(*topic).is_some())
+        });
+        self.await_first_erasure();
+    }
+}
