@@ -102,7 +102,8 @@ impl ColumnCache {
     pub fn set(&self, identity: &SetIdentity, schema: &SchemaRef) -> Option<ChunkSet> {
         let inner = self.0.as_ref()?;
         let stored = stored_schema(schema)?;
-        let membership = Membership { origin: inner.origin(), identity: identity.clone(), types: hash_of_types(&stored) };
+        let membership =
+            Membership { origin: inner.origin(), identity: identity.clone(), types: hash_of_types(&stored) };
 
         let mut sets = inner.sets.lock();
         if is_erased(identity, &sets.erasures) {

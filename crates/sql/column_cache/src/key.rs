@@ -100,7 +100,9 @@ pub(crate) fn for_each_key<'a>(values: &'a dyn Array, mut visit: impl FnMut(Opti
         DataType::Utf8View => values.as_string_view().iter().map(text).for_each(visit),
         DataType::Binary => values.as_binary::<i32>().iter().map(bytes).for_each(visit),
         // A `numeric` is compared without its scale.
-        DataType::LargeBinary => values.as_binary::<i64>().iter().for_each(|value| visit(bytes(value.map(Numeric::key)))),
+        DataType::LargeBinary => {
+            values.as_binary::<i64>().iter().for_each(|value| visit(bytes(value.map(Numeric::key))))
+        }
         _ => return false,
     }
     true

@@ -169,7 +169,10 @@ fn verify_skipped(skipped: &[Arc<dyn Part>], filters: &[Expr], schema: &SchemaRe
         let wanted = Wanted { columns: &columns, schema: Arc::clone(schema), rows: None, batch_rows: BATCH_ROWS };
         for rows in chunk.read_wanted(wanted).into_iter().flatten() {
             if filters.iter().try_fold(rows?, passing).is_some_and(|rows| rows.num_rows() > 0) {
-                return internal_err!("the scan has skipped chunk {}, in which a row satisfies {filters:?}", chunk.id());
+                return internal_err!(
+                    "the scan has skipped chunk {}, in which a row satisfies {filters:?}",
+                    chunk.id()
+                );
             }
         }
     }

@@ -120,7 +120,8 @@ impl ChunkWriter {
 
     /// Returns the Parquet file, and enters the places of its parts in `summary`.
     fn encode_rows(&self, summary: &mut Summary) -> Result<Vec<u8>, CacheError> {
-        let options = ArrowWriterOptions::new().with_properties(self.properties(summary)).with_skip_arrow_metadata(true);
+        let options =
+            ArrowWriterOptions::new().with_properties(self.properties(summary)).with_skip_arrow_metadata(true);
         let mut file = Vec::new();
         let mut writer = ArrowWriter::try_new_with_options(&mut file, Arc::clone(&self.stored), options)?;
         self.batches.iter().try_for_each(|rows| writer.write(rows))?;

@@ -45,7 +45,8 @@ impl Condition {
 fn of_filter(filter: &Expr, schema: &Schema) -> Condition {
     let compared = |value: &Expr, op: Operator, other: &Expr| comparison(value, op, &constant(other)?, schema);
     let is_equal = |value: &Expr, flag: i128| {
-        let column = column_of(value, schema).filter(|column| *schema.field(*column).data_type() == DataType::Boolean)?;
+        let column =
+            column_of(value, schema).filter(|column| *schema.field(*column).data_type() == DataType::Boolean)?;
         Some(Condition::Within(Ranges::new(column, vec![(Key::Number(flag), Key::Number(flag))])))
     };
 
@@ -63,15 +64,16 @@ fn of_filter(filter: &Expr, schema: &Schema) -> Condition {
             Some(any(list.list.iter().map(|value| compared(&list.expr, Operator::Eq, value).unwrap_or(TRUE))))
         }
         Expr::ScalarFunction(call) => match (call.name(), &call.args[..]) {
-            ("array_has", [array, value]) => constant(array).and_then(|array| {
-                comparison(value, Operator::Eq, &array.as_list_opt::<i32>()?.value(0), schema)
-            }),
+            ("array_has", [array, value]) => constant(array)
+                .and_then(|array| comparison(value, Operator::Eq, &array.as_list_opt::<i32>()?.value(0), schema)),
             ("daybook_like", [value, pattern]) => prefix(value, pattern, schema),
             // It hides a list with a parameter or NULL from the optimizer.
             ("daybook_optional", [hidden]) => Some(of_filter(hidden, schema)),
             _ => None,
         },
-        Expr::Like(like) if !like.negated && !like.case_insensitive && matches!(like.escape_char, None | Some('\\')) => {
+        Expr::Like(like)
+            if !like.negated && !like.case_insensitive && matches!(like.escape_char, None | Some('\\')) =>
+        {
             prefix(&like.expr, &like.pattern, schema)
         }
         Expr::IsNull(value) => column_of(value, schema).map(Condition::IsNull),
@@ -133,7 +135,9 @@ fn comparison(value: &Expr, op: Operator, constants: &ArrayRef, schema: &Schema)
     for_each_key(constants.as_ref(), |key| keys.extend(key.map(|key| key.to_static())));
 
     let range = |key: Key<'static>| {
-        let next = |step: i128| if let Key::Number(number) = key { Key::Number(number.saturating_add(step)) } else { key.clone() };
+        let next = |step: i128| {
+            if let Key::Number(number) = key { Key::Number(number.saturating_add(step)) } else { key.clone() }
+        };
         let range = match op {
             _ if key == Key::NaN => return None,
             Operator::Eq => (key.clone(), key.clone()),

@@ -10,11 +10,13 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::scalar::ScalarValue;
 use daybook_auth::Operation;
+use daybook_column_cache::CachedRelation;
 use daybook_distance::{Distance, ReaderKind};
 use daybook_query::SqlError;
-use daybook_shards::DefinitionKind;
+use daybook_shards::{DefinitionKind, PartitionCut};
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED, retain_of};
 use daybook_text::is_temporary;
+use daybook_types::PartitionId;
 use daybook_view::{ViewState, ViewStatus};
 
 use super::distances::{count, rounded, sample};
@@ -24,7 +26,9 @@ use crate::names::SessionNames;
 use crate::row_security::is_restricted;
 
 /// The columns before these follow from the definition.
-const STATUS_COLUMNS: Range<usize> = 7..20;
+const STATUS_COLUMNS: Range<usize> = 7..23;
+/// The last of those.
+const CACHE_COLUMNS: Range<usize> = 20..23;
 
 pub(super) fn tables(names: &SessionNames) -> SystemTable {
     let mut fields = vec![text("name"), text("topic"), boolean("stored"), text("key"), text("source"), text("owner")];
@@ -33,6 +37,7 @@ pub(super) fn tables(names: &SessionNames) -> SystemTable {
     fields.push(float("lag_seconds"));
     fields.extend(["rows", "state_bytes", "memory_bytes", "rejected", "checkpoint_lsn"].map(bigint));
     fields.push(time("checkpoint_at"));
+    fields.extend([bigint("cache_bytes"), bigint("cache_rows"), float("cache_coverage")]);
     assert_eq!(fields.len(), STATUS_COLUMNS.end);
 
     let (names, of_status) = (names.unchecked(), names.unchecked());
@@ -104,7 +109,12 @@ fn add_status(names: &SessionNames, rows: &mut [Row]) -> Result<(), SqlError> {
 
         let known = match names.privileges.stop_reason(table, &definitions) {
             Some(reason) => vec![texts("stopped"), texts(reason)],
-            None => status(names, table, distances.get(table.name.as_str()).copied().unwrap_or_default()),
+            None => {
+                if let Some(cached) = cached(names, table) {
+                    row[CACHE_COLUMNS].clone_from_slice(&cached);
+                }
+                status(names, table, distances.get(table.name.as_str()).copied().unwrap_or_default())
+            }
         };
         row[STATUS_COLUMNS][..known.len()].clone_from_slice(&known);
     }
@@ -136,6 +146,32 @@ fn status(names: &SessionNames, table: &CatalogItem, distance: Distance) -> Row 
     let mut row = vec![texts(state), ScalarValue::Utf8(reason), progress.into()];
     row.extend(figures(&status, distance));
     row
+}
+
+/// [`CACHE_COLUMNS`]. `None` if the cache is off, or if the user may not see them.
+fn cached(names: &SessionNames, table: &CatalogItem) -> Option<[ScalarValue; 3]> {
+    let SessionNames { shared, privileges, .. } = names;
+    let usage = shared.views.column_cache().usage(&CachedRelation::Definition(table.id))?;
+    if is_restricted(&privileges.identity, table) {
+        return None;
+    }
+
+    // Offsets without a row, such as the markers of transactions, count as not covered.
+    let all_rows = || match shared.views.table_rows(table) {
+        Some(stored) => Some(stored.status().rows),
+        None => {
+            let topic = shared.shard.catalog().topic(&table.table().ok()?.topic)?.id;
+            let offsets = |(id, cut): (PartitionId, &PartitionCut)| {
+                u64::try_from(cut.end.0 - shared.shard.partition(id)?.start_offset.0).ok()
+            };
+            Some(shared.shard.cut_of(&[topic]).of_topic(topic).filter_map(offsets).sum())
+        }
+    };
+    let coverage = match usage.rows {
+        0 => Some(0.0),
+        rows => all_rows().map(|all: u64| rows as f64 / all.max(rows) as f64),
+    };
+    Some([number(usage.bytes), number(usage.rows), coverage.into()])
 }
 
 fn figures(status: &ViewStatus, distance: Distance) -> Row {
