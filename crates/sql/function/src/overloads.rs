@@ -242,6 +242,11 @@ impl ScalarUDFImpl for Overloaded {
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let arguments = args.args.iter().map(|value| value.to_array(1)).collect::<Result<Vec<_>>>()?;
+        if self.name == "extract"
+            && let Some(fields) = time::extract_from_dates(&arguments, args.number_rows, args.return_type())
+        {
+            return Ok(ColumnarValue::Array(fields));
+        }
         evaluate(self.name, &self.given(&args.arg_fields), &arguments, args.number_rows, &self.zone)
             .map(ColumnarValue::Array)
     }

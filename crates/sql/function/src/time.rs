@@ -16,6 +16,8 @@ use daybook_value::calendar::{
 };
 use daybook_value::{TimeError, Zone, date_of_text, interval_of_text, time_of_text, timestamp_of_text};
 
+pub(super) use fields::extract_from_dates;
+
 use crate::Function;
 use crate::overloads::{Answer, Datum, Row, Table};
 

@@ -1,7 +1,10 @@
 //! `extract`, `date_part` and `date_trunc`.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
+use datafusion::arrow::array::{ArrayRef, AsArray};
+use datafusion::arrow::datatypes::{DataType, Date32Type, Decimal128Type};
 use daybook_text::SqlError;
 use daybook_value::Unit::{self, Days, Micros, Months};
 use daybook_value::calendar::{
@@ -44,6 +47,23 @@ const OTHER_FIELDS: [&str; 9] =
 
 /// A numerator and a denominator.
 type Ratio = (i128, i64);
+
+/// Computes the most frequent calls of `extract` for a whole column: the year or the month of finite dates.
+pub(crate) fn extract_from_dates(arguments: &[ArrayRef], rows: usize, result: &DataType) -> Option<ArrayRef> {
+    let [names, dates] = arguments else { return None };
+    let name = names.as_string_opt::<i32>().filter(|_| names.len() == 1)?.iter().next()??;
+    let field: fn(i64) -> i64 = match Unit::named(name)? {
+        Months(12) => |days| ordinal_period(civil(days).0, 1),
+        Months(1) => |days| civil(days).1,
+        _ => return None,
+    };
+
+    let dates = dates.as_primitive_opt::<Date32Type>().filter(|_| dates.len() == rows)?;
+    if dates.values().iter().any(|days| matches!(*days, i32::MIN | i32::MAX)) {
+        return None;
+    }
+    Some(Arc::new(dates.unary::<_, Decimal128Type>(|days| field(days.into()).into()).with_data_type(result.clone())))
+}
 
 fn name<'a>(row: &Row<'a>) -> Cow<'a, str> {
     let name = row.text(0);
