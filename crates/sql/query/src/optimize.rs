@@ -2,6 +2,7 @@
 
 mod conversions;
 mod time_casts;
+mod time_comparisons;
 pub(crate) mod volatility;
 
 use std::sync::Arc;
@@ -14,6 +15,8 @@ use datafusion::logical_expr::LogicalPlan;
 use datafusion::optimizer::{Analyzer, AnalyzerRule, Optimizer, OptimizerConfig, OptimizerRule};
 use daybook_account::Account;
 use daybook_function::external;
+
+use time_comparisons::TimeComparisons;
 
 use crate::SqlError;
 use crate::correlated_subqueries::JoinUncorrelated;
@@ -49,7 +52,9 @@ pub(crate) const REPLACEMENTS: &[Replacement<Rule>] = &[
     ("extract_equijoin_predicate", |rule| vec![unless(joins_nulls, rule), Arc::new(NOT_IN_WITHOUT_KEY)]),
     ("optimize_projections", |rule| vec![Arc::new(WholeKeysOnly), rule]),
     ("propagate_empty_relation", |rule| vec![Arc::new(ByPosition(rule))]),
-    ("push_down_filter", |rule| vec![unless(must_stay_above, Arc::new(PastPlaceholders(NormalizedFirst(rule))))]),
+    ("push_down_filter", |rule| {
+        vec![Arc::new(TimeComparisons), unless(must_stay_above, Arc::new(PastPlaceholders(NormalizedFirst(rule))))]
+    }),
     ("replace_distinct_aggregate", |rule| vec![Arc::new(DISTINCT_AS_AGGREGATE), Arc::new(WholeKeysOnly), rule]),
     ("scalar_subquery_to_join", |rule| vec![Arc::new(JoinUncorrelated), rule]),
     ("single_distinct_aggregation_to_group_by", |rule| vec![Arc::new(GUARDED_CALLS), unless(has_narrow_sum, rule)]),

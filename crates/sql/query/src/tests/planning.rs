@@ -95,6 +95,30 @@ fn guards_do_not_multiply_the_calls_of_a_condition() {
 }
 
 #[test]
+fn a_time_column_is_not_converted_for_a_comparison_with_a_constant() {
+    let times = "(SELECT DATE '2024-03-01' + g::int AS d, TIMESTAMP '2024-03-01' + g * INTERVAL '1 day' AS at \
+                 FROM generate_series(0, 59) g OFFSET 0) times";
+    let berlin = context("Europe/Berlin");
+    for (condition, count, is_converted) in [
+        ("d < DATE '2024-02-05' + INTERVAL '1 month'", 4, false),
+        ("d < TIMESTAMP '2024-03-05 00:00:01'", 5, false),
+        ("TIMESTAMP '2024-03-05 00:00:01' <= d", 55, false),
+        ("d = TIMESTAMP '2024-03-05 00:00:01'", 0, true),
+        ("d <= TIMESTAMPTZ '2024-03-04 23:00Z'", 5, false),
+        ("at < TIMESTAMPTZ '2024-04-19 22:00Z'", 50, false),
+        ("at <= TIMESTAMPTZ '2024-04-19 22:00Z'", 51, false),
+        // The offset changes on this day.
+        ("at <= TIMESTAMPTZ '2024-03-31 22:00Z'", 32, true),
+    ] {
+        let query = format!("SELECT count(*) FROM {times} WHERE {condition}");
+        assert_eq!(super::rows_in(&berlin, &query).expect(condition), [count.to_string()], "{condition}");
+        let plan = berlin.optimized(&query).expect(condition).to_string();
+        let has_conversion = plan.lines().any(|line| line.contains("Filter") && line.contains("timestamp"));
+        assert_eq!(has_conversion, is_converted, "{plan}");
+    }
+}
+
+#[test]
 fn a_views_text_is_read() {
     let text = "CREATE OR REPLACE MATERIALIZED VIEW IF NOT EXISTS public.spend (who, total) WITH (retain = '1h', topic = 'x') AS \
                 SELECT b, sum(c) FROM t GROUP BY b WITH DATA;";
