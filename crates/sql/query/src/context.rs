@@ -7,6 +7,7 @@ use datafusion::arrow::datatypes::FieldRef;
 use datafusion::arrow::temporal_conversions::timestamp_ms_to_datetime;
 use datafusion::catalog::TableProvider;
 use datafusion::common::config::Dialect;
+use datafusion::execution::memory_pool::MemoryLimit;
 use datafusion::execution::runtime_env::RuntimeEnv;
 use datafusion::execution::session_state::{SessionState, SessionStateBuilder};
 use datafusion::execution::{FunctionRegistry, TaskContext};
@@ -335,6 +336,11 @@ fn session_state(settings: &QuerySettings, runtime: Arc<RuntimeEnv>) -> SessionS
     options.execution.skip_physical_aggregate_schema_check = true;
     // An interleaved union fails if a later rule changes how one branch is partitioned.
     options.optimizer.prefer_existing_union = true;
+    // Each thread of a sort sets this amount aside for merging. Together they must leave memory for the rows.
+    if let MemoryLimit::Finite(bytes) = runtime.memory_pool.memory_limit() {
+        let reserved = &mut options.execution.sort_spill_reservation_bytes;
+        *reserved = (*reserved).min(bytes / 4 / settings.partitions.max(1));
+    }
     // A session and a view accept only a zone that Arrow can parse.
     options.execution.time_zone = settings.time_zone.parse().ok();
 

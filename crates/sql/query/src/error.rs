@@ -1,5 +1,7 @@
 //! Maps the errors of DataFusion and Arrow to SQLSTATE codes and messages.
 
+use std::io::{self, ErrorKind};
+
 use datafusion::arrow::error::ArrowError;
 use datafusion::common::{DataFusionError, SchemaError};
 use daybook_text::sqlstate;
@@ -50,6 +52,7 @@ fn from_datafusion(error: &DataFusionError) -> SqlError {
                     "make it smaller (a filter, a LIMIT, fewer groups), or keep the result as a materialized view",
                 )
         }
+        DataFusionError::IoError(cause) if cause.kind() == ErrorKind::StorageFull => disk_full(cause),
         DataFusionError::Plan(message) => from_plan(&strip(message)),
         DataFusionError::Execution(message) => from_execution(&strip(message)),
         // The rest of the message explains how to report a DataFusion bug.
@@ -115,6 +118,11 @@ fn distance(a: &str, b: &str) -> usize {
     row[b.len()]
 }
 
+fn disk_full(cause: &io::Error) -> SqlError {
+    SqlError::new(sqlstate::DISK_FULL, format!("the query cannot write a file: {cause}"))
+        .with_hint("free space on the disk, or make the query smaller")
+}
+
 fn from_arrow(error: &ArrowError) -> SqlError {
     match error {
         ArrowError::DivideByZero => SqlError::new(sqlstate::DIVISION_BY_ZERO, "division by zero"),
@@ -136,6 +144,7 @@ fn from_arrow(error: &ArrowError) -> SqlError {
             SqlError::new(sqlstate::NUMERIC_VALUE_OUT_OF_RANGE, strip(message))
         }
         ArrowError::MemoryError(message) => SqlError::new(sqlstate::OUT_OF_MEMORY, strip(message)),
+        ArrowError::IoError(_, cause) if cause.kind() == ErrorKind::StorageFull => disk_full(cause),
         ArrowError::NotYetImplemented(message) => SqlError::unsupported(strip(message)),
         other => SqlError::internal(strip(&other.to_string())),
     }

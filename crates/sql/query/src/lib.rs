@@ -17,7 +17,7 @@
 //! 6. `shared_rows` marks the copies of a node that must return the same rows.
 //! 7. `correlated_subqueries` turns subqueries into joins.
 //! 8. `optimize` applies the analyzer and optimizer rules.
-//! 9. `physical` creates the plan that an ad hoc query executes.
+//! 9. `physical` creates the plan that an ad hoc query executes. It orders joins by the statistics of the scans, and lets them spill.
 //!
 //! `workarounds` corrects faults of DataFusion in several stages. The functions are in the crate `daybook-function`.
 

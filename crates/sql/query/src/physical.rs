@@ -1,5 +1,9 @@
 //! Turns an optimized plan into a physical one. A materialized view does not use this stage.
 
+mod join_order;
+mod scans;
+mod spilling_join;
+
 use std::borrow::Cow;
 use std::sync::Arc;
 
@@ -16,7 +20,6 @@ use crate::shared_rows::SharedPlanner;
 use crate::subquery_order::{AppendBranches, has_implicit_order};
 use crate::workarounds::barriers::AddBarriers;
 use crate::workarounds::late_projections::LateProjections;
-use crate::workarounds::nested_loops::NestedLoopsInMemory;
 use crate::workarounds::range_frames::WaitForNullPeers;
 use crate::workarounds::sorted_limits::LimitsBelowProjections;
 use crate::workarounds::{nested_keys, removed_rules, union_names};
@@ -44,13 +47,22 @@ pub(crate) async fn plan(state: &SessionState, optimized: &LogicalPlan) -> Resul
         state.to_mut().config_mut().options_mut().optimizer.enable_round_robin_repartition = false;
     }
 
+    let mut plan = Box::pin(scans::plan(&state, plan)).await?;
+    let largest_scan = join_order::largest_scan(&plan);
+    if largest_scan.is_some() {
+        plan = join_order::order(plan)?;
+        // All threads share the rows of the smaller side, so the larger one need not be distributed by its keys.
+        let options = &mut state.to_mut().config_mut().options_mut().optimizer;
+        options.join_reordering = false;
+        options.repartition_joins = false;
+    }
+
     let planner = DefaultPhysicalPlanner::with_extension_planners(vec![Arc::new(SharedPlanner::default())]);
-    planner.create_physical_plan(&plan, &*state).await
+    spilling_join::wrap(planner.create_physical_plan(&plan, &*state).await?, largest_scan.unwrap_or(0))
 }
 
 pub(crate) fn rules() -> Vec<PhysicalRule> {
     let mut rules = replace(PhysicalOptimizer::new().rules, |rule| rule.name(), REPLACEMENTS);
     rules.push(Arc::new(WaitForNullPeers));
-    rules.push(Arc::new(NestedLoopsInMemory));
     rules
 }

@@ -7,6 +7,7 @@ mod copies;
 mod correlated;
 mod errors;
 mod functions;
+mod joins;
 mod keys;
 mod memory;
 mod planning;

@@ -15,7 +15,6 @@ pub(crate) mod guarded_calls;
 pub(crate) mod in_subqueries;
 pub(crate) mod late_projections;
 pub(crate) mod nested_keys;
-pub(crate) mod nested_loops;
 pub(crate) mod range_frames;
 pub(crate) mod removed_rules;
 pub(crate) mod repeated_sort_keys;

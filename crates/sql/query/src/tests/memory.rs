@@ -14,21 +14,23 @@ const WIDE: &str = "SELECT g, repeat('x', 1000) || g AS w FROM generate_series(1
 const DIGITS: &str = "SELECT g % 10 AS d FROM generate_series(1, 100000) g GROUP BY 1";
 
 pub(super) fn answer(query: &str) -> Result<Vec<String>, &'static str> {
-    let runtime = RuntimeEnvBuilder::new().with_memory_pool(Arc::new(FairSpillPool::new(32 << 20))).build_arc();
     let settings = QuerySettings { partitions: 2, batch_rows: 500, ..QuerySettings::default() };
-    let context =
-        QueryContext::with_settings(Arc::new(Fixed::default()), settings, runtime.unwrap(), Extras::default());
-    rows_in(&context, query).map_err(|error| error.sqlstate)
+    rows_in(&with_memory(Fixed::default(), settings, 32 << 20), query).map_err(|error| error.sqlstate)
+}
+
+pub(super) fn with_memory(names: Fixed, settings: QuerySettings, bytes: usize) -> QueryContext {
+    let runtime = RuntimeEnvBuilder::new().with_memory_pool(Arc::new(FairSpillPool::new(bytes))).build_arc();
+    QueryContext::with_settings(Arc::new(names), settings, runtime.unwrap(), Extras::default())
 }
 
 #[test]
-fn a_nested_loop_join_fails_if_its_buffered_side_does_not_fit() {
-    for rows in [
-        format!("({WIDE}) x WHERE NOT EXISTS (SELECT FROM ({DIGITS}) y WHERE g < d)"),
-        format!("({WIDE}) x LEFT JOIN ({DIGITS}) y ON g < d"),
-        format!("({WIDE} GROUP BY 1) x JOIN ({DIGITS}) y ON g < d"),
+fn a_join_without_keys_continues_on_disk() {
+    for (rows, expected) in [
+        (format!("({WIDE}) x WHERE NOT EXISTS (SELECT FROM ({DIGITS}) y WHERE g < d)"), "39992|1004"),
+        (format!("({WIDE}) x LEFT JOIN ({DIGITS}) y ON g < d"), "40028|1004"),
     ] {
-        assert_eq!(answer(&format!("SELECT count(*), length(max(w)) FROM {rows}")), Err("53200"), "{rows}");
+        let counted = answer(&format!("SELECT count(*), length(max(w)) FROM {rows}"));
+        assert_eq!(counted, Ok(vec![expected.to_owned()]), "{rows}");
     }
 }
 

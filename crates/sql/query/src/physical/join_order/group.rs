@@ -1,0 +1,267 @@
+//! Orders a group of adjacent inner, semi and anti joins. Each step performs the join with the smallest estimated result.
+//!
+//! A join without keys is chosen only if no other remains. A join whose condition can fail is not part of a group, so that this
+//! condition sees the same rows as in the written order.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use datafusion::common::tree_node::TreeNode;
+use datafusion::common::{Column, DFSchema, JoinConstraint, JoinType, NullEquality, Result};
+use datafusion::logical_expr::utils::{conjunction, merge_schema, split_conjunction};
+use datafusion::logical_expr::{Expr, Join, LogicalPlan};
+
+use super::estimate::Matches;
+use super::{Ordered, swapped, with_smaller_left};
+use crate::needs_guard;
+use crate::walk::plan::subquery;
+
+/// A set of the inputs of a group, with one bit for each.
+type Inputs = u32;
+
+/// The work grows with the fourth power of this number.
+const INPUTS_MAX: usize = Inputs::BITS as usize;
+
+/// A group as it is written.
+#[derive(Default)]
+struct Written {
+    inputs: Vec<LogicalPlan>,
+    keys: Vec<(Expr, Expr)>,
+    filters: Vec<Expr>,
+    /// Semi and anti joins that return rows of their left input.
+    restrictions: Vec<Join>,
+}
+
+/// The work that remains.
+struct Group {
+    parts: Vec<Part>,
+    conditions: Vec<Condition>,
+    restrictions: Vec<Restriction>,
+    result: Vec<Column>,
+}
+
+/// Some inputs, which are already joined.
+struct Part {
+    inputs: Inputs,
+    rows: Ordered,
+}
+
+/// A condition of an inner join.
+struct Condition {
+    inputs: Inputs,
+    test: Expr,
+    /// The operands of an equality, with the inputs that each reads.
+    operands: Option<[(Inputs, Expr); 2]>,
+}
+
+/// A semi or anti join. It can be applied to any part that has `inputs`.
+struct Restriction {
+    inputs: Inputs,
+    join: Join,
+    right: Ordered,
+}
+
+enum Step {
+    Join { first: usize, second: usize },
+    Restrict { part: usize, restriction: usize },
+}
+
+/// `None` if `plan` is not the last join of a group with a choice of orders.
+pub(super) fn ordered(plan: &LogicalPlan) -> Result<Option<Ordered>> {
+    if !matches!(plan, LogicalPlan::Join(_)) {
+        return Ok(None);
+    }
+    let mut written = Written::default();
+    written.add(plan)?;
+    let Some(mut group) = Group::new(written, plan.schema().columns())? else { return Ok(None) };
+
+    while let Some(step) = group.best_step() {
+        group.perform(step)?;
+    }
+    assert!(group.parts.len() == 1 && group.conditions.is_empty() && group.restrictions.is_empty());
+    group.parts.swap_remove(0).rows.with_columns(group.result).map(Some)
+}
+
+impl Written {
+    fn add(&mut self, plan: &LogicalPlan) -> Result<()> {
+        match plan {
+            LogicalPlan::Projection(own)
+                if matches!(*own.input, LogicalPlan::Join(_))
+                    && own.expr.iter().all(|value| matches!(value, Expr::Column(_))) =>
+            {
+                self.add(&own.input)
+            }
+            LogicalPlan::Join(join) if can_move(join) => match join.join_type {
+                JoinType::Inner => {
+                    self.keys.extend(join.on.iter().cloned());
+                    self.filters.extend(join.filter.iter().flat_map(split_conjunction).cloned());
+                    self.add(&join.left)?;
+                    self.add(&join.right)
+                }
+                JoinType::LeftSemi | JoinType::LeftAnti => {
+                    self.restrictions.push(join.clone());
+                    self.add(&join.left)
+                }
+                _ => {
+                    self.restrictions.push(swapped(join)?);
+                    self.add(&join.right)
+                }
+            },
+            input => {
+                self.inputs.push(input.clone());
+                Ok(())
+            }
+        }
+    }
+
+    /// The columns that the conditions read.
+    fn columns(&self) -> impl Iterator<Item = &Column> {
+        let keys = self.keys.iter().flat_map(|(left, right)| [left, right]);
+        keys.chain(&self.filters).chain(self.restrictions.iter().flat_map(expressions)).flat_map(Expr::column_refs)
+    }
+
+    /// The input that has each column. It is none for the other side of a restriction. `None` if names are repeated.
+    fn owners(&self) -> Option<HashMap<Column, Inputs>> {
+        let inputs = self.inputs.iter().enumerate().map(|(at, input)| (1 << at, input.schema()));
+        let others = self.restrictions.iter().map(|join| (0, join.right.schema()));
+
+        let (mut owners, mut fields) = (HashMap::new(), Vec::new());
+        for (owner, schema) in inputs.chain(others) {
+            owners.extend(schema.columns().into_iter().map(|column| (column, owner)));
+            fields.extend(schema.iter().map(|(table, field)| (table.cloned(), Arc::clone(field))));
+        }
+        DFSchema::new_with_metadata(fields, HashMap::<String, String>::new()).is_ok().then_some(owners)
+    }
+}
+
+fn can_move(join: &Join) -> bool {
+    let is_of_group = match join.join_type {
+        JoinType::Inner => join.null_equality == NullEquality::NullEqualsNothing,
+        JoinType::LeftSemi | JoinType::LeftAnti | JoinType::RightSemi | JoinType::RightAnti => !join.null_aware,
+        _ => false,
+    };
+    let schema = merge_schema(&[&*join.left, &*join.right]);
+    let is_plain = |value: &Expr| {
+        let has_subquery = value.exists(|part| Ok(subquery(part).is_some())).unwrap_or(true);
+        !has_subquery && !value.is_volatile() && !needs_guard(value, &schema)
+    };
+    is_of_group && expressions(join).all(is_plain)
+}
+
+fn expressions(join: &Join) -> impl Iterator<Item = &Expr> {
+    join.on.iter().flat_map(|(left, right)| [left, right]).chain(&join.filter)
+}
+
+impl Group {
+    fn new(written: Written, result: Vec<Column>) -> Result<Option<Self>> {
+        if !(3..=INPUTS_MAX).contains(&(written.inputs.len() + written.restrictions.len())) {
+            return Ok(None);
+        }
+        let Some(owners) = written.owners() else { return Ok(None) };
+        if !written.columns().chain(&result).all(|column| owners.contains_key(column)) {
+            return Ok(None);
+        }
+
+        let inputs_of = |value: &Expr| value.column_refs().into_iter().fold(0, |all, column| all | owners[column]);
+        let mut group = Self { parts: Vec::new(), conditions: Vec::new(), restrictions: Vec::new(), result };
+        for (left, right) in written.keys {
+            let test = left.clone().eq(right.clone());
+            let operands = Some([(inputs_of(&left), left), (inputs_of(&right), right)]);
+            group.conditions.push(Condition { inputs: inputs_of(&test), test, operands });
+        }
+        for test in written.filters {
+            group.conditions.push(Condition { inputs: inputs_of(&test), test, operands: None });
+        }
+        for join in written.restrictions {
+            let inputs = expressions(&join).fold(0, |all, value| all | inputs_of(value));
+            let right = super::ordered(LogicalPlan::clone(&join.right))?;
+            group.restrictions.push(Restriction { inputs, join, right });
+        }
+        for (at, input) in written.inputs.into_iter().enumerate() {
+            group.parts.push(Part { inputs: 1 << at, rows: super::ordered(input)? });
+        }
+        Ok(Some(group))
+    }
+
+    fn best_step(&self) -> Option<Step> {
+        let mut steps = Vec::new();
+        for (first, part) in self.parts.iter().enumerate() {
+            let own = &part.rows.estimate;
+            for (second, other) in self.parts.iter().enumerate().skip(first + 1) {
+                let (keys, filters) = self.between(part, other);
+                let matches = Matches::new(own, &other.rows.estimate, &keys, filters.len());
+                steps.push((keys.is_empty(), matches.rows(JoinType::Inner), Step::Join { first, second }));
+            }
+            for (restriction, Restriction { inputs, join, right }) in self.restrictions.iter().enumerate() {
+                if inputs & !part.inputs == 0 {
+                    let rows = Matches::of_join(join, own, &right.estimate).rows(join.join_type);
+                    steps.push((join.on.is_empty(), rows, Step::Restrict { part: first, restriction }));
+                }
+            }
+        }
+        let best = steps.into_iter().min_by(|one, other| one.0.cmp(&other.0).then(one.1.total_cmp(&other.1)));
+        best.map(|(_, _, step)| step)
+    }
+
+    /// The keys and the other conditions of a join of two parts.
+    fn between(&self, left: &Part, right: &Part) -> (Vec<(&Expr, &Expr)>, Vec<&Expr>) {
+        let is_of = |inputs: Inputs, part: &Part| inputs != 0 && inputs & !part.inputs == 0;
+        let (mut keys, mut filters) = (Vec::new(), Vec::new());
+        for condition in self.conditions.iter().filter(|own| own.inputs & !(left.inputs | right.inputs) == 0) {
+            match &condition.operands {
+                Some([one, other]) if is_of(one.0, left) && is_of(other.0, right) => keys.push((&one.1, &other.1)),
+                Some([one, other]) if is_of(other.0, left) && is_of(one.0, right) => keys.push((&other.1, &one.1)),
+                _ => filters.push(&condition.test),
+            }
+        }
+        (keys, filters)
+    }
+
+    fn perform(&mut self, step: Step) -> Result<()> {
+        let (inputs, rows) = match step {
+            Step::Join { first, second } => {
+                let right = self.parts.remove(second);
+                let left = self.parts.remove(first);
+                let (keys, filters) = self.between(&left, &right);
+                let on = keys.into_iter().map(|(left, right)| (left.clone(), right.clone())).collect();
+                let filter = conjunction(filters.into_iter().cloned());
+
+                let inputs = left.inputs | right.inputs;
+                self.conditions.retain(|condition| condition.inputs & !inputs != 0);
+                (inputs, joined(left.rows, right.rows, on, filter, (JoinType::Inner, NullEquality::NullEqualsNothing))?)
+            }
+            Step::Restrict { part, restriction } => {
+                let left = self.parts.remove(part);
+                let Restriction { join, right, .. } = self.restrictions.remove(restriction);
+                (left.inputs, joined(left.rows, right, join.on, join.filter, (join.join_type, join.null_equality))?)
+            }
+        };
+
+        let is_last = self.parts.is_empty() && self.restrictions.is_empty();
+        let rows = if is_last { rows } else { self.without_unused_columns(rows)? };
+        self.parts.push(Part { inputs, rows });
+        Ok(())
+    }
+
+    fn without_unused_columns(&self, rows: Ordered) -> Result<Ordered> {
+        let restricting = self.restrictions.iter().flat_map(|restriction| expressions(&restriction.join));
+        let tests = self.conditions.iter().map(|condition| &condition.test).chain(restricting);
+        let used: HashSet<&Column> = tests.flat_map(Expr::column_refs).chain(&self.result).collect();
+
+        let mut columns = rows.plan.schema().columns();
+        columns.retain(|column| used.contains(column));
+        rows.with_columns(columns)
+    }
+}
+
+fn joined(
+    left: Ordered,
+    right: Ordered,
+    on: Vec<(Expr, Expr)>,
+    filter: Option<Expr>,
+    (join_type, nulls): (JoinType, NullEquality),
+) -> Result<Ordered> {
+    let (left_plan, right_plan) = (Arc::new(left.plan), Arc::new(right.plan));
+    let join = Join::try_new(left_plan, right_plan, on, filter, join_type, JoinConstraint::On, nulls, false)?;
+    with_smaller_left(join, &left.estimate, &right.estimate)
+}

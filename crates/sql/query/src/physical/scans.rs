@@ -1,0 +1,165 @@
+//! Plans the scans of a query before its other nodes, because their statistics decide the order of joins.
+//!
+//! Estimated statistics describe only a part of the rows, such as those in the column cache. DataFusion must not see them: its
+//! filters conclude from an estimated range that a column is constant.
+
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::catalog::{ScanArgs, Session, TableProvider};
+use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
+use datafusion::common::{Result, Statistics, internal_datafusion_err};
+use datafusion::datasource::cte_worktable::CteWorkTable;
+use datafusion::datasource::source::DataSourceExec;
+use datafusion::datasource::{TableType, provider_as_source, source_as_provider};
+use datafusion::execution::session_state::SessionState;
+use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::logical_expr::expr_rewriter::unnormalize_cols;
+use datafusion::logical_expr::{Expr, LogicalPlan, TableScan};
+use datafusion::physical_expr::PhysicalExpr;
+use datafusion::physical_plan::metrics::MetricsSet;
+use datafusion::physical_plan::statistics::{StatisticsArgs, StatisticsContext};
+use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties};
+use futures::future::{BoxFuture, ready};
+
+type Plan = Arc<dyn ExecutionPlan>;
+
+/// Replaces the provider of a scan, and returns the plan that this provider has made.
+#[derive(Debug)]
+struct PlannedScan {
+    provider: Arc<dyn TableProvider>,
+    plan: OnceLock<Plan>,
+    /// Only in a query with joins.
+    statistics: OnceLock<Arc<Statistics>>,
+}
+
+/// Each provider is asked once, as DataFusion would ask it.
+pub(super) async fn plan(state: &SessionState, plan: LogicalPlan) -> Result<LogicalPlan> {
+    let (mut scans, mut has_joins) = (Vec::new(), false);
+    let replaced = plan.transform_down_with_subqueries(|mut node| {
+        has_joins |= matches!(node, LogicalPlan::Join(_));
+        let LogicalPlan::TableScan(scan) = &mut node else { return Ok(Transformed::no(node)) };
+        let Some(provider) = source_as_provider(&scan.source).ok().filter(|own| !own.is::<CteWorkTable>()) else {
+            return Ok(Transformed::no(node));
+        };
+
+        let planned = Arc::new(PlannedScan { provider, plan: OnceLock::new(), statistics: OnceLock::new() });
+        scan.source = provider_as_source(Arc::clone(&planned) as _);
+        let filters = unnormalize_cols(std::mem::take(&mut scan.filters));
+        scans.push((planned, scan.projection.clone(), filters, scan.skip, scan.fetch));
+        Ok(Transformed::yes(node))
+    })?;
+
+    for (planned, projection, filters, skip, limit) in scans {
+        let wanted = ScanArgs::default().with_projection(projection.as_deref()).with_filters(Some(&filters[..]));
+        let scanned = planned.provider.scan_with_args(state, wanted.with_skip(skip).with_limit(limit)).await?;
+        let plan = Arc::clone(scanned.plan());
+        if has_joins && let Ok(statistics) = StatisticsContext::new().compute_arc(&plan, &StatisticsArgs::new()) {
+            planned.statistics.get_or_init(|| statistics);
+        }
+        let plan = without_estimates(plan)?;
+        planned.plan.get_or_init(|| plan);
+    }
+    Ok(replaced.data)
+}
+
+/// The statistics of the columns of a scan in the result of [`plan`].
+pub(super) fn statistics(scan: &TableScan) -> Option<Arc<Statistics>> {
+    let provider = source_as_provider(&scan.source).ok()?;
+    provider.downcast_ref::<PlannedScan>()?.statistics.get().cloned()
+}
+
+impl TableProvider for PlannedScan {
+    fn schema(&self) -> SchemaRef {
+        self.provider.schema()
+    }
+
+    fn table_type(&self) -> TableType {
+        self.provider.table_type()
+    }
+
+    fn scan<'table, 'state, 'projection, 'filters, 'future>(
+        &'table self,
+        _: &'state dyn Session,
+        _: Option<&'projection [usize]>,
+        _: &'filters [Expr],
+        _: Option<usize>,
+    ) -> BoxFuture<'future, Result<Plan>>
+    where
+        'table: 'future,
+        'state: 'future,
+        'projection: 'future,
+        'filters: 'future,
+    {
+        Box::pin(ready(self.plan.get().cloned().ok_or_else(|| internal_datafusion_err!("a scan has no plan"))))
+    }
+}
+
+fn without_estimates(plan: Plan) -> Result<Plan> {
+    // The ranges of rows in memory and in files include all their values.
+    let has_estimates = |node: &Plan| {
+        let is_estimate = |statistics: Arc<Statistics>| {
+            statistics.num_rows.is_exact() == Some(false)
+                || statistics.column_statistics.iter().any(|column| column.min_value.is_exact() == Some(false))
+        };
+        node.children().is_empty()
+            && !node.is::<DataSourceExec>()
+            && node.statistics_from_inputs(&[], &StatisticsArgs::new()).is_ok_and(is_estimate)
+    };
+    let hidden = plan.transform_up(|node| {
+        Ok(if has_estimates(&node) {
+            Transformed::yes(Arc::new(WithoutStatistics(node)) as Plan)
+        } else {
+            Transformed::no(node)
+        })
+    });
+    Ok(hidden?.data)
+}
+
+/// A leaf that differs from the given one only in that its statistics are unknown.
+#[derive(Debug)]
+struct WithoutStatistics(Plan);
+
+impl DisplayAs for WithoutStatistics {
+    fn fmt_as(&self, format: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt_as(format, f)
+    }
+}
+
+impl ExecutionPlan for WithoutStatistics {
+    fn name(&self) -> &str {
+        self.0.name()
+    }
+
+    fn properties(&self) -> &Arc<PlanProperties> {
+        self.0.properties()
+    }
+
+    fn children(&self) -> Vec<&Plan> {
+        Vec::new()
+    }
+
+    fn with_new_children(self: Arc<Self>, _: Vec<Plan>) -> Result<Plan> {
+        Ok(self)
+    }
+
+    fn reset_state(self: Arc<Self>) -> Result<Plan> {
+        Ok(Arc::new(Self(Arc::clone(&self.0).reset_state()?)))
+    }
+
+    fn apply_expressions(
+        &self,
+        visit: &mut dyn FnMut(&Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecursion>,
+    ) -> Result<TreeNodeRecursion> {
+        self.0.apply_expressions(visit)
+    }
+
+    fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
+        self.0.execute(partition, context)
+    }
+
+    fn metrics(&self) -> Option<MetricsSet> {
+        self.0.metrics()
+    }
+}

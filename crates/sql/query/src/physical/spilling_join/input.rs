@@ -1,0 +1,97 @@
+//! The inputs of the copies of a join that are executed.
+
+use std::fmt;
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::common::tree_node::TreeNodeRecursion;
+use datafusion::common::{Result, internal_datafusion_err};
+use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::physical_expr::{EquivalenceProperties, PhysicalExpr};
+use datafusion::physical_plan::execution_plan::{Boundedness, EmissionType};
+use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
+use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties};
+use parking_lot::Mutex;
+
+use super::{Plan, Rows};
+
+pub(super) struct InputExec {
+    properties: Arc<PlanProperties>,
+    source: Source,
+}
+
+enum Source {
+    Once(Mutex<Option<Rows>>),
+    Plan(Plan, Arc<TaskContext>),
+}
+
+impl InputExec {
+    /// Returns `rows` for the one partition that is executed.
+    pub fn once(properties: Arc<PlanProperties>, rows: Rows) -> Plan {
+        Arc::new(Self { properties, source: Source::Once(Mutex::new(Some(rows))) })
+    }
+
+    /// Has only one partition.
+    pub fn single(schema: SchemaRef, rows: Rows) -> Plan {
+        let properties = PlanProperties::new(
+            EquivalenceProperties::new(schema),
+            Partitioning::UnknownPartitioning(1),
+            EmissionType::Incremental,
+            Boundedness::Bounded,
+        );
+        Self::once(Arc::new(properties), rows)
+    }
+
+    /// Executes `plan` in `context`, and not in that of the join, which has no memory limit.
+    pub fn in_context(plan: Plan, context: Arc<TaskContext>) -> Plan {
+        Arc::new(Self { properties: Arc::clone(plan.properties()), source: Source::Plan(plan, context) })
+    }
+}
+
+impl fmt::Debug for InputExec {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+impl DisplayAs for InputExec {
+    fn fmt_as(&self, _: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+impl ExecutionPlan for InputExec {
+    fn name(&self) -> &str {
+        "InputExec"
+    }
+
+    fn properties(&self) -> &Arc<PlanProperties> {
+        &self.properties
+    }
+
+    fn children(&self) -> Vec<&Plan> {
+        Vec::new()
+    }
+
+    fn with_new_children(self: Arc<Self>, _: Vec<Plan>) -> Result<Plan> {
+        Ok(self)
+    }
+
+    fn apply_expressions(
+        &self,
+        _: &mut dyn FnMut(&Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecursion>,
+    ) -> Result<TreeNodeRecursion> {
+        Ok(TreeNodeRecursion::Continue)
+    }
+
+    fn execute(&self, partition: usize, _: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
+        match &self.source {
+            Source::Plan(plan, context) => plan.execute(partition, Arc::clone(context)),
+            Source::Once(rows) => {
+                let rows =
+                    rows.lock().take().ok_or_else(|| internal_datafusion_err!("a join reads its input twice"))?;
+                Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), rows)))
+            }
+        }
+    }
+}
