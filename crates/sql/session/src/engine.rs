@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use datafusion::common::runtime::set_join_set_tracer;
+use datafusion::execution::disk_manager::DiskManagerBuilder;
 use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
 use daybook_auth::{Access, Identity};
 use daybook_distance::Distances;
@@ -21,6 +22,7 @@ use crate::backend::Backends;
 use crate::owner_rights::OwnerRights;
 use crate::query_memory::QueryMemory;
 use crate::running_statement::InheritAccount;
+use crate::spill_files::SpillFiles;
 
 /// The engine's dependencies.
 #[derive(Clone)]
@@ -53,7 +55,7 @@ pub struct SqlOptions {
     pub subscriptions_per_user_max: usize,
     /// The records in the temporary tables of such a user.
     pub temporary_bytes_per_user_max: usize,
-    /// Where large transactions keep their records until they commit.
+    /// Where large transactions keep their records until they commit, and large queries their rows.
     pub temporary_directory: std::path::PathBuf,
     /// What `CREATE SOURCE … FROM` can name.
     pub source_kinds: Vec<SourceKind>,
@@ -115,7 +117,11 @@ impl Sql {
         let _ = set_join_set_tracer(&InheritAccount);
 
         let SqlParts { shard, access, views, sources, sinks, options } = parts;
-        let runtime = RuntimeEnvBuilder::new().build().expect("a runtime without caches can be made");
+        let spill_files = Arc::new(SpillFiles::new(options.temporary_directory.clone()));
+        let runtime = RuntimeEnvBuilder::new()
+            .with_disk_manager_builder(DiskManagerBuilder::default().with_temp_file_factory(spill_files))
+            .build()
+            .expect("a runtime without caches can be made");
         let memory = QueryMemory::new(options.memory_bytes_max, options.user_share_percent);
         let shared = Arc::new_cyclic(|shared| Shared {
             shard,

@@ -44,6 +44,7 @@ mod sequences;
 mod session;
 mod settings;
 mod skip_errors;
+mod spill_files;
 mod statement;
 mod statement_timeout;
 mod table_lookup;

@@ -28,6 +28,7 @@ mod renames;
 mod requests;
 mod search_path;
 mod sessions;
+mod spilling;
 mod stored_tables;
 mod subscriptions;
 mod table_history;
