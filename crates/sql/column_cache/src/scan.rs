@@ -10,7 +10,7 @@ use datafusion::arrow::buffer::BooleanBuffer;
 use datafusion::arrow::compute::filter_record_batch;
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::common::tree_node::TreeNodeRecursion;
-use datafusion::common::{DataFusionError, Statistics, internal_err};
+use datafusion::common::{ColumnStatistics, DataFusionError, Statistics, internal_err};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::logical_expr::Expr;
 use datafusion::physical_expr::{EquivalenceProperties, PhysicalExpr};
@@ -50,6 +50,22 @@ pub trait Part: Send + Sync {
     /// chunk is not skipped, and can use [`Chunk::read`]. After an error, the scan calls [`Self::read_source`].
     fn selection(&self) -> Result<Option<BooleanBuffer>, CacheError> {
         Ok(None)
+    }
+
+    /// The estimated number of rows that the part has in addition to those of its chunk. It is 0 only if it has none.
+    fn additional_rows(&self) -> usize {
+        0
+    }
+
+    /// Those rows, with these columns. They are read even if the chunk is skipped. After an error, the scan calls
+    /// [`Self::read_source`], which includes them.
+    fn read_additional(&self, _columns: &[usize]) -> Result<Batches, CacheError> {
+        Ok(Box::new(std::iter::empty()))
+    }
+
+    /// Estimates for a column of the whole relation. They are used if the chunks have too few of its rows.
+    fn estimate(&self, _column: usize) -> ColumnStatistics {
+        ColumnStatistics::new_unknown()
     }
 
     /// The same rows without the chunk, with these columns. It is called if the part has no chunk, or if that is damaged
@@ -93,7 +109,11 @@ struct PartReader {
     condition: Condition,
     chunks_read: Count,
     source_rows: Count,
+    additional_rows: Count,
 }
+
+/// The additional rows of a part whose chunk is skipped.
+struct WithoutChunk(Arc<dyn Part>);
 
 impl ChunkScan<'_> {
     /// The plan has the statistics of the parts that are not skipped.
@@ -104,7 +124,7 @@ impl ChunkScan<'_> {
 
         let set = self.parts.iter().find_map(|part| part.chunk()?.set());
         let is_needed = |part: &Arc<dyn Part>| part.chunk().is_none_or(|chunk| condition.may_match(chunk));
-        let (parts, skipped): (Vec<_>, Vec<_>) = self.parts.into_iter().partition(is_needed);
+        let (mut parts, skipped): (Vec<_>, Vec<_>) = self.parts.into_iter().partition(is_needed);
         if let Some(set) = set {
             set.note_scan();
             if set.0.options.is_immediate {
@@ -119,6 +139,11 @@ impl ChunkScan<'_> {
         metrics::counter!("daybook_column_cache_skipped_chunks_total").increment(skipped.len() as u64);
         let source_rows = count(self.source_metric);
 
+        let changed = skipped.into_iter().filter(|part| part.additional_rows() > 0);
+        parts.extend(changed.map(|part| Arc::new(WithoutChunk(part)) as Arc<dyn Part>));
+        let has_additional = parts.iter().any(|part| part.additional_rows() > 0);
+        let additional_rows = if has_additional { count("changed_rows") } else { Count::new() };
+
         let partitions = divide(parts, self.threads);
         let properties = PlanProperties::new(
             EquivalenceProperties::new(Arc::clone(&schema)),
@@ -128,7 +153,7 @@ impl ChunkScan<'_> {
         );
         Ok(Arc::new(ChunkScanExec {
             name: self.name,
-            reader: Arc::new(PartReader { columns, schema, condition, chunks_read, source_rows }),
+            reader: Arc::new(PartReader { columns, schema, condition, chunks_read, source_rows, additional_rows }),
             partitions,
             properties: Arc::new(properties.with_scheduling_type(SchedulingType::Cooperative)),
             statistics: OnceLock::new(),
@@ -137,10 +162,38 @@ impl ChunkScan<'_> {
     }
 }
 
+impl Part for WithoutChunk {
+    fn chunk(&self) -> Option<&Chunk> {
+        None
+    }
+
+    fn rows(&self) -> usize {
+        self.0.additional_rows()
+    }
+
+    fn additional_rows(&self) -> usize {
+        self.0.additional_rows()
+    }
+
+    fn read_additional(&self, columns: &[usize]) -> Result<Batches, CacheError> {
+        self.0.read_additional(columns)
+    }
+
+    fn estimate(&self, column: usize) -> ColumnStatistics {
+        self.0.estimate(column)
+    }
+
+    /// The rows of the skipped chunk do not pass the filters, so it does no harm to return them too.
+    fn read_source(&self, columns: &[usize]) -> Result<Batches> {
+        self.0.read_source(columns)
+    }
+}
+
 /// At least one and at most `threads` runs of parts, with about the same cost.
 fn divide(parts: Vec<Arc<dyn Part>>, threads: usize) -> Vec<Vec<Arc<dyn Part>>> {
     let cost = |part: &Arc<dyn Part>| {
-        (part.rows() as u128 + 1) * if part.chunk().is_some() { 1 } else { SOURCE_ROW_COST as u128 }
+        let is_cached = part.chunk().is_some() || part.additional_rows() > 0;
+        (part.rows() as u128 + 1) * if is_cached { 1 } else { SOURCE_ROW_COST as u128 }
     };
     let total: u128 = parts.iter().map(cost).sum();
 
@@ -181,9 +234,7 @@ fn verify_skipped(skipped: &[Arc<dyn Part>], filters: &[Expr], schema: &SchemaRe
 
 impl PartReader {
     fn open(self: &Arc<Self>, part: Arc<dyn Part>, batch_rows: usize) -> BoxStream<'static, Result<RecordBatch>> {
-        if let Some(Ok(batches)) = part.chunk().map(|chunk| self.read_chunk(&*part, chunk, batch_rows)) {
-            self.chunks_read.add(1);
-            metrics::counter!("daybook_column_cache_read_chunks_total").increment(1);
+        if let Ok(Some(batches)) = self.read_cached(&*part, batch_rows) {
             return stream::iter(batches).boxed();
         }
 
@@ -203,6 +254,21 @@ impl PartReader {
         stream.build().boxed()
     }
 
+    /// `None` if the part has only its source.
+    fn read_cached(&self, part: &dyn Part, batch_rows: usize) -> Result<Option<Batches>, CacheError> {
+        let additional = (part.additional_rows() > 0).then(|| part.read_additional(&self.columns)).transpose()?;
+        let of_chunk = part.chunk().map(|chunk| self.read_chunk(part, chunk, batch_rows)).transpose()?;
+        if of_chunk.is_some() {
+            self.chunks_read.add(1);
+            metrics::counter!("daybook_column_cache_read_chunks_total").increment(1);
+        }
+
+        let Some(additional) = additional else { return Ok(of_chunk) };
+        let count = self.additional_rows.clone();
+        let additional = additional.inspect(move |rows| count.add(rows.as_ref().map_or(0, RecordBatch::num_rows)));
+        Ok(Some(Box::new(of_chunk.into_iter().flatten().chain(additional))))
+    }
+
     fn read_chunk(&self, part: &dyn Part, chunk: &Chunk, batch_rows: usize) -> Result<Batches, CacheError> {
         let rows = match self.condition.select(chunk)? {
             Some(matching) if matching.count_set_bits() == 0 => Some(matching),
@@ -218,7 +284,12 @@ impl ChunkScanExec {
         let parts = || partitions.iter().flatten();
         let chunks = Vec::from_iter(parts().filter_map(|part| part.chunk().cloned()));
         let rows = parts().map(|part| part.rows()).fold(0, usize::saturating_add);
-        Arc::new(estimate(&self.reader.schema, &self.reader.columns, &chunks, rows))
+        let mut statistics = estimate(&self.reader.schema, &self.reader.columns, &chunks, rows);
+
+        if let Some(part) = parts().next().filter(|_| statistics.total_byte_size.get_value().is_none()) {
+            statistics.column_statistics = self.reader.columns.iter().map(|column| part.estimate(*column)).collect();
+        }
+        Arc::new(statistics)
     }
 }
 

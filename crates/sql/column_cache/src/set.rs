@@ -122,7 +122,7 @@ impl ChunkSet {
 
     /// Begins a chunk, with the schema that was given to [`crate::ColumnCache::set`].
     pub fn writer(&self) -> Result<ChunkWriter, CacheError> {
-        Ok(ChunkWriter::new(Arc::clone(&self.0.membership), self.layout()?.stored, &self.0.options))
+        Ok(ChunkWriter::new(Arc::clone(&self.0.membership), self.layout()?, &self.0.options))
     }
 
     /// Removes and adds chunks in one step. Removed chunks that the set no longer has are ignored. After an error, the set

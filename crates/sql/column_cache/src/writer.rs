@@ -16,6 +16,7 @@ use parquet::file::properties::{EnabledStatistics, WriterProperties};
 use parquet::schema::types::ColumnPath;
 
 use crate::key::Key;
+use crate::set::Layout;
 use crate::stored_types::{check_precision, is_stored_as, with_type};
 use crate::summary::{ColumnSummary, Extent, Membership, Summary, decoded_bytes};
 use crate::{CacheError, CacheOptions, bloom};
@@ -31,6 +32,7 @@ const PARQUET_END_BYTES: usize = 8;
 
 pub struct ChunkWriter {
     membership: Arc<Membership>,
+    schema: SchemaRef,
     stored: SchemaRef,
     rows_max: usize,
     compression: Compression,
@@ -47,9 +49,18 @@ pub struct NewChunk {
 }
 
 impl ChunkWriter {
-    pub(crate) fn new(membership: Arc<Membership>, stored: SchemaRef, options: &CacheOptions) -> Self {
+    pub(crate) fn new(membership: Arc<Membership>, Layout { schema, stored }: Layout, options: &CacheOptions) -> Self {
         let compression = if options.is_immediate { Compression::UNCOMPRESSED } else { Compression::LZ4_RAW };
-        Self { membership, stored, rows_max: options.chunk_rows, compression, batches: Vec::new(), rows: 0, bytes: 0 }
+        Self {
+            membership,
+            schema,
+            stored,
+            rows_max: options.chunk_rows,
+            compression,
+            batches: Vec::new(),
+            rows: 0,
+            bytes: 0,
+        }
     }
 
     /// Appends rows. They keep their order.
@@ -99,7 +110,8 @@ impl ChunkWriter {
         let mut filtered = Vec::new();
         for (at, field) in self.stored.fields().iter().enumerate() {
             let (column, hashes) = ColumnSummary::of(&Vec::from_iter(self.batches.iter().map(|rows| rows.column(at))));
-            if needs_bloom_filter(field.data_type(), &column) {
+            // No query can search a column that the owner of the set has added for itself.
+            if !self.schema.field(at).name().starts_with('\0') && needs_bloom_filter(field.data_type(), &column) {
                 filtered.push((at, hashes));
             }
             summary.columns.push(column);
