@@ -47,6 +47,7 @@ mod skip_errors;
 mod spill_files;
 mod statement;
 mod statement_timeout;
+mod stored_scan;
 mod table_lookup;
 mod table_scan;
 mod temporary;

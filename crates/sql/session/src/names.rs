@@ -279,7 +279,9 @@ impl SessionNames {
                 if !uses.views.iter().any(|(name, _)| *name == definition.name) {
                     uses.views.push((definition.name.clone(), view.clone()));
                 }
-                let scan = ViewScan { view, limit: None, at: Arc::clone(&self.at) };
+                let reports_size =
+                    !has_row_security(definition) && self.privileges.allows(Operation::Describe, &readable);
+                let scan = ViewScan { view, reports_size, limit: None, at: Arc::clone(&self.at) };
                 Ok(Named::Table(Arc::new(scan)))
             }
         }

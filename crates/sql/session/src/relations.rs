@@ -10,23 +10,20 @@ use datafusion::catalog::{Session, TableProvider};
 use datafusion::common::{DataFusionError, Result, ScalarValue};
 use datafusion::datasource::TableType;
 use datafusion::datasource::memory::MemorySourceConfig;
-use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::logical_expr::{BinaryExpr, Expr, Operator, TableProviderFilterPushDown};
 use datafusion::physical_plan::ExecutionPlan;
-use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
-use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
 use daybook_query::SqlError;
 use daybook_relation::{ColumnOrigin, Relation, RelationTable};
 use daybook_shards::ShardClient;
 use daybook_text::{is_temporary, sqlstate};
 use daybook_types::Lsn;
-use daybook_view::{Snapshot, SnapshotError, TableHandle, ViewHandle};
-use parking_lot::Mutex;
+use daybook_view::{SnapshotError, TableHandle, ViewHandle};
 
 use crate::forward_scan::forward_scan;
 use crate::index_scan::read_range;
 use crate::read_at::ReadAt;
 use crate::row_steps::RowSteps;
+use crate::stored_scan::StoredScan;
 use crate::table_lookup::TableLookup;
 
 /// A scan of fewer records takes about as long as a lookup, and is not reported.
@@ -191,6 +188,8 @@ impl TopicScan {
 #[derive(Clone, Debug)]
 pub(crate) struct ViewScan {
     pub view: ViewHandle,
+    /// Whether the user may learn the number of rows.
+    pub reports_size: bool,
     /// Set if the query needs only the first rows in an order.
     pub limit: Option<Arc<RowSteps>>,
     pub at: Arc<ReadAt>,
@@ -264,46 +263,11 @@ impl ViewScan {
         if let Some(rows) = found {
             return Ok(MemorySourceConfig::try_new_exec(&[rows], schema, projection.map(<[usize]>::to_vec))?);
         }
-        let first = Mutex::new(Some(self.view.scan(at).map_err(failed)?));
-        let rows = Arc::new(ViewRows { schema: Arc::clone(&schema), view: self.view.clone(), at, first });
-        Ok(Arc::new(StreamingTableExec::try_new(schema, vec![rows], projection, [], false, None)?))
-    }
-}
 
-/// A view's rows as of an LSN, batch by batch.
-struct ViewRows {
-    schema: SchemaRef,
-    view: ViewHandle,
-    at: Lsn,
-    /// Opened during planning, so that an unavailable position is detected then.
-    first: Mutex<Option<Snapshot>>,
-}
-
-impl std::fmt::Debug for ViewRows {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ViewRows").field("view", &self.view.name()).field("at", &self.at).finish_non_exhaustive()
-    }
-}
-
-impl PartitionStream for ViewRows {
-    fn schema(&self) -> &SchemaRef {
-        &self.schema
-    }
-
-    fn execute(&self, _context: Arc<TaskContext>) -> SendableRecordBatchStream {
-        let failed = |error: SnapshotError| DataFusionError::External(Box::new(snapshot_error(&error)));
-        let opened = self.first.lock().take();
-        let rows: SendableRecordBatchStream = match opened.map_or_else(|| self.view.scan(self.at), Ok) {
-            Ok(rows) => {
-                let rows = futures::stream::iter(rows.map(move |batch| batch.map_err(failed)));
-                Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&self.schema), rows))
-            }
-            Err(error) => {
-                let error = futures::stream::iter([Err(failed(error))]);
-                Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&self.schema), error))
-            }
-        };
-        rows
+        let parts = self.view.scan_parts(at, state.config().target_partitions()).map_err(failed)?;
+        let explain = |_: &str, error: SnapshotError| snapshot_error(&error);
+        let scan = StoredScan { relation: &self.view, schema, reports_size: self.reports_size, explain };
+        scan.plan(state, parts, projection, filters)
     }
 }
 

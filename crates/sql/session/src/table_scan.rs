@@ -20,22 +20,20 @@ use daybook_query::SqlError;
 use daybook_relation::{RelationTable, TableDefinition, Uncommitted};
 use daybook_shards::Cut;
 use daybook_text::sqlstate;
-use daybook_types::Lsn;
-use daybook_view::{Snapshot, SnapshotError, TableHandle};
+use daybook_view::{ScanParts, SnapshotError, TableHandle};
 use daybook_write::{KeySet, Table};
 use futures::{StreamExt, TryStreamExt};
-use parking_lot::Mutex;
 
 use crate::index_scan::read_range;
 use crate::position::lacks_offsets;
 use crate::relations::{PASSED, TopicScan};
+use crate::stored_scan::StoredScan;
 use crate::table_lookup::key_values;
 
 /// The stored rows that a scan returns.
 enum StoredRows {
     Found(Vec<RecordBatch>),
-    /// Opened during planning, so that an unavailable position is detected then.
-    All(Mutex<Option<Snapshot>>),
+    All(ScanParts),
 }
 
 /// What the transaction has written to the table.
@@ -45,12 +43,12 @@ struct OwnRows {
     rows: Arc<dyn ExecutionPlan>,
 }
 
-struct TableRows {
+/// One partition of the stored rows, without those that the transaction has replaced. The first one also has its rows.
+struct WithOwnRows {
     schema: SchemaRef,
-    table: TableHandle,
-    at: Lsn,
-    stored: StoredRows,
-    own: Option<Arc<OwnRows>>,
+    stored: Arc<dyn ExecutionPlan>,
+    partition: usize,
+    own: Arc<OwnRows>,
 }
 
 impl TopicScan {
@@ -92,7 +90,6 @@ impl TopicScan {
             }
         };
 
-        let at = self.at.lsn();
         let stored = match self.stored_rows(state, table, (keys.as_deref(), filters), own.is_some()).await {
             Ok(stored) => stored,
             Err(error @ (SnapshotError::TooOld { .. } | SnapshotError::Skipped { .. })) => {
@@ -108,9 +105,40 @@ impl TopicScan {
         };
         self.report_omitted(table);
 
-        let rows =
-            Arc::new(TableRows { schema: self.schema(), table: table.clone(), at, stored, own: own.map(Arc::new) });
-        Ok(Some(Arc::new(StreamingTableExec::try_new(self.schema(), vec![rows], projection, [], false, None)?)))
+        // The rows that the transaction has replaced are recognized by other columns than the query may need.
+        let stored = self.plan_stored(state, table, stored, (projection.filter(|_| own.is_none()), filters))?;
+        let Some(own) = own.map(Arc::new) else { return Ok(Some(stored)) };
+
+        let partitions = (0..stored.properties().partitioning.partition_count()).map(|partition| {
+            let rows =
+                WithOwnRows { schema: self.schema(), stored: Arc::clone(&stored), partition, own: Arc::clone(&own) };
+            Arc::new(rows) as Arc<dyn PartitionStream>
+        });
+        let plan = StreamingTableExec::try_new(self.schema(), partitions.collect(), projection, [], false, None)?;
+        Ok(Some(Arc::new(plan)))
+    }
+
+    fn plan_stored(
+        &self,
+        state: &dyn Session,
+        table: &TableHandle,
+        stored: StoredRows,
+        (projection, filters): (Option<&[usize]>, &[Expr]),
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let schema = self.schema();
+        match stored {
+            StoredRows::All(parts) => {
+                let scan =
+                    StoredScan { relation: &table.rows, schema, reports_size: self.reports_size, explain: table_error };
+                scan.plan(state, parts, projection, filters)
+            }
+            StoredRows::Found(batches) => {
+                // The stored rows can have an earlier version of the metadata, such as the labels of an enum.
+                let current = |rows: &RecordBatch| RecordBatch::try_new(Arc::clone(&schema), rows.columns().to_vec());
+                let batches = batches.iter().map(current).collect::<Result<Vec<_>, _>>()?;
+                Ok(MemorySourceConfig::try_new_exec(&[batches], schema, projection.map(<[usize]>::to_vec))?)
+            }
+        }
     }
 
     /// The transaction can hide any number of stored rows, so with `has_own_rows` their first rows are not enough.
@@ -130,7 +158,7 @@ impl TopicScan {
             }
             match read_range(state, (&table.rows, &self.at), at, (filters, limit))? {
                 Some(rows) => Ok(StoredRows::Found(vec![rows])),
-                None => Ok(StoredRows::All(Mutex::new(Some(table.rows.scan(at)?)))),
+                None => Ok(StoredRows::All(table.rows.scan_parts(at, state.config().target_partitions())?)),
             }
         };
 
@@ -187,30 +215,18 @@ impl TopicScan {
     }
 }
 
-impl PartitionStream for TableRows {
+impl PartitionStream for WithOwnRows {
     fn schema(&self) -> &SchemaRef {
         &self.schema
     }
 
     fn execute(&self, context: Arc<TaskContext>) -> SendableRecordBatchStream {
-        let stored: Box<dyn Iterator<Item = Result<RecordBatch, SnapshotError>> + Send> = match &self.stored {
-            StoredRows::Found(rows) => Box::new(rows.clone().into_iter().map(Ok)),
-            StoredRows::All(first) => match first.lock().take().map_or_else(|| self.table.rows.scan(self.at), Ok) {
-                Ok(rows) => Box::new(rows),
-                Err(error) => Box::new(std::iter::once(Err(error))),
-            },
-        };
+        let own = Arc::clone(&self.own);
+        let stored = futures::stream::iter([self.stored.execute(self.partition, Arc::clone(&context))]).try_flatten();
+        let stored = stored.map(move |rows| own.without_written(&rows?));
 
-        let (schema, own, name) = (Arc::clone(&self.schema), self.own.clone(), self.table.rows.name());
-        let stored = stored.map(move |rows| {
-            // The stored rows can have an earlier version of the metadata, such as the labels of an enum.
-            let rows = rows.map_err(|error| unreadable(&name, error))?;
-            let rows = RecordBatch::try_new(Arc::clone(&schema), rows.columns().to_vec())?;
-            own.as_ref().map_or(Ok(rows.clone()), |own| own.without_written(&rows))
-        });
-
-        let own = self.own.as_ref().map(|own| own.rows.execute(0, context));
-        let rows = futures::stream::iter(stored).chain(futures::stream::iter(own).try_flatten());
+        let own = (self.partition == 0).then(|| self.own.rows.execute(0, context));
+        let rows = stored.chain(futures::stream::iter(own).try_flatten());
         Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&self.schema), rows))
     }
 }
@@ -223,14 +239,10 @@ impl OwnRows {
     }
 }
 
-impl std::fmt::Debug for TableRows {
+impl std::fmt::Debug for WithOwnRows {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("TableRows").field("table", &self.table).field("at", &self.at).finish_non_exhaustive()
+        f.debug_struct("WithOwnRows").field("stored", &self.stored).finish_non_exhaustive()
     }
-}
-
-fn unreadable(table: &str, error: SnapshotError) -> DataFusionError {
-    external(table_error(table, error))
 }
 
 /// The messages of `error` speak of a view.

@@ -32,7 +32,7 @@ pub(crate) struct Compiled {
     /// The materialized views and the tables whose stored rows it reads. Their source ids follow those of the relations.
     pub views: Vec<ViewInput>,
     /// The relations that it reads, also through those views.
-    all_inputs: Vec<Arc<Relation>>,
+    pub all_inputs: Vec<Arc<Relation>>,
     /// The definitions that the query uses, directly or through plain views.
     pub uses: Vec<String>,
     /// A hash of the query and of the definitions that it uses.

@@ -205,7 +205,7 @@ impl ViewHandle {
             Some(kept) => (
                 kept.window.oldest().max(shared.named_since()),
                 kept.result.count(),
-                (kept.result.bytes() + kept.window.memory_bytes()) as u64,
+                (kept.result.bytes() + kept.window.memory_bytes() + kept.chunks.memory_bytes()) as u64,
             ),
             None => (Lsn(0), 0, 0),
         };

@@ -12,6 +12,7 @@
 mod change_history;
 mod changelog;
 mod checkpoint;
+mod chunks;
 mod compiled;
 mod definition;
 mod difference;
@@ -61,6 +62,7 @@ pub use changelog::{
     ChangelogProgress, LSN_HEADER, POSITION_HEADER, changelog_of, create_output_topic, is_changelog_record,
 };
 pub use checkpoint::is_table_before;
+pub use chunks::{ColumnRows, ExplainError, ScanParts};
 pub use daybook_sql_catalog::SqlCatalog;
 pub use definition::ViewDefinition;
 pub use draft::{Draft, DraftError, Replacement};

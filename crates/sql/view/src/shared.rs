@@ -16,6 +16,7 @@ use tokio::sync::watch;
 
 use crate::change_history::{HeldStore, HistoryGap, Window};
 use crate::changelog::ChangelogProgress;
+use crate::chunks::RelationChunks;
 use crate::error::SnapshotError;
 use crate::failing_rows::FailingRows;
 use crate::failure_history::FailureHistory;
@@ -71,6 +72,8 @@ pub(crate) struct Shared {
     pub changelog: Mutex<Weak<Mutex<ChangelogProgress>>>,
     /// Whether an erasure is about to replace the view, or to end it if it is temporary.
     pub has_erased_rows: AtomicBool,
+    /// A view is known to have no record that was erased up to this LSN.
+    pub free_of_erased_up_to: Mutex<Lsn>,
     pub definitions: CatalogReader,
     pub owner_check: Arc<OwnerCheckSlot>,
     pub shard: ShardClient,
@@ -96,6 +99,7 @@ pub(crate) struct Published {
     pub codec: Arc<RowCodec>,
     pub result: ResultRows,
     pub indexes: Indexes,
+    pub chunks: Arc<RelationChunks>,
     pub window: Window,
     pub held: HeldStore,
     pub failing: FailingRows,

@@ -18,9 +18,9 @@ use crate::row_codec::RowCodec;
 use crate::shared::{Published, Shared};
 
 /// Rows per batch.
-const BATCH_ROWS: usize = 8192;
+pub(crate) const BATCH_ROWS: usize = 8192;
 /// A batch ends with the row that reaches this size.
-const BATCH_BYTES: usize = 1024 * 1024;
+pub(crate) const BATCH_BYTES: usize = 1024 * 1024;
 
 /// Unordered batches of rows. Blocks while reading from disk.
 pub struct Snapshot {
@@ -37,19 +37,24 @@ struct Pieces {
     ends: Vec<(usize, i64)>,
     next: usize,
     /// The stored entries, and the storage keys to skip because they are in memory.
-    rest: Option<(Rest, HashSet<Box<[u8]>>)>,
+    rest: Option<(Entries, HashSet<Box<[u8]>>)>,
     /// Each row's change in multiplicity after the requested LSN.
     later: HashMap<Box<[u8]>, i64>,
 }
 
-type Rest = Box<dyn Iterator<Item = Result<(bytes::Bytes, Rows), TablesError>> + Send>;
+/// Storage keys with their rows.
+pub(crate) type Entries = Box<dyn Iterator<Item = Result<(bytes::Bytes, Rows), TablesError>> + Send>;
 
 impl Shared {
     /// As of `at`, or as of now.
     pub(crate) fn snapshot(self: &Arc<Self>, at: Option<Lsn>) -> Result<Snapshot, SnapshotError> {
         let kept = self.kept.read();
         let at = at.or_else(|| Some(kept.as_ref()?.lsn)).unwrap_or_default();
-        let kept = self.readable(kept.as_ref(), at)?;
+        self.snapshot_of(self.readable(kept.as_ref(), at)?, at)
+    }
+
+    /// `kept` must be readable at `at`.
+    pub(crate) fn snapshot_of(self: &Arc<Self>, kept: &Published, at: Lsn) -> Result<Snapshot, SnapshotError> {
         let mut pieces = Pieces { later: self.later(kept, at, &|_| true)?, ..Pieces::new() };
         let mut in_memory = HashSet::new();
         let rest = kept.result.stored_rest();
@@ -59,7 +64,7 @@ impl Shared {
                 in_memory.insert(place.into());
             }
         });
-        pieces.rest = rest.map(|rest| (Box::new(rest) as Rest, in_memory));
+        pieces.rest = rest.map(|rest| (Box::new(rest) as Entries, in_memory));
         Ok(Snapshot { view: Arc::clone(self), codec: Arc::clone(&kept.codec), lsn: at, rows: pieces })
     }
 
@@ -98,6 +103,15 @@ impl Shared {
             Some(kept) if kept.is_readable(&self.shard) && at <= kept.lsn && !self.is_stopped() => Ok(kept),
             _ => Err(self.refusal(at)),
         }
+    }
+
+    /// Fails if a table was written again since it had `codec`. It then has other files under the same names.
+    pub(crate) fn check_opening(&self, codec: &Arc<RowCodec>) -> Result<(), SnapshotError> {
+        if self.is_table && !self.is_opened_with(codec) { Err(self.changed_during_scan()) } else { Ok(()) }
+    }
+
+    pub(crate) fn changed_during_scan(&self) -> SnapshotError {
+        self.unreadable("it was altered or erased during the scan; try again")
     }
 
     pub(crate) fn place(&self, codec: &RowCodec, key: &[ScalarValue]) -> Result<Option<Vec<u8>>, SnapshotError> {
@@ -139,6 +153,18 @@ impl Shared {
 }
 
 impl Snapshot {
+    /// The rows of `entries` without the `later` changes.
+    pub(crate) fn of_entries(
+        view: &Arc<Shared>,
+        kept: &Published,
+        lsn: Lsn,
+        entries: Entries,
+        later: HashMap<Box<[u8]>, i64>,
+    ) -> Self {
+        let rows = Pieces { rest: Some((entries, HashSet::new())), later, ..Pieces::new() };
+        Self { view: Arc::clone(view), codec: Arc::clone(&kept.codec), lsn, rows }
+    }
+
     pub fn schema(&self) -> SchemaRef {
         Arc::clone(self.codec.schema())
     }
@@ -148,10 +174,11 @@ impl Iterator for Snapshot {
     type Item = Result<RecordBatch, SnapshotError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        // A table that is written again gets other files under the same names.
-        if self.view.is_table && self.rows.rest.is_some() && !self.view.is_opened_with(&self.codec) {
+        if self.rows.rest.is_some()
+            && let Err(error) = self.view.check_opening(&self.codec)
+        {
             self.rows = Pieces::new();
-            return Some(Err(self.view.unreadable("it was altered or erased during the scan; try again")));
+            return Some(Err(error));
         }
 
         let batch = self.rows.next_batch(&self.codec)?;

@@ -297,7 +297,9 @@ impl Upstream {
             None => None,
         };
 
-        let (Ok(first), Ok(second)) = (view.snapshot(Some(to)), view.snapshot(Some(to))) else { return Ok(None) };
+        let is_read = |column: &usize| self.input.read.index_of(view.schema.field(*column).name()).is_ok();
+        let scan = || view.scan_columns(to, Vec::from_iter((0..view.schema.fields().len()).filter(is_read)));
+        let (Ok(first), Ok(second)) = (scan(), scan()) else { return Ok(None) };
         let rows = FeedRows::Snapshots { old: old.map(Box::new), new: Box::new([first, second]) };
         // The table can have been written again since the lock was released.
         Ok(view.is_opened_with(&history.opening).then_some(Feed { history, rows }))

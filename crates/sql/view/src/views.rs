@@ -522,6 +522,7 @@ impl Inner {
             earlier: Mutex::default(),
             changelog: Mutex::default(),
             has_erased_rows: false.into(),
+            free_of_erased_up_to: Mutex::default(),
             failures: Mutex::default(),
             checkpoints: watch::Sender::new(0),
             definitions: self.definitions.clone(),

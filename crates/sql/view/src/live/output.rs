@@ -13,6 +13,7 @@ use parking_lot::{MappedRwLockReadGuard, MappedRwLockWriteGuard, RwLockReadGuard
 use super::Phase;
 use crate::change_history::{Change, Shortened, Window};
 use crate::checkpoint::{FAILURES, HISTORY, Progress, REJECTED, RESULT, lost};
+use crate::chunks::RelationChunks;
 use crate::compiled::with_output_types;
 use crate::failing_rows::{FailingRecord, FailingRows};
 use crate::failure_history::FailureHistory;
@@ -22,7 +23,7 @@ use crate::position::Position;
 use crate::result::ResultRows;
 use crate::row_codec::{EncodedChanges, RowCodec};
 use crate::runner::{RunError, Runner};
-use crate::shared::Published;
+use crate::shared::{Published, Stop};
 use crate::step::{Goal, Step, cannot_encode, state_failed};
 use crate::table::{IDENTITY, StoredTable};
 
@@ -34,6 +35,7 @@ pub(super) struct LiveOutput<'a> {
     runner: &'a Runner,
     codec: Arc<RowCodec>,
     index_builder: IndexBuilder,
+    chunks: Arc<RelationChunks>,
     /// Whether it has changed since the last call of [`Self::take_changed`].
     has_changed: bool,
 }
@@ -60,11 +62,15 @@ impl<'a> LiveOutput<'a> {
         let view_history =
             stored_history.unwrap_or_else(|| if progress.phase.was_exact() { FIRST_HISTORY } else { new_history() });
 
+        let erased = table.as_ref().map(|table| table.identity.erased);
+        let chunks = RelationChunks::open(runner, meta, &codec, (lsn, progress), erased)?;
+
         let kept = Published {
             tables: tables.clone(),
             codec: Arc::clone(&codec),
             result,
             indexes: Indexes::open(tables, &codec)?,
+            chunks: Arc::clone(&chunks),
             window,
             held,
             failing: FailingRows::open(tables)?,
@@ -76,7 +82,7 @@ impl<'a> LiveOutput<'a> {
         *runner.shared.failures.lock() =
             FailureHistory::open(meta.get(FAILURES).map_err(lost)?, runner.definition.skips_errors)?;
         *runner.shared.kept.write() = Some(kept);
-        Ok(Self { runner, codec, index_builder: IndexBuilder::default(), has_changed: false })
+        Ok(Self { runner, codec, index_builder: IndexBuilder::default(), chunks, has_changed: false })
     }
 
     /// Adds changes of the result to those that `step` will publish.
@@ -175,7 +181,7 @@ impl<'a> LiveOutput<'a> {
     }
 
     pub fn take_changed(&mut self) -> bool {
-        std::mem::take(&mut self.has_changed)
+        std::mem::take(&mut self.has_changed) | self.chunks.take_changed()
     }
 
     /// The size of what is not stored yet.
@@ -199,6 +205,16 @@ impl<'a> LiveOutput<'a> {
         kept.indexes.dirty_bytes + kept.failing.dirty_bytes()
     }
 
+    /// The memory of the changes that the chunks lack.
+    pub fn chunk_bytes(&self) -> usize {
+        self.chunks.memory_bytes()
+    }
+
+    /// Has those changes written to the cache if they are many, and gives up chunks if they exceed `bytes_max`.
+    pub fn maintain_chunks(&self, bytes_max: usize) {
+        self.chunks.maintain(&self.runner.shared, bytes_max);
+    }
+
     /// Frees the memory of the changes that are stored.
     pub fn evict_history(&self) {
         self.write().window.evict();
@@ -216,7 +232,10 @@ impl<'a> LiveOutput<'a> {
     }
 
     /// The caller must commit `batch` and call [`Self::committed`], or drop this value.
-    pub fn commit_into(&self, meta: &Table, batch: &mut TablesBatch) -> Result<(), RunError> {
+    pub fn commit_into(&self, meta: &Table, at: (Lsn, Progress), batch: &mut TablesBatch) -> Result<(), RunError> {
+        let is_last = *self.runner.shared.stop.borrow() == Stop::Close;
+        self.chunks.commit_into(meta, at, is_last, batch)?;
+
         let kept = self.read();
         kept.result.commit_into(batch).map_err(state_failed)?;
         kept.indexes.commit_into(batch)?;
@@ -251,6 +270,7 @@ impl<'a> LiveOutput<'a> {
         // If the step fails here, readers must not see a part of it.
         kept.is_exact = false;
         kept.result.apply(&changes.rows, &changes.batch.weights)?;
+        kept.chunks.apply(&changes.rows, &changes.batch.weights);
         kept.indexes.update(&kept.result, &changes.batch.rows, &changes.rows, None)?;
         Ok(guard)
     }

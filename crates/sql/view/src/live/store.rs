@@ -94,11 +94,11 @@ impl<'a> Live<'a> {
         let meta = self.state.tables().table(META).map_err(state_failed)?;
         self.input.commit_into(&meta, &mut batch)?;
         self.state.commit_into(&mut batch)?;
-        self.output.commit_into(&meta, &mut batch)?;
 
         let (rows, result_bytes) = self.output.size();
         let time = self.runner.now();
         let progress = Progress { phase: self.phase, has_stepped: self.state.has_stepped(), rows, result_bytes, time };
+        self.output.commit_into(&meta, (self.input.position().lsn, progress), &mut batch)?;
         batch.put(&meta, PROGRESS, progress.encode()).map_err(state_failed)?;
         batch.put(&meta, DEFINITION, self.runner.compiled.definition_hash.to_be_bytes()).map_err(state_failed)?;
         batch.put(&meta, TOPICS, encode_topics(&shared.about.lock().names)).map_err(state_failed)?;
@@ -165,7 +165,9 @@ impl<'a> Live<'a> {
     pub(super) fn fit_memory_share(&mut self) -> Result<(), RunError> {
         let mut parts = MemoryPart::ALL.map(|part| (part, self.bytes_of(part)));
         let bytes_max = self.runner.memory.claim(self.memory_bytes());
-        let mut remaining = self.input.upstreams().dirty_bytes() + self.output.unevictable_bytes();
+        // A range that loses its chunks is expensive to write again, so the other parts are evicted first.
+        self.output.maintain_chunks(bytes_max / 2);
+        let mut remaining = self.unevictable_bytes();
 
         for _ in 0..EVICTIONS_MAX {
             parts.sort_unstable_by_key(|(_, bytes)| Reverse(*bytes));
@@ -209,7 +211,11 @@ impl<'a> Live<'a> {
 
     fn memory_bytes(&self) -> usize {
         let evictable: usize = MemoryPart::ALL.into_iter().map(|part| self.bytes_of(part)).sum();
-        evictable + self.input.upstreams().dirty_bytes() + self.output.unevictable_bytes()
+        evictable + self.unevictable_bytes()
+    }
+
+    fn unevictable_bytes(&self) -> usize {
+        self.input.upstreams().dirty_bytes() + self.output.unevictable_bytes() + self.output.chunk_bytes()
     }
 
     fn bytes_of(&self, part: MemoryPart) -> usize {

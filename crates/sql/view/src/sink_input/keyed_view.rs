@@ -18,7 +18,7 @@ use crate::change_history::{HistoryGap, Piece};
 use crate::links::Role;
 use crate::row_codec::RowCodec;
 use crate::shared::Published;
-use crate::{Snapshot, SnapshotError, ViewHandle};
+use crate::{ColumnRows, SnapshotError, ViewHandle};
 
 /// A lookup ends with the key that reaches this size.
 const LOOKUP_BYTES: usize = 8 * 1024 * 1024;
@@ -123,17 +123,17 @@ impl KeyedView {
     }
 
     /// All rows at an LSN that is at least `lsn_min`: the latest, or for a changelog the earliest that is retained.
-    pub fn scan(&self, lsn_min: Lsn) -> Result<Snapshot, SnapshotError> {
+    pub fn scan(&self, lsn_min: Lsn) -> Result<ColumnRows, SnapshotError> {
         let (shared, latest) = (&self.view.shared, self.latest(lsn_min)?);
         if self.is_changelog() {
             let oldest = shared.kept.read().as_ref().map_or(latest, |kept| kept.window.oldest());
-            if let Ok(snapshot) = self.view.scan(oldest.max(lsn_min).max(shared.named_since())) {
+            if let Ok(snapshot) = self.view.scan_chunks(oldest.max(lsn_min).max(shared.named_since())) {
                 return Ok(snapshot);
             }
         }
 
         self.check_failure(latest)?;
-        self.view.scan(latest)
+        self.view.scan_chunks(latest)
     }
 
     /// The keys that have changed after `after`: one item, or for a changelog one for each step that can be read. The

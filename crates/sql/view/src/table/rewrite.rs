@@ -17,6 +17,7 @@ use crate::checkpoint::{
     LoadedCheckpoint, META, OLDEST, PROGRESS, Progress, REJECTED, RESULT, SHORTENED, lost, mark_checkpointed,
     open_tables, open_tables_in, read_meta,
 };
+use crate::chunks::CHUNKS;
 use crate::dump::state_name;
 use crate::rebuild::FIRST_BUILD_FILE;
 use crate::rejected::RejectedRecords;
@@ -199,7 +200,7 @@ impl Rewritten<'_> {
         let (mut batch, meta) = (TablesBatch::default(), self.tables.table(META).map_err(state_failed)?);
         for entry in old.table(META).map_err(state_failed)?.scan(&[]) {
             let (key, value) = entry.map_err(lost)?;
-            if ![OLDEST, REJECTED, SHORTENED].contains(&&key[..]) {
+            if ![CHUNKS, OLDEST, REJECTED, SHORTENED].contains(&&key[..]) {
                 batch.put(&meta, &key, value).map_err(state_failed)?;
             }
         }

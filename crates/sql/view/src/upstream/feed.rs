@@ -9,6 +9,7 @@ use daybook_types::Lsn;
 
 use super::{Cursor, before, with_columns};
 use crate::change_history::Piece;
+use crate::chunks::ColumnRows;
 use crate::difference::{counted_once, difference};
 use crate::error::SnapshotError;
 use crate::row_codec::RowCodec;
@@ -26,7 +27,7 @@ pub(super) enum FeedRows {
     /// `old` has the consumed rows, if the view keeps no copy of them. `new` has two scans of the same rows.
     Snapshots {
         old: Option<Box<Snapshot>>,
-        new: Box<[Snapshot; 2]>,
+        new: Box<[ColumnRows; 2]>,
     },
 }
 

@@ -109,6 +109,9 @@ impl Views {
         let Some(survey) = self.survey() else { return proposals };
         for view in survey.views.values() {
             view.shared.has_erased_rows.store(view.condition == Condition::Outdated, Ordering::Release);
+            if view.condition == Condition::Clean {
+                *view.shared.free_of_erased_up_to.lock() = view.done;
+            }
         }
 
         if let Some(erase) = &*self.inner.erase_in_sessions.lock() {

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod batch;
+mod chunks;
 mod data_shards;
 mod dependents;
 mod equal;

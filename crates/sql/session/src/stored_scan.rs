@@ -1,0 +1,43 @@
+//! Plans the scan of all rows of a stored table or a materialized view, from its chunks and its store (decision 188).
+
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::catalog::Session;
+use datafusion::common::Result;
+use datafusion::logical_expr::Expr;
+use datafusion::physical_plan::ExecutionPlan;
+use daybook_column_cache::ChunkScan;
+use daybook_view::{ExplainError, ScanParts, ViewHandle};
+
+/// How a query sees a stored relation.
+pub(crate) struct StoredScan<'a> {
+    pub relation: &'a ViewHandle,
+    pub schema: SchemaRef,
+    /// Whether the user may learn the number of rows.
+    pub reports_size: bool,
+    pub explain: ExplainError,
+}
+
+impl StoredScan<'_> {
+    /// The plan returns at least the rows that pass `filters`, in no order.
+    pub fn plan(
+        self,
+        state: &dyn Session,
+        parts: ScanParts,
+        projection: Option<&[usize]>,
+        filters: &[Expr],
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let scan = ChunkScan {
+            name: self.relation.name(),
+            parts: parts.into_parts(&self.schema, self.explain),
+            schema: self.schema,
+            projection,
+            filters,
+            threads: state.config().target_partitions(),
+            source_metric: "rows_from_store",
+            shows_counts: self.reports_size,
+        };
+        scan.plan()
+    }
+}

@@ -1,0 +1,379 @@
+//! Divides the rows of a relation at one LSN into parts, which threads can read independently.
+//!
+//! All parts are chosen under one lock of the relation, and each keeps what it needs: its chunks and their log, or a snapshot
+//! of the store. Only a part whose chunks turn out to be unreadable needs the retained changes later.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use datafusion::arrow::array::{RecordBatch, RecordBatchOptions};
+use datafusion::arrow::buffer::BooleanBuffer;
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::common::stats::Precision;
+use datafusion::common::{ColumnStatistics, DataFusionError, ScalarValue};
+use daybook_column_cache::{Batches, CacheError, Chunk, ChunkSet, Part};
+use daybook_query::SqlError;
+use daybook_types::Lsn;
+use parking_lot::Mutex;
+
+use super::change_log::{LaterChanges, NetChanges, SharedLog};
+use super::range_chunks::{ChunksById, RangeChunks, Remaining, in_batches, selected};
+use super::ranges::Places;
+use super::store_ranges::{keys_between, open_ranges};
+use crate::ViewHandle;
+use crate::error::SnapshotError;
+use crate::result::Rows;
+use crate::row_codec::RowCodec;
+use crate::shared::Shared;
+use crate::snapshot::Snapshot;
+
+/// A range without chunks is divided into parts of at least this fraction of a full chunk.
+const PARTS_PER_CHUNK: usize = 8;
+/// Keys are not spread evenly, so each thread gets several parts.
+const PARTS_PER_THREAD: usize = 4;
+
+/// Makes the error for a client from the name of the relation and the cause.
+pub type ExplainError = fn(&str, SnapshotError) -> SqlError;
+type RowBatches = Box<dyn Iterator<Item = Result<RecordBatch, SnapshotError>> + Send>;
+
+/// The rows of a relation at one LSN.
+pub struct ScanParts(Vec<RangeRows>);
+
+/// Unordered batches with some columns of the rows at one LSN. Blocks while reading from disk.
+pub struct ColumnRows {
+    pub lsn: Lsn,
+    batches: RowBatches,
+}
+
+/// The rows of one range of keys.
+struct RangeRows {
+    view: Arc<Shared>,
+    /// A relation gets a new codec whenever it opens its state.
+    codec: Arc<RowCodec>,
+    at: Lsn,
+    places: Places,
+    /// An estimate, unless the range has chunks.
+    rows: usize,
+    source: Source,
+}
+
+enum Source {
+    /// The first read takes the snapshot.
+    Store(Box<Mutex<Option<Snapshot>>>),
+    Chunks(Box<CachedRows>),
+}
+
+struct CachedRows {
+    chunks: RangeChunks,
+    log: SharedLog,
+    later: LaterChanges,
+    /// Computed by the first read.
+    resolved: Mutex<Option<Arc<Resolved>>>,
+}
+
+/// The rows at the LSN of the scan: those that remain of the chunks, and encoded ones with their counts.
+struct Resolved {
+    remaining: Remaining,
+    added: Vec<(Bytes, i64)>,
+}
+
+/// A range, as the lock of the ranges has shown it.
+struct Planned {
+    places: Places,
+    rows: usize,
+    cached: Option<(RangeChunks, SharedLog)>,
+}
+
+struct QueryPart {
+    rows: RangeRows,
+    schema: SchemaRef,
+    explain: ExplainError,
+}
+
+impl ViewHandle {
+    /// The rows as of exactly `at` for a query with this many threads. It also requests the chunks that are missing.
+    pub fn scan_parts(&self, at: Lsn, threads: usize) -> Result<ScanParts, SnapshotError> {
+        let view = self.shared.version_at(at)?;
+        let chunks = view.readable(view.kept.read().as_ref(), at).map(|kept| Arc::clone(&kept.chunks))?;
+        let set = chunks.set(&view);
+        set.iter().for_each(|set| chunks.note_scan(&view, set));
+
+        let parts = view.scan_ranges(at, set.as_ref(), &view.dividing_keys(threads))?;
+        view.check_failure(at).map(|()| ScanParts(parts))
+    }
+
+    /// Like [`Self::scan`], from the chunks that exist.
+    pub(crate) fn scan_chunks(&self, at: Lsn) -> Result<ColumnRows, SnapshotError> {
+        let view = self.shared.version_at(at)?;
+        let rows = view.scan_columns(at, Vec::from_iter(0..view.schema.fields().len()))?;
+        view.check_failure(at).map(|()| rows)
+    }
+}
+
+impl ScanParts {
+    /// `schema` can have other metadata than the stored rows, such as more labels of an enum.
+    pub fn into_parts(self, schema: &SchemaRef, explain: ExplainError) -> Vec<Arc<dyn Part>> {
+        let part = |rows| Arc::new(QueryPart { rows, schema: Arc::clone(schema), explain }) as Arc<dyn Part>;
+        self.0.into_iter().map(part).collect()
+    }
+}
+
+impl Iterator for ColumnRows {
+    type Item = Result<RecordBatch, SnapshotError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.batches.find(|rows| !rows.as_ref().is_ok_and(|rows| rows.num_rows() == 0))
+    }
+}
+
+impl Shared {
+    /// The ascending `columns` of the rows at `at`, from the chunks that exist.
+    pub(crate) fn scan_columns(self: &Arc<Self>, at: Lsn, columns: Vec<usize>) -> Result<ColumnRows, SnapshotError> {
+        let chunks = self.readable(self.kept.read().as_ref(), at).map(|kept| Arc::clone(&kept.chunks))?;
+        let ranges = self.scan_ranges(at, chunks.set(self).as_ref(), &[])?;
+        Ok(ColumnRows { lsn: at, batches: Box::new(ranges.into_iter().flat_map(move |range| range.read(&columns))) })
+    }
+
+    /// A range without chunks is divided at the ascending `keys`.
+    fn scan_ranges(
+        self: &Arc<Self>,
+        at: Lsn,
+        set: Option<&ChunkSet>,
+        keys: &[Bytes],
+    ) -> Result<Vec<RangeRows>, SnapshotError> {
+        let guard = self.kept.read();
+        let kept = self.readable(guard.as_ref(), at)?;
+        let part = |places, rows, source| RangeRows {
+            view: Arc::clone(self),
+            codec: Arc::clone(&kept.codec),
+            at,
+            places,
+            rows,
+            source,
+        };
+
+        let planned = plan_ranges(&kept.chunks, set, keys);
+        // A small result is read from memory.
+        if let [Planned { places, rows, cached: None }] = &planned[..] {
+            let whole = Box::new(Mutex::new(Some(self.snapshot_of(kept, at)?)));
+            return Ok(vec![part(places.clone(), *rows, Source::Store(whole))]);
+        }
+
+        let later = self.later_in(kept, at, &Vec::from_iter(planned.iter().map(|range| range.places.clone())))?;
+        let uncached = planned.iter().filter(|range| range.cached.is_none()).map(|range| range.places.clone());
+        let mut entries = open_ranges(&kept.result, &Vec::from_iter(uncached)).into_iter();
+
+        let mut parts = Vec::new();
+        for (Planned { places, rows, cached }, later) in planned.into_iter().zip(later) {
+            let rows = usize::try_from(rows as i64 - later.values().sum::<i64>()).unwrap_or(0);
+            let source = match cached {
+                Some((chunks, log)) => {
+                    Source::Chunks(Box::new(CachedRows { chunks, log, later, resolved: Mutex::default() }))
+                }
+                None => {
+                    let snapshot = entries.next().map(|entries| Snapshot::of_entries(self, kept, at, entries, later));
+                    Source::Store(Box::new(Mutex::new(snapshot)))
+                }
+            };
+            parts.push(part(places, rows, source));
+        }
+        Ok(parts)
+    }
+
+    /// Keys that divide the large ranges without chunks. Any keys give the same rows, so the store is read without the lock.
+    fn dividing_keys(&self, threads: usize) -> Vec<Bytes> {
+        let guard = self.kept.read();
+        let Some(kept) = guard.as_ref().filter(|_| threads > 1) else { return Vec::new() };
+        let part_rows = (kept.chunks.cache.options().chunk_rows / PARTS_PER_CHUNK).max(1);
+
+        let ranges = kept.chunks.ranges.lock();
+        let large = ranges
+            .all
+            .iter()
+            .enumerate()
+            .filter(|(_, range)| range.chunks.is_none() && range.row_count() >= 2 * part_rows);
+        let large = Vec::from_iter(large.map(|(index, range)| {
+            let places = ranges.places(index);
+            let count = (range.row_count() / part_rows).min(threads * PARTS_PER_THREAD);
+            (kept.result.stored_range(&places.start, &places.end), count)
+        }));
+        drop(ranges);
+        drop(guard);
+
+        let keys = large.into_iter().filter_map(|(mut entries, count)| {
+            let ((first, _), (last, _)) = (entries.next()?.ok()?, entries.next_back()?.ok()?);
+            Some(keys_between(&first, &last, count))
+        });
+        keys.flatten().collect()
+    }
+
+    /// The values of a column in the rows with the lowest and the highest storage key. `None` unless these are its limits.
+    fn values_at_ends(&self, column: usize) -> Option<[ScalarValue; 2]> {
+        let data_type = self.schema.field(column).data_type();
+        let guard = self.kept.read();
+        let kept = guard.as_ref().filter(|_| data_type.is_integer() || data_type.is_temporal())?;
+
+        let changed = || kept.result.changed().filter(|(_, rows)| !rows.is_empty());
+        let ends = [changed().min_by_key(|(place, _)| *place), changed().max_by_key(|(place, _)| *place)];
+        let ends = ends.into_iter().flatten().map(|(place, rows)| (Bytes::copy_from_slice(place), rows.clone()));
+        let mut ends: Vec<(Bytes, Rows)> = ends.collect();
+        let (codec, mut stored) = (Arc::clone(&kept.codec), kept.result.stored_range(&[], &[u8::MAX]));
+        drop(guard);
+
+        ends.extend([stored.next(), stored.next_back()].into_iter().flatten().flatten());
+        ends.sort_unstable_by(|(left, _), (right, _)| left.cmp(right));
+        let rows = codec.decode([&ends.first()?.1.first()?.0[..], &ends.last()?.1.first()?.0[..]]).ok()?;
+        let value = |row| ScalarValue::try_from_array(rows.column(column), row).ok().filter(|value| !value.is_null());
+        Some([value(0)?, value(1)?])
+    }
+}
+
+/// The caller must hold the lock of the relation.
+fn plan_ranges(relation: &super::RelationChunks, set: Option<&ChunkSet>, keys: &[Bytes]) -> Vec<Planned> {
+    let mut ranges = relation.ranges.lock();
+    let chunks = set.map(ChunksById::of).unwrap_or_default();
+
+    let mut planned = Vec::new();
+    for index in 0..ranges.all.len() {
+        let (places, range) = (ranges.places(index), &mut ranges.all[index]);
+        let rows = range.row_count();
+        if let Some((chunks, log)) = range.chunks.and_then(|ids| chunks.find(ids)).zip(range.log.as_mut()) {
+            planned.push(Planned { places, rows, cached: Some((chunks, log.share())) });
+            continue;
+        }
+
+        let inner = keys.iter().filter(|key| places.start < **key && **key < places.end).cloned();
+        let limits = Vec::from_iter([places.start.clone()].into_iter().chain(inner).chain([places.end.clone()]));
+        let rows = rows.div_ceil(limits.len() - 1);
+        let parts =
+            limits.windows(2).map(|pair| Planned { places: pair[0].clone()..pair[1].clone(), rows, cached: None });
+        planned.extend(parts);
+    }
+    planned
+}
+
+impl RangeRows {
+    fn read(&self, columns: &[usize]) -> RowBatches {
+        let Some(batches) = self.cached().and_then(|cached| self.read_chunks(cached, columns).ok()) else {
+            return self.read_store(columns).unwrap_or_else(|error| Box::new(std::iter::once(Err(error))));
+        };
+
+        let (view, codec) = (Arc::clone(&self.view), Arc::clone(&self.codec));
+        Box::new(batches.map(move |rows| view.check_opening(&codec).and(rows.map_err(|error| view.unreadable(error)))))
+    }
+
+    fn read_chunks(&self, cached: &CachedRows, columns: &[usize]) -> Result<Batches, CacheError> {
+        let base = selected(cached.chunks.base.read(columns)?, self.resolve(cached)?.remaining.base.clone());
+        Ok(Box::new(base.chain(self.read_additions(cached, columns)?)))
+    }
+
+    /// The rows that are not in the base.
+    fn read_additions(&self, cached: &CachedRows, columns: &[usize]) -> Result<Batches, CacheError> {
+        let resolved = self.resolve(cached)?;
+        let patch = cached.chunks.patch.as_ref().map(|patch| patch.read(columns)).transpose()?;
+        let patch = patch.map(|rows| selected(rows, resolved.remaining.patch.clone()));
+
+        let (codec, columns) = (Arc::clone(&self.codec), columns.to_vec());
+        let decode = move |rows: Vec<Bytes>| -> Result<RecordBatch, DataFusionError> {
+            Ok(codec.decode(rows.iter().map(|row| &row[..]))?.project(&columns)?)
+        };
+        Ok(Box::new(patch.into_iter().flatten().chain(in_batches(resolved.added.clone()).map(decode))))
+    }
+
+    fn resolve(&self, cached: &CachedRows) -> Result<Arc<Resolved>, CacheError> {
+        let mut resolved = cached.resolved.lock();
+        if let Some(resolved) = &*resolved {
+            return Ok(Arc::clone(resolved));
+        }
+
+        let NetChanges { added, removed } = NetChanges::of(&cached.log.segments, &cached.later);
+        let remaining = cached.chunks.remaining(&self.codec, &removed)?;
+        let added_rows: i64 = added.iter().map(|(_, count)| count).sum();
+        let rows = remaining.base.count_set_bits() + remaining.patch.count_set_bits() + added_rows as usize;
+        assert_eq!(rows, self.rows, "the chunks of a range and their log have its rows");
+        Ok(Arc::clone(resolved.insert(Arc::new(Resolved { remaining, added }))))
+    }
+
+    fn read_store(&self, columns: &[usize]) -> Result<RowBatches, SnapshotError> {
+        let opened = if let Source::Store(first) = &self.source { first.lock().take() } else { None };
+        let snapshot = opened.map_or_else(|| self.open_store(), Ok)?;
+
+        let (view, columns) = (Arc::clone(&self.view), columns.to_vec());
+        Ok(Box::new(snapshot.map(move |rows| rows?.project(&columns).map_err(|error| view.unreadable(error)))))
+    }
+
+    fn open_store(&self) -> Result<Snapshot, SnapshotError> {
+        let (view, places) = (&self.view, std::slice::from_ref(&self.places));
+        let kept = view.kept.read();
+        let kept = view.readable(kept.as_ref(), self.at)?;
+        if !Arc::ptr_eq(&kept.codec, &self.codec) {
+            return Err(view.changed_during_scan());
+        }
+
+        let (entries, later) =
+            (open_ranges(&kept.result, places).remove(0), view.later_in(kept, self.at, places)?.remove(0));
+        Ok(Snapshot::of_entries(view, kept, self.at, entries, later))
+    }
+
+    fn cached(&self) -> Option<&CachedRows> {
+        if let Source::Chunks(cached) = &self.source { Some(cached) } else { None }
+    }
+}
+
+impl Part for QueryPart {
+    fn chunk(&self) -> Option<&Chunk> {
+        self.rows.cached().map(|cached| &cached.chunks.base)
+    }
+
+    fn rows(&self) -> usize {
+        self.rows.rows
+    }
+
+    fn selection(&self) -> Result<Option<BooleanBuffer>, CacheError> {
+        let Some(cached) = self.rows.cached() else { return Ok(None) };
+        let remaining = self.rows.resolve(cached)?.remaining.base.clone();
+        Ok(Some(remaining).filter(|bits| bits.count_set_bits() < bits.len()))
+    }
+
+    fn additional_rows(&self) -> usize {
+        let Some(cached) = self.rows.cached() else { return 0 };
+        cached.chunks.added_rows() + cached.log.entries + cached.later.len()
+    }
+
+    fn read_additional(&self, columns: &[usize]) -> Result<Batches, CacheError> {
+        let Some(cached) = self.rows.cached() else { return Ok(Box::new(std::iter::empty())) };
+        Ok(self.with_schema(self.rows.read_additions(cached, columns)?, columns)?)
+    }
+
+    /// Only the first column of the key is known without reading all rows.
+    fn estimate(&self, column: usize) -> ColumnStatistics {
+        let (view, mut statistics) = (&self.rows.view, ColumnStatistics::new_unknown());
+        let Some(key) = view.key.as_deref().filter(|key| key.first() == Some(&column)) else { return statistics };
+
+        if let Some(kept) = view.kept.read().as_ref().filter(|_| key.len() == 1) {
+            statistics.distinct_count = Precision::Inexact(kept.result.count() as usize);
+        }
+        if let Some([min, max]) = view.values_at_ends(column) {
+            (statistics.min_value, statistics.max_value) = (Precision::Inexact(min), Precision::Inexact(max));
+        }
+        statistics
+    }
+
+    fn read_source(&self, columns: &[usize]) -> Result<Batches, DataFusionError> {
+        let (name, explain) = (self.rows.view.name(), self.explain);
+        let failed = move |error| DataFusionError::External(Box::new(explain(&name, error)));
+        let batches = self.rows.read_store(columns).map_err(&failed)?;
+        self.with_schema(Box::new(batches.map(move |rows| rows.map_err(&failed))), columns)
+    }
+}
+
+impl QueryPart {
+    fn with_schema(&self, batches: Batches, columns: &[usize]) -> Result<Batches, DataFusionError> {
+        let schema = Arc::new(self.schema.project(columns)?);
+        Ok(Box::new(batches.map(move |rows| {
+            let (_, columns, count) = rows?.into_parts();
+            let options = RecordBatchOptions::new().with_row_count(Some(count));
+            Ok(RecordBatch::try_new_with_options(Arc::clone(&schema), columns, &options)?)
+        })))
+    }
+}

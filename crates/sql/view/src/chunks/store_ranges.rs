@@ -1,0 +1,87 @@
+//! Reads ranges of keys from the store of a relation, and divides a large range so that several threads can read it.
+
+use std::cmp::Ordering;
+
+use bytes::Bytes;
+use daybook_types::Lsn;
+
+use super::change_log::LaterChanges;
+use super::ranges::Places;
+use crate::error::SnapshotError;
+use crate::result::{ResultRows, Rows};
+use crate::shared::{Published, Shared};
+use crate::snapshot::Entries;
+
+/// The current entries of each range, ascending. They do not change afterwards, and can have no rows.
+pub(super) fn open_ranges(result: &ResultRows, ranges: &[Places]) -> Vec<Entries> {
+    let mut changed = vec![Vec::new(); ranges.len()];
+    if !ranges.is_empty() {
+        for (place, rows) in result.changed() {
+            if let Some(index) = range_of(ranges, place) {
+                changed[index].push((Bytes::copy_from_slice(place), rows.clone()));
+            }
+        }
+    }
+
+    let open =
+        |(places, changed): (&Places, _)| merged(Box::new(result.stored_range(&places.start, &places.end)), changed);
+    ranges.iter().zip(changed).map(open).collect()
+}
+
+/// Up to `count` − 1 ascending keys after `first` and up to `last`, at equal distances.
+pub(super) fn keys_between(first: &[u8], last: &[u8], count: usize) -> Vec<Bytes> {
+    let common = first.iter().zip(last).take_while(|(left, right)| left == right).count();
+    let [from, to] = [first, last].map(|key| {
+        let next_bytes = key[common..].iter().copied().chain(std::iter::repeat(0)).take(8);
+        next_bytes.fold(0_u64, |number, byte| (number << 8) | u64::from(byte))
+    });
+
+    let distance = to.saturating_sub(from) / count.max(1) as u64;
+    let key = |number: u64| Bytes::from([&first[..common], &(from + number * distance).to_be_bytes()].concat());
+    (1..count as u64).filter(|_| distance > 0).map(key).collect()
+}
+
+impl Shared {
+    /// Like [`Self::later`], for each range.
+    pub(super) fn later_in(
+        &self,
+        kept: &Published,
+        at: Lsn,
+        ranges: &[Places],
+    ) -> Result<Vec<LaterChanges>, SnapshotError> {
+        let mut later = vec![LaterChanges::new(); ranges.len()];
+        for piece in kept.window.after(at).map_err(|gone| self.gone(at, gone))? {
+            let change = self.retained(kept, piece)?;
+            let rows = kept.window.encoded(&change, &kept.codec).map_err(|error| self.unreadable(error))?;
+            for (index, weight) in change.batch.weights.iter().enumerate() {
+                if let Some(range) = range_of(ranges, &rows.place(index)) {
+                    *later[range].entry_ref(rows.row(index)).or_default() += weight;
+                }
+            }
+        }
+        Ok(later)
+    }
+}
+
+/// `ranges` must be ascending, and can have gaps.
+fn range_of(ranges: &[Places], place: &[u8]) -> Option<usize> {
+    let index = ranges.partition_point(|places| places.end[..] <= *place);
+    ranges.get(index).filter(|places| places.start[..] <= *place).map(|_| index)
+}
+
+/// An entry of `changed` replaces the stored one with the same key.
+fn merged(stored: Entries, mut changed: Vec<(Bytes, Rows)>) -> Entries {
+    changed.sort_unstable_by(|(left, _), (right, _)| left.cmp(right));
+    let (mut stored, mut changed) = (stored.peekable(), changed.into_iter().peekable());
+    Box::new(std::iter::from_fn(move || {
+        let order = match (stored.peek(), changed.peek()) {
+            (Some(Ok((old, _))), Some((new, _))) => old.cmp(new),
+            (Some(_), _) => Ordering::Less,
+            (None, _) => Ordering::Greater,
+        };
+        if order == Ordering::Equal {
+            stored.next();
+        }
+        if order == Ordering::Less { stored.next() } else { changed.next().map(Ok) }
+    }))
+}

@@ -1,0 +1,115 @@
+//! The ranges of a relation in its checkpoint (`docs/formats/views.md`).
+//!
+//! They are written in the same batch as the rows, so they describe these rows after any crash, restore or copy. A chunk
+//! that they do not name is deleted, and a range whose chunk is missing is read from the store.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use daybook_codec::{Codec, Reader};
+use daybook_kv::{Table, TablesBatch};
+use daybook_types::Lsn;
+
+use super::RelationChunks;
+use super::change_log::{ChangeLog, entries};
+use super::range_chunks::ChunkIds;
+use super::ranges::{ChunkRange, ChunkRanges};
+use crate::checkpoint::{Progress, lost};
+use crate::row_codec::RowCodec;
+use crate::runner::{RunError, Runner};
+use crate::step::state_failed;
+
+/// The key among the metadata of a checkpoint.
+pub(crate) const CHUNKS: &[u8] = b"chunks";
+const FORMAT_VERSION: u8 = 1;
+/// Each checkpoint writes the logs again. Except in the last one before a stop, larger ones would slow the steps.
+const LOG_BYTES_MAX: usize = 32 * 1024;
+
+#[derive(Codec)]
+struct StoredRanges {
+    /// Identify the checkpoint. Release 0.1 can have written a later one, and would have left this value unchanged.
+    lsn: Lsn,
+    progress: Bytes,
+    ranges: Vec<StoredRange>,
+}
+
+#[derive(Codec)]
+struct StoredRange {
+    start: Bytes,
+    rows: i64,
+    chunks: Option<ChunkIds>,
+    log: Vec<Bytes>,
+}
+
+impl RelationChunks {
+    /// Restores the ranges of a checkpoint at `lsn`. `erased` is the last erasure that the rows of a table reflect.
+    pub fn open(
+        runner: &Runner,
+        meta: &Table,
+        codec: &Arc<RowCodec>,
+        (lsn, progress): (Lsn, Progress),
+        erased: Option<Lsn>,
+    ) -> Result<Arc<Self>, RunError> {
+        let bytes =
+            meta.get(CHUNKS).map_err(lost)?.filter(|_| runner.options.column_cache.options().disk_bytes_max > 0);
+        let stored =
+            bytes.and_then(|bytes| daybook_codec::decode(bytes, FORMAT_VERSION, Reader::get::<StoredRanges>).ok());
+
+        let ranges = match stored.filter(|stored| stored.lsn == lsn && stored.progress == progress.encode()) {
+            Some(stored) => ChunkRanges::new(stored.ranges.into_iter().map(StoredRange::restore).collect()),
+            None => ChunkRanges::without_chunks(progress.rows as i64),
+        };
+        Ok(Self::new(runner, codec, erased, ranges))
+    }
+
+    /// Adds the ranges to the checkpoint at `lsn`. A range whose log is omitted is stored without its chunks.
+    pub fn commit_into(
+        &self,
+        meta: &Table,
+        (lsn, progress): (Lsn, Progress),
+        is_last: bool,
+        batch: &mut TablesBatch,
+    ) -> Result<(), RunError> {
+        self.has_new_chunks.store(false, Ordering::Release);
+        let mut room = if is_last { usize::MAX } else { LOG_BYTES_MAX };
+
+        let mut ranges = Vec::<StoredRange>::new();
+        for range in &mut self.ranges.lock().all {
+            let chunks = range.chunks.filter(|_| range.log_bytes() <= room);
+            if let Some(previous) = ranges.last_mut().filter(|previous| previous.chunks.or(chunks).is_none()) {
+                previous.rows += range.rows;
+                continue;
+            }
+
+            room -= if chunks.is_some() { range.log_bytes() } else { 0 };
+            let log = range.log.as_mut().filter(|_| chunks.is_some()).map(|log| log.segments().to_vec());
+            ranges.push(StoredRange {
+                start: range.start.clone(),
+                rows: range.rows,
+                chunks,
+                log: log.unwrap_or_default(),
+            });
+        }
+        assert_eq!(
+            ranges.iter().map(|range| range.rows).sum::<i64>(),
+            progress.rows as i64,
+            "the ranges have all rows"
+        );
+
+        if ranges.iter().all(|range| range.chunks.is_none()) {
+            return batch.remove(meta, CHUNKS).map_err(state_failed);
+        }
+        let stored = StoredRanges { lsn, progress: progress.encode().into(), ranges };
+        batch.put(meta, CHUNKS, daybook_codec::encode(FORMAT_VERSION, |out| out.put(&stored))).map_err(state_failed)
+    }
+}
+
+impl StoredRange {
+    fn restore(self) -> ChunkRange {
+        // A slice would keep the whole stored value in memory.
+        let start = Bytes::copy_from_slice(&self.start);
+        let log = self.chunks.map(|_| ChangeLog::from_iter(entries(&self.log)));
+        ChunkRange { start, rows: self.rows, chunks: self.chunks, log, ..ChunkRange::default() }
+    }
+}

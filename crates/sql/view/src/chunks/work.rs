@@ -1,0 +1,196 @@
+//! Writes the chunks of a relation, in the thread of the cache.
+//!
+//! A chunk is written without a lock. The changes meanwhile are in the log of its range, and stay there.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use datafusion::arrow::array::{Int32Array, RecordBatch};
+use daybook_column_cache::{CacheError, Chunk, ChunkSet, ChunkWriter, Progress};
+use daybook_types::Lsn;
+use hashbrown::HashSet;
+
+use super::RelationChunks;
+use super::change_log::{LaterChanges, NetChanges};
+use super::range_chunks::{ChunkIds, ChunkLabel, ChunksById, RangeChunks, hash_of, in_batches, selected};
+use super::ranges::Task;
+use super::store_ranges::open_ranges;
+use crate::shared::{Shared, Stop};
+use crate::snapshot::{BATCH_BYTES, BATCH_ROWS, Entries};
+
+/// The pause while the relation is in the middle of a large step.
+const STEP_PAUSE: Duration = Duration::from_secs(1);
+/// A chunk has each copy of a row. The rows from a key with more copies on are read from the store.
+const COPIES_MAX: i64 = 1 << 20;
+
+/// The rows of a range at the moment at which its new base begins.
+struct BaseStart {
+    entries: Entries,
+    rows: usize,
+    /// The number of segments of the log that these rows contain.
+    segments: usize,
+}
+
+impl RelationChunks {
+    /// Deletes the chunks that no range uses, and does the most urgent task.
+    pub(super) fn work(&self, shared: &Shared, set: &ChunkSet) -> Result<Progress, CacheError> {
+        let _working = self.working.lock();
+        if !self.is_open_in(shared) {
+            return Ok(Progress::Done);
+        }
+
+        let mut ranges = self.ranges.lock();
+        let chunks = ChunksById::of(set);
+        ranges.forget_useless(&chunks, set.rows_min());
+        let next = ranges.next_task(&chunks, set.rows_min());
+        let next = next.map(|(task, index)| (task, index, ranges.all[index].chunks.and_then(|ids| chunks.find(ids))));
+        let used = HashSet::from_iter(ranges.all.iter().filter_map(|range| range.chunks).flat_map(ChunkIds::all));
+        self.has_unused_chunks.store(false, Ordering::Release);
+        drop((ranges, chunks));
+        delete_others(set, &used)?;
+
+        let Some((task, index, chunks)) = next else { return Ok(Progress::Done) };
+        let progress = match (task, &chunks) {
+            (Task::WriteBase, _) => self.write_base(shared, set, index),
+            (Task::WritePatch, Some(chunks)) => self.write_patch(shared, set, index, chunks).map(|()| Progress::More),
+            (Task::WritePatch | Task::Forget, _) => Ok(Progress::More),
+        };
+
+        // Without room for new chunks, the old ones are still exact.
+        if progress.as_ref().is_err_and(|error| chunks.is_none() || !matches!(error, CacheError::Full)) {
+            self.ranges.lock().forget(index);
+            self.has_unused_chunks.store(true, Ordering::Release);
+        }
+        progress
+    }
+
+    /// Writes the rows of a range from the store. If they are too many for one chunk, the range is divided.
+    fn write_base(&self, shared: &Shared, set: &ChunkSet, index: usize) -> Result<Progress, CacheError> {
+        let mut writer = set.writer()?;
+        let Some(start) = self.begin_base(shared, index) else { return Ok(Progress::After(STEP_PAUSE)) };
+
+        // Equal parts leave no rest that is too small for a chunk.
+        let rows_max = start.rows.div_ceil(start.rows.div_ceil(set.chunk_rows()).max(1));
+        let end = self.write_entries(&mut writer, start.entries, rows_max)?;
+        self.ranges.lock().all[index].is_scanned = false;
+        if writer.rows() == 0 {
+            self.ranges.lock().forget(index);
+            return Ok(Progress::More);
+        }
+
+        let (label, rows) = (ChunkLabel::of_base(), writer.rows());
+        let lsn = *shared.lsn.borrow();
+        set.replace(&[], vec![writer.finish(&label, lsn)?])?;
+        self.ranges.lock().install(index, ChunkIds { base: label.id, patch: None }, rows, start.segments, end);
+        self.note_new_chunk(shared);
+        Ok(Progress::More)
+    }
+
+    /// `None` if the rows cannot be read now.
+    fn begin_base(&self, shared: &Shared, index: usize) -> Option<BaseStart> {
+        let kept = shared.kept.read();
+        let kept = kept.as_ref().filter(|kept| std::ptr::eq(&*kept.chunks, self) && kept.is_readable(&shared.shard))?;
+
+        let mut ranges = self.ranges.lock();
+        let entries = open_ranges(&kept.result, &[ranges.places(index)]).pop()?;
+        let range = &mut ranges.all[index];
+        Some(BaseStart {
+            entries,
+            rows: range.row_count(),
+            segments: range.log.get_or_insert_default().segments().len(),
+        })
+    }
+
+    /// Returns the first storage key that it has not written, if there is one.
+    fn write_entries(
+        &self,
+        writer: &mut ChunkWriter,
+        entries: Entries,
+        rows_max: usize,
+    ) -> Result<Option<Bytes>, CacheError> {
+        let (mut pending, mut bytes, mut count, mut end) = (Vec::new(), 0, 0, None);
+        for entry in entries {
+            let (place, rows) = entry.map_err(CacheError::of_source)?;
+            let copies: i64 = rows.iter().map(|(_, copies)| copies).sum();
+            if copies > COPIES_MAX || copies > 0 && (count >= rows_max || writer.is_full()) {
+                // A slice would keep a block of the store in memory.
+                end = Some(Bytes::copy_from_slice(&place));
+                break;
+            }
+
+            count += copies as usize;
+            bytes += rows.iter().map(|(row, _)| row.len()).sum::<usize>();
+            pending.extend(rows.into_iter().map(|(row, copies)| (Bytes::from(row), copies)));
+            if pending.len() >= BATCH_ROWS || bytes >= BATCH_BYTES {
+                self.write_rows(writer, std::mem::take(&mut pending))?;
+                bytes = 0;
+            }
+        }
+        self.write_rows(writer, pending).map(|()| end)
+    }
+
+    /// Replaces the patch of a range by one that also has the changes in its log.
+    fn write_patch(
+        &self,
+        shared: &Shared,
+        set: &ChunkSet,
+        index: usize,
+        chunks: &RangeChunks,
+    ) -> Result<(), CacheError> {
+        let mut writer = set.writer()?;
+        let mut ranges = self.ranges.lock();
+        let range = &mut ranges.all[index];
+        let Some((ids, log)) = range.chunks.zip(range.log.as_mut()) else { return Ok(()) };
+        let segments = log.segments().to_vec();
+        drop(ranges);
+
+        let changes = NetChanges::of(&segments, &LaterChanges::new());
+        let remaining = chunks.remaining(&self.codec, &changes.removed)?;
+        if let Some(patch) = &chunks.patch {
+            let columns = Vec::from_iter(0..self.schema.fields().len());
+            for rows in selected(patch.read(&columns)?, remaining.patch) {
+                writer.write(&rows?)?;
+            }
+        }
+        self.write_rows(&mut writer, changes.added)?;
+
+        let (label, rows) = (ChunkLabel::of_patch(&remaining.base), remaining.base.count_set_bits() + writer.rows());
+        let lsn = *shared.lsn.borrow();
+        set.replace(&[], vec![writer.finish(&label, lsn)?])?;
+        self.ranges.lock().install(index, ChunkIds { patch: Some(label.id), ..ids }, rows, segments.len(), None);
+        self.note_new_chunk(shared);
+        Ok(())
+    }
+
+    /// Writes encoded rows with their counts.
+    fn write_rows(&self, writer: &mut ChunkWriter, rows: Vec<(Bytes, i64)>) -> Result<(), CacheError> {
+        for rows in in_batches(rows) {
+            let decoded = self.codec.decode(rows.iter().map(|row| &row[..]))?;
+            let mut columns = decoded.columns().to_vec();
+            columns.push(Arc::new(Int32Array::from_iter_values(rows.iter().map(|row| hash_of(row)))));
+            writer.write(&RecordBatch::try_new(Arc::clone(&self.schema), columns)?)?;
+        }
+        Ok(())
+    }
+
+    /// An idle relation takes no checkpoint unless it is woken.
+    fn note_new_chunk(&self, shared: &Shared) {
+        if !self.has_new_chunks.swap(true, Ordering::AcqRel) {
+            shared.interest.wake(Lsn(0));
+        }
+    }
+
+    /// False once the relation is stopping, because its last checkpoint can name chunks that the ranges no longer use.
+    fn is_open_in(&self, shared: &Shared) -> bool {
+        let is_running = *shared.stop.borrow() == Stop::Not;
+        is_running && shared.kept.read().as_ref().is_some_and(|kept| std::ptr::eq(&*kept.chunks, self))
+    }
+}
+
+fn delete_others(set: &ChunkSet, used: &HashSet<u128>) -> Result<(), CacheError> {
+    let is_unused = |chunk: &&Chunk| chunk.covers::<ChunkLabel>().is_none_or(|label| !used.contains(&label.id));
+    let unused = Vec::from_iter(set.chunks().iter().filter(is_unused).cloned());
+    if unused.is_empty() { Ok(()) } else { set.replace(&unused, Vec::new()) }
+}
