@@ -12,9 +12,12 @@ from harness.kafka import Kafka
 class TemporaryDaybook(Daybook):
     """A started server with a temporary data directory."""
 
+    # The settings of all such servers.
+    shared_settings = {}
+
     def __init__(self, settings=()):
         self.temporary = tempfile.TemporaryDirectory(prefix="daybook-test-")
-        super().__init__(f"{self.temporary.name}/data", {"group.initial_rebalance_delay_ms": 0} | dict(settings))
+        super().__init__(f"{self.temporary.name}/data", {"group.initial_rebalance_delay_ms": 0} | self.shared_settings | dict(settings))
         self.start()
 
     def close(self):

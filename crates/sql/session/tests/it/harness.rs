@@ -9,6 +9,7 @@ use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::arrow::util::display::array_value_to_string;
 use datafusion::scalar::ScalarValue;
 use daybook_auth::{Access, AccessOptions};
+use daybook_column_cache::{CacheOptions, ColumnCache};
 use daybook_command::{AppendBatch, Command, CreateTopic, Outcome, UpgradeRules};
 use daybook_record::{BatchBuilder, Compression, Record};
 use daybook_session::{Answer, Session, Sql, SqlError, SqlOptions, SqlParts, to_sql_error};
@@ -28,6 +29,7 @@ pub struct Node {
     _log: TestShard,
     pub shard: ShardHandle,
     pub sql: Sql,
+    pub column_cache: ColumnCache,
 }
 
 /// Lets statements about sources be parsed. No source runs in these tests.
@@ -75,10 +77,26 @@ impl Node {
         options: SqlOptions,
         connect: impl FnOnce(ShardClient) -> ShardClient,
     ) -> Self {
+        let off = CacheOptions { disk_bytes_max: 0, ..CacheOptions::default() };
+        Self::with_parts(version, (options, off), connect).await
+    }
+
+    /// The other nodes have no column cache.
+    pub async fn with_cache(cache: CacheOptions) -> Self {
+        Self::with_parts(RulesVersion::LATEST, (Self::options(), cache), |shard| shard).await
+    }
+
+    async fn with_parts(
+        version: RulesVersion,
+        (options, cache): (SqlOptions, CacheOptions),
+        connect: impl FnOnce(ShardClient) -> ShardClient,
+    ) -> Self {
         let log = TestShard::start().await;
         log.handle().propose(UpgradeRules { version }).await.unwrap().unwrap();
 
-        let views = ViewOptions { steps_behind_max: 1_000_000, ..ViewOptions::default() };
+        let column_cache = ColumnCache::open(log.dir().join("column-cache"), cache).unwrap();
+        let views =
+            ViewOptions { steps_behind_max: 1_000_000, column_cache: column_cache.clone(), ..ViewOptions::default() };
         let views = Views::start(log.handle().into(), log.dir().join("views"), views).await.unwrap();
         let access = Access::new(log.handle(), AccessOptions { audit: true, ..AccessOptions::default() });
         let sql = Sql::new(SqlParts {
@@ -89,7 +107,7 @@ impl Node {
             sinks: None,
             options,
         });
-        Self { shard: log.handle(), sql, _log: log }
+        Self { shard: log.handle(), sql, column_cache, _log: log }
     }
 
     /// One with the topic `orders`, the table over it and the view `spend`, and three orders.

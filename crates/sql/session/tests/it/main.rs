@@ -6,6 +6,7 @@ mod activity;
 mod busy_producers;
 mod catalog;
 mod changing_views;
+mod column_cache;
 mod comments;
 mod connections;
 mod constraints;

@@ -5,6 +5,7 @@ mod access;
 mod acknowledgement;
 mod bootstrap;
 mod client;
+mod column_cache;
 mod damage;
 mod erasure;
 mod full_disk;

@@ -65,7 +65,10 @@ const VIEWS: [(&str, &str); 4] = [
 async fn a_view_is_its_query_whenever_the_server_is_killed() {
     let kills = std::env::var("DAYBOOK_TABLES_KILLS").ok().map_or(KILLS, |kills| kills.parse().unwrap());
     let data = tempfile::tempdir().unwrap();
-    let launch = Launch::on(data.path()).set("sql.view_checkpoint_interval_ms", "1000").reserve_ports();
+    let launch = Launch::on(data.path())
+        .set("sql.view_checkpoint_interval_ms", "1000")
+        .set("sql.column_cache_test_rows", "256")
+        .reserve_ports();
     let mut server = launch.start().unwrap();
     let database = Database::connect(&server).await;
     database.create_topic("bookings", 3).await;

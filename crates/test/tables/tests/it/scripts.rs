@@ -3,6 +3,8 @@
 //! Two statements in them are not SQL, since rows come from topics: `TOPIC name partitions` makes a topic, and `PRODUCE topic`
 //! writes the records that follow, one per line: key, a tab or two spaces, value. `-` is a null key and `null` is a
 //! null value.
+//!
+//! The scripts must give the same answers without the column cache, with tiny chunks, and with an index on every column.
 
 use std::path::Path;
 use std::time::Duration;
@@ -17,7 +19,17 @@ use crate::database::{Database, Line};
 /// For a whole script; the longest takes a second or two.
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
-struct Connection(Database);
+/// The scripts that list indexes.
+const NOT_INDEXED: [&str; 1] = ["catalog.slt"];
+
+struct Connection(Database, Mode);
+
+#[derive(Clone, Copy, PartialEq)]
+enum Mode {
+    Plain,
+    TinyChunks,
+    Indexes,
+}
 
 #[derive(Debug, thiserror::Error)]
 enum ScriptError {
@@ -57,6 +69,10 @@ impl AsyncDB for Connection {
             return Ok(DBOutput::StatementComplete(0));
         }
         let messages = self.0.client.simple_query(sql).await?;
+        if self.1 == Mode::Indexes {
+            self.index_created(sql).await;
+        }
+
         let mut rows = Vec::new();
         let mut columns = None;
         for message in messages {
@@ -86,6 +102,19 @@ impl AsyncDB for Connection {
     }
 }
 
+impl Connection {
+    /// Some types and relations cannot be indexed, so errors are ignored.
+    async fn index_created(&self, sql: &str) {
+        let rest = sql.strip_prefix("CREATE TABLE ").or_else(|| sql.strip_prefix("CREATE MATERIALIZED VIEW "));
+        let Some(name) = rest.and_then(|rest| rest.split_whitespace().next()) else { return };
+        let Ok(all) = self.0.client.prepare(&format!("SELECT * FROM {name}")).await else { return };
+
+        for column in all.columns() {
+            let _ = self.0.client.batch_execute(&format!("CREATE INDEX ON {name} (\"{}\")", column.name())).await;
+        }
+    }
+}
+
 fn shown(value: Option<&str>) -> String {
     match value {
         None => "NULL".to_owned(),
@@ -109,6 +138,20 @@ fn line(text: &str) -> Result<Line, ScriptError> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn scripts_hold() {
+    run_scripts(Mode::Plain).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn scripts_hold_with_tiny_chunks() {
+    run_scripts(Mode::TinyChunks).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn scripts_hold_with_indexes() {
+    run_scripts(Mode::Indexes).await;
+}
+
+async fn run_scripts(mode: Mode) {
     let only = std::env::var("DAYBOOK_SLT").ok();
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("slt");
     let mut scripts: Vec<_> = std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()).collect();
@@ -119,10 +162,18 @@ async fn scripts_hold() {
         if only.as_ref().is_some_and(|only| !script.to_string_lossy().contains(only.as_str())) {
             continue;
         }
+        if mode == Mode::Indexes && NOT_INDEXED.iter().any(|name| script.ends_with(name)) {
+            continue;
+        }
+
         let data = tempfile::tempdir().unwrap();
-        let server = Launch::on(data.path()).start().unwrap();
+        let (key, value) = match mode {
+            Mode::TinyChunks => ("sql.column_cache_test_rows", "2"),
+            Mode::Plain | Mode::Indexes => ("sql.column_cache_bytes_max", "0"),
+        };
+        let server = Launch::on(data.path()).set(key, value).start().unwrap();
         let server = &server;
-        let mut runner = Runner::new(|| async { Ok(Connection(Database::connect(server).await)) });
+        let mut runner = Runner::new(move || async move { Ok(Connection(Database::connect(server).await, mode)) });
         let ran = timeout(TEST_TIMEOUT, runner.run_file_async(&script)).await;
         match ran {
             Ok(Ok(())) => {}
