@@ -15,7 +15,7 @@ use daybook_segment::PartitionStore;
 use daybook_subject::Subjects;
 use daybook_transaction::Transactions;
 use daybook_types::{
-    GroupId, LeaderEpoch, Lsn, Offset, PartitionId, ProducerId, RegisteredSchema, RulesVersion, SchemaKey,
+    GroupId, LeaderEpoch, Lsn, Offset, PartitionId, ProducerId, RegisteredSchema, RulesVersion, SchemaKey, TopicId,
 };
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -183,6 +183,19 @@ impl ShardHandle {
     /// Every group that has committed something, with its protocol type.
     pub fn groups(&self) -> Vec<(GroupId, String)> {
         self.derived.groups()
+    }
+
+    /// The names of the consumer groups and share groups that have a position in `topic`.
+    pub fn groups_of_topic(&self, topic: TopicId) -> Vec<String> {
+        let has_offset = |group: &GroupId| {
+            self.group_offsets(group).is_some_and(|found| found.offsets.keys().any(|id| id.topic == topic))
+        };
+        let has_state =
+            |group: &GroupId| self.share_group(group).is_some_and(|found| found.keys().any(|id| id.topic == topic));
+
+        let consumer_groups = self.groups().into_iter().map(|(group, _)| group).filter(has_offset);
+        let share_groups = self.share_groups().into_iter().filter(has_state);
+        consumer_groups.chain(share_groups).map(|group| group.0.to_string()).collect()
     }
 
     /// The stored state of a share group for one partition.

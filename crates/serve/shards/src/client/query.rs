@@ -114,6 +114,8 @@ daybook_ipc::requests! {
     /// The counters of the identity columns of a definition.
     Sequences pub fn sequences(id: DefinitionId) -> SequencesOfDefinition = shard.derived.inspect_sequences(|all| all.of(id));
 
+    GroupsOfTopic pub fn groups_of_topic(topic: TopicId) -> Vec<String> = shard.groups_of_topic(topic);
+
     Sink pub fn sink(name: String) -> StoredSink = shard.sink(&name);
     /// The parked rows of a sink, by id.
     ParkedRows pub fn parked_rows(name: String) -> BTreeMap<u64, StoredParkedRow> =
