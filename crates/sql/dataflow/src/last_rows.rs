@@ -51,10 +51,18 @@ impl LastRows {
             return self.set(change, &change.key, rows);
         }
 
-        match self.key_of_copy(change)? {
-            Some(key) => self.set(change, &key, rows),
-            None => Ok(false),
-        }
+        // Equal rows are interchangeable, so only their number matters, and neither their offsets nor their partitions.
+        let Some(key) = self.key_of_copy(change)? else { return Ok(false) };
+        let KeyedChange { partition, offset, time_ms, .. } = *change;
+        let row = change.row.map(|index| rows.row(change, index, None)).transpose()?;
+        self.last.update(&key, |last| {
+            let before = std::mem::take(last).row().map(Box::from);
+            if row.is_some() {
+                last.set(RowVersion { partition, offset, time_ms, row });
+            }
+            rows.replaced(change, &key, before, last.row());
+        })?;
+        Ok(false)
     }
 
     /// Applies a truncation to one of [`Self::keys`].

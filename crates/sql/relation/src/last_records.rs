@@ -160,7 +160,7 @@ impl LastRecords {
         } else {
             while let Some(change) = batch.changes.pop_front_if(|change| !change.clears) {
                 self.recall_deletions(&change.key)?;
-                if self.rows.apply(&change, &mut effects)? && !change.is_copy {
+                if self.rows.apply(&change, &mut effects)? {
                     self.outranked.push(change);
                 }
             }

@@ -57,7 +57,7 @@ impl SourceOperator {
     pub fn confirm_outranked(&mut self) -> Result<(), DataflowError> {
         let SourceKind::Keyed { rows, .. } = &mut self.kind else { return Ok(()) };
         for change in std::mem::take(&mut self.outranked) {
-            if change.is_copy || rows.is_outranked(&change)? {
+            if rows.is_outranked(&change)? {
                 self.outranked.push(change);
             }
         }
