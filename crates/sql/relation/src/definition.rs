@@ -35,6 +35,8 @@ pub struct TableDefinition {
     pub watermark: Option<Watermark>,
     /// The entry that created the table; 0 if it is not in the log.
     pub created: Lsn,
+    /// For a table that was created append-only and is now stored, the entry that changed it. Otherwise 0.
+    pub converted: Lsn,
     /// If set, the relation has a row for each late record of the table.
     pub is_late_rows: bool,
     /// `IF NOT EXISTS`.
@@ -125,6 +127,8 @@ pub enum Envelope {
     Upsert,
     /// Each record is a Debezium change event for the row of its key.
     Debezium,
+    /// Each record adds a row, unless it has the header [`crate::REMOVAL_HEADER`] and removes one equal row (decision 190).
+    Changes,
 }
 
 /// The `WATERMARK` clause.
@@ -165,6 +169,7 @@ impl TableDefinition {
     /// Whether a member with the initial rules cannot read or enforce the definition.
     pub fn needs_upgrade(&self) -> bool {
         !self.checks.is_empty()
+            || self.has_removals()
             || !self.dropped_fields.is_empty()
             || self.columns.iter().any(|column| column.identity.is_some())
             || self.own_topic.as_ref().is_some_and(|topic| topic.configs.contains_key("daybook.constraint.validation"))
@@ -239,9 +244,24 @@ impl TableDefinition {
             && self.has_own_json() == other.has_own_json()
     }
 
-    /// Whether the table is the last row of each key.
+    /// Whether the table is the last row of each key. Without a declared key, a whole row and its number are the key.
     pub fn is_keyed(&self) -> bool {
         self.envelope != Envelope::Append && self.versions.is_none() && !self.is_late_rows
+    }
+
+    /// Whether a record replaces the earlier ones with its key, so that the topic can be compacted.
+    pub fn replaces_by_key(&self) -> bool {
+        self.is_keyed() && !self.has_removals()
+    }
+
+    /// Whether it has the envelope `CHANGES`.
+    pub fn has_removals(&self) -> bool {
+        self.envelope == Envelope::Changes
+    }
+
+    /// A table with keys has the rows of the records that its topic has lost after this LSN.
+    pub fn stored_since(&self) -> Lsn {
+        self.created.max(self.converted)
     }
 }
 

@@ -124,7 +124,7 @@ fn row(text: &str, envelope: Envelope) -> Option<Slot> {
             .find_map(|(field, slot)| (field == name && slot.kind == Kind::Object).then_some(slot))
     };
     match envelope {
-        Envelope::Append | Envelope::Upsert => Some(value),
+        Envelope::Append | Envelope::Upsert | Envelope::Changes => Some(value),
         _ => below(below(value, "payload").unwrap_or(value), "after"),
     }
 }

@@ -48,7 +48,7 @@ pub use renamed_fields::refuse_renamed_fields;
 pub use scan::RelationTable;
 pub use scan_report::{RecordCounts, ScanReport};
 pub use subject::with_schema_ids;
-pub use table::comparable;
+pub use table::{REMOVAL_HEADER, comparable, is_removal};
 pub use time_unit::TimeUnit;
 pub use uncommitted::{UNCOMMITTED_OFFSET, Uncommitted};
 

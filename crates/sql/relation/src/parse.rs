@@ -1,7 +1,7 @@
 //! Reads `CREATE TABLE`.
 //!
 //! ```sql
-//! CREATE [TEMPORARY] TABLE [IF NOT EXISTS] name (
+//! CREATE [TEMPORARY | UNLOGGED] TABLE [IF NOT EXISTS] name (
 //!     column type [COMPARED AS comparison] [NOT NULL] [DEFAULT expression] [PRIMARY KEY] [UNIQUE]
 //!         [[CONSTRAINT name] CHECK (expression)] [GENERATED {ALWAYS | BY DEFAULT} AS IDENTITY [(option …)]]
 //!         [UNIT SECONDS | MILLISECONDS | MICROSECONDS | NANOSECONDS]
@@ -15,7 +15,7 @@
 //!     [, WATERMARK FOR column AS column - INTERVAL '5' SECOND [WITH (idle = '1 minute')]]
 //! ) [FROM TOPIC topic | WITH (topic = '…', partitions = 1, config = value, …)]
 //!   [KEY FORMAT format] [FORMAT format]
-//!   [ENVELOPE APPEND | NONE | UPSERT | DEBEZIUM] [ON COMMIT PRESERVE ROWS | DELETE ROWS | DROP]
+//!   [ENVELOPE APPEND | NONE | UPSERT | DEBEZIUM | CHANGES] [ON COMMIT PRESERVE ROWS | DELETE ROWS | DROP]
 //!   [WITH (retain = '…')]
 //! ```
 
@@ -57,10 +57,11 @@ impl TableDefinition {
         let mut cursor = TokenCursor::new(sql, &tokens);
         let (mut parts, start) = (Parts::default(), cursor.byte());
         cursor.expect("CREATE")?;
-        cursor.accept_temporary();
+        parts.is_unlogged = !cursor.accept_temporary() && cursor.accept(&["UNLOGGED"]);
+        let start = if parts.is_unlogged { cursor.byte() } else { start };
         cursor.expect("TABLE")?;
         let if_not_exists = cursor.accept(&["IF", "NOT", "EXISTS"]);
-        parts.head = cursor.text_since(start).to_owned();
+        parts.head = [if parts.is_unlogged { "CREATE " } else { "" }, cursor.text_since(start)].concat();
 
         let start = cursor.byte();
         let name = cursor.relation_name()?;
@@ -97,6 +98,7 @@ impl TableDefinition {
                 Some(Part::Key)
             } else if envelope.is_none() && cursor.accept(&["ENVELOPE"]) {
                 envelope = Some((read_envelope(&mut cursor)?, at));
+                parts.envelope = Some(parts.clauses.len());
                 None
             } else if parts.on_commit.is_none() && cursor.accept(&["ON", "COMMIT"]) {
                 parts.on_commit = Some(OnCommit::read(&mut cursor)?);
@@ -134,6 +136,7 @@ impl TableDefinition {
             envelope: envelope.map_or(implied, |(envelope, _)| envelope),
             key_format: key_format.filter(|format| !format.is_whole()).map(Box::new),
             created: Lsn(0),
+            converted: Lsn(0),
             is_late_rows: false,
             if_not_exists,
             versions: None,
@@ -389,8 +392,10 @@ fn read_envelope(cursor: &mut TokenCursor<'_>) -> Result<Envelope, SqlError> {
         Ok(Envelope::Upsert)
     } else if cursor.accept(&["DEBEZIUM"]) {
         Ok(Envelope::Debezium)
+    } else if cursor.accept(&["CHANGES"]) {
+        Ok(Envelope::Changes)
     } else {
-        Err(SqlError::syntax("the envelope must be APPEND, UPSERT or DEBEZIUM").at(at))
+        Err(SqlError::syntax("the envelope must be APPEND, UPSERT, DEBEZIUM or CHANGES").at(at))
     }
 }
 

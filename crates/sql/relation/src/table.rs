@@ -3,6 +3,7 @@
 //! An invalid record never leaves the previous row of its key in the table.
 
 mod identity;
+mod removals;
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -24,6 +25,7 @@ use daybook_value::Numeric;
 
 pub(crate) use self::identity::Identity;
 pub use self::identity::comparable;
+pub use self::removals::{REMOVAL_HEADER, is_removal};
 use crate::columns::{Builder, Cell, Mismatch};
 use crate::debezium::{Debezium, Operation};
 use crate::decode::{Change, Decoded, Rejected};
@@ -94,6 +96,7 @@ enum Enveloped {
     Append,
     Upsert,
     Debezium { debezium: Box<Debezium>, keys: Keys },
+    Changes { keys: Keys },
 }
 
 /// The columns that identify a row whose record has no key.
@@ -178,6 +181,9 @@ impl TableDecoder {
         let envelope = match definition.envelope {
             Envelope::Append => Enveloped::Append,
             Envelope::Upsert => Enveloped::Upsert,
+            Envelope::Changes => {
+                Enveloped::Changes { keys: Keys::new(definition, &Vec::from_iter(0..columns.len()), &schema)? }
+            }
             Envelope::Debezium => {
                 let (indexes, paths): (Vec<_>, Vec<_>) = values.iter().copied().unzip();
                 let debezium = Box::new(Debezium::new(&paths, &mut value));
@@ -226,7 +232,7 @@ impl TableDecoder {
                 && !self.is_late_rows
             {
                 if let Some(key) = &record.key
-                    && !matches!(self.envelope, Enveloped::Append)
+                    && matches!(self.envelope, Enveloped::Upsert | Enveloped::Debezium { .. })
                     && reason != LATE
                 {
                     output.change(KeyFrom::Record(key.clone()), None, record.offset);
@@ -249,6 +255,10 @@ impl TableDecoder {
         if let Enveloped::Debezium { .. } = self.envelope {
             return self.take_debezium(record, partition, output);
         }
+        // A table without fields, such as `records()`, shows the records themselves.
+        if is_removal(record) && !self.value_slots.is_empty() {
+            return self.take_removal(record, partition, output);
+        }
         let is_keyed = matches!(self.envelope, Enveloped::Upsert);
         let key = if is_keyed { Some(record.key.as_ref().ok_or("the record has no key")?) } else { None };
         if let (Some(key), None) = (key, &record.value) {
@@ -266,6 +276,9 @@ impl TableDecoder {
         }
         if let Some(key) = key {
             output.change(KeyFrom::Record(key.clone()), Some(output.kept - 1), record.offset);
+        } else if let Enveloped::Changes { .. } = self.envelope {
+            let key = KeyFrom::Copy { built: output.keep.len() - 1, is_valid: true };
+            output.change(key, Some(output.kept - 1), record.offset);
         }
         Ok(())
     }
@@ -480,7 +493,7 @@ impl TableDecoder {
             _ if self.is_late_rows => None,
             Enveloped::Append => None,
             Enveloped::Upsert => Some(resolve(changes, records, |_| None)),
-            Enveloped::Debezium { keys, .. } => {
+            Enveloped::Debezium { keys, .. } | Enveloped::Changes { keys } => {
                 let made = keys.of_rows(&built, &changes)?;
                 Some(resolve(changes, records, |row| {
                     made.as_ref().map(|keys| Bytes::copy_from_slice(keys.row(row).as_ref()))

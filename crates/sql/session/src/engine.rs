@@ -108,6 +108,7 @@ pub(crate) struct Shared {
 
     pub checks: crate::checks::CheckCache,
     pub temporary_tables: Arc<crate::temporary::TemporaryTables>,
+    pub commit_turns: Arc<crate::execute::pending::CommitTurns>,
     next_process: AtomicI32,
 }
 
@@ -140,6 +141,7 @@ impl Sql {
 
             checks: Default::default(),
             temporary_tables: Default::default(),
+            commit_turns: Default::default(),
             next_process: AtomicI32::new(1),
         });
 

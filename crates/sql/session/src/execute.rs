@@ -60,7 +60,8 @@ impl Session {
                 Described { parameters: planned.parameters.clone(), schema }
             }
             Kind::Sink(sink) => crate::catalog::sinks::describe(&sink.action),
-            Kind::Write(write) => self.describe_write(write, given)?,
+            Kind::Write(write) => self.describe_writes(std::slice::from_ref(&**write), given)?,
+            Kind::Merge(clauses) => self.describe_writes(clauses, given)?,
             Kind::Explain { .. } | Kind::ExplainView(_) => texts(&["QUERY PLAN"]),
             Kind::Setting(SettingStatement::Show(name)) => texts(&[setting::shown_name(name)]),
             Kind::Show(show) => texts(show.columns()),
@@ -112,6 +113,7 @@ impl Session {
             Kind::ExplainView(name) => self.explain_view(&name.stored()),
             Kind::Copy(copy) => self.copy(&statement.kind, copy, parameters).await,
             Kind::Write(write) => Box::pin(self.write(Work::Rows(write, parameters))).await,
+            Kind::Merge(clauses) => Box::pin(self.write(Work::Merge(clauses, parameters))).await,
             Kind::Truncate(truncate) => Box::pin(self.write(Work::Truncate(truncate))).await,
             Kind::CopyIn(write, format) => Box::pin(self.start_copy(write, format)).await,
             Kind::CreateTable(table) => match table.form {

@@ -33,6 +33,7 @@ mod query_memory;
 mod read_at;
 mod relations;
 mod removed_input;
+mod removed_rows;
 mod replica;
 mod request;
 mod row_security;

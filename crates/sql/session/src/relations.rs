@@ -13,7 +13,7 @@ use datafusion::datasource::memory::MemorySourceConfig;
 use datafusion::logical_expr::{BinaryExpr, Expr, Operator, TableProviderFilterPushDown};
 use datafusion::physical_plan::ExecutionPlan;
 use daybook_query::SqlError;
-use daybook_relation::{ColumnOrigin, Relation, RelationTable};
+use daybook_relation::{ColumnOrigin, Relation, RelationTable, Uncommitted};
 use daybook_shards::ShardClient;
 use daybook_text::{is_temporary, sqlstate};
 use daybook_types::Lsn;
@@ -156,6 +156,21 @@ impl TopicScan {
             return Err(DataFusionError::External(Box::new(error.with_hint("read it in a query without AS OF"))));
         }
 
+        if let Some(plan) = self.scan_with_removals(state, uncommitted.as_ref(), (projection, filters)).await? {
+            return Ok(plan);
+        }
+        self.scan_rows(state, uncommitted, projection, filters, limit).await
+    }
+
+    /// The rows of the relation as it is defined, with the `uncommitted` records of the transaction.
+    pub(crate) async fn scan_rows(
+        &self,
+        state: &dyn Session,
+        uncommitted: Option<Arc<dyn Uncommitted>>,
+        projection: Option<&[usize]>,
+        filters: &[Expr],
+        limit: Option<usize>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
         if let Relation::Table { definition, .. } = &*self.relation
             && definition.is_keyed()
             && let Some(plan) = self.scan_table(state, definition, uncommitted.as_ref(), (projection, filters)).await?

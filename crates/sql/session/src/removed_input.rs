@@ -6,8 +6,8 @@ use datafusion::common::DataFusionError;
 use datafusion::execution::SendableRecordBatchStream;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use daybook_query::SqlError;
-use daybook_relation::Relation;
-use daybook_shards::{Cut, PartitionCut, ShardClient};
+use daybook_relation::{Relation, TableDefinition};
+use daybook_shards::{Cut, PartitionCut, ShardClient, TopicHistory};
 use daybook_text::sqlstate;
 use daybook_types::{Lsn, Offset, TopicId};
 use futures::StreamExt;
@@ -24,6 +24,11 @@ pub(crate) struct PastRead {
     pub is_rebuild: bool,
     /// If set, missing records only cause a notice.
     pub notices: Option<Notices>,
+}
+
+/// The last entry that has removed records without which a replay of `table`, which has keys, is incomplete.
+pub(crate) fn last_loss(table: &TableDefinition, history: &TopicHistory) -> Lsn {
+    if table.replaces_by_key() { history.trimmed } else { history.trimmed.max(history.compacted) }
 }
 
 impl PastRead {
@@ -88,7 +93,7 @@ impl PastRead {
             // were removed at any time after its creation.
             let has_removal = match relation {
                 Relation::Table { definition, .. } if definition.is_keyed() => {
-                    history.trimmed > self.complete_since().min(definition.created)
+                    last_loss(definition, &history) > self.complete_since().min(definition.stored_since())
                 }
                 _ => history.trimmed.max(history.compacted) > self.complete_since(),
             };

@@ -27,7 +27,7 @@ impl Session {
             matches!(kind, Kind::Setting(SettingStatement::Set { name, value: Some(_), .. }) if name == ROLE);
         let reads =
             sets_role || !matches!(kind, Kind::Empty | Kind::Setting(_) | Kind::Transaction(_) | Kind::Nothing { .. });
-        let continues_writing = matches!(kind, Kind::Write(_)) && self.transaction.now_ms.is_some();
+        let continues_writing = matches!(kind, Kind::Write(_) | Kind::Merge(_)) && self.transaction.now_ms.is_some();
         if !reads || continues_writing || self.settings.stale_reads() || self.transaction.snapshot.is_some() {
             return Ok(());
         }

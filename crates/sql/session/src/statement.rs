@@ -10,6 +10,7 @@ mod define;
 mod effect;
 mod grant;
 mod index;
+mod merge;
 mod owner;
 mod policy;
 mod query;
@@ -84,6 +85,8 @@ pub(crate) enum Kind {
     Copy(CopyOut),
     CopyIn(Box<Write>, crate::CopyFormat),
     Write(Box<Write>),
+    /// One write for each clause that does something. Those that insert come last.
+    Merge(Vec<Write>),
     Truncate(Truncate),
     CreateTable(Box<NewTable>),
     TableOfSource(TableOfSource),
@@ -224,6 +227,8 @@ fn parse(words: TokenCursor<'_>, source_kinds: &[SourceKind]) -> Result<Kind, Sq
     match word.value.to_ascii_uppercase().as_str() {
         "INSERT" | "UPDATE" | "DELETE" => Ok(Kind::Write(Box::new(Write::parse(words)?))),
         "WITH" if Write::follows_with(words.clone()) => Ok(Kind::Write(Box::new(Write::parse(words)?))),
+        "MERGE" => merge::parse(words).map(Kind::Merge),
+        "WITH" if merge::follows_with(words.clone()) => merge::parse(words).map(Kind::Merge),
         "TRUNCATE" => write::truncate(words).map(Kind::Truncate),
         "SELECT" | "VALUES" | "WITH" | "TABLE" => Ok(Kind::Query(QueryStatement::parse(words)?)),
         "SUBSCRIBE" => Ok(Kind::Subscribe(Subscribe::parse(words)?)),
@@ -264,7 +269,6 @@ fn parse(words: TokenCursor<'_>, source_kinds: &[SourceKind]) -> Result<Kind, Sq
 fn refused(verb: &str, words: &TokenCursor<'_>) -> SqlError {
     let unsupported = |what: &str, hint: &str| SqlError::unsupported(what).with_hint(hint).at_byte(words.text, 0);
     match verb {
-        "MERGE" => unsupported("MERGE is not supported", "use INSERT … ON CONFLICT"),
         "LISTEN" | "NOTIFY" => {
             unsupported("LISTEN and NOTIFY are not supported", "SUBSCRIBE (SELECT …) streams the changes of a query")
         }
@@ -336,7 +340,7 @@ fn prepare(mut words: TokenCursor<'_>, source_kinds: &[SourceKind]) -> Result<Ki
     let shift = words.byte();
     let statement = Statement::of(words.text, words.remaining(), source_kinds)?;
     match *statement.kind {
-        Kind::Query(_) | Kind::Write(_) | Kind::Subscribe(_) => Ok(Kind::Prepare { name, statement }),
+        Kind::Query(_) | Kind::Write(_) | Kind::Merge(_) | Kind::Subscribe(_) => Ok(Kind::Prepare { name, statement }),
         _ => Err(SqlError::syntax("PREPARE requires SELECT, INSERT, UPDATE or DELETE").at_byte(words.text, shift)),
     }
 }

@@ -47,7 +47,8 @@ impl TableLookup {
         at: &Arc<ReadAt>,
     ) -> Option<Self> {
         let Relation::Table { definition, .. } = relation else { return None };
-        let table = Arc::new(Table::new(Some(definition).filter(|table| table.is_keyed())?, &shared.shard).ok()?);
+        let table =
+            Arc::new(Table::new(Some(definition).filter(|table| table.replaces_by_key())?, &shared.shard).ok()?);
         Some(Self::new(table, stored, shared, at))
     }
 

@@ -27,6 +27,7 @@ use futures::{StreamExt, TryStreamExt};
 use crate::index_scan::read_range;
 use crate::position::lacks_offsets;
 use crate::relations::{PASSED, TopicScan};
+use crate::removed_input::last_loss;
 use crate::stored_scan::StoredScan;
 use crate::table_lookup::key_values;
 
@@ -175,7 +176,8 @@ impl TopicScan {
     /// Allows a replay, unless the table has rows whose records are gone. `cause` says why those rows cannot be read.
     fn replay<T>(&self, table: &TableDefinition, cause: &str) -> Result<Option<T>> {
         let topic = self.shard.catalog().topic(&table.topic).map(|topic| topic.id);
-        let has_lost_records = topic.is_some_and(|topic| self.shard.topic_history(topic).trimmed > table.created);
+        let has_lost_records =
+            topic.is_some_and(|topic| last_loss(table, &self.shard.topic_history(topic)) > table.stored_since());
         // A read of the past has its own check, which the session can turn off.
         if (!has_lost_records || self.at.is_past.load(Ordering::Relaxed)) && !lacks_offsets(&self.at.cut()) {
             return Ok(None);

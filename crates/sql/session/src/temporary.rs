@@ -225,7 +225,7 @@ impl Session {
 
         let directory = self.shared.options.temporary_directory.clone();
         let record_bytes = Arc::clone(&self.temporary_usage().record_bytes);
-        self.at.temporary.rows.lock().create(topic, table.is_keyed(), directory, record_bytes);
+        self.at.temporary.rows.lock().create(topic, table.replaces_by_key(), directory, record_bytes);
     }
 
     /// Call it before a statement writes to the temporary `table`.

@@ -12,7 +12,7 @@ use daybook_text::Scope;
 use daybook_types::Lsn;
 use serde::{Deserialize, Serialize};
 
-use crate::{CatalogItem, IndexPart, InputTopics, SqlCatalog};
+use crate::{CatalogItem, IndexPart, InputTopics, SqlCatalog, conversion_of};
 
 /// The LSN of a definition that is not in the log yet.
 pub const UNCOMMITTED: Lsn = Lsn(u64::MAX);
@@ -96,7 +96,7 @@ impl Binding {
         let state = format!("table-{:016x}-{}", table.id.number, table.id.created);
         let topics = InputTopics::of(table.relation().map(std::slice::from_ref).unwrap_or_default());
         Self {
-            origin: Some(Origin { state, lsn: table.created }),
+            origin: Some(Origin { state, lsn: conversion_of(table).unwrap_or(table.created) }),
             topics,
             indexes: table.index_parts(),
             ..Self::default()

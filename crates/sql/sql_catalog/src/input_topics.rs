@@ -27,7 +27,7 @@ impl InputTopics {
         for relation in relations {
             match &**relation {
                 Relation::Table { definition, .. } => {
-                    *topics.named.entry(definition.topic.clone()).or_default() |= !relation.is_keyed();
+                    *topics.named.entry(definition.topic.clone()).or_default() |= !definition.replaces_by_key();
                 }
                 Relation::Events { topic: Some(topic), .. } => _ = topics.named.insert(topic.clone(), true),
                 Relation::Events { topic: None, .. } => topics.has_all_events = true,

@@ -18,6 +18,7 @@ use daybook_types::Lsn;
 
 use crate::attributes::Attributes;
 use crate::binding::Binding;
+use crate::conversion::conversion_of;
 use crate::indexes::{IndexDefinition, IndexKind, indexes_of};
 
 /// A value that is parsed when it is first needed.
@@ -164,6 +165,7 @@ impl CatalogItem {
         let parse = || {
             let mut table = CreateTable::parse(self.statement())?.with_name(self.split_name())?;
             table.definition.created = self.created;
+            table.definition.converted = conversion_of(self).unwrap_or_default();
             table.definition.scope = self.scope().clone();
             Ok(Box::new(table))
         };

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use daybook_command::{AlterDefinition, CreateDefinition, DefinitionChange, DefinitionRefusal, DropDefinition};
 use daybook_query::SqlError;
 use daybook_shards::{Definition, DefinitionKind};
-use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog, UNCOMMITTED};
+use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog, UNCOMMITTED, conversion_completion};
 use daybook_types::TimestampMs;
 use thiserror::Error;
 
@@ -130,6 +130,9 @@ impl Draft {
     }
 
     fn complete_binding(&mut self, view: &CatalogItem) -> Result<(), DraftError> {
+        if let Some(change) = conversion_completion(view) {
+            self.apply(change)?;
+        }
         if view.kind != DefinitionKind::MaterializedView || view.future_name().is_some() {
             return Ok(());
         }

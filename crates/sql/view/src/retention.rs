@@ -261,7 +261,8 @@ impl Views {
 /// For a stored relation, the LSN at which its state was created, and the topics whose records it reads.
 fn read_topics<'c>(relation: &CatalogItem, catalog: &'c Catalog) -> Option<(Lsn, Vec<&'c Topic>)> {
     if relation.is_stored_table() {
-        return Some((relation.created, vec![&**catalog.topic(&relation.table().ok()?.topic)?]));
+        let table = relation.table().ok()?;
+        return Some((table.stored_since(), vec![&**catalog.topic(&table.topic)?]));
     }
 
     let binding = relation.binding().filter(|_| relation.kind == DefinitionKind::MaterializedView)?;

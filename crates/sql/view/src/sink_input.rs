@@ -109,6 +109,11 @@ impl Views {
         if stored.is_stored_table() { self.table(stored).map(|table| table.rows) } else { self.view(&stored.name) }
     }
 
+    /// Whether `sink` reads the records of its input, and not stored rows.
+    pub fn reads_records(sink: &SinkDefinition, definitions: &SqlCatalog) -> bool {
+        view_of(sink, definitions).is_none()
+    }
+
     fn topics_of(&self, shape: &Shape) -> Result<Vec<TopicId>, SqlError> {
         let catalog = self.shard().catalog();
         let topics: Result<Vec<_>, _> = shape.all_inputs.iter().map(|input| input.topics(&catalog)).collect();

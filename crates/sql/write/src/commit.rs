@@ -1,5 +1,5 @@
-//! Commits the writes of a transaction, unless another one has written one of their keys or unique values since
-//! the snapshot.
+//! Commits the writes of a transaction, unless another one has written one of their keys or unique values, or
+//! removed one of their rows, since the snapshot.
 //!
 //! The records up to the end of this member's log are compared here. Apply decides about those that follow. It does not know
 //! the keys of producers, so a transaction that cannot find a pause between their records stages its own (decision 183).
@@ -226,8 +226,9 @@ impl Writes {
     }
 
     fn conditions(&self, checked: &Cut, hashes_max: usize) -> Vec<KeysUnchanged> {
-        let has_hashes =
-            self.contested().map(|writes| writes.keys.len() + writes.unique.claimed.len()).sum::<usize>() <= hashes_max;
+        let count =
+            |writes: &TopicWrites| writes.keys.len() + writes.unique.claimed.len() + writes.removed.hashes.len();
+        let has_hashes = self.contested().map(count).sum::<usize>() <= hashes_max;
         let condition = |writes: &TopicWrites| KeysUnchanged {
             topic: writes.topic.id,
             checked_to: checked.of_topic(writes.topic.id).map(|(_, cut)| cut.end).collect(),
@@ -235,6 +236,7 @@ impl Writes {
                 .keys
                 .keys()
                 .chain(writes.unique.claimed.keys())
+                .chain(writes.removed.hashes.keys())
                 .take_while(|_| has_hashes && !writes.needs_all_records())
                 .map(|key| key.short())
                 .collect(),
@@ -269,6 +271,7 @@ impl TopicWrites {
                     return Err(conflict());
                 }
                 self.unique.check(&chunk.records)?;
+                self.removed.check(&chunk.records)?;
             }
         }
         Ok(())

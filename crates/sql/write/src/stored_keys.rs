@@ -62,9 +62,10 @@ impl StoredKeys {
     }
 }
 
-/// Computes the keys that SQL gives to the records of rows. `None` if SQL cannot write to the table.
+/// Computes the keys that SQL gives to the records of rows. `None` if SQL writes no keys to the table.
 pub fn keys_of_rows(definition: &TableDefinition, shard: &ShardClient) -> Option<KeysOfRows> {
-    Some(keys_of(Arc::new(Table::new(definition, shard).ok()?)))
+    let table = Table::new(definition, shard).ok().filter(|_| definition.replaces_by_key())?;
+    Some(keys_of(Arc::new(table)))
 }
 
 fn keys_of(table: Arc<Table>) -> KeysOfRows {

@@ -14,8 +14,8 @@ use datafusion::arrow::compute::cast;
 use datafusion::arrow::datatypes::DataType;
 use daybook_record::{Record, RecordHeader};
 use daybook_relation::{
-    Assignment, Column, ColumnOrigin, Decoded, Envelope, Format, JsonPath, RecordEncoder, RecordPatcher, Relation,
-    TableDefinition, TimeUnit, UNCOMMITTED_OFFSET,
+    Assignment, Column, ColumnOrigin, Decoded, Envelope, Format, JsonPath, REMOVAL_HEADER, RecordEncoder,
+    RecordPatcher, Relation, TableDefinition, TimeUnit, UNCOMMITTED_OFFSET,
 };
 use daybook_shards::ShardClient;
 use daybook_text::{SqlError, sqlstate};
@@ -52,8 +52,10 @@ pub struct Encoded {
     keys: Pieces,
     /// Empty for deletions.
     values: Pieces,
-    /// Empty unless the records replace others.
+    /// Empty unless the records replace others, or remove rows.
     headers: Vec<Vec<RecordHeader>>,
+    /// Whether the records remove rows from a table without a key.
+    pub(crate) are_removals: bool,
 }
 
 #[derive(Debug, Default)]
@@ -196,6 +198,31 @@ impl Table {
         let encoded = Encoded { values, headers, ..self.deletions(rows)? };
         self.verify(rows, &encoded)?;
         Ok(encoded)
+    }
+
+    /// The records that remove `rows` from a table with the envelope `CHANGES`.
+    pub fn removals(&self, rows: &RecordBatch, format: &RecordEncoder) -> Result<Encoded, RowError> {
+        assert!(self.definition.has_removals(), "no other table reads such records");
+        let encoded = self.encode(rows, format)?;
+        // A record with any other value would not find its row.
+        self.verify(rows, &encoded)?;
+
+        let header = (Bytes::from_static(REMOVAL_HEADER.as_bytes()), Some(Bytes::from_static(b"true")));
+        Ok(Encoded { headers: vec![vec![header]; rows.num_rows()], are_removals: true, ..encoded })
+    }
+
+    /// For each row, a hash of all its values. Apply compares those of all members, so it is made from the stable JSON.
+    pub fn row_hashes(&self, rows: &RecordBatch) -> Result<Vec<KeyHash>, SqlError> {
+        let cells = (0..self.labels.len()).map(|at| Ok((at, self.cells(at, rows.column(at))?)));
+        let cells = cells.collect::<Result<Vec<_>, SqlError>>()?;
+
+        let mut json = BytesMut::new();
+        let hash = |row: usize| -> Result<KeyHash, SqlError> {
+            json.clear();
+            self.write_object(&mut json, &cells, row).map_err(internal)?;
+            Ok(KeyHash::of(&json))
+        };
+        (0..rows.num_rows()).map(hash).collect()
     }
 
     /// The records that delete `rows`.
@@ -467,7 +494,7 @@ fn obstacle(table: &TableDefinition, key: &[usize]) -> Option<String> {
             "the key of its records is not declared as its PRIMARY KEY"
         }
         Envelope::Upsert if table.watermark.is_some() => "it has both a PRIMARY KEY and a WATERMARK",
-        Envelope::Upsert | Envelope::Append => return None,
+        Envelope::Upsert | Envelope::Append | Envelope::Changes => return None,
     };
     Some(cause.to_owned())
 }

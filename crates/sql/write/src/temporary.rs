@@ -3,14 +3,15 @@
 //! A table is found by the name of its topic, which exists only here. Invariant: a table that the open transaction has
 //! changed is not rewritten, because a rollback refers to its bytes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
 use daybook_catalog::Topic;
 use daybook_command::DerivedFrom;
-use daybook_record::{BatchBuilder, Compression};
+use daybook_record::{BatchBuilder, Compression, Record};
+use daybook_relation::is_removal;
 use daybook_shards::Erasures;
 use daybook_text::{SqlError, sqlstate};
 use daybook_types::PartitionIndex;
@@ -93,7 +94,7 @@ impl TemporaryRows {
         let at = self.index(topic)?;
         let version = &mut self.versions[at];
         version.failure.clone().map_or(Ok(()), Err)?;
-        version.may_have_garbage |= version.is_keyed;
+        version.may_have_garbage |= version.is_keyed || !version.writes.topics[0].removed.hashes.is_empty();
         self.undo.push((at, version.writes.savepoint()));
         Ok(&mut version.writes)
     }
@@ -156,7 +157,8 @@ impl TemporaryRows {
     /// An estimate.
     pub fn memory_bytes(&self) -> usize {
         let of_version = |Version { writes, .. }: &Version| {
-            let entries: usize = writes.topics.iter().map(|own| own.keys.len() + own.batches.len()).sum();
+            let entries: usize =
+                writes.topics.iter().map(|own| own.keys.len() + own.removed.hashes.len() + own.batches.len()).sum();
             entries * ENTRY_BYTES + writes.buffer.lock().memory_bytes()
         };
         self.versions.iter().map(of_version).sum::<usize>() + self.undo.len() * ENTRY_BYTES
@@ -191,13 +193,22 @@ impl Version {
     fn rewritten(&self) -> Result<Self, SqlError> {
         let (old, mut buffer) = (&self.writes.topics[0], self.writes.buffer.lock().empty());
         let (mut batches, mut open) = (Vec::new(), BatchBuilder::new(Compression::None));
+        let mut pairs = self.cancelled_records()?;
+        let mut is_cancelled = |record: &Record| {
+            let count = pairs.get_mut(&(value_hash(record), is_removal(record))).filter(|count| **count > 0);
+            count.map(|count| *count -= 1).is_some()
+        };
 
         for ((_, range), batch) in old.batches.iter().zip(0_u32..) {
             check_interruption()?;
             let records = self.writes.buffer.lock().records(range)?;
             for (record, number) in records.iter().zip(0_u32..) {
                 let is_last = |key: &[u8]| old.keys.get(&KeyHash::of(key)) == Some(&(batch, number));
-                if !self.is_keyed || record.value.is_some() && record.key.as_deref().is_some_and(is_last) {
+                let is_kept = match &record.key {
+                    Some(key) if self.is_keyed => record.value.is_some() && is_last(key),
+                    _ => !is_cancelled(record),
+                };
+                if is_kept {
                     open.push_record(record);
                 }
             }
@@ -216,6 +227,30 @@ impl Version {
         new.writes.topics[0].keys = keys;
         Ok(new)
     }
+
+    /// For a table without a key: how many records add, or remove, a row that a record with the same bytes removes, or adds.
+    fn cancelled_records(&self) -> Result<HashMap<(KeyHash, bool), usize>, SqlError> {
+        let (mut removed, mut pairs) = (HashMap::<KeyHash, usize>::new(), HashMap::new());
+        for (_, range) in self.writes.topics[0].batches.iter().rev().filter(|_| !self.is_keyed) {
+            check_interruption()?;
+            let records = self.writes.buffer.lock().records(range)?;
+            for record in records.iter().rev() {
+                let hash = value_hash(record);
+                if is_removal(record) {
+                    *removed.entry(hash).or_default() += 1;
+                } else if let Some(count) = removed.get_mut(&hash).filter(|count| **count > 0) {
+                    *count -= 1;
+                    *pairs.entry((hash, true)).or_default() += 1;
+                    *pairs.entry((hash, false)).or_default() += 1;
+                }
+            }
+        }
+        Ok(pairs)
+    }
+}
+
+fn value_hash(record: &Record) -> KeyHash {
+    KeyHash::of(record.value.as_deref().unwrap_or_default())
 }
 
 pub(crate) fn erased() -> SqlError {

@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use crate::buffer::Buffer;
 use crate::error::{RowError, conflict, internal};
 use crate::key_map::KeyMap;
+use crate::removals::RemovedRows;
 use crate::unique::UniqueValues;
 use crate::{Destination, Encoded, KeyHash, KeySet, Reads, StoredKeys, Table};
 
@@ -58,6 +59,7 @@ pub(crate) struct TopicWrites {
     /// Whether the transaction has validated a constraint for the stored rows. Any concurrent write is then a conflict.
     pub is_validated: bool,
     pub unique: UniqueValues,
+    pub removed: RemovedRows,
 }
 
 /// What precedes the records of the transaction.
@@ -157,8 +159,12 @@ impl Writes {
         }
 
         // Records without keys stay together, and so in order.
-        let shared =
-            writes.batches.first().map_or_else(|| partition_of_key(&time.0.to_be_bytes(), count), |(first, _)| *first);
+        let shared = match writes.batches.first() {
+            // Each step of a reader takes the partitions in ascending order, so it has the row before its removal.
+            _ if records.are_removals => PartitionIndex(count - 1),
+            Some((first, _)) => *first,
+            None => partition_of_key(&time.0.to_be_bytes(), count),
+        };
         let mut by_partition = BTreeMap::<_, Vec<_>>::new();
         for row in rows {
             if let Some(destination) = records.hashes.get(*row).and_then(|key| writes.destinations.get(key)) {
@@ -172,7 +178,7 @@ impl Writes {
             by_partition.entry(partition).or_default().push((*row, time));
         }
 
-        writes.is_contested |= table.definition.is_keyed();
+        writes.is_contested |= table.definition.replaces_by_key();
         for (partition, rows) in by_partition {
             let mut rest = &rows[..];
             while !rest.is_empty() {
@@ -310,6 +316,7 @@ impl Writes {
             is_contested: false,
             is_validated: false,
             unique: UniqueValues::default(),
+            removed: RemovedRows::default(),
         });
     }
 }

@@ -306,6 +306,28 @@ async fn a_part_of_a_key_cannot_be_erased_below_a_table_with_keys() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_removed_row_is_erased_only_together_with_its_removal() {
+    let mut node = Node::start().await;
+    node.sql("INSERT INTO e VALUES (1, 'a'), (2, 'b')").await;
+    node.sql("UPDATE e SET v = 'c' WHERE id = 1").await;
+
+    let topic = node.partition("e").topic;
+    let refusals = |offsets: &[i64]| {
+        let selectors = Vec::from_iter(offsets.iter().map(|at| Selector::Offset(PartitionIndex(0), Offset(*at))));
+        let erasure = Erasure { rules: vec![ErasureRule::new(topic, "e", &selectors)], ..Erasure::default() };
+        let request =
+            ErasureRequest { topics: vec![topic], erasure: Some(erasure.encode().to_vec()), ..Default::default() };
+        node.views.plan_erasure(&request).unwrap().refusals
+    };
+    assert!(matches!(&refusals(&[0])[..], [only] if only.ends_with("--offset 0:2")));
+    assert!(matches!(&refusals(&[2])[..], [only] if only.ends_with("--offset 0:0")));
+    assert!(refusals(&[0, 2, 3]).is_empty());
+
+    erase(&node, "e", 3, Erasure::default()).await;
+    assert_eq!(node.sql("SELECT v FROM e").await, ["b"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn columns_and_targets_that_a_sink_has_abandoned_are_named() {
     const PLACE: [&str; 1] = ["earlier data of sink s"];
     let mut node = Node::start().await;

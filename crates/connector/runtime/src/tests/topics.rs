@@ -97,3 +97,20 @@ async fn upserts_delete_the_keys_of_another_writer_only_on_request() {
     assert_eq!(records(&node, "other")[1..], ["7="]);
     node.sql("ALTER SINK s RESET (overwrite)").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_sink_that_appends_keeps_a_table_append_only() {
+    let mut node = Node::start().await;
+    node.sql("INSERT INTO e VALUES (1, 'a'), (2, 'b')").await;
+    node.create_sink("e", ", mode = 'upsert', key = 'id'").await;
+    for (input, hint) in [("(SELECT id FROM e)", "mode = 'upsert'"), ("TOPIC e", "append_only = false")] {
+        node.sql(&format!("CREATE SINK copy FROM {input} INTO TOPIC (topic = 'copy{}')", input.len())).await;
+        let error = node.try_sql("DELETE FROM e").await.unwrap_err();
+        assert!(error.message.contains("sink \"copy\"") && error.hint.as_ref().unwrap().contains(hint), "{error:?}");
+        node.sql("DROP SINK copy").await;
+    }
+
+    node.sql("DELETE FROM e WHERE id = 1").await;
+    node.sql("UPDATE e SET v = 'c'").await;
+    node.assert_equals("e").await;
+}

@@ -38,7 +38,7 @@ pub(super) fn columns(table: &TableDefinition, shard: &ShardClient) -> Result<Op
     }
     items.extend(values.iter().map(|(name, shape)| format!("{} {}{place}", column(name), shape.sql())));
 
-    if table.is_keyed() && !keys.is_empty() {
+    if table.replaces_by_key() && !keys.is_empty() {
         items.push(format!("PRIMARY KEY ({})", Vec::from_iter(keys.iter().map(|(name, _)| column(name))).join(", ")));
     }
     Ok(Some(items).filter(|items| !items.is_empty()))

@@ -21,6 +21,9 @@ pub(super) fn check(mut definition: TableDefinition) -> Result<TableDefinition, 
         let error = SqlError::syntax("an append-only table cannot have a PRIMARY KEY");
         return Err(error.with_hint("Use ENVELOPE UPSERT to keep the last row of each key."));
     }
+    if definition.has_removals() {
+        check_removable(&definition)?;
+    }
     // A write with SQL would have to convert such values and keys.
     if definition.envelope != Envelope::Debezium && definition.columns.iter().any(|column| column.comparison.is_some())
     {
@@ -44,6 +47,19 @@ pub(super) fn check(mut definition: TableDefinition) -> Result<TableDefinition, 
         check_whole(&mut definition)?;
     }
     Ok(definition)
+}
+
+/// The record that removes a row must make the same row as the one that has added it.
+fn check_removable(definition: &TableDefinition) -> Result<(), SqlError> {
+    let obstacle = match definition.columns.iter().find(|column| column.value_paths().is_empty()) {
+        Some(column) => format!("column \"{}\", which is not a part of the record's value", column.name),
+        None if !definition.primary_key.is_empty() => "a PRIMARY KEY".to_owned(),
+        None if definition.watermark.is_some() => "a WATERMARK".to_owned(),
+        None if definition.key_format.is_some() => "a KEY FORMAT".to_owned(),
+        None if definition.format.is_whole() => "FORMAT TEXT or BYTES".to_owned(),
+        None => return Ok(()),
+    };
+    Err(SqlError::unsupported(format!("a table with ENVELOPE CHANGES cannot have {obstacle}")))
 }
 
 fn check_place(column: &Column) -> Result<(), SqlError> {

@@ -23,8 +23,9 @@ pub struct CreateTable {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Parts {
-    /// The keywords before the name.
+    /// The keywords before the name, without `UNLOGGED`.
     pub head: String,
+    pub is_unlogged: bool,
     pub name: String,
     /// The text between the parentheses.
     pub columns: Option<String>,
@@ -36,6 +37,8 @@ pub(super) struct Parts {
     pub retain: Option<String>,
     /// The formats, each with the part of the record that it describes, and the envelope.
     pub clauses: Vec<(Option<Part>, String)>,
+    /// The index of the envelope in `clauses`.
+    pub envelope: Option<usize>,
     pub layout: Layout,
     /// Its text is among the clauses.
     pub on_commit: Option<OnCommit>,
@@ -87,9 +90,12 @@ pub(super) struct CheckLayout {
 }
 
 impl CreateTable {
-    /// A table over an existing topic can omit its list of columns.
+    /// A table over an existing topic can omit its list of columns. Every table is logged, so `UNLOGGED` is removed.
     pub fn parse(text: &str) -> Result<Self, SqlError> {
         let (definition, parts) = TableDefinition::read(text, true)?;
+        if parts.is_unlogged {
+            return Self::parse(&parts.printed());
+        }
         Ok(Self { definition, text: text.to_owned(), parts })
     }
 
@@ -116,6 +122,20 @@ impl CreateTable {
 
     pub fn has_columns(&self) -> bool {
         self.parts.columns.is_some()
+    }
+
+    pub fn names_envelope(&self) -> bool {
+        self.parts.envelope.is_some()
+    }
+
+    /// The same table with `ENVELOPE CHANGES`.
+    pub fn with_removals(&self) -> Result<Self, SqlError> {
+        let mut parts = self.parts.clone();
+        if let Some(at) = parts.envelope {
+            parts.clauses.remove(at);
+        }
+        parts.clauses.push((None, "ENVELOPE CHANGES".to_owned()));
+        self.with_parts(&parts)
     }
 
     /// `name` is a schema and a name in it.
@@ -197,6 +217,7 @@ impl CreateTable {
     pub(super) fn with_text(&self, text: &str) -> Result<Self, SqlError> {
         let mut new = Self::parse(text).map_err(without_position)?;
         new.definition.created = self.definition.created;
+        new.definition.converted = self.definition.converted;
         new.definition.scope = self.definition.scope.clone();
         Ok(new)
     }

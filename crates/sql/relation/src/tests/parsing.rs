@@ -81,7 +81,7 @@ fn a_refusal_names_the_place() {
     );
     assert_eq!(
         refusal("CREATE TABLE t (a INT) FROM TOPIC x ENVELOPE NOTHING"),
-        ("the envelope must be APPEND, UPSERT or DEBEZIUM".into(), Some(46))
+        ("the envelope must be APPEND, UPSERT, DEBEZIUM or CHANGES".into(), Some(46))
     );
     assert_eq!(
         refusal("CREATE TABLE t (a INT PATH 'a.b') FROM TOPIC x"),

@@ -14,6 +14,8 @@ use crate::define_error::refusal;
 use crate::session::Session;
 use crate::statement::{Alter, AlterAction, TableAction};
 
+const APPEND_ONLY: &str = "append_only";
+
 impl Session {
     pub(super) async fn alter_relation(&mut self, alter: &Alter) -> Result<Answer, SqlError> {
         let Alter { tag, name, .. } = alter;
@@ -37,14 +39,19 @@ impl Session {
                 let (kind, text, uses) = (found.kind, found.text_with(view.text(), found.scope()), found.uses.clone());
                 Change::Alter(daybook_command::AlterDefinition { kind, name, text, uses })
             }
-            AlterAction::SetOptions(options) => Change::SetOptions { name, options },
-            AlterAction::AddColumn { if_not_exists, column, definition } => {
-                if found.relation().is_ok_and(|table| table.schema().index_of(&column).is_ok()) {
-                    let message = format!("column \"{column}\" of table \"{name}\" already exists");
-                    return skip_if(if_not_exists, tag, SqlError::new(sqlstate::DUPLICATE_COLUMN, message));
+            AlterAction::SetOptions(options)
+                if found.kind == DefinitionKind::Table && options.contains_key(APPEND_ONLY) =>
+            {
+                let is_false = |value: &str| ["false", "off"].contains(&value.to_ascii_lowercase().as_str());
+                if options.len() > 1 || !options[APPEND_ONLY].as_deref().is_some_and(is_false) {
+                    return Err(SqlError::invalid_parameter(
+                        "append_only can only be set to false, and without other options",
+                    )
+                    .with_hint("to keep a new table append-only, create it with ENVELOPE APPEND"));
                 }
-                return Box::pin(self.write(Work::AlterTable(&name, &[TableAction::AddColumn(definition)]))).await;
+                return Box::pin(self.write(Work::AlterTable(&name, &[TableAction::AllowRemovals]))).await;
             }
+            AlterAction::SetOptions(options) => Change::SetOptions { name, options },
             AlterAction::Table(actions) => return Box::pin(self.write(Work::AlterTable(&name, &actions))).await,
             AlterAction::CreateIndex { if_not_exists, index, definition } => {
                 return self.create_index(&found, index, definition, if_not_exists).await;
@@ -68,7 +75,7 @@ impl Session {
         let Some(found) = self.named_definition(name) else { return Ok(()) };
         match action {
             // A new column shows more of the topic and of its schemas, and a changelog topic shows the view.
-            AlterAction::AddColumn { .. } | AlterAction::Table(_) if found.kind == DefinitionKind::Table => {
+            AlterAction::Table(_) if found.kind == DefinitionKind::Table => {
                 let table = found.table()?;
                 table.subjects().iter().try_for_each(|subject| self.privileges.authorize_schemas(subject))?;
                 if self.shared.has_own_topic(&found) && self.privileges.identity.owns(&found) {

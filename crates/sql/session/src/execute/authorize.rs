@@ -26,7 +26,7 @@ impl Session {
         }
         match &*statement.kind {
             // They are checked when the topic is known.
-            Kind::Write(_) | Kind::Truncate(_) | Kind::CopyIn(..) | Kind::CreateTable(_) => Ok(()),
+            Kind::Write(_) | Kind::Merge(_) | Kind::Truncate(_) | Kind::CopyIn(..) | Kind::CreateTable(_) => Ok(()),
             Kind::CreateView(view) => {
                 privileges.authorize(Operation::Create, Resource::view(&view.name))?;
                 if view.or_replace {

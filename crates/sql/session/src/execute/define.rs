@@ -66,6 +66,9 @@ impl Session {
         let table = statement.definition.clone();
         let retain = retain.map(|value| Retain::change_of_table(&table, Some(value))).transpose()?;
         let is_skipped = self.skips_table(&table);
+        if !is_skipped {
+            self.refuse_ignored_removals(&table)?;
+        }
         let missed_rows = self.notice_of_missed_rows(&table.name, &table.topic).filter(|_| table.is_keyed());
         let kept_rows =
             self.shared.shard.catalog().topic(&table.topic).and_then(|topic| notice_of_kept_rows(&table, topic));

@@ -127,7 +127,7 @@ impl Session {
                 "SQL is not its only writer",
                 "use a table that was created without FROM, and that no source, sink or view writes",
             )
-        } else if !relation.is_stored_table() {
+        } else if !relation.table().is_ok_and(|table| table.replaces_by_key()) {
             ("it has no primary key", "create the table with a PRIMARY KEY")
         } else {
             return Ok(());

@@ -2,6 +2,8 @@
 //!
 //! COMMIT proposes all changes as one command, which is refused if a definition that they rely on has changed.
 
+mod rebase;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -16,6 +18,7 @@ use daybook_text::{is_temporary, sqlstate};
 use daybook_types::{Lsn, TimestampMs};
 use daybook_view::{Draft, DraftError};
 
+pub(crate) use self::rebase::CommitTurns;
 use super::write::RowChanges;
 use crate::TransactionState;
 use crate::define_error::refusal;
@@ -67,6 +70,9 @@ pub(crate) enum Change {
     Truncate {
         name: String,
     },
+    AllowRemovals {
+        name: String,
+    },
     /// Owners, grants, properties and sequences. The statement has authorized them.
     Annotate(Vec<DefinitionChange>),
 }
@@ -89,6 +95,7 @@ impl Change {
             Self::SetOptions { name, options } => draft.set_options(name, options)?,
             Self::CreateIndex { name, index, definition } => draft.create_index(name, index, definition)?,
             Self::Truncate { name } => draft.truncate(name)?,
+            Self::AllowRemovals { name } => draft.allow_removals(name)?,
             Self::DropIndex { name, index } => draft.drop_index(name, index)?,
             Self::Annotate(changes) => changes.iter().try_for_each(|change| draft.annotate(change.clone()))?,
         }
@@ -100,6 +107,8 @@ impl Change {
 #[derive(Debug)]
 pub(crate) struct Pending {
     change: Change,
+    /// The owners, grants, properties and sequences that the draft got after the change.
+    annotations: Vec<DefinitionChange>,
     /// With this change and all earlier ones.
     draft: Draft,
     /// The setting at the time of the statement, because `SET LOCAL` ends before the changes are written.
@@ -232,6 +241,7 @@ impl Session {
             Err(DraftError::Refused(refused)) => return Ok(Err(refused)),
             other => other.map_err(|error| self.draft_error(error))?,
         };
+        let own_changes = draft.changes().count();
         self.settle_owner(&change, &mut draft)?;
         if let Change::Create(create) = &change {
             let mut grants = self.default_grants_of(create).into_iter();
@@ -240,7 +250,9 @@ impl Session {
 
         self.check_temporary_definitions(draft.definitions())?;
         self.follow_sequences(&change, draft.definitions());
-        self.transaction.pending.push(Pending { change, draft, allows_data_loss: self.settings.allows_data_loss() });
+        let (annotations, allows_data_loss) =
+            (draft.changes().skip(own_changes).cloned().collect(), self.settings.allows_data_loss());
+        self.transaction.pending.push(Pending { change, annotations, draft, allows_data_loss });
         self.publish_pending();
         Ok(Ok(dropped))
     }
@@ -266,6 +278,7 @@ impl Session {
     /// Adds properties or sequences to the last change of the transaction.
     pub(super) fn extend_last_change(&mut self, changes: Vec<DefinitionChange>) -> Result<(), SqlError> {
         let Some(last) = self.transaction.pending.last_mut() else { return Ok(()) };
+        last.annotations.extend(changes.iter().cloned());
         let annotated = changes.into_iter().try_for_each(|change| last.draft.annotate(change));
         self.publish_pending();
         annotated.map_err(|error| self.draft_error(error))
@@ -293,6 +306,7 @@ impl Session {
     /// The same, together with its rows.
     pub(super) async fn commit_changes(&mut self, pending: Vec<Pending>, rows: RowChanges) -> Result<(), SqlError> {
         let temporary = self.temporary_after(&pending)?;
+        let (pending, _turn) = self.rebased(pending).await;
         self.write_changes(pending, rows).await?;
         self.at.temporary.commit(temporary);
         Ok(())
@@ -436,7 +450,7 @@ impl Session {
                         }
                     }
                 }
-                Change::Drop(_) | Change::DropAll(_) | Change::Truncate { .. } => {}
+                Change::Drop(_) | Change::DropAll(_) | Change::Truncate { .. } | Change::AllowRemovals { .. } => {}
             }
         }
         Ok(())

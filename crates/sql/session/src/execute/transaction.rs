@@ -160,7 +160,12 @@ impl Session {
         if !effect.writes() || !self.is_read_only() {
             return Ok(());
         }
-        if let Kind::Write(write) | Kind::CopyIn(write, _) = &*statement.kind
+        let write = match &*statement.kind {
+            Kind::Write(write) | Kind::CopyIn(write, _) => Some(&**write),
+            Kind::Merge(clauses) => clauses.first(),
+            _ => None,
+        };
+        if let Some(write) = write
             && is_temporary(&self.search_path().resolve(write.table.0.as_deref(), &write.table.1))
         {
             return Ok(());

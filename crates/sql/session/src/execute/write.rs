@@ -8,9 +8,11 @@ mod copy_in;
 mod create_table;
 mod drop_column;
 mod like;
+mod merge;
 mod plan;
 mod policies;
 mod reads;
+mod removals;
 mod rows;
 mod unique;
 mod unique_index;
@@ -47,6 +49,8 @@ const BACKOFF_MS_MAX: u64 = 32;
 #[derive(Clone, Copy)]
 pub(super) enum Work<'a> {
     Rows(&'a Write, &'a [ScalarValue]),
+    /// With a write for each clause.
+    Merge(&'a [Write], &'a [ScalarValue]),
     Truncate(&'a Truncate),
     /// With the name of the table.
     AlterTable(&'a str, &'a [TableAction]),
@@ -87,6 +91,7 @@ impl Session {
         self.begin_reads();
         let answer = match work {
             Work::Rows(write, parameters) => self.write_rows(write, parameters).await?.into_answer(),
+            Work::Merge(clauses, parameters) => Box::pin(self.merge(clauses, parameters)).await?,
             Work::Truncate(Truncate { tables, restarts_identity }) => {
                 let answer = self.truncate(tables).await?;
                 if *restarts_identity {

@@ -123,6 +123,10 @@ impl Privileges {
         let needed: &[Operation] = match privilege {
             // As for Kafka's DeleteRecords.
             Privilege::Truncate if !definition.is_keyed() => &[Operation::Write, Operation::Delete],
+            // The table would stop being append-only.
+            Privilege::Update | Privilege::Delete if !definition.is_keyed() && definition.own_topic.is_some() => {
+                &[Operation::Write, Operation::Delete]
+            }
             _ => &[Operation::Write],
         };
         let (topic, names) = (Resource::topic(&definition.topic), [Resource::view(&table.name)]);

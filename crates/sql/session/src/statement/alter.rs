@@ -28,11 +28,6 @@ pub(crate) enum AlterAction {
     Rename {
         to: String,
     },
-    AddColumn {
-        if_not_exists: bool,
-        column: String,
-        definition: String,
-    },
     Table(Vec<TableAction>),
     /// `None` removes an option.
     SetOptions(BTreeMap<String, Option<String>>),
@@ -76,15 +71,6 @@ impl Alter {
 fn action(mut words: TokenCursor<'_>) -> Result<AlterAction, SqlError> {
     if TableAction::is_next(&words) {
         return TableAction::parse_all(words).map(AlterAction::Table);
-    }
-    if words.accept(&["ADD"]) {
-        words.accept(&["COLUMN"]);
-        let if_not_exists = words.accept(&["IF", "NOT", "EXISTS"]);
-        return Ok(AlterAction::AddColumn {
-            if_not_exists,
-            definition: words.rest().to_owned(),
-            column: words.identifier()?,
-        });
     }
 
     let action = if words.accept(&["RENAME", "TO"]) {

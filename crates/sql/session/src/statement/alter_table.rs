@@ -5,10 +5,17 @@ use daybook_relation::UniqueConstraint;
 use daybook_sql_catalog::{IndexDefinition, IndexKind};
 use daybook_text::{Token, TokenCursor};
 
+use super::write::take;
+
 #[derive(Clone, Debug)]
 pub(crate) enum TableAction {
-    /// With the definition of the column. It is the only action of its statement.
-    AddColumn(String),
+    AddColumn {
+        if_not_exists: bool,
+        column: String,
+        definition: String,
+    },
+    /// `SET (append_only = false)`.
+    AllowRemovals,
     DropColumn {
         column: String,
         if_exists: bool,
@@ -40,16 +47,7 @@ pub(crate) enum TableAction {
 impl TableAction {
     /// Whether one of the actions that [`Self::parse_all`] reads follows.
     pub(super) fn is_next(words: &TokenCursor<'_>) -> bool {
-        let mut ahead = words.clone();
-        if !ahead.accept(&["ADD"]) {
-            return ahead.accept_any(&["DROP", "ALTER", "VALIDATE"]);
-        }
-
-        // These words are also valid names of columns.
-        ahead.sees(&["CONSTRAINT"])
-            || ahead.accept_any(&["PRIMARY", "FOREIGN"]) && ahead.sees(&["KEY"])
-            || ahead.accept_any(&["CHECK", "UNIQUE"])
-                && (ahead.accept_token(&Token::LParen) || ahead.accept_any(&["NULLS", "USING"]))
+        words.clone().accept_any(&["ADD", "DROP", "ALTER", "VALIDATE"])
     }
 
     /// Reads to the end of the statement.
@@ -63,7 +61,7 @@ impl TableAction {
 
     fn parse(words: &mut TokenCursor<'_>) -> Result<Self, SqlError> {
         if words.accept(&["ADD"]) {
-            return add_constraint(words);
+            return if is_constraint_next(words) { add_constraint(words) } else { add_column(words) };
         }
         if words.accept(&["VALIDATE", "CONSTRAINT"]) {
             return words.identifier().map(Self::ValidateConstraint);
@@ -83,6 +81,23 @@ impl TableAction {
     }
 }
 
+/// These words are also valid names of columns.
+fn is_constraint_next(words: &TokenCursor<'_>) -> bool {
+    let mut ahead = words.clone();
+    ahead.sees(&["CONSTRAINT"])
+        || ahead.accept_any(&["PRIMARY", "FOREIGN"]) && ahead.sees(&["KEY"])
+        || ahead.accept_any(&["CHECK", "UNIQUE"])
+            && (ahead.accept_token(&Token::LParen) || ahead.accept_any(&["NULLS", "USING"]))
+}
+
+fn add_column(words: &mut TokenCursor<'_>) -> Result<TableAction, SqlError> {
+    words.accept(&["COLUMN"]);
+    let if_not_exists = words.accept(&["IF", "NOT", "EXISTS"]);
+    let (start, column) = (words.byte(), words.identifier()?);
+    take(words, |words| words.peek().is_some_and(|word| word.token == Token::Comma));
+    Ok(TableAction::AddColumn { if_not_exists, column, definition: words.text_since(start).to_owned() })
+}
+
 fn add_constraint(words: &mut TokenCursor<'_>) -> Result<TableAction, SqlError> {
     let start = words.byte();
     let name = words.accept(&["CONSTRAINT"]).then(|| words.identifier()).transpose()?;
@@ -95,7 +110,7 @@ fn add_constraint(words: &mut TokenCursor<'_>) -> Result<TableAction, SqlError> 
     }
     if !words.accept(&["CHECK"]) {
         return Err(SqlError::unsupported("of the constraints, only CHECK and UNIQUE can be added to a table")
-            .with_hint("declare the PRIMARY KEY in CREATE TABLE, and add each column in a statement of its own")
+            .with_hint("declare the PRIMARY KEY in CREATE TABLE")
             .at(words.position()));
     }
 

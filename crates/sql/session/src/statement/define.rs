@@ -51,7 +51,7 @@ pub(crate) fn create(mut words: TokenCursor<'_>, source_kinds: &[SourceKind]) ->
         }
         return words.expect("TABLE").and_then(|()| table(words, or_replace, true));
     }
-    if words.accept(&["TABLE"]) {
+    if words.accept(&["TABLE"]) || words.accept(&["UNLOGGED", "TABLE"]) {
         return table(words, or_replace, false);
     }
     if words.accept_any(&["FUNCTION", "AGGREGATE"]) {
@@ -78,7 +78,6 @@ pub(crate) fn create(mut words: TokenCursor<'_>, source_kinds: &[SourceKind]) ->
     let at = words.byte();
     let what = words.peek().map(|word| word.token.to_string().to_uppercase()).unwrap_or_default();
     let hint = match what.as_str() {
-        "UNLOGGED" => "use CREATE TABLE or CREATE TEMPORARY TABLE",
         "INDEX" | "UNIQUE" => "use CREATE [UNIQUE] INDEX without OR REPLACE",
         "DATABASE" => "there is one database, daybook; use CREATE SCHEMA",
         "SINK" => "use CREATE SINK without OR REPLACE, or ALTER SINK … SET",

@@ -69,6 +69,7 @@ impl Statement {
             Kind::Acl(acl) => adds_unless(acl.drops),
             Kind::Grant(grant) => adds_unless(grant.revokes),
             Kind::Write(_)
+            | Kind::Merge(_)
             | Kind::CopyIn(..)
             | Kind::Truncate(_)
             | Kind::Comment(_)

@@ -73,7 +73,7 @@ fn syntax_errors_have_positions() {
 #[test]
 fn unsupported_statements_have_a_hint() {
     for text in [
-        "MERGE INTO t USING u",
+        "MERGE INTO t USING u ON true WHEN MATCHED THEN DELETE RETURNING *",
         "COPY t FROM STDIN (ENCODING 'latin1')",
         "CREATE INDEX ON t (a) WHERE a > 0",
         "ALTER TABLE t ALTER b TYPE text",

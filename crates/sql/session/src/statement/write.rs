@@ -123,7 +123,7 @@ impl Write {
 
     /// Whether a statement that begins with `WITH` writes.
     pub fn follows_with(mut words: TokenCursor<'_>) -> bool {
-        let skipped = until(&mut words, &[&["INSERT"], &["UPDATE"], &["DELETE"], &["SELECT"]]);
+        let skipped = until(&mut words, &[&["INSERT"], &["UPDATE"], &["DELETE"], &["SELECT"], &["MERGE", "INTO"]]);
         skipped.last().is_some_and(|last| last.token == Token::RParen) && words.accept_any(&VERBS)
     }
 
@@ -230,7 +230,7 @@ pub(super) fn column_names(words: &mut TokenCursor<'_>) -> Option<Vec<String>> {
     Some(names)
 }
 
-fn parameters_in(tokens: &[SpannedToken]) -> Vec<usize> {
+pub(super) fn parameters_in(tokens: &[SpannedToken]) -> Vec<usize> {
     let mut indexes: Vec<_> = tokens.iter().filter_map(|word| parameter(&word.token)).collect();
     indexes.sort_unstable();
     indexes
@@ -241,7 +241,10 @@ pub(super) fn until<'a>(words: &mut TokenCursor<'a>, ends: &[&[&str]]) -> &'a [S
     take(words, |words| ends.iter().any(|end| words.sees(end)))
 }
 
-fn insert(words: &mut TokenCursor<'_>, overriding: &mut Option<Overriding>) -> Result<WriteAction, SqlError> {
+pub(super) fn insert(
+    words: &mut TokenCursor<'_>,
+    overriding: &mut Option<Overriding>,
+) -> Result<WriteAction, SqlError> {
     let columns = column_names(words);
     let clauses = [("SYSTEM", Overriding::System), ("USER", Overriding::User)];
     *overriding =
@@ -279,7 +282,7 @@ fn on_conflict(words: &mut TokenCursor<'_>) -> Result<OnConflict, SqlError> {
     Ok(OnConflict { parts, constraint, action: ConflictAction::Update(update(words)?) })
 }
 
-fn update(words: &mut TokenCursor<'_>) -> Result<Modification, SqlError> {
+pub(super) fn update(words: &mut TokenCursor<'_>) -> Result<Modification, SqlError> {
     words.expect("SET")?;
     let assignments = list(words, |words| {
         let Some(names) = column_names(words) else {

@@ -25,6 +25,7 @@ mod policies;
 mod positions;
 mod privileges;
 mod queries;
+mod removals;
 mod renames;
 mod requests;
 mod search_path;

@@ -225,7 +225,6 @@ async fn views_and_topics_follow_their_tables() {
         CREATE TABLE log (n int) WITH (partitions = 3); INSERT INTO log VALUES (1), (2) => INSERT 0 2
         CREATE MATERIALIZED VIEW total AS SELECT sum(n) AS n FROM log => CREATE MATERIALIZED VIEW
         CREATE MATERIALIZED VIEW twice AS SELECT 2 * n AS n FROM total; SELECT * FROM twice => 6
-        DELETE FROM log => 55000
         INSERT INTO total VALUES (1) => 42809
         BEGIN; TRUNCATE log; INSERT INTO log VALUES (5); SELECT * FROM total => 5
         B: SELECT * FROM total => 3

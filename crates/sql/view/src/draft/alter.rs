@@ -7,8 +7,10 @@ use daybook_command::{DefinitionChange, DefinitionRefusal};
 use daybook_query::SqlError;
 use daybook_relation::refuse_renamed_fields;
 use daybook_shards::{Definition, DefinitionKind, SQL_ONLY_TOPIC_KEY};
-use daybook_sql_catalog::{Binding, CatalogItem, Commented, IndexDefinition, IndexPart, index_change, indexes_of};
-use daybook_text::sqlstate;
+use daybook_sql_catalog::{
+    Binding, CatalogItem, Commented, IndexDefinition, IndexPart, conversion_change, index_change, indexes_of,
+};
+use daybook_text::{is_temporary, sqlstate};
 
 use super::{Draft, DraftError};
 use crate::IndexKey;
@@ -69,6 +71,24 @@ impl Draft {
         self.update_valid_dependents()
     }
 
+    /// Gives an append-only table the envelope `CHANGES`. Its materialized views get new states, which can lose rows.
+    pub fn allow_removals(&mut self, name: &str) -> Result<(), DraftError> {
+        // Another session can have converted it since the caller has looked.
+        if self.get(name)?.is_stored_table() {
+            return Ok(());
+        }
+
+        let table = self.prepare_kind(name, DefinitionKind::Table)?.create_table()?.with_removals()?;
+        if !is_temporary(name) {
+            self.annotate(conversion_change(name))?;
+        }
+
+        let old = self.get(name)?;
+        self.store(&old, old.text_with(table.text(), old.scope()), old.uses.clone())?;
+        self.redefined.insert(name.to_owned());
+        self.update_dependents()
+    }
+
     /// Changes options of a materialized view or a table. `None` removes one.
     pub fn set_options(&mut self, name: &str, options: &BTreeMap<String, Option<String>>) -> Result<(), DraftError> {
         let found = self.get(name)?;
@@ -76,7 +96,7 @@ impl Draft {
             if let Some(other) = options.keys().find(|option| *option != "retain") {
                 let error =
                     SqlError::invalid_parameter(format!("tables have no option \"{other}\" that can be altered"));
-                let hint = "the only one is retain; set the configs of a topic with `daybook topic alter`";
+                let hint = "they are retain and append_only; set the configs of a topic with `daybook topic alter`";
                 return Err(error.with_hint(hint).into());
             }
             let retain = options.get("retain").cloned().flatten();

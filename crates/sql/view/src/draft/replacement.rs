@@ -132,8 +132,9 @@ impl Draft {
         for view in views.iter().filter_map(|replacement| self.definitions.get(&replacement.view)) {
             let binding = self.binding_of_replacement(view);
             let has_lost_records = |table: &&Arc<CatalogItem>| {
-                let topic = table.table().ok().and_then(|table| Some(shard.catalog().topic(&table.topic)?.id));
-                topic.is_some_and(|topic| shard.topic_history(topic).trimmed > table.created)
+                let Ok(table) = table.table() else { return false };
+                let topic = shard.catalog().topic(&table.topic).map(|topic| topic.id);
+                topic.is_some_and(|topic| shard.topic_history(topic).trimmed > table.stored_since())
             };
             if Binding::of(view).reads_stored_tables
                 && !binding.reads_stored_tables

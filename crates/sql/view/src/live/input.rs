@@ -12,7 +12,7 @@ use daybook_catalog::Catalog;
 use daybook_dataflow::{Input, KeyedChange, Origin, SourceId, ZBatch};
 use daybook_kv::{Table, Tables, TablesBatch};
 use daybook_record::DecodedRecords;
-use daybook_relation::{Decoder, Relation};
+use daybook_relation::{Decoder, Rejected, Relation};
 use daybook_shards::{Cut, MissedOffsets, NearestCut, PartitionCut, PastPosition};
 use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
 
@@ -246,6 +246,9 @@ impl<'a> LiveInput<'a> {
             step.records += records.count() as usize;
             step.input_bytes += records.expanded_bytes;
             reject(self.runner, || table_name(&input.relation), &decoded.rejected);
+            if decoded.rejected.iter().any(Rejected::is_removal) {
+                refuse_removals(self.runner, &input.relation)?;
+            }
             let changed = match decoded.changes {
                 Some(changes) => {
                     let keyed = |change: daybook_relation::Change| KeyedChange {
@@ -460,6 +463,22 @@ impl<'a> LiveInput<'a> {
         }
         cut_near(without).or_else(|| cut_near(with))
     }
+}
+
+/// Fails if the table that owns the topic of `input` has lost rows, which `input` cannot. Otherwise a producer has written
+/// such a record, and must not be able to stall the view.
+fn refuse_removals(runner: &Runner, input: &Relation) -> Result<(), RunError> {
+    let Relation::Table { definition: input, .. } = input else { return Ok(()) };
+    let definitions = runner.shared.definitions.current();
+    if definitions.tables().any(|table| table.topic == input.topic && table.own_topic.is_some() && table.has_removals())
+    {
+        return Err(RunError::Stalled(format!(
+            "it reads table \"{}\" as append-only, but UPDATE or DELETE has changed its rows; replace the view, or subscribe \
+             again",
+            input.name
+        )));
+    }
+    Ok(())
 }
 
 impl InputRelation {

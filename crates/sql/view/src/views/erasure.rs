@@ -8,6 +8,7 @@ mod follow_ups;
 mod outputs;
 mod plan;
 mod rebuilds;
+mod removals;
 mod stored_records;
 mod tombstones;
 

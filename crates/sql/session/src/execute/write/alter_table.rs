@@ -16,6 +16,7 @@ use daybook_text::{PUBLIC, is_temporary, sqlstate};
 use futures::TryStreamExt;
 
 use super::plan::Query;
+use super::removals::Consent;
 use super::unique_index::index_of_constraint;
 use crate::define_error::refusal;
 use crate::execute::done;
@@ -30,15 +31,20 @@ impl Session {
     pub(super) async fn alter_table(&mut self, name: &str, actions: &[TableAction]) -> Result<Answer, SqlError> {
         for action in actions {
             let item = self.altered_table(name)?;
-            if !matches!(action, TableAction::AddColumn(_)) && !self.shared.views.stores_attributes() {
+            if !matches!(action, TableAction::AddColumn { .. }) && !self.shared.views.stores_attributes() {
                 return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
             }
 
             match action {
-                TableAction::AddColumn(definition) => self.add_column(&item, definition).await?,
+                TableAction::AddColumn { if_not_exists, column, .. } if item.table()?.column(column).is_some() => {
+                    let message = format!("column \"{column}\" of table \"{name}\" already exists");
+                    self.skip_with_notice(*if_not_exists, SqlError::new(sqlstate::DUPLICATE_COLUMN, message))?;
+                }
+                TableAction::AddColumn { definition, .. } => self.add_column(&item, definition).await?,
+                TableAction::AllowRemovals => self.allow_removals(&item, Consent::Given).await?,
                 TableAction::DropColumn { column, if_exists, cascade } => match column_index(item.table()?, column) {
                     Ok(at) => self.drop_column(&item, at, *cascade).await?,
-                    Err(error) => self.skip_missing(*if_exists, error)?,
+                    Err(error) => self.skip_with_notice(*if_exists, error)?,
                 },
                 TableAction::AddCheck(constraint) => {
                     self.store_table(&item.create_table()?.with_check(constraint)?, false).await?;
@@ -115,6 +121,7 @@ impl Session {
         let (item, old) = (self.altered_table(&old.name)?, old.table()?);
         let new = item.table()?;
         self.check_declaration(new)?;
+        self.refuse_written_field(new).await?;
 
         let (at, added) = (old.columns.len(), &new.columns[old.columns.len()].name);
         if let Some(field) = new.field_of(at).filter(|field| field != added) {
@@ -135,7 +142,7 @@ impl Session {
 
         match check_index(item.table()?, name) {
             Ok(at) => self.store_table(&item.create_table()?.without_check(at)?, false).await,
-            Err(error) => self.skip_missing(if_exists && error.sqlstate == sqlstate::UNDEFINED_OBJECT, error),
+            Err(error) => self.skip_with_notice(if_exists && error.sqlstate == sqlstate::UNDEFINED_OBJECT, error),
         }
     }
 
@@ -214,7 +221,7 @@ impl Session {
     }
 
     /// Only for a topic that SQL can write to. In any other one, no later record is checked either.
-    fn require_no_later_rows(&self, table: &TableDefinition) {
+    pub(super) fn require_no_later_rows(&self, table: &TableDefinition) {
         let catalog = self.shared.shard.catalog();
         let Some(topic) = catalog.topic(&table.topic) else { return };
         if !topic.settings.streams && !topic.settings.internal && topic.settings.mirror_of.is_none() {
@@ -222,7 +229,7 @@ impl Session {
         }
     }
 
-    fn skip_missing(&self, skips: bool, error: SqlError) -> Result<(), SqlError> {
+    fn skip_with_notice(&self, skips: bool, error: SqlError) -> Result<(), SqlError> {
         if !skips {
             return Err(error);
         }

@@ -179,8 +179,10 @@ impl Session {
         for old in written {
             let Some(new) = definitions.by_id(old.id).and_then(|new| definitions.get(&new.name)) else { continue };
             if old.is_less_strict_than(new)? {
-                let message =
-                    format!("could not serialize access, because table \"{}\" has a new constraint", new.name);
+                let message = format!(
+                    "could not serialize access, because table \"{}\" has a new constraint or other columns",
+                    new.name
+                );
                 return Err(
                     SqlError::new(sqlstate::SERIALIZATION_FAILURE, message).with_hint("run the transaction again")
                 );

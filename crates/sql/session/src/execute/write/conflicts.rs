@@ -29,7 +29,9 @@ impl Arbiter {
         let definition = &table.definition;
         let found = match (&conflict.parts, &conflict.constraint) {
             (None, None) => Some(Self::Any),
-            (None, Some(name)) if *name == table.constraint_name() && definition.is_keyed() => Some(Self::PrimaryKey),
+            (None, Some(name)) if *name == table.constraint_name() && definition.replaces_by_key() => {
+                Some(Self::PrimaryKey)
+            }
             (None, Some(name)) => unique.iter().position(|index| index.is_constraint(name)).map(Self::Index),
             (Some(parts), None) => {
                 let key =

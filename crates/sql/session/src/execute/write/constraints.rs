@@ -13,7 +13,7 @@ use daybook_text::sqlstate;
 use daybook_types::TimestampMs;
 use daybook_write::{Encoded, RowError, Table};
 
-use super::plan::WritePlan;
+use super::plan::{Source, WritePlan};
 use super::unique::unique_indexes;
 use crate::SqlError;
 use crate::define_error::refusal;
@@ -29,6 +29,8 @@ pub(crate) struct WrittenTable {
     table: Option<Arc<Table>>,
     /// The parts of each unique index.
     unique: Vec<Vec<IndexPart>>,
+    /// Whether rows were removed. Without a key, all columns identify them.
+    removes_rows: bool,
 }
 
 impl WrittenTable {
@@ -36,12 +38,13 @@ impl WrittenTable {
     pub(super) fn is_less_strict_than(&self, later: &CatalogItem) -> Result<bool, SqlError> {
         let (old, new) = (self.table.as_ref(), later.table()?);
         Ok(old.is_some_and(|old| old.definition.is_less_strict_than(new))
+            || old.is_some_and(|old| self.removes_rows && !old.definition.decodes_like(new))
             || unique_indexes(later).any(|(_, index)| !self.unique.contains(&index.parts)))
     }
 
     fn is_same(&self, other: &Self) -> bool {
         let [own, of_other] = [self, other].map(|written| written.table.as_ref().map(|table| &table.definition));
-        self.id == other.id && own == of_other && self.unique == other.unique
+        self.id == other.id && own == of_other && self.unique == other.unique && self.removes_rows == other.removes_rows
     }
 }
 
@@ -70,12 +73,16 @@ impl Session {
         }
 
         let unique = plan.unique.iter().map(|index| index.definition.parts.clone()).collect();
-        self.note_table(item, WrittenTable { id: item.id, table: Some(Arc::clone(&plan.table)), unique });
+        let removes_rows = table.has_removals() && matches!(plan.source, Source::Changes(_));
+        self.note_table(item, WrittenTable { id: item.id, table: Some(Arc::clone(&plan.table)), unique, removes_rows });
         if table.own_topic.is_none() {
             for owner in
                 definitions.of_kind(DefinitionKind::Table).filter(|other| other.own_topic() == Some(&table.topic))
             {
-                self.note_table(owner, WrittenTable { id: owner.id, table: None, unique: Vec::new() });
+                self.note_table(
+                    owner,
+                    WrittenTable { id: owner.id, table: None, unique: Vec::new(), removes_rows: false },
+                );
             }
         }
         Ok(())

@@ -188,7 +188,7 @@ impl Session {
 /// The defaults of the brokers must not remove rows, so these are set on the topic.
 fn configs(table: &TableDefinition, options: &OwnTopic) -> Result<BTreeMap<String, String>, SqlError> {
     let defaults = [
-        ("cleanup.policy", if table.is_keyed() { "compact" } else { "delete" }),
+        ("cleanup.policy", if table.replaces_by_key() { "compact" } else { "delete" }),
         ("retention.ms", "-1"),
         ("retention.bytes", "-1"),
         ("max.message.bytes", &ROW_BYTES_MAX.to_string()),

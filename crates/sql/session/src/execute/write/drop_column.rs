@@ -56,7 +56,10 @@ impl Session {
         // A record that was omitted because of this column becomes a row, which the views lack.
         let rows_before =
             if self.has_view_with_rejections(&item.name) { Some(self.count_rows(old).await?) } else { None };
-        self.store_table(&new, false).await?;
+        // A view with its own copy of such a table finds a removed row by all its values.
+        let has_copy = |user: &Arc<CatalogItem>| user.binding().is_some_and(|binding| !binding.reads_stored_tables);
+        let changes_identity = old.has_removals() && self.definitions().users(&item.name).any(has_copy);
+        self.store_table(&new, changes_identity).await?;
         if let Some(before) = rows_before
             && self.count_rows(&new.definition).await? != before
         {

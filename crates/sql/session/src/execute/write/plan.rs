@@ -5,10 +5,10 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
+use datafusion::arrow::datatypes::{DataType, Field, FieldRef, SchemaRef};
 use datafusion::sql::sqlparser::ast::{self, Expr, SelectItem, TableWithJoins};
 use daybook_auth::{Operation, Privilege, Resource};
-use daybook_query::{apply_scope, build};
+use daybook_query::{apply_scope, build, parse_expression};
 use daybook_relation::{Column, Generation};
 use daybook_text::{PUBLIC, Scope as NameScope, sqlstate};
 use daybook_value::NUMERIC;
@@ -16,6 +16,7 @@ use daybook_write::Table;
 
 use super::conflicts::Arbiter;
 use super::policies::{PolicyChecks, changeable_rows};
+use super::removals::check_removable;
 use super::unique::{UniqueIndex, unique_indexes};
 use super::written_rows::Scope;
 use crate::plan::Planned;
@@ -29,6 +30,8 @@ use crate::{Described, RowsTag, SqlError};
 
 /// Of `VALUES`. The time to plan a query grows faster than its number of columns.
 const EXPRESSIONS_PER_QUERY: usize = 100;
+/// The column that distinguishes equal rows in a join.
+const ROW_NUMBER: &str = "pg_row";
 /// The schema from which these queries read the rows of the running statement.
 pub(super) const WRITTEN: &str = "pg_write";
 
@@ -68,6 +71,8 @@ pub(super) enum Source {
 pub(super) struct Changes {
     pub query: Query,
     pub assignments: Vec<(usize, Operand)>,
+    /// If the query joins a table without a key, the column that has a number for each row of that table.
+    pub row_number: Option<usize>,
 }
 
 #[derive(Debug)]
@@ -101,17 +106,31 @@ struct Planner<'a> {
 }
 
 impl Session {
-    pub(in crate::execute) fn describe_write(
+    /// The `writes` are those of one statement.
+    pub(in crate::execute) fn describe_writes(
         &mut self,
-        write: &Write,
+        writes: &[Write],
         given: &[Option<DataType>],
     ) -> Result<Described, SqlError> {
+        let (mut fields, mut schema) = (Vec::from_iter(given.iter().map(|kind| kind.clone().map(plain))), None);
+        for write in writes {
+            schema = self.describe_write(write, &mut fields)?;
+        }
+
+        let parameters = fields.into_iter().map(|field| field.unwrap_or_else(|| plain(DataType::Utf8))).collect();
+        Ok(Described { parameters, schema })
+    }
+
+    /// Adds the types of the parameters that it can derive to `fields`. Returns the columns of RETURNING.
+    fn describe_write(
+        &mut self,
+        write: &Write,
+        fields: &mut Vec<Option<FieldRef>>,
+    ) -> Result<Option<SchemaRef>, SqlError> {
         let plan = self.write_plan(write)?;
         let (scope, is_blind) = (Scope::open(&self.at, &plan.table), self.writes_blindly(&plan));
         scope.set(|written| written.is_blind = is_blind);
-        let plain = |kind: DataType| Arc::new(Field::new("", kind, true));
-        let mut fields: Vec<Option<FieldRef>> = given.iter().map(|kind| kind.clone().map(plain)).collect();
-        fields.resize(given.len().max(write.parameters.last().map_or(0, |last| last + 1)), None);
+        fields.resize(fields.len().max(write.parameters.last().map_or(0, |last| last + 1)), None);
 
         for (index, column) in &plan.assigned {
             let field = fields[*index].get_or_insert_with(|| Arc::new(plan.table.definition.columns[*column].field()));
@@ -135,9 +154,7 @@ impl Session {
             }
             schema = plan.returning.as_ref().map(|_| Arc::clone(&planned.schema));
         }
-
-        let parameters = fields.into_iter().map(|field| field.unwrap_or_else(|| plain(DataType::Utf8))).collect();
-        Ok(Described { parameters, schema })
+        Ok(schema)
     }
 
     /// Also checks the rights of the user.
@@ -323,17 +340,23 @@ impl Planner<'_> {
         })
     }
 
-    fn changes(&mut self, modification: &Modification, target: TableWithJoins) -> Result<Changes, SqlError> {
+    fn changes(&mut self, modification: &Modification, mut target: TableWithJoins) -> Result<Changes, SqlError> {
         let (Write { alias, .. }, definition) = (self.write, &self.table.definition);
-        if !definition.is_keyed() {
-            let message =
-                format!("cannot update or delete rows of table \"{}\", which has no primary key", definition.name);
-            return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-                .with_hint("create the table with a PRIMARY KEY, or remove all rows with TRUNCATE"));
+        if !definition.replaces_by_key() {
+            check_removable(self.table)?;
         }
 
         let old = |(at, column): (usize, &Column)| item(build::column(alias, &column.name), at);
         let mut list: Vec<_> = definition.columns.iter().enumerate().map(old).collect();
+        let row_number = (!definition.replaces_by_key() && !modification.from.is_empty()).then_some(list.len());
+        if let Some(at) = row_number {
+            let own = |column: &Column| build::item(build::column(alias, &column.name), &column.name);
+            let number = build::item(parse_expression("row_number() OVER ()")?, ROW_NUMBER);
+            let numbered = definition.columns.iter().map(own).chain([number]).collect();
+            target = build::subquery(build::select(numbered, vec![target], None), alias);
+            list.push(item(build::column(alias, ROW_NUMBER), at));
+        }
+
         let columns = self.columns(modification.assignments.iter().map(|(name, _)| name))?;
         columns.iter().try_for_each(|at| self.table.check_assignable(*at))?;
         for (at, (name, value)) in columns.iter().zip(&modification.assignments) {
@@ -348,7 +371,8 @@ impl Planner<'_> {
         let assignments = assignments.collect::<Result<_, SqlError>>()?;
 
         let from = [target].into_iter().chain(modification.from.iter().cloned()).collect();
-        Ok(Changes { query: self.select(list, from, modification.condition.clone().map(Expr::Nested)), assignments })
+        let query = self.select(list, from, modification.condition.clone().map(Expr::Nested));
+        Ok(Changes { query, assignments, row_number })
     }
 
     /// A query that can read those of the `WITH` clause of the write.
@@ -451,6 +475,10 @@ fn is_always_generated(column: &Column) -> bool {
 fn always_generated(column: &str, message: String) -> SqlError {
     SqlError::new(sqlstate::GENERATED_ALWAYS, message)
         .with_detail(format!("Column \"{column}\" is an identity column defined as GENERATED ALWAYS."))
+}
+
+fn plain(kind: DataType) -> FieldRef {
+    Arc::new(Field::new("", kind, true))
 }
 
 fn computed(value: &Value) -> Result<Expr, SqlError> {

@@ -14,7 +14,7 @@ use crate::session::Session;
 use crate::statement::write::ConflictAction;
 
 /// What the queries of the running write have read.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct StatementReads {
     /// An entry that was applied before the statement began. Every read of a topic obeys the erasures up to it.
     began_at: Lsn,
@@ -122,7 +122,13 @@ impl Session {
         self.add_quoted_records();
         let StatementReads { began_at, mut from, outdated_view, .. } = std::mem::take(&mut self.transaction.reads);
         let key = &run.plan.table.definition.primary_key;
+        let target = run.plan.table.definition.topic.as_str();
         let (updates, changes_keys) = match &run.plan.source {
+            // These records copy whole rows, but not the keys and the headers that a producer has given them.
+            Source::Changes(changes) if run.plan.table.definition.has_removals() => {
+                from.retain(|topic| !changes.assignments.is_empty() || topic == target);
+                (true, true)
+            }
             // A deletion writes only keys that the table already has.
             Source::Changes(changes) if changes.assignments.is_empty() => return Ok(()),
             Source::Changes(changes) => (true, changes.assignments.iter().any(|(column, _)| key.contains(column))),
@@ -140,7 +146,6 @@ impl Session {
         }
 
         let catalog = self.shared.shard.catalog();
-        let target = run.plan.table.definition.topic.as_str();
         let earlier = self.at.temporary.rows.lock().trace(&mut from);
         self.change_writes(&run.plan.table.definition, |writes| {
             writes.reads.add_topics_of(&earlier);

@@ -19,10 +19,12 @@ use daybook_write::{Encoded, Found, KeySet, RowError, assign, assigned_text};
 use futures::TryStreamExt;
 
 use super::conflicts::{Arbiter, new_rows};
+use super::merge::{MergedRows, first_occurrences};
 use super::plan::{
     Changes, ColumnDefault, Operand, Query, Source, WritePlan, inserted_columns, takes_value, without_position,
 };
 use super::policies::CheckedRows;
+use super::removals::Consent;
 use super::written_rows::Scope;
 use crate::execute::done;
 use crate::execute::query::Rows;
@@ -43,8 +45,10 @@ pub(super) struct Run {
     pub scope: Scope,
     /// The stored rows of the table.
     pub stored: Option<TableHandle>,
-    /// The keys that must not be changed a second time.
+    /// The keys, or the numbers of the rows, that must not be changed a second time.
     pub affected: KeySet,
+    /// Set for a clause of a `MERGE`.
+    pub merged: Option<MergedRows>,
     returned: Option<(SchemaRef, Vec<RecordBatch>)>,
 }
 
@@ -66,26 +70,46 @@ impl Run {
 impl Session {
     pub(super) async fn write_rows(&mut self, write: &Write, parameters: &[ScalarValue]) -> Result<Run, SqlError> {
         let mut run = self.start_run(write, parameters).await?;
-        let plan = Arc::clone(&run.plan);
-        match &plan.source {
-            Source::Values(rows, queries) => self.insert_values(&mut run, rows, queries).await?,
-            // The detail of a violated constraint has the values of the row.
-            Source::Changes(changes) if self.writes_blindly(&plan) || plan.policy_checks.is_some() => {
-                self.change_rows(&mut run, changes).await.map_err(|error| SqlError { detail: None, ..error })?;
-            }
-            Source::Changes(changes) => self.change_rows(&mut run, changes).await?,
-            Source::Query(query) => {
-                let result = self.query_part(query, parameters).await?;
-                self.insert_result(&mut run, result).await?;
-            }
-            Source::Copy => {}
-        }
+        let result = self.query_source(&run).await?;
+        self.write_source(&mut run, result).await?;
         self.end_reads(&run)?;
         Ok(run)
     }
 
+    /// Begins the query of the source, if it has one. Its result does not include later writes.
+    pub(super) async fn query_source(&mut self, run: &Run) -> Result<Option<Rows>, SqlError> {
+        let (Source::Query(query) | Source::Changes(Changes { query, .. })) = &run.plan.source else { return Ok(None) };
+        let result = self.query_part(query, &run.parameters).await;
+        result.map(Some).map_err(|error| self.without_hidden_values(&run.plan, error))
+    }
+
+    /// `result` comes from [`Self::query_source`].
+    pub(super) async fn write_source(&mut self, run: &mut Run, result: Option<Rows>) -> Result<(), SqlError> {
+        let plan = Arc::clone(&run.plan);
+        let written = match (&plan.source, result) {
+            (Source::Values(rows, queries), _) => self.insert_values(run, rows, queries).await,
+            (Source::Changes(changes), Some(result)) => self.change_rows(run, changes, result).await,
+            (_, Some(result)) => self.insert_result(run, result).await,
+            (_, None) => Ok(()),
+        };
+        written.map_err(|error| self.without_hidden_values(&plan, error))
+    }
+
+    /// The detail of a violated constraint has the values of the row.
+    fn without_hidden_values(&self, plan: &WritePlan, error: SqlError) -> SqlError {
+        let is_hidden = self.writes_blindly(plan) || plan.policy_checks.is_some();
+        if is_hidden && matches!(plan.source, Source::Changes(_)) { SqlError { detail: None, ..error } } else { error }
+    }
+
     pub(super) async fn start_run(&mut self, write: &Write, parameters: &[ScalarValue]) -> Result<Run, SqlError> {
-        let plan = self.write_plan(write)?;
+        let mut plan = self.write_plan(write)?;
+        if matches!(plan.source, Source::Changes(_)) && !plan.table.definition.is_keyed() {
+            let name = &plan.table.definition.name;
+            let item = self.definitions().get(name).cloned().ok_or_else(|| SqlError::unknown_relation(name))?;
+            Box::pin(self.allow_removals(&item, Consent::Implied)).await?;
+            plan = self.write_plan(write)?;
+        }
+
         if is_temporary(&plan.table.definition.name) {
             self.prepare_temporary_write(&plan.table.definition).await?;
         } else {
@@ -109,7 +133,18 @@ impl Session {
         let (zone, parameters) = (Zone::named(self.time_zone()), parameters.to_vec());
         let stored =
             self.definitions().get(&plan.table.definition.name).and_then(|table| self.shared.views.table(table));
-        Ok(Run { plan, stored, format, zone, count: 0, parameters, scope, affected: KeySet::new(), returned })
+        Ok(Run {
+            plan,
+            stored,
+            format,
+            zone,
+            count: 0,
+            parameters,
+            scope,
+            affected: KeySet::new(),
+            merged: None,
+            returned,
+        })
     }
 
     pub(super) async fn insert_result(&mut self, run: &mut Run, (schema, mut rows): Rows) -> Result<(), SqlError> {
@@ -214,7 +249,7 @@ impl Session {
         self.check_policies(run, CheckedRows::Inserted, rows).await?;
         self.check_rows(&run.plan.table, rows).await?;
         let plan = Arc::clone(&run.plan);
-        if !plan.table.definition.is_keyed() || matches!(plan.conflict, ConflictAction::Replace) {
+        if !plan.table.definition.replaces_by_key() || matches!(plan.conflict, ConflictAction::Replace) {
             let claims =
                 self.claims_of_replacements(run, plan.unique.iter().collect(), records, (rows, records)).await?;
             self.report(run, rows).await?;
@@ -245,25 +280,26 @@ impl Session {
                 if let Arbiter::Index(at) = plan.arbiter { claims.swap_remove(at).holders } else { found.rows };
             self.check_policies(run, CheckedRows::Conflicting, &existing).await?;
             run.scope.set(|written| (written.existing, written.proposed) = (existing, rows.clone()));
-            self.change_rows(run, changes).await?;
+            let result = self.query_part(&changes.query, &run.parameters).await?;
+            self.change_rows(run, changes, result).await?;
         }
         Ok(())
     }
 
-    async fn change_rows(&mut self, run: &mut Run, changes: &Changes) -> Result<(), SqlError> {
+    /// Updates or deletes the rows that the query of `changes` has returned.
+    async fn change_rows(&mut self, run: &mut Run, changes: &Changes, (_, mut rows): Rows) -> Result<(), SqlError> {
         let table = Arc::clone(&run.plan.table);
-        let (_, mut rows) = self.query_part(&changes.query, &run.parameters).await?;
-        // Fails if the table has rows that their keys do not identify.
-        self.find_rows(run, Vec::new()).await?;
+        if !table.definition.has_removals() {
+            // Fails if the table has rows that their keys do not identify.
+            self.find_rows(run, Vec::new()).await?;
+        }
 
         while let Some(batch) = rows.try_next().await.map_err(to_sql_error)? {
-            // A join can return a row several times.
-            let is_first: Vec<_> =
-                table.deletions(&batch)?.hashes.iter().map(|key| run.affected.insert(*key)).collect();
-            let batch = selected(&batch, &is_first)?;
+            let batch = selected(&batch, &first_occurrences(run, changes, &batch)?)?;
             let (old_keys, count) = (table.deletions(&batch)?, batch.num_rows());
 
             let mut values = table.stored_columns(&batch)?;
+            let removed = table.definition.has_removals().then(|| table.typed_rows(values.clone())).transpose()?;
             for (at, operand) in &changes.assignments {
                 let assigned = match operand {
                     Operand::Default => self.defaults(run, *at, count).await?,
@@ -279,7 +315,13 @@ impl Session {
                 self.check_policies(run, CheckedRows::Updated, &rows).await?;
             }
             self.report(run, &rows).await?;
-            if changes.assignments.is_empty() {
+            if let Some(removed) = removed {
+                self.remove_rows(run, &removed).await?;
+                if !changes.assignments.is_empty() {
+                    self.check_rows(&table, &rows).await?;
+                    self.push(run, &table.encode(&rows, &run.format)?, &vec![true; count]).await?;
+                }
+            } else if changes.assignments.is_empty() {
                 self.push(run, &old_keys, &vec![true; count]).await?;
             } else {
                 self.replace_rows(run, changes, &old_keys, &rows).await?;
@@ -329,7 +371,7 @@ impl Session {
         self.check_for_other_tables(&run.plan.table, records, &rows, time).await?;
 
         let mut destinations = Vec::new();
-        if run.plan.table.definition.is_keyed() {
+        if run.plan.table.definition.replaces_by_key() {
             let snapshot = self.snapshot().await?;
             if !rows.is_empty() && !self.replaces_in_one_partition(run) {
                 let all = records.keys();

@@ -55,6 +55,7 @@ impl Views {
         let mut parts_of_keys = request.parts_of_keys.clone();
         if let Some(rule) = erasure.rules.first() {
             plan.stored = survey.stored_matches(rule)?;
+            plan.refusals.extend(survey.separated_removals(rule, self.shard())?);
             parts_of_keys.extend(plan.stored.part_of_key.map(|(index, offset)| (rule.topic, index, offset)));
         }
         plan.refusals.extend(revived_rows(&survey, &parts_of_keys));
@@ -178,7 +179,7 @@ fn check_names(survey: &Survey, request: &ErasureRequest) -> ErasurePlan {
 /// In a table with keys, removing only the last record of a key would make the record before it the row.
 fn revived_rows(survey: &Survey, parts_of_keys: &[(TopicId, PartitionIndex, Offset)]) -> Vec<String> {
     let refusal = |table: &TableDefinition| {
-        let topic = survey.catalog.topic(&table.topic).filter(|_| table.is_keyed())?;
+        let topic = survey.catalog.topic(&table.topic).filter(|_| table.replaces_by_key())?;
         let (_, index, offset) = parts_of_keys.iter().find(|(id, ..)| *id == topic.id)?;
         Some(format!(
             "the record at {}:{offset} of topic {} has a key in table \"{}\", where an older value could take its place; \

@@ -1,0 +1,50 @@
+//! The records with which `UPDATE` and `DELETE` remove a row from a table without a key (decision 190).
+//!
+//! Such a record has the whole row as its value. Equal rows cannot be distinguished, so it removes any one of them.
+
+use daybook_record::Record;
+use daybook_types::PartitionId;
+
+use super::{Enveloped, KeyFrom, Output, TableDecoder};
+use crate::columns::Mismatch;
+use crate::decode::Rejected;
+
+/// Marks a record that removes a row. Its value is ignored.
+pub const REMOVAL_HEADER: &str = "daybook-remove";
+/// The reason for such a record in a table with another envelope.
+const UNEXPECTED: &str = "the record removes a row, which only a table with ENVELOPE CHANGES can do";
+
+pub fn is_removal(record: &Record) -> bool {
+    record.headers.iter().any(|(name, _)| name == REMOVAL_HEADER.as_bytes())
+}
+
+impl Rejected {
+    /// Whether the record removes a row, which its table has kept.
+    pub fn is_removal(&self) -> bool {
+        self.reason == UNEXPECTED
+    }
+}
+
+impl TableDecoder {
+    pub(super) fn take_removal(
+        &mut self,
+        record: &Record,
+        partition: PartitionId,
+        output: &mut Output,
+    ) -> Result<(), Mismatch> {
+        if !matches!(self.envelope, Enveloped::Changes { .. }) {
+            return Err(UNEXPECTED.to_owned());
+        }
+
+        let text = self.read_value(record, partition)?;
+        let built = output.keep.len();
+        let is_valid = self.build(record, partition, text.as_deref(), 0).is_empty();
+        output.keep.push(false);
+
+        // The record that has added an invalid row was omitted.
+        if is_valid {
+            output.change(KeyFrom::Copy { built, is_valid }, None, record.offset);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,130 @@
+//! Lets concurrent transactions replace or change different inputs of one view (decision 190).
+//!
+//! Each of them stores that view again, so the second commit would conflict, although no statement has named the view. Tools
+//! such as dbt do this in several threads. The commits of a member therefore take turns, and each first repeats its changes
+//! on the current definitions. Apply still refuses a commit whose definitions have changed since then.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use daybook_command::{AlterDefinition, CreateDefinition};
+use daybook_sql_catalog::SqlCatalog;
+use daybook_text::is_temporary;
+use daybook_view::Draft;
+use tokio::sync::watch;
+
+use super::{Change, Pending};
+use crate::session::Session;
+
+/// The names of the definitions that the running commits of this member can store again.
+#[derive(Debug, Default)]
+pub(crate) struct CommitTurns(watch::Sender<BTreeSet<String>>);
+
+/// Other commits wait for its names until it is dropped.
+pub(super) struct Turn {
+    turns: Arc<CommitTurns>,
+    names: BTreeSet<String>,
+}
+
+impl Session {
+    /// Returns `pending` as it is if its changes could have another meaning now. Its commit then reports the conflict.
+    pub(super) async fn rebased(&mut self, pending: Vec<Pending>) -> (Vec<Pending>, Option<Turn>) {
+        let Some(base) = pending.first().map(|first| Arc::clone(first.draft.base())) else { return (pending, None) };
+        let changed = BTreeSet::from_iter(pending.iter().filter_map(|each| each.change.input_of_views()));
+        let dependents = BTreeSet::from_iter(changed.iter().flat_map(|name| base.dependents(name)));
+        if dependents.iter().all(|name| is_temporary(name)) {
+            return (pending, None);
+        }
+
+        let turn = self.shared.commit_turns.wait_for(dependents).await;
+        let current = self.shared.definitions().with_temporary(&Vec::from_iter(base.temporary().cloned()));
+        let inputs = turn.names.iter().filter_map(|name| base.get(name)).flat_map(|dependent| &dependent.uses);
+        let is_outdated = turn.names.iter().chain(inputs).any(|name| base.get(name) != current.get(name));
+        let is_repeatable = is_outdated && pending.iter().all(|each| each.change.means_the_same(&base, &current));
+        let repeated =
+            is_repeatable.then(|| repeat(&pending, Draft::new(self.shared.views.clone(), Arc::new(current))));
+        (repeated.flatten().unwrap_or(pending), Some(turn))
+    }
+}
+
+fn repeat(pending: &[Pending], mut draft: Draft) -> Option<Vec<Pending>> {
+    let mut repeated = Vec::new();
+    for Pending { change, annotations, allows_data_loss, .. } in pending {
+        change.apply(&mut draft).ok()?;
+        annotations.iter().try_for_each(|annotation| draft.annotate(annotation.clone())).ok()?;
+        let (change, annotations) = (change.clone(), annotations.clone());
+        repeated.push(Pending { change, annotations, draft: draft.clone(), allows_data_loss: *allows_data_loss });
+    }
+    Some(repeated)
+}
+
+impl Change {
+    /// The relation that it changes in a way that can store its dependents again.
+    fn input_of_views(&self) -> Option<&String> {
+        match self {
+            Self::Rename { name, .. }
+            | Self::AddColumn { name, .. }
+            | Self::AlterTable { name, .. }
+            | Self::Truncate { name }
+            | Self::AllowRemovals { name } => Some(name),
+            _ => None,
+        }
+    }
+
+    /// Whether all that its statement has named and checked is the same in `base` and in `current`.
+    fn means_the_same(&self, base: &SqlCatalog, current: &SqlCatalog) -> bool {
+        let (changed, read): (Vec<&String>, &[String]) = match self {
+            Self::Create(CreateDefinition { name, uses, .. }) | Self::Alter(AlterDefinition { name, uses, .. }) => {
+                (vec![name], &uses[..])
+            }
+            Self::Drop(drop) => (vec![&drop.name], &[][..]),
+            Self::DropAll(drops) => (drops.iter().map(|drop| &drop.name).collect(), &[][..]),
+            Self::Rename { name, to } => (vec![name, to], &[][..]),
+            Self::Annotate(changes) => (changes.iter().map(|change| change.name()).collect(), &[][..]),
+            Self::AddColumn { name, .. }
+            | Self::AlterTable { name, .. }
+            | Self::SetOptions { name, .. }
+            | Self::CreateIndex { name, .. }
+            | Self::DropIndex { name, .. }
+            | Self::Truncate { name }
+            | Self::AllowRemovals { name } => (vec![name], &[][..]),
+        };
+
+        let is_unchanged = |name: &String| {
+            let schema = format!("{}.", base.split_name(name).0);
+            base.get(name) == current.get(name) && base.get(&schema) == current.get(&schema)
+        };
+        // A replacement that is being built is not a dependent yet.
+        let has_same_statement = |name: String| match (base.get(&name), current.get(&name)) {
+            (_, Some(new)) if new.future_name().is_some() => true,
+            (Some(old), Some(new)) => old.id == new.id && old.statement() == new.statement(),
+            _ => false,
+        };
+        changed.iter().copied().chain(read).all(is_unchanged)
+            && changed.iter().flat_map(|name| current.dependents(name)).all(has_same_statement)
+    }
+}
+
+impl CommitTurns {
+    /// Takes all `names` at once, so two commits never wait for each other.
+    async fn wait_for(self: &Arc<Self>, names: BTreeSet<String>) -> Turn {
+        let mut changes = self.0.subscribe();
+        loop {
+            let is_taken = self.0.send_if_modified(|used| {
+                let is_free = used.is_disjoint(&names);
+                used.extend(names.iter().filter(|_| is_free).cloned());
+                is_free
+            });
+            if is_taken {
+                return Turn { turns: Arc::clone(self), names };
+            }
+            changes.changed().await.expect("this value has the sender");
+        }
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        self.turns.0.send_modify(|used| used.retain(|name| !self.names.contains(name)));
+    }
+}
