@@ -1,9 +1,11 @@
-"""Tools that are built on PostgreSQL's drivers, each with one scenario. The first argument names the tool."""
+"""Tools that are built on PostgreSQL's drivers, each with its own scenarios. The first argument names the tool."""
 
+import contextlib
 import decimal
 import json
 import os
 import pathlib
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -11,6 +13,7 @@ import tempfile
 import psycopg
 
 import scenario
+from harness import Postgres
 from scenario import equal, that
 from sql_orders import ORDERS, Orders
 
@@ -192,6 +195,46 @@ def models(store):
     equal(["Paid orders", "The buyer's name"], [node["metadata"]["comment"], node["columns"]["customer"]["comment"]], "the comments")
 
 
+def write_seeds(directory, build):
+    """Each build has new, changed and removed rows."""
+    orders = ["id,customer,cents,state,updated_at"]
+    for number in range(5 * build, 40 + 20 * build):
+        changed = max(each for each in range(1, build + 1) if number % each == 0 or number >= 20 + 20 * each)
+        orders.append(f"{number},{number % 7},{number * 25 + changed},{['open', 'paid', 'sent'][(number + changed) % 3]},2024-01-0{changed} 12:00:00")
+    customers = ["id,city", *(f"{number},{['Oslo', 'Lima', ''][number * build % 3]}" for number in range(8) if number != build)]
+
+    directory.mkdir(exist_ok=True)
+    (directory / "orders.csv").write_text("\n".join(orders))
+    (directory / "customers.csv").write_text("\n".join(customers))
+
+
+def warehouse(store):
+    project, schema = pathlib.Path(__file__).parent.parent / "dbt", f"warehouse_{store.name}"
+    shutil.copytree(project, store.directory, dirs_exist_ok=True)
+    # The times of the other snapshots are those of the builds.
+    relations = [(path.stem, "*") for path in (project / "models").glob("*.sql")] + [("order_history", "*")]
+    relations += [("customer_history", "id, city, dbt_is_deleted, dbt_valid_to IS NULL"), ("city_history", "customer, city, dbt_valid_to IS NULL")]
+
+    with tempfile.TemporaryDirectory(prefix="daybook-dbt-") as data, contextlib.ExitStack() as stack:
+        postgres = Postgres(data, "fsync=off").start()
+        stack.callback(postgres.stop)
+        common = dict(type="postgres", password="", schema=schema)
+        outputs = {"daybook": dict(common, host=store.host(), port=store.port(), user="ann", dbname="daybook", threads=4),
+                   "postgres": dict(common, host="127.0.0.1", port=postgres.port, user=postgres.user, dbname="postgres", threads=1)}
+        (store.directory / "profiles.yml").write_text(json.dumps({"warehouse": {"target": "daybook", "outputs": outputs}}))
+
+        for build in [1, 2, 3]:
+            write_seeds(store.directory / "seeds", build)
+            for target in outputs:
+                store.run("dbt", "build", "--target", target, "--vars", f"build: {build}")
+
+            with psycopg.connect(host="127.0.0.1", port=postgres.port, user=postgres.user, dbname="postgres") as oracle:
+                for name, columns in relations:
+                    want, got = (sorted(db.execute(f"SELECT {columns} FROM {schema}.{name}"), key=repr) for db in (oracle, store.db))
+                    that(want, f"{name} has rows in build {build}")
+                    equal(want, got, f"{name} after build {build}")
+
+
 def chart(store):
     config = store.directory / "config.py"
     config.write_text(f"SECRET_KEY = '{os.urandom(32).hex()}'\nWTF_CSRF_ENABLED = False\nTALISMAN_ENABLED = False\n")
@@ -227,8 +270,9 @@ def chart(store):
     equal([{"n": 1000}], call("sqllab/execute/", database_id=database, schema="public", sql=f"SELECT count(*) AS n FROM {store.name}")["data"], "SQL Lab")
 
 
-TOOLS = {"pandas": data_frames, "polars": binary_copy, "duckdb": attached, "pgcli": completion, "odbc": driver_catalog, "dbt": models,
-         "django": inspected_models, "superset": chart}
+TOOLS = {"pandas": [data_frames], "polars": [binary_copy], "duckdb": [attached], "pgcli": [completion], "odbc": [driver_catalog],
+         "dbt": [models, warehouse], "django": [inspected_models], "superset": [chart]}
 
-scenario.scenario(TOOLS[sys.argv.pop(1)])
+for function in TOOLS[sys.argv.pop(1)]:
+    scenario.scenario(function)
 scenario.main(Store)
