@@ -62,6 +62,7 @@ pub const TASKS: &[Task] = &[
     ("bench otlp", "bench/otlp", "spans received with OTLP"),
     ("bench partitions", "bench/partitions", "a node with many partitions"),
     ("bench scale", "bench/scale", "throughput and storage of 3, 6 and 9 members"),
+    ("bench scans", "bench/scans", "TPC-H and other scans, compared with DuckDB and PostgreSQL"),
     ("bench security", "bench/security", "the cost of TLS, sign-ins and access rules"),
     ("bench sinks", "bench/sinks", "the PostgreSQL and Redis sinks"),
     ("bench sources", "bench/sources", "the MySQL and Kafka sources"),
