@@ -1,4 +1,4 @@
-//! The requests to one S3 bucket, for the tier and for sinks.
+//! The requests to one S3 bucket, for the tier, for sinks, and for statements that use files.
 
 use std::error::Error;
 use std::io::{self, Read};
@@ -23,7 +23,7 @@ const RETRIES_MAX: usize = 3;
 
 /// Clones share the connections. It does not implement `Debug`, because it holds the credentials.
 #[derive(Clone)]
-pub struct S3(pub(crate) Arc<dyn ObjectStore>);
+pub struct S3(pub Arc<dyn ObjectStore>);
 
 /// On whose behalf the requests are sent.
 pub enum S3Identity {

@@ -138,6 +138,7 @@ impl Files {
 
     fn store_parquet(&self, partition: Partition, url: &str) -> Result<()> {
         let mut writer = ParquetWriter::new(&columns::stored_schema(&self.schema)?, &self.spec.scratch_directory)?;
+        writer.keep_types(&self.schema);
         self.spool.batches(partition).try_for_each(|rows| writer.write(&rows?))?;
         writer.store(&self.commits.storage, url).map(drop)
     }

@@ -15,6 +15,8 @@ mod target_names;
 
 use daybook_sink_target::TargetKind;
 
+pub use crate::lake::s3::connect_bucket;
+
 /// All targets outside this node.
 pub const KINDS: &[TargetKind] = &[
     postgres::KIND,

@@ -11,6 +11,7 @@ mod cells;
 mod comparison;
 mod datetime;
 mod error;
+pub mod files;
 mod interval;
 mod interval_input;
 mod jsonb;

@@ -39,6 +39,11 @@ impl ParquetWriter {
         writer.map(Self).map_err(TargetError::invalid)
     }
 
+    /// Records the types that the columns had before their conversion.
+    pub(crate) fn keep_types(&mut self, original: &SchemaRef) {
+        self.0.append_key_value_metadata(daybook_value::files::types_of_texts(original));
+    }
+
     pub(crate) fn write(&mut self, rows: &RecordBatch) -> Result<()> {
         self.0.write(rows).map_err(scratch_failed)?;
         if self.0.memory_size() >= ROW_GROUP_BYTES_MAX {

@@ -7,9 +7,9 @@ use arrow::datatypes::{DataType, Schema};
 use daybook_sink_target::{TargetError, TargetSpec};
 use daybook_types::calendar::{HOUR_MICROS, civil};
 use daybook_value::Cells;
+use daybook_value::files::STORED_DAYS;
 
 use super::Result;
-use super::columns::DAYS;
 
 /// The number of periods since 1970, as in Iceberg's transforms. `None` for rows without a time or without partitions.
 pub(crate) type Partition = Option<i32>;
@@ -97,7 +97,7 @@ impl Period {
             Cells::Timestamp(micros) | Cells::TimestampTz(micros) => micros.value(row).div_euclid(HOUR_MICROS),
             _ => return None,
         };
-        let days = Some(hours.div_euclid(24)).filter(|days| DAYS.contains(days))?;
+        let days = Some(hours.div_euclid(24)).filter(|days| STORED_DAYS.contains(days))?;
 
         let (year, month, _) = civil(days);
         let number = match self {

@@ -1,5 +1,6 @@
 //! The S3 options and URLs of a sink, and what the errors of its requests mean for it.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use daybook_bucket::{BucketOptions, Endpoint, ObjectPath, S3, S3Error, S3Identity, SigningText};
@@ -23,13 +24,7 @@ impl SinkBucket {
             TargetError::Invalid(format!("the location {url} is not supported; use s3://BUCKET/PATH or a local path"))
         })?;
 
-        let (identity, mut bucket) = credentials(spec, options)?;
-        bucket.region = checked(options, "region", is_host_name)?;
-        if options.get("endpoint").is_some() {
-            bucket.endpoint = Some(Endpoint(http_url(options, "endpoint")?.as_str().trim_end_matches('/').to_owned()));
-        }
-
-        let s3 = S3::connect(name, &bucket, identity, RETRY_TIME_MAX).map_err(TargetError::Invalid)?;
+        let s3 = client(name, options, spec.may_use_aws_role)?;
         Ok(Self { s3, name: name.to_owned(), requests: requests.clone() })
     }
 
@@ -62,6 +57,18 @@ impl SinkBucket {
     }
 }
 
+/// The client for the statements that read and write files. `options` are those of a connection, with their secrets.
+pub fn connect_bucket(
+    name: &str,
+    options: &BTreeMap<String, String>,
+    may_use_aws_role: bool,
+) -> std::result::Result<S3, String> {
+    if !is_host_name(name) {
+        return Err(format!("\"{name}\" is not a valid name for a bucket"));
+    }
+    client(name, &TargetOptions(options.clone()), may_use_aws_role).map_err(|error| error.to_string())
+}
+
 /// The value of a required option that is an HTTP or HTTPS URL.
 pub(crate) fn http_url(options: &TargetOptions, name: &str) -> Result<reqwest::Url> {
     let url = reqwest::Url::parse(options.required(name)?).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
@@ -69,11 +76,20 @@ pub(crate) fn http_url(options: &TargetOptions, name: &str) -> Result<reqwest::U
     url.ok_or_else(|| TargetError::Invalid(format!("the option {name} must be a URL such as https://HOST:PORT")))
 }
 
-fn credentials(spec: &TargetSpec, options: &TargetOptions) -> Result<(S3Identity, BucketOptions)> {
+fn client(name: &str, options: &TargetOptions, may_use_aws_role: bool) -> Result<S3> {
+    let (identity, mut bucket) = credentials(options, may_use_aws_role)?;
+    bucket.region = checked(options, "region", is_host_name)?;
+    if options.get("endpoint").is_some() {
+        bucket.endpoint = Some(Endpoint(http_url(options, "endpoint")?.as_str().trim_end_matches('/').to_owned()));
+    }
+    S3::connect(name, &bucket, identity, RETRY_TIME_MAX).map_err(TargetError::Invalid)
+}
+
+fn credentials(options: &TargetOptions, may_use_aws_role: bool) -> Result<(S3Identity, BucketOptions)> {
     let fits_header = |text: &str| text.bytes().all(|byte| byte.is_ascii_graphic());
     let Some(key_id) = checked(options, "access_key_id", fits_header)? else {
         // An endpoint that the user has chosen would receive the server's session token.
-        if spec.may_use_aws_role && options.get("endpoint").is_none() {
+        if may_use_aws_role && options.get("endpoint").is_none() {
             return Ok((S3Identity::Server, BucketOptions::default()));
         }
         return Err(TargetError::invalid(

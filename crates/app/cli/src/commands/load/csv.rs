@@ -5,12 +5,10 @@
 use std::io::{BufRead, Read};
 
 use anyhow::{Context, ensure};
+use daybook_value::files::{Text, likely_delimiter};
 
-use super::input::{ReadArguments, Text};
+use super::input::ReadArguments;
 use super::row::{COLUMNS_MAX, Notation, ROW_BYTES_MAX, Row, RowReader};
-
-/// Of equally frequent ones, the last is chosen.
-const DELIMITERS: [u8; 4] = *b"|;\t,";
 
 pub struct CsvRows {
     text: Text,
@@ -26,14 +24,9 @@ pub struct CsvRows {
 impl CsvRows {
     pub fn new(text: Text, arguments: &ReadArguments) -> anyhow::Result<Self> {
         let unquoted = || text.buffer().split(|byte| *byte == b'"').step_by(2).flatten().copied();
-        let is_break = |byte: &u8| matches!(byte, b'\n' | b'\r');
-        let first_line: Vec<_> = unquoted().skip_while(is_break).take_while(|byte| !is_break(byte)).collect();
-        let most_frequent =
-            DELIMITERS.into_iter().max_by_key(|delimiter| memchr::memchr_iter(*delimiter, &first_line).count());
-
         let has_only_returns = unquoted().any(|byte| byte == b'\r') && unquoted().all(|byte| byte != b'\n');
         let mut rows = Self {
-            delimiter: arguments.delimiter.or(most_frequent).unwrap_or(b','),
+            delimiter: arguments.delimiter.unwrap_or_else(|| likely_delimiter(text.buffer())),
             line_end: if has_only_returns { b'\r' } else { b'\n' },
             null: arguments.null.clone().unwrap_or_default().into_bytes(),
             text,

@@ -3,21 +3,17 @@
 //! Every input can be read more than once: a pipe is first copied to a temporary file.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, IsTerminal, Read, Seek};
+use std::io::{self, IsTerminal, Read, Seek};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 use clap::{Args, ValueEnum};
+use daybook_value::files::decompressed;
 
 use super::csv::CsvRows;
 use super::json::JsonRows;
 use super::parquet::ParquetRows;
 use super::row::RowReader;
-
-const BUFFER_BYTES: usize = 256 * 1024;
-const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
-
-pub type Text = BufReader<Box<dyn Read + Send>>;
 
 #[derive(Clone, Debug, Default, Args)]
 pub struct ReadArguments {
@@ -125,32 +121,6 @@ fn temporary_copy(mut from: impl Read) -> anyhow::Result<File> {
     copy.with_context(|| {
         format!("can't copy it to {} (set TMPDIR to use another directory)", std::env::temp_dir().display())
     })
-}
-
-/// Also returns whether the file is compressed. The buffer of the result has its first bytes.
-fn decompressed(file: File) -> anyhow::Result<(Text, bool)> {
-    let mut file = BufReader::new(file);
-    let (mut bytes, is_compressed): (Box<dyn Read + Send>, _) = match file.fill_buf()? {
-        [0x1f, 0x8b, ..] => (Box::new(flate2::bufread::MultiGzDecoder::new(file)), true),
-        [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {
-            (Box::new(zstd::Decoder::with_buffer(file)?), true)
-        }
-        [b'B', b'Z', b'h', _, b'1', b'A', ..]
-        | [0xfd, b'7', b'z', ..]
-        | [b'P', b'K', 3, 4, ..]
-        | [4, 0x22, 0x4d, 0x18, ..] => {
-            bail!("only gzip and zstd are supported; decompress the file into a pipe")
-        }
-        _ => (Box::new(file), false),
-    };
-
-    let mut start = Vec::new();
-    bytes.by_ref().take(BUFFER_BYTES as u64).read_to_end(&mut start)?;
-    let mut text: Text = BufReader::with_capacity(BUFFER_BYTES, Box::new(io::Cursor::new(start).chain(bytes)));
-    if text.fill_buf()?.starts_with(BYTE_ORDER_MARK) {
-        text.consume(BYTE_ORDER_MARK.len());
-    }
-    Ok((text, is_compressed))
 }
 
 fn format_of(start: &[u8]) -> anyhow::Result<InputFormat> {

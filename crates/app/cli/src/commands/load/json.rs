@@ -6,11 +6,11 @@ use std::fmt;
 use std::io::BufRead;
 
 use anyhow::{Context, anyhow, bail, ensure};
+use daybook_value::files::Text;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
-use super::input::Text;
 use super::row::{COLUMNS_MAX, Notation, ROW_BYTES_MAX, Row, RowReader};
 
 pub struct JsonRows {

@@ -2,20 +2,18 @@
 
 #[cfg(test)]
 mod tests;
-mod types;
 
 use std::fs::File;
 use std::ops::Range;
 
 use anyhow::{Context, ensure};
-use arrow::array::ArrayRef;
-use arrow::compute::{CastOptions, cast_with_options};
-use arrow::datatypes::{DataType, Field, Fields};
+use arrow::datatypes::Fields;
 use bytes::BytesMut;
-use daybook_value::{Cells, Zone, type_of_field, write_json, write_text};
+use daybook_value::files::{cells_of, exact_metadata, marked_fields, refuse_months, sql_types};
+use daybook_value::{Cells, Zone, write_json, write_text};
 use parquet::arrow::arrow_reader::{ParquetRecordBatchReader, ParquetRecordBatchReaderBuilder};
 use parquet::basic::Compression;
-use postgres_types::Type;
+use parquet::file::metadata::ParquetMetaDataReader;
 
 use super::row::{Notation, Row, RowReader};
 
@@ -38,8 +36,11 @@ pub struct ParquetRows {
 
 impl ParquetRows {
     pub fn new(file: File) -> anyhow::Result<Self> {
-        let metadata = types::exact_metadata(&file)?;
-        let fields = types::marked_fields(&metadata);
+        let metadata = exact_metadata(ParquetMetaDataReader::new().parse_and_finish(&file)?)?;
+        let (fields, types) = (marked_fields(&metadata), sql_types(&metadata));
+        let row_groups = Vec::from_iter(0..metadata.metadata().num_row_groups());
+        let columns = Vec::from_iter(0..fields.len());
+        refuse_months(file.try_clone()?, &metadata, &columns, row_groups, BATCH_ROWS_MAX as usize)?;
         let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file, metadata);
 
         for column in builder.metadata().row_groups().iter().flat_map(|group| group.columns()) {
@@ -55,7 +56,7 @@ impl ParquetRows {
         Ok(Self {
             batches: builder.with_batch_size(batch_rows as usize).build()?,
             names: fields.iter().map(|field| field.name().clone()).collect(),
-            types: fields.iter().map(|field| sql_type(field)).collect(),
+            types,
             fields,
             batch: Vec::new(),
             unread: 0..0,
@@ -83,7 +84,7 @@ impl ParquetRows {
             }
 
             self.value.clear();
-            let write = if sql_type == "JSONB" { write_json } else { write_text };
+            let write = if sql_type == "JSONB" && !matches!(cells, Cells::Text(_)) { write_json } else { write_text };
             write(&mut self.value, cells, at, self.utc)?;
             let range = row.append(&self.value);
             row.fields.push(Some((Notation::Sql, range)));
@@ -106,43 +107,5 @@ impl RowReader for ParquetRows {
 
     fn types(&self) -> Option<&[String]> {
         Some(&self.types)
-    }
-}
-
-fn cells_of(field: &Field, array: &ArrayRef) -> anyhow::Result<Cells> {
-    let marked = cast_with_options(array, field.data_type(), &CastOptions { safe: false, ..CastOptions::default() })?;
-    let mut cells = Cells::of(field, &marked)?;
-    restore_names(&mut cells);
-    Ok(cells)
-}
-
-/// [`Cells`] takes a struct with the fields `c0`, `c1` and so on for the result of `ROW(…)`, and renames them.
-fn restore_names(cells: &mut Cells) {
-    match cells {
-        Cells::Struct(array, parts) => {
-            for ((name, part), field) in parts.iter_mut().zip(array.fields()) {
-                name.clone_from(field.name());
-                restore_names(part);
-            }
-        }
-        Cells::Array(_, items, _) | Cells::Map(_, _, items) => restore_names(items),
-        _ => {}
-    }
-}
-
-fn sql_type(field: &Field) -> String {
-    match (field.data_type(), type_of_field(field)) {
-        (DataType::List(item), _) if !item.data_type().is_nested() => format!("{}[]", sql_type(item)),
-        (nested, _) if nested.is_nested() => "JSONB".to_owned(),
-        (DataType::Decimal128(precision, scale) | DataType::Decimal256(precision, scale), _) => {
-            format!("NUMERIC({precision},{scale})")
-        }
-        (_, Type::BOOL) => "BOOLEAN".to_owned(),
-        (_, Type::INT2) => "SMALLINT".to_owned(),
-        (_, Type::INT4) => "INTEGER".to_owned(),
-        (_, Type::INT8) => "BIGINT".to_owned(),
-        (_, Type::FLOAT4) => "REAL".to_owned(),
-        (_, Type::FLOAT8) => "DOUBLE PRECISION".to_owned(),
-        (_, other) => other.name().to_uppercase(),
     }
 }

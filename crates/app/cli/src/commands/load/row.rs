@@ -2,6 +2,8 @@
 
 use std::ops::Range;
 
+pub use daybook_value::files::Notation;
+
 /// Stops a missing quote or bracket from filling the memory.
 pub const ROW_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// The limit of a table.
@@ -28,16 +30,6 @@ pub struct Row {
     pub bytes: Vec<u8>,
     /// By column. `None` is NULL, as are the columns after the last.
     pub fields: Vec<Option<(Notation, Range<usize>)>>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Notation {
-    /// The text of a value of any SQL type.
-    Sql,
-    /// The contents of a JSON string.
-    JsonString,
-    /// Any other JSON value.
-    Json,
 }
 
 impl Row {
