@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use daybook_capture::UpstreamKind;
+use daybook_session::FileOptions;
 use daybook_settings::{ConnectorSettings, Settings};
 use daybook_sink::{ConnectionKind, ConnectorPolicy, SinkDefinition};
 use daybook_source::{SourceDefinition, SourceKind};
@@ -32,6 +33,16 @@ pub(crate) fn connector_policy(settings: &Settings) -> ConnectorPolicy {
         secrets_directory: absolute(&settings.secrets.directory),
         directory: absolute(&settings.sinks.directory),
         may_use_aws_role: settings.sinks.use_aws_role,
+    }
+}
+
+pub(crate) fn file_options(settings: &Settings, own_bucket: Option<String>) -> FileOptions {
+    let own = [Some(&settings.data), settings.wal.dir.as_ref(), settings.secrets.directory.as_ref()];
+    FileOptions {
+        policy: connector_policy(settings),
+        own_directories: own.into_iter().flatten().cloned().collect(),
+        own_bucket,
+        connect_bucket: Some(daybook_sinks::connect_bucket),
     }
 }
 

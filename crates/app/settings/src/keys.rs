@@ -289,7 +289,7 @@ settings! {
         /// Size to which a file of the log is preallocated.
         segment_bytes: ByteSize = "64MiB" in 1048576 ..= 1073741824;
         /// An existing directory on another device, to which the next start moves the log. If empty, it is not moved.
-        dir: Option<PathBuf> = "";
+        dir: Option<PathBuf> = "", for sql_process;
     }
 
     /// Checkpoints make the derived state durable, so that older log entries can be removed.
@@ -457,7 +457,7 @@ settings! {
 
     /// All sinks. A section [sink.NAME] defines one.
     sinks: SinkSettings for sql_process {
-        /// Directory below which sinks may write local files. Empty: they may not.
+        /// Directory of the local files of sinks, of COPY TO, and of functions such as read_parquet. Empty: no file is allowed.
         directory: Option<PathBuf> = "";
         /// Whether a sink without an access key uses this server's AWS role or AWS_ variables for S3. Every user who may
         /// create a sink can then write to the buckets of that role.

@@ -48,6 +48,7 @@ where
 
         let mut splitter: Box<dyn Splitter> = match &copy.format {
             CopyFormat::Binary => Box::new(binary::Tuples::new(&copy.fields)),
+            CopyFormat::Parquet(_) => return Err(SqlError::internal("COPY FROM cannot have the format parquet").into()),
             CopyFormat::Lines(format) => Box::new(lines::Lines::new(&copy.fields, format)),
         };
         let (mut data, mut wanted, mut is_last) = (BytesMut::new(), BATCH_BYTES, false);

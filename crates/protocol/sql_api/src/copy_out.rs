@@ -1,9 +1,9 @@
-//! `COPY … TO STDOUT`: rows as lines or in the binary format.
+//! `COPY … TO STDOUT`: rows as lines, in the binary format, or as a Parquet file.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::execution::SendableRecordBatchStream;
-use daybook_session::{CopyFormat, CopyLines, CsvQuoting};
+use daybook_session::{CopyFormat, CopyLines, CsvQuoting, ParquetEncoder};
 use daybook_value::{Cells, EncodeError, Zone, put_sized, write_binary, write_text};
 use pgwire::messages::PgWireBackendMessage;
 use pgwire::messages::copy::{CopyData, CopyDone, CopyOutResponse};
@@ -18,6 +18,9 @@ use crate::termination::Failure;
 /// The signature, no flags and an empty header extension.
 pub(crate) const BINARY_HEADER: &[u8] = b"PGCOPY\n\xff\r\n\0\0\0\0\0\0\0\0\0";
 
+/// A row group of Parquet is sent in several messages, because a client keeps a whole message in memory.
+const MESSAGE_BYTES_MAX: usize = 256 << 10;
+
 /// Returns the number of rows sent.
 pub async fn send<R, W>(
     guard: &mut Guard<R>,
@@ -31,6 +34,10 @@ where
     R: AsyncRead + Unpin,
     W: AsyncWrite + Unpin,
 {
+    if let CopyFormat::Parquet(compression) = format {
+        return Box::pin(send_parquet(guard, output, stream, ParquetEncoder::new(schema, *compression)?)).await;
+    }
+
     let columns = schema.fields().len();
     let is_binary = *format == CopyFormat::Binary;
     let head = CopyOutResponse::new(is_binary.into(), columns as i16, vec![is_binary.into(); columns]);
@@ -69,6 +76,39 @@ where
     }
     output.push(&PgWireBackendMessage::CopyDone(CopyDone::new()))?;
     Ok(count)
+}
+
+/// The file has no footer, and so cannot be read, unless the query succeeds.
+async fn send_parquet<R, W>(
+    guard: &mut Guard<R>,
+    output: &mut Output<W>,
+    mut stream: SendableRecordBatchStream,
+    mut encoder: ParquetEncoder,
+) -> Result<usize, Failure>
+where
+    R: AsyncRead + Unpin,
+    W: AsyncWrite + Unpin,
+{
+    let columns = stream.schema().fields().len();
+    output.push(&PgWireBackendMessage::CopyOutResponse(CopyOutResponse::new(1, columns as i16, vec![1; columns])))?;
+
+    let mut is_finished = false;
+    while !is_finished {
+        let batch = next_batch(&mut stream, guard, output).await?;
+        is_finished = batch.is_none();
+        let bytes = match batch {
+            Some(batch) => encoder.push(&batch)?,
+            None => encoder.finish()?,
+        };
+        for part in bytes.chunks(MESSAGE_BYTES_MAX) {
+            push_data(output, BytesMut::from(part))?;
+            if output.is_full() {
+                guard.send(output.flush()).await?;
+            }
+        }
+    }
+    output.push(&PgWireBackendMessage::CopyDone(CopyDone::new()))?;
+    Ok(encoder.rows())
 }
 
 fn push_line<W: AsyncWrite + Unpin>(output: &mut Output<W>, mut line: BytesMut) -> Result<(), Failure> {

@@ -13,6 +13,8 @@ use crate::{ConnectorOptions, SecretReference, has_stored_secret, shown_option, 
 /// The option of a source or a sink that names its connection. Statements write it as `CONNECTION name`.
 pub const USING_OPTION: &str = "using";
 const TARGETS_OPTION: &str = "targets";
+/// Like `targets`, for the files that queries may read. Only a connection to files has it.
+const READS_OPTION: &str = "reads";
 /// The same as for sinks.
 const NAME_BYTES_MAX: usize = 63;
 
@@ -22,7 +24,7 @@ pub struct ConnectionDefinition {
     pub name: String,
     /// The kind of system, in lower case.
     pub kind: String,
-    /// With `targets`.
+    /// With `targets` and `reads`.
     pub options: BTreeMap<String, String>,
 }
 
@@ -74,8 +76,8 @@ impl ConnectionDefinition {
             seen.push(name);
         }
 
-        if let Some(pattern) = self.targets().find(|pattern| pattern.strip_suffix('*').unwrap_or(pattern).contains('*'))
-        {
+        let mut patterns = self.targets().chain(self.patterns(READS_OPTION));
+        if let Some(pattern) = patterns.find(|pattern| pattern.strip_suffix('*').unwrap_or(pattern).contains('*')) {
             return Err(SqlError::invalid_parameter(format!("the target '{pattern}' has a * that is not at its end"))
                 .with_hint("write names and prefixes, as in targets = 'public.totals, shop.*'"));
         }
@@ -118,9 +120,7 @@ impl ConnectionDefinition {
 
     /// Fails unless a sink may write `target`. A target that ends with `*` stands for all names with that prefix.
     pub fn check_target(&self, target: &str) -> Result<(), SqlError> {
-        let matches =
-            |pattern: &str| pattern.strip_suffix('*').map_or(pattern == target, |start| target.starts_with(start));
-        if self.targets().any(matches) {
+        if self.allows(TARGETS_OPTION, target) {
             return Ok(());
         }
 
@@ -130,10 +130,21 @@ impl ConnectionDefinition {
             .with_hint(format!("it allows {allowed}; an administrator can change its option targets")))
     }
 
+    /// Fails unless a query may read `path`. A path with wildcards is allowed by a prefix that ends before them.
+    pub fn check_read(&self, path: &str) -> Result<(), SqlError> {
+        if self.allows(READS_OPTION, path) {
+            return Ok(());
+        }
+
+        let allowed = self.patterns(READS_OPTION).next().map_or("no files", |_| self.options[READS_OPTION].as_str());
+        let message = format!("permission denied: connection \"{}\" does not allow reading {path}", self.name);
+        Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message)
+            .with_hint(format!("it allows {allowed}; an administrator can change its option reads")))
+    }
+
     /// The names and prefixes that sinks may write.
     pub fn targets(&self) -> impl Iterator<Item = &str> {
-        let list = self.options.get(TARGETS_OPTION).map_or("", String::as_str);
-        list.split(',').map(str::trim).filter(|pattern| !pattern.is_empty())
+        self.patterns(TARGETS_OPTION)
     }
 
     /// Whether an option contains a secret, instead of naming one.
@@ -157,7 +168,19 @@ impl ConnectionDefinition {
     }
 
     fn fixed_options(&self) -> impl Iterator<Item = (&String, &String)> {
-        self.options.iter().filter(|(name, _)| *name != TARGETS_OPTION)
+        let has_reads = self.kind == "files";
+        self.options.iter().filter(move |(name, _)| *name != TARGETS_OPTION && (*name != READS_OPTION || !has_reads))
+    }
+
+    fn patterns(&self, option: &str) -> impl Iterator<Item = &str> + use<'_> {
+        let list = self.options.get(option).map_or("", String::as_str);
+        list.split(',').map(str::trim).filter(|pattern| !pattern.is_empty())
+    }
+
+    fn allows(&self, option: &str, name: &str) -> bool {
+        let matches =
+            |pattern: &str| pattern.strip_suffix('*').map_or(pattern == name, |start| name.starts_with(start));
+        self.patterns(option).any(matches)
     }
 }
 

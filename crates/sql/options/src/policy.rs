@@ -19,7 +19,7 @@ pub struct ConnectorPolicy {
     pub secret_variables: Vec<String>,
     /// `secrets.directory`
     pub secrets_directory: Option<PathBuf>,
-    /// `sinks.directory`, for the files that sinks write.
+    /// `sinks.directory`, for the files that sinks write, and that statements read and write.
     pub directory: Option<PathBuf>,
     /// `sinks.use_aws_role`
     pub may_use_aws_role: bool,

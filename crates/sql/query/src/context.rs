@@ -28,8 +28,8 @@ use crate::subquery_order::{self, Destination};
 use crate::time::{clock, emit};
 use crate::workarounds::{except_intersect, failing_constants, function_scans, in_subqueries};
 use crate::{
-    Names, QuerySettings, SqlError, StoredQuery, as_of_joins, bind, correlated_subqueries, optimize, parse, physical,
-    rewrite, shared_rows, to_sql_error, typing, user_functions,
+    Names, QuerySettings, SqlError, StoredQuery, as_of_joins, bind, correlated_subqueries, file_calls, optimize, parse,
+    physical, rewrite, shared_rows, to_sql_error, typing, user_functions,
 };
 
 /// Functions and types that a context has besides its own.
@@ -231,8 +231,9 @@ impl QueryContext {
         widened: &[String],
     ) -> Result<LogicalPlan, SqlError> {
         let folds = user_functions::expand(&mut query, self)?;
+        let files = file_calls::replace(&mut query, &*self.names)?;
         rewrite::rewrite(&mut query, naming != Naming::Plain, destination)?;
-        let provider = Provider::new(self, folds);
+        let provider = Provider::new(self, folds, files);
         rewrite::resolve_names(&mut query, &provider, naming != Naming::Plain, widened)?;
         if naming == Naming::Labeled {
             rewrite::add_labels(&mut query);

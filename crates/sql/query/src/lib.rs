@@ -7,7 +7,7 @@
 //! A query passes through these stages, which `context` calls in this order:
 //!
 //! 1. `parse` turns text into a syntax tree. In a stored query, `scope` gives relations their current names. `user_functions`
-//!    replaces the calls of defined functions.
+//!    replaces the calls of defined functions, and `file_calls` those that read files.
 //! 2. `rewrite` resolves the names in the tree, and replaces syntax that DataFusion lacks or reads differently.
 //! 3. `bind` turns the tree into a logical plan, and expands views and each `row_filter`. `time` adds the conditions on the
 //!    clock and on watermarks.
@@ -28,6 +28,7 @@ mod context;
 mod correlated_subqueries;
 mod direct_inputs;
 mod error;
+mod file_calls;
 mod names;
 mod one_relation;
 mod optimize;
@@ -58,6 +59,7 @@ pub use daybook_text::SqlError;
 pub use daybook_value::PG_TYPE_KEY;
 pub use direct_inputs::{DirectInputs, FindFunction};
 pub use error::to_sql_error;
+pub use file_calls::{FileCall, FileFormat};
 pub use names::{Named, Names, Versions};
 pub use one_relation::{context_of_rows, is_row_by_row, over_scan, select_from_rows};
 pub use parse::as_of::{AsOf, cut_as_of};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use datafusion::catalog::TableProvider;
 use datafusion::sql::sqlparser::ast::{Expr, Function};
 
-use crate::{CreateFunction, RowFilter, SqlError, StoredQuery};
+use crate::{CreateFunction, FileCall, RowFilter, SqlError, StoredQuery};
 
 /// Resolves the relations that a query names.
 pub trait Names: Debug + Send + Sync {
@@ -19,6 +19,11 @@ pub trait Names: Debug + Send + Sync {
     /// `records('topic')`.
     fn records(&self, _topic: &str) -> Result<Arc<dyn TableProvider>, SqlError> {
         Err(SqlError::unknown_relation("records"))
+    }
+
+    /// `read_parquet(…)`, `read_csv(…)` or `read_json(…)`.
+    fn files(&self, call: &FileCall) -> Result<Arc<dyn TableProvider>, SqlError> {
+        Err(call.misplaced())
     }
 
     /// The versions of a table that [`Self::relation`] has returned. `None` if it has no primary key.

@@ -4,6 +4,7 @@ use std::fmt;
 
 use datafusion::arrow::datatypes::{FieldRef, SchemaRef};
 use datafusion::execution::SendableRecordBatchStream;
+use datafusion::parquet::basic::Compression;
 
 /// The result of one statement.
 pub enum Answer {
@@ -56,6 +57,8 @@ pub enum CopyFormat {
     Lines(CopyLines),
     /// A signature, and then each value with its length, in the binary format of its type.
     Binary,
+    /// Only for output.
+    Parquet(Compression),
 }
 
 /// The options of the formats `text` and `csv`.

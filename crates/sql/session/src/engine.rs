@@ -63,6 +63,7 @@ pub struct SqlOptions {
     pub connection_kinds: Vec<ConnectionKind>,
     /// Whether only administrators may give the address of a sink.
     pub sinks_require_connection: bool,
+    pub files: crate::FileOptions,
 }
 
 impl Default for SqlOptions {
@@ -80,6 +81,7 @@ impl Default for SqlOptions {
             source_kinds: Vec::new(),
             connection_kinds: Vec::new(),
             sinks_require_connection: true,
+            files: crate::FileOptions::default(),
         }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use datafusion::catalog::TableProvider;
 use datafusion::sql::sqlparser::ast::{Expr, Function};
 use daybook_auth::Operation;
-use daybook_query::{CreateFunction, Extras, Named, Names, QueryContext, SqlError, StoredQuery, Versions};
+use daybook_query::{CreateFunction, Extras, FileCall, Named, Names, QueryContext, SqlError, StoredQuery, Versions};
 use daybook_relation::Relation;
 use daybook_shards::DefinitionKind;
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED, has_row_security};
@@ -57,7 +57,9 @@ pub(crate) struct Uses {
     pub row_versions: bool,
     /// Whether the plan reads system relations, which show current state and cannot be maintained.
     pub system: bool,
-    /// The names of those in the schema `daybook`.
+    /// Whether it reads files. The next plan can find other files, and other columns.
+    pub files: bool,
+    /// The names of the system relations in the schema `daybook`.
     pub daybook_relations: Vec<String>,
     /// What the query names. The user must be allowed to read it.
     pub reads: Vec<Readable>,
@@ -371,6 +373,15 @@ impl Names for SessionNames {
 
     fn records(&self, topic: &str) -> Result<Arc<dyn TableProvider>, SqlError> {
         self.topic_function(Relation::records(topic)?, &Readable::Topic(topic.to_owned()))
+    }
+
+    fn files(&self, call: &FileCall) -> Result<Arc<dyn TableProvider>, SqlError> {
+        // A stored query would read the files later, and with the rights of other users.
+        if self.is_inside_view || self.is_qualified || self.policy_context.is_inspected {
+            return Err(call.misplaced());
+        }
+        self.uses.lock().files = true;
+        self.at.files.table(call, &self.privileges, self.settings.time_zone())
     }
 
     fn versions(&self, table: &dyn TableProvider) -> Option<Versions> {

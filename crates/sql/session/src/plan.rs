@@ -160,7 +160,7 @@ pub(crate) fn plan(
     };
     let uses = names.uses();
     let reads_clock = !context.is_immutable(&plan);
-    let keep = !reads_clock && !uses.system;
+    let keep = !reads_clock && !uses.system && !uses.files;
     if !keep {
         refuse_misplaced_calls(&plan)?;
         crate::functions::sequences::refuse_nested_setval(&plan)?;

@@ -46,6 +46,7 @@ pub(crate) struct ReadAt {
     /// Set during a query that may call `set_config`, which adds to it.
     pub setting_changes: Mutex<Option<Vec<SettingChange>>>,
     pub cursors: Mutex<Vec<Arc<Declaration>>>,
+    pub files: crate::files::StatementFiles,
 }
 
 impl ReadAt {

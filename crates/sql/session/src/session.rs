@@ -187,6 +187,7 @@ impl Session {
     pub async fn describe(&mut self, statement: &Statement, given: &[Option<DataType>]) -> Result<Described, SqlError> {
         self.catch_up(&statement.kind).await?;
         self.admit()?;
+        self.at.files.clear();
 
         let running = self.start_statement(statement)?;
         let described = running.run(pin!(self.describe_kind(&statement.kind, given))).await;
@@ -206,6 +207,7 @@ impl Session {
 
         // A statement that has failed can have left them.
         *self.at.setting_changes.lock() = None;
+        self.at.files.clear();
         self.at.notices.set_level(self.settings.client_min_messages());
         let running = self.start_statement(statement).inspect_err(|_| self.fail())?;
         if !statement.is_empty() {

@@ -39,7 +39,7 @@ pub(crate) use acl::AclStatement;
 pub(crate) use alter::{Alter, AlterAction};
 pub(crate) use alter_table::TableAction;
 pub(crate) use comment::{Comment, CommentTarget};
-pub(crate) use copy::CopyOut;
+pub(crate) use copy::{CopyFile, CopyOut};
 pub(crate) use cursor::{Count, CursorStatement};
 pub(crate) use define::{Drop, DropKind};
 pub(crate) use effect::Effect;

@@ -124,6 +124,7 @@ pub const IDLE_SESSION_TIMEOUT: &str = "57P05";
 
 pub const SYSTEM_ERROR: &str = "58000";
 pub const IO_ERROR: &str = "58030";
+pub const UNDEFINED_FILE: &str = "58P01";
 
 pub const INTERNAL_ERROR: &str = "XX000";
 pub const DATA_CORRUPTED: &str = "XX001";

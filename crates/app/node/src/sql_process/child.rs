@@ -30,7 +30,7 @@ use super::child_requests::{ChildServices, ToChild};
 use super::messages::Start;
 use super::node_services::{NodeClient, ToNode};
 use super::sinks::MemberSinks;
-use crate::connector_settings::{connection_kinds, connector_policy, source_kinds};
+use crate::connector_settings::{connection_kinds, connector_policy, file_options, source_kinds};
 use crate::node::{install_metrics, keep_up_metrics};
 
 /// The temporary files of sinks, in the data directory.
@@ -135,7 +135,8 @@ async fn serve(
     let audit_link = Arc::clone(&link);
     let audit = move |event| audit_link.call(ToNode::audit(event)).unwrap_or_else(|error| node_lost(error));
     let access = Access::auditing_to(shard.clone(), start.access, audit);
-    let options = sql_options(settings, start.memory_bytes_max);
+    let files = file_options(settings, start.own_bucket.clone());
+    let options = SqlOptions { files, ..sql_options(settings, start.memory_bytes_max) };
     let sql = Sql::new(SqlParts {
         shard: shard.clone(),
         access: access.clone(),

@@ -18,6 +18,8 @@ pub(super) struct Start {
     settings: Vec<(String, String)>,
     pub access: AccessOptions,
     pub memory_bytes_max: u64,
+    /// The bucket and the prefix of the tier. The child gets no other setting of it.
+    pub own_bucket: Option<String>,
     /// As in [`daybook_view::ViewOptions::suspended`].
     pub suspended_views: BTreeMap<u64, String>,
 }
@@ -34,6 +36,7 @@ impl Start {
                 .collect(),
             access,
             memory_bytes_max: super::memory_limit::configured(settings),
+            own_bucket: settings.tier.url.as_ref().map(ToString::to_string),
             suspended_views: BTreeMap::new(),
         }
     }

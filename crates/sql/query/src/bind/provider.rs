@@ -24,6 +24,7 @@ use daybook_text::sqlstate;
 
 use super::expansion::Lookups;
 use crate::error::{nearest, to_sql_error};
+use crate::file_calls::FILES_SCHEMA;
 use crate::row_filter::UNFILTERED_SCHEMA;
 use crate::subquery_order::Destination;
 use crate::time::{LATE_ROWS_SCHEMA, ROW_VERSIONS_SCHEMA, split_function_schema};
@@ -47,6 +48,8 @@ pub(crate) struct Provider<'a> {
     context: &'a QueryContext,
     /// The user-defined aggregates that the query calls.
     folds: Vec<Fold>,
+    /// The relations in [`FILES_SCHEMA`].
+    files: Vec<Arc<dyn TableProvider>>,
     /// Relations that were resolved for their column names. The planner takes them, so that a view is not planned twice.
     resolved: RefCell<HashMap<RelationName, Vec<Arc<dyn TableProvider>>>>,
     /// Set when the first view is planned.
@@ -54,8 +57,8 @@ pub(crate) struct Provider<'a> {
 }
 
 impl<'a> Provider<'a> {
-    pub(crate) fn new(context: &'a QueryContext, folds: Vec<Fold>) -> Self {
-        Self { context, folds, resolved: RefCell::default(), lookups: OnceCell::new() }
+    pub(crate) fn new(context: &'a QueryContext, folds: Vec<Fold>, files: Vec<Arc<dyn TableProvider>>) -> Self {
+        Self { context, folds, files, resolved: RefCell::default(), lookups: OnceCell::new() }
     }
 
     pub(super) fn reads_views(&self) -> bool {
@@ -79,6 +82,12 @@ impl<'a> Provider<'a> {
 
         if let Some(rows) = self.context.unfiltered.as_ref().filter(|_| schema == Some(UNFILTERED_SCHEMA)) {
             return Ok(Arc::clone(rows));
+        }
+
+        if schema == Some(FILES_SCHEMA)
+            && let Some(rows) = name.parse::<usize>().ok().and_then(|index| self.files.get(index))
+        {
+            return self.in_session_zone(name, Arc::clone(rows));
         }
 
         self.context.lookups.as_ref().map_or(Ok(()), Lookups::count)?;
@@ -298,8 +307,8 @@ impl ContextProvider for Provider<'_> {
             return Err(external(
                 SqlError::new(sqlstate::UNDEFINED_FUNCTION, format!("function {name} is not a table function"))
                     .with_hint(
-                        "the table functions are records('topic'), events('topic'), generate_series(from, to[, step]) \
-                     and range(from, to[, step])",
+                        "the table functions are records('topic'), events('topic'), read_parquet('path'), read_csv('path'), \
+                     read_json('path'), generate_series(from, to[, step]) and range(from, to[, step])",
                     ),
             ));
         };

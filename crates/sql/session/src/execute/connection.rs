@@ -14,14 +14,14 @@ use daybook_shards::connection_name;
 use daybook_sink::{
     ConnectionAction, ConnectionDefinition, ConnectionKind, ConnectionStatement, SinkDefinition, unknown_connection,
 };
-use daybook_sql_catalog::CatalogItem;
+use daybook_sql_catalog::{CatalogItem, SqlCatalog};
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
 
 use super::source::STORED_SECRET;
 use crate::Answer;
 use crate::define_error::refusal;
-use crate::privileges::permission_denied;
+use crate::privileges::{Privileges, permission_denied};
 use crate::session::Session;
 
 /// The notice of a statement, if it has one.
@@ -70,17 +70,7 @@ impl Session {
             return Ok(None);
         };
 
-        match self.definitions().connection(name) {
-            Ok(found) if identity.has_privilege(found, Privilege::Usage) => Ok(Some(found.name.clone())),
-            Err(_) if identity.is_administrator() => Err(unknown_connection(name)),
-            // The error does not reveal whether the connection exists.
-            _ => {
-                let denied = identity.deny(Operation::Read, Resource::view(&connection_name(name)));
-                let message = format!("permission denied for connection \"{name}\"");
-                Err(SqlError { message, ..permission_denied(&denied) }
-                    .with_hint("an administrator can GRANT USAGE ON CONNECTION"))
-            }
-        }
+        Ok(Some(self.privileges.usable_connection(&self.definitions(), name)?.name.clone()))
     }
 
     /// The options that a connection sets for sources or sinks of the kind `name`.
@@ -159,6 +149,24 @@ impl Session {
         let (lsn, outcome) = self.propose(ChangeDefinitions { expected, changes }).await?;
         self.saw(lsn).await;
         outcome.map(drop).map_err(|error| refusal(&error))
+    }
+}
+
+impl Privileges {
+    /// Fails unless the user has USAGE on the connection.
+    pub(crate) fn usable_connection(&self, definitions: &SqlCatalog, name: &str) -> Result<Arc<CatalogItem>, SqlError> {
+        let identity = &self.identity;
+        match definitions.connection(name) {
+            Ok(found) if identity.has_privilege(found, Privilege::Usage) => Ok(Arc::clone(found)),
+            Err(_) if identity.is_administrator() => Err(unknown_connection(name)),
+            // The error does not reveal whether the connection exists.
+            _ => {
+                let denied = identity.deny(Operation::Read, Resource::view(&connection_name(name)));
+                let message = format!("permission denied for connection \"{name}\"");
+                Err(SqlError { message, ..permission_denied(&denied) }
+                    .with_hint("an administrator can GRANT USAGE ON CONNECTION"))
+            }
+        }
     }
 }
 

@@ -17,6 +17,7 @@ use daybook_text::sqlstate;
 use daybook_types::{Lsn, TimestampMs};
 use futures::TryStreamExt;
 
+use crate::files::FileExport;
 use crate::functions::set_config::SettingChange;
 use crate::index_join::with_index_joins;
 use crate::index_scan::with_ordered_limits;
@@ -109,9 +110,14 @@ impl Session {
         copy: &CopyOut,
         parameters: &[ScalarValue],
     ) -> Result<Answer, SqlError> {
+        let file = copy.file.as_ref().map(|file| FileExport::authorize(&self.privileges, file)).transpose()?;
         let planned = self.planned_for_client(kind, &copy.query, parameters)?;
         let (_, (schema, rows)) = self.rows_of_plan(planned, kind, &copy.query, parameters).await?;
-        Ok(Answer::CopyOut { schema, rows, format: copy.format.clone() })
+
+        match file {
+            Some(file) => Ok(super::done(&format!("COPY {}", Box::pin(file.write(rows)).await?))),
+            None => Ok(Answer::CopyOut { schema, rows, format: copy.format.clone() }),
+        }
     }
 
     /// The plan of `query`, which is (a part of) the statement `kind`.

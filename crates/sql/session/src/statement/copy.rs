@@ -1,7 +1,8 @@
-//! `COPY (query) TO STDOUT`, and `COPY name [(columns)] TO STDOUT | FROM STDIN`.
+//! `COPY (query) TO STDOUT | 'path'`, and `COPY name [(columns)] TO STDOUT | TO 'path' | FROM STDIN`.
 
 use std::collections::BTreeMap;
 
+use datafusion::parquet::basic::{Compression, ZstdLevel};
 use daybook_query::SqlError;
 use daybook_text::{Token, TokenCursor};
 
@@ -10,11 +11,24 @@ use super::query::QueryStatement;
 use super::write::{ConflictAction, InsertSource, OnConflict, Write, WriteAction, column_names};
 use crate::{CopyFormat, CopyLines, CsvQuoting};
 
+const READ_FILES: &str =
+    "for a file of the client, use \\copy in psql; for one of the server, INSERT … SELECT * FROM read_csv('path')";
+
 /// Rows to be written out.
 #[derive(Debug)]
 pub(crate) struct CopyOut {
     pub query: QueryStatement,
     pub format: CopyFormat,
+    /// `None` for STDOUT.
+    pub file: Option<CopyFile>,
+}
+
+/// A Parquet file on the server or in a bucket.
+#[derive(Debug)]
+pub(crate) struct CopyFile {
+    pub path: String,
+    pub connection: Option<String>,
+    pub compression: Compression,
 }
 
 /// The options that are not used yet.
@@ -39,7 +53,8 @@ pub(super) fn parse(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
         );
     }
 
-    let mut options = Options::parse(words, "STDIN")?;
+    words.expect("STDIN").map_err(|error| error.with_hint(READ_FILES))?;
+    let mut options = Options::parse(words)?;
     let action = match options.choice("on_conflict", &["error", "ignore", "replace"])? {
         "ignore" => ConflictAction::Ignore,
         "replace" => ConflictAction::Replace,
@@ -47,18 +62,37 @@ pub(super) fn parse(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
     };
     let conflict = OnConflict { action, ..OnConflict::default() };
     let write = Write::new(table, WriteAction::Insert { columns, source: InsertSource::Copy, conflict });
-    Ok(Kind::CopyIn(Box::new(write), options.into_format()?))
+    match options.into_format()? {
+        CopyFormat::Parquet(_) => Err(SqlError::unsupported("COPY FROM does not read Parquet")
+            .with_hint("use daybook load, or INSERT … SELECT * FROM read_parquet('path')")),
+        format => Ok(Kind::CopyIn(Box::new(write), format)),
+    }
 }
 
 fn copy_out(query: QueryStatement, mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
     words.expect("TO")?;
-    Ok(Kind::Copy(CopyOut { query, format: Options::parse(words, "STDOUT")?.into_format()? }))
+    if words.accept(&["STDOUT"]) {
+        return Ok(Kind::Copy(CopyOut { query, format: Options::parse(words)?.into_format()?, file: None }));
+    }
+
+    let path = words.string().map_err(|error| error.with_hint("write STDOUT, or the path of a Parquet file"))?;
+    let mut options = Options::parse(words)?;
+    let connection = options.0.remove("connection");
+    if path.ends_with(".parquet") {
+        options.0.entry("format".to_owned()).or_insert_with(|| "parquet".to_owned());
+    }
+
+    let format = options.into_format()?;
+    let CopyFormat::Parquet(compression) = format else {
+        return Err(SqlError::unsupported("the server writes only Parquet files")
+            .with_hint("add (FORMAT parquet); for other formats, use \\copy in psql"));
+    };
+    Ok(Kind::Copy(CopyOut { query, format, file: Some(CopyFile { path, connection, compression }) }))
 }
 
 impl Options {
     /// Reads `(FORMAT csv, HEADER)`, or the older `CSV HEADER`.
-    fn parse(mut words: TokenCursor<'_>, stream: &str) -> Result<Self, SqlError> {
-        words.expect(stream).map_err(|error| error.with_hint("the server does not open files; use \\copy in psql"))?;
+    fn parse(mut words: TokenCursor<'_>) -> Result<Self, SqlError> {
         words.accept(&["WITH"]);
 
         let (is_list, mut options) = (words.accept_token(&Token::LParen), BTreeMap::new());
@@ -70,6 +104,8 @@ impl Options {
                 "header" | "freeze" => {
                     (name, is_list.then(|| words.value().ok()).flatten().unwrap_or("true".to_owned()))
                 }
+                "connection" if words.peek_string().is_none() => (name, words.identifier()?),
+                "connection" | "compression" => (name, words.value()?),
                 "delimiters" => ("delimiter".to_owned(), words.value()?),
                 "format" | "delimiter" | "null" | "quote" | "escape" | "encoding" | "on_conflict" => {
                     (name, words.value()?)
@@ -90,7 +126,14 @@ impl Options {
     fn into_format(mut self) -> Result<CopyFormat, SqlError> {
         self.0.remove("freeze");
         self.choice("encoding", &["utf8", "utf-8", "unicode"])?;
-        let format = match self.choice("format", &["text", "csv", "binary"])? {
+        let format = match self.choice("format", &["text", "csv", "binary", "parquet"])? {
+            "parquet" => {
+                CopyFormat::Parquet(match self.choice("compression", &["zstd", "snappy", "uncompressed"])? {
+                    "zstd" => Compression::ZSTD(ZstdLevel::default()),
+                    "snappy" => Compression::SNAPPY,
+                    _ => Compression::UNCOMPRESSED,
+                })
+            }
             "binary" => CopyFormat::Binary,
             name => CopyFormat::Lines(self.lines(name == "csv")?),
         };
@@ -135,5 +178,5 @@ impl Options {
 
 fn unsupported(option: &str) -> SqlError {
     SqlError::unsupported(format!("this COPY does not support the option \"{option}\""))
-        .with_hint("text and csv have HEADER, DELIMITER and NULL, and csv also has QUOTE and ESCAPE")
+        .with_hint("text and csv have HEADER, DELIMITER and NULL, csv also has QUOTE and ESCAPE, parquet has COMPRESSION, and a file has CONNECTION")
 }

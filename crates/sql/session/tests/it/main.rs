@@ -13,6 +13,7 @@ mod constraints;
 mod cursors;
 mod definitions;
 mod dropped_columns;
+mod files;
 mod grants;
 mod harness;
 mod hidden_data;

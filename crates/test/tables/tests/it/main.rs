@@ -4,6 +4,7 @@
 mod agreement;
 mod database;
 mod ending_work;
+mod files;
 mod kills;
 mod scripts;
 mod server_log;

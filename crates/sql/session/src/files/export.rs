@@ -1,0 +1,140 @@
+//! `COPY … TO` in the format Parquet, with the types that the sinks write.
+
+use std::collections::HashSet;
+use std::fmt::{self, Display};
+use std::sync::Arc;
+
+use datafusion::arrow::array::RecordBatch;
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::execution::SendableRecordBatchStream;
+use datafusion::parquet::arrow::ArrowWriter;
+use datafusion::parquet::arrow::arrow_writer::ArrowWriterOptions;
+use datafusion::parquet::basic::Compression;
+use datafusion::parquet::file::properties::WriterProperties;
+use daybook_auth::{Identity, Resource};
+use daybook_query::to_sql_error;
+use daybook_text::sqlstate;
+use daybook_value::files::{stored_rows, types_of_texts};
+use daybook_write::in_background;
+use futures::TryStreamExt;
+
+use super::place::{Access, Place};
+use super::store::NewFile;
+use super::with_path;
+use crate::SqlError;
+use crate::privileges::Privileges;
+use crate::statement::CopyFile;
+
+const ROW_GROUP_BYTES_MAX: usize = 32 << 20;
+
+/// Turns rows into the bytes of a file. It holds at most one row group.
+pub struct ParquetEncoder {
+    writer: ArrowWriter<Vec<u8>>,
+    rows: usize,
+}
+
+/// A file that the user may write.
+pub(crate) struct FileExport {
+    place: Place,
+    compression: Compression,
+    identity: Identity,
+}
+
+struct Output {
+    encoder: ParquetEncoder,
+    file: Box<dyn NewFile>,
+    shown: String,
+}
+
+impl ParquetEncoder {
+    pub fn new(schema: &SchemaRef, compression: Compression) -> Result<Self, SqlError> {
+        let mut names = HashSet::new();
+        if let Some(field) = schema.fields().iter().find(|field| !names.insert(field.name().to_lowercase())) {
+            let message = format!("column \"{}\" specified more than once", field.name());
+            return Err(SqlError::new(sqlstate::DUPLICATE_COLUMN, message).with_hint("rename one of them with AS"));
+        }
+        if schema.fields().is_empty() {
+            return Err(SqlError::unsupported("a Parquet file needs at least one column"));
+        }
+
+        let (empty, _) = stored_rows(&RecordBatch::new_empty(Arc::clone(schema))).map_err(unwritable)?;
+        let properties = WriterProperties::builder().set_compression(compression).build();
+        let options = ArrowWriterOptions::new().with_properties(properties).with_skip_arrow_metadata(true);
+        let mut writer = ArrowWriter::try_new_with_options(Vec::new(), empty.schema(), options).map_err(unwritable)?;
+        writer.append_key_value_metadata(types_of_texts(schema));
+        Ok(Self { writer, rows: 0 })
+    }
+
+    /// Returns the next bytes of the file, which are none until a row group is complete.
+    pub fn push(&mut self, rows: &RecordBatch) -> Result<Vec<u8>, SqlError> {
+        let (stored, refusals) = stored_rows(rows).map_err(unwritable)?;
+        if let Some((row, cause)) = refusals.first_key_value() {
+            return Err(unwritable(format!("row {}, {cause}", self.rows + row + 1)));
+        }
+
+        self.writer.write(&stored).map_err(unwritable)?;
+        self.rows += rows.num_rows();
+        if self.writer.memory_size() >= ROW_GROUP_BYTES_MAX {
+            self.writer.flush().map_err(unwritable)?;
+        }
+        Ok(std::mem::take(self.writer.inner_mut()))
+    }
+
+    /// Returns the last bytes of the file.
+    pub fn finish(&mut self) -> Result<Vec<u8>, SqlError> {
+        self.writer.finish().map_err(unwritable)?;
+        Ok(std::mem::take(self.writer.inner_mut()))
+    }
+
+    pub fn rows(&self) -> usize {
+        self.rows
+    }
+}
+
+impl fmt::Debug for ParquetEncoder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ParquetEncoder").field("rows", &self.rows).finish_non_exhaustive()
+    }
+}
+
+impl FileExport {
+    pub fn authorize(privileges: &Privileges, file: &CopyFile) -> Result<Self, SqlError> {
+        let place = Place::authorize(privileges, &file.path, file.connection.as_deref(), Access::Write)?;
+        Ok(Self { place, compression: file.compression, identity: privileges.identity.clone() })
+    }
+
+    /// Returns the number of rows. If the rows end with an error, an earlier file with the path is unchanged.
+    pub async fn write(self, mut rows: SendableRecordBatchStream) -> Result<usize, SqlError> {
+        let Self { place, compression, identity } = self;
+        let (encoder, shown) = (ParquetEncoder::new(&rows.schema(), compression)?, place.shown(&place.path));
+        // An erasure does not reach the file, so the audit topic tells an administrator where the copies are.
+        identity.audit_change("copy_to_file", Resource::sink(&shown), None);
+
+        let mut output = in_background(move || {
+            let file = with_path("write", &shown, || Ok(place.store.create(&place.path)?))?;
+            Ok(Output { encoder, file, shown })
+        })
+        .await?;
+        while let Some(batch) = rows.try_next().await.map_err(to_sql_error)? {
+            output = in_background(move || output.push(&batch).map(|()| output)).await?;
+        }
+        in_background(move || output.publish()).await
+    }
+}
+
+impl Output {
+    fn push(&mut self, rows: &RecordBatch) -> Result<(), SqlError> {
+        let bytes = self.encoder.push(rows)?;
+        with_path("write", &self.shown, || Ok(self.file.write(&bytes)?))
+    }
+
+    fn publish(mut self) -> Result<usize, SqlError> {
+        let bytes = self.encoder.finish()?;
+        with_path("write", &self.shown, || Ok(self.file.write(&bytes).and_then(|()| self.file.publish())?))?;
+        Ok(self.encoder.rows())
+    }
+}
+
+fn unwritable(cause: impl Display) -> SqlError {
+    SqlError::new(sqlstate::DATA_EXCEPTION, format!("cannot write the result as Parquet: {cause}"))
+}

@@ -1,0 +1,231 @@
+//! Decides whether a user may read or write a path.
+//!
+//! An administrator may use all files below `sinks.directory`. Other users, and all paths in S3, need a connection whose
+//! option `reads` or `targets` allows the path. So only an administrator chooses the hosts that receive requests.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use daybook_sink::{ConnectionDefinition, ConnectionKind};
+use daybook_text::sqlstate;
+
+use super::bucket::Bucket;
+use super::directory::Directory;
+use super::pattern::{NAMES_MAX, Pattern, SINK_DIRECTORY, has_wildcards};
+use super::store::{Found, Store};
+use super::{FileOptions, with_path};
+use crate::SqlError;
+use crate::privileges::{INSUFFICIENT_PRIVILEGE, Privileges, permission_denied};
+
+/// The limit of a key in S3.
+const PATH_BYTES_MAX: usize = 1024;
+const S3_SCHEME: &str = "s3://";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Access {
+    Read,
+    Write,
+}
+
+/// A path that the user may use.
+pub(super) struct Place {
+    pub store: Box<dyn Store>,
+    /// Within the store, without `/` at its ends. It can have wildcards.
+    pub path: String,
+    /// `s3://BUCKET/`, or nothing for local files.
+    url_prefix: String,
+    may_be_file: bool,
+    may_be_directory: bool,
+}
+
+impl Place {
+    pub fn authorize(
+        privileges: &Privileges,
+        written: &str,
+        connection: Option<&str>,
+        access: Access,
+    ) -> Result<Self, SqlError> {
+        let (shared, options) = (&privileges.shared, &privileges.shared.options.files);
+        // An open transaction must not keep a privilege that was revoked.
+        let stored = connection.map(|name| privileges.usable_connection(&shared.definitions(), name)).transpose()?;
+        let connection = stored.as_deref().map(|stored| stored.connection()).transpose()?;
+        match connection {
+            Some(connection) => check_kind(connection, written)?,
+            None => {
+                privileges.identity.authorize_administrator("using files without a connection").map_err(|denied| {
+                    permission_denied(&denied).with_hint("name a connection that SHOW CONNECTIONS lists")
+                })?
+            }
+        }
+
+        // A connection can name a local path in either form.
+        let (path, url_prefix, absolute_prefix) = split(written, options)?;
+        check_names(written, path, access)?;
+        let check = |suffix: &str| {
+            let Some(connection) = connection else { return Ok(()) };
+            let check_form = |prefix: &str| match access {
+                Access::Read => connection.check_read(&format!("{prefix}{path}{suffix}")),
+                Access::Write => connection.check_target(&format!("{prefix}{path}{suffix}")),
+            };
+            check_form(&url_prefix).or_else(|denied| check_form(&absolute_prefix).map_err(|_| denied))
+        };
+        let may_be_directory =
+            access == Access::Read && !has_wildcards(path) && check(if path.is_empty() { "*" } else { "/*" }).is_ok();
+        let as_file = check("");
+        let may_be_file = as_file.is_ok() && !path.is_empty();
+        if !may_be_directory {
+            as_file?;
+        }
+
+        let store: Box<dyn Store> = match url_prefix.strip_prefix(S3_SCHEME) {
+            Some(bucket) => Box::new(connect(bucket.trim_end_matches('/'), connection, options)?),
+            None => Box::new(open_directory(options, access)?),
+        };
+        Ok(Self { store, path: path.to_owned(), url_prefix, may_be_file, may_be_directory })
+    }
+
+    /// The name of a file of this store in messages and results.
+    pub fn shown(&self, path: &str) -> String {
+        format!("{}{path}", self.url_prefix)
+    }
+
+    /// At least one file, in the order of the paths. A directory stands for the files below it that match `names`.
+    pub fn files(&self, names: &str) -> Result<Vec<Found>, SqlError> {
+        let Self { store, path, .. } = self;
+        let mut files = with_path("read", &self.shown(path), || {
+            if has_wildcards(path) {
+                return Ok(store.list(&Pattern::new(path))?);
+            }
+
+            // In a bucket, an empty object can mark a directory.
+            let file = if self.may_be_file { store.find(path)? } else { None };
+            if self.may_be_directory && file.as_ref().is_none_or(|file| file.bytes == 0) {
+                let below = store.list(&Pattern::new(format!("{path}/**/{names}").trim_start_matches('/')))?;
+                if !below.is_empty() {
+                    return Ok(below);
+                }
+            }
+            Ok(Vec::from_iter(file))
+        })?;
+
+        if files.is_empty() {
+            let base = if self.url_prefix.is_empty() { "a local path begins at sinks.directory, and " } else { "" };
+            return Err(SqlError::new(sqlstate::UNDEFINED_FILE, format!("no file matches \"{}\"", self.shown(path)))
+                .with_hint(format!("{base}a directory stands for the files {names} below it")));
+        }
+        files.sort_by(|left, right| left.path.cmp(&right.path));
+        Ok(files)
+    }
+}
+
+fn check_kind(connection: &ConnectionDefinition, path: &str) -> Result<(), SqlError> {
+    let is_for_s3 =
+        connection.options.keys().any(|name| name.starts_with("access_key_id") || name.starts_with("endpoint"));
+    let message = if connection.kind != "files" {
+        format!("connection \"{}\" is for {}, not for files", connection.name, connection.kind)
+    } else if is_for_s3 && !path.starts_with(S3_SCHEME) {
+        // The administrator does not expect that its pattern `*` also allows local files.
+        format!("connection \"{}\" is for S3, so the path must begin with {S3_SCHEME}", connection.name)
+    } else {
+        return Ok(());
+    };
+    Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message))
+}
+
+/// The path within its store, and what precedes it in its shown form and in its absolute form.
+fn split<'p>(written: &'p str, options: &FileOptions) -> Result<(&'p str, String, String), SqlError> {
+    if let Some(url) = written.strip_prefix(S3_SCHEME) {
+        let (bucket, path) = url.split_once('/').unwrap_or((url, ""));
+        let is_name = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
+        if !bucket.bytes().all(is_name) || bucket.bytes().all(|byte| byte == b'.') {
+            return Err(SqlError::invalid_parameter("the path does not have a valid name of a bucket")
+                .with_hint("write s3://BUCKET/PATH; the credentials and the endpoint belong to the connection"));
+        }
+        let prefix = format!("{S3_SCHEME}{bucket}/");
+        return Ok((path.trim_end_matches('/'), prefix.clone(), prefix));
+    }
+    if written.contains("://") {
+        return Err(SqlError::unsupported("this kind of URL is not supported")
+            .with_hint("use s3://BUCKET/PATH, or a path below sinks.directory"));
+    }
+
+    let root = format!("{}/", root(options)?.to_string_lossy().trim_end_matches('/'));
+    let path = written.strip_prefix(&root).unwrap_or(written);
+    if path.starts_with('/') {
+        return Err(outside(written));
+    }
+    Ok((path.trim_end_matches('/'), String::new(), root))
+}
+
+fn check_names(written: &str, path: &str, access: Access) -> Result<(), SqlError> {
+    if path.len() > PATH_BYTES_MAX || path.split('/').count() > NAMES_MAX {
+        let message = format!("a path can have at most {PATH_BYTES_MAX} bytes and {NAMES_MAX} names");
+        return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message));
+    }
+    if path.split('/').any(|name| name == "..") {
+        return Err(outside(written));
+    }
+    if path.split('/').any(|name| name.eq_ignore_ascii_case(SINK_DIRECTORY)) {
+        let message = format!("permission denied: a directory named {SINK_DIRECTORY} belongs to its sink");
+        return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, message));
+    }
+
+    let is_invalid = |name: &str| matches!(name, "" | ".") || name.contains('\\') || name.contains(char::is_control);
+    if path.split_terminator('/').any(is_invalid) {
+        return Err(SqlError::invalid_parameter(format!("{written:?} is not a valid path"))
+            .with_hint("write names with one / between them, and without ./ and backslashes"));
+    }
+    if access == Access::Write && (has_wildcards(path) || path.is_empty() || written.ends_with('/')) {
+        return Err(SqlError::invalid_parameter(format!("\"{written}\" is not the path of one file"))
+            .with_hint("write a name without wildcards, such as exports/orders.parquet"));
+    }
+    Ok(())
+}
+
+fn outside(path: &str) -> SqlError {
+    SqlError::new(INSUFFICIENT_PRIVILEGE, format!("permission denied: \"{path}\" can be outside the allowed directory"))
+        .with_hint("write a path without .. ; a local path is relative to sinks.directory")
+}
+
+fn root(options: &FileOptions) -> Result<&Path, SqlError> {
+    options.policy.directory.as_deref().ok_or_else(|| {
+        SqlError::new(INSUFFICIENT_PRIVILEGE, "the configuration does not allow local files")
+            .with_hint("set sinks.directory, or use s3:// with a connection; daybook load reads the files of a client")
+    })
+}
+
+fn open_directory(options: &FileOptions, access: Access) -> Result<Directory, SqlError> {
+    let root = root(options)?;
+    with_path("open", "sinks.directory", || {
+        if access == Access::Write {
+            std::fs::create_dir_all(root)?;
+        }
+        let root = root.canonicalize()?;
+
+        let overlaps = |own: PathBuf| own.starts_with(&root) || root.starts_with(&own);
+        if options.own_directories.iter().filter_map(|own| own.canonicalize().ok()).any(overlaps) {
+            let error = SqlError::new(INSUFFICIENT_PRIVILEGE, "it overlaps the data or the secrets of the server");
+            return Err(error.with_hint("choose a directory beside data, wal.dir and secrets.directory").into());
+        }
+        Ok(Directory::open(&root)?)
+    })
+}
+
+/// Sends no request.
+fn connect(bucket: &str, connection: Option<&ConnectionDefinition>, options: &FileOptions) -> Result<Bucket, SqlError> {
+    let Some((connection, connect_bucket)) = connection.zip(options.connect_bucket) else {
+        return Err(SqlError::invalid_parameter("a path in S3 needs the option connection").with_hint(
+            "create one with CREATE CONNECTION name TO FILES (access_key_id = …, reads = 's3://BUCKET/*')",
+        ));
+    };
+
+    let kind = ConnectionKind { names: &["files"], options: Vec::new() };
+    let resolved = connection.options_with(&kind, &BTreeMap::new())?.resolve(&options.policy)?;
+    let s3 = connect_bucket(bucket, resolved.values(), options.policy.may_use_aws_role).map_err(|cause| {
+        SqlError::invalid_parameter(format!("connection \"{}\": {}", connection.name, resolved.redact(&cause)))
+    })?;
+
+    let own = options.own_bucket.as_ref().map(|url| format!("{url}/"));
+    let own_prefix = own.and_then(|own| Some(own.strip_prefix(&format!("{S3_SCHEME}{bucket}/"))?.to_owned()));
+    Ok(Bucket::new(s3, resolved, own_prefix))
+}

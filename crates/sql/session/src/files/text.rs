@@ -1,0 +1,173 @@
+//! Reads CSV and JSON as columns of texts, with Arrow's decoders.
+//!
+//! Those decoders collect a number of rows of any size. So this module passes them the bytes, and ends a large batch early.
+
+use std::io::BufRead;
+use std::sync::Arc;
+
+use datafusion::arrow::array::{AsArray, RecordBatch, StringArray};
+use datafusion::arrow::csv::ReaderBuilder;
+use datafusion::arrow::csv::reader::{Decoder, Format};
+use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
+use daybook_query::FileFormat;
+use daybook_value::files::{Text, decompressed, likely_delimiter};
+
+use super::columns::column_names;
+use super::json::JsonDecoder;
+use super::options::{CsvOptions, ReadOptions};
+use super::store::{Found, Sequential, Store};
+use super::{Failure, running};
+
+pub(super) const BATCH_ROWS: usize = 1024;
+/// A batch ends with the first row that ends after this many bytes.
+const BATCH_BYTES: usize = 4 << 20;
+/// Stops a missing quote or bracket from filling the memory. Decoded JSON can be 16 times as large.
+const ROW_BYTES_MAX: usize = 16 << 20;
+
+pub(super) struct TextReader {
+    text: Text,
+    /// `None` after the last batch.
+    decoder: Option<Box<dyn TextDecoder>>,
+}
+
+#[derive(Default)]
+pub(super) struct TextRows {
+    pub count: usize,
+    /// With the names of [`column_names`]. JSON has only those that occur in these rows, with its strings marked.
+    pub columns: Vec<(String, StringArray)>,
+}
+
+pub(super) trait TextDecoder {
+    /// Returns how many bytes it has used. It stops after [`BATCH_ROWS`] rows.
+    fn decode(&mut self, bytes: &[u8]) -> Result<usize, Failure>;
+
+    /// The complete rows since the last flush.
+    fn rows(&self) -> usize;
+
+    /// Whether this can be the last byte of a row.
+    fn can_end_row(&self, byte: u8) -> bool;
+
+    /// Call it only at the end of a row.
+    fn flush(&mut self) -> Result<TextRows, Failure>;
+
+    /// Like [`Self::flush`], at the end of the file. Fails if the file is incomplete.
+    fn finish(&mut self) -> Result<TextRows, Failure>;
+}
+
+struct CsvDecoder {
+    decoder: Decoder,
+    schema: SchemaRef,
+    null: Option<String>,
+}
+
+impl TextReader {
+    /// `declared` replaces the names in the header of CSV.
+    pub fn open(
+        store: &dyn Store,
+        file: &Found,
+        options: &ReadOptions,
+        declared: Option<&[String]>,
+    ) -> Result<Self, Failure> {
+        let (mut text, _) = decompressed(Sequential::new(store.open(file)?, file.bytes))?;
+        let decoder: Box<dyn TextDecoder> = match options.format {
+            _ if text.fill_buf()?.is_empty() => return Ok(Self { text, decoder: None }),
+            FileFormat::Json => Box::new(JsonDecoder::new()?),
+            _ => Box::new(CsvDecoder::new(text.buffer(), &options.csv, declared)?),
+        };
+        Ok(Self { text, decoder: Some(decoder) })
+    }
+
+    /// The last batch can be empty.
+    pub fn next_rows(&mut self) -> Result<Option<TextRows>, Failure> {
+        let Some(decoder) = &mut self.decoder else { return Ok(None) };
+        let mut batch_bytes = 0;
+        loop {
+            running()?;
+            let buffer = self.text.fill_buf()?;
+            if buffer.is_empty() {
+                let last = decoder.finish()?;
+                self.decoder = None;
+                return Ok(Some(last));
+            }
+
+            let is_large = batch_bytes > BATCH_BYTES;
+            let last = is_large.then(|| buffer.iter().position(|byte| decoder.can_end_row(*byte))).flatten();
+            let rows_before = decoder.rows();
+            let used = decoder.decode(last.map_or(buffer, |last| &buffer[..=last]))?;
+            self.text.consume(used);
+            batch_bytes += used;
+
+            if decoder.rows() == BATCH_ROWS || (is_large && decoder.rows() > rows_before) {
+                return decoder.flush().map(Some);
+            }
+            if batch_bytes > BATCH_BYTES + ROW_BYTES_MAX {
+                let mebibytes = ROW_BYTES_MAX >> 20;
+                return Err(format!("a row has more than {mebibytes} MiB, or a quote or bracket is not closed").into());
+            }
+        }
+    }
+}
+
+impl CsvDecoder {
+    /// `start` has the first line.
+    fn new(start: &[u8], options: &CsvOptions, declared: Option<&[String]>) -> Result<Self, Failure> {
+        let delimiter = options.delimiter.unwrap_or_else(|| likely_delimiter(start));
+        let format = Format::default().with_header(options.has_header).with_delimiter(delimiter);
+        let format = options.escape.into_iter().fold(format.with_quote(options.quote), Format::with_escape);
+
+        let names = match declared {
+            Some(names) => names.to_vec(),
+            None => {
+                let (first_line, _) = format.infer_schema(start, Some(0))?;
+                let written = first_line.fields().iter().map(|field| field.name().as_str());
+                column_names(written.map(|name| if options.has_header { name } else { "" }))?
+            }
+        };
+        if names.is_empty() {
+            return Err("it has only empty lines".into());
+        }
+
+        let fields = Vec::from_iter(names.into_iter().map(|name| Field::new(name, DataType::Utf8, true)));
+        let schema = Arc::new(Schema::new(fields));
+        let decoder = ReaderBuilder::new(Arc::clone(&schema)).with_format(format).with_batch_size(BATCH_ROWS);
+        Ok(Self { decoder: decoder.build_decoder(), schema, null: options.null.clone() })
+    }
+}
+
+impl TextDecoder for CsvDecoder {
+    fn decode(&mut self, bytes: &[u8]) -> Result<usize, Failure> {
+        Ok(self.decoder.decode(bytes)?)
+    }
+
+    fn rows(&self) -> usize {
+        BATCH_ROWS - self.decoder.capacity()
+    }
+
+    fn can_end_row(&self, byte: u8) -> bool {
+        matches!(byte, b'\n' | b'\r')
+    }
+
+    fn flush(&mut self) -> Result<TextRows, Failure> {
+        // A file with only a header still has columns.
+        let batch = self.decoder.flush()?.unwrap_or_else(|| RecordBatch::new_empty(Arc::clone(&self.schema)));
+        let columns = batch.schema_ref().fields().iter().zip(batch.columns()).map(|(field, texts)| {
+            let texts = texts.as_string::<i32>();
+            let texts = match &self.null {
+                Some(null) => texts.iter().map(|text| text.filter(|text| *text != null.as_str())).collect(),
+                None => texts.clone(),
+            };
+            (field.name().clone(), texts)
+        });
+        Ok(TextRows { count: batch.num_rows(), columns: columns.collect() })
+    }
+
+    fn finish(&mut self) -> Result<TextRows, Failure> {
+        // A line break ends the last row, unless it is inside quotes. The end of the input ends it in any case.
+        self.decode(b"\n")?;
+        let complete = self.rows();
+        if self.decode(&[]).is_err() || self.rows() > complete {
+            return Err("a quote is not closed".into());
+        }
+        self.flush()
+    }
+}
