@@ -32,6 +32,7 @@ mod requests;
 mod search_path;
 mod sessions;
 mod spilling;
+mod stored_chunks;
 mod stored_tables;
 mod subscriptions;
 mod table_history;
