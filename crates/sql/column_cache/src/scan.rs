@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 
 use datafusion::arrow::array::{AsArray, BooleanArray, RecordBatch};
 use datafusion::arrow::buffer::BooleanBuffer;
-use datafusion::arrow::compute::filter_record_batch;
+use datafusion::arrow::compute::{concat_batches, filter_record_batch};
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::common::{ColumnStatistics, DataFusionError, Statistics, internal_err};
@@ -21,7 +21,7 @@ use datafusion::physical_plan::stream::{RecordBatchReceiverStream, RecordBatchSt
 use datafusion::physical_plan::{
     DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties, StatisticsArgs,
 };
-use futures::stream::{self, BoxStream, StreamExt};
+use futures::stream::{self, BoxStream, Fuse, StreamExt};
 
 use crate::chunk::{BATCH_ROWS, Wanted};
 use crate::condition::{Condition, evaluate};
@@ -34,10 +34,13 @@ const SOURCE_ROW_COST: usize = 16;
 const BATCHES_AHEAD: usize = 2;
 /// Batches are split only for the small sizes of tests, because each slice counts with the memory of its whole batch.
 const SPLIT_BELOW_ROWS: usize = 1024;
+/// Limits the batch into which the parts of a small scan are combined.
+const COMBINED_BYTES_MAX: usize = 16 << 20;
 /// How many of the skipped chunks a scan verifies in tests.
 const VERIFIED_CHUNKS_MAX: usize = 3;
 
 type Result<T, E = DataFusionError> = std::result::Result<T, E>;
+type Rows = BoxStream<'static, Result<RecordBatch>>;
 
 /// Some rows of a scan: those of a chunk, or rows that have none.
 pub trait Part: Send + Sync {
@@ -232,8 +235,25 @@ fn verify_skipped(skipped: &[Arc<dyn Part>], filters: &[Expr], schema: &SchemaRe
     Ok(())
 }
 
+/// Later operators spread batches over threads. The rows of a small relation keep their order only in one batch.
+fn combined(rows: Rows, schema: SchemaRef) -> Rows {
+    let next = |(mut rows, schema): (Fuse<Rows>, SchemaRef)| async move {
+        let (mut batches, mut bytes) = (Vec::new(), 0);
+        while bytes < COMBINED_BYTES_MAX
+            && let Some(batch) = rows.next().await.transpose()?
+        {
+            bytes += batch.get_array_memory_size();
+            batches.push(batch);
+        }
+
+        let batch = (!batches.is_empty()).then(|| concat_batches(&schema, &batches)).transpose()?;
+        Ok::<_, DataFusionError>(batch.map(|batch| (batch, (rows, schema))))
+    };
+    stream::try_unfold((rows.fuse(), schema), next).boxed()
+}
+
 impl PartReader {
-    fn open(self: &Arc<Self>, part: Arc<dyn Part>, batch_rows: usize) -> BoxStream<'static, Result<RecordBatch>> {
+    fn open(self: &Arc<Self>, part: Arc<dyn Part>, batch_rows: usize) -> Rows {
         if let Ok(Some(batches)) = self.read_cached(&*part, batch_rows) {
             return stream::iter(batches).boxed();
         }
@@ -336,7 +356,11 @@ impl ExecutionPlan for ChunkScanExec {
         };
 
         let (reader, batch_rows) = (Arc::clone(&self.reader), context.session_config().batch_size().max(1));
-        let rows = stream::iter(parts).flat_map(move |part| reader.open(part, batch_rows));
+        let is_small = parts.iter().map(|part| part.rows()).fold(0, usize::saturating_add) <= batch_rows;
+        let is_divided = parts.len() > 1 && parts.iter().any(|part| part.chunk().is_some());
+
+        let rows = stream::iter(parts).flat_map(move |part| reader.open(part, batch_rows)).boxed();
+        let rows = if is_small && is_divided { combined(rows, Arc::clone(&self.reader.schema)) } else { rows };
         Ok(make_cooperative(Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&self.reader.schema), rows))))
     }
 
