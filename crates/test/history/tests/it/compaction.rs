@@ -255,6 +255,31 @@ async fn random_histories_keep_the_latest_of_each_key() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_stored_form_changes_wherever_records_are_removed() {
+    let mut log = Log::open(1, &[COMPACT, EAGER, NO_GRACE]).await;
+    let rewrite_at = |log: &Log, offset: &Offset| {
+        let form = log.running.shard.stored_form(partition()).unwrap();
+        form.rewrites.into_iter().find(|rewrite| rewrite.offsets.contains(offset))
+    };
+
+    for _ in 0..2 {
+        for _ in 0..40 {
+            log.write(5).await;
+        }
+        let before = Vec::from_iter(log.read(Offset(0)).into_keys().map(|offset| (offset, rewrite_at(&log, &offset))));
+        log = log.restart().await;
+        assert!(before.iter().all(|(offset, rewrite)| rewrite_at(&log, offset) == *rewrite));
+
+        log.compact(PLENTY).await;
+        let kept = log.read(Offset(0));
+        let removed = Vec::from_iter(before.iter().filter(|(offset, _)| !kept.contains_key(offset)));
+        assert!(!removed.is_empty());
+        assert!(removed.iter().all(|(offset, rewrite)| rewrite_at(&log, offset) != *rewrite));
+    }
+    log.running.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn power_cuts_in_the_middle_leave_nothing_wrong() {
     for seed in 0..3 {
         println!("seed {seed}");
