@@ -95,8 +95,17 @@ impl Appends {
             }
 
             // A fault repeats the whole round, so a slow target must not get many batches in one.
-            let chunk = records::read(&self.shard, partition, next..end, rows_max)?;
-            let found = self.rows_of(&chunk, partition, next, false)?;
+            let cached = match self.query.as_mut().zip(cut.partition(partition)) {
+                Some((query, cut)) => query.cached_rows((partition, cut), next, rows_max)?,
+                None => None,
+            };
+            let (found, next, read_bytes) = match cached {
+                Some((found, next)) => (found, next, 0),
+                None => {
+                    let chunk = records::read(&self.shard, partition, next..end, rows_max)?;
+                    (self.rows_of(&chunk, partition, next, false)?, chunk.next, chunk.records.expanded_bytes)
+                }
+            };
             for (offset, (shown, reason)) in found.failures {
                 self.park(
                     Origin { partition: partition.index, offset, ordinal: WHOLE_RECORD },
@@ -106,10 +115,10 @@ impl Appends {
                 )?;
             }
 
-            bytes += chunk.records.expanded_bytes.max(found.rows.get_array_memory_size());
+            bytes += read_bytes.max(found.rows.get_array_memory_size());
             origins.extend(origins_of(partition, &found.offsets));
             parts.push(found.rows);
-            (self.writer.position.offsets[index], passed) = (chunk.next.0, 0);
+            (self.writer.position.offsets[index], passed) = (next.0, 0);
         }
 
         let rows = concat_batches(self.writer.connection.keys.schema(), &parts)?;

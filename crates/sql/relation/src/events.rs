@@ -3,6 +3,7 @@
 //! The events of a deleted or truncated stream remain visible here until a scavenge removes them.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use base64::Engine as _;
@@ -14,11 +15,12 @@ use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit}
 use daybook_event::{Event, METADATA_PREFIX};
 use daybook_format::json;
 use daybook_record::Record;
-use daybook_shards::{Cut, EventLocation, PickedRecord, ShardClient};
+use daybook_shards::{Cut, EventLocation, Located, PickedRecord, ShardClient};
 use daybook_text::SqlError;
 use daybook_types::{Offset, PartitionId, Position, StreamVersion, TopicId};
 use daybook_value::write_json_string;
 
+use crate::chunks::count;
 use crate::columns::micros_of_text;
 use crate::decode::{Decoded, Rejected, Remembered};
 use crate::definition::PG_TYPE_KEY;
@@ -27,6 +29,8 @@ use crate::relation::RelationError;
 
 /// Events of one stream that are loaded at a time.
 const STREAM_BLOCK: usize = 256;
+/// Fewer entries of the index are read one after the other, instead of being skipped by a search.
+const SEARCH_EVENTS_MIN: u64 = 1024;
 
 pub(crate) fn schema() -> SchemaRef {
     let jsonb = |name: &str| Field::new(name, DataType::Utf8, true).with_metadata([(PG_TYPE_KEY, "jsonb")]);
@@ -83,12 +87,20 @@ impl EventsDecoder {
     /// Finds the records' positions in the store. Positions increase with offsets, so one pass finds them all.
     fn places(&mut self, records: &[Record], partition: PartitionId) -> Result<Vec<Indexed>, RelationError> {
         let mut found = vec![None; records.len()];
-        let mut at = 0;
+        let (mut at, mut has_searched) = (0, false);
         let mut position = self.next.get(&partition).copied().unwrap_or(Position(0));
         let last = records.last().map_or(Offset(-1), |record| record.offset);
         'walk: while at < records.len() {
             let block = self.shard.partition_events(partition, position, (records.len() - at).max(STREAM_BLOCK));
             let Some((block, end)) = block.map_err(index_failed)? else { break };
+            if let Some(known) = block.last()
+                && count(&(known.offset..records[at].offset)) > SEARCH_EVENTS_MIN
+                && !std::mem::replace(&mut has_searched, true)
+            {
+                position = self.search(partition, known, records[at].offset)?;
+                continue;
+            }
+
             for located in &block {
                 if located.offset > last {
                     // The remaining records were not indexed and have no position.
@@ -109,6 +121,38 @@ impl EventsDecoder {
             position = end;
         }
         Ok(found)
+    }
+
+    /// A position shortly before the event at `offset`, or its own. `known` is an earlier event of the partition.
+    fn search(&self, partition: PartitionId, known: &Located, offset: Offset) -> Result<Position, RelationError> {
+        let (mut low, mut high) = (known.position.0, u64::MAX);
+        let mut step = count(&(known.offset..offset));
+        while high - low > SEARCH_EVENTS_MIN {
+            let middle = low + step.min((high - low) / 2);
+            match self.first_event(partition, Position(middle)..Position(high))? {
+                Some(found) if found.offset == offset => return Ok(found.position),
+                Some(found) if found.offset < offset => {
+                    low = found.position.0;
+                    step = step.saturating_mul(2);
+                }
+                _ => high = middle,
+            }
+        }
+        Ok(Position(low))
+    }
+
+    fn first_event(&self, partition: PartitionId, within: Range<Position>) -> Result<Option<Located>, RelationError> {
+        let mut from = within.start;
+        while from < within.end {
+            let Some((mut found, next)) = self.shard.partition_events(partition, from, 1).map_err(index_failed)? else {
+                break;
+            };
+            if let Some(found) = found.pop() {
+                return Ok(Some(found).filter(|found| found.position < within.end));
+            }
+            from = next;
+        }
+        Ok(None)
     }
 }
 

@@ -7,6 +7,7 @@
 //! A record that does not match the definition is rejected with a reason, and decoding continues. Rejection never
 //! depends on which columns are requested.
 
+mod chunks;
 mod columns;
 mod debezium;
 mod decode;
@@ -31,6 +32,7 @@ mod uncommitted;
 mod versions;
 mod watermark;
 
+pub use chunks::{ChunkBuilder, ChunkReader, ChunkRows, ScannedRanges, TopicChunks};
 pub use daybook_format::{JsonPath, Step, schema_type_of_option};
 pub use decode::{Change, Decoded, Decoder, Rejected};
 pub use definition::{

@@ -1,5 +1,9 @@
 //! Scans of a relation as of a cut, for queries that are run once.
 
+mod conditions;
+mod parts;
+
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -14,18 +18,22 @@ use datafusion::physical_plan::empty::EmptyExec;
 use datafusion::physical_plan::metrics::{ExecutionPlanMetricsSet, SplitMetrics};
 use datafusion::physical_plan::stream::{BatchSplitStream, RecordBatchReceiverStream};
 use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
+use daybook_column_cache::ChunkScan;
 use daybook_event::StreamName;
 use daybook_record::DecodedRecords;
 use daybook_shards::{Cut, PartitionCut, ShardClient};
 use daybook_text::{SqlError, sqlstate};
-use daybook_types::{PartitionId, PartitionIndex, TopicId};
+use daybook_types::{Offset, PartitionId, PartitionIndex, TopicId};
 use tokio::sync::mpsc::Sender;
 
-use crate::decode::{Decoded, Decoder};
+use self::conditions::WantedRecords;
+use self::parts::{PartScan, THREAD_ROWS_MIN};
+use crate::chunks::{TopicChunks, count};
+use crate::decode::Decoded;
 use crate::events;
 use crate::last_records::LastRecords;
 use crate::relation::{Relation, RelationError, RelationId};
-use crate::scan_report::{RecordCounts, ScanReport};
+use crate::scan_report::{PartId, RecordCounts, ScanReport};
 use crate::uncommitted::{UNCOMMITTED_OFFSET, Uncommitted};
 
 /// Batches buffered ahead of the consumer.
@@ -45,12 +53,40 @@ pub struct RelationTable {
     /// The only stream that is read.
     stream: Option<String>,
     uncommitted: Option<Arc<dyn Uncommitted>>,
+    chunks: BTreeMap<TopicId, TopicChunks>,
+    is_in_order: bool,
+    shows_counts: bool,
 }
 
 impl RelationTable {
     /// The cut must cover the relation's topics.
     pub fn new(relation: Arc<Relation>, shard: ShardClient, cut: Cut) -> Self {
-        Self { relation, shard, cut, report: Arc::default(), stream: None, uncommitted: None }
+        Self {
+            relation,
+            shard,
+            cut,
+            report: Arc::default(),
+            stream: None,
+            uncommitted: None,
+            chunks: BTreeMap::new(),
+            is_in_order: false,
+            shows_counts: true,
+        }
+    }
+
+    /// Reads these chunks instead of their records.
+    pub fn with_chunks(self, chunks: BTreeMap<TopicId, TopicChunks>) -> Self {
+        Self { chunks, ..self }
+    }
+
+    /// Sets whether a scan without conditions returns its rows in the order of partitions and offsets.
+    pub fn with_order(self, is_in_order: bool) -> Self {
+        Self { is_in_order, ..self }
+    }
+
+    /// Sets whether `EXPLAIN` may show how many rows the relation has.
+    pub fn with_counts(self, shows_counts: bool) -> Self {
+        Self { shows_counts, ..self }
     }
 
     /// Counts the records that scans omit in `report`.
@@ -76,12 +112,15 @@ impl RelationTable {
             .then(|| Self { stream: Some(name.to_owned()), ..self.clone() })
     }
 
-    /// The number of offsets that a full scan covers. There are fewer records after compaction.
-    pub fn offsets(&self) -> u64 {
-        let count = |(id, cut): &(PartitionId, PartitionCut)| {
-            u64::try_from(cut.end.0 - self.shard.partition(*id)?.start_offset.0).ok()
-        };
-        self.shares(1).unwrap_or_default().iter().flatten().filter_map(count).sum()
+    /// The most offsets that a scan with these conditions covers. There are fewer records after compaction.
+    pub fn offsets(&self, state: &dyn Session, filters: &[Expr]) -> u64 {
+        let partitions = self.partitions().unwrap_or_default();
+        let forms = self.shard.stored_forms(partitions.iter().map(|(id, _)| *id).collect());
+
+        let wanted = WantedRecords::of(&self.relation, filters, state);
+        let ranges =
+            |(id, cut): &(PartitionId, PartitionCut)| Some(wanted.offsets(id.index, forms.get(id)?.start..cut.end));
+        partitions.iter().filter_map(ranges).flatten().map(|offsets| count(&offsets)).sum()
     }
 
     pub fn relation(&self) -> &Arc<Relation> {
@@ -101,20 +140,68 @@ impl RelationTable {
         Self { cut, ..self.clone() }
     }
 
-    /// Its partitions, spread over at most `max` scans.
-    fn shares(&self, max: usize) -> Result<Vec<Vec<(PartitionId, PartitionCut)>>, RelationError> {
+    fn partitions(&self) -> Result<Vec<(PartitionId, PartitionCut)>, RelationError> {
         let hides_log = self.uncommitted.as_ref().is_some_and(|uncommitted| uncommitted.hides_log());
         let topics = if hides_log { Vec::new() } else { self.relation.topics(&self.shard.catalog())? };
         let partitions = topics.iter().flat_map(|topic| self.cut.of_topic(*topic));
-        let mut shares = vec![Vec::new(); usize::from(self.uncommitted.is_some())];
-        for (index, (id, cut)) in partitions.enumerate() {
-            if shares.len() < max.max(1) {
-                shares.push(Vec::new());
-            }
-            let share = index % shares.len();
-            shares[share].push((id, cut.clone()));
+        Ok(partitions.map(|(id, cut)| (id, cut.clone())).collect())
+    }
+
+    fn plan(
+        &self,
+        state: &dyn Session,
+        projection: Option<&[usize]>,
+        filters: &[Expr],
+        limit: Option<usize>,
+    ) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
+        let schema = match projection {
+            Some(columns) => Arc::new(self.relation.schema().project(columns)?),
+            None => self.schema(),
+        };
+        let partitions = self.partitions().map_err(external)?;
+        if partitions.is_empty() && self.uncommitted.is_none() {
+            return Ok(Arc::new(EmptyExec::new(schema)));
         }
-        Ok(shares)
+
+        // A key or stream can occur in any partition, so one scan must see them all.
+        if self.relation.is_keyed() || self.stream.is_some() {
+            let (table, projection) = (self.clone(), projection.map(<[usize]>::to_vec));
+            let scan =
+                Scan { table, partitions, schema: Arc::clone(&schema), projection, number: self.report.begin_scan() };
+            return Ok(Arc::new(StreamingTableExec::try_new(schema, vec![Arc::new(scan)], None, [], false, limit)?));
+        }
+
+        self.check_history(&topics_of(&partitions))?;
+        let is_in_order = limit.is_some() || self.is_in_order && filters.is_empty();
+        let threads = if is_in_order { 1 } else { state.config().target_partitions().max(1) };
+        let scan =
+            PartScan { table: self.clone(), number: self.report.begin_scan(), threads, has_limit: limit.is_some() };
+        let parts = scan.parts(&partitions, &WantedRecords::of(&self.relation, filters, state));
+
+        let rows: usize = parts.iter().map(|part| part.rows()).sum();
+        let scan = ChunkScan {
+            name: self.relation.to_string(),
+            schema: self.schema(),
+            projection,
+            filters,
+            parts,
+            threads: (rows / THREAD_ROWS_MIN).clamp(1, threads),
+            source_metric: "rows_from_log",
+            shows_counts: self.shows_counts,
+        };
+        scan.plan()
+    }
+
+    /// After an erasure, a changelog has its rows only at offsets that an earlier cut does not include.
+    fn check_history(&self, topics: &[TopicId]) -> Result<(), DataFusionError> {
+        let (erasures, lsn) = (self.shard.erasures(), self.cut.lsn);
+        let later = erasures.iter().rev().take_while(|erasure| erasure.lsn > lsn);
+        let mut rules = later.flat_map(|erasure| &erasure.rules).filter(|rule| rule.removes_history());
+        let Some(rule) = rules.find(|rule| topics.contains(&rule.topic)) else { return Ok(()) };
+
+        let message = format!("an erasure has removed the history of topic \"{}\" at LSN {lsn}", rule.topic_name);
+        let error = SqlError::new(sqlstate::SERIALIZATION_FAILURE, message).with_hint("read a later position");
+        Err(DataFusionError::External(Box::new(error)))
     }
 }
 
@@ -132,40 +219,14 @@ impl TableProvider for RelationTable {
         &self,
         state: &dyn Session,
         projection: Option<&[usize]>,
-        _filters: &[Expr],
+        filters: &[Expr],
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
-        let schema = match projection {
-            Some(columns) => Arc::new(self.relation.schema().project(columns)?),
-            None => self.schema(),
-        };
-        let threads = state.config().target_partitions().max(1);
-        // A key or stream can occur in any partition, so one scan must see them all.
-        let shares = self
-            .shares(if self.relation.is_keyed() || self.stream.is_some() || self.uncommitted.is_some() {
-                1
-            } else {
-                threads
-            })
-            .map_err(external)?;
-        if shares.is_empty() {
-            return Ok(Arc::new(EmptyExec::new(schema)));
-        }
-        let scan = |partitions| {
-            Arc::new(Scan {
-                table: self.clone(),
-                partitions,
-                schema: Arc::clone(&schema),
-                projection: projection.map(<[usize]>::to_vec),
-                limit,
-            }) as Arc<dyn PartitionStream>
-        };
-        let scans = shares.into_iter().map(scan).collect();
-        Ok(Arc::new(StreamingTableExec::try_new(Arc::clone(&schema), scans, None, [], false, limit)?))
+        self.plan(state, projection, filters, limit)
     }
 }
 
-/// The rows of some partitions.
+/// The events of one stream, or the replay of a table with keys.
 #[derive(Clone, Debug)]
 struct Scan {
     table: RelationTable,
@@ -173,7 +234,8 @@ struct Scan {
     /// The schema of the requested columns.
     schema: SchemaRef,
     projection: Option<Vec<usize>>,
-    limit: Option<usize>,
+    /// See [`ScanReport::begin_scan`].
+    number: u64,
 }
 
 impl PartitionStream for Scan {
@@ -197,27 +259,13 @@ impl PartitionStream for Scan {
 
 impl Scan {
     fn run(&self, out: &Output) -> Result<(), DataFusionError> {
-        self.check_history()?;
+        let topics = topics_of(&self.partitions);
+        self.table.check_history(&topics)?;
         match &self.table.stream {
             Some(name) => self.send_stream(name, out),
-            None if self.table.relation.is_keyed() => self.send_last_rows(out),
-            None => self.send_rows(out),
+            None => self.send_last_rows(out),
         }?;
-        self.check_history()
-    }
-
-    /// After an erasure, a changelog has its rows only at offsets that an earlier cut does not include.
-    fn check_history(&self) -> Result<(), DataFusionError> {
-        let (erasures, lsn) = (self.table.shard.erasures(), self.table.cut.lsn);
-        let later = erasures.iter().rev().take_while(|erasure| erasure.lsn > lsn);
-        let mut rules = later.flat_map(|erasure| &erasure.rules).filter(|rule| rule.removes_history());
-        let Some(rule) = rules.find(|rule| self.partitions.iter().any(|(id, _)| id.topic == rule.topic)) else {
-            return Ok(());
-        };
-
-        let message = format!("an erasure has removed the history of topic \"{}\" at LSN {lsn}", rule.topic_name);
-        let error = SqlError::new(sqlstate::SERIALIZATION_FAILURE, message).with_hint("read a later position");
-        Err(DataFusionError::External(Box::new(error)))
+        self.table.check_history(&topics)
     }
 
     fn send_stream(&self, name: &str, out: &Output) -> Result<(), DataFusionError> {
@@ -228,47 +276,13 @@ impl Scan {
             for decoded in events::of_stream(shard, cut, first.topic, name).map_err(external)? {
                 let Decoded { rows, rejected, .. } = decoded.map_err(external)?;
                 counts.add((rows.num_rows() + rejected.len()) as u64, rejected.len() as u64, rejected.first());
-                report.set_records(*first, &counts);
+                report.set_records(PartId { partition: *first, scan: self.number, start: Offset(0) }, &counts);
                 if out.blocking_send(self.project(rows)).is_err() {
                     return Ok(());
                 }
             }
         }
         Ok(())
-    }
-
-    fn send_rows(&self, out: &Output) -> Result<(), DataFusionError> {
-        let mut decoder = self.table.relation.decoder(&self.table.shard).map_err(external)?;
-        let mut left = self.limit.unwrap_or(usize::MAX);
-        for (partition, cut) in &self.partitions {
-            for decoded in self.decode(&mut decoder, *partition, cut) {
-                let rows = self.project(decoded?.rows)?;
-                left = left.saturating_sub(rows.num_rows());
-                if rows.num_rows() > 0 && out.blocking_send(Ok(rows)).is_err() || left == 0 || out.is_closed() {
-                    return Ok(());
-                }
-            }
-        }
-
-        for decoded in self.decode_uncommitted()? {
-            if out.blocking_send(self.project(decoded?.rows)).is_err() {
-                break;
-            }
-        }
-        Ok(())
-    }
-
-    fn decode_uncommitted(&self) -> Result<impl Iterator<Item = Result<Decoded, DataFusionError>>, DataFusionError> {
-        let RelationTable { relation, shard, uncommitted, .. } = &self.table;
-        let mut decoder = uncommitted.as_ref().map(|_| relation.decoder(shard)).transpose().map_err(external)?;
-
-        Ok((0..).map_while(move |number| {
-            let (batch, decoder) = (uncommitted.as_ref()?.batch(number)?, decoder.as_mut()?);
-            Some(batch.map_err(external).and_then(|(partition, mut records)| {
-                records.iter_mut().for_each(|record| record.offset.0 += UNCOMMITTED_OFFSET.0);
-                decoder.decode(&records, partition).map_err(external)
-            }))
-        }))
     }
 
     /// Replays the topic. The uncommitted records supersede all others.
@@ -315,29 +329,16 @@ impl Scan {
         own.map_or(Ok(()), |last| send(last, None))
     }
 
-    fn decode(
-        &self,
-        decoder: &mut Decoder,
-        partition: PartitionId,
-        cut: &PartitionCut,
-    ) -> impl Iterator<Item = Result<Decoded, DataFusionError>> {
-        let mut counts = RecordCounts::default();
-        self.table.shard.visible(partition, &PartitionCut::default(), cut).map(move |records| {
-            let records = records.map_err(external)?;
-            let decoded = decoder.decode_chunk(&records, partition).map_err(external)?;
-            let rejected = decoded.rejected.iter().map(|rejected| rejected.records).sum();
-            counts.add(records.count(), rejected, decoded.rejected.first());
-            self.table.report.set_records(partition, &counts);
-            Ok(decoded)
-        })
-    }
-
     fn project(&self, rows: RecordBatch) -> Result<RecordBatch, DataFusionError> {
         match &self.projection {
             Some(columns) => Ok(rows.project(columns)?),
             None => Ok(rows),
         }
     }
+}
+
+fn topics_of(partitions: &[(PartitionId, PartitionCut)]) -> Vec<TopicId> {
+    partitions.iter().map(|(id, _)| id.topic).collect()
 }
 
 fn external(error: impl Into<RelationError>) -> DataFusionError {

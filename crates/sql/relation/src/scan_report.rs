@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use daybook_types::PartitionId;
+use daybook_record::DecodedRecords;
+use daybook_types::{Offset, PartitionId};
 
-use crate::decode::Rejected;
+use crate::decode::{Decoded, Rejected};
 
 /// Shared by all scans of one relation at one cut. A record that is scanned repeatedly counts once.
 #[derive(Debug, Default)]
@@ -13,9 +14,17 @@ pub struct ScanReport(Mutex<Counts>);
 
 #[derive(Debug, Default)]
 struct Counts {
-    /// The counts of the scan that read the most records of each partition.
-    partitions: BTreeMap<PartitionId, RecordCounts>,
+    parts: BTreeMap<PartId, RecordCounts>,
+    scans: u64,
     superseded: u64,
+}
+
+/// The records that one scan reads from an offset on. The parts of a scan do not overlap.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct PartId {
+    pub partition: PartitionId,
+    pub scan: u64,
+    pub start: Offset,
 }
 
 /// The records that were read, and those among them that were rejected.
@@ -28,12 +37,16 @@ pub struct RecordCounts {
 }
 
 impl ScanReport {
-    /// The counts so far, over all partitions.
+    /// The counts so far, over all partitions. For each, they are those of the scan that has rejected or read the most.
     pub fn records(&self) -> RecordCounts {
-        let mut total = RecordCounts::default();
-        for counts in self.counts().partitions.values() {
-            total.add(counts.read, counts.rejected, counts.first_rejected.as_ref());
+        let mut scans = BTreeMap::<PartitionId, BTreeMap<u64, RecordCounts>>::new();
+        for (id, counts) in &self.counts().parts {
+            scans.entry(id.partition).or_default().entry(id.scan).or_default().add_counts(counts);
         }
+
+        let mut total = RecordCounts::default();
+        let largest = scans.values().filter_map(|scans| scans.values().max_by_key(|scan| (scan.rejected, scan.read)));
+        largest.for_each(|counts| total.add_counts(counts));
         total
     }
 
@@ -44,14 +57,27 @@ impl ScanReport {
 
     /// For a table with keys, whose counts cover all partitions.
     pub fn set_table(&self, records: RecordCounts, superseded: u64) {
-        let partitions = records.first_rejected.as_ref().map(|first| first.partition).map(|first| (first, records));
-        *self.counts() = Counts { partitions: partitions.into_iter().collect(), superseded };
+        let id = records.first_rejected.as_ref().map(|first| PartId {
+            partition: first.partition,
+            scan: 0,
+            start: Offset(0),
+        });
+        let mut all = self.counts();
+        all.parts = id.map(|id| (id, records)).into_iter().collect();
+        all.superseded = superseded;
     }
 
-    /// `counts` covers the partition from its beginning.
-    pub(crate) fn set_records(&self, partition: PartitionId, counts: &RecordCounts) {
+    /// Returns the number of a new scan.
+    pub(crate) fn begin_scan(&self) -> u64 {
         let mut all = self.counts();
-        let known = all.partitions.entry(partition).or_default();
+        all.scans += 1;
+        all.scans
+    }
+
+    /// `counts` covers the part from its beginning.
+    pub(crate) fn set_records(&self, part: PartId, counts: &RecordCounts) {
+        let mut all = self.counts();
+        let known = all.parts.entry(part).or_default();
         if counts.read > known.read {
             known.clone_from(counts);
         }
@@ -63,6 +89,15 @@ impl ScanReport {
 }
 
 impl RecordCounts {
+    pub(crate) fn add_decoded(&mut self, records: &DecodedRecords, decoded: &Decoded) {
+        let rejected = decoded.rejected.iter().map(|rejected| rejected.records).sum();
+        self.add(records.count(), rejected, decoded.rejected.first());
+    }
+
+    fn add_counts(&mut self, later: &Self) {
+        self.add(later.read, later.rejected, later.first_rejected.as_ref());
+    }
+
     pub(crate) fn add(&mut self, read: u64, rejected: u64, first_rejected: Option<&Rejected>) {
         self.read += read;
         self.rejected += rejected;

@@ -1,5 +1,6 @@
 #![allow(clippy::unwrap_used)]
 
+mod chunks;
 pub mod decoding;
 #[path = "../../../base/format/src/examples.rs"]
 mod examples;

@@ -41,6 +41,7 @@ mod row_security;
 mod row_steps;
 mod row_versions;
 mod running_statement;
+mod scan_order;
 mod search_path;
 mod sequences;
 mod session;

@@ -305,6 +305,8 @@ impl SessionNames {
             lookup,
             stored,
             limit: None,
+            is_in_order: false,
+            chunks: self.shared.views.log_chunks().clone(),
             shard: self.shared.shard.clone(),
             at: Arc::clone(&self.at),
         })

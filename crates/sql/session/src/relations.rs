@@ -17,7 +17,7 @@ use daybook_relation::{ColumnOrigin, Relation, RelationTable, Uncommitted};
 use daybook_shards::ShardClient;
 use daybook_text::{is_temporary, sqlstate};
 use daybook_types::Lsn;
-use daybook_view::{SnapshotError, TableHandle, ViewHandle};
+use daybook_view::{LogChunks, SnapshotError, TableHandle, ViewHandle};
 
 use crate::forward_scan::forward_scan;
 use crate::index_scan::read_range;
@@ -40,6 +40,9 @@ pub(crate) struct TopicScan {
     pub stored: Option<TableHandle>,
     /// Set if the query needs only the first rows in an order.
     pub limit: Option<Arc<RowSteps>>,
+    /// Whether the query depends on the order of the log.
+    pub is_in_order: bool,
+    pub chunks: LogChunks,
     pub shard: ShardClient,
     pub at: Arc<ReadAt>,
 }
@@ -126,12 +129,7 @@ impl TableProvider for TopicScan {
     }
 
     fn supports_filters_pushdown(&self, filters: &[&Expr]) -> Result<Vec<TableProviderFilterPushDown>> {
-        let support = |filter: &&Expr| match self.compared_key(filter) {
-            Some(_) => TableProviderFilterPushDown::Inexact,
-            None if self.relation.is_keyed() => TableProviderFilterPushDown::Inexact,
-            None => TableProviderFilterPushDown::Unsupported,
-        };
-        Ok(filters.iter().map(support).collect())
+        Ok(vec![TableProviderFilterPushDown::Inexact; filters.len()])
     }
 
     forward_scan!(TopicScan);
@@ -181,18 +179,21 @@ impl TopicScan {
         self.report_compacted_versions();
         let table = RelationTable::new(Arc::clone(&self.relation), self.shard.clone(), self.at.cut())
             .with_uncommitted(uncommitted)
+            .with_order(self.is_in_order)
+            .with_counts(self.reports_size)
             .with_report(self.at.report(&self.relation));
         let stream = filters.iter().find_map(|filter| table.of_stream(fixed(filter, "stream")?.try_as_str()??));
         if stream.is_none()
             && self.reports_size
             && let Some(column) = filters.iter().find_map(|filter| self.compared_key(filter))
-            && let records @ REPORTED_SCAN_RECORDS_MIN.. = table.offsets()
+            && let records @ REPORTED_SCAN_RECORDS_MIN.. = table.offsets(state, filters)
         {
             self.report_scan(column, records);
         }
 
         // A table can be created before its topic.
-        stream.unwrap_or(table).scan(state, projection, filters, limit).await.map_err(|error| {
+        let table = stream.unwrap_or_else(|| table.with_chunks(self.chunks.of(&self.relation, &self.at.cut())));
+        table.scan(state, projection, filters, limit).await.map_err(|error| {
             let Err(missing) = self.relation.topics(&self.shard.catalog()) else { return error };
             DataFusionError::External(Box::new(SqlError::new(sqlstate::UNDEFINED_TABLE, missing.to_string())))
         })

@@ -21,6 +21,7 @@ use thiserror::Error;
 use crate::compiled::Compiled;
 use crate::definition::ViewDefinition;
 use crate::live::Live;
+use crate::log_chunks::LogChunks;
 use crate::memory_budget::MemoryShare;
 use crate::options::ViewOptions;
 use crate::removed_input::ViewOrigin;
@@ -52,6 +53,7 @@ pub(crate) struct Runner {
     /// The last LSN at which a check found that the log can produce the state again.
     pub complete_at: Mutex<Option<Lsn>>,
     pub shard: ShardClient,
+    pub log_chunks: LogChunks,
     pub dir: PathBuf,
     pub options: ViewOptions,
     pub memory: MemoryShare,

@@ -39,6 +39,7 @@ use crate::dump::{DumpPages, dump, state_name};
 use crate::error::ViewsError;
 use crate::handle::{TemporaryView, ViewHandle};
 use crate::links::{Links, Role};
+use crate::log_chunks::LogChunks;
 use crate::memory_budget::MemoryBudget;
 use crate::options::ViewOptions;
 use crate::owner_check::{OwnerCheck, OwnerCheckSlot, OwnerVerdict};
@@ -63,6 +64,7 @@ pub struct Views {
 struct Inner {
     shard: ShardClient,
     definitions: CatalogReader,
+    log_chunks: LogChunks,
     owner_check: Arc<OwnerCheckSlot>,
     erase_in_sessions: Mutex<Option<erasure::EraseInSessions>>,
     /// The LSN that was applied at the start.
@@ -149,12 +151,14 @@ impl Views {
     /// view has a handle.
     pub async fn start(shard: ShardClient, dir: PathBuf, options: ViewOptions) -> Result<Self, ViewsError> {
         let memory = MemoryBudget::new(options.memory_bytes_max);
+        let definitions = CatalogReader::new(shard.clone());
         let inner = Arc::new(Inner {
             pool: Pool::start().map_err(ViewsError::Thread)?,
             wake_ups: WakeUps::start(shard.clone(), Arc::clone(&memory)).map_err(ViewsError::Thread)?,
             memory,
             started: shard.applied(),
-            definitions: CatalogReader::new(shard.clone()),
+            log_chunks: LogChunks::new(options.column_cache.clone(), definitions.clone(), shard.clone()),
+            definitions,
             owner_check: Arc::default(),
             erase_in_sessions: Mutex::default(),
             shard,
@@ -182,7 +186,8 @@ impl Views {
         ));
         let erasures = Box::pin(erasure::follow_erasures(Arc::downgrade(&inner), inner.shard.clone()));
         let tombstones = Box::pin(respelled_keys::keep_tombstones(Arc::downgrade(&inner)));
-        let periodic = select(watermarks, tombstones);
+        let chunks = Box::pin(inner.log_chunks.clone().maintain(inner.options.clone()));
+        let periodic = select(watermarks, select(tombstones, chunks));
         let follower = tokio::spawn(async { drop(select(definitions, select(periodic, erasures)).await) });
         *inner.follower.lock() = Some(follower);
         Ok(Self { inner })
@@ -553,6 +558,7 @@ impl Inner {
             // The statement that created the state has checked its input.
             complete_at: Mutex::new(is_new.then_some(created)),
             shard: self.shard.clone(),
+            log_chunks: self.log_chunks.clone(),
             dir: dir.clone(),
             options: ViewOptions { other_members, ..self.options.clone() },
             memory: self.memory.share(),

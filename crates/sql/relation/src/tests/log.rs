@@ -19,6 +19,7 @@ use crate::{Relation, RelationTable, TableDefinition};
 
 pub struct Log {
     pub shard: ShardClient,
+    pub term: Term,
     state: ShardState,
     lsn: u64,
     _dir: TempDir,
@@ -31,7 +32,7 @@ impl Log {
         let files = PartitionStore::open(Arc::new(RealDisk::open(dir.path()).unwrap()), dir.path()).unwrap();
         let state = ShardState::empty();
         let shard = ShardHandle::read_only(ShardId(0), state.derived(), Arc::new(files)).into();
-        let mut log = Self { shard, state, lsn: 0, _dir: dir };
+        let mut log = Self { shard, term: Term(1), state, lsn: 0, _dir: dir };
         for (index, (name, partitions)) in topics.iter().enumerate() {
             let is_of_events = name.starts_with("event");
             let configs = is_of_events.then(|| ("daybook.streams".to_owned(), "true".to_owned())).into_iter().collect();
@@ -84,7 +85,7 @@ impl Log {
     pub fn apply(&mut self, command: Command) -> Outcome {
         self.lsn += 1;
         let entry = Entry { time: TimestampMs(self.lsn as i64), commands: vec![command] };
-        self.state.apply(EntryId { term: Term(1), lsn: Lsn(self.lsn) }, &entry).unwrap().remove(0)
+        self.state.apply(EntryId { term: self.term, lsn: Lsn(self.lsn) }, &entry).unwrap().remove(0)
     }
 }
 

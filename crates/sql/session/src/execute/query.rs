@@ -27,6 +27,7 @@ use crate::plan::{Planned, bind, plan};
 use crate::position::{RequestedPosition, WaitLimit, at, find, nearest, reach, token_lsn};
 use crate::relations::{NOT_YET, PASSED};
 use crate::removed_input::PastRead;
+use crate::scan_order::with_ordered_scans;
 use crate::session::Session;
 use crate::statement::{CopyOut, Kind, Modes, QueryStatement};
 use crate::statement_timeout::limit_planning;
@@ -468,6 +469,7 @@ async fn positioned(
         return Ok(Positioned::Found(rows));
     }
     let bound = bind(planned, parameters)?;
+    let bound = if planned.uses.replays { with_ordered_scans(bound)? } else { bound };
     if let Some(notices) = skipped {
         return context.physical(&skip_errors::rewrite(bound, context, notices)?).await.map(Positioned::Plan);
     }

@@ -86,7 +86,7 @@ impl Node {
         Self::with_parts(RulesVersion::LATEST, (Self::options(), cache), |shard| shard).await
     }
 
-    async fn with_parts(
+    pub async fn with_parts(
         version: RulesVersion,
         (options, cache): (SqlOptions, CacheOptions),
         connect: impl FnOnce(ShardClient) -> ShardClient,

@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 use daybook_dataflow::{Input, SourceId, ZBatch};
 use daybook_record::DecodedRecords;
 use daybook_relation::LastRecords;
-use daybook_shards::VisibleError;
-use daybook_types::{Lsn, PartitionId};
+use daybook_shards::{VisibleError, VisibleRecords};
+use daybook_types::{Lsn, Offset, PartitionId};
 use parking_lot::Mutex;
 
 use super::input::NewRecords;
@@ -124,9 +124,39 @@ impl Live<'_> {
     }
 
     fn read_partition(&mut self, goal: Goal<'_>, new: &NewRecords, step: &mut Step) -> Result<(), RunError> {
+        let shard = &self.runner.shard;
+        let Some(ranges) = self.input.cached_ranges(new) else {
+            return self.read_records(
+                goal,
+                new,
+                (shard.visible(new.partition, &new.from, &new.to), new.from.end),
+                step,
+            );
+        };
+
+        for (mut offsets, rows) in ranges {
+            if let Some(mut reader) = rows.and_then(|rows| self.input.open_chunk(new, rows)) {
+                while self.input.read_chunk(new, &mut reader, step) {
+                    self.step_if_full(goal, new, reader.next_offset(), step)?;
+                }
+                offsets.start = reader.next_offset();
+            }
+
+            let visible = shard.visible_in(new.partition, offsets.clone(), &new.to);
+            self.read_records(goal, new, (visible, offsets.start), step)?;
+        }
+        Ok(())
+    }
+
+    /// Reads the records of `new` that `visible` returns. They begin at `read_to`.
+    fn read_records(
+        &mut self,
+        goal: Goal<'_>,
+        new: &NewRecords,
+        (mut visible, mut read_to): (VisibleRecords, Offset),
+        step: &mut Step,
+    ) -> Result<(), RunError> {
         let runner = self.runner;
-        let mut read_to = new.from.end;
-        let mut visible = runner.shard.visible(new.partition, &new.from, &new.to);
         while let Some(records) = next_available(&mut visible, &|| runner.is_stopping())? {
             let records = match records {
                 Err(VisibleError::Trimmed { wanted, start, .. })
@@ -148,18 +178,27 @@ impl Live<'_> {
                 Some(table) => self.apply_records(&table, goal, new.partition, records, step)?,
                 None => self.input.decode(new.partition, &records, step)?,
             }
-            if !self.is_chunk_full(step) {
-                continue;
-            }
-
-            self.step_dataflow(goal, step)?;
-            self.input.read_up_to(new, next);
-            self.publish_if_large(goal, step)?;
-            if runner.is_stopping() {
-                return Err(self.stop_in_between());
-            }
+            self.step_if_full(goal, new, next, step)?;
         }
         self.input.handle_missed(visible.take_missed(), new, read_to, self.phase)
+    }
+
+    /// Runs the dataflow if the step has enough input. It has all records of `new` before `next`.
+    fn step_if_full(
+        &mut self,
+        goal: Goal<'_>,
+        new: &NewRecords,
+        next: Offset,
+        step: &mut Step,
+    ) -> Result<(), RunError> {
+        if !self.is_chunk_full(step) {
+            return Ok(());
+        }
+
+        self.step_dataflow(goal, step)?;
+        self.input.read_up_to(new, next);
+        self.publish_if_large(goal, step)?;
+        if self.runner.is_stopping() { Err(self.stop_in_between()) } else { Ok(()) }
     }
 
     /// Passes the changes of the rows of a table to the dataflow, which only combines them.

@@ -2,6 +2,7 @@
 //!
 //! Invariant: the LSN and the offsets of the position only advance.
 
+mod chunks;
 mod clock;
 mod missed;
 

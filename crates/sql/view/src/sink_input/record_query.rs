@@ -9,21 +9,26 @@ use daybook_account::{Account, Owner};
 use daybook_dataflow::{Dataflow, StateTables};
 use daybook_query::SqlError;
 use daybook_record::DecodedRecords;
-use daybook_relation::{Decoder, Relation};
-use daybook_shards::ShardClient;
+use daybook_relation::{ChunkReader, Decoded, Decoder, Relation};
+use daybook_shards::{PartitionCut, ShardClient};
 use daybook_sink::SinkDefinition;
 use daybook_text::sqlstate;
 use daybook_types::{Offset, PartitionId};
 
 use super::keys::batch_of;
-use crate::Views;
 use crate::compiled::{Compiled, output_schema, refused};
 use crate::runner::catching_panics;
+use crate::{LogChunks, Views};
+
+/// The partitions of a sink take turns, and each open chunk is in memory. Further partitions are read from the log.
+const OPEN_CHUNKS_MAX: usize = 8;
 
 pub struct RecordQuery {
     shard: ShardClient,
     relation: Arc<Relation>,
     decoder: Decoder,
+    chunks: LogChunks,
+    open_chunks: BTreeMap<PartitionId, ChunkReader>,
     dataflow: Dataflow,
     schema: SchemaRef,
     /// A query that ends the process is suspended, like that of a view.
@@ -58,6 +63,8 @@ impl RecordQuery {
             shard: views.shard().clone(),
             relation: Arc::clone(relation),
             decoder: relation.decoder(views.shard()).map_err(failed)?,
+            chunks: views.log_chunks().clone(),
+            open_chunks: BTreeMap::new(),
             schema: super::nullable(&output_schema(&dataflow)),
             dataflow,
             account: Account::open(Owner::View { id, name: sink.view_name(), is_planning: false }),
@@ -74,6 +81,40 @@ impl RecordQuery {
         let mut fresh = is_repeated.then(|| self.relation.decoder(&self.shard)).transpose().map_err(failed)?;
         let decoder = fresh.as_mut().unwrap_or(&mut self.decoder);
         let decoded = self.account.run(|| decoder.decode_chunk(records, partition)).map_err(failed)?;
+        self.map(decoded)
+    }
+
+    /// The rows of at most `records_max` records from `next` on, and the offset after these. `None` if the column cache
+    /// does not have them.
+    pub fn cached_rows(
+        &mut self,
+        (partition, cut): (PartitionId, &PartitionCut),
+        next: Offset,
+        records_max: usize,
+    ) -> Result<Option<(RecordRows, Offset)>, SqlError> {
+        let Some(mut reader) = self.chunk_at((partition, cut), next) else { return Ok(None) };
+        let Some(decoded) = self.account.run(|| reader.next_rows(records_max)) else { return Ok(None) };
+
+        let next = reader.next_offset();
+        if !reader.is_at_end() {
+            self.open_chunks.insert(partition, reader);
+        }
+        Ok(Some((self.map(decoded)?, next)))
+    }
+
+    /// An open chunk is checked again for each read, because its records can have been removed or erased since.
+    fn chunk_at(&mut self, (partition, cut): (PartitionId, &PartitionCut), next: Offset) -> Option<ChunkReader> {
+        let open = self.open_chunks.remove(&partition);
+        if self.open_chunks.len() >= OPEN_CHUNKS_MAX {
+            return None;
+        }
+
+        let chunks = self.chunks.of_topic(&self.relation, partition.topic, next..cut.end)?;
+        let rows = chunks.ranges(partition, next, cut).into_iter().next()?.1?;
+        open.filter(|open| open.continues_with(&rows)).or_else(|| rows.open(self.relation.schema()))
+    }
+
+    fn map(&mut self, decoded: Decoded) -> Result<RecordRows, SqlError> {
         let output = self.account.run(|| catching_panics(|| self.dataflow.map_rows(decoded.rows).map_err(failed)))?;
 
         let offset_of = |number: i64| decoded.offsets[number as usize - 1];

@@ -3,10 +3,15 @@
 use daybook_column_cache::{CachedRelation, ColumnCache, SetIdentity};
 
 use super::{Inner, Views};
+use crate::LogChunks;
 
 impl Views {
     pub fn column_cache(&self) -> &ColumnCache {
         &self.inner.options.column_cache
+    }
+
+    pub fn log_chunks(&self) -> &LogChunks {
+        &self.inner.log_chunks
     }
 }
 

@@ -1,0 +1,49 @@
+//! Takes the rows of a first read from the column cache, where that gives the same result as their records (decision 187).
+
+use std::ops::Range;
+
+use daybook_dataflow::{Input, SourceId, ZBatch};
+use daybook_relation::{ChunkReader, ChunkRows, Decoded};
+use daybook_types::Offset;
+
+use super::{LiveInput, NewRecords};
+use crate::step::Step;
+
+impl LiveInput<'_> {
+    /// Divides a read from the beginning of a partition into ranges, some of which have a chunk. `None` for any other read.
+    pub fn cached_ranges(&self, new: &NewRecords) -> Option<Vec<(Range<Offset>, Option<ChunkRows>)>> {
+        let input = self.cached_input(new).filter(|_| new.from.is_beginning())?;
+        let chunks = self.runner.log_chunks.of_topic(
+            &self.inputs[input].relation,
+            new.partition.topic,
+            Offset(0)..new.to.end,
+        )?;
+        Some(chunks.ranges(new.partition, Offset(0), &new.to))
+    }
+
+    /// `None` if the records have to be read instead.
+    pub fn open_chunk(&self, new: &NewRecords, rows: ChunkRows) -> Option<ChunkReader> {
+        rows.open(self.inputs[self.cached_input(new)?].relation.schema())
+    }
+
+    /// Adds the next rows of a chunk to the step. Returns false if there are none, or if the chunk cannot be used further.
+    pub fn read_chunk(&self, new: &NewRecords, reader: &mut ChunkReader, step: &mut Step) -> bool {
+        let Some(input) = self.cached_input(new) else { return false };
+        let Some(Decoded { rows, offsets, .. }) = reader.next_rows(self.runner.options.chunk_records) else {
+            return false;
+        };
+
+        step.done += offsets.len() as u64;
+        step.records += offsets.len();
+        step.input_bytes += rows.get_array_memory_size();
+        step.offsets.push((SourceId(input), new.partition, offsets));
+        step.inputs.push((SourceId(input), Input::Changes(ZBatch::inserts(rows))));
+        true
+    }
+
+    /// The input that reads the partition. Several inputs must advance together, and a chunk has the dropped columns too.
+    fn cached_input(&self, new: &NewRecords) -> Option<usize> {
+        let [input] = self.topics.get(&new.partition.topic)?[..] else { return None };
+        (!self.runner.shared.links().reduced_inputs.contains_key(&input)).then_some(input)
+    }
+}
