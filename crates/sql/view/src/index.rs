@@ -1,8 +1,11 @@
 //! The indexes of a view or a table. They change with the result and are stored in the same batch, so they are never behind it.
 //!
-//! An entry points from the indexed values and a row to that row's storage key. Writing it is idempotent, so an index is
-//! filled from a snapshot while the view advances. The entries are in the order of the values.
+//! An entry has the indexed values of a row, and a copy of that row or its storage key. Writing it is idempotent, so an
+//! index is filled from a snapshot while the view advances. The entries are in the order of the values.
+//!
+//! Invariant: unless an index is being removed, the result has the row of each of its entries.
 
+mod entry;
 mod key;
 mod range;
 
@@ -38,6 +41,10 @@ const REMOVED_MAX: usize = 16 * 1024;
 const SAMPLED_MAX: usize = 64;
 /// The approximate memory overhead per entry.
 const ENTRY_OVERHEAD_BYTES: usize = 96;
+/// The first byte of a value in the list of indexes.
+const INCOMPLETE: u8 = 0;
+const COMPLETE: u8 = 1;
+const REMOVING: u8 = 2;
 
 pub(crate) struct Indexes {
     list: Table,
@@ -50,7 +57,7 @@ pub(crate) struct Indexes {
 }
 
 struct Index {
-    /// `None` if its expressions can no longer be planned. It is then only removed.
+    /// `None` if it was dropped, or if its expressions can no longer be planned. It is then only removed.
     key: Option<Arc<IndexKey>>,
     is_complete: bool,
 }
@@ -73,7 +80,9 @@ impl Indexes {
         for entry in list.scan(&[]) {
             let (prefix, value) = entry.map_err(state_failed)?;
             let key = stored_key(codec.schema(), &prefix, value.get(1..).unwrap_or_default());
-            by_prefix.insert(prefix.to_vec(), Index { is_complete: key.is_some() && value.starts_with(&[1]), key });
+            let key = key.filter(|_| !value.starts_with(&[REMOVING]));
+            let is_complete = key.is_some() && value.starts_with(&[COMPLETE]);
+            by_prefix.insert(prefix.to_vec(), Index { key, is_complete });
         }
         Ok(Self { list, entries, by_prefix, changed: BTreeMap::new(), dirty_bytes: 0 })
     }
@@ -90,9 +99,9 @@ impl Indexes {
     /// The average size of the first entries of a complete index, before compression.
     pub fn entry_bytes(&self, key: &IndexKey) -> Option<u64> {
         let prefix = self.has(key).then_some(&key.prefix)?;
-        let stored = self.entries.scan(prefix).map_while(Result::ok).map(|(key, place)| key.len() + place.len());
+        let stored = self.entries.scan(prefix).map_while(Result::ok).map(|(key, value)| key.len() + value.len());
         let changed = self.changed.range(prefix.clone()..).take_while(|(key, _)| key.starts_with(prefix));
-        let changed = changed.filter_map(|(key, place)| Some(key.len() + place.as_ref()?.len()));
+        let changed = changed.filter_map(|(key, value)| Some(key.len() + value.as_ref()?.len()));
 
         let sizes = Vec::from_iter(stored.chain(changed).take(SAMPLED_MAX));
         Some((sizes.iter().sum::<usize>() / sizes.len().max(1)) as u64)
@@ -112,11 +121,13 @@ impl Indexes {
             let values = index.encode(&values).map_err(cannot_encode)?;
             for at in 0..batch.num_rows() {
                 let (row, place) = (rows.row(at), rows.place(at));
-                let exists = result.get(&place).map_err(state_failed)?.iter().any(|(found, _)| **found == *row);
+                let found = result.get(&place).map_err(state_failed)?;
+                let weight = found.iter().find(|(found, _)| **found == *row).map(|(_, weight)| *weight);
+                let value = weight.map(|weight| entry::value(row, weight, &place));
 
                 let key = [&index.prefix[..], &place_of(values.row(at).data()), &hash_of(row)].concat();
-                self.dirty_bytes += ENTRY_OVERHEAD_BYTES + place.len();
-                self.changed.insert(key, exists.then(|| Bytes::copy_from_slice(&place)));
+                self.dirty_bytes += ENTRY_OVERHEAD_BYTES + value.as_ref().map_or(0, Bytes::len);
+                self.changed.insert(key, value);
             }
         }
         Ok(())
@@ -128,28 +139,31 @@ impl Indexes {
         let prefix = [&index.prefix[..], values].concat();
 
         let changed = self.changed.range(prefix.clone()..).take_while(|(key, _)| key.starts_with(&prefix));
-        let changed = changed.filter_map(|(key, place)| Some(Ok((Bytes::copy_from_slice(key), place.clone()?))));
+        let changed = changed.filter_map(|(key, value)| Some(Ok((Bytes::copy_from_slice(key), value.clone()?))));
         let stored = self.entries.scan(&prefix);
         let stored = stored.filter(|entry| !entry.as_ref().is_ok_and(|(key, _)| self.changed.contains_key(&key[..])));
 
         let (mut rows, mut bytes) = (Rows::new(), 0);
         for entry in stored.chain(changed) {
-            let (key, place) = entry.map_err(state_failed)?;
-            let found = result.get(&place).map_err(state_failed)?;
-            let Some(row) = found.iter().find(|(row, _)| key.ends_with(&hash_of(row))) else { continue };
+            let (key, value) = entry.map_err(state_failed)?;
+            let Some(row) = entry::row(&key, &value, result).map_err(state_failed)? else { continue };
 
             bytes += row.0.len();
             if rows.len() == LOOKUP_ROWS_MAX || bytes > LOOKUP_BYTES_MAX && !rows.is_empty() {
                 return Ok(None);
             }
-            rows.push(row.clone());
+            rows.push(row);
         }
         Ok(Some(rows))
     }
 
     pub fn commit_into(&self, batch: &mut TablesBatch) -> Result<(), RunError> {
         for (prefix, Index { key, is_complete }) in &self.by_prefix {
-            let mut value = vec![u8::from(*is_complete)];
+            let mut value = vec![match (key, is_complete) {
+                (None, _) => REMOVING,
+                (Some(_), false) => INCOMPLETE,
+                (Some(_), true) => COMPLETE,
+            }];
             if let Some(key) = key.as_ref().filter(|key| key.is_computed()) {
                 let parts = Vec::from_iter(key.parts.iter().map(|part| &part.written));
                 value.extend(serde_json::to_vec(&parts).expect("plain values become JSON"));
@@ -157,8 +171,8 @@ impl Indexes {
             batch.put(&self.list, prefix, value).map_err(state_failed)?;
         }
 
-        let write = |(key, place): (&Vec<u8>, &Option<Bytes>)| match place {
-            Some(place) => batch.put(&self.entries, key, place.to_vec()),
+        let write = |(key, value): (&Vec<u8>, &Option<Bytes>)| match value {
+            Some(value) => batch.put(&self.entries, key, value.to_vec()),
             None => batch.remove(&self.entries, key),
         };
         self.changed.iter().try_for_each(write).map_err(state_failed)
@@ -188,7 +202,7 @@ impl Indexes {
             batch.remove(&self.list, prefix)?;
             self.by_prefix.remove(prefix);
         } else {
-            batch.put(&self.list, prefix, [0])?;
+            batch.put(&self.list, prefix, [REMOVING])?;
         }
         tables.commit(batch, false)
     }
@@ -248,7 +262,9 @@ impl IndexBuilder {
             None => {}
         }
 
-        if let Some(dropped) = indexes.by_prefix.keys().find(|prefix| !is_wanted(prefix)).cloned() {
+        // The entries of a dropped index are outdated, so their removal ends before an equal index is filled.
+        let dropped = indexes.by_prefix.iter().find(|(prefix, index)| index.key.is_none() || !is_wanted(prefix));
+        if let Some(dropped) = dropped.map(|(prefix, _)| prefix.clone()) {
             return indexes.remove_part(&dropped, tables).map(|()| true).map_err(state_failed);
         }
 

@@ -205,3 +205,30 @@ async fn an_expression_must_depend_only_on_its_row() {
         ALTER TABLE t DROP COLUMN s; SELECT indexname FROM pg_indexes WHERE tablename = 't' => t_pkey";
     run(&Node::start().await, script).await;
 }
+
+/// An entry has a copy of a short row, and only the key of a long one.
+#[tokio::test]
+async fn an_index_has_the_current_rows_of_any_length_and_number() {
+    let node = Node::start().await;
+    let mut client = node.client();
+    let ready = "SELECT count(*) FROM daybook.indexes WHERE ready";
+    client.done("CREATE TABLE t (id INT PRIMARY KEY, n INT, note TEXT)").await;
+    client.done("CREATE MATERIALIZED VIEW v AS SELECT n, note FROM t").await;
+    client
+        .done("INSERT INTO t VALUES (1, 5, 'a'), (2, 5, 'a'), (3, 5, 'a'), (4, 5, repeat('b', 999)), (5, 6, 'c')")
+        .await;
+    client.done("CREATE INDEX by_n ON v (n)").await;
+    wait_for(&mut client, ready, &["1"]).await;
+
+    let query = "SELECT length(note) FROM v WHERE n = 5 ORDER BY 1";
+    assert!(plan_of(&mut client, query, &[]).await.contains("scan on v (n)"));
+    assert_eq!(client.rows(query).await, ["1", "1", "1", "999"]);
+    client.done("DELETE FROM t WHERE id = 1; UPDATE t SET note = 'bb' WHERE id = 4").await;
+    assert_eq!(client.rows(query).await, ["1", "1", "2"]);
+
+    client.done("DROP INDEX by_n").await;
+    client.done("UPDATE t SET note = repeat('a', 500) WHERE id = 2").await;
+    client.done("CREATE INDEX by_n ON v (n)").await;
+    wait_for(&mut client, ready, &["1"]).await;
+    assert_eq!(client.rows(query).await, ["1", "2", "500"]);
+}

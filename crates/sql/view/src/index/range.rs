@@ -14,8 +14,7 @@ use daybook_dataflow::with_one_zero;
 use daybook_kv::TablesError;
 use daybook_types::Lsn;
 
-use super::{IndexKey, LOOKUP_BYTES_MAX};
-use crate::difference::hash_of;
+use super::{IndexKey, LOOKUP_BYTES_MAX, entry};
 use crate::result::Rows;
 use crate::row_codec::{PLACE_BYTES_MAX, place_of};
 use crate::shared::{Published, Shared};
@@ -247,15 +246,14 @@ fn of_key(kept: &Published, parts: Vec<Keys>, is_descending: bool) -> Entries<'_
 
 fn of_index<'k>(kept: &'k Published, prefix: &'k [u8], keys: Keys, is_descending: bool) -> Entries<'k> {
     let [from, to] = [keys.start, keys.end].map(|key| [prefix, &key].concat());
-    let stored = kept.indexes.entries.range(&from, &to).map(|entry| entry.map(|(key, place)| (key, Some(place))));
+    let stored = kept.indexes.entries.range(&from, &to).map(|entry| entry.map(|(key, value)| (key, Some(value))));
     let changed = kept.indexes.changed.range(from.clone()..to.max(from));
-    let changed = changed.map(|(key, place)| (Bytes::copy_from_slice(key), place.clone()));
+    let changed = changed.map(|(key, value)| (Bytes::copy_from_slice(key), value.clone()));
 
     Box::new(merged(stored, changed, is_descending).map(move |entry| {
-        let (key, place) = entry?;
-        let rows = place.map(|place| kept.result.get(&place)).transpose()?.unwrap_or_default();
-        let row = rows.iter().find(|(row, _)| key.ends_with(&hash_of(row)));
-        Ok((key.slice(prefix.len()..), Vec::from_iter(row.cloned())))
+        let (key, value) = entry?;
+        let row = value.map(|value| entry::row(&key, &value, &kept.result)).transpose()?.flatten();
+        Ok((key.slice(prefix.len()..), Vec::from_iter(row)))
     }))
 }
 
