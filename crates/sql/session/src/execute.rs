@@ -103,15 +103,17 @@ impl Session {
     ) -> Result<Answer, SqlError> {
         self.refuse_internal_target(&statement.kind)?;
         self.authorize(statement)?;
+
+        // Each execution moves this future several times, so it contains only those of the most frequent statements.
         match &*statement.kind {
             Kind::Empty => Ok(Answer::Empty),
             Kind::Query(query) => self.select(&statement.kind, query, parameters).await,
-            Kind::Subscribe(subscribe) => self.subscribe(&statement.kind, subscribe, parameters).await,
+            Kind::Subscribe(subscribe) => Box::pin(self.subscribe(&statement.kind, subscribe, parameters)).await,
             Kind::Explain { analyze, verbose, statement } => {
-                self.explain(*analyze, *verbose, statement, parameters).await
+                Box::pin(self.explain(*analyze, *verbose, statement, parameters)).await
             }
             Kind::ExplainView(name) => self.explain_view(&name.stored()),
-            Kind::Copy(copy) => self.copy(&statement.kind, copy, parameters).await,
+            Kind::Copy(copy) => Box::pin(self.copy(&statement.kind, copy, parameters)).await,
             Kind::Write(write) => Box::pin(self.write(Work::Rows(write, parameters))).await,
             Kind::Merge(clauses) => Box::pin(self.write(Work::Merge(clauses, parameters))).await,
             Kind::Truncate(truncate) => Box::pin(self.write(Work::Truncate(truncate))).await,
@@ -120,23 +122,23 @@ impl Session {
                 TableForm::OverTopic => Box::pin(self.create_table(&statement.text, &table.name)).await,
                 _ => Box::pin(self.write(Work::CreateTable(&statement.text, table))).await,
             },
-            Kind::TableOfSource(table) => self.create_table_of_source(table).await,
-            Kind::Sink(sink) => self.sink(sink, parameters).await,
+            Kind::TableOfSource(table) => Box::pin(self.create_table_of_source(table)).await,
+            Kind::Sink(sink) => Box::pin(self.sink(sink, parameters)).await,
             Kind::Connection(connection) => Box::pin(self.connection(connection)).await,
-            Kind::Source(source) => self.source(source).await,
-            Kind::CreateView(view) => self.create_view(view).await,
-            Kind::Drop(drop) => self.drop_definitions(drop).await,
-            Kind::Rename(rename) => self.rename_definition(rename).await,
-            Kind::Alter(alter) => self.alter_relation(alter).await,
-            Kind::DropIndex { if_exists, name } => self.drop_index(&name.stored(), *if_exists).await,
-            Kind::CreateFunction(function) => self.create_function(function).await,
+            Kind::Source(source) => Box::pin(self.source(source)).await,
+            Kind::CreateView(view) => Box::pin(self.create_view(view)).await,
+            Kind::Drop(drop) => Box::pin(self.drop_definitions(drop)).await,
+            Kind::Rename(rename) => Box::pin(self.rename_definition(rename)).await,
+            Kind::Alter(alter) => Box::pin(self.alter_relation(alter)).await,
+            Kind::DropIndex { if_exists, name } => Box::pin(self.drop_index(&name.stored(), *if_exists)).await,
+            Kind::CreateFunction(function) => Box::pin(self.create_function(function)).await,
             Kind::CreateSchema { if_not_exists, name, owner } => {
-                self.create_schema(name.as_deref(), owner.as_ref(), *if_not_exists).await
+                Box::pin(self.create_schema(name.as_deref(), owner.as_ref(), *if_not_exists)).await
             }
             Kind::Owner(owner) => Box::pin(self.change_owners(owner)).await,
-            Kind::Comment(comment) => self.comment(comment).await,
-            Kind::DiscardTemporary => self.discard_temporary().await,
-            Kind::Show(show) => self.show(show).await,
+            Kind::Comment(comment) => Box::pin(self.comment(comment)).await,
+            Kind::DiscardTemporary => Box::pin(self.discard_temporary()).await,
+            Kind::Show(show) => Box::pin(self.show(show)).await,
             Kind::Refresh(name) => self.refresh(&name.stored()),
             Kind::Policy(policy) => Box::pin(self.policy(policy)).await,
             Kind::Grant(grant) => Box::pin(self.grant(grant)).await,
@@ -146,9 +148,9 @@ impl Session {
             Kind::SetSessionUser(user) => self.set_session_authorization(user),
             Kind::Setting(setting) => self.setting(setting),
             Kind::Transaction(transaction) => self.transact(transaction).await,
-            Kind::Cursor(cursor) => self.cursor_statement(&statement.text, cursor, parameters).await,
+            Kind::Cursor(cursor) => Box::pin(self.cursor_statement(&statement.text, cursor, parameters)).await,
             Kind::Prepare { name, statement } => self.prepare(name, statement),
-            Kind::Execute { name, arguments } => self.execute_prepared(name, arguments.as_ref()).await,
+            Kind::Execute { name, arguments } => Box::pin(self.execute_prepared(name, arguments.as_ref())).await,
             Kind::Nothing { tag } => Ok(done(tag)),
         }
     }

@@ -177,17 +177,29 @@ impl Session {
 
     async fn rows_of_plan(
         &mut self,
+        planned: Arc<Planned>,
+        kind: &Arc<Kind>,
+        query: &QueryStatement,
+        parameters: &[ScalarValue],
+    ) -> Result<(Arc<Planned>, Rows), SqlError> {
+        let wanted = self.wanted(query.as_of.as_ref(), parameters).await?;
+        if let Some(rows) = self.look_up_now(&planned, parameters, wanted) {
+            self.report_rejected(&planned);
+            return Ok((planned, output::one(rows)));
+        }
+        Box::pin(self.rows_at(wanted, planned, kind, query, parameters)).await
+    }
+
+    /// Waits for the `wanted` position, and runs the plan there.
+    async fn rows_at(
+        &mut self,
+        wanted: RequestedPosition,
         mut planned: Arc<Planned>,
         kind: &Arc<Kind>,
         query: &QueryStatement,
         parameters: &[ScalarValue],
     ) -> Result<(Arc<Planned>, Rows), SqlError> {
         let given = types_of(parameters);
-        let wanted = self.wanted(query.as_of.as_ref(), parameters).await?;
-        if let Some(rows) = self.look_up_now(&planned, parameters, wanted) {
-            self.report_rejected(&planned);
-            return Ok((planned, output::one(rows)));
-        }
         let context = self.context();
         let timeout = self.settings.statement_timeout();
         let mut query_at = limit_planning(self.position(&context, &planned, parameters, wanted), timeout).await;
@@ -373,13 +385,13 @@ impl Session {
         parameters: &[ScalarValue],
     ) -> Result<RequestedPosition, SqlError> {
         match as_of {
-            Some(AsOf::Lsn(text)) => match self.evaluate(text, DataType::Int64, parameters).await? {
+            Some(AsOf::Lsn(text)) => match Box::pin(self.evaluate(text, DataType::Int64, parameters)).await? {
                 ScalarValue::Int64(Some(lsn @ 0..)) => Ok(RequestedPosition::Exactly(Lsn(lsn.unsigned_abs()))),
                 _ => Err(SqlError::invalid_parameter("AS OF LSN requires a non-negative integer")),
             },
             Some(AsOf::Timestamp(text)) => {
                 let kind = DataType::Timestamp(TimeUnit::Microsecond, Some(self.time_zone().into()));
-                match self.evaluate(text, kind, parameters).await? {
+                match Box::pin(self.evaluate(text, kind, parameters)).await? {
                     ScalarValue::TimestampMicrosecond(Some(micros), _) => {
                         Ok(RequestedPosition::Time(TimestampMs(micros.div_euclid(1000))))
                     }
