@@ -64,11 +64,16 @@ impl Worker {
     /// One step that fails does not prevent the others.
     fn run_steps(&mut self) -> Result<(), TierError> {
         let status = self.shard.status().borrow().clone();
-        if !status.caught_up || status.snapshot_needed.is_some() {
+        if status.snapshot_needed.is_some() {
             return Ok(());
         }
 
+        // Background readers must know at once which segments they would have to download.
         let files = self.closed_files()?;
+        if !status.caught_up {
+            return Ok(());
+        }
+
         let mut uploader = self.tier.uploader.lock();
         let last_point = uploader.publish(BTreeSet::new())?.points.pop();
         let cache_bytes = self.tier.disk.cache.retain(|chunk| uploader.held().binary_search(chunk).is_ok());
