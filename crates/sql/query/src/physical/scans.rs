@@ -46,7 +46,8 @@ pub(super) async fn plan(state: &SessionState, plan: LogicalPlan) -> Result<Logi
 
         let planned = Arc::new(PlannedScan { provider, plan: OnceLock::new(), statistics: OnceLock::new() });
         scan.source = provider_as_source(Arc::clone(&planned) as _);
-        let filters = unnormalize_cols(std::mem::take(&mut scan.filters));
+        // The node keeps its filters, because DataFusion runs only one of several subqueries with equal plans.
+        let filters = unnormalize_cols(scan.filters.iter().cloned());
         scans.push((planned, scan.projection.clone(), filters, scan.skip, scan.fetch));
         Ok(Transformed::yes(node))
     })?;

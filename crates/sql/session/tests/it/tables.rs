@@ -116,6 +116,9 @@ async fn subqueries_that_differ_only_in_their_event_topic_have_their_own_results
     assert_eq!(client.rows(COUNTS).await, ["1|0"]);
     client.done(&format!("CREATE MATERIALIZED VIEW counts AS {COUNTS}")).await;
     assert_eq!(client.rows("SELECT * FROM counts").await, ["1|0"]);
+
+    let count = |topic: &str| format!("(SELECT count(*) FROM daybook.streams WHERE topic = '{topic}') AS {topic}");
+    assert_eq!(client.rows(&format!("SELECT {}, {}", count("a"), count("b"))).await, ["1|0"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
