@@ -24,6 +24,8 @@ use crate::snapshot::{BATCH_BYTES, BATCH_ROWS, Entries};
 const STEP_PAUSE: Duration = Duration::from_secs(1);
 /// A chunk has each copy of a row. The rows from a key with more copies on are read from the store.
 const COPIES_MAX: i64 = 1 << 20;
+/// A chunk is written in memory. This limits the copies of one key, and the rows of a patch.
+const UNDIVIDED_BYTES_MAX: usize = 64 << 20;
 
 /// The rows of a range at the moment at which its new base begins.
 struct BaseStart {
@@ -114,14 +116,16 @@ impl RelationChunks {
         for entry in entries {
             let (place, rows) = entry.map_err(CacheError::of_source)?;
             let copies: i64 = rows.iter().map(|(_, copies)| copies).sum();
-            if copies > COPIES_MAX || copies > 0 && (count >= rows_max || writer.is_full()) {
+            let key_bytes = bytes_of_copies(&rows);
+            let is_too_large = copies > COPIES_MAX || copies > 1 && key_bytes > UNDIVIDED_BYTES_MAX;
+            if is_too_large || copies > 0 && (count >= rows_max || writer.is_full()) {
                 // A slice would keep a block of the store in memory.
                 end = Some(Bytes::copy_from_slice(&place));
                 break;
             }
 
             count += copies as usize;
-            bytes += rows.iter().map(|(row, _)| row.len()).sum::<usize>();
+            bytes += key_bytes;
             pending.extend(rows.into_iter().map(|(row, copies)| (Bytes::from(row), copies)));
             if pending.len() >= BATCH_ROWS || bytes >= BATCH_BYTES {
                 self.write_rows(writer, std::mem::take(&mut pending))?;
@@ -131,7 +135,8 @@ impl RelationChunks {
         self.write_rows(writer, pending).map(|()| end)
     }
 
-    /// Replaces the patch of a range by one that also has the changes in its log.
+    /// Replaces the patch of a range by one that also has the changes in its log. If that would be too large, the range
+    /// loses its chunks.
     fn write_patch(
         &self,
         shared: &Shared,
@@ -148,11 +153,20 @@ impl RelationChunks {
 
         let changes = NetChanges::of(&segments, &LaterChanges::new());
         let remaining = chunks.remaining(&self.codec, &changes.removed)?;
+        let mut bytes = bytes_of_copies(&changes.added);
         if let Some(patch) = &chunks.patch {
             let columns = Vec::from_iter(0..self.schema.fields().len());
             for rows in selected(patch.read(&columns)?, remaining.patch) {
-                writer.write(&rows?)?;
+                let rows = rows?;
+                bytes = bytes.saturating_add(rows.get_array_memory_size());
+                writer.write(&rows)?;
             }
+        }
+
+        if bytes > UNDIVIDED_BYTES_MAX {
+            self.ranges.lock().forget(index);
+            self.has_unused_chunks.store(true, Ordering::Release);
+            return Ok(());
         }
         self.write_rows(&mut writer, changes.added)?;
 
@@ -187,6 +201,12 @@ impl RelationChunks {
         let is_running = *shared.stop.borrow() == Stop::Not;
         is_running && shared.kept.read().as_ref().is_some_and(|kept| std::ptr::eq(&*kept.chunks, self))
     }
+}
+
+/// The size of encoded rows if each is repeated as often as its count says.
+fn bytes_of_copies<R: AsRef<[u8]>>(rows: &[(R, i64)]) -> usize {
+    let sizes = rows.iter().map(|(row, count)| row.as_ref().len().saturating_mul(*count as usize));
+    sizes.fold(0, usize::saturating_add)
 }
 
 fn delete_others(set: &ChunkSet, used: &HashSet<u128>) -> Result<(), CacheError> {
