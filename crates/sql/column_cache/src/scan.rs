@@ -91,7 +91,8 @@ pub struct ChunkScan<'a> {
     pub threads: usize,
     /// `EXPLAIN ANALYZE` shows the rows that `read_source` has returned under this name, such as `rows_from_log`.
     pub source_metric: &'static str,
-    /// Whether `EXPLAIN ANALYZE` may show the numbers of chunks and rows to this user.
+    /// Whether `EXPLAIN ANALYZE` may show the numbers of chunks and rows to this user. If not, the statistics do not depend on
+    /// any value, because the order of a join's result would reveal the values of hidden rows.
     pub shows_counts: bool,
 }
 
@@ -124,6 +125,13 @@ impl ChunkScan<'_> {
         let columns = self.projection.map_or_else(|| (0..self.schema.fields().len()).collect(), <[usize]>::to_vec);
         let schema = Arc::new(self.schema.project(&columns)?);
         let condition = Condition::of_filters(self.filters, &self.schema);
+
+        let statistics = if self.shows_counts {
+            OnceLock::new()
+        } else {
+            let rows = self.parts.iter().map(|part| part.rows()).fold(0, usize::saturating_add);
+            OnceLock::from(Arc::new(estimate(&schema, &columns, &[], rows)))
+        };
 
         let set = self.parts.iter().find_map(|part| part.chunk()?.set());
         let is_needed = |part: &Arc<dyn Part>| part.chunk().is_none_or(|chunk| condition.may_match(chunk));
@@ -159,7 +167,7 @@ impl ChunkScan<'_> {
             reader: Arc::new(PartReader { columns, schema, condition, chunks_read, source_rows, additional_rows }),
             partitions,
             properties: Arc::new(properties.with_scheduling_type(SchedulingType::Cooperative)),
-            statistics: OnceLock::new(),
+            statistics,
             metrics: self.shows_counts.then_some(metrics),
         }))
     }
