@@ -153,3 +153,9 @@ fn a_with_query_that_nothing_reads_is_checked() {
     }
     assert_eq!(rows("WITH r AS (SELECT a / 0 FROM t) SELECT a FROM t ORDER BY a LIMIT 1"), ["1"]);
 }
+
+#[test]
+fn any_number_of_joins_can_merge_a_column() {
+    let joins = "n w JOIN n x USING (id) JOIN n y USING (id) LEFT JOIN n z USING (id) JOIN n v USING (id)";
+    check(&[(format!("SELECT id FROM {joins} WHERE z.a = 3").as_str(), "2")]);
+}

@@ -212,6 +212,14 @@ fn merge(
         JoinConstraint::Using(names) => names.iter().filter_map(last).collect(),
         _ => left.columns.iter().map(|column| column.name.clone()).filter(|name| right.has(name)).collect(),
     };
+
+    // The planner finds a column ambiguous if two joins have merged it already.
+    let is_merged_twice = |name: &String| {
+        let has_column = |own: &&Relation| own.columns.iter().flatten().any(|column| output_name(column) == name);
+        [&left, &right].iter().any(|side| side.relations.iter().filter(has_column).count() > 2)
+    };
+    let needs_condition = needs_condition || names.iter().any(is_merged_twice);
+
     let mut equal = Vec::new();
     for name in names {
         let (left, right) = (take(&mut left, &name, "left")?, take(&mut right, &name, "right")?);
