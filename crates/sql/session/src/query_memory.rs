@@ -72,7 +72,10 @@ impl UserPool {
         let own = by_user.get(&self.user).copied().unwrap_or_default();
         let others = || by_user.iter().filter(|(user, _)| **user != self.user).map(|(_, usage)| usage);
         if !reservation.consumer().can_spill() {
-            return share_beside(others().map(Usage::bytes).sum()).saturating_sub(own.bytes());
+            // The threads of a sort can have taken everything. The merge of their results needs only a few batches.
+            let is_merge = reservation.consumer().name().starts_with("SortPreservingMergeExec");
+            let used = if is_merge { own.unspillable_bytes } else { own.bytes() };
+            return share_beside(others().map(Usage::bytes).sum()).saturating_sub(used);
         }
 
         // Memory that can spill does not count here, because its operator releases it when it next asks for more.

@@ -29,3 +29,13 @@ fn idle_operators_that_could_spill_leave_memory_for_other_users() {
     assert_eq!(fill(&memory, Some("bob"), false).size(), 150);
     assert_eq!(fill(&memory, Some("bob"), true).size(), 600);
 }
+
+#[test]
+fn the_merge_of_a_sort_gets_memory_that_its_threads_have_taken() {
+    let pool = QueryMemory::new(1000, 75).pool(None);
+    let sort = MemoryConsumer::new("ExternalSorter[0]").with_can_spill(true).register(&pool);
+    sort.try_grow(1000).unwrap();
+
+    assert!(MemoryConsumer::new("JoinInput").register(&pool).try_grow(100).is_err());
+    MemoryConsumer::new("SortPreservingMergeExec[0]").register(&pool).try_grow(100).unwrap();
+}
