@@ -23,6 +23,22 @@ async fn equal_rows_arrive_once_each_whichever_way_a_commit_fails() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn rows_that_a_target_would_keep_cannot_be_removed() {
+    let mut node = Node::start().await;
+    node.create_sink("(SELECT id FROM e)", "").await;
+    node.sql("INSERT INTO e VALUES (1, 'a')").await;
+
+    for statement in ["TRUNCATE e", "DELETE FROM e"] {
+        let error = node.try_sql(statement).await.unwrap_err();
+        assert!(error.message.contains("sink \"s\""), "{error:?}");
+    }
+    assert_eq!(node.sql("SELECT id FROM e").await, ["1"]);
+
+    node.sql("DROP SINK s").await;
+    node.sql("TRUNCATE e").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn later_rows_of_a_parked_key_wait_and_their_records_are_kept() {
     let mut node = Node::start().await;
     node.store.lock().refuses = Some("bad");

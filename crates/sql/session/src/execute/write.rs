@@ -147,6 +147,7 @@ impl Session {
             self.with_writes(|writes| writes.truncate(&table, self.transaction.snapshot.is_some()))?;
 
             for name in self.tables_of_topic(&table.definition.topic) {
+                self.refuse_unseen_truncate(&name)?;
                 self.change(Change::Truncate { name }).await?.map_err(|error| refusal(&error))?;
             }
         }

@@ -27,6 +27,8 @@ use crate::execute::pending::Change;
 use crate::running_statement::check_interruption;
 use crate::session::Session;
 
+const USE_UPSERTS: &str = "drop the sink, and create it again with mode = 'upsert' and a key";
+
 /// Whether a user who may alter the table has accepted that its topic gets records which remove rows.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Consent {
@@ -127,18 +129,33 @@ impl Session {
         Ok(self.change_writes(&table.definition, |writes| writes.remove(table, (rows, &records), time))??)
     }
 
-    /// A definition that would keep the removed rows, and what to do about it.
-    fn reader_of_rows(&self, table: &TableDefinition) -> Option<(String, &'static str)> {
+    /// Fails if the target of a sink would keep the rows that `TRUNCATE` removes from the append-only `table`.
+    pub(super) fn refuse_unseen_truncate(&self, table: &str) -> Result<(), SqlError> {
+        let Some(sink) = self.appending_sink(table) else { return Ok(()) };
+        let message = format!("cannot truncate table \"{table}\": {sink} appends its rows, and would keep them");
+        Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(format!(
+            "{USE_UPSERTS}; to remove only the rows here, set a retention for the topic"
+        )))
+    }
+
+    /// Names a sink that appends the rows of `table`, or of a query over it.
+    fn appending_sink(&self, table: &str) -> Option<String> {
         let definitions = self.definitions();
         let is_appending = |user: &&Arc<CatalogItem>| {
             user.kind == DefinitionKind::Sink && user.sink().is_ok_and(|sink| Views::reads_records(sink, &definitions))
         };
-        let dependents = definitions.dependents(&table.name);
-        if let Some(sink) = dependents.iter().filter_map(|name| definitions.get(name)).find(is_appending) {
-            let hint = "drop the sink, and create it again with mode = 'upsert' and a key";
-            return Some((self.reader_in_message(sink), hint));
+        let dependents = definitions.dependents(table);
+        let sink = dependents.iter().filter_map(|name| definitions.get(name)).find(is_appending)?;
+        Some(self.reader_in_message(sink))
+    }
+
+    /// A definition that would keep the removed rows, and what to do about it.
+    fn reader_of_rows(&self, table: &TableDefinition) -> Option<(String, &'static str)> {
+        if let Some(sink) = self.appending_sink(&table.name) {
+            return Some((sink, USE_UPSERTS));
         }
 
+        let definitions = self.definitions();
         let is_other = |other: &TableDefinition| {
             other.topic == table.topic && other.name != table.name && !other.has_removals() && !other.format.is_whole()
         };
