@@ -27,6 +27,15 @@ pub(super) enum Access {
     Write,
 }
 
+impl Access {
+    fn check(self, connection: &ConnectionDefinition, path: &str) -> Result<(), SqlError> {
+        match self {
+            Self::Read => connection.check_read(path),
+            Self::Write => connection.check_target(path),
+        }
+    }
+}
+
 /// A path that the user may use.
 pub(super) struct Place {
     pub store: Box<dyn Store>,
@@ -50,7 +59,7 @@ impl Place {
         let stored = connection.map(|name| privileges.usable_connection(&shared.definitions(), name)).transpose()?;
         let connection = stored.as_deref().map(|stored| stored.connection()).transpose()?;
         match connection {
-            Some(connection) => check_kind(connection, written)?,
+            Some(connection) => check_kind(connection, written, access, options)?,
             None => {
                 privileges.identity.authorize_administrator("using files without a connection").map_err(|denied| {
                     permission_denied(&denied).with_hint("name a connection that SHOW CONNECTIONS lists")
@@ -63,10 +72,7 @@ impl Place {
         check_names(written, path, access)?;
         let check = |suffix: &str| {
             let Some(connection) = connection else { return Ok(()) };
-            let check_form = |prefix: &str| match access {
-                Access::Read => connection.check_read(&format!("{prefix}{path}{suffix}")),
-                Access::Write => connection.check_target(&format!("{prefix}{path}{suffix}")),
-            };
+            let check_form = |prefix: &str| access.check(connection, &format!("{prefix}{path}{suffix}"));
             check_form(&url_prefix).or_else(|denied| check_form(&absolute_prefix).map_err(|_| denied))
         };
         let may_be_directory =
@@ -118,9 +124,17 @@ impl Place {
     }
 }
 
-fn check_kind(connection: &ConnectionDefinition, path: &str) -> Result<(), SqlError> {
-    let is_for_s3 =
-        connection.options.keys().any(|name| name.starts_with("access_key_id") || name.starts_with("endpoint"));
+fn check_kind(
+    connection: &ConnectionDefinition,
+    path: &str,
+    access: Access,
+    options: &FileOptions,
+) -> Result<(), SqlError> {
+    let is_s3_option = |name: &String| ["access_key_id", "endpoint", "region"].iter().any(|own| name.starts_with(own));
+    // A connection that uses the server's role needs no option for S3.
+    let is_for_s3 = connection.options.keys().any(is_s3_option)
+        || (options.policy.may_use_aws_role && access.check(connection, "*").is_ok());
+
     let message = if connection.kind != "files" {
         format!("connection \"{}\" is for {}, not for files", connection.name, connection.kind)
     } else if is_for_s3 && !path.starts_with(S3_SCHEME) {

@@ -64,6 +64,18 @@ async fn local_files_need_a_directory_apart_from_the_data() {
 }
 
 #[tokio::test]
+async fn a_connection_for_the_role_of_the_server_allows_no_local_file() {
+    let mut lake = Lake::with_options(|options| options.files.policy.may_use_aws_role = true).await;
+    lake.put("shop/a.csv", "id\n1\n");
+    lake.client.done("CREATE CONNECTION cloud TO FILES (reads = '*')").await;
+    lake.client.done("CREATE CONNECTION shop TO FILES (reads = 'shop/*')").await;
+
+    let read_with = |name: &str| format!("SELECT * FROM read_csv('shop/a.csv', connection => '{name}')");
+    assert_eq!(lake.client.error(&read_with("cloud")).await.sqlstate, "42809");
+    assert_eq!(lake.client.rows(&read_with("shop")).await, ["1"]);
+}
+
+#[tokio::test]
 async fn other_users_need_a_connection_that_allows_the_path() {
     let mut lake = Lake::start().await;
     let administrator = PutUser { administrator: Some(true), ..PutUser::new("admin") };
