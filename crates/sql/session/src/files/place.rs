@@ -6,7 +6,8 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use daybook_sink::{ConnectionDefinition, ConnectionKind};
+use daybook_command::DefinitionKind;
+use daybook_sink::{ConnectionDefinition, ConnectionKind, SinkDefinition};
 use daybook_text::sqlstate;
 
 use super::bucket::Bucket;
@@ -82,6 +83,9 @@ impl Place {
         if !may_be_directory {
             as_file?;
         }
+        if access == Access::Write {
+            refuse_files_of_sink(privileges, &url_prefix, path)?;
+        }
 
         let store: Box<dyn Store> = match url_prefix.strip_prefix(S3_SCHEME) {
             Some(bucket) => Box::new(connect(bucket.trim_end_matches('/'), connection, options)?),
@@ -144,6 +148,25 @@ fn check_kind(
         return Ok(());
     };
     Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message))
+}
+
+/// Readers take every file below the path of a sink for its rows, and the sink would not notice a replaced one.
+fn refuse_files_of_sink(privileges: &Privileges, url_prefix: &str, path: &str) -> Result<(), SqlError> {
+    let contains_path = |sink: &SinkDefinition| {
+        let Some(url) = sink.options.get("path").filter(|_| sink.kind == "files") else { return false };
+        let url = ["file://", "file:"].iter().find_map(|scheme| url.strip_prefix(scheme)).unwrap_or(url);
+        split(url, &privileges.shared.options.files).is_ok_and(|(directory, sink_prefix, _)| {
+            let directory = Path::new(directory);
+            sink_prefix == url_prefix && Path::new(path).starts_with(directory.strip_prefix(".").unwrap_or(directory))
+        })
+    };
+
+    let definitions = privileges.shared.definitions();
+    let mut sinks = definitions.of_kind(DefinitionKind::Sink);
+    let Some(sink) = sinks.find(|sink| sink.sink().is_ok_and(contains_path)) else { return Ok(()) };
+    let owner = if privileges.sees(sink) { format!("sink \"{}\"", sink.name) } else { "a sink".to_owned() };
+    let message = format!("permission denied: \"{url_prefix}{path}\" is below the path of {owner}");
+    Err(SqlError::new(INSUFFICIENT_PRIVILEGE, message).with_hint("write the file to another directory"))
 }
 
 /// The path within its store, and what precedes it in its shown form and in its absolute form.

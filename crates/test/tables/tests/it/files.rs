@@ -31,6 +31,9 @@ async fn the_files_of_a_sink_and_of_a_client_are_read_again() {
     }
     let archived = "SELECT price * 2, more ->> 'a' FROM read_parquet('clicks') WHERE at_day = '2026-01-02'";
     assert_eq!(text(&database, archived).await, "4.50|2");
+    let refused = error(&database, "COPY clicks TO 'clicks/at_day=2026-01-02/more.parquet'").await;
+    assert!(refused.contains("below the path of sink"), "{refused}");
+    text(&database, "COPY clicks TO 'clicks_2/all.parquet'").await;
 
     let parts = database.client.copy_out("COPY clicks TO STDOUT (FORMAT parquet)").await.unwrap();
     std::fs::write(lake.path().join("copy.parquet"), parts.try_collect::<Vec<_>>().await.unwrap().concat()).unwrap();

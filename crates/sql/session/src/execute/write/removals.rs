@@ -133,9 +133,8 @@ impl Session {
     pub(super) fn refuse_unseen_truncate(&self, table: &str) -> Result<(), SqlError> {
         let Some(sink) = self.appending_sink(table) else { return Ok(()) };
         let message = format!("cannot truncate table \"{table}\": {sink} appends its rows, and would keep them");
-        Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(format!(
-            "{USE_UPSERTS}; to remove only the rows here, set a retention for the topic"
-        )))
+        Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+            .with_hint(format!("{USE_UPSERTS}; to remove only the rows here, set a retention for the topic")))
     }
 
     /// Names a sink that appends the rows of `table`, or of a query over it.
