@@ -45,8 +45,8 @@ impl RewriteFilter for CompactionFilter<'_> {
             return Ok(false);
         }
 
-        // No record supersedes one without a key. Unless it is partial, it was written before compaction was enabled.
-        let Some(key) = &record.key else { return Ok(record.omitted().is_some()) };
+        // No record supersedes one without a key. Kafka removes it, but here it can be the only copy of a row of a table.
+        let Some(key) = &record.key else { return Ok(true) };
         let latest_partial = record.omitted().and_then(|omitted| self.keys.latest_partial(key, omitted));
         let is_latest = self.keys.latest(key).max(latest_partial).is_none_or(|latest| record.offset >= latest);
         let is_needed = || needed_tombstones.binary_search(&record.offset).is_ok();

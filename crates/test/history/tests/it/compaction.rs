@@ -362,7 +362,7 @@ async fn tombstones_go_with_the_second_compaction_when_their_grace_is_over() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn records_without_key_go_when_a_topic_becomes_compacted() {
+async fn records_without_key_stay_when_a_topic_becomes_compacted() {
     let mut log = Log::open(1, &[COMPACT, EAGER]).await;
     let value = || Some(Bytes::from(vec![5; 2_000]));
     for number in 0..20 {
@@ -373,7 +373,7 @@ async fn records_without_key_go_when_a_topic_becomes_compacted() {
     log.compact(PLENTY).await;
     let to = log.running.shard.files().get(partition()).unwrap().compacted_to();
     assert!(to > Offset(10));
-    assert!(log.read(Offset(0)).range(..to).all(|(_, record)| record.key.is_some()));
+    assert_eq!(log.read(Offset(0)), log.written);
     log.running.stop().await;
 }
 
