@@ -55,16 +55,32 @@ impl ColumnTypes {
     }
 
     pub fn add_texts(&mut self, name: &str, texts: &StringArray, is_json: bool) -> Result<(), SqlError> {
-        let types = texts.iter().flatten().map(|text| {
-            let (notation, contents) = if is_json { unmarked(text) } else { (Notation::Sql, text) };
-            type_of_text((notation, contents.as_bytes()))
-        });
-        self.add(name, types.reduce(common_type))
+        self.add(name, texts.iter().flatten().map(|text| apparent_type(text, is_json)).reduce(common_type))
     }
 
     pub fn into_list(self) -> Vec<(String, String)> {
         self.columns.into_iter().map(|(name, found)| (name, found.unwrap_or_else(|| "TEXT".to_owned()))).collect()
     }
+}
+
+/// The type that a value of CSV or JSON would get in a sample.
+pub(super) fn apparent_type(text: &str, is_json: bool) -> &'static str {
+    let (notation, contents) = if is_json { unmarked(text) } else { (Notation::Sql, text) };
+    type_of_text((notation, contents.as_bytes()))
+}
+
+/// Fails if a value of the type `found` could change in a column whose sample had the type `sampled`. A cast would accept many
+/// such values: it rounds numbers, and drops leading zeros and the time of a date.
+pub(super) fn check_fits(sampled: &str, found: &str) -> Result<(), SqlError> {
+    // The cast checks the range of an integer.
+    let common = common_type(sampled, found);
+    if common == sampled || common == "BIGINT" || sampled == "TEXT" {
+        return Ok(());
+    }
+
+    let (sampled, found) = (sampled.to_lowercase(), found.to_lowercase());
+    let message = format!("a value has the type {found}, but the sample of its column had the type {sampled}");
+    Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message))
 }
 
 /// The columns inside the files, and an estimate of their rows.

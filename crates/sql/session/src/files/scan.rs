@@ -4,7 +4,9 @@ use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::sync::Arc;
 
-use datafusion::arrow::array::{ArrayRef, BooleanArray, RecordBatch, RecordBatchOptions, UInt32Array, new_null_array};
+use datafusion::arrow::array::{
+    Array, ArrayRef, BooleanArray, RecordBatch, RecordBatchOptions, StringArray, UInt32Array, new_null_array,
+};
 use datafusion::arrow::compute::take;
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::catalog::Session;
@@ -26,7 +28,7 @@ use daybook_query::FileFormat;
 use daybook_text::sqlstate;
 use daybook_write::{RowError, assign};
 
-use super::columns::total_bytes;
+use super::columns::{apparent_type, check_fits, total_bytes};
 use super::json::column_texts;
 use super::parquet::{Budget, ParquetFile};
 use super::table::Files;
@@ -198,13 +200,15 @@ impl Worker<'_> {
 
         columns.retain(|(_, at)| projection.contains(at));
         let wanted = Vec::from_iter(columns.iter().map(|(in_file, _)| *in_file));
+        let types = Vec::from_iter(parquet.columns().map(|(_, sql_type)| sql_type));
         for (_, &group) in
             groups.iter().enumerate().filter(|(at, _)| !is_shared || (file + at) % threads == self.thread)
         {
             let mut first_row = parquet.rows_before(group);
             parquet.read_group(group, &wanted, budget, &mut |count, arrays| {
                 let converted = columns.iter().zip(arrays).map(|(&(in_file, at), values)| {
-                    let values = parquet.convert(in_file, values, &table.columns[at], table.zone);
+                    let fits = self.check_values(at, values, &types[in_file]);
+                    let values = fits.and_then(|()| parquet.convert(in_file, values, &table.columns[at], table.zone));
                     values.map(|values| (at, values)).map_err(|error| self.invalid_value(error, at, first_row))
                 });
                 self.send_rows(file, count, converted.collect::<Result<_, _>>()?)?;
@@ -226,15 +230,35 @@ impl Worker<'_> {
             for (name, texts) in rows.columns {
                 let Some(at) = self.column_of(&name)?.filter(|at| projection.contains(at)) else { continue };
                 let column = &table.columns[at];
-                let texts: ArrayRef = Arc::new(match table.options.format {
+                let plain: ArrayRef = Arc::new(match table.options.format {
                     FileFormat::Json => column_texts(&texts, matches!(column.pg_type, Some("json" | "jsonb"))),
-                    _ => texts,
+                    _ => texts.clone(),
                 });
-                let values = assign(&texts, column, table.zone);
+                let values = assign(&plain, column, table.zone);
+                let values = values.and_then(|values| self.check_texts(at, &texts).map(|()| values));
                 converted.insert(at, values.map_err(|error| self.invalid_value(error, at, first_row))?);
             }
             self.send_rows(file, rows.count, converted)?;
             first_row += rows.count as u64;
+        }
+        Ok(())
+    }
+
+    /// Fails if the sample has chosen a type for column `at` that could change these values of Parquet.
+    fn check_values(&self, at: usize, values: &ArrayRef, sql_type: &str) -> Result<(), RowError> {
+        match &self.scan.table.sampled_types {
+            Some(sampled) if values.logical_null_count() < values.len() => Ok(check_fits(&sampled[at], sql_type)?),
+            _ => Ok(()),
+        }
+    }
+
+    /// Like [`Self::check_values`], for CSV and JSON.
+    fn check_texts(&self, at: usize, texts: &StringArray) -> Result<(), RowError> {
+        let Files { sampled_types: Some(sampled), options, .. } = &*self.scan.table else { return Ok(()) };
+        for (row, text) in texts.iter().enumerate() {
+            let Some(text) = text else { continue };
+            let found = apparent_type(text, options.format == FileFormat::Json);
+            check_fits(&sampled[at], found).map_err(|error| RowError::new(row, error))?;
         }
         Ok(())
     }

@@ -44,6 +44,8 @@ pub(super) struct Files {
     pub of_paths: HashMap<usize, ArrayRef>,
     /// The keys of `inside` in their order, if the call lists its columns.
     pub declared: Option<Vec<String>>,
+    /// The SQL type of each column, if a sample has chosen it.
+    pub sampled_types: Option<Vec<String>>,
     pub estimated_rows: usize,
     /// For texts of times without an offset.
     pub zone: Zone,
@@ -85,6 +87,7 @@ impl FileTable {
             schema: Arc::new(Schema::new(Vec::from_iter(columns.iter().map(Column::field)))),
             declared: (!call.columns.is_empty()).then(|| inside.iter().map(|(name, _)| name.clone()).collect()),
             inside: inside.into_iter().collect(),
+            sampled_types: call.columns.is_empty().then(|| list.into_iter().map(|(_, sql_type)| sql_type).collect()),
             estimated_rows: rows.min(ESTIMATED_ROWS_MAX) as usize,
             place,
             options,

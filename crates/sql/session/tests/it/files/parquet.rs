@@ -122,6 +122,18 @@ async fn files_with_different_columns_are_combined_by_name() {
 }
 
 #[tokio::test]
+async fn a_file_outside_the_sample_is_not_rounded() {
+    let mut lake = Lake::start().await;
+    for number in 10..27 {
+        let value = if number == 18 { "1.2345::numeric(9,4)" } else { "1::numeric(9,2)" };
+        lake.client.done(&format!("COPY (SELECT {value} AS v) TO 'all/{number}.parquet'")).await;
+    }
+
+    assert_eq!(lake.client.error("SELECT max(v) FROM read_parquet('all')").await.sqlstate, "42804");
+    assert_eq!(lake.client.rows("SELECT max(v) FROM read_parquet('all', union_by_name => true)").await, ["1.2345"]);
+}
+
+#[tokio::test]
 async fn conditions_skip_row_groups_without_changing_the_result() {
     let mut lake = Lake::start().await;
     let group = |n: i64| {

@@ -50,6 +50,14 @@ async fn a_row_that_differs_from_the_sample_is_an_error() {
     assert_eq!((error.sqlstate, error.detail.as_deref()), ("22P02", Some("row 2001, column n")));
     assert_eq!(lake.client.rows("SELECT sum(n) FROM read_csv('a.csv', sample_size => -1)").await, ["2001.5"]);
 
+    // A cast would accept these, and change them.
+    for (usual, late) in [("1", "007"), ("2026-01-01", "2026-01-01 12:00"), ("2026-01-01 12:00", "2026-01-01 12:00+05")]
+    {
+        lake.put("b.csv", format!("v\n{}{late}\n", format!("{usual}\n").repeat(2000)));
+        let error = lake.client.error("SELECT v FROM read_csv('b.csv', sample_size => 10)").await;
+        assert_eq!((error.sqlstate, error.detail.as_deref()), ("42804", Some("row 2001, column v")), "{late}");
+    }
+
     let error = lake.client.error("SELECT * FROM read_json('a.json', sample_size => 10)").await;
     assert!(error.message.contains("the column \"late\""), "{error:?}");
     assert_eq!(lake.client.rows("SELECT count(n), count(late) FROM read_json('a.json')").await, ["2000|1"]);
