@@ -61,7 +61,7 @@ struct CsvDecoder {
 }
 
 impl TextReader {
-    /// `declared` replaces the names in the header of CSV.
+    /// `declared` replaces the names in the header of CSV, unless only their order differs.
     pub fn open(
         store: &dyn Store,
         file: &Found,
@@ -115,13 +115,18 @@ impl CsvDecoder {
         let format = Format::default().with_header(options.has_header).with_delimiter(delimiter);
         let format = options.escape.into_iter().fold(format.with_quote(options.quote), Format::with_escape);
 
+        let own_names = || -> Result<Vec<String>, Failure> {
+            let (first_line, _) = format.infer_schema(start, Some(0))?;
+            let written = first_line.fields().iter().map(|field| field.name().as_str());
+            Ok(column_names(written.map(|name| if options.has_header { name } else { "" }))?)
+        };
         let names = match declared {
-            Some(names) => names.to_vec(),
-            None => {
-                let (first_line, _) = format.infer_schema(start, Some(0))?;
-                let written = first_line.fields().iter().map(|field| field.name().as_str());
-                column_names(written.map(|name| if options.has_header { name } else { "" }))?
+            Some(declared) => {
+                let are_same =
+                    |own: &Vec<String>| own.len() == declared.len() && own.iter().all(|name| declared.contains(name));
+                own_names().ok().filter(are_same).unwrap_or_else(|| declared.to_vec())
             }
+            None => own_names()?,
         };
         if names.is_empty() {
             return Err("it has only empty lines".into());

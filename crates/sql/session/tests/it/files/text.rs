@@ -24,6 +24,9 @@ async fn csv_gets_the_types_of_its_values_or_those_of_the_call() {
     let typed = format!("SELECT b, c[2] + a FROM {call} AS t (a smallint, b text, c int[])");
     assert_eq!(lake.client.rows(&typed).await, ["x'y|3"]);
     assert_eq!(lake.client.rows(&format!("SELECT t.b FROM {call} AS t (a, b)")).await, ["x'y"]);
+
+    lake.put("swapped.csv", "b,a\n2,1\n");
+    assert_eq!(lake.client.rows("SELECT a FROM read_csv('swapped.csv') AS t (a int, b int)").await, ["1"]);
 }
 
 #[tokio::test]
