@@ -95,7 +95,7 @@ impl ErasurePlace {
     /// The note for an erased topic in which rows were copied to other keys. It does not make the erasure incomplete.
     pub fn of_moved_rows(topic: &Topic) -> Self {
         let reason = "a statement has changed keys or copied rows within this topic; if a row of the person has got \
-            another key in that way, erase that key too";
+            another key in that way, erase that key too; if UPDATE has left it without a key, erase its offset";
         Self::out_of_reach(format!("{MOVED_ROWS}{}", topic.name), reason.to_owned())
     }
 
