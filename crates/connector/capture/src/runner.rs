@@ -56,6 +56,7 @@ impl Environment {
             source: source.with_access(&self.policy, connection),
             store: self.store.through(shard),
             status: watch::Sender::default(),
+            comparisons: Default::default(),
         }
     }
 

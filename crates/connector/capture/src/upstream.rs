@@ -15,7 +15,7 @@ use daybook_types::TopicName;
 use metrics::counter;
 use tokio::sync::watch;
 
-use crate::CaptureError;
+use crate::{CaptureError, ComparisonRequests};
 
 /// The declaration of a kind of source.
 #[derive(Clone, Copy, Debug)]
@@ -70,6 +70,8 @@ pub struct SourceContext {
     /// In [`Upstream::run`], it is fenced to one term.
     pub store: EventStore,
     pub status: watch::Sender<SourceStatus>,
+    /// Only [`Upstream::run`] of a database answers them.
+    pub comparisons: ComparisonRequests,
 }
 
 impl SourceContext {

@@ -3,6 +3,7 @@
 //! Invariant: the records, events and progress of a [`Step`] are written atomically, and only applied steps are
 //! confirmed to the database. A crash at any point therefore loses nothing and duplicates nothing.
 
+mod comparisons;
 mod debezium_envelope;
 mod dialect;
 mod follow;
@@ -14,6 +15,7 @@ mod stored_events;
 mod table;
 mod writer;
 
+pub use comparisons::{ComparedTable, Comparisons};
 pub use debezium_envelope::{ChangeOrigin, Envelope, Operation, put, tombstone};
 pub use dialect::{Dialect, Shape, json_string, json_text};
 pub use follow::Changes;

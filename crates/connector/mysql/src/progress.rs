@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use daybook_capture::CaptureError;
-use daybook_database::json_problem;
-use daybook_source::TableName;
+use daybook_database::{Comparisons, json_problem};
+use daybook_source::{ComparisonReason, TableName};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::gtid::GtidSet;
@@ -20,6 +20,9 @@ pub(crate) struct Progress {
     pub reread_after: Option<GtidSet>,
     #[serde(serialize_with = "write_tables", deserialize_with = "read_tables")]
     pub tables: Tables,
+    /// The tables whose `copy` is a second copy.
+    #[serde(default, skip_serializing_if = "Comparisons::is_empty")]
+    pub comparisons: Comparisons<TableName>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,6 +57,23 @@ impl Progress {
                 "If a newer version of Daybook wrote it, upgrade; otherwise run DROP SOURCE and create the source again.",
             )
         })
+    }
+
+    /// Copies the table beside its topic, and publishes the difference. A first copy that has not ended starts again
+    /// instead. The caller decides whether `snapshot = 'never'` forbids it, and then announces the tables.
+    pub fn compare(&mut self, name: &TableName, reason: ComparisonReason) {
+        let Some(table) = self.tables.get_mut(name) else { return };
+        if table.copy.is_none() || self.comparisons.reason(name).is_some() {
+            self.comparisons.add(name.clone(), reason);
+        }
+        table.restart_copy(true);
+    }
+
+    /// Like [`Self::compare`]. The differences of all tables become visible at one LSN.
+    pub fn compare_all(&mut self, reason: ComparisonReason) {
+        for name in Vec::from_iter(self.tables.keys().cloned()) {
+            self.compare(&name, reason);
+        }
     }
 
     pub fn write(&self) -> Bytes {

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use daybook_source::{CopyingRows, DatabaseSource, SourceTable};
+use daybook_database::Comparisons;
+use daybook_source::{ComparisonReason, CopyingRows, DatabaseSource, SourceTable};
 use serde::{Deserialize, Serialize};
 
 use crate::CaptureError;
@@ -28,6 +29,9 @@ pub(crate) struct Progress {
     /// Partitions whose attachment is visible in this snapshot are already handled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partitions: Option<Snapshot>,
+    /// The tables whose `copying` is a second copy.
+    #[serde(default, skip_serializing_if = "Comparisons::is_empty")]
+    pub comparisons: Comparisons<u32>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,6 +89,23 @@ impl Progress {
                 "If a newer version of Daybook wrote it, upgrade; otherwise run DROP SOURCE and create the source again.",
             )
         })
+    }
+
+    /// Copies the table beside its topic, and publishes the difference. A first copy that has not ended starts again
+    /// instead. The caller decides whether `snapshot = 'never'` forbids it.
+    pub fn compare(&mut self, oid: u32, reason: ComparisonReason) {
+        let Some(table) = self.tables.get_mut(&oid) else { return };
+        if table.is_complete() {
+            self.comparisons.add(oid, reason);
+        }
+        table.copying = Some(Copying::default());
+    }
+
+    /// Like [`Self::compare`]. The differences of all tables become visible at one LSN.
+    pub fn compare_all(&mut self, reason: ComparisonReason) {
+        for oid in Vec::from_iter(self.tables.keys().copied()) {
+            self.compare(oid, reason);
+        }
     }
 
     /// The status of each of `tables` that the source has begun to capture.

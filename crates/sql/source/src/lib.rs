@@ -4,6 +4,7 @@
 
 mod captured_table;
 mod check_selection;
+mod comparison;
 mod control;
 mod database;
 mod definition;
@@ -14,6 +15,7 @@ mod status;
 
 pub use captured_table::{CapturedTable, TableUsage};
 pub use check_selection::{TableOutline, check_selection};
+pub use comparison::{ComparisonReason, RowDifference, TableDifference};
 pub use control::{SourceColumn, SourceControl, UpstreamTable};
 pub use database::{DatabaseSource, Outbox, SkippedOperations, SnapshotMode};
 pub use daybook_options::{
