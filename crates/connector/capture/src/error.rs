@@ -16,12 +16,14 @@ pub struct CaptureError {
     pub stops: bool,
     /// The message can contain values, so it stays out of the server's log.
     pub quotes_data: bool,
+    /// The cause is in one table or its topic, so the other tables of the source can continue.
+    pub concerns_table: bool,
 }
 
 impl CaptureError {
     /// Trying again may help.
     pub fn new(what: impl Into<String>) -> Self {
-        Self { what: what.into(), remedy: None, stops: false, quotes_data: false }
+        Self { what: what.into(), remedy: None, stops: false, quotes_data: false, concerns_table: false }
     }
 
     /// Like [`Self::new`], for a message that can contain values.
@@ -37,6 +39,12 @@ impl CaptureError {
     #[must_use]
     pub fn remedy(self, remedy: impl Into<String>) -> Self {
         Self { remedy: Some(remedy.into()), ..self }
+    }
+
+    /// See [`Self::concerns_table`].
+    #[must_use]
+    pub fn of_table(self) -> Self {
+        Self { concerns_table: true, ..self }
     }
 }
 

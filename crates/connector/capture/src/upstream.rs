@@ -5,15 +5,16 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use daybook_catalog::Topic;
-use daybook_command::AdvanceSource;
+use daybook_command::{AdvanceSource, CreateTopic};
 use daybook_definition::Progress;
 use daybook_event_store::EventStore;
 use daybook_persistent_subscription::Subscriptions;
 use daybook_shards::{ServiceHandle, ShardHandle};
 use daybook_source::{DatabaseSource, SourceDefinition, SourceKind, SourceStatus, UpstreamTable};
-use daybook_types::TopicName;
+use daybook_types::{TopicId, TopicName};
 use metrics::counter;
 use tokio::sync::watch;
+use uuid::Uuid;
 
 use crate::{CaptureError, ComparisonRequests};
 
@@ -117,11 +118,24 @@ pub async fn ensure_table_topic(
 ) -> Result<Arc<Topic>, CaptureError> {
     if shard.catalog().is_reserved(name) {
         let error = CaptureError::new(format!("the name {name} is reserved for an internal topic"));
-        return Err(error.remedy("Change the source's option \"topic\"."));
+        return Err(error.remedy("Change the source's option \"topic\".").of_table());
+    }
+    if let Some(topic) = shard.catalog().topic(name) {
+        return Ok(Arc::clone(topic));
     }
 
     let partitions = if name == source.description_topic() { 1 } else { source.partitions as i32 };
     let policy = if has_key { "compact" } else { "delete" };
     let configs = [("cleanup.policy", policy), ("retention.ms", "-1"), ("retention.bytes", "-1")];
-    Ok(shard.ensure_topic(&TopicName::new(name)?, partitions, &configs).await?)
+    let configs = configs.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+    let refused = |cause: String| {
+        let error = CaptureError::new(format!("cannot create the topic {name}: {cause}"));
+        error.remedy("Check the source's options \"topic\" and \"partitions\".").of_table()
+    };
+
+    let legal = TopicName::new(name).map_err(|error| refused(error.to_string()))?;
+    let answer = shard.propose(CreateTopic { id: TopicId(Uuid::new_v4()), name: legal, partitions, configs }).await?;
+    // Another caller can have created it first.
+    let created = shard.catalog().topic(name).cloned();
+    created.ok_or_else(|| refused(answer.err().map_or("it was deleted".to_owned(), |refusal| refusal.to_string())))
 }

@@ -22,6 +22,10 @@ pub trait Changes: Send {
 
     /// The current progress, for [`Upstream::tables`], if the result of that may have changed since the last call.
     fn take_column_change(&mut self) -> Option<Bytes>;
+
+    /// Reports that records of a topic were not written. The capture must stop its table, and then count this call in
+    /// [`Step::refusals_handled`].
+    fn refuse(&mut self, topic: String, error: CaptureError);
 }
 
 impl Writer {
@@ -34,6 +38,7 @@ impl Writer {
         confirming.spawn(confirm(answers, changes.keeper(), self.context.clone()));
 
         loop {
+            self.refused.report(&mut changes);
             let mut step = tokio::select! {
                 biased;
                 Some(ended) = confirming.join_next() => return ended.map_err(|error| CaptureError::new(error.to_string()))?,
@@ -43,6 +48,8 @@ impl Writer {
             self.context.count(step.records.len() as u64, step.events.len() as u64);
             let (mark, position) = (step.mark, std::mem::take(&mut step.position));
             if let Some(pending) = self.write(step).await? {
+                // Otherwise the capture would take the table as recovered when this step is confirmed.
+                self.refused.report(&mut changes);
                 // If the task has ended, the next turn returns its error.
                 let _ = sender.send((mark, position, pending)).await;
             }

@@ -76,7 +76,14 @@ impl<'a> ColumnFollower<'a> {
             let next = found.map_or_else(|| table.mark_missing(&usage), |found| table.follow(found, &usage));
             let Some(next) = next else { continue };
             if let Some(found) = found {
-                ensure_table_topic(self.context.shard(), &self.source, &found.topic, found.has_key()).await?;
+                match ensure_table_topic(self.context.shard(), &self.source, &found.topic, found.has_key()).await {
+                    // The writer meets the same error, and stops the table.
+                    Err(error) if error.concerns_table => {
+                        is_complete = false;
+                        continue;
+                    }
+                    created => drop(created?),
+                }
             }
             let alter = AlterDefinition {
                 kind: DefinitionKind::Table,

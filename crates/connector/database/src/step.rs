@@ -24,6 +24,8 @@ pub struct Step {
     pub mark: Mark,
     /// The topics once this step is stored. `None` if they are unchanged.
     pub topics: Option<CapturedTopics>,
+    /// How many calls of [`Changes::refuse`](crate::Changes::refuse) the progress reflects.
+    pub refusals_handled: u64,
 }
 
 /// The topic of each captured table, and whether it has all rows of that table.

@@ -1,6 +1,7 @@
 //! Converts the steps of a capture into log commands.
 
 use std::borrow::Cow;
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
@@ -15,14 +16,18 @@ use daybook_event_store::{Append, Expected, NewEvent, StreamAppend};
 use daybook_format::NamedShape;
 use daybook_record::{BatchBuilder, Compression, PARTIAL_HEADER, partition_of_key};
 use daybook_relation::{RecordEncoder, refuse_validating_topic};
-use daybook_source::DatabaseSource;
-use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs, TopicId, TransactionalId};
+use daybook_source::{DatabaseSource, SnapshotMode};
+use daybook_text::sqlstate;
+use daybook_types::{Offset, PartitionId, PartitionIndex, RulesVersion, TimestampMs, TopicId, TransactionalId};
 
+use crate::refused_topics::RefusedTopics;
 use crate::stored_events::StoredEvents;
 use crate::{CapturedTopics, OutboxEvent, Record, Step};
 
 /// Records are gathered into batches of about this size: what Kafka's consumers fetch by default.
 const BATCH_BYTES: usize = 512 * 1024;
+/// Half of what one entry of the log can have, which also holds the other records of the step.
+const RECORD_BYTES_MAX: usize = 512 * 1024 * 1024;
 
 /// A step that was proposed and is not applied yet.
 pub(crate) type PendingStep = Pending<Result<Advanced, AdvanceRefusal>>;
@@ -38,6 +43,9 @@ pub struct Writer {
     /// The topics of that step, and those that were last proposed.
     topics: Option<CapturedTopics>,
     proposed_topics: Option<CapturedTopics>,
+    pub(crate) refused: RefusedTopics,
+    /// The version of `refused` when the topics were last proposed.
+    proposed_refusals: (u64, usize),
     producer: TransactionalProducer,
     /// The next sequence number of the producer in each partition.
     sequences: HashMap<PartitionId, i32>,
@@ -71,6 +79,8 @@ impl Writer {
             context: context.clone(),
             source,
             step: kept.step,
+            refused: RefusedTopics::of(&kept.body),
+            proposed_refusals: (0, 0),
             progress: kept.body,
             topics: None,
             proposed_topics: None,
@@ -92,7 +102,7 @@ impl Writer {
     /// Proposes a step. Returns `None` if the step is already applied and did not advance the source. Steps are applied
     /// in the order of the calls; if one is refused, all later ones are refused too.
     pub(crate) async fn write(&mut self, step: Step) -> Result<Option<PendingStep>, CaptureError> {
-        let Step { records, mut events, may_repeat, is_open, progress, topics, .. } = step;
+        let Step { records, mut events, may_repeat, is_open, progress, topics, refusals_handled, .. } = step;
         if may_repeat || ((is_open || self.is_open) && !self.has_ended_parts) {
             let new = self.stored_events.only_new(&self.context.store, events).await;
             events = new.map_err(|error| CaptureError::new(format!("can't read a stream of the outbox: {error}")))?;
@@ -105,20 +115,21 @@ impl Writer {
         for event in events {
             appends.push(self.event(event).await?);
         }
+        let producer = (is_open || self.is_open).then(|| self.producer.clone());
+        let batches = self.accepted_batches(&records, producer.as_ref()).await?;
         if !is_open {
-            self.progress = progress;
+            self.refused.forget(refusals_handled);
+            self.progress = self.refused.added_to(progress);
             self.topics = topics.or(self.topics.take());
         }
-        if !is_open && !self.is_open {
-            let batches = self.batches(&records, None).await?;
+        let Some(producer) = producer else {
             let batches = batches.into_iter().map(|(partition, batch)| AppendBatch { partition, batch }).collect();
             return Ok(Some(self.advance(batches, appends, None).await?));
-        }
+        };
         // All records must be known to be accepted before the transaction is committed.
         self.is_open = is_open;
-        let producer = self.producer.clone();
-        let batches = self.batches(&records, Some(&producer)).await?.into_iter();
         let commands: Vec<_> = batches
+            .into_iter()
             .map(|(partition, batch)| {
                 let transactional_id = producer.transactional_id.clone();
                 AppendToTransaction { transactional_id, partition, joins: true, batch }
@@ -158,44 +169,99 @@ impl Writer {
         };
 
         let shard = self.context.shard();
+        let is_proposed = |topics| self.proposed_topics.as_ref().is_some_and(|last| Arc::ptr_eq(last, topics));
         match &self.topics {
-            Some(topics) if self.topics != self.proposed_topics => {
-                self.proposed_topics = Some(Arc::clone(topics));
-                let named = |wanted| {
-                    topics
-                        .iter()
-                        .filter(|(_, is_complete)| *is_complete == wanted)
-                        .map(|(name, _)| name.clone())
-                        .collect()
-                };
-                Ok(shard.submit(AdvanceCopies { complete: named(true), copying: named(false), step: advance }).await?)
+            Some(topics) if !is_proposed(topics) || self.proposed_refusals != self.refused.version() => {
+                (self.proposed_topics, self.proposed_refusals) = (Some(Arc::clone(topics)), self.refused.version());
+                let (mut complete, mut copying) = (Vec::new(), Vec::new());
+                // The log would refuse the whole step for a topic of another source.
+                for (name, is_complete) in topics.iter().filter(|(name, _)| self.other_source(name).is_none()) {
+                    let list = if *is_complete && !self.refused.contains(name) { &mut complete } else { &mut copying };
+                    list.push(name.clone());
+                }
+                Ok(shard.submit(AdvanceCopies { complete, copying, step: advance }).await?)
             }
             _ => Ok(shard.submit(advance).await?),
         }
     }
 
-    /// Groups records by partition, preserving their order. In a transaction the batches carry the producer's id.
-    async fn batches(
+    fn other_source(&self, topic: &str) -> Option<String> {
+        self.context.shard().capturing_source(topic).filter(|source| *source != self.source.name)
+    }
+
+    /// Like [`Self::batches`], but omits all records of a table if one of them cannot be written.
+    async fn accepted_batches(
         &mut self,
         records: &[Record],
         producer: Option<&TransactionalProducer>,
     ) -> Result<Vec<(PartitionId, Bytes)>, CaptureError> {
+        loop {
+            let sequences = producer.map(|_| self.sequences.clone());
+            let mut current = 0;
+            match self.batches(records, producer, &mut current).await {
+                Err(error) if error.concerns_table && self.can_omit(&records[current].topic) => {
+                    self.refused.add(&records[current].topic, error);
+                    if let Some(sequences) = sequences {
+                        self.sequences = sequences;
+                    }
+                }
+                batches => return batches,
+            }
+        }
+    }
+
+    /// See [`can_stop_alone`](crate::can_stop_alone). An earlier release ignores the refused topics in the progress.
+    fn can_omit(&self, topic: &str) -> bool {
+        let source = &self.source;
+        source.snapshot == SnapshotMode::Initial
+            && topic != source.description_topic()
+            && source.outbox.as_ref().is_none_or(|outbox| source.topic_of(&outbox.table) != topic)
+            && self.context.shard().rules() >= RulesVersion::CLUSTER_OPERATIONS
+    }
+
+    /// The topic of a record, if this source may write to it.
+    async fn topic_of(&self, record: &Record) -> Result<Arc<Topic>, CaptureError> {
+        let (shard, name) = (self.context.shard(), &*record.topic);
+        let topic = ensure_table_topic(shard, &self.source, name, record.is_keyed).await?;
+        refuse_validating_topic(&topic).map_err(|error| CaptureError::from(error).of_table())?;
+
+        let owner = match self.other_source(name).or_else(|| topic.settings.mirror_of.clone()) {
+            Some(other) => format!("the source {other}"),
+            None if shard.definitions().is_sql_only(name) => "a table with a unique index".to_owned(),
+            None => return Ok(topic),
+        };
+        let error = CaptureError::new(format!("the topic {name} is read-only, because it belongs to {owner}"));
+        Err(error.remedy("Change the source's option \"topic\".").of_table())
+    }
+
+    /// Groups records by partition, preserving their order. In a transaction the batches carry the producer's id.
+    /// After an error, `current` is the index of the record that caused it.
+    async fn batches(
+        &mut self,
+        records: &[Record],
+        producer: Option<&TransactionalProducer>,
+        current: &mut usize,
+    ) -> Result<Vec<(PartitionId, Bytes)>, CaptureError> {
         let mut open: BTreeMap<PartitionId, BatchBuilder> = BTreeMap::new();
         let mut done = Vec::new();
-        let mut last: Option<Arc<Topic>> = None;
-        for record in records {
-            let topic = match last.take() {
-                Some(topic) if topic.name.as_str() == &*record.topic => topic,
-                _ => ensure_table_topic(self.context.shard(), &self.source, &record.topic, record.is_keyed).await?,
-            };
-            let topic = last.insert(topic);
-            refuse_validating_topic(topic)?;
-            let mut in_this_step = open.keys().chain(done.iter().map(|(id, _)| id));
-            if record.is_beginning && !self.has_records(topic) && !in_this_step.any(|id| id.topic == topic.id) {
+        // Each with whether this step has a record for it.
+        let mut topics: BTreeMap<&str, (Arc<Topic>, bool)> = BTreeMap::new();
+        for (index, record) in records.iter().enumerate() {
+            if self.refused.contains(&record.topic) {
                 continue;
             }
+            *current = index;
+            let (topic, is_in_step) = match topics.entry(&*record.topic) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(unknown) => unknown.insert((self.topic_of(record).await?, false)),
+            };
+            if record.is_beginning && !*is_in_step && !self.has_records(topic) {
+                continue;
+            }
+            *is_in_step = true;
 
             let value = self.encode(topic.id, record).await?;
+            check_size(record, value.as_deref())?;
             // Compaction must keep a truncation, and the changes of a table without a key.
             let omitted = record.omitted.clone().or_else(|| record.key.is_none().then(|| Bytes::from_static(b"[]")));
             let header = omitted.map(|omitted| (Bytes::from_static(PARTIAL_HEADER.as_bytes()), Some(omitted)));
@@ -249,12 +315,21 @@ impl Writer {
             _ => {
                 let shard = self.context.shard().clone().into();
                 let encoder = RecordEncoder::of_shapes(&shard, &record.topic, self.source.format, fields).await;
-                self.encoders.insert(topic, (Arc::clone(fields), encoder?));
+                let encoder = encoder.map_err(|error| CaptureError {
+                    concerns_table: error.sqlstate != sqlstate::SERIALIZATION_FAILURE,
+                    ..error.into()
+                })?;
+                self.encoders.insert(topic, (Arc::clone(fields), encoder));
             }
         }
 
         let encoded = self.encoders[&topic].1.value(value);
-        encoded.map(Some).map_err(|cause| CaptureError::quoting(format!("topic {}: {cause}", record.topic)))
+        encoded.map(Some).map_err(|cause| {
+            // The next attempt uses the schema that the subject has then.
+            self.encoders.remove(&topic);
+            let error = CaptureError::quoting(format!("topic {}: {cause}", record.topic));
+            error.remedy("Register a schema that fits the rows, or change the row in the database.").of_table()
+        })
     }
 
     /// Whether a topic has records, or will have once pending steps are applied.
@@ -287,6 +362,15 @@ pub(crate) fn check(answer: Result<Advanced, AdvanceRefusal>) -> Result<(), Capt
         tracing::error!(%refusal, "an event of an outbox was refused by its stream");
     }
     Ok(())
+}
+
+fn check_size(record: &Record, value: Option<&[u8]>) -> Result<(), CaptureError> {
+    let bytes = record.key.as_ref().map_or(0, Bytes::len) + value.map_or(0, <[u8]>::len);
+    if bytes <= RECORD_BYTES_MAX {
+        return Ok(());
+    }
+    let error = CaptureError::new(format!("a row has {bytes} bytes; a record may have at most {RECORD_BYTES_MAX}"));
+    Err(error.remedy("Shorten the row in the database, or omit its large column in the option tables.").of_table())
 }
 
 fn too_large() -> CaptureError {

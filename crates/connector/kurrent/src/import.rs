@@ -202,6 +202,7 @@ impl<'a> Import<'a> {
             name: TableName { schema: String::new(), table: topic.clone() },
             topic,
             copying: None,
+            stop: None,
         };
 
         self.context.status.send_modify(|status| {

@@ -121,6 +121,7 @@ impl Mirror<'_> {
             name: TableName { schema: String::new(), table: topic.to_owned() },
             topic: topic.to_owned(),
             copying: (rows.copied < rows.of_about).then_some(rows),
+            stop: None,
         }));
         let is_copying = tables.iter().any(|table| table.copying.is_some());
         SourceStatus {

@@ -2,6 +2,7 @@
 
 mod copy;
 mod rows;
+mod stop_tables;
 mod tables;
 mod transactions;
 
@@ -10,6 +11,7 @@ use std::convert::Infallible;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use daybook_capture::{CaptureError, SourceContext};
+use daybook_database::StoppedTables;
 use daybook_source::{DatabaseSource, SourceStatus, TableName};
 use futures::FutureExt;
 use tokio::sync::watch;
@@ -32,6 +34,8 @@ use crate::xa::PreparedTransactions;
 const HEARTBEAT_DEFAULT: Duration = Duration::from_secs(10);
 /// Statements in the binlog show changed tables at once. This finds changed privileges and settings.
 const CATALOG_INTERVAL: Duration = Duration::from_secs(60);
+/// The same while a table waits for such a change.
+const OBSTACLE_INTERVAL: Duration = Duration::from_secs(10);
 const LAG_INTERVAL: Duration = Duration::from_secs(1);
 const VISIBILITY_WAIT_MAX: Duration = Duration::from_secs(2);
 const VISIBILITY_PAUSE: Duration = Duration::from_millis(10);
@@ -49,6 +53,7 @@ pub(crate) struct Capture {
     /// The position in the binlog, while it is before `progress.captured`.
     reread: Option<GtidSet>,
     copier: Copier,
+    stopped: StoppedTables,
     progress: Progress,
     output: Output,
     monitor: Monitor,
@@ -62,6 +67,8 @@ struct Monitor {
     /// The commit time of the last transaction that was read.
     committed_us: Option<i64>,
     has_moved: bool,
+    /// Whether a table has stopped or continued since the tables were announced.
+    has_unannounced_stop: bool,
     lag_due: Instant,
     heartbeat_due: Instant,
     catalog_due: Instant,
@@ -93,6 +100,7 @@ impl Capture {
                 table_warnings: BTreeMap::new(),
                 committed_us: None,
                 has_moved: false,
+                has_unannounced_stop: false,
                 lag_due: now,
                 heartbeat_due: now,
                 catalog_due: now,
@@ -101,6 +109,7 @@ impl Capture {
             charsets: Charsets::default(),
             mapped: HashMap::new(),
             open: None,
+            stopped: StoppedTables::default(),
             prepared: PreparedTransactions::default(),
             source,
             connection,
@@ -146,7 +155,8 @@ impl Capture {
             self.monitor.has_moved = false;
         }
 
-        if now >= self.monitor.catalog_due {
+        let checks_lag = now >= self.monitor.lag_due;
+        if now >= self.monitor.catalog_due || (checks_lag && self.stopped.due().is_some_and(|due| now >= due)) {
             self.read_catalog(&[]).await?;
             match self.output.has_column_change {
                 true => self.announce_tables().await,
@@ -154,7 +164,12 @@ impl Capture {
             }
         }
 
-        if now >= self.monitor.lag_due {
+        self.stop_refused_tables();
+        if self.monitor.has_unannounced_stop {
+            self.announce_tables().await;
+        }
+
+        if checks_lag {
             let is_current = self.progress.captured.includes(&self.connection.executed().await?);
             let age_ms = self.monitor.committed_us.take().map(|us| now_us().saturating_sub(us).max(0) as u64 / 1000);
             self.monitor.status.send_modify(|status| status.behind_ms = if is_current { Some(0) } else { age_ms });

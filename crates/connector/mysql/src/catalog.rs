@@ -71,7 +71,16 @@ impl Catalog {
     }
 
     pub fn warnings(&self) -> Vec<String> {
-        self.unsupported.values().chain(self.tables.values().flat_map(|table| &table.warning)).cloned().collect()
+        self.unsupported.values().cloned().chain(self.table_warnings()).collect()
+    }
+
+    /// Those about the tables that can be captured.
+    pub fn table_warnings(&self) -> impl Iterator<Item = String> {
+        self.tables.values().flat_map(|table| &table.warning).cloned()
+    }
+
+    pub fn unsupported(&self) -> impl Iterator<Item = (&TableName, &String)> {
+        self.unsupported.iter()
     }
 
     pub fn is_unsupported(&self, name: &TableName) -> bool {

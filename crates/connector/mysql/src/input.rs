@@ -11,7 +11,7 @@ pub(crate) struct Malformed(pub &'static str);
 
 impl From<Malformed> for CaptureError {
     fn from(error: Malformed) -> Self {
-        Self::new(error.to_string()).remedy("If this repeats, report it with the server's version. To continue after the event, drop the source and create it again.")
+        Self::new(error.to_string()).remedy("If this repeats, report it with the server's version. If the whole source is retrying, drop it and create it again to continue after the event.")
     }
 }
 

@@ -24,10 +24,22 @@ const GATHERING: Duration = Duration::from_millis(5);
 
 pub(crate) fn channel() -> (Output, Steps) {
     let ((sender, receiver), (keeper, stored)) = (mpsc::channel(1), watch::channel(Mark::default()));
-    let (ready, topics, has_column_change) = Default::default();
+    // The writer refuses each topic at most once until that is handled.
+    let (refuser, refusals) = mpsc::unbounded_channel();
+    let (ready, topics, has_column_change, refusals_handled) = Default::default();
     (
-        Output { sender, stored, sent: 0, due: Instant::now(), ready, topics, has_column_change },
-        Steps { task: JoinSet::new(), receiver, keeper: Keeper(keeper), column_change: None },
+        Output {
+            sender,
+            stored,
+            sent: 0,
+            due: Instant::now(),
+            ready,
+            topics,
+            has_column_change,
+            refusals,
+            refusals_handled,
+        },
+        Steps { task: JoinSet::new(), receiver, keeper: Keeper(keeper), column_change: None, refuser },
     )
 }
 
@@ -81,9 +93,16 @@ pub(crate) struct Output {
     stored: watch::Receiver<Mark>,
     sent: u64,
     due: Instant,
+    refusals: mpsc::UnboundedReceiver<(String, CaptureError)>,
+    refusals_handled: u64,
 }
 
 impl Output {
+    /// The next topic that the writer has refused. The caller must stop its table before the next flush.
+    pub fn take_refusal(&mut self) -> Option<(String, CaptureError)> {
+        self.refusals.try_recv().ok().inspect(|_| self.refusals_handled += 1)
+    }
+
     /// When to flush, if anything is ready.
     pub fn due(&self) -> Option<Instant> {
         (self.ready.bytes > 0).then_some(self.due)
@@ -113,6 +132,7 @@ impl Output {
     async fn send(&mut self, mut step: Step) {
         self.sent += 1;
         step.mark.number = self.sent;
+        step.refusals_handled = self.refusals_handled;
 
         let _ = self.sender.send((step, std::mem::take(&mut self.has_column_change))).await;
         self.due = Instant::now() + GATHERING;
@@ -125,6 +145,7 @@ pub(crate) struct Steps {
     receiver: mpsc::Receiver<(Step, bool)>,
     keeper: Keeper,
     column_change: Option<Bytes>,
+    refuser: mpsc::UnboundedSender<(String, CaptureError)>,
 }
 
 impl Changes for Steps {
@@ -138,6 +159,11 @@ impl Changes for Steps {
             Some(Ok(Err(error))) => Err(error),
             _ => Err(CaptureError::new("reading the binlog failed with an internal error; see the log of Daybook")),
         }
+    }
+
+    fn refuse(&mut self, topic: String, error: CaptureError) {
+        // If the task has ended, the next step is its error.
+        let _ = self.refuser.send((topic, error));
     }
 
     fn keeper(&self) -> Keeper {

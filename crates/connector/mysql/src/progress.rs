@@ -38,6 +38,12 @@ pub(crate) struct TableProgress {
     pub asked: usize,
     #[serde(rename = "c", default, skip_serializing_if = "Option::is_none")]
     pub copy: Option<PendingCopy>,
+    /// Whether its changes are omitted and its rows are not read.
+    #[serde(rename = "stopped", default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_stopped: bool,
+    /// Whether it had all rows before it stopped, so that its next copy is a comparison.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub was_complete: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,7 +68,8 @@ impl Progress {
     /// Copies the table beside its topic, and publishes the difference. A first copy that has not ended starts again
     /// instead. The caller decides whether `snapshot = 'never'` forbids it, and then announces the tables.
     pub fn compare(&mut self, name: &TableName, reason: ComparisonReason) {
-        let Some(table) = self.tables.get_mut(name) else { return };
+        // A stopped table is compared when it continues.
+        let Some(table) = self.tables.get_mut(name).filter(|table| !table.is_stopped) else { return };
         if table.copy.is_none() || self.comparisons.reason(name).is_some() {
             self.comparisons.add(name.clone(), reason);
         }
@@ -82,6 +89,15 @@ impl Progress {
 }
 
 impl TableProgress {
+    pub fn is_complete(&self) -> bool {
+        self.copy.is_none() && !self.is_stopped
+    }
+
+    /// Whether it has rows to copy, and may be read.
+    pub fn has_work(&self) -> bool {
+        self.copy.is_some() && !self.is_stopped
+    }
+
     pub fn awaits_replacement(&self) -> bool {
         self.copy.as_ref().is_some_and(|copy| copy.replaces)
     }

@@ -1,23 +1,26 @@
 //! Assembles replication messages into steps: several complete transactions, or a part of a large one.
 
 mod columns;
+mod rows;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use daybook_database::{
-    Envelope, Mark, Operation, OutboxEvent, Record, Step, Table, Value, outbox_event, outbox_message, tombstone,
+    Envelope, Mark, Operation, OutboxEvent, Record, Step, StoppedTables, Table, Value, outbox_event, outbox_message,
+    tombstone,
 };
 use daybook_source::{DatabaseSource, SnapshotMode, TableName};
-use pg_walstream::{ColumnData, LogicalReplicationMessage, TupleData};
+use pg_walstream::{LogicalReplicationMessage, TupleData};
 use tracing::error;
 use uuid::Uuid;
 
+use self::rows::{old_values, piece, values};
 use crate::CaptureError;
 use crate::catalog::{CatalogTable, Identity};
 use crate::connection::Connection;
-use crate::copy_query::{MustSee, becomes_visible, fence, omitted_values, piece_of};
+use crate::copy_query::{MustSee, becomes_visible, fence, omitted_values};
 use crate::copy_with_changes::{ChangeDecision, Copying, Seen};
 use crate::dialect::{ChangePosition, TransactionPosition, lsn_text};
 use crate::layout::Layout;
@@ -44,6 +47,12 @@ pub(crate) struct Assembly {
     pub is_catalog_stale: bool,
     /// Whether the SQL columns of a table may have changed since this was last reset.
     pub has_column_change: bool,
+    pub stopped: StoppedTables,
+    /// Whether a table has failed since this was last reset.
+    pub has_new_stop: bool,
+    /// The topics that the writer has refused since the last check, and how many came before.
+    pub refusals: Vec<(String, CaptureError)>,
+    pub refusals_handled: u64,
     /// Tables as the change stream described them; `None` if the table is not captured.
     described: HashMap<u32, Option<Arc<Table>>>,
     /// The relation that the previous message described. The first change in a partition follows its description.
@@ -123,6 +132,10 @@ impl Assembly {
             tables: BTreeMap::new(),
             is_catalog_stale: false,
             has_column_change: false,
+            stopped: StoppedTables::default(),
+            has_new_stop: false,
+            refusals: Vec::new(),
+            refusals_handled: 0,
             described: HashMap::new(),
             last_described: None,
             open: None,
@@ -179,6 +192,7 @@ impl Assembly {
             position: lsn_text(self.last.lsn),
             mark: self.last,
             topics: if is_open { None } else { self.take_topics() },
+            refusals_handled: self.refusals_handled,
         }
     }
 
@@ -396,7 +410,11 @@ impl Assembly {
         self.gone(&table, &old, lsn)?;
         // The new key has no previous row from which a reader could take the omitted values.
         let must_read = new.contains(&Value::Absent) && self.can_read_back(oid)?;
-        let omitted = if must_read { omitted_values(&mut self.connection, &table, &new)? } else { Vec::new() };
+        let omitted = match if must_read { omitted_values(&mut self.connection, &table, &new) } else { Ok(Vec::new()) }
+        {
+            Ok(omitted) => omitted,
+            Err(error) => return self.query_failed(oid, error),
+        };
         for (value, read) in new.iter_mut().filter(|value| **value == Value::Absent).zip(&omitted) {
             *value = read.as_ref().map_or(Value::Null, |text| Value::Text(text.as_bytes()));
         }
@@ -521,7 +539,10 @@ impl Assembly {
             ChangeDecision::ByPiece => {
                 let of_catalog = self.tables.get(&table.oid);
                 let piece = of_catalog.map(|found| piece(&mut self.connection, found, table, copying, row));
-                copying.decision_in(piece.transpose()?.flatten(), open.xid)
+                match piece.transpose() {
+                    Ok(piece) => copying.decision_in(piece.flatten(), open.xid),
+                    Err(error) => return self.query_failed(table.oid, error).map(|()| false),
+                }
             }
             decision => decision,
         };
@@ -541,7 +562,7 @@ impl Assembly {
 
 impl Assembly {
     fn table(&self, oid: u32) -> Option<Arc<Table>> {
-        self.described.get(&oid).cloned().flatten()
+        self.described.get(&oid).filter(|_| !self.is_stopped(oid)).cloned().flatten()
     }
 
     /// Counts a change of the open transaction.
@@ -558,43 +579,4 @@ impl Assembly {
             transaction: Some(transaction),
         }
     }
-}
-
-/// The piece of its table that contains a row.
-fn piece(
-    connection: &mut Connection,
-    of_catalog: &CatalogTable,
-    table: &Table,
-    copying: &Copying,
-    row: &[Value<'_>],
-) -> Result<Option<usize>, CaptureError> {
-    let cell = |name: &String| {
-        let at = table.columns.iter().position(|column| column.name == *name)?;
-        match row.get(at)? {
-            Value::Text(text) => Some(String::from_utf8_lossy(text).into_owned()),
-            _ => None,
-        }
-    };
-    let Some(key) = copying.key.iter().map(cell).collect::<Option<Vec<_>>>() else { return Ok(None) };
-    let last_keys: Vec<_> = copying.pieces.iter().filter_map(|piece| piece.upto.clone()).collect();
-    let found = piece_of(connection, of_catalog, &key, &last_keys)?;
-    Ok(found.or_else(|| copying.is_read().then_some(last_keys.len())))
-}
-
-fn values(tuple: &TupleData) -> Vec<Value<'_>> {
-    tuple.columns.iter().map(value).collect()
-}
-
-fn value(column: &ColumnData) -> Value<'_> {
-    match column {
-        _ if column.is_null() => Value::Null,
-        _ if column.is_unchanged() => Value::Absent,
-        _ => Value::Text(column.as_bytes()),
-    }
-}
-
-/// For an old row PostgreSQL often sends only the key. The other columns are then unknown, not NULL.
-fn old_values<'t>(table: &Table, tuple: &'t TupleData, is_whole: bool) -> Vec<Value<'t>> {
-    let columns = table.columns.iter().zip(values(tuple));
-    columns.map(|(column, value)| if is_whole || column.is_key { value } else { Value::Absent }).collect()
 }

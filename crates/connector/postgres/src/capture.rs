@@ -123,6 +123,11 @@ impl Changes for Capture {
         std::mem::take(&mut self.assembly.has_column_change).then(|| self.assembly.progress.write())
     }
 
+    fn refuse(&mut self, topic: String, error: CaptureError) {
+        self.assembly.refusals.push((topic, error));
+        self.upkeep_due = self.upkeep_due.min(Instant::now() + COPIED_SOON);
+    }
+
     async fn next(&mut self) -> Result<Step, CaptureError> {
         loop {
             if let Some(step) = self.ready.pop_front() {
@@ -139,6 +144,9 @@ impl Changes for Capture {
             let reached = self.copier.release(&mut self.assembly, None)?;
             if self.copied(reached) {
                 continue;
+            }
+            if std::mem::take(&mut self.assembly.has_new_stop) {
+                self.upkeep_due = self.upkeep_due.min(Instant::now() + COPIED_SOON);
             }
             if (self.assembly.is_catalog_stale || Instant::now() >= self.upkeep_due) && self.assembly.is_between() {
                 self.ready.extend(self.assembly.flush());
@@ -249,12 +257,18 @@ impl Capture {
     /// Periodic work: checks for new and dropped tables, checks the slot, and emits a heartbeat.
     fn upkeep(&mut self) -> Result<(), CaptureError> {
         let heartbeat = Duration::from_millis(self.source.heartbeat_interval_ms);
+        let (is_stored, refusals_handled) =
+            (self.kept.borrow().number >= self.last_copied, self.assembly.refusals_handled);
+        if is_stored && self.assembly.refusals.is_empty() {
+            self.assembly.forget_recovered();
+        }
         let mut warnings = self.look_at_tables()?;
         let (slot, server_lsn) = slot::look(&mut self.assembly.connection, &self.source.slot)?;
         let slot = slot.unwrap_or_default();
         let retained = slot.retained_bytes;
         warnings.extend(slot.warnings(&self.source));
-        if self.assembly.has_column_change || self.assembly.has_unreported_tables() {
+        let has_refusals = self.assembly.refusals_handled > refusals_handled;
+        if self.assembly.has_column_change || self.assembly.has_unreported_tables() || has_refusals {
             let step = self.assembly.copied(Vec::new(), Vec::new(), false);
             self.ready.push_back(step);
         } else if !heartbeat.is_zero() {
@@ -272,6 +286,9 @@ impl Capture {
         }
         // Measured from the end of this call, so that changes are processed however long it took.
         self.upkeep_due = Instant::now() + if heartbeat.is_zero() { UPKEEP_INTERVAL } else { heartbeat };
+        if let Some(retry) = self.assembly.stopped.due() {
+            self.upkeep_due = self.upkeep_due.min(retry.max(Instant::now() + COPIED_SOON));
+        }
         Ok(())
     }
 
@@ -281,6 +298,8 @@ impl Capture {
         let tables = catalog::tables(&mut assembly.connection)?;
         let taken = publication::keep_up(&mut assembly.connection, &self.source, &assembly.progress, tables)?;
         self.status.send_modify(|status| status.inserts_only = taken.inserts_only);
+        assembly.stopped.retry(Instant::now());
+        assembly.set_obstacles(taken.tables.values(), taken.obstacles)?;
 
         for (oid, table) in &taken.tables {
             check_masks(&self.source, table, &taken.tables, false)?;
@@ -315,6 +334,7 @@ impl Capture {
         assembly.is_catalog_stale = false;
         self.look_at_columns()?;
         self.look_at_partitions()?;
+        self.assembly.apply_stops().into_iter().for_each(|oid| self.copier.discard(oid));
         let mut warnings = taken.warnings;
         let mut topics = BTreeMap::new();
         for table in self.assembly.tables.values() {
@@ -393,8 +413,9 @@ impl Capture {
     }
 
     fn report(&self, more: impl FnOnce(&mut SourceStatus)) {
-        let Assembly { progress, tables, .. } = &self.assembly;
-        let tables = progress.statuses(&self.source, tables);
+        let Assembly { progress, tables, stopped, .. } = &self.assembly;
+        let mut tables = progress.statuses(&self.source, tables);
+        tables.iter_mut().for_each(|table| table.stop = stopped.status(&table.name));
         let is_copying =
             tables.iter().any(|table| table.copying.is_some()) || self.kept.borrow().number < self.last_copied;
         self.status.send_modify(|status| {

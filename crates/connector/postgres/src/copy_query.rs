@@ -112,6 +112,8 @@ impl WholeTable {
 /// Opens a transaction whose snapshot sees all required transactions, or returns `None`.
 fn begin(connection: &mut Connection, must_see: &MustSee) -> Result<Option<Seen>, CaptureError> {
     connection.query("BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY")?;
+    // The changes of all tables wait for this query, and a migration can lock its table for hours.
+    connection.query("SET LOCAL lock_timeout = '10s'")?;
     // The WAL position is read after the snapshot is taken, so every visible transaction committed before it.
     let result = connection.query(
         "SELECT pg_current_snapshot(),

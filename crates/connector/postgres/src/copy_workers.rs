@@ -65,7 +65,8 @@ impl Copier {
                     || before.is_some_and(|message| held.is_overtaken_by(message)))
         };
         let Some(HeldRows { oid, rows }) = self.held.take_if(is_due) else { return Ok(Vec::new()) };
-        let Some(table) = assembly.tables.get(&oid).cloned() else { return Ok(Vec::new()) };
+        let table = assembly.tables.get(&oid).filter(|_| !assembly.is_stopped(oid));
+        let Some(table) = table.cloned() else { return Ok(Vec::new()) };
         let mut steps = Vec::from_iter(assembly.flush());
         steps.extend(self.steps(assembly, &table, &rows, false)?);
         Ok(steps)
@@ -93,10 +94,10 @@ impl Copier {
                     self.idle.push(connection);
                     break;
                 }
-                let whole = blocking(move || request.read_whole(connection)).await?;
-                return match whole {
-                    Some(whole) => self.resume(assembly, oid, whole).await,
-                    None => {
+                return match blocking(move || request.read_whole(connection)).await {
+                    Err(error) => assembly.query_failed(oid, error).map(|()| Vec::new()),
+                    Ok(Some(whole)) => self.resume(assembly, oid, whole).await,
+                    Ok(None) => {
                         self.not_before = Instant::now() + WAIT_MAX;
                         Ok(Vec::new())
                     }
@@ -126,7 +127,7 @@ impl Copier {
                 Err(error) if error.is(sqlstate::UNDEFINED_TABLE) => {
                     assembly.progress.tables.remove(&table.oid);
                 }
-                Err(error) => return Err(error),
+                Err(error) => assembly.query_failed(table.oid, error)?,
             }
         }
         Ok(steps)
@@ -169,7 +170,7 @@ impl Copier {
             }
             // The table or its partition was dropped meanwhile.
             Err(error) if error.is(sqlstate::UNDEFINED_TABLE) => assembly.recopied_upto(oid, None, 0),
-            Err(error) => return Err(error),
+            Err(error) => assembly.query_failed(oid, error)?,
         }
         Ok(())
     }
@@ -184,12 +185,19 @@ impl Copier {
         oid: u32,
         whole: WholeTable,
     ) -> Result<Vec<Step>, CaptureError> {
-        let (whole, rows) = blocking(move || {
+        let fetched = blocking(move || {
             let mut whole = whole;
             let rows = whole.fetch()?;
             Ok((whole, rows))
-        })
-        .await?;
+        });
+        let (whole, rows) = match fetched.await {
+            Ok(fetched) => fetched,
+            Err(error) => {
+                assembly.query_failed(oid, error)?;
+                // This ends the transaction of the rows that were already emitted.
+                return Ok(vec![assembly.copied(Vec::new(), Vec::new(), false)]);
+            }
+        };
         let Some(table) = assembly.tables.get(&oid).cloned() else { return Ok(Vec::new()) };
         if !rows.is_last {
             self.whole = Some((oid, whole));
@@ -274,14 +282,14 @@ impl Copier {
 fn unread(assembly: &Assembly) -> impl Iterator<Item = u32> {
     let tables = assembly.progress.tables.iter();
     let unread = tables.filter(|(_, table)| table.copying.as_ref().is_some_and(|copying| !copying.is_read()));
-    unread.map(|(oid, _)| *oid).filter(|oid| assembly.tables.contains_key(oid))
+    unread.map(|(oid, _)| *oid).filter(|oid| assembly.tables.contains_key(oid) && !assembly.is_stopped(*oid))
 }
 
 /// Tables with rows that must be copied again.
 fn repeated(assembly: &Assembly) -> impl Iterator<Item = u32> {
     let tables = assembly.progress.tables.iter();
     let repeated = tables.filter(|(_, table)| table.copying.is_none() && !table.again.is_empty());
-    repeated.map(|(oid, _)| *oid).filter(|oid| assembly.tables.contains_key(oid))
+    repeated.map(|(oid, _)| *oid).filter(|oid| assembly.tables.contains_key(oid) && !assembly.is_stopped(*oid))
 }
 
 async fn blocking<T: Send + 'static>(

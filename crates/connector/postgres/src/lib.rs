@@ -28,6 +28,7 @@ mod recopy;
 mod replication_stream;
 mod setup_and_cleanup;
 mod slot;
+mod stop_tables;
 mod table;
 mod transaction_visibility;
 mod upstream;

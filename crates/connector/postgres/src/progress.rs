@@ -64,12 +64,18 @@ pub(crate) struct TableProgress {
     /// By column name; only those that differ from the default.
     #[serde(rename = "x", default, skip_serializing_if = "BTreeMap::is_empty")]
     pub extents: BTreeMap<String, Extent>,
+    /// Whether its changes are omitted and its rows are not read.
+    #[serde(rename = "stopped", default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_stopped: bool,
+    /// Whether it had all rows before it stopped, so that its next copy is a comparison.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub was_complete: bool,
 }
 
 impl TableProgress {
     /// Whether no rows remain to be copied.
     pub fn is_complete(&self) -> bool {
-        self.copying.as_ref().is_none_or(Copying::is_read) && self.again.is_empty()
+        !self.is_stopped && self.copying.as_ref().is_none_or(Copying::is_read) && self.again.is_empty()
     }
 }
 
@@ -94,7 +100,8 @@ impl Progress {
     /// Copies the table beside its topic, and publishes the difference. A first copy that has not ended starts again
     /// instead. The caller decides whether `snapshot = 'never'` forbids it.
     pub fn compare(&mut self, oid: u32, reason: ComparisonReason) {
-        let Some(table) = self.tables.get_mut(&oid) else { return };
+        // A stopped table is compared when it continues.
+        let Some(table) = self.tables.get_mut(&oid).filter(|table| !table.is_stopped) else { return };
         if table.is_complete() {
             self.comparisons.add(oid, reason);
         }
@@ -116,8 +123,9 @@ impl Progress {
                 Some(copying) if !copying.is_read() => Some(copying.rows),
                 _ => known.again.first().map(|again| again.rows),
             };
+            let copied = copied.filter(|_| !known.is_stopped);
             let copying = copied.map(|copied| CopyingRows { copied, of_about: table.rows_about.max(copied) });
-            Some(SourceTable { name: table.name.clone(), topic: source.topic_of(&table.name), copying })
+            Some(SourceTable { name: table.name.clone(), topic: source.topic_of(&table.name), copying, stop: None })
         };
         tables.values().filter_map(status).collect()
     }

@@ -6,7 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use daybook_source::{DatabaseSource, TableSelection, quote_identifier};
+use daybook_database::Obstacles;
+use daybook_source::{DatabaseSource, TableName, TableSelection, quote_identifier};
 use daybook_text::sqlstate;
 
 use crate::CaptureError;
@@ -23,8 +24,8 @@ const FILTERS_SINCE: i32 = 15;
 /// The first version that publishes schemas.
 const SCHEMAS_SINCE: i32 = 15;
 
-/// While the source waits for a table, it holds the locks of others. A migration can wait for those, and all queries for it.
-const LOCK_TIMEOUT: &str = "SET LOCAL lock_timeout = '5s'";
+/// The changes of all tables wait while the source waits for one. Autovacuum releases its lock after a second.
+const LOCK_TIMEOUT: &str = "SET LOCAL lock_timeout = '2s'";
 
 /// The tables of a source, by oid, and warnings about them.
 #[derive(Debug, Default)]
@@ -35,6 +36,8 @@ pub(crate) struct CapturedTables {
     pub warnings: Vec<String>,
     /// The topics that lack updates or deletes.
     pub inserts_only: Vec<String>,
+    /// Those of `tables` that cannot be captured now.
+    pub obstacles: Obstacles,
 }
 
 /// A table in a publication. Removing the table and adding it again creates a new entry.
@@ -77,9 +80,12 @@ pub(crate) fn keep_up(
     let wanted = |table: &CatalogTable| source.takes(&table.name) || is_outbox(source, table);
     let mut tables: BTreeMap<u32, CatalogTable> = catalog.into_iter().filter(|(_, table)| wanted(table)).collect();
     let (mut warnings, mut omits_changes) = (Vec::new(), false);
+    let obstacles;
     let entries = if source.owns_publication {
-        Own { connection, source, progress }.keep_up(&tables)?;
-        entries(connection, &names(source))?.into_iter().map(|entry| (entry.table, entry.oid)).collect()
+        obstacles = Own { connection, source, progress }.keep_up(&tables)?;
+        let entries = entries(connection, &names(source))?.into_iter().map(|entry| (entry.table, entry.oid)).collect();
+        forget_dropped(connection, &entries, &mut tables, &mut obstacles)?;
+        entries
     } else {
         let publication = quote_identifier(&source.publication);
         let (published, through_roots) = published(connection, &source.publication)?;
@@ -98,7 +104,7 @@ pub(crate) fn keep_up(
             }
         }
         tables.retain(|oid, _| published.contains_key(oid));
-        read_restrictions(connection, source, &mut tables)?;
+        obstacles = read_restrictions(connection, source, &mut tables)?;
 
         let (skip, name) = (source.skip, literal(&source.publication));
         let sends_all = format!(
@@ -120,7 +126,32 @@ pub(crate) fn keep_up(
     let lacks_changes =
         |table: &&CatalogTable| !wants_only_inserts(source) && (omits_changes || table.identity_problem().is_some());
     let inserts_only = with_rows.filter(lacks_changes).map(|table| source.topic_of(&table.name)).collect();
-    Ok(CapturedTables { tables, entries, warnings, inserts_only })
+    Ok(CapturedTables { tables, entries, warnings, inserts_only, obstacles })
+}
+
+/// Removes the tables that were dropped after the catalog was read. They have lost their entries, so they would otherwise
+/// be stopped or copied again, and their topics would remain incomplete.
+fn forget_dropped(
+    connection: &mut Connection,
+    entries: &BTreeMap<u32, u32>,
+    tables: &mut BTreeMap<u32, CatalogTable>,
+    obstacles: &mut Obstacles,
+) -> Result<(), CaptureError> {
+    let unpublished = Vec::from_iter(tables.keys().filter(|oid| !entries.contains_key(oid)).map(u32::to_string));
+    if unpublished.is_empty() {
+        return Ok(());
+    }
+
+    let dropped = connection.rows(&format!(
+        "SELECT wanted FROM unnest('{{{}}}'::oid[]) wanted WHERE NOT EXISTS (SELECT FROM pg_class c WHERE c.oid = wanted)",
+        unpublished.join(",")
+    ))?;
+    for oid in dropped.iter().filter_map(|row| row.first()?.as_ref()?.parse::<u32>().ok()) {
+        if let Some(table) = tables.remove(&oid) {
+            obstacles.remove(&table.name);
+        }
+    }
+    Ok(())
 }
 
 /// Checks the row filter of a table in a publication that is never committed.
@@ -144,27 +175,26 @@ fn read_restrictions(
     connection: &mut Connection,
     source: &DatabaseSource,
     tables: &mut BTreeMap<u32, CatalogTable>,
-) -> Result<(), CaptureError> {
+) -> Result<Obstacles, CaptureError> {
     let publication = quote_identifier(&source.publication);
     // By name, because not every version has these columns.
     let rows = connection.rows(&format!(
 "SELECT schemaname, tablename, to_jsonb(t) ->> 'rowfilter', to_jsonb(t) ->> 'attnames' FROM pg_publication_tables t WHERE pubname = {}", literal(&source.publication)))?;
 
+    let mut by_name = BTreeMap::from_iter(tables.values_mut().map(|table| (table.name.clone(), table)));
+    let mut obstacles = Obstacles::new();
     for row in rows {
         let [Some(schema), Some(name), row_filter, columns] = &row[..] else { continue };
-        let Some(table) = tables.values_mut().find(|table| table.name.table == *name && table.name.schema == *schema)
-        else {
-            continue;
-        };
+        let Some(table) = by_name.get_mut(&TableName { schema: schema.clone(), table: name.clone() }) else { continue };
         table.published_filter.clone_from(row_filter);
 
         let name = &table.name;
         let Some(selection) = source.selection(name).filter(|_| source.takes(name)) else { continue };
         if selection.filter.is_some() {
-            return Err(CaptureError::new(format!(
-                "the condition for {name} cannot be applied to the publication {publication}"
-            ))
-            .remedy("Move it from the option tables to the publication. The source also uses it for the copy."));
+            let what = format!("the condition for {name} cannot be applied to the publication {publication}");
+            let remedy = "Move it from the option tables to the publication. The source also uses it for the copy.";
+            obstacles.insert(name.clone(), CaptureError::new(what).remedy(remedy));
+            continue;
         }
 
         let Some(sent) = columns.as_ref().and_then(|columns| serde_json::from_str::<Vec<String>>(columns).ok()) else {
@@ -174,20 +204,20 @@ fn read_restrictions(
         if let Some(column) =
             wanted.iter().find(|column| !sent.contains(column) && table.outline().columns.contains(column))
         {
-            return Err(CaptureError::new(format!(
-                "the publication {publication} omits the column {column} of {name}"
-            ))
-            .remedy(format!("Select the published columns in the option tables: {name} ({})", sent.join(", "))));
+            let what = format!("the publication {publication} omits the column {column} of {name}");
+            let remedy = format!("Select the published columns in the option tables: {name} ({})", sent.join(", "));
+            obstacles.insert(name.clone(), CaptureError::new(what).remedy(remedy));
         }
     }
-    Ok(())
+    Ok(obstacles)
 }
 
 /// Tables that the source names and the database doesn't have.
 fn missing(source: &DatabaseSource, tables: &BTreeMap<u32, CatalogTable>) -> Vec<String> {
     let named = source.tables.iter().filter_map(TableSelection::name);
     let named = named.chain(source.outbox.as_ref().map(|outbox| outbox.table.clone()));
-    let missing = named.filter(|name| tables.values().all(|table| table.name != *name));
+    let existing = BTreeSet::from_iter(tables.values().map(|table| &table.name));
+    let missing = named.filter(|name| !existing.contains(name));
     missing.map(|name| format!("{name} does not exist; it will be captured as soon as it is created")).collect()
 }
 
@@ -239,15 +269,88 @@ struct Own<'a> {
 }
 
 impl Own<'_> {
-    /// Runs in one transaction, so that no change is missed while a table moves between the publications.
-    fn keep_up(&mut self, tables: &BTreeMap<u32, CatalogTable>) -> Result<(), CaptureError> {
+    /// Returns the tables that cannot be published. Each table has its own transaction, so that it fails alone.
+    fn keep_up(&mut self, tables: &BTreeMap<u32, CatalogTable>) -> Result<Obstacles, CaptureError> {
         self.withdraw_unsafe_filters(tables)?;
+        self.in_transaction(Self::create_publications)?;
 
+        let names = names(self.source);
+        let mut present = BTreeSet::new();
+        let mut removals: BTreeMap<u32, Vec<String>> = BTreeMap::new();
+        for Entry { publication, table: oid, name, .. } in entries(self.connection, &names)? {
+            let is_right = tables.get(&oid).is_some_and(|table| {
+                let known = self.progress.tables.get(&oid);
+                publication == names[self.place(table)]
+                    && known.is_none_or(|known| known.filter == filter(self.source, table))
+            });
+            if is_right {
+                present.insert(oid);
+            } else {
+                let removal = format!("ALTER PUBLICATION {} DROP TABLE ONLY {name}", quote_identifier(&publication));
+                removals.entry(oid).or_default().push(removal);
+            }
+        }
+
+        let absent = Vec::from_iter(tables.values().filter(|table| !present.contains(&table.oid)));
+        let mut obstacles = self.not_owned(&absent)?;
+        for table in absent {
+            if obstacles.contains_key(&table.name) {
+                continue;
+            }
+            // No change is missed while a table moves between the publications.
+            let moved = self.in_transaction(|own| {
+                removals.get(&table.oid).into_iter().flatten().try_for_each(|removal| own.change(removal))?;
+                own.add(&names[own.place(table)], table)
+            });
+            match moved {
+                Ok(()) => drop(removals.remove(&table.oid)),
+                Err(error) if error.concerns_table || error.is_about_statement() => {
+                    obstacles.insert(table.name.clone(), error.classified());
+                }
+                Err(error) => return Err(error),
+            }
+        }
+
+        for (oid, removals) in removals {
+            match self.in_transaction(|own| removals.iter().try_for_each(|removal| own.change(removal))) {
+                // The changes of a table that is not selected are ignored, until a later check removes it.
+                Err(error) if error.is_about_statement() && !tables.contains_key(&oid) => {}
+                removed => removed?,
+            }
+        }
+        Ok(obstacles)
+    }
+
+    fn in_transaction(&mut self, work: impl FnOnce(&mut Self) -> Result<(), CaptureError>) -> Result<(), CaptureError> {
         self.connection.query("BEGIN")?;
         self.connection.query(LOCK_TIMEOUT)?;
-        let done = self.set_right(tables);
-        let ended = self.connection.query(if done.is_ok() { "COMMIT" } else { "ROLLBACK" });
-        done.and(ended.map(|_| ()))
+        let done = work(self);
+        self.connection.query(if done.is_ok() { "COMMIT" } else { "ROLLBACK" }).and(done)
+    }
+
+    /// Only its owner can publish a table. An attempt would lock the table and write an error to the database's log.
+    fn not_owned(&mut self, tables: &[&CatalogTable]) -> Result<Obstacles, CaptureError> {
+        if tables.is_empty() {
+            return Ok(Obstacles::new());
+        }
+        let oids = Vec::from_iter(tables.iter().map(|table| table.oid.to_string())).join(",");
+        let rows = self.connection.rows(&format!(
+            "SELECT n.nspname, c.relname, c.relowner::regrole, quote_ident(current_user)
+             FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+             WHERE c.oid = ANY ('{{{oids}}}'::oid[]) AND NOT pg_has_role(c.relowner, 'USAGE')"
+        ))?;
+
+        let obstacle = |row: Vec<Option<String>>| {
+            let [Some(schema), Some(table), Some(owner), Some(user)] = &row[..] else { return None };
+            let name = TableName { schema: schema.clone(), table: table.clone() };
+            let error = CaptureError::new(format!("the user {user} must be owner of {name} to publish it"));
+            let remedy = format!(
+                "GRANT {owner} TO {user}, or name an existing publication with the option publication, or add the \
+                 table to the option exclude_tables."
+            );
+            Some((name, error.remedy(remedy)))
+        };
+        Ok(rows.into_iter().filter_map(obstacle).collect())
     }
 
     /// Removes the tables whose replica identity no longer covers their filter. Adding them again then reports the remedy.
@@ -265,7 +368,7 @@ impl Own<'_> {
         Ok(())
     }
 
-    fn set_right(&mut self, tables: &BTreeMap<u32, CatalogTable>) -> Result<(), CaptureError> {
+    fn create_publications(&mut self) -> Result<(), CaptureError> {
         let names = names(self.source);
         let wanted = [("insert, update, delete, truncate", "(t,t,t,t,t)"), ("insert, truncate", "(t,f,f,t,t)")];
         for (name, (publishes, flags)) in names.iter().zip(wanted) {
@@ -284,22 +387,6 @@ impl Own<'_> {
             let with = format!("publish = '{publishes}', publish_via_partition_root = true");
             self.change(&format!("CREATE PUBLICATION {name} WITH ({with})"))?;
         }
-        let mut present = BTreeSet::new();
-        for Entry { publication, table: oid, name, .. } in entries(self.connection, &names)? {
-            let is_right = tables.get(&oid).is_some_and(|table| {
-                let known = self.progress.tables.get(&oid);
-                publication == names[self.place(table)]
-                    && known.is_none_or(|known| known.filter == filter(self.source, table))
-            });
-            if is_right {
-                present.insert(oid);
-            } else {
-                self.change(&format!("ALTER PUBLICATION {} DROP TABLE ONLY {name}", quote_identifier(&publication)))?;
-            }
-        }
-        for table in tables.values().filter(|table| !present.contains(&table.oid)) {
-            self.add(&names[self.place(table)], table)?;
-        }
         Ok(())
     }
 
@@ -314,9 +401,8 @@ impl Own<'_> {
         let Some(filter) = filter(self.source, table) else { return self.change(&add) };
         if self.connection.version() < FILTERS_SINCE {
             let what = format!("{}: row filters require PostgreSQL {FILTERS_SINCE} or later", table.name);
-            return Err(
-                CaptureError::new(what).remedy("Remove the WHERE clause, or put it into a view over the table.")
-            );
+            let remedy = "Remove the WHERE clause, or put it into a view over the table.";
+            return Err(CaptureError::new(what).remedy(remedy).of_table());
         }
         self.change(&format!("{add} WHERE ({filter})"))?;
         self.check_filter(publication, table)
@@ -332,7 +418,7 @@ impl Own<'_> {
         let (name, columns) = (&table.name, unlogged.join(", "));
         Err(CaptureError::new(format!(
 "{name}: the filter uses {columns}, whose old values PostgreSQL does not log; it would refuse every UPDATE and DELETE there"
-)).remedy(format!("{}, or filter by the key.", table.full_identity_remedy())))
+)).remedy(format!("{}, or filter by the key.", table.full_identity_remedy())).of_table())
     }
 
     /// The columns of the table's filter that are not in its replica identity.

@@ -43,13 +43,16 @@ pub fn examine(source: &DatabaseSource, is_new: bool) -> Result<Examined, Captur
             .collect()
     } else {
         let published = publication::keep_up(connection, source, &Progress::default(), tables)?;
+        if let Some((_, error)) = published.obstacles.into_iter().find(|(name, _)| is_new || source.names(name)) {
+            return Err(error);
+        }
         tables = published.tables;
         published.warnings
     };
 
     check_identities(source, &tables, is_new)?;
     for table in tables.values() {
-        if table.has_row_security && source.snapshot != SnapshotMode::Never {
+        if table.has_row_security && source.snapshot != SnapshotMode::Never && (is_new || source.names(&table.name)) {
             let user = connection.value("SELECT quote_ident(current_user)")?.unwrap_or_default();
             return Err(CaptureError::new(format!(
                 "row-level security can hide rows of {} from the user {user}",
@@ -71,8 +74,7 @@ fn check_identities(
     tables: &BTreeMap<u32, CatalogTable>,
     is_new: bool,
 ) -> Result<(), CaptureError> {
-    let is_named =
-        |table: &CatalogTable| source.selection(&table.name).is_some_and(|selection| selection.table.is_some());
+    let is_named = |table: &CatalogTable| source.names(&table.name);
     let checked = tables
         .values()
         .filter(|table| source.takes(&table.name) && !table.is_without_identity() && (is_new || is_named(table)));

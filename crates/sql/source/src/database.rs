@@ -175,6 +175,11 @@ impl DatabaseSource {
         exact.or_else(|| self.tables.iter().find(|selection| selection.takes(table)))
     }
 
+    /// Whether the option `tables` has the name of the table, and not only a pattern that matches it.
+    pub fn names(&self, table: &TableName) -> bool {
+        self.selection(table).is_some_and(|selection| selection.table.is_some())
+    }
+
     /// The topic of a table's records. Characters that topics can't have become `_`.
     pub fn topic_of(&self, table: &TableName) -> String {
         let topic = self.topic.replace("{source}", self.first_name());

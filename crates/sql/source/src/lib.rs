@@ -26,7 +26,7 @@ pub use definition::{Promotion, SourceDefinition};
 pub use kind::{DATABASE_OPTIONS, MIRROR_OPTIONS, SourceKind, TLS_OPTIONS};
 pub use selection::{ColumnName, TableName, TableSelection};
 pub use statement::{Alteration, SourceStatement};
-pub use status::{CopyingRows, SourceState, SourceStatus, SourceTable};
+pub use status::{CopyingRows, SourceState, SourceStatus, SourceTable, TableStop};
 
 #[cfg(test)]
 mod tests;

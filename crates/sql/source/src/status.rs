@@ -4,6 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::TableName;
 
+const STOP_WARNINGS_MAX: usize = 10;
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SourceState {
     #[default]
@@ -58,6 +60,18 @@ pub struct SourceTable {
     pub topic: String,
     /// While its rows are being copied.
     pub copying: Option<CopyingRows>,
+    /// While it cannot be captured, and until it has caught up after a failure.
+    #[serde(default)]
+    pub stop: Option<TableStop>,
+}
+
+/// Why one table is not captured while its source runs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TableStop {
+    pub reason: String,
+    pub remedy: String,
+    /// Whether it is being compared with the database now.
+    pub is_retrying: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -98,6 +112,32 @@ impl SourceState {
 }
 
 impl SourceStatus {
+    /// The state of one of its tables. While the source does not run, all have the state of the source.
+    pub fn state_of(&self, table: &SourceTable) -> &'static str {
+        match (&self.state, &table.stop) {
+            (SourceState::Copying | SourceState::Streaming, Some(stop)) if stop.is_retrying => "retrying",
+            (SourceState::Copying | SourceState::Streaming, Some(_)) => "stopped",
+            (SourceState::Copying | SourceState::Streaming, None) if table.copying.is_some() => "copying",
+            (SourceState::Copying, None) => "streaming",
+            (state, _) => state.name(),
+        }
+    }
+
+    pub fn stopped_tables(&self) -> impl Iterator<Item = (&SourceTable, &TableStop)> {
+        self.tables.iter().filter_map(|table| Some((table, table.stop.as_ref()?)))
+    }
+
+    /// A line for each of the first stopped tables, with its cause and its remedy.
+    pub fn stop_warnings(&self) -> Vec<String> {
+        let line = |(table, stop): (&SourceTable, &TableStop)| {
+            format!("the table {} is stopped: {}. {}", table.name, stop.reason, stop.remedy)
+        };
+        let mut lines = Vec::from_iter(self.stopped_tables().take(STOP_WARNINGS_MAX).map(line));
+        let more = self.stopped_tables().count() - lines.len();
+        lines.extend((more > 0).then(|| format!("daybook.source_tables lists {more} more stopped tables")));
+        lines
+    }
+
     pub fn behind_bytes(&self) -> Option<u64> {
         (self.server_lsn > 0).then(|| self.server_lsn.saturating_sub(self.lsn))
     }

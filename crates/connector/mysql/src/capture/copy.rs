@@ -94,7 +94,13 @@ impl Capture {
             }
             Some(snapshot) => {
                 (copier.failed_attempts, copier.warning) = (0, None);
-                self.copy_chunk(&mut connection, &snapshot).await?;
+                if let Err(error) = self.copy_chunk(&mut connection, &snapshot).await {
+                    // If the connection still works, the cause is in the table.
+                    if connection.execute("ROLLBACK").await.is_err() {
+                        return Err(error);
+                    }
+                    self.stop_table(&snapshot.table.name, error)?;
+                }
             }
         }
         self.copier.connection = Some(connection);
@@ -121,7 +127,7 @@ impl Capture {
 
     async fn begin_chunk(&mut self, connection: &mut Connection) -> Result<(), CaptureError> {
         // Tables without a key are last, because they may have to wait for a lock.
-        let pending = self.progress.tables.iter_mut().filter(|(_, progress)| progress.copy.is_some());
+        let pending = self.progress.tables.iter_mut().filter(|(_, progress)| progress.has_work());
         let pending =
             pending.filter_map(|(name, progress)| Some((Arc::clone(self.catalog.tables.get(name)?), progress)));
         let Some((table, progress)) = pending.min_by_key(|(_, progress)| progress.key == 0) else {

@@ -20,7 +20,7 @@ const HIDDEN_COLUMNS: [&str; 2] = ["DB_ROW_HASH_", "!hidden!"];
 /// A table as the binlog last described it. The description is repeated for each statement, and seldom changes.
 pub(super) struct MappedTable {
     definition: Vec<u8>,
-    name: TableName,
+    pub name: TableName,
     /// `None` if the table is not captured, or the description is incomplete.
     format: Option<RowFormat>,
 }
@@ -31,8 +31,11 @@ impl Capture {
             return Ok(());
         }
 
-        let (map, mut format) = (TableMap::parse(definition)?, None);
-        if self.progress.tables.contains_key(&map.name)
+        // If this fails, the id must not name the table that had it before.
+        self.mapped.remove(&id);
+        let map = TableMap::parse(definition)?;
+        self.mapped.insert(id, MappedTable { definition: definition.to_vec(), name: map.name.clone(), format: None });
+        if self.progress.tables.get(&map.name).is_some_and(|table| !table.is_stopped)
             && let Some(mut columns) = map.columns(self.connection.flavor)?
         {
             for column in &mut columns {
@@ -40,9 +43,9 @@ impl Capture {
                     column.set_charset(self.charsets.of_collation(&mut self.connection, collation).await?);
                 }
             }
-            format = Some(self.logged_format(&map.name, columns));
+            let format = Some(self.logged_format(&map.name, columns));
+            self.mapped.insert(id, MappedTable { definition: definition.to_vec(), name: map.name, format });
         }
-        self.mapped.insert(id, MappedTable { definition: definition.to_vec(), name: map.name, format });
         Ok(())
     }
 
@@ -75,7 +78,7 @@ impl Capture {
         let Some(MappedTable { name, format, .. }) = self.mapped.get(&rows.table_id) else {
             return if rows.images.is_empty() { Ok(()) } else { Err(Malformed("its table was not described").into()) };
         };
-        let Some(table) = self.progress.tables.get(name) else { return Ok(()) };
+        let Some(table) = self.progress.tables.get(name).filter(|table| !table.is_stopped) else { return Ok(()) };
         let outbox = self.source.outbox.as_ref().filter(|outbox| outbox.table == *name);
         let is_skipped = match rows.change {
             Change::Insert => self.source.skip.insert && outbox.is_none(),
@@ -130,7 +133,8 @@ impl Capture {
     }
 
     pub(super) fn truncate(&self, open: &mut Transaction, name: &TableName) {
-        if self.source.skip.truncate || !self.source.takes(name) || !self.progress.tables.contains_key(name) {
+        let is_captured = self.progress.tables.get(name).is_some_and(|table| !table.is_stopped);
+        if self.source.skip.truncate || !self.source.takes(name) || !is_captured {
             return;
         }
 

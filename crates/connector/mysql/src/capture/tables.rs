@@ -1,12 +1,12 @@
 //! Decides which tables are captured and which must be copied, and reports their state.
 
 use daybook_capture::CaptureError;
-use daybook_database::fingerprint;
-use daybook_source::{CopyingRows, DatabaseSource, SnapshotMode, SourceState, SourceTable, TableName};
+use daybook_database::{Obstacles, fingerprint};
+use daybook_source::{CopyingRows, DatabaseSource, SnapshotMode, SourceState, SourceTable, TableName, TableStop};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use super::{CATALOG_INTERVAL, Capture, wait_until_executed};
+use super::{CATALOG_INTERVAL, Capture, OBSTACLE_INTERVAL, wait_until_executed};
 use crate::catalog::{Catalog, selects};
 use crate::progress::TableProgress;
 use crate::records::is_outbox;
@@ -66,6 +66,11 @@ impl Capture {
         catalog.check_captured(source)?;
         self.monitor.server_warnings = server_settings::check(connection, &catalog).await?;
 
+        let obstacles = Obstacles::new();
+        self.stopped.retry(Instant::now());
+        self.set_obstacles(obstacles)?;
+        let Self { connection, source, progress, .. } = self;
+
         // The changes of a dropped table are captured until the binlog reaches the statement that dropped it.
         progress.tables.retain(|name, table| {
             let is_replaced =
@@ -100,9 +105,11 @@ impl Capture {
             [&self.catalog, &catalog].map(|of| of.tables.values().map(|table| (&table.name, &table.columns)));
         self.output.has_column_change |= !old.eq(new);
         self.monitor.table_warnings.retain(|name, _| catalog.tables.contains_key(name));
-        self.monitor.catalog_due = Instant::now() + CATALOG_INTERVAL;
+        let has_obstacles = self.stopped.has_obstacles() || catalog.unsupported().next().is_some();
+        self.monitor.catalog_due = Instant::now() + if has_obstacles { OBSTACLE_INTERVAL } else { CATALOG_INTERVAL };
         self.catalog = catalog;
         self.mapped.clear();
+        self.apply_stops();
         Ok(())
     }
 
@@ -110,8 +117,9 @@ impl Capture {
     pub(super) async fn announce_tables(&mut self) {
         let tables = self.progress.tables.iter();
         self.output.topics =
-            Some(tables.map(|(name, table)| (self.source.topic_of(name), table.copy.is_none())).collect());
-        self.copier.has_work = self.progress.tables.values().any(|table| table.copy.is_some());
+            Some(tables.map(|(name, table)| (self.source.topic_of(name), table.is_complete())).collect());
+        self.copier.has_work = self.progress.tables.values().any(TableProgress::has_work);
+        self.monitor.has_unannounced_stop = false;
         self.monitor.status.send_modify(|status| {
             if self.copier.has_work && status.state == SourceState::Streaming {
                 status.state = SourceState::Copying;
@@ -120,23 +128,34 @@ impl Capture {
 
         self.output.flush(&self.progress).await;
         self.output.stored().await;
+        self.forget_recovered();
         self.report();
     }
 
     pub(super) fn report(&self) {
         let tables = self.progress.tables.iter().map(|(name, table)| {
             let estimate = self.catalog.tables.get(name).map_or(0, |found| found.rows_about);
-            let copying =
-                table.copy.as_ref().map(|copy| CopyingRows { copied: copy.rows, of_about: estimate.max(copy.rows) });
-            SourceTable { name: name.clone(), topic: self.source.topic_of(name), copying }
+            let copy = table.copy.as_ref().filter(|_| !table.is_stopped);
+            let copying = copy.map(|copy| CopyingRows { copied: copy.rows, of_about: estimate.max(copy.rows) });
+            SourceTable {
+                name: name.clone(),
+                topic: self.source.topic_of(name),
+                copying,
+                stop: self.stopped.status(name),
+            }
+        });
+        let unsupported = self.catalog.unsupported().map(|(name, reason)| {
+            let remedy = format!("To omit it, add {name} to the option exclude_tables.");
+            let stop = Some(TableStop { reason: reason.clone(), remedy, is_retrying: false });
+            SourceTable { name: name.clone(), topic: self.source.topic_of(name), copying: None, stop }
         });
         let warnings =
             self.monitor.server_warnings.iter().chain(self.monitor.table_warnings.values()).chain(&self.copier.warning);
 
         self.monitor.status.send_modify(|status| {
             status.state = if self.copier.has_work { SourceState::Copying } else { SourceState::Streaming };
-            status.tables = tables.collect();
-            status.warnings = warnings.cloned().chain(self.catalog.warnings()).collect();
+            status.tables = tables.chain(unsupported).collect();
+            status.warnings = warnings.cloned().chain(self.catalog.table_warnings()).collect();
         });
     }
 }

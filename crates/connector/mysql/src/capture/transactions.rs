@@ -134,8 +134,12 @@ impl Capture {
     ) -> Result<(), CaptureError> {
         let changes = &mut open.changes;
         match (content, statement) {
-            (Content::TableMap { id, definition }, _) => self.map_table(id, definition).await?,
-            (Content::Rows(rows), _) => self.take_rows(open, &rows).await?,
+            (Content::TableMap { id, definition }, _) => {
+                self.map_table(id, definition).await.or_else(|error| self.stop_mapped_table(id, error))?;
+            }
+            (Content::Rows(rows), _) => {
+                self.take_rows(open, &rows).await.or_else(|error| self.stop_mapped_table(rows.table_id, error))?;
+            }
             (Content::Incident, _) => changes.effects.extend(self.all_tables_written()),
             (_, Statement::Savepoint(name)) => {
                 changes.savepoints.insert(name, (changes.batch.records.len(), changes.batch.events.len()));

@@ -1,0 +1,78 @@
+//! The topics whose records the writer omits, because it could not write one of them (decision 196).
+//!
+//! The capture is several steps ahead of the writer, so it learns of a refusal late. Until a step shows that it has
+//! stopped the table, the writer adds the topic to the progress that it stores.
+//!
+//! Invariant: the progress of a step that omits a record has either its topic or its stopped table.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use daybook_capture::CaptureError;
+use serde::Deserialize;
+
+use crate::Changes;
+
+#[derive(Debug, Default)]
+pub(crate) struct RefusedTopics {
+    /// The number of each topic's refusal, starting at 1.
+    unhandled: BTreeMap<String, u64>,
+    count: u64,
+    unreported: Vec<(String, CaptureError)>,
+}
+
+#[derive(Default, Deserialize)]
+struct Stored {
+    #[serde(default)]
+    refused: Vec<String>,
+}
+
+impl RefusedTopics {
+    /// Reads the result of [`Self::added_to`].
+    pub fn of(progress: &[u8]) -> Self {
+        let last = serde_json::Deserializer::from_slice(progress).into_iter::<Stored>().map_while(Result::ok).last();
+        let mut refused = Self::default();
+        for topic in last.unwrap_or_default().refused {
+            let error = CaptureError::new(format!("a record for the topic {topic} could not be written"));
+            refused.add(&topic, error.remedy("The next attempt shows the cause, if it remains."));
+        }
+        refused
+    }
+
+    pub fn add(&mut self, topic: &str, error: CaptureError) {
+        self.count += 1;
+        self.unhandled.insert(topic.to_owned(), self.count);
+        self.unreported.push((topic.to_owned(), error));
+    }
+
+    pub fn contains(&self, topic: &str) -> bool {
+        self.unhandled.contains_key(topic)
+    }
+
+    /// Changes whenever the set of topics does.
+    pub fn version(&self) -> (u64, usize) {
+        (self.count, self.unhandled.len())
+    }
+
+    pub fn report(&mut self, changes: &mut impl Changes) {
+        self.unreported.drain(..).for_each(|(topic, error)| changes.refuse(topic, error));
+    }
+
+    /// Forgets the first `handled` refusals.
+    pub fn forget(&mut self, handled: u64) {
+        self.unhandled.retain(|_, number| *number > handled);
+    }
+
+    /// Adds a field with the topics to `progress`, which is a JSON object with at least one field.
+    pub fn added_to(&self, progress: Bytes) -> Bytes {
+        if self.unhandled.is_empty() {
+            return progress;
+        }
+        let fields = progress.strip_suffix(b"}").expect("the progress of a database is a JSON object");
+        let topics = serde_json::Value::from_iter(self.unhandled.keys().cloned());
+        [fields, format!(",\"refused\":{topics}}}").as_bytes()].concat().into()
+    }
+}
+
+#[cfg(test)]
+mod tests;

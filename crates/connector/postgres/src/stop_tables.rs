@@ -1,0 +1,110 @@
+//! Stops single tables, and continues them with a comparison (decision 196).
+//!
+//! For a cause that the catalog shows, add an obstacle in `look_at_tables`. For any other, call
+//! [`Assembly::stop_table`].
+
+use std::collections::BTreeSet;
+
+use daybook_database::{Obstacles, can_stop_alone};
+use daybook_source::{ComparisonReason, SnapshotMode};
+use tokio::time::Instant;
+
+use crate::CaptureError;
+use crate::assemble_transactions::Assembly;
+use crate::catalog::CatalogTable;
+use crate::copy_with_changes::Copying;
+use crate::error::ServerError;
+
+impl Assembly {
+    pub fn is_stopped(&self, oid: u32) -> bool {
+        self.progress.tables.get(&oid).is_some_and(|table| table.is_stopped)
+    }
+
+    /// Stops a table until it is tried again. Returns the error if the whole source must stop instead.
+    pub fn stop_table(&mut self, oid: u32, error: CaptureError) -> Result<(), CaptureError> {
+        let Some(name) = self.tables.get(&oid).map(|table| &table.name) else { return Err(error) };
+        if !can_stop_alone(&self.source, name, !self.is_stopped(oid)) {
+            return Err(error);
+        }
+        self.stopped.fail(&self.source, name, error.classified(), Instant::now());
+        self.has_new_stop = true;
+        self.set_stopped(oid, true);
+        Ok(())
+    }
+
+    /// Like [`Self::stop_table`], for the error of a query of that table. The cause can also be the server.
+    pub fn query_failed(&mut self, oid: u32, error: CaptureError) -> Result<(), CaptureError> {
+        if !error.is_about_statement() {
+            return Err(error);
+        }
+        let remedy = self.tables.get(&oid).and_then(|table| error.remedy_for_reading(&table.name));
+        self.stop_table(oid, CaptureError { remedy: error.remedy.or(remedy), ..error })
+    }
+
+    /// Takes the obstacles that a check of the catalog has found in `tables`. Call it before new tables get a progress.
+    pub fn set_obstacles<'t>(
+        &mut self,
+        tables: impl Iterator<Item = &'t CatalogTable>,
+        obstacles: Obstacles,
+    ) -> Result<(), CaptureError> {
+        for (table, error) in tables.filter_map(|table| Some((table, obstacles.get(&table.name)?))) {
+            let has_begun = self.progress.tables.get(&table.oid).is_some_and(|known| !known.is_stopped);
+            if !can_stop_alone(&self.source, &table.name, has_begun) {
+                return Err(error.clone());
+            }
+        }
+        self.stopped.set_obstacles(&self.source, obstacles);
+        Ok(())
+    }
+
+    /// Stops the tables that have an obstacle or a refused record, and continues those whose cause may be gone. Returns
+    /// the oids of both.
+    pub fn apply_stops(&mut self) -> Vec<u32> {
+        for (topic, error) in std::mem::take(&mut self.refusals) {
+            let tables = self.tables.values().filter(|table| self.source.topic_of(&table.name) == topic);
+            for table in tables {
+                self.stopped.fail(&self.source, &table.name, error.clone(), Instant::now());
+            }
+            self.refusals_handled += 1;
+        }
+
+        let wanted = Vec::from_iter(self.tables.values().map(|table| (table.oid, self.stopped.contains(&table.name))));
+        wanted.into_iter().filter_map(|(oid, is_stopped)| self.set_stopped(oid, is_stopped).then_some(oid)).collect()
+    }
+
+    /// Forgets the failures of the tables that have caught up. Call it only when all copied rows are stored.
+    pub fn forget_recovered(&mut self) {
+        let Self { stopped, tables, progress, source, .. } = self;
+        let is_behind = |oid: &u32| progress.tables.get(oid).is_some_and(|known| !known.is_complete());
+        let behind = tables.values().filter(|table| is_behind(&table.oid)).map(|table| &table.name);
+        let behind = BTreeSet::from_iter(behind);
+        stopped.forget_recovered(source, |name| !behind.contains(name));
+    }
+
+    /// Returns whether this is a change.
+    fn set_stopped(&mut self, oid: u32, is_stopped: bool) -> bool {
+        let progress = &mut self.progress;
+        let Some(known) = progress.tables.get_mut(&oid).filter(|known| known.is_stopped != is_stopped) else {
+            return false;
+        };
+        known.is_stopped = is_stopped;
+        if self.source.snapshot == SnapshotMode::Never {
+            return true;
+        }
+
+        if is_stopped {
+            // Other comparisons would wait for this one.
+            let is_compared = progress.comparisons.reason(&oid).is_some();
+            progress.comparisons.retain(|other| *other != oid);
+            known.was_complete = is_compared || known.copying.as_ref().is_none_or(Copying::is_read);
+            // A release that does not know stopped tables then copies it again.
+            known.copying = Some(Copying::default());
+        } else {
+            if std::mem::take(&mut known.was_complete) {
+                progress.comparisons.add(oid, ComparisonReason::MissedChanges);
+            }
+            progress.compare(oid, ComparisonReason::MissedChanges);
+        }
+        true
+    }
+}
