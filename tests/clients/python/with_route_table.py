@@ -73,6 +73,7 @@ ROUTES = [
     *(("DELETE", "/subjects/{subject}" + part, RETIRE) for part in ["", "/versions/{version}"]),
     *((method, path + part, need) for method in ["PUT", "DELETE"] for path in ["/config", "/mode"]
       for part, need in [("", ("alter-configs --cluster",)), ("/{subject}", SET_UP)]),
+    ("GET", "/sources/{name}/wait", MONITOR),
     ("GET", "/sinks/{name}/wait", ("describe --sink routes",)),
     *(("GET", path, SIGN_IN) for path in ["/topics", "/groups", "/subscriptions", "/sources", "/sinks", "/sql/history", "/sql/relations"]),
     ("POST", "/sql", ("read --view routes_view",), {"query": "SELECT * FROM routes_view"}),

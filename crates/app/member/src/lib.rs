@@ -16,8 +16,8 @@ mod transports;
 
 pub use daybook::{NODE_FILE, SHARD};
 pub use daybook_cluster_api::{
-    CanStop, ClusterStatus, JobRow, JobRowState, LeaderSinks, Local, MemberRole, MemberRow, ShardPin, ShardRow,
-    SinkVerifier, starting,
+    CanStop, ClusterStatus, JobRow, JobRowState, LeaderSinks, LeaderSources, Local, MemberRole, MemberRow, ShardPin,
+    ShardRow, SinkVerifier, starting,
 };
 pub use daybook_membership::voters_of;
 pub use ending::Ending;

@@ -12,8 +12,8 @@ use anyhow::{Context, bail};
 use daybook::{DataDir, DataDirLock, Daybook, Identity, MEMBER_FILE, SHARD, ShardBudget};
 use daybook_auth::Access;
 use daybook_cluster_api::{
-    Cluster, FirstStart, Joined, LeaderSinks, Local, LocalShard, MemberRole, RemoteReader, Repairs, SendRate,
-    SharedRoutes, SinkVerifier, ViewFetcher, bootstrap, join,
+    Cluster, FirstStart, Joined, LeaderSinks, LeaderSources, Local, LocalShard, MemberRole, RemoteReader, Repairs,
+    SendRate, SharedRoutes, SinkVerifier, ViewFetcher, bootstrap, join,
 };
 use daybook_command::{Listeners, Member, MemberId, MemberInfo};
 use daybook_listen::Transport;
@@ -25,6 +25,7 @@ use daybook_route::Routes;
 use daybook_settings::{Settings, WalSync};
 use daybook_shard::{ClusterOptions, Storage};
 use daybook_shards::Services;
+use daybook_source::SourceControl;
 use daybook_tier::Tier;
 use daybook_types::{Lsn, NodeId, RulesVersion};
 use daybook_view::{OtherMembers, ViewStates};
@@ -142,6 +143,7 @@ impl LocalMember {
             store: engine.store().clone(),
             views: Default::default(),
             sinks: Default::default(),
+            sources: Default::default(),
             routes: Default::default(),
         });
         let (services, cluster) = start_services(settings, &local);
@@ -233,6 +235,12 @@ impl LocalMember {
     pub fn share_sinks(&self, sinks: Arc<dyn SinkVerifier>) -> LeaderSinks {
         let _ = self.cluster.local.sinks.set(sinks);
         LeaderSinks(Arc::downgrade(&self.cluster.local))
+    }
+
+    /// Like [`Self::share_sinks`]. The caller must keep `sources` alive.
+    pub fn share_sources(&self, sources: &Arc<dyn SourceControl>) -> LeaderSources {
+        let _ = self.cluster.local.sources.set(Arc::downgrade(sources));
+        LeaderSources(Arc::downgrade(&self.cluster.local))
     }
 
     /// `None` before [`Self::share_views`].

@@ -83,6 +83,7 @@ impl SqlProcess {
         let services = NodeServices {
             runtime: tokio::runtime::Handle::current(),
             access,
+            leader_sources: member.share_sources(&sources),
             sources,
             sampler,
             other_members: member.view_fetcher(),

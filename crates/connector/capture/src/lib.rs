@@ -4,12 +4,14 @@
 //! Invariant: a source writes its data and its progress in one numbered step, and continues from the stored progress.
 //! It can therefore be cancelled or killed at any point.
 
+mod catch_ups;
 mod comparison_requests;
 mod error;
 mod runner;
 mod sources;
 mod upstream;
 
+pub use catch_ups::CatchUps;
 pub use comparison_requests::{ComparisonReply, ComparisonRequest, ComparisonRequests};
 pub use error::CaptureError;
 pub use runner::OwnerLoss;

@@ -56,6 +56,7 @@ impl Environment {
             source: source.with_access(&self.policy, connection),
             store: self.store.through(shard),
             status: watch::Sender::default(),
+            catch_ups: Default::default(),
             comparisons: Default::default(),
         }
     }
@@ -85,7 +86,7 @@ impl Environment {
 }
 
 impl Connectors for Environment {
-    type Api = watch::Receiver<SourceStatus>;
+    type Api = Arc<SourceContext>;
     type Runner = Runner;
 
     fn runs(&self, stored: &Definition) -> bool {
@@ -103,7 +104,7 @@ impl Connectors for Environment {
         if runner.context.source.paused {
             runner.enter(SourceState::Paused);
         }
-        Some((runner.context.status.subscribe(), runner))
+        Some((Arc::new(runner.context.clone()), runner))
     }
 
     async fn run(runner: Runner) {

@@ -10,8 +10,8 @@ use daybook_event_store::EventStore;
 use daybook_lifecycle::{Supervisor, block_on};
 use daybook_shards::{Definition, DefinitionKind, ShardHandle, StopSignal, connection_name};
 use daybook_source::{
-    ConnectorPolicy, DatabaseSource, Promotion, SourceControl, SourceDefinition, SourceKind, SourceState, SourceStatus,
-    SqlError, UpstreamTable,
+    CatchUp, ConnectorPolicy, DatabaseSource, Promotion, SourceControl, SourceDefinition, SourceKind, SourceState,
+    SourceStatus, SqlError, UpstreamTable,
 };
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
@@ -139,7 +139,7 @@ impl Sources {
     }
 
     fn local_status(&self, name: &str) -> Option<SourceStatus> {
-        self.supervisor.api_of(name).map(|status| status.borrow().clone())
+        self.supervisor.api_of(name).map(|run| run.status.borrow().clone())
     }
 
     /// Runs `work` on a thread of its own, until it ends or the caller no longer waits.
@@ -201,6 +201,11 @@ impl SourceControl for Sources {
         // The source uses these objects until its run has ended.
         let _ = timeout(STOP_TIMEOUT, self.supervisor.ended(&source.name)).await;
         self.call(source, |upstream, context| async move { upstream.remove(&context).await }).await
+    }
+
+    async fn catch_up(&self, name: &str, age: Duration) -> Result<CatchUp, SqlError> {
+        let Some(run) = self.supervisor.api_of(name) else { return Ok(CatchUp::NotYet(SourceState::Connecting)) };
+        Ok(run.catch_ups.wait(age, &run.status, || self.shard().applied()).await)
     }
 
     fn status(&self, name: &str) -> Option<SourceStatus> {

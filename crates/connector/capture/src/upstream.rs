@@ -16,7 +16,7 @@ use metrics::counter;
 use tokio::sync::watch;
 use uuid::Uuid;
 
-use crate::{CaptureError, ComparisonRequests};
+use crate::{CaptureError, CatchUps, ComparisonRequests};
 
 /// The declaration of a kind of source.
 #[derive(Clone, Copy, Debug)]
@@ -71,6 +71,8 @@ pub struct SourceContext {
     /// In [`Upstream::run`], it is fenced to one term.
     pub store: EventStore,
     pub status: watch::Sender<SourceStatus>,
+    /// The clients that wait until the source has caught up with its database.
+    pub catch_ups: CatchUps,
     /// Only [`Upstream::run`] of a database answers them.
     pub comparisons: ComparisonRequests,
 }

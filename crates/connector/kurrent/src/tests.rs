@@ -50,8 +50,13 @@ async fn gaps_and_repeated_ids_are_imported_but_a_repeated_version_stops_the_sou
     let create = CreateDefinition { kind: DefinitionKind::Source, name: "s".into(), text: source.text(), uses: vec![] };
     store.shard().propose(create).await.unwrap().unwrap();
 
-    let context =
-        SourceContext { source, store: store.clone(), status: Default::default(), comparisons: Default::default() };
+    let context = SourceContext {
+        source,
+        store: store.clone(),
+        status: Default::default(),
+        catch_ups: Default::default(),
+        comparisons: Default::default(),
+    };
     let versions = async |name| {
         let page = store.read_stream(&StreamName::new(name).unwrap(), StreamFrom::Start, Direction::Forwards, 9).await;
         page.map(|page| Vec::from_iter(page.events.iter().map(|event| event.version.unwrap().0)))

@@ -11,7 +11,7 @@ use std::convert::Infallible;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use daybook_capture::{CaptureError, SourceContext};
-use daybook_database::StoppedTables;
+use daybook_database::{Rounds, StoppedTables};
 use daybook_source::{DatabaseSource, SourceStatus, TableName};
 use futures::FutureExt;
 use tokio::sync::watch;
@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use self::copy::Copier;
 use self::rows::MappedTable;
 use self::transactions::Transaction;
-use crate::binlog::Binlog;
+use crate::binlog::{Binlog, FilePosition};
 use crate::catalog::Catalog;
 use crate::charset::Charsets;
 use crate::connection::Connection;
@@ -57,6 +57,7 @@ pub(crate) struct Capture {
     progress: Progress,
     output: Output,
     monitor: Monitor,
+    rounds: Rounds<FilePosition>,
 }
 
 /// The status, and the state of the periodic work.
@@ -105,6 +106,7 @@ impl Capture {
                 heartbeat_due: now,
                 catalog_due: now,
             },
+            rounds: Rounds::new(context.catch_ups.clone()),
             catalog: Catalog::default(),
             charsets: Charsets::default(),
             mapped: HashMap::new(),
@@ -128,6 +130,7 @@ impl Capture {
         loop {
             if self.open.is_none() {
                 self.periodic_work().await?;
+                self.answer_clients().await?;
                 if self.copy().await? {
                     continue;
                 }
@@ -136,13 +139,35 @@ impl Capture {
             let event = match (self.binlog.next().now_or_never(), self.output.due()) {
                 (Some(event), _) => Some(event),
                 (None, Some(due)) => timeout_at(due, self.binlog.next()).await.ok(),
-                (None, None) => Some(self.binlog.next().await),
+                (None, None) => tokio::select! {
+                    event = self.binlog.next() => Some(event),
+                    () = self.rounds.due(), if self.open.is_none() => continue,
+                },
             };
             match event {
                 Some(event) => self.take(&event?).await?,
                 None => self.output.flush(&self.progress).await,
             }
         }
+    }
+
+    /// Begins and finishes the rounds for the clients that wait until the source has caught up.
+    async fn answer_clients(&mut self) -> Result<(), CaptureError> {
+        if self.rounds.is_due() {
+            let began = Instant::now();
+            let end = self.connection.binlog_end().await?;
+            self.rounds.begin(began, end);
+        }
+
+        if self.rounds.is_reached(&self.binlog.position) {
+            if self.output.due().is_some() {
+                self.output.flush(&self.progress).await;
+            }
+            self.report();
+            let (last_step, stored) = self.output.last_step();
+            self.rounds.finish(&self.binlog.position, &self.monitor.status.borrow(), last_step, stored);
+        }
+        Ok(())
     }
 
     async fn periodic_work(&mut self) -> Result<(), CaptureError> {

@@ -129,6 +129,11 @@ impl Output {
         let _ = self.stored.wait_for(|mark| mark.number >= self.sent).await;
     }
 
+    /// The number of the last step that was sent, and the marks of the stored steps.
+    pub fn last_step(&self) -> (u64, watch::Receiver<Mark>) {
+        (self.sent, self.stored.clone())
+    }
+
     async fn send(&mut self, mut step: Step) {
         self.sent += 1;
         step.mark.number = self.sent;

@@ -68,7 +68,7 @@ pub(crate) struct Assembly {
     left: HashMap<u32, Vec<u32>>,
     /// Whether there is progress that no step has reported yet.
     has_moved: bool,
-    last: Mark,
+    pub last: Mark,
     /// The tables that a step last reported, and whether each was complete.
     reported: Option<Vec<(TableName, bool)>>,
 }

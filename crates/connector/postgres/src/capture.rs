@@ -1,5 +1,7 @@
 //! Captures one source: interleaves changes and copied rows into one ordered sequence.
 
+mod waiting_clients;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -12,6 +14,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use tracing::{info, warn};
 
+use self::waiting_clients::WaitingClients;
 use crate::assemble_transactions::Assembly;
 use crate::connection::{Connection, Purpose};
 use crate::copy_query::fence;
@@ -55,6 +58,7 @@ pub struct Capture {
     /// The last step with copied rows. The copy is not complete until this step is stored.
     last_copied: u64,
     upkeep_due: Instant,
+    clients: WaitingClients,
     status: watch::Sender<SourceStatus>,
 }
 
@@ -96,6 +100,7 @@ impl Capture {
             gathers_until: Instant::now(),
             last_copied: 0,
             upkeep_due: Instant::now(),
+            clients: WaitingClients::new(Default::default()),
             status,
             source,
         };
@@ -153,6 +158,9 @@ impl Changes for Capture {
                 self.upkeep()?;
                 continue;
             }
+            if self.assembly.is_between() && self.answer_clients()? {
+                continue;
+            }
             let message = self.feed.as_mut().map(|feed| feed.messages.try_recv());
             let message = match message {
                 Some(Ok(message)) => message?,
@@ -193,7 +201,11 @@ impl Capture {
         let Some(feed) = &mut self.feed else { return Ok(None) };
         let due = if gathers { Some(self.gathers_until) } else { self.copier.due(&self.assembly) };
         let until = due.map_or(self.upkeep_due, |due| due.min(self.upkeep_due));
-        match timeout_at(until, feed.messages.recv()).await {
+        let received = tokio::select! {
+            received = timeout_at(until, feed.messages.recv()) => received,
+            () = self.clients.due(), if self.assembly.is_between() => return Ok(None),
+        };
+        match received {
             Ok(Some(message)) => message.map(Some),
             Ok(None) => Err(CaptureError::new("the stream of changes has ended")),
             Err(_) => Ok(None),

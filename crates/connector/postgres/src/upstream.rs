@@ -31,6 +31,7 @@ impl Upstream for PostgresUpstream {
         }
 
         let capture = Capture::open(&source, &writer.progress(), context.status.clone());
+        let capture = capture.map(|capture| capture.answering(context.catch_ups.clone()));
         writer.follow(self, capture.map_err(ServerError::classified)?).await.map_err(ServerError::classified)
     }
 

@@ -39,6 +39,7 @@ pub struct Local {
     /// Set when the views have started.
     pub views: OnceLock<Arc<dyn ViewStates>>,
     pub sinks: OnceLock<Arc<dyn crate::SinkVerifier>>,
+    pub sources: OnceLock<Weak<dyn daybook_source::SourceControl>>,
     pub routes: OnceLock<Weak<crate::SharedRoutes>>,
 }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use daybook_peer::wire::request::Kind;
 use daybook_peer::wire::{
     BatchRange, Change, ChangeAnswer, Description, Empty, HttpMessage, RemainingReplica, Report, Reports, ShardRead,
-    SinkVerified, SnapshotPart, VerifySink,
+    SinkVerified, SnapshotPart, SourceAnswer, VerifySink,
 };
 use daybook_peer::{MemberStream, PeerError, PeerStream};
 use daybook_types::ShardId;
@@ -25,6 +25,7 @@ daybook_ipc::requests! {
 
     Change fn change(change: Change) -> ChangeAnswer = asked.cluster.answer_change(change.kind, asked.has_secret).await;
     VerifySink fn verify_sink(sink: VerifySink) -> SinkVerified = asked.local.verify_sink(sink).await?;
+    Source fn source(request: String) -> SourceAnswer = asked.local.answer_source(request).await?;
     Http fn http(message: HttpMessage) -> HttpMessage = asked.http(message).await?;
     Reads fn reads(_none: Empty) -> SnapshotPart as stream receiving ShardRead = asked.local.answer_reads(stream).await;
     View fn view(name: String) -> SnapshotPart as stream receiving () = asked.local.send_view(stream, &name).await;

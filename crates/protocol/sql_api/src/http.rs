@@ -2,8 +2,8 @@
 
 mod catalog;
 mod query;
-mod sink_wait;
 mod subscribe;
+mod wait;
 
 use std::sync::Arc;
 
@@ -41,6 +41,8 @@ struct TerminateOnDrop(Arc<Backend>);
 pub fn routes() -> Routes {
     let (of_statement, of_sink) = (ByHandler("the rights of each statement"), ByHandler("DESCRIBE on the sink"));
     let changes = Route::get("/sql/subscribe", "Follow the changes of a query's result", of_statement);
+    let of_source = ByHandler("DESCRIBE on the cluster");
+    let source_wait = Route::get("/sources/{name}/wait", "Wait until a source has caught up", of_source);
 
     Routes::group("SQL", ())
         .add(Route::post("/sql", "Run statements, and return the result of the last", of_statement), query::run_all)
@@ -48,8 +50,9 @@ pub fn routes() -> Routes {
         .add(Route::get("/sql/history", "Get the range of the log for AS OF", SignedIn), catalog::history)
         .add(Route::get("/sql/relations", "List the visible tables and views", SignedIn), catalog::relations)
         .add(Route::get("/sources", "List the visible sources", SignedIn), catalog::sources)
+        .add(source_wait, wait::for_source)
         .add(Route::get("/sinks", "List sinks", of_sink), catalog::sinks)
-        .add(Route::get("/sinks/{name}/wait", "Wait until a sink has delivered a write", of_sink), sink_wait::wait)
+        .add(Route::get("/sinks/{name}/wait", "Wait until a sink has delivered a write", of_sink), wait::for_sink)
         .finish()
 }
 

@@ -11,7 +11,7 @@ mod information_schema;
 pub(crate) mod pg;
 mod relations;
 pub(crate) mod sinks;
-mod sources;
+pub(crate) mod sources;
 mod streams;
 mod system_table;
 mod tables;

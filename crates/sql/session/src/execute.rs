@@ -60,6 +60,7 @@ impl Session {
                 Described { parameters: planned.parameters.clone(), schema }
             }
             Kind::Sink(sink) => crate::catalog::sinks::describe(&sink.action),
+            Kind::SourceInquiry(inquiry) => crate::catalog::sources::describe(&inquiry.action),
             Kind::Write(write) => self.describe_writes(std::slice::from_ref(&**write), given)?,
             Kind::Merge(clauses) => self.describe_writes(clauses, given)?,
             Kind::Explain { .. } | Kind::ExplainView(_) => texts(&["QUERY PLAN"]),
@@ -126,6 +127,7 @@ impl Session {
             Kind::Sink(sink) => Box::pin(self.sink(sink, parameters)).await,
             Kind::Connection(connection) => Box::pin(self.connection(connection)).await,
             Kind::Source(source) => Box::pin(self.source(source)).await,
+            Kind::SourceInquiry(inquiry) => Box::pin(self.inquire(inquiry)).await,
             Kind::CreateView(view) => Box::pin(self.create_view(view)).await,
             Kind::Drop(drop) => Box::pin(self.drop_definitions(drop)).await,
             Kind::Rename(rename) => Box::pin(self.rename_definition(rename)).await,

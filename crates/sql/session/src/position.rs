@@ -13,6 +13,9 @@ use crate::names::Uses;
 use crate::relations::snapshot_error;
 use crate::{Notices, view_progress};
 
+/// The token for everything that the databases of sources have committed when a statement begins.
+pub(crate) const SOURCES_TOKEN: &str = "sources";
+
 /// The position that a statement requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RequestedPosition {
@@ -47,7 +50,7 @@ impl<'a> WaitLimit<'a> {
 pub(crate) fn token_lsn(shard: &ShardClient, token: &str) -> Result<Lsn, SqlError> {
     let invalid = || {
         SqlError::invalid_parameter(format!("\"{token}\" is not a valid token"))
-            .with_hint("use the token that a write returned, for example 0:1042")
+            .with_hint("use the token that a write returned, for example 0:1042, or 'sources'")
     };
     let token: Token = token.trim().parse().map_err(|()| invalid())?;
     if token.shard != shard.id() {

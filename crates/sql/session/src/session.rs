@@ -10,6 +10,7 @@ use datafusion::scalar::ScalarValue;
 use daybook_auth::{Identity, Operation, Privilege};
 use daybook_query::{Extras, QueryContext};
 use daybook_shards::Cut;
+use daybook_source::CaughtUp;
 use daybook_sql_catalog::SqlCatalog;
 use daybook_text::sqlstate;
 use daybook_types::{Lsn, Timelines};
@@ -68,6 +69,8 @@ pub(crate) struct Transaction {
     pub snapshot: Option<Cut>,
     /// Whether AS OF chose the snapshot.
     pub reads_history: bool,
+    /// The sources for which it has waited before the snapshot, by name.
+    pub sources: BTreeMap<String, CaughtUp>,
     pub savepoints: Vec<Savepoint>,
     pub modes: Modes,
     /// Whether a write or a request with several statements began it, instead of BEGIN.
@@ -111,6 +114,7 @@ impl Transaction {
             state: TransactionState::Idle,
             snapshot: None,
             reads_history: false,
+            sources: BTreeMap::new(),
             savepoints: vec![],
             modes: Modes::default(),
             is_implicit: false,

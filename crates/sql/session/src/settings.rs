@@ -66,7 +66,13 @@ const fn reported(name: &'static str, default: &'static str, kind: Kind, about: 
 }
 
 const ROWS: &[Row] = &[
-    row("daybook.token", "", Kind::Text, "The token of a write: every later SELECT waits until that write is visible."),
+    row(
+        "daybook.token",
+        "",
+        Kind::Text,
+        "The token of a write, or 'sources': every later SELECT waits until that write, or all that the captured \
+         databases have committed, is visible.",
+    ),
     row("daybook.ack", "applied", Kind::Stage, "The acknowledgement stage that CREATE, ALTER and DROP wait for."),
     row(
         "daybook.wait_ms",

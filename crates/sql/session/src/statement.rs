@@ -32,7 +32,7 @@ use std::sync::Arc;
 
 use daybook_query::{CreateFunction, CreateView, RoleName, SqlError};
 use daybook_sink::{ConnectionStatement, SinkStatement};
-use daybook_source::{SourceKind, SourceStatement};
+use daybook_source::{SourceInquiry, SourceKind, SourceStatement};
 use daybook_text::{QualifiedName, SpannedToken, Token, TokenCursor, is_keyword, sqlstate, tokenize};
 
 pub(crate) use acl::AclStatement;
@@ -91,6 +91,7 @@ pub(crate) enum Kind {
     CreateTable(Box<NewTable>),
     TableOfSource(TableOfSource),
     Source(SourceStatement),
+    SourceInquiry(SourceInquiry),
     Sink(SinkStatement),
     Connection(ConnectionStatement),
     CreateView(CreateView),
@@ -219,6 +220,9 @@ fn parse(words: TokenCursor<'_>, source_kinds: &[SourceKind]) -> Result<Kind, Sq
     }
     if let Some(sink) = SinkStatement::read(words.clone())? {
         return Ok(Kind::Sink(sink));
+    }
+    if let Some(inquiry) = SourceInquiry::read(words.clone())? {
+        return Ok(Kind::SourceInquiry(inquiry));
     }
     if let Some(connection) = ConnectionStatement::read(words.clone())? {
         return Ok(Kind::Connection(connection));

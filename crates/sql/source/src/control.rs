@@ -1,9 +1,12 @@
 //! The interface between the SQL engine and the service that runs sources.
 
+use std::time::Duration;
+
 use async_trait::async_trait;
+use daybook_types::Lsn;
 use serde::{Deserialize, Serialize};
 
-use crate::{SourceDefinition, SourceStatus, SqlError, TableName};
+use crate::{SourceDefinition, SourceState, SourceStatus, SourceTable, SqlError, TableName};
 
 /// A table that a source captures, as the upstream catalog describes it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +41,20 @@ pub struct SourceColumn {
     pub is_key: bool,
 }
 
+/// Whether a source has everything that its database had committed at some time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CatchUp {
+    Reached(CaughtUp),
+    NotYet(SourceState),
+}
+
+/// The log has those transactions at `lsn`, except in the `unfinished` tables.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CaughtUp {
+    pub lsn: Lsn,
+    pub unfinished: Vec<SourceTable>,
+}
+
 #[async_trait]
 pub trait SourceControl: Send + Sync {
     /// Checks that a source can work as defined and returns warnings. Creates nothing. With `is_new`, the objects it
@@ -56,6 +73,10 @@ pub trait SourceControl: Send + Sync {
 
     /// Removes the upstream objects of a dropped source and returns their descriptions.
     async fn remove_upstream(&self, source: &SourceDefinition) -> Result<Vec<String>, SqlError>;
+
+    /// Waits briefly until the source has everything that its database had committed `age` ago. The caller repeats the
+    /// call for the same point in time. Only the leader can reach it.
+    async fn catch_up(&self, name: &str, age: Duration) -> Result<CatchUp, SqlError>;
 
     /// Returns `None` if the source is not known yet or has been removed.
     fn status(&self, name: &str) -> Option<SourceStatus>;

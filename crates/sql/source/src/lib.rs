@@ -8,6 +8,7 @@ mod comparison;
 mod control;
 mod database;
 mod definition;
+mod inquiry;
 mod kind;
 mod selection;
 mod statement;
@@ -16,13 +17,14 @@ mod status;
 pub use captured_table::{CapturedTable, TableUsage};
 pub use check_selection::{TableOutline, check_selection};
 pub use comparison::{ComparisonReason, RowDifference, TableDifference};
-pub use control::{SourceColumn, SourceControl, UpstreamTable};
+pub use control::{CatchUp, CaughtUp, SourceColumn, SourceControl, UpstreamTable};
 pub use database::{DatabaseSource, Outbox, SkippedOperations, SnapshotMode};
 pub use daybook_options::{
     ConnectionDefinition, ConnectionKind, ConnectorOptions, ConnectorPolicy, shown_option, unknown_connection,
 };
 pub use daybook_text::{SqlError, quote_identifier};
 pub use definition::{Promotion, SourceDefinition};
+pub use inquiry::{InquiryAction, SourceInquiry};
 pub use kind::{DATABASE_OPTIONS, MIRROR_OPTIONS, SourceKind, TLS_OPTIONS};
 pub use selection::{ColumnName, TableName, TableSelection};
 pub use statement::{Alteration, SourceStatement};

@@ -81,6 +81,18 @@ pub struct CopyingRows {
     pub of_about: u64,
 }
 
+impl SourceTable {
+    /// Whether its topic has all rows as of the position of the source.
+    pub fn is_current(&self) -> bool {
+        self.copying.is_none() && self.stop.is_none()
+    }
+
+    /// Whether it continues only after an operator has acted.
+    pub fn is_stopped(&self) -> bool {
+        self.stop.as_ref().is_some_and(|stop| !stop.is_retrying)
+    }
+}
+
 impl CopyingRows {
     /// From 0 to 1.
     pub fn share(self) -> f64 {

@@ -55,7 +55,7 @@ enum SinkCommand {
     Wait {
         /// Name of the sink.
         name: String,
-        /// Token of the write. The default is the last write so far.
+        /// Token of the write, or `sources` for all that captured databases have committed. The default is the last write so far.
         #[arg(long)]
         token: Option<String>,
         /// Fail after this time.

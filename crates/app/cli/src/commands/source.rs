@@ -1,14 +1,14 @@
 //! `daybook source`: inspects and controls sources of all kinds. It sends SQL, so it works on every member.
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
-use daybook_client::output::{Column, print_json, print_line};
+use daybook_client::output::{Column, counted, print_json, print_line};
 use daybook_client::session::Session;
 use daybook_source::quote_identifier;
 use serde_json::json;
 
 use super::sql::Client;
-use super::system_rows::{literal, print, select};
+use super::system_rows::{literal, number, print, query, select};
 
 #[derive(Debug, Args)]
 pub struct SourceArguments {
@@ -43,6 +43,14 @@ enum SourceCommand {
         #[arg(long)]
         force: bool,
     },
+    /// Wait until the source has everything that its database has committed.
+    Wait {
+        /// Name of the source.
+        name: String,
+        /// Fail after this time.
+        #[arg(long, value_name = "MS", default_value_t = 60_000)]
+        timeout_ms: u32,
+    },
 }
 
 pub fn run(session: &Session, arguments: SourceArguments) -> anyhow::Result<()> {
@@ -50,6 +58,7 @@ pub fn run(session: &Session, arguments: SourceArguments) -> anyhow::Result<()> 
     let (name, words, verb) = match arguments.command {
         SourceCommand::List => return list(session, client),
         SourceCommand::Tables { name } => return tables(session, client, &name),
+        SourceCommand::Wait { name, timeout_ms } => return wait(session, client, &name, timeout_ms),
         SourceCommand::Pause { name } => (name, "PAUSE", "paused"),
         SourceCommand::Resume { name } => (name, "RESUME", "resumed"),
         SourceCommand::Promote { name, force } => (name, if force { "PROMOTE FORCE" } else { "PROMOTE" }, "promoted"),
@@ -78,4 +87,16 @@ fn tables(session: &Session, client: &mut Client, name: &str) -> anyhow::Result<
     columns.extend(["ROWS_COPIED", "ROWS_ABOUT"].map(Column::Number));
     let from = format!("daybook.source_tables WHERE source = {} ORDER BY topic", literal(name));
     print(session, &columns, &select(client, &columns, &from)?)
+}
+
+fn wait(session: &Session, client: &mut Client, name: &str, timeout_ms: u32) -> anyhow::Result<()> {
+    let statement = format!("WAIT FOR SOURCE {} TIMEOUT {timeout_ms}", quote_identifier(name));
+    let columns = [Column::Number("LSN"), Column::Text("TOKEN"), Column::Number("STOPPED_TABLES")];
+    let reached = query(client, &columns, &statement)?.pop().context("the server returned no result")?;
+
+    if session.is_json {
+        return print_json(&reached);
+    }
+    let stopped = counted(number(&reached, "stopped_tables"), "stopped table");
+    print_line(&format!("source {name} has caught up at LSN {}, with {stopped}", number(&reached, "lsn")))
 }

@@ -41,7 +41,7 @@ pub struct SqlArguments {
     #[arg(long, value_name = "LSN|TIME")]
     as_of: Option<String>,
 
-    /// Token of a write that the results must include.
+    /// Token of a write that the results must include, or `sources` for all that captured databases have committed.
     #[arg(long, value_name = "TOKEN")]
     token: Option<String>,
 }

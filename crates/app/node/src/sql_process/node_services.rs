@@ -2,18 +2,19 @@
 
 use std::io;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use daybook_auth::{Access, AuditEvent};
 use daybook_distance::{Distances, FrequentKey, Sample};
 use daybook_ipc::{Call, Link};
-use daybook_member::LeaderSinks;
+use daybook_member::{LeaderSinks, LeaderSources};
 use daybook_sampler::Sampler;
 use daybook_session::SqlError;
 use daybook_shards::ViewReport;
 use daybook_sink::Verification;
-use daybook_source::{SourceControl, SourceDefinition, SourceStatus, UpstreamTable};
+use daybook_source::{CatchUp, SourceControl, SourceDefinition, SourceStatus, UpstreamTable};
 use daybook_types::NodeId;
 use daybook_view::{OtherMembers, RetentionHolds, StoredOffsets};
 use parking_lot::Mutex;
@@ -52,6 +53,8 @@ daybook_ipc::requests! {
         node.runtime.block_on(node.sources.map_position(&parse(&source)?, position));
     RemoveUpstream fn remove_upstream(source: String) -> Result<Vec<String>, SqlError> =
         node.runtime.block_on(node.sources.remove_upstream(&parse(&source)?));
+    CatchUpSource fn catch_up_source(name: String, age: Duration) -> Result<CatchUp, SqlError> =
+        node.runtime.block_on(node.leader_sources.catch_up(name, age));
     SourceStatus fn source_status(name: String) -> Option<SourceStatus> = node.sources.status(&name);
 }
 
@@ -62,6 +65,7 @@ pub(super) struct NodeServices {
     pub sources: Arc<dyn SourceControl>,
     pub other_members: Arc<dyn OtherMembers>,
     pub leader: LeaderSinks,
+    pub leader_sources: LeaderSources,
     /// Set right after the start of the process, because the sampler also calls the process.
     pub sampler: Arc<OnceLock<Sampler>>,
     pub view_reports: Arc<Mutex<Vec<(String, ViewReport)>>>,
@@ -114,6 +118,10 @@ impl SourceControl for NodeClient {
 
     async fn remove_upstream(&self, source: &SourceDefinition) -> Result<Vec<String>, SqlError> {
         self.call(ToNode::remove_upstream(source.text())).await
+    }
+
+    async fn catch_up(&self, name: &str, age: Duration) -> Result<CatchUp, SqlError> {
+        self.call(ToNode::catch_up_source(name.to_owned(), age)).await
     }
 
     fn status(&self, name: &str) -> Option<SourceStatus> {

@@ -36,7 +36,7 @@ pub(super) struct SqlRequest {
     /// Computes a view from the log if the position is outside its history.
     #[serde(default)]
     rebuild: bool,
-    /// Wait until the write that returned this token is applied.
+    /// Wait until the write that returned this token is applied. `sources` waits for the captured databases.
     token: Option<String>,
     time_zone: Option<String>,
 }

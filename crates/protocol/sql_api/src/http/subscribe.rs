@@ -40,7 +40,7 @@ pub(super) struct Parameters {
     query: Option<String>,
     /// Return only the changes after this LSN. The header `last-event-id` takes precedence.
     from: Option<String>,
-    /// Wait until the write that returned this token is applied.
+    /// Wait until the write that returned this token is applied. `sources` waits for the captured databases.
     token: Option<String>,
     time_zone: Option<String>,
 }

@@ -111,7 +111,11 @@ fn verify_schema() -> SchemaRef {
 }
 
 fn one_row(schema: &SchemaRef, row: Row) -> Result<Answer, SqlError> {
-    let (schema, rows) = output::one(batch(schema, vec![row]).map_err(to_sql_error)?);
+    result(schema, vec![row])
+}
+
+pub(super) fn result(schema: &SchemaRef, rows: Vec<Row>) -> Result<Answer, SqlError> {
+    let (schema, rows) = output::one(batch(schema, rows).map_err(to_sql_error)?);
     Ok(Answer::Rows { schema, rows, tag: RowsTag::Select })
 }
 

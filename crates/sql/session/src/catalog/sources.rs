@@ -1,17 +1,20 @@
-//! `daybook.sources` and `daybook.source_tables`.
+//! `daybook.sources`, `daybook.source_tables`, and the results of the statements about sources.
 
 use std::sync::Arc;
 
+use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use datafusion::scalar::ScalarValue;
 use daybook_auth::{Operation, Resource};
 use daybook_query::SqlError;
 use daybook_shards::DefinitionKind;
-use daybook_source::{CopyingRows, SourceStatus};
+use daybook_source::{CaughtUp, CopyingRows, InquiryAction, SourceStatus};
 
+use super::sinks::result;
 use super::system_table::{Row, SystemTable, bigint, float, number, text, texts};
 use crate::engine::Shared;
 use crate::privileges::Privileges;
 use crate::table_scan::table_error;
+use crate::{Answer, Described};
 
 /// How often a count that waits for a table checks whether its statement was cancelled.
 const CANCEL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(50);
@@ -105,6 +108,22 @@ pub(super) fn tables(privileges: &Privileges) -> SystemTable {
     .with_slow_columns(REJECTED_ROWS..usize::MAX, move |rows, is_cancelled| {
         count_rejected(&counting, rows, is_cancelled)
     })
+}
+
+pub(crate) fn describe(action: &InquiryAction) -> Described {
+    let schema = match action {
+        InquiryAction::Wait { .. } => wait_schema(),
+    };
+    Described { parameters: vec![], schema: Some(schema) }
+}
+
+/// The row of `WAIT FOR SOURCE`, after all copies have ended.
+pub(crate) fn waited(caught_up: &CaughtUp, token: String) -> Result<Answer, SqlError> {
+    result(&wait_schema(), vec![vec![number(caught_up.lsn.0), texts(token), number(caught_up.unfinished.len())]])
+}
+
+fn wait_schema() -> SchemaRef {
+    Arc::new(Schema::new(vec![bigint("lsn"), text("token"), bigint("stopped_tables")]))
 }
 
 /// Reports for each topic the SQL table that rejects the most rows.

@@ -4,6 +4,7 @@ use daybook_auth::{Operation, Resource};
 use daybook_command::DropDefinition;
 use daybook_query::{CreateFunction, CreateView, SqlError};
 use daybook_shards::{DefinitionKind, Definitions};
+use daybook_source::InquiryAction;
 use daybook_sql_catalog::{CatalogItem, SqlCatalog};
 use daybook_text::sqlstate;
 
@@ -71,6 +72,9 @@ impl Session {
                 .identity
                 .authorize_administrator("using sources")
                 .map_err(|denied| permission_denied(&denied)),
+            Kind::SourceInquiry(inquiry) => match inquiry.action {
+                InquiryAction::Wait { .. } => privileges.authorize(Operation::Describe, Resource::CLUSTER),
+            },
             Kind::Acl(_) => privileges.authorize(Operation::Alter, Resource::CLUSTER),
             // Some configs need more rights, which only the requests of Kafka and HTTP check.
             Kind::CreateTopic(_) => privileges

@@ -59,6 +59,9 @@ impl Session {
         let planned = plan(&context, &names, query, &[])?;
         // A plan shows the sizes of its inputs.
         self.privileges.authorize_reads(&planned.uses.view_inputs)?;
+        if analyze && self.has_sources_token() && query.as_of.is_none() {
+            self.wait_for_inputs(&planned.uses).await?;
+        }
         let wanted = self.wanted(query.as_of.as_ref(), parameters).await?;
         let mut text = Vec::new();
         if verbose {

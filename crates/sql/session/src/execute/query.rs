@@ -68,7 +68,7 @@ impl Session {
                 .push(warning.with_hint("update the rows, so that a concurrent change of them is a conflict"));
         }
 
-        let planned = self.planned_for_client(kind, query, parameters)?;
+        let planned = self.planned_for_client(kind, query, parameters).await?;
         if !planned.sets_config {
             let (_, (schema, rows)) = self.rows_of_plan(planned, kind, query, parameters).await?;
             return Ok(Answer::Rows { schema, rows, tag: RowsTag::Select });
@@ -112,7 +112,7 @@ impl Session {
         parameters: &[ScalarValue],
     ) -> Result<Answer, SqlError> {
         let file = copy.file.as_ref().map(|file| FileExport::authorize(&self.privileges, file)).transpose()?;
-        let planned = self.planned_for_client(kind, &copy.query, parameters)?;
+        let planned = self.planned_for_client(kind, &copy.query, parameters).await?;
         let (_, (schema, rows)) = self.rows_of_plan(planned, kind, &copy.query, parameters).await?;
 
         match file {
@@ -144,14 +144,30 @@ impl Session {
         Ok(planned)
     }
 
+    /// Waits for the sources behind `query`, if the token says so. Call it before [`Self::planned`], because a source
+    /// can alter its tables meanwhile.
+    pub(super) async fn wait_for_query(
+        &mut self,
+        kind: &Arc<Kind>,
+        query: &QueryStatement,
+        given: &[Option<DataType>],
+    ) -> Result<(), SqlError> {
+        if !self.has_sources_token() || query.as_of.is_some() {
+            return Ok(());
+        }
+        let planned = self.planned(kind, query, given)?;
+        Box::pin(self.wait_for_inputs(&planned.uses)).await
+    }
+
     /// The plan of a query whose rows go to the client.
-    fn planned_for_client(
+    async fn planned_for_client(
         &mut self,
         kind: &Arc<Kind>,
         query: &QueryStatement,
         parameters: &[ScalarValue],
     ) -> Result<Arc<Planned>, SqlError> {
         let given = types_of(parameters);
+        self.wait_for_query(kind, query, &given).await?;
         let planned = self.planned(kind, query, &given)?;
         if !self.transaction.is_implicit || query.as_of.is_some() {
             return Ok(planned);
@@ -171,7 +187,9 @@ impl Session {
         query: &QueryStatement,
         parameters: &[ScalarValue],
     ) -> Result<(Arc<Planned>, Rows), SqlError> {
-        let planned = self.planned(kind, query, &types_of(parameters))?;
+        let given = types_of(parameters);
+        self.wait_for_query(kind, query, &given).await?;
+        let planned = self.planned(kind, query, &given)?;
         self.rows_of_plan(planned, kind, query, parameters).await
     }
 
@@ -398,6 +416,8 @@ impl Session {
                     _ => Err(SqlError::invalid_parameter("AS OF TIMESTAMP requires a timestamp")),
                 }
             }
+            // This member has applied what the statement has waited for.
+            None if self.has_sources_token() => Ok(RequestedPosition::AtLeast(self.shared.shard.applied())),
             None => {
                 let token = Some(self.settings.token())
                     .filter(|token| !token.is_empty())

@@ -3,7 +3,7 @@
 use daybook_text::sqlstate;
 
 use crate::execute::done;
-use crate::position::token_lsn;
+use crate::position::{SOURCES_TOKEN, token_lsn};
 use crate::session::Session;
 use crate::settings::{ROLE, Settings, TRANSACTION_READ_ONLY};
 use crate::statement::{Modes, SettingStatement};
@@ -74,7 +74,7 @@ impl Session {
     /// Does what SET does. `None` restores the initial value. A local change ends with the transaction.
     pub(super) fn change_setting(&mut self, name: &str, value: Option<&str>, is_local: bool) -> Result<(), SqlError> {
         if name.eq_ignore_ascii_case("daybook.token")
-            && let Some(token) = value.filter(|token| !token.is_empty())
+            && let Some(token) = value.filter(|token| !["", SOURCES_TOKEN].contains(token))
         {
             token_lsn(&self.shared.shard, token)?;
         }

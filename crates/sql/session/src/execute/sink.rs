@@ -19,6 +19,7 @@ use daybook_sink::{
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, query_of_sink, stored_text, used_connection};
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
+use tokio::time::Instant;
 
 use super::define::refuse_system_name;
 use super::done;
@@ -26,7 +27,7 @@ use super::source::STORED_SECRET;
 use crate::Answer;
 use crate::catalog::sinks::{shown_error, verified, waited};
 use crate::define_error::{propose, refusal};
-use crate::position::token_lsn;
+use crate::position::{SOURCES_TOKEN, token_lsn};
 use crate::privileges::{Readable, permission_denied};
 use crate::session::Session;
 
@@ -94,8 +95,9 @@ impl Session {
                 verified(&control.verify(name, *repair).await?)
             }
             SinkAction::Wait { token, timeout } => {
-                let lsn = self.awaited_lsn(token, parameters)?;
-                self.wait_for_sink(name, lsn, timeout.unwrap_or(self.settings.wait())).await
+                let (started, timeout) = (Instant::now(), timeout.unwrap_or(self.settings.wait()));
+                let lsn = self.awaited_lsn(name, token, parameters, timeout).await?;
+                self.wait_for_sink(name, lsn, started, timeout).await
             }
         }
     }
@@ -256,19 +258,41 @@ impl Session {
         outcome.map(drop).map_err(|error| refusal(&error))
     }
 
-    fn awaited_lsn(&self, token: &WaitToken, parameters: &[ScalarValue]) -> Result<Lsn, SqlError> {
+    async fn awaited_lsn(
+        &mut self,
+        name: &str,
+        token: &WaitToken,
+        parameters: &[ScalarValue],
+        timeout: Duration,
+    ) -> Result<Lsn, SqlError> {
         let token = match token {
+            WaitToken::Latest if self.has_sources_token() => SOURCES_TOKEN,
             WaitToken::Latest => return Ok(self.shared.shard.applied()),
             WaitToken::Literal(token) => token.as_str(),
             WaitToken::Parameter => parameters.first().and_then(|value| value.try_as_str()?).unwrap_or_default(),
         };
-        token_lsn(&self.shared.shard, token)
+        if token != SOURCES_TOKEN {
+            return token_lsn(&self.shared.shard, token);
+        }
+
+        let topics = match self.defined_sink(name)?.1.input {
+            SinkInput::Topic(topic) => vec![topic],
+            SinkInput::Relation(_) | SinkInput::Query(_) => vec![],
+        };
+        self.wait_for_sources(&[name.to_owned()], &topics, timeout).await?;
+        Ok(self.shared.shard.applied())
     }
 
-    async fn wait_for_sink(&mut self, name: &str, lsn: Lsn, timeout: Duration) -> Result<Answer, SqlError> {
+    async fn wait_for_sink(
+        &mut self,
+        name: &str,
+        lsn: Lsn,
+        started: Instant,
+        timeout: Duration,
+    ) -> Result<Answer, SqlError> {
         let (_, sink) = self.defined_sink(name)?;
         let control = self.sink_control()?;
-        let reached = tokio::time::timeout(timeout, control.wait(name, lsn)).await;
+        let reached = tokio::time::timeout_at(started + timeout, control.wait(name, lsn)).await;
 
         let status: SinkStatus = control.statuses()?.into_iter().find(|status| status.name == name).unwrap_or_default();
         reached.map_err(|_| {

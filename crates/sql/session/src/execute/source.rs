@@ -1,6 +1,7 @@
 //! Source statements: checked against the upstream system, then stored in the log like other definitions.
 
 mod tables;
+mod wait;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,7 +13,8 @@ use daybook_command::{
 };
 use daybook_query::SqlError;
 use daybook_source::{
-    Alteration, DatabaseSource, Promotion, SourceControl, SourceDefinition, SourceState, SourceStatement,
+    Alteration, DatabaseSource, InquiryAction, Promotion, SourceControl, SourceDefinition, SourceInquiry, SourceState,
+    SourceStatement,
 };
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
@@ -63,6 +65,14 @@ impl Session {
             SourceStatement::Drop { name, .. } => self.drop_source(name).await?,
         };
         Ok(Answer::Done { tag: tag.to_owned(), notice: (!notices.is_empty()).then(|| notices.join("; ")) })
+    }
+
+    pub(super) async fn inquire(&mut self, SourceInquiry { name, action }: &SourceInquiry) -> Result<Answer, SqlError> {
+        match action {
+            InquiryAction::Wait { timeout } => {
+                self.wait_for_database(name, timeout.unwrap_or(self.settings.wait())).await
+            }
+        }
     }
 
     pub(super) async fn map_position(&mut self, source: &str, position: &str) -> Result<u64, SqlError> {

@@ -21,7 +21,8 @@ use daybook_view::{Snapshot, Subscription, SubscriptionError, SubscriptionEvent,
 
 use super::view_selection::Selection;
 use crate::captured_inputs::CapturedInputs;
-use crate::position::{RequestedPosition, nearest};
+use crate::names::Uses;
+use crate::position::{RequestedPosition, WaitLimit, nearest, reach};
 use crate::privileges::Privileges;
 use crate::relations::{NOT_YET, PASSED, snapshot_error};
 use crate::row_security::{AppliedPolicies, MaintainedNames};
@@ -52,6 +53,9 @@ impl Session {
         parameters: &[ScalarValue],
     ) -> Result<Answer, SqlError> {
         self.count_against(&self.backend.subscriptions)?;
+        if subscribe.as_of.is_none() {
+            self.wait_for_query(kind, &subscribe.query, &[]).await?;
+        }
 
         let (definitions, committed) = (self.definitions(), self.shared.definitions());
         let planned = self.planned(kind, &subscribe.query, &[])?;
@@ -95,19 +99,23 @@ impl Session {
             }
         };
         let policies = AppliedPolicies::of(&names, &roles);
-        let from = match self.wanted(subscribe.as_of.as_ref(), parameters).await? {
+        let wanted = self.wanted(subscribe.as_of.as_ref(), parameters).await?;
+        let least = if let RequestedPosition::AtLeast(lsn) = wanted { lsn } else { Lsn(0) };
+        let from = match wanted {
             RequestedPosition::Exactly(lsn) => Some(lsn),
             RequestedPosition::Time(time) => {
                 Some(nearest(&self.shared.shard, PastPosition::Time(time), &self.at.notices)?.lsn)
             }
-            wanted => {
-                let least = if let RequestedPosition::AtLeast(lsn) = wanted { lsn } else { Lsn(0) };
+            RequestedPosition::AtLeast(_) | RequestedPosition::Available => {
                 // A temporary view is built first, however long that takes: the client waits for changes anyway.
                 if temporary.is_none() {
                     let reached = view.wait(least, self.settings.wait());
                     view_progress::report_until(&view, &self.at.notices, reached)
                         .await
                         .map_err(|error| late(snapshot_error(&error)))?;
+                } else {
+                    let limit = WaitLimit::new(self.settings.wait(), &self.at.notices);
+                    reach(&self.shared.shard, &Uses::default(), least, limit).await?;
                 }
                 None
             }
@@ -127,6 +135,7 @@ impl Session {
             subscription: None,
             options: subscribe.options,
             from,
+            least,
             ready: VecDeque::new(),
         };
         let stream = futures::stream::unfold(Some(changes), |changes| async move {
@@ -173,6 +182,8 @@ struct Changes {
     subscription: Option<Subscription>,
     options: SubscribeOptions,
     from: Option<Lsn>,
+    /// Without `from`, the snapshot is at this LSN or a later one.
+    least: Lsn,
     ready: VecDeque<RecordBatch>,
 }
 
@@ -222,6 +233,7 @@ impl Changes {
             return Ok(());
         }
         view_progress::report_until(&self.view, &self.notices, self.built()).await?;
+        self.view.wait(self.least, Duration::MAX).await.map_err(|error| snapshot_error(&error))?;
         let (snapshot, subscription) = self.view.snapshot_and_subscribe().map_err(|error| snapshot_error(&error))?;
         let lsn = snapshot.lsn;
         self.report_sources(lsn);

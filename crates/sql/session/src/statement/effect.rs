@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use daybook_command::DefinitionKind;
 use daybook_sink::SinkAction;
+use daybook_source::InquiryAction;
 
 use super::{Alter, AlterAction, CursorStatement, Kind, RoleStatement, SettingStatement, Statement};
 
@@ -85,6 +86,9 @@ impl Statement {
             Kind::Rename(rename) => match rename.kind {
                 DefinitionKind::Sink | DefinitionKind::Source => Effect::ChangesConnector,
                 _ => Effect::Changes,
+            },
+            Kind::SourceInquiry(inquiry) => match inquiry.action {
+                InquiryAction::Wait { .. } => Effect::NeedsCommit,
             },
             Kind::Sink(sink) => match sink.action {
                 SinkAction::Wait { .. } | SinkAction::Verify { repair: false } => Effect::NeedsCommit,

@@ -1,0 +1,77 @@
+//! Connects the clients that wait for a source with its run (decision 193).
+//!
+//! The run works in rounds: it asks the database where its log ends, and reports when everything before that is stored.
+//! A round answers all clients that asked before it began, so the load on the database does not depend on their number.
+
+use std::time::Duration;
+
+use daybook_source::{CatchUp, CaughtUp, SourceState, SourceStatus, SourceTable};
+use daybook_types::Lsn;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+
+/// How long one request waits. A client repeats it, so a cancelled statement leaves no work behind.
+const REQUEST_TIME_MAX: Duration = Duration::from_millis(250);
+
+/// The rounds that clients need, and the last complete one. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub struct CatchUps {
+    asked: watch::Sender<Option<Instant>>,
+    completed: watch::Sender<Option<Round>>,
+}
+
+#[derive(Debug)]
+struct Round {
+    began: Instant,
+    unfinished: Vec<SourceTable>,
+}
+
+impl CatchUps {
+    /// The latest time at which a client has asked.
+    pub fn asked(&self) -> watch::Receiver<Option<Instant>> {
+        self.asked.subscribe()
+    }
+
+    /// Reports that the log has everything that the database had committed at `began`, except in the `unfinished` tables.
+    pub fn complete(&self, began: Instant, unfinished: Vec<SourceTable>) {
+        self.completed.send_if_modified(|last| {
+            let is_later = last.as_ref().is_none_or(|last| last.began < began);
+            if is_later {
+                *last = Some(Round { began, unfinished });
+            }
+            is_later
+        });
+    }
+
+    /// Waits briefly for a round that began after the client first asked, which was `age` ago.
+    pub(crate) async fn wait(
+        &self,
+        age: Duration,
+        status: &watch::Sender<SourceStatus>,
+        applied: impl FnOnce() -> Lsn,
+    ) -> CatchUp {
+        let state = || status.borrow().state.clone();
+        if matches!(state(), SourceState::Paused | SourceState::Stopped { .. }) {
+            return CatchUp::NotYet(state());
+        }
+
+        // Another member can have measured the age, with a clock that is slightly faster.
+        let now = Instant::now();
+        let asked = now.checked_sub(age - age / 100).unwrap_or(now);
+        self.asked.send_if_modified(|latest| {
+            let is_later = *latest < Some(asked);
+            *latest = Some(asked).max(*latest);
+            is_later
+        });
+
+        let mut completed = self.completed.subscribe();
+        let unfinished = async {
+            let round = completed.wait_for(|round| round.as_ref().is_some_and(|round| round.began >= asked)).await;
+            Some(round.ok()?.as_ref()?.unfinished.clone())
+        };
+        match timeout(REQUEST_TIME_MAX, unfinished).await {
+            Ok(Some(unfinished)) => CatchUp::Reached(CaughtUp { lsn: applied(), unfinished }),
+            _ => CatchUp::NotYet(state()),
+        }
+    }
+}

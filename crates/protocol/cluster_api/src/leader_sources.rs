@@ -1,0 +1,71 @@
+//! Carries the requests that need a running source from a follower to the leader, where all sources run.
+
+use std::sync::Weak;
+use std::time::Duration;
+
+use daybook_peer::PeerError;
+use daybook_peer::wire::SourceAnswer;
+use daybook_source::{CatchUp, SourceControl};
+use daybook_text::{SqlError, sqlstate};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::Local;
+use crate::requests::ToMember;
+
+/// A call of a method of `SourceControl`.
+#[derive(Debug, Serialize, Deserialize)]
+enum SourceRequest {
+    CatchUp { name: String, age: Duration },
+}
+
+/// The sources that run on the leader. Weak, because the member holds its own sources.
+#[derive(Debug)]
+pub struct LeaderSources(pub Weak<Local>);
+
+impl LeaderSources {
+    /// `SourceControl::catch_up` on the leader, which can be this member.
+    pub async fn catch_up(&self, name: String, age: Duration) -> Result<CatchUp, SqlError> {
+        self.call(SourceRequest::CatchUp { name, age }).await
+    }
+
+    async fn call<T: DeserializeOwned>(&self, request: SourceRequest) -> Result<T, SqlError> {
+        let local = self.0.upgrade().ok_or_else(|| unavailable("this member is stopping"))?;
+        let request = serde_json::to_string(&request).map_err(unavailable)?;
+
+        let answer = if local.store.shard().follows() {
+            let address = local.main.leader_address().ok_or_else(|| unavailable("the cluster has no leader"))?;
+            let call = ToMember::source(request);
+            let opened = local.main.network.credentials().open(&address, local.main.shard.id(), call).await;
+            drop(local);
+            opened.map_err(unavailable)?.receive().await
+        } else {
+            let sources = local.sources.get().and_then(Weak::upgrade);
+            drop(local);
+            answer(sources.as_deref(), &request).await
+        };
+        serde_json::from_str(&answer.map_err(unavailable)?.json).map_err(unavailable)?
+    }
+}
+
+impl Local {
+    pub(crate) async fn answer_source(&self, request: String) -> Result<SourceAnswer, PeerError> {
+        answer(self.sources.get().and_then(Weak::upgrade).as_deref(), &request).await
+    }
+}
+
+async fn answer(sources: Option<&dyn SourceControl>, request: &str) -> Result<SourceAnswer, PeerError> {
+    let Some(sources) = sources else { return encoded(&Err::<(), _>(unavailable("it is starting or stopping"))) };
+    match serde_json::from_str(request).map_err(|_| PeerError::Protocol)? {
+        SourceRequest::CatchUp { name, age } => encoded(&sources.catch_up(&name, age).await),
+    }
+}
+
+fn encoded<T: Serialize>(result: &Result<T, SqlError>) -> Result<SourceAnswer, PeerError> {
+    Ok(SourceAnswer { json: serde_json::to_string(result).map_err(|_| PeerError::Protocol)? })
+}
+
+fn unavailable(cause: impl std::fmt::Display) -> SqlError {
+    SqlError::new(sqlstate::CANNOT_CONNECT_NOW, format!("the leader, which runs the source, has not answered: {cause}"))
+        .with_hint("try again")
+}

@@ -1,0 +1,53 @@
+//! `WAIT FOR SINK` and `WAIT FOR SOURCE` over HTTP. The answer is the statement's row as a JSON object.
+
+use axum::Extension;
+use daybook_route::{Client, Json, Path, Problem, Query};
+use daybook_text::quote_identifier;
+use serde::Deserialize;
+use serde_json::Value;
+use utoipa::IntoParams;
+
+use super::{Api, literal};
+
+#[derive(Deserialize, IntoParams)]
+pub(super) struct SinkParameters {
+    /// The token of the write, or `sources` for all that their databases have committed. By default, all acknowledged writes.
+    token: Option<String>,
+    timeout_ms: Option<String>,
+}
+
+#[derive(Deserialize, IntoParams)]
+pub(super) struct SourceParameters {
+    timeout_ms: Option<String>,
+}
+
+pub(super) async fn for_sink(
+    Extension(api): Extension<Api>,
+    client: Client,
+    Path(name): Path<String>,
+    Query(parameters): Query<SinkParameters>,
+) -> Result<Json<Value>, Problem> {
+    let clauses = [("TOKEN", parameters.token), ("TIMEOUT", parameters.timeout_ms)];
+    only_row(api.rows(&client, statement("SINK", &name, &clauses)).await?)
+}
+
+pub(super) async fn for_source(
+    Extension(api): Extension<Api>,
+    client: Client,
+    Path(name): Path<String>,
+    Query(parameters): Query<SourceParameters>,
+) -> Result<Json<Value>, Problem> {
+    only_row(api.rows(&client, statement("SOURCE", &name, &[("TIMEOUT", parameters.timeout_ms)])).await?)
+}
+
+fn statement(kind: &str, name: &str, clauses: &[(&str, Option<String>)]) -> String {
+    let mut statement = format!("WAIT FOR {kind} {}", quote_identifier(name));
+    for (keyword, value) in clauses {
+        statement.extend(value.as_deref().map(|value| format!(" {keyword} {}", literal(value))));
+    }
+    statement
+}
+
+fn only_row(mut rows: Vec<Value>) -> Result<Json<Value>, Problem> {
+    rows.pop().map(Json).ok_or_else(|| Problem::internal("WAIT FOR has returned no row"))
+}

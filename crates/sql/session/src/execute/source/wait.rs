@@ -1,0 +1,275 @@
+//! Waits until sources have everything that their databases had committed (decision 193): `WAIT FOR SOURCE`, and the
+//! token [`SOURCES_TOKEN`].
+//!
+//! With the token, errors name only the relation in the statement, unless the user may see the status of sources.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use daybook_auth::{Operation, Resource};
+use daybook_command::{DefinitionKind, DefinitionRefusal};
+use daybook_query::SqlError;
+use daybook_source::{CatchUp, CaughtUp, SourceControl, SourceState, SourceTable};
+use daybook_text::sqlstate;
+use daybook_types::Lsn;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::explained;
+use crate::Answer;
+use crate::catalog::sources::waited;
+use crate::define_error::refusal;
+use crate::names::Uses;
+use crate::position::SOURCES_TOKEN;
+use crate::privileges::Readable;
+use crate::session::Session;
+
+/// The pause before the next request, while a table is copied or no leader answers.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// By the name of a source: its topics that a statement reads, each with the relation in the statement that leads to it.
+type Inputs = BTreeMap<String, BTreeMap<String, String>>;
+
+/// When a statement began to wait, and how long it may.
+#[derive(Clone, Copy, Debug)]
+struct Patience {
+    since: Instant,
+    limit: Duration,
+}
+
+/// What a statement waits for.
+#[derive(Debug)]
+enum Obstacle {
+    Source(SourceState),
+    Table(SourceTable),
+    Leader(SqlError),
+    /// This member has not applied the entries of the source.
+    Log(Lsn),
+}
+
+impl Session {
+    /// `WAIT FOR SOURCE`. It waits for all copies, but only counts the stopped tables.
+    pub(super) async fn wait_for_database(&mut self, name: &str, limit: Duration) -> Result<Answer, SqlError> {
+        let (source, _) = self.defined_source(name)?;
+        if source.kind.is_mirror {
+            return Err(SqlError::unsupported(format!(
+                "WAIT FOR SOURCE cannot wait for a source FROM {}",
+                source.kind
+            ))
+            .with_hint("daybook.sources shows its lag, and ALTER SOURCE … PROMOTE waits for its end"));
+        }
+
+        let patience = Patience { since: Instant::now(), limit };
+        let caught_up = self.catch_up(name, patience, |table| !table.is_stopped()).await?;
+        let caught_up = caught_up.map_err(|obstacle| {
+            self.blocked(&format!("source \"{name}\" has not caught up with its database"), &obstacle, patience)
+        })?;
+
+        if self.transaction.snapshot.is_some() {
+            let notice = SqlError::new(sqlstate::WARNING, "this transaction continues to read an earlier state");
+            self.at.notices.push(notice.with_hint("wait before the first query of the transaction"));
+        } else if self.keeps_snapshot() {
+            self.transaction.sources.insert(name.to_owned(), caught_up.clone());
+        }
+        self.last_lsn = Some(caught_up.lsn);
+        waited(&caught_up, self.shared.shard.token(caught_up.lsn).to_string())
+    }
+
+    /// Whether queries must call [`Self::wait_for_inputs`].
+    pub(crate) fn has_sources_token(&self) -> bool {
+        self.settings.token() == SOURCES_TOKEN
+    }
+
+    /// Waits for the sources behind a query. Afterwards this member has applied their entries.
+    pub(crate) async fn wait_for_inputs(&mut self, uses: &Uses) -> Result<(), SqlError> {
+        let topics = Vec::from_iter(uses.reads.iter().filter_map(|read| match read {
+            Readable::Topic(topic) => Some(topic.clone()),
+            _ => None,
+        }));
+        if self.transaction.snapshot.is_some() {
+            return self.check_snapshot(&self.inputs(&uses.definitions, &topics)?);
+        }
+
+        let reached = self.wait_for_sources(&uses.definitions, &topics, self.settings.wait()).await?;
+        if self.keeps_snapshot() {
+            self.transaction.sources.extend(reached);
+        }
+        Ok(())
+    }
+
+    /// Waits for the sources behind these definitions and topics. Returns what each of them has reached.
+    pub(crate) async fn wait_for_sources(
+        &mut self,
+        definitions: &[String],
+        topics: &[String],
+        limit: Duration,
+    ) -> Result<BTreeMap<String, CaughtUp>, SqlError> {
+        let (patience, mut reached) = (Patience { since: Instant::now(), limit }, BTreeMap::new());
+        for (source, relations) in self.inputs(definitions, topics)? {
+            let caught_up = self.catch_up(&source, patience, |table| relations.contains_key(&table.topic)).await?;
+            let caught_up = caught_up.map_err(|obstacle| {
+                let of_table = if let Obstacle::Table(table) = &obstacle { relations.get(&table.topic) } else { None };
+                let relation = of_table.or(relations.values().next()).map_or("", String::as_str);
+                self.blocked(&lacks_changes(relation), &obstacle, patience)
+            })?;
+            reached.insert(source, caught_up);
+        }
+
+        // The source may have found meanwhile that a table was dropped.
+        self.inputs(definitions, topics).map(|_| reached)
+    }
+
+    /// Waits until the source has caught up, and no table that `is_needed` is being copied or stopped.
+    async fn catch_up(
+        &mut self,
+        name: &str,
+        patience: Patience,
+        is_needed: impl Fn(&SourceTable) -> bool,
+    ) -> Result<Result<CaughtUp, Obstacle>, SqlError> {
+        if !self.shared.views.stores_attributes() {
+            return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
+        }
+
+        let (control, shard) = (self.source_control()?, self.shared.shard.clone());
+        let mut obstacle = Obstacle::Source(SourceState::Streaming);
+        let attempts = async {
+            let caught_up = ask_until_reached(&*control, name, patience.since, is_needed, &mut obstacle).await?;
+            obstacle = Obstacle::Log(caught_up.lsn);
+            shard.wait_applied(caught_up.lsn).await;
+            Some(caught_up)
+        };
+        let caught_up = timeout_at(patience.since + patience.limit, attempts).await;
+        Ok(caught_up.ok().flatten().ok_or(obstacle))
+    }
+
+    /// A transaction cannot wait after its first query, because all its statements read the same state.
+    fn check_snapshot(&self, inputs: &Inputs) -> Result<(), SqlError> {
+        for (source, relations) in inputs {
+            let reached = self.transaction.sources.get(source);
+            let has = |topic: &String| {
+                reached.is_some_and(|reached| reached.unfinished.iter().all(|table| table.topic != *topic))
+            };
+            if let Some((_, relation)) = relations.iter().find(|(topic, _)| !has(topic)) {
+                let message =
+                    format!("{}: the transaction began to read without waiting for it", lacks_changes(relation));
+                return Err(SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message)
+                    .with_hint("read it in the first query of the transaction, or begin with WAIT FOR SOURCE"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails for a table that no source captures any longer.
+    fn inputs(&self, names: &[String], topics: &[String]) -> Result<Inputs, SqlError> {
+        let (definitions, mut inputs) = (self.definitions(), Inputs::new());
+        let mut add = |source: String, topic: &str, relation: &str| {
+            inputs.entry(source).or_default().entry(topic.to_owned()).or_insert_with(|| relation.to_owned());
+        };
+
+        let mut seen = BTreeSet::new();
+        for relation in names {
+            let mut ahead = vec![relation];
+            while let Some(name) = ahead.pop() {
+                let Some(item) = definitions.get(name).filter(|_| seen.insert(name)) else { continue };
+                ahead.extend(&item.uses);
+
+                if let Some(table) = item.captured() {
+                    let source = definitions.source_of(table).filter(|_| !table.is_missing);
+                    add(source.ok_or_else(|| not_captured(relation))?.name.clone(), &table.topic, relation);
+                } else if item.kind == DefinitionKind::Table
+                    && let Ok(table) = item.table()
+                    && let Some(source) = self.shared.shard.capturing_source(table.topic.clone())
+                {
+                    add(source, &table.topic, relation);
+                }
+            }
+        }
+
+        for topic in topics {
+            if let Some(source) = self.shared.shard.capturing_source(topic.clone()) {
+                add(source, topic, topic);
+            }
+        }
+        Ok(inputs)
+    }
+
+    fn blocked(&self, what: &str, obstacle: &Obstacle, patience: Patience) -> SqlError {
+        let (cause, detail) = match obstacle {
+            Obstacle::Source(SourceState::Streaming) => ("the source is behind".to_owned(), None),
+            Obstacle::Source(state) => (format!("the source is {}", state.name()), explained(state)),
+            Obstacle::Table(table) => {
+                let reason = table.stop.as_ref().map(|stop| format!(": {}. {}", stop.reason, stop.remedy));
+                let state = if table.is_stopped() { "stopped" } else { "still being copied" };
+                (
+                    format!("a table is {state}"),
+                    Some(format!("it is the table {}{}", table.name, reason.unwrap_or_default())),
+                )
+            }
+            Obstacle::Leader(error) => (error.message.clone(), None),
+            Obstacle::Log(lsn) => (format!("this member has not reached LSN {lsn}"), None),
+        };
+
+        let error = if obstacle.needs_operator() {
+            SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("{what}: {cause}"))
+                .with_hint("daybook.sources and daybook.source_tables have the details")
+        } else {
+            SqlError::new(sqlstate::QUERY_CANCELED, format!("{what} after {} ms: {cause}", patience.limit.as_millis()))
+                .with_hint("use TIMEOUT or daybook.wait_ms to wait longer; daybook.sources shows the lag")
+        };
+        let sees_sources = self.privileges.permits(Operation::Describe, Resource::CLUSTER);
+        SqlError { detail: detail.filter(|_| sees_sources), ..error }
+    }
+}
+
+impl Obstacle {
+    /// Whether waiting cannot help.
+    fn needs_operator(&self) -> bool {
+        match self {
+            Self::Source(state) => matches!(state, SourceState::Paused | SourceState::Stopped { .. }),
+            Self::Table(table) => table.is_stopped(),
+            Self::Leader(_) | Self::Log(_) => false,
+        }
+    }
+}
+
+/// Keeps `obstacle` current, because the caller can cancel this. Returns `None` if it needs an operator.
+async fn ask_until_reached(
+    control: &dyn SourceControl,
+    name: &str,
+    mut since: Instant,
+    is_needed: impl Fn(&SourceTable) -> bool,
+    obstacle: &mut Obstacle,
+) -> Option<CaughtUp> {
+    loop {
+        *obstacle = match control.catch_up(name, since.elapsed()).await {
+            Ok(CatchUp::Reached(caught_up)) => {
+                let needed = caught_up.unfinished.iter().filter(|table| is_needed(table));
+                let Some(table) = needed.max_by_key(|table| table.is_stopped()) else { return Some(caught_up) };
+
+                // Only a later round can find that the copy has ended.
+                since = Instant::now();
+                Obstacle::Table(table.clone())
+            }
+            // The source does not answer while it copies a table in one transaction.
+            Ok(CatchUp::NotYet(SourceState::Copying)) if matches!(obstacle, Obstacle::Table(_)) => continue,
+            Ok(CatchUp::NotYet(state)) => Obstacle::Source(state),
+            Err(error) => Obstacle::Leader(error),
+        };
+
+        if obstacle.needs_operator() {
+            return None;
+        }
+        if !matches!(obstacle, Obstacle::Source(SourceState::Copying | SourceState::Streaming)) {
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+}
+
+fn lacks_changes(relation: &str) -> String {
+    format!("\"{relation}\" has not caught up with its database")
+}
+
+fn not_captured(relation: &str) -> SqlError {
+    let message = format!("{}: a table is no longer captured", lacks_changes(relation));
+    SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+        .with_hint("to read its last rows, run the statement without the token")
+}
