@@ -25,6 +25,8 @@ pub enum ComparedText {
     Digits,
     /// See [`Comparison::key`]. Planning fails if the type has none.
     Key,
+    /// An operand of `LIKE`, for text with a collation.
+    Like,
     /// The key followed by the value, for `min` and `max`.
     Sortable,
     /// The reverse of `Sortable`.
@@ -46,6 +48,9 @@ impl ComparedText {
                 convert(&args, setting, |_, text| Some(money_digits(text).into()))
             }),
             Self::Key => ("text_key", key_field, key),
+            Self::Like => ("like_text", plain_field, |args, setting| {
+                convert(&args, setting, |comparison, text| Some(comparison.collation()?.like_text(text).into()))
+            }),
             Self::Sortable => ("sortable_text", key_field, |args, setting| {
                 convert(&args, setting, |comparison, text| {
                     Some(format!("{}\0{text}", comparison.key(text)?.replace('\0', "\u{1}")).into())
@@ -64,7 +69,8 @@ impl ComparedText {
 pub fn comparison_refused(comparison: &Comparison) -> DataFusionError {
     let message = match comparison {
         Comparison::Unordered(name) if name == "enum" => {
-            "a materialized view does not keep the order of an enum; use array_position(ARRAY['first', …], value::text)"
+            "the order of an enum is unknown in a materialized view, and that of MySQL's SET is not supported; use \
+             array_position(ARRAY['first', …], value::text)"
                 .to_owned()
         }
         other => format!(

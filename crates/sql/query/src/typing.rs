@@ -135,7 +135,7 @@ impl Typing {
             LogicalPlan::Distinct(Distinct::On(mut own)) => {
                 own.sort_expr.iter_mut().for_each(|order| order_keys(order, &schema));
                 if own.sort_expr.is_some() {
-                    own.on_expr.iter_mut().for_each(|value| compared_text::key(value, &schema));
+                    own.on_expr.iter_mut().for_each(|value| compared_text::order_key(value, &schema));
                 }
                 own.on_expr.iter_mut().for_each(|value| key(value, &schema));
                 own.select_expr =

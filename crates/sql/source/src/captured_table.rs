@@ -18,6 +18,7 @@ const FORMER_NAMES_MAX: usize = 8;
 
 const COMPARED: &str = " COMPARED AS ";
 const ENUM: &str = " COMPARED AS ENUM ";
+const COLLATED: &str = "TEXT COMPARED AS COLLATION ";
 
 /// The result of `CREATE TABLE … FROM SOURCE`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -262,6 +263,9 @@ impl TableUsage<'_> {
 
 /// A view does not see the labels of an enum, because it would have to be rebuilt for each new one.
 fn without_labels(sql_type: &str) -> String {
+    if let Some((collated, _)) = sql_type.split_once(" ENUM (").filter(|_| sql_type.starts_with(COLLATED)) {
+        return format!("{collated} UNORDERED");
+    }
     sql_type
         .split_once(ENUM)
         .map_or_else(|| sql_type.to_owned(), |(plain, _)| format!("{plain}{COMPARED}UNORDERED 'enum'"))

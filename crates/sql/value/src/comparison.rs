@@ -4,6 +4,8 @@ use std::borrow::Cow;
 
 use arrow::datatypes::Field;
 
+use crate::Collation;
+
 /// The field metadata key that holds a [`Comparison`]. On an array it describes the elements.
 pub const COMPARISON_KEY: &str = "compared_as";
 /// No SQL text contains it.
@@ -24,6 +26,10 @@ pub enum Comparison {
     Unordered(String),
     /// The named type cannot be compared.
     Opaque(String),
+    /// By a collation of MySQL.
+    Collated(Collation),
+    /// MySQL's enum: only `ORDER BY` uses the position among the labels. It is refused if they are unknown, and so empty.
+    CollatedEnum(Collation, Vec<String>),
 }
 
 impl Comparison {
@@ -37,6 +43,11 @@ impl Comparison {
             Self::Enum(labels) => ["enum", &labels.join(SEPARATOR)].join(SEPARATOR),
             Self::Unordered(name) => ["unordered", name].join(SEPARATOR),
             Self::Opaque(name) => ["opaque", name].join(SEPARATOR),
+            Self::Collated(collation) => ["collated", collation.name()].join(SEPARATOR),
+            Self::CollatedEnum(collation, labels) => {
+                let parts = ["collated enum", collation.name()].into_iter().chain(labels.iter().map(String::as_str));
+                Vec::from_iter(parts).join(SEPARATOR)
+            }
         }
     }
 
@@ -45,6 +56,11 @@ impl Comparison {
             Some(("enum", labels)) => Some(Self::Enum(labels.split(SEPARATOR).map(str::to_owned).collect())),
             Some(("unordered", name)) => Some(Self::Unordered(name.to_owned())),
             Some(("opaque", name)) => Some(Self::Opaque(name.to_owned())),
+            Some(("collated", name)) => Collation::named(name).map(Self::Collated),
+            Some(("collated enum", rest)) => {
+                let mut parts = rest.split(SEPARATOR);
+                Some(Self::CollatedEnum(Collation::named(parts.next()?)?, parts.map(str::to_owned).collect()))
+            }
             _ => [Self::Char, Self::Citext, Self::Money].into_iter().find(|plain| plain.name() == text),
         }
     }
@@ -57,6 +73,30 @@ impl Comparison {
             Self::Money => "money",
             Self::Enum(_) => "enum",
             Self::Unordered(name) | Self::Opaque(name) => name,
+            Self::Collated(collation) | Self::CollatedEnum(collation, _) => collation.name(),
+        }
+    }
+
+    pub fn collation(&self) -> Option<Collation> {
+        match self {
+            Self::Collated(collation) | Self::CollatedEnum(collation, _) => Some(*collation),
+            _ => None,
+        }
+    }
+
+    /// The comparison that `ORDER BY` uses.
+    #[must_use]
+    pub fn for_sorting(self) -> Self {
+        match self {
+            Self::CollatedEnum(_, labels) if labels.is_empty() => Self::Unordered("enum".to_owned()),
+            // Outside strict mode, MySQL stores an invalid value as an empty text, which is sorted first.
+            Self::CollatedEnum(_, mut labels) => {
+                if !labels.contains(&String::new()) {
+                    labels.insert(0, String::new());
+                }
+                Self::Enum(labels)
+            }
+            other => other,
         }
     }
 
@@ -73,6 +113,7 @@ impl Comparison {
             Self::Citext => value.chars().filter_map(|char| char.to_lowercase().next()).collect(),
             Self::Money => format!("{:020}", cents(value)?.abs_diff(i64::MIN)).into(),
             Self::Enum(labels) => format!("{:010}", labels.iter().position(|label| label == value)?).into(),
+            Self::Collated(collation) | Self::CollatedEnum(collation, _) => collation.key(value).into(),
             Self::Unordered(_) | Self::Opaque(_) => return None,
         })
     }

@@ -9,7 +9,7 @@ use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::{Expr, ExprSchemable, Operator};
-use daybook_function::ComparedText::{Digits, Key, Mark, Plain};
+use daybook_function::ComparedText::{Digits, Key, Like, Mark, Plain};
 use daybook_function::comparison_refused;
 use daybook_value::Comparison;
 
@@ -24,6 +24,29 @@ pub(super) const CHOOSING_ROWS: [&str; 7] =
     ["any_value", "array_agg", "first_value", "lag", "last_value", "lead", "nth_value"];
 /// Parts of the names of functions that search in a text, which depends on its type.
 const SEARCHING: [&str; 7] = ["like", "matches", "regexp", "replace", "split_part", "strpos", "translate"];
+/// The functions whose result has the collation of their arguments. They compare no texts, or compare them exactly.
+const KEEPING_COLLATION: [&str; 20] = [
+    "btrim",
+    "concat",
+    "concat_ws",
+    "daybook_either",
+    "daybook_widened",
+    "initcap",
+    "left",
+    "lower",
+    "lpad",
+    "ltrim",
+    "repeat",
+    "replace",
+    "reverse",
+    "right",
+    "rpad",
+    "rtrim",
+    "split_part",
+    "substr",
+    "substring",
+    "upper",
+];
 
 /// The comparison of a value or of its elements.
 pub(super) fn of(value: &Expr, schema: &DFSchema) -> Option<Comparison> {
@@ -56,10 +79,20 @@ pub(super) fn prepare(expr: &mut Expr, schema: &DFSchema) -> Result<Option<Compa
             by_keys(&mut operands([&mut *test.left, &mut *test.right], schema))?
         }
         Expr::BinaryExpr(test) if is_comparison(test.op) => {}
-        Expr::BinaryExpr(other) => [&mut other.left, &mut other.right].into_iter().for_each(|side| plain(side, schema)),
+        Expr::BinaryExpr(other) => {
+            let mut sides = operands([&mut *other.left, &mut *other.right], schema);
+            let kept = collated(&sides).filter(|_| other.op == Operator::StringConcat);
+            sides.iter_mut().for_each(|(side, _)| plain(side, schema));
+            return Ok(kept);
+        }
         Expr::Between(test) => by_keys(&mut operands([&mut *test.expr, &mut *test.low, &mut *test.high], schema))?,
         Expr::SetComparison(test) if is_ordering(test.op) => return Err(comparison_refused(&found)),
         Expr::Like(_) if matches!(found, Comparison::Opaque(_)) => return Err(comparison_refused(&found)),
+        Expr::Like(test) if found.collation().is_some() && !test.case_insensitive => {
+            let mut sides = operands([&mut *test.expr, &mut *test.pattern], schema);
+            let common = collated(&sides).ok_or_else(|| comparison_refused(&found))?;
+            sides.iter_mut().for_each(|(side, _)| **side = Like.call(&common, take(*side)));
+        }
         Expr::Like(test) => {
             test.case_insensitive |= of(&test.expr, schema) == Some(Comparison::Citext);
             plain(&mut test.pattern, schema);
@@ -102,10 +135,17 @@ pub(super) fn needs_key(value: &Expr, schema: &DFSchema) -> bool {
     of(value, schema).is_some_and(|comparison| !comparison.is_equal_as_text())
 }
 
-/// Replaces a value that has a comparison by the text with which it is sorted.
+/// Replaces a value that has a comparison by the text with which it is grouped.
 pub(super) fn key(value: &mut Expr, schema: &DFSchema) {
     if let Some(comparison) = of(value, schema) {
-        *value = Key.call(&comparison, take(value));
+        *value = Key.call(&comparison.collation().map_or(comparison, Comparison::Collated), take(value));
+    }
+}
+
+/// The same for the text with which it is sorted.
+pub(super) fn order_key(value: &mut Expr, schema: &DFSchema) {
+    if let Some(comparison) = of(value, schema) {
+        *value = Key.call(&comparison.for_sorting(), take(value));
     }
 }
 
@@ -121,8 +161,16 @@ pub(super) fn unify(column: &mut [Operand<'_>]) -> Result<()> {
 
 fn function(call: &mut ScalarFunction, found: Comparison, schema: &DFSchema) -> Result<Option<Comparison>> {
     let (name, values) = (call.func.name(), &mut operands(&mut call.args, schema)[..]);
-    let is_special_search =
-        matches!(found, Comparison::Citext | Comparison::Opaque(_)) && SEARCHING.iter().any(|part| name.contains(part));
+    let ignores_case = found.collation().is_some_and(|collation| !collation.is_binary());
+    let is_special_search = (ignores_case || matches!(found, Comparison::Citext | Comparison::Opaque(_)))
+        && (SEARCHING.iter().any(|part| name.contains(part)) || (ignores_case && name == "starts_with"));
+
+    if KEEPING_COLLATION.contains(&name)
+        && let Some(kept) = collated(values)
+    {
+        values.iter_mut().for_each(|(value, _)| plain(value, schema));
+        return Ok(Some(kept));
+    }
 
     match name {
         "coalesce" | "make_array" | "array_append" | "array_prepend" | "array_concat" => return combined(values),
@@ -187,10 +235,21 @@ fn combined(values: &[Operand<'_>]) -> Result<Option<Comparison>> {
 
 /// The comparison that all values have, apart from those that take their type from the others.
 fn common(values: &[Operand<'_>]) -> Option<Comparison> {
+    if let Some(collated) = collated(values) {
+        return Some(collated);
+    }
+
     let typed = values.iter().filter(|(value, schema)| !is_constant(value) && !type_of(value, schema).is_null());
     let mut all = typed.map(|(value, schema)| of(value, schema));
     let first = all.next()??;
     all.all(|other| other.as_ref() == Some(&first)).then_some(first)
+}
+
+/// The collation that applies to all values, if some have one and the others are plain.
+fn collated(values: &[Operand<'_>]) -> Option<Comparison> {
+    let mut all = values.iter().filter_map(|(value, schema)| of(value, schema)).map(|found| found.collation());
+    let first = all.next()??;
+    all.try_fold(first, |common, other| common.with(other?)).map(Comparison::Collated)
 }
 
 fn is_constant(value: &Expr) -> bool {

@@ -186,7 +186,7 @@ pub(super) fn key(value: &mut Expr, schema: &DFSchema) {
 /// Also removes repeated keys, on which some of DataFusion's operators fail.
 pub(super) fn order_keys(order: &mut Vec<SortExpr>, schema: &DFSchema) {
     for mut next in take(order) {
-        compared_text::key(&mut next.expr, schema);
+        compared_text::order_key(&mut next.expr, schema);
         key(&mut next.expr, schema);
         if order.iter().all(|earlier| earlier.expr != next.expr) {
             order.push(next);

@@ -7,7 +7,7 @@ use datafusion::sql::sqlparser::ast::{
     ArrayElemTypeDef, CharacterLength, DataType as SqlType, ExactNumberInfo, TimezoneInfo,
 };
 use daybook_text::{SqlError, Token, TokenCursor};
-use daybook_value::Comparison;
+use daybook_value::{Collation, Comparison};
 
 use crate::definition::{Column, PG_TYPE_KEY};
 
@@ -35,17 +35,36 @@ pub(super) fn read_comparison(cursor: &mut TokenCursor<'_>, sql: &SqlType) -> Re
         "money" => Comparison::Money,
         "unordered" => Comparison::Unordered(cursor.string()?),
         "opaque" => Comparison::Opaque(cursor.string()?),
-        "enum" => {
-            cursor.expect_token(&Token::LParen)?;
-            let mut labels = vec![cursor.string()?];
-            while cursor.accept_token(&Token::Comma) {
-                labels.push(cursor.string()?);
+        "enum" => Comparison::Enum(read_labels(cursor)?),
+        "collation" => {
+            let name = cursor.string()?;
+            let collation = Collation::named(&name).ok_or_else(|| {
+                let hint = format!("Use one of {}.", Vec::from_iter(Collation::names()).join(", "));
+                SqlError::unsupported(format!("the collation \"{name}\" is not supported")).with_hint(hint).at(at)
+            })?;
+            if cursor.accept(&["ENUM"]) {
+                Comparison::CollatedEnum(collation, read_labels(cursor)?)
+            } else if cursor.accept(&["UNORDERED"]) {
+                Comparison::CollatedEnum(collation, Vec::new())
+            } else {
+                Comparison::Collated(collation)
             }
-            cursor.expect_token(&Token::RParen)?;
-            Comparison::Enum(labels)
         }
-        _ => return Err(SqlError::syntax("COMPARED AS accepts CHAR, CITEXT, MONEY, ENUM, UNORDERED and OPAQUE").at(at)),
+        _ => {
+            let message = "COMPARED AS accepts CHAR, CITEXT, COLLATION, MONEY, ENUM, UNORDERED and OPAQUE";
+            return Err(SqlError::syntax(message).at(at));
+        }
     }))
+}
+
+fn read_labels(cursor: &mut TokenCursor<'_>) -> Result<Vec<String>, SqlError> {
+    cursor.expect_token(&Token::LParen)?;
+    let mut labels = vec![cursor.string()?];
+    while cursor.accept_token(&Token::Comma) {
+        labels.push(cursor.string()?);
+    }
+    cursor.expect_token(&Token::RParen)?;
+    Ok(labels)
 }
 
 /// Reads the word after `UNIT`.
