@@ -5,13 +5,13 @@
 
 use std::time::Duration;
 
-use daybook_source::{CatchUp, CaughtUp, SourceState, SourceStatus, SourceTable};
+use daybook_source::{CaughtUp, Polled, SourceState, SourceStatus, SourceTable};
 use daybook_types::Lsn;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 /// How long one request waits. A client repeats it, so a cancelled statement leaves no work behind.
-const REQUEST_TIME_MAX: Duration = Duration::from_millis(250);
+pub(crate) const REQUEST_TIME_MAX: Duration = Duration::from_millis(250);
 
 /// The rounds that clients need, and the last complete one. Clones share them.
 #[derive(Clone, Debug, Default)]
@@ -49,10 +49,10 @@ impl CatchUps {
         age: Duration,
         status: &watch::Sender<SourceStatus>,
         applied: impl FnOnce() -> Lsn,
-    ) -> CatchUp {
+    ) -> Polled<CaughtUp> {
         let state = || status.borrow().state.clone();
         if matches!(state(), SourceState::Paused | SourceState::Stopped { .. }) {
-            return CatchUp::NotYet(state());
+            return Polled::NotYet(state());
         }
 
         // Another member can have measured the age, with a clock that is slightly faster.
@@ -70,8 +70,8 @@ impl CatchUps {
             Some(round.ok()?.as_ref()?.unfinished.clone())
         };
         match timeout(REQUEST_TIME_MAX, unfinished).await {
-            Ok(Some(unfinished)) => CatchUp::Reached(CaughtUp { lsn: applied(), unfinished }),
-            _ => CatchUp::NotYet(state()),
+            Ok(Some(unfinished)) => Polled::Reached(CaughtUp { lsn: applied(), unfinished }),
+            _ => Polled::NotYet(state()),
         }
     }
 }

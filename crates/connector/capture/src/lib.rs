@@ -10,6 +10,7 @@ mod error;
 mod runner;
 mod sources;
 mod upstream;
+mod verifications;
 
 pub use catch_ups::CatchUps;
 pub use comparison_requests::{ComparisonReply, ComparisonRequest, ComparisonRequests};

@@ -10,8 +10,8 @@ use daybook_event_store::EventStore;
 use daybook_lifecycle::{Supervisor, block_on};
 use daybook_shards::{Definition, DefinitionKind, ShardHandle, StopSignal, connection_name};
 use daybook_source::{
-    CatchUp, ConnectorPolicy, DatabaseSource, Promotion, SourceControl, SourceDefinition, SourceKind, SourceState,
-    SourceStatus, SqlError, UpstreamTable,
+    CaughtUp, ConnectorPolicy, DatabaseSource, Polled, Promotion, SourceControl, SourceDefinition, SourceKind,
+    SourceState, SourceStatus, SqlError, UpstreamTable, Verified, VerifyRequest,
 };
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
@@ -20,6 +20,7 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use crate::runner::{Environment, OwnerLoss};
+use crate::verifications::Verifications;
 use crate::{CaptureError, NodeParts, SourceContext, Upstream, UpstreamKind, ensure_table_topic};
 
 /// For the tasks that sources start. Each source also has a thread of its own.
@@ -34,6 +35,7 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 pub struct Sources {
     supervisor: Arc<Supervisor<Environment>>,
     threads: Arc<Threads>,
+    verifications: Verifications,
 }
 
 #[derive(Debug)]
@@ -58,7 +60,8 @@ impl Sources {
 
         let shard = store.shard().clone().into();
         let environment = Environment { store, is_enabled, policy, kinds, parts, owner_loss };
-        Ok(Self { supervisor: Supervisor::start(shard, environment, threads.handle.clone()), threads })
+        let supervisor = Supervisor::start(shard, environment, threads.handle.clone());
+        Ok(Self { supervisor, threads, verifications: Verifications::default() })
     }
 
     /// Reports to the other members until the node stops, and then ends all sources.
@@ -203,9 +206,16 @@ impl SourceControl for Sources {
         self.call(source, |upstream, context| async move { upstream.remove(&context).await }).await
     }
 
-    async fn catch_up(&self, name: &str, age: Duration) -> Result<CatchUp, SqlError> {
-        let Some(run) = self.supervisor.api_of(name) else { return Ok(CatchUp::NotYet(SourceState::Connecting)) };
+    async fn catch_up(&self, name: &str, age: Duration) -> Result<Polled<CaughtUp>, SqlError> {
+        let Some(run) = self.supervisor.api_of(name) else { return Ok(Polled::NotYet(SourceState::Connecting)) };
         Ok(run.catch_ups.wait(age, &run.status, || self.shard().applied()).await)
+    }
+
+    async fn verify(&self, request: &VerifyRequest) -> Result<Polled<Verified>, SqlError> {
+        match self.supervisor.api_of(&request.source) {
+            Some(run) => self.verifications.poll(&run, request, &self.threads.handle).await,
+            None => Ok(Polled::NotYet(SourceState::Connecting)),
+        }
     }
 
     fn status(&self, name: &str) -> Option<SourceStatus> {

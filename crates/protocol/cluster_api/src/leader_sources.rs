@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use daybook_peer::PeerError;
 use daybook_peer::wire::SourceAnswer;
-use daybook_source::{CatchUp, SourceControl};
+use daybook_source::{CaughtUp, Polled, SourceControl, Verified, VerifyRequest};
 use daybook_text::{SqlError, sqlstate};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -17,6 +17,7 @@ use crate::requests::ToMember;
 #[derive(Debug, Serialize, Deserialize)]
 enum SourceRequest {
     CatchUp { name: String, age: Duration },
+    Verify(VerifyRequest),
 }
 
 /// The sources that run on the leader. Weak, because the member holds its own sources.
@@ -25,8 +26,13 @@ pub struct LeaderSources(pub Weak<Local>);
 
 impl LeaderSources {
     /// `SourceControl::catch_up` on the leader, which can be this member.
-    pub async fn catch_up(&self, name: String, age: Duration) -> Result<CatchUp, SqlError> {
+    pub async fn catch_up(&self, name: String, age: Duration) -> Result<Polled<CaughtUp>, SqlError> {
         self.call(SourceRequest::CatchUp { name, age }).await
+    }
+
+    /// The same for `SourceControl::verify`.
+    pub async fn verify(&self, request: VerifyRequest) -> Result<Polled<Verified>, SqlError> {
+        self.call(SourceRequest::Verify(request)).await
     }
 
     async fn call<T: DeserializeOwned>(&self, request: SourceRequest) -> Result<T, SqlError> {
@@ -58,6 +64,7 @@ async fn answer(sources: Option<&dyn SourceControl>, request: &str) -> Result<So
     let Some(sources) = sources else { return encoded(&Err::<(), _>(unavailable("it is starting or stopping"))) };
     match serde_json::from_str(request).map_err(|_| PeerError::Protocol)? {
         SourceRequest::CatchUp { name, age } => encoded(&sources.catch_up(&name, age).await),
+        SourceRequest::Verify(request) => encoded(&sources.verify(&request).await),
     }
 }
 

@@ -198,23 +198,25 @@ impl LastRecords {
     /// The rows, in batches, without those of the keys that `newer` has changed.
     pub fn into_rows(mut self, newer: Option<&Self>) -> impl Iterator<Item = Result<RecordBatch, RelationError>> {
         let mut keys = self.rows.keys();
-        let mut next_batch = move || -> Result<Option<RecordBatch>, RelationError> {
-            let (mut current, mut bytes) = (Vec::new(), 0);
-            while current.len() < PART_KEYS_MAX
-                && bytes < PART_BYTES_MAX
-                && let Some(key) = keys.next().transpose()?
-            {
-                let is_replaced = newer.map(|newer| newer.rows.versions(&key)).transpose()?;
-                let row = self.rows.versions(&key)?.pop().and_then(|version| version.row);
-                if let Some(row) = row.filter(|_| is_replaced.is_none_or(|versions| versions.is_empty())) {
-                    bytes += row.len();
-                    current.push(KeyRecords::decode(row)?);
-                }
+        std::iter::from_fn(move || self.next_rows(&mut keys, newer).transpose())
+    }
+
+    /// One batch of [`Self::into_rows`]. `None` after the last of its `keys`.
+    pub fn next_rows(&mut self, keys: &mut Keys, newer: Option<&Self>) -> Result<Option<RecordBatch>, RelationError> {
+        let (mut current, mut bytes) = (Vec::new(), 0);
+        while current.len() < PART_KEYS_MAX
+            && bytes < PART_BYTES_MAX
+            && let Some(key) = keys.next().transpose()?
+        {
+            let is_replaced = newer.map(|newer| newer.rows.versions(&key)).transpose()?;
+            let row = self.rows.versions(&key)?.pop().and_then(|version| version.row);
+            if let Some(row) = row.filter(|_| is_replaced.is_none_or(|versions| versions.is_empty())) {
+                bytes += row.len();
+                current.push(KeyRecords::decode(row)?);
             }
-            let rows = (!current.is_empty()).then(|| self.rows_of(current.iter(), None)).transpose()?;
-            Ok(rows.map(|rows| rows.rows))
-        };
-        std::iter::from_fn(move || next_batch().transpose())
+        }
+        let rows = (!current.is_empty()).then(|| self.rows_of(current.iter(), None)).transpose()?;
+        Ok(rows.map(|rows| rows.rows))
     }
 
     /// Looks up the keys that records with these `keys` would change.

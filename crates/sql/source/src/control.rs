@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use daybook_types::Lsn;
 use serde::{Deserialize, Serialize};
 
-use crate::{SourceDefinition, SourceState, SourceStatus, SourceTable, SqlError, TableName};
+use crate::{SourceDefinition, SourceState, SourceStatus, SourceTable, SqlError, TableDifference, TableName};
 
 /// A table that a source captures, as the upstream catalog describes it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,18 +41,44 @@ pub struct SourceColumn {
     pub is_key: bool,
 }
 
-/// Whether a source has everything that its database had committed at some time.
+/// The answer to a request that waits only briefly for a running source. The caller repeats it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum CatchUp {
-    Reached(CaughtUp),
+pub enum Polled<T> {
+    Reached(T),
     NotYet(SourceState),
 }
 
-/// The log has those transactions at `lsn`, except in the `unfinished` tables.
+/// At `lsn`, the log has everything that the database had committed at some time, except in the `unfinished` tables.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CaughtUp {
     pub lsn: Lsn,
     pub unfinished: Vec<SourceTable>,
+}
+
+/// What `VERIFY SOURCE` asks of a source.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VerifyRequest {
+    /// A random number that identifies the repetitions of this request.
+    pub id: u64,
+    pub source: String,
+    /// Empty for all tables.
+    pub tables: Vec<TableName>,
+    pub repairs: bool,
+}
+
+/// The log has all repairs at `lsn`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Verified {
+    pub lsn: Lsn,
+    pub tables: Vec<VerifiedTable>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VerifiedTable {
+    pub name: TableName,
+    pub topic: String,
+    /// The error says why the table was not compared.
+    pub difference: Result<TableDifference, String>,
 }
 
 #[async_trait]
@@ -76,7 +102,10 @@ pub trait SourceControl: Send + Sync {
 
     /// Waits briefly until the source has everything that its database had committed `age` ago. The caller repeats the
     /// call for the same point in time. Only the leader can reach it.
-    async fn catch_up(&self, name: &str, age: Duration) -> Result<CatchUp, SqlError>;
+    async fn catch_up(&self, name: &str, age: Duration) -> Result<Polled<CaughtUp>, SqlError>;
+
+    /// Compares the topics of tables with the database. The comparison continues while the caller repeats the call.
+    async fn verify(&self, request: &VerifyRequest) -> Result<Polled<Verified>, SqlError>;
 
     /// Returns `None` if the source is not known yet or has been removed.
     fn status(&self, name: &str) -> Option<SourceStatus>;

@@ -2,13 +2,14 @@
 //!
 //! ```sql
 //! WAIT FOR SOURCE name [TIMEOUT milliseconds];
+//! VERIFY SOURCE name [TABLE schema.table, …] [REPAIR];
 //! ```
 
 use std::time::Duration;
 
-use daybook_text::TokenCursor;
+use daybook_text::{Token, TokenCursor};
 
-use crate::SqlError;
+use crate::{SqlError, TableName};
 
 /// A statement about the source `name`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,7 +20,14 @@ pub struct SourceInquiry {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum InquiryAction {
-    Wait { timeout: Option<Duration> },
+    Wait {
+        timeout: Option<Duration>,
+    },
+    /// Without `tables`, it concerns all.
+    Verify {
+        tables: Vec<TableName>,
+        repairs: bool,
+    },
 }
 
 impl SourceInquiry {
@@ -27,6 +35,8 @@ impl SourceInquiry {
     pub fn read(mut words: TokenCursor<'_>) -> Result<Option<Self>, SqlError> {
         let (name, action) = if words.accept(&["WAIT", "FOR", "SOURCE"]) {
             (words.identifier()?, read_wait(&mut words)?)
+        } else if words.accept(&["VERIFY", "SOURCE"]) {
+            (words.identifier()?, read_verify(&mut words)?)
         } else {
             return Ok(None);
         };
@@ -44,4 +54,14 @@ fn read_wait(words: &mut TokenCursor<'_>) -> Result<InquiryAction, SqlError> {
     let error = words.unexpected("milliseconds");
     let timeout_ms = words.literal().ok().and_then(|text| text.parse::<u32>().ok()).ok_or(error)?;
     Ok(InquiryAction::Wait { timeout: Some(Duration::from_millis(timeout_ms.into())) })
+}
+
+fn read_verify(words: &mut TokenCursor<'_>) -> Result<InquiryAction, SqlError> {
+    let mut tables = Vec::new();
+    if words.accept(&["TABLE"]) {
+        while tables.is_empty() || words.accept_token(&Token::Comma) {
+            tables.push(TableName::read(words)?);
+        }
+    }
+    Ok(InquiryAction::Verify { tables, repairs: words.accept(&["REPAIR"]) })
 }

@@ -17,7 +17,9 @@ mod status;
 pub use captured_table::{CapturedTable, TableUsage};
 pub use check_selection::{TableOutline, check_selection};
 pub use comparison::{ComparisonReason, RowDifference, TableDifference};
-pub use control::{CatchUp, CaughtUp, SourceColumn, SourceControl, UpstreamTable};
+pub use control::{
+    CaughtUp, Polled, SourceColumn, SourceControl, UpstreamTable, Verified, VerifiedTable, VerifyRequest,
+};
 pub use database::{DatabaseSource, Outbox, SkippedOperations, SnapshotMode};
 pub use daybook_options::{
     ConnectionDefinition, ConnectionKind, ConnectorOptions, ConnectorPolicy, shown_option, unknown_connection,

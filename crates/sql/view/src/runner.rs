@@ -255,6 +255,12 @@ impl Runner {
             return Err(RunError::Stalled("records of its input were erased; subscribe again".to_owned()));
         }
 
+        if self.shared.wants_rebuild.load(Ordering::Acquire) {
+            *self.shared.kept.write() = None;
+            self.shared.wants_rebuild.store(false, Ordering::Release);
+            return Err(RunError::Rebuild("the stored rows differ from the topic".to_owned()));
+        }
+
         live.take_turn()
     }
 

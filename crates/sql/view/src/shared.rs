@@ -61,6 +61,8 @@ pub(crate) struct Shared {
     pub holders: Mutex<Holders>,
     /// Whether a caller is waiting for a checkpoint.
     pub wants_checkpoint: AtomicBool,
+    /// Whether a verification has found wrong rows. It is reset when they are no longer readable.
+    pub wants_rebuild: AtomicBool,
     /// The number of checkpoints written. Waiting ends when the view ends.
     pub checkpoints: watch::Sender<u64>,
     /// How often the view has begun to replace its state by that of another member, or to correct it.

@@ -5,6 +5,7 @@ mod directories;
 mod erasure;
 mod follow;
 mod replace;
+mod replay_table;
 mod respelled_keys;
 #[cfg(test)]
 mod tests;
@@ -522,6 +523,7 @@ impl Inner {
             hold: Arc::default(),
             holders: Mutex::default(),
             wants_checkpoint: false.into(),
+            wants_rebuild: false.into(),
             copies: 0.into(),
             links: Mutex::default(),
             earlier: Mutex::default(),

@@ -4,11 +4,11 @@ use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use daybook_client::output::{Column, counted, print_json, print_line};
 use daybook_client::session::Session;
-use daybook_source::quote_identifier;
-use serde_json::json;
+use daybook_source::{TableName, quote_identifier};
+use serde_json::{Value, json};
 
 use super::sql::Client;
-use super::system_rows::{literal, number, print, query, select};
+use super::system_rows::{Row, literal, number, print, query, select};
 
 #[derive(Debug, Args)]
 pub struct SourceArguments {
@@ -43,6 +43,17 @@ enum SourceCommand {
         #[arg(long)]
         force: bool,
     },
+    /// Compare the tables with the database. Fails if differences remain.
+    Verify {
+        /// Name of the source.
+        name: String,
+        /// Only this table, as the database names it. Can be repeated.
+        #[arg(long, value_name = "SCHEMA.TABLE")]
+        table: Vec<String>,
+        /// Also correct the differences.
+        #[arg(long)]
+        repair: bool,
+    },
     /// Wait until the source has everything that its database has committed.
     Wait {
         /// Name of the source.
@@ -58,6 +69,7 @@ pub fn run(session: &Session, arguments: SourceArguments) -> anyhow::Result<()> 
     let (name, words, verb) = match arguments.command {
         SourceCommand::List => return list(session, client),
         SourceCommand::Tables { name } => return tables(session, client, &name),
+        SourceCommand::Verify { name, table, repair } => return verify(session, client, &name, &table, repair),
         SourceCommand::Wait { name, timeout_ms } => return wait(session, client, &name, timeout_ms),
         SourceCommand::Pause { name } => (name, "PAUSE", "paused"),
         SourceCommand::Resume { name } => (name, "RESUME", "resumed"),
@@ -87,6 +99,43 @@ fn tables(session: &Session, client: &mut Client, name: &str) -> anyhow::Result<
     columns.extend(["ROWS_COPIED", "ROWS_ABOUT"].map(Column::Number));
     let from = format!("daybook.source_tables WHERE source = {} ORDER BY topic", literal(name));
     print(session, &columns, &select(client, &columns, &from)?)
+}
+
+fn verify(session: &Session, client: &mut Client, name: &str, tables: &[String], repair: bool) -> anyhow::Result<()> {
+    let mut statement = format!("VERIFY SOURCE {}", quote_identifier(name));
+    for (at, table) in tables.iter().enumerate() {
+        let table = TableName::parse(table).with_context(|| format!("{table} is not the name of a table"))?;
+        statement += &format!("{} {table}", if at == 0 { " TABLE" } else { "," });
+    }
+    statement += if repair { " REPAIR" } else { "" };
+
+    let mut columns = vec![Column::Text("TABLE")];
+    columns.extend(["ROWS", "MISSING", "DIFFERENT", "EXTRA", "REPAIRED", "REJECTED"].map(Column::Number));
+    columns.extend(["EXAMPLES", "PROBLEM"].map(Column::Text));
+    let found = query(client, &columns, &statement)?;
+
+    let text = |row: &Row, column: &str| row.get(column).and_then(Value::as_str).unwrap_or_default().to_owned();
+    if session.is_json {
+        print_json(&found)?;
+    } else {
+        print(session, &columns[..columns.len() - 2], &found)?;
+        for row in &found {
+            for line in text(row, "examples").lines().chain(text(row, "problem").lines()) {
+                print_line(&format!("{}: {line}", text(row, "table")))?;
+            }
+        }
+    }
+
+    let sum = |column: &str| found.iter().map(|row| number(row, column)).sum::<u64>();
+    let remaining = (sum("missing") + sum("different") + sum("extra")).saturating_sub(sum("repaired"));
+    let next_step = if repair { "" } else { "; --repair corrects them" };
+    ensure!(remaining == 0, "the tables differ from the database in {}{next_step}", counted(remaining, "row"));
+
+    let unverified = found.iter().filter(|row| !text(row, "problem").is_empty()).count() as u64;
+    ensure!(unverified == 0, "{} could not be verified", counted(unverified, "table"));
+    let rejected = counted(sum("rejected"), "row");
+    ensure!(sum("rejected") == 0, "the values of {rejected} do not fit their columns; see daybook.source_tables");
+    Ok(())
 }
 
 fn wait(session: &Session, client: &mut Client, name: &str, timeout_ms: u32) -> anyhow::Result<()> {

@@ -14,7 +14,9 @@ use daybook_sampler::Sampler;
 use daybook_session::SqlError;
 use daybook_shards::ViewReport;
 use daybook_sink::Verification;
-use daybook_source::{CatchUp, SourceControl, SourceDefinition, SourceStatus, UpstreamTable};
+use daybook_source::{
+    CaughtUp, Polled, SourceControl, SourceDefinition, SourceStatus, UpstreamTable, Verified, VerifyRequest,
+};
 use daybook_types::NodeId;
 use daybook_view::{OtherMembers, RetentionHolds, StoredOffsets};
 use parking_lot::Mutex;
@@ -53,8 +55,10 @@ daybook_ipc::requests! {
         node.runtime.block_on(node.sources.map_position(&parse(&source)?, position));
     RemoveUpstream fn remove_upstream(source: String) -> Result<Vec<String>, SqlError> =
         node.runtime.block_on(node.sources.remove_upstream(&parse(&source)?));
-    CatchUpSource fn catch_up_source(name: String, age: Duration) -> Result<CatchUp, SqlError> =
+    CatchUpSource fn catch_up_source(name: String, age: Duration) -> Result<Polled<CaughtUp>, SqlError> =
         node.runtime.block_on(node.leader_sources.catch_up(name, age));
+    VerifySource fn verify_source(request: VerifyRequest) -> Result<Polled<Verified>, SqlError> =
+        node.runtime.block_on(node.leader_sources.verify(request));
     SourceStatus fn source_status(name: String) -> Option<SourceStatus> = node.sources.status(&name);
 }
 
@@ -120,8 +124,12 @@ impl SourceControl for NodeClient {
         self.call(ToNode::remove_upstream(source.text())).await
     }
 
-    async fn catch_up(&self, name: &str, age: Duration) -> Result<CatchUp, SqlError> {
+    async fn catch_up(&self, name: &str, age: Duration) -> Result<Polled<CaughtUp>, SqlError> {
         self.call(ToNode::catch_up_source(name.to_owned(), age)).await
+    }
+
+    async fn verify(&self, request: &VerifyRequest) -> Result<Polled<Verified>, SqlError> {
+        self.call(ToNode::verify_source(request.clone())).await
     }
 
     fn status(&self, name: &str) -> Option<SourceStatus> {

@@ -24,6 +24,22 @@ const TOPIC: usize = 3;
 const REJECTED_ROWS: usize = 7;
 const REJECTED_REASON: usize = 8;
 
+/// A row of `VERIFY SOURCE`.
+#[derive(Debug, Default)]
+pub(crate) struct TableReport {
+    pub table: String,
+    pub rows: Option<u64>,
+    /// Whether the following numbers are known.
+    pub is_compared: bool,
+    pub missing: u64,
+    pub different: u64,
+    pub extra: u64,
+    pub repaired: u64,
+    pub rejected: u64,
+    pub examples: Vec<String>,
+    pub problems: Vec<String>,
+}
+
 pub(super) fn sources(privileges: &Privileges) -> SystemTable {
     let fields = vec![
         text("name"),
@@ -113,6 +129,7 @@ pub(super) fn tables(privileges: &Privileges) -> SystemTable {
 pub(crate) fn describe(action: &InquiryAction) -> Described {
     let schema = match action {
         InquiryAction::Wait { .. } => wait_schema(),
+        InquiryAction::Verify { .. } => verify_schema(),
     };
     Described { parameters: vec![], schema: Some(schema) }
 }
@@ -120,6 +137,27 @@ pub(crate) fn describe(action: &InquiryAction) -> Described {
 /// The row of `WAIT FOR SOURCE`, after all copies have ended.
 pub(crate) fn waited(caught_up: &CaughtUp, token: String) -> Result<Answer, SqlError> {
     result(&wait_schema(), vec![vec![number(caught_up.lsn.0), texts(token), number(caught_up.unfinished.len())]])
+}
+
+pub(crate) fn verified(reports: Vec<TableReport>) -> Result<Answer, SqlError> {
+    let optional = |value: Option<u64>| value.map_or(ScalarValue::Int64(None), number);
+    let lines = |lines: Vec<String>| ScalarValue::Utf8((!lines.is_empty()).then(|| lines.join("\n")));
+
+    let rows = reports.into_iter().map(|report| {
+        let counts = [report.missing, report.different, report.extra, report.repaired, report.rejected];
+        let mut row = vec![texts(report.table), optional(report.rows)];
+        row.extend(counts.map(|count| optional(report.is_compared.then_some(count))));
+        row.extend([report.examples, report.problems].map(lines));
+        row
+    });
+    result(&verify_schema(), rows.collect())
+}
+
+fn verify_schema() -> SchemaRef {
+    let mut fields = vec![text("table")];
+    fields.extend(["rows", "missing", "different", "extra", "repaired", "rejected"].map(bigint));
+    fields.extend(["examples", "problem"].map(text));
+    Arc::new(Schema::new(fields))
 }
 
 fn wait_schema() -> SchemaRef {

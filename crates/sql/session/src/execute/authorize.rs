@@ -74,6 +74,11 @@ impl Session {
                 .map_err(|denied| permission_denied(&denied)),
             Kind::SourceInquiry(inquiry) => match inquiry.action {
                 InquiryAction::Wait { .. } => privileges.authorize(Operation::Describe, Resource::CLUSTER),
+                // It reads whole tables in the database, and shows their keys.
+                InquiryAction::Verify { .. } => privileges
+                    .identity
+                    .authorize_administrator("VERIFY SOURCE")
+                    .map_err(|denied| permission_denied(&denied)),
             },
             Kind::Acl(_) => privileges.authorize(Operation::Alter, Resource::CLUSTER),
             // Some configs need more rights, which only the requests of Kafka and HTTP check.

@@ -1,6 +1,8 @@
 //! Source statements: checked against the upstream system, then stored in the log like other definitions.
 
+mod range_checksums;
 mod tables;
+mod verify;
 mod wait;
 
 use std::sync::Arc;
@@ -69,6 +71,7 @@ impl Session {
 
     pub(super) async fn inquire(&mut self, SourceInquiry { name, action }: &SourceInquiry) -> Result<Answer, SqlError> {
         match action {
+            InquiryAction::Verify { tables, repairs } => self.verify_source(name, tables, *repairs).await,
             InquiryAction::Wait { timeout } => {
                 self.wait_for_database(name, timeout.unwrap_or(self.settings.wait())).await
             }
@@ -211,6 +214,15 @@ impl Session {
             Some(found) => Err(refusal(&DefinitionRefusal::OtherKind { kind: found.kind, name: name.to_owned() })),
             None => Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("source \"{name}\" does not exist"))),
         }
+    }
+
+    fn refuse_mirror(&self, name: &str, statement: &str) -> Result<(), SqlError> {
+        let (SourceDefinition { kind, .. }, _) = self.defined_source(name)?;
+        if kind.is_mirror {
+            return Err(SqlError::unsupported(format!("{statement} does not support a source FROM {kind}"))
+                .with_hint("daybook.sources shows its lag, and ALTER SOURCE … PROMOTE waits for its end"));
+        }
+        Ok(())
     }
 
     fn source_control(&self) -> Result<Arc<dyn SourceControl>, SqlError> {

@@ -88,7 +88,8 @@ impl Statement {
                 _ => Effect::Changes,
             },
             Kind::SourceInquiry(inquiry) => match inquiry.action {
-                InquiryAction::Wait { .. } => Effect::NeedsCommit,
+                InquiryAction::Wait { .. } | InquiryAction::Verify { repairs: false, .. } => Effect::NeedsCommit,
+                InquiryAction::Verify { repairs: true, .. } => Effect::ChangesConnector,
             },
             Kind::Sink(sink) => match sink.action {
                 SinkAction::Wait { .. } | SinkAction::Verify { repair: false } => Effect::NeedsCommit,

@@ -1,6 +1,7 @@
 //! The handle through which statements read a stored table.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -52,6 +53,17 @@ impl TableHandle {
     /// Announces a later call of [`Self::reach`], so that the table does not skip `lsn` if it is behind.
     pub fn stop_at(&self, lsn: Lsn) {
         self.rows.shared.stop_at(lsn);
+    }
+
+    /// Discards the rows, and builds them from the topic, which must have all their records. Returns when the old rows
+    /// are no longer readable.
+    pub async fn rebuild(&self) {
+        let (shared, started) = (&self.rows.shared, Instant::now());
+        shared.wants_rebuild.store(true, Ordering::Release);
+        shared.interest.wake(Lsn(0));
+        while shared.wants_rebuild.load(Ordering::Acquire) && started.elapsed() < OPENING_MAX {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
     }
 
     /// The rows at exactly `at` that have one of these primary keys. `keys` has one array for each of its columns.

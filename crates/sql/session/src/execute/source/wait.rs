@@ -9,7 +9,7 @@ use std::time::Duration;
 use daybook_auth::{Operation, Resource};
 use daybook_command::{DefinitionKind, DefinitionRefusal};
 use daybook_query::SqlError;
-use daybook_source::{CatchUp, CaughtUp, SourceControl, SourceState, SourceTable};
+use daybook_source::{CaughtUp, Polled, SourceControl, SourceState, SourceTable};
 use daybook_text::sqlstate;
 use daybook_types::Lsn;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -24,21 +24,21 @@ use crate::privileges::Readable;
 use crate::session::Session;
 
 /// The pause before the next request, while a table is copied or no leader answers.
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// By the name of a source: its topics that a statement reads, each with the relation in the statement that leads to it.
 type Inputs = BTreeMap<String, BTreeMap<String, String>>;
 
 /// When a statement began to wait, and how long it may.
 #[derive(Clone, Copy, Debug)]
-struct Patience {
-    since: Instant,
-    limit: Duration,
+pub(super) struct Patience {
+    pub since: Instant,
+    pub limit: Duration,
 }
 
 /// What a statement waits for.
 #[derive(Debug)]
-enum Obstacle {
+pub(super) enum Obstacle {
     Source(SourceState),
     Table(SourceTable),
     Leader(SqlError),
@@ -49,15 +49,7 @@ enum Obstacle {
 impl Session {
     /// `WAIT FOR SOURCE`. It waits for all copies, but only counts the stopped tables.
     pub(super) async fn wait_for_database(&mut self, name: &str, limit: Duration) -> Result<Answer, SqlError> {
-        let (source, _) = self.defined_source(name)?;
-        if source.kind.is_mirror {
-            return Err(SqlError::unsupported(format!(
-                "WAIT FOR SOURCE cannot wait for a source FROM {}",
-                source.kind
-            ))
-            .with_hint("daybook.sources shows its lag, and ALTER SOURCE … PROMOTE waits for its end"));
-        }
-
+        self.refuse_mirror(name, "WAIT FOR SOURCE")?;
         let patience = Patience { since: Instant::now(), limit };
         let caught_up = self.catch_up(name, patience, |table| !table.is_stopped()).await?;
         let caught_up = caught_up.map_err(|obstacle| {
@@ -119,7 +111,7 @@ impl Session {
     }
 
     /// Waits until the source has caught up, and no table that `is_needed` is being copied or stopped.
-    async fn catch_up(
+    pub(super) async fn catch_up(
         &mut self,
         name: &str,
         patience: Patience,
@@ -192,7 +184,7 @@ impl Session {
         Ok(inputs)
     }
 
-    fn blocked(&self, what: &str, obstacle: &Obstacle, patience: Patience) -> SqlError {
+    pub(super) fn blocked(&self, what: &str, obstacle: &Obstacle, patience: Patience) -> SqlError {
         let (cause, detail) = match obstacle {
             Obstacle::Source(SourceState::Streaming) => ("the source is behind".to_owned(), None),
             Obstacle::Source(state) => (format!("the source is {}", state.name()), explained(state)),
@@ -222,7 +214,7 @@ impl Session {
 
 impl Obstacle {
     /// Whether waiting cannot help.
-    fn needs_operator(&self) -> bool {
+    pub fn needs_operator(&self) -> bool {
         match self {
             Self::Source(state) => matches!(state, SourceState::Paused | SourceState::Stopped { .. }),
             Self::Table(table) => table.is_stopped(),
@@ -241,7 +233,7 @@ async fn ask_until_reached(
 ) -> Option<CaughtUp> {
     loop {
         *obstacle = match control.catch_up(name, since.elapsed()).await {
-            Ok(CatchUp::Reached(caught_up)) => {
+            Ok(Polled::Reached(caught_up)) => {
                 let needed = caught_up.unfinished.iter().filter(|table| is_needed(table));
                 let Some(table) = needed.max_by_key(|table| table.is_stopped()) else { return Some(caught_up) };
 
@@ -250,8 +242,8 @@ async fn ask_until_reached(
                 Obstacle::Table(table.clone())
             }
             // The source does not answer while it copies a table in one transaction.
-            Ok(CatchUp::NotYet(SourceState::Copying)) if matches!(obstacle, Obstacle::Table(_)) => continue,
-            Ok(CatchUp::NotYet(state)) => Obstacle::Source(state),
+            Ok(Polled::NotYet(SourceState::Copying)) if matches!(obstacle, Obstacle::Table(_)) => continue,
+            Ok(Polled::NotYet(state)) => Obstacle::Source(state),
             Err(error) => Obstacle::Leader(error),
         };
 

@@ -1,0 +1,213 @@
+//! `VERIFY SOURCE`: compares what queries read with the database, in two parts (decision 193).
+//!
+//! The source compares the database with the topic of each table. This member then compares that topic with the rows
+//! that a scan of each SQL table returns. Each part reads both of its sides at one position, so load causes no differences.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use datafusion::physical_plan::execute_stream;
+use daybook_auth::Resource;
+use daybook_command::DefinitionKind;
+use daybook_query::{Named, SqlError, to_sql_error};
+use daybook_source::{
+    Polled, RowDifference, SourceState, SourceTable, TableName, Verified, VerifiedTable, VerifyRequest,
+};
+use daybook_sql_catalog::CatalogItem;
+use daybook_text::sqlstate;
+use futures::TryStreamExt;
+use tokio::time::{Instant, sleep};
+
+use super::range_checksums::{RangeChecksums, RowDifferences, Side};
+use super::wait::{Obstacle, Patience, RETRY_PAUSE};
+use crate::Answer;
+use crate::catalog::sources::{TableReport, verified};
+use crate::interruptible_plan::interruptible;
+use crate::removed_input::last_loss;
+use crate::running_statement::check_interruption;
+use crate::session::Session;
+
+/// How often the rows of a table are read, if compaction or an erasure changes its topic meanwhile.
+const ATTEMPTS_MAX: usize = 3;
+
+impl Session {
+    /// Without `tables`, it verifies all.
+    pub(super) async fn verify_source(
+        &mut self,
+        name: &str,
+        tables: &[TableName],
+        repairs: bool,
+    ) -> Result<Answer, SqlError> {
+        self.refuse_in_transaction("VERIFY SOURCE")?;
+        self.refuse_mirror(name, "VERIFY SOURCE")?;
+        let action = if repairs { "repair_source" } else { "verify_source" };
+        self.privileges.identity.audit_change(action, Resource::view(name), None);
+
+        let id = uuid::Uuid::new_v4().as_u64_pair().1;
+        let request = VerifyRequest { id, source: name.to_owned(), tables: tables.to_vec(), repairs };
+        let compared = self.compare_topics(&request).await?;
+        self.saw(compared.lsn).await;
+
+        let mut reports = Vec::new();
+        for table in compared.tables {
+            reports.push(self.report_table(table, repairs).await?);
+        }
+        verified(reports)
+    }
+
+    /// Waits as long as the source works, and for `daybook.wait_ms` while it does not.
+    async fn compare_topics(&mut self, request: &VerifyRequest) -> Result<Verified, SqlError> {
+        let what = format!("source \"{}\" cannot be verified", request.source);
+        let mut patience = Patience { since: Instant::now(), limit: self.settings.wait() };
+
+        // This also finds new and altered tables.
+        let is_needed = |table: &SourceTable| {
+            !table.is_stopped() && (request.tables.is_empty() || request.tables.contains(&table.name))
+        };
+        let caught_up = self.catch_up(&request.source, patience, is_needed).await?;
+        caught_up.map_err(|obstacle| self.blocked(&what, &obstacle, patience))?;
+
+        let control = self.source_control()?;
+        loop {
+            let obstacle = match control.verify(request).await {
+                Ok(Polled::Reached(verified)) => return Ok(verified),
+                Ok(Polled::NotYet(SourceState::Copying | SourceState::Streaming)) => {
+                    patience.since = Instant::now();
+                    continue;
+                }
+                Ok(Polled::NotYet(state)) => Obstacle::Source(state),
+                Err(error) if error.sqlstate == sqlstate::CANNOT_CONNECT_NOW => Obstacle::Leader(error),
+                Err(error) => return Err(error),
+            };
+            if obstacle.needs_operator() || patience.since.elapsed() > patience.limit {
+                return Err(self.blocked(&what, &obstacle, patience));
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Adds the differences of the SQL tables to those of their topic.
+    async fn report_table(&mut self, table: VerifiedTable, repairs: bool) -> Result<TableReport, SqlError> {
+        let mut report = TableReport { table: table.name.to_string(), ..TableReport::default() };
+        let topic = match table.difference {
+            Ok(topic) => topic,
+            Err(problem) => return Ok(TableReport { problems: vec![problem], ..report }),
+        };
+
+        report.rows = Some(topic.rows);
+        if let Some(cause) = topic.uncertainty.as_ref().filter(|_| !topic.is_published) {
+            let problem = format!("the rows cannot be compared: {cause}. REPAIR writes all rows again.");
+            return Ok(TableReport { problems: vec![problem], ..report });
+        }
+
+        report.is_compared = true;
+        report.repaired = if topic.is_published { topic.count() } else { 0 };
+        let (missing, different, extra) = (topic.missing, topic.different, topic.extra);
+        add(&mut report, RowDifferences { missing, different, extra, examples: topic.examples }, "");
+
+        let definitions = self.definitions();
+        let has_topic = |item: &&Arc<CatalogItem>| item.captured().is_some_and(|own| own.topic == table.topic);
+        for item in Vec::from_iter(definitions.of_kind(DefinitionKind::Table).filter(has_topic).cloned()) {
+            if let Err(error) = self.verify_rows(&item, repairs, &mut report).await {
+                check_interruption()?;
+                report.problems.push(format!("table \"{}\": {}", item.name, error.message));
+            }
+        }
+        Ok(report)
+    }
+
+    async fn verify_rows(
+        &mut self,
+        item: &Arc<CatalogItem>,
+        repairs: bool,
+        report: &mut TableReport,
+    ) -> Result<(), SqlError> {
+        let found = self.compare_rows(item).await?;
+        let (count, stored) = (found.count(), self.shared.views.table(item));
+        add(report, found, &format!(" in table \"{}\"", item.name));
+
+        let Some(stored) = stored else { return Ok(()) };
+        report.rejected = report.rejected.max(stored.counts().0.rejected);
+        if count == 0 || !repairs {
+            return Ok(());
+        }
+
+        let table = item.table()?;
+        let topic = self.shared.shard.catalog().topic(&table.topic).map(|topic| topic.id);
+        if topic.is_none_or(|topic| last_loss(table, &self.shared.shard.topic_history(topic)) > table.stored_since()) {
+            let message = "its rows differ from its topic, which has lost records; drop the table and create it again";
+            return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+        }
+
+        stored.rebuild().await;
+        report.repaired += count.saturating_sub(self.compare_rows(item).await?.count());
+        Ok(())
+    }
+
+    async fn compare_rows(&mut self, item: &Arc<CatalogItem>) -> Result<RowDifferences, SqlError> {
+        let (shard, table) = (self.shared.shard.clone(), item.table()?);
+        let removals = || {
+            let topic = shard.catalog().topic(&table.topic).map(|topic| topic.id);
+            topic.map(|topic| (shard.topic_history(topic), shard.erasures().last_of(topic)))
+        };
+
+        for _ in 0..ATTEMPTS_MAX {
+            let first = self.read_both_sides(item, RangeChecksums::new(table.primary_key.clone())).await?;
+            let Some(second) = first.next_pass() else { return Ok(RowDifferences::default()) };
+
+            let before = removals();
+            let found = self.read_both_sides(item, second).await?.differences();
+            if found.count() == 0 || removals() == before {
+                return Ok(found);
+            }
+        }
+        let message = "records were removed from its topic during each comparison; try again";
+        Err(SqlError::new(sqlstate::SERIALIZATION_FAILURE, message))
+    }
+
+    /// Adds the rows that a query reads now, and those that the topic has at the same LSN.
+    async fn read_both_sides(
+        &mut self,
+        item: &Arc<CatalogItem>,
+        mut checksums: RangeChecksums,
+    ) -> Result<RangeChecksums, SqlError> {
+        let Named::Table(provider) = self.names().defined(item)? else {
+            return Err(SqlError::unknown_relation(&item.name));
+        };
+        let (context, cut) = (self.context(), self.shared.shard.cut());
+        self.at.set(cut.clone());
+        for flag in [&self.at.is_as_of, &self.at.is_past, &self.at.may_choose_again] {
+            flag.store(false, Ordering::Relaxed);
+        }
+
+        let scan = provider.scan(context.state(), None, &[], None).await.map_err(to_sql_error)?;
+        let mut batches = execute_stream(interruptible(scan)?, context.task()).map_err(to_sql_error)?;
+        while let Some(rows) = batches.try_next().await.map_err(to_sql_error)? {
+            checksums.add(Side::Actual, &rows)?;
+        }
+
+        let (views, item) = (self.shared.views.clone(), Arc::clone(item));
+        let replay = move || -> Result<RangeChecksums, SqlError> {
+            views.replay_table(item.table()?, &cut, check_interruption, |rows| checksums.add(Side::Expected, rows))?;
+            Ok(checksums)
+        };
+        let replayed = tokio::task::spawn_blocking(daybook_account::inherit(replay)).await;
+        replayed.map_err(|error| SqlError::internal(error.to_string()))?
+    }
+}
+
+/// `place` follows each example.
+fn add(report: &mut TableReport, found: RowDifferences, place: &str) {
+    report.missing += found.missing;
+    report.different += found.different;
+    report.extra += found.extra;
+
+    report.examples.extend(found.examples.into_iter().map(|(kind, key)| {
+        let kind = match kind {
+            RowDifference::Missing => "missing",
+            RowDifference::Different => "different",
+            RowDifference::Extra => "extra",
+        };
+        format!("{kind}: {key}{place}")
+    }));
+}
