@@ -64,7 +64,7 @@ impl Session {
         let is_needed = |table: &SourceTable| {
             !table.is_stopped() && (request.tables.is_empty() || request.tables.contains(&table.name))
         };
-        let caught_up = self.catch_up(&request.source, patience, is_needed).await?;
+        let caught_up = self.catch_up_source(&request.source, patience, is_needed).await?;
         caught_up.map_err(|obstacle| self.blocked(&what, &obstacle, patience))?;
 
         let control = self.source_control()?;

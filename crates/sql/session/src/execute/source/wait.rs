@@ -51,7 +51,7 @@ impl Session {
     pub(super) async fn wait_for_database(&mut self, name: &str, limit: Duration) -> Result<Answer, SqlError> {
         self.refuse_mirror(name, "WAIT FOR SOURCE")?;
         let patience = Patience { since: Instant::now(), limit };
-        let caught_up = self.catch_up(name, patience, |table| !table.is_stopped()).await?;
+        let caught_up = self.catch_up_source(name, patience, |table| !table.is_stopped()).await?;
         let caught_up = caught_up.map_err(|obstacle| {
             self.blocked(&format!("source \"{name}\" has not caught up with its database"), &obstacle, patience)
         })?;
@@ -78,7 +78,7 @@ impl Session {
             _ => None,
         }));
         if self.transaction.snapshot.is_some() {
-            return self.check_snapshot(&self.inputs(&uses.definitions, &topics)?);
+            return self.check_snapshot(&self.source_inputs(&uses.definitions, &topics)?);
         }
 
         let reached = self.wait_for_sources(&uses.definitions, &topics, self.settings.wait()).await?;
@@ -96,8 +96,9 @@ impl Session {
         limit: Duration,
     ) -> Result<BTreeMap<String, CaughtUp>, SqlError> {
         let (patience, mut reached) = (Patience { since: Instant::now(), limit }, BTreeMap::new());
-        for (source, relations) in self.inputs(definitions, topics)? {
-            let caught_up = self.catch_up(&source, patience, |table| relations.contains_key(&table.topic)).await?;
+        for (source, relations) in self.source_inputs(definitions, topics)? {
+            let caught_up =
+                self.catch_up_source(&source, patience, |table| relations.contains_key(&table.topic)).await?;
             let caught_up = caught_up.map_err(|obstacle| {
                 let of_table = if let Obstacle::Table(table) = &obstacle { relations.get(&table.topic) } else { None };
                 let relation = of_table.or(relations.values().next()).map_or("", String::as_str);
@@ -107,11 +108,11 @@ impl Session {
         }
 
         // The source may have found meanwhile that a table was dropped.
-        self.inputs(definitions, topics).map(|_| reached)
+        self.source_inputs(definitions, topics).map(|_| reached)
     }
 
     /// Waits until the source has caught up, and no table that `is_needed` is being copied or stopped.
-    pub(super) async fn catch_up(
+    pub(super) async fn catch_up_source(
         &mut self,
         name: &str,
         patience: Patience,
@@ -151,7 +152,7 @@ impl Session {
     }
 
     /// Fails for a table that no source captures any longer.
-    fn inputs(&self, names: &[String], topics: &[String]) -> Result<Inputs, SqlError> {
+    fn source_inputs(&self, names: &[String], topics: &[String]) -> Result<Inputs, SqlError> {
         let (definitions, mut inputs) = (self.definitions(), Inputs::new());
         let mut add = |source: String, topic: &str, relation: &str| {
             inputs.entry(source).or_default().entry(topic.to_owned()).or_insert_with(|| relation.to_owned());
