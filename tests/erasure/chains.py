@@ -15,7 +15,8 @@ import confluent_kafka as ck
 
 from application import sql
 from harness import WAIT_SECONDS_MAX, Cluster, wait_until
-from scanner import files_of, make_markers, scan
+from harness.files import files_of
+from scanner import make_markers, scan
 
 SETTINGS = {"wal.segment_bytes": "4MiB", "checkpoint.interval_ms": 2000}
 KEPT = "kept"

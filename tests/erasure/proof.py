@@ -6,7 +6,8 @@ import time
 
 from application import CODECS, ERASED, ERASURES, MARKERS, Application, consume, erased_in, sql
 from harness import WAIT_SECONDS_MAX, Cluster, Member, wait_until
-from scanner import files_of, scan
+from harness.files import files_of
+from scanner import scan
 
 SETTINGS = {"wal.segment_bytes": "4MiB", "checkpoint.interval_ms": 2000, "cluster.compare_interval_ms": 2000}
 TIER_SETTINGS = {"tier.interval_ms": 300, "tier.local_bytes_max": 0}

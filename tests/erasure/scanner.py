@@ -5,10 +5,7 @@ cannot omit its beginning as a shared prefix.
 """
 
 import collections
-import contextlib
-import errno
 import gzip
-import os
 import re
 import string
 import struct
@@ -64,21 +61,3 @@ def scan(files, markers):
 
     return {Hit(label, name, form) for name, content in files for form, data in forms(content) if contains(data, SHARED)
             for label, text in markers.items() if contains(data, text)}
-
-
-def files_of(directory):
-    for parent, _, names in os.walk(directory):
-        for path in (os.path.join(parent, name) for name in names):
-            with contextlib.suppress(FileNotFoundError), open(path, "rb") as file:
-                yield os.path.relpath(path, directory), os.pread(file.fileno(), written_bytes(file.fileno()), 0)
-
-
-def written_bytes(file):
-    """The journal of each store ends in a hole of up to 64 MiB."""
-    end = 0
-    while True:
-        try:
-            end = os.lseek(file, os.lseek(file, end, os.SEEK_DATA), os.SEEK_HOLE)
-        except OSError as error:
-            assert error.errno == errno.ENXIO, error
-            return end
