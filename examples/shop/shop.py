@@ -4,7 +4,6 @@ import json
 import os
 import pathlib
 import string
-import time
 import urllib.request
 
 import psycopg
@@ -20,8 +19,8 @@ def main():
     set_up(postgres, daybook)
 
     for order, product in enumerate(["sencha", "kettle", "sencha"], start=1):
-        event = place(postgres, order, "ann", product)
-        wait(daybook, "cache", token_of(daybook, event))
+        place(postgres, order, "ann", product)
+        wait(daybook, "cache", "sources")
         account = readers.account("ann")
         print(f"Ann orders {product}. The cache has her new total: {account['spent']}")
         assert account["orders"] == order
@@ -29,7 +28,8 @@ def main():
     place(postgres, 4, "bob", "assam")
     postgres.execute("UPDATE products SET price = 9.00 WHERE name = 'sencha'")
     pay(postgres, 1)
-    token = token_of(daybook, cancel(postgres, 4))
+    cancel(postgres, 4)
+    token = last_token(daybook)
     for sink in readers.TARGETS:
         wait(daybook, sink, token)
 
@@ -52,34 +52,28 @@ def set_up(postgres, daybook):
 
 
 def place(postgres, order, customer, product):
-    return change(postgres, "OrderPlaced", "INSERT INTO orders SELECT %s, %s, name, price, 'open' FROM products WHERE name = %s", order, customer, product)
+    change(postgres, "OrderPlaced", "INSERT INTO orders SELECT %s, %s, name, price, 'open' FROM products WHERE name = %s", order, customer, product)
 
 
 def pay(postgres, order):
-    return change(postgres, "OrderPaid", "UPDATE orders SET status = 'paid' WHERE id = %s", order)
+    change(postgres, "OrderPaid", "UPDATE orders SET status = 'paid' WHERE id = %s", order)
 
 
 def cancel(postgres, order):
-    return change(postgres, "OrderCancelled", "DELETE FROM orders WHERE id = %s", order)
+    change(postgres, "OrderCancelled", "DELETE FROM orders WHERE id = %s", order)
 
 
 def change(postgres, event_type, statement, *values):
-    """Changes an order and writes its event in one transaction. Returns the stream and the id of the event."""
-    return postgres.execute(f"""
+    """Changes an order and writes its event in one transaction."""
+    postgres.execute(f"""
         WITH changed AS ({statement} RETURNING *)
-        INSERT INTO outbox (aggregatetype, aggregateid, type, payload) SELECT 'order', id, %s, to_jsonb(changed) FROM changed
-        RETURNING 'order-' || aggregateid, id::text""", [*values, event_type]).fetchone()
+        INSERT INTO outbox (aggregatetype, aggregateid, type, payload) SELECT 'order', id, %s, to_jsonb(changed) FROM changed""",
+        [*values, event_type])
 
 
-def token_of(daybook, event):
-    """Waits until the event has arrived. The token also covers the other changes of its transaction."""
-    deadline = time.monotonic() + WAIT_SECONDS_MAX
-    while not daybook.execute("SELECT 1 FROM events('order') WHERE stream = %s AND id = %s", event).fetchone():
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"the event {event} has not arrived; see `daybook source list`")
-        time.sleep(0.01)
-
-    return daybook.execute("SHOW daybook.last_token").fetchone()[0]
+def last_token(daybook):
+    """The token of everything that PostgreSQL has committed, including the events of its outbox."""
+    return daybook.execute(f"WAIT FOR SOURCE shop TIMEOUT {WAIT_SECONDS_MAX * 1000}").fetchone()[1]
 
 
 def wait(daybook, sink, token):

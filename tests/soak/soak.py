@@ -114,26 +114,27 @@ class Soak:
         self.transactions += 1
         match self.postgres.execute("SELECT status FROM orders WHERE id = %s", [order]).fetchone():
             case None:
-                return shop.place(self.postgres, order, f"customer{self.rng.randrange(CUSTOMERS)}", self.rng.choice(PRODUCTS))
+                shop.place(self.postgres, order, f"customer{self.rng.randrange(CUSTOMERS)}", self.rng.choice(PRODUCTS))
             case ("open",):
-                return shop.pay(self.postgres, order)
+                shop.pay(self.postgres, order)
             case _:
-                return shop.cancel(self.postgres, order)
+                shop.cancel(self.postgres, order)
 
     def compare(self):
         with self.connect() as sql:
             # The source and the sinks first recover under load.
             with self.writing:
-                event = self.change_order()
-            self.wait_for_sinks(sql, event)
+                self.change_order()
+            self.wait_for_sinks(sql)
 
             with self.writing:
-                self.wait_for_sinks(sql, self.change_order())
+                self.change_order()
+                self.wait_for_sinks(sql)
                 self.servers.search.request("POST", "/listings/_refresh")
                 readers.compare(self.postgres)
 
-    def wait_for_sinks(self, sql, event):
-        token = shop.token_of(sql, event)
+    def wait_for_sinks(self, sql):
+        token = shop.last_token(sql)
         for sink in readers.TARGETS:
             shop.wait(sql, sink, token)
 

@@ -224,6 +224,24 @@ class Scenarios(CapturedDatabase):
             assert rows.get(after["id"], before) == before, record
             rows[after["id"]] = after
 
+    def check_waiting_and_verifying(self):
+        self.sql(f"CREATE TABLE t (id INT PRIMARY KEY, n INT); INSERT INTO t SELECT n, 0 FROM {numbers(50)}")
+        self.create(heartbeat_interval_ms=3600000, snapshot_chunk_rows=10)
+        for n in range(1, 4):
+            self.sql(f"UPDATE t SET n = {n}; FLUSH BINARY LOGS" if n == 2 else f"UPDATE t SET n = {n}")
+            query = f"SELECT 'n=' || min(n) AS least FROM {self.database}.t"
+            assert f"n={n}" in self.daybook.command("sql", "--token", "sources", "-c", f"SET daybook.wait_ms = '2min'; {query}").stdout
+
+        def verify(words=""):
+            [row] = self.daybook.sql(f"VERIFY SOURCE {self.database} TABLE {self.database}.t {words}")
+            return [row[column] for column in ["missing", "different", "extra", "repaired", "problem"]]
+
+        with self.load(lambda: "UPDATE t SET n = n + 1 WHERE RAND() < 0.2", 0.002, sessions=1):
+            assert verify() == ["0", "0", "0", "0", None]
+        self.sql("SET sql_log_bin = 0; DELETE FROM t WHERE id = 1; UPDATE t SET n = -1 WHERE id = 2; INSERT INTO t VALUES (99, 0); SET sql_log_bin = 1")
+        assert (verify(), verify("REPAIR")) == (["1", "1", "1", "0", None], ["1", "1", "1", "3", None])
+        self.compare("t")
+
     def check_outbox_during_copy(self):
         """The stream is longer than the part in which a repeated id is recognized."""
         def insert(first, count):

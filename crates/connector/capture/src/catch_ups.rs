@@ -44,7 +44,7 @@ impl CatchUps {
     }
 
     /// Waits briefly for a round that began after the client first asked, which was `age` ago.
-    pub(crate) async fn wait(
+    pub async fn wait(
         &self,
         age: Duration,
         status: &watch::Sender<SourceStatus>,

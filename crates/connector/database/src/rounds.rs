@@ -83,3 +83,6 @@ impl<P: Ord> Rounds<P> {
         });
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -200,3 +200,26 @@ fn only_a_new_mask_of_a_captured_table_has_a_notice() {
     assert_eq!(notices.len(), 1);
     assert!(notices[0].contains("t.b remain readable in topic s.public.t"), "{notices:?}");
 }
+
+#[test]
+fn inquiries_are_read() {
+    use crate::{InquiryAction, SourceInquiry};
+
+    let read = |text: &str| {
+        let tokens = daybook_text::tokenize(text).expect("the text has valid tokens");
+        SourceInquiry::read(daybook_text::TokenCursor::new(text, &tokens)).map(|read| read.map(|read| read.action))
+    };
+    let timeout = Some(std::time::Duration::from_millis(5));
+    assert_eq!(read("wait for source s timeout 5"), Ok(Some(InquiryAction::Wait { timeout })));
+
+    let tables = Vec::from(["a", "b.repair"].map(|name| TableName::parse(name).expect("the name is valid")));
+    assert_eq!(
+        read("VERIFY SOURCE s TABLE a, b.repair REPAIR"),
+        Ok(Some(InquiryAction::Verify { tables, repairs: true }))
+    );
+    assert_eq!(read("VERIFY SINK s"), Ok(None));
+    for wrong in ["WAIT FOR SOURCE s TIMEOUT -1", "VERIFY SOURCE s TABLE", "VERIFY SOURCE s TABLE a,", "VERIFY SOURCE"]
+    {
+        assert!(read(wrong).is_err(), "{wrong}");
+    }
+}
