@@ -128,5 +128,11 @@ async fn read_registration(call: &mut Call, body: Body) -> Result<Registration, 
             reference.version = subject.version(WhichVersion::Latest, false)?.version;
         }
     }
-    Ok(Registration { schema: Arc::new(schema), normalizes: call.flag("normalize"), id, version })
+    Ok(Registration {
+        schema: Arc::new(schema),
+        normalizes: call.flag("normalize"),
+        ignores_default_level: false,
+        id,
+        version,
+    })
 }

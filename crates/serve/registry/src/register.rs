@@ -21,6 +21,8 @@ pub struct Registration {
     pub schema: Arc<Schema>,
     /// Whether to store the normalized text, even if the subject's settings do not ask for it.
     pub normalizes: bool,
+    /// Whether the registry's default level of compatibility is ignored. A level of the subject itself always applies.
+    pub ignores_default_level: bool,
     /// For the mode IMPORT.
     pub id: Option<SchemaId>,
     pub version: Option<SchemaVersion>,
@@ -140,7 +142,8 @@ impl SubjectReader {
             if version != next {
                 return Err(RegistryError::NotNextVersion { next });
             }
-            self.follow_earlier_versions(&mut schema, parsed)?;
+            let is_checked = !request.ignores_default_level || self.state.own_settings.compatibility.is_some();
+            self.follow_earlier_versions(&mut schema, parsed, is_checked)?;
         }
 
         // An import keeps its text, and with it its GUID.
@@ -158,9 +161,14 @@ impl SubjectReader {
         Ok(NewVersion { version, id: request.id, guid: guid_of(&schema), schema })
     }
 
-    fn follow_earlier_versions(&self, schema: &mut Schema, parsed: &ParsedSchema) -> Result<(), RegistryError> {
+    fn follow_earlier_versions(
+        &self,
+        schema: &mut Schema,
+        parsed: &ParsedSchema,
+        is_checked: bool,
+    ) -> Result<(), RegistryError> {
         let earlier: Vec<_> = self.state.visible(false).collect();
-        let problems = self.problems(parsed, &earlier)?;
+        let problems = if is_checked { self.problems(parsed, &earlier)? } else { Vec::new() };
         if !problems.is_empty() {
             let level = self.state.settings.compatibility();
             return Err(RegistryError::Incompatible { subject: self.name.clone(), level, problems });

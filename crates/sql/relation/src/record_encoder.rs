@@ -9,7 +9,7 @@ use datafusion::arrow::datatypes::{DataType, Field, Fields};
 use daybook_catalog::{SchemaSettings, Topic};
 use daybook_format::json::eq_ignore_case;
 use daybook_format::{Codec, Format, NamedShape, RegistryFormat, Shape, derive_schema, is_derived};
-use daybook_registry::Registry;
+use daybook_registry::{Registration, Registry};
 use daybook_shards::ShardClient;
 use daybook_text::{SqlError, sqlstate};
 use daybook_types::{Schema, SchemaId, SchemaKey, SchemaType};
@@ -48,9 +48,17 @@ impl RecordEncoder {
         let fields = Vec::from_iter(fields);
 
         let owns_schema = table.own_topic.is_some();
-        Target { shard, topic: &table.topic, fields: &fields, owns_schema, hides_other_subjects: false, may_register }
-            .encoder(&table.format)
-            .await
+        Target {
+            shard,
+            topic: &table.topic,
+            fields: &fields,
+            owns_schema,
+            hides_other_subjects: false,
+            follows_database: false,
+            may_register,
+        }
+        .encoder(&table.format)
+        .await
     }
 
     /// Writes values with these columns. `None` is plain JSON. The caller checks the rights of the writer.
@@ -63,23 +71,42 @@ impl RecordEncoder {
         schema_type: Option<SchemaType>,
         columns: &Fields,
     ) -> Result<Self, SqlError> {
-        Self::of_shapes(shard, topic, schema_type, &shapes_of(columns)).await
+        Self::of_fields(shard, topic, schema_type, &shapes_of(columns), false).await
     }
 
-    /// Like [`Self::of_rows`].
+    /// Like [`Self::of_rows`], for the changes of a captured table. Its database has already changed the columns, so only
+    /// a compatibility level that was set for the subject itself can refuse a new version.
     pub async fn of_shapes(
         shard: &ShardClient,
         topic: &str,
         schema_type: Option<SchemaType>,
         fields: &[NamedShape],
     ) -> Result<Self, SqlError> {
+        Self::of_fields(shard, topic, schema_type, fields, true).await
+    }
+
+    async fn of_fields(
+        shard: &ShardClient,
+        topic: &str,
+        schema_type: Option<SchemaType>,
+        fields: &[NamedShape],
+        follows_database: bool,
+    ) -> Result<Self, SqlError> {
         shard.catalog().topic(topic).map_or(Ok(()), |topic| refuse_validating_topic(topic))?;
 
         let registry =
             |schema_type| Format::Registry(RegistryFormat { schema_type, subject: None, reader: None, message: None });
-        Target { shard, topic, fields, owns_schema: true, hides_other_subjects: true, may_register: &|_| Ok(()) }
-            .encoder(&schema_type.map_or(Format::Json, registry))
-            .await
+        Target {
+            shard,
+            topic,
+            fields,
+            owns_schema: true,
+            hides_other_subjects: true,
+            follows_database,
+            may_register: &|_| Ok(()),
+        }
+        .encoder(&schema_type.map_or(Format::Json, registry))
+        .await
     }
 
     /// Writes values with a schema that has this id in another registry.
@@ -128,6 +155,7 @@ struct Target<'a> {
     /// Whether a derived schema must have exactly these fields. A table over another topic may omit some.
     owns_schema: bool,
     hides_other_subjects: bool,
+    follows_database: bool,
     may_register: MayRegister<'a>,
 }
 
@@ -207,7 +235,9 @@ impl Target<'_> {
         }
 
         (self.may_register)(&subject)?;
-        let registered = Registry::new(self.shard.clone()).register(&subject, schema).await.map_err(|cause| {
+        let request =
+            Registration { schema: schema.into(), ignores_default_level: self.follows_database, ..Default::default() };
+        let registered = Registry::new(self.shard.clone()).register_with(&subject, request).await.map_err(|cause| {
             let message = format!("cannot register a schema in the subject \"{subject}\": {cause}");
             match cause.is_temporary() {
                 true => SqlError::new(sqlstate::SERIALIZATION_FAILURE, message),
