@@ -15,6 +15,9 @@ use crate::state::ShardState;
 
 impl ShardState {
     /// All checks that could refuse a record run first. After that, only a stream can refuse, and only its own events.
+    ///
+    /// A progress that begins with a line break is added to the stored one. Sources write such a progress only with
+    /// `RulesVersion::CLUSTER_OPERATIONS`.
     pub(crate) fn advance_source(
         &mut self,
         at: EntryId,
@@ -39,7 +42,11 @@ impl ShardState {
         for append in &advance.events {
             events.push(self.append_events(at, time, append)?);
         }
-        self.derived.sources.write().advance(&advance.source, advance.step, &advance.progress);
+        let AdvanceSource { source, step, progress, .. } = advance;
+        match progress.first() {
+            Some(b'\n') => self.derived.sources.write().append(source, *step, progress),
+            _ => self.derived.sources.write().advance(source, *step, progress),
+        }
         Ok(Ok(Advanced { events }))
     }
 

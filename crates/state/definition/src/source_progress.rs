@@ -68,6 +68,12 @@ impl SourceProgress {
         self.take_step(source, step).body = Bytes::copy_from_slice(body);
     }
 
+    /// Like [`Self::advance`], but keeps the body and adds `more` to its end.
+    pub fn append(&mut self, source: &str, step: u64, more: &[u8]) {
+        let progress = self.take_step(source, step);
+        progress.body = [&progress.body[..], more].concat().into();
+    }
+
     /// Stores the topics that the step at `lsn` names. Call it after [`Self::advance`], and only if no other source
     /// captures one of them. `exists` tells whether there is a topic with a given name.
     pub fn set_complete(

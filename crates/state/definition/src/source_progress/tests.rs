@@ -13,6 +13,8 @@ fn steps_are_taken_in_order_and_once() {
         sources.advance("a", step, &Bytes::from(step.to_string()));
         assert_eq!(sources.check("a", step), Err(AdvanceRefusal::OutOfStep { step, last: step }));
     }
+    sources.append("a", 4, b"\n4");
+    assert_eq!(sources.get("a").unwrap().body, "3\n4");
     assert_eq!(sources.check("b", 1), Ok(()), "each source has steps of its own");
 }
 
