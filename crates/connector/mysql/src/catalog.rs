@@ -194,7 +194,9 @@ pub(crate) fn selects(source: &DatabaseSource, connection: &Connection, name: &T
         None => !SYSTEM_DATABASES.contains(&name.schema.as_str()),
     };
     is_outbox(source, name)
-        || source.tables.iter().any(|tables| tables.takes(name) && (tables.schema.is_some() || is_in_default))
+        || source.names(name)
+        || (!source.excludes(name)
+            && source.tables.iter().any(|tables| tables.takes(name) && (tables.schema.is_some() || is_in_default)))
 }
 
 /// The end of a condition that is true for every database with a selected table.

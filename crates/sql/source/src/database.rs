@@ -1,11 +1,13 @@
 //! The options of a source that reads a database.
 
+use std::collections::BTreeMap;
 use std::ops::Deref;
 
 use daybook_format::schema_type_of_option;
 use daybook_options::ConnectorOptions;
 use daybook_types::SchemaType;
 
+use crate::exclusion::Exclusion;
 use crate::selection::list;
 use crate::{Alteration, ColumnName, SourceDefinition, SourceKind, SqlError, TableName, TableSelection};
 
@@ -18,6 +20,9 @@ pub struct DatabaseSource {
     definition: SourceDefinition,
     /// Empty: only the outbox.
     pub tables: Vec<TableSelection>,
+    /// For each table that `tables` names, the index of its first selection.
+    named: BTreeMap<TableName, usize>,
+    excluded: Vec<Exclusion>,
     /// Columns whose values are masked. Only the presence of a value is captured.
     pub mask: Vec<ColumnName>,
     pub outbox: Option<Outbox>,
@@ -114,6 +119,14 @@ impl DatabaseSource {
         let only_outbox = !options.contains("tables") && (outbox.is_some() || outbox_messages.is_some());
         let tables = list(&options.text_or("tables", if only_outbox { "" } else { "*.*" }), TableSelection::read)
             .map_err(|error| option_error("tables", error))?;
+        let named = tables.iter().enumerate().rev().filter_map(|(at, selection)| Some((selection.name()?, at)));
+        let named = BTreeMap::from_iter(named);
+        let excluded = list(&options.text_or("exclude_tables", ""), Exclusion::read)
+            .map_err(|error| option_error("exclude_tables", error))?;
+        if let Some(name) = excluded.iter().filter_map(Exclusion::name).find(|name| named.contains_key(name)) {
+            return Err(SqlError::invalid_parameter(format!("{name} is in both tables and exclude_tables"))
+                .with_hint("Remove it from one of these options."));
+        }
         let copied_again = list(&options.text_or("copied_again", ""), TableName::read);
         let mask = list(&options.text_or("mask", ""), ColumnName::read);
         let topic = options.text_or("topic", "{source}.{schema}.{table}");
@@ -138,6 +151,8 @@ impl DatabaseSource {
         Ok(Self {
             definition: definition.clone(),
             tables,
+            named,
+            excluded,
             mask: mask.map_err(|error| option_error("mask", error))?,
             outbox,
             outbox_messages,
@@ -171,13 +186,21 @@ impl DatabaseSource {
 
     /// The most specific selection that matches the table.
     pub fn selection(&self, table: &TableName) -> Option<&TableSelection> {
-        let exact = self.tables.iter().find(|selection| selection.name().as_ref() == Some(table));
-        exact.or_else(|| self.tables.iter().find(|selection| selection.takes(table)))
+        match self.named.get(table) {
+            Some(at) => self.tables.get(*at),
+            None if self.excludes(table) => None,
+            None => self.tables.iter().find(|selection| selection.takes(table)),
+        }
+    }
+
+    /// Whether the option `exclude_tables` omits the table. A name in the option `tables` overrides a pattern there.
+    pub fn excludes(&self, table: &TableName) -> bool {
+        self.excluded.iter().any(|exclusion| exclusion.matches(table)) && !self.names(table)
     }
 
     /// Whether the option `tables` has the name of the table, and not only a pattern that matches it.
     pub fn names(&self, table: &TableName) -> bool {
-        self.selection(table).is_some_and(|selection| selection.table.is_some())
+        self.named.contains_key(table)
     }
 
     /// The topic of a table's records. Characters that topics can't have become `_`.

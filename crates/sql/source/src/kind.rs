@@ -11,6 +11,7 @@ pub const DATABASE_OPTIONS: &[&str] = &[
     "connection",
     "password",
     "tables",
+    "exclude_tables",
     "mask",
     "outbox",
     "outbox_id",

@@ -8,6 +8,7 @@ mod comparison;
 mod control;
 mod database;
 mod definition;
+mod exclusion;
 mod inquiry;
 mod kind;
 mod selection;

@@ -155,7 +155,7 @@ impl SourceDefinition {
                 let listed: Vec<_> = database()?.tables.iter().map(TableSelection::to_string).collect();
                 let taken = if listed.is_empty() { "no tables".to_owned() } else { listed.join(", ") };
                 Err(error
-                    .with_hint(format!("The source captures {taken}. Use SET (tables = '…') to replace the list.")))
+                    .with_hint(format!("The source captures {taken}. Use SET (tables = '…') to replace the list, or SET (exclude_tables = '…').")))
             }
             Alteration::CopyTable(name) if !database()?.takes(name) => {
                 let error = SqlError::invalid_parameter(format!("the source {} does not capture {name}", self.name));

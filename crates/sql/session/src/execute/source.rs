@@ -19,7 +19,7 @@ use daybook_source::{
     SourceStatement,
 };
 use daybook_text::sqlstate;
-use daybook_types::Lsn;
+use daybook_types::{Lsn, RulesVersion};
 
 use super::define::refuse_system_name;
 use crate::Answer;
@@ -87,6 +87,7 @@ impl Session {
     async fn create_source(&mut self, source: &SourceDefinition, with_tables: bool) -> Result<Notices, SqlError> {
         refuse_system_name(&source.name)?;
         self.check_first_name(DefinitionKind::Source, &source.name, source.first_name())?;
+        self.check_release_of_options(source)?;
         let uses = self.uses_of_source(source)?;
         let mut notices = self.source_control()?.examine(source, true).await?;
         notices.extend(source.has_stored_secret().then(|| STORED_SECRET.to_owned()));
@@ -121,6 +122,7 @@ impl Session {
     async fn alter_source(&mut self, name: &str, alteration: &Alteration) -> Result<Notices, SqlError> {
         let (before, altered) = self.defined_source(name)?;
         let (source, mut notices) = (before.altered(alteration)?, Vec::new());
+        self.check_release_of_options(&source)?;
         let uses = self.uses_of_source(&source)?;
         match alteration {
             Alteration::Pause | Alteration::Resume | Alteration::Promote { force: true } => {}
@@ -193,6 +195,14 @@ impl Session {
         let (lsn, outcome) = self.propose(ChangeDefinitions { expected, changes }).await?;
         self.saw(lsn).await;
         outcome.map(drop).map_err(|error| refusal(&error))
+    }
+
+    /// A member with the earlier release could not read the definition.
+    fn check_release_of_options(&self, source: &SourceDefinition) -> Result<(), SqlError> {
+        if source.options().contains("exclude_tables") && self.shared.shard.rules() < RulesVersion::CLUSTER_OPERATIONS {
+            return Err(refusal(&DefinitionRefusal::NeedsUpgrade));
+        }
+        Ok(())
     }
 
     /// A source depends only on its connection.
