@@ -61,6 +61,7 @@ impl NodeMetrics {
 
             let labels = [("source", source.name.clone())];
             gauge!("daybook_source_failing", &labels).set(f64::from(status.state.reason().is_some()));
+            gauge!("daybook_source_stopped_tables", &labels).set(status.stopped_tables().count() as f64);
             if let Some(bytes) = status.behind_bytes() {
                 gauge!("daybook_source_behind_bytes", &labels).set(bytes as f64);
             }

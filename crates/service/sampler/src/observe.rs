@@ -49,6 +49,8 @@ pub enum Fault {
     FailingRows,
     /// The last attempt of a source has failed, so what it knows of the upstream log can be out of date.
     SourceError,
+    /// A source runs, but some of its tables are not captured.
+    StoppedTables,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -115,6 +115,10 @@ fn failed(reader: &Observation) -> Stuck {
             "the member does not follow the log; start it, or remove it if it is permanently lost",
             command("cluster remove", &[name]),
         ),
+        (ReaderKind::Source, _) if reader.fault == Some(Fault::StoppedTables) => (
+            "tables of the source have stopped; correct the causes that the command shows, and they continue",
+            command("source tables", &[name]),
+        ),
         (ReaderKind::Source, Activity::Paused) => ("the source is paused", command("source resume", &[name])),
         (ReaderKind::Source, Activity::Failed) => (
             "the source has stopped; correct the cause that `daybook source list` shows, and then resume it",

@@ -107,7 +107,11 @@ fn problem(shared: &Shared, table: &CapturedTable, is_complete: bool) -> Option<
 
     let status = shared.source_statuses.get(shared, &source.name, source.altered);
     let is_running = matches!(status.state, SourceState::Copying | SourceState::Streaming);
+    let is_stopped = || status.stopped_tables().any(|(stopped, _)| stopped.topic == table.topic);
     Some(match (is_complete, is_running) {
+        (false, true) if is_stopped() => {
+            "is out of date or incomplete: the capture of its table has stopped".to_owned()
+        }
         (false, true) => "is incomplete: its source has not copied all rows yet".to_owned(),
         (false, false) => format!("is incomplete: its source has not copied all rows, and is {}", status.state.name()),
         (true, false) => format!("can be out of date: its source is {}", status.state.name()),

@@ -95,8 +95,9 @@ fn tables(session: &Session, client: &mut Client, name: &str) -> anyhow::Result<
     let found = select(client, &[Column::Text("NAME")], &format!("daybook.sources WHERE name = {}", literal(name)))?;
     ensure!(!found.is_empty(), "source \"{name}\" does not exist; `daybook source list` shows the sources");
 
-    let mut columns = Vec::from(["SCHEMA", "TABLE", "TOPIC"].map(Column::Text));
+    let mut columns = Vec::from(["SCHEMA", "TABLE", "TOPIC", "STATE"].map(Column::Text));
     columns.extend(["ROWS_COPIED", "ROWS_ABOUT"].map(Column::Number));
+    columns.extend(["REASON", "REMEDY"].map(Column::Text));
     let from = format!("daybook.source_tables WHERE source = {} ORDER BY topic", literal(name));
     print(session, &columns, &select(client, &columns, &from)?)
 }

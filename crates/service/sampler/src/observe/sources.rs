@@ -51,6 +51,8 @@ fn observe(shards: &Shards, control: &dyn SourceControl, name: &str, flows: &mut
     };
     let source =
         Observation::new(ReaderKind::Source, name.to_owned(), Subject::Cluster, activity, Progress::Counted(counted));
-    let fault = status.state.reason().map(|_| Fault::SourceError);
+    let has_stopped_tables = activity == Activity::Running && status.stopped_tables().next().is_some();
+    let fault =
+        status.state.reason().map(|_| Fault::SourceError).or(has_stopped_tables.then_some(Fault::StoppedTables));
     Some(Observation { retained_bytes: status.wal_retained_bytes, fault, ..source })
 }

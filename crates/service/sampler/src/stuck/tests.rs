@@ -19,6 +19,7 @@ fn a_source_is_listed_from_its_first_error_and_resumed_only_if_it_has_stopped() 
     assert!(commands(Activity::Retrying, None).is_empty());
     assert!(commands(Activity::Retrying, Some(Fault::SourceError))[0].contains("SELECT reason, remedy"));
     assert_eq!(commands(Activity::Failed, Some(Fault::SourceError)), ["daybook source resume r"]);
+    assert_eq!(commands(Activity::Running, Some(Fault::StoppedTables)), ["daybook source tables r"]);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! `daybook.sources`, `daybook.source_tables`, and the results of the statements about sources.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{Schema, SchemaRef};
@@ -21,8 +22,8 @@ const CANCEL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(50
 
 /// Columns of `daybook.source_tables`.
 const TOPIC: usize = 3;
-const REJECTED_ROWS: usize = 7;
-const REJECTED_REASON: usize = 8;
+const REJECTED_ROWS: usize = 10;
+const REJECTED_REASON: usize = 11;
 
 /// A row of `VERIFY SOURCE`.
 #[derive(Debug, Default)]
@@ -58,6 +59,7 @@ pub(super) fn sources(privileges: &Privileges) -> SystemTable {
         bigint("wal_retained_bytes"),
         text("warnings"),
         text("owner"),
+        bigint("stopped_tables"),
     ];
     let privileges = privileges.clone();
     SystemTable::new(fields, move || {
@@ -68,6 +70,7 @@ pub(super) fn sources(privileges: &Privileges) -> SystemTable {
             let source = definitions.get(&name).and_then(|stored| stored.source(kinds).ok());
             let owner = definitions.get(&name).and_then(|stored| stored.owner.clone());
             let (reason, remedy) = status.state.reason().unzip();
+            let warnings = [status.stop_warnings(), status.warnings.clone()].concat();
             let mut row = vec![
                 texts(name),
                 ScalarValue::Utf8(source.map(|source| source.kind.name().to_owned())),
@@ -83,8 +86,9 @@ pub(super) fn sources(privileges: &Privileges) -> SystemTable {
                 optional(status.behind_records),
                 optional(status.behind_ms),
                 optional(status.wal_retained_bytes),
-                ScalarValue::Utf8((!status.warnings.is_empty()).then(|| status.warnings.join("\n"))),
+                ScalarValue::Utf8((!warnings.is_empty()).then(|| warnings.join("\n"))),
                 ScalarValue::Utf8(owner),
+                number(status.stopped_tables().count() as u64),
             ]);
             row
         });
@@ -98,6 +102,9 @@ pub(super) fn tables(privileges: &Privileges) -> SystemTable {
         text("schema"),
         text("table"),
         text("topic"),
+        text("state"),
+        text("reason"),
+        text("remedy"),
         bigint("rows_copied"),
         bigint("rows_about"),
         float("copy_progress"),
@@ -109,11 +116,17 @@ pub(super) fn tables(privileges: &Privileges) -> SystemTable {
         let mut rows = Vec::new();
         for (name, status) in statuses(&privileges) {
             // The reason for a rejected row quotes it.
-            for table in
-                status.tables.into_iter().filter(|table| privileges.allows_topic(Operation::Read, &table.topic))
-            {
-                let mut row =
-                    vec![texts(name.clone()), texts(table.name.schema), texts(table.name.table), texts(table.topic)];
+            for table in status.tables.iter().filter(|table| privileges.allows_topic(Operation::Read, &table.topic)) {
+                let (reason, remedy) = table.stop.clone().map(|stop| (stop.reason, stop.remedy)).unzip();
+                let mut row = vec![
+                    texts(&name),
+                    texts(&table.name.schema),
+                    texts(&table.name.table),
+                    texts(&table.topic),
+                    texts(status.state_of(table)),
+                    ScalarValue::Utf8(reason),
+                    ScalarValue::Utf8(remedy),
+                ];
                 row.extend(copying(table.copying));
                 row.extend([ScalarValue::Int64(None), ScalarValue::Utf8(None)]);
                 rows.push(row);
@@ -167,9 +180,9 @@ fn wait_schema() -> SchemaRef {
 /// Reports for each topic the SQL table that rejects the most rows.
 fn count_rejected(shared: &Shared, rows: &mut [Row], is_cancelled: &dyn Fn() -> bool) -> Result<(), SqlError> {
     let (definitions, applied) = (shared.definitions(), shared.shard.applied());
+    let by_topic: HashMap<_, _> = rows.iter().enumerate().rev().map(|(at, row)| (row[TOPIC].to_string(), at)).collect();
     for table in definitions.of_kind(DefinitionKind::Table) {
-        let topic = texts(&table.table()?.topic);
-        let Some(row) = rows.iter_mut().find(|row| row[TOPIC] == topic) else { continue };
+        let Some(row) = by_topic.get(&table.table()?.topic).and_then(|at| rows.get_mut(*at)) else { continue };
         let Some(stored) = shared.views.table(table) else { continue };
 
         let reach = || async { tokio::time::timeout(CANCEL_INTERVAL, stored.reach(applied)).await.ok() };

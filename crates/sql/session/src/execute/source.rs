@@ -109,10 +109,12 @@ impl Session {
     async fn wait_for_source(&mut self, name: &str) -> Result<Option<String>, SqlError> {
         let (control, started) = (self.source_control()?, Instant::now());
         while started.elapsed() < self.settings.wait() {
-            match control.status(name).unwrap_or_default().state {
-                SourceState::Connecting => tokio::time::sleep(POLL_INTERVAL).await,
-                state => return Ok(explained(&state).map(|cause| format!("the source is not running yet: {cause}"))),
+            let status = control.status(name).unwrap_or_default();
+            if status.state != SourceState::Connecting {
+                let cause = explained(&status.state).map(|cause| format!("the source is not running yet: {cause}"));
+                return Ok(cause.or_else(|| Some(status.stop_warnings().join("; ")).filter(|stops| !stops.is_empty())));
             }
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
 
         let notice = "the source is still connecting or waits for open upstream transactions; see daybook.sources";

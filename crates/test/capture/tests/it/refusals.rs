@@ -85,7 +85,7 @@ async fn masks_and_filters_must_match() {
     rows(&pair.there, "DROP PUBLICATION p; ALTER TABLE t REPLICA IDENTITY FULL").await;
     pair.create_source(", tables = 't WHERE (n > 1)'").await;
     rows(&pair.there, "ALTER TABLE t REPLICA IDENTITY DEFAULT").await;
-    pair.expect("SELECT reason LIKE '%would refuse%' FROM daybook.sources", &["t"]).await;
+    pair.expect("SELECT reason LIKE '%would refuse%' FROM daybook.source_tables", &["t"]).await;
     rows(&pair.there, "UPDATE t SET n = 3").await;
 }
 
@@ -104,5 +104,5 @@ async fn row_security_does_not_hide_rows_silently() {
 
     rows(&pair.there, "ALTER ROLE reader NOBYPASSRLS").await;
     rows(&pair.here, "ALTER SOURCE shop COPY TABLE t").await;
-    pair.expect("SELECT remedy LIKE '%BYPASSRLS%' FROM daybook.sources", &["t"]).await;
+    pair.expect("SELECT remedy LIKE '%BYPASSRLS%' FROM daybook.source_tables", &["t"]).await;
 }
