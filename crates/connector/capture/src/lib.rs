@@ -17,4 +17,6 @@ pub use comparison_requests::{ComparisonReply, ComparisonRequest, ComparisonRequ
 pub use error::CaptureError;
 pub use runner::OwnerLoss;
 pub use sources::Sources;
-pub use upstream::{NodeParts, SourceContext, Upstream, UpstreamKind, ensure_table_topic, source_kinds};
+pub use upstream::{
+    NodeParts, SourceContext, Upstream, UpstreamKind, create_table_topics, ensure_table_topic, source_kinds,
+};

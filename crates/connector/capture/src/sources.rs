@@ -21,7 +21,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::runner::{Environment, OwnerLoss};
 use crate::verifications::Verifications;
-use crate::{CaptureError, NodeParts, SourceContext, Upstream, UpstreamKind, ensure_table_topic};
+use crate::{CaptureError, NodeParts, SourceContext, Upstream, UpstreamKind, create_table_topics, ensure_table_topic};
 
 /// For the tasks that sources start. Each source also has a thread of its own.
 const THREADS: usize = 4;
@@ -184,6 +184,7 @@ impl SourceControl for Sources {
 
     async fn ensure_topics(&self, source: &SourceDefinition, topics: Vec<(String, bool)>) -> Result<(), SqlError> {
         let source = DatabaseSource::of(source)?;
+        create_table_topics(self.shard(), &source, &topics).await?;
         for (topic, has_key) in topics {
             ensure_table_topic(self.shard(), &source, &topic, has_key).await?;
         }

@@ -18,6 +18,9 @@ use uuid::Uuid;
 
 use crate::{CaptureError, CatchUps, ComparisonRequests};
 
+/// The log applies nothing else meanwhile.
+const TOPICS_PER_ENTRY_MAX: usize = 500;
+
 /// The declaration of a kind of source.
 #[derive(Clone, Copy, Debug)]
 pub struct UpstreamKind {
@@ -126,18 +129,44 @@ pub async fn ensure_table_topic(
         return Ok(Arc::clone(topic));
     }
 
-    let partitions = if name == source.description_topic() { 1 } else { source.partitions as i32 };
-    let policy = if has_key { "compact" } else { "delete" };
-    let configs = [("cleanup.policy", policy), ("retention.ms", "-1"), ("retention.bytes", "-1")];
-    let configs = configs.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
     let refused = |cause: String| {
         let error = CaptureError::new(format!("cannot create the topic {name}: {cause}"));
         error.remedy("Check the source's options \"topic\" and \"partitions\".").of_table()
     };
 
     let legal = TopicName::new(name).map_err(|error| refused(error.to_string()))?;
-    let answer = shard.propose(CreateTopic { id: TopicId(Uuid::new_v4()), name: legal, partitions, configs }).await?;
+    let answer = shard.propose(creation(source, legal, has_key)).await?;
     // Another caller can have created it first.
     let created = shard.catalog().topic(name).cloned();
     created.ok_or_else(|| refused(answer.err().map_or("it was deleted".to_owned(), |refusal| refusal.to_string())))
+}
+
+/// Creates many topics in few entries, because each change of the catalog costs its readers in proportion to its size.
+/// Each name comes with whether its table has a key. Only [`ensure_table_topic`] reports a refusal.
+pub async fn create_table_topics(
+    shard: &ShardHandle,
+    source: &DatabaseSource,
+    topics: &[(String, bool)],
+) -> Result<(), CaptureError> {
+    for topics in topics.chunks(TOPICS_PER_ENTRY_MAX) {
+        let commands = {
+            let catalog = shard.catalog();
+            let missing = topics.iter().filter(|(name, _)| catalog.topic(name).is_none() && !catalog.is_reserved(name));
+            Vec::from_iter(
+                missing.filter_map(|(name, has_key)| Some(creation(source, TopicName::new(name).ok()?, *has_key))),
+            )
+        };
+        if !commands.is_empty() {
+            shard.propose_all(commands).await?;
+        }
+    }
+    Ok(())
+}
+
+fn creation(source: &DatabaseSource, name: TopicName, has_key: bool) -> CreateTopic {
+    let partitions = if name.as_str() == source.description_topic() { 1 } else { source.partitions as i32 };
+    let policy = if has_key { "compact" } else { "delete" };
+    let configs = [("cleanup.policy", policy), ("retention.ms", "-1"), ("retention.bytes", "-1")];
+    let configs = configs.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+    CreateTopic { id: TopicId(Uuid::new_v4()), name, partitions, configs }
 }

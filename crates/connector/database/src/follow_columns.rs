@@ -3,6 +3,7 @@
 //! The columns always come from the current upstream catalog, as in `CREATE TABLE … FROM SOURCE`, so a source that is
 //! behind cannot return a table to an earlier definition.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -16,6 +17,9 @@ use tokio::sync::watch;
 use tracing::info;
 
 use crate::{Changes, Step, Writer};
+
+/// A migration can alter all tables, and each entry makes every reader of the definitions read them again.
+const TABLES_PER_ENTRY_MAX: usize = 100;
 
 pub(crate) struct ColumnFollower<'a> {
     upstream: &'a dyn Upstream,
@@ -65,13 +69,20 @@ impl<'a> ColumnFollower<'a> {
         let upstream = self.upstream.tables(&self.context, &self.progress).await?;
         let definitions = self.catalog.current();
         let latest = definitions.all().map(|definition| definition.altered.0).max().unwrap_or(0);
+        let by_name = BTreeMap::from_iter(upstream.iter().map(|found| (&found.name, found)));
+        let by_oid = BTreeMap::from_iter(upstream.iter().map(|found| (found.oid, found)));
+        let mut views: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        for view in definitions.all() {
+            view.uses.iter().for_each(|used| views.entry(used).or_default().push(&view.text));
+        }
+
         let mut is_complete = true;
+        let mut alterations = Vec::new();
         for (definition, table) in self.pending(&definitions).into_iter().filter(|(table, _)| table.created <= newest) {
-            let by_name = upstream.iter().find(|found| found.name == table.upstream);
-            let found = by_name.or_else(|| upstream.iter().find(|found| found.oid == table.oid));
+            let found = by_name.get(&table.upstream).or_else(|| by_oid.get(&table.oid)).copied();
             let found = found.filter(|found| !found.columns.is_empty());
             let name = &definition.name;
-            let views = definitions.users(name).map(|view| view.text.as_str()).collect();
+            let views = views.remove(name.as_str()).unwrap_or_default();
             let usage = TableUsage { altered: definition.altered.0, latest, views };
             let next = found.map_or_else(|| table.mark_missing(&usage), |found| table.follow(found, &usage));
             let Some(next) = next else { continue };
@@ -93,20 +104,33 @@ impl<'a> ColumnFollower<'a> {
             };
             let condition = DefinitionChange::ExpectId { name: name.clone(), id: definition.id };
             let has_ids = self.context.shard().rules() >= RulesVersion::CLUSTER_OPERATIONS;
-            let changes = has_ids.then_some(condition).into_iter().chain([DefinitionChange::Alter(alter)]).collect();
+            let changes = has_ids.then_some(condition).into_iter().chain([DefinitionChange::Alter(alter)]);
+            alterations.push((name.clone(), Vec::from_iter(changes)));
+        }
 
-            // A refusal means that the table was dropped or renamed meanwhile. That change starts the next comparison.
-            match self.context.shard().propose(ChangeDefinitions { expected: vec![], changes }).await? {
-                Ok(_) => {
-                    info!(source = self.source.name, table = name, "altered the table to match its upstream columns")
-                }
-                Err(_) => is_complete = false,
+        for together in alterations.chunks(TABLES_PER_ENTRY_MAX) {
+            if self.alter(together).await? {
+                continue;
+            }
+            // A refusal means that a table was dropped or renamed meanwhile. That change starts the next comparison.
+            for alone in together.chunks(1) {
+                is_complete &= self.alter(alone).await?;
             }
         }
         if is_complete {
             self.compared = newest;
         }
         Ok(())
+    }
+
+    /// Applies the changes of all these tables, or of none. Returns which.
+    async fn alter(&self, tables: &[(String, Vec<DefinitionChange>)]) -> Result<bool, CaptureError> {
+        let changes = tables.iter().flat_map(|(_, changes)| changes).cloned().collect();
+        let is_applied = self.context.shard().propose(ChangeDefinitions { expected: vec![], changes }).await?.is_ok();
+        for (table, _) in tables.iter().filter(|_| is_applied) {
+            info!(source = self.source.name, table, "altered the table to match its upstream columns");
+        }
+        Ok(is_applied)
     }
 
     fn pending(&self, definitions: &SqlCatalog) -> Vec<(Arc<CatalogItem>, CapturedTable)> {
