@@ -16,6 +16,7 @@ mod step;
 mod stopped_tables;
 mod stored_events;
 mod table;
+mod tracked_tables;
 mod writer;
 
 pub use comparisons::{ComparedTable, Comparisons};
@@ -27,4 +28,5 @@ pub use rounds::Rounds;
 pub use step::{CapturedTopics, Keeper, Mark, OutboxEvent, Record, Step};
 pub use stopped_tables::{Obstacles, StoppedTables, can_stop_alone};
 pub use table::{Column, ColumnOf, Table, Value, fingerprint};
+pub use tracked_tables::{TableState, TrackedTables, read_progress};
 pub use writer::Writer;

@@ -17,13 +17,16 @@ pub struct Step {
     /// Whether this is part of a transaction too large for one step. Its records must stay invisible until a step
     /// follows that is not open.
     pub is_open: bool,
-    /// The progress of the capture once this step is stored. An open step does not advance it.
+    /// The progress of the capture once this step is stored. An open step does not advance it. If it begins with a line
+    /// break, it is an addition to that of the previous step, so every step that is not open must be stored.
     pub progress: Bytes,
     /// The position in that progress, as the database writes it.
     pub position: String,
     pub mark: Mark,
     /// The topics once this step is stored. `None` if they are unchanged.
     pub topics: Option<CapturedTopics>,
+    /// The topics of the tables with keys that a new source is about to copy. They are created together.
+    pub first_topics: Vec<String>,
     /// How many calls of [`Changes::refuse`](crate::Changes::refuse) the progress reflects.
     pub refusals_handled: u64,
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use daybook_capture::{CaptureError, SourceContext, ensure_table_topic};
+use daybook_capture::{CaptureError, SourceContext, create_table_topics, ensure_table_topic};
 use daybook_catalog::Topic;
 use daybook_command::{
     AdvanceCopies, AdvanceRefusal, AdvanceSource, Advanced, AppendBatch, AppendEvents, AppendToTransaction,
@@ -99,10 +99,19 @@ impl Writer {
         self.progress.clone()
     }
 
+    /// Whether a step may add to the stored progress, instead of replacing it. An earlier release would replace it.
+    pub fn may_append(&self) -> bool {
+        self.context.shard().rules() >= RulesVersion::CLUSTER_OPERATIONS
+    }
+
     /// Proposes a step. Returns `None` if the step is already applied and did not advance the source. Steps are applied
     /// in the order of the calls; if one is refused, all later ones are refused too.
     pub(crate) async fn write(&mut self, step: Step) -> Result<Option<PendingStep>, CaptureError> {
-        let Step { records, mut events, may_repeat, is_open, progress, topics, refusals_handled, .. } = step;
+        let Step { records, mut events, may_repeat, is_open, progress, topics, refusals_handled, first_topics, .. } =
+            step;
+        let first_topics = Vec::from_iter(first_topics.into_iter().map(|topic| (topic, true)));
+        create_table_topics(self.context.shard(), &self.source, &first_topics).await?;
+
         if may_repeat || ((is_open || self.is_open) && !self.has_ended_parts) {
             let new = self.stored_events.only_new(&self.context.store, events).await;
             events = new.map_err(|error| CaptureError::new(format!("can't read a stream of the outbox: {error}")))?;

@@ -70,6 +70,7 @@ struct Monitor {
     has_moved: bool,
     /// Whether a table has stopped or continued since the tables were announced.
     has_unannounced_stop: bool,
+    report_due: Instant,
     lag_due: Instant,
     heartbeat_due: Instant,
     catalog_due: Instant,
@@ -102,6 +103,7 @@ impl Capture {
                 committed_us: None,
                 has_moved: false,
                 has_unannounced_stop: false,
+                report_due: now,
                 lag_due: now,
                 heartbeat_due: now,
                 catalog_due: now,
@@ -122,7 +124,12 @@ impl Capture {
     }
 
     pub async fn run(mut self) -> Result<Infallible, CaptureError> {
+        let is_new = self.progress.tables.is_empty();
         self.read_catalog(&[]).await?;
+        let keyed = self.progress.tables.iter().filter(|(_, table)| is_new && table.key != 0 && !table.is_stopped);
+        let names = keyed.map(|(name, _)| name).filter(|name| self.source.takes(name));
+        self.output.first_topics = names.map(|name| self.source.topic_of(name)).collect();
+
         // The announcement lets CREATE SOURCE return. Rows that are inserted after that must not be in the snapshot.
         self.begin_outbox().await?;
         self.announce_tables().await;

@@ -59,7 +59,7 @@ impl Upstream for MySqlUpstream {
 
     async fn run(&self, context: &SourceContext) -> Result<(), CaptureError> {
         let writer = Writer::open(context).await?;
-        let (output, mut steps) = output::channel();
+        let (output, mut steps) = output::channel(writer.may_append());
 
         let capture = Capture::open(context, &writer.progress(), output).await?;
         steps.task.spawn(capture.run());

@@ -22,7 +22,8 @@ const STEP_BYTES: usize = 1024 * 1024;
 /// The minimum time between small steps, each of which costs a write to the disk.
 const GATHERING: Duration = Duration::from_millis(5);
 
-pub(crate) fn channel() -> (Output, Steps) {
+/// For `may_append`, see [`daybook_database::Writer::may_append`].
+pub(crate) fn channel(may_append: bool) -> (Output, Steps) {
     let ((sender, receiver), (keeper, stored)) = (mpsc::channel(1), watch::channel(Mark::default()));
     // The writer refuses each topic at most once until that is handled.
     let (refuser, refusals) = mpsc::unbounded_channel();
@@ -36,6 +37,8 @@ pub(crate) fn channel() -> (Output, Steps) {
             ready,
             topics,
             has_column_change,
+            first_topics: Vec::new(),
+            may_append,
             refusals,
             refusals_handled,
         },
@@ -89,6 +92,9 @@ pub(crate) struct Output {
     pub ready: Batch,
     pub topics: Option<CapturedTopics>,
     pub has_column_change: bool,
+    /// See [`Step::first_topics`].
+    pub first_topics: Vec<String>,
+    may_append: bool,
     sender: mpsc::Sender<(Step, bool)>,
     stored: watch::Receiver<Mark>,
     sent: u64,
@@ -111,8 +117,12 @@ impl Output {
     /// Sends what is ready. This ends a transaction of which parts were sent.
     pub async fn flush(&mut self, progress: &Progress) {
         let (Batch { records, events, may_repeat, .. }, topics) = (std::mem::take(&mut self.ready), self.topics.take());
-        let (progress, position) = (progress.write(), progress.captured.to_string());
-        self.send(Step { records, events, may_repeat, progress, position, topics, ..Step::default() }).await;
+        // After a change of columns, the writer reads the progress of this step.
+        let (progress, position) =
+            (progress.write(self.may_append && !self.has_column_change), progress.captured.to_string());
+        let first_topics = std::mem::take(&mut self.first_topics);
+        self.send(Step { records, events, may_repeat, progress, position, topics, first_topics, ..Step::default() })
+            .await;
     }
 
     /// Sends a part of a large transaction, after the transactions before it.

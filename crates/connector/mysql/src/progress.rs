@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use daybook_capture::CaptureError;
-use daybook_database::{Comparisons, json_problem};
+use daybook_database::{Comparisons, TableState, TrackedTables, read_progress};
 use daybook_source::{ComparisonReason, TableName};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::gtid::GtidSet;
 
-type Tables = BTreeMap<TableName, TableProgress>;
+type Tables = TrackedTables<TableName, TableProgress>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Progress {
@@ -57,12 +57,7 @@ pub(crate) struct PendingCopy {
 
 impl Progress {
     pub fn read(stored: &[u8]) -> Result<Self, CaptureError> {
-        serde_json::from_slice(stored).map_err(|error| {
-            CaptureError::lost(
-                format!("cannot read the stored progress of the source: {}", json_problem(&error)),
-                "If a newer version of Daybook wrote it, upgrade; otherwise run DROP SOURCE and create the source again.",
-            )
-        })
+        read_progress(stored, |progress: &mut Self| &mut progress.tables)
     }
 
     /// Copies the table beside its topic, and publishes the difference. A first copy that has not ended starts again
@@ -83,8 +78,9 @@ impl Progress {
         }
     }
 
-    pub fn write(&self) -> Bytes {
-        serde_json::to_vec(self).expect("plain values become JSON").into()
+    /// See [`TrackedTables::write_for_step`].
+    pub fn write(&self, may_append: bool) -> Bytes {
+        self.tables.write_for_step(self, may_append)
     }
 }
 
@@ -107,13 +103,24 @@ impl TableProgress {
     }
 }
 
+impl TableState for TableProgress {
+    fn has_all_rows(&self) -> bool {
+        self.is_complete()
+    }
+
+    fn is_busy(&self) -> bool {
+        self.has_work()
+    }
+}
+
 fn write_tables<S: Serializer>(tables: &Tables, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.collect_seq(tables.iter().map(|(name, progress)| (&name.schema, &name.table, progress)))
+    serializer.collect_seq(tables.written().into_iter().map(|(name, progress)| (&name.schema, &name.table, progress)))
 }
 
 fn read_tables<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Tables, D::Error> {
     Ok(Vec::deserialize(deserializer)?
         .into_iter()
         .map(|(schema, table, progress)| (TableName { schema, table }, progress))
-        .collect())
+        .collect::<BTreeMap<_, _>>()
+        .into())
 }

@@ -47,6 +47,8 @@ pub(crate) struct Assembly {
     pub is_catalog_stale: bool,
     /// Whether the SQL columns of a table may have changed since this was last reset.
     pub has_column_change: bool,
+    /// See [`daybook_database::Writer::may_append`].
+    pub may_append: bool,
     pub stopped: StoppedTables,
     /// Whether a table has failed since this was last reset.
     pub has_new_stop: bool,
@@ -132,6 +134,7 @@ impl Assembly {
             tables: BTreeMap::new(),
             is_catalog_stale: false,
             has_column_change: false,
+            may_append: false,
             stopped: StoppedTables::default(),
             has_new_stop: false,
             refusals: Vec::new(),
@@ -188,10 +191,15 @@ impl Assembly {
             events,
             may_repeat: false,
             is_open,
-            progress: self.progress.write(),
+            progress: if is_open {
+                Bytes::new()
+            } else {
+                self.progress.tables.write_for_step(&self.progress, self.may_append)
+            },
             position: lsn_text(self.last.lsn),
             mark: self.last,
             topics: if is_open { None } else { self.take_topics() },
+            first_topics: Vec::new(),
             refusals_handled: self.refusals_handled,
         }
     }
@@ -326,8 +334,14 @@ impl Assembly {
         }
         self.progress.lsn = lsn;
         self.has_moved = true;
-        for table in self.progress.tables.values_mut() {
-            if table.copying.as_mut().is_some_and(|copying| copying.settle(lsn)) {
+        let has_pieces =
+            |table: &TableProgress| table.copying.as_ref().is_some_and(|copying| !copying.pieces.is_empty());
+        for oid in
+            Vec::from_iter(self.progress.tables.busy().filter(|(_, table)| has_pieces(table)).map(|(oid, _)| *oid))
+        {
+            if let Some(table) = self.progress.tables.get_mut(&oid)
+                && table.copying.as_mut().is_some_and(|copying| copying.settle(lsn))
+            {
                 table.copying = None;
             }
         }

@@ -16,6 +16,7 @@ use tracing::{info, warn};
 
 use self::waiting_clients::WaitingClients;
 use crate::assemble_transactions::Assembly;
+use crate::catalog::CatalogTable;
 use crate::connection::{Connection, Purpose};
 use crate::copy_query::fence;
 use crate::copy_with_changes::Copying;
@@ -37,6 +38,7 @@ const GATHERING: Duration = Duration::from_millis(5);
 const TURN: Duration = Duration::from_millis(200);
 /// The approximate time until copied rows are stored in the log.
 const COPIED_SOON: Duration = Duration::from_millis(500);
+const REPORTS_PER_CHECK: u32 = 20;
 /// How often tables and the slot are checked if heartbeats are disabled.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -58,6 +60,7 @@ pub struct Capture {
     /// The last step with copied rows. The copy is not complete until this step is stored.
     last_copied: u64,
     upkeep_due: Instant,
+    report_due: Instant,
     clients: WaitingClients,
     status: watch::Sender<SourceStatus>,
 }
@@ -100,6 +103,7 @@ impl Capture {
             gathers_until: Instant::now(),
             last_copied: 0,
             upkeep_due: Instant::now(),
+            report_due: Instant::now(),
             clients: WaitingClients::new(Default::default()),
             status,
             source,
@@ -116,6 +120,12 @@ impl Capture {
             capture.ready.push_back(intent);
         }
         Ok(capture)
+    }
+
+    /// Lets its steps add to the stored progress if `may_append`. See [`daybook_database::Writer::may_append`].
+    pub(crate) fn appending(mut self, may_append: bool) -> Self {
+        self.assembly.may_append = may_append;
+        self
     }
 }
 
@@ -224,9 +234,15 @@ impl Capture {
         let has_copied = !steps.is_empty();
         if let Some(last) = steps.last() {
             self.last_copied = last.mark.number;
-            self.report(|_| ());
-            // Check soon, so that the end of the copy is reported promptly.
-            self.upkeep_due = self.upkeep_due.min(Instant::now() + COPIED_SOON);
+            let (now, pause) = (Instant::now(), self.assembly.progress.tables.report_pause());
+            if now >= self.report_due {
+                self.report(|_| ());
+                self.report_due = now + pause;
+            }
+            // Check soon, so that the end of the copy is reported promptly. A check reads the whole catalog.
+            let has_more = self.copier.due(&self.assembly).is_some();
+            let delay = if has_more { COPIED_SOON.max(pause * REPORTS_PER_CHECK) } else { COPIED_SOON };
+            self.upkeep_due = self.upkeep_due.min(now + delay);
         }
         self.ready.extend(steps);
         has_copied
@@ -247,7 +263,11 @@ impl Capture {
         self.assembly.progress.lsn = lsn;
         self.assembly.progress.has_slot = true;
         let made = self.assembly.copied(Vec::new(), Vec::new(), false);
-        self.ready.push_back(made);
+        let Assembly { tables, source, .. } = &self.assembly;
+        let is_copied = |table: &&CatalogTable| source.takes(&table.name) && !self.assembly.is_stopped(table.oid);
+        let keyed = tables.values().filter(is_copied).filter(|table| !table.key().is_empty());
+        let first_topics = keyed.map(|table| source.topic_of(&table.name)).collect();
+        self.ready.push_back(Step { first_topics, ..made });
         let replication = Connection::open(&self.source, Purpose::Replication)?;
         self.stream(replication)
     }

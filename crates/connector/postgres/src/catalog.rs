@@ -267,7 +267,11 @@ fn read(connection: &mut Connection, which: &str) -> Result<BTreeMap<u32, Catalo
     }
 
     let mut type_parts: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for row in connection.rows(TYPE_PARTS)? {
+    // That query reads the columns of all tables.
+    let user_type =
+        format!("SELECT 1 FROM pg_catalog.pg_attribute WHERE atttypid >= 16384{} LIMIT 1", only("attrelid"));
+    let parts = if connection.value(&user_type)?.is_some() { connection.rows(TYPE_PARTS)? } else { Vec::new() };
+    for row in parts {
         let [of, oid, part] = &row[..] else { continue };
         type_parts.entry(number(of)).or_default().push((number(oid).unwrap_or_default(), text(part)));
     }

@@ -280,14 +280,14 @@ impl Copier {
 
 /// Tables with rows that are still to be read.
 fn unread(assembly: &Assembly) -> impl Iterator<Item = u32> {
-    let tables = assembly.progress.tables.iter();
+    let tables = assembly.progress.tables.busy();
     let unread = tables.filter(|(_, table)| table.copying.as_ref().is_some_and(|copying| !copying.is_read()));
     unread.map(|(oid, _)| *oid).filter(|oid| assembly.tables.contains_key(oid) && !assembly.is_stopped(*oid))
 }
 
 /// Tables with rows that must be copied again.
 fn repeated(assembly: &Assembly) -> impl Iterator<Item = u32> {
-    let tables = assembly.progress.tables.iter();
+    let tables = assembly.progress.tables.busy();
     let repeated = tables.filter(|(_, table)| table.copying.is_none() && !table.again.is_empty());
     repeated.map(|(oid, _)| *oid).filter(|oid| assembly.tables.contains_key(oid) && !assembly.is_stopped(*oid))
 }

@@ -1,9 +1,9 @@
-//! The state that a capture needs to resume. It is stored as JSON with every step, so it must be small.
+//! The state that a capture needs to resume. It is stored as JSON with every step, so all but `tables` must be small.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use daybook_database::Comparisons;
+use daybook_database::{Comparisons, TableState, TrackedTables, read_progress};
 use daybook_source::{ComparisonReason, CopyingRows, DatabaseSource, SourceTable};
 use serde::{Deserialize, Serialize};
 
@@ -25,7 +25,7 @@ pub(crate) struct Progress {
     /// All transactions committed before this upstream WAL position are captured.
     pub lsn: u64,
     /// Keyed by oid, so that a table that is dropped and recreated counts as a new table.
-    pub tables: BTreeMap<u32, TableProgress>,
+    pub tables: TrackedTables<u32, TableProgress>,
     /// Partitions whose attachment is visible in this snapshot are already handled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partitions: Option<Snapshot>,
@@ -79,6 +79,16 @@ impl TableProgress {
     }
 }
 
+impl TableState for TableProgress {
+    fn has_all_rows(&self) -> bool {
+        self.is_complete()
+    }
+
+    fn is_busy(&self) -> bool {
+        !self.is_stopped && (self.copying.is_some() || !self.again.is_empty())
+    }
+}
+
 fn is_zero(number: &u32) -> bool {
     *number == 0
 }
@@ -86,15 +96,7 @@ fn is_zero(number: &u32) -> bool {
 impl Progress {
     /// Decodes stored progress. The input is empty before the first step.
     pub fn read(kept: &Bytes) -> Result<Self, CaptureError> {
-        if kept.is_empty() {
-            return Ok(Self::default());
-        }
-        serde_json::from_slice(kept).map_err(|error| {
-            CaptureError::lost(
-                format!("cannot read the stored progress of the source: {}", daybook_database::json_problem(&error)),
-                "If a newer version of Daybook wrote it, upgrade; otherwise run DROP SOURCE and create the source again.",
-            )
-        })
+        read_progress(kept, |progress: &mut Self| &mut progress.tables)
     }
 
     /// Copies the table beside its topic, and publishes the difference. A first copy that has not ended starts again

@@ -32,7 +32,8 @@ impl Upstream for PostgresUpstream {
 
         let capture = Capture::open(&source, &writer.progress(), context.status.clone());
         let capture = capture.map(|capture| capture.answering(context.catch_ups.clone()));
-        writer.follow(self, capture.map_err(ServerError::classified)?).await.map_err(ServerError::classified)
+        let capture = capture.map_err(ServerError::classified)?.appending(writer.may_append());
+        writer.follow(self, capture).await.map_err(ServerError::classified)
     }
 
     async fn tables(&self, context: &SourceContext, progress: &Bytes) -> Result<Vec<UpstreamTable>, CaptureError> {

@@ -127,10 +127,15 @@ impl Capture {
 
     async fn begin_chunk(&mut self, connection: &mut Connection) -> Result<(), CaptureError> {
         // Tables without a key are last, because they may have to wait for a lock.
-        let pending = self.progress.tables.iter_mut().filter(|(_, progress)| progress.has_work());
-        let pending =
-            pending.filter_map(|(name, progress)| Some((Arc::clone(self.catalog.tables.get(name)?), progress)));
-        let Some((table, progress)) = pending.min_by_key(|(_, progress)| progress.key == 0) else {
+        let first = |needs_key: bool| {
+            let pending = self.progress.tables.busy().filter(|(_, progress)| progress.has_work());
+            pending
+                .filter(|(_, progress)| !needs_key || progress.key != 0)
+                .find_map(|(name, _)| self.catalog.tables.get(name))
+        };
+        let table = first(true).or_else(|| first(false)).cloned();
+        let progress = table.as_ref().and_then(|table| self.progress.tables.get_mut(&table.name));
+        let (Some(table), Some(progress)) = (table, progress) else {
             self.copier.has_work = false;
             return Ok(());
         };
@@ -209,11 +214,15 @@ impl Capture {
         let has_more = !after.is_empty() && rows == u64::from(rows_max);
         let next = has_more.then_some(PendingCopy { replaces: false, after, rows: copy.rows + rows });
         self.progress.tables.entry(table.name.clone()).or_default().copy = next;
-        if has_more {
-            self.output.flush(&self.progress).await;
-            self.report();
-        } else {
+        if !has_more && self.progress.tables.check() {
             self.announce_tables().await;
+            return Ok(());
+        }
+
+        self.output.flush(&self.progress).await;
+        if Instant::now() >= self.monitor.report_due {
+            self.report();
+            self.monitor.report_due = Instant::now() + self.progress.tables.report_pause();
         }
         Ok(())
     }

@@ -115,6 +115,7 @@ impl Capture {
 
     /// Stores the progress and the list of complete tables. The status shows a table as complete only after that.
     pub(super) async fn announce_tables(&mut self) {
+        self.progress.tables.check();
         let tables = self.progress.tables.iter();
         self.output.topics =
             Some(tables.map(|(name, table)| (self.source.topic_of(name), table.is_complete())).collect());

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use daybook_database::{CapturedTopics, ColumnOf, Record, Table, Value};
+use daybook_database::{CapturedTopics, ColumnOf, Record, Shape, Table, Value};
 use daybook_source::TableName;
 use pg_walstream::ColumnInfo;
 use serde_json::json;
 
 use super::Assembly;
 use crate::CaptureError;
-use crate::catalog::{self, CatalogTable, Identity};
+use crate::catalog::{self, CatalogColumn, CatalogTable, Identity};
 use crate::dialect::DIALECT;
 use crate::progress::TableProgress;
 
@@ -21,7 +21,7 @@ impl Assembly {
     }
 
     pub(super) fn take_topics(&mut self) -> Option<CapturedTopics> {
-        if !self.has_unreported_tables() {
+        if !self.progress.tables.check() || !self.has_unreported_tables() {
             return None;
         }
 
@@ -40,8 +40,18 @@ impl Assembly {
 
     /// Notes the size of the values in a row that is emitted.
     pub fn measure(&mut self, table: &Table, row: &[Value<'_>]) {
-        if let Some(progress) = self.progress.tables.get_mut(&table.oid) {
-            self.has_column_change |= crate::table::measure(table, row, &mut progress.extents);
+        let has_arrays = table.columns.iter().any(|column| matches!(column.shape, Shape::Array { .. }));
+        if has_arrays
+            && let Some(progress) = self.progress.tables.get_mut(&table.oid)
+            && crate::table::measure(table, row, &mut progress.extents)
+        {
+            // Reporting a change makes the writer read the columns of all tables.
+            let is_as_declared = |column: &CatalogColumn| {
+                let measured = progress.extents.get(&column.name);
+                measured.is_none_or(|extent| extent.dimensions == column.dimensions.max(1) as usize)
+            };
+            let known = self.tables.get(&table.oid);
+            self.has_column_change |= !known.is_some_and(|known| known.columns.iter().all(is_as_declared));
         }
     }
 

@@ -1,0 +1,240 @@
+//! The progress of each table of a source, in a map that notes which entries can have changed (decision 196).
+//!
+//! A source takes up to 200 steps a second, and most change no table's progress. So the work for a step must not depend
+//! on the number of tables. The stored progress is therefore a sequence of JSON objects: the first has all tables, and
+//! each later one has only those that have changed.
+//!
+//! Invariant: every mutable access marks its table, or all tables.
+
+use std::collections::btree_map::{self, Entry};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{Deref, DerefMut};
+use std::time::Duration;
+
+use bytes::Bytes;
+use daybook_capture::CaptureError;
+use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::json_problem;
+
+/// With at most this many tables, each step has all of them. With more, a first copy announces them this often.
+const FEW_TABLES: usize = 16;
+const REPORT_PAUSE_PER_TABLE: Duration = Duration::from_millis(1);
+
+/// The progress of one table.
+pub trait TableState {
+    /// Whether its topic has all of its rows.
+    fn has_all_rows(&self) -> bool;
+
+    /// Whether it is being copied.
+    fn is_busy(&self) -> bool;
+}
+
+/// Use [`Self::get_mut`] or [`Self::entry`] where it happens often. The other mutable methods mark all tables.
+#[derive(Debug)]
+pub struct TrackedTables<K, V> {
+    all: BTreeMap<K, V>,
+    /// The tables that can have changed since [`Self::check`]. `None` means all.
+    unchecked: Option<BTreeSet<K>>,
+    /// Includes the busy tables, unless all are unchecked.
+    busy: BTreeSet<K>,
+    /// As of the last check.
+    incomplete: BTreeSet<K>,
+    /// The tables that have become complete without an announcement.
+    completed: usize,
+    stored: Mutex<Stored<K>>,
+}
+
+#[derive(Debug)]
+struct Stored<K> {
+    /// The tables that can have changed since the last step. `None` means all.
+    unwritten: Option<BTreeSet<K>>,
+    /// How much can still be added before the stored progress has twice its size.
+    spare_bytes: usize,
+    /// The tables to serialize, if not all.
+    only: Option<BTreeSet<K>>,
+}
+
+impl<K: Ord + Clone, V> TrackedTables<K, V> {
+    pub fn get_mut(&mut self, table: &K) -> Option<&mut V> {
+        if self.all.contains_key(table) {
+            self.mark(table);
+        }
+        self.all.get_mut(table)
+    }
+
+    /// The caller must not remove the entry.
+    pub fn entry(&mut self, table: K) -> Entry<'_, K, V> {
+        self.mark(&table);
+        self.all.entry(table)
+    }
+
+    /// The tables that can be busy, in their order.
+    pub fn busy(&self) -> impl Iterator<Item = (&K, &V)> {
+        let all = self.unchecked.is_none().then(|| self.all.iter());
+        let listed =
+            self.unchecked.is_some().then(|| self.busy.iter().filter_map(|table| self.all.get_key_value(table)));
+        all.into_iter().flatten().chain(listed.into_iter().flatten())
+    }
+
+    /// How long a copy may go without a new status, which lists all tables.
+    pub fn report_pause(&self) -> Duration {
+        if self.all.len() <= FEW_TABLES { Duration::ZERO } else { REPORT_PAUSE_PER_TABLE * self.all.len() as u32 }
+    }
+
+    /// The progress for a step that is certain to be proposed. `progress` must contain `self`. With `may_append`, the
+    /// result can be an addition to the progress of the previous step.
+    pub fn write_for_step(&self, progress: &impl Serialize, may_append: bool) -> Bytes {
+        let mut stored = self.stored.lock();
+        let unwritten = stored.unwritten.replace(BTreeSet::new());
+        stored.only = unwritten.filter(|_| may_append && stored.spare_bytes > 0 && self.all.len() > FEW_TABLES);
+        let appends = stored.only.is_some();
+        drop(stored);
+
+        let mut out = if appends { vec![b'\n'] } else { Vec::new() };
+        serde_json::to_writer(&mut out, progress).expect("plain values become JSON");
+
+        let mut stored = self.stored.lock();
+        stored.only = None;
+        stored.spare_bytes = if appends { stored.spare_bytes.saturating_sub(out.len()) } else { out.len() };
+        out.into()
+    }
+
+    /// The entries to serialize.
+    pub fn written(&self) -> Vec<(&K, &V)> {
+        match &self.stored.lock().only {
+            Some(only) => only.iter().filter_map(|table| self.all.get_key_value(table)).collect(),
+            None => self.all.iter().collect(),
+        }
+    }
+
+    fn mark(&mut self, table: &K) {
+        let sets = [self.unchecked.as_mut(), Some(&mut self.busy), self.stored.get_mut().unwritten.as_mut()];
+        for set in sets.into_iter().flatten().filter(|set| !set.contains(table)) {
+            set.insert(table.clone());
+        }
+    }
+}
+
+impl<K: Ord + Clone, V: TableState> TrackedTables<K, V> {
+    /// Call it before a step. Returns whether that step must announce which tables are complete, if that has changed.
+    ///
+    /// An announcement lists all tables. So while more copies follow, a table can count as incomplete for longer than it
+    /// is. It never counts as complete for longer.
+    pub fn check(&mut self) -> bool {
+        let Some(unchecked) = self.unchecked.replace(BTreeSet::new()) else {
+            let matching = |holds: fn(&V) -> bool| {
+                BTreeSet::from_iter(self.all.iter().filter(|(_, state)| holds(state)).map(|(table, _)| table.clone()))
+            };
+            (self.busy, self.incomplete) = (matching(V::is_busy), matching(|state| !state.has_all_rows()));
+            self.completed = 0;
+            return true;
+        };
+
+        let mut is_due = self.all.len() <= FEW_TABLES;
+        for table in unchecked {
+            let state = self.all.get(&table);
+            if !state.is_some_and(V::is_busy) {
+                self.busy.remove(&table);
+            }
+            match state.is_some_and(V::has_all_rows) {
+                true => self.completed += usize::from(self.incomplete.remove(&table)),
+                false => is_due |= self.incomplete.insert(table),
+            }
+        }
+
+        let is_last = || self.busy().all(|(_, state)| state.has_all_rows());
+        is_due |= self.completed > 0 && (self.completed >= self.all.len() / FEW_TABLES || is_last());
+        if is_due {
+            self.completed = 0;
+        }
+        is_due
+    }
+}
+
+/// Reads what the steps of a source have stored. It is empty before the first. `tables` selects the tables of a progress.
+pub fn read_progress<P: DeserializeOwned + Default, K: Ord, V>(
+    stored: &[u8],
+    tables: fn(&mut P) -> &mut TrackedTables<K, V>,
+) -> Result<P, CaptureError> {
+    let (mut last, mut all) = (P::default(), BTreeMap::new());
+    for progress in serde_json::Deserializer::from_slice(stored).into_iter() {
+        last = progress.map_err(|error| {
+            CaptureError::lost(
+                format!("cannot read the stored progress of the source: {}", json_problem(&error)),
+                "If a newer version of Daybook wrote it, upgrade; otherwise run DROP SOURCE and create the source again.",
+            )
+        })?;
+        all.extend(std::mem::take(&mut tables(&mut last).all));
+    }
+    *tables(&mut last) = all.into();
+    Ok(last)
+}
+
+impl<K, V> From<BTreeMap<K, V>> for TrackedTables<K, V> {
+    fn from(all: BTreeMap<K, V>) -> Self {
+        let stored = Mutex::new(Stored { unwritten: None, spare_bytes: 0, only: None });
+        Self { all, unchecked: None, busy: BTreeSet::new(), incomplete: BTreeSet::new(), completed: 0, stored }
+    }
+}
+
+impl<K, V> Deref for TrackedTables<K, V> {
+    type Target = BTreeMap<K, V>;
+
+    fn deref(&self) -> &BTreeMap<K, V> {
+        &self.all
+    }
+}
+
+impl<K, V> DerefMut for TrackedTables<K, V> {
+    fn deref_mut(&mut self) -> &mut BTreeMap<K, V> {
+        (self.unchecked, self.stored.get_mut().unwritten) = (None, None);
+        &mut self.all
+    }
+}
+
+impl<'a, K, V> IntoIterator for &'a TrackedTables<K, V> {
+    type Item = (&'a K, &'a V);
+    type IntoIter = btree_map::Iter<'a, K, V>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.all.iter()
+    }
+}
+
+impl<K, V> Default for TrackedTables<K, V> {
+    fn default() -> Self {
+        BTreeMap::new().into()
+    }
+}
+
+impl<K: Clone, V: Clone> Clone for TrackedTables<K, V> {
+    fn clone(&self) -> Self {
+        self.all.clone().into()
+    }
+}
+
+impl<K: PartialEq, V: PartialEq> PartialEq for TrackedTables<K, V> {
+    fn eq(&self, other: &Self) -> bool {
+        self.all == other.all
+    }
+}
+
+impl<K: Eq, V: Eq> Eq for TrackedTables<K, V> {}
+
+impl<K: Ord + Clone + Serialize, V: Serialize> Serialize for TrackedTables<K, V> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(self.written())
+    }
+}
+
+impl<'de, K: Ord + Deserialize<'de>, V: Deserialize<'de>> Deserialize<'de> for TrackedTables<K, V> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        BTreeMap::deserialize(deserializer).map(Self::from)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,73 @@
+//! The work for a step does not depend on the number of tables, and nothing is lost by that.
+
+use super::*;
+
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+struct Progress {
+    lsn: u32,
+    tables: TrackedTables<u32, RowsLeft>,
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+struct RowsLeft(u32);
+
+impl TableState for RowsLeft {
+    fn has_all_rows(&self) -> bool {
+        self.0 == 0
+    }
+
+    fn is_busy(&self) -> bool {
+        self.0 > 0
+    }
+}
+
+fn with_tables(count: u32) -> Progress {
+    Progress { lsn: 0, tables: BTreeMap::from_iter((0..count).map(|table| (table, RowsLeft(1)))).into() }
+}
+
+/// Stores a step as the log does, checks that it can be read, and returns its size.
+fn store(progress: &Progress, stored: &mut Vec<u8>) -> usize {
+    let written = progress.tables.write_for_step(progress, true);
+    if written[0] != b'\n' {
+        stored.clear();
+    }
+    stored.extend_from_slice(&written);
+    assert_eq!(&read_progress(stored, |read: &mut Progress| &mut read.tables).unwrap(), progress);
+    written.len()
+}
+
+#[test]
+fn a_step_stores_only_the_tables_that_have_changed() {
+    let (mut progress, mut stored) = (with_tables(200), Vec::new());
+    let whole = store(&progress, &mut stored);
+
+    let mut total = 0;
+    for step in 0..200 {
+        progress.lsn = step;
+        *progress.tables.get_mut(&step).unwrap() = RowsLeft(0);
+        total += store(&progress, &mut stored);
+        assert!(stored.len() < 3 * whole);
+    }
+    assert!(total < 200 * 70, "{total}");
+
+    progress.tables.remove(&7);
+    store(&progress, &mut stored);
+    assert_eq!(progress.tables.write_for_step(&progress, false), serde_json::to_vec(&progress).unwrap());
+}
+
+#[test]
+fn only_the_completion_of_a_table_can_be_announced_late() {
+    let mut tables = with_tables(1000).tables;
+    assert!(tables.check() && !tables.check());
+
+    let mut announced = Vec::new();
+    for table in 0..1000 {
+        assert_eq!(tables.busy().next().map(|(first, _)| *first), Some(table));
+        *tables.get_mut(&table).unwrap() = RowsLeft(0);
+        announced.extend(tables.check().then_some(table));
+    }
+    assert_eq!((announced.len(), announced.last()), (FEW_TABLES + 1, Some(&999)));
+
+    *tables.get_mut(&5).unwrap() = RowsLeft(1);
+    assert!(tables.check() && tables.busy().count() == 1);
+}
