@@ -459,8 +459,8 @@ settings! {
     sinks: SinkSettings for sql_process {
         /// Directory of the local files of sinks, of COPY TO, and of functions such as read_parquet. Empty: no file is allowed.
         directory: Option<PathBuf> = "";
-        /// Whether a sink without an access key uses this server's AWS role or AWS_ variables for S3. Every user who may
-        /// create a sink can then write to the buckets of that role.
+        /// Whether a sink without an access key uses this server's AWS role or AWS_ variables for S3, and a source or
+        /// sink for RDS. Every user who may create a sink can then write to the buckets and databases of that role.
         use_aws_role: bool = "false";
         /// Whether users other than administrators need a connection (CREATE CONNECTION) for a sink into another system.
         /// If not, every user who may create a sink can make the server send requests to any address.

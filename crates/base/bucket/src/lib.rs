@@ -1,8 +1,11 @@
 //! Requests to an S3 bucket. [`S3`] sends them, and [`Bucket`] is its blocking form for one directory of the tier.
 //!
 //! The requests of a [`Bucket`] run on a runtime of their own, so that signing and TLS do not delay clients.
+//!
+//! [`RdsSignIn`] uses the same credentials to sign in to a database.
 
 mod options;
+mod rds_token;
 mod s3;
 #[cfg(test)]
 mod tests;
@@ -19,6 +22,7 @@ use thiserror::Error;
 use tokio::runtime::{Builder, Handle, Runtime};
 
 pub use crate::options::{BucketOptions, BucketUrl, Encryption, Endpoint, SigningText};
+pub use crate::rds_token::{RdsError, RdsSignIn};
 pub use crate::s3::{PART_BYTES, S3, S3Error, S3Identity};
 
 const THREADS: usize = 2;

@@ -191,7 +191,7 @@ impl From<object_store::Error> for S3Error {
 }
 
 /// Omits the variables that would override the endpoint, or add the session of another key to the access key.
-fn from_environment(options: &BucketOptions) -> AmazonS3Builder {
+pub(crate) fn from_environment(options: &BucketOptions) -> AmazonS3Builder {
     let mut builder = AmazonS3Builder::new();
     for (name, value) in std::env::vars_os() {
         match name.to_str().filter(|name| name.starts_with("AWS_")).map(|name| name.to_ascii_lowercase().parse()) {

@@ -25,8 +25,8 @@ use crate::row_text::RowText;
 pub(crate) const KIND: TargetKind = TargetKind {
     names: &["postgres", "postgresql"],
     options: &["table", "overwrite"],
-    address_options: &["connection"],
-    secret_options: &["password"],
+    address_options: &["connection", "auth", "region"],
+    secret_options: &["password", "access_key_id", "secret_access_key", "session_token"],
     targets,
     connect: |spec| Box::pin(connect(spec)),
 };
@@ -63,7 +63,7 @@ enum Transaction {
 }
 
 async fn connect(spec: TargetSpec) -> Result<Box<dyn Target>, TargetError> {
-    let connection = Connection::open(&spec.options).await?;
+    let connection = Connection::open(&spec.options, spec.may_use_aws_role).await?;
 
     // A failed check leaves nothing behind. The timeout is short, because readers queue behind a waiting ALTER TABLE.
     connection.run("BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = '3s'").await?;

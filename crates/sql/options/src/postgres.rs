@@ -82,6 +82,15 @@ impl PostgresConnection {
         self.0.remove(name)
     }
 
+    /// The host, the port and the user, for which a token is signed. Fails if the token could reach another server.
+    pub fn only_endpoint(&self) -> Result<(&str, u16, &str), SqlError> {
+        let host = self.get("host").filter(|host| !host.contains(',') && self.get("hostaddr").is_none());
+        let port = self.get("port").filter(|port| !port.is_empty()).unwrap_or("5432").parse::<u16>().ok();
+        let refused = || invalid("auth = 'aws_iam' needs one host and one port, without hostaddr");
+        let (host, port) = host.zip(port).ok_or_else(refused)?;
+        Ok((host, port, self.get("user").unwrap_or_default()))
+    }
+
     /// As `name='value'` pairs. Libraries differ in how they expect a quote inside a value, so the caller escapes it.
     pub fn text(&self, escape: impl Fn(&str) -> String) -> String {
         Vec::from_iter(self.0.iter().map(|(name, value)| format!("{name}='{}'", escape(value)))).join(" ")

@@ -3,9 +3,11 @@
 use std::fmt::Display;
 use std::time::Duration;
 
+use daybook_bucket::{RdsError, RdsSignIn};
 use daybook_options::PostgresConnection;
 use daybook_sink_target::{TargetError, TargetOptions, with_causes};
 use tokio::task::AbortHandle;
+use tokio_postgres::config::SslMode;
 use tokio_postgres::row::RowIndex;
 use tokio_postgres::types::{FromSqlOwned, ToSql, Type};
 use tokio_postgres::{Client, Config, Error, Row};
@@ -22,8 +24,13 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub async fn open(options: &TargetOptions) -> Result<Self, TargetError> {
-        let config = config(options)?;
+    pub async fn open(options: &TargetOptions, may_use_aws_role: bool) -> Result<Self, TargetError> {
+        let mut config = config(options)?;
+        if let Some(token) = aws_token(options, may_use_aws_role).await? {
+            // The token is sent as plain text.
+            config.password(token).ssl_mode(SslMode::Require);
+        }
+
         let connecting =
             tokio::time::timeout(SILENCE_MAX, config.connect(MakeRustlsConnect::new(options.tls()?.config())));
         let connected = connecting.await.map_err(|_| TargetError::unavailable("PostgreSQL does not answer"))?;
@@ -95,6 +102,19 @@ pub(super) fn message(error: &Error) -> String {
 
 fn has_code(error: &Error, prefixes: &[&str]) -> bool {
     error.code().is_some_and(|state| prefixes.iter().any(|prefix| state.code().starts_with(prefix)))
+}
+
+/// A new token, if the option `auth` asks for one.
+async fn aws_token(options: &TargetOptions, may_use_aws_role: bool) -> Result<Option<String>, TargetError> {
+    let failed = |error: RdsError| match error {
+        RdsError::Invalid(_) => TargetError::Invalid(error.to_string()),
+        RdsError::Credentials(_) => TargetError::Unavailable(error.to_string()),
+    };
+    let Some(sign_in) = RdsSignIn::of_options(&options.0, may_use_aws_role).map_err(failed)? else { return Ok(None) };
+
+    let connection = PostgresConnection::of_options(&options.0).map_err(|error| TargetError::Invalid(error.message))?;
+    let (host, port, user) = connection.only_endpoint().map_err(|error| TargetError::Invalid(error.message))?;
+    sign_in.token(host, port, user).await.map(Some).map_err(failed)
 }
 
 fn config(options: &TargetOptions) -> Result<Config, TargetError> {

@@ -9,7 +9,7 @@ async fn open(postgres: &Postgres, parameters: &str, certificates: &Postgres) ->
     let secrets_directory = certificates.certificate().parent().map(Into::into);
     let policy = ConnectorPolicy { secrets_directory, ..ConnectorPolicy::default() };
     let options = ConnectorOptions::from_iter([("connection", format!("{} {parameters}", postgres.connection()))]);
-    Connection::open(&TargetOptions(options.resolve(&policy).unwrap().values().clone())).await
+    Connection::open(&TargetOptions(options.resolve(&policy).unwrap().values().clone()), false).await
 }
 
 #[requires(postgres)]
